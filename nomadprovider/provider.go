@@ -19,6 +19,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/election"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/hostvolumes"
@@ -68,7 +69,7 @@ func (p *Provider) lead(ctx context.Context) error {
 	for i, vn := range p.Config.VirtualNodes {
 		nodes[i] = node.New(node.Options{
 			Config: vn, Clients: clients, Kube: p.Kube, Region: region, NodeIP: p.NodeIP,
-			Port: int32(p.Config.Kubelet.Port + i), Version: node.KubeletVersion(p.Version), Recorder: recorder,
+			Port: int32(p.Config.Kubelet.Port + i), Version: kubeversion.Kubelet(p.Version), Recorder: recorder,
 			Log: p.Log.Named("node").With("node", vn.Name),
 		})
 		views[i] = view{nodes[i], clients}
@@ -107,7 +108,7 @@ func (p *Provider) lead(ctx context.Context) error {
 		server, err := kubelet.New(kubelet.Options{
 			Node: vn.Name, Config: p.Config.Kubelet, NodeIP: p.NodeIP, Port: p.Config.Kubelet.Port + i,
 			Kube: p.Kube, Agents: agentConns, Pods: finder{ctrl, vn.Name},
-			List: func() []*corev1.Pod { return ctrl.Pods(vn.Name) }, Runtimes: vn.Runtimes,
+			List:        func() []*corev1.Pod { return ctrl.Pods(vn.Name) },
 			HostNetwork: vn.Network == translate.NetworkHost,
 			Stats:       used,
 			Metrics: kubelet.Metrics{Resource: used.Resource(), CAdvisor: used.CAdvisor(),

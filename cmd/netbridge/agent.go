@@ -58,7 +58,7 @@ func runAgent(cmd *cobra.Command, file string) error {
 	return a.Run(cmd.Context())
 }
 
-func connectKubernetes(k agent.Kubernetes) (kubernetes.Interface, error) {
+func connectKubernetes(k config.Kubernetes) (kubernetes.Interface, error) {
 	c, err := connect.Kubernetes(k.Kubeconfig, version)
 	if err != nil {
 		return nil, fmt.Errorf("kubernetes.kubeconfig: %w", err)

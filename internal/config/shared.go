@@ -90,3 +90,17 @@ type Consul struct {
 	CertFile  string `json:"certFile,omitempty"`
 	KeyFile   string `json:"keyFile,omitempty"`
 }
+
+// OptionalNomad is [Nomad] for programs that can work without it.
+type OptionalNomad struct {
+	// Disabled means that the program does not use Nomad. Then a netbridge agent does not
+	// release the addresses of lost pods.
+	Disabled bool `json:"disabled,omitempty"`
+	Nomad
+}
+
+// Kubernetes has the settings of the connection to the API server.
+type Kubernetes struct {
+	// Kubeconfig is a path. Default: $KUBECONFIG, then the in-cluster service account.
+	Kubeconfig string `json:"kubeconfig,omitempty"`
+}

@@ -19,15 +19,15 @@ const nodeNameEnv = "NODE_NAME"
 // Config is the content of the file for netbridge agent --config.
 type Config struct {
 	// Fabric is the name of the pod network. It is a part of each key in Consul.
-	Fabric string        `json:"fabric,omitempty"`
-	Node   Node          `json:"node"`
-	Consul config.Consul `json:"consul,omitempty"`
-	Nomad  Nomad         `json:"nomad,omitempty"`
+	Fabric string               `json:"fabric,omitempty"`
+	Node   Node                 `json:"node"`
+	Consul config.Consul        `json:"consul,omitempty"`
+	Nomad  config.OptionalNomad `json:"nomad,omitempty"`
 	// Kubernetes is used to read the Node object that Node.Name names.
-	Kubernetes Kubernetes `json:"kubernetes,omitempty"`
-	CNI        CNI        `json:"cni,omitempty"`
-	DNS        DNS        `json:"dns,omitempty"`
-	Watch      Watch      `json:"watch,omitempty"`
+	Kubernetes config.Kubernetes `json:"kubernetes,omitempty"`
+	CNI        CNI               `json:"cni,omitempty"`
+	DNS        DNS               `json:"dns,omitempty"`
+	Watch      Watch             `json:"watch,omitempty"`
 	// StateDir has the peers file and the address store. It must survive a restart of the machine.
 	StateDir string `json:"stateDir,omitempty"`
 	// Socket is the Unix socket for netbridge status.
@@ -63,22 +63,6 @@ type Watch struct {
 	// Parts is 1 or 16. With 16, a change transfers only a sixteenth of the records, but the agent
 	// has 16 blocking queries in Consul instead of one for each kind of node.
 	Parts int `json:"parts,omitempty"`
-}
-
-// Nomad configures the connection to Nomad, from which the agent reads the client's ID and
-// allocations.
-type Nomad struct {
-	// Disabled means that the agent does not use Nomad. Then it does not release the addresses of
-	// lost pods.
-	Disabled bool `json:"disabled,omitempty"`
-	config.Nomad
-}
-
-// Kubernetes configures the connection to the API server.
-type Kubernetes struct {
-	// Kubeconfig is the path of a kubeconfig file. The default is KUBECONFIG, then the pod's
-	// service account.
-	Kubeconfig string `json:"kubeconfig,omitempty"`
 }
 
 // CNI configures the network that allocations join.

@@ -10,17 +10,16 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/removal"
 )
 
 // Config is the configuration file of netbridge controller.
 type Config struct {
 	// Fabric is the name of the pod network. The agents must have the same.
-	Fabric     string           `json:"fabric,omitempty"`
-	Consul     config.Consul    `json:"consul,omitempty"`
-	Nomad      agent.Nomad      `json:"nomad,omitempty"`
-	Kubernetes agent.Kubernetes `json:"kubernetes,omitempty"`
+	Fabric     string               `json:"fabric,omitempty"`
+	Consul     config.Consul        `json:"consul,omitempty"`
+	Nomad      config.OptionalNomad `json:"nomad,omitempty"`
+	Kubernetes config.Kubernetes    `json:"kubernetes,omitempty"`
 	// LeaderElection configures the Lease that selects the leader.
 	LeaderElection config.LeaderElection `json:"leaderElection,omitempty"`
 	Collect        Collect               `json:"collect,omitempty"`

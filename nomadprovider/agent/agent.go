@@ -21,9 +21,9 @@ import (
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
@@ -78,7 +78,7 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 	g, ctx := errgroup.WithContext(ctx)
 	a.vms.ctx = ctx
 	follow, err := a.runs.begin(ctx, lifecycle.Options{
-		Node: a, HostAddress: os.Getenv(agentapi.HostAddress), Agent: node.ProbeAgent(),
+		Node: a, HostAddress: os.Getenv(agentapi.HostAddress), Agent: kubeversion.ProbeAgent(),
 	})
 	if err != nil {
 		return err

@@ -12,8 +12,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
 )
 
 const (
@@ -31,7 +31,7 @@ func (d *Doctor) kubernetes(ctx context.Context, r *report.Report) {
 		d.noAPIServer(r, err)
 		return
 	}
-	r.Add(skew(node.KubeletVersion(""), v.GitVersion))
+	r.Add(skew(kubeversion.Kubelet(""), v.GitVersion))
 	d.permissions(ctx, r)
 	d.runtimeClasses(ctx, r)
 	d.storage(ctx, r)

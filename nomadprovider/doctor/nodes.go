@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"path"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -100,15 +100,13 @@ func (d *Doctor) oversubscription(ctx context.Context, r *report.Report, where s
 		r.OK(where, what, fmt.Sprintf("set to %t in the configuration", *vn.MemoryOversubscription))
 		return
 	}
-	q, stop := query(ctx, "")
-	defer stop()
-	conf, _, err := d.Nomad.Operator().SchedulerGetConfiguration(q)
+	on, err := node.MemoryOversubscription(ctx, d.Nomad, vn.NodePool)
 	switch {
 	case err != nil:
 		r.Add(report.Check{Where: where, What: what, Result: report.Unknown, Found: err.Error(),
 			Breaks: "pods reserve their memory limit instead of their request",
 			Remedy: "set memoryOversubscription of the virtual node to the value from: nomad operator scheduler get-config"})
-	case conf.SchedulerConfig == nil || !conf.SchedulerConfig.MemoryOversubscriptionEnabled:
+	case !on:
 		r.Add(report.Check{Where: where, What: what, Result: report.Warn, Found: "off",
 			Breaks: "pods reserve their memory limit instead of their request, and VMs have no extra memory for qemu",
 			Remedy: "nomad operator scheduler set-config -memory-oversubscription=true"})
@@ -127,7 +125,7 @@ func (d *Doctor) clients(ctx context.Context, vn config.VirtualNode) ([]*api.Nod
 	}
 	var out []*api.Node
 	for _, s := range stubs {
-		if vn.NodePool != api.NodePoolAll && s.NodePool != vn.NodePool || !inDatacenters(s.Datacenter, vn.Datacenters) {
+		if !node.InPool(s.NodePool, s.Datacenter, vn.NodePool, vn.Datacenters) {
 			continue
 		}
 		q, stop := query(ctx, "")
@@ -139,15 +137,6 @@ func (d *Doctor) clients(ctx context.Context, vn config.VirtualNode) ([]*api.Nod
 		out = append(out, n)
 	}
 	return out, nil
-}
-
-func inDatacenters(dc string, patterns []string) bool {
-	for _, p := range patterns {
-		if ok, err := path.Match(p, dc); ok && err == nil {
-			return true
-		}
-	}
-	return len(patterns) == 0
 }
 
 // readyClients checks that some client can run pods, and some client has each

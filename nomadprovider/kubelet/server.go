@@ -22,7 +22,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 const (
@@ -79,9 +78,7 @@ type Options struct {
 	// Stats and Metrics are optional. Without them, their paths do not exist.
 	Stats   Stats
 	Metrics Metrics
-	// Runtimes are the runtimes of the node, by RuntimeClass name.
-	Runtimes map[string]translate.Runtime
-	Log      hclog.Logger
+	Log     hclog.Logger
 }
 
 // Server is the kubelet API of one virtual node.

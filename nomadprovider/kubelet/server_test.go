@@ -25,7 +25,6 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // pods implements [Pods] with a single pod.
@@ -107,8 +106,7 @@ func serve(t *testing.T, p Pods, change func(*Options)) string {
 	t.Helper()
 	o := Options{
 		Node: "burst", NodeIP: "127.0.0.1", Kube: reviews(t), Agents: struct{ Agents }{}, Pods: p,
-		Runtimes: map[string]translate.Runtime{"": {Driver: "docker"}, "nomad-vm": {Driver: "qemu"}},
-		Log:      hclog.NewNullLogger(),
+		Log: hclog.NewNullLogger(),
 	}
 	if change != nil {
 		change(&o)

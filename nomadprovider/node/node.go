@@ -58,7 +58,7 @@ type Options struct {
 	// NodeIP and Port are the address of this node's kubelet API.
 	NodeIP string
 	Port   int32
-	// Version is the kubelet version to report, from [KubeletVersion].
+	// Version is the kubelet version to report, from package kubeversion.
 	Version  string
 	Recorder record.EventRecorder
 	Log      hclog.Logger

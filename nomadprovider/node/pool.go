@@ -31,14 +31,19 @@ func (c *Clients) PoolExists(ctx context.Context, pool string) (bool, error) {
 // MemoryOversubscription reports whether Nomad's scheduler uses memory_max in a
 // pool. That is the setting of the pool, or else of the cluster.
 func (c *Clients) MemoryOversubscription(ctx context.Context, pool string) (bool, error) {
+	return MemoryOversubscription(ctx, c.nomad, pool)
+}
+
+// MemoryOversubscription is like the method of [Clients].
+func MemoryOversubscription(ctx context.Context, nomad *api.Client, pool string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	q := (&api.QueryOptions{}).WithContext(ctx)
-	if p, _, err := c.nomad.NodePools().Info(pool, q); err == nil && p.SchedulerConfiguration != nil &&
+	if p, _, err := nomad.NodePools().Info(pool, q); err == nil && p.SchedulerConfiguration != nil &&
 		p.SchedulerConfiguration.MemoryOversubscriptionEnabled != nil {
 		return *p.SchedulerConfiguration.MemoryOversubscriptionEnabled, nil
 	}
-	conf, _, err := c.nomad.Operator().SchedulerGetConfiguration(q)
+	conf, _, err := nomad.Operator().SchedulerGetConfiguration(q)
 	if err != nil {
 		return false, fmt.Errorf("read Nomad's scheduler configuration: %w", err)
 	}
@@ -68,18 +73,22 @@ func (c *Clients) Region() (string, error) {
 	return "", nil
 }
 
-// inPool reports whether a client belongs to a pool and to one of the
-// datacenters. These can be patterns, as in a Nomad job ("dc*"). Without
-// datacenters, all match.
 func inPool(c ClientInfo, pool string, datacenters []string) bool {
-	if pool != api.NodePoolAll && c.Pool != pool {
+	return InPool(c.Pool, c.Datacenter, pool, datacenters)
+}
+
+// InPool reports whether a client with a node pool and a datacenter belongs to a pool
+// and to one of the datacenters. These can be patterns, as in a Nomad job ("dc*").
+// Without datacenters, all match.
+func InPool(clientPool, datacenter, pool string, datacenters []string) bool {
+	if pool != api.NodePoolAll && clientPool != pool {
 		return false
 	}
 	if len(datacenters) == 0 {
 		return true
 	}
 	for _, dc := range datacenters {
-		if ok, err := path.Match(dc, c.Datacenter); err == nil && ok {
+		if ok, err := path.Match(dc, datacenter); err == nil && ok {
 			return true
 		}
 	}

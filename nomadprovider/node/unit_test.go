@@ -1,7 +1,6 @@
 package node
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -121,20 +120,6 @@ func TestMergeTaints(t *testing.T) {
 	}
 	if got := mergeTaints([]corev1.Taint{old}, nil, ""); !sameTaints(got, []corev1.Taint{old}) {
 		t.Errorf("the taint of somebody else was removed: %v", got)
-	}
-}
-
-func TestKubeletVersion(t *testing.T) {
-	for in, want := range map[string]string{
-		"v0.35.4": "v1.35.4", "v0.36.0-rc.1": "v1.36.0-rc.1", "(devel)": fallbackKubernetes,
-	} {
-		if got := kubernetesVersion(in); got != want {
-			t.Errorf("%s: %s, want %s", in, got, want)
-		}
-	}
-	v := KubeletVersion("v0.1.0+dirty")
-	if !strings.HasPrefix(v, "v1.") || !strings.HasSuffix(v, "+nomad-kubelet.0.1.0-dirty") {
-		t.Errorf("version: %s", v)
 	}
 }
 
