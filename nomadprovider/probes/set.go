@@ -120,11 +120,43 @@ func (w *worker) known() *bool {
 // run makes attempts until ctx ends or the result is final: a container that failed its liveness probe is killed, and a
 // container that has started stays started.
 func (w *worker) run(ctx context.Context) {
-	for due := w.first(); w.await(ctx, due); due = w.next(due) {
-		if done := w.attempt(ctx); done {
+	due := w.first()
+	if w.readyEarly(ctx) {
+		due = w.next(due)
+	}
+	for ; w.await(ctx, due); due = w.next(due) {
+		if r := w.try(ctx); ctx.Err() != nil || w.record(r) {
 			return
 		}
 	}
+}
+
+// The agent sees a start within milliseconds, before a server listens. A failed readiness probe would then delay the
+// pod by a whole period. A kubelet sees a start up to earlyTime later, and also probes more often while a container is
+// not ready (pkg/kubelet/prober/prober_manager.go, manualTriggerCh).
+const (
+	earlyTime  = time.Second
+	earlyPause = 20 * time.Millisecond
+)
+
+// readyEarly repeats the network readiness probe of a container that has just started, and reports whether it has
+// succeeded. Failures are not reported.
+func (w *worker) readyEarly(ctx context.Context) bool {
+	p, clock := w.probe, w.set.clock
+	network := p.Action.HTTP != nil || p.Action.TCP != nil || p.Action.GRPC != nil
+	if p.Kind != Readiness || !network || p.Known != nil || p.InitialDelay > 0 {
+		return false
+	}
+	for pause := earlyPause; clock.Since(p.StartedAt)+pause < earlyTime; pause *= 2 {
+		if r := w.try(ctx); r.Outcome == Success {
+			w.record(r)
+			return true
+		}
+		if !w.await(ctx, clock.Now().Add(pause)) {
+			break
+		}
+	}
+	return false
 }
 
 // first returns the time of the first attempt. It is after the initial delay, or now if that has passed. If the result
@@ -172,8 +204,8 @@ func (w *worker) await(ctx context.Context, due time.Time) bool {
 	}
 }
 
-// attempt makes one attempt. done is true if the result of the probe is final.
-func (w *worker) attempt(ctx context.Context) (done bool) {
+// try makes one attempt.
+func (w *worker) try(ctx context.Context) Report {
 	p := w.probe
 	r := Report{Container: p.Container, Kind: p.Kind, Run: p.Run, At: w.set.clock.Now()}
 	var err error
@@ -182,17 +214,20 @@ func (w *worker) attempt(ctx context.Context) (done bool) {
 			break
 		}
 	}
-	if ctx.Err() != nil {
-		return true
-	}
 	if err != nil {
 		r.Outcome, r.Output = Unknown, err.Error()
 	}
+	return r
+}
+
+// record counts and reports an attempt. final is true if the result of the probe cannot change any more.
+func (w *worker) record(r Report) (final bool) {
+	p := w.probe
 	w.set.probed(Attempt{Container: p.Container, Kind: p.Kind, Outcome: r.Outcome, Took: w.set.clock.Since(r.At)})
 	if len(r.Output) > MaxOutput {
 		r.Output = r.Output[:MaxOutput]
 	}
-	if err == nil {
+	if r.Outcome != Unknown {
 		r.Result = w.count(r.Outcome != Failure)
 	}
 	if r.Result != nil || r.Outcome != Success {

@@ -167,7 +167,7 @@ func (o *Objects) start(ctx context.Context, r ref) *object {
 	go func() {
 		// Wait for the handler, not for the informer: only then set has been called for the first list.
 		if cache.WaitForCacheSync(ctx.Done(), handler.HasSynced) {
-			o.update(obj, func() bool { obj.synced = true; return true })
+			o.update(obj, func() (changed bool) { changed, obj.synced = !obj.synced, true; return changed })
 		}
 	}()
 	return obj
@@ -177,12 +177,14 @@ func (o *Objects) start(ctx context.Context, r ref) *object {
 func (o *Objects) set(obj *object, x any) {
 	data, binary := content(x)
 	o.update(obj, func() bool {
+		// The list has only this object, so it is complete. WaitForCacheSync would report that up to 100 ms later.
+		obj.synced = true
 		if obj.setStorage(x) {
-			return obj.synced
+			return true
 		}
 		changed := !maps.EqualFunc(obj.data, data, slices.Equal[[]byte]) || (obj.data == nil) != (data == nil)
 		obj.data, obj.binary = data, binary
-		return changed && obj.synced
+		return changed
 	})
 }
 
