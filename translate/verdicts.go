@@ -62,7 +62,7 @@ const (
 
 // verdicts contains the verdict for every field of PodSpec. A key that ends with ".*" applies to all fields below.
 var verdicts = map[string]Verdict{
-	"activeDeadlineSeconds": {NotInJob, "nomad-kubelet stops the job after this time"},
+	"activeDeadlineSeconds": {NotInJob, "the agent stops the containers after this time"},
 	"affinity.*": {Scheduler,
 		"chooses the node; annotation " + AnnotationConstraints + " chooses the Nomad client"},
 	"automountServiceAccountToken": {NotInJob, "admission adds the volume"},

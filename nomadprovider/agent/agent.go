@@ -156,6 +156,7 @@ func (a *Agent) handler() http.Handler {
 	mux.HandleFunc("GET "+agentapi.RunsPath, a.runs.serveRuns)
 	mux.HandleFunc("POST "+agentapi.DonePath, a.runs.serveDone)
 	mux.HandleFunc("POST "+agentapi.StopPath, a.runs.serveStop)
+	mux.HandleFunc("PUT "+agentapi.DeadlinePath, a.runs.serveDeadline)
 	mux.HandleFunc("GET "+agentapi.ErrorsPath, a.serveErrors)
 	mux.HandleFunc("POST "+agentapi.KillPath, a.serveKill)
 	mux.HandleFunc(agentapi.ExecPath, a.serveExec) // GET for a websocket, POST for SPDY

@@ -10,14 +10,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/fsnotify/fsnotify"
 	"github.com/hashicorp/go-hclog"
-	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/client"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -47,6 +45,8 @@ type runs struct {
 	changed chan struct{}
 	// subscribers get events and the attempts of probes.
 	subscribers map[chan agentapi.Change]bool
+	// stops are the timers of the pods with a deadline, by allocation ID.
+	stops map[string]*time.Timer
 }
 
 // podContainer is the state of a container.
@@ -59,7 +59,7 @@ type podContainer struct {
 
 func newRuns(dir podruns.Dir, allocations string, docker client.APIClient, log hclog.Logger) *runs {
 	return &runs{
-		Dir: dir, Allocations: allocations, Docker: docker, Log: log,
+		Dir: dir, Allocations: allocations, Docker: docker, Log: log, stops: map[string]*time.Timer{},
 		containers: map[string]*podContainer{}, changed: make(chan struct{}), subscribers: map[chan agentapi.Change]bool{},
 	}
 }
@@ -155,6 +155,7 @@ func (r *runs) read(ctx context.Context, name string) {
 	})
 	if newRun {
 		go r.readImage(ctx, name, run.ID)
+		r.scheduleStop(podruns.Allocation(name))
 	}
 	r.allowStarts(ctx, podruns.Allocation(name))
 	if last := run.Last(); run.WaitingID != "" && last != nil && last.Code == nil {
@@ -293,65 +294,6 @@ func (c *podContainer) done() bool {
 	return false
 }
 
-// exitCodeTimeout is how long a container waits for the exit code of its last run. Docker may no longer have it.
-const exitCodeTimeout = 10 * time.Second
-
-// sigterm is the signal with which Nomad stops containers, as in Docker's events.
-const sigterm = "15"
-
-// followDocker gets exit codes from Docker's events until ctx ends. Docker stores its latest events, so it also sends
-// those since the given time.
-func (r *runs) followDocker(ctx context.Context, since time.Time) {
-	filters := make(client.Filters).Add("type", string(events.ContainerEventType)).
-		Add("event", string(events.ActionDie), string(events.ActionKill))
-	for ctx.Err() == nil {
-		stream := r.Docker.Events(ctx, client.EventsListOptions{Since: strconv.FormatInt(since.Unix(), 10), Filters: filters})
-		err := r.readEvents(ctx, stream, &since)
-		if ctx.Err() == nil {
-			r.Log.Warn("watching Docker events failed, retrying", "error", err)
-			sleep(ctx, time.Second)
-		}
-	}
-}
-
-func (r *runs) readEvents(ctx context.Context, stream client.EventsResult, since *time.Time) error {
-	for {
-		select {
-		case e := <-stream.Messages:
-			*since = time.Unix(e.Time, 0)
-			if e.Action == events.ActionKill && e.Actor.Attributes["signal"] == sigterm {
-				r.Lifecycle.Stopping(e.Actor.Attributes["name"])
-			}
-			if code, err := strconv.ParseInt(e.Actor.Attributes["exitCode"], 10, 32); err == nil {
-				r.ended(ctx, e.Actor.Attributes["name"], e.Actor.ID, int32(code))
-			}
-		case err := <-stream.Err:
-			return err
-		}
-	}
-}
-
-// ended stores the exit code of a run. It ignores placeholders and containers that do not belong to pods: their ends
-// are not in a record.
-func (r *runs) ended(ctx context.Context, name, id string, code int32) {
-	run, err := r.Dir.Read(name)
-	if err != nil || !slices.ContainsFunc(run.Ends, func(e podruns.End) bool { return e.ID == id }) {
-		return
-	}
-	codes := map[string]int32{id: code}
-	if old, err := r.Dir.ExitCodes(name); err == nil {
-		for _, e := range run.Ends {
-			if oldCode, ok := old[e.ID]; ok && e.ID != id {
-				codes[e.ID] = oldCode
-			}
-		}
-	}
-	if err := r.Dir.WriteExitCodes(name, codes); err != nil {
-		r.Log.Warn("writing container exit code failed", "container", name, "error", err)
-	}
-	r.read(ctx, name)
-}
-
 // forget deletes the states and records of the containers of an allocation.
 func (r *runs) forget(allocation string) {
 	r.mu.Lock()
@@ -363,6 +305,7 @@ func (r *runs) forget(allocation string) {
 		}
 	}
 	r.notifyLocked()
+	r.cancelStopLocked(allocation)
 	if err := r.Dir.UnblockStarts(allocation); err != nil {
 		r.Log.Warn("deleting allocation record failed", "allocation", allocation, "error", err)
 	}
@@ -439,19 +382,4 @@ func (r *runs) serveDone(w http.ResponseWriter, q *http.Request) {
 	name := q.URL.Query().Get(agentapi.ContainerParam)
 	r.update(name, func(c *podContainer) { c.markedDone = true })
 	r.allowStarts(context.WithoutCancel(q.Context()), podruns.Allocation(name))
-}
-
-// serveStop stops the containers of an allocation in order, in the background. They do not start again.
-func (r *runs) serveStop(w http.ResponseWriter, q *http.Request) {
-	p, err := podOf(q)
-	ms, parseErr := strconv.ParseInt(q.URL.Query().Get(agentapi.DeadlineParam), 10, 64)
-	if err := errors.Join(err, parseErr); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
-	}
-	if err := r.Dir.BlockStarts(p.allocation); err != nil {
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-		return
-	}
-	go r.Lifecycle.Stop(p.allocation, time.UnixMilli(ms))
 }

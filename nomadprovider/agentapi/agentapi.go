@@ -17,7 +17,7 @@ import (
 
 // Protocol is the version of this API. Each Nomad client has the version of its agent in its
 // metadata. Pods run only on clients whose agent is new enough.
-const Protocol = 2
+const Protocol = 3
 
 // The Nomad job that runs the agents. It has one task.
 const (
@@ -52,6 +52,8 @@ const (
 	StopPath    = "/stop"    // POST stops the containers of a pod in order
 	ErrorsPath  = "/errors"  // GET the last part of the standard error of a VM's qemu
 	KillPath    = "/cut"     // POST kills a VM
+
+	DeadlinePath = "/deadline" // PUT the podruns.Deadline of a pod; since protocol 3
 
 	// Requests of the kubelet API. The agent gets the container or pod as additional parameters.
 	ExecPath        = "/exec"

@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
 // Error is an error response of an agent.
@@ -127,6 +128,23 @@ func (a *Agents) Stop(ctx context.Context, p Pod, deadline time.Time) error {
 	q := p.query()
 	q.Set(agentapi.DeadlineParam, strconv.FormatInt(deadline.UnixMilli(), 10))
 	return a.discard(a.do(ctx, p.Client, http.MethodPost, agentapi.StopPath, q, nil))
+}
+
+// SetDeadline makes the agent stop the containers of a pod at a deadline. With an agent of protocol 2 it does nothing.
+// Then only nomad-kubelet enforces the deadline.
+func (a *Agents) SetDeadline(ctx context.Context, p Pod, deadline podruns.Deadline) error {
+	c, _ := a.connection(p.Client)
+	if c == nil {
+		return errUnreachable(p.Client)
+	}
+	if c.version.Protocol < 3 {
+		return nil
+	}
+	body, err := json.Marshal(deadline)
+	if err != nil {
+		return err
+	}
+	return a.discard(a.do(ctx, p.Client, http.MethodPut, agentapi.DeadlinePath, p.query(), bytes.NewReader(body)))
 }
 
 // KillVM ends a VM at once.

@@ -155,11 +155,12 @@ func Message(path string, last bool) (string, error) {
 
 // The extensions of the files in the directory.
 const (
-	recordExt     = ".json"    // the record of a container
-	allowedExt    = ".allowed" // the ID of the container that the agent allows to start
-	blockedExt    = ".closed"  // the agent forbids all starts in an allocation
-	exitCodesExt  = ".codes"   // the exit codes that the agent knows
-	checkpointExt = ".kept"    // the checkpoint of package lifecycle
+	recordExt     = ".json"     // the record of a container
+	allowedExt    = ".allowed"  // the ID of the container that the agent allows to start
+	blockedExt    = ".closed"   // the agent forbids all starts in an allocation
+	deadlineExt   = ".deadline" // the [Deadline] of an allocation
+	exitCodesExt  = ".codes"    // the exit codes that the agent knows
+	checkpointExt = ".kept"     // the checkpoint of package lifecycle
 )
 
 func (d Dir) path(name string) string { return filepath.Join(string(d), name) }
@@ -253,15 +254,38 @@ func (d Dir) BlockStarts(allocation string) error {
 	return os.WriteFile(d.path(allocation)+blockedExt, nil, 0o600)
 }
 
-// UnblockStarts undoes BlockStarts.
-func (d Dir) UnblockStarts(allocation string) error {
-	return os.RemoveAll(d.path(allocation) + blockedExt)
+// Deadline is the end of a pod's activeDeadlineSeconds.
+type Deadline struct {
+	// Stop is when the containers are stopped. It is zero for a pod without a deadline.
+	Stop time.Time `json:"stop"`
+	// Kill is the end of their grace period.
+	Kill time.Time `json:"kill"`
 }
 
-// StartsBlocked reports whether [Dir.BlockStarts] was called for the allocation of a container.
+// WriteDeadline replaces the deadline of an allocation.
+func (d Dir) WriteDeadline(allocation string, deadline Deadline) error {
+	return write(d.path(allocation)+deadlineExt, deadline)
+}
+
+// Deadline returns the deadline of an allocation.
+func (d Dir) Deadline(allocation string) (deadline Deadline, err error) {
+	err = read(d.path(allocation)+deadlineExt, &deadline)
+	return deadline, err
+}
+
+// UnblockStarts undoes BlockStarts and WriteDeadline.
+func (d Dir) UnblockStarts(allocation string) error {
+	return errors.Join(os.RemoveAll(d.path(allocation)+blockedExt), os.RemoveAll(d.path(allocation)+deadlineExt))
+}
+
+// StartsBlocked reports whether [Dir.BlockStarts] was called for the allocation of a container, or its deadline has
+// passed.
 func (d Dir) StartsBlocked(name string) bool {
-	_, err := os.Stat(d.path(Allocation(name)) + blockedExt)
-	return err == nil
+	if _, err := os.Stat(d.path(Allocation(name)) + blockedExt); err == nil {
+		return true
+	}
+	deadline, err := d.Deadline(Allocation(name))
+	return err == nil && !deadline.Stop.IsZero() && time.Now().After(deadline.Stop)
 }
 
 // Allocation returns the ID of a container's allocation, which is the last part of the container's name.

@@ -22,6 +22,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -45,6 +46,7 @@ type Agents interface {
 	Runs(client string, containers []string) (runs map[string]agentapi.Run, known bool)
 	Done(ctx context.Context, client, container string) error
 	Stop(ctx context.Context, p agents.Pod, by time.Time) error
+	SetDeadline(ctx context.Context, p agents.Pod, deadline podruns.Deadline) error
 	Errors(ctx context.Context, client, vm string) (string, error)
 	KillVM(ctx context.Context, client, vm string) error
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -271,6 +272,11 @@ func (a fakeAgents) Done(_ context.Context, _, container string) error {
 
 func (a fakeAgents) Stop(_ context.Context, p agents.Pod, by time.Time) error {
 	a.r.sent = append(a.r.sent, fmt.Sprintf("stop %s by %s", p.Allocation, by.Sub(epoch)))
+	return a.r.agentError
+}
+
+func (a fakeAgents) SetDeadline(_ context.Context, _ agents.Pod, d podruns.Deadline) error {
+	a.r.sent = append(a.r.sent, fmt.Sprintf("deadline %s", d.Stop.Sub(epoch)))
 	return a.r.agentError
 }
 

@@ -66,7 +66,9 @@ func (c *Controller) AgentConnected(client string) {
 		entry, _ := c.jobs.Get(uid)
 		for _, a := range entry.Allocs {
 			if a.NodeID == client && !a.ClientTerminalStatus() {
-				c.withState(uid, func(s *podState) { s.files.alloc, s.done, s.stopBy = "", map[string]bool{}, time.Time{} })
+				c.withState(uid, func(s *podState) {
+					s.files.alloc, s.done, s.stopBy, s.deadline = "", map[string]bool{}, time.Time{}, sentDeadline{}
+				})
 				c.enqueue(uid)
 			}
 		}

@@ -53,7 +53,7 @@ func (c *Controller) vmWaits(p *pass) bool {
 // endedByAgent reports whether the agent must end the running containers.
 func (c *Controller) endedByAgent(p *pass) bool {
 	var begun bool
-	c.withState(p.pod.UID, func(s *podState) { begun = !s.stopBy.IsZero() })
+	c.withState(p.pod.UID, func(s *podState) { begun = !s.stopBy.IsZero() || s.expired && s.deadline.alloc != "" })
 	sidecars := 0
 	needed := slices.ContainsFunc(containersOf(p.pod), func(ct *corev1.Container) bool {
 		if ts := p.alloc.TaskStates[translate.TaskName(ct.Name)]; ts == nil || ts.State != "running" {

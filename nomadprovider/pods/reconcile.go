@@ -89,10 +89,8 @@ func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
 	facts.Unplaced = p.entry.Unplaced
 	status := translate.Status(p.pod, p.alloc, facts)
 	ended := p.alloc != nil && p.alloc.ClientTerminalStatus()
-	left, expired := c.activeDeadline(p.pod, &status)
-	if !p.entry.Job.Stopped && (ended || translate.Finished(p.pod, &status)) {
-		left, expired = 0, false // the pod has ended before its deadline
-	}
+	left, expired := c.activeDeadline(p, &status)
+	requeueAfter = sooner(requeueAfter, c.sendDeadline(ctx, p, &status))
 	if (expired || translate.Finished(p.pod, &status)) && !p.entry.Job.Stopped && len(live(p.entry)) > 0 {
 		// Sidecars still run, or containers that wait, or all of them after the deadline.
 		wait, err := c.endContainers(ctx, p, c.endBy(p.pod))
@@ -124,15 +122,6 @@ func (c *Controller) endBy(pod *corev1.Pod) (deadline time.Time) {
 		deadline = s.endBy
 	})
 	return deadline
-}
-
-// activeDeadline returns how long the pod may still be active (activeDeadlineSeconds), 0 if there is no limit.
-func (c *Controller) activeDeadline(pod *corev1.Pod, s *corev1.PodStatus) (left time.Duration, expired bool) {
-	if pod.Spec.ActiveDeadlineSeconds == nil || s.StartTime == nil {
-		return 0, false
-	}
-	left = s.StartTime.Add(time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second).Sub(c.Clock.Now())
-	return max(left, 0), left <= 0
 }
 
 // recordPlacement records an event when Nomad has placed the pod after a failed attempt, and for each new reason why

@@ -231,7 +231,9 @@ func TestDeadline(t *testing.T) {
 	}
 	r.clock.Step(time.Minute)
 	r.mustSync(pod, e)
-	r.wantRequests("DELETE job/" + jobID)
+	if len(r.sent) != 2 || r.sent[0] != "deadline 1m0s" || !strings.HasPrefix(r.sent[1], "stop ") {
+		t.Errorf("the agent got %q, want one deadline and one stop", r.sent)
+	}
 	if s := r.read(pod).Status; s.Phase != corev1.PodRunning {
 		t.Errorf("phase %s while the container runs", s.Phase)
 	}
@@ -246,7 +248,9 @@ func TestDeadline(t *testing.T) {
 	}
 	// The deadline has no effect on a pod that ended before it.
 	r = newFixture(t)
-	pod = r.pod(func(p *corev1.Pod) { p.Spec.ActiveDeadlineSeconds = new(int64(60)) })
+	pod = r.pod(func(p *corev1.Pod) {
+		p.Spec.ActiveDeadlineSeconds, p.Spec.RestartPolicy = new(int64(60)), corev1.RestartPolicyNever
+	})
 	r.mustSync(pod, entry("running", tasks{"web": running(0, epoch)}))
 	r.clock.Step(time.Hour)
 	r.mustSync(pod, entry("complete", tasks{"web": ended(0, epoch, epoch)}))

@@ -31,6 +31,9 @@ type podState struct {
 	endBy time.Time
 	// stopBy is the deadline that the agent has for ending the containers, zero if it does not end them.
 	stopBy time.Time
+	// deadline is what the agent has of activeDeadlineSeconds. expired is set if the pod was still active at that time.
+	deadline sentDeadline
+	expired  bool
 
 	// These maps are by task. done are the tasks that the agent knows not to wait for any longer. messages are the
 	// termination messages of the last runs.

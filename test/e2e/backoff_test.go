@@ -36,7 +36,8 @@ func readTimes(t *testing.T, dir string) (out []float64) {
 }
 
 // testRestartsWithoutNomadKubelet stops nomad-kubelet until a container has restarted three times. Meanwhile the agent
-// and the runtime restart containers and run probes as before. Afterwards nomad-kubelet reports the restarts.
+// and the runtime restart containers and run probes as before, and enforce deadlines. Afterwards nomad-kubelet reports
+// the results. With E2E_RESTARTS=6, the outage lasts more than five minutes.
 func (h *testCluster) testRestartsWithoutNomadKubelet(t *testing.T) {
 	ns := namespace(t, h.kube)
 	crashes, mount := diary(t)
@@ -55,21 +56,40 @@ func (h *testCluster) testRestartsWithoutNomadKubelet(t *testing.T) {
 		}
 	}))
 	await(t, h.kube, live, 60*time.Second, "ready", ready)
+	limited := map[*corev1.Pod]string{}
+	for _, policy := range []corev1.RestartPolicy{corev1.RestartPolicyAlways, corev1.RestartPolicyNever} {
+		dir, mount := diary(t)
+		p := pod(strings.ToLower(string(policy)), `trap "`+markTime+`; exit 0" TERM; `+markTime+"; sleep 600 & wait",
+			restart(policy), mount, func(p *corev1.Pod) { p.Spec.ActiveDeadlineSeconds = new(int64(20)) })
+		limited[await(t, h.kube, create(t, h.kube, ns, p), 60*time.Second, "ready", ready)] = dir
+	}
 	h.kill(t, devcluster.NomadKubelet)
+	if err := h.KillAgent(); err != nil { // the next agent must find the deadlines
+		t.Fatal(err)
+	}
+	restarts := int(envNumber(t, "E2E_RESTARTS", 3))
 	if err := os.WriteFile(filepath.Join(sick, "sick"), nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 90*time.Second, "the container has restarted three times", func() error {
-		if n := len(readTimes(t, crashes)); n < 4 {
-			return fmt.Errorf("got %d starts, want 4", n)
+	eventually(t, time.Duration(restarts)*time.Minute, "the containers have restarted or stopped", func() error {
+		if n := len(readTimes(t, crashes)); n <= restarts {
+			return fmt.Errorf("got %d starts, want %d", n, restarts+1)
+		}
+		for p, dir := range limited {
+			if at := readTimes(t, dir); len(at) != 2 || at[1]-at[0] > 22 {
+				return fmt.Errorf("pod %s: got the times %v, want a start, and a stop at its deadline", p.Name, at)
+			}
 		}
 		return nil
 	})
-	if err := h.Start(t.Context(), devcluster.NomadKubelet); err != nil {
-		t.Fatal(err)
+	h.start(t, devcluster.NomadKubelet)
+	for p := range limited {
+		await(t, h.kube, p, 60*time.Second, "failed by its deadline", func(p *corev1.Pod) bool {
+			return p.Status.Phase == corev1.PodFailed && p.Status.Reason == "DeadlineExceeded"
+		})
 	}
 	starts := readTimes(t, crashes)
-	for i, want := range []float64{3, 13, 23} {
+	for i, want := range []float64{3, 13, 23, 43, 83, 163}[:restarts] {
 		if late := starts[i+1] - starts[i] - want; late < 0 || late > 2 {
 			t.Errorf("restart %d came after %.2f s, want %.0f to %.0f s", i+1, late+want, want, want+2)
 		}
@@ -80,7 +100,7 @@ func (h *testCluster) testRestartsWithoutNomadKubelet(t *testing.T) {
 	await(t, h.kube, live, 30*time.Second, "restarted and ready", func(p *corev1.Pod) bool {
 		return ready(p) && status(p, "c").RestartCount == 1
 	})
-	await(t, h.kube, crash, 60*time.Second, "restarted three times", restarted(3))
+	await(t, h.kube, crash, 60*time.Second, "restarted", restarted(int32(restarts)))
 }
 
 // An init container starts soon after the previous one has ended, and the main container after the last one.

@@ -1,0 +1,72 @@
+package agent
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/client"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+)
+
+// exitCodeTimeout is how long a container waits for the exit code of its last run. Docker may no longer have it.
+const exitCodeTimeout = 10 * time.Second
+
+// sigterm is the signal with which Nomad stops containers, as in Docker's events.
+const sigterm = "15"
+
+// followDocker gets exit codes from Docker's events until ctx ends. Docker stores its latest events, so it also sends
+// those since the given time.
+func (r *runs) followDocker(ctx context.Context, since time.Time) {
+	filters := make(client.Filters).Add("type", string(events.ContainerEventType)).
+		Add("event", string(events.ActionDie), string(events.ActionKill))
+	for ctx.Err() == nil {
+		stream := r.Docker.Events(ctx, client.EventsListOptions{Since: strconv.FormatInt(since.Unix(), 10), Filters: filters})
+		err := r.readEvents(ctx, stream, &since)
+		if ctx.Err() == nil {
+			r.Log.Warn("watching Docker events failed, retrying", "error", err)
+			sleep(ctx, time.Second)
+		}
+	}
+}
+
+func (r *runs) readEvents(ctx context.Context, stream client.EventsResult, since *time.Time) error {
+	for {
+		select {
+		case e := <-stream.Messages:
+			*since = time.Unix(e.Time, 0)
+			if e.Action == events.ActionKill && e.Actor.Attributes["signal"] == sigterm {
+				r.Lifecycle.Stopping(e.Actor.Attributes["name"])
+			}
+			if code, err := strconv.ParseInt(e.Actor.Attributes["exitCode"], 10, 32); err == nil {
+				r.ended(ctx, e.Actor.Attributes["name"], e.Actor.ID, int32(code))
+			}
+		case err := <-stream.Err:
+			return err
+		}
+	}
+}
+
+// ended stores the exit code of a run. It ignores placeholders and containers that do not belong to pods: their ends
+// are not in a record.
+func (r *runs) ended(ctx context.Context, name, id string, code int32) {
+	run, err := r.Dir.Read(name)
+	if err != nil || !slices.ContainsFunc(run.Ends, func(e podruns.End) bool { return e.ID == id }) {
+		return
+	}
+	codes := map[string]int32{id: code}
+	if old, err := r.Dir.ExitCodes(name); err == nil {
+		for _, e := range run.Ends {
+			if oldCode, ok := old[e.ID]; ok && e.ID != id {
+				codes[e.ID] = oldCode
+			}
+		}
+	}
+	if err := r.Dir.WriteExitCodes(name, codes); err != nil {
+		r.Log.Warn("writing container exit code failed", "container", name, "error", err)
+	}
+	r.read(ctx, name)
+}

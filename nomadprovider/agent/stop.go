@@ -1,0 +1,62 @@
+package agent
+
+import (
+	"errors"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+)
+
+// serveStop stops the containers of an allocation in order, in the background. They do not start again.
+func (r *runs) serveStop(w http.ResponseWriter, q *http.Request) {
+	p, err := podOf(q)
+	ms, parseErr := strconv.ParseInt(q.URL.Query().Get(agentapi.DeadlineParam), 10, 64)
+	if err := errors.Join(err, parseErr); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	if err := r.Dir.BlockStarts(p.allocation); err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	go r.Lifecycle.Stop(p.allocation, time.UnixMilli(ms))
+}
+
+// serveDeadline stores the deadline of a pod. The agent then enforces it without nomad-kubelet.
+func (r *runs) serveDeadline(w http.ResponseWriter, q *http.Request) {
+	var deadline podruns.Deadline
+	p, err := podOf(q)
+	if err := errors.Join(err, readRequest(q, &deadline)); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	if err := r.Dir.WriteDeadline(p.allocation, deadline); err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	r.scheduleStop(p.allocation)
+}
+
+// scheduleStop stops the containers of an allocation at its stored deadline, if it has one.
+func (r *runs) scheduleStop(allocation string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.cancelStopLocked(allocation)
+	d, err := r.Dir.Deadline(allocation)
+	if err != nil {
+		r.Log.Warn("reading pod deadline failed", "allocation", allocation, "error", err)
+	}
+	if !d.Stop.IsZero() {
+		r.stops[allocation] = time.AfterFunc(time.Until(d.Stop), func() { r.Lifecycle.Stop(allocation, d.Kill) })
+	}
+}
+
+func (r *runs) cancelStopLocked(allocation string) {
+	if timer := r.stops[allocation]; timer != nil {
+		timer.Stop()
+		delete(r.stops, allocation)
+	}
+}

@@ -1,0 +1,77 @@
+package pods
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// The agent stops a pod at the end of its activeDeadlineSeconds, also while nomad-kubelet is down. The deadline is not
+// in the job, because users can shorten it while the pod runs.
+
+// deadlineOf returns the end of the pod's activeDeadlineSeconds, or zero if there is none.
+func deadlineOf(pod *corev1.Pod, s *corev1.PodStatus) time.Time {
+	if pod.Spec.ActiveDeadlineSeconds == nil || s.StartTime == nil {
+		return time.Time{}
+	}
+	return s.StartTime.Add(time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second)
+}
+
+// activeDeadline returns how long the pod may still be active, 0 if there is no limit. A pod that has ended before its
+// deadline does not expire.
+func (c *Controller) activeDeadline(p *pass, s *corev1.PodStatus) (left time.Duration, expired bool) {
+	deadline := deadlineOf(p.pod, s)
+	if deadline.IsZero() {
+		return 0, false
+	}
+	var stopping bool
+	c.withState(p.pod.UID, func(state *podState) { stopping = state.expired })
+	ended := p.alloc != nil && p.alloc.ClientTerminalStatus() || translate.Finished(p.pod, s)
+	if end := lastEnd(p.pod, s); ended && !stopping && !end.IsZero() {
+		return 0, !end.Before(deadline)
+	}
+	left = deadline.Sub(c.Clock.Now())
+	c.withState(p.pod.UID, func(state *podState) { state.expired = left <= 0 })
+	return max(left, 0), left <= 0
+}
+
+// lastEnd returns when the last container ended, except sidecars. It is zero if none has ended.
+func lastEnd(pod *corev1.Pod, s *corev1.PodStatus) (end time.Time) {
+	for _, st := range slices.Concat(s.InitContainerStatuses, s.ContainerStatuses) {
+		sidecar := slices.ContainsFunc(pod.Spec.InitContainers, func(ct corev1.Container) bool {
+			return ct.Name == st.Name && translate.Sidecar(&ct)
+		})
+		if t := st.State.Terminated; t != nil && !sidecar && t.FinishedAt.After(end) {
+			end = t.FinishedAt.Time
+		}
+	}
+	return end
+}
+
+// sendDeadline sends a new deadline to the agent. It returns when to retry after a failure.
+func (c *Controller) sendDeadline(ctx context.Context, p *pass, s *corev1.PodStatus) (retryAfter time.Duration) {
+	deadline := sentDeadline{filesTarget(p), deadlineOf(p.pod, s).UTC()}
+	var sent sentDeadline
+	c.withState(p.pod.UID, func(state *podState) { sent = state.deadline })
+	if deadline.at.IsZero() || deadline.alloc == "" || deadline == sent {
+		return 0
+	}
+	d := podruns.Deadline{Stop: deadline.at, Kill: deadline.at.Add(gracePeriod(p.pod))}
+	if err := c.Agents.SetDeadline(ctx, p.agentPod(), d); err != nil {
+		c.Log.Debug("sending pod deadline failed, retrying", "pod", p.pod.UID, "error", err)
+		return filesRetry
+	}
+	c.withState(p.pod.UID, func(state *podState) { state.deadline = deadline })
+	return 0
+}
+
+// sentDeadline is the deadline that an agent has for an allocation.
+type sentDeadline struct {
+	alloc string
+	at    time.Time
+}
