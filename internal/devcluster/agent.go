@@ -70,16 +70,25 @@ func (c *Cluster) agentConnected(ctx context.Context) error {
 
 // KillAgent sends SIGKILL to nomad-kubelet's agent. Nomad restarts it.
 func (c *Cluster) KillAgent() error {
-	program, err := c.find(agentProgram)
+	pid, err := c.AgentPID()
 	if err != nil {
 		return err
+	}
+	return syscall.Kill(pid, syscall.SIGKILL)
+}
+
+// AgentPID returns the process ID of nomad-kubelet's agent.
+func (c *Cluster) AgentPID() (found int, err error) {
+	program, err := c.find(agentProgram)
+	if err != nil {
+		return 0, err
 	}
 	err = fmt.Errorf("%s is not running", agentProgram)
 	eachProcess(func(pid int) {
 		cmdline, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 		if string(cmdline) == program+"\x00" && inCluster(pid, c.opts.Dir) {
-			err = syscall.Kill(pid, syscall.SIGKILL)
+			found, err = pid, nil
 		}
 	})
-	return err
+	return found, err
 }

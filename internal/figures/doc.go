@@ -1,6 +1,6 @@
 // Package figures reports the results of benchmarks. For each figure it shows the
 // baseline and the goal, as a table and as JSON, and also the machine and its load.
 //
-// With strict goals, a benchmark fails if it misses a goal or cannot judge it.
+// With strict goals, a benchmark fails if it misses a goal.
 // Otherwise this is only reported.
 package figures

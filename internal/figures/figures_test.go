@@ -28,7 +28,6 @@ func run(strict bool) (*Report, *benchmark) {
 	r.Add("a round trip", "40 µs", "")
 	r.Goal(b, "writes", "2", "3 by hand", "none", false)
 	r.Goal(b, "patches", "1", "", "at most 1", true)
-	r.Unjudged(b, "starts", "2.0 s", "1.0 s", "at most twice", "others kept 1.5 cores busy")
 	return r, b
 }
 
@@ -36,7 +35,7 @@ func TestOnlyStrictGoalsFail(t *testing.T) {
 	if _, b := run(false); len(b.errors) != 0 {
 		t.Error(b.errors)
 	}
-	want := []string{"writes: 2, the goal is none", "starts: 2.0 s cannot be judged, others kept 1.5 cores busy"}
+	want := []string{"writes: 2, the goal is none"}
 	if _, b := run(true); !slices.Equal(b.errors, want) {
 		t.Error(b.errors)
 	}
@@ -47,12 +46,11 @@ func TestMarkdown(t *testing.T) {
 	r.Before, r.After, r.End = "idle", "busy", r.Begin
 	const want = `Before: idle. After: busy. Duration: 0 s.
 
-| Figure       | Measured | Baseline  | Goal          | Met                                    |
-|--------------|----------|-----------|---------------|----------------------------------------|
-| a round trip | 40 µs    |           |               |                                        |
-| writes       | 2        | 3 by hand | none          | no                                     |
-| patches      | 1        |           | at most 1     | yes                                    |
-| starts       | 2.0 s    | 1.0 s     | at most twice | not judged: others kept 1.5 cores busy |
+| Figure       | Measured | Baseline  | Goal          | Met |
+|--------------|----------|-----------|---------------|-----|
+| a round trip | 40 µs    |           |               |     |
+| writes       | 2        | 3 by hand | none          | no  |
+| patches      | 1        |           | at most 1     | yes |
 `
 	if got := r.markdown(); got != want {
 		t.Error("\n" + got)

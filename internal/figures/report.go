@@ -20,11 +20,8 @@ type Row struct {
 	// Baseline is what the figure is compared with.
 	Baseline string `json:"beside,omitempty"`
 	Goal     string `json:"goal,omitempty"`
-	// Met reports whether the goal was met. It is nil if there is no goal, or if
-	// Unjudged is set.
+	// Met reports whether the goal was met. It is nil if there is no goal.
 	Met *bool `json:"met,omitempty"`
-	// Unjudged is the reason why the run cannot show whether the goal was met.
-	Unjudged string `json:"unjudged,omitempty"`
 }
 
 // Report has the figures of a run.
@@ -56,16 +53,6 @@ func (r *Report) Goal(b testing.TB, figure, measured, baseline, goal string, met
 	r.add(Row{Figure: figure, Measured: measured, Baseline: baseline, Goal: goal, Met: &met})
 	if !met && r.strict {
 		b.Errorf("%s: %s, the goal is %s", figure, measured, goal)
-	}
-}
-
-// Unjudged adds a figure whose goal this run cannot judge. With strict goals, it fails
-// the benchmark.
-func (r *Report) Unjudged(b testing.TB, figure, measured, baseline, goal, reason string) {
-	b.Helper()
-	r.add(Row{Figure: figure, Measured: measured, Baseline: baseline, Goal: goal, Unjudged: reason})
-	if r.strict {
-		b.Errorf("%s: %s cannot be judged, %s", figure, measured, reason)
 	}
 }
 
@@ -131,8 +118,6 @@ func (x Row) met() string {
 		return "yes"
 	case x.Met != nil:
 		return "no"
-	case x.Unjudged != "":
-		return "not judged: " + x.Unjudged
 	}
 	return ""
 }

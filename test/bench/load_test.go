@@ -129,9 +129,11 @@ func (tc *testCluster) create(ctx context.Context, ns string, n int,
 }
 
 // directJob returns the job that nomad-kubelet would register for a pod like p, with another ID and in directNamespace.
+// It is a job as users of Nomad run it: without the volumes of the pod, and without the runtime.
 func (tc *testCluster) directJob(p *corev1.Pod, services []corev1.Service) (*api.Job, error) {
 	p = p.DeepCopy()
 	p.UID = uuid.NewUUID()
+	p.Spec.Volumes, p.Spec.Containers[0].VolumeMounts = nil, nil
 	in := translate.Inputs{Cluster: directCluster, Node: tc.profile, Services: services}
 	in.Node.Namespace = directNamespace
 	result, err := translate.Job(p, in)
@@ -143,6 +145,7 @@ func (tc *testCluster) directJob(p *corev1.Pod, services []corev1.Service) (*api
 	}
 	for _, t := range result.Job.TaskGroups[0].Tasks {
 		t.LogConfig.Disabled = new(!*withLogs)
+		delete(t.Config, "runtime")
 	}
 	return result.Job, nil
 }

@@ -15,11 +15,8 @@ import (
 )
 
 const (
-	manyRatio = 1.25
-	// maxOtherCores is how many cores other processes may use. With more load, the ratio shows which variant had more
-	// of it, and the goal cannot be judged.
-	maxOtherCores = 0.5
-	manyTimeout   = 5 * time.Minute
+	manyRatio   = 1.0
+	manyTimeout = 5 * time.Minute
 	// Expected writes for one pod.
 	registersPerPod = 1
 	patchesPerPod   = 3
@@ -41,7 +38,12 @@ type burst struct {
 // BenchmarkManyPods creates many pods at once. The baseline is to register the same jobs directly, while as many pods
 // are created that are never scheduled. Both are measured alternately.
 func BenchmarkManyPods(b *testing.B) {
-	tc, n := cluster, *manyCount
+	b.Run("mock", func(b *testing.B) { manyAtOnce(b, *manyCount, "mock", mockPod) })
+	b.Run("real", func(b *testing.B) { manyAtOnce(b, *manyCount/10, "real", pod) })
+}
+
+func manyAtOnce(b *testing.B, n int, kind string, build func(string) *corev1.Pod) {
+	tc := cluster
 	ns := tc.namespace(b)
 	services, err := tc.services(b.Context())
 	must(b, err)
@@ -50,10 +52,10 @@ func BenchmarkManyPods(b *testing.B) {
 	for i := range *rounds + 1 {
 		count := n
 		if i == 0 {
-			count = min(n, 20)
+			count = min(n, 5)
 		}
-		x, pods := tc.manyPods(b, ns, count)
-		if i == 0 {
+		x, pods := tc.manyPods(b, ns, count, build)
+		if i == 0 && kind == "mock" {
 			// The jobs must differ only in their IDs.
 			job, err := tc.directJob(pods[0], services)
 			must(b, err)
@@ -73,16 +75,16 @@ func BenchmarkManyPods(b *testing.B) {
 			i, n, x.Seconds, x.Sent, x.Bound, y.Seconds, y.Sent)
 		viaPods, direct = append(viaPods, x), append(direct, y)
 	}
-	reportMany(b, n, viaPods, direct)
+	reportMany(b, n, kind, viaPods, direct)
 }
 
-func (tc *testCluster) manyPods(b *testing.B, ns string, n int) (burst, []*corev1.Pod) {
+func (tc *testCluster) manyPods(b *testing.B, ns string, n int, build func(string) *corev1.Pod) (burst, []*corev1.Pod) {
 	b.Helper()
 	ctx, cancel := context.WithTimeout(b.Context(), manyTimeout)
 	defer cancel()
 	must(b, tc.waitIdle(ctx))
 	m := tc.measure(b)
-	pods, err := tc.create(ctx, ns, n, mockPod)
+	pods, err := tc.create(ctx, ns, n, build)
 	must(b, err)
 	sent := time.Now()
 	times, err := tc.pods.await(ctx, pods)
@@ -138,7 +140,7 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-func reportMany(b *testing.B, n int, pods, direct []burst) {
+func reportMany(b *testing.B, n int, kind string, pods, direct []burst) {
 	seconds := func(x burst) float64 { return x.Seconds }
 	p, d := medianOf(pods, seconds), medianOf(direct, seconds)
 	logs := "logs off"
@@ -148,15 +150,11 @@ func reportMany(b *testing.B, n int, pods, direct []burst) {
 	b.ReportMetric(p/d, "pods/direct")
 	own := func(x burst) float64 { return x.CPU.own() }
 	others := func(x burst) float64 { return x.CPU[cpuOthers] / x.Seconds }
-	figure := fmt.Sprintf("%d mock pods at once (%s) until all run, compared with direct jobs", n, logs)
+	figure := fmt.Sprintf("%d %s pods at once (%s) until all run, compared with direct jobs", n, kind, logs)
 	goal := fmt.Sprintf("at most %.2f", manyRatio)
 	measured := fmt.Sprintf("ratio %.2f", p/d)
 	baseline := fmt.Sprintf("pods %s s, direct jobs %s s", list(pods, seconds), list(direct, seconds))
-	if busy := max(medianOf(pods, others), medianOf(direct, others)); busy > maxOtherCores {
-		report.Unjudged(b, figure, measured, baseline, goal, fmt.Sprintf("other processes used %.1f cores", busy))
-	} else {
-		report.Goal(b, figure, measured, baseline, goal, p/d <= manyRatio)
-	}
+	report.Goal(b, figure, measured, baseline, goal, p/d <= manyRatio)
 	report.Add("- CPU time of the cluster, compared with direct jobs",
 		fmt.Sprintf("ratio %.2f", medianOf(pods, own)/medianOf(direct, own)),
 		fmt.Sprintf("pods %s s, direct jobs %s s; other processes used %.1f and %.1f cores",

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
 )
 
@@ -48,4 +50,37 @@ func (tc *testCluster) resident(b *testing.B) (now, peak float64) {
 	now, peak, err = memory(pid)
 	must(b, err)
 	return now, peak
+}
+
+// BenchmarkAgent measures the memory and the CPU time of the agent with 100 containers. Each has a volume and a probe.
+func BenchmarkAgent(b *testing.B) {
+	const n, goalMB = 100, 50
+	tc := cluster
+	ns := tc.namespace(b)
+	ctx, cancel := context.WithTimeout(b.Context(), manyTimeout)
+	defer cancel()
+	pid, err := tc.AgentPID()
+	must(b, err)
+	empty, _, err := memory(pid)
+	must(b, err)
+	pods, err := tc.create(ctx, ns, n, func(name string) *corev1.Pod {
+		p := webPod(name)
+		p.Spec.Containers[0].ReadinessProbe.PeriodSeconds = 10
+		return p
+	})
+	must(b, err)
+	_, err = tc.pods.await(ctx, pods)
+	must(b, err)
+	before, err := processCPU(pid)
+	must(b, err)
+	time.Sleep(*settle)
+	after, err := processCPU(pid)
+	must(b, err)
+	full, _, err := memory(pid)
+	must(b, err)
+	const mbPerMiB = 1.048576
+	report.Goal(b, "agent: resident memory with 100 pods", fmt.Sprintf("%.0f MB", full*mbPerMiB),
+		fmt.Sprintf("without pods: %.0f MB", empty*mbPerMiB), fmt.Sprintf("below %d MB", goalMB), full*mbPerMiB < goalMB)
+	report.Add("- CPU, a probe every 10 s", fmt.Sprintf("%.1f %% of a core", 100*(after-before)/settle.Seconds()), "")
+	must(b, tc.removePods(b.Context(), ns))
 }

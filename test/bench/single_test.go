@@ -2,22 +2,20 @@ package bench
 
 import (
 	"context"
-	"fmt"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/figures"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// Goals for how much longer a pod takes than its job alone.
 const (
-	overheadMedian = 150 * time.Millisecond
-	overheadP95    = 400 * time.Millisecond
-	oneTimeout     = time.Minute
+	// oneRatio is the goal for the time of a pod, as a share of the time of a job on Nomad alone.
+	oneRatio   = 0.8
+	oneTimeout = time.Minute
 )
 
 // stages are the steps from the creation of a pod until it is ready.
@@ -29,9 +27,30 @@ var stages = []string{
 	"running event to Ready in the API server",
 }
 
-// BenchmarkOnePod measures the time from the creation of a pod until it is Ready. The baseline is the same job
-// registered directly. Both are measured alternately.
+// BenchmarkOnePod measures the time from the creation of a pod until it is Ready. The baseline is a plain docker
+// job with the same image and network, until Nomad reports it as running. Both are measured alternately.
 func BenchmarkOnePod(b *testing.B) {
+	b.Run("plain", func(b *testing.B) { onePods(b, "1 pod", pod) })
+	b.Run("web", func(b *testing.B) { onePods(b, "1 pod with a ConfigMap and an HTTP probe", webPod) })
+}
+
+// webPod returns a pod that serves the ConfigMap that every namespace has.
+func webPod(name string) *corev1.Pod {
+	p := pod(name)
+	p.Spec.Volumes = []corev1.Volume{{Name: "www", VolumeSource: corev1.VolumeSource{
+		ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: corev1.LocalObjectReference{Name: "kube-root-ca.crt"}},
+	}}}
+	c := &p.Spec.Containers[0]
+	c.Command[2] = "httpd -p 8080 -h /var/www; " + c.Command[2]
+	c.Ports = []corev1.ContainerPort{{ContainerPort: 8080}}
+	c.VolumeMounts = []corev1.VolumeMount{{Name: "www", MountPath: "/var/www"}}
+	c.ReadinessProbe = &corev1.Probe{PeriodSeconds: 1, ProbeHandler: corev1.ProbeHandler{
+		HTTPGet: &corev1.HTTPGetAction{Path: "/ca.crt", Port: intstr.FromInt32(8080)},
+	}}
+	return p
+}
+
+func onePods(b *testing.B, figure string, build func(string) *corev1.Pod) {
 	tc := cluster
 	ns := tc.namespace(b)
 	services, err := tc.services(b.Context())
@@ -40,58 +59,35 @@ func BenchmarkOnePod(b *testing.B) {
 	events.follow(b.Context(), tc.nomad, tc.profile.Namespace)
 
 	parts := make([][]time.Duration, len(stages))
-	var pods, directs, extra, outside []time.Duration
+	var pods, directs []time.Duration
 	// The first pair only warms up the container engine.
 	for i := range *pairs + 1 {
-		podTook, times, p := tc.onePod(b, ns, fmt.Sprintf("p%02d", i), events)
+		podTook, times, p := tc.onePod(b, ns, build(podName(i)), events)
 		directTook, directID := tc.oneDirect(b, p, services)
-		if i == 0 {
-			must(b, tc.sameShape(translate.JobID(tc.ClusterID(), p.UID), directID))
-		}
 		must(b, tc.removeDirect(b.Context(), []string{directID}))
 		must(b, tc.removePods(b.Context(), ns))
 		if i == 0 {
 			continue
 		}
-		pods, directs, extra = append(pods, podTook), append(directs, directTook), append(extra, podTook-directTook)
+		pods, directs = append(pods, podTook), append(directs, directTook)
 		for s, d := range times {
 			parts[s] = append(parts[s], d)
 		}
-		outside = append(outside, times[0]+times[1]+times[4])
 	}
-	b.ReportMetric(float64(figures.Median(extra).Milliseconds()), "ms-over-Nomad")
-	reportOnePod(b, pods, directs, extra, outside, parts)
-}
-
-// reportOnePod applies the median goal to the difference of the medians, and the p95 goal to the time that each pod
-// spent outside of Nomad. Nomad's own times vary, because it works in intervals of fractions of a second. In a p95 of
-// differences, this variance would hide that of nomad-kubelet.
-func reportOnePod(b *testing.B, pods, directs, extra, outside []time.Duration, parts [][]time.Duration) {
-	report.Add("1 pod, created to Ready", spread(pods), "same job on Nomad: "+spread(directs))
-	over := figures.Median(pods) - figures.Median(directs)
-	report.Goal(b, "- overhead over Nomad, median", ms(over), "median of paired differences "+ms(figures.Median(extra)),
-		"at most "+ms(overheadMedian), over <= overheadMedian)
-	p95 := figures.Quantile(outside, 0.95)
-	report.Goal(b, "- outside of Nomad, p95", ms(p95),
-		fmt.Sprintf("median %s; p95 of paired differences %s; difference of the p95s %s", ms(figures.Median(outside)),
-			ms(figures.Quantile(extra, 0.95)), ms(figures.Quantile(pods, 0.95)-figures.Quantile(directs, 0.95))),
-		"at most "+ms(overheadP95), p95 <= overheadP95)
+	reportTimes(b, figure+", created to Ready", "a plain job on Nomad", oneRatio, pods, directs)
 	for i, name := range stages {
 		report.Add("- "+name, spread(parts[i]), "")
-		report.Detail("onePod "+name+" [ms]", msList(parts[i]))
 	}
-	report.Detail("onePod pod [ms]", msList(pods))
-	report.Detail("onePod direct [ms]", msList(directs))
 }
 
-func (tc *testCluster) onePod(b *testing.B, ns, name string, events *jobWatch) (took time.Duration,
+func (tc *testCluster) onePod(b *testing.B, ns string, spec *corev1.Pod, events *jobWatch) (took time.Duration,
 	parts []time.Duration, p *corev1.Pod) {
 	b.Helper()
 	must(b, tc.waitIdle(b.Context()))
 	ctx, cancel := context.WithTimeout(b.Context(), oneTimeout)
 	defer cancel()
 	start := time.Now()
-	p, err := tc.kube.CoreV1().Pods(ns).Create(ctx, pod(name), metav1.CreateOptions{})
+	p, err := tc.kube.CoreV1().Pods(ns).Create(ctx, spec, metav1.CreateOptions{})
 	must(b, err)
 	all, err := tc.pods.await(ctx, []*corev1.Pod{p})
 	must(b, err)

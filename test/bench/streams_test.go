@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -50,6 +51,8 @@ type streamPod struct {
 	pod    *corev1.Pod
 	alloc  *api.Allocation
 	task   string
+	// agent is the allocation of the agent.
+	agent *api.Allocation
 }
 
 // startStreamPod runs a pod with one container until the benchmark ends. Requests to Nomad go through the proxy, like
@@ -89,6 +92,9 @@ func (tc *testCluster) startStreamPod(b *testing.B, ns, name, script string) *st
 	// proxy.
 	s.alloc = &api.Allocation{ID: allocs[0].ID, Namespace: tc.profile.Namespace,
 		NodeID: "00000000-0000-0000-0000-000000000000"}
+	allocs, _, err = tc.nomad.Jobs().Allocations(agentapi.Job, false, &api.QueryOptions{Namespace: agentapi.Namespace})
+	must(b, err)
+	s.agent = &api.Allocation{ID: allocs[0].ID, Namespace: agentapi.Namespace, NodeID: s.alloc.NodeID}
 	return s
 }
 
@@ -155,12 +161,15 @@ func (s *streamPod) podExec(ctx context.Context, argv []string, in io.Reader, ou
 	return ex.StreamWithContext(ctx, remotecommand.StreamOptions{Stdin: in, Stdout: out, Stderr: io.Discard})
 }
 
+// nomadExec runs the command in the task of the agent. That is the transport of all streams.
 func (s *streamPod) nomadExec(ctx context.Context, argv []string, in io.Reader, out io.Writer) error {
 	if in == nil {
 		in = bytes.NewReader(nil)
 	}
-	code, err := s.nomad.Allocations().Exec(ctx, s.alloc, s.task, false, argv, in, out, io.Discard, nil,
-		&api.QueryOptions{Namespace: s.alloc.Namespace})
+	argv = slices.Clone(argv)
+	argv[len(argv)-1] = strings.ReplaceAll(argv[len(argv)-1], "/marks/", string(s.marks)+"/")
+	code, err := s.nomad.Allocations().Exec(ctx, s.agent, agentapi.Task, false, argv, in, out, io.Discard, nil,
+		&api.QueryOptions{Namespace: agentapi.Namespace})
 	if err == nil && code != 0 {
 		err = fmt.Errorf("%q failed with exit code %d", argv, code)
 	}
