@@ -81,10 +81,12 @@ type HostAccess struct {
 	Privileged bool `json:"privileged,omitempty"`
 	// Capabilities are the Linux capabilities (without CAP_) that containers may add to Docker's default set.
 	Capabilities []string `json:"capabilities,omitempty"`
-	// HostNetwork, HostPID and HostIPC allow the client's namespaces.
+	// HostNetwork allows pods in the client's network namespace.
 	HostNetwork bool `json:"hostNetwork,omitempty"`
-	HostPID     bool `json:"hostPID,omitempty"`
-	HostIPC     bool `json:"hostIPC,omitempty"`
+	// HostPID allows pods in the client's process namespace.
+	HostPID bool `json:"hostPID,omitempty"`
+	// HostIPC allows pods in the client's IPC namespace.
+	HostIPC bool `json:"hostIPC,omitempty"`
 	// HostPorts allows containers to use ports of the client.
 	HostPorts bool `json:"hostPorts,omitempty"`
 	// Sysctls are the kernel parameters that pods may set in addition to Kubernetes' safe set.
@@ -105,7 +107,7 @@ type HostAccess struct {
 
 // Runtime defines what a RuntimeClass means on a virtual node. It is an entry of virtualNodes[].runtimes.
 type Runtime struct {
-	// Driver is the Nomad task driver, such as docker, qemu or mock_driver.
+	// Driver is the Nomad task driver: docker or qemu. Tests also use mock_driver.
 	Driver string `json:"driver"`
 	// Config is the operator's driver configuration. It overrides the keys that translation sets.
 	Config map[string]any `json:"config,omitempty"`

@@ -24,20 +24,23 @@ type Config struct {
 	Cluster string `json:"cluster,omitempty"`
 	// Kubeconfig is a path. Default: $KUBECONFIG, then the in-cluster service account.
 	Kubeconfig string `json:"kubeconfig,omitempty"`
-	Nomad      Nomad  `json:"nomad,omitempty"`
+	// Nomad configures the connection to Nomad.
+	Nomad Nomad `json:"nomad,omitempty"`
 	// LeaderElection allows several processes with the same configuration. One of them
 	// is active.
 	LeaderElection LeaderElection `json:"leaderElection,omitempty"`
-	Kubelet        Kubelet        `json:"kubelet,omitempty"`
+	// Kubelet configures the kubelet API, which serves logs, exec and metrics.
+	Kubelet Kubelet `json:"kubelet,omitempty"`
 	// VirtualNodes are the Nodes that this process registers, at least one.
 	VirtualNodes []VirtualNode `json:"virtualNodes"`
 	// LogLevel is one of trace, debug, info, warn, error.
 	LogLevel string `json:"logLevel,omitempty"`
 	// LogFormat is text or json.
-	LogFormat string  `json:"logFormat,omitempty"`
-	Volumes   Volumes `json:"volumes,omitempty"`
-	// OrphanGuard is how long many jobs without pods are kept. Many at the same time
-	// are a sign of an empty or restored API server.
+	LogFormat string `json:"logFormat,omitempty"`
+	// Volumes configures PersistentVolumes.
+	Volumes Volumes `json:"volumes,omitempty"`
+	// OrphanGuard is the time to wait before deleting jobs, if many jobs have no pod. This happens when the API
+	// server is empty or restored from a backup.
 	OrphanGuard metav1.Duration `json:"orphanGuard,omitempty"`
 }
 
@@ -58,17 +61,16 @@ type Kubelet struct {
 	NodeIP string `json:"nodeIP,omitempty"`
 	// Port is the port of the first virtual node. Each further node has the next one.
 	Port int `json:"port,omitempty"`
-	// TLSCertFile and TLSKeyFile are the serving certificate. Default: a self-signed
-	// one, created at start, as in the kubelet.
+	// TLSCertFile is the serving certificate. Default: a self-signed certificate.
 	TLSCertFile string `json:"tlsCertFile,omitempty"`
-	TLSKeyFile  string `json:"tlsKeyFile,omitempty"`
+	// TLSKeyFile is the key of the serving certificate.
+	TLSKeyFile string `json:"tlsKeyFile,omitempty"`
 	// ServerTLSBootstrap requests the serving certificates from the API server with
 	// CertificateSigningRequests (kubernetes.io/kubelet-serving), like the kubelet's
 	// setting with this name. Until the requests are approved, nomad-kubelet uses
 	// self-signed certificates.
 	ServerTLSBootstrap bool `json:"serverTLSBootstrap,omitempty"`
-	// CertDir is the directory for these certificates. Default: none, and each process
-	// requests new ones.
+	// CertDir is the directory for requested certificates. Default: none, and each process requests new ones.
 	CertDir string `json:"certDir,omitempty"`
 	// ClientCAFile is the CA of client certificates, such as the API server's. Default:
 	// the CA in the ConfigMap kube-system/extension-apiserver-authentication.
@@ -77,32 +79,40 @@ type Kubelet struct {
 
 // VirtualNode is a Node whose pods run in one Nomad node pool, region and namespace.
 type VirtualNode struct {
-	Name     string `json:"name"`
+	// Name is the name of the Node in Kubernetes.
+	Name string `json:"name"`
+	// NodePool is the Nomad node pool whose clients run the pods.
 	NodePool string `json:"nodePool,omitempty"`
 	// Datacenters limits the node to these datacenters of the pool. Default: all.
 	Datacenters []string `json:"datacenters,omitempty"`
-	Namespace   string   `json:"namespace,omitempty"`
+	// Namespace is the Nomad namespace of the pods' jobs.
+	Namespace string `json:"namespace,omitempty"`
 	// Network is bridge, host, or cni/NAME. cni/netbridge is the pod network of
 	// docs/networking.md.
 	Network translate.NetworkMode `json:"network,omitempty"`
-	Labels  map[string]string     `json:"labels,omitempty"`
-	// Taints replaces the default taint nomad-kubelet.io/provider=nomad:NoSchedule. If
-	// the list is empty, the node has no taints.
+	// Labels is a map of additional labels for the Node.
+	Labels map[string]string `json:"labels,omitempty"`
+	// Taints is the list of the taints of the Node. It can be empty. Default:
+	// nomad-kubelet.io/provider=nomad:NoSchedule.
 	Taints *[]corev1.Taint `json:"taints,omitempty"`
-	// PodsPerClient, multiplied by the number of clients, is the Node's pod capacity.
+	// PodsPerClient is the number of pods that each Nomad client adds to the Node's capacity.
 	PodsPerClient int `json:"podsPerClient,omitempty"`
 	// UnreachableAfter is how long Nomad can be unreachable before the Node becomes
 	// NotReady.
 	UnreachableAfter metav1.Duration `json:"unreachableAfter,omitempty"`
-	// MemoryOversubscription reports whether Nomad's scheduler supports memory_max.
-	// Default: Nomad's own setting, or false if the token cannot read it.
+	// MemoryOversubscription is true if pods reserve their memory request, and false if they reserve their limit.
+	// Default: Nomad's setting, or false if the token cannot read it.
 	MemoryOversubscription *bool `json:"memoryOversubscription,omitempty"`
 	// DefaultMemoryMB is the memory reserved for containers without a request and a
 	// limit, in MiB.
-	DefaultMemoryMB int                  `json:"defaultMemoryMB,omitempty"`
-	ClusterDNS      []string             `json:"clusterDNS,omitempty"`
-	ClusterDomain   string               `json:"clusterDomain,omitempty"`
-	HostAccess      translate.HostAccess `json:"hostAccess,omitempty"`
+	DefaultMemoryMB int `json:"defaultMemoryMB,omitempty"`
+	// ClusterDNS lists the name servers of pods. Default: those of the Nomad client.
+	ClusterDNS []string `json:"clusterDNS,omitempty"`
+	// ClusterDomain is the DNS domain of the cluster.
+	ClusterDomain string `json:"clusterDomain,omitempty"`
+	// HostAccess lists what pods may use on their Nomad client. By default, it allows nothing. The error of a
+	// rejected pod names the key that would allow the pod.
+	HostAccess translate.HostAccess `json:"hostAccess,omitempty"`
 	// Runtimes maps names of RuntimeClasses to Nomad drivers. It extends or replaces
 	// the built-in entries: "" is docker, "nomad-vm" is qemu.
 	Runtimes map[string]translate.Runtime `json:"runtimes,omitempty"`

@@ -1,68 +1,134 @@
 package config
 
 import (
+	"cmp"
+	"encoding/json"
+	"flag"
+	"go/ast"
+	"go/parser"
+	"go/token"
 	"os"
+	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
-
-	"k8s.io/apimachinery/pkg/api/equality"
-	"sigs.k8s.io/yaml"
 )
 
-// docs/configuration.md has all keys, with their defaults.
+var update = flag.Bool("update", false, "write docs/configuration.md")
+
+const referenceHead = `# Configuration
+
+<!-- Generated from the Go types. To update it, run: go test ./internal/config -update -->
+
+'nomad-kubelet run --config FILE' reads a YAML file. An unknown key is an error. Without a file, there is one virtual
+node, 'nomad', for the Nomad node pool 'default'.
+
+    nomad:
+      address: https://nomad.example.com:4646
+      tokenFile: /etc/nomad-kubelet/nomad/token
+    virtualNodes:
+    - name: nomad
+      nodePool: default
+      hostAccess: {hostPorts: true}
+`
+
+// docs/configuration.md is generated from the fields of [Config], their comments and their defaults.
 func TestDocumentation(t *testing.T) {
-	text, err := os.ReadFile("../../docs/configuration.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var block strings.Builder
-	for line := range strings.Lines(string(text)) {
-		if code, ok := strings.CutPrefix(line, "    "); ok {
-			block.WriteString(code)
-		}
-	}
-	documented, err := load(t, block.String())
-	if err != nil {
-		t.Fatal(err)
+	const file = "../../docs/configuration.md"
+	if _, err := load(t, referenceHead[strings.Index(referenceHead, "    nomad:"):]); err != nil {
+		t.Fatalf("the example: %v", err)
 	}
 	defaults, err := load(t, "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !equality.Semantic.DeepEqual(documented, defaults) {
-		t.Errorf("documented %+v\ndefaults %+v", documented, defaults)
+	r := reference{t: t, comments: fieldComments(t, "*.go", "../../translate/types.go")}
+	want := strings.ReplaceAll(referenceHead, "'", "`") + r.section("", reflect.ValueOf(*defaults))
+	if *update {
+		if err := os.WriteFile(file, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
 	}
-	var keys map[string]any
-	if err := yaml.Unmarshal([]byte(block.String()), &keys); err != nil {
-		t.Fatal(err)
+	if got, err := os.ReadFile(file); err != nil || string(got) != want {
+		t.Errorf("%s is out of date (error: %v): run go test ./internal/config -update", file, err)
 	}
-	missing(t, "", reflect.TypeFor[Config](), keys)
 }
 
-// missing reports the keys of a type that the documentation lacks.
-func missing(t *testing.T, path string, of reflect.Type, have any) {
-	t.Helper()
-	if of.Kind() == reflect.Slice {
-		list, _ := have.([]any)
-		if of = of.Elem(); of.Kind() != reflect.Struct || len(list) == 0 {
-			return
+// fieldComments returns the comments of struct fields, by TYPE.FIELD.
+func fieldComments(t *testing.T, patterns ...string) map[string]string {
+	comments := map[string]string{}
+	collect := func(n ast.Node) bool {
+		if spec, ok := n.(*ast.TypeSpec); ok {
+			if s, ok := spec.Type.(*ast.StructType); ok {
+				for _, f := range s.Fields.List {
+					for _, name := range f.Names {
+						comments[spec.Name.Name+"."+name.Name] = f.Doc.Text()
+					}
+				}
+			}
 		}
-		have = list[0]
+		return true
 	}
-	if of.Kind() != reflect.Struct || of.PkgPath() == "k8s.io/apimachinery/pkg/apis/meta/v1" {
-		return
-	}
-	keys, _ := have.(map[string]any)
-	for i := range of.NumField() {
-		name, _, _ := strings.Cut(of.Field(i).Tag.Get("json"), ",")
-		if name == "" {
-			continue
+	for _, pattern := range patterns {
+		files, _ := filepath.Glob(pattern) // the patterns are valid
+		for _, file := range files {
+			tree, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.ParseComments)
+			if err != nil {
+				t.Fatal(err)
+			}
+			ast.Inspect(tree, collect)
 		}
-		if _, ok := keys[name]; !ok {
-			t.Errorf("docs/configuration.md lacks %s%s", path, name)
-			continue
-		}
-		missing(t, path+name+".", of.Field(i).Type, keys[name])
 	}
+	return comments
+}
+
+type reference struct {
+	t        *testing.T
+	comments map[string]string
+}
+
+// section describes the keys of a struct, and then the structs in it.
+func (r reference) section(path string, v reflect.Value) string {
+	text, nested := "\n## "+cmp.Or(strings.TrimSuffix(path, "."), "Top level")+"\n\n", ""
+	for field, value := range v.Fields() {
+		key, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		comment, ok := strings.CutPrefix(r.comments[v.Type().Name()+"."+field.Name], field.Name+" ")
+		if !ok {
+			r.t.Errorf("%s.%s requires a comment that starts with its name", v.Type(), field.Name)
+		}
+		if inner, suffix := element(value); inner.Kind() == reflect.Struct &&
+			!strings.HasPrefix(inner.Type().PkgPath(), "k8s.io/") {
+			nested += r.section(path+key+suffix+".", inner)
+		} else if value.Kind() == reflect.Bool || !value.IsZero() && !strings.Contains(comment, "Default:") {
+			data, _ := json.Marshal(value.Interface()) // it was decoded from JSON
+			comment += " Default: `" + strings.Trim(string(data), `"`) + "`."
+		}
+		text += listItem("`" + key + "` " + comment)
+	}
+	return text + nested
+}
+
+// element returns an element of a list or map, or the target of a pointer, and the suffix for its path.
+func element(v reflect.Value) (_ reflect.Value, suffix string) {
+	switch {
+	case v.Kind() == reflect.Slice && v.Len() > 0:
+		return v.Index(0), "[]"
+	case v.Kind() == reflect.Map:
+		return reflect.Zero(v.Type().Elem()), ".NAME"
+	case v.Kind() == reflect.Pointer:
+		return reflect.Zero(v.Type().Elem()), ""
+	}
+	return v, ""
+}
+
+// listItem wraps a text at 120 characters.
+func listItem(text string) (out string) {
+	line := "-"
+	for word := range strings.FieldsSeq(text) {
+		if len(line)+1+len(word) > 120 {
+			out, line = out+line+"\n", " "
+		}
+		line += " " + word
+	}
+	return out + line + "\n"
 }

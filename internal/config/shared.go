@@ -59,22 +59,30 @@ func SetDefault[T comparable](field *T, value T) {
 // Nomad has the settings of the connection to Nomad. Defaults come from Nomad's
 // environment variables (NOMAD_ADDR, NOMAD_TOKEN, NOMAD_REGION, NOMAD_CACERT, ...).
 type Nomad struct {
+	// Address is the URL of Nomad's API. Default: $NOMAD_ADDR.
 	Address string `json:"address,omitempty"`
-	Region  string `json:"region,omitempty"`
-	// TokenFile contains the ACL token. The configuration never contains the token.
-	TokenFile     string `json:"tokenFile,omitempty"`
-	CAFile        string `json:"caFile,omitempty"`
-	CertFile      string `json:"certFile,omitempty"`
-	KeyFile       string `json:"keyFile,omitempty"`
+	// Region is the Nomad region. Default: $NOMAD_REGION, then the region of the server.
+	Region string `json:"region,omitempty"`
+	// TokenFile contains the ACL token. Default: the token in $NOMAD_TOKEN.
+	TokenFile string `json:"tokenFile,omitempty"`
+	// CAFile is the CA of Nomad's certificates. Default: $NOMAD_CACERT.
+	CAFile string `json:"caFile,omitempty"`
+	// CertFile is the client certificate for mTLS. Default: $NOMAD_CLIENT_CERT.
+	CertFile string `json:"certFile,omitempty"`
+	// KeyFile is the key of the client certificate. Default: $NOMAD_CLIENT_KEY.
+	KeyFile string `json:"keyFile,omitempty"`
+	// TLSServerName is the expected name in Nomad's certificate. Default: $NOMAD_TLS_SERVER_NAME.
 	TLSServerName string `json:"tlsServerName,omitempty"`
 }
 
 // LeaderElection has the settings of the Lease that the leader holds.
 type LeaderElection struct {
-	// Disabled is safe only if no other process has the same configuration.
-	Disabled  bool   `json:"disabled,omitempty"`
+	// Disabled turns the election off. This is safe only if no other process has the same configuration.
+	Disabled bool `json:"disabled,omitempty"`
+	// Namespace is the namespace of the Lease.
 	Namespace string `json:"namespace,omitempty"`
-	Name      string `json:"name,omitempty"`
+	// Name is the name of the Lease.
+	Name string `json:"name,omitempty"`
 	// LeaseDuration is how long the others wait for a leader that does not renew its
 	// Lease.
 	LeaseDuration metav1.Duration `json:"leaseDuration,omitempty"`

@@ -89,11 +89,7 @@ func (c *Cluster) show(ctx context.Context, args ...string) error {
 	}
 	c.printf("\n$ %s", strings.Join(args, " "))
 	cmd := exec.CommandContext(ctx, path, args[1:]...)
-	cmd.Env = append(cleanEnv(),
-		"KUBECONFIG="+c.KubeconfigFile(), "NOMAD_ADDR="+c.NomadAddress(), "NOMAD_CLI_SHOW_HINTS=false")
-	if token, err := os.ReadFile(c.ManagementTokenFile()); err == nil {
-		cmd.Env = append(cmd.Env, "NOMAD_TOKEN="+strings.TrimSpace(string(token)))
-	}
+	cmd.Env = c.userEnv()
 	cmd.Stdout, cmd.Stderr = c.opts.Out, c.opts.Out
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s: %w", strings.Join(args, " "), err)

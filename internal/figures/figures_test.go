@@ -46,11 +46,11 @@ func TestMarkdown(t *testing.T) {
 	r.Before, r.After, r.End = "idle", "busy", r.Begin
 	const want = `Before: idle. After: busy. Duration: 0 s.
 
-| Figure       | Measured | Baseline  | Goal          | Met |
-|--------------|----------|-----------|---------------|-----|
-| a round trip | 40 µs    |           |               |     |
-| writes       | 2        | 3 by hand | none          | no  |
-| patches      | 1        |           | at most 1     | yes |
+| Figure       | Measured | Baseline  | Goal      | Met |
+|--------------|----------|-----------|-----------|-----|
+| a round trip | 40 µs    |           |           |     |
+| writes       | 2        | 3 by hand | none      | no  |
+| patches      | 1        |           | at most 1 | yes |
 `
 	if got := r.markdown(); got != want {
 		t.Error("\n" + got)
@@ -72,7 +72,7 @@ func TestWrite(t *testing.T) {
 	if err := json.Unmarshal(data, &got); err != nil {
 		t.Fatal(err)
 	}
-	if len(got.Rows) != 4 || got.Rows[1].Met == nil || *got.Rows[1].Met || got.Rows[3].Met != nil ||
+	if len(got.Rows) != 3 || got.Rows[1].Met == nil || *got.Rows[1].Met || got.Rows[0].Met != nil ||
 		got.Details["raw [ms]"] == nil {
 		t.Errorf("%s", data)
 	}

@@ -140,3 +140,11 @@ func TestDeployedJobs(t *testing.T) {
 		}
 	}
 }
+
+// The commands of docs/get-started.md work.
+func TestGetStarted(t *testing.T) {
+	t.Parallel()
+	if err := cluster.RunPage(t.Context(), "../..", "docs/get-started.md"); err != nil {
+		t.Error(err)
+	}
+}
