@@ -8,9 +8,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
 
-// connectConsul returns a client for Consul. Consul's environment variables provide the
-// settings that c leaves empty. Create only one in each process, because Consul allows 200
-// connections from one address.
+// connectConsul returns a client for Consul. Consul's environment variables provide the settings that c leaves empty.
+// Create only one client in each process, because Consul allows 200 connections from one address.
 func connectConsul(c config.Consul) (*api.Client, error) {
 	cfg := api.DefaultConfig()
 	for _, s := range []struct {

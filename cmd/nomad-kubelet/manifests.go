@@ -189,7 +189,7 @@ func (m *manifests) addPod(kind string, pod *corev1.Pod) {
 		pod.Name = pod.GenerateName + "x"
 	}
 	if pod.UID == "" {
-		// Derived from the name, so that the same input always has the same job ID.
+		// Derive the UID from the name, so that the same input always has the same job ID.
 		h := fmt.Sprintf("%x", sha256.Sum256([]byte(kind+pod.Namespace+"/"+pod.Name)))
 		pod.UID = types.UID(h[:8] + "-" + h[8:12] + "-4" + h[13:16] + "-8" + h[17:20] + "-" + h[20:32])
 	}
@@ -261,7 +261,7 @@ func addKeys(to map[string]translate.Keys, meta metav1.ObjectMeta, keys []string
 	to[ns][meta.Name] = slices.Compact(keys)
 }
 
-// inputs returns in with the objects of the namespace.
+// inputs returns a copy of in that has the ConfigMaps and Secrets of the namespace, and all Services.
 func (m *manifests) inputs(in translate.Inputs, namespace string) translate.Inputs {
 	in.ConfigMaps, in.BinaryKeys, in.Secrets = m.configMaps[namespace], m.binary[namespace], m.secrets[namespace]
 	in.Services = slices.Clone(m.services)

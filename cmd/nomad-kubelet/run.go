@@ -125,8 +125,8 @@ func run(cmd *cobra.Command, f runFlags) error {
 	return p.Run(ctx)
 }
 
-// checkNomad returns an error if the token is wrong or Nomad is too old. If Nomad is
-// unreachable, it only logs that.
+// checkNomad returns an error if the token is wrong or Nomad is too old. If Nomad is unreachable,
+// checkNomad logs the error and returns nil.
 func checkNomad(ctx context.Context, nomad *api.Client, cfg *config.Config, log hclog.Logger) error {
 	for _, vn := range cfg.VirtualNodes {
 		_, _, err := nomad.Jobs().List(&api.QueryOptions{Namespace: vn.Namespace, PerPage: 1})
