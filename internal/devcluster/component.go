@@ -37,7 +37,7 @@ var components = []string{
 	OnPremNetbridge, OnPremKubeProxy, CoreDNS, Netbridge, KubeProxy, MetricsServer,
 }
 
-// programs has the programs of components whose names differ from their program.
+// programs maps the name of a component to the name of its program, if the two differ.
 var programs = map[string]string{OnPremNetbridge: "netbridge", OnPremKubeProxy: "kube-proxy"}
 
 // component is a process of the cluster.
@@ -114,7 +114,7 @@ func (c *Cluster) Start(ctx context.Context, name string) error {
 	})
 }
 
-// find searches a program in BinDir, in the directory of this program, and in PATH.
+// find looks for a program in BinDir, in the directory of this program, and in PATH.
 func (c *Cluster) find(name string) (string, error) {
 	dirs := []string{c.opts.BinDir}
 	if self, err := os.Executable(); err == nil {
@@ -148,8 +148,7 @@ func (c *Cluster) checkPrograms() error {
 	return errors.Join(errs...)
 }
 
-// lookPath searches a program in PATH and in the system directories. It returns ""
-// if there is none.
+// lookPath looks for a program in PATH and in the system directories. It returns "" if there is none.
 func lookPath(name string) string {
 	if path, err := exec.LookPath(name); err == nil {
 		return path

@@ -68,7 +68,6 @@ func (e *engine) hasImage(ctx context.Context, name string) bool {
 	return e.do(ctx, http.MethodGet, "/images/"+name+"/json", nil, nil) == nil
 }
 
-// pull pulls an image.
 func (e *engine) pull(ctx context.Context, name string) error {
 	repo, tag := splitImage(name)
 	q := url.Values{"fromImage": {repo}, "tag": {tag}}
@@ -92,7 +91,7 @@ func (e *engine) load(ctx context.Context, tar io.Reader) error {
 	return e.postImages(ctx, "/images/load?quiet=1", tar)
 }
 
-// postImages sends a request and reads its progress, which also contains errors.
+// postImages sends a request and reads the progress messages in the response. Docker reports errors in these messages.
 func (e *engine) postImages(ctx context.Context, path string, body io.Reader) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, e.base+path, body)
 	if err != nil {
@@ -166,8 +165,8 @@ func (c *Cluster) ownDockerHost() string {
 	return "unix://" + filepath.Join(c.opts.shortDir(), "run", "docker.sock")
 }
 
-// startDocker starts a Docker engine that only this cluster uses. It needs the runtime of
-// pods. Also, a Nomad client removes the containers of other Nomad clients on its engine.
+// startDocker starts a Docker engine that only this cluster uses. A shared engine would lack
+// nomad-kubelet-runtime. Also, Nomad clients that share an engine remove each other's containers.
 func (c *Cluster) startDocker(ctx context.Context) error {
 	c.dockerHost = c.ownDockerHost()
 	if err := c.save(); err != nil {

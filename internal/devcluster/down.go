@@ -87,8 +87,8 @@ func (c *Cluster) ownJobs(client *api.Client) ([]*api.JobListStub, error) {
 	}), nil
 }
 
-// stopJobs stops the pods' jobs, so that Nomad cleans up after them. If Nomad was killed,
-// it is started again first.
+// stopJobs stops the pods' jobs, so that Nomad cleans up after them. If Nomad was killed, stopJobs
+// restarts Nomad first.
 func (c *Cluster) stopJobs(ctx context.Context) error {
 	if c.ownNomad() && !c.nomadRunning() {
 		if !exists(filepath.Join(c.nomadDir(), "client")) || len(c.allocations()) == 0 {
@@ -151,8 +151,8 @@ func jobPurged(client *api.Client, j *api.JobListStub) bool {
 	return errors.As(err, &r) && r.StatusCode() == http.StatusNotFound
 }
 
-// removeVariables deletes the Nomad Variables of a job. The cluster's own Nomad does not
-// need it, because its data is deleted.
+// removeVariables deletes the Nomad Variables of a job. It skips the cluster's own Nomad, because
+// Down deletes that Nomad's data directory.
 func (c *Cluster) removeVariables(client *api.Client, j *api.JobListStub) {
 	if c.ownNomad() {
 		return
@@ -227,7 +227,7 @@ func (c *Cluster) clearFiles() error {
 				c.printf("  removed %s", file)
 			}
 		}
-		// Remove only removes empty directories. There can be other images.
+		// os.Remove deletes only empty directories, so other images stay.
 		os.Remove(VMImageDir)
 		os.Remove(filepath.Dir(VMImageDir))
 	}

@@ -69,7 +69,7 @@ func (c *Cluster) metricsServerCommand() (command, error) {
 		"--kubelet-preferred-address-types=InternalIP", "--kubelet-use-node-status-port",
 		// The certificates of virtual nodes are self-signed.
 		"--kubelet-insecure-tls",
-		// The shortest possible interval.
+		// metrics-server accepts no resolution below 10s.
 		"--metric-resolution=10s", "--kubelet-request-timeout=9s",
 	}}, nil
 }

@@ -25,8 +25,8 @@ func createBridge(ctx context.Context, name string, address netip.Prefix) error 
 	if hasDevice(name) {
 		return nil
 	}
-	// By default, a bridge uses the MAC address of one of its ports. When that pod ends,
-	// the address changes, and the ARP entries of the other pods are wrong.
+	// Set a fixed MAC address. By default, a bridge uses the MAC address of one of its ports. When the pod on
+	// that port ends, the address changes, and the ARP entries of the other pods become wrong.
 	sum := sha256.Sum256([]byte(name))
 	mac := net.HardwareAddr{0x02, sum[0], sum[1], sum[2], sum[3], sum[4]}
 	for _, args := range [][]string{

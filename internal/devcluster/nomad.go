@@ -122,7 +122,7 @@ func (c *Cluster) NomadClient() (*api.Client, error) {
 	return api.NewClient(cfg)
 }
 
-// agentCommand returns the command of an agent. Its configuration is that of
+// agentCommand returns the command of an agent. The configuration consists of the files in
 // deploy/nomad and the settings of this machine.
 func (c *Cluster) agentCommand(a agent) (command, error) {
 	path, err := c.find("nomad")
@@ -156,16 +156,15 @@ func (c *Cluster) agentCommand(a agent) (command, error) {
 	}
 	var env []string
 	if c.dockerHost != "" {
-		// A second plugin block would replace the one in client.hcl.
+		// Set Docker's address in the environment: a second plugin block would replace the block in client.hcl.
 		env = append(env, "DOCKER_HOST="+c.dockerHost)
 	}
 	return command{path: path, args: args, env: env}, nil
 }
 
-// createKeyring runs Nomad as a server without a client until it has its keyring. On
-// the first start of an agent with both, the server rejects the client, because it has
-// no keyring yet. The client retries only after 15 to 30 seconds. A separate server
-// always starts before the client.
+// createKeyring runs Nomad in server-only mode until the server has created its keyring. A server without a
+// keyring rejects clients, and a client retries only after 15 to 30 seconds. With [Options.SplitNomad], this
+// step is not needed, because the server is ready before the client starts.
 func (c *Cluster) createKeyring(ctx context.Context) error {
 	const seed = "nomad-seed"
 	if c.opts.SplitNomad {
@@ -294,9 +293,8 @@ func findCNI() string {
 	return ""
 }
 
-// agentReady returns a check that a server has its keyring, or that a client is ready.
-// It checks only the health of a client's agent if there is no token yet, on the first
-// start, or if the server is not running.
+// agentReady returns a check that a server has its keyring, or that a client is ready. If there is no token yet (on the
+// first start) or the server is not running, the check of a client only calls the health endpoint.
 func (c *Cluster) agentReady(a agent) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if err := httpOK(a.address() + "/v1/agent/health")(ctx); err != nil {
@@ -322,8 +320,7 @@ func (c *Cluster) keyringReady(ctx context.Context) error {
 	return err
 }
 
-// clientReady checks that a client is ready and, if the cluster has Docker, its driver
-// is healthy.
+// clientReady checks that a client is ready and, if the cluster has Docker, that the docker driver is healthy.
 func (c *Cluster) clientReady(ctx context.Context) error {
 	client, err := c.NomadClient()
 	if err != nil {

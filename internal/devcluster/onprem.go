@@ -19,8 +19,8 @@ import (
 // OnPremNode is the name of the real node; see [Options.OnPremNode].
 const OnPremNode = "on-prem"
 
-// onPremDir returns a path in the directory of containerd and the kubelet. It is short,
-// because they create sockets in subdirectories.
+// onPremDir returns a path in the directory of containerd and the kubelet. The path is short,
+// because both programs create sockets in subdirectories.
 func (c *Cluster) onPremDir(elem ...string) string {
 	return filepath.Join(append([]string{c.opts.shortDir(), "on-prem"}, elem...)...)
 }

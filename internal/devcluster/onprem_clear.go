@@ -27,7 +27,7 @@ func (c *Cluster) clearOnPremNode() error {
 			errs = append(errs, os.Remove(link))
 		}
 	}
-	// CNI's cached results of killed pods.
+	// Remove the results that CNI cached for killed pods.
 	results, _ := filepath.Glob("/var/lib/cni/results/" + c.onPremBridge() + "-*")
 	for _, result := range results {
 		errs = append(errs, os.Remove(result))

@@ -167,9 +167,9 @@ func (o *Options) complete() error {
 	return nil
 }
 
-// shortDir returns the directory for sockets and Nomad's allocations. The path of a
-// Unix socket can have only 107 characters, and paths in allocations are long. So
-// if the path of the state directory is long, these are in another directory.
+// shortDir returns the directory for sockets and Nomad's allocations. The path of a Unix socket can
+// have only 107 characters, and paths in allocations are long. So if the path of the state
+// directory is long, shortDir returns a directory in /var/lib.
 func (o *Options) shortDir() string {
 	if len(o.Dir) <= 32 {
 		return o.Dir

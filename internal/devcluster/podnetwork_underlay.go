@@ -28,7 +28,6 @@ func (c *Cluster) underlayAddress() netip.Addr { return c.underlay().Addr().Next
 
 func (c *Cluster) underlayDevice() string { return fmt.Sprintf("nkwire%d", c.opts.PortBase) }
 
-// ip runs the command ip.
 func ip(ctx context.Context, args ...string) error {
 	out, err := exec.CommandContext(ctx, lookPath("ip"), args...).CombinedOutput()
 	if err != nil {
@@ -99,7 +98,7 @@ func (c *Cluster) clearPodNetwork(ctx context.Context) error {
 	}
 	if c.opts.OnPremNode && hasDevice(c.underlayDevice()) {
 		for _, family := range []string{"ip", "ip6"} {
-			// The machine had no other kube-proxy (checkNoPodNetwork).
+			// The table belongs to this cluster: checkNoPodNetwork found no other kube-proxy at the start.
 			_ = exec.CommandContext(ctx, lookPath("nft"), "delete", "table", family, "kube-proxy").Run()
 		}
 		errs = append(errs, ip(ctx, "link", "delete", c.underlayDevice()))

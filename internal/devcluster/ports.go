@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// checkPorts returns an error if another program uses a port of the cluster. Otherwise,
-// only the log of a component would report it.
+// checkPorts returns an error if another program uses a port of the cluster. Without this check,
+// the conflict would appear only in the log of a component.
 func (c *Cluster) checkPorts(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

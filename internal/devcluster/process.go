@@ -64,7 +64,7 @@ func (c *Cluster) spawn(name string, cmd command) (*child, error) {
 	c.mu.Lock()
 	c.children[name] = ch
 	c.mu.Unlock()
-	// The environment is visible in /proc a moment after the start.
+	// Wait until the environment appears in /proc. Until then, Cluster.pid does not find the process.
 	for begin := time.Now(); !inCluster(ch.pid, c.opts.Dir) && alive(ch.pid) && time.Since(begin) < time.Second; {
 		time.Sleep(time.Millisecond)
 	}
@@ -172,7 +172,7 @@ func (c *Cluster) signal(ctx context.Context, name string, sig syscall.Signal, t
 	return nil
 }
 
-// waitExit waits for the end of a process. The process can be any, not only a child.
+// waitExit waits until a process exits. The process does not have to be a child of this program.
 func waitExit(ctx context.Context, pid int) error {
 	return poll(ctx, 20*time.Millisecond, func(context.Context) error {
 		if alive(pid) {

@@ -24,7 +24,7 @@ var vmModules = []string{
 	"crc16", "crc32c_generic", "libcrc32c", "mbcache", "jbd2", "ext4",
 }
 
-// vmVersion returns a hash of vmFiles. The VM is built again when it changes.
+// vmVersion returns a hash of vmFiles. The VM is built again when the hash changes.
 func vmVersion() string {
 	h := sha256.New()
 	for _, name := range slices.Sorted(maps.Keys(vmFiles)) {
@@ -180,8 +180,8 @@ func (a *cpio) add(name string, mode int, data []byte) {
 	a.pad()
 }
 
-// program adds a program and this machine's copies of its shared libraries. They are
-// installed, because qemu needs them, too.
+// program adds a program and this machine's copies of its shared libraries. The libraries exist on
+// this machine, because qemu needs them, too.
 func (a *cpio) program(name, path string) error {
 	data, err := os.ReadFile(path)
 	if err != nil {

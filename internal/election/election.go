@@ -61,12 +61,11 @@ func (e *Election) runWithoutLease(ctx context.Context, lead func(context.Contex
 // cancels lead's context, and tries to become the leader again. It returns nil when ctx
 // ends, or lead's error if a retry cannot fix it.
 //
-// The renew deadline and the retry period are in proportion to the lease duration, as in
-// client-go's defaults (15 s, 10 s, 2 s). If the leader fails, another process takes
-// over within the lease duration and one retry period. If it stops in the normal way,
-// another process takes over at the next retry.
+// The renew deadline and the retry period are in proportion to the lease duration, as in client-go's defaults
+// (15 s, 10 s, 2 s). If the leader fails, another process takes over within the lease duration and one retry
+// period. If the leader shuts down normally, another process takes over at the next retry.
 //
-// If the election is disabled, it calls lead at once.
+// If the election is disabled, Run calls lead at once.
 func (e *Election) Run(ctx context.Context, lead func(context.Context) error) error {
 	if e.Config.Disabled {
 		return e.runWithoutLease(ctx, lead)

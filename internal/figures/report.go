@@ -36,7 +36,7 @@ type Report struct {
 	strict bool
 }
 
-// New starts a run. If strict is set, a benchmark that misses a goal fails.
+// New starts a run. If strict is true, a benchmark that misses a goal fails.
 func New(strict bool) *Report {
 	return &Report{Begin: time.Now(), Before: machine(), Details: map[string]any{}, strict: strict}
 }
@@ -56,7 +56,7 @@ func (r *Report) Goal(b testing.TB, figure, measured, baseline, goal string, met
 	}
 }
 
-// add also prints the figure immediately, so that it is not lost if the run fails later.
+// add appends a figure and prints it immediately, so that the figure is not lost if the run fails later.
 func (r *Report) add(x Row) {
 	line := x.Figure + ": " + x.Measured
 	if x.Baseline != "" {

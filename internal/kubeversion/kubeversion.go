@@ -1,5 +1,4 @@
-// Package kubeversion returns the Kubernetes version of this program, which is that of its
-// k8s.io libraries.
+// Package kubeversion derives the Kubernetes version of this program from its k8s.io libraries.
 package kubeversion
 
 import (

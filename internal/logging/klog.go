@@ -5,7 +5,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// newLogr returns a logr.Logger, as klog needs it, that writes to l.
+// newLogr returns a logr.Logger for klog that writes to l.
 func newLogr(l hclog.Logger) logr.Logger { return logr.New(&sink{l: l}) }
 
 // maxVerbosity is the highest klog verbosity that is logged. From 8 on, client-go

@@ -34,8 +34,8 @@ func Named(name string, w io.Writer, level, format string) hclog.Logger {
 	return l
 }
 
-// vk implements Virtual Kubelet's logger interface. Its info lines are details here,
-// so they are logged as debug.
+// vk implements Virtual Kubelet's logger interface. It logs the library's info messages at the
+// debug level, because they are too detailed.
 type vk struct{ l hclog.Logger }
 
 var _ vklog.Logger = (*vk)(nil)

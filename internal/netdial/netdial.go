@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// Namespace is a network namespace. The nil Namespace is the one of this process.
+// Namespace is a network namespace. A nil *Namespace means the namespace of this process.
 type Namespace struct{ handle netns.NsHandle }
 
 // Open returns the namespace of a file such as /proc/PID/ns/net. The namespace exists until it is

@@ -51,8 +51,8 @@ func start(t testing.TB, name string, flags int) *NS {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		// Never unlocked, so that the thread ends with this goroutine. Its end also
-		// kills the children that were started with Pdeathsig.
+		// Never unlock the thread, so that it exits with this goroutine. The kernel then kills the
+		// child processes that were started with Pdeathsig.
 		runtime.LockOSThread()
 		ready <- n.enter(flags)
 		for f := range n.work {

@@ -19,8 +19,8 @@ const (
 	// defaultHeartbeatTimeout is how long a stream can be silent. Nomad sends a heartbeat
 	// every 30 s (command/agent/event_endpoint.go).
 	defaultHeartbeatTimeout = 75 * time.Second
-	// defaultListTimeout ends a list whose server has disappeared. The kernel's timeout
-	// is much longer.
+	// defaultListTimeout limits a list request, in case the server has disappeared. The kernel's
+	// TCP timeout is much longer.
 	defaultListTimeout = 2 * time.Minute
 	backoffMin         = 200 * time.Millisecond
 	backoffMax         = 5 * time.Second
@@ -154,8 +154,8 @@ func (f *Follower) once(ctx context.Context) error {
 		}
 		watchdog.Reset(timeout)
 		for _, e := range batch.Events {
-			// The stream starts at the closest index that Nomad still has. It may be
-			// older than the list.
+			// Skip events that the list already covers. The stream starts at the closest index that
+			// Nomad still has, which can be older than the list.
 			if e.Index > index || batch.Index > index {
 				f.Handle(e)
 			}

@@ -7,7 +7,7 @@
 //   - ok
 //   - warn: something that a pod may ask for will not work.
 //   - fail: pods are at risk, or will not start.
-//   - unknown: the check could not be made. Its remedy is a command that makes it.
+//   - unknown: the check could not run. The remedy is a command to check by hand.
 //
 // Each result except ok names the effect and the command or setting that fixes it.
 package report
