@@ -1,9 +1,7 @@
-// Package netbridge and those below it are the pod network that spans a
-// Kubernetes cluster and Nomad: one agent on every Nomad client and Kubernetes
-// node, with Consul as the record of who has which addresses. The kernel carries
-// the packets: what the agent sets up stays when it ends, when it is replaced,
-// and when Consul is away.
+// Package netbridge and its subpackages implement the pod network that spans a Kubernetes cluster and Nomad.
+// An agent runs on every Nomad client and Kubernetes node. Consul stores which node owns which addresses. The
+// kernel forwards the packets, so the network keeps working while the agent or Consul is down.
 //
-// It shares nothing with nomadprovider; the two meet in Nomad (an allocation's
-// network and address) and in Consul.
+// netbridge does not depend on nomadprovider. The two interact only through Nomad (an allocation's
+// network and address) and Consul.
 package netbridge

@@ -11,8 +11,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
 )
 
-// countInterval is the minimum time between two counts. Each count holds the lock of the address
-// store, which delays new pods.
+// countInterval is the minimum time between two counts of the used addresses. Each count holds the
+// lock of the address store, which delays new pods.
 const countInterval = 250 * time.Millisecond
 
 // watchStore makes the loop count the addresses whenever one is assigned, until ctx ends. Between

@@ -28,7 +28,7 @@ import (
 
 const (
 	// checkInterval is how often the agent checks everything without an event. This finds changes
-	// that cause no event, such as those of iptables-legacy.
+	// that cause no event, such as changes by iptables-legacy.
 	checkInterval = 10 * time.Second
 	// rulesInterval is the minimum time between two checks of the rules. kube-proxy can write rules
 	// many times a second, and each check starts several processes.
@@ -101,7 +101,7 @@ type Agent struct {
 }
 
 // Run runs the agent until ctx ends. It returns early if the machine lacks a requirement, or if the
-// node's ID turns out to be a different one. It leaves the device, routes and rules in place.
+// node's ID has changed. It leaves the device, routes and rules in place.
 func (a *Agent) Run(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -233,9 +233,8 @@ func (a *Agent) loop(ctx context.Context) {
 	}
 }
 
-// watchRules checks the rules periodically and when a program has written rules. It wakes the loop
-// only if the agent's own rules are wrong: the check is slow, and would delay new peers in the
-// loop.
+// watchRules checks the rules periodically and when a program has written rules. It wakes the loop only if the agent's
+// own rules are wrong. The check runs outside the loop, because it is slow and would delay the setup of new peers.
 func (a *Agent) watchRules(ctx context.Context) {
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
@@ -307,8 +306,8 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 	})
 	a.setProblem("cni", err)
 	if err == nil {
-		// Only after the file is written: the old file may contain blocks that now belong to
-		// another node.
+		// Resume address assignment only after the new file is written: the old file may contain
+		// blocks that now belong to another node.
 		a.fence("")
 	}
 	a.readiness.set(err == nil && a.fenced == "")
@@ -318,9 +317,9 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 	}
 }
 
-// fence stops the assignment of addresses if another node has claimed addresses of this one. An
-// empty reason allows it again. Running pods keep their addresses and stay reachable, because the
-// other nodes keep the record that they accepted first.
+// fence stops the assignment of addresses if another node has claimed addresses of this node. An
+// empty reason resumes the assignment. Running pods keep their addresses and stay reachable,
+// because the other nodes keep the record that they accepted first.
 func (a *Agent) fence(reason string) {
 	if a.store != nil {
 		a.setProblem("fence", a.store.Fence(reason))

@@ -21,8 +21,8 @@ const (
 	claimInterval = time.Minute
 	// retryInterval is the delay after a failure, and the minimum time between two claims.
 	retryInterval = 2 * time.Second
-	// republishDelay is how long the agent waits before it publishes a deleted record again. The
-	// other nodes must see that it was missing: only then do they accept it with a new key.
+	// republishDelay is how long the agent waits before it publishes a deleted record again. The other nodes
+	// must see that the record was missing. Otherwise they reject a new WireGuard key in the record.
 	republishDelay = time.Second
 	// claimTimeout is the timeout of one attempt.
 	claimTimeout = 15 * time.Second
@@ -110,7 +110,7 @@ func (a *Agent) claimOnce(ctx context.Context, own fabric.Node) (c claimResult) 
 }
 
 // heartbeat records that this node is alive. It only logs errors, because the controller waits for
-// a day before it removes a silent node.
+// a long time (a day by default) before it removes a silent node.
 func (a *Agent) heartbeat(ctx context.Context) {
 	if err := a.registry.Heartbeat(ctx, a.id, heartbeatInterval); err != nil {
 		a.Log.Warn("writing the node's heartbeat failed (requires write on seen/)", "error", err)

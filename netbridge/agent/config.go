@@ -50,7 +50,7 @@ type Node struct {
 	// Name is the name of the Kubernetes Node. The agent reads its UID and ranges from the API
 	// server. The default is the environment variable NODE_NAME.
 	Name string `json:"name,omitempty"`
-	// Endpoint is the address in the underlay. The default is that of the default route.
+	// Endpoint is the address in the underlay. The default is the source address of the default route.
 	Endpoint string `json:"endpoint,omitempty"`
 	// PodCIDRs are the pod ranges of a Kubernetes node. The default is spec.podCIDRs of the Node.
 	PodCIDRs []netip.Prefix `json:"podCIDRs,omitempty"`
@@ -61,7 +61,7 @@ type Node struct {
 // Watch configures how the agent watches the records of other nodes.
 type Watch struct {
 	// Parts is 1 or 16. With 16, a change transfers only a sixteenth of the records, but the agent
-	// has 16 blocking queries in Consul instead of one for each kind of node.
+	// runs 32 blocking queries in Consul (16 for each kind of node) instead of one.
 	Parts int `json:"parts,omitempty"`
 }
 
@@ -77,9 +77,8 @@ type CNI struct {
 // DNS configures the DNS server for pods on a Nomad client. The fabric's settings have the
 // cluster's domain.
 type DNS struct {
-	// Address is the address of the DNS server. Use the same on all clients, such as 169.254.20.53:
-	// a link-local address cannot conflict with other machines. If it is empty, the agent does not
-	// run a DNS server.
+	// Address is the address of the DNS server. Use the same address on all clients, such as 169.254.20.53: a
+	// link-local address cannot conflict with other machines. If it is empty, the agent does not run a DNS server.
 	Address netip.Addr `json:"address,omitzero"`
 	// ConsulDomain is the domain that the server at ConsulAddress answers.
 	ConsulDomain  string `json:"consulDomain,omitempty"`

@@ -22,9 +22,9 @@ import (
 // started with.
 var errNodeReplaced = errors.New("the Node was deleted and created again: restart the agent")
 
-// findNodeUID reads the UID of the Node from the API server. If the API server does not answer, it
-// returns the last known UID, so that the machine can join the network during an outage of the
-// cluster. If there is none, it waits.
+// findNodeUID reads the UID of the Node from the API server. If the read fails, findNodeUID returns
+// the last known UID, so that the machine can join the network during an outage of the cluster. If
+// no UID is known, it retries until ctx ends.
 func (a *Agent) findNodeUID(ctx context.Context, last fabric.ID) (string, error) {
 	logged := ""
 	for {
@@ -98,8 +98,8 @@ func (a *Agent) updateNodeCIDRs(n *corev1.Node) bool {
 	return was == nil || !slices.Equal(*was, ranges)
 }
 
-// announcedCIDRs returns the ranges that a Kubernetes node announces: those of the configuration or
-// of the Node object. Until the API server answers, it returns the last known ranges.
+// announcedCIDRs returns the ranges that a Kubernetes node announces. They come from the configuration or the
+// Node object. Until the API server answers, the node keeps its last known ranges.
 func (a *Agent) announcedCIDRs(own fabric.Node) ([]netip.Prefix, error) {
 	cidrs := a.nodeCIDRs.Load()
 	switch {

@@ -23,9 +23,9 @@ const idTimeout = 3 * time.Second
 // started with.
 var errClientReplaced = errors.New("the node ID of the Nomad client has changed: restart the agent")
 
-// findNomadID reads the client's node ID from the Nomad agent. After a boot, Nomad may start later
-// than this agent, or wait for the network that this agent sets up. Then it returns the last known
-// ID, and verifyNomadID checks it later. If there is none, it waits.
+// findNomadID reads the client's node ID from the Nomad agent. After a boot, Nomad may start later than this
+// agent, or wait for the network that this agent sets up. In that case, findNomadID returns the last known
+// ID, which verifyNomadID checks later. If no ID is known, findNomadID waits for Nomad.
 func (a *Agent) findNomadID(ctx context.Context, last fabric.ID) (string, error) {
 	if a.Nomad == nil {
 		return "", errors.New("node.id: required with nomad.disabled, set it to the node ID of the Nomad client")
@@ -95,7 +95,7 @@ func (a *Agent) verifyNomadID(ctx context.Context) error {
 }
 
 // collectAddresses periodically releases the addresses of allocations that no longer exist, until
-// ctx ends. If Nomad does not answer, it releases none.
+// ctx ends. It releases nothing while Nomad does not answer.
 func (a *Agent) collectAddresses(ctx context.Context) {
 	c := ipam.Collector{Store: a.store}
 	node := a.clientID()

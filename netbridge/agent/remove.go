@@ -61,8 +61,8 @@ func Remove(ctx context.Context, c *Config, nomad *nomadapi.Client) ([]string, e
 }
 
 // unsetReadyMeta deletes MetaKey from the client's metadata, and reports whether it was set. Nomad
-// keeps the metadata across restarts, and remembers the network until it restarts. So without this,
-// it would still place pods here, and they would fail.
+// keeps the metadata across restarts, and remembers the network until the client restarts. If the
+// key stayed, Nomad would still place pods here, and the pods would fail.
 func unsetReadyMeta(ctx context.Context, c *Config, nomad *nomadapi.Client) (bool, error) {
 	name := c.Node.ID
 	if name == "" {

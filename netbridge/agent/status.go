@@ -29,7 +29,7 @@ type Status struct {
 	// Consul is the error of the connection to Consul. It is empty if Consul answers.
 	Consul     string    `json:"consul,omitempty"`
 	ConsulSeen time.Time `json:"consulSeen,omitzero"`
-	// Incomplete is why the list of nodes is incomplete, so that no nodes are removed.
+	// Incomplete is the reason why the list of nodes is incomplete. While it is not empty, the agent removes no peers.
 	Incomplete string                    `json:"incomplete,omitempty"`
 	Peers      map[fabric.ID]fabric.Node `json:"peers"`
 	// Held are peers that are missing from Consul but kept for now.
@@ -130,7 +130,7 @@ func (a *Agent) serve(ctx context.Context) error {
 	if err := os.MkdirAll(filepath.Dir(a.Config.Socket), 0o755); err != nil {
 		return fmt.Errorf("socket: %w", err)
 	}
-	// Remove the socket of a previous agent. During an upgrade, it may still be running.
+	// Remove the socket that a previous agent left behind.
 	_ = os.Remove(a.Config.Socket)
 	if err := listen(ctx, "unix", a.Config.Socket, mux); err != nil {
 		return fmt.Errorf("socket: %w", err)

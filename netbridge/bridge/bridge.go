@@ -18,9 +18,9 @@ type Config struct {
 	Name string
 	// MTU is the MTU of the overlay, in bytes.
 	MTU int
-	// MAC is the hardware address of the bridge. A bridge without a configured address uses that of
-	// one of its ports, so its address changes when pods start or end. This includes a bridge that
-	// the CNI plugin created before the agent started, for example after a boot.
+	// MAC is the hardware address of the bridge. A bridge without a configured address uses the
+	// address of one of its ports, so its address changes when pods start or end. This includes a
+	// bridge that the CNI plugin created before the agent started, for example after a boot.
 	MAC net.HardwareAddr
 	// Blocks are the address ranges of the client.
 	Blocks []netip.Prefix
@@ -72,8 +72,8 @@ func Ensure(c Config) (bool, error) {
 
 func create(c Config) (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
-	// Ensure sets the MTU afterwards. If the bridge were created with one, it would follow the MTU
-	// of its ports, and be 1500 without ports (net/bridge/br_if.c, br_mtu_auto_adjust).
+	// Ensure sets the MTU afterwards. If the bridge were created with an MTU, it would follow the
+	// MTU of its ports, and be 1500 without ports (net/bridge/br_if.c, br_mtu_auto_adjust).
 	attrs.Name, attrs.HardwareAddr = c.Name, c.MAC
 	if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs}); err != nil {
 		return nil, fmt.Errorf("create bridge %s: %w", c.Name, err)

@@ -17,7 +17,7 @@ import (
 // Network is the name of the CNI network.
 const Network = "netbridge"
 
-// Config is what the file depends on.
+// Config has the settings for the CNI configuration file.
 type Config struct {
 	// Bridge is the name of the bridge device.
 	Bridge string
@@ -29,8 +29,8 @@ type Config struct {
 	Blocks []netip.Prefix
 	// DataDir is the directory of the address store.
 	DataDir string
-	// HostPorts also makes the ports of allocations available on the client's address. This adds
-	// iptables rules for each pod while Nomad holds its one lock for network setups.
+	// HostPorts also makes the ports of allocations available on the client's address. This slows down the
+	// start of pods: each pod needs iptables rules, and Nomad sets up only one pod's network at a time.
 	HostPorts bool
 }
 

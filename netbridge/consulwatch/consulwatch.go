@@ -25,11 +25,11 @@ const (
 )
 
 var (
-	// ErrPartial means that the ACL token may not read all of the answer.
+	// ErrPartial means that Consul omitted results that the ACL token has no permission to read.
 	ErrPartial = errors.New("the token may not read all of the answer")
 	// ErrNoLeader means that Consul has no leader, so the answer may be outdated.
 	ErrNoLeader = errors.New("consul has no leader")
-	// ErrRestart is returned by a query that wants to start again without an index, at once.
+	// ErrRestart is the error that a query returns to make [Run] repeat the query at once, without an index.
 	ErrRestart = errors.New("query restarted")
 )
 

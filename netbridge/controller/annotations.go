@@ -40,7 +40,7 @@ const Manager = "netbridge.nomad-kubelet.io"
 func annotationPath(name string) string { return "metadata.annotations[" + name + "]" }
 
 // isExported reports whether the Service must be in Consul. The Service's annotation has priority
-// over that of its Namespace. ns can be nil.
+// over the Namespace's annotation. ns can be nil.
 func isExported(svc *corev1.Service, ns *corev1.Namespace) (bool, error) {
 	value, explicit := svc.Annotations[AnnotationExport]
 	if !explicit && ns != nil {
@@ -148,8 +148,8 @@ func namespaceImports(ns *corev1.Namespace) (names []string, all bool) {
 	return slices.Compact(names), all
 }
 
-// validateServiceName returns an error if a Service cannot have the name of the service in Consul
-// (apimachinery, IsDNS1035Label).
+// validateServiceName returns an error if the name of a Consul service is not a valid name for a
+// Kubernetes Service (apimachinery, IsDNS1035Label).
 func validateServiceName(name string) error {
 	if errs := validation.IsDNS1035Label(name); len(errs) > 0 {
 		return fmt.Errorf("%s: %q is not a valid name for a Service: %s; "+

@@ -23,11 +23,11 @@ import (
 //
 // A node counts as removed if its agent has been silent for a long time, and Nomad or Kubernetes
 // confirms it. For Nomad, the client must be down or unknown, and have no running allocations. For
-// Kubernetes, no Node must have the UID. If there is any doubt, the collector waits. It does not
-// wait if another existing Node has the range of the removed Node.
+// Kubernetes, the Node with that UID must be gone. If there is any doubt, the collector waits. It
+// does not wait if another existing Node has the range of the removed Node.
 type collector struct {
 	registry *registry.Registry
-	// nomad may be nil. Then the records of Nomad clients stay.
+	// nomad may be nil. In that case, the collector never deletes the records of Nomad clients.
 	nomad *nomadapi.Client
 	// nodes must be synced.
 	nodes corelisters.NodeLister
@@ -81,7 +81,7 @@ func (c *collector) pass(ctx context.Context) error {
 	}
 	silent := map[string][]fabric.ID{}
 	for id, rec := range records {
-		// Agents without permission to write heartbeats have none, so their nodes are never silent.
+		// Skip nodes that never sent a heartbeat. Their agents might only lack the permission to write heartbeats.
 		if !rec.LastSeen.IsZero() && now.Sub(rec.LastSeen) > c.after {
 			silent[id.Kind()] = append(silent[id.Kind()], id)
 		}
@@ -177,7 +177,7 @@ func (c *collector) hasRunningAllocs(ctx context.Context, node string) (bool, er
 	}), nil
 }
 
-// removedNodes returns the silent Kubernetes nodes without a Node.
+// removedNodes returns the silent Kubernetes nodes whose Node object no longer exists.
 func (c *collector) removedNodes(silent []fabric.ID) ([]fabric.ID, error) {
 	if len(silent) == 0 {
 		return nil, nil
@@ -205,10 +205,10 @@ func (c *collector) nodeUIDs() (map[string]bool, error) {
 	return uids, nil
 }
 
-// replacedNodes returns the Kubernetes nodes without a Node whose range now belongs to an existing
-// Node with a newer heartbeat. This happens when a Node is deleted and created again, or when
-// kube-controller-manager assigns the range of a deleted Node to another one. These nodes need not
-// be silent for long: while the old record exists, all agents reject the new one.
+// replacedNodes returns the Kubernetes nodes that another node has replaced: the old Node object is gone, and
+// an existing Node with a newer heartbeat has its range. This happens when a Node is deleted and created
+// again, or when kube-controller-manager reassigns the range of a deleted Node. The collector does not wait
+// for these nodes to be silent, because all agents reject the new record while the old record exists.
 func (c *collector) replacedNodes(records map[fabric.ID]registry.Record) ([]fabric.ID, error) {
 	successors := map[fabric.ID][]fabric.ID{}
 	for id, rec := range records {

@@ -15,7 +15,7 @@ import (
 
 // Config is the configuration file of netbridge controller.
 type Config struct {
-	// Fabric is the name of the pod network. The agents must have the same.
+	// Fabric is the name of the pod network. The agents must use the same name.
 	Fabric     string               `json:"fabric,omitempty"`
 	Consul     config.Consul        `json:"consul,omitempty"`
 	Nomad      config.OptionalNomad `json:"nomad,omitempty"`
@@ -46,8 +46,8 @@ type Collect struct {
 // Export configures the export of Services to Consul.
 type Export struct {
 	Disabled bool `json:"disabled,omitempty"`
-	// Node is the node in Consul's catalog that has the instances. The default is k8s- and the
-	// fabric.
+	// Node is the node in Consul's catalog that has the instances. The default is "k8s-" followed
+	// by the name of the fabric.
 	Node string `json:"node,omitempty"`
 }
 
@@ -71,15 +71,15 @@ func (c *Config) Complete() {
 	config.SetDefault(&c.LogFormat, "text")
 }
 
-// Validate checks the configuration. Each error starts with the key.
+// Validate checks the configuration. Each error starts with the key of the wrong setting.
 func (c *Config) Validate() error {
 	var errs []error
 	invalid := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if strings.ContainsAny(c.Fabric, "/ ") {
 		invalid("fabric: %q must not contain slashes or spaces", c.Fabric)
 	}
-	// Package election uses fractions of it as the renew deadline and the retry period. A shorter
-	// duration leaves too little time for them.
+	// Package election uses fractions of the lease duration as the renew deadline and the retry
+	// period. A shorter duration leaves too little time for them.
 	if d := c.LeaderElection.LeaseDuration.Duration; d < 4*time.Second {
 		invalid("leaderElection.leaseDuration: %s must be at least 4s", d)
 	}

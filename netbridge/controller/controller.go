@@ -28,14 +28,14 @@ import (
 type Controller struct {
 	Config *Config
 	Consul *consulapi.Client
-	// Nomad may be nil. Then the records of Nomad clients stay.
+	// Nomad may be nil. In that case, the controller never deletes the records of Nomad clients.
 	Nomad   *nomadapi.Client
 	Kube    kubernetes.Interface
 	Version string
 	Log     hclog.Logger
 
 	metrics *metrics
-	// ready is true if another process is the leader, or if this one is and its caches are synced.
+	// ready is true if another process is the leader, or if this process is the leader and its caches are synced.
 	ready atomic.Bool
 }
 

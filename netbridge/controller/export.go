@@ -25,8 +25,8 @@ const consulTimeout = 5 * time.Second
 // instances are on a node in Consul's catalog that has no agent.
 //
 // The metadata of each instance names its fabric, cluster and Service. The exporter deregisters
-// only instances of its own fabric and cluster. If the Service exists, it deregisters them at once.
-// If the Service is missing, the guard decides.
+// only instances of its own fabric and cluster. If the Service exists, the exporter deregisters
+// obsolete instances at once. If the Service is missing, the guard decides when to deregister them.
 type exporter struct {
 	serviceSync
 	// node is the node in Consul's catalog that has the instances.
@@ -111,8 +111,8 @@ func (e *exporter) sync(ctx context.Context, registered map[string]*api.AgentSer
 	if err != nil {
 		return time.Time{}, err
 	}
-	// Deregister even if a registration fails, for example because the token may not write the
-	// name: another pod may have the address of an old instance by now.
+	// Deregister old instances even if a registration fails, for example because the token lacks a
+	// permission. Another pod may have the address of an old instance by now.
 	registerErr := e.register(ctx, wanted, registered)
 	next, deregisterErr := e.deregister(ctx, wanted, registered, existing)
 	return next, errors.Join(registerErr, deregisterErr)
@@ -185,7 +185,7 @@ func (e *exporter) register(ctx context.Context, wanted, registered map[string]*
 // deregister removes the instances that are not wanted. It returns when to check again.
 func (e *exporter) deregister(ctx context.Context, wanted, registered map[string]*api.AgentService,
 	existing map[string]bool) (time.Time, error) {
-	// By Service: all that have instances, and those of them that no longer exist.
+	// services has all Services with registered instances. missing is the subset that no longer exists in Kubernetes.
 	services, missing := map[string]bool{}, map[string]bool{}
 	for id, s := range registered {
 		svc := serviceOf(s.Meta)

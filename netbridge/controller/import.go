@@ -24,8 +24,8 @@ const intactRetryInterval = 2 * time.Second
 // services.
 //
 // If Consul knows the service, the endpoints follow its instances at once, even if none is healthy.
-// If the service is missing in Consul, the guard decides. While Consul is unreachable, empty or not
-// completely readable, the importer removes nothing.
+// If the service is missing in Consul, the guard decides when to remove the endpoints. While Consul
+// is unreachable, empty or not completely readable, the importer removes nothing.
 type importer struct {
 	serviceSync
 	kube kubernetes.Interface
@@ -34,7 +34,7 @@ type importer struct {
 	exported func() (map[string]bool, bool)
 	// checkIntact returns an error if Consul may have lost data.
 	checkIntact func(context.Context) error
-	// guard is for services that are missing in Consul.
+	// guard delays the removal of imports whose services are missing in Consul.
 	guard removal.Guard[string]
 
 	watches consulWatches
@@ -56,14 +56,14 @@ type importPass struct {
 	queries  map[consulQuery]bool
 	allNames bool
 	problems *problems
-	// imports are the Services that import, including those that the controller has created.
+	// imports are the Services that import from Consul, including the Services that the controller created.
 	imports []serviceImport
 	// wanted are the Services that Namespaces import. unwanted are those that the controller has
 	// created and that no Namespace imports any more.
 	wanted   []wantedService
 	unwanted []*corev1.Service
-	// used are the queries that endpoints or created Services depend on. missing are those of them
-	// that have no instances in Consul any more. Both have the names of the queries as keys.
+	// used are the queries that endpoints or created Services depend on. missing are the used queries that
+	// have no instances in Consul any more. Both have the names of the queries as keys.
 	used, missing map[string]bool
 	endpoints     int
 	errs          []error

@@ -65,7 +65,7 @@ func (i *importer) syncEndpoints(ctx context.Context, p *importPass, s serviceIm
 }
 
 // writeSlice creates the EndpointSlice, or updates it if it has a resource version. It ignores
-// conflicts, because the cached slice was outdated. The informer triggers another pass.
+// conflicts: a conflict means that the cache is outdated, and the informer triggers another pass.
 func (i *importer) writeSlice(ctx context.Context, s *discoveryv1.EndpointSlice) (err error) {
 	client := i.kube.DiscoveryV1().EndpointSlices(s.Namespace)
 	if s.ResourceVersion == "" {
@@ -142,7 +142,7 @@ func healthyAddresses(entries []*api.ServiceEntry) (map[int32][]netip.Addr, erro
 var errNoPort = errors.New("spec.ports: an imported Service needs a port, which leads to the port of each instance")
 
 // endpointSlices returns the EndpointSlices of a Service by name. An EndpointSlice has one port for
-// all its endpoints, so each port of the instances needs its own.
+// all its endpoints, so each port of the instances needs its own EndpointSlice.
 func endpointSlices(svc *corev1.Service, byPort map[int32][]netip.Addr) (map[string]*discoveryv1.EndpointSlice, error) {
 	port, err := consulPort(svc)
 	if err != nil {

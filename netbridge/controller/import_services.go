@@ -27,8 +27,8 @@ type wantedService struct {
 
 func (w wantedService) query() consulQuery { return consulQuery{service: w.name} }
 
-// isCreated reports whether the controller has created the Service for its Namespace. svc can be
-// nil.
+// isCreated reports whether the controller created svc because of a Namespace's [AnnotationImport].
+// It returns false if svc is nil.
 func isCreated(svc *corev1.Service) bool { return svc != nil && svc.Labels[LabelCreated] == Manager }
 
 // findNamespaceImports finds the Services that Namespaces import, and the created Services that
@@ -71,8 +71,8 @@ func (i *importer) findNamespaceImports(p *importPass) error {
 	return nil
 }
 
-// findAll finds the Services of a Namespace that imports all services in Consul. It skips Consul's
-// own service, those that this fabric exports, and those that the Namespace also names.
+// findAll finds the Services of a Namespace that imports all services in Consul. It skips Consul's own
+// service, the services that this fabric exports, and the services that the Namespace imports by name.
 func (i *importer) findAll(p *importPass, ns *corev1.Namespace, named []string, services map[string]*corev1.Service) {
 	names, ok := i.watches.serviceNames()
 	exported, known := i.exported()
@@ -160,7 +160,7 @@ func (i *importer) createService(ctx context.Context, w wantedService, entries [
 	return nil
 }
 
-// commonPort returns the port of the instances if all have the same, or else defaultPort.
+// commonPort returns the port that all instances share, or defaultPort if there is no such port.
 func commonPort(entries []*api.ServiceEntry) int32 {
 	port := entries[0].Service.Port
 	if port == 0 || slices.ContainsFunc(entries, func(e *api.ServiceEntry) bool { return e.Service.Port != port }) {

@@ -11,7 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/consulwatch"
 )
 
-// consulQuery selects instances of a service in Consul, all or those with a tag.
+// consulQuery selects the instances of a service in Consul. A non-empty tag selects only the instances with that tag.
 type consulQuery struct{ service, tag string }
 
 func (q consulQuery) String() string {

@@ -20,9 +20,9 @@ type metrics struct {
 	// exported counts instances in Consul, imported counts endpoints, and created counts Services
 	// that were created for Namespaces.
 	exported, imported, created prometheus.Gauge
-	// released is by kind of node.
+	// released has the label "kind", the kind of node.
 	released *prometheus.CounterVec
-	// These are by task.
+	// held, invalid and errors have the label "task".
 	held, invalid *prometheus.GaugeVec
 	errors        *prometheus.CounterVec
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// calicoPools is the ipset with all IPPools of Calico, also disabled ones
+// calicoPools is the ipset with all IPPools of Calico, including disabled ones
 // (felix/rules/rule_defs.go, IPSetIDNATOutgoingAllPools).
 const calicoPools = "cali40all-ipam-pools"
 
@@ -158,7 +158,7 @@ func checkPodAddresses(podCIDRs []netip.Prefix, h host) []report.Check {
 	return []report.Check{check}
 }
 
-// helmCilium changes single settings of Cilium.
+// helmCilium is the start of a command that changes individual settings of Cilium.
 const helmCilium = "helm upgrade cilium cilium/cilium -n kube-system --reuse-values"
 
 func checkFlannel(c cluster, s *fabric.Settings, podCIDRs []netip.Prefix) []report.Check {
@@ -179,7 +179,7 @@ func checkFlannel(c cluster, s *fabric.Settings, podCIDRs []netip.Prefix) []repo
 			Remedy: "set clusterCIDRs: [" + network.String() + "] (netbridge fabric set)",
 		})
 	}
-	// The address of the bridge with the prefix length of the subnet, such as 10.244.1.1/24.
+	// FLANNEL_SUBNET is the address of the bridge with the prefix length of the subnet, such as 10.244.1.1/24.
 	subnet, err := netip.ParsePrefix(c.flannel["FLANNEL_SUBNET"])
 	if err == nil && len(podCIDRs) > 0 && !slices.Contains(podCIDRs, subnet.Masked()) {
 		r.Add(report.Check{
@@ -197,9 +197,9 @@ func containedIn(p netip.Prefix, ranges []netip.Prefix) bool {
 	return slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Bits() <= p.Bits() && r.Contains(p.Addr()) })
 }
 
-// calicoPool creates a disabled pool for a range of the fabric. It keeps Calico from masquerading packets to
-// the range (projectcalico/calico, issue 7446), and its BIRD from announcing the kernel's routes to it. The
-// command is one line, so that it can be copied from the indented report.
+// calicoPool is a command that creates a disabled pool for a range of the fabric. The pool keeps Calico from
+// masquerading packets to the range (projectcalico/calico, issue 7446), and its BIRD from announcing the
+// kernel's routes to it. The command is one line, so that it can be copied from the indented report.
 const calicoPool = `echo '{"apiVersion":"crd.projectcalico.org/v1","kind":"IPPool",` +
 	`"metadata":{"name":"netbridge-%s"},` +
 	`"spec":{"cidr":"%s","disabled":true,"disableBGPExport":true,"natOutgoing":false,` +
@@ -246,8 +246,8 @@ func checkCilium(s *fabric.Settings) []report.Check {
 	if s != nil {
 		ranges = some([]netip.Prefix{s.BurstCIDR, s.HostCIDR})
 	}
-	// Cilium's VTEP feature is no alternative: its VNI is 2, it has one mask for all ranges, and its settings
-	// need the address and the MAC address of each client.
+	// The remedy does not suggest Cilium's VTEP feature: its VNI is 2, it has one mask for all
+	// ranges, and its settings need the address and the MAC address of each client.
 	return []report.Check{{
 		Where: atCluster, What: "plugin", Result: report.Warn,
 		Found: "Cilium, which is not tested with netbridge",

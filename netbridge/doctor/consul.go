@@ -28,7 +28,7 @@ type consul struct {
 	blocks    map[netip.Prefix]fabric.ID
 	hosts     map[netip.Addr]fabric.ID
 	ownersErr error
-	// deniedWrites are keys that the agent must write, but that the token may not write.
+	// deniedWrites are keys that the agent must write, but that the token has no permission to write.
 	deniedWrites []string
 	writeErr     error
 	// clients are the service IDs of the Nomad clients that use this Consul agent.
@@ -55,7 +55,7 @@ func (d *Doctor) inspectConsul(ctx context.Context, reg *registry.Registry, n no
 	if n.id != "" {
 		c.deniedWrites, c.writeErr = reg.DeniedWrites(ctx, n.id)
 	}
-	// If the token may not read services, Consul returns none.
+	// If the token has no permission to read services, Consul returns none.
 	if services, err := d.Consul.Agent().ServicesWithFilterOpts("", q); err == nil {
 		for id := range services {
 			if strings.HasPrefix(id, nomadClient) {
@@ -98,7 +98,7 @@ func checkConsul(c consul, n node) []report.Check {
 		r.OK(atConsul, "settings", fmt.Sprintf("fabric %q: burstCIDR %s, hostCIDR %s, clusterCIDRs %s, backend %s",
 			c.fabric, c.settings.BurstCIDR, c.settings.HostCIDR, some(c.settings.ClusterCIDRs), c.settings.Backend))
 	case denied(c.settingsErr):
-		// checkRights reports it.
+		// checkRights reports this error.
 	default:
 		r.Add(report.Check{
 			Where: atConsul, What: "settings", Result: report.Fail, Found: c.settingsErr.Error(),
@@ -177,6 +177,6 @@ func denied(err error) bool {
 	return errors.As(err, &s) && s.Code == 403
 }
 
-// filtered reports whether package registry found that Consul's answer lacks keys, because the token may not
-// read them.
+// filtered reports whether err means that Consul omitted keys that the token has no permission to
+// read. It matches the error text of package registry.
 func filtered(err error) bool { return err != nil && strings.Contains(err.Error(), "may not read") }

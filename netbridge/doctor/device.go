@@ -48,8 +48,8 @@ func checkDevice(s fabric.Settings, n node, name string, h host) report.Check {
 	return check
 }
 
-// checkBridge finds a bridge of another program: the agent removes all addresses that it does not know from
-// its bridge.
+// checkBridge checks that no other program uses the bridge. The agent would remove that program's
+// addresses from the bridge.
 func checkBridge(s fabric.Settings, c *agent.Config, h host) report.Check {
 	check := report.Check{Where: atMachine, What: "bridge " + c.CNI.Bridge, Result: report.OK, Found: "free"}
 	l, ok := h.link(c.CNI.Bridge)

@@ -61,11 +61,11 @@ type node struct {
 	endpoint netip.Addr
 	// last is the agent's saved state. It is nil if the agent never ran.
 	last *peers.State
-	// settings are from Consul or from the saved state. They are nil if both are missing.
+	// settings are from Consul or from the saved state. They are nil if neither source has settings.
 	settings *fabric.Settings
 }
 
-// Run makes all checks. If a check fails, it omits those that depend on it.
+// Run runs all checks. It skips checks that depend on a failed check.
 func (d *Doctor) Run(ctx context.Context) *report.Report {
 	r := &report.Report{}
 	n := node{kind: d.Config.Node.Kind}

@@ -70,7 +70,7 @@ func inspectMachine(device string, n node) machine {
 	return m
 }
 
-// inspectChains reads nftables. It also has the rules of iptables-nft and of kube-proxy.
+// inspectChains reads the nftables chains. They include the chains of iptables-nft and kube-proxy.
 func (m *machine) inspectChains() {
 	c, err := nftables.New()
 	if err != nil {
@@ -129,7 +129,7 @@ func testVXLAN() error {
 }
 
 // inspectReversePath finds peers whose packets a strict rp_filter drops. The kernel uses the higher
-// value of the two settings (Documentation/networking/ip-sysctl.rst).
+// of the device's value and the value in conf/all (Documentation/networking/ip-sysctl.rst).
 func (m *machine) inspectReversePath(n node) {
 	addrs, err := netlink.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil || !n.endpoint.IsValid() {
@@ -298,8 +298,8 @@ func checkReversePath(m machine) report.Check {
 	return c
 }
 
-// checkBridgeNF: if two pods are on the same bridge, the response goes directly through it. Without
-// br_netfilter, it bypasses the connection tracking that kube-proxy's rules need.
+// checkBridgeNF checks that br_netfilter is enabled. A response between two pods on the same bridge is not
+// routed. Without br_netfilter, the response bypasses the connection tracking that kube-proxy's rules need.
 func checkBridgeNF(value string) report.Check {
 	c := report.Check{Where: atMachine, What: "br_netfilter", Result: report.OK, Found: "on, as kube-proxy requires"}
 	if value != "1" {

@@ -37,7 +37,8 @@ func (d *Doctor) inspectNode(ctx context.Context) nodeObject {
 	return o
 }
 
-// checkNodeObject returns only a warning if the agent ran before: it then continues with its last identity.
+// checkNodeObject checks that the Node is readable and has a pod range. If the agent ran before, a
+// read error is only a warning, because the agent continues with its last ID.
 func checkNodeObject(o nodeObject, c *agent.Config, n node) []report.Check {
 	if !o.read {
 		return nil

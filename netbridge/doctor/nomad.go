@@ -31,7 +31,7 @@ type nomad struct {
 	hasNetwork bool
 	// meta is the node metadata "netbridge".
 	meta string
-	// metaErr is the error of a write of the metadata that changes nothing.
+	// metaErr is the error of an empty metadata update, which tests the token's permissions.
 	metaErr error
 	// conflist reports whether the agent has written the configuration of the network.
 	conflist bool
@@ -203,7 +203,8 @@ func checkNode(n nomad, running bool) []report.Check {
 	return r.Checks
 }
 
-// checkMeta checks the metadata that allows pods on this client. Without the network, it is never set.
+// checkMeta checks the metadata that allows pods on this client. The agent sets the metadata only
+// after Nomad has loaded the network.
 func checkMeta(n nomad, running bool) report.Check {
 	check := report.Check{Where: atNomad, What: "meta." + agent.MetaKey, Result: report.OK, Found: n.meta}
 	if n.meta == agent.MetaReady {

@@ -27,7 +27,7 @@ func udpPorts(file string) (map[int]bool, error) {
 	defer f.Close()
 	out := map[int]bool{}
 	for lines := bufio.NewScanner(f); lines.Scan(); {
-		// "  12: 00000000:2119 00000000:0000 07 ..."
+		// A line looks like " 12: 00000000:2119 00000000:0000 07 ..."
 		fields := strings.Fields(lines.Text())
 		if len(fields) < 2 {
 			continue

@@ -39,8 +39,8 @@ func (id ID) Validate() error {
 	return nil
 }
 
-// MAC returns the hardware address of the node's overlay device. It is a hash of the ID: a record
-// cannot claim the address of another node, and a device that is created again has the same one.
+// MAC returns the hardware address of the node's overlay device. It is a hash of the ID: a record cannot
+// claim the address of another node, and a device that is created again has the same address.
 func (id ID) MAC() net.HardwareAddr {
 	sum := sha256.Sum256([]byte(id))
 	return append(net.HardwareAddr{0x02}, sum[:5]...)
@@ -82,7 +82,7 @@ func (n Node) Equal(o Node) bool {
 const minMTU = 1280
 
 // ValidateNode returns an error if the record must not be accepted. It does not compare the record
-// with those of other nodes (see Accept).
+// with the records of other nodes (see Accept).
 func (s Settings) ValidateNode(id ID, n Node) error {
 	if err := id.Validate(); err != nil {
 		return err
@@ -177,8 +177,8 @@ func (s Settings) Accept(records, known map[ID]Node) (accepted map[ID]Node, reje
 	return accepted, rejected
 }
 
-// pinKeys replaces records whose WireGuard key has changed by the known ones, and returns an error
-// for each.
+// pinKeys keeps the known record of each node whose WireGuard key has changed. It returns the
+// resulting records, and an error for each such node.
 func (s Settings) pinKeys(records, known map[ID]Node) (map[ID]Node, map[ID]error) {
 	out, rejected := maps.Clone(records), map[ID]error{}
 	if s.Backend != BackendWireGuard {
@@ -214,7 +214,7 @@ type claim struct {
 
 // conflict returns an error if the record has the address, key or range of an accepted one. Two
 // nodes may have the same endpoint: a machine that was set up again has a new ID while its old
-// record still exists. It drops packets to the MAC address of its old ID.
+// record still exists. The machine drops packets to the MAC address of its old ID.
 func conflict(claims []claim, n Node) error {
 	for _, other := range claims {
 		if other.n.Host == n.Host {

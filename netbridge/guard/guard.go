@@ -77,8 +77,8 @@ type Changes struct {
 
 // Ensure updates the rules. It does not write a table that is already correct.
 //
-// If verify is false, Ensure assumes that nobody has changed the table since the last call. Then it
-// changes peers with one netlink message, while a check starts several processes.
+// If verify is false, Ensure assumes that nobody has changed the table since the last call. This is faster: a
+// change of peers needs one netlink transaction, but verification starts several processes.
 func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, error) {
 	var c Changes
 	tx := r.transaction(g.nft)
@@ -98,7 +98,7 @@ func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, erro
 		return c, err
 	}
 	if now == "" || now != g.Applied || input != g.Input {
-		// If the table is missing when the agent starts, the machine has rebooted.
+		// A table that is missing at the first Ensure (last is nil) is not a foreign change: the machine has rebooted.
 		c.Foreign = g.Applied != "" && now != g.Applied && (now != "" || last != nil)
 		if err := g.write(ctx, tx, input, r.peers()); err != nil {
 			return c, err
@@ -203,9 +203,9 @@ func listTable(ctx context.Context) (string, error) {
 	return "", fmt.Errorf("list nftables table %s: %w", Table, err)
 }
 
-// ensureForward adds accept rules to the FORWARD chain of iptables if it drops packets, as it does
-// with Docker. An accept rule in our own table does not help, because the packet also passes this
-// chain. br_netfilter, which Docker loads, sends even packets within the bridge through it.
+// ensureForward adds accept rules to the FORWARD chain of iptables if the chain drops packets, as it does
+// with Docker. An accept rule in our own table does not help, because the packet also passes this chain.
+// br_netfilter, which Docker loads, sends even packets within the bridge through the chain.
 func ensureForward(r Rules) (int, error) {
 	ipt, rules, err := missingForward(r)
 	for i, rule := range rules {

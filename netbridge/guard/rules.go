@@ -43,16 +43,15 @@ func braces[T fmt.Stringer](items []T) string {
 
 func (r Rules) overlay() []netip.Prefix { return append([]netip.Prefix{r.Burst, r.Host}, r.Cluster...) }
 
-// transaction replaces the whole table atomically, whether it exists or not. The peer set is still
-// empty.
+// transaction returns a transaction that creates or replaces the whole table atomically. It leaves the peer set empty.
 func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 	tx := nft.NewTransaction()
 	tx.Add(&knftables.Table{})
 	tx.Delete(&knftables.Table{})
 	tx.Add(&knftables.Table{})
 	tx.Add(&knftables.Set{Name: peerSet, Type: "ipv4_addr"})
-	// Chains without a hook have rules for few packets: the jump checks the common condition once,
-	// instead of in each rule.
+	// Rules that apply to few packets are in chains without a hook. The jump to such a chain checks
+	// the common condition once for all its rules.
 	add := func(c *knftables.Chain, rules []string) {
 		tx.Add(c)
 		for _, rule := range rules {
@@ -79,7 +78,7 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 }
 
 // serviceMark matches packets that kube-proxy marked for masquerading (its masqueradeBit is 14),
-// such as those of a pod that reaches itself through a Service.
+// such as packets from a pod that reaches itself through a Service.
 const serviceMark = "meta mark & 0x4000 == 0x4000"
 
 // nomasq returns the rules for source addresses:

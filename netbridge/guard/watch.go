@@ -10,8 +10,8 @@ import (
 )
 
 // Watch calls changed after any program, including this one, has written nftables rules. It returns
-// as soon as it listens, and continues in the background until ctx ends. It also sees the changes
-// of iptables, except those of iptables-legacy. Only a periodic check finds these.
+// as soon as it listens, and continues in the background until ctx ends. It also sees changes by
+// iptables-nft. Only a periodic check finds changes by iptables-legacy.
 func (g *Guard) Watch(ctx context.Context, changed func(what string)) error {
 	s, err := nl.Subscribe(unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES)
 	if err != nil {

@@ -9,11 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// setBridgeMAC sets the hardware address of the bridge to the one that the agent would set. This is
-// needed if the bridge plugin created the bridge before the agent started. It cannot wait for the
-// agent: the result of the plugin contains the address, and if Nomad's CHECK finds a different one
-// after a restart, Nomad recreates the network of the running pod (client/allocrunner,
-// network_hook.go). If there is no bridge or no address is configured, it does nothing.
+// setBridgeMAC sets the hardware address of the bridge to the one that the agent would set. This is needed if
+// the bridge plugin created the bridge before the agent started. The plugin cannot leave this to the agent,
+// because the CNI result contains the address. If Nomad's CHECK finds a different address after a restart,
+// Nomad recreates the network of the running pod (client/allocrunner, network_hook.go). If there is no bridge
+// or no address is configured, setBridgeMAC does nothing.
 func setBridgeMAC(bridge, mac string) error {
 	want, err := net.ParseMAC(mac)
 	if mac == "" || bridge == "" {

@@ -8,27 +8,28 @@ import (
 
 // Peer is another machine of the fabric.
 type Peer struct {
-	// Name is for messages.
+	// Name identifies the peer in logs and errors.
 	Name string
-	// Host is its address in the overlay.
+	// Host is the peer's address in the overlay.
 	Host netip.Addr
-	// Endpoint is its address in the underlay.
+	// Endpoint is the peer's address in the underlay.
 	Endpoint netip.Addr
-	// CIDRs are the ranges of its pods.
+	// CIDRs are the ranges of the peer's pods.
 	CIDRs []netip.Prefix
-	// MAC is the address of its overlay device, if the backend uses one.
+	// MAC is the address of the peer's overlay device, if the backend uses one.
 	MAC net.HardwareAddr
-	// Key is its public key in base64, if the backend encrypts.
+	// Key is the peer's public key in base64, if the backend encrypts.
 	Key string
-	// MTU is the MTU of its overlay device, in bytes.
+	// MTU is the MTU of the peer's overlay device, in bytes.
 	MTU int
 }
 
 // Goal is the desired state of the kernel.
 type Goal struct {
 	Peers []Peer
-	// Unreachable are ranges of the fabric. Packets to an address there that no peer has
-	// are rejected. Without this, they would leave unencapsulated by the default route.
+	// Unreachable are the ranges of the fabric that get an unreachable route. The kernel rejects
+	// packets to these ranges unless a more specific route exists. Otherwise the packets would
+	// leave unencapsulated by the default route.
 	Unreachable []netip.Prefix
 	// Prune removes peers and routes that are not in the goal.
 	Prune bool
@@ -40,8 +41,8 @@ type Changes struct {
 	Device  bool
 	Set     int
 	Removed int
-	// Repeat asks the caller to call Ensure again after it has allowed the new peers in
-	// the firewall. A response of a peer before that is lost.
+	// Repeat asks the caller to call Ensure again after it has allowed the new peers in the
+	// firewall. Until then, the firewall drops the responses of these peers.
 	Repeat bool
 }
 
@@ -55,8 +56,8 @@ type Backend interface {
 	Ensure(Goal) (Changes, error)
 	// Drift describes the changes that Ensure would make.
 	Drift(Goal) ([]string, error)
-	// Watch subscribes to changes that other programs make to the state of Ensure, and
-	// returns. It calls changed for each of them until ctx ends.
+	// Watch calls changed whenever another program changes what Ensure has set up. It returns after
+	// it has subscribed, and continues in the background until ctx ends.
 	Watch(ctx context.Context, changed func(what string)) error
 	// MTU returns the MTU for pods, in bytes.
 	MTU() int

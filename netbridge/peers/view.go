@@ -28,7 +28,7 @@ type View struct {
 // Result is the outcome of [View.Apply].
 type Result struct {
 	Peers map[fabric.ID]fabric.Node
-	// Prune means that routes to all other nodes must be removed.
+	// Prune reports whether the caller must remove the routes to nodes that are not in Peers.
 	Prune bool
 	// Refused has the reason for each rejected record.
 	Refused map[fabric.ID]error

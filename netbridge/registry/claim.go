@@ -60,7 +60,7 @@ type Request struct {
 // transaction. If nothing has changed, it writes nothing.
 //
 // It retries until ctx ends, except if another node owns what this node holds ([fabric.ErrOwned]),
-// if no block or address is free, or if the token may not write ([ErrDenied]).
+// if no block or address is free, or if the token has no write permission ([ErrDenied]).
 func (r *Registry) Claim(ctx context.Context, q Request) (fabric.Node, error) {
 	const minBackoff, maxBackoff = 10 * time.Millisecond, 2 * time.Second
 	backoff := minBackoff
@@ -189,8 +189,8 @@ func (r *Registry) node(ctx context.Context, id fabric.ID) (n *fabric.Node, inde
 }
 
 // pickBlocks returns the node's blocks, sorted, and the writes that claim the new ones. The node
-// keeps the blocks that it has, and gets the blocks that it holds. If it wants more, it gets unused
-// blocks first, and then those that were released first.
+// keeps the blocks that it owns in Consul, and claims the blocks that its pods use (q.Held). If the
+// node wants more, it gets unused blocks first, and then released blocks, oldest first.
 func (r *Registry) pickBlocks(q Request, blocks map[netip.Prefix]owner) ([]netip.Prefix, api.KVTxnOps, error) {
 	var own []netip.Prefix
 	var ops api.KVTxnOps
@@ -221,8 +221,8 @@ func (r *Registry) pickBlocks(q Request, blocks map[netip.Prefix]owner) ([]netip
 			take(p)
 		}
 	}
-	// Fewer blocks than wanted are no error: the node must publish its record for the pods that it
-	// has.
+	// Getting fewer blocks than requested is not an error: the node must still publish its record
+	// for its existing pods.
 	if len(own) == 0 {
 		return nil, nil, fmt.Errorf("burstCIDR %s has no free block: %d of %d are in use",
 			q.Settings.BurstCIDR, len(blocks), q.Settings.Blocks())
@@ -248,8 +248,8 @@ func freeBlocks(q Request, blocks map[netip.Prefix]owner) []netip.Prefix {
 	return append(unused, released...)
 }
 
-// pickHost returns the node's overlay address, and the write that claims it if it is new. It
-// prefers addresses like pickBlocks prefers blocks.
+// pickHost returns the node's overlay address, and the write that claims it if it is new. It uses
+// the same order of preference as pickBlocks.
 func (r *Registry) pickHost(q Request, hosts map[netip.Addr]owner) (netip.Addr, *api.KVTxnOp, error) {
 	for a, o := range hosts {
 		if o.Node == q.ID && o.State != Released && (!q.HeldHost.IsValid() || a == q.HeldHost) {
@@ -283,7 +283,7 @@ func (r *Registry) pickHost(q Request, hosts map[netip.Addr]owner) (netip.Addr, 
 	return take(slices.MinFunc(released, func(a, b netip.Addr) int { return hosts[a].Since.Compare(hosts[b].Since) }))
 }
 
-// setOwner returns the write of an owner. It fails if the key has changed since index.
+// setOwner returns an operation that writes the owner. The operation fails if the key has changed since index.
 func (r *Registry) setOwner(key string, o owner, index uint64) *api.KVTxnOp {
 	value, _ := json.Marshal(o) // cannot fail: only strings and a time
 	return &api.KVTxnOp{Verb: api.KVCAS, Key: r.prefix + key, Value: value, Index: index}

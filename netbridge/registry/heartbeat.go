@@ -10,8 +10,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// Heartbeat writes the current time below seen/, unless the last heartbeat of the node is newer
-// than interval. It is not part of the node's record, because all nodes watch the records.
+// Heartbeat writes the current time below seen/, unless the last heartbeat of the node is newer than
+// interval. The heartbeat is not part of the node's record, because all nodes watch the records.
 func (r *Registry) Heartbeat(ctx context.Context, id fabric.ID, interval time.Duration) error {
 	key := r.prefix + seenDir + string(id)
 	q, cancel := queryOptions(ctx)
@@ -26,7 +26,7 @@ func (r *Registry) Heartbeat(ctx context.Context, id fabric.ID, interval time.Du
 			return nil
 		}
 	}
-	// In nanoseconds, because Consul ignores a write that does not change the value.
+	// Include nanoseconds, because Consul ignores a write that does not change the value.
 	put := &api.KVPair{Key: key, Value: []byte(now.Format(time.RFC3339Nano))}
 	if _, err := r.client.KV().Put(put, (&api.WriteOptions{}).WithContext(q.Context())); err != nil {
 		return fmt.Errorf("write %s: %w", key, err)

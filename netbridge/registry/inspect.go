@@ -44,9 +44,9 @@ func (r *Registry) Owners(ctx context.Context) (map[netip.Prefix]fabric.ID, map[
 	return b, h, nil
 }
 
-// DeniedWrites returns the keys that the node's agent must write, but that the token may not write.
-// It writes nothing: it sends writes with an index that no key has, and Consul checks the
-// permissions first (agent/consul/txn_endpoint.go, preCheck).
+// DeniedWrites returns the keys that the node's agent must write, but that the token has no
+// permission to write. It writes nothing: it sends writes with an index that no key has, and Consul
+// checks the permissions first (agent/consul/txn_endpoint.go, preCheck).
 func (r *Registry) DeniedWrites(ctx context.Context, id fabric.ID) (denied []string, err error) {
 	// "-" stands for any block and any address.
 	keys := []string{nodesDir + string(id), blocksDir + "-", hostsDir + "-", seenDir + string(id)}

@@ -79,7 +79,8 @@ func (w *Watcher) merge(ctx context.Context, parts []part, known map[fabric.ID]f
 	return l
 }
 
-// mayMiss reports whether a known node is missing. Before the first complete list, any node may be.
+// mayMiss reports whether a known node is missing. It also returns true before the first complete
+// list, when known is nil.
 func mayMiss(nodes, known map[fabric.ID]fabric.Node) bool {
 	for id := range known {
 		if _, ok := nodes[id]; !ok {

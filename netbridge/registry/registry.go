@@ -165,8 +165,8 @@ func (r *Registry) readSentinel(ctx context.Context) (*api.KVPair, error) {
 
 func (r *Registry) errNoSentinel() error { return fmt.Errorf("%s%s is missing", r.prefix, sentinel) }
 
-// list reads all keys in a directory, and returns them by their names in it. It fails if the answer
-// may be incomplete.
+// list reads all keys in a directory, and returns them by their names relative to the directory. It
+// fails if the answer may be incomplete.
 func (r *Registry) list(ctx context.Context, dir string) (map[string]*api.KVPair, error) {
 	q, cancel := queryOptions(ctx)
 	defer cancel()
@@ -187,7 +187,7 @@ func (r *Registry) list(ctx context.Context, dir string) (map[string]*api.KVPair
 }
 
 var (
-	// ErrDenied means that the ACL token may not write a key.
+	// ErrDenied means that the ACL token has no permission to write a key.
 	ErrDenied = errors.New("permission denied")
 	// ErrConflict means that another process has written the same keys, and nothing was written.
 	ErrConflict = errors.New("another process made a change at the same time")

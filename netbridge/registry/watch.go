@@ -25,8 +25,7 @@ const (
 // List has the records that the nodes publish.
 type List struct {
 	Nodes map[fabric.ID]fabric.Node
-	// Incomplete is the reason why a node can exist although it is not in the list. It is nil if
-	// the list is complete.
+	// Incomplete is the reason why existing nodes might be missing from the list. It is nil if the list is complete.
 	Incomplete error
 	// Broken has the keys whose values are not valid records.
 	Broken map[string]error
@@ -93,8 +92,8 @@ func (w *Watcher) Run(ctx context.Context) {
 			if l.Incomplete == nil {
 				known = l.Nodes
 			} else {
-				// No query may return when the list becomes complete, for example when the sentinel
-				// is back.
+				// Check again later. The list can become complete without waking any query, for
+				// example when the sentinel is restored.
 				recheck = time.After(recheckInterval)
 			}
 			w.Handle(l)
@@ -113,9 +112,8 @@ func (w *Watcher) watch(ctx context.Context, prefix string, reconnected <-chan s
 			last = answer{}
 			return
 		}
-		// Compare the answers, not their indexes. When a whole tree is deleted, the index of a part
-		// of it does not change. And if a part is empty, its index is that of all keys
-		// (agent/consul/state/kvs.go, kvsListTxn).
+		// Compare the answers, not their indexes. When a whole tree is deleted, the index of a part of it does not
+		// change. And if a part is empty, its index is the index of all keys (agent/consul/state/kvs.go, kvsListTxn).
 		if !a.same(last) {
 			handle(a)
 		}
@@ -155,8 +153,8 @@ func (w *Watcher) ping(ctx context.Context, n int) []chan struct{} {
 	return reconnected
 }
 
-// query sends one blocking query. It gives up with [consulwatch.ErrRestart] when Consul was
-// unreachable in between.
+// query sends one blocking query. It returns [consulwatch.ErrRestart] if Consul becomes reachable
+// again after an outage.
 func (w *Watcher) query(q *api.QueryOptions, prefix string,
 	reconnected <-chan struct{}) (answer, *api.QueryMeta, error) {
 	ctx, cancel := context.WithCancelCause(q.Context())
@@ -220,7 +218,7 @@ func (w *Watcher) single(p part) List {
 	return l
 }
 
-// checkRecords marks the list as incomplete if the own record is missing or a record is broken.
+// checkRecords marks the list as incomplete if this node's record is missing or a record is broken.
 func (w *Watcher) checkRecords(l *List) {
 	_, own := l.Nodes[w.Self]
 	switch {

@@ -1,6 +1,6 @@
-// Package removal decides when to remove what is missing from a list, such as a list in Consul. If
-// few entries are missing, they can go at once. If many vanish together, or if the list may be
-// incomplete, the cause may be a store that lost its data. Then they must stay missing for a while.
+// Package removal decides when to remove entries that are missing from a list, such as a list in Consul. If few entries
+// are missing, the caller can remove them at once. If many vanish together, or if the list may be incomplete, the store
+// may have lost its data. In that case, the caller must wait until the entries have been missing for a while.
 package removal
 
 import (
@@ -18,14 +18,14 @@ type Guard[K cmp.Ordered] struct {
 	// [DefaultHold].
 	Hold time.Duration
 
-	// missingSince has the entries that are or were held.
+	// missingSince is the time at which each held entry was first missing. An entry stays in the
+	// map after its hold time ends, until it is no longer reported as missing or Forget is called.
 	missingSince map[K]time.Time
 	doubtUntil   time.Time
 }
 
-// Doubt holds every entry that turns out to be missing until the given time, even a single one. Use
-// it after a list that was incomplete or could not be read: a store that lost its data may get its
-// entries back one by one.
+// Doubt makes Check hold every entry that goes missing up to the given time, even a single entry. Call Doubt after a
+// list that was incomplete or could not be read: a store that lost its data may get its entries back one by one.
 func (g *Guard[K]) Doubt(until time.Time) {
 	if until.After(g.doubtUntil) {
 		g.doubtUntil = until
@@ -38,7 +38,7 @@ func (g *Guard[K]) Doubt(until time.Time) {
 //
 // If an entry comes back and vanishes again, its hold time starts again.
 func (g *Guard[K]) Check(now time.Time, missing []K, total int) (remove, hold []K, recheckAt time.Time) {
-	// More than half at once: this happens to stores, not to machines or services.
+	// If more than half of the entries vanish at once, the store has probably lost data.
 	suspicious := !now.After(g.doubtUntil) || len(missing) > 1 && 2*len(missing) > total
 	missingSince := map[K]time.Time{}
 	for _, k := range slices.Sorted(slices.Values(missing)) {
@@ -50,8 +50,7 @@ func (g *Guard[K]) Check(now time.Time, missing []K, total int) (remove, hold []
 			}
 			since = now
 		}
-		// Also kept for an entry to remove: if the removal fails, the next call does not hold it
-		// again.
+		// Keep the time even if the hold has ended. If the removal fails, the next call must not hold the entry again.
 		missingSince[k] = since
 		due := since.Add(cmp.Or(g.Hold, DefaultHold))
 		if !due.After(now) {

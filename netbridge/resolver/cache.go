@@ -60,7 +60,7 @@ func (c *cache) put(q question, m *dns.Msg) {
 	c.lru.Add(q, &cacheEntry{msg: m, stored: now, expires: now.Add(ttl(q, m))})
 }
 
-// delayRetry returns the stale answer without a new query for the next retryInterval.
+// delayRetry makes the resolver serve the stale answer for the next retryInterval, without a new query.
 func (c *cache) delayRetry(q question) {
 	if v, ok := c.lru.Get(q); ok {
 		v.(*cacheEntry).retryAt.Store(c.now().Add(retryInterval).UnixNano())
@@ -98,9 +98,8 @@ func isNegative(q question, m *dns.Msg) bool {
 	})
 }
 
-// get returns a copy of the cached answer with current TTLs; nil if there is none. stale means that
-// its TTL has expired. noRetry means that the last query failed a moment ago, so that the stale
-// answer must do.
+// get returns a copy of the cached answer with current TTLs; nil if there is none. stale means that its TTL has
+// expired. noRetry means that the last query failed a moment ago, so the caller must use the stale answer.
 func (c *cache) get(q question) (m *dns.Msg, stale, noRetry bool) {
 	v, ok := c.lru.Get(q)
 	if !ok {

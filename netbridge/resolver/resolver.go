@@ -57,8 +57,8 @@ func New(log hclog.Logger, count func(zone, source string)) *Resolver {
 // SetZones replaces the zones. For each query, the first zone that contains the name is used.
 func (r *Resolver) SetZones(zones []Zone) { r.zones.Store(&zones) }
 
-// Serve starts to listen on the address with UDP and TCP, and stops when ctx ends. The machine need
-// not have the address yet.
+// Serve starts to listen on the address with UDP and TCP, and stops when ctx ends. It works even if
+// the machine does not have the address yet.
 func (r *Resolver) Serve(ctx context.Context, address string) error {
 	lc := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
 		controlErr := c.Control(func(fd uintptr) {

@@ -17,8 +17,7 @@ import (
 // the kernel prefers them.
 const unreachableMetric = 4278198272
 
-// Dump reads the main table. Routes of netbridge on another device than link never match
-// a desired route.
+// Dump reads the main table. Routes of netbridge on a device other than link never match a desired route.
 func Dump(link netlink.Link) (Table, error) {
 	t := NewTable()
 	filter := &netlink.Route{Table: unix.RT_TABLE_MAIN}

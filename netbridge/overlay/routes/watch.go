@@ -86,8 +86,8 @@ func subscribe(ctx context.Context, changed func(string), sources []Source) (<-c
 	return ended, nil
 }
 
-// DeviceEvents reports that the device was removed or set down, or that it was changed so
-// that differs returns true.
+// DeviceEvents returns a [Source] that reports when the device is removed or set down. It also
+// reports each change for which differs returns true.
 func DeviceEvents(name string, differs func(*netlink.LinkAttrs) bool) Source {
 	return func(done <-chan struct{}, changed func(string)) (func(), error) {
 		links := make(chan netlink.LinkUpdate)

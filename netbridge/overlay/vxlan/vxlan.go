@@ -25,8 +25,7 @@ type Config struct {
 	VNI  int
 	// Port is the UDP port, the same on all machines.
 	Port int
-	// Endpoint is this machine's address in the underlay. The MTU depends on the device
-	// that has it.
+	// Endpoint is this machine's address in the underlay. The MTU depends on the device that has this address.
 	Endpoint netip.Addr
 	// Host is this machine's address in the overlay.
 	Host netip.Addr

@@ -37,7 +37,7 @@ func (b *Backend) neighbourEvents(done <-chan struct{}, changed func(string)) (f
 	}, nil
 }
 
-// isOwnDevice also returns true if the device no longer exists.
+// isOwnDevice reports whether index is the overlay device. It also returns true if the device no longer exists.
 func (b *Backend) isOwnDevice(index int) bool {
 	l, err := netlink.LinkByIndex(index)
 	return err != nil || l.Attrs().Name == b.cfg.Name

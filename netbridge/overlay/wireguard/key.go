@@ -40,7 +40,7 @@ func readKey(file string) (wgtypes.Key, error) {
 	return key, nil
 }
 
-// writeKey never replaces an existing file. A crash never leaves an incomplete file.
+// writeKey writes the key atomically. It never replaces an existing file.
 func writeKey(file string, key wgtypes.Key) error {
 	f, err := os.CreateTemp(filepath.Dir(file), ".key-*") // 0600
 	if err != nil {

@@ -16,12 +16,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 )
 
-// firstKeepalive is the keepalive of a peer until the first handshake. Its first packet starts the
-// handshake immediately. This matters if this device is new: the peer still uses its session with
-// the old device, and this device cannot decrypt its packets until the handshake.
+// firstKeepalive is the keepalive of a peer until the first handshake. The first keepalive packet starts the
+// handshake immediately. This matters if this device is new: the peer still uses its session with the old
+// device, and this device cannot decrypt the peer's packets until the handshake.
 //
-// A new peer gets the keepalive only at the next Ensure. By then the firewall allows its response.
-// If a response is lost, WireGuard retries only after five seconds.
+// A new peer gets the keepalive only at the next Ensure. By then the firewall allows the peer's
+// response. If a response is lost, WireGuard retries only after five seconds.
 const firstKeepalive = 25 * time.Second
 
 // peer is the current or the desired state of a peer.

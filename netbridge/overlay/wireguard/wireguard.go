@@ -28,8 +28,7 @@ type Config struct {
 	Key wgtypes.Key
 	// Port is the UDP port, the same on all machines.
 	Port int
-	// Endpoint is this machine's address in the underlay. The MTU depends on the device
-	// that has it.
+	// Endpoint is this machine's address in the underlay. The MTU depends on the device that has this address.
 	Endpoint netip.Addr
 	// Host is this machine's address in the overlay.
 	Host netip.Addr
@@ -74,8 +73,8 @@ func (b *Backend) Ensure(g overlay.Goal) (overlay.Changes, error) {
 	if err := b.ensureDevice(); err != nil {
 		return c, err
 	}
-	// A userspace process responds only after it has set up the device. So this call must
-	// come before the changes of the device.
+	// A userspace process responds only after it has set up the device. So this call must come
+	// before Ensure changes the device.
 	client, dev, err := b.openDevice()
 	if err != nil {
 		return c, err
@@ -155,7 +154,7 @@ func (b *Backend) Drift(g overlay.Goal) ([]string, error) {
 	return out, err
 }
 
-// ensureDevice creates a device of the kernel if there is no device.
+// ensureDevice creates a kernel WireGuard device, unless a kernel or userspace device exists.
 func (b *Backend) ensureDevice() error {
 	link, err := netlink.LinkByName(b.cfg.Name)
 	switch {
@@ -185,8 +184,8 @@ func (b *Backend) createDevice() error {
 	return nil
 }
 
-// openDevice reads the device. It creates a new client each time, because a client that is older
-// than the kernel module does not find the kernel's devices.
+// openDevice reads the device. It creates a new client each time, because a client that was created
+// before the kernel module was loaded does not find the kernel's devices.
 func (b *Backend) openDevice() (*wgctrl.Client, *wgtypes.Device, error) {
 	client, err := wgctrl.New()
 	if err != nil {
@@ -225,7 +224,8 @@ func (b *Backend) setKeyAndPort(client *wgctrl.Client, dev *wgtypes.Device) (boo
 	return newKey, nil
 }
 
-// configurePeers makes the changes. It returns their number, without changes of the keepalive.
+// configurePeers applies the changes and returns their number. It does not count changes that
+// affect only the keepalive.
 func (b *Backend) configurePeers(client *wgctrl.Client, changes []change) (int, error) {
 	if len(changes) == 0 {
 		return 0, nil
