@@ -30,8 +30,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// workers is the number of pods that are reconciled at the same time. Each uses at most one connection to
-// Nomad, which allows 100 per address (limits.http_max_conns_per_client). The agents need some of them, too.
+// workers is the number of pods that are reconciled at the same time. Each worker uses at most one connection to Nomad.
+// By default, Nomad allows 100 per address (limits.http_max_conns_per_client). Sessions to agents count, too.
 const workers = 32
 
 // Provider runs all virtual nodes of one process.

@@ -80,7 +80,7 @@ func job(id, namespace, client, pool, accelerator string) *api.Job {
 			DestPath:     new("local/boot.img"),
 			ChangeMode:   new("noop"),
 		}},
-		// The minimum of the driver (drivers/qemu/driver.go).
+		// The qemu driver requires at least 128 MiB (drivers/qemu/driver.go).
 		Resources:     &api.Resources{CPU: new(100), MemoryMB: new(128)},
 		LogConfig:     &api.LogConfig{Disabled: new(true), MaxFiles: new(1), MaxFileSizeMB: new(1)},
 		RestartPolicy: never,

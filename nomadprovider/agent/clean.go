@@ -46,8 +46,8 @@ func (a *Agent) clean(ctx context.Context) error {
 	}
 }
 
-// cleanFiles deletes the files of allocations that were removed while the agent did not run. Other Nomad clients on
-// this machine use the same directory, so it ignores their allocations.
+// cleanFiles deletes the files of allocations that were removed while the agent was down. It ignores the allocations of
+// other Nomad clients on this machine, which use the same directory.
 func (a *Agent) cleanFiles() {
 	entries, err := os.ReadDir(podfiles.Root)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

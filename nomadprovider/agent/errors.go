@@ -28,12 +28,12 @@ func (a *Agent) serveErrors(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, waitingMessage.ReplaceAllString(text, "")) // fails if the client has disconnected
 }
 
-// waitingMessage matches the message of qemu while it waits for its start; see vmspec.Start.
+// waitingMessage matches the line that qemu prints while it waits for the agent; see vmspec.Start.
 var waitingMessage = regexp.MustCompile(`(?m)^.*QEMU waiting for connection on: .*\n`)
 
 // latestLog returns the latest of Nomad's numbered log files.
 func latestLog(prefix string) string {
-	files, _ := filepath.Glob(prefix + "*") // task names contain no special characters of patterns
+	files, _ := filepath.Glob(prefix + "*") // task names contain no glob characters
 	if len(files) == 0 {
 		return prefix + "0"
 	}

@@ -30,13 +30,13 @@ const (
 type streams struct {
 	in          io.Reader
 	out, errOut io.Writer
-	// tty is set for a process with a terminal. Such a process has a single output stream.
+	// tty is true for a process with a terminal. Such a process has a single output stream.
 	tty   bool
 	sizes <-chan remotecommand.TerminalSize
 }
 
 // copy copies the streams from and to the Docker engine until the output ends. It closes the engine's input at the end
-// of the input only if endInput is set.
+// of the input only if endInput is true.
 func (s *streams) copy(ctx context.Context, engine client.HijackedResponse, endInput bool) error {
 	defer engine.Close()
 	defer context.AfterFunc(ctx, engine.Close)()
@@ -63,8 +63,8 @@ func orDiscard(w io.Writer) io.Writer {
 	return w
 }
 
-// resize forwards size changes of the client's terminal until ctx ends. It retries, because the process may not have
-// started yet.
+// resize forwards size changes of the client's terminal until ctx ends. It retries, because the process might still be
+// starting.
 func (s *streams) resize(ctx context.Context, set func(client.ContainerResizeOptions) error) {
 	for {
 		select {
@@ -97,8 +97,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// exec runs a command in a container or a VM and returns its exit code. If ctx ends earlier, it sends the signal to the
-// command and does not wait for its end.
+// exec runs a command in a container or a VM and returns the exit code. If ctx ends first, exec returns at once. A
+// command in a container then gets the signal.
 func (a *Agent) exec(
 	ctx context.Context, container string, argv []string, s streams, signal syscall.Signal,
 ) (code int, err error) {
@@ -168,8 +168,8 @@ func (a *Agent) pid(ctx context.Context, command string) int {
 	return 0
 }
 
-// readRequest decodes the body of a request. It reads the complete body, because only then net/http detects that the
-// client has disconnected, and cancels the request's context.
+// readRequest decodes the body of a request. It reads the whole body. Otherwise net/http would not cancel the request's
+// context when the client disconnects.
 func readRequest(r *http.Request, into any) error {
 	data, err := io.ReadAll(r.Body)
 	if err == nil {

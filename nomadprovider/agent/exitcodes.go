@@ -12,14 +12,14 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
-// exitCodeTimeout is how long a container waits for the exit code of its last run. Docker may no longer have it.
+// exitCodeTimeout is how long a restart waits for the exit code of the last run. Docker might have lost the code.
 const exitCodeTimeout = 10 * time.Second
 
 // sigterm is the signal with which Nomad stops containers, as in Docker's events.
 const sigterm = "15"
 
-// followDocker gets exit codes from Docker's events until ctx ends. Docker stores its latest events, so it also sends
-// those since the given time.
+// followDocker gets exit codes from Docker's events until ctx ends. Docker first replays its stored events, starting at
+// the given time.
 func (r *runs) followDocker(ctx context.Context, since time.Time) {
 	filters := make(client.Filters).Add("type", string(events.ContainerEventType)).
 		Add("event", string(events.ActionDie), string(events.ActionKill))

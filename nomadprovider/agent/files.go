@@ -95,8 +95,8 @@ func setOwner(path string, mode uint32, gid int) error {
 	return os.Chmod(path, m)
 }
 
-// The layout is that of the kubelet's atomic volumes (pkg/volume/util/atomic_writer.go). Each version has a directory.
-// The symbolic link ..data points to the current version. Each visible name is a symbolic link through ..data.
+// Volumes have the same layout as in the kubelet (pkg/volume/util/atomic_writer.go). Each version has a directory. The
+// symbolic link ..data points to the current version. Each visible name is a symbolic link through ..data.
 const (
 	dataLink     = "..data"
 	nextLink     = "..data_tmp"

@@ -81,7 +81,7 @@ func (a *Agent) write(ctx context.Context, p pod, list io.Reader) error {
 	return os.Rename(next, dir)
 }
 
-// writeTo writes the files to a directory: the pod's directory, or a new one that will be renamed to it.
+// writeTo writes the files to dir. dir is the pod's directory, or a temporary directory that the caller renames.
 func (a *Agent) writeTo(ctx context.Context, p pod, dir string, list io.Reader) error {
 	var own *podVM
 	w := &writer{
@@ -132,7 +132,7 @@ func (a *Agent) networkOf(r *http.Request) (*netdial.Namespace, error) {
 const namespaces = "/var/run/netns"
 
 // network returns the network namespace of a pod, or nil for a pod in the client's network. Probes and port forwarding
-// use it, so that pod authors cannot reach services that listen only for the client itself.
+// connect from this namespace, so that pod authors cannot reach the client's local services.
 func (a *Agent) network(ctx context.Context, p pod) (*netdial.Namespace, error) {
 	if p.host {
 		return nil, nil
@@ -141,7 +141,7 @@ func (a *Agent) network(ctx context.Context, p pod) (*netdial.Namespace, error) 
 	if _, err := os.Stat(own); err == nil {
 		return netdial.Open(own)
 	}
-	// The name is that of the container that Nomad's docker driver creates for the network (drivers/docker/network.go).
+	// Nomad's docker driver creates this container to hold the network namespace (drivers/docker/network.go).
 	c, err := a.Docker.ContainerInspect(ctx, "nomad_init_"+p.allocation, client.ContainerInspectOptions{})
 	if errdefs.IsNotFound(err) || err == nil && (c.Container.State == nil || c.Container.State.Pid == 0) {
 		return nil, errors.New("the pod has no network")

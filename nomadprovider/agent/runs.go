@@ -26,7 +26,7 @@ import (
 )
 
 // runs tracks the states of the containers of pods. It gets starts and ends from the records of the runtime, and exit
-// codes from Docker. It allows containers that wait for others to start, and reports all changes to nomad-kubelet.
+// codes from Docker. It decides when waiting containers start, and reports all changes to nomad-kubelet.
 type runs struct {
 	Dir    podruns.Dir
 	Docker client.APIClient
@@ -52,7 +52,7 @@ type runs struct {
 // podContainer is the state of a container.
 type podContainer struct {
 	agentapi.Run
-	// markedDone is set when nomad-kubelet has marked the container as done.
+	// markedDone is true when nomad-kubelet has marked the container as done.
 	markedDone bool
 	version    int // incremented at each change
 }
@@ -122,7 +122,7 @@ func (r *runs) readAll() (since time.Time) {
 	return since
 }
 
-// read reads a changed record, and allows the containers to start that waited for this change.
+// read reads a changed record. If containers were waiting for this change, read lets them start.
 func (r *runs) read(ctx context.Context, name string) {
 	r.reading.Lock()
 	defer r.reading.Unlock()
@@ -225,7 +225,7 @@ func (r *runs) publish(change agentapi.Change) {
 	}
 }
 
-// allowStarts allows all containers of an allocation to start that no longer need to wait.
+// allowStarts lets each waiting container of an allocation start if the container no longer needs to wait.
 func (r *runs) allowStarts(ctx context.Context, allocation string) {
 	r.mu.Lock()
 	type waiting struct{ id, placeholder string }
@@ -260,8 +260,8 @@ func (r *runs) stopPlaceholder(ctx context.Context, id string) {
 	}
 }
 
-// mayStartLocked reports whether a container may start: for the first time, when the containers in its rule are done,
-// and later, unless its last exit code was final.
+// mayStartLocked reports whether a container may start. The first start waits until the containers in Rule.After are
+// done. A restart waits up to exitCodeTimeout for the last exit code, which must not be in Rule.Final.
 func (r *runs) mayStartLocked(c *podContainer, allocation string) bool {
 	if !c.Started.IsZero() {
 		last := c.Last()
@@ -377,7 +377,7 @@ func (r *runs) since(sent map[string]int) (out []agentapi.Change, changed <-chan
 	return out, r.changed
 }
 
-// serveDone marks a container as done, and allows the containers that wait for it to start.
+// serveDone marks a container as done, so that other containers no longer wait for it.
 func (r *runs) serveDone(w http.ResponseWriter, q *http.Request) {
 	name := q.URL.Query().Get(agentapi.ContainerParam)
 	r.update(name, func(c *podContainer) { c.markedDone = true })

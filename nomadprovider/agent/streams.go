@@ -40,7 +40,7 @@ type session struct {
 	*Agent
 	// ctx ends when the client has disconnected. The streaming library does not pass it to PortForward.
 	ctx context.Context
-	// stdin is set if the client sends input. A websocket connection always has an input stream.
+	// stdin is true if the client sends input. A websocket connection always has an input stream.
 	stdin   bool
 	network *netdial.Namespace
 }

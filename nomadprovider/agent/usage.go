@@ -135,7 +135,7 @@ func (s *engineStats) usage() agentapi.Usage {
 	return u
 }
 
-// stat returns the first counter that exists. Callers pass the hierarchical counter of cgroup v1 and that of cgroup v2.
+// stat returns the first counter that exists. Callers pass two names: one for cgroup v1 and one for cgroup v2.
 func (s *engineStats) stat(names ...string) uint64 {
 	for _, n := range names {
 		if v, ok := s.Memory.Stats[n]; ok {

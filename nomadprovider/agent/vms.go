@@ -52,8 +52,8 @@ type podVM struct {
 
 func (m *podVM) path(name string) string { return filepath.Join(m.dir, name) }
 
-// disk returns the path of a disk. A disk in memory is in dir, which is later renamed to memory. disk creates a
-// symbolic link to it in the directory of the VM's task.
+// disk returns the path at which to create a disk. An in-memory disk is created in dir; the parameter memory is the
+// final path of dir. In-memory and persistent disks get a symbolic link in the directory of the VM's task.
 func (m *podVM) disk(e agentapi.Entry, dir, memory string) (string, error) {
 	switch {
 	case filepath.IsAbs(e.Disk):
@@ -255,8 +255,8 @@ func (a *Agent) vmByLog(name string) *podVM {
 	return nil
 }
 
-// followVM copies the new console output of a VM to a client without input. It reads the VM's log, because the console
-// accepts only one client at a time.
+// followVM copies the new console output of a VM to a client that sends no input. It reads the VM's log, because the
+// console accepts only one client at a time.
 func (a *Agent) followVM(ctx context.Context, m *podVM, out io.Writer) error {
 	path, _, err := a.Logs.Find(m.log, false)
 	if err != nil {
@@ -281,7 +281,7 @@ type imageError struct{ error }
 
 func (e *imageError) Unwrap() error { return e.error }
 
-// fetchImage adds a VM's disk image to the cache, unless it is there, and creates a link to it.
+// fetchImage adds a VM's disk image to the cache if necessary, and creates a link to the cached file.
 func (a *Agent) fetchImage(ctx context.Context, i *agentapi.Image, link string) error {
 	if _, err := os.Stat(link); err == nil {
 		return nil

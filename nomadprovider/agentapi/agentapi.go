@@ -48,7 +48,7 @@ const (
 	StoragePath = "/storage" // PUT or DELETE a PersistentVolume
 	UsagePath   = "/usage"   // POST a list of [UsageTarget]; returns [Usages]
 	RunsPath    = "/runs"    // GET one [Change] per line: all containers, an empty line, then each change
-	DonePath    = "/done"    // POST marks a container as done: containers that wait for it may start
+	DonePath    = "/done"    // POST marks a container as done, so that others no longer wait for it
 	StopPath    = "/stop"    // POST stops the containers of a pod in order
 	ErrorsPath  = "/errors"  // GET the last part of the standard error of a VM's qemu
 	KillPath    = "/cut"     // POST kills a VM
@@ -75,7 +75,7 @@ const (
 	AllocationParam = "allocation"
 	// HostParam is true for a pod in the client's network.
 	HostParam = "host"
-	// NameParam and UIDParam are the pod's, for error messages.
+	// NameParam and UIDParam identify the pod in error messages.
 	NameParam = "name"
 	UIDParam  = "uid"
 	// DeadlineParam is the time by which the containers must have ended, in milliseconds since 1970.

@@ -16,23 +16,23 @@ type UsageTarget struct {
 	Network bool `json:"network,omitempty"`
 }
 
-// Usages is the resource usage of a client's machine and of the requested containers and VMs. Those that do not
-// run are missing.
+// Usages is the resource usage of a client's machine and of the requested containers and VMs. It omits containers and
+// VMs that are not running.
 type Usages struct {
 	Machine    Machine          `json:"machine"`
 	Containers map[string]Usage `json:"containers,omitempty"` // by [ContainerName]
 }
 
-// Usage is the resource usage of a container or a VM. The counters are the kernel's. Memory is calculated as in the
-// kubelet. For a VM it is the memory that the guest uses, or that of qemu if the guest does not report it.
+// Usage is the resource usage of a container or a VM. The counters come from the kernel. Memory is calculated as in the
+// kubelet. For a VM, Memory is the usage that the guest reports, or else the RSS of qemu.
 type Usage struct {
 	// ID changes with each start.
 	ID string    `json:"id"`
 	At time.Time `json:"at"` // by the client's clock
 	// CPU is the CPU time used since the start, in nanoseconds.
 	CPU uint64 `json:"cpu"`
-	// Periods is the number of periods of the CPU quota, and ThrottledPeriods the number of those in which the
-	// quota was used up. Throttled is the throttled time in nanoseconds.
+	// Periods counts the periods of the CPU quota. ThrottledPeriods counts the periods in which the quota was used up.
+	// Throttled is the throttled time in nanoseconds.
 	Periods          uint64 `json:"periods,omitempty"`
 	ThrottledPeriods uint64 `json:"throttledPeriods,omitempty"`
 	Throttled        uint64 `json:"throttled,omitempty"`

@@ -13,7 +13,7 @@ type Entry struct {
 	Disk string `json:"disk,omitempty"`
 	// Persistent is the name of the PersistentVolume that contains the disk.
 	Persistent string `json:"persistent,omitempty"`
-	// Memory is set for a disk that must be in memory, because it may contain secrets.
+	// Memory is true for a disk that must be in memory, because it may contain secrets.
 	Memory bool `json:"memory,omitempty"`
 	// Base is the path of the image that the disk is based on, absolute or relative to the disk's directory.
 	// Image is the image's name for error messages.
@@ -21,13 +21,13 @@ type Entry struct {
 	Image string `json:"image,omitempty"`
 	// SizeMB is the disk's size in MiB, 0 for the size of the image.
 	SizeMB int64 `json:"sizeMB,omitempty"`
-	// Raw is set for an unformatted disk that is kept when its VM is deleted. If it is ReadOnly, it must
+	// Raw is true for an unformatted disk that is kept when its VM is deleted. If it is ReadOnly, it must
 	// exist.
 	Raw      bool `json:"raw,omitempty"`
 	ReadOnly bool `json:"readOnly,omitempty"`
-	// Label is set for a disk with an ISO 9660 file system, and is the label of that file system.
+	// Label is the label of the disk's ISO 9660 file system. It is empty for other kinds of disks.
 	Label string `json:"label,omitempty"`
-	// Archive is set for a disk that is a tar archive of its files and of Process.
+	// Archive is true for a disk that is a tar archive of its files and of Process.
 	Archive bool     `json:"archive,omitempty"`
 	Process *Process `json:"process,omitempty"`
 	// File is a path relative to the volume or disk, and Data the content of the file.
@@ -35,7 +35,7 @@ type Entry struct {
 	Data []byte `json:"data,omitempty"`
 	Mode uint32 `json:"mode,omitempty"` // permission bits, and 02000 for setgid
 	GID  int    `json:"gid,omitempty"`
-	// End is set in the last entry. Without it, the list is incomplete.
+	// End is true in the last entry. Without it, the list is incomplete.
 	End bool `json:"end,omitempty"`
 }
 
@@ -47,7 +47,7 @@ type VM struct {
 	// Lifecycle is a podspec.Container. Address is the pod's address, empty for a pod in the client's network.
 	Lifecycle json.RawMessage `json:"lifecycle,omitempty"`
 	Address   string          `json:"address,omitempty"`
-	// Command is set if the VM ends when the command of its container ends.
+	// Command is true if the VM ends when the command of its container ends.
 	Command bool `json:"command,omitempty"`
 	// Guest is set if the guest has the pod's address.
 	Guest *Guest `json:"guest,omitempty"`
@@ -58,8 +58,8 @@ type VM struct {
 // Guest is the network configuration of a VM's guest that has the pod's address.
 type Guest struct {
 	MAC string `json:"mac"`
-	// Servers and Searches are the pod's DNS servers and search domains. If Servers is empty, the guest gets those
-	// of the client.
+	// Servers and Searches are the pod's DNS servers and search domains. If Servers is empty, the guest gets the
+	// client's DNS settings.
 	Servers  []string `json:"servers,omitempty"`
 	Searches []string `json:"searches,omitempty"`
 }

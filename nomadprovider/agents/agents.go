@@ -34,8 +34,8 @@ const (
 	connectTimeout = 10 * time.Second
 )
 
-// Agents has one connection to the agent of each Nomad client. It also writes the version of
-// the agent into the client's metadata ([translate.AgentMeta]). Jobs have a constraint on it.
+// Agents has one connection to the agent of each Nomad client. It also writes the agent's protocol version into the
+// client's metadata ([translate.AgentMeta]). Jobs require a minimum version.
 type Agents struct {
 	// Connected, if set, is called with the client's ID after each new connection.
 	Connected func(client string)
@@ -270,8 +270,8 @@ func (a *Agents) connection(client string) (c *connection, changed <-chan struct
 	return a.connections[client], a.changed
 }
 
-// updateMeta writes the versions of the agents into the clients' metadata. assigned has the IDs of the clients that
-// should have an agent. Their version is kept while the agent restarts.
+// updateMeta writes the protocol versions of the agents into the clients' metadata. assigned has the IDs of the clients
+// that should have an agent. These clients keep the version while their agent restarts.
 func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) {
 	for _, client := range a.clients.List() {
 		c, _ := a.connection(client.ID)

@@ -31,7 +31,7 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Message }
 
-// Log returns the log of a container on a client. If the log is incomplete, reading it returns an error before io.EOF.
+// Log returns the log of a container on a client. If the log is incomplete, Read returns an error instead of io.EOF.
 func (a *Agents) Log(ctx context.Context, client string, r agentapi.LogRequest) (io.ReadCloser, error) {
 	body, err := json.Marshal(r)
 	if err != nil {
@@ -43,7 +43,7 @@ func (a *Agents) Log(ctx context.Context, client string, r agentapi.LogRequest) 
 // Pod is a pod on a client.
 type Pod struct {
 	Client, Allocation string
-	// HostNetwork is set for a pod in the client's network.
+	// HostNetwork is true for a pod in the client's network.
 	HostNetwork bool
 }
 
@@ -96,8 +96,8 @@ func (a *Agents) post(ctx context.Context, client, path string, request, respons
 	return json.NewDecoder(resp).Decode(response)
 }
 
-// Errors returns the last part of the standard error of a VM's qemu. Errors, Done and Stop do not wait for a
-// connection, unlike requests of users: the caller retries later.
+// Errors returns the last part of the standard error of a VM's qemu. Errors, Done, Stop and SetDeadline fail at once if
+// the agent is not connected. The caller retries later.
 func (a *Agents) Errors(ctx context.Context, client, vm string) (string, error) {
 	if err := a.connected(client); err != nil {
 		return "", err
@@ -111,7 +111,7 @@ func (a *Agents) Errors(ctx context.Context, client, vm string) (string, error) 
 	return string(text), err
 }
 
-// Done marks a container as done. The agent then allows the containers that wait for it to start.
+// Done marks a container as done, so that other containers no longer wait for it.
 func (a *Agents) Done(ctx context.Context, client, container string) error {
 	if err := a.connected(client); err != nil {
 		return err
@@ -119,8 +119,8 @@ func (a *Agents) Done(ctx context.Context, client, container string) error {
 	return a.discard(a.do(ctx, client, http.MethodPost, agentapi.DonePath, agentapi.ContainerQuery(container), nil))
 }
 
-// Stop requests that the agent stops the containers of a pod in order, by a deadline. They do not start again. Stop
-// does not wait for their end.
+// Stop asks the agent to stop the containers of a pod in order, by a deadline. The containers do not start again. Stop
+// does not wait for them to exit.
 func (a *Agents) Stop(ctx context.Context, p Pod, deadline time.Time) error {
 	if err := a.connected(p.Client); err != nil {
 		return err
@@ -162,7 +162,7 @@ func (a *Agents) Attach(w http.ResponseWriter, r *http.Request, client, containe
 	a.forward(w, r, client, agentapi.AttachPath, agentapi.ContainerQuery(container))
 }
 
-// PortForward forwards a kubectl port-forward request to the agent. name and uid are the pod's, for error messages.
+// PortForward forwards a kubectl port-forward request to the agent. name and uid identify the pod in error messages.
 func (a *Agents) PortForward(w http.ResponseWriter, r *http.Request, p Pod, name string, uid types.UID) {
 	q := p.query()
 	q.Set(agentapi.NameParam, name)

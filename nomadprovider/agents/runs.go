@@ -30,8 +30,7 @@ func (a *Agents) Runs(client string, containers []string) (runs map[string]agent
 	return runs, known
 }
 
-// followRuns receives the states of all containers and then their changes, until ctx ends. It returns when it has
-// received the states of all containers.
+// followRuns reads the states of all containers and returns. A goroutine then receives changes until ctx ends.
 func (a *Agents) followRuns(ctx context.Context, client string, c *http.Client) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address(agentapi.RunsPath), nil)
 	if err != nil {
@@ -89,7 +88,7 @@ func readChange(lines *bufio.Reader) (c agentapi.Change, err error) {
 	return c, err
 }
 
-// handle stores a change or calls the callback for it.
+// handle calls the callback for a change. If a container's state has changed, handle stores the state first.
 func (a *Agents) handle(client string, c agentapi.Change) {
 	pod, container := runtimespec.ParseLogName(c.Log)
 	switch uid := types.UID(pod); {

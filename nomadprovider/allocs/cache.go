@@ -180,8 +180,8 @@ func (c *Cache) UIDs() []types.UID {
 	return slices.Collect(maps.Keys(c.jobs))
 }
 
-// Registered adds a job that the caller has just registered. Without it, the job could be registered a second time
-// before Nomad's event arrives.
+// Registered adds a job that the caller has just registered. This prevents a second registration before Nomad's event
+// arrives.
 func (c *Cache) Registered(uid types.UID, j Job) {
 	_, ephemeral, _ := translate.Owner(c.cluster, j.ID)
 	c.update(jobKey{uid, ephemeral}, func(e *Entry) bool {
@@ -208,8 +208,8 @@ func (c *Cache) deregistered(k jobKey, index uint64) {
 	}
 }
 
-// updateExisting changes the entry of a job, if there is one. Without an entry the event is of a deleted job, because
-// the event of a job arrives before the events of its allocations.
+// updateExisting changes the entry of a job, if there is one. A missing entry means that the job was deleted, because
+// Nomad sends the event for a job before the events for its allocations.
 func (c *Cache) updateExisting(k jobKey, change func(*Entry) bool) {
 	c.change(k, false, change)
 }
@@ -283,8 +283,8 @@ func (c *Cache) handle(ev nomadstream.Event) {
 	}
 }
 
-// relevant reports whether an event of an allocation or evaluation may be of this cluster. The job is one of the
-// event's filter keys, so events of other jobs need not be decoded.
+// relevant reports whether an allocation or evaluation event might belong to this cluster. It checks the job ID in the
+// event's filter keys, which avoids decoding the events of other jobs.
 func (c *Cache) relevant(ev nomadstream.Event) bool {
 	if len(ev.FilterKeys) == 0 {
 		return true
@@ -344,8 +344,8 @@ func (c *Cache) handleEval(ev nomadstream.Event) error {
 	return nil
 }
 
-// setUnplaced stores the reason why Nomad cannot place the job, unless an allocation is running. It reports whether the
-// entry has changed.
+// setUnplaced stores the reason why Nomad cannot place the job, unless the job has an allocation that has not ended. It
+// reports whether the entry has changed.
 func (e *Entry) setUnplaced(reason string) bool {
 	for _, a := range e.Allocs {
 		if !a.ClientTerminalStatus() {

@@ -162,7 +162,7 @@ func (d *Doctor) podNetwork(r *report.Report, where string, c poolClient) {
 	}
 }
 
-// accelerator checks whether it is known if the client's VMs can use KVM.
+// accelerator checks that the client's metadata names the accelerator for VMs.
 func (d *Doctor) accelerator(r *report.Report, where string, c poolClient) {
 	const what = "VM accelerator"
 	info := c.node.Drivers[translate.DriverQemu]
@@ -213,8 +213,8 @@ func capabilities(r *report.Report, where string, agent *agentSelf, hostAccess [
 	}
 	want := slices.Clone(dockerCaps)
 	if have == nil {
-		// Nomad's default is that of Docker without net_raw
-		// (Nomad's drivers/shared/capabilities/defaults.go).
+		// By default, Nomad allows Docker's default capabilities except net_raw (Nomad's
+		// drivers/shared/capabilities/defaults.go).
 		have = slices.DeleteFunc(slices.Clone(dockerCaps), func(c string) bool { return c == "net_raw" })
 	}
 	for _, c := range hostAccess {

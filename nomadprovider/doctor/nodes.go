@@ -73,8 +73,8 @@ func (d *Doctor) namespace(ctx context.Context, r *report.Report, where, ns stri
 	}
 }
 
-// pool checks whether the node pool exists. Reading it requires a separate
-// permission, so a pool that has clients is ok without it.
+// pool checks whether the node pool exists. Reading a pool requires a separate permission. If the pool has clients, the
+// check passes without that permission.
 func (d *Doctor) pool(ctx context.Context, r *report.Report, where string, vn config.VirtualNode, clients int) {
 	q, stop := query(ctx, "")
 	defer stop()

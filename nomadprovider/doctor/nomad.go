@@ -23,8 +23,8 @@ const (
 	aclsDisabled = "ACLs disabled token"
 )
 
-// nomad checks whether Nomad is reachable and has a leader, and the region. It
-// returns false if Nomad is not available, because all other checks would fail.
+// nomad reports whether Nomad is reachable and has a leader. All other Nomad checks depend on this. It also checks the
+// region.
 func (d *Doctor) nomad(ctx context.Context, r *report.Report) bool {
 	const (
 		breaks = "no pod starts"

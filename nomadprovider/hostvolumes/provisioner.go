@@ -139,7 +139,7 @@ func (p *provisioner) choose(ctx context.Context, node *Node, claim *corev1.Pers
 		}
 		count[client]++
 		if r := pv.Spec.ClaimRef; r != nil && r.Namespace == claim.Namespace && r.Name != claim.Name && together[r.Name] {
-			// Even if the client is not ready: the pod cannot run on another one.
+			// Use this client even if it is not ready. The pod cannot run on another client.
 			return Client{ID: client, Name: client}, nil
 		}
 	}

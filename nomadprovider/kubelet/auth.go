@@ -90,8 +90,8 @@ func newAuth(kube kubernetes.Interface, node, clientCAFile string, log hclog.Log
 func (a *auth) wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
-		// Only requests with a token are limited, because each costs a TokenReview. The API server uses a
-		// certificate, so failures of others at the same address do not block it.
+		// Only requests with a token are limited, because each costs a TokenReview. The API server uses a certificate,
+		// so other callers at the same address cannot lock it out.
 		token := r.Header.Get("Authorization") != ""
 		if token && a.failures.limiter(r).Tokens() < 1 {
 			http.Error(w, "too many requests from this address were not authenticated", http.StatusTooManyRequests)

@@ -45,7 +45,7 @@ type certFiles struct {
 
 	mu       sync.Mutex
 	loaded   *tls.Certificate
-	modTimes [2]time.Time // of the certificate and the key that are loaded
+	modTimes [2]time.Time // modification times of the loaded certificate and key
 }
 
 func (f *certFiles) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {

@@ -116,7 +116,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 // Serve serves on ln until ctx ends, then closes ln.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
-	// Only headers have a timeout, because streams may run for any time.
+	// There is no read or write timeout, because streams can stay open for a long time.
 	srv := &http.Server{
 		Handler:           s.auth.wrap(s.routes()),
 		ReadHeaderTimeout: readHeaderTimeout,
@@ -127,7 +127,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		TLSConfig: &tls.Config{
 			MinVersion:     tls.VersionTLS12,
 			GetCertificate: s.cert,
-			// The authenticator verifies the certificate. It is optional, because clients may use a token.
+			// The certificate is optional, because clients may use a token. The authenticator verifies it.
 			ClientAuth: tls.RequestClientCert,
 		},
 	}

@@ -20,13 +20,13 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/podspec"
 )
 
-// Node gives access to the containers on the Nomad client. Container names are those of package podruns.
+// Node gives access to the containers on the Nomad client. Containers have the same names as in package podruns.
 type Node interface {
 	// Exec runs a command in a container. It returns the exit code and at most limit bytes of output. When ctx ends,
 	// it kills the command.
 	Exec(ctx context.Context, container string, argv []string, limit int) (code int, output []byte, err error)
-	// Network returns a function that connects from the network of a container. It is valid until ctx ends. host is
-	// set for a container in the client's network.
+	// Network returns a function that connects from the network of a container. The function is valid until ctx ends.
+	// host is true for a container in the client's network.
 	Network(ctx context.Context, container string, host bool) (probes.Dial, error)
 	// Signal sends a signal to the main process of a container. It returns no error if the container is not running.
 	Signal(ctx context.Context, container, signal string) error
@@ -67,11 +67,11 @@ const (
 
 // State is the state of the current run of a container, as its hooks and probes report it.
 type State struct {
-	// Starting is set until the postStart hook has succeeded.
+	// Starting is true until the postStart hook has succeeded.
 	Starting bool `json:"starting,omitempty"`
-	// Passed is set if the startup probe has succeeded, or if there is none.
+	// Passed is true if the startup probe has succeeded, or if there is none.
 	Passed bool `json:"passed,omitempty"`
-	// Ready is set if the result of the readiness probe is success, or if there is none.
+	// Ready is true if Passed is true and the readiness probe, if any, reports success.
 	Ready bool `json:"ready,omitempty"`
 }
 
@@ -90,7 +90,7 @@ func New(ctx context.Context, o Options) *Manager {
 	return &Manager{Options: o, managerCtx: ctx, containers: map[string]*container{}}
 }
 
-// Wait waits until all goroutines have ended. The context must end before.
+// Wait waits until all goroutines have ended. The caller must first cancel the context that it passed to [New].
 func (m *Manager) Wait() { m.group.Wait() }
 
 // container is one run of a container.
@@ -111,14 +111,14 @@ type container struct {
 	// and replaced when the deadline becomes earlier.
 	deadline        time.Time
 	deadlineChanged chan struct{}
-	// stopping is set if Nomad stops the container.
+	// stopping is true if Nomad stops the container.
 	stopping bool
 }
 
 // checkpoint is the state of a run that the agent needs after a restart.
 type checkpoint struct {
 	ID string `json:"id"`
-	// PostStart is set when the postStart hook has succeeded.
+	// PostStart is true when the postStart hook has succeeded.
 	PostStart bool `json:"postStart,omitempty"`
 	// Results are the results of the probes.
 	Results map[probes.Kind]bool `json:"results,omitempty"`
@@ -188,8 +188,8 @@ func (c *container) updateCheckpoint(f func(*checkpoint)) {
 	c.Changed(c.name)
 }
 
-// run runs the postStart hook and the probes until the container ends. resumed is set if the agent has restarted during
-// this run of the container.
+// run runs the postStart hook and the probes until the container ends. resumed is true if the agent has restarted
+// during this run of the container.
 func (c *container) run(resumed bool) {
 	if c.PostStart != nil && !c.checkpoint.PostStart {
 		err := c.hook(c.ctx, c.PostStart)
@@ -217,8 +217,8 @@ func (c *container) run(resumed bool) {
 	set.Wait()
 }
 
-// updateProbes selects the probes that run now, as pkg/kubelet/prober does. The other probes start when the startup
-// probe has succeeded. While a container is being stopped, only its readiness probe runs.
+// updateProbes selects the probes that run now, as pkg/kubelet/prober does. Liveness and readiness probes start after
+// the startup probe has succeeded. While a container is being stopped, only its readiness probe runs.
 func (c *container) updateProbes(resumed bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -332,8 +332,8 @@ func (m *Manager) Stopping(name string) {
 	}
 }
 
-// Stop stops the containers of an allocation by a deadline: first the main containers, then the sidecars in the reverse
-// order of their start. A later call can only move the deadline forward to an earlier time.
+// Stop stops the containers of an allocation by a deadline: first the main containers, then the sidecars in reverse
+// start order. Another call can shorten the deadline, but cannot extend it.
 func (m *Manager) Stop(allocation string, deadline time.Time) {
 	for _, group := range m.stopOrder(allocation) {
 		for _, c := range group {

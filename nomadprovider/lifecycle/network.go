@@ -20,7 +20,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
 )
 
-// maxHookBody is the number of bytes that are read of a response, so that the server can complete it.
+// maxHookBody is how many bytes of a response a hook reads. Reading lets the server finish the response.
 const maxHookBody = 10 << 10
 
 // get sends the request of an httpGet hook. Like the kubelet (pkg/kubelet/lifecycle/handlers.go), it does not verify

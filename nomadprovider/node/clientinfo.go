@@ -35,10 +35,10 @@ type ClientInfo struct {
 	// Devices is the number of healthy devices by Kubernetes resource name, for
 	// example nvidia.com/gpu.
 	Devices map[string]int64
-	// Agent is the version of the client's agent, from [translate.AgentMeta].
+	// Agent is the protocol version of the client's agent, from [translate.AgentMeta].
 	Agent string
-	// QEMU is true if the client has the qemu driver. Accelerator is what its VMs
-	// use, from [translate.AcceleratorMeta]. It is empty if unknown.
+	// QEMU is true if the client has the qemu driver. Accelerator is the accelerator for the client's VMs, from
+	// [translate.AcceleratorMeta], or empty if unknown.
 	QEMU        bool
 	Accelerator string
 	// HostVolumes maps the names of the client's host volumes to their paths.
@@ -92,8 +92,8 @@ func clientInfo(n *api.Node) ClientInfo {
 // isTrue parses a boolean attribute of a driver.
 func isTrue(attribute string) bool { return attribute == "1" || attribute == "true" }
 
-// goArch converts the names of uname to those of Go, which Kubernetes uses.
-// Nomad normally reports Go's names.
+// goArch converts an architecture name from uname to the Go name, which Kubernetes uses. Nomad normally reports the Go
+// name.
 func goArch(arch string) string {
 	switch arch {
 	case "x86_64":

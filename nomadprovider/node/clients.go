@@ -141,8 +141,8 @@ func (c *Clients) notifyLocked() {
 	}
 }
 
-// list lists all clients and returns the Raft index of the list. Nomad's list has
-// no attributes, so it reads the details of each new or changed client.
+// list lists all clients and returns the Raft index. It also reads the details of each new or changed client, because
+// Nomad omits attributes from lists.
 func (c *Clients) list(ctx context.Context) (uint64, error) {
 	stubs, meta, err := c.nomad.Nodes().List((&api.QueryOptions{}).WithContext(ctx))
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// leaseSeconds and the ping's bounds are the kubelet's defaults
+	// leaseSeconds, the ping interval and the ping timeout follow the kubelet's defaults
 	// (pkg/kubelet/apis/config/v1beta1/defaults.go).
 	leaseSeconds    = 40
 	nodePing        = 10 * time.Second
@@ -148,9 +148,8 @@ func (n *Node) Profile() translate.NodeProfile {
 	return p
 }
 
-// Ping implements [vknode.NodeProvider]. The Node's lease is renewed while it
-// returns nil, whether Nomad is reachable or not: the conditions report Nomad's
-// state and the reason, which an expired lease cannot do.
+// Ping implements [vknode.NodeProvider]. Virtual Kubelet renews the Node's lease while Ping returns nil. Ping succeeds
+// even if Nomad is unreachable. The conditions report such an outage, because an expired lease cannot give a reason.
 func (n *Node) Ping(ctx context.Context) error { return ctx.Err() }
 
 // NotifyNodeStatus implements [vknode.NodeProvider]. It calls cb with each new
@@ -180,8 +179,8 @@ func (n *Node) enqueue(node *corev1.Node) {
 	n.update <- node
 }
 
-// build returns the Node for the current state. The caller must build it again
-// after recheck, even if nothing changes, unless recheck is zero.
+// build returns the Node for the current state. If recheck is not zero, the caller must call build again after that
+// time, even if nothing changes.
 func (n *Node) build() (node *corev1.Node, recheck time.Duration) {
 	now := n.o.Clock.Now()
 	ok, since, reason := n.o.Clients.Healthy()

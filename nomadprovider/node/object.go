@@ -25,8 +25,8 @@ const (
 
 	// AnnotationProvider identifies a Node that this program registered.
 	AnnotationProvider = translate.Domain + "/provider"
-	// annotationTaints lists the taints that this program added to the Node. It
-	// removes those that are no longer in the configuration.
+	// annotationTaints lists the taints that nomad-kubelet added to the Node. nomad-kubelet removes a listed taint when
+	// the taint is no longer in the configuration.
 	annotationTaints = translate.Domain + "/applied-taints"
 )
 

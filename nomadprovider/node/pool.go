@@ -11,7 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 )
 
-// callTimeout limits each call to Nomad, except the event stream.
+// callTimeout is the timeout of PoolExists, MemoryOversubscription and ServerVersion.
 const callTimeout = 5 * time.Second
 
 // PoolExists reports whether Nomad has a node pool.
@@ -28,13 +28,13 @@ func (c *Clients) PoolExists(ctx context.Context, pool string) (bool, error) {
 	return true, nil
 }
 
-// MemoryOversubscription reports whether Nomad's scheduler uses memory_max in a
-// pool. That is the setting of the pool, or else of the cluster.
+// MemoryOversubscription reports whether Nomad's scheduler uses memory_max in a pool. The pool's setting overrides the
+// cluster's setting.
 func (c *Clients) MemoryOversubscription(ctx context.Context, pool string) (bool, error) {
 	return MemoryOversubscription(ctx, c.nomad, pool)
 }
 
-// MemoryOversubscription is like the method of [Clients].
+// MemoryOversubscription is like [Clients.MemoryOversubscription], but needs only a Nomad API client.
 func MemoryOversubscription(ctx context.Context, nomad *api.Client, pool string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -77,9 +77,8 @@ func inPool(c ClientInfo, pool string, datacenters []string) bool {
 	return InPool(c.Pool, c.Datacenter, pool, datacenters)
 }
 
-// InPool reports whether a client with a node pool and a datacenter belongs to a pool
-// and to one of the datacenters. These can be patterns, as in a Nomad job ("dc*").
-// Without datacenters, all match.
+// InPool reports whether clientPool matches pool and datacenter matches an entry of datacenters. Entries can be
+// patterns, as in a Nomad job ("dc*"). An empty list matches every datacenter.
 func InPool(clientPool, datacenter, pool string, datacenters []string) bool {
 	if pool != api.NodePoolAll && clientPool != pool {
 		return false

@@ -16,13 +16,11 @@ const (
 
 const messageReady = "Nomad is reachable and has ready clients"
 
-// readiness decides the status of the Ready condition. A fault makes it False
-// only after it has lasted for the duration after. When the fault ends, Ready is
-// True at once. It is not safe for concurrent use.
+// readiness decides the status of the Ready condition. The field after is how long a fault must last before Ready
+// becomes False. When the fault ends, Ready becomes True at once. readiness is not safe for concurrent use.
 type readiness struct {
 	after time.Duration
-	// ready is the current status. Its initial value is that of the Node from
-	// before this process started.
+	// ready is the current status. At startup, it is copied from the existing Node.
 	ready bool
 	// faultSince is when the current fault began, zero without a fault.
 	faultSince time.Time

@@ -12,7 +12,7 @@ const defaultMHzPerCore = 1000
 
 // poolSummary combines the clients of a pool.
 type poolSummary struct {
-	// members is the number of all clients, ready of those that can run pods.
+	// members counts all clients. ready counts the clients that can run pods.
 	members, ready int
 	// mhzPerCore is the highest rate among the clients.
 	mhzPerCore  int
@@ -109,8 +109,8 @@ func (s *poolSummary) addResources(ready []ClientInfo, podsPerClient int) {
 	s.allocatable = s.resourceList(freeMHz, freeMem, freeDisk, int64(podsPerClient*len(ready)), devs)
 }
 
-// resourceList converts MHz to cores by the rate that pods' requests are
-// converted to MHz by.
+// resourceList returns the amounts as Kubernetes resources. It converts MHz to cores with mhzPerCore. The CPU requests
+// of pods use the same rate.
 func (s *poolSummary) resourceList(mhz, memMB, diskMB, pods int64, devs map[string]int64) corev1.ResourceList {
 	const mib = 1 << 20
 	l := corev1.ResourceList{

@@ -58,9 +58,8 @@ func (n *Node) Run(ctx context.Context) error {
 	return err
 }
 
-// adopt reads the existing Node, if any. It returns an error if the Node
-// belongs to another kubelet. Otherwise it keeps its capacity and conditions, so
-// that a restart does not change them.
+// adopt reads the existing Node, if any. It keeps the Node's capacity and conditions, so that a restart does not change
+// them. It returns an error if the Node belongs to another kubelet.
 func (n *Node) adopt(ctx context.Context) error {
 	old, err := n.o.Kube.CoreV1().Nodes().Get(ctx, n.Name(), metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {

@@ -36,7 +36,7 @@ func Prepare() error {
 // allocation.
 const Owner = ".allocation"
 
-// Dir returns the directory of an allocation's volumes. It exists once all of its volumes are complete.
+// Dir returns the directory of an allocation's volumes. The directory appears when all volumes are complete.
 func Dir(allocation string) string { return filepath.Join(Root, allocation) }
 
 // Persistent returns the directory of a PersistentVolume. allocations is the directory in which Nomad keeps all

@@ -119,7 +119,7 @@ func Start(path string) error {
 	return os.WriteFile(filepath.Join(filepath.Dir(path), started), nil, 0o600)
 }
 
-// Number returns the number of the run from the path of its log. It is the number of restarts of the container.
+// Number returns the run number in the path of a log. The run number equals the container's restart count.
 func Number(path string) int {
 	n, _ := strconv.Atoi(strings.TrimSuffix(filepath.Base(path), ".log")) // cannot fail for a path from Begin
 	return n
@@ -190,7 +190,7 @@ func (d Dir) Clean() error {
 	return errors.Join(errs...)
 }
 
-// remove deletes the log directory of a container. If it was the last one of the pod, it deletes that of the pod, too.
+// remove deletes the log directory of a container. It also deletes the pod's directory if no other container is left.
 func remove(dir string) error {
 	if err := os.RemoveAll(dir); err != nil {
 		return err

@@ -1,8 +1,7 @@
 // Package podruns stores the starts and ends of the containers of pods on a Nomad client.
 //
-// The runtime (package podruntime) writes the records. It also enforces the back-off between two runs. The
-// agent reads the records, allows containers that wait for others to start, and reports all changes to
-// nomad-kubelet.
+// The runtime (package podruntime) writes the records. It also enforces the back-off between two runs. The agent reads
+// the records, decides when waiting containers start, and reports all changes to nomad-kubelet.
 package podruns
 
 import (
@@ -39,9 +38,8 @@ type Run struct {
 	Lifecycle json.RawMessage `json:"lifecycle,omitempty"`
 	Address   string          `json:"address,omitempty"`
 	// ID is the Docker container ID of the latest run.
-	ID string `json:"id,omitempty"`
-	// Restarts is the number of restarts.
-	Restarts int `json:"restarts,omitempty"`
+	ID       string `json:"id,omitempty"`
+	Restarts int    `json:"restarts,omitempty"`
 	// Started is the start of the latest run, zero if there was none. Ended is its end, zero while it runs.
 	Started time.Time `json:"started,omitzero"`
 	Ended   time.Time `json:"ended,omitzero"`
@@ -52,8 +50,8 @@ type Run struct {
 	Next    time.Time `json:"next,omitzero"`
 	// WaitingID is the ID of the container that waits until the agent allows its start, empty for none.
 	WaitingID string `json:"waits,omitempty"`
-	// Placeholder is the ID of the container that runs in place of this one while this one must wait, empty for none.
-	// For a VM, it identifies the qemu that waits for its start.
+	// Placeholder is the ID of the placeholder container that runs while the real container waits, or empty. For a VM,
+	// Placeholder identifies the qemu process that waits for the agent.
 	Placeholder string `json:"standIn,omitempty"`
 }
 
@@ -130,8 +128,8 @@ func (r *Run) Last() *End {
 // Running reports whether the container is running.
 func (r *Run) Running() bool { return !r.Started.IsZero() && r.Ended.IsZero() }
 
-// Message reads at most [MessageBytes] from a file, from its end if last is set. It returns an empty message if the
-// file does not exist.
+// Message reads the first [MessageBytes] bytes of a file, or the last bytes if last is true. It returns an empty
+// message if the file does not exist.
 func Message(path string, last bool) (string, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -216,7 +214,7 @@ func (d Dir) WriteExitCodes(name string, codes map[string]int32) error {
 	return write(d.path(name)+exitCodesExt, codes)
 }
 
-// ReadCheckpoint reads the checkpoint of a container. It leaves into unchanged if there is none.
+// ReadCheckpoint reads the checkpoint of a container. It does nothing if there is no checkpoint.
 func (d Dir) ReadCheckpoint(name string, into any) error {
 	return read(d.path(name)+checkpointExt, into)
 }

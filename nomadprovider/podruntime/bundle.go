@@ -15,7 +15,7 @@ type metadata struct {
 	Address string `json:"address,omitempty"`
 	// Name is the container's name in package podruns, empty if it has no record.
 	Name string `json:"name,omitempty"`
-	// Placeholder is set if this container only runs in place of the one with that Name, which must wait.
+	// Placeholder is true if this container is a placeholder for the container Name, which must wait.
 	Placeholder bool `json:"standIn,omitempty"`
 	// Log is the path of the log, and Message the path of the termination message.
 	Log     string `json:"log,omitempty"`
@@ -32,7 +32,7 @@ func (c *call) writeMetadata(m metadata) error {
 	return os.WriteFile(filepath.Join(c.bundle, metadataFile), data, 0o600)
 }
 
-// readMetadata returns the metadata from the create call. It is in the directory of the shim's log, which is the
+// readMetadata returns the metadata from the create call. The file is in the directory of the shim's log, which is the
 // bundle. Containers that do not belong to a pod have no metadata.
 func (c *call) readMetadata() (m metadata, err error) {
 	data, err := os.ReadFile(filepath.Join(filepath.Dir(c.log), metadataFile))

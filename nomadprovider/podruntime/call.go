@@ -30,7 +30,7 @@ type call struct {
 	next string
 }
 
-// flags are the flags of runc that have a value, both global ones and those of commands.
+// flags are the global and per-command flags of runc that take a value.
 var flags = map[string]bool{
 	"--root": true, "--log": true, "--log-format": true, "--rootless": true, "--criu": true,
 	"--bundle": true, "-b": true, "--process": true, "-p": true, "--pid-file": true, "--console-socket": true,
@@ -65,8 +65,8 @@ func parse(args []string) *call {
 	return c
 }
 
-// Run is the main function of the runtime. args are the arguments for runc. Run returns only if there is an error. It
-// has already written the error to the log, as runc does.
+// Run is the main function of the runtime. args are the arguments for runc. Run returns only if there is an error.
+// Before it returns, Run writes the error to the log, as runc does.
 func Run(args []string) error {
 	switch {
 	case slices.Equal(args, []string{endCommand}):

@@ -95,8 +95,8 @@ func (c *call) create() error {
 		return nil
 	}
 	if want.Once && podlogs.System.Started(want.Log) {
-		// Nomad runs it again if the Nomad client restarts at a certain moment. Before 1.7.7, Nomad also does so if a
-		// client changes after the pod has ended.
+		// Nomad can start a finished container again when the Nomad client restarts. Before 1.7.7, Nomad also does so
+		// if a client changes after the pod has ended.
 		return errors.New(runtimespec.HasRun)
 	}
 	meta := metadata{}
@@ -152,8 +152,8 @@ func (c *call) create() error {
 	return err
 }
 
-// unshareMounts creates a mount namespace for this process and runc. Its mounts disappear when they end. New mounts of
-// the client still propagate into it.
+// unshareMounts creates a mount namespace for this process and runc. The namespace disappears when both processes end.
+// New mounts on the client still propagate into the namespace.
 func unshareMounts() error {
 	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 		return fmt.Errorf("create a mount namespace: %w", err)
@@ -164,8 +164,8 @@ func unshareMounts() error {
 	return nil
 }
 
-// mounts returns the container's mounts: those of the Docker engine without Nomad's, and the pod's volumes. allocation
-// is the directory of the Nomad allocation.
+// mounts returns the container's mounts: the Docker engine's mounts and the pod's volumes. It omits Nomad's mounts.
+// allocation is the directory of the Nomad allocation.
 func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, allocation string) ([]mount, error) {
 	docker = slices.Clone(docker)
 	attachShared, err := c.cloneShared(docker)

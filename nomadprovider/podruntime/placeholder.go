@@ -54,5 +54,5 @@ func (c *call) createPlaceholder(name string, spec, process object, mounts []mou
 		c.writeMetadata(metadata{Name: name, Placeholder: true}))
 }
 
-// endCommand is the argument of this program in the process of replaceFailed.
+// endCommand is the argument that makes this program exit at once; see replaceFailed.
 const endCommand = "end"

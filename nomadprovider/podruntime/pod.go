@@ -18,7 +18,7 @@ type pod struct {
 	// proc is the directory of the sandbox's process in /proc, empty for none.
 	proc    string
 	address string
-	// ipc is set if the container uses the pod's IPC namespace and not the client's.
+	// ipc is true if the container uses the pod's IPC namespace and not the client's.
 	ipc bool
 }
 

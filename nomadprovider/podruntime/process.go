@@ -36,8 +36,8 @@ func (c *call) exec() error {
 	return process.write(c.process)
 }
 
-// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container. A container that does not belong to a pod has
-// their IDs in a variable. Many images set that variable, too, but to the value "all".
+// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container. If the container does not belong to a pod, hasGPU
+// looks for GPU IDs in NVIDIA_VISIBLE_DEVICES. Many images set that variable, too, but to the value "all".
 func hasGPU(process object, want *runtimespec.Container) bool {
 	if want != nil {
 		return want.GPU
@@ -69,8 +69,8 @@ func wanted(process object) (*runtimespec.Container, error) {
 	return nil, nil
 }
 
-// edit sets the environment and the group of a process as the pod spec requires. first is set for the main process of a
-// container. For that process, edit also checks the user and inserts the pod's address into the arguments.
+// edit sets the environment and the group of a process as the pod spec requires. first is true for the main process of
+// a container. For that process, edit also checks the user and inserts the pod's address into the arguments.
 func edit(process object, want *runtimespec.Container, address string, first bool) error {
 	var env, args []string
 	user := object{}

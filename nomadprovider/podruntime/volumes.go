@@ -17,11 +17,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// memoryDir is the directory of the memory volumes in the pod's sandbox; see pod. They exist as long as the sandbox.
+// memoryDir is the directory of the memory volumes in the pod's sandbox; see pod. The volumes exist as long as the
+// sandbox.
 const memoryDir = "/.k8s-memory"
 
-// filesTimeout is the timeout for the files of a container's volumes. nomad-kubelet sends them when Nomad has placed
-// the pod, long before its first container is created.
+// filesTimeout is how long the runtime waits for the files of a container's volumes. nomad-kubelet sends them when
+// Nomad has placed the pod, long before its first container is created.
 const filesTimeout = time.Minute
 
 // validVolume and validAllocation match names that are safe in paths. Everyone who can submit Nomad jobs can choose the
@@ -84,8 +85,8 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 	return mounts, nil
 }
 
-// emptyDir creates an emptyDir volume on disk, unless another container of the pod has created it. It returns its path.
-// All users can write to the volume.
+// emptyDir creates an emptyDir volume on disk, unless another container of the pod has created it. It returns the
+// volume's path. All users can write to the volume.
 func emptyDir(allocation string, v runtimespec.Volume) (string, error) {
 	dir := filepath.Join(allocation, "alloc", "k8s")
 	at := filepath.Join(dir, v.Name)

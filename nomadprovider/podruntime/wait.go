@@ -16,7 +16,7 @@ import (
 const (
 	// maxWait is the maximum time that the creation of a container is delayed. Docker cannot remove images meanwhile.
 	maxWait = 5 * time.Second
-	// restartTime is the time that Nomad needs to start a container again, with some reserve.
+	// restartTime is the time that Nomad needs to start a container again, plus a margin.
 	restartTime = 1500 * time.Millisecond
 )
 
@@ -68,8 +68,8 @@ func (c *call) await(name, allocation string, want *runtimespec.Container) (p pe
 	return permission{start: true}, nil
 }
 
-// writeRecord updates the record of a container before its start. The agent reads it. waitingID is the container's ID
-// if it waits for the agent.
+// writeRecord updates the record of a container before its start. The agent reads the record. waitingID is the
+// container's ID if the container waits for the agent, and empty otherwise.
 func writeRecord(name string, run podruns.Run, want *runtimespec.Container, waitingID string) error {
 	run.Log, run.Rule, run.Lifecycle, run.WaitingID, run.Placeholder = want.Log, *want.Rule, want.Lifecycle, waitingID, ""
 	return podruns.System.Write(name, run)
@@ -85,10 +85,11 @@ func taskDir(mounts []mount) string {
 	return ""
 }
 
-// waitCommand is the argument of this program in the process of a placeholder.
+// waitCommand is the argument that makes this program run as a placeholder.
 const waitCommand = "wait"
 
-// wait exits at a time in milliseconds since 1970, or on a signal. until is empty if there is no such time.
+// wait exits the process on a signal or at the time until, in Unix milliseconds. If until is empty, only a signal ends
+// the wait.
 func wait(until string) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGHUP, syscall.SIGUSR1,

@@ -9,10 +9,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// A pod that names its node bypasses kube-scheduler. As the kubelet does (pkg/kubelet/lifecycle/predicate.go), this
-// package rejects it if one of its host ports is in use. Nomad does not: on a client with two addresses, it assigns a
-// port twice, once for each address (nomad/structs/network.go, AssignPorts). For other resources, the pod waits until
-// Nomad can place it.
+// A pod that names its node bypasses kube-scheduler. Like the kubelet (pkg/kubelet/lifecycle/predicate.go), this
+// package rejects a pod whose host port is in use. Nomad's check is not enough: on a client with two addresses, Nomad
+// assigns a port once for each address (nomad/structs/network.go, AssignPorts). If other resources are short, the pod
+// waits until Nomad can place it.
 
 const (
 	// byHostPort is the name of an index of pods.
@@ -23,8 +23,8 @@ const (
 	messagePorts    = "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports"
 )
 
-// hostPorts returns the host ports of a pod as PROTOCOL/PORT. As in kube-scheduler, those of init containers do not
-// count, except for sidecars.
+// hostPorts returns the host ports of a pod as PROTOCOL/PORT. Like kube-scheduler, it ignores init containers that are
+// not sidecars.
 func hostPorts(pod *corev1.Pod) (out []string) {
 	inits := len(pod.Spec.InitContainers)
 	for i, ct := range containersOf(pod) {

@@ -12,10 +12,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// The claim of a VM is its disk. No other pod may use it at the same time: two guests would destroy its file system,
-// and a container could replace the disk by another file, which qemu would open as root on the client. Kubernetes'
-// access modes do not prevent this (ReadWriteOnce allows several pods on a node), and Nomad's ignore a pod that is
-// still ending. So a pod waits while another one uses such a claim. qemu also locks the file.
+// A VM uses a claim as a disk. Other pods must not use that claim at the same time, unless all of them only read. Two
+// guests would corrupt the file system. A container could replace the disk with another file, which qemu would open as
+// root on the client. Access modes do not prevent this: ReadWriteOnce allows several pods on a node, and Nomad's access
+// modes ignore a terminating pod. So a pod waits until the claim is free. qemu also locks the file.
 
 // claimUse is how a pod uses its claims.
 type claimUse struct {
@@ -41,8 +41,8 @@ func (c *Controller) claimUseOf(pod *corev1.Pod) claimUse {
 	return u
 }
 
-// useClaims reserves the pod's claims until [Controller.releaseClaims]. If another pod uses one of them, it reserves
-// none and returns the reason why the pod must wait.
+// useClaims reserves the pod's claims until [Controller.releaseClaims]. If there is a conflict with another pod over a
+// VM's disk, useClaims reserves nothing and returns the reason why the pod must wait.
 func (c *Controller) useClaims(pod *corev1.Pod) (reason string) {
 	own := c.claimUseOf(pod)
 	if len(own.readOnly) == 0 {
@@ -89,7 +89,7 @@ func (c *Controller) recordClaims(pod *corev1.Pod) {
 	c.claims[pod.UID] = u
 }
 
-// releaseClaims releases the claims of a pod of which nothing runs any more, and requeues the pods that wait.
+// releaseClaims releases the claims of a pod whose containers have all ended, and requeues the waiting pods.
 func (c *Controller) releaseClaims(uid types.UID) {
 	c.mu.Lock()
 	_, used := c.claims[uid]

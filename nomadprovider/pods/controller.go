@@ -135,7 +135,7 @@ func New(o Options) *Controller {
 
 func (c *Controller) enqueue(uid types.UID) { c.queue.Add(uid) }
 
-// objectsChanged handles a change of the objects that a pod refers to, or of its metadata.
+// objectsChanged handles a change to a pod's metadata or to an object that the pod refers to.
 func (c *Controller) objectsChanged(uid types.UID) {
 	c.withState(uid, func(s *podState) { s.dirty = true })
 	c.enqueue(uid)

@@ -11,8 +11,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// The agent stops a pod at the end of its activeDeadlineSeconds, also while nomad-kubelet is down. The deadline is not
-// in the job, because users can shorten it while the pod runs.
+// The agent stops a pod when activeDeadlineSeconds expires, even while nomad-kubelet is down. The job does not contain
+// the deadline, because users can shorten the deadline while the pod runs.
 
 // deadlineOf returns the end of the pod's activeDeadlineSeconds, or zero if there is none.
 func deadlineOf(pod *corev1.Pod, s *corev1.PodStatus) time.Time {
@@ -40,7 +40,7 @@ func (c *Controller) activeDeadline(p *pass, s *corev1.PodStatus) (left time.Dur
 	return max(left, 0), left <= 0
 }
 
-// lastEnd returns when the last container ended, except sidecars. It is zero if none has ended.
+// lastEnd returns when the last container ended, or zero if no container has ended. It ignores sidecars.
 func lastEnd(pod *corev1.Pod, s *corev1.PodStatus) (end time.Time) {
 	for _, st := range slices.Concat(s.InitContainerStatuses, s.ContainerStatuses) {
 		sidecar := slices.ContainsFunc(pod.Spec.InitContainers, func(ct corev1.Container) bool {

@@ -135,7 +135,7 @@ func (c *Controller) cleanUp(
 				}
 			}
 		}
-		return 0, nil // the event of their end requeues the pod
+		return 0, nil // the pod is requeued when the allocations end
 	}
 	for _, job := range entry.Ephemeral {
 		if err := c.purge(ctx, job); err != nil {
@@ -146,7 +146,7 @@ func (c *Controller) cleanUp(
 		return 0, nil // the event of the last purge requeues the pod
 	}
 	if s.hadEphemeral {
-		// A Variable is written before its job is registered, so it may be without one.
+		// A Variable can exist without a job, because the Variable is written first.
 		if err := c.deleteVariablesOf(ctx, entry.Job.Namespace, prefix, anyJob); err != nil {
 			return 0, err
 		}
@@ -177,8 +177,8 @@ func (c *Controller) purge(ctx context.Context, entry allocs.Entry) error {
 	return nil
 }
 
-// collect makes the client delete an allocation now. Otherwise its files exist until Nomad's garbage collection, which
-// can take hours.
+// collect makes the client delete an allocation now. Otherwise the files stay until Nomad's garbage collection, which
+// can be hours later.
 func (c *Controller) collect(ctx context.Context, job allocs.Job, a *api.Allocation) {
 	ctx, cancel := context.WithTimeout(ctx, collectTimeout)
 	defer cancel()
@@ -194,8 +194,8 @@ func (c *Controller) deleteVariables(ctx context.Context, job allocs.Job) error 
 
 func anyJob(string) bool { return true }
 
-// deleteVariablesOf deletes the Variables of the jobs whose ID has a prefix and that match. The match is necessary for
-// a single job, because its ID may be the prefix of another one's.
+// deleteVariablesOf deletes the Variables of each job whose ID starts with prefix and satisfies match. A prefix alone
+// cannot select a single job, because one job ID can be a prefix of another.
 func (c *Controller) deleteVariablesOf(
 	ctx context.Context, namespace, prefix string, match func(jobID string) bool,
 ) error {
@@ -221,8 +221,8 @@ func jobOf(path string) string {
 	return strings.TrimPrefix(path, translate.VariablePath(""))
 }
 
-// findLeftVariables requeues the pods of Variables whose pod and job no longer exist. This happens when both were
-// deleted while no process was running.
+// findLeftVariables finds Variables whose pod and job were both deleted while nomad-kubelet was down. It enqueues the
+// UIDs of these pods, so that cleanUp deletes the Variables.
 func (c *Controller) findLeftVariables(ctx context.Context) error {
 	done := map[string]bool{}
 	for _, n := range c.Nodes {

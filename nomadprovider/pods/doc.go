@@ -1,9 +1,9 @@
 // Package pods reconciles pods: it registers their Nomad jobs, and reports the state of the jobs as pod status.
 //
 // There is one queue, and its key is the pod's UID. Reconciliation is level-triggered: each pass looks at the current
-// state of the pod, its job and its allocation, and takes the next step. A change of a pod, of an object that it refers
-// to or of an allocation only adds the UID to the queue, and so does a timer. After a restart, the process reconciles
-// every pod once.
+// state of the pod, its job and its allocation, and takes the next step. Timers and event handlers only add the UID to
+// the queue. The handlers watch pods, the objects that pods refer to, and allocations. After a restart, nomad-kubelet
+// reconciles every pod once.
 //
 // Only this package writes Nomad jobs and pod status. It registers a job only if the job does not exist, and never
 // updates one.

@@ -15,10 +15,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// Each ephemeral container has its own job. The job is registered when a container of the pod has started, or when the
-// target container runs if there is one. An ephemeral container never runs twice. If it could not be started, a new job
-// replaces the old one after the kubelet's back-off. The job is stopped when the pod ends, and purged when the pod is
-// deleted, because the logs are deleted with it.
+// Each ephemeral container has its own job. The controller registers the job when a container of the pod has started
+// and the target container, if any, is running. An ephemeral container never runs twice. If it fails to start, a new
+// job replaces the old one after the kubelet's back-off. The controller stops the job when the pod ends. It purges the
+// job only when the pod is deleted, because a purge deletes the logs.
 
 const (
 	reasonCreating = "ContainerCreating"
@@ -48,7 +48,7 @@ func (c *Controller) syncEphemeral(ctx context.Context, p *pass) (requeueAfter t
 	return requeueAfter, errors.Join(errs...)
 }
 
-// ending reports whether the pod ends, so that its ephemeral containers must end, too.
+// ending reports whether the pod is terminating or has ended. Its ephemeral containers must then end, too.
 func (p *pass) ending() bool {
 	return p.pod.DeletionTimestamp != nil || finished(p.pod) || p.entry.Job.ID == "" || p.entry.Job.Stopped ||
 		p.alloc != nil && p.alloc.ClientTerminalStatus()
@@ -63,7 +63,7 @@ func (c *Controller) syncEphemeralContainer(
 		f.Alloc = job.Allocs[0]
 		err := c.readMessage(ctx, p, (*corev1.Container)(&ec.EphemeralContainerCommon), f.Alloc)
 		if err != nil && !p.ending() {
-			return translate.EphemeralFacts{}, 0, err // the status of an end is final, so it must have the message
+			return translate.EphemeralFacts{}, 0, err // a terminated status is final, so wait for the message
 		}
 	}
 	switch {
@@ -96,8 +96,8 @@ func neverStarted(alloc *api.Allocation, name string) bool {
 	return alloc.ClientTerminalStatus() && (ts == nil || ts.StartedAt.IsZero())
 }
 
-// endEphemeral stops the job of an ephemeral container. If the pod is being deleted, it also kills the container at the
-// deadline, which may be earlier than that of the job.
+// endEphemeral stops the job of an ephemeral container. If the pod is being deleted, endEphemeral also kills the
+// container at the deletion deadline, which can come before the job's kill timeout.
 func (c *Controller) endEphemeral(ctx context.Context, p *pass, job allocs.Entry) (time.Duration, error) {
 	if err := c.stopJob(ctx, job.Job); err != nil {
 		return 0, err
@@ -167,8 +167,8 @@ func (c *Controller) startEphemeral(
 	return state, nil
 }
 
-// anyStarted reports whether a container of the pod has started. From then on, the namespaces exist that an ephemeral
-// container joins.
+// anyStarted reports whether a container of the pod has started. After that, an ephemeral container can join the pod's
+// namespaces.
 func anyStarted(pod *corev1.Pod, alloc *api.Allocation) bool {
 	for _, ct := range containersOf(pod) {
 		if ts := alloc.TaskStates[translate.TaskName(ct.Name)]; ts != nil && !ts.StartedAt.IsZero() {
@@ -178,8 +178,8 @@ func anyStarted(pod *corev1.Pod, alloc *api.Allocation) bool {
 	return false
 }
 
-// ephemeralStartError returns the state of a container whose job could not be made: it waits for a missing object, or
-// it fails. Other errors are returned, so that the pass is retried.
+// ephemeralStartError converts an error from creating a job into a container state. The container waits if an object is
+// missing, and fails if it cannot run on Nomad. Other errors are returned, so that the pass is retried.
 func (c *Controller) ephemeralStartError(pod *corev1.Pod, name string, err error) (corev1.ContainerState, error) {
 	var rejected *translate.RejectedError
 	var missing *translate.MissingError

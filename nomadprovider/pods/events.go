@@ -14,11 +14,10 @@ import (
 
 const reasonImage = "ImageNotUpdated"
 
-// event is the content of an event.
 type event struct{ kind, reason, message string }
 
-// recordImageChanges records an event for each container whose image was changed in the pod. Nomad would replace the
-// allocation for it.
+// recordImageChanges records a warning for each container whose image was changed in the pod spec. The container keeps
+// the old image, because Nomad would replace the allocation to apply the change.
 func (c *Controller) recordImageChanges(old, pod *corev1.Pod) {
 	if translate.AllocID(&pod.Status) == "" {
 		return
@@ -97,7 +96,7 @@ func containerEvent(st *corev1.ContainerStatus, was corev1.ContainerState) (even
 			was.Running == nil || was.Running.StartedAt.Unix() != r.StartedAt.Unix()
 	}
 	if t := st.State.Terminated; t != nil && !t.StartedAt.IsZero() && was.Running == nil && was.Terminated == nil {
-		// It ended before its start was reported.
+		// The container ended before it was reported as running.
 		return event{corev1.EventTypeNormal, "Started", "Started container " + st.Name}, true
 	}
 	w := st.State.Waiting

@@ -19,16 +19,16 @@ import (
 // job nor in a Variable, so only the client's memory limits their size. The runtime starts no container before the
 // agent has written its volumes, and the agent starts no VM before its disks are complete.
 
-// files is what the agent has of a pod's files.
+// files tracks the transfer of a pod's files to the agent.
 type files struct {
 	// alloc is the ID of the allocation for which the files were sent. It is empty if they must be sent.
 	alloc  string
-	sum    [sha256.Size]byte // of the list
+	sum    [sha256.Size]byte // checksum of the list of files that was sent
 	tokens projection.Tokens
 	// failure is the message of the last FailedMount event.
 	failure string
-	// sending is set while the files of a VM are being sent. This takes until its disk image has been downloaded.
-	// retryAt is when to try again after a failure.
+	// sending is true while the files of a VM are being sent. This includes the download of the disk image. retryAt is
+	// when to try again after a failure.
 	sending bool
 	retryAt time.Time
 	image   diskImage
@@ -46,21 +46,21 @@ const (
 	filesRetry = 2 * time.Second
 )
 
-// filesTarget returns the ID of the allocation whose agent needs the pod's files, empty if it cannot use them yet.
+// filesTarget returns the ID of the allocation that needs the pod's files, or "" if no allocation can use them now.
 func filesTarget(p *pass) string {
 	switch {
 	case p.alloc == nil || p.alloc.ClientTerminalStatus():
 		return ""
 	case p.driver == translate.DriverQemu && !p.agentPod().HostNetwork && p.alloc.NetworkStatus == nil:
-		return "" // the event of its network requeues the pod
+		return "" // the pod is requeued when Nomad reports the allocation's network
 	case p.driver == translate.DriverDocker || p.driver == translate.DriverQemu:
 		return p.alloc.ID
 	}
 	return ""
 }
 
-// AgentConnected sends the files of all pods on a client to its agent. After a restart of the client, the agent has
-// none.
+// AgentConnected requeues all pods on a client, so that the agent gets their files and deadlines again. The agent loses
+// both when the machine restarts.
 func (c *Controller) AgentConnected(client string) {
 	for _, uid := range c.jobs.UIDs() {
 		entry, _ := c.jobs.Get(uid)
@@ -75,7 +75,7 @@ func (c *Controller) AgentConnected(client string) {
 	}
 }
 
-// sendFiles sends the pod's files to the agent if they have changed. It returns when to call it again.
+// sendFiles sends the pod's files to the agent if they have changed. It returns the delay until the next call.
 func (c *Controller) sendFiles(
 	ctx context.Context, p *pass, f *translate.Files,
 ) (requeueAfter time.Duration, err error) {
@@ -108,8 +108,9 @@ func (c *Controller) sendFiles(
 	return sooner(refreshAfter, c.sendVMFiles(p.pod, f.VM.Image != nil, send)), nil
 }
 
-// sendVMFiles calls send in the background, because the agent answers only after it has downloaded the disk image.
-// There is one call at a time for each pod, and its end requeues the pod. It returns when to try again after a failure.
+// sendVMFiles calls send in the background, because the agent answers only after it has downloaded the disk image. Each
+// pod has one transfer at a time, and is requeued when the transfer ends. wait is the remaining back-off after a
+// failure.
 func (c *Controller) sendVMFiles(
 	pod *corev1.Pod, download bool, send func(context.Context) time.Duration,
 ) (wait time.Duration) {

@@ -48,7 +48,7 @@ func (c *Controller) podInformer(node string) cache.SharedIndexInformer {
 
 func (c *Controller) podUpdated(old, pod *corev1.Pod) {
 	if old.UID != pod.UID {
-		c.enqueue(old.UID) // it was replaced between two lists by a pod of the same name
+		c.enqueue(old.UID) // a pod of the same name replaced the old pod between two lists
 	}
 	c.recordImageChanges(old, pod)
 	// The downward API shows labels and annotations.

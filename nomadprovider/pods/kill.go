@@ -39,8 +39,8 @@ func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.T
 	return left, nil
 }
 
-// vmWaits reports whether the pod's qemu waits for the agent, for example because the disk image is missing. It then
-// ignores the power button.
+// vmWaits reports whether the pod's qemu is waiting for the agent, for example because the disk image is missing. A
+// waiting qemu ignores the power button.
 func (c *Controller) vmWaits(p *pass) bool {
 	if p.driver != translate.DriverQemu {
 		return false
@@ -70,9 +70,9 @@ func (c *Controller) endedByAgent(p *pass) bool {
 // killRetry is the delay before containers that have not ended are killed again.
 const killRetry = 2 * time.Second
 
-// killAt kills the running tasks at the deadline, and returns when to call it again. Nomad's own kill timeout is not
-// sufficient: Nomad reads it when the task starts (client/allocrunner/taskrunner/driver_handle.go). The deletion may
-// have a shorter grace period, and hooks and sidecars may have used a part of it.
+// killAt kills the running tasks if the deadline has passed. It returns the delay until the next call. Nomad's kill
+// timeout is not enough, because it is fixed when the task starts (client/allocrunner/taskrunner/driver_handle.go). A
+// deletion can have a shorter grace period, and hooks and sidecars can use up part of that period.
 func (c *Controller) killAt(
 	ctx context.Context, driver string, alloc *api.Allocation, deadline time.Time,
 ) (time.Duration, error) {
@@ -93,14 +93,14 @@ func (c *Controller) kill(ctx context.Context, driver string, alloc *api.Allocat
 	return errors.Join(errs...)
 }
 
-// killTask kills a task. It is no error if the task has already ended.
+// killTask kills a task. It returns nil if the task has already ended.
 func (c *Controller) killTask(ctx context.Context, driver string, alloc *api.Allocation, task string) error {
 	if driver == translate.DriverQemu {
 		return c.Agents.KillVM(ctx, alloc.NodeID, agentapi.ContainerName(alloc.ID, task))
 	}
 	q := (&api.QueryOptions{Namespace: alloc.Namespace}).WithContext(ctx)
 	err := c.Nomad.Allocations().Signal(alloc, q, task, "SIGKILL")
-	// The second text is Docker's, for a container that Nomad still reports as running.
+	// Docker returns "is not running" for an ended container that Nomad still reports as running.
 	if err == nil || strings.Contains(err.Error(), "Task not running") || strings.Contains(err.Error(), "is not running") {
 		return nil
 	}
@@ -113,5 +113,5 @@ func gracePeriod(pod *corev1.Pod) time.Duration {
 	if pod.Spec.TerminationGracePeriodSeconds != nil {
 		s = *pod.Spec.TerminationGracePeriodSeconds
 	}
-	return time.Duration(min(s, int64(100*365*24*3600))) * time.Second // without an overflow
+	return time.Duration(min(s, int64(100*365*24*3600))) * time.Second // the limit prevents an overflow
 }

@@ -23,15 +23,15 @@ const (
 	messageLogLines = 80
 )
 
-// messageTimeout is how long after the end of a container its status waits for the termination message, and for the
-// exit code of a VM's command. The status of an end cannot be corrected later.
+// messageTimeout is how long the controller waits for the termination message of an ended container, and for the exit
+// code of a VM's command. The controller cannot correct a terminated status later.
 const messageTimeout = time.Minute
 
 // qemuFailed is the exit code of qemu after an error.
 const qemuFailed = 1
 
-// readMessages reads the termination messages of the containers that have ended since the last pass. If it returns an
-// error, the ends must not be reported yet.
+// readMessages reads the termination messages of the containers that have ended since the last pass. After an error,
+// the caller should not report these containers as terminated yet.
 func (c *Controller) readMessages(ctx context.Context, p *pass) error {
 	if p.alloc == nil || p.driver != translate.DriverDocker && p.driver != translate.DriverQemu {
 		return nil
@@ -84,7 +84,7 @@ func (c *Controller) terminationMessage(
 	}
 	for _, e := range run.Ends {
 		if e.Started.UnixNano() <= end.Time {
-			m.Text = e.Message // of the last run that started before the end
+			m.Text = e.Message // the last run that started before the event wins
 		}
 	}
 	exit := translate.ExitCode(end)

@@ -10,8 +10,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// reportDone reports to the agent the containers for which others must not wait any longer. It reports only what the
-// agent cannot know: an init container whose end the agent has missed, and a container that Nomad could not start.
+// reportDone tells the agent which containers no longer block other containers. It covers two cases that the agent
+// cannot detect: the agent missed the exit of an init container, or Nomad could not start a container.
 func (c *Controller) reportDone(ctx context.Context, p *pass) error {
 	if p.alloc == nil || p.alloc.ClientTerminalStatus() || p.driver != translate.DriverDocker {
 		return nil

@@ -13,15 +13,16 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 )
 
-// An orphan is a job without a pod whose deletion was not seen. Either the pod was deleted while no process was
-// running, or the API server is new or restored from an old backup. A few orphans are deleted, after a request to the
-// API server that confirms that the pod does not exist. Many orphans are kept for OrphanGuard, and an error is logged,
-// so that an operator can stop this process before it stops the jobs.
+// An orphan is a job whose pod is missing, although the controller saw no deletion. Either the pod was deleted while
+// nomad-kubelet was down, or the API server is new or restored from an old backup. If there are few orphans, the
+// controller deletes each one after the API server confirms that the pod does not exist. If there are many, the
+// controller logs an error and waits for OrphanGuard. This gives an operator time to stop nomad-kubelet.
 
-// fewOrphans is the number of orphans that are deleted without a delay.
+// fewOrphans is the maximum number of orphans that are deleted without a delay. If all jobs are orphans, the maximum is
+// one.
 const fewOrphans = 3
 
-// orphanGuard records since when there are many orphans.
+// orphanGuard records when the controller first saw too many orphans.
 type orphanGuard struct{ since time.Time }
 
 // checkOrphan returns how long a job without a pod must be kept, 0 if it can be deleted now.

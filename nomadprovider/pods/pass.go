@@ -12,13 +12,13 @@ import (
 // pass is the state of a pod that one reconcile pass works with.
 type pass struct {
 	pod *corev1.Pod
-	// entry is what Nomad runs of the pod, with the actual task states; see taskstates.go.
+	// entry has the pod's jobs and allocations, with the actual task states; see taskstates.go.
 	entry allocs.Entry
-	// registered is set if Nomad has the pod's job.
+	// registered is true if Nomad has the pod's job.
 	registered bool
 	// alloc is the pod's allocation, nil if there is none.
 	alloc *api.Allocation
-	// profile is that of the pod's node, and driver is the driver of the pod's containers.
+	// profile describes the pod's node. driver is the Nomad task driver of the pod's containers.
 	profile translate.NodeProfile
 	driver  string
 }

@@ -26,7 +26,7 @@ type policies struct {
 	c      *Controller
 	lister networkinglisters.NetworkPolicyLister
 	queue  workqueue.TypedRateLimitingInterface[types.UID]
-	// recorded are the UIDs of the policies with an event, by pod. Only the worker uses it.
+	// recorded has, for each pod, the UIDs of the policies that already have an event. Only the worker uses this map.
 	recorded      map[types.UID]map[types.UID]struct{}
 	warnForbidden sync.Once
 }
@@ -93,8 +93,8 @@ func (p *policies) run(ctx context.Context) {
 	}
 }
 
-// reconcile records the missing events of a pod. Policies do not apply to pods on the host network, and no longer to
-// pods that end.
+// reconcile records the missing events of a pod. It skips pods that use the host network, have finished, or are being
+// deleted.
 func (p *policies) reconcile(ctx context.Context, uid types.UID) error {
 	pod := p.c.pod(uid)
 	if pod == nil {
@@ -129,8 +129,8 @@ func (p *policies) reconcile(ctx context.Context, uid types.UID) error {
 	return errors.Join(errs...)
 }
 
-// createEvent creates the event for a pod and a policy. Its name depends only on both, so that there is no second event
-// after a restart of this process. An EventRecorder would create one.
+// createEvent creates the event for a pod and a policy. The event's name is deterministic, so a restart of
+// nomad-kubelet creates no duplicate. An EventRecorder would create a duplicate.
 func (p *policies) createEvent(ctx context.Context, pod *corev1.Pod, np *networkingv1.NetworkPolicy) error {
 	ctx, cancel := context.WithTimeout(ctx, passTimeout)
 	defer cancel()

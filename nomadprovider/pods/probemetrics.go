@@ -16,7 +16,7 @@ type probeMetrics struct {
 	nodes map[string]*nodeProbes
 
 	mu   sync.Mutex
-	pods map[types.UID]*corev1.Pod // with metrics
+	pods map[types.UID]*corev1.Pod // the pods that have metrics
 }
 
 type nodeProbes struct {

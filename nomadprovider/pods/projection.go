@@ -41,8 +41,8 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	}
 	var missing *translate.MissingError
 	var rejected *translate.RejectedError
-	// If an object is missing, the running pod keeps the last values of it, as on the kubelet. Other objects and the
-	// tokens are still updated.
+	// If an object is missing, the running pod keeps the object's last values, as on the kubelet. The other values in
+	// the Variable are still updated. The files of volumes are not updated.
 	mode := projection.Partial
 	switch {
 	case err == nil:
@@ -69,8 +69,8 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	return refreshAfter, nil
 }
 
-// withAddresses returns the pass with the addresses of the current allocation in the pod's status. The status may still
-// have those of an earlier one.
+// withAddresses returns a copy of the pass whose pod status has the addresses of the current allocation. The original
+// status might still have the addresses of an earlier allocation.
 func (c *Controller) withAddresses(p *pass) *pass {
 	out, pod := *p, *p.pod
 	out.pod = &pod

@@ -37,7 +37,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	entry, reported := c.withActualStates(pod, entry)
 	p := c.newPass(pod, entry, registered)
 	if len(pod.Spec.EphemeralContainers) > 0 {
-		// Their errors must not stop the pass of the pod itself.
+		// An error from an ephemeral container must not stop the pass for the pod.
 		wait, failed := c.syncEphemeral(ctx, p)
 		defer func() { requeueAfter, err = sooner(requeueAfter, wait), errors.Join(err, failed) }()
 	}
@@ -51,7 +51,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	case entry.Job.Stopped && len(entry.Allocs) == 0:
 		return 0, c.fail(ctx, p, reasonLost, "the pod's Nomad job was stopped before Nomad placed it")
 	case !reported:
-		return 0, nil // the agent's connection requeues the pod
+		return 0, nil // AgentConnected requeues the pod
 	default:
 		return c.sync(ctx, p)
 	}
@@ -92,7 +92,7 @@ func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
 	left, expired := c.activeDeadline(p, &status)
 	requeueAfter = sooner(requeueAfter, c.sendDeadline(ctx, p, &status))
 	if (expired || translate.Finished(p.pod, &status)) && !p.entry.Job.Stopped && len(live(p.entry)) > 0 {
-		// Sidecars still run, or containers that wait, or all of them after the deadline.
+		// Stop the remaining sidecars and waiting containers. If the deadline has expired, stop all containers.
 		wait, err := c.endContainers(ctx, p, c.endBy(p.pod))
 		if err != nil {
 			return 0, err
@@ -142,8 +142,8 @@ func (c *Controller) recordPlacement(p *pass) {
 	}
 }
 
-// replacement returns an allocation with which Nomad has replaced the pod's own, nil if there is none. Nomad does this
-// when a client is drained, and when somebody stops the allocation.
+// replacement returns the allocation that replaces the pod's allocation, or nil. Nomad creates a replacement when a
+// client is drained or somebody stops the allocation.
 func (p *pass) replacement() *api.Allocation {
 	for _, a := range p.entry.Allocs {
 		if a.ID != p.alloc.ID && !a.ClientTerminalStatus() && a.DesiredStatus == api.AllocDesiredStatusRun {
@@ -153,8 +153,8 @@ func (p *pass) replacement() *api.Allocation {
 	return nil
 }
 
-// failReplaced fails a pod whose allocation Nomad has replaced. The new allocation has another address, so it must be
-// a new pod, which the pod's controller creates.
+// failReplaced fails a pod whose allocation Nomad has replaced. The pod cannot move to the new allocation, which has
+// another address. The pod's controller must create a new pod.
 func (c *Controller) failReplaced(ctx context.Context, p *pass, other *api.Allocation) error {
 	if err := c.stopJob(ctx, p.entry.Job); err != nil {
 		return err
@@ -164,8 +164,8 @@ func (c *Controller) failReplaced(ctx context.Context, p *pass, other *api.Alloc
 	return c.fail(ctx, p, reasonReplaced, msg)
 }
 
-// stopFinished stops the job of a finished pod, and with it sidecars and containers that wait. It does not purge the
-// job, because the logs would be deleted with it.
+// stopFinished stops the job of a finished pod. This also stops sidecars and waiting containers. The job is not purged,
+// because a purge deletes the logs.
 func (c *Controller) stopFinished(ctx context.Context, p *pass) error {
 	c.objects.Release(p.pod.UID)
 	if len(liveAll(p.entry)) == 0 {
@@ -177,7 +177,7 @@ func (c *Controller) stopFinished(ctx context.Context, p *pass) error {
 	return c.stopJob(ctx, p.entry.Job)
 }
 
-// sooner returns the shorter delay. 0 means no delay is requested.
+// sooner returns the shorter of two requeue delays. It ignores a delay of 0, which means "do not requeue".
 func sooner(a, b time.Duration) time.Duration {
 	if a == 0 || b > 0 && b < a {
 		return b

@@ -12,9 +12,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// If a container cannot be started, for example because its image cannot be pulled, the kubelet retries without limit.
-// Nomad stops retrying if it regards the failure as final, or if it is the only container of a pod with restartPolicy
-// Never. Then a new job replaces the old one. This is safe as long as no container of the pod has ever started.
+// If a container fails to start, for example because its image cannot be pulled, the kubelet retries without limit.
+// Nomad stops retrying if it regards the failure as final, or if the pod has one container and restartPolicy Never. The
+// controller then replaces the job. This is safe as long as no container of the pod has ever started.
 
 // retry is the state of the back-off between two jobs.
 type retry struct {
@@ -74,7 +74,7 @@ func (c *Controller) recreateJob(ctx context.Context, p *pass) (time.Duration, e
 		return left, nil
 	}
 	if !ended {
-		return 0, nil // the event of its end requeues the pod
+		return 0, nil // the pod is requeued when the allocation ends
 	}
 	c.withState(p.pod.UID, func(s *podState) {
 		s.projected, s.items, s.refreshAt = false, nil, time.Time{}

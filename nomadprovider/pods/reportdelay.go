@@ -6,8 +6,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// The first status of a started pod is delayed. Most pods run by then, so that one patch is sufficient instead of two
-// or three. When many pods start at the same time, they take longer, and the delay is longer, too.
+// The controller delays the first status of a new pod. Most pods are running after the delay, so they need one patch
+// instead of two or three. The delay is longer when many pods start at once, because each start takes longer.
 const (
 	firstReportDelay      = 2 * time.Second
 	firstReportDelayBurst = 10 * time.Second

@@ -62,8 +62,8 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	return refreshAfter, nil
 }
 
-// register registers a job unless it exists. If it exists, an earlier process has registered it, and its event has not
-// arrived yet.
+// register registers a job unless Nomad already has it. That happens if the event for an earlier registration has not
+// reached the cache yet.
 func (c *Controller) register(
 	ctx context.Context, uid types.UID, namespace string, job *api.Job,
 ) (created bool, err error) {
@@ -118,7 +118,7 @@ func truncate(s string, n int) string {
 	return s[:n] + " ..."
 }
 
-// translate translates the pod. ready is false until the objects that the pod refers to have been read.
+// translate converts the pod to a Nomad job. ready is false until the objects that the pod refers to have been read.
 func (c *Controller) translate(p *pass) (result *translate.Result, ready bool, err error) {
 	in, ready, err := c.inputs(p)
 	if err != nil || !ready {
@@ -128,7 +128,8 @@ func (c *Controller) translate(p *pass) (result *translate.Result, ready bool, e
 	return result, true, err
 }
 
-// inputs returns the inputs of the translation in addition to the pod.
+// inputs collects the data that [translate.Job] needs besides the pod. ready is false until the objects that the pod
+// refers to have been read.
 func (c *Controller) inputs(p *pass) (in translate.Inputs, ready bool, err error) {
 	if !c.objects.Watch(c.runCtx, p.pod) {
 		return in, false, nil
@@ -152,8 +153,8 @@ func (c *Controller) inputs(p *pass) (in translate.Inputs, ready bool, err error
 }
 
 // handleStartError handles an error that prevents the registration of the pod's job. If an object is missing, the pod
-// waits for it, and its status contains the reason. If the pod cannot run on Nomad, it fails. Other errors are
-// returned, so that the pass is retried.
+// waits, and the pod status shows the reason. A pod that cannot run on Nomad fails. Other errors are returned, so that
+// the pass is retried.
 func (c *Controller) handleStartError(ctx context.Context, p *pass, err error) error {
 	var rejected *translate.RejectedError
 	var missing *translate.MissingError
@@ -196,8 +197,7 @@ func (c *Controller) failLost(ctx context.Context, p *pass, alloc string) error 
 	return c.fail(ctx, p, reasonLost, msg)
 }
 
-// confirmLost returns nil if Nomad does not have a job. It asks Nomad, because the job may only be missing in the
-// cache.
+// confirmLost returns nil if Nomad does not have the job. It asks Nomad, because the cache can be out of date.
 func (c *Controller) confirmLost(ctx context.Context, namespace, id string) error {
 	_, _, err := c.Nomad.Jobs().Info(id, (&api.QueryOptions{Namespace: namespace}).WithContext(ctx))
 	switch {

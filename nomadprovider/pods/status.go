@@ -21,7 +21,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// facts returns the inputs of [translate.Status] in addition to the pod and the allocation.
+// facts collects the data that [translate.Status] needs besides the pod and the allocation.
 func (c *Controller) facts(p *pass) translate.Facts {
 	f := translate.Facts{
 		Now:           c.Clock.Now(),
@@ -94,8 +94,8 @@ func (c *Controller) addresses(p *pass) translate.Addresses {
 	return a
 }
 
-// earlierStartFailures returns the number of start failures from before the restart of this process: Nomad's restarts
-// minus those in the pod's status. It returns 0 if the task has started again since that status.
+// earlierStartFailures returns the number of start failures from before this process started: Nomad's restart count
+// minus the restart count in the pod's status. It returns 0 if the task has started again since that status.
 func earlierStartFailures(pod *corev1.Pod, task string, ts *api.TaskState) uint64 {
 	for _, list := range [][]corev1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses} {
 		for i := range list {
@@ -111,8 +111,8 @@ func earlierStartFailures(pod *corev1.Pod, task string, ts *api.TaskState) uint6
 	return 0
 }
 
-// patchStatus updates the pod's status if it differs. As the kubelet's status manager does, it sends the difference as
-// a strategic merge patch, which keeps the conditions and the metadata of others.
+// patchStatus updates the pod's status if the status has changed. Like the kubelet's status manager, it sends a
+// strategic merge patch. This preserves conditions and metadata that other controllers have set.
 func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.PodStatus) error {
 	pod := p.pod
 	c.withState(pod.UID, func(s *podState) { s.status = &status })
@@ -135,8 +135,8 @@ func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.Pod
 	return nil
 }
 
-// nomadAnnotations returns annotations that show in kubectl describe where the pod runs in Nomad, nil if the pod has
-// them. They are part of a status patch, so that they need no request of their own.
+// nomadAnnotations returns annotations that show where the pod runs in Nomad, or nil if the pod already has them. The
+// status patch includes the annotations, which saves a request.
 func (c *Controller) nomadAnnotations(p *pass, status *corev1.PodStatus) map[string]string {
 	id := translate.AllocID(status)
 	if id == "" || p.pod.Annotations[translate.AnnotationAllocation] == id {

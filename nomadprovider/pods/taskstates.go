@@ -16,12 +16,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// Nomad reports a container that waits for others as running, because a placeholder runs, or a qemu that waits for the
-// agent. So starts are taken from the agent, which also reports them sooner. Ends are taken from Nomad, because Nomad
-// decides what follows.
+// Nomad reports a waiting container as running, because Nomad sees the placeholder or the waiting qemu process. So the
+// controller takes container starts from the agent, which also reports them sooner. It takes container exits from
+// Nomad, because Nomad decides whether a task restarts.
 
-// withActualStates returns the entry of a pod with the actual states of its tasks. known is false until the agents of
-// its clients have reported them.
+// withActualStates returns the entry of a pod with the actual task states. known is false until the agent for each live
+// allocation has reported the states of its containers.
 func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ allocs.Entry, known bool) {
 	driver := c.driver(pod)
 	if driver != translate.DriverDocker && driver != translate.DriverQemu {
@@ -46,7 +46,7 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 	return entry, known
 }
 
-// RunChanged requeues a pod of which a container has started or ended.
+// RunChanged requeues a pod after the state of one of its containers has changed.
 func (c *Controller) RunChanged(pod types.UID) {
 	if _, ours := c.jobs.Get(pod); ours {
 		c.enqueue(pod)
@@ -74,8 +74,8 @@ func containerNames(alloc *api.Allocation) []string {
 	return names
 }
 
-// actualState corrects a task state from Nomad by the agent's record of the container. With an empty record it only
-// removes the runs of placeholders.
+// actualState uses the agent's record of a container to correct Nomad's task state. If the record is empty, actualState
+// only removes the runs of placeholders.
 func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	ts := *nomad
 	ts.Events = slices.Clone(ts.Events)
@@ -99,7 +99,7 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	}
 	ts.StartedAt = run.Started
 	ts.Restarts = uint64(run.Restarts)
-	// Nomad counts a restart when it decides to restart the task, and the agent when the container starts.
+	// Nomad counts a restart when it decides to restart the task. The agent counts only when the container starts.
 	if ended && (ts.State == "pending" || ts.State == "dead" && translate.RestartDue(&ts)) {
 		ts.Restarts++
 	}

@@ -57,7 +57,7 @@ func Begin(container string) (*os.File, error) {
 }
 
 // Relay copies data from the first client to the container. It returns when the client disconnects. If the container
-// ends, it exits the process.
+// ends, Relay calls [os.Exit].
 func Relay() error {
 	l, err := net.FileListener(os.NewFile(3, "socket"))
 	if err != nil {

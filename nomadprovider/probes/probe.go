@@ -29,8 +29,8 @@ type Probe struct {
 	SuccessThreshold int           `json:"successThreshold,omitempty"`
 	FailureThreshold int           `json:"failureThreshold,omitempty"`
 
-	// Known is the result from before a restart of the agent, nil if this run has not been probed. It is valid until
-	// the result changes. If it is set, the first attempt is at the next multiple of the period.
+	// Known is the last result for this run, for example from before a restart of the agent, or nil if there is none.
+	// If Known is not nil, the first attempt waits for the next multiple of the period.
 	Known *bool `json:"known,omitempty"`
 
 	Action Action `json:"action"`
@@ -87,8 +87,8 @@ const (
 	Unknown Outcome = "unknown"
 )
 
-// Prober makes one attempt. It returns shortly after the probe's timeout at the latest, or when ctx ends. It returns an
-// error if the attempt could not be made.
+// Prober makes one attempt. Probe must return soon after the probe times out or ctx ends. It returns an error if the
+// attempt could not be made.
 type Prober interface {
 	Probe(ctx context.Context, p Probe) (outcome Outcome, output string, err error)
 }

@@ -32,8 +32,8 @@ type key struct {
 	kind      Kind
 }
 
-// NewSet returns an empty Set, which runs until ctx ends. It calls probed after every attempt. Several goroutines can
-// call report and probed at the same time. After a probe is removed, each can be called once more for it.
+// NewSet returns an empty Set, which runs until ctx ends. The Set calls probed after every attempt. Several goroutines
+// can call report and probed at the same time. Both callbacks can run once more for a probe that was removed.
 func NewSet(ctx context.Context, prober Prober, c clock.Clock, report func(Report), probed func(Attempt)) *Set {
 	return &Set{ctx: ctx, clock: c, prober: prober, report: report, probed: probed, workers: map[key]*worker{}}
 }
@@ -164,7 +164,7 @@ func (w *worker) readyEarly(ctx context.Context) bool {
 func (w *worker) first() time.Time {
 	now, due := w.set.clock.Now(), w.probe.StartedAt
 	if due.After(now) {
-		due = now // the start time is from another machine's clock
+		due = now // the start time is in the future, for example after a clock change
 	}
 	due = due.Add(w.probe.InitialDelay)
 	if !due.Before(now) {

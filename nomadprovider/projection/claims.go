@@ -8,8 +8,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// setStorage stores a claim or a volume, and clears both fields for any other x. It reports whether something has
-// changed that matters to pods.
+// setStorage stores x if x is a claim or a volume. Otherwise it clears both fields. It reports whether there is a
+// change that affects pods.
 func (obj *object) setStorage(x any) (changed bool) {
 	c, _ := x.(*corev1.PersistentVolumeClaim)
 	v, _ := x.(*corev1.PersistentVolume)
@@ -28,8 +28,8 @@ func (obj *object) setStorage(x any) (changed bool) {
 	return changed
 }
 
-// Claims returns the existing claims of a pod's volumes by name, with their PersistentVolumes. The caller must add the
-// paths.
+// Claims returns the existing claims of a pod's volumes by name, with their PersistentVolumes. The caller must fill in
+// the Paths field of each claim.
 func (o *Objects) Claims(pod *corev1.Pod) map[string]translate.Claim {
 	out := map[string]translate.Claim{}
 	o.mu.Lock()

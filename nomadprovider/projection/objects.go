@@ -62,13 +62,13 @@ func NewObjects(kube kubernetes.Interface, notify func(types.UID)) *Objects {
 	return &Objects{kube: kube, notify: notify, watched: map[ref]*object{}, pods: map[types.UID][]ref{}}
 }
 
-// Watch watches all objects that a pod refers to. ready is false until all of them have been read once. Each object
-// notifies the pod after it has been read. The watches end when ctx ends or with [Objects.Release].
+// Watch watches all objects that a pod refers to. ready is false until all of them have been read once. Objects calls
+// notify for the pod after each first read. The watches end when ctx ends or with [Objects.Release].
 func (o *Objects) Watch(ctx context.Context, pod *corev1.Pod) (ready bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	// Ephemeral containers can add references while the pod runs. References are only removed with the pod, including
-	// the volumes to which its claims were bound earlier.
+	// Ephemeral containers can add references while the pod runs. Only Release removes references, so keep the volumes
+	// that the pod's claims were bound to earlier.
 	refs := references(pod)
 	for _, r := range o.pods[pod.UID] {
 		if r.kind == volume {
@@ -165,7 +165,7 @@ func (o *Objects) start(ctx context.Context, r ref) *object {
 	})
 	go informer.RunWithContext(ctx)
 	go func() {
-		// Wait for the handler, not for the informer: only then set has been called for the first list.
+		// Wait for the handler. The informer can be synced before the handler has called o.set.
 		if cache.WaitForCacheSync(ctx.Done(), handler.HasSynced) {
 			o.update(obj, func() (changed bool) { changed, obj.synced = !obj.synced, true; return changed })
 		}
@@ -177,7 +177,7 @@ func (o *Objects) start(ctx context.Context, r ref) *object {
 func (o *Objects) set(obj *object, x any) {
 	data, binary := content(x)
 	o.update(obj, func() bool {
-		// The list has only this object, so it is complete. WaitForCacheSync would report that up to 100 ms later.
+		// The watch covers one object, so the first event completes the sync. WaitForCacheSync is up to 100 ms slower.
 		obj.synced = true
 		if obj.setStorage(x) {
 			return true
@@ -188,7 +188,7 @@ func (o *Objects) set(obj *object, x any) {
 	})
 }
 
-// update calls change with the lock. If change returns true, update notifies the pods that use the object.
+// update calls change while holding the lock. If change returns true, update notifies the pods that use the object.
 func (o *Objects) update(obj *object, change func() bool) {
 	o.mu.Lock()
 	var users []types.UID

@@ -93,7 +93,7 @@ func match(auths map[string]dockerAuth, image string) (dockerAuth, bool) {
 	return best, length >= 0
 }
 
-// contains reports whether an image is in a registry or below a path of it. Another port is another registry.
+// contains reports whether an image is under prefix, which is a registry with an optional path. The ports must match.
 func contains(prefix, image string) bool {
 	rest, ok := strings.CutPrefix(image, prefix)
 	if !ok {

@@ -170,8 +170,8 @@ func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, 
 	return nil, 0, false, fmt.Errorf("item %s has no source", it.Key)
 }
 
-// token returns the old token (in base64) unless it needs a refresh, or else requests a new one that is bound to the
-// pod. It also returns the time until the next refresh.
+// token returns a token and the time until its next refresh. It decodes old from base64 and reuses that token, unless a
+// refresh is due. Otherwise it requests a new token that is bound to the pod.
 func (w *Writer) token(ctx context.Context, pod *corev1.Pod, t *translate.TokenRef, old string) (
 	string, time.Duration, error) {
 	if raw, err := base64.StdEncoding.DecodeString(old); err == nil && len(raw) > 0 {

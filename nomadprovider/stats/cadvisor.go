@@ -102,7 +102,7 @@ func (c cadvisorMetrics) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// machine sends the sum of all machines. The ID labels have the same value as in the status of the Node: its name.
+// machine sends the totals of all machines. Each ID label contains the node name, as in the Node's status.
 func (c cadvisorMetrics) machine(m metrics, s *snapshot) {
 	if len(s.node.machines) == 0 {
 		return
@@ -125,7 +125,7 @@ func collectContainer(m metrics, pod *corev1.Pod, c *containerUsage) {
 	counter := func(d *prometheus.Desc, v float64) { m.send(c.At, d, prometheus.CounterValue, v, labels...) }
 	m.send(c.cpu.at, cadCPU, prometheus.CounterValue, float64(c.cpu.nanoseconds)/float64(time.Second),
 		append(slices.Clone(labels), "total")...)
-	if c.Periods > 0 { // it has a CPU quota
+	if c.Periods > 0 { // the container has a CPU quota
 		counter(cadPeriods, float64(c.Periods))
 		counter(cadThrottledPeriods, float64(c.ThrottledPeriods))
 		counter(cadThrottled, time.Duration(c.Throttled).Seconds())
@@ -139,7 +139,7 @@ func collectContainer(m metrics, pod *corev1.Pod, c *containerUsage) {
 	}
 	m.send(c.At, cadStart, prometheus.GaugeValue, seconds(c.StartedAt), labels...)
 	m.send(c.At, cadSeen, prometheus.GaugeValue, float64(c.At.Unix()), labels...)
-	// Network metrics are of the pod, so they have no container labels.
+	// Network metrics belong to the pod, so the container labels are empty.
 	for i := range c.Interfaces {
 		for _, n := range cadNetwork {
 			m.send(c.At, n.desc, prometheus.CounterValue, float64(n.value(&c.Interfaces[i])),

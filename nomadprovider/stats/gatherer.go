@@ -156,8 +156,8 @@ type cpuUsage struct {
 	cores       *float64 // the current rate, nil if it is unknown
 }
 
-// get returns the current usage. It reads it from the agents if the last result is older than [Interval]. Concurrent
-// callers wait for the same result.
+// get returns the current usage. It asks the agents if the last result is older than [Interval]. Concurrent callers
+// wait for the same result.
 func (g *Gatherer) get(ctx context.Context) *snapshot {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -213,7 +213,7 @@ func (g *Gatherer) update(pods []Pod, clients []Client, r *readings) *snapshot {
 	return s
 }
 
-// updateHosts does the same for the machines of the node's clients.
+// updateHosts adds new readings to the counters of the clients' machines, and returns the usage of the node.
 func (g *Gatherer) updateHosts(now time.Time, clients []Client, r *readings) (u nodeUsage) {
 	hosts := make(map[string]*hostRecord, len(clients))
 	var cores sumOf[float64]
@@ -249,7 +249,7 @@ func (m *meter) usage() cpuUsage {
 	return cpuUsage{at: m.last.at, nanoseconds: m.total, cores: m.cores}
 }
 
-// usage returns the CPU usage of a pod. Its time and rate are those of its containers.
+// usage returns the CPU usage of a pod. It sums the rates of the containers, and uses the time of the latest reading.
 func (t *total) usage(containers []containerUsage) cpuUsage {
 	u := cpuUsage{nanoseconds: t.nanoseconds}
 	var cores sumOf[float64]

@@ -3,8 +3,8 @@ package stats
 import "time"
 
 const (
-	// maxInitialAge is the maximum age of a run at its first reading for which the average since its start is used as the
-	// current rate.
+	// maxInitialAge applies to the first reading of a run. If the run is younger than this, the meter reports the
+	// average since the start as the current rate.
 	maxInitialAge = time.Minute
 	// minCPU is the minimum value of a counter, in nanoseconds. metrics-server treats zero as unknown
 	// (checkContainerMetrics in pkg/scraper/client/resource/decode.go).
@@ -18,7 +18,7 @@ type reading struct {
 	ns      uint64
 }
 
-// meter combines the readings of several counters, one after the other, to a counter that never decreases.
+// meter turns the readings of a counter that can reset into a total that never decreases.
 type meter struct {
 	total uint64 // nanoseconds
 	last  reading
@@ -26,8 +26,8 @@ type meter struct {
 	cores *float64
 }
 
-// add adds a reading, unless it is not newer than the last one. start is the start of the run. If it is zero, the total
-// does not include the time before the first reading.
+// add adds a reading if it is newer than the last reading. start is when the run started. If start is zero, the total
+// excludes the CPU time before the first reading.
 func (m *meter) add(r reading, start time.Time) {
 	first, previous := m.last.at.IsZero(), m.total
 	switch {

@@ -47,7 +47,7 @@ func (g *Gatherer) read(ctx context.Context, pods []Pod, clients []Client) *read
 // request is a container whose usage is read.
 type request struct {
 	Container
-	network bool // whether to read the traffic of the pod, which is done with its first container
+	network bool // whether to read the pod's traffic; true only for the pod's first container
 }
 
 func byClient(pods []Pod) map[string][]request {

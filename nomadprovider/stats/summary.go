@@ -111,7 +111,7 @@ func (u cpuUsage) stats() *statsapi.CPUStats {
 	return s
 }
 
-// defaultInterface is the interface whose traffic is reported as that of the pod, as in the kubelet
+// defaultInterface is the interface that provides the pod's top-level network statistics, as in the kubelet
 // (network.DefaultInterfaceName).
 const defaultInterface = "eth0"
 

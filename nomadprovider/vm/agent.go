@@ -16,8 +16,8 @@ import (
 )
 
 // GuestCommand runs a command in a VM through the qemu guest agent (qga/qapi-schema.json) and returns its exit code.
-// The agent gets the complete input before the command starts, and returns the complete output after the command has
-// ended. If env is empty, the command has the environment of the guest agent. When ctx ends, the command is killed.
+// The guest agent gets the complete input before the command starts, and returns the complete output after the command
+// has ended. If env is empty, the command has the environment of the guest agent. When ctx ends, the command is killed.
 //
 // It returns an error if the guest agent does not respond, or if the program does not exist.
 func GuestCommand(
@@ -80,8 +80,8 @@ type execStatus struct {
 	ErrTruncated bool   `json:"err-truncated"`
 }
 
-// end writes the output of a command and returns its exit code. For a signal this is 128 plus its number, as in a
-// shell.
+// end writes the output of a command and returns its exit code. If a signal ended the command, the code is 128 plus the
+// signal number, as in a shell.
 func (s *execStatus) end(out, errOut io.Writer) (code int, err error) {
 	if _, err := out.Write(s.Out); err != nil {
 		return 0, err
@@ -105,10 +105,10 @@ func (s *execStatus) end(out, errOut io.Writer) (code int, err error) {
 type agent struct{ socket string }
 
 const (
-	// responseTimeout is the timeout of a request to the guest agent. It does not include the time for sending the
+	// responseTimeout is the timeout of a request to the guest agent. agent.call adds the time needed to send the
 	// request at minRate.
 	responseTimeout = 10 * time.Second
-	// minRate is in bytes per second.
+	// minRate is the slowest expected transfer rate to the guest agent, in bytes per second.
 	minRate = 256 << 10
 )
 
@@ -169,7 +169,7 @@ func (a agent) call(ctx context.Context, command string, arguments, result any) 
 func resync(w io.Writer, r *bufio.Reader) error {
 	const delimiter = 0xff
 	id := rand.Int64N(1 << 53)
-	// The delimiter before the request makes the agent discard an incomplete earlier request.
+	// The delimiter before the request makes the guest agent discard an incomplete earlier request.
 	if _, err := fmt.Fprintf(w, "\xff{\"execute\":\"guest-sync-delimited\",\"arguments\":{\"id\":%d}}\n", id); err != nil {
 		return connectionError(err)
 	}

@@ -19,8 +19,8 @@ import (
 )
 
 // An archive is a disk of a VM that contains a tar file with the pod's files for the guest. The guest unpacks it at
-// every boot. It is changed in place, because qemu has it open. While the running guest does not have the latest
-// version, there is a marker file next to the disk; see outdatedMark.
+// every boot. The agent updates the disk in place, because qemu keeps the file open. While the running guest does not
+// have the latest version, there is a marker file next to the disk; see outdatedMark.
 
 // The scripts that unpack and apply the archive in the guest. They need only a POSIX shell and common tools, which
 // busybox also has. guestBoot is cloud-init's vendor-data.
@@ -148,8 +148,9 @@ const (
 	applyTimeout = 30 * time.Second
 )
 
-// updateGuest sends the archive to the running guest if the guest may be outdated. A stopped VM reads it at the next
-// boot. The caller must hold the lock of the disk. It returns errNoResponse if the guest does not respond in time.
+// updateGuest sends the archive to the running guest if the guest may be outdated. A stopped VM reads the archive at
+// the next boot. The caller must hold the disk's lock. updateGuest returns errNoResponse if the guest does not respond
+// in time.
 func updateGuest(ctx context.Context, disk, socket string) error {
 	if _, err := os.Stat(outdatedMark(disk)); err != nil {
 		return nil
@@ -197,8 +198,8 @@ func archiveLength(disk []byte) (int, error) {
 	}
 }
 
-// SyncGuest retries to send a VM's archive to an outdated guest, until ctx ends. It tries at once, after each change,
-// and then with a pause that grows from minRetry to maxRetry.
+// SyncGuest sends a VM's archive to the guest whenever the guest is outdated, until ctx ends. It tries at once, after
+// each change, and then with a pause that grows from minRetry to maxRetry.
 func SyncGuest(ctx context.Context, changed <-chan struct{}, disk, socket string) {
 	pause := maxRetry
 	for {
@@ -221,7 +222,8 @@ const (
 	maxRetry = time.Minute
 )
 
-// retryAfter returns nil, which blocks forever, if the guest is up to date.
+// retryAfter returns a channel that fires after pause. If the guest is up to date, it returns a nil channel, which
+// blocks forever.
 func retryAfter(mark string, pause time.Duration) <-chan time.Time {
 	if _, err := os.Stat(mark); err != nil {
 		return nil
@@ -229,7 +231,7 @@ func retryAfter(mark string, pause time.Duration) <-chan time.Time {
 	return time.After(pause)
 }
 
-// trySync reports whether the guest is up to date.
+// trySync tries once to update the guest, and reports whether the guest is up to date.
 func trySync(ctx context.Context, disk, socket string) bool {
 	lock, err := exclusive(ctx, disk)
 	if err != nil {

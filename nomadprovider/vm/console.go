@@ -90,8 +90,8 @@ func drain(conn io.ReadCloser, out io.Writer) error {
 	}
 }
 
-// exclusive locks a socket that accepts one client at a time. It waits for the lock until ctx ends. Closing the file
-// releases the lock.
+// exclusive takes the lock for a socket or a disk, so that only one caller uses it at a time. It waits for the lock
+// until ctx ends. Closing the file releases the lock.
 func exclusive(ctx context.Context, socket string) (*os.File, error) {
 	return filelock.Exclusive(ctx, socket+".lock")
 }

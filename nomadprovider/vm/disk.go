@@ -168,7 +168,7 @@ var otherFormats = []struct{ magic, name string }{
 	{"\x7fELF", "a program"}, {"<", "a text file, such as a web page"},
 }
 
-// inspectRaw accepts a file as a raw image if its size is a multiple of the sector size, and it has none of the
+// inspectRaw accepts a file as a raw image if its size is a multiple of the sector size and the file matches none of
 // otherFormats.
 func inspectRaw(f *os.File, head []byte) (string, uint64, error) {
 	for _, o := range otherFormats {

@@ -17,7 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// Exit has the paths for the exit code of the command in a VM.
+// Exit holds the paths that [ForwardExitCode] uses.
 type Exit struct {
 	// Port is the socket of the serial port on which the guest reports the exit code. File is qemu's log of that port.
 	// Its first line is the exit code.
@@ -30,9 +30,9 @@ type Exit struct {
 // retryPause is the pause before the next try to connect to a VM.
 const retryPause = time.Second
 
-// ForwardExitCode makes qemu exit with a failure if the command in its VM has failed, until ctx ends. Without it, qemu
-// exits with code 0 when the guest shuts down. qemu can only exit with an odd code (hw/misc/debugexit.c), so the exact
-// code is in Exit.File.
+// ForwardExitCode makes qemu exit with a failure if the command in its VM has failed. It runs until ctx ends. By
+// default, qemu exits with code 0 when the guest shuts down. qemu can only exit with an odd code (hw/misc/debugexit.c),
+// so the exact code is in Exit.File.
 func ForwardExitCode(ctx context.Context, e Exit) {
 	for {
 		if conn, err := (&net.Dialer{}).DialContext(ctx, "unix", e.Port); err == nil {
@@ -56,7 +56,7 @@ func (e Exit) follow(ctx context.Context, port net.Conn) error {
 	buf := make([]byte, 512)
 	var deadline time.Time // none
 	for {
-		// The guest may have reported it while the agent restarted.
+		// The guest may have reported the exit code while the agent was restarting.
 		if code := e.code(); code > 0 {
 			return e.end(ctx, port, code)
 		}

@@ -52,7 +52,7 @@ func (l *consoleLog) next() (err error) {
 	return l.save()
 }
 
-// start begins a new log if the VM has restarted. The console output before belongs to the previous run.
+// start begins a new log if the VM has restarted. Earlier console output belongs to the previous run.
 func (l *consoleLog) start() (err error) {
 	if l.at.Runs {
 		err = errors.Join(l.copy(), l.next())

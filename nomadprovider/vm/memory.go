@@ -17,7 +17,7 @@ import (
 const (
 	// balloon is the device that reports the guest's memory statistics (hw/virtio/virtio-balloon.c, guest-stats).
 	balloon = "/machine/peripheral/balloon"
-	// balloonInterval is the interval in seconds at which qemu polls the guest for them.
+	// balloonInterval is the interval in seconds at which qemu polls the guest for memory statistics.
 	balloonInterval = 5
 	// balloonTimeout is the timeout for the first statistics. qemu starts to poll with the first call of inspectVM.
 	balloonTimeout = 2 * time.Second
@@ -107,7 +107,7 @@ func runCommand(conn net.Conn, line string) ([]byte, error) {
 }
 
 // readBalloon parses the guest's statistics from the output of qom-get. ok is false if the guest has not reported them.
-// qemu returns the maximum number for a missing value.
+// qemu returns math.MaxUint64 for a missing value.
 func readBalloon(output []byte) (m Memory, ok bool, err error) {
 	at := bytes.Index(output, []byte("\r\n{"))
 	if at < 0 {

@@ -18,8 +18,8 @@ import (
 const (
 	// environFile has the complete environment in the format of /proc/PID/environ.
 	environFile = "environ"
-	// envFile has the environment in a format for shells and systemd's EnvironmentFile=. It has no variables whose
-	// names they do not support.
+	// envFile has the environment in a format for shells and systemd's EnvironmentFile=. It omits variables that a
+	// shell cannot set.
 	envFile = "env"
 	// commandFile is a shell script that runs the command.
 	commandFile = "command"
@@ -28,14 +28,15 @@ const (
 // shellName matches the variable names that shells support.
 var shellName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
-// readOnlyVariables are read-only in bash, which is sh in some distributions. A script that sets them ends.
+// readOnlyVariables are read-only in bash, which is sh in some distributions. A script exits if it assigns to one of
+// them.
 var readOnlyVariables = []string{"UID", "EUID", "PPID", "BASHOPTS", "SHELLOPTS", "BASH_VERSINFO"}
 
 // programFiles returns the files that a guest needs to run the container's command.
 func programFiles(p *agentapi.Process) []agentapi.Entry {
 	var environ, env, command strings.Builder
 	command.WriteString("#message " + oneLine(p.Message) + "\nexport HOME=/root\n")
-	unsupported := "" // by the shell; env sets them
+	unsupported := "" // variables that the shell cannot set; env(1) sets them
 	for _, v := range p.Env {
 		value := string(v.Value)
 		environ.WriteString(v.Name + "=" + value + "\x00")
@@ -107,8 +108,8 @@ func environ(disk string) ([]string, error) {
 	}
 }
 
-// defaultEnv are the variables that every process in a container has. The guest agent does not add its own environment
-// to that of a command.
+// defaultEnv are the variables that every process in a container has. If a command has its own environment, the guest
+// agent adds no variables.
 var defaultEnv = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root"}
 
 func withDefaults(env []string) []string {

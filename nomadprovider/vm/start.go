@@ -130,7 +130,8 @@ func (v *VM) end(run *podruns.Run) error {
 	}
 	message, err := podruns.Message(v.path(vmspec.Exit), false)
 	run.End(message, time.Now())
-	// Only Nomad knows the exit code of qemu. It is 0 or 1 if the VM ended because its command ended.
+	// Only Nomad knows the exit code of qemu. If the guest reported an exit code, record 0 for success and 1 for
+	// failure.
 	for _, code := range []int32{0, 1} {
 		if ended, _ := translate.ParseVMExit(code, message); ended != nil {
 			run.Last().Code = &code

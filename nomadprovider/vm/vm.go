@@ -49,7 +49,7 @@ func New(dir, memory string, record Record, beginLog func() (string, error), log
 
 func (v *VM) path(name string) string { return filepath.Join(v.dir, name) }
 
-// Run manages the VM until ctx ends. command is set for a VM that ends when the command of its container ends.
+// Run manages the VM until ctx ends. command is true for a VM that ends when the command of its container ends.
 func (v *VM) Run(ctx context.Context, command bool) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -117,9 +117,9 @@ const (
 	exitCannotRun = 126
 )
 
-// Exec runs a command in the guest with the container's environment, and returns its exit code. It reads in completely
-// before the command starts. If the command cannot be run, it writes the reason to errOut and returns exit code 126.
-// It returns an error only if ctx ends or errOut fails.
+// Exec runs a command in the guest with the container's environment, and returns its exit code. It reads all input
+// before the command starts. If the command cannot be run, it writes the reason to errOut and returns exit code 126. It
+// returns an error only if ctx ends or errOut fails.
 func (v *VM) Exec(ctx context.Context, argv []string, in io.Reader, out, errOut io.Writer) (code int, err error) {
 	var input []byte
 	if in != nil {
@@ -195,8 +195,8 @@ func (v *VM) watch(ctx context.Context) error {
 	}
 }
 
-// started reports whether qemu listens on the monitor. Otherwise, the socket is left over from before a restart of the
-// agent.
+// started reports whether qemu listens on the monitor. If qemu does not listen, the socket is left over from before a
+// restart of the agent.
 func (v *VM) started(ctx context.Context, monitor string) bool {
 	conn, err := dial(ctx, monitor)
 	if err == nil {

@@ -129,7 +129,7 @@ func writeRecord(path string, r *record) error {
 }
 
 // store stores an image and returns its name. size is in bytes, or -1 if it is unknown. If r fails, or the image does
-// not have the checksum or is invalid, nothing is stored.
+// not match the checksum or is invalid, nothing is stored.
 func (c *Cache) store(ctx context.Context, r io.Reader, size int64, want checksum) (name string, err error) {
 	if err := c.makeRoom(ctx, max(size, 0)); err != nil {
 		return "", err
@@ -165,8 +165,8 @@ func (c *Cache) store(ctx context.Context, r io.Reader, size int64, want checksu
 	return c.rename(f, "sha256-"+hex.EncodeToString(content.Sum(nil)))
 }
 
-// rename moves a complete image to its final name. If the cache already has the image, it stays, because VMs may have
-// it open.
+// rename moves a complete image to its final name. If the cache already has the image, rename keeps the existing file,
+// because VMs may have it open.
 func (c *Cache) rename(f *os.File, name string) (string, error) {
 	existing, err := c.openImage(name)
 	if err == nil {

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 )
 
-// diskDir is the directory of the disk in a container image. KubeVirt's containerDisks use the same.
+// diskDir is the directory of the disk in a container image. KubeVirt's containerDisks use the same directory.
 const diskDir = "/disk"
 
 // Files returns the file or directory at a path of a container image as a tar archive. The error is [fs.ErrNotExist] if

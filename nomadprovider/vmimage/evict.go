@@ -18,10 +18,10 @@ const (
 	// highThreshold is the usage of the file system, in percent, above which images are evicted. It is the default of the
 	// kubelet's imageGCHighThresholdPercent (pkg/kubelet/apis/config/v1beta1/defaults.go).
 	highThreshold = 85
-	// minImageAge is the time since its last request after which an image can be evicted. Before that, the caller may not
-	// have locked it yet.
+	// minImageAge is how long an image is safe from eviction after its last request. This gives the caller time to lock
+	// the image.
 	minImageAge = time.Hour
-	// minPartialAge is the time since its last write after which a partial file without a lock is deleted.
+	// minPartialAge is how long an unlocked partial file is kept after its last write.
 	minPartialAge = time.Minute
 	// step is the number of bytes for which roomMaker makes room at a time.
 	step = 64 << 20
@@ -38,12 +38,12 @@ func statfs(dir string) (usage, error) {
 	return usage{total: int64(s.Blocks) * s.Bsize, free: int64(s.Bavail) * s.Bsize}, nil
 }
 
-// fits reports whether the file system has room for that many bytes without exceeding highThreshold.
+// fits reports whether the file system can store need more bytes without exceeding highThreshold.
 func (u usage) fits(need int64) bool {
 	return need <= u.free && (u.total-u.free+need)/100 <= u.total/100*highThreshold/100
 }
 
-// makeRoom evicts unused images until the file system has room for that many bytes without exceeding highThreshold. It
+// makeRoom evicts unused images until the file system can store need more bytes without exceeding highThreshold. It
 // starts with the least recently requested image. It fails only if the bytes do not fit on the file system at all.
 func (c *Cache) makeRoom(ctx context.Context, need int64) error {
 	lock, err := filelock.Exclusive(ctx, filepath.Join(c.dir, locks, "evict"))

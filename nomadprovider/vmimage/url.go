@@ -55,9 +55,9 @@ func (c *Cache) Fetch(ctx context.Context, u URL) (*os.File, error) {
 }
 
 const (
-	// responseTimeout limits the connection, the TLS handshake and the wait for response headers, each.
+	// responseTimeout applies separately to the dial, the TLS handshake and the wait for response headers.
 	responseTimeout = 30 * time.Second
-	// idleTimeout is how long a server may send no data.
+	// idleTimeout is how long a download waits for more data before it fails.
 	idleTimeout = time.Minute
 )
 
@@ -115,7 +115,7 @@ func setIf(h http.Header, key, value string) {
 	}
 }
 
-// withoutURL removes the URL from an error, because the caller adds the image.
+// withoutURL removes the URL from an error, because the caller adds the image name.
 func withoutURL(err error) error {
 	var u *url.Error
 	if errors.As(err, &u) {
@@ -147,7 +147,8 @@ func client(private []string) *http.Client {
 	}}
 }
 
-// roots returns the CAs of the client. It reads the files each time, because Go reads the system's pool only once.
+// roots returns the CAs that the Nomad client trusts. It reads the files each time, because Go reads the system's pool
+// only once.
 func roots() *x509.CertPool {
 	pool, err := x509.SystemCertPool()
 	if err != nil {

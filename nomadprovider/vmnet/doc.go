@@ -19,11 +19,11 @@
 // # Connections from the namespace to the guest
 //
 // The namespace uses a link-local address on the bridge. The guest sends its replies to its gateway, like all packets
-// to other networks, and nftables redirects them to the namespace. This needs no support by the guest, unlike a route
-// by DHCP.
+// to other networks, and nftables redirects them to the namespace. Unlike a DHCP route, this needs no support in the
+// guest.
 //
-// All VMs use the same link-local address, so nftables also keeps it within the namespace. And it drops packets of the
-// guest with another source address than the pod's.
+// All VMs use the same link-local address, so nftables also keeps that address within the namespace. nftables drops
+// packets from the guest if their source is not the pod's address.
 //
 // All state is in the kernel, so it survives restarts of the agent and of the VM.
 package vmnet

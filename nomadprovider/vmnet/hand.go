@@ -27,9 +27,9 @@ const (
 // use lower addresses of 169.254/16.
 var self = netip.MustParseAddr("169.254.217.1")
 
-// Connect connects the guest with that MAC to the pod's network, with the pod's address. It creates the tap, which the
-// VM opens. It is idempotent. The caller must be in the pod's network namespace, and needs CAP_NET_ADMIN, CAP_NET_RAW
-// and /dev/net/tun.
+// Connect connects a guest to the pod's network and routes the pod's address to it. guest is the guest's MAC. Connect
+// creates the tap, which the VM opens. Connect is idempotent. The caller must be in the pod's network namespace, and
+// needs CAP_NET_ADMIN, CAP_NET_RAW and /dev/net/tun.
 func Connect(guest net.HardwareAddr) error {
 	up, err := findUplink()
 	if err != nil {
@@ -152,8 +152,9 @@ func routeToGuest(up *uplink, bridge netlink.Link) error {
 	return nil
 }
 
-// addPort adds a device to the bridge and disables MAC learning. The bridge has only two ports, so it needs none. If
-// the client's bridge is in hairpin mode, it returns the guest's broadcasts, and the bridge would learn the wrong port.
+// addPort adds a device to the bridge and disables MAC learning. A bridge with two ports needs no learning. Learning
+// would also do harm: in hairpin mode, the client's bridge sends the guest's broadcasts back, so this bridge would
+// learn the wrong port.
 func addPort(link, bridge netlink.Link) error {
 	if link.Attrs().MasterIndex != bridge.Attrs().Index {
 		if err := netlink.LinkSetMaster(link, bridge); err != nil {

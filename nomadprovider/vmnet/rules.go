@@ -76,7 +76,7 @@ func udpTo(port uint16) match {
 func drop() match   { return match{&expr.Verdict{Kind: expr.VerdictDrop}} }
 func accept() match { return match{&expr.Verdict{Kind: expr.VerdictAccept}} }
 
-// toSelf redirects a frame to the bridge itself, which has that MAC.
+// toSelf redirects a frame to the bridge itself. mac is the bridge's MAC.
 func toSelf(mac net.HardwareAddr) match {
 	return match{
 		&expr.Immediate{Register: 1, Data: mac},

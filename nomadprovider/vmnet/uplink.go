@@ -15,7 +15,7 @@ type uplink struct {
 	link    netlink.Link
 	address netip.Prefix
 	gateway netip.Addr // invalid if there is no default route
-	// routes are the routes except the default route and that to the device's own subnet.
+	// routes are the routes except the default route and the route to the device's own subnet.
 	routes []route
 }
 

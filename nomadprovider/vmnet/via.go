@@ -7,9 +7,8 @@ import (
 	"strconv"
 )
 
-// DialAddress returns the address (host:port) to dial instead of another one from within a pod's network namespace. In
-// the pod of a VM, it replaces a loopback address by the pod's address, which the guest has. It does not change other
-// addresses.
+// DialAddress translates an address (host:port) for a caller in a pod's network namespace. In the pod of a VM, it
+// replaces a loopback address by the pod's address, which the guest has. It does not change other addresses.
 func DialAddress(address string) string {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || !loopback(host) {
