@@ -149,7 +149,7 @@ func (b *builder) placeWithVolume(v *volume, s *corev1.CSIPersistentVolumeSource
 }
 
 // hostVolume requests a Nomad host volume. Nomad then places the pod on a client that has it. Access modes need dynamic
-// host volumes: older versions reject a job with access modes, and newer ones ignore them for static volumes
+// host volumes: older Nomad versions reject a job with access modes, and newer ones ignore them for static volumes
 // (scheduler/feasible/feasible.go).
 func (b *builder) hostVolume(v *volume, c *Claim) {
 	r := &api.VolumeRequest{Type: api.CSIVolumeTypeHost, Source: c.Volume.CSI.VolumeHandle, ReadOnly: v.readOnly}
@@ -190,7 +190,7 @@ func (b *builder) csiVolume(v *volume, c *Claim) {
 	b.requestVolume(v, r)
 }
 
-// requestVolume adds a volume block to the group. Its name is that of the pod's volume.
+// requestVolume adds a volume block to the group. The block has the same name as the pod's volume.
 func (b *builder) requestVolume(v *volume, r *api.VolumeRequest) {
 	v.requested = true
 	if b.group == nil {
@@ -205,7 +205,7 @@ func (b *builder) requestVolume(v *volume, r *api.VolumeRequest) {
 
 // clientPath returns the directory of a host volume on the client, for mounts that Nomad does not support. The client
 // is not known yet. A dynamic volume is on only one client, but static volumes of the same name can have different
-// paths. what names the use of the path in messages.
+// paths. The argument what names the feature that needs the path, for error messages.
 func (b *builder) clientPath(v *volume, what string) (string, bool) {
 	paths := slices.Compact(slices.Sorted(slices.Values(v.paths)))
 	name := ClaimName(b.pod, v.Volume)
@@ -229,7 +229,7 @@ func (b *builder) clientPath(v *volume, what string) (string, bool) {
 	return "", false
 }
 
-// mountClaim adds a mount of Nomad's to a task.
+// mountClaim adds a Nomad volume_mount block to a task.
 func (b *builder) mountClaim(c *container, m *corev1.VolumeMount, v *volume, target, field string) {
 	propagation := api.VolumeMountPropagationPrivate
 	switch b.propagation(c, m, field) {
@@ -280,8 +280,8 @@ func (b *builder) vmClaim(v *volume) {
 		disk.Path = dir + "/" + claimDisk
 	}
 	b.guest.disks = append(b.guest.disks, disk)
-	// file.driver=file makes qemu reject other things than files, such as devices. qemu requires a comma in a value to be
-	// written twice.
+	// file.driver=file makes qemu reject anything that is not a regular file, such as devices. qemu requires a comma in
+	// a value to be written twice.
 	drive := "driver=raw,file.driver=file,file.filename=" + strings.ReplaceAll(disk.Path, ",", ",,") +
 		",if=none,id=" + id + ",discard=unmap"
 	if v.readOnly {

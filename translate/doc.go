@@ -4,22 +4,25 @@
 // The functions are pure. They get all inputs as arguments. They open no connections, read no clock and write no
 // logs. The package imports only its own subpackages from this project.
 //
-// It never gets the values of ConfigMaps and Secrets. It gets the names of their keys and returns references
-// ([Item]). Package projection writes the values into a Nomad Variable. So no secret can get into a job by mistake.
+// The package never gets the values of ConfigMaps and Secrets, so no secret can get into a job by mistake. It gets the
+// names of their keys and returns references ([Item]), which package projection resolves. Environment values and
+// registry credentials of containers go into a Nomad Variable. The files of volumes and all values for VMs go to the
+// agent ([Files]).
 //
 // # The job
 //
 // A pod is a job with one group ([GroupName]) and count 1. Each container is a task of the same name. The job is
-// registered once and never updated, because Nomad replaces the allocation for nearly every change. What may change
-// while the pod runs is not in the job.
+// registered once and never updated, because Nomad replaces the allocation for nearly every change. Values that can
+// change while the pod runs are not in the job.
 //
 // An ephemeral container has a job of its own ([EphemeralJob]).
 //
 // # The Variable of a job J
 //
-//	nomad/jobs/J   projected values: one item for each projected key, base64
+//	nomad/jobs/J   environment values and registry credentials: one item for each, in base64
 //
 // # Verdicts
 //
-// Every field of PodSpec has a [Verdict]. A test fails if a field of the API types has none.
+// Every field of PodSpec has a [Verdict]. A test fails if a field of the API types has none. Verdicts only document the
+// fields. Calls to builder.reject reject them.
 package translate

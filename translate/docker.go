@@ -100,8 +100,9 @@ func (b *builder) credentials(to *items, image string) (username, password strin
 	return part("username"), part("password")
 }
 
-// genericTask sets the configuration of drivers without their own translation. They get only a command. What they would
-// ignore silently is rejected, except for the mock driver, which runs no process.
+// genericTask sets the configuration of drivers without their own translation. They get only a command. genericTask
+// rejects fields that these drivers would silently ignore. It rejects nothing for the mock driver, which runs no
+// process.
 func (b *builder) genericTask(c *container) {
 	if b.runtime.Driver == DriverMock {
 		b.noteCommon(c.path, "driver %s runs no process: image, command, volumes and security context have no effect",

@@ -76,7 +76,8 @@ func (b *builder) variables(c *container) {
 	}
 }
 
-// envItems returns the items for values of variables. They go into the job's Variable, or into the files of a VM.
+// envItems returns the collection for projected environment values. These values go into the job's Variable, or into
+// the files of a VM.
 func (b *builder) envItems() *items {
 	if b.runtime.Driver == DriverQemu {
 		return &b.fileItems
@@ -164,7 +165,8 @@ var nomadVariableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_./]*$`)
 // kubernetesVariableName matches the names that Kubernetes accepts: printable ASCII without '=' (KEP-4369).
 var kubernetesVariableName = regexp.MustCompile(`^[ -<>-~]+$`)
 
-// encodeName gives a variable a name that Nomad accepts. It reports whether the container still gets the original name.
+// encodeName gives a variable a name that Nomad accepts. The runtime restores the original name. encodeName returns
+// false if the name is invalid in Kubernetes or the driver is not docker.
 func (b *builder) encodeName(c *container, name string) bool {
 	if !kubernetesVariableName.MatchString(name) || b.runtime.Driver != DriverDocker {
 		return false
@@ -263,7 +265,7 @@ func (b *builder) podAddress() (text, error) {
 	return nil, fmt.Errorf("the pod's address is not available with driver %s", b.runtime.Driver)
 }
 
-// inVariable wraps a template in the scope of the job's Variable if one of its values is in there.
+// inVariable wraps a template in the scope of the job's Variable if any of the values comes from that Variable.
 func (b *builder) inVariable(data string, values ...text) string {
 	if !slices.ContainsFunc(values, text.projected) {
 		return data
@@ -306,7 +308,7 @@ func (b *builder) objectKeys(kind objectKind, name string, optional bool) (keys 
 	return slices.Compact(keys), true
 }
 
-// hasKey reports whether an object has a key. If it does not and the key is not optional, it is recorded as missing.
+// hasKey reports whether an object has a key. If a required key does not exist, hasKey records the key as missing.
 func (b *builder) hasKey(kind objectKind, name, key string, optional bool) bool {
 	keys, known := b.objectKeys(kind, name, optional)
 	if !known {

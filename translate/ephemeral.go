@@ -13,10 +13,10 @@ import (
 // An ephemeral container is added to a running pod, but the job of a pod never changes. So the container has its own
 // job on the client of the pod's allocation.
 //
-// It joins the namespaces of the pod's containers. The docker driver names the container with the pod's network
-// nomad_init_<allocation> (drivers/docker/network.go), and that of a task <task>-<allocation>
-// (drivers/docker/driver.go). It finds the pod's volumes in the directory of the pod's allocation, which is next to its
-// own in the client's alloc_dir.
+// The ephemeral container joins the namespaces of the pod's containers. The docker driver names the pod's network
+// container nomad_init_<allocation> (drivers/docker/network.go) and a task's container <task>-<allocation>
+// (drivers/docker/driver.go). The runtime finds the pod's volumes in the directory of the pod's allocation. Both
+// allocations are in the client's alloc_dir.
 
 // Ephemeral returns an ephemeral container of the pod as a normal container, nil if the pod has none of that name.
 func Ephemeral(pod *corev1.Pod, name string) *corev1.Container {
@@ -36,8 +36,8 @@ func ephemeral(pod *corev1.Pod, name string) *corev1.EphemeralContainer {
 }
 
 // EphemeralJob translates an ephemeral container of a pod whose allocation is alloc. The ID of the job is
-// [EphemeralJobID]. The job has its own Variable for the environment and the registry credentials. The errors are those
-// of [Job].
+// [EphemeralJobID]. The job has its own Variable for the environment and the registry credentials. EphemeralJob returns
+// the same errors as [Job].
 func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs) (*Result, error) {
 	ec := ephemeral(pod, name)
 	if ec == nil {
@@ -65,7 +65,7 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	b.finishTask(c)
 	b.join(c, ec.TargetContainerName, alloc.ID)
 	if mounts {
-		// If the client does not allow this, Nomad then reports why it cannot place the job.
+		// With this constraint, Nomad reports the reason if the client does not allow Docker volumes.
 		b.constrain(api.Constraint{LTarget: "${attr.driver.docker.volumes.enabled}", Operand: "is_set"})
 	}
 	b.group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new(minDiskMB), Migrate: new(false), Sticky: new(false)}
@@ -76,7 +76,7 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	return b.result()
 }
 
-// newEphemeralJob creates a job like that of a pod, but on the client of the pod's allocation and without restarts.
+// newEphemeralJob creates a job like a pod's job, but on the client of the pod's allocation and without restarts.
 func (b *builder) newEphemeralJob(c *container, alloc *api.Allocation) {
 	b.newJob()
 	b.job.ID = new(EphemeralJobID(b.in.Cluster, b.pod.UID, c.Name))
@@ -106,8 +106,8 @@ func (b *builder) join(c *container, target, allocID string) {
 	}
 }
 
-// joinVolumes finds the volumes of the pod that the container mounts. mounts is set if Docker mounts one of them, which
-// clients must allow.
+// joinVolumes finds the volumes of the pod that the container mounts. It reports whether Docker mounts any of them. The
+// client must allow such mounts.
 func (b *builder) joinVolumes(c *container) (mounts bool) {
 	layout := newBuilder(b.pod, b.in)
 	layout.findRuntime()

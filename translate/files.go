@@ -36,20 +36,20 @@ type VM struct {
 	Task string
 	// Log is the container's [runtimespec.LogName].
 	Log string
-	// Lifecycle is a podspec.Container. Address is the pod's address, empty if the pod has none of its own.
+	// Lifecycle is a podspec.Container as JSON. Address is the pod's address, empty if the pod has none of its own.
 	Lifecycle json.RawMessage
 	Address   string
-	// Command is set for a VM that ends when its container's command ends.
+	// Command is true for a VM that ends when its container's command ends.
 	Command bool
-	// Guest is set if the guest has the pod's address.
+	// Guest is nil unless the guest has the pod's address.
 	Guest *Guest
 	// Image is the disk image to download, nil for none.
 	Image *Image
 	Disks []Disk
 }
 
-// Guest describes the network of a guest that has the pod's address. If Servers is empty, it gets the name servers of
-// the network.
+// Guest describes the network of a guest that has the pod's address. If Servers is empty, the guest gets the network's
+// name servers.
 type Guest struct {
 	MAC               string
 	Servers, Searches []string
@@ -58,7 +58,7 @@ type Guest struct {
 // Image is a disk image from a URL, or a file in a container image.
 type Image struct {
 	Source, Checksum, Path, Policy string
-	// Username and Password are the keys of their items, empty for none.
+	// Username and Password are the keys of the items with the registry credentials, empty for none.
 	Username, Password string
 	// PrivateHosts are the hosts in URLs that may have a non-public address.
 	PrivateHosts []string
@@ -71,18 +71,18 @@ type Disk struct {
 	Path string
 	// Persistent is the name of the PersistentVolume that contains the disk, if the agent has created it.
 	Persistent string
-	// Memory is set for a disk that may contain secrets. It is kept in memory.
+	// Memory is true for a disk that may contain secrets. The agent keeps such a disk in memory.
 	Memory bool
 	// Base is the path of a qcow2 or raw image: absolute, or relative to the disk. The disk stores only the VM's
 	// changes. Image is the name of the image for messages.
 	Base, Image string
-	// SizeMB is the size of the disk in MiB, 0 for that of the image.
+	// SizeMB is the size of the disk in MiB, or 0 to use the image's size.
 	SizeMB int64
 	// Raw disks have no format and are kept when the pod is deleted. A ReadOnly disk must exist.
 	Raw, ReadOnly bool
 	// Label is the label of the ISO 9660 file system with Files.
 	Label string
-	// Archive is set for a tar archive of Files and Program. The agent keeps it up to date.
+	// Archive is true for a tar archive of Files and Program. The agent keeps it up to date.
 	Archive bool
 	Files   []VolumeFile
 	Program *Program

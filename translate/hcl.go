@@ -14,10 +14,10 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// HCL returns a job in the format of nomad job run. Nomad reads the same job from it: "${" is escaped, unless the whole
-// string is a reference.
+// HCL returns a job in the format of nomad job run. Nomad parses the output into the same job. HCL escapes "${", unless
+// the whole string is a reference.
 //
-// HCL follows the hcl tags of Nomad's API types. It returns an error if they contain an unknown type.
+// HCL follows the hcl tags of Nomad's API types. It returns an error if a field has an unknown type.
 func HCL(job *api.Job) ([]byte, error) {
 	w := &hclWriter{}
 	file := hclwrite.NewEmptyFile()

@@ -22,8 +22,9 @@ func (b *builder) domainName() string {
 	return b.fqdn()
 }
 
-// hosts sets the container's /etc/hosts to that of a kubelet (pkg/kubelet/kubelet_pods.go, managedHostsFileContent). If
-// the runtime cannot write the file, Nomad adds the aliases to its own.
+// hosts gives the container the same /etc/hosts as a kubelet would (pkg/kubelet/kubelet_pods.go,
+// managedHostsFileContent). If the pod has no address of its own, hosts only passes the host aliases to the docker
+// driver as extra_hosts.
 func (b *builder) hosts(c *container) {
 	if b.runtime.Driver != DriverDocker || !b.ownAddress() {
 		if hosts := hostAliases(b.pod); len(hosts) > 0 {

@@ -18,7 +18,7 @@ type items struct {
 func (s *items) add(it Item) string {
 	kind, id, label := it.identity()
 	if key, ok := s.keys[id]; ok {
-		// The item is required if one reference to it is.
+		// The item is required if any reference to it is required.
 		if !it.Optional {
 			for i := range s.list {
 				if s.list[i].Key == key {

@@ -43,13 +43,13 @@ type container struct {
 	path string // such as spec.containers[web]
 	task *api.Task
 	init bool
-	// sidecar is set for an init container with restartPolicy Always.
+	// sidecar is true for an init container with restartPolicy Always.
 	sidecar bool
 	index   int // in the pod, init containers first
 	// config is the configuration of the task driver.
 	config map[string]any
 	env    *environment
-	// runtimeSpec are the instructions for the runtime, for the docker driver only.
+	// runtimeSpec holds the instructions for the runtime, for the docker driver only.
 	runtimeSpec runtimespec.Container
 }
 
@@ -199,8 +199,8 @@ func (b *builder) newJob() {
 	again := func(c corev1.Container) bool { return RestartsAfter(b.pod, &c, false, 0) }
 	if slices.ContainsFunc(b.pod.Spec.Containers, again) || b.sidecarsEndInOrder() {
 		// Nomad restarts successful tasks only in service jobs. Service jobs also keep their sidecars after the last
-		// main task. The runtime holds back the containers that must not restart. Without parallel updates Nomad
-		// creates no deployment.
+		// main task. The runtime holds back the containers that must not restart. With max_parallel = 0, Nomad creates
+		// no deployment.
 		b.job.Type = new(api.JobTypeService)
 		b.job.Update = &api.UpdateStrategy{MaxParallel: new(0)}
 		b.group.Update = &api.UpdateStrategy{MaxParallel: new(0)}
@@ -279,7 +279,7 @@ func (b *builder) newTask(c *container) {
 	b.group.Tasks = append(b.group.Tasks, c.task)
 }
 
-// finishTask adds what depends on the rest of the task.
+// finishTask adds the settings that depend on the rest of the task.
 func (b *builder) finishTask(c *container) {
 	if b.runtime.Driver == DriverDocker {
 		b.setRuntime(c)
@@ -294,7 +294,7 @@ func (b *builder) finishTask(c *container) {
 	}
 }
 
-// gracePeriod returns the kill timeout of the tasks. Nomad replaces 0 by its default, so it is at least 1 ms.
+// gracePeriod returns the kill timeout of the tasks. Nomad replaces 0 by its default, so the result is at least 1 ms.
 func (b *builder) gracePeriod() time.Duration {
 	s := int64(corev1.DefaultTerminationGracePeriodSeconds)
 	if p := b.pod.Spec.TerminationGracePeriodSeconds; p != nil {
@@ -315,8 +315,8 @@ const (
 	logFileSize = 10
 )
 
-// logs returns the task's log configuration. It is never nil, because Nomad then reserves 100 MB of disk for each task,
-// even if it collects no logs. It collects only the standard error of qemu.
+// logs returns the task's log configuration. It never returns nil: by default, Nomad reserves 100 MB of disk for each
+// task, even if it collects no logs. Nomad collects logs only for VMs: the serial console and qemu's standard error.
 func (b *builder) logs() *api.LogConfig {
 	if b.runtime.Driver != DriverQemu {
 		return &api.LogConfig{MaxFiles: new(1), MaxFileSizeMB: new(1), Disabled: new(true)}

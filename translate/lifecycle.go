@@ -55,7 +55,7 @@ func HookRuns(h *corev1.LifecycleHandler, driver string) bool {
 // same time. It starts the other containers when the ordinary init containers have ended and the sidecars run. The
 // kubelet (pkg/kubelet/kuberuntime, computePodActions and startContainer) is stricter:
 //   - Init containers start one after the other.
-//   - What follows a sidecar waits for its startup probe.
+//   - The container after a sidecar waits for the sidecar's startup probe.
 //   - The next container waits for the postStart hook of the previous one.
 func (b *builder) rule(c *container) *runtimespec.Rule {
 	r := &runtimespec.Rule{}
@@ -147,10 +147,10 @@ func (b *builder) probe(c *corev1.Container, p *corev1.Probe) *corev1.Probe {
 
 // restart sets the task's restart policy and the rules of the runtime for restarts.
 //
-// When a main or prestart task fails finally, Nomad stops the other tasks of the group. Kubernetes never does that. So
-// Nomad restarts a task with siblings without limit, and the runtime holds back a container that must not run again.
-// The runtime also applies the kubelet's back-off. After quickRestarts, Nomad delays restarts too, but less than the
-// back-off. This limits how often Nomad tries to pull an image.
+// When a main or prestart task fails permanently, Nomad stops the other tasks of the group. Kubernetes never does that.
+// So Nomad restarts the tasks of a pod with several containers without limit, and the runtime holds back a container
+// that must not run again. The runtime also applies the kubelet's back-off. After quickRestarts, Nomad delays restarts
+// too, but less than the back-off. This limits how often Nomad tries to pull an image.
 func (b *builder) restart(c *container) {
 	for _, r := range c.RestartPolicyRules {
 		if r.Action != corev1.ContainerRestartRuleActionRestart {

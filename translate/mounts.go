@@ -176,8 +176,8 @@ func (b *builder) fsGroup() *int64 {
 	return nil
 }
 
-// terminationMessage gives the container a file for its termination message. nomad-kubelet reads it when the container
-// has ended.
+// terminationMessage gives the container a file for its termination message. The runtime reads the file when the
+// container has ended.
 func (b *builder) terminationMessage(c *container) {
 	at := c.TerminationMessagePath
 	if at == "" {

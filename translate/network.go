@@ -35,7 +35,8 @@ func (b *builder) network() {
 
 // requireNetbridge constrains pods of the pod network to clients where the netbridge agent is ready. Nomad itself
 // checks only that the client has the network. It does not retry a waiting job when a client gets the network, and it
-// does not notice when a client has no more addresses. A change of the metadata covers both.
+// does not notice when a client has no more addresses. The constraint solves both problems, because the netbridge agent
+// updates the metadata in both cases.
 func (b *builder) requireNetbridge() {
 	if b.in.Node.Network != NetworkNetbridge {
 		return

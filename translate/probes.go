@@ -9,7 +9,7 @@ import (
 
 // ProbeState is the state of a container's probes in its current run.
 type ProbeState struct {
-	// Started is set if the startup probe has succeeded or there is none. Ready is set if the last result of the
+	// Started is true if the startup probe has succeeded or there is none. Ready is true if the last result of the
 	// readiness probe was a success or there is none.
 	Started, Ready bool
 }

@@ -13,17 +13,17 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// The memory of qemu in addition to the guest's, in MiB. vmOverheadMB is reserved. vmTranslateMB is allowed: it is for
-// translated code, which needs up to 1 GiB without KVM (accel/tcg/translate-all.c, DEFAULT_CODE_GEN_BUFFER_SIZE). The
-// task's memory is a hard limit for the sum.
+// The memory that qemu needs in addition to the guest's memory, in MiB. The task reserves vmOverheadMB. vmTranslateMB
+// only raises the task's limit. It is for translated code, which needs up to 1 GiB without KVM
+// (accel/tcg/translate-all.c, DEFAULT_CODE_GEN_BUFFER_SIZE). The task's memory is a hard limit for the sum.
 const (
 	vmOverheadMB  = 128
 	vmTranslateMB = 1024
 )
 
 // The minimum and maximum memory of a guest, in MiB. A Linux kernel is loaded at 16 MiB (arch/x86/Kconfig,
-// PHYSICAL_START). With less memory qemu starts, but the guest does not boot. The maximum is that of Nomad's driver
-// (drivers/qemu/driver.go, StartTask) minus the overhead.
+// PHYSICAL_START). With less memory qemu starts, but the guest does not boot. The maximum is the limit of Nomad's
+// driver (drivers/qemu/driver.go, StartTask) minus the overhead.
 const (
 	vmLeastMB = 17
 	vmMostMB  = 4000000 - vmOverheadMB
@@ -82,7 +82,7 @@ func (b *builder) vm(c *container) {
 		"-smp", b.vmCPUs(c),
 		// If the guest crashes, qemu ends with an exit code other than 0.
 		"-device", "pvpanic", "-action", "panic=exit-failure",
-		// The agent kills the VM by this device, so that the exit code shows it.
+		// The agent kills the VM through this device, so that qemu exits with code 137.
 		"-device", "isa-debug-exit",
 		// The guest reports its memory usage through this device.
 		"-device", "virtio-balloon-pci,id=balloon",
@@ -108,9 +108,9 @@ func (b *builder) vm(c *container) {
 	c.config["args"] = escapeAll(args)
 }
 
-// vmAccelerator sets the accelerator that the agent has found on the client, unless the runtime's configuration sets
-// one. Nomad cannot start a task that refers to missing metadata, so clients without it are excluded. If no client is
-// known to have KVM, the job does not use the metadata.
+// vmAccelerator sets the accelerator from the client's metadata ([AcceleratorMeta]), unless the runtime's configuration
+// sets one. Nomad cannot start a task that refers to missing metadata, so clients without it are excluded. If no client
+// is known to have KVM, the job does not use the metadata.
 func (b *builder) vmAccelerator(c *container) {
 	c.config["accelerator"] = AcceleratorTCG
 	if _, given := b.runtime.Config["accelerator"]; given || !b.in.Node.KVM {
@@ -123,8 +123,8 @@ func (b *builder) vmAccelerator(c *container) {
 	})
 }
 
-// vmCPUs returns the CPUs for qemu's -smp: the request, rounded up, as cores of one socket or as the pod's annotation
-// says.
+// vmCPUs returns the CPUs for qemu's -smp: the CPU request, rounded up. The CPUs are cores of one socket, unless
+// [AnnotationVMCPUTopology] sets another topology.
 func (b *builder) vmCPUs(c *container) string {
 	cpus := max(1, min(int64(math.Ceil(float64(milliCPU(c.Container))/1000)), 255))
 	asked, given := b.pod.Annotations[AnnotationVMCPUTopology]

@@ -20,7 +20,7 @@ func reportResources(st *corev1.ContainerStatus, c *corev1.Container, prev *core
 	}
 }
 
-// setResize sets the condition for a requested resize, as a kubelet that can never grant it (KEP-1287).
+// setResize marks a requested resize as infeasible, as a kubelet does if it can never grant the resize (KEP-1287).
 func setResize(s *corev1.PodStatus, pod *corev1.Pod, now metav1.Time) {
 	name := ""
 	for _, lists := range []struct {

@@ -20,8 +20,8 @@ const (
 	unlimitedMemory = 1 << 20
 )
 
-// resources sets what the task reserves and its limits. For init containers, Nomad adds up and takes the maximum as
-// Kubernetes does.
+// resources sets what the task reserves and its limits. Nomad combines the resources of init containers and main
+// containers as Kubernetes does.
 func (b *builder) resources(c *container) {
 	r := &api.Resources{CPU: new(b.mhz(c)), Devices: b.devices(c)}
 	c.task.Resources = r
@@ -95,7 +95,8 @@ type memoryPlan struct {
 	field, note    string
 }
 
-// memory follows the request and, if Nomad supports memory_max, the limit.
+// memory returns the container's memory reservation and limit. They can differ only if Nomad's memory oversubscription
+// is on.
 func (b *builder) memory(c *corev1.Container) memoryPlan {
 	req, hasReq := c.Resources.Requests[corev1.ResourceMemory]
 	lim, hasLim := c.Resources.Limits[corev1.ResourceMemory]
@@ -148,7 +149,7 @@ func toMB(q resource.Quantity) int64 {
 
 func clampInt(v int64) int { return int(min(max(v, 0), math.MaxInt32)) }
 
-// devices returns the extended resources as Nomad devices. Nomad's device plugins call nvidia.com/gpu nvidia/gpu.
+// devices returns the extended resources as Nomad devices. For example, nvidia.com/gpu becomes nvidia/gpu.
 func (b *builder) devices(c *container) []*api.RequestedDevice {
 	var out []*api.RequestedDevice
 	wanted := map[string]resource.Quantity{}

@@ -39,8 +39,9 @@ func (b *builder) constrain(k api.Constraint) {
 	}
 }
 
-// mountPoint returns the path at which the job mounts something for the target path. They differ where Docker or Nomad
-// already mounts something, because Docker rejects two mounts at one path. The runtime then moves the mount.
+// mountPoint returns the path at which the job mounts the volume for target. It returns a staging path if Docker or
+// Nomad already has a mount at target, because Docker rejects two mounts at one path. The runtime then moves the mount
+// to target.
 func (c *container) mountPoint(target string) string {
 	if !slices.Contains(reservedMounts, target) {
 		return target

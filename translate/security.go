@@ -75,8 +75,8 @@ func (b *builder) kubeletName(c *container) string {
 	return fmt.Sprintf("pod: %q, container: %s", b.pod.Name+"_"+b.pod.Namespace+"("+string(b.pod.UID)+")", c.Name)
 }
 
-// security adds the security contexts to the configuration of the docker driver. It rejects what gives a container
-// control over the client, unless the virtual node allows it.
+// security adds the security contexts to the configuration of the docker driver. It rejects settings that give a
+// container control over the client, unless the virtual node allows them.
 func (b *builder) security(c *container) {
 	b.user(c)
 	if groups := b.groups(); len(groups) > 0 {

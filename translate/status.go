@@ -14,8 +14,8 @@ import (
 type Facts struct {
 	Now time.Time
 	Addresses
-	// StartFailures counts by task the restarts before the task ran for the first time, for example because its image
-	// could not be pulled. They are not restarts of the container.
+	// StartFailures counts, for each task, the restarts before the task ran for the first time, for example because its
+	// image could not be pulled. They are not restarts of the container.
 	StartFailures map[string]uint64
 	// Backoff is the current back-off of a task that waits for its next start.
 	Backoff map[string]time.Duration
@@ -30,7 +30,7 @@ type Facts struct {
 	Probes map[string]ProbeState
 	// Ephemeral is the information about ephemeral containers, by name.
 	Ephemeral map[string]EphemeralFacts
-	// Retrying is set if no container of the pod has started and the job will be replaced. FailedStarts is the number
+	// Retrying is true if no container of the pod has started and the job will be replaced. FailedStarts is the number
 	// of jobs that have failed.
 	Retrying     bool
 	FailedStarts uint64
@@ -45,7 +45,7 @@ type Facts struct {
 type Addresses struct {
 	// HostIP is the address of the Nomad client that runs the allocation.
 	HostIP string
-	// HostNetwork is set if all pods of the virtual node use their client's network.
+	// HostNetwork is true if all pods of the virtual node use their client's network.
 	HostNetwork bool
 }
 
@@ -147,7 +147,7 @@ func Status(pod *corev1.Pod, alloc *api.Allocation, f Facts) corev1.PodStatus {
 	return s
 }
 
-// Finished reports whether the main containers of the pod have ended for good. Sidecars may still run.
+// Finished reports whether the main containers of the pod have ended and will not restart. Sidecars may still run.
 func Finished(pod *corev1.Pod, s *corev1.PodStatus) bool { return isTerminal(phase(pod, s)) }
 
 func isTerminal(p corev1.PodPhase) bool { return p == corev1.PodSucceeded || p == corev1.PodFailed }

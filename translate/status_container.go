@@ -102,8 +102,8 @@ func (v *view) container(c *corev1.Container, prev corev1.ContainerStatus, init 
 	return st
 }
 
-// restarts returns how often the container has been restarted. Nomad counts a restart when it plans it, but the kubelet
-// counts it when it happens. Nomad also counts the attempts before the first start.
+// restarts returns how often the container has been restarted. Nomad counts planned restarts, but the kubelet counts
+// only restarts that have happened. Nomad also counts the attempts before the first start.
 func (v *view) restarts(task string, ts *api.TaskState) uint64 {
 	n := v.ends(task, ts)
 	if n > 0 && (ts.State == taskPending || ts.State == taskDead && RestartDue(ts)) {
@@ -174,7 +174,7 @@ func (v *view) state(c *corev1.Container, ts *api.TaskState, id string, init boo
 	case taskDead:
 		return corev1.ContainerState{Terminated: v.ended(c, ts, id)}
 	}
-	// The task is pending: it has not started, waits for a restart, or has ended for good.
+	// The task is pending: it has not started, waits for a restart, or has ended permanently.
 	failure := lastEvent(ts, append([]string{api.TaskTerminated}, startFailures...)...)
 	if t := v.termination(c, ts, id); t != nil && failure.Type == api.TaskTerminated {
 		if v.pod.DeletionTimestamp != nil || !RestartsAfter(v.pod, c, init, t.ExitCode) || v.ends(TaskName(c.Name), ts) <= 1 {

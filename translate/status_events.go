@@ -105,7 +105,7 @@ func (v *view) terminationBy(
 		FinishedAt:  metaTime(time.Unix(0, e.Time)),
 		ContainerID: id,
 	}
-	// Use the start time that was reported while the container ran. That of the event differs.
+	// Use the start time that was reported while the container ran. The time of the Started event is different.
 	if !ts.StartedAt.IsZero() && ts.StartedAt.UnixNano() <= e.Time {
 		t.StartedAt = metaTime(ts.StartedAt)
 	} else if start := startBefore(ts, e.Time); start != nil {

@@ -148,7 +148,8 @@ func FinalStatus(pod *corev1.Pod, s corev1.PodStatus, f Facts) corev1.PodStatus 
 	return s
 }
 
-// terminate sets the status of a container whose pod has ended. reached is false if the container never started.
+// terminate sets the status of a container whose pod has ended. If reached is false, the pod ended before the
+// container's turn to start, and the container stays waiting.
 func terminate(st *corev1.ContainerStatus, reached bool, f Facts) {
 	st.Started = new(bool)
 	// A successful init container stays ready, as on a kubelet.
@@ -178,8 +179,8 @@ func FailedStatus(pod *corev1.Pod, alloc *api.Allocation, reason, message string
 	return FinalStatus(pod, s, f)
 }
 
-// setConditions sets the conditions of the kubelet and [ConditionPlaced]. It keeps the conditions of others, such as
-// PodScheduled.
+// setConditions sets the conditions of the kubelet and [ConditionPlaced]. It keeps the conditions of other controllers,
+// such as PodScheduled.
 func setConditions(s *corev1.PodStatus, pod *corev1.Pod, alloc *api.Allocation, f Facts) {
 	over, initDone := isTerminal(s.Phase), initialized(pod, s)
 	set := func(t corev1.PodConditionType, ok bool, reason, message string) {

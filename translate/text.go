@@ -38,7 +38,7 @@ func (t text) static() (string, bool) {
 	return b.String(), true
 }
 
-// uses reports whether has returns true for a segment.
+// uses reports whether any segment satisfies the predicate has.
 func (t text) uses(has func(segment) bool) bool {
 	for _, s := range t {
 		if has(s) {

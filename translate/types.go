@@ -117,20 +117,20 @@ type Runtime struct {
 type NodeProfile struct {
 	// Name is the name of the virtual node in Kubernetes.
 	Name string
-	// Region, Namespace, NodePool and Datacenters are those of the jobs in Nomad. Empty Datacenters mean all ("*").
+	// Region, Namespace, NodePool and Datacenters define where the jobs run in Nomad. Empty Datacenters mean all ("*").
 	Region, Namespace, NodePool string
 	Datacenters                 []string
 	Network                     NetworkMode
 	// MHzPerCore is the number of MHz in Nomad for one CPU core of the pool. It is 1000 where clients set
 	// cpu_total_compute = 1000 * cores.
 	MHzPerCore int
-	// MemoryOversubscription is set if Nomad supports memory_max. A memory limit can differ from the request only
-	// with it.
+	// MemoryOversubscription is true if memory_max is enabled in Nomad. Only then can a memory limit differ from the
+	// request.
 	MemoryOversubscription bool
 	// Nomad is the oldest version among the servers and the clients of the pool, empty if unknown. See
 	// [NodeProfile.NomadHas].
 	Nomad string
-	// KVM is set if at least one client of the pool runs VMs with KVM ([AcceleratorMeta]).
+	// KVM is true if at least one client of the pool runs VMs with KVM ([AcceleratorMeta]).
 	KVM bool
 	// DefaultMemoryMB is reserved for a container without a memory request and limit.
 	DefaultMemoryMB int
@@ -149,16 +149,17 @@ type Inputs struct {
 	// Cluster is the short, stable ID of the Kubernetes cluster, [a-z0-9]{1,20}.
 	Cluster string
 	Node    NodeProfile
-	// ConfigMaps and Secrets are those in the pod's namespace that the pod refers to, including imagePullSecrets.
+	// ConfigMaps and Secrets hold the keys of the objects that the pod refers to, including imagePullSecrets.
 	ConfigMaps, Secrets Keys
-	// BinaryKeys are the keys in binaryData of ConfigMaps. Volumes contain them, the environment does not.
+	// BinaryKeys are the keys in binaryData of ConfigMaps. These keys become files in volumes, but not environment
+	// variables.
 	BinaryKeys Keys
 	// Services are the services in the pod's namespace and default/kubernetes, sorted by name. The pod gets
 	// environment variables for them.
 	Services []corev1.Service
 	// Claims are the pod's PersistentVolumeClaims by name. A claim that does not exist has no entry.
 	Claims map[string]Claim
-	// Offline is set if there is no cluster (dry run). Missing ConfigMaps and Secrets are then assumed to exist. A
+	// Offline is true if there is no cluster (dry run). Missing ConfigMaps and Secrets are then assumed to exist. A
 	// note says where the job depends on their keys.
 	Offline bool
 }
@@ -174,8 +175,8 @@ type Claim struct {
 	Paths []string
 }
 
-// Item is a projected value: its key in the job's Variable and its source. Exactly one source is set. Values are
-// stored in base64.
+// Item is a projected value: a key and a source. Exactly one source is set. The value goes into the job's Variable, in
+// base64, or to the agent ([Files]).
 type Item struct {
 	Key       string
 	ConfigMap *KeyRef
@@ -190,7 +191,7 @@ type Item struct {
 	Token   *TokenRef
 	// Registry is the user name or the password for the registry of an image.
 	Registry *RegistryRef
-	// Optional is set for an item that stays empty if its source does not exist.
+	// Optional is true for an item that stays empty if its source does not exist.
 	Optional bool
 }
 
@@ -199,12 +200,12 @@ type KeyRef struct{ Name, Key string }
 
 // TokenRef describes a bound service account token.
 type TokenRef struct {
-	Audience          string // empty for that of the API server
+	Audience          string // empty for the API server's audience
 	ExpirationSeconds int64
 }
 
 // RegistryRef describes registry credentials in .dockerconfigjson or .dockercfg of Secrets. The first Secret with
-// credentials for the image counts. Without any, the value is empty.
+// credentials for the image is used. If no Secret has credentials, the value is empty.
 type RegistryRef struct {
 	Secrets []string
 	Image   string
@@ -217,15 +218,15 @@ type Note struct {
 	// Field is the path of the field in the pod, such as spec.containers[web].resources.limits.cpu.
 	Field   string
 	Message string
-	// Common is set if the note applies to all pods of the virtual node or of the RuntimeClass. Such notes are
-	// shown in a dry run and cause no events.
+	// Common is true if the note applies to all pods of the virtual node or of the RuntimeClass. Such notes are shown
+	// in a dry run and cause no events.
 	Common bool
 }
 
 // Result is a translated pod.
 type Result struct {
 	Job *api.Job
-	// Items are the contents of the Variable [VariablePath]. They are empty if the pod projects no values.
+	// Items are the contents of the Variable [VariablePath]. Items is empty if the job needs no Variable.
 	Items []Item
 	// Files are the files that the agent writes on the client, nil for none.
 	Files *Files

@@ -9,7 +9,8 @@ type VerdictKind string
 const (
 	// Supported fields have the same meaning on Nomad as on a kubelet.
 	Supported VerdictKind = "supported"
-	// Approximated fields differ in the way that the text says. If the difference can affect a pod, it gets a [Note].
+	// Approximated fields differ in the way that the text says. If the difference can affect a pod, the pod gets a
+	// [Note].
 	Approximated VerdictKind = "approximated"
 	// Rejected fields make the pod fail with a [RejectedError].
 	Rejected VerdictKind = "rejected"
@@ -19,7 +20,7 @@ const (
 	NotInJob VerdictKind = "not in job"
 )
 
-// Verdict describes the support for a field of PodSpec.
+// Verdict describes the support for a field of PodSpec. It is only documentation.
 type Verdict struct {
 	Kind VerdictKind
 	Text string
@@ -60,7 +61,9 @@ const (
 	textForbidden = "Kubernetes does not allow it in ephemeral containers"
 )
 
-// verdicts contains the verdict for every field of PodSpec. A key that ends with ".*" applies to all fields below.
+// verdicts contains the verdict for every field of PodSpec. A key that ends with ".*" applies to all fields below. This
+// table only documents the fields and does not affect the translation. To reject a field, call b.reject in the code
+// that translates the field.
 var verdicts = map[string]Verdict{
 	"activeDeadlineSeconds": {NotInJob, "the agent stops the containers after this time"},
 	"affinity.*": {Scheduler,

@@ -23,8 +23,8 @@ const (
 	VMNetworkTap = "tap"
 )
 
-// vmTap reports whether the guest has the pod's address. The runtime must allow it. The pod can choose the user network
-// instead.
+// vmTap reports whether the guest has the pod's address. The entry in virtualNodes[].runtimes must allow this. The pod
+// can choose the user network instead.
 func (b *builder) vmTap() bool {
 	allowed := b.runtime.Config[ConfigNetwork] == VMNetworkTap
 	asked := b.pod.Annotations[AnnotationVMNetwork]
@@ -43,8 +43,8 @@ func (b *builder) vmTap() bool {
 	return allowed && asked != VMNetworkUser && b.ownAddress()
 }
 
-// vmNetwork returns qemu's options for the network card. A tap device passes on all ports. With the user network, qemu
-// runs in the network namespace of the allocation and forwards the container's ports.
+// vmNetwork returns qemu's options for the network card. A tap device makes all ports of the guest reachable. With the
+// user network, qemu runs in the network namespace of the allocation and forwards the container's ports.
 func (b *builder) vmNetwork(c *container) []string {
 	netdev := "tap,id=net0,ifname=" + vmspec.Tap + ",script=no,downscript=no"
 	if b.machine.Guest == nil {

@@ -14,8 +14,8 @@ const annotationVM = Domain + "/vm-"
 
 // Annotations of VM pods.
 const (
-	// AnnotationVMUserData is the user-data for cloud-init. AnnotationVMUserDataFrom is an object that contains it:
-	// configmap/NAME/KEY or secret/NAME/KEY. The default key is user-data.
+	// AnnotationVMUserData is the user-data for cloud-init. AnnotationVMUserDataFrom names an object that contains the
+	// user-data: configmap/NAME/KEY or secret/NAME/KEY. The default key is user-data.
 	AnnotationVMUserData     = annotationVM + "user-data"
 	AnnotationVMUserDataFrom = annotationVM + "user-data-from"
 	// AnnotationVMNetworkConfig is the network-config for cloud-init. By default, it is generated from the pod's DNS
@@ -66,7 +66,7 @@ const (
 
 // UserDataRef is the ConfigMap or Secret with a VM's user-data.
 type UserDataRef struct {
-	// Secret is set for a Secret.
+	// Secret is true for a Secret and false for a ConfigMap.
 	Secret    bool
 	Name, Key string
 }

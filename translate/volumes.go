@@ -14,21 +14,22 @@ import (
 type volume struct {
 	*corev1.Volume
 	field string
-	// source is the directory on the client. It is empty for rejected volumes and those that the runtime mounts.
+	// source is the directory on the client. It is empty for rejected volumes and for volumes that the runtime or Nomad
+	// mounts.
 	source string
 	// files are the files of a volume from ConfigMaps, Secrets, tokens or the downward API.
 	files []file
-	// readOnly is set if the volume can only be mounted read-only.
+	// readOnly is true if the volume can only be mounted read-only.
 	readOnly bool
-	// requested is set for a volume that Nomad mounts, with a volume block in the group. csi is set if the volume
+	// requested is true for a volume that Nomad mounts, with a volume block in the group. csi is true if the volume
 	// belongs to one of Nomad's CSI plugins. paths are the known directories of the volume on the clients.
 	requested, csi bool
 	paths          []string
 	// below is the path of the volume below source, "" for source itself.
 	below string
-	// mustExist is set for host paths that must not be created.
+	// mustExist is true for host paths that must not be created.
 	mustExist bool
-	// mounted is set for a volume that the runtime mounts.
+	// mounted is nil unless the runtime mounts the volume.
 	mounted *runtimespec.Volume
 }
 
@@ -129,8 +130,8 @@ func (b *builder) hostPath(v *volume, field string, h *corev1.HostPathVolumeSour
 	}
 	v.source = clean
 	if b.runtime.Driver == DriverDocker {
-		// Mount only the allowed directory. The runtime resolves the rest of the path and follows no links out of it,
-		// which a pod could have created.
+		// Mount only the allowed directory. The runtime resolves the rest of the path and follows no symbolic links out
+		// of that directory, because a pod could have created such links.
 		v.source = path.Clean(allowed[at])
 		v.below = strings.TrimPrefix(strings.TrimPrefix(clean, v.source), "/")
 	}
@@ -284,7 +285,7 @@ func (b *builder) downwardFiles(v *volume, list []corev1.DownwardAPIVolumeFile, 
 	}
 }
 
-// addFile adds a file. As the API server, it rejects paths outside of the volume.
+// addFile adds a file. Like the API server, it rejects paths outside of the volume.
 func (b *builder) addFile(v *volume, at string, f file) {
 	clean := path.Clean(at)
 	switch {

@@ -20,8 +20,8 @@ type Container struct {
 	Grace int64 `json:"grace"`
 	// Sidecar is the position of a sidecar in the start order, counted from 1. It is 0 for other containers.
 	Sidecar int `json:"sidecar,omitempty"`
-	// Restarts is set for a container that is restarted after a failure.
+	// Restarts is true for a container that is restarted after a failure.
 	Restarts bool `json:"restarts,omitempty"`
-	// HostNetwork is set for a container in the network namespace of its client.
+	// HostNetwork is true for a container in the network namespace of its client.
 	HostNetwork bool `json:"hostNetwork,omitempty"`
 }

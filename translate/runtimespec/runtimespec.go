@@ -35,8 +35,8 @@ const StagingDir = "/.k8s/"
 // namePrefix starts the names that [EncodeName] returns.
 const namePrefix = "K8S_NAME_"
 
-// MessageFile is the path of a container's termination message in the directory of its task. The runtime
-// mounts the file, and the agent reads it after the container has ended.
+// MessageFile is the path of a container's termination message in the directory of its task. The runtime mounts the
+// file, and reads it after the container has ended.
 const MessageFile = "local/.k8s/term"
 
 // Container describes what the runtime changes in a container before it starts it. Paths are paths in the
@@ -44,19 +44,19 @@ const MessageFile = "local/.k8s/term"
 type Container struct {
 	// Log is the [LogName] of the container.
 	Log string `json:"log"`
-	// Once is set for a container that Nomad does not restart. The runtime rejects a second start with [HasRun].
+	// Once is true for a container that Nomad does not restart. The runtime rejects a second start with [HasRun].
 	Once bool `json:"once,omitempty"`
 	// Rule defines when the container may start. If it is nil, the container starts whenever Nomad starts it.
 	Rule *Rule `json:"rule,omitempty"`
 	// Lifecycle is a podspec.Container for the agent.
 	Lifecycle json.RawMessage `json:"lifecycle,omitempty"`
-	// StdinOnce is set for a container whose standard input is closed when the first client detaches.
+	// StdinOnce is true for a container whose standard input is closed when the first client detaches.
 	StdinOnce bool `json:"stdinOnce,omitempty"`
-	// NonRoot is set for a container that must not run as root. It is the container's name for the error.
+	// NonRoot is not empty if the container must not run as root. It names the container in the error message.
 	NonRoot string `json:"nonRoot,omitempty"`
 	// Group is the primary group of the container's process. The user comes from the image.
 	Group *int64 `json:"group,omitempty"`
-	// GPU is set for a container that requests NVIDIA GPUs.
+	// GPU is true for a container that requests NVIDIA GPUs.
 	GPU bool `json:"gpu,omitempty"`
 	// Moved maps the paths of mounts below [StagingDir] to their final paths. They replace what Docker or Nomad
 	// mounts there.
@@ -66,9 +66,10 @@ type Container struct {
 	SubPaths map[string]SubPath `json:"subPaths,omitempty"`
 	// Volumes are the pod's volumes that the runtime mounts, by mount path.
 	Volumes map[string]Volume `json:"volumes,omitempty"`
-	// Allocation is the ID of the allocation that has the pod's volumes. It is empty for the container's own.
+	// Allocation is the ID of the allocation that has the pod's volumes. If it is empty, the runtime uses the
+	// container's own allocation.
 	Allocation string `json:"allocation,omitempty"`
-	// Groups maps mount paths of directories to the group that gets them.
+	// Groups maps mount paths of directories to the group that must own them.
 	Groups map[string]int64 `json:"groups,omitempty"`
 	// Message is the path of the container's termination message, empty for none.
 	Message string `json:"message,omitempty"`
@@ -82,7 +83,7 @@ type Rule struct {
 	After []string `json:"after,omitempty"`
 	// Done defines when this container is done for the containers that wait for it.
 	Done Done `json:"done,omitempty"`
-	// Once is set for a container that must never be restarted, although Nomad restarts its task.
+	// Once is true for a container that must never be restarted, although Nomad restarts its task.
 	Once bool `json:"once,omitempty"`
 	// Final lists the exit codes after which the container must not be restarted, although Nomad restarts its task.
 	Final []int32 `json:"final,omitempty"`
@@ -97,9 +98,9 @@ const (
 	DoneEnded Done = ""
 	// DoneStarted means that the container has started.
 	DoneStarted Done = "started"
-	// DoneReady means that its postStart hook and its startup probe have succeeded.
+	// DoneReady means that the container's postStart hook and startup probe have succeeded.
 	DoneReady Done = "ready"
-	// DoneHooked means that its postStart hook or the container itself has ended.
+	// DoneHooked means that the container's postStart hook or the container itself has ended.
 	DoneHooked Done = "hooked"
 )
 
@@ -129,7 +130,7 @@ func ParseLogName(name string) (uid, container string) {
 	return pod[strings.LastIndex(pod, "_")+1:], container
 }
 
-// SubPath is a file or directory in a volume. Missing directories are created unless Exists is set.
+// SubPath is a file or directory in a volume. Missing directories are created unless Exists is true.
 type SubPath struct {
 	Path   string `json:"path"`
 	Exists bool   `json:"exists,omitempty"`
@@ -144,7 +145,7 @@ type Volume struct {
 	// Group is the group that owns the volume, nil for root's.
 	Group    *int64 `json:"group,omitempty"`
 	ReadOnly bool   `json:"readOnly,omitempty"`
-	// Follow makes later mounts of the client in the volume appear in the container (HostToContainer).
+	// Follow propagates new mounts below the volume from the client to the container (HostToContainer).
 	Follow bool `json:"follow,omitempty"`
 }
 

@@ -11,8 +11,8 @@ const (
 	GuestAgent    = "qa.sock"
 	// Start is the socket on which qemu waits for the agent before it starts the VM.
 	Start = "go.sock"
-	// Monitor is the agent's monitor for human-readable commands (HMP). QMPMonitor is its monitor for QMP. Only a
-	// VM with a command has it.
+	// Monitor is the agent's monitor for human-readable commands (HMP). QMPMonitor is the agent's monitor for QMP. Only
+	// a VM with a command has a QMPMonitor.
 	Monitor    = "mon.sock"
 	QMPMonitor = "end.sock"
 	// Console is the serial console of the guest.
