@@ -2,6 +2,7 @@ package translate
 
 import (
 	"encoding/json"
+	"slices"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -131,5 +132,22 @@ func (b *builder) files() *Files {
 	if f.VM == nil && len(f.Volumes) == 0 {
 		return nil
 	}
+	return f
+}
+
+// completeFiles is like files, without the volumes that lack an object or a key.
+func (b *builder) completeFiles() *Files {
+	f := b.files()
+	if f == nil || b.runtime.Driver == DriverQemu {
+		return nil
+	}
+	f.Volumes = slices.DeleteFunc(f.Volumes, func(v FileVolume) bool { return b.volumes[v.Name].incomplete })
+	used := map[string]bool{}
+	for _, v := range f.Volumes {
+		for _, file := range v.Files {
+			used[file.Item] = true
+		}
+	}
+	f.Items = slices.DeleteFunc(f.Items, func(it Item) bool { return !used[it.Key] })
 	return f
 }

@@ -31,6 +31,8 @@ type builder struct {
 	pendingClaims []string
 
 	volumes map[string]*volume
+	// collecting is the volume whose source is being translated, or nil.
+	collecting *volume
 	// client is the ID of the Nomad client that has the pod's PersistentVolumes, "" for any.
 	client  string
 	machine *VM // nil unless the pod is a VM
@@ -87,19 +89,15 @@ func (b *builder) result() (*Result, error) {
 		return nil, &RejectedError{Rejections: b.rejections}
 	}
 	if len(b.missing)+len(b.pendingClaims) > 0 {
-		return nil, &MissingError{Messages: b.missing, Claims: b.pendingClaims}
+		return nil, &MissingError{Messages: b.missing, Claims: b.pendingClaims, Files: b.completeFiles()}
 	}
 	return &Result{Job: b.job, Items: b.items.list, Files: b.files(), Notes: b.notes}, nil
 }
 
-func (b *builder) reject(field, format string, args ...any) {
-	r := Rejection{Field: field, Reason: fmt.Sprintf(format, args...)}
-	if !slices.Contains(b.rejections, r) {
-		b.rejections = append(b.rejections, r)
-	}
-}
-
 func (b *builder) addMissing(format string, args ...any) {
+	if b.collecting != nil {
+		b.collecting.incomplete = true
+	}
 	m := fmt.Sprintf(format, args...)
 	if !slices.Contains(b.missing, m) {
 		b.missing = append(b.missing, m)

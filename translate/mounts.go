@@ -40,6 +40,9 @@ func (b *builder) mounts(c *container) {
 			}
 			c.runtimeSpec.SubPaths[target] = runtimespec.SubPath{Path: sub, Exists: v.mustExist}
 		}
+		if m.RecursiveReadOnly != nil && *m.RecursiveReadOnly == corev1.RecursiveReadOnlyEnabled {
+			b.reject(field+".recursiveReadOnly", "Enabled is not supported on Nomad")
+		}
 		if v.mounted != nil {
 			b.mountByRuntime(c, m, v, target, field)
 			continue
@@ -50,9 +53,6 @@ func (b *builder) mounts(c *container) {
 		}
 		source := v.source
 		readOnly := m.ReadOnly || v.readOnly
-		if m.RecursiveReadOnly != nil && *m.RecursiveReadOnly == corev1.RecursiveReadOnlyEnabled {
-			b.reject(field+".recursiveReadOnly", "Enabled is not supported on Nomad")
-		}
 		propagation := b.propagation(c, m, field)
 		if v.mustExist || strings.Contains(source, ":") {
 			mounts = append(mounts, bindMount(source, target, readOnly, propagation))
@@ -86,9 +86,6 @@ func (b *builder) mountTarget(c *container, m *corev1.VolumeMount, field string)
 func (b *builder) mountByRuntime(c *container, m *corev1.VolumeMount, v *volume, target, field string) {
 	mounted := *v.mounted
 	mounted.ReadOnly = m.ReadOnly || v.readOnly
-	if m.RecursiveReadOnly != nil && *m.RecursiveReadOnly == corev1.RecursiveReadOnlyEnabled {
-		b.reject(field+".recursiveReadOnly", "Enabled is not supported on Nomad")
-	}
 	switch b.propagation(c, m, field) {
 	case "rslave":
 		mounted.Follow = true

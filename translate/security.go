@@ -257,42 +257,6 @@ func (b *builder) namespaces(c *container) {
 	}
 }
 
-// checkPod checks the fields of the pod as a whole.
-func (b *builder) checkPod() {
-	spec, host := &b.pod.Spec, &b.in.Node.HostAccess
-	for _, f := range []struct {
-		set, allowed bool
-		field, key   string
-	}{
-		{spec.HostNetwork, host.HostNetwork || b.in.Node.Network == NetworkHost, "hostNetwork", "hostNetwork"},
-		{spec.HostPID, host.HostPID, "hostPID", "hostPID"},
-		{spec.HostIPC, host.HostIPC, "hostIPC", "hostIPC"},
-	} {
-		if f.set && !f.allowed {
-			b.reject("spec."+f.field, "the Nomad client's namespace is not allowed: set virtualNodes[].hostAccess.%s", f.key)
-		}
-	}
-	if spec.HostUsers != nil && !*spec.HostUsers {
-		b.reject("spec.hostUsers", "user namespaces for pods are not supported on Nomad: remove hostUsers: false")
-	}
-	if isTrue(spec.ShareProcessNamespace) && !b.ownAddress() {
-		b.reject("spec.shareProcessNamespace", "requires a pod that does not use the client's network")
-	}
-	if spec.Resources != nil {
-		b.reject("spec.resources", "pod-level resources are not supported: set the resources of the containers")
-	}
-	if len(spec.ResourceClaims) > 0 {
-		b.reject("spec.resourceClaims", "dynamic resource allocation is not supported")
-	}
-	if spec.OS != nil && spec.OS.Name == corev1.Windows {
-		b.reject("spec.os", "Windows pods are not supported")
-	}
-	if spec.WorkloadRef != nil {
-		b.note("spec.workloadRef", "Nomad places each pod independently")
-	}
-	b.checkPodSecurity()
-}
-
 func (b *builder) checkPodSecurity() {
 	s := b.pod.Spec.SecurityContext
 	if s == nil {

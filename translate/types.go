@@ -253,6 +253,8 @@ type MissingError struct {
 	Messages []string
 	// Claims are the messages about volumes that cannot be mounted yet. The kubelet reports them in events.
 	Claims []string
+	// Files are the volumes that lack nothing. A running pod still gets their updates. Files is nil for a VM.
+	Files *Files
 }
 
 func (e *MissingError) Error() string { return strings.Join(slices.Concat(e.Messages, e.Claims), "; ") }

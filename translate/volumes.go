@@ -13,7 +13,9 @@ import (
 // volume is a volume of the pod and its location on the client.
 type volume struct {
 	*corev1.Volume
-	field string
+	// incomplete is true if a required object or key of the volume does not exist.
+	incomplete bool
+	field      string
 	// source is the directory on the client. It is empty for rejected volumes and for volumes that the runtime or Nomad
 	// mounts.
 	source string
@@ -48,6 +50,7 @@ func (b *builder) collectVolumes() {
 		v := &volume{Volume: &b.pod.Spec.Volumes[i]}
 		v.field = "spec.volumes[" + v.Name + "]"
 		b.volumes[v.Name] = v
+		b.collecting = v
 		if b.runtime.Driver == DriverQemu {
 			b.vmVolume(v)
 			continue
@@ -67,6 +70,7 @@ func (b *builder) collectVolumes() {
 			b.reject(v.field, "%s", unsupportedVolume(s))
 		}
 	}
+	b.collecting = nil
 }
 
 // unsupportedVolume returns why a volume is rejected.

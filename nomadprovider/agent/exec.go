@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -183,13 +182,13 @@ func readRequest(r *http.Request, into any) error {
 
 // limitedBuffer keeps the first bytes of the output and discards the rest.
 type limitedBuffer struct {
-	bytes.Buffer
+	data []byte
 	left int // in bytes
 }
 
 func (h *limitedBuffer) Write(p []byte) (int, error) {
 	n := min(len(p), h.left)
 	h.left -= n
-	h.Buffer.Write(p[:n])
+	h.data = append(h.data, p[:n]...)
 	return len(p), nil
 }

@@ -21,7 +21,7 @@ func (a *Agent) Exec(
 ) (code int, output []byte, err error) {
 	out := &limitedBuffer{left: limit}
 	code, err = a.exec(ctx, container, argv, streams{out: out, errOut: out}, syscall.SIGKILL)
-	return code, out.Bytes(), err
+	return code, out.data, err
 }
 
 // Network implements [lifecycle.Node].

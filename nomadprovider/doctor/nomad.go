@@ -170,7 +170,7 @@ func (d *Doctor) policies(q *api.QueryOptions, r *report.Report, tok *api.ACLTok
 	if !strings.Contains(rules.String(), `"`+capability+`"`) {
 		r.Add(report.Check{Where: atNomad, What: "capability " + capability, Result: report.Warn,
 			Found:  "not in the token's policies",
-			Breaks: "containers do not restart after a failed probe", Remedy: applyPolicy})
+			Breaks: "a deletion cannot shorten the grace period of a pod", Remedy: applyPolicy})
 	}
 }
 

@@ -104,7 +104,7 @@ func New(o Options) *Node {
 		o.Clock = clock.RealClock{}
 	}
 	if o.Recorder == nil {
-		o.Recorder = record.NewFakeRecorder(0)
+		o.Recorder = &record.FakeRecorder{}
 	}
 	n := &Node{
 		o:         o,

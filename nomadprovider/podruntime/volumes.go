@@ -65,6 +65,9 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 			if pod.proc == "" {
 				// A pod in the client's network has no sandbox for the volume, so its containers do not share it.
 				options := []string{"nosuid", "nodev", memoryOptions(v)}
+				if v.ReadOnly {
+					options = append(options, "ro")
+				}
 				mounts = append(mounts, mount{Destination: target, Type: "tmpfs", Source: "tmpfs", Options: options})
 				continue
 			}

@@ -41,13 +41,18 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	}
 	var missing *translate.MissingError
 	var rejected *translate.RejectedError
-	// If an object is missing, the running pod keeps the object's last values, as on the kubelet. The other values in
-	// the Variable are still updated. The files of volumes are not updated.
+	// If an object is missing, the running pod keeps the object's last values, as on the kubelet. Other values and
+	// volumes are still updated. Otherwise, the pod's token would expire.
 	mode := projection.Partial
+	var volumes *translate.Files
 	switch {
 	case err == nil:
-		items, mode = result.Items, projection.Complete
-	case !errors.As(err, &missing) && !errors.As(err, &rejected):
+		items, volumes, mode = result.Items, result.Files, projection.Complete
+	case errors.As(err, &missing):
+		if p.alloc != nil && anyStarted(p.pod, p.alloc) {
+			volumes = missing.Files
+		}
+	case !errors.As(err, &rejected):
 		return retry(err)
 	}
 	job := p.entry.Job
@@ -58,13 +63,11 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	if err != nil {
 		return retry(err)
 	}
-	if mode == projection.Complete {
-		next, err := c.sendFiles(ctx, p, result.Files)
-		if err != nil && !errors.As(err, &missing) {
-			return retry(err)
-		}
-		refreshAfter = sooner(refreshAfter, next)
+	next, err := c.sendFiles(ctx, p, volumes)
+	if err != nil && !errors.As(err, &missing) {
+		return retry(err)
 	}
+	refreshAfter = sooner(refreshAfter, next)
 	c.projected(p.pod.UID, items, refreshAfter)
 	return refreshAfter, nil
 }

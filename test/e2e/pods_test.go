@@ -488,6 +488,28 @@ func TestConfigMapUpdate(t *testing.T) {
 	})
 }
 
+// A volume keeps its files when its ConfigMap is deleted, and the pod's other volumes are still updated.
+func TestConfigMapDeleted(t *testing.T) {
+	t.Parallel()
+	ns := namespace(t, kube)
+	p := pod("live", "sleep 3600")
+	for _, name := range []string{"deleted", "kept"} {
+		kubectl(t, "-n", ns, "create", "configmap", name, "--from-literal=k=old")
+		p.Spec.Volumes = append(p.Spec.Volumes, configMapVolume(name))
+		c := &p.Spec.Containers[0]
+		c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: name, MountPath: "/" + name})
+	}
+	p = await(t, kube, create(t, kube, ns, p), 60*time.Second, "ready", ready)
+	kubectl(t, "-n", ns, "delete", "configmap", "deleted")
+	kubectl(t, "-n", ns, "patch", "configmap", "kept", "--patch", `{"data":{"k":"new"}}`)
+	eventually(t, 20*time.Second, "only the second volume has changed", func() error {
+		if out, _, _ := execIn(t, p, "c", nil, "cat", "/deleted/k", "/kept/k"); out != "oldnew" {
+			return fmt.Errorf("got %q", out)
+		}
+		return nil
+	})
+}
+
 // One process serves several virtual nodes. Each has its own kubelet API and settings.
 func TestSecondVirtualNode(t *testing.T) {
 	t.Parallel()

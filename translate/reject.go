@@ -1,0 +1,54 @@
+package translate
+
+import (
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// This file rejects the unsupported fields of the pod itself. A field of a container or a volume is rejected where it
+// is translated, for example in mounts.go. List each field in verdicts.go, too.
+
+func (b *builder) reject(field, format string, args ...any) {
+	r := Rejection{Field: field, Reason: fmt.Sprintf(format, args...)}
+	if !slices.Contains(b.rejections, r) {
+		b.rejections = append(b.rejections, r)
+	}
+}
+
+// checkPod checks the fields of the pod as a whole.
+func (b *builder) checkPod() {
+	spec, host := &b.pod.Spec, &b.in.Node.HostAccess
+	for _, f := range []struct {
+		set, allowed bool
+		field, key   string
+	}{
+		{spec.HostNetwork, host.HostNetwork || b.in.Node.Network == NetworkHost, "hostNetwork", "hostNetwork"},
+		{spec.HostPID, host.HostPID, "hostPID", "hostPID"},
+		{spec.HostIPC, host.HostIPC, "hostIPC", "hostIPC"},
+	} {
+		if f.set && !f.allowed {
+			b.reject("spec."+f.field, "the Nomad client's namespace is not allowed: set virtualNodes[].hostAccess.%s", f.key)
+		}
+	}
+	if spec.HostUsers != nil && !*spec.HostUsers {
+		b.reject("spec.hostUsers", "user namespaces for pods are not supported on Nomad: remove hostUsers: false")
+	}
+	if isTrue(spec.ShareProcessNamespace) && !b.ownAddress() {
+		b.reject("spec.shareProcessNamespace", "requires a pod that does not use the client's network")
+	}
+	if spec.Resources != nil {
+		b.reject("spec.resources", "pod-level resources are not supported: set the resources of the containers")
+	}
+	if len(spec.ResourceClaims) > 0 {
+		b.reject("spec.resourceClaims", "dynamic resource allocation is not supported")
+	}
+	if spec.OS != nil && spec.OS.Name == corev1.Windows {
+		b.reject("spec.os", "Windows pods are not supported")
+	}
+	if spec.WorkloadRef != nil {
+		b.note("spec.workloadRef", "Nomad places each pod independently")
+	}
+	b.checkPodSecurity()
+}
