@@ -34,7 +34,7 @@ func (b *builder) mounts(c *container) {
 		if !ok {
 			continue
 		}
-		if sub = path.Join(v.below, sub); sub != "" {
+		if sub = path.Join(v.subdir, sub); sub != "" {
 			if c.runtimeSpec.SubPaths == nil {
 				c.runtimeSpec.SubPaths = map[string]runtimespec.SubPath{}
 			}

@@ -239,7 +239,7 @@ func (b *builder) namespaces(c *container) {
 	case spec.HostPID:
 		c.config["pid_mode"] = "host"
 	case isTrue(spec.ShareProcessNamespace) && b.ownAddress():
-		// This container holds the network namespace of the allocation.
+		// Join the process namespace of Nomad's pause container.
 		c.config["pid_mode"] = "container:nomad_init_${NOMAD_ALLOC_ID}"
 	}
 	if spec.HostIPC {

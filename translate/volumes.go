@@ -23,12 +23,14 @@ type volume struct {
 	files []file
 	// readOnly is true if the volume can only be mounted read-only.
 	readOnly bool
-	// requested is true for a volume that Nomad mounts, with a volume block in the group. csi is true if the volume
-	// belongs to one of Nomad's CSI plugins. paths are the known directories of the volume on the clients.
-	requested, csi bool
-	paths          []string
-	// below is the path of the volume below source, "" for source itself.
-	below string
+	// requested is true if the job asks Nomad to mount the volume, with a volume block.
+	requested bool
+	// csi is true if the volume belongs to a CSI plugin of Nomad.
+	csi bool
+	// paths are the known directories of a requested volume on the clients.
+	paths []string
+	// subdir is the path of the volume relative to source, or empty.
+	subdir string
 	// mustExist is true for host paths that must not be created.
 	mustExist bool
 	// mounted is nil unless the runtime mounts the volume.
@@ -137,7 +139,7 @@ func (b *builder) hostPath(v *volume, field string, h *corev1.HostPathVolumeSour
 		// Mount only the allowed directory. The runtime resolves the rest of the path and follows no symbolic links out
 		// of that directory, because a pod could have created such links.
 		v.source = path.Clean(allowed[at])
-		v.below = strings.TrimPrefix(strings.TrimPrefix(clean, v.source), "/")
+		v.subdir = strings.TrimPrefix(strings.TrimPrefix(clean, v.source), "/")
 	}
 	kind := corev1.HostPathUnset
 	if h.Type != nil {

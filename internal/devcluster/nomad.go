@@ -84,8 +84,7 @@ func (c *Cluster) nomadDir() string { return filepath.Join(c.opts.shortDir(), "n
 // that deleting it does not affect other clusters or the machine's own Nomad.
 func (c *Cluster) bridge() string { return fmt.Sprintf("nkdev%d", c.opts.PortBase) }
 
-// slot returns a number from 0 to 63, which differs for clusters on one machine. Their
-// subnets and port ranges depend on it.
+// slot maps PortBase to a number from 0 to 63, which selects the subnets and the dynamic ports of the cluster.
 func (c *Cluster) slot() int {
 	return ((c.opts.PortBase-DefaultPortBase)/20%64 + 64) % 64
 }

@@ -31,8 +31,7 @@ type problems struct {
 
 func (r *problemRecorder) begin() *problems { return &problems{r, map[problem]bool{}} }
 
-// add records an Event if the last pass did not have the same problem. It does nothing if err is
-// nil.
+// add records an Event for err, unless the previous pass has reported the same error. It ignores a nil err.
 func (p *problems) add(obj interface {
 	runtime.Object
 	metav1.Object

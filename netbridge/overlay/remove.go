@@ -36,7 +36,8 @@ func Remove(device string) ([]string, error) {
 		}
 		removed = append(removed, "device "+device)
 	}
-	// Unreachable routes have no device, so they still exist.
+	// The kernel has deleted the routes of the device. Routes of the type "unreachable" have no device, so delete them
+	// here.
 	filter := &netlink.Route{Table: unix.RT_TABLE_MAIN, Protocol: Protocol}
 	routes, err := netlink.RouteListFiltered(netlink.FAMILY_V4, filter, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PROTOCOL)
 	if err != nil {

@@ -50,8 +50,8 @@ func (r *runs) readEvents(ctx context.Context, stream client.EventsResult, since
 	}
 }
 
-// ended stores the exit code of a run. It ignores placeholders and containers that do not belong to pods: their ends
-// are not in a record.
+// ended stores the exit code of a run. It ignores IDs that the runtime has not recorded: placeholders, and
+// containers outside of pods.
 func (r *runs) ended(ctx context.Context, name, id string, code int32) {
 	run, err := r.Dir.Read(name)
 	if err != nil || !slices.ContainsFunc(run.Ends, func(e podruns.End) bool { return e.ID == id }) {

@@ -47,6 +47,8 @@ type runs struct {
 	subscribers map[chan agentapi.Change]bool
 	// stops are the timers of the pods with a deadline, by allocation ID.
 	stops map[string]*time.Timer
+	// loaded is closed when all records have been read once.
+	loaded chan struct{}
 }
 
 // podContainer is the state of a container.
@@ -59,7 +61,8 @@ type podContainer struct {
 
 func newRuns(dir podruns.Dir, allocations string, docker client.APIClient, log hclog.Logger) *runs {
 	return &runs{
-		Dir: dir, Allocations: allocations, Docker: docker, Log: log, stops: map[string]*time.Timer{},
+		Dir: dir, Allocations: allocations, Docker: docker, Log: log,
+		stops: map[string]*time.Timer{}, loaded: make(chan struct{}),
 		containers: map[string]*podContainer{}, changed: make(chan struct{}), subscribers: map[chan agentapi.Change]bool{},
 	}
 }
@@ -77,6 +80,7 @@ func (r *runs) begin(ctx context.Context, o lifecycle.Options) (follow func() er
 		return nil, fmt.Errorf("watch container records: %w", err)
 	}
 	since := r.readAll()
+	close(r.loaded)
 	return func() error {
 		defer r.Lifecycle.Wait()
 		defer watcher.Close()

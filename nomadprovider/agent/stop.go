@@ -50,7 +50,10 @@ func (r *runs) scheduleStop(allocation string) {
 		r.Log.Warn("reading pod deadline failed", "allocation", allocation, "error", err)
 	}
 	if !d.Stop.IsZero() {
-		r.stops[allocation] = time.AfterFunc(time.Until(d.Stop), func() { r.Lifecycle.Stop(allocation, d.Kill) })
+		r.stops[allocation] = time.AfterFunc(time.Until(d.Stop), func() {
+			<-r.loaded // the order of the stops depends on all containers
+			r.Lifecycle.Stop(allocation, d.Kill)
+		})
 	}
 }
 

@@ -65,7 +65,7 @@ func (c *call) await(name, allocation string, want *runtimespec.Container) (p pe
 		return permission{at: run.Next}, nil
 	}
 	time.Sleep(left)
-	return permission{start: true}, nil
+	return permission{start: !podruns.System.StartsBlocked(name)}, nil
 }
 
 // writeRecord updates the record of a container before its start. The agent reads the record. waitingID is the
@@ -88,8 +88,8 @@ func taskDir(mounts []mount) string {
 // waitCommand is the argument that makes this program run as a placeholder.
 const waitCommand = "wait"
 
-// wait exits the process on a signal or at the time until, in Unix milliseconds. If until is empty, only a signal ends
-// the wait.
+// wait exits the process on a signal, or at a deadline. until is the deadline in Unix milliseconds, or empty for
+// none.
 func wait(until string) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGHUP, syscall.SIGUSR1,

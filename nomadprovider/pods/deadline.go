@@ -40,6 +40,22 @@ func (c *Controller) activeDeadline(p *pass, s *corev1.PodStatus) (left time.Dur
 	return max(left, 0), left <= 0
 }
 
+// untilDeadline takes a step for a pod that has no running container. After the deadline, it fails the pod instead.
+func (c *Controller) untilDeadline(
+	ctx context.Context, p *pass, step func(context.Context, *pass) (time.Duration, error),
+) (time.Duration, error) {
+	left, expired := c.activeDeadline(p, &p.pod.Status)
+	if expired {
+		return 0, c.failExpired(ctx, p)
+	}
+	requeueAfter, err := step(ctx, p)
+	return sooner(requeueAfter, left), err
+}
+
+func (c *Controller) failExpired(ctx context.Context, p *pass) error {
+	return c.fail(ctx, p, "DeadlineExceeded", "Pod was active on the node longer than the specified deadline")
+}
+
 // lastEnd returns when the last container ended, or zero if no container has ended. It ignores sidecars.
 func lastEnd(pod *corev1.Pod, s *corev1.PodStatus) (end time.Time) {
 	for _, st := range slices.Concat(s.InitContainerStatuses, s.ContainerStatuses) {

@@ -47,7 +47,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	case finished(pod):
 		return 0, c.stopFinished(ctx, p)
 	case !registered:
-		return c.start(ctx, p)
+		return c.untilDeadline(ctx, p, c.start)
 	case entry.Job.Stopped && len(entry.Allocs) == 0:
 		return 0, c.fail(ctx, p, reasonLost, "the pod's Nomad job was stopped before Nomad placed it")
 	case !reported:
@@ -72,7 +72,7 @@ func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
 		return 0, c.failReplaced(ctx, p, other)
 	}
 	if p.alloc != nil && failedToStart(p.pod, p.alloc) {
-		return c.recreateJob(ctx, p)
+		return c.untilDeadline(ctx, p, c.recreateJob)
 	}
 	requeueAfter, err := c.syncProjection(ctx, p)
 	if err != nil {
@@ -101,7 +101,7 @@ func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
 	}
 	// The phase must not be final while a container runs.
 	if expired && len(liveAll(p.entry)) == 0 {
-		return 0, c.fail(ctx, p, "DeadlineExceeded", "Pod was active on the node longer than the specified deadline")
+		return 0, c.failExpired(ctx, p)
 	}
 	if ended && len(liveAll(p.entry)) == 0 {
 		status = translate.FinalStatus(p.pod, status, facts)

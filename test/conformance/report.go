@@ -71,8 +71,8 @@ func nodeTitle(node string) string {
 	return "control"
 }
 
-// writeComparison writes how many of the specs that pass on the control pass on the virtual node. It counts only specs
-// that ran on both.
+// writeComparison counts the specs that passed on the real kubelet, and how many of them also passed on the virtual
+// node. It counts only specs that ran on both.
 func writeComparison(b *strings.Builder, byNode map[string]results) {
 	v, c := byNode[virtualNode].all(), byNode[controlNode].all()
 	// The control passes total specs, and nodeTotal of them are labelled [NodeConformance].
