@@ -82,6 +82,11 @@ func containerEvents(old, now *corev1.PodStatus) (out []event) {
 					was = lists[0][j].State
 				}
 			}
+			// Nomad repeats the first pulls at once, so the status can skip ErrImagePull. Users still need the cause.
+			if w := st.State.Waiting; w != nil && w.Reason == "ImagePullBackOff" &&
+				(was.Waiting == nil || !strings.Contains(was.Waiting.Reason, "ImagePull")) {
+				out = append(out, pullFailed(st))
+			}
 			if e, ok := containerEvent(st, was); ok && !slices.Contains(out, e) {
 				out = append(out, e)
 			}
@@ -109,9 +114,14 @@ func containerEvent(st *corev1.ContainerStatus, was corev1.ContainerState) (even
 	case w.Reason == "ImagePullBackOff":
 		return event{corev1.EventTypeNormal, "BackOff", fmt.Sprintf("Back-off pulling image %q", st.Image)}, true
 	case w.Reason == "ErrImagePull":
-		return event{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Failed to pull image %q: %s", st.Image, w.Message)}, true
+		return pullFailed(st), true
 	case strings.HasSuffix(w.Reason, "Error"):
 		return event{corev1.EventTypeWarning, "Failed", "Error: " + w.Message}, true
 	}
 	return event{}, false
+}
+
+func pullFailed(st *corev1.ContainerStatus) event {
+	cause := strings.TrimPrefix(st.State.Waiting.Message, fmt.Sprintf("Back-off pulling image %q: ", st.Image))
+	return event{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Failed to pull image %q: %s", st.Image, cause)}
 }
