@@ -9,6 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -23,8 +25,8 @@ var stages = []string{
 	"created to bound (kube-scheduler)",
 	"bound to register request",
 	"register request to response",
-	"register response to running event (Nomad)",
-	"running event to Ready in the API server",
+	"register response to start of the container (Nomad, CNI, Docker)",
+	"start of the container to Ready in the API server",
 }
 
 // BenchmarkOnePod measures the time from the creation of a pod until it is Ready. The baseline is a plain docker
@@ -55,14 +57,11 @@ func onePods(b *testing.B, figure string, build func(string) *corev1.Pod) {
 	ns := tc.namespace(b)
 	services, err := tc.services(b.Context())
 	must(b, err)
-	events := newJobWatch()
-	events.follow(b.Context(), tc.nomad, tc.profile.Namespace)
-
 	parts := make([][]time.Duration, len(stages))
 	var pods, directs []time.Duration
 	// The first pair only warms up the container engine.
 	for i := range *pairs + 1 {
-		podTook, times, p := tc.onePod(b, ns, build(podName(i)), events)
+		podTook, times, p := tc.onePod(b, ns, build(podName(i)))
 		directTook, directID := tc.oneDirect(b, p, services)
 		must(b, tc.removeDirect(b.Context(), []string{directID}))
 		must(b, tc.removePods(b.Context(), ns))
@@ -80,7 +79,7 @@ func onePods(b *testing.B, figure string, build func(string) *corev1.Pod) {
 	}
 }
 
-func (tc *testCluster) onePod(b *testing.B, ns string, spec *corev1.Pod, events *jobWatch) (took time.Duration,
+func (tc *testCluster) onePod(b *testing.B, ns string, spec *corev1.Pod) (took time.Duration,
 	parts []time.Duration, p *corev1.Pod) {
 	b.Helper()
 	must(b, tc.waitIdle(b.Context()))
@@ -92,14 +91,16 @@ func (tc *testCluster) onePod(b *testing.B, ns string, spec *corev1.Pod, events 
 	all, err := tc.pods.await(ctx, []*corev1.Pod{p})
 	must(b, err)
 	id := translate.JobID(tc.ClusterID(), p.UID)
-	ran, err := events.await(ctx, []string{id})
+	p, err = tc.kube.CoreV1().Pods(ns).Get(ctx, p.Name, metav1.GetOptions{})
+	must(b, err)
+	run, err := podruns.System.Read(agentapi.ContainerName(translate.AllocID(&p.Status), "c"))
 	must(b, err)
 	reg, ok := tc.proxy.registered(id)
 	if !ok {
 		b.Fatalf("job %s was not registered through the proxy", id)
 	}
 	t := all[p.UID]
-	at := []time.Time{start, t.bound, reg.from, reg.to, ran[id], t.ready}
+	at := []time.Time{start, t.bound, reg.from, reg.to, run.Started, t.ready}
 	for i := range stages {
 		parts = append(parts, at[i+1].Sub(at[i]))
 	}
