@@ -19,6 +19,8 @@ NET_BINS := bin/consul bin/kubelet bin/kube-proxy bin/coredns
 TEST_BINS := $(NET_BINS) bin/flanneld bin/e2e.test bin/ginkgo bin/agnhost bin/nonewprivs bin/pause bin/metrics-server
 # For the conformance suite, in addition to DEMO_BINS. With NODE=kubelet or both, it also needs bin/kubelet.
 SUITE_BINS := bin/e2e.test bin/ginkgo bin/agnhost bin/nonewprivs bin/pause
+# For test-platforms. Each is a directory with the tools of its go.mod.
+PLATFORMS := bin/keda bin/knative bin/kueue
 
 KUBE := v1.35.4
 NOMAD := 1.6.3
@@ -93,12 +95,20 @@ lint: ## Check licences, documentation, formatting, go vet, staticcheck
 
 .PHONY: test-unit
 test-unit: ## Run the unit tests
-	$(GO) test $$($(GO) list ./... | grep -vE '/test/(bench|e2e|netbridge)')
+	$(GO) test $$($(GO) list ./... | grep -vE '/test/(bench|burst|e2e|netbridge)')
 	CGO_ENABLED=1 $(GO) test -race $(CONCURRENT)
 
 .PHONY: test-e2e
 test-e2e: programs bin/metrics-server ## Run the end-to-end tests with real components
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 60m ./test/e2e
+
+.PHONY: test-burst
+test-burst: programs network-programs bin/promtool ## Run the tests of bursting (as root)
+	$(GO) test -count=1 -timeout 30m ./test/burst -skip TestPlatform
+
+.PHONY: test-platforms
+test-platforms: programs network-programs $(PLATFORMS) ## Test bursting with KEDA, Knative and Kueue (not in CI)
+	$(GO) test -count=1 -timeout 30m ./test/burst -run TestPlatform
 
 .PHONY: test-netbridge
 test-netbridge: programs network-programs bin/flanneld ## Run the tests of the pod network (as root)
@@ -111,6 +121,10 @@ test-netbridge-short: programs network-programs ## Run only TestNetbridge and Te
 .PHONY: bench
 bench: programs ## Compare nomad-kubelet with Nomad alone (40 minutes; BENCH_FLAGS=-strict fails on missed goals)
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 120m ./test/bench -run '^$$' -bench . $(BENCH_FLAGS)
+
+.PHONY: bench-burst
+bench-burst: programs network-programs ## Measure bursting (as root, 15 minutes)
+	$(GO) test -count=1 -timeout 60m ./test/burst -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-network
 bench-network: programs bin/consul bin/kube-proxy ## Compare the pod network with others (as root, 10 minutes)
@@ -151,7 +165,7 @@ suite:
 	@$(MAKE) --no-print-directory -j2 $(SUITE_BINS) $(if $(filter virtual,$(NODE)),,bin/kubelet)
 
 .PHONY: test
-test: lint test-unit test-e2e test-netbridge-short conformance-short ## Run all tests
+test: lint test-unit test-e2e test-burst test-netbridge-short conformance-short ## Run the tests of CI
 
 .PHONY: clean
 clean: ## Delete bin and .dev; run make demo-down first
@@ -209,6 +223,17 @@ bin/metrics-server: tools/metrics-server/go.mod
 		-ldflags "-s -w -X k8s.io/client-go/pkg/version.gitVersion=$(METRICS_SERVER)" \
 		-o ../../bin/metrics-server sigs.k8s.io/metrics-server/cmd/metrics-server $(PROGRESS)
 	@touch $@
+
+# Without optimizations, they compile faster.
+$(PLATFORMS): bin/%: tools/%/go.mod
+	@echo "Building $* (up to 15 minutes without a cache)"
+	@cd tools/$* && $(GO) build -v -gcflags "all=-N -l -dwarf=false" -ldflags "-s -w" -o ../../$@/ tool $(PROGRESS)
+	@touch $@
+
+# Unpack Debian's package, because an installation would start a Prometheus server.
+bin/promtool:
+	@mkdir -p bin && cd bin && apt-get -qq update && apt-get -qq -o APT::Sandbox::User=root download prometheus && \
+		dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x --strip-components=3 ./usr/bin/promtool && rm prometheus_*.deb
 
 bin/coredns: tools/coredns/go.mod tools/coredns/main.go
 	@echo "Building CoreDNS (2 minutes without a cache)"

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/scheme"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
@@ -22,6 +23,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/burst"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/hostvolumes"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/kubelet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
@@ -126,6 +128,7 @@ func (p *Provider) lead(ctx context.Context) error {
 	}
 	g.Go(func() error { ctrl.Run(ctx); return nil })
 	g.Go(func() error { vms.Run(ctx); return nil })
+	g.Go(func() error { p.runBurst(ctx, nodes, recorder); return nil })
 	if !p.Config.Volumes.NoProvisioning {
 		g.Go(func() error {
 			hostvolumes.Run(ctx, hostvolumes.Options{
@@ -138,6 +141,18 @@ func (p *Provider) lead(ctx context.Context) error {
 		return err
 	}
 	return nil
+}
+
+// runBurst runs the burst controller until ctx ends.
+func (p *Provider) runBurst(ctx context.Context, nodes []*node.Node, recorder record.EventRecorder) {
+	o := burst.Options{
+		Kube: p.Kube, Nomad: p.Nomad, Cluster: p.Cluster, Recorder: recorder, Log: p.Log.Named("burst"),
+		Lease: types.NamespacedName{Namespace: p.Config.LeaderElection.Namespace, Name: p.Config.LeaderElection.Name},
+	}
+	for i, n := range nodes {
+		o.Nodes = append(o.Nodes, burst.Node{VirtualNode: p.Config.VirtualNodes[i], Profile: n.Profile})
+	}
+	burst.Run(ctx, o)
 }
 
 // region returns the configured region, or else the region of the Nomad agent. If neither is known, it returns "",

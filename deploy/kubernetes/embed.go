@@ -12,4 +12,6 @@ var (
 	RBAC string
 	//go:embed storage.yaml
 	Storage string
+	//go:embed burst/burst.yaml
+	Burst string
 )

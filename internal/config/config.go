@@ -92,9 +92,14 @@ type VirtualNode struct {
 	Network translate.NetworkMode `json:"network,omitempty"`
 	// Labels is a map of additional labels for the Node.
 	Labels map[string]string `json:"labels,omitempty"`
-	// Taints is the list of the taints of the Node. It can be empty. Default:
-	// nomad-kubelet.io/provider=nomad:NoSchedule.
+	// Taints is the list of the taints of the Node. It can be empty. Default: nomad-kubelet.io/provider=nomad, once
+	// with the effect NoSchedule and once with PreferNoSchedule.
 	Taints *[]corev1.Taint `json:"taints,omitempty"`
+	// Limits caps the capacity of the Node, for example {cpu: 64, memory: 256Gi, pods: 200}. kube-scheduler
+	// compares it with the requests of pods. Default: the capacity of the node pool.
+	Limits Limits `json:"limits,omitempty"`
+	// Burst lets pods run on this node when the regular nodes are full. It requires all three limits.
+	Burst *Burst `json:"burst,omitempty"`
 	// PodsPerClient is the number of pods that each Nomad client adds to the Node's capacity.
 	PodsPerClient int `json:"podsPerClient,omitempty"`
 	// UnreachableAfter is how long Nomad can be unreachable before the Node becomes
@@ -170,9 +175,14 @@ func (n *VirtualNode) complete() {
 	SetDefault(&n.DefaultMemoryMB, DefaultMemoryMB)
 	SetDefault(&n.ClusterDomain, "cluster.local")
 	if n.Taints == nil {
-		n.Taints = &[]corev1.Taint{{
-			Key: translate.Domain + "/provider", Value: "nomad", Effect: corev1.TaintEffectNoSchedule,
-		}}
+		// With the second taint, pods that tolerate the first one prefer the regular nodes.
+		n.Taints = &[]corev1.Taint{
+			{Key: TaintKey, Value: "nomad", Effect: corev1.TaintEffectNoSchedule},
+			{Key: TaintKey, Value: "nomad", Effect: corev1.TaintEffectPreferNoSchedule},
+		}
+	}
+	if n.Burst != nil {
+		n.Burst.complete()
 	}
 	runtimes := map[string]translate.Runtime{
 		"":         {Driver: translate.DriverDocker},
@@ -230,6 +240,8 @@ func (c *Config) Validate() error {
 		}
 		n.validateNumbers(at, bad)
 		n.validateTaints(at, bad)
+		n.Limits.validate(at, bad)
+		n.validateBurst(at, c.VirtualNodes, bad)
 		for _, dir := range slices.Concat(n.HostAccess.HostPaths, n.HostAccess.ImagePaths) {
 			if !path.IsAbs(dir) {
 				bad("%s.hostAccess: %q must be an absolute path", at, dir)

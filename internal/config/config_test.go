@@ -45,7 +45,10 @@ func TestDefaults(t *testing.T) {
 		n.ClusterDomain != "cluster.local" || n.MemoryOversubscription != nil {
 		t.Errorf("%+v", n)
 	}
-	taints := []corev1.Taint{{Key: "nomad-kubelet.io/provider", Value: "nomad", Effect: corev1.TaintEffectNoSchedule}}
+	taints := []corev1.Taint{
+		{Key: "nomad-kubelet.io/provider", Value: "nomad", Effect: corev1.TaintEffectNoSchedule},
+		{Key: "nomad-kubelet.io/provider", Value: "nomad", Effect: corev1.TaintEffectPreferNoSchedule},
+	}
 	if !equality.Semantic.DeepEqual(*n.Taints, taints) {
 		t.Errorf("taints %v", *n.Taints)
 	}

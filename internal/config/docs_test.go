@@ -42,6 +42,8 @@ func TestDocumentation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	defaults.VirtualNodes[0].Burst = &Burst{Home: &Home{}}
+	defaults.Complete()
 	r := reference{t: t, comments: fieldComments(t, "*.go", "../../translate/types.go")}
 	want := strings.ReplaceAll(referenceHead, "'", "`") + r.section("", reflect.ValueOf(*defaults))
 	if *update {
@@ -116,7 +118,7 @@ func element(v reflect.Value) (_ reflect.Value, suffix string) {
 	case v.Kind() == reflect.Map:
 		return reflect.Zero(v.Type().Elem()), ".NAME"
 	case v.Kind() == reflect.Pointer:
-		return reflect.Zero(v.Type().Elem()), ""
+		return v.Elem(), ""
 	}
 	return v, ""
 }

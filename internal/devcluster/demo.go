@@ -14,7 +14,7 @@ import (
 // and shows them in Kubernetes and Nomad.
 func Demo(ctx context.Context, opts Options, examples string) error {
 	start := time.Now()
-	opts.VMImage = true
+	opts.VMImage, opts.Burst = true, opts.PodNetwork
 	if err := Prerequisites(ctx, opts, true, opts.Out); err != nil {
 		return err
 	}

@@ -100,6 +100,11 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 	if err := c.apply(ctx, "rbac.yaml", deploykubernetes.RBAC); err != nil {
 		return err
 	}
+	if c.opts.Burst {
+		if err := c.apply(ctx, "burst.yaml", deploykubernetes.Burst); err != nil {
+			return err
+		}
+	}
 	// The cluster has no other StorageClass, so make this one the default.
 	const isDefault = "storageclass.kubernetes.io/is-default-class: "
 	storage := strings.Replace(deploykubernetes.Storage, isDefault+`"false"`, isDefault+`"true"`, 1)

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -100,6 +101,9 @@ state   = %[2]q
     runtime_type = "io.containerd.runc.v2"
     [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
       SystemdCgroup = false
+  # Pods that Nomad only simulates can also run on this node.
+  [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.nomad-mock]
+    runtime_type = "io.containerd.runc.v2"
 `, c.onPremDir("containerd"), c.onPremDir("containerd-state"), c.containerdSocket(), cni,
 		c.onPremDir("cni"), pauseImage)
 	if err := os.MkdirAll(c.onPremDir("cni"), 0o755); err != nil {
@@ -160,7 +164,12 @@ func (c *Cluster) onPremKubelet() ([]byte, error) {
 	if c.opts.PodNetwork {
 		dns, domain = []string{clusterDNS}, clusterDomain
 	}
+	reserved := map[string]string{}
+	if c.opts.Burst {
+		reserved["cpu"] = strconv.Itoa(max(0, runtime.NumCPU()-2))
+	}
 	return yaml.Marshal(&kubeletconfig.KubeletConfiguration{
+		SystemReserved: reserved, MaxPods: 240,
 		ClusterDNS: dns, ClusterDomain: domain,
 		TypeMeta: metav1.TypeMeta{APIVersion: kubeletconfig.SchemeGroupVersion.String(), Kind: "KubeletConfiguration"},
 		Address:  c.onPremAddress().String(),

@@ -56,6 +56,9 @@ type Options struct {
 	// The API server then listens on all addresses. A machine can have only one pod
 	// network.
 	PodNetwork bool `json:"podNetwork,omitempty"`
+	// Burst configures bursting as in docs/bursting.md, with short delays. The real node then offers
+	// 2 CPUs on every machine. Burst requires PodNetwork.
+	Burst bool `json:"burst,omitempty"`
 
 	// ServerHCL and ClientHCL replace the files of deploy/nomad.
 	ServerHCL string `json:"serverHCL,omitempty"`

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -42,6 +43,14 @@ func (c *Cluster) Config() *config.Config {
 	}
 	if c.opts.PodNetwork {
 		node.Network, node.ClusterDNS = translate.NetworkNetbridge, []string{nodeLocalDNS, clusterDNS}
+	}
+	if c.opts.Burst {
+		node.Limits = config.Limits{"cpu": 64, "memory": "256Gi", "pods": 200}
+		node.Burst = &config.Burst{
+			NamespaceSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"burst": "enabled"}},
+			After:             &metav1.Duration{Duration: 5 * time.Second},
+			Home:              &config.Home{Settle: &metav1.Duration{Duration: 10 * time.Second}},
+		}
 	}
 	cfg := &config.Config{
 		Cluster:      c.opts.ClusterID,

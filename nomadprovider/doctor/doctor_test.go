@@ -295,7 +295,12 @@ func TestKubernetesFaults(t *testing.T) {
 
 // doctor checks exactly the permissions in rbac.yaml.
 func TestPermissionsAreThoseOfTheManifest(t *testing.T) {
-	data, err := os.ReadFile("../../deploy/kubernetes/rbac.yaml")
+	comparePermissions(t, "rbac.yaml", permissions)
+	comparePermissions(t, "burst/burst.yaml", burstPermissions)
+}
+
+func comparePermissions(t *testing.T, manifest string, permissions []permission) {
+	data, err := os.ReadFile("../../deploy/kubernetes/" + manifest)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,7 +32,9 @@ func (d *Doctor) kubernetes(ctx context.Context, r *report.Report) {
 		return
 	}
 	r.Add(skew(kubeversion.Kubelet(""), v.GitVersion))
-	d.permissions(ctx, r)
+	d.permissions(ctx, r, "permissions", permissions, applyRBAC)
+	d.burst(ctx, r)
+	d.topologySpread(ctx, r)
 	d.runtimeClasses(ctx, r)
 	d.storage(ctx, r)
 }
@@ -71,9 +73,9 @@ func skew(kubelet, server string) report.Check {
 
 // permissions checks whether the current account has each permission that
 // nomad-kubelet needs.
-func (d *Doctor) permissions(ctx context.Context, r *report.Report) {
+func (d *Doctor) permissions(ctx context.Context, r *report.Report, title string, list []permission, remedy string) {
 	granted := 0
-	for _, p := range permissions {
+	for _, p := range list {
 		var denied []string
 		var failed error
 		for _, verb := range p.verbs {
@@ -97,13 +99,13 @@ func (d *Doctor) permissions(ctx context.Context, r *report.Report) {
 				res = report.Fail
 			}
 			r.Add(report.Check{Where: atKubernetes, What: what, Result: res,
-				Found: "denied: " + strings.Join(denied, ", "), Breaks: p.breaks, Remedy: applyRBAC})
+				Found: "denied: " + strings.Join(denied, ", "), Breaks: p.breaks, Remedy: remedy})
 		default:
 			granted++
 		}
 	}
-	if granted == len(permissions) {
-		r.OK(atKubernetes, "permissions", "this account has all permissions that nomad-kubelet needs")
+	if granted == len(list) {
+		r.OK(atKubernetes, title, "this account has all permissions that nomad-kubelet needs")
 	}
 }
 

@@ -195,6 +195,8 @@ func (n *Node) build() (node *corev1.Node, recheck time.Duration) {
 	} else if n.adopted != nil {
 		sum.capacity, sum.allocatable = n.adopted.Capacity, n.adopted.Allocatable
 	}
+	c.Limits.Cap(sum.capacity)
+	c.Limits.Cap(sum.allocatable)
 	f := n.faultLocked(ok, since, reason, sum)
 	ready := n.readiness.update(now, f)
 	n.recordEventLocked(f)

@@ -116,7 +116,7 @@ func TestNodeLifecycle(t *testing.T) {
 	if q := got.Status.Capacity.Cpu().String(); q != "2" {
 		t.Errorf("cpu %s", q)
 	}
-	if len(got.Spec.Taints) != 1 || got.Spec.Taints[0].Key != "nomad-kubelet.io/provider" {
+	if len(got.Spec.Taints) != 2 || got.Spec.Taints[0].Key != "nomad-kubelet.io/provider" {
 		t.Errorf("taints %v", got.Spec.Taints)
 	}
 	if p := n.Profile(); p.MHzPerCore != 1000 || !p.MemoryOversubscription || p.Region != "global" {
@@ -138,8 +138,8 @@ func TestNodeLifecycle(t *testing.T) {
 	if _, err := kube.CoreV1().Nodes().Update(ctx, got, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	nomadtest.Eventually(t, 10*time.Second, "the node has both taints", func() bool {
-		return len(get(t, kube).Spec.Taints) == 2
+	nomadtest.Eventually(t, 10*time.Second, "the node has all taints", func() bool {
+		return len(get(t, kube).Spec.Taints) == 3
 	})
 
 	// Somebody deletes the node.
@@ -148,7 +148,7 @@ func TestNodeLifecycle(t *testing.T) {
 	}
 	nomadtest.Eventually(t, 5*time.Second, "the node is recreated", func() bool {
 		g := get(t, kube)
-		return condition(g, corev1.NodeReady).Status == corev1.ConditionTrue && len(g.Spec.Taints) == 1
+		return condition(g, corev1.NodeReady).Status == corev1.ConditionTrue && len(g.Spec.Taints) == 2
 	})
 
 	// Nomad becomes unreachable. NomadReachable changes at once, Ready after a delay.

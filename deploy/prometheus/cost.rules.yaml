@@ -1,0 +1,20 @@
+# The cost of pods on virtual nodes (docs/monitoring.md). The rules require kube-state-metrics.
+groups:
+  - name: nomad-kubelet-cost
+    rules:
+      # Your prices. Repeat these two rules for each virtual node.
+      - record: node_resource:nomad_kubelet_price:hourly
+        labels: {node: nomad, resource: cpu}
+        expr: vector(0.03) # for one core
+      - record: node_resource:nomad_kubelet_price:hourly
+        labels: {node: nomad, resource: memory}
+        expr: vector(0.004 / 2^30) # 0.004 for one GiB
+
+      # max removes the duplicates from several replicas of kube-state-metrics.
+      - record: namespace:nomad_kubelet_cost:hourly
+        expr: |
+          sum by (namespace) (
+            max by (namespace, pod, container, node, resource) (kube_pod_container_resource_requests)
+            * on (node, resource) group_left node_resource:nomad_kubelet_price:hourly
+            and on (namespace, pod) kube_pod_status_phase{phase=~"Pending|Running"} == 1
+          )

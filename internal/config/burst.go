@@ -1,0 +1,127 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// TaintKey is the key of the taints that keep pods off virtual nodes.
+const TaintKey = translate.Domain + "/provider"
+
+// Burst selects the pods that burst to a virtual node.
+type Burst struct {
+	// NamespaceSelector selects the namespaces whose pods can burst. It is required. {} selects all namespaces.
+	NamespaceSelector *metav1.LabelSelector `json:"namespaceSelector,omitempty"`
+	// PodSelector selects pods in these namespaces. Default: all pods.
+	PodSelector metav1.LabelSelector `json:"podSelector,omitzero"`
+	// After is how long a pod must be unschedulable before it bursts.
+	After *metav1.Duration `json:"after,omitempty"`
+	// IgnoreNetworkPolicies lets pods burst although a NetworkPolicy selects them. Nomad clients do not enforce the
+	// policy.
+	IgnoreNetworkPolicies bool `json:"ignoreNetworkPolicies,omitempty"`
+	// PlacementTimeout is how long a burst pod waits for a Nomad client. Then nomad-kubelet evicts the pod.
+	PlacementTimeout *metav1.Duration `json:"placementTimeout,omitempty"`
+	// Home moves burst pods back to the regular nodes. {} enables it. Default: burst pods stay until they end.
+	Home *Home `json:"home,omitempty"`
+}
+
+// Home has the settings for moving burst pods back to the regular nodes.
+type Home struct {
+	// Settle is how long capacity on a regular node must stay free before a pod moves there.
+	Settle *metav1.Duration `json:"settle,omitempty"`
+}
+
+func (b *Burst) complete() {
+	SetDefault(&b.After, &metav1.Duration{Duration: 30 * time.Second})
+	SetDefault(&b.PlacementTimeout, &metav1.Duration{Duration: 2 * time.Minute})
+	if b.Home != nil {
+		SetDefault(&b.Home.Settle, &metav1.Duration{Duration: 5 * time.Minute})
+	}
+}
+
+// BurstTaint returns the taint that burst pods tolerate. ok is false if the node has no such taint.
+func (n *VirtualNode) BurstTaint() (_ corev1.Taint, ok bool) {
+	for _, t := range *n.Taints {
+		if t.Key == TaintKey && t.Effect == corev1.TaintEffectNoSchedule {
+			return t, true
+		}
+	}
+	return corev1.Taint{}, false
+}
+
+func (n *VirtualNode) validateBurst(at string, all []VirtualNode, bad func(string, ...any)) {
+	b := n.Burst
+	if b == nil {
+		return
+	}
+	for _, name := range limited {
+		if _, ok := n.Limits[name]; !ok {
+			bad("%s.limits.%s: is required for burst: set the maximum that pods may use", at, name)
+		}
+	}
+	if b.NamespaceSelector == nil {
+		bad("%s.burst.namespaceSelector: is required: use {} for all namespaces", at)
+	}
+	selector := func(key string, s *metav1.LabelSelector) {
+		if _, err := metav1.LabelSelectorAsSelector(s); err != nil {
+			bad("%s.burst.%s: %v", at, key, err)
+		}
+	}
+	selector("namespaceSelector", b.NamespaceSelector)
+	selector("podSelector", &b.PodSelector)
+	duration := func(key string, d *metav1.Duration) {
+		if d.Duration < 0 {
+			bad("%s.burst.%s: %s must not be negative", at, key, d.Duration)
+		}
+	}
+	duration("after", b.After)
+	duration("placementTimeout", b.PlacementTimeout)
+	if b.Home != nil {
+		duration("home.settle", b.Home.Settle)
+	}
+	taint, ok := n.BurstTaint()
+	if !ok {
+		bad("%s.taints: burst requires a taint with the key %s and the effect NoSchedule", at, TaintKey)
+		return
+	}
+	for _, other := range all {
+		if t, ok := other.BurstTaint(); ok && other.Name != n.Name && t.Value == taint.Value {
+			bad("%s.taints: virtual node %q also has the taint %s, so pods would burst to both: use different values",
+				at, other.Name, taint.ToString())
+		}
+	}
+}
+
+// Limits are quantities by resource name. They are parsed after decoding, so that an error can name the key.
+type Limits map[corev1.ResourceName]any
+
+var limited = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourcePods}
+
+// Cap lowers the quantities in list to the limits. The limits must be valid.
+func (l Limits) Cap(list corev1.ResourceList) {
+	for name, value := range l {
+		if limit := resource.MustParse(fmt.Sprint(value)); limit.Cmp(list[name]) < 0 {
+			list[name] = limit
+		}
+	}
+}
+
+func (l Limits) validate(at string, bad func(string, ...any)) {
+	for name, value := range l {
+		switch q, err := resource.ParseQuantity(fmt.Sprint(value)); {
+		case !slices.Contains(limited, name):
+			bad("%s.limits.%s: is unknown: use cpu, memory or pods", at, name)
+		case err != nil || q.Sign() < 0:
+			bad(`%s.limits.%s: "%v" must be a quantity that is not negative, such as 64 or 256Gi`, at, name, value)
+		case name == corev1.ResourcePods && q.MilliValue()%1000 != 0:
+			bad("%s.limits.pods: %v must be a whole number", at, value)
+		}
+	}
+}

@@ -1,0 +1,210 @@
+package burst
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/go-logr/logr"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
+	schedulinghelper "k8s.io/component-helpers/scheduling/corev1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// retryInterval is the delay before the controller repeats a refused dry run or eviction. No event reports when they
+// would succeed: for example, the Nomad token cannot see the jobs of other users end.
+const retryInterval = 10 * time.Second
+
+// refusal is the reason why a pod cannot burst.
+type refusal struct {
+	// result is a label of the metrics, and message is the text of the event.
+	result, message string
+	// retry is true if the cause can end without a change of a watched object.
+	retry bool
+}
+
+func refuse(result, format string, args ...any) *refusal {
+	return &refusal{result: result, message: fmt.Sprintf(format, args...)}
+}
+
+func refuseForNow(result, format string, args ...any) *refusal {
+	return &refusal{result: result, message: fmt.Sprintf(format, args...), retry: true}
+}
+
+type refusalKey struct{ pod, node string }
+
+// unschedulable reports whether kube-scheduler has found no node for a pod, not even by preemption.
+func unschedulable(pod *corev1.Pod) bool {
+	return pod.Spec.NodeName == "" && active(pod) && pod.Status.NominatedNodeName == "" &&
+		condition(pod, corev1.PodScheduled).Reason == corev1.PodReasonUnschedulable
+}
+
+func (c *controller) reconcilePod(ctx context.Context, key string) error {
+	x, _, _ := c.pods.GetByKey(key) // a cache does not fail
+	pod, exists := x.(*corev1.Pod)
+	if exists && unschedulable(pod) && pod.Namespace != PlaceholderNamespace {
+		return c.decide(ctx, key, pod)
+	}
+	for _, n := range c.Nodes {
+		c.refusals.Delete(refusalKey{key, n.Name})
+	}
+	if !exists {
+		return nil
+	}
+	return c.evictUnplaced(ctx, key, pod)
+}
+
+// decide allows an unschedulable pod to burst to the first virtual node that accepts it.
+func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) error {
+	if _, ok := c.justAllowed.Get(pod.UID); ok { // let kube-scheduler try that node before the next one
+		c.podQueue.AddAfter(key, retryInterval)
+		return nil
+	}
+	waited := age(condition(pod, corev1.PodScheduled))
+	for i := range c.Nodes {
+		n := &c.Nodes[i]
+		taint, _ := n.BurstTaint()
+		if tolerates(pod, taint) {
+			continue
+		}
+		if left := n.Burst.After.Duration - waited; left > 0 {
+			c.podQueue.AddAfter(key, left)
+			continue
+		}
+		candidate := pod.DeepCopy()
+		candidate.Spec.Tolerations = append(candidate.Spec.Tolerations, corev1.Toleration{
+			Key: taint.Key, Operator: corev1.TolerationOpEqual, Value: taint.Value, Effect: taint.Effect,
+		})
+		r := cmp.Or(c.checkSelected(candidate, n), c.checkNode(candidate, n), c.checkPolicies(candidate, n))
+		if r == nil {
+			r = c.checkNomad(ctx, candidate, n)
+		}
+		if r == nil {
+			return c.allow(ctx, candidate, n, waited)
+		}
+		if r.retry {
+			c.podQueue.AddAfter(key, retryInterval)
+		}
+		report := string(pod.UID) + r.result
+		if last, _ := c.refusals.Swap(refusalKey{key, n.Name}, report); last != report {
+			decisions.WithLabelValues(n.Name, r.result).Inc()
+			c.Recorder.Eventf(pod, corev1.EventTypeNormal, "BurstRefused", "Cannot burst to node %s: %.900s", n.Name, r.message)
+		}
+	}
+	return nil
+}
+
+// allow writes the tolerations of pod, and the label. The patch replaces the whole list of tolerations, so it requires
+// the resource version.
+func (c *controller) allow(ctx context.Context, pod *corev1.Pod, n *Node, waited time.Duration) error {
+	patch, err := json.Marshal(map[string]any{
+		"metadata": map[string]any{"resourceVersion": pod.ResourceVersion, "labels": map[string]string{label: allowed}},
+		"spec":     map[string]any{"tolerations": pod.Spec.Tolerations},
+	})
+	if err != nil {
+		return err
+	}
+	_, err = c.Kube.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	if apierrors.IsNotFound(err) {
+		return nil
+	}
+	if err != nil {
+		if !apierrors.IsConflict(err) {
+			c.Recorder.Eventf(pod, corev1.EventTypeWarning, "FailedBurst", "Cannot add the toleration: %v", err)
+		}
+		return fmt.Errorf("add the toleration: %w", err)
+	}
+	c.justAllowed.Set(pod.UID, true, retryInterval)
+	decisions.WithLabelValues(n.Name, allowed).Inc()
+	c.Recorder.Eventf(pod, corev1.EventTypeNormal, "BurstAllowed", "Can run on node %s: the pod was unschedulable for %s",
+		n.Name, waited.Truncate(time.Second))
+	return nil
+}
+
+func tolerates(pod *corev1.Pod, taint corev1.Taint) bool {
+	return schedulinghelper.TolerationsTolerateTaint(logr.Discard(), pod.Spec.Tolerations, &taint, true)
+}
+
+// matches reports whether a selector selects the labels.
+func matches(s *metav1.LabelSelector, set labels.Set) bool {
+	selector, err := metav1.LabelSelectorAsSelector(s)
+	return err == nil && selector.Matches(set)
+}
+
+// checkSelected checks that the operator and the pod's author want the pod to burst.
+func (c *controller) checkSelected(pod *corev1.Pod, n *Node) *refusal {
+	owner := metav1.GetControllerOf(pod)
+	ns, err := c.namespaces.Get(pod.Namespace)
+	switch value, labeled := pod.Labels[label]; {
+	case labeled && value != allowed: // a misspelled "never" must not burst
+		return refuse("excluded", "the pod has the label %s=%s", label, value)
+	case owner != nil && owner.Kind == "DaemonSet":
+		return refuse("excluded", "pods of a DaemonSet never burst")
+	case strings.HasPrefix(pod.Namespace, "kube-") || pod.Namespace == c.Lease.Namespace:
+		return refuse("excluded", "pods in namespace %s never burst", pod.Namespace)
+	case err != nil || !matches(n.Burst.NamespaceSelector, ns.Labels):
+		return refuse("namespace_selector", "the namespace does not match burst.namespaceSelector (%s)",
+			metav1.FormatLabelSelector(n.Burst.NamespaceSelector))
+	case !matches(&n.Burst.PodSelector, pod.Labels):
+		return refuse("pod_selector", "the pod does not match burst.podSelector (%s)",
+			metav1.FormatLabelSelector(&n.Burst.PodSelector))
+	}
+	return nil
+}
+
+// checkNode checks the labels and the taints of the virtual node.
+func (c *controller) checkNode(pod *corev1.Pod, n *Node) *refusal {
+	node, err := c.nodes.Get(n.Name)
+	if err != nil {
+		return refuse("node_unavailable", "the node is not registered")
+	}
+	return checkFit(pod, node)
+}
+
+func checkFit(pod *corev1.Pod, node *corev1.Node) *refusal {
+	if ok, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(node); !ok || err != nil {
+		return refuse("node_affinity", "the node does not match spec.nodeSelector or spec.affinity.nodeAffinity")
+	}
+	for _, taint := range node.Spec.Taints {
+		if taint.Effect != corev1.TaintEffectPreferNoSchedule && !tolerates(pod, taint) {
+			return refuse("node_unavailable", "the node has the taint %s", taint.ToString())
+		}
+	}
+	return nil
+}
+
+// checkPolicies checks that the pod does not lose the protection of a NetworkPolicy.
+func (c *controller) checkPolicies(pod *corev1.Pod, n *Node) *refusal {
+	policies, _ := c.policies.NetworkPolicies(pod.Namespace).List(labels.Everything()) // a cache does not fail
+	for _, p := range policies {
+		if !n.Burst.IgnoreNetworkPolicies && matches(&p.Spec.PodSelector, pod.Labels) {
+			return refuse("network_policy", "NetworkPolicy %s selects the pod, and Nomad clients do not enforce it: "+
+				"to burst anyway, set burst.ignoreNetworkPolicies", p.Name)
+		}
+	}
+	return nil
+}
+
+// evictUnplaced evicts a burst pod that Nomad cannot place, because other jobs took the capacity after the dry run.
+// The replacement can then run wherever capacity becomes free first.
+func (c *controller) evictUnplaced(ctx context.Context, key string, pod *corev1.Pod) error {
+	settings, placed := c.settingsOf(pod), condition(pod, translate.ConditionPlaced)
+	if settings == nil || placed.Status != corev1.ConditionFalse || !evictable(pod) {
+		return nil
+	}
+	timeout := settings.PlacementTimeout.Duration
+	if left := timeout - age(placed); left > 0 {
+		c.podQueue.AddAfter(key, left)
+		return nil
+	}
+	return c.evict(ctx, pod, "BurstTimeout", fmt.Sprintf("Evicted: Nomad has not placed the pod for %s", timeout))
+}

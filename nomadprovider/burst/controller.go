@@ -1,0 +1,178 @@
+// Package burst lets pods run on virtual nodes when the regular nodes are full, and moves them back later.
+//
+// It never binds a pod. It adds a toleration to an unschedulable pod, and kube-scheduler decides (allow.go). To move a
+// pod back, it reserves capacity with a placeholder pod, and then evicts the pod (home.go). "Home" means the regular
+// nodes. The progress is stored in the pods, so a new leader continues at any step.
+package burst
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/types"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
+	"k8s.io/client-go/kubernetes"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	networkinglisters "k8s.io/client-go/listers/networking/v1"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/tools/record"
+	"k8s.io/client-go/util/workqueue"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// The label of pods. The controller sets it to "allowed". Users set it to "never".
+const (
+	label   = translate.Domain + "/burst"
+	allowed = "allowed"
+)
+
+// Node is a virtual node with a valid configuration.
+type Node struct {
+	config.VirtualNode
+	// Profile returns the node's current input for the translation of pods.
+	Profile func() translate.NodeProfile
+}
+
+// Options configures [Run]. All fields are required.
+type Options struct {
+	Kube  kubernetes.Interface
+	Nomad *api.Client
+	// Cluster is the ID of the Kubernetes cluster, which is part of each job's ID.
+	Cluster string
+	// Lease identifies this installation. The pods in its namespace never burst.
+	Lease types.NamespacedName
+	// Nodes are all virtual nodes of this process, with and without bursting.
+	Nodes    []Node
+	Recorder record.EventRecorder
+	Log      hclog.Logger
+}
+
+type controller struct {
+	Options
+	pods       cache.Indexer
+	nodes      corelisters.NodeLister
+	namespaces corelisters.NamespaceLister
+	policies   networkinglisters.NetworkPolicyLister
+	// podQueue has keys of the form NAMESPACE/NAME. workloadQueue has the IDs from workloadOf.
+	podQueue, workloadQueue workqueue.TypedRateLimitingInterface[string]
+
+	// refusals has the last reported refusal for each refusalKey.
+	refusals sync.Map
+	// planning allows one dry run in Nomad at a time. plans has the recent results.
+	planning sync.Mutex
+	plans    *utilcache.Expiring
+	// justAllowed has the UIDs of the pods that got a toleration within the last retryInterval.
+	justAllowed *utilcache.Expiring
+	// moves is indexed by workload. Only the one worker of workloadQueue uses it.
+	moves map[string]*moveState
+}
+
+const (
+	podWorkers  = 4
+	passTimeout = 30 * time.Second
+	// byWorkload is the name of an index of pods.
+	byWorkload = "workload"
+)
+
+// Run runs the controller until ctx ends. If no node bursts, Run only deletes old placeholders.
+func Run(ctx context.Context, o Options) {
+	c := &controller{
+		Options: o, podQueue: newQueue("burst"), workloadQueue: newQueue("home"),
+		plans: utilcache.NewExpiring(), justAllowed: utilcache.NewExpiring(), moves: map[string]*moveState{},
+	}
+	// Try the node with the shortest wait first.
+	c.Nodes = slices.DeleteFunc(slices.Clone(o.Nodes), func(n Node) bool { return n.Burst == nil })
+	slices.SortStableFunc(c.Nodes, func(a, b Node) int {
+		return cmp.Compare(a.Burst.After.Duration, b.Burst.After.Duration)
+	})
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	defer c.podQueue.ShutDown()
+	defer c.workloadQueue.ShutDown()
+
+	enabled := len(c.Nodes) > 0
+	all := []cache.SharedIndexInformer{c.watchPods(enabled)}
+	if enabled {
+		all = append(all, c.watchRules()...)
+	}
+	var synced []cache.InformerSynced
+	for _, inf := range all {
+		workers.Go(func() { inf.RunWithContext(ctx) })
+		synced = append(synced, inf.HasSynced)
+	}
+	if !cache.WaitForCacheSync(ctx.Done(), synced...) {
+		return
+	}
+	for range podWorkers {
+		workers.Go(func() { c.work(ctx, c.podQueue, c.reconcilePod) })
+	}
+	workers.Go(func() { c.work(ctx, c.workloadQueue, c.reconcileWorkload) })
+	<-ctx.Done()
+}
+
+func newQueue(name string) workqueue.TypedRateLimitingInterface[string] {
+	return workqueue.NewTypedRateLimitingQueueWithConfig(
+		workqueue.NewTypedItemExponentialFailureRateLimiter[string](200*time.Millisecond, 30*time.Second),
+		workqueue.TypedRateLimitingQueueConfig[string]{Name: name})
+}
+
+func (c *controller) work(
+	ctx context.Context, queue workqueue.TypedRateLimitingInterface[string], reconcile func(context.Context, string) error,
+) {
+	for {
+		key, quit := queue.Get()
+		if quit || ctx.Err() != nil {
+			return
+		}
+		pass, cancel := context.WithTimeout(ctx, passTimeout)
+		err := reconcile(pass, key)
+		cancel()
+		queue.Done(key)
+		if err == nil {
+			queue.Forget(key)
+			continue
+		}
+		if !apierrors.IsConflict(err) && ctx.Err() == nil { // a conflict only means that the cache was stale
+			c.Log.Warn("reconcile failed, retrying", "key", key, "error", err)
+		}
+		queue.AddRateLimited(key)
+	}
+}
+
+// node returns a virtual node with bursting, or nil.
+func (c *controller) node(name string) *Node {
+	if i := slices.IndexFunc(c.Nodes, func(n Node) bool { return n.Name == name }); i >= 0 {
+		return &c.Nodes[i]
+	}
+	return nil
+}
+
+// settingsOf returns the burst settings of a pod's node. It returns nil if the pod is not a burst pod.
+func (c *controller) settingsOf(pod *corev1.Pod) *config.Burst {
+	if n := c.node(pod.Spec.NodeName); n != nil && pod.Labels[label] == allowed {
+		return n.Burst
+	}
+	return nil
+}
+
+// condition returns a condition of the pod, or the zero value.
+func condition(pod *corev1.Pod, kind corev1.PodConditionType) corev1.PodCondition {
+	for _, c := range pod.Status.Conditions {
+		if c.Type == kind {
+			return c
+		}
+	}
+	return corev1.PodCondition{}
+}
+
+// age returns the time since the status of a condition changed.
+func age(c corev1.PodCondition) time.Duration { return time.Since(c.LastTransitionTime.Time) }

@@ -1,0 +1,248 @@
+package burst
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// Each workload with burst pods has one placeholder. When the placeholder has been on a regular node for the settle
+// time, the controller evicts one burst pod. The replacement has no toleration, so it runs on a regular node.
+//
+// The placeholder stays after the eviction, so that no other placeholder takes the capacity. If the replacement needs
+// the capacity, it preempts the placeholder. Otherwise, the next pod can move without another settle time.
+
+const (
+	// renewAfter limits how long a placeholder is pending. kube-prometheus alerts after 15 minutes (KubePodNotReady).
+	renewAfter = 10 * time.Minute
+	// A workload holds capacity for refusedLimit while its evictions are refused, and for unreadyLimit while its pods
+	// are not ready. Then it leaves the capacity to other workloads for refusedLimit.
+	refusedLimit = time.Minute
+	unreadyLimit = 10 * time.Minute
+	// If a workload bursts again within flapWindow after an eviction, its pods stay on Nomad for firstPause. The pause
+	// doubles each time.
+	flapWindow = 10 * time.Minute
+	firstPause = time.Hour
+	maxPause   = 24 * time.Hour
+)
+
+// moveState is the recent history of a workload. A restart loses it, which can cost one needless eviction.
+type moveState struct {
+	// evicted is the last evicted pod. The cache can still show it as active.
+	evicted types.UID
+	// newest is the creation time of the newest burst pod at that eviction. A newer one before flapUntil is a flap.
+	newest, flapUntil time.Time
+	pause             time.Duration
+	pausedUntil       time.Time
+	// blockedSince is the time since which the capacity is reserved, but no pod can move.
+	blockedSince time.Time
+}
+
+// workload has the active pods of a ReplicaSet or StatefulSet.
+type workload struct {
+	id string
+	// movable are the burst pods that can move, in the order of eviction. others are the remaining pods.
+	movable, others []*corev1.Pod
+	placeholders    []*corev1.Pod
+	// newest is the creation time of the newest movable pod.
+	newest time.Time
+}
+
+// workloadOf returns an ID for the ReplicaSet or StatefulSet of a pod or a placeholder, or "".
+func workloadOf(pod *corev1.Pod) string {
+	if pod.Namespace == PlaceholderNamespace {
+		return pod.Labels[workloadLabel]
+	}
+	owner := metav1.GetControllerOfNoCopy(pod)
+	if owner == nil || owner.APIVersion != "apps/v1" || owner.Kind != "ReplicaSet" && owner.Kind != "StatefulSet" {
+		return ""
+	}
+	return hash([]any{pod.Namespace, owner.UID}) // a pod's author can name any UID
+}
+
+func active(pod *corev1.Pod) bool {
+	return pod.DeletionTimestamp == nil && pod.Status.Phase != corev1.PodFailed && pod.Status.Phase != corev1.PodSucceeded
+}
+
+func unready(pod *corev1.Pod) bool {
+	return condition(pod, corev1.PodReady).Status != corev1.ConditionTrue
+}
+
+func pending(pod *corev1.Pod) bool { return pod.Status.Phase == corev1.PodPending }
+
+// evictable reports whether a controller replaces the pod without loss, and the pod has not opted out.
+func evictable(pod *corev1.Pod) bool {
+	return active(pod) && workloadOf(pod) != "" &&
+		pod.Annotations["karpenter.sh/do-not-disrupt"] != "true" &&
+		pod.Annotations["cluster-autoscaler.kubernetes.io/safe-to-evict"] != "false" &&
+		!slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return translate.ClaimName(pod, &v) != "" })
+}
+
+func (c *controller) workload(id string) *workload {
+	w := &workload{id: id}
+	list, _ := c.pods.ByIndex(byWorkload, id) // fails only without the index
+	for _, x := range list {
+		pod := x.(*corev1.Pod)
+		switch settings := c.settingsOf(pod); {
+		case pod.Namespace == PlaceholderNamespace:
+			if pod.Labels[ownerLabel] == hash(c.Lease) {
+				w.placeholders = append(w.placeholders, pod)
+			}
+		case settings != nil && settings.Home != nil && evictable(pod) && reservable(pod):
+			w.movable = append(w.movable, pod)
+			if pod.CreationTimestamp.After(w.newest) {
+				w.newest = pod.CreationTimestamp.Time
+			}
+		case active(pod):
+			w.others = append(w.others, pod)
+		}
+	}
+	// Pods that do not work on Nomad move first. Two leaders choose the same pod.
+	rank := map[bool]int{true: 0, false: 1}
+	slices.SortFunc(w.movable, func(a, b *corev1.Pod) int {
+		return cmp.Or(rank[unready(a)]-rank[unready(b)], cmp.Compare(a.Name, b.Name))
+	})
+	return w
+}
+
+func (w *workload) size() int { return len(w.movable) + len(w.others) }
+
+func (c *controller) reconcileWorkload(ctx context.Context, id string) error {
+	w := c.workload(id)
+	if w.size() == 0 {
+		delete(c.moves, id)
+	}
+	if len(w.movable) == 0 || w.size() < 2 && !pending(w.movable[0]) {
+		return c.deletePlaceholders(ctx, w.placeholders...)
+	}
+	state := cmp.Or(c.moves[id], &moveState{})
+	c.moves[id] = state
+	pod := w.movable[0]
+	if state.flapped(w.newest, time.Now()) {
+		c.Recorder.Eventf(pod, corev1.EventTypeNormal, "HomeBackOff",
+			"The workload burst again after an eviction: its pods stay on Nomad for %s", state.pause)
+	}
+	if left := time.Until(state.pausedUntil); left > 0 {
+		c.workloadQueue.AddAfter(id, left)
+		return c.deletePlaceholders(ctx, w.placeholders...)
+	}
+	if settled, err := c.reserve(ctx, w); !settled {
+		state.blockedSince = time.Time{}
+		return err
+	}
+	return c.move(ctx, w, state)
+}
+
+// flapped reports whether a pod has burst soon after an eviction. If so, it starts a pause.
+func (s *moveState) flapped(newest, now time.Time) bool {
+	if !newest.After(s.newest) || now.After(s.flapUntil) {
+		return false
+	}
+	s.pause = min(max(2*s.pause, firstPause), maxPause)
+	s.pausedUntil, s.flapUntil = now.Add(s.pause), time.Time{}
+	return true
+}
+
+// move evicts the next pod of a workload whose placeholder has settled.
+func (c *controller) move(ctx context.Context, w *workload, state *moveState) error {
+	pod := w.movable[0]
+	if slices.ContainsFunc(w.movable, func(p *corev1.Pod) bool { return p.UID == state.evicted }) {
+		return nil // the watch event of the eviction requeues the workload
+	}
+	// The placeholder cannot model all constraints. If the replacement does not fit, it must be able to burst again.
+	n := c.node(pod.Spec.NodeName)
+	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
+		c.blocked(w, state, refusedLimit)
+		return nil
+	}
+	complete, err := c.complete(ctx, w)
+	if err != nil {
+		return err
+	}
+	if !complete {
+		c.blocked(w, state, unreadyLimit)
+		return nil
+	}
+	if usable, err := c.usable(ctx, w.placeholders[0]); err != nil {
+		return err
+	} else if !usable {
+		return c.deletePlaceholders(ctx, w.placeholders...)
+	}
+	if err := c.evict(ctx, pod, "BroughtHome", "Evicted: a regular node has capacity for the pod"); err != nil {
+		c.Recorder.Eventf(pod, corev1.EventTypeNormal, "HomeBlocked", "Cannot move the pod to a regular node: %v", err)
+		c.blocked(w, state, refusedLimit)
+		return nil
+	}
+	state.evicted, state.newest, state.blockedSince = pod.UID, w.newest, time.Time{}
+	state.flapUntil = time.Now().Add(c.settingsOf(pod).After.Duration + flapWindow)
+	return nil
+}
+
+// blocked schedules the next attempt to move a pod. After limit, it pauses the workload.
+func (c *controller) blocked(w *workload, state *moveState, limit time.Duration) {
+	state.blockedSince = cmp.Or(state.blockedSince, time.Now())
+	if time.Since(state.blockedSince) < limit {
+		c.workloadQueue.AddAfter(w.id, retryInterval)
+		return
+	}
+	state.pausedUntil = time.Now().Add(refusedLimit)
+	c.workloadQueue.Add(w.id)
+}
+
+// complete reports whether the last evicted pod has a ready replacement. It reads the number of replicas, because the
+// replacement may not exist yet.
+func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
+	if slices.ContainsFunc(w.others, unready) {
+		return false, nil
+	}
+	pod := w.movable[0]
+	owner := metav1.GetControllerOf(pod)
+	if owner.Kind == "StatefulSet" {
+		set, err := c.Kube.AppsV1().StatefulSets(pod.Namespace).Get(ctx, owner.Name, metav1.GetOptions{})
+		if err != nil {
+			return false, err
+		}
+		// A pod that cannot start keeps the StatefulSet from creating the next ones.
+		replicas := int(*set.Spec.Replicas)
+		return replicas > 1 && (replicas == w.size() || pending(pod)), nil
+	}
+	set, err := c.Kube.AppsV1().ReplicaSets(pod.Namespace).Get(ctx, owner.Name, metav1.GetOptions{})
+	if err != nil {
+		return false, err
+	}
+	// During a rollout, the ReplicaSet has only a part of the Deployment's replicas.
+	desired, ok := set.Annotations["deployment.kubernetes.io/desired-replicas"]
+	rollout := ok && desired != strconv.Itoa(w.size())
+	return !rollout && w.size() > 1 && int(*set.Spec.Replicas) == w.size(), nil
+}
+
+// evict evicts a pod within its PodDisruptionBudget, and records an event.
+func (c *controller) evict(ctx context.Context, pod *corev1.Pod, reason, message string) error {
+	eviction := &policyv1.Eviction{
+		ObjectMeta:    metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name},
+		DeleteOptions: metav1.NewPreconditionDeleteOptions(string(pod.UID)),
+	}
+	// Without MaxRetries, client-go blocks the worker while it waits for a budget.
+	err := c.Kube.PolicyV1().RESTClient().Post().AbsPath("/api/v1").Namespace(pod.Namespace).Resource("pods").
+		Name(pod.Name).SubResource("eviction").Body(eviction).MaxRetries(0).Do(ctx).Error()
+	if apierrors.IsNotFound(err) {
+		return nil
+	}
+	if err != nil {
+		evictions.WithLabelValues(pod.Spec.NodeName, "refused").Inc()
+		return err
+	}
+	evictions.WithLabelValues(pod.Spec.NodeName, "evicted").Inc()
+	c.Recorder.Event(pod, corev1.EventTypeNormal, reason, message)
+	return nil
+}

@@ -1,0 +1,105 @@
+package burst
+
+import (
+	"cmp"
+	"maps"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/client-go/informers"
+	coreinformers "k8s.io/client-go/informers/core/v1"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	"k8s.io/client-go/tools/cache"
+)
+
+// The label of all virtual nodes.
+const typeLabel, virtualType = "type", "virtual-kubelet"
+
+// watchPods returns an informer of pods. If all is false, it watches only the placeholders.
+func (c *controller) watchPods(all bool) cache.SharedIndexInformer {
+	namespace := PlaceholderNamespace
+	if all {
+		namespace = metav1.NamespaceAll
+	}
+	inf := coreinformers.NewPodInformer(c.Kube, namespace, 0, cache.Indexers{
+		byWorkload:           func(x any) ([]string, error) { return []string{workloadOf(x.(*corev1.Pod))}, nil },
+		cache.NamespaceIndex: cache.MetaNamespaceIndexFunc,
+	})
+	_ = inf.SetTransform(trim) // fails only if the informer has started
+	c.pods = inf.GetIndexer()
+	onChange(inf, c.podChanged)
+	return inf
+}
+
+// trim saves memory. For most pods of a cluster, the controller needs only the owner and the readiness.
+func trim(x any) (any, error) {
+	pod := x.(*corev1.Pod)
+	pod.ManagedFields = nil
+	if pod.Spec.NodeName != "" && pod.Labels[label] != allowed && pod.Namespace != PlaceholderNamespace {
+		pod.Labels, pod.Annotations, pod.Spec = nil, nil, corev1.PodSpec{NodeName: pod.Spec.NodeName}
+		pod.Status = corev1.PodStatus{
+			Phase: pod.Status.Phase, Conditions: []corev1.PodCondition{condition(pod, corev1.PodReady)},
+		}
+	}
+	return pod, nil
+}
+
+func (c *controller) podChanged(old, pod *corev1.Pod) {
+	for _, p := range []*corev1.Pod{old, pod} {
+		if p != nil && workloadOf(p) != "" {
+			c.workloadQueue.Add(workloadOf(p))
+		}
+	}
+	c.podQueue.Add(cache.MetaObjectToName(cmp.Or(pod, old)).String())
+	if old != nil && pod != nil && unschedulable(old) && c.settingsOf(pod) != nil {
+		waitSeconds.Observe(age(condition(old, corev1.PodScheduled)).Seconds())
+	}
+}
+
+// watchRules returns the informers of the objects that determine whether a pod can burst.
+func (c *controller) watchRules() []cache.SharedIndexInformer {
+	factory := informers.NewSharedInformerFactory(c.Kube, 0)
+	namespaces, policies := factory.Core().V1().Namespaces(), factory.Networking().V1().NetworkPolicies()
+	nodes := coreinformers.NewFilteredNodeInformer(c.Kube, 0, nil,
+		func(o *metav1.ListOptions) { o.LabelSelector = typeLabel + "=" + virtualType })
+	c.namespaces, c.policies = namespaces.Lister(), policies.Lister()
+	c.nodes = corelisters.NewNodeLister(nodes.GetIndexer())
+
+	onChange(namespaces.Informer(), func(old, ns *corev1.Namespace) { c.requeue(cmp.Or(ns, old).Name) })
+	onChange(policies.Informer(), func(old, p *networkingv1.NetworkPolicy) { c.requeue(cmp.Or(p, old).Namespace) })
+	onChange(nodes, func(old, n *corev1.Node) {
+		if old == nil || n == nil || !maps.Equal(old.Labels, n.Labels) || !equality.Semantic.DeepEqual(old.Spec, n.Spec) {
+			c.requeue(metav1.NamespaceAll)
+		}
+	})
+	return []cache.SharedIndexInformer{namespaces.Informer(), policies.Informer(), nodes}
+}
+
+// requeue queues the unschedulable pods of a namespace.
+func (c *controller) requeue(namespace string) {
+	pods, _ := corelisters.NewPodLister(c.pods).Pods(namespace).List(labels.Everything()) // a cache does not fail
+	for _, pod := range pods {
+		if unschedulable(pod) {
+			c.podQueue.Add(cache.MetaObjectToName(pod).String())
+		}
+	}
+}
+
+// onChange calls f for each change of an object. old is nil for a new object, and now is nil for a deleted one.
+func onChange[T any](inf cache.SharedIndexInformer, f func(old, now *T)) {
+	_, _ = inf.AddEventHandler(cache.ResourceEventHandlerFuncs{ // fails only if the informer has stopped
+		AddFunc:    func(x any) { f(nil, x.(*T)) },
+		UpdateFunc: func(old, x any) { f(old.(*T), x.(*T)) },
+		DeleteFunc: func(x any) {
+			if missed, ok := x.(cache.DeletedFinalStateUnknown); ok {
+				x = missed.Obj
+			}
+			if old, ok := x.(*T); ok {
+				f(old, nil)
+			}
+		},
+	})
+}

@@ -1,0 +1,176 @@
+package burst
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	resourcehelper "k8s.io/component-helpers/resource"
+	"k8s.io/utils/ptr"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// PlaceholderNamespace is the namespace of the placeholder pods. deploy/kubernetes/burst/burst.yaml creates it.
+const PlaceholderNamespace = "nomad-kubelet-burst"
+
+const (
+	// These values must match deploy/kubernetes/burst/burst.yaml.
+	placeholderImage    = "registry.k8s.io/pause:3.10.1"
+	placeholderClass    = "nomad-kubelet-placeholder"
+	placeholderPriority = -1000
+
+	// The labels of a placeholder: the IDs of its workload, and of the installation that created it.
+	workloadLabel = translate.Domain + "/workload"
+	ownerLabel    = translate.Domain + "/installation"
+)
+
+// reservable reports whether a placeholder can reserve capacity for a pod. The pod's replacement must be able to
+// preempt the placeholder, and Pod Security forbids host ports for placeholders.
+func reservable(pod *corev1.Pod) bool {
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		if slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 }) {
+			return false
+		}
+	}
+	return ptr.Deref(pod.Spec.Priority, 0) > placeholderPriority &&
+		ptr.Deref(pod.Spec.PreemptionPolicy, "") != corev1.PreemptNever
+}
+
+// spreads reports whether a pod has constraints that its placeholder might lack.
+func spreads(pod *corev1.Pod) bool {
+	return len(pod.Spec.TopologySpreadConstraints) > 0 || pod.Spec.Affinity != nil && pod.Spec.Affinity.PodAntiAffinity != nil
+}
+
+// usable reports whether the node of a placeholder still accepts pods. It may have been cordoned, or have failed.
+func (c *controller) usable(ctx context.Context, placeholder *corev1.Pod) (bool, error) {
+	node, err := c.Kube.CoreV1().Nodes().Get(ctx, placeholder.Spec.NodeName, metav1.GetOptions{})
+	return err == nil && checkFit(placeholder, node) == nil, err
+}
+
+// reserve maintains the placeholder for the next pod of a workload. It reports whether the placeholder has settled.
+func (c *controller) reserve(ctx context.Context, w *workload) (settled bool, err error) {
+	pod := w.movable[0]
+	want := c.placeholder(pod)
+	for _, p := range w.placeholders {
+		if p.Name != want.Name {
+			return false, c.deletePlaceholders(ctx, p)
+		}
+	}
+	if len(w.placeholders) == 0 {
+		if slices.ContainsFunc(w.others, unready) {
+			return false, nil
+		}
+		_, err := c.Kube.CoreV1().Pods(PlaceholderNamespace).Create(ctx, want, metav1.CreateOptions{})
+		if err != nil && !apierrors.IsAlreadyExists(err) {
+			c.Recorder.Eventf(pod, corev1.EventTypeWarning, "HomeBlocked", "Cannot create a placeholder: %v", err)
+			return false, fmt.Errorf("create a placeholder: %w", err)
+		}
+		return false, nil
+	}
+	p := w.placeholders[0]
+	// A kubelet can reject or evict the placeholder. Such a placeholder is also kept until its renewal, to avoid a loop.
+	holds := p.Spec.NodeName != "" && active(p) && condition(p, corev1.DisruptionTarget).Status != corev1.ConditionTrue
+	left := renewAfter - time.Since(p.CreationTimestamp.Time)
+	if holds {
+		left = c.settingsOf(pod).Home.Settle.Duration - age(condition(p, corev1.PodScheduled))
+	}
+	switch {
+	case left > 0:
+		c.workloadQueue.AddAfter(w.id, left)
+		return false, nil
+	case !holds:
+		return false, c.deletePlaceholders(ctx, p)
+	}
+	return true, nil
+}
+
+func (c *controller) deletePlaceholders(ctx context.Context, list ...*corev1.Pod) error {
+	for _, p := range list {
+		err := c.Kube.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name, *metav1.NewPreconditionDeleteOptions(string(p.UID)))
+		if err != nil && !apierrors.IsNotFound(err) {
+			return fmt.Errorf("delete placeholder %s: %w", p.Name, err)
+		}
+	}
+	return nil
+}
+
+// placeholder returns a pod that does nothing, and that fits on the same regular nodes as pod. Equal pods of a workload
+// get the same placeholder name.
+func (c *controller) placeholder(pod *corev1.Pod) *corev1.Pod {
+	requests := resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{})
+	// Extended resources and huge pages require a limit.
+	limits := maps.Clone(requests)
+	delete(limits, corev1.ResourceCPU)
+	delete(limits, corev1.ResourceMemory)
+	delete(limits, corev1.ResourceEphemeralStorage)
+	spec := corev1.PodSpec{
+		SchedulerName: pod.Spec.SchedulerName,
+		NodeSelector:  pod.Spec.NodeSelector,
+		Affinity:      homeAffinity(pod),
+		Tolerations: slices.DeleteFunc(slices.Clone(pod.Spec.Tolerations),
+			func(t corev1.Toleration) bool { return t.Key == config.TaintKey }),
+		PriorityClassName:             placeholderClass,
+		TerminationGracePeriodSeconds: new(int64(0)),
+		AutomountServiceAccountToken:  new(false),
+		Containers: []corev1.Container{{
+			Name: "pause", Image: placeholderImage,
+			Resources: corev1.ResourceRequirements{Requests: requests, Limits: limits},
+			SecurityContext: &corev1.SecurityContext{
+				RunAsNonRoot: new(true), RunAsUser: new(int64(65535)), AllowPrivilegeEscalation: new(false),
+				Capabilities:   &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}},
+				SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
+			},
+		}},
+	}
+	id, owner := workloadOf(pod), metav1.GetControllerOf(pod).Name
+	return &corev1.Pod{Spec: spec, ObjectMeta: metav1.ObjectMeta{
+		Namespace: PlaceholderNamespace,
+		Name:      fmt.Sprintf("%.40s-%s", strings.ReplaceAll(owner, ".", "-"), hash([]any{id, spec})),
+		Labels:    map[string]string{workloadLabel: id, ownerLabel: hash(c.Lease)},
+	}}
+}
+
+// homeAffinity returns the required affinities of a pod for its placeholder. They exclude all virtual nodes.
+func homeAffinity(pod *corev1.Pod) *corev1.Affinity {
+	from := cmp.Or(pod.Spec.Affinity.DeepCopy(), &corev1.Affinity{})
+	nodes := cmp.Or(cmp.Or(from.NodeAffinity, &corev1.NodeAffinity{}).RequiredDuringSchedulingIgnoredDuringExecution,
+		&corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{}}})
+	for i := range nodes.NodeSelectorTerms {
+		term := &nodes.NodeSelectorTerms[i]
+		term.MatchExpressions = append(term.MatchExpressions, corev1.NodeSelectorRequirement{
+			Key: typeLabel, Operator: corev1.NodeSelectorOpNotIn, Values: []string{virtualType},
+		})
+	}
+	adapt := func(terms []corev1.PodAffinityTerm) []corev1.PodAffinityTerm {
+		for i := range terms {
+			t := &terms[i]
+			t.MatchLabelKeys, t.MismatchLabelKeys = nil, nil // the API server has merged them into the selector
+			if len(t.Namespaces) == 0 && t.NamespaceSelector == nil {
+				t.Namespaces = []string{pod.Namespace}
+			}
+		}
+		return terms
+	}
+	to := &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: nodes}}
+	if a := from.PodAffinity; a != nil {
+		to.PodAffinity = &corev1.PodAffinity{
+			RequiredDuringSchedulingIgnoredDuringExecution: adapt(a.RequiredDuringSchedulingIgnoredDuringExecution),
+		}
+	}
+	if a := from.PodAntiAffinity; a != nil {
+		// Keep only the terms for hosts. A term for a zone would also block pods on other nodes.
+		terms := slices.DeleteFunc(a.RequiredDuringSchedulingIgnoredDuringExecution,
+			func(t corev1.PodAffinityTerm) bool { return t.TopologyKey != corev1.LabelHostname })
+		to.PodAntiAffinity = &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: adapt(terms)}
+	}
+	return to
+}

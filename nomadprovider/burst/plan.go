@@ -1,0 +1,137 @@
+package burst
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+const (
+	// planTTL is how long the result of a dry run is valid for jobs with the same needs.
+	planTTL     = time.Second
+	planTimeout = 10 * time.Second
+)
+
+// checkNomad checks that the pod translates to a job, and that Nomad would place the job now. It reads no ConfigMaps or
+// Secrets, because they do not affect the placement.
+func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *refusal {
+	in := translate.Inputs{Cluster: c.Cluster, Node: n.Profile(), Offline: true, Claims: map[string]translate.Claim{}}
+	var unbound []string
+	for _, v := range pod.Spec.Volumes {
+		name := translate.ClaimName(pod, &v)
+		if name == "" {
+			continue
+		}
+		switch claim, err := c.claim(ctx, pod.Namespace, name); {
+		case errors.Is(err, errForeignClaim):
+			return refuse("unsupported", "spec.volumes[%s]: %v", v.Name, err)
+		case err != nil:
+			return refuseForNow("claim", "spec.volumes[%s]: %v", v.Name, err)
+		case claim.Volume == nil:
+			unbound = append(unbound, v.Name)
+		default:
+			in.Claims[name] = claim
+		}
+	}
+	result, err := translate.Job(pod, in)
+	if err != nil {
+		return refuse("unsupported", "%v", err)
+	}
+	for _, name := range unbound {
+		delete(result.Job.TaskGroups[0].Volumes, name) // any client can create the volume
+	}
+	return c.cachedPlan(ctx, n, result.Job)
+}
+
+var errForeignClaim = errors.New("the claim cannot be mounted on Nomad: use the StorageClass nomad-host-volume")
+
+// claim reads a claim, and its volume if it is bound. kube-scheduler would accept an unbound claim of any provisioner
+// (pkg/scheduler/framework/plugins/volumebinding/binder.go).
+func (c *controller) claim(ctx context.Context, namespace, name string) (claim translate.Claim, err error) {
+	pvc, err := c.Kube.CoreV1().PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
+	if err != nil {
+		return claim, err
+	}
+	driver := ""
+	switch className := ptr.Deref(pvc.Spec.StorageClassName, ""); {
+	case pvc.Spec.VolumeName != "":
+		pv, err := c.Kube.CoreV1().PersistentVolumes().Get(ctx, pvc.Spec.VolumeName, metav1.GetOptions{})
+		if err != nil {
+			return claim, err
+		}
+		claim = translate.Claim{AccessModes: pvc.Spec.AccessModes, Volume: &pv.Spec}
+		if pv.Spec.CSI != nil {
+			driver = pv.Spec.CSI.Driver
+		}
+	case className != "":
+		class, err := c.Kube.StorageV1().StorageClasses().Get(ctx, className, metav1.GetOptions{})
+		if err != nil {
+			return claim, err
+		}
+		driver = class.Provisioner
+	default:
+		return claim, errors.New("the claim is not bound")
+	}
+	if driver != translate.CSIDriverHostVolume && driver != translate.CSIDriverNomad {
+		return claim, errForeignClaim
+	}
+	return claim, nil
+}
+
+// cachedPlan shares one dry run between jobs with the same needs, such as the replicas of a Deployment.
+func (c *controller) cachedPlan(ctx context.Context, n *Node, job *api.Job) *refusal {
+	group := job.TaskGroups[0]
+	needs := []any{
+		n.Name, job.Type, job.Priority, job.Constraints, job.Affinities,
+		group.Constraints, group.Volumes, group.EphemeralDisk,
+	}
+	for _, network := range group.Networks {
+		needs = append(needs, network.Mode, network.ReservedPorts)
+	}
+	for _, task := range group.Tasks {
+		needs = append(needs, task.Driver, task.Constraints, task.Resources, task.Lifecycle)
+	}
+	key := hash(needs)
+	c.planning.Lock()
+	defer c.planning.Unlock()
+	if r, ok := c.plans.Get(key); ok {
+		return r.(*refusal)
+	}
+	r := c.plan(ctx, job)
+	c.plans.Set(key, r, planTTL)
+	return r
+}
+
+// plan runs Nomad's scheduler as a dry run. The Node has only the total capacity of the pool, so kube-scheduler cannot
+// know whether the pod fits on a single client.
+func (c *controller) plan(ctx context.Context, job *api.Job) *refusal {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	plansTotal.Inc()
+	plan, _, err := c.Nomad.Jobs().Plan(job, false, (&api.WriteOptions{Namespace: *job.Namespace}).WithContext(ctx))
+	if err != nil {
+		// Other pods share this result, and the error can contain parts of the job. So only the log gets the error.
+		c.Log.Warn("dry run failed, retrying", "pod", *job.Name, "error", err)
+		return refuseForNow("plan_failed", "the dry run in Nomad failed: see the log of nomad-kubelet")
+	}
+	if failed := plan.FailedTGAllocs[translate.GroupName]; failed != nil {
+		return refuseForNow("no_client", "no Nomad client can run the pod now: %s", translate.UnplacedReason(failed))
+	}
+	return nil
+}
+
+// hash returns 16 hexadecimal digits that identify a value of an API type.
+func hash(v any) string {
+	data, _ := json.Marshal(v) // API types always marshal
+	return fmt.Sprintf("%.8x", sha256.Sum256(data))
+}

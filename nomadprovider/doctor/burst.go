@@ -1,0 +1,78 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/tools/pager"
+	"k8s.io/utils/ptr"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/burst"
+)
+
+const (
+	noBurst = "pods do not burst"
+	noHome  = "burst pods do not move back"
+)
+
+// burstPermissions are the rules of deploy/kubernetes/burst/burst.yaml.
+var burstPermissions = []permission{
+	{resource: "pods", verbs: []string{"patch"}, breaks: noBurst, vital: true},
+	{resource: "namespaces", verbs: []string{"list", "watch"}, breaks: noBurst, vital: true},
+	{resource: "pods", sub: "eviction", verbs: []string{"create"}, breaks: noHome},
+	{group: "apps", resource: "replicasets", verbs: []string{"get"}, breaks: noHome},
+	{group: "apps", resource: "statefulsets", verbs: []string{"get"}, breaks: noHome},
+	{resource: "pods", namespace: burst.PlaceholderNamespace, verbs: []string{"create"}, breaks: noHome},
+}
+
+func (d *Doctor) burst(ctx context.Context, r *report.Report) {
+	if slices.ContainsFunc(d.Config.VirtualNodes, func(n config.VirtualNode) bool { return n.Burst != nil }) {
+		d.permissions(ctx, r, "permissions for bursting", burstPermissions, "kubectl apply -f deploy/kubernetes/burst")
+	}
+}
+
+// topologySpread finds workloads whose spread constraints count a virtual node as an empty domain, although its taint
+// keeps their pods off the node (kubernetes/kubernetes#107464).
+func (d *Doctor) topologySpread(ctx context.Context, r *report.Report) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	found := map[string]bool{}
+	err := pager.New(func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+		return d.Kube.CoreV1().Pods(metav1.NamespaceAll).List(ctx, o)
+	}).EachListItem(ctx, metav1.ListOptions{}, func(x runtime.Object) error {
+		if pod := x.(*corev1.Pod); slices.ContainsFunc(pod.Spec.TopologySpreadConstraints, d.countsVirtualNodes) {
+			owner := cmp.Or(metav1.GetControllerOf(pod), &metav1.OwnerReference{Kind: "Pod", Name: pod.Name})
+			found[owner.Kind+" "+pod.Namespace+"/"+owner.Name] = true
+		}
+		return nil
+	})
+	check := report.Check{Where: atKubernetes, What: "topology spread", Result: report.Warn,
+		Found:  strings.Join(slices.Sorted(maps.Keys(found)), ", "),
+		Breaks: "pods can stay Pending or burst, although regular nodes have capacity",
+		Remedy: "set nodeTaintsPolicy: Honor in the topologySpreadConstraints of these workloads"}
+	switch {
+	case err != nil:
+		check.Result, check.Found, check.Remedy = report.Unknown, err.Error(), applyRBAC
+	case len(found) == 0:
+		r.OK(atKubernetes, check.What, "no hard constraint counts a virtual node")
+		return
+	}
+	r.Add(check)
+}
+
+func (d *Doctor) countsVirtualNodes(c corev1.TopologySpreadConstraint) bool {
+	if c.WhenUnsatisfiable != corev1.DoNotSchedule || ptr.Deref(c.NodeTaintsPolicy, "") == corev1.NodeInclusionPolicyHonor {
+		return false
+	}
+	return c.TopologyKey == corev1.LabelHostname || c.TopologyKey == corev1.LabelTopologyRegion ||
+		slices.ContainsFunc(d.Config.VirtualNodes, func(n config.VirtualNode) bool { return n.Labels[c.TopologyKey] != "" })
+}

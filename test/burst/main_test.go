@@ -1,0 +1,142 @@
+// Package burst tests and measures bursting on a local cluster with a real kubelet, Nomad and the pod network.
+//
+// The real node ("home") offers 2 CPUs. The tests fill it with requests, not with load. They run one at a time.
+package burst
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/figures"
+)
+
+const (
+	home    = devcluster.OnPremNode
+	virtual = devcluster.VirtualNode
+	root    = "../.."
+
+	// The delays in the default configuration of the tests.
+	after  = 2 * time.Second
+	settle = 3 * time.Second
+)
+
+var (
+	strict = flag.Bool("strict", false, "fail when a benchmark misses its goal")
+
+	cluster *devcluster.Cluster
+	kube    *kubernetes.Clientset
+	nomad   *api.Client
+	report  *figures.Report
+	binDir  string
+
+	// podCache and eventCache are watched. changed receives a value after each change of them.
+	podCache   corelisters.PodLister
+	eventCache corelisters.EventLister
+	changed    = make(chan struct{}, 1)
+)
+
+func TestMain(m *testing.M) {
+	flag.Parse()
+	if err := run(m); err != nil {
+		fmt.Fprintln(os.Stderr, "burst:", err)
+		os.Exit(1)
+	}
+}
+
+func run(m *testing.M) (err error) {
+	if binDir, err = filepath.Abs(root + "/bin"); err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp("", "nkburst")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, stop(dir, err != nil)) }()
+	// The context ends first, because the API server waits for open watches when it stops.
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	opts := devcluster.Options{
+		Dir: dir, BinDir: binDir, PortBase: 26000, PodNetwork: true, Burst: true, MockRuntime: true, Configure: defaults,
+	}
+	if err := devcluster.Prerequisites(ctx, opts, true, os.Stdout); err != nil {
+		return err
+	}
+	if cluster, err = devcluster.Up(ctx, opts); err != nil {
+		return err
+	}
+	if err := connectAndWatch(ctx); err != nil {
+		return err
+	}
+	report = figures.New(*strict)
+	if m.Run() != 0 {
+		return errors.New("failed: the logs of the components are in .dev/burst-logs")
+	}
+	if len(report.Rows) == 0 {
+		return nil
+	}
+	return report.Write(root + "/.dev/bench-burst.json")
+}
+
+func stop(dir string, keepLogs bool) (err error) {
+	if keepLogs {
+		const to = root + "/.dev/burst-logs"
+		err = errors.Join(os.RemoveAll(to), os.CopyFS(to, os.DirFS(filepath.Join(dir, "logs"))))
+	}
+	if cluster != nil {
+		if err := cluster.Down(context.Background()); err != nil {
+			return err
+		}
+	}
+	return errors.Join(err, os.RemoveAll(dir))
+}
+
+func defaults(c *config.Config) {
+	// Without a Lease, a new process takes over at once, and two processes can be leaders.
+	c.LeaderElection.Disabled = true
+	b := c.VirtualNodes[0].Burst
+	b.After.Duration, b.Home.Settle.Duration = after, settle
+}
+
+func connectAndWatch(ctx context.Context) error {
+	cfg, err := cluster.RESTConfig()
+	if err != nil {
+		return err
+	}
+	cfg.ContentType = "application/vnd.kubernetes.protobuf"
+	kube = kubernetes.NewForConfigOrDie(cfg)
+	factory := informers.NewSharedInformerFactory(kube, 0)
+	core := factory.Core().V1()
+	podCache, eventCache = core.Pods().Lister(), core.Events().Lister()
+	notify := func(any) {
+		select {
+		case changed <- struct{}{}:
+		default:
+		}
+	}
+	for _, inf := range []cache.SharedIndexInformer{core.Pods().Informer(), core.Events().Informer()} {
+		_, err := inf.AddEventHandler(cache.ResourceEventHandlerFuncs{
+			AddFunc: notify, DeleteFunc: notify, UpdateFunc: func(_, x any) { notify(x) },
+		})
+		if err != nil {
+			return err
+		}
+	}
+	factory.Start(ctx.Done())
+	factory.WaitForCacheSync(ctx.Done())
+	nomad, err = cluster.NomadClient()
+	return err
+}
