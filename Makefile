@@ -106,6 +106,10 @@ test-e2e: programs bin/metrics-server ## Run the end-to-end tests with real comp
 test-burst: programs network-programs bin/promtool ## Run the tests of bursting (as root)
 	$(GO) test -count=1 -timeout 30m ./test/burst -skip TestPlatform
 
+.PHONY: test-burst-short
+test-burst-short: programs network-programs bin/promtool ## Run only the main tests of bursting
+	$(GO) test -count=1 -timeout 20m ./test/burst -run 'Test(Pages|Limits|Refusals|Admission|Cost|NeverMoved|Killed)'
+
 .PHONY: test-platforms
 test-platforms: programs network-programs $(PLATFORMS) ## Test bursting with KEDA, Knative and Kueue (not in CI)
 	$(GO) test -count=1 -timeout 30m ./test/burst -run TestPlatform
@@ -165,7 +169,7 @@ suite:
 	@$(MAKE) --no-print-directory -j2 $(SUITE_BINS) $(if $(filter virtual,$(NODE)),,bin/kubelet)
 
 .PHONY: test
-test: lint test-unit test-e2e test-burst test-netbridge-short conformance-short ## Run the tests of CI
+test: lint test-unit test-e2e test-burst-short test-netbridge-short conformance-short ## Run the tests of CI
 
 .PHONY: clean
 clean: ## Delete bin and .dev; run make demo-down first

@@ -47,7 +47,8 @@ func reservable(pod *corev1.Pod) bool {
 
 // spreads reports whether a pod has constraints that its placeholder might lack.
 func spreads(pod *corev1.Pod) bool {
-	return len(pod.Spec.TopologySpreadConstraints) > 0 || pod.Spec.Affinity != nil && pod.Spec.Affinity.PodAntiAffinity != nil
+	return len(pod.Spec.TopologySpreadConstraints) > 0 ||
+		pod.Spec.Affinity != nil && pod.Spec.Affinity.PodAntiAffinity != nil
 }
 
 // usable reports whether the node of a placeholder still accepts pods. It may have been cordoned, or have failed.
