@@ -67,7 +67,7 @@ func TestWaitsForAgent(t *testing.T) {
 func TestStandBy(t *testing.T) {
 	c, name := newRecorded(t, "echo ran", runtimespec.Rule{})
 	c.static()
-	run := podruns.Run{Crashes: 1}
+	run := podruns.Run{Crashes: 1, Allocation: t.TempDir()} // a running agent deletes records without an allocation
 	run.Start("1", 0, time.Now())
 	run.End("", time.Now().Add(-3*time.Second)) // 7 s are left
 	if err := podruns.System.Write(name, run); err != nil {

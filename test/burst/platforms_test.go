@@ -38,7 +38,7 @@ func (s *scene) install(namespace, manifests string) {
 	manifests = strings.ReplaceAll(manifests, "imagePullPolicy: Always", "imagePullPolicy: IfNotPresent")
 	s.Cleanup(func() {
 		if s.Failed() {
-			out, _ := kubectl("", "-n", namespace, "logs", "-l=pod-template-hash", "--prefix", "--tail=15")
+			out, _ := kubectl("", "-n", namespace, "logs", "-l=pod-template-hash", "--prefix", "--tail=5")
 			s.Log(out, s.kubectl("get", "pods", "-A", "-o=wide"))
 		}
 		_, err := kubectl(manifests, "delete", "--ignore-not-found", "--wait=false", "-f-")
@@ -130,7 +130,7 @@ func TestPlatformKnative(t *testing.T) {
 	s.kubectl("wait", "--for=create", "kingress/hello", "--timeout=3m")
 	const balancer = `{"ingress": [{"domainInternal": "activator-service.knative-serving.svc.cluster.local"}]}`
 	s.kubectl("patch", "kingress/hello", "--subresource=status", "--type=merge", `-p={"status": {"observedGeneration": 1,
-		"conditions": [{"type": "Ready", "status": "True"}],
+		"conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z"}],
 		"publicLoadBalancer": `+balancer+`, "privateLoadBalancer": `+balancer+`}}`)
 	s.kubectl("wait", "--for=condition=Ready", "ksvc/hello")
 	s.await("the Service has scaled to zero", func() bool { return s.ready("", virtual) == 0 })
