@@ -23,19 +23,22 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// manifests has the objects of the input.
+// manifests has the Kubernetes objects that the translate command read from its input.
 type manifests struct {
 	pods []dryRunPod
-	// configMaps, binary and secrets have an entry for each namespace. binary has the
-	// keys of binaryData.
+	// These maps store key names, by namespace.
+	// configMaps has all keys of each ConfigMap.
+	// binary has only the binaryData keys of each ConfigMap.
+	// secrets has the keys of each Secret.
 	configMaps, binary, secrets map[string]translate.Keys
 	services                    []corev1.Service
 	// skipped describes objects that the command does not use.
 	skipped []string
 }
 
-// dryRunPod is a pod, or the first pod of a workload. source names the object.
+// dryRunPod is a pod to translate: a Pod from the input, or the first pod that a workload would create.
 type dryRunPod struct {
+	// source is the kind, namespace and name of the input object, for messages.
 	source string
 	pod    *corev1.Pod
 }
@@ -169,7 +172,8 @@ func (m *manifests) addWorkload(kind metav1.TypeMeta, decode func(any) error) er
 	return nil
 }
 
-// statefulPod sets the fields of the template that the StatefulSet controller sets.
+// statefulPod sets the hostname, subdomain and claim volumes in the pod template, as the StatefulSet controller
+// does for its first pod.
 func statefulPod(o *appsv1.StatefulSet) {
 	spec := &o.Spec.Template.Spec
 	spec.Hostname, spec.Subdomain = o.Name+"-0", o.Spec.ServiceName
@@ -261,7 +265,8 @@ func addKeys(to map[string]translate.Keys, meta metav1.ObjectMeta, keys []string
 	to[ns][meta.Name] = slices.Compact(keys)
 }
 
-// inputs returns a copy of in that has the ConfigMaps and Secrets of the namespace, and all Services.
+// inputs copies the given translate.Inputs. In the copy, it sets the namespace's ConfigMaps and Secrets, and all
+// Services.
 func (m *manifests) inputs(in translate.Inputs, namespace string) translate.Inputs {
 	in.ConfigMaps, in.BinaryKeys, in.Secrets = m.configMaps[namespace], m.binary[namespace], m.secrets[namespace]
 	in.Services = slices.Clone(m.services)

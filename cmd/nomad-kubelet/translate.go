@@ -72,7 +72,8 @@ func readInput(file string, stdin io.Reader) ([]byte, error) {
 	return os.ReadFile(file)
 }
 
-// dryRunInputs returns the inputs for a virtual node of the configuration file.
+// dryRunInputs loads the configuration file, and returns the translate.Inputs for the named virtual node. An empty
+// name selects the first virtual node.
 func dryRunInputs(file, node string) (translate.Inputs, error) {
 	c := &config.Config{}
 	if file != "" {
