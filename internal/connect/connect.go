@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// kubeQPS and kubeBurst only limit a loop that runs out of control. The API server
-	// protects itself with API Priority and Fairness.
+	// The rate limit for the API server is high on purpose: it only slows down a loop that is out of control. The
+	// API server protects itself with API Priority and Fairness.
 	kubeQPS   = 1000 // requests per second
 	kubeBurst = 2000
 	// nomadIdleConns is the number of idle connections to Nomad that are kept open.

@@ -21,7 +21,7 @@ const Token = "5f3c7f0e-8a11-4a53-9d3b-3a3f8f1c2b77"
 // Server is one Consul server.
 type Server struct {
 	Client *api.Client
-	// Address is the value for CONSUL_HTTP_ADDR, with the Unix socket.
+	// Address is the URL of the server's Unix socket. It can be used as CONSUL_HTTP_ADDR.
 	Address string
 
 	t   testing.TB

@@ -176,7 +176,7 @@ func (c *Cluster) prepare() error {
 	return c.save()
 }
 
-// step runs one step of the start, and prints how long it took.
+// step calls f, which is one step in starting the cluster. If f succeeds, step prints its result and duration.
 func (c *Cluster) step(name string, f func() (string, error)) error {
 	start := time.Now()
 	detail, err := f()

@@ -181,7 +181,7 @@ func (c *Cluster) startDocker(ctx context.Context) error {
 	if exists(filepath.Join(c.nomadDir(), "client")) {
 		return nil
 	}
-	// The cache may contain containers of a killed cluster.
+	// Remove old containers. Docker's data is in the cache directory, so a killed cluster may have left some there.
 	return c.removeContainers(ctx)
 }
 

@@ -74,8 +74,8 @@ func (c *Cluster) stopComponent(ctx context.Context, name string) error {
 	return nil
 }
 
-// ownJobs returns the jobs to stop: all jobs in the cluster's own Nomad, or only those of
-// this cluster's pods in an existing Nomad.
+// ownJobs returns the jobs to stop. If this package started Nomad, these are all jobs. In an external Nomad, they
+// are only the jobs for this cluster's pods.
 func (c *Cluster) ownJobs(client *api.Client) ([]*api.JobListStub, error) {
 	jobs, _, err := client.Jobs().List(&api.QueryOptions{Namespace: "*"})
 	if err != nil || c.ownNomad() {

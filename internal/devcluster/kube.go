@@ -106,7 +106,7 @@ func (c *Cluster) etcdCommand() (command, error) {
 		"--name=dev", "--data-dir=" + filepath.Join(c.opts.Dir, "etcd"),
 		"--listen-client-urls=" + client, "--advertise-client-urls=" + client,
 		"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer, "--initial-cluster=dev=" + peer,
-		// Data loss after a power failure is acceptable here.
+		// Turn off fsync for speed. A development cluster may lose data after a power failure.
 		"--unsafe-no-fsync", "--log-level=warn",
 	}}, err
 }

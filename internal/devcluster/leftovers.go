@@ -47,9 +47,9 @@ func otherClusters(dir string) []string {
 	return out
 }
 
-// owns reports whether a process belongs to the cluster. Containers do not have
-// dirVariable, but their root file system is in the data of the cluster's Docker or
-// containerd.
+// owns reports whether a process belongs to the cluster. It first looks for dirVariable in the process's
+// environment. Containers lack that variable, so it also checks whether the cluster's Docker or containerd stores
+// the process's root file system.
 func (c *Cluster) owns(pid int) bool {
 	if inCluster(pid, c.opts.Dir) {
 		return true

@@ -20,8 +20,8 @@ var metricsServerManifests string
 // StartMetricsServer starts metrics-server, and waits until it has metrics of the
 // virtual node. The cluster must have its own control plane and Nomad.
 func (c *Cluster) StartMetricsServer(ctx context.Context) error {
-	// The address of an Endpoint cannot be on loopback. Only this machine and its pods
-	// reach nodeIP.
+	// Use nodeIP, because Kubernetes rejects loopback addresses in endpoints. Only this machine and its pods reach
+	// nodeIP.
 	values := strings.NewReplacer("ADDRESS", c.nodeIP(), "PORT", strconv.Itoa(c.Ports.MetricsServer))
 	if err := c.apply(ctx, "metricsserver.yaml", values.Replace(metricsServerManifests)); err != nil {
 		return err
@@ -67,7 +67,7 @@ func (c *Cluster) metricsServerCommand() (command, error) {
 		"--bind-address=" + c.nodeIP(), "--secure-port=" + strconv.Itoa(c.Ports.MetricsServer),
 		"--cert-dir=" + filepath.Join(c.opts.Dir, "metrics-server"),
 		"--kubelet-preferred-address-types=InternalIP", "--kubelet-use-node-status-port",
-		// The certificates of virtual nodes are self-signed.
+		// Do not verify kubelet certificates, because virtual nodes have self-signed ones.
 		"--kubelet-insecure-tls",
 		// metrics-server accepts no resolution below 10s.
 		"--metric-resolution=10s", "--kubelet-request-timeout=9s",

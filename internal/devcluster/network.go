@@ -122,9 +122,9 @@ var sharedChains = []string{
 	"CNI-FORWARD", "NOMAD-ADMIN", "CNI-HOSTPORT-DNAT", "CNI-HOSTPORT-MASQ", "CNI-HOSTPORT-SETMARK", "CNI-ADMIN",
 }
 
-// obsoleteRules returns the arguments of the iptables commands that delete the rules and
-// chains of the pods of a subnet. save is the output of iptables-save. With onlyCluster,
-// the commands also delete the shared chains, unless other pods have rules in them.
+// obsoleteRules returns one argument list for each iptables command that cleans up after the subnet's pods. The
+// commands delete the pods' rules and chains. The parameter save is the output of iptables-save. If onlyCluster is
+// true, the commands also delete the shared chains, unless other pods have rules in them.
 func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string {
 	type rule struct {
 		chain string
@@ -157,7 +157,7 @@ func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string 
 	}
 	isShared := func(chain string) bool { return slices.Contains(sharedChains, chain) }
 
-	// The chain of a pod has a rule with the pod's address.
+	// Find the chains that belong to single pods. Such a chain has a rule with the pod's address.
 	podChains := map[string]bool{}
 	for _, r := range rules {
 		if strings.HasPrefix(r.chain, "CNI-") && !isShared(r.chain) && ofPods(r) {
@@ -172,7 +172,7 @@ func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string 
 		}
 		return ""
 	}
-	// A chain can be deleted (-X) only after all rules that jump to it.
+	// Put the commands that delete chains (-X) last. iptables cannot delete a chain while a rule jumps to it.
 	var commands, deleteChains [][]string
 	remaining := map[string]int{}
 	for _, r := range rules {
@@ -205,9 +205,8 @@ func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string 
 	return append(commands, deleteChains...)
 }
 
-// sharedInUse reports whether other pods have rules in the shared chains. remaining is
-// the number of remaining rules in each chain. CNI-FORWARD always has a jump to
-// NOMAD-ADMIN.
+// sharedInUse reports whether other pods have rules in the shared chains. The map has the number of remaining rules
+// in each chain. CNI-FORWARD always has a jump to NOMAD-ADMIN.
 func sharedInUse(remaining map[string]int) bool {
 	return remaining["CNI-FORWARD"] > 1 || remaining["NOMAD-ADMIN"] > 0 || remaining["CNI-HOSTPORT-DNAT"] > 0
 }

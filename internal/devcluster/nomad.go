@@ -17,7 +17,8 @@ import (
 type agent struct {
 	// component is the name of the component, [Nomad] or [NomadClient].
 	component string
-	// server and client are the modes of the agent. It can have both.
+	// server is true if the agent runs as a Nomad server.
+	// client is true if it runs as a Nomad client. Both can be true.
 	server, client bool
 	dataDir        string
 	http           int // port of the HTTP API
@@ -113,7 +114,7 @@ func (c *Cluster) ManagementTokenFile() string {
 
 // NomadClient returns a Nomad API client with the management token.
 func (c *Cluster) NomadClient() (*api.Client, error) {
-	// DefaultConfig would use NOMAD_TOKEN and other variables of the environment.
+	// Do not use api.DefaultConfig: it would read NOMAD_TOKEN and other variables from the user's environment.
 	cfg := &api.Config{Address: c.NomadAddress(), TLSConfig: &api.TLSConfig{}}
 	if token, err := os.ReadFile(c.ManagementTokenFile()); err == nil {
 		cfg.SecretID = strings.TrimSpace(string(token))

@@ -20,7 +20,7 @@ func (c *Cluster) clearOnPremNode() error {
 	}
 	errs := []error{c.deleteBridge(c.onPremBridge()), os.RemoveAll(c.onPremDir())}
 	c.clearFirewall(subnet)
-	// The kubelet creates links to its pods' logs here, even if PodLogsDir is set.
+	// Remove the links to the pods' logs. The kubelet creates them in this directory even if PodLogsDir is set.
 	links, _ := filepath.Glob("/var/log/containers/*.log")
 	for _, link := range links {
 		if to, err := os.Readlink(link); err == nil && strings.HasPrefix(to, c.onPremDir()+"/") {

@@ -60,8 +60,9 @@ type Options struct {
 	// 2 CPUs on every machine. Burst requires PodNetwork.
 	Burst bool `json:"burst,omitempty"`
 
-	// ServerHCL and ClientHCL replace the files of deploy/nomad.
+	// ServerHCL, if set, is used instead of the content of deploy/nomad/server.hcl.
 	ServerHCL string `json:"serverHCL,omitempty"`
+	// ClientHCL is used instead of the content of deploy/nomad/client.hcl, if it is set.
 	ClientHCL string `json:"clientHCL,omitempty"`
 	// PolicyHCL is the Nomad policy of nomad-kubelet. The default is
 	// deploy/nomad/policy.hcl.

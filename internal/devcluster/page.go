@@ -21,8 +21,8 @@ func (c *Cluster) userEnv() []string {
 	return env
 }
 
-// RunPage runs the kubectl and nomad commands of a Markdown page, one per indented line. root is the root of the
-// repository, and page is relative to it. The error contains the output.
+// RunPage runs the kubectl and nomad commands in a Markdown file, one per indented line. The path in the parameter
+// page is relative to the repository root. If a command fails, the error contains the output.
 func (c *Cluster) RunPage(ctx context.Context, root, page string) error {
 	text, err := os.ReadFile(filepath.Join(root, page))
 	if err != nil {

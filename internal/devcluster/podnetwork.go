@@ -31,7 +31,8 @@ const netbridgeIPAM = "netbridge-ipam"
 // podNetworkComponents are the components that [Options.PodNetwork] adds.
 var podNetworkComponents = []string{Consul, Netbridge, OnPremNetbridge, KubeProxy, OnPremKubeProxy, CoreDNS}
 
-// startConsul creates the underlay, and starts Consul with the fabric's settings.
+// startConsul creates the network link to the real node, starts Consul, and writes the pod network's settings to
+// Consul.
 func (c *Cluster) startConsul(ctx context.Context) error {
 	if err := c.createUnderlay(ctx); err != nil {
 		return err
@@ -68,7 +69,7 @@ func (c *Cluster) joinNomad(ctx context.Context) error {
 		if c.inPodNetwork(ctx) == nil {
 			return "ready", nil
 		}
-		// A Nomad client reads new CNI networks after SIGHUP.
+		// Send SIGHUP to the Nomad client, so that it loads the new CNI network.
 		for _, a := range c.agents() {
 			if a.client {
 				if err := c.Signal(a.component, syscall.SIGHUP); err != nil {

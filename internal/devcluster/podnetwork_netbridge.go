@@ -41,7 +41,7 @@ func (c *Cluster) consulCommand() (command, error) {
 	return command{path: path, args: []string{"agent", "-config-file=" + file}}, os.WriteFile(file, config, 0o600)
 }
 
-// setFabric writes the fabric's settings to Consul.
+// setFabric writes the pod network's settings to Consul.
 func (c *Cluster) setFabric(ctx context.Context) error {
 	settings, err := json.Marshal(map[string]any{
 		"clusterCIDRs": []string{clusterCIDR}, "serviceCIDR": serviceCIDR, "burstCIDR": burstCIDR,

@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// onPremNetns returns the network namespace of the real node, or "" without a pod
-// network. Only the underlay connects the namespace to this machine.
+// onPremNetns returns the network namespace of the real node, or "" without a pod network. Only one veth pair
+// connects the namespace to this machine.
 func (c *Cluster) onPremNetns() string {
 	if !c.opts.PodNetwork {
 		return ""
@@ -23,7 +23,7 @@ func (c *Cluster) onPremNetns() string {
 // the real node, which has the second.
 func (c *Cluster) underlay() netip.Prefix { return netip.PrefixFrom(c.onPremSubnet().Addr(), 30) }
 
-// underlayAddress returns this machine's address in the underlay.
+// underlayAddress returns this machine's address on the veth pair that leads to the real node.
 func (c *Cluster) underlayAddress() netip.Addr { return c.underlay().Addr().Next() }
 
 func (c *Cluster) underlayDevice() string { return fmt.Sprintf("nkwire%d", c.opts.PortBase) }
@@ -98,7 +98,8 @@ func (c *Cluster) clearPodNetwork(ctx context.Context) error {
 	}
 	if c.opts.OnPremNode && hasDevice(c.underlayDevice()) {
 		for _, family := range []string{"ip", "ip6"} {
-			// The table belongs to this cluster: checkNoPodNetwork found no other kube-proxy at the start.
+			// Delete kube-proxy's table. It belongs to this cluster: checkNoPodNetwork found no other kube-proxy at
+			// the start.
 			_ = exec.CommandContext(ctx, lookPath("nft"), "delete", "table", family, "kube-proxy").Run()
 		}
 		errs = append(errs, ip(ctx, "link", "delete", c.underlayDevice()))

@@ -16,7 +16,7 @@ func (c *Cluster) checkPorts(ctx context.Context) error {
 		if c.Running(p.component) {
 			continue
 		}
-		// The sockets of a killed process can stay open for a moment.
+		// Retry if the port is in use, because the sockets of a killed process can stay open for a moment.
 		var l net.Listener
 		err := poll(ctx, 50*time.Millisecond, func(context.Context) (err error) {
 			l, err = net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", p.port))

@@ -62,9 +62,9 @@ func prerequisites(ctx context.Context, o Options) []Prerequisite {
 			func() bool { return exists("/usr/lib/syslinux/mbr/mbr.bin") }})
 }
 
-// Prerequisites returns an error that lists the missing prerequisites of opts and their
-// Debian packages. With install, it first installs the packages, if it runs as root on a
-// machine with apt-get.
+// Prerequisites checks that the programs needed for opts are installed. The error lists the missing ones and their
+// Debian packages. If the parameter install is true, it first tries to install them. That requires root and
+// apt-get.
 func Prerequisites(ctx context.Context, opts Options, install bool, out io.Writer) error {
 	if err := opts.complete(); err != nil {
 		return err

@@ -71,9 +71,8 @@ func (c *Cluster) spawn(name string, cmd command) (*child, error) {
 	return ch, nil
 }
 
-// cleanEnv returns the environment without variables that change the configuration
-// of components, for example the NOMAD_TOKEN of the user's real cluster. With
-// AWS_CA_BUNDLE, Nomad's fingerprinter fails.
+// cleanEnv returns the environment without variables that change the configuration of components, for example the
+// NOMAD_TOKEN of the user's real cluster. It also removes AWS_CA_BUNDLE, which makes Nomad's fingerprinter fail.
 func cleanEnv() []string {
 	var env []string
 	for _, kv := range os.Environ() {
@@ -131,13 +130,12 @@ func (c *Cluster) PID(name string) int { return c.pid(name) }
 // Running reports whether a component is running.
 func (c *Cluster) Running(name string) bool { return c.pid(name) != 0 }
 
-// Kill sends SIGKILL to a component, and waits for its end.
+// Kill sends SIGKILL to a component, and waits until its process exits.
 func (c *Cluster) Kill(ctx context.Context, name string) error {
 	return c.signal(ctx, name, syscall.SIGKILL, 10*time.Second)
 }
 
-// Stop sends SIGTERM to a component, and waits for its end. It kills the component
-// after 20 seconds.
+// Stop sends SIGTERM to a component, and waits until its process exits. After 20 seconds, it sends SIGKILL.
 func (c *Cluster) Stop(ctx context.Context, name string) error {
 	if err := c.signal(ctx, name, syscall.SIGTERM, 20*time.Second); err == nil {
 		return nil

@@ -70,9 +70,9 @@ func (c *Cluster) installVMImage(ctx context.Context) error {
 	})
 }
 
-// buildVMImage creates [vmImageFiles] in the directory out. The disk has a FAT partition
-// with the syslinux boot loader, Debian's cloud kernel, and an initial RAM disk that
-// contains the complete system. No mounts are needed to build it.
+// buildVMImage creates [vmImageFiles] in the output directory. The disk has a FAT partition with the syslinux boot
+// loader, Debian's cloud kernel, and an initial RAM disk that contains the complete system. No mounts are needed to
+// build it.
 func buildVMImage(ctx context.Context, work, out string) error {
 	if runtime.GOARCH != "amd64" {
 		return fmt.Errorf("architecture %s is not supported", runtime.GOARCH)
@@ -140,7 +140,7 @@ func buildVMImage(ctx context.Context, work, out string) error {
 func fetchKernel(ctx context.Context, work string) (kernel, modules string, err error) {
 	depends, err := exec.CommandContext(ctx, "apt-cache", "depends", kernelPackage).Output()
 	if err != nil || len(depends) == 0 {
-		// The machine may have no package lists yet.
+		// Download the package lists and try again. The machine may have no lists yet.
 		if err := run(ctx, work, "apt-get", "update", "-q"); err != nil {
 			return "", "", err
 		}

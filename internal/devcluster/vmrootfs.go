@@ -110,8 +110,8 @@ fi
 	"etc/group":              "root:x:0:\n",
 }
 
-// initramfs returns the VM's initial RAM disk, which contains the complete system. modules
-// is the directory of the kernel modules, and agent is the path of Debian's qemu-ga.
+// initramfs returns the VM's initial RAM disk, which contains the complete system. The parameters are the directory
+// of the kernel modules and the path of Debian's qemu-ga.
 func initramfs(modules, agent string) ([]byte, error) {
 	busybox, err := StaticBusybox()
 	if err != nil {
@@ -156,7 +156,7 @@ func initramfs(modules, agent string) ([]byte, error) {
 		return nil, err
 	}
 	for _, name := range vmModules {
-		// Some kernels have a driver built in, not as a module.
+		// Skip modules that have no file. Some kernels have these drivers built in.
 		if data, err := os.ReadFile(found[name]); err == nil {
 			a.add("lib/"+name+".ko", 0o100644, data)
 		}
@@ -211,7 +211,8 @@ func (a *cpio) program(name, path string) error {
 	return nil
 }
 
-// addDir adds a directory and its parents, unless they are in added.
+// addDir adds a directory and its parents to the archive. The map records the added directories, so that none is
+// added twice.
 func (a *cpio) addDir(added map[string]bool, dir string) {
 	if dir == "." || added[dir] {
 		return

@@ -10,8 +10,7 @@ import (
 	"time"
 )
 
-// poll calls check until it succeeds. When ctx ends, it returns the last error of
-// check.
+// poll calls the check function repeatedly until it succeeds. If ctx ends first, poll returns the last error.
 func poll(ctx context.Context, every time.Duration, check func(context.Context) error) error {
 	tick := time.NewTicker(every)
 	defer tick.Stop()

@@ -41,8 +41,8 @@ func transient(err error) bool {
 		apierrors.IsServerTimeout(err) || apierrors.IsTimeout(err) || apierrors.IsTooManyRequests(err)
 }
 
-// runWithoutLease runs lead without an election. It returns when ctx ends, or when lead
-// returns nil or an error that a retry cannot fix.
+// runWithoutLease calls the function lead without an election, and calls it again after a temporary error. It
+// returns when ctx ends, or when the function returns nil or a permanent error.
 func (e *Election) runWithoutLease(ctx context.Context, lead func(context.Context) error) error {
 	for {
 		err := lead(ctx)
@@ -57,13 +57,13 @@ func (e *Election) runWithoutLease(ctx context.Context, lead func(context.Contex
 	}
 }
 
-// Run calls lead each time this process becomes the leader. When leadership is lost, it
-// cancels lead's context, and tries to become the leader again. It returns nil when ctx
-// ends, or lead's error if a retry cannot fix it.
+// Run calls the function lead each time this process becomes the leader. When leadership is lost, it cancels lead's
+// context, and tries to become the leader again. It returns nil when ctx ends, or lead's error if a retry cannot
+// fix it.
 //
-// The renew deadline and the retry period are in proportion to the lease duration, as in client-go's defaults
-// (15 s, 10 s, 2 s). If the leader fails, another process takes over within the lease duration and one retry
-// period. If the leader shuts down normally, another process takes over at the next retry.
+// The renew deadline and the retry period are in proportion to the lease duration, as in client-go's defaults (15
+// s, 10 s, 2 s). If the leader fails, another process takes over within the lease duration and one retry period. If
+// the leader shuts down normally, another process takes over at the next retry.
 //
 // If the election is disabled, Run calls lead at once.
 func (e *Election) Run(ctx context.Context, lead func(context.Context) error) error {

@@ -13,18 +13,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Row is one figure.
+// Row is one benchmark result: a measured value with its baseline and goal.
 type Row struct {
 	Figure   string `json:"figure"`
 	Measured string `json:"measured"`
-	// Baseline is what the figure is compared with.
+	// Baseline is the reference value to compare the measured value with.
 	Baseline string `json:"beside,omitempty"`
 	Goal     string `json:"goal,omitempty"`
 	// Met reports whether the goal was met. It is nil if there is no goal.
 	Met *bool `json:"met,omitempty"`
 }
 
-// Report has the figures of a run.
+// Report collects the results of a set of benchmarks.
 type Report struct {
 	Begin   time.Time      `json:"begin"`
 	End     time.Time      `json:"end"`
@@ -36,18 +36,19 @@ type Report struct {
 	strict bool
 }
 
-// New starts a run. If strict is true, a benchmark that misses a goal fails.
+// New returns an empty report, and records the start time and the machine's load. If strict is true, a benchmark
+// that misses a goal fails.
 func New(strict bool) *Report {
 	return &Report{Begin: time.Now(), Before: machine(), Details: map[string]any{}, strict: strict}
 }
 
-// Add adds a figure without a goal.
+// Add adds a benchmark result that has no goal.
 func (r *Report) Add(figure, measured, baseline string) {
 	r.add(Row{Figure: figure, Measured: measured, Baseline: baseline})
 }
 
-// Goal adds a figure with a goal. With strict goals, it fails the benchmark if the goal
-// was not met.
+// Goal adds a benchmark result that has a goal. If the report is strict (see [New]), a missed goal fails the
+// benchmark.
 func (r *Report) Goal(b testing.TB, figure, measured, baseline, goal string, met bool) {
 	b.Helper()
 	r.add(Row{Figure: figure, Measured: measured, Baseline: baseline, Goal: goal, Met: &met})
@@ -56,7 +57,7 @@ func (r *Report) Goal(b testing.TB, figure, measured, baseline, goal string, met
 	}
 }
 
-// add appends a figure and prints it immediately, so that the figure is not lost if the run fails later.
+// add appends a result and prints it immediately, so that it is not lost if a benchmark fails later.
 func (r *Report) add(x Row) {
 	line := x.Figure + ": " + x.Measured
 	if x.Baseline != "" {
@@ -69,8 +70,8 @@ func (r *Report) add(x Row) {
 // Detail adds raw values to the JSON file.
 func (r *Report) Detail(name string, v any) { r.Details[name] = v }
 
-// Write ends the run. It prints the table to standard output, and writes the JSON file
-// at path. It creates the file's directory.
+// Write records the end time. It prints the table to standard output, and writes the JSON file at path. It creates
+// the file's directory.
 func (r *Report) Write(path string) error {
 	r.End, r.After = time.Now(), machine()
 	fmt.Print("\n", r.markdown(), "\n")

@@ -17,8 +17,9 @@ func Flock(f *os.File, how int) error {
 	}
 }
 
-// Exclusive opens the file, creates it if necessary, and waits for an exclusive lock on it. Callers get the lock in the
-// order in which they asked. If ctx ends first, Exclusive returns ctx.Err(). Closing the file releases the lock.
+// Exclusive opens the file, creates it if necessary, and waits for an exclusive lock on it. The kernel decides
+// which waiting caller gets the lock next. If ctx ends first, Exclusive returns ctx.Err(). Closing the file
+// releases the lock.
 func Exclusive(ctx context.Context, path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {

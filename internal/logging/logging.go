@@ -49,7 +49,7 @@ func (v *vk) Warnf(f string, a ...any)  { v.l.Warn(fmt.Sprintf(f, a...)) }
 func (v *vk) Error(a ...any)            { v.l.Error(fmt.Sprint(a...)) }
 func (v *vk) Errorf(f string, a ...any) { v.l.Error(fmt.Sprintf(f, a...)) }
 
-// Fatal does not exit: only main does.
+// Fatal logs an error, but does not exit. Only the main function may exit the program.
 func (v *vk) Fatal(a ...any)            { v.l.Error(fmt.Sprint(a...)) }
 func (v *vk) Fatalf(f string, a ...any) { v.l.Error(fmt.Sprintf(f, a...)) }
 

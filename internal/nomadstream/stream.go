@@ -84,17 +84,18 @@ func (e *Event) Node() (*api.Node, error) {
 	return p.Node, err
 }
 
-// Follower keeps a view current. It calls List and Handle from one goroutine.
+// Follower keeps the caller's copy of Nomad's state up to date. It calls List to load the state, and then Handle
+// for each event, both from one goroutine.
 type Follower struct {
 	Client    *api.Client
 	Topics    map[api.Topic][]string
 	Namespace string
 	Log       hclog.Logger
-	// List replaces the view and returns its index.
+	// List must reload the caller's copy of Nomad's state, and return the Nomad index of that state.
 	List func(ctx context.Context) (index uint64, err error)
-	// Handle updates the view with one event.
+	// Handle must apply one event to the caller's copy of Nomad's state.
 	Handle func(Event)
-	// Health, if set, is called with nil when the view is known to be current, and with
+	// Health, if set, is called with nil when the caller's copy of Nomad's state is known to be current, and with
 	// the error when the stream ends.
 	Health func(error)
 
@@ -102,7 +103,7 @@ type Follower struct {
 	heartbeatTimeout, listTimeout time.Duration
 }
 
-// Run lists and follows until ctx ends.
+// Run calls List, and then passes Nomad's events to Handle. After a failure it starts again, until ctx ends.
 func (f *Follower) Run(ctx context.Context) {
 	backoff := backoffMin
 	for ctx.Err() == nil {
@@ -126,7 +127,7 @@ func (f *Follower) Run(ctx context.Context) {
 	}
 }
 
-// once lists, and follows one stream until it ends. The error is never nil.
+// once calls List, and then reads one event stream until the stream ends. The error is never nil.
 func (f *Follower) once(ctx context.Context) error {
 	index, err := f.list(ctx)
 	if err != nil {

@@ -29,9 +29,9 @@ type Check struct {
 	Result Result `json:"result"`
 	// Found is the state that the check found.
 	Found string `json:"found,omitempty"`
-	// Breaks is the effect on pods or nodes. Remedy is the command or setting that
-	// fixes it.
+	// Breaks describes how the problem affects pods or nodes.
 	Breaks string `json:"breaks,omitempty"`
+	// Remedy is the command or setting that fixes the problem.
 	Remedy string `json:"remedy,omitempty"`
 }
 
