@@ -15,8 +15,8 @@ import (
 // lock of the address store, which delays new pods.
 const countInterval = 250 * time.Millisecond
 
-// watchStore makes the loop count the addresses whenever one is assigned, until ctx ends. Between
-// two periodic checks, many new pods could use all remaining addresses.
+// watchStore wakes the agent's main loop whenever a pod gets an address, until ctx ends. The loop then counts the
+// used addresses. Periodic counts are not enough: new pods could use up all addresses between two counts.
 func (a *Agent) watchStore(ctx context.Context) error {
 	w, err := fsnotify.NewWatcher()
 	if err == nil {

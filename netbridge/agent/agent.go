@@ -43,7 +43,8 @@ const (
 type Agent struct {
 	Config *Config
 	Consul *consulapi.Client
-	// Nomad is optional. Without it, the agent does not release the addresses of lost pods.
+	// Nomad is optional. Without it, the agent does not release the addresses of pods that ended without a CNI DEL
+	// call.
 	Nomad *nomadapi.Client
 	// Kube reads the Node object. It is nil if node.name is not set.
 	Kube    kubernetes.Interface
@@ -70,18 +71,19 @@ type Agent struct {
 	rulesChanged chan string
 	// rulesDrifted: the agent's own rules are missing or wrong.
 	rulesDrifted chan string
-	// claimSoon: claim now instead of after claimInterval.
+	// claimSoon: reserve the node's addresses in Consul again, without waiting for claimInterval.
 	claimSoon chan string
 	// addressAssigned: a pod got an address.
 	addressAssigned chan string
 
-	// idAssumed is true until Nomad has confirmed id.
+	// idAssumed is true if id came from the peers file because Nomad did not answer. verifyNomadID then checks the
+	// ID.
 	idAssumed bool
 	// nodeCIDRs are the pod ranges of the Node object. It is nil until the API server answers.
 	nodeCIDRs atomic.Pointer[[]netip.Prefix]
 	readiness readiness
 
-	// Only the goroutine of loop uses the following fields.
+	// Only the goroutine that runs Agent.loop uses the following fields.
 
 	state     peers.State
 	backend   overlay.Backend
@@ -96,7 +98,7 @@ type Agent struct {
 	resolver     *resolver.Resolver
 	dnsListening bool
 
-	// snapshot is the last state of the loop, for status.
+	// snapshot is the latest copy of the main loop's state. Status requests read it.
 	snapshot atomic.Pointer[snapshot]
 }
 
@@ -275,7 +277,8 @@ func (a *Agent) handleList(l registry.List) {
 	}
 }
 
-// handleClaim applies the result of a claim.
+// handleClaim applies the result of reserving the node's addresses in Consul. On success, it updates the overlay
+// backend and DNS, and on a Nomad client also the bridge and the CNI configuration.
 func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 	switch {
 	case errors.Is(c.err, fabric.ErrOwned):

@@ -18,7 +18,7 @@ import (
 // keyFile has the node's WireGuard private key. The key identifies the node to its peers.
 const keyFile = "wireguard.key"
 
-// newBackend returns the backend that the fabric's settings select.
+// newBackend returns the VXLAN or the WireGuard backend, as the pod network's settings specify.
 func (a *Agent) newBackend() (overlay.Backend, error) {
 	s, own := a.state.Settings, a.state.Own
 	if s.Backend != fabric.BackendWireGuard {
@@ -50,7 +50,7 @@ func keyPath(stateDir string, id, last fabric.ID) string {
 	return filepath.Join(stateDir, keyFile)
 }
 
-// setBackendFields sets the fields of a claim that depend on the backend.
+// setBackendFields sets the MTU in q and, with WireGuard, the node's public key.
 func (a *Agent) setBackendFields(q *registry.Request) error {
 	mtu, err := routes.UnderlayMTU(a.endpoint)
 	if err != nil {

@@ -17,23 +17,27 @@ import (
 )
 
 const (
-	// claimInterval is how often a valid claim is checked: another node may have overwritten it.
+	// claimInterval is how often the agent checks that its addresses are still reserved for it in Consul. Another
+	// node may have overwritten the reservation.
 	claimInterval = time.Minute
-	// retryInterval is the delay after a failure, and the minimum time between two claims.
+	// retryInterval is the delay after a failure, and the minimum time between two attempts to reserve addresses in
+	// Consul.
 	retryInterval = 2 * time.Second
 	// republishDelay is how long the agent waits before it publishes a deleted record again. The other nodes
 	// must see that the record was missing. Otherwise they reject a new WireGuard key in the record.
 	republishDelay = time.Second
-	// claimTimeout is the timeout of one attempt.
+	// claimTimeout limits one attempt to reserve addresses in Consul. It also limits some calls to Nomad and the
+	// API server.
 	claimTimeout = 15 * time.Second
 	// heartbeatInterval is how often the agent writes its heartbeat.
 	heartbeatInterval = 5 * time.Minute
 )
 
-// recordMissing is the reason for a claim that publishes the node's record again.
+// recordMissing is sent to Agent.claimSoon if this node's record is missing in Consul. The agent then publishes it
+// again.
 const recordMissing = "own record is missing"
 
-// claimResult is the result of one attempt.
+// claimResult is the result of one attempt to reserve the node's addresses in Consul.
 type claimResult struct {
 	settings fabric.Settings
 	own      fabric.Node
@@ -42,8 +46,8 @@ type claimResult struct {
 	shortage error
 }
 
-// claim updates the node's claims and its record in Consul until ctx ends. own is the node's last
-// known record.
+// claim reserves the node's addresses and publishes its record in Consul, and repeats this until ctx ends. The
+// parameter own is the node's last known record.
 func (a *Agent) claim(ctx context.Context, own fabric.Node) {
 	for ctx.Err() == nil {
 		c := a.claimOnce(ctx, own)
@@ -109,16 +113,16 @@ func (a *Agent) claimOnce(ctx context.Context, own fabric.Node) (c claimResult) 
 	return c
 }
 
-// heartbeat records that this node is alive. It only logs errors, because the controller waits for
-// a long time (a day by default) before it removes a silent node.
+// heartbeat records that this node is alive. It only logs errors, because the controller waits for a long time (a
+// day by default) before it removes a node whose heartbeats have stopped.
 func (a *Agent) heartbeat(ctx context.Context) {
 	if err := a.registry.Heartbeat(ctx, a.id, heartbeatInterval); err != nil {
 		a.Log.Warn("writing the node's heartbeat failed (requires write on seen/)", "error", err)
 	}
 }
 
-// requestBlocks sets the blocks that the node has and the number that it needs: one more if few
-// addresses are left.
+// requestBlocks sets q.Held to the address blocks that pods use, and q.Blocks to the number of blocks to request.
+// It requests one more block if few addresses are free.
 func (a *Agent) requestBlocks(own fabric.Node, q *registry.Request) error {
 	entries, err := a.store.Entries()
 	if err != nil {

@@ -50,18 +50,20 @@ type Node struct {
 	// Name is the name of the Kubernetes Node. The agent reads its UID and ranges from the API
 	// server. The default is the environment variable NODE_NAME.
 	Name string `json:"name,omitempty"`
-	// Endpoint is the address in the underlay. The default is the source address of the default route.
+	// Endpoint is this machine's real address, to which other nodes send tunnel packets. The default is the source
+	// address of the default route.
 	Endpoint string `json:"endpoint,omitempty"`
 	// PodCIDRs are the pod ranges of a Kubernetes node. The default is spec.podCIDRs of the Node.
 	PodCIDRs []netip.Prefix `json:"podCIDRs,omitempty"`
-	// Blocks is the number of blocks that a Nomad client claims at the start.
+	// Blocks is the number of pod address ranges that a Nomad client reserves when the agent starts.
 	Blocks int `json:"blocks,omitempty"`
 }
 
 // Watch configures how the agent watches the records of other nodes.
 type Watch struct {
-	// Parts is 1 or 16. With 16, a change transfers only a sixteenth of the records, but the agent
-	// runs 32 blocking queries in Consul (16 for each kind of node) instead of one.
+	// Parts is the number of groups in which the node records are watched: 1 or 16. With 16, a change transfers
+	// only a sixteenth of the records, but the agent runs 32 blocking queries in Consul (16 for each kind of node)
+	// instead of one.
 	Parts int `json:"parts,omitempty"`
 }
 
@@ -74,13 +76,13 @@ type CNI struct {
 	HostPorts bool `json:"hostPorts,omitempty"`
 }
 
-// DNS configures the DNS server for pods on a Nomad client. The fabric's settings have the
-// cluster's domain.
+// DNS configures the DNS server for pods on a Nomad client. The cluster's domain is set elsewhere, in
+// fabric.Settings.
 type DNS struct {
 	// Address is the address of the DNS server. Use the same address on all clients, such as 169.254.20.53: a
 	// link-local address cannot conflict with other machines. If it is empty, the agent does not run a DNS server.
 	Address netip.Addr `json:"address,omitzero"`
-	// ConsulDomain is the domain that the server at ConsulAddress answers.
+	// ConsulDomain is Consul's DNS domain. Queries for names in it are forwarded to ConsulAddress.
 	ConsulDomain  string `json:"consulDomain,omitempty"`
 	ConsulAddress string `json:"consulAddress,omitempty"`
 	// Upstream are the servers for all other names, as host:port. The default is the name servers
@@ -148,7 +150,7 @@ func (c *Config) Validate() error {
 			bad("node.endpoint: %q is not an IPv4 address", c.Node.Endpoint)
 		}
 	}
-	// IFNAMSIZ is 16, including the final zero byte (linux/if.h).
+	// Allow at most 15 bytes in a device name. IFNAMSIZ is 16, including the final zero byte (linux/if.h).
 	for key, name := range map[string]string{"device": c.Device, "cni.bridge": c.CNI.Bridge} {
 		if len(name) > 15 || strings.ContainsAny(name, "/ ") {
 			bad("%s: %q is not a valid device name", key, name)

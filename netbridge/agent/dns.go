@@ -18,9 +18,9 @@ const (
 	resolverFile = "/etc/resolv.conf"
 )
 
-// configureDNS starts the DNS server if it is configured, and updates its zones from the fabric's
-// settings and the machine's name servers. An error does not affect the connections of pods: the
-// agent reports it, and tries again after the next claim.
+// configureDNS starts the DNS server if it is configured, and updates its zones from the fabric's settings and the
+// machine's name servers. An error does not affect the connections of pods: the agent reports it, and tries again
+// when it next confirms its addresses in Consul.
 func (a *Agent) configureDNS(ctx context.Context) {
 	address := a.Config.DNS.Address
 	if !address.IsValid() {
@@ -64,7 +64,7 @@ func (a *Agent) zones() ([]resolver.Zone, error) {
 		Name: "consul", Domains: []string{dns.Fqdn(c.ConsulDomain)}, Servers: []string{c.ConsulAddress},
 	}
 	zones := []resolver.Zone{consul, rest}
-	// Until the settings are known, the domain is empty, which would match all names.
+	// Add the cluster's zone only if its domain is known. An empty domain would match all names.
 	if s.DNS.Domain != "" {
 		zones = append([]resolver.Zone{cluster}, zones...)
 	}

@@ -59,8 +59,8 @@ func (a *Agent) readNodeUID(ctx context.Context) (string, error) {
 	return string(n.UID), nil
 }
 
-// watchKubernetesNode watches the Node object until ctx ends. A change of its ranges causes a
-// claim. A new UID stops the agent, because its claims belong to the old UID.
+// watchKubernetesNode watches the Node object until ctx ends. If the pod ranges change, the agent publishes them in
+// Consul. If the UID changes, the agent stops, because its addresses are reserved for the old UID.
 func (a *Agent) watchKubernetesNode(ctx context.Context, stop context.CancelCauseFunc) {
 	_, uid, _ := strings.Cut(string(a.id), "/")
 	handle := func(obj any) {
@@ -77,7 +77,7 @@ func (a *Agent) watchKubernetesNode(ctx context.Context, stop context.CancelCaus
 		o.FieldSelector = fields.OneTermEqualSelector(metav1.ObjectNameField, a.Config.Node.Name).String()
 	}
 	factory := informers.NewSharedInformerFactoryWithOptions(a.Kube, 0, informers.WithTweakListOptions(selectNode))
-	// AddEventHandler fails only if the informer has stopped.
+	// Ignore the error: AddEventHandler fails only if the informer has stopped.
 	_, _ = factory.Core().V1().Nodes().Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    handle,
 		UpdateFunc: func(_, obj any) { handle(obj) },

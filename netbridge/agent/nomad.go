@@ -13,7 +13,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
 )
 
-// collectInterval is how often the agent releases the addresses of lost allocations.
+// collectInterval is how often the agent releases the addresses of allocations that ended without a CNI DEL call.
 const collectInterval = time.Minute
 
 // idTimeout is the timeout for reading the client's ID, which delays the start of the agent.
@@ -62,7 +62,8 @@ func (a *Agent) waitForNomadID(ctx context.Context) (string, error) {
 	}
 }
 
-// readNomadID has a short timeout, because the Nomad agent may accept a connection and not answer.
+// readNomadID asks the Nomad agent for its node ID. The timeout is short, because Nomad may accept the connection
+// and never answer.
 func (a *Agent) readNomadID(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, idTimeout)
 	defer cancel()

@@ -12,20 +12,21 @@ import (
 )
 
 const (
-	// MetaKey is the key in the metadata of the Nomad client that jobs of the pod network require,
-	// with the value MetaReady. A constraint on the CNI network itself is not enough. Nomad cannot
-	// remove a network from a running client. It also does not evaluate blocked jobs again when a
-	// network appears, because the node class contains metadata, but not networks
-	// (nomad/structs/node_class.go).
+	// MetaKey is a key in the Nomad client's metadata. The agent sets it to MetaReady when pods can join the pod
+	// network. Jobs that use the pod network have a constraint on this key.
+	//
+	// A constraint on the CNI network itself is not enough, for two reasons. First, Nomad cannot remove a network
+	// from a running client. Second, Nomad does not retry blocked jobs when a network appears: the node class
+	// includes metadata, but not networks (nomad/structs/node_class.go).
 	MetaKey   = "netbridge"
 	MetaReady = "ready"
 	// nodeWait is the maximum duration of a blocking query for the node.
 	nodeWait = 5 * time.Minute
 )
 
-// readiness tracks whether this client can run pods in the network. ready is nil until the first
-// claim has finished.
+// readiness tracks whether this Nomad client can run pods in the pod network.
 type readiness struct {
+	// ready is nil until the agent knows whether it can assign addresses.
 	ready   atomic.Pointer[bool]
 	changed chan struct{}
 }

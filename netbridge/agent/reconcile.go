@@ -63,7 +63,7 @@ func (a *Agent) reconcile(ctx context.Context, verifyRules bool) {
 		a.Log.Info("updated the overlay", "peers", len(goal.Peers), "set", c.Set, "removed", c.Removed,
 			"device", c.Device, "duration", time.Since(start))
 	}
-	// The rules come after the routes, because they may take longer.
+	// Update the firewall rules after the routes, because the rules may take longer.
 	start = time.Now()
 	rules, err := a.guard.Ensure(ctx, a.ruleset(goal), verifyRules)
 	a.setProblem("rules", err)

@@ -36,15 +36,15 @@ type Status struct {
 	Held []fabric.ID `json:"held,omitempty"`
 	// Refused are the reasons for rejected records, by node.
 	Refused map[fabric.ID]string `json:"refused,omitempty"`
-	// Fenced is why this node assigns no addresses.
+	// Fenced is the reason why this node has stopped assigning addresses to pods. It is normally empty.
 	Fenced string `json:"fenced,omitempty"`
 	// Problems are the errors of the reconcile steps, by step.
 	Problems map[string]string `json:"problems,omitempty"`
 	// Drift describes the differences between the machine and the desired state.
 	Drift []string `json:"drift,omitempty"`
-	// Used is the number of assigned addresses, and Addresses is the number of all addresses for
-	// pods.
-	Used      int `json:"used"`
+	// Used is the number of addresses that are assigned to pods.
+	Used int `json:"used"`
+	// Addresses is the total number of pod addresses on this node, used or free.
 	Addresses int `json:"addresses"`
 }
 

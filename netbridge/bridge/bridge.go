@@ -72,8 +72,8 @@ func Ensure(c Config) (bool, error) {
 
 func create(c Config) (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
-	// Ensure sets the MTU afterwards. If the bridge were created with an MTU, it would follow the
-	// MTU of its ports, and be 1500 without ports (net/bridge/br_if.c, br_mtu_auto_adjust).
+	// Do not set the MTU here: Ensure sets it afterwards. If the bridge were created with an MTU, it would follow
+	// the MTU of its ports, and be 1500 without ports (net/bridge/br_if.c, br_mtu_auto_adjust).
 	attrs.Name, attrs.HardwareAddr = c.Name, c.MAC
 	if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs}); err != nil {
 		return nil, fmt.Errorf("create bridge %s: %w", c.Name, err)

@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// waitTime is how long Consul holds a query if nothing changes.
+	// waitTime is how long Consul waits for a change before it answers a blocking query.
 	waitTime = time.Minute
-	// waitMargin covers the jitter that Consul adds to waitTime (at most 1/16,
-	// agent/consul/rpc.go), and the network.
+	// waitMargin is added to waitTime to get the timeout of a query. It allows for network delay, and for the
+	// jitter that Consul adds (at most 1/16 of waitTime, agent/consul/rpc.go).
 	waitMargin = waitTime/16 + 5*time.Second
 	// minInterval is the shortest average time between two queries. A burst of queries can be
 	// faster.
@@ -33,9 +33,8 @@ var (
 	ErrRestart = errors.New("query restarted")
 )
 
-// Run repeats a blocking query until ctx ends. It calls handle, always from the same goroutine,
-// with each error and each answer. changed is false if the answer has the same index as the last
-// one.
+// Run repeats a blocking query until ctx ends. It passes each answer and each error to the function handle, always
+// from the same goroutine. The argument changed is false if the answer has the same index as the previous one.
 func Run[T any](ctx context.Context, query func(*api.QueryOptions) (T, *api.QueryMeta, error),
 	handle func(answer T, changed bool, err error)) {
 	var index uint64
@@ -56,8 +55,8 @@ func Run[T any](ctx context.Context, query func(*api.QueryOptions) (T, *api.Quer
 			backoff = min(2*backoff, maxBackoff)
 			continue
 		case newIndex < index:
-			// Consul was restored from a snapshot or emptied, or it deleted old tombstones. It may
-			// never reach the old index again.
+			// The index went backwards, so start again without an index. Consul may never reach the old index
+			// again: it was restored from a snapshot or emptied, or it deleted old tombstones.
 			index = 0
 			continue
 		}
@@ -84,8 +83,8 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// RunComplete is like [Run], but handle gets only changed answers, and an error for each answer
-// that may be incomplete or outdated ([ErrPartial], [ErrNoLeader]).
+// RunComplete is like [Run], but it skips unchanged answers. If an answer may be incomplete or outdated, the
+// callback gets [ErrPartial] or [ErrNoLeader].
 func RunComplete[T any](ctx context.Context, query func(*api.QueryOptions) (T, *api.QueryMeta, error),
 	handle func(T, error)) {
 	Run(ctx, func(q *api.QueryOptions) (T, *api.QueryMeta, error) {

@@ -32,8 +32,8 @@ const ImportAll = "*"
 // LabelCreated marks a Service that the controller created for a Namespace. Its value is [Manager].
 const LabelCreated = "nomad-kubelet.io/consul-import-made"
 
-// Manager is the value of the label endpointslice.kubernetes.io/managed-by of the EndpointSlices
-// that the controller manages.
+// Manager marks the controller's EndpointSlices. It is the value of their label
+// endpointslice.kubernetes.io/managed-by.
 const Manager = "netbridge.nomad-kubelet.io"
 
 // annotationPath returns the path of an annotation, for error messages.

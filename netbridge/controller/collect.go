@@ -21,19 +21,19 @@ import (
 
 // collector deletes the records of removed nodes, and releases their blocks and overlay addresses.
 //
-// A node counts as removed if its agent has been silent for a long time, and Nomad or Kubernetes
-// confirms it. For Nomad, the client must be down or unknown, and have no running allocations. For
-// Kubernetes, the Node with that UID must be gone. If there is any doubt, the collector waits. It
-// does not wait if another existing Node has the range of the removed Node.
+// A node counts as removed if its agent has sent no heartbeat for a long time, and Nomad or Kubernetes confirms it.
+// For Nomad, the client must be down or unknown, and have no running allocations. For Kubernetes, the Node with
+// that UID must be gone. If there is any doubt, the collector waits. It does not wait if another existing Node has
+// the range of the removed Node.
 type collector struct {
 	registry *registry.Registry
 	// nomad may be nil. In that case, the collector never deletes the records of Nomad clients.
 	nomad *nomadapi.Client
-	// nodes must be synced.
+	// nodes lists the Kubernetes Nodes. Its cache must be synced before the collector runs.
 	nodes corelisters.NodeLister
-	// after is how long the agent must have been silent.
+	// after is the time without a heartbeat before a node can count as removed.
 	after time.Duration
-	// interval is the time between two passes. No event reports that an agent is silent.
+	// interval is the time between two checks. The collector polls, because no event reports a missing heartbeat.
 	interval time.Duration
 	guard    removal.Guard[fabric.ID]
 	metrics  *metrics
@@ -43,7 +43,7 @@ type collector struct {
 	lastError string
 }
 
-// run returns when ctx ends.
+// run periodically releases the addresses of removed nodes, until ctx ends.
 func (c *collector) run(ctx context.Context) {
 	tick := time.NewTicker(c.interval)
 	defer tick.Stop()
@@ -67,7 +67,8 @@ func (c *collector) run(ctx context.Context) {
 func (c *collector) pass(ctx context.Context) error {
 	now := time.Now()
 	var errs []error
-	// If a source fails, it may have lost data. So do not trust its next answers for a while.
+	// After an error from Consul, Nomad or Kubernetes, delay the removal of nodes. The system that failed may have
+	// lost data.
 	failed := func(err error) {
 		if err != nil {
 			c.guard.Doubt(now.Add(c.guard.Hold))
@@ -121,8 +122,8 @@ func localID(id fabric.ID) string {
 	return local
 }
 
-// removedClients returns the silent Nomad clients that are down or unknown to Nomad, and have no
-// allocations that may still run.
+// removedClients takes Nomad clients whose heartbeats have stopped, and returns the removed ones. A client is
+// removed if it is down or unknown to Nomad, and none of its allocations can still be running.
 func (c *collector) removedClients(ctx context.Context, silent []fabric.ID) ([]fabric.ID, error) {
 	if c.nomad == nil || len(silent) == 0 {
 		return nil, nil
@@ -177,7 +178,7 @@ func (c *collector) hasRunningAllocs(ctx context.Context, node string) (bool, er
 	}), nil
 }
 
-// removedNodes returns the silent Kubernetes nodes whose Node object no longer exists.
+// removedNodes takes Kubernetes nodes whose heartbeats have stopped, and returns those that have no Node object.
 func (c *collector) removedNodes(silent []fabric.ID) ([]fabric.ID, error) {
 	if len(silent) == 0 {
 		return nil, nil
@@ -205,10 +206,10 @@ func (c *collector) nodeUIDs() (map[string]bool, error) {
 	return uids, nil
 }
 
-// replacedNodes returns the Kubernetes nodes that another node has replaced: the old Node object is gone, and
-// an existing Node with a newer heartbeat has its range. This happens when a Node is deleted and created
-// again, or when kube-controller-manager reassigns the range of a deleted Node. The collector does not wait
-// for these nodes to be silent, because all agents reject the new record while the old record exists.
+// replacedNodes returns the Kubernetes nodes that another node has replaced: the old Node object is gone, and an
+// existing Node with a newer heartbeat has its range. This happens when a Node is deleted and created again, or
+// when kube-controller-manager reassigns the range of a deleted Node. The collector does not wait for the heartbeat
+// timeout of these nodes, because all agents reject the new record while the old record exists.
 func (c *collector) replacedNodes(records map[fabric.ID]registry.Record) ([]fabric.ID, error) {
 	successors := map[fabric.ID][]fabric.ID{}
 	for id, rec := range records {

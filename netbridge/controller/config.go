@@ -37,7 +37,7 @@ type Config struct {
 // Collect configures the release of the addresses of removed nodes.
 type Collect struct {
 	Disabled bool `json:"disabled,omitempty"`
-	// After is how long the agent of a removed node must have been silent.
+	// After is how long a removed node must have sent no heartbeat before its addresses are released.
 	After metav1.Duration `json:"after,omitempty"`
 	// Interval is the time between two checks.
 	Interval metav1.Duration `json:"interval,omitempty"`
@@ -78,8 +78,8 @@ func (c *Config) Validate() error {
 	if strings.ContainsAny(c.Fabric, "/ ") {
 		invalid("fabric: %q must not contain slashes or spaces", c.Fabric)
 	}
-	// Package election uses fractions of the lease duration as the renew deadline and the retry
-	// period. A shorter duration leaves too little time for them.
+	// Require at least 4 seconds. Package election uses fractions of the lease duration as the renew deadline and
+	// the retry period. A shorter duration leaves too little time for them.
 	if d := c.LeaderElection.LeaseDuration.Duration; d < 4*time.Second {
 		invalid("leaderElection.leaseDuration: %s must be at least 4s", d)
 	}

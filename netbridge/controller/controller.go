@@ -39,7 +39,8 @@ type Controller struct {
 	ready atomic.Bool
 }
 
-// Run waits for leadership and runs the tasks, until ctx ends or a retry cannot help.
+// Run waits for leadership, and then runs the node cleanup and the export and import of services. It returns when
+// ctx ends, or after an error that a retry cannot fix.
 func (c *Controller) Run(ctx context.Context) error {
 	c.metrics = newMetrics()
 	if err := c.serveHTTP(ctx); err != nil {
@@ -102,7 +103,7 @@ func removeUnused(obj any) (any, error) {
 type serviceSync struct {
 	consul *consulapi.Client
 	fabric string
-	// The listers must be synced.
+	// The caches of these listers must be synced before the exporter or importer runs.
 	services       corelisters.ServiceLister
 	namespaces     corelisters.NamespaceLister
 	endpointSlices discoverylisters.EndpointSliceLister

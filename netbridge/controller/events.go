@@ -23,7 +23,7 @@ type problem struct {
 	message string
 }
 
-// problems are the problems of one pass.
+// problems collects the problems that one export or import pass finds in Services and Namespaces.
 type problems struct {
 	recorder *problemRecorder
 	current  map[problem]bool
@@ -46,7 +46,7 @@ func (p *problems) add(obj interface {
 	}
 }
 
-// end ends the pass, and returns the number of problems.
+// end saves the problems, so that the next reconcile pass does not repeat their Events. It returns their number.
 func (p *problems) end() int {
 	p.recorder.last = p.current
 	return len(p.current)

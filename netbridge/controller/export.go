@@ -21,12 +21,12 @@ import (
 // consulTimeout limits each write to Consul.
 const consulTimeout = 5 * time.Second
 
-// exporter registers the cluster's Services in Consul: one instance for each ready endpoint. The
-// instances are on a node in Consul's catalog that has no agent.
+// exporter registers the cluster's Services in Consul: one instance for each ready endpoint. The instances are on a
+// node in Consul's catalog that has no agent.
 //
-// The metadata of each instance names its fabric, cluster and Service. The exporter deregisters
-// only instances of its own fabric and cluster. If the Service exists, the exporter deregisters
-// obsolete instances at once. If the Service is missing, the guard decides when to deregister them.
+// The metadata of each instance names its fabric, cluster and Service. The exporter deregisters only instances of
+// its own fabric and cluster. If the Service exists, the exporter deregisters obsolete instances at once. If the
+// Service is missing, a [removal.Guard] decides when to deregister them.
 type exporter struct {
 	serviceSync
 	// node is the node in Consul's catalog that has the instances.
@@ -34,13 +34,15 @@ type exporter struct {
 	guard removal.Guard[string]
 
 	mu sync.Mutex // protects registered
-	// registered are the instances of the fabric on node, by ID. It is nil if they are not known.
+	// registered are the instances that this pod network has exported to the Consul node, by ID. It is nil if they
+	// are not known.
 	registered map[string]*api.AgentService
-	// held are the missing Services that the last pass kept.
+	// held are the Services that are missing in Kubernetes, but stay in Consul for now. It prevents repeated log
+	// messages.
 	held []string
 }
 
-// run returns when ctx ends.
+// run keeps the exported Services up to date in Consul, until ctx ends.
 func (e *exporter) run(ctx context.Context) {
 	go consulwatch.RunComplete(ctx, func(q *api.QueryOptions) (*api.CatalogNodeServiceList, *api.QueryMeta, error) {
 		return e.consul.Catalog().NodeServiceList(e.node, q)
@@ -48,7 +50,7 @@ func (e *exporter) run(ctx context.Context) {
 	runLoop(ctx, e.trigger, e.pass)
 }
 
-// setRegistered stores the instances in Consul, and starts a pass.
+// setRegistered saves the instances that Consul returned in e.registered, and triggers a reconcile pass.
 func (e *exporter) setRegistered(list *api.CatalogNodeServiceList, err error) {
 	var registered map[string]*api.AgentService
 	if err != nil {
@@ -185,7 +187,8 @@ func (e *exporter) register(ctx context.Context, wanted, registered map[string]*
 // deregister removes the instances that are not wanted. It returns when to check again.
 func (e *exporter) deregister(ctx context.Context, wanted, registered map[string]*api.AgentService,
 	existing map[string]bool) (time.Time, error) {
-	// services has all Services with registered instances. missing is the subset that no longer exists in Kubernetes.
+	// Collect two sets: all Services that have instances in Consul, and those of them that no longer exist in
+	// Kubernetes.
 	services, missing := map[string]bool{}, map[string]bool{}
 	for id, s := range registered {
 		svc := serviceOf(s.Meta)

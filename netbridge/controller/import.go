@@ -19,18 +19,16 @@ import (
 // intactRetryInterval is how soon the importer checks again whether Consul has lost data.
 const intactRetryInterval = 2 * time.Second
 
-// importer makes services in Consul available as Services: the healthy instances become the
-// endpoints of each Service that imports them. It also creates Services for Namespaces that import
-// services.
+// importer makes services in Consul available as Services: the healthy instances become the endpoints of each
+// Service that imports them. It also creates Services for Namespaces that import services.
 //
-// If Consul knows the service, the endpoints follow its instances at once, even if none is healthy.
-// If the service is missing in Consul, the guard decides when to remove the endpoints. While Consul
-// is unreachable, empty or not completely readable, the importer removes nothing.
+// If Consul knows the service, the endpoints follow its instances at once, even if none is healthy. If the service
+// is missing in Consul, a [removal.Guard] decides when to remove the endpoints. While Consul is unreachable, empty
+// or not completely readable, the importer removes nothing.
 type importer struct {
 	serviceSync
 	kube kubernetes.Interface
-	// exported returns the names in Consul of the services that this fabric exports, and false if
-	// they are not known.
+	// exported returns the Consul names of the exported Services. It returns false if the names are not known.
 	exported func() (map[string]bool, bool)
 	// checkIntact returns an error if Consul may have lost data.
 	checkIntact func(context.Context) error
@@ -38,32 +36,35 @@ type importer struct {
 	guard removal.Guard[string]
 
 	watches consulWatches
-	// held are the missing services that the last pass kept.
+	// held are the services that are missing in Consul, but stay imported for now. It prevents repeated log
+	// messages.
 	held []string
 }
 
-// run returns when ctx ends.
+// run keeps the imported Services and their endpoints up to date, until ctx ends.
 func (i *importer) run(ctx context.Context) {
 	i.watches.consul, i.watches.log, i.watches.trigger = i.consul, i.log, i.trigger
 	i.watches.instances = map[consulQuery]*watch[[]*api.ServiceEntry]{}
 	runLoop(ctx, i.trigger, i.pass)
 }
 
-// importPass is the state of one pass.
+// importPass is the state of one call of importer.pass, which reconciles all imports from Consul.
 type importPass struct {
 	services []*corev1.Service
-	// queries and allNames are what the pass needs from Consul.
-	queries  map[consulQuery]bool
+	// queries select the Consul services to watch.
+	queries map[consulQuery]bool
+	// allNames is true if a Namespace imports all services, so that Consul's list of service names must be watched.
 	allNames bool
 	problems *problems
 	// imports are the Services that import from Consul, including the Services that the controller created.
 	imports []serviceImport
-	// wanted are the Services that Namespaces import. unwanted are those that the controller has
-	// created and that no Namespace imports any more.
-	wanted   []wantedService
+	// wanted are the Services that Namespaces import.
+	wanted []wantedService
+	// unwanted are Services that the controller created, but that their Namespace no longer imports.
 	unwanted []*corev1.Service
-	// used are the queries that endpoints or created Services depend on. missing are the used queries that
-	// have no instances in Consul any more. Both have the names of the queries as keys.
+	// The keys of both sets come from consulQuery.String.
+	// used has the queries that endpoints or controller-created Services depend on.
+	// missing has those of them that no longer find instances in Consul.
 	used, missing map[string]bool
 	endpoints     int
 	errs          []error
@@ -155,8 +156,8 @@ func (i *importer) sync(ctx context.Context, p *importPass) time.Time {
 	return next
 }
 
-// checkMissing returns the missing queries whose endpoints and Services can be removed, and when to
-// check again.
+// checkMissing decides which imports to remove because their services are missing in Consul. It returns their keys
+// in p.missing, and the time of the next check.
 func (i *importer) checkMissing(ctx context.Context, p *importPass) ([]string, time.Time) {
 	now := time.Now()
 	if t := i.watches.lastFailure(); !t.IsZero() {

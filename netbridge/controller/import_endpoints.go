@@ -96,7 +96,7 @@ func (i *importer) deleteSlice(ctx context.Context, s *discoveryv1.EndpointSlice
 	return nil
 }
 
-// withoutExported returns the instances that this fabric has not exported itself.
+// withoutExported returns the Consul instances, except those that were exported from the named pod network.
 func withoutExported(fabric string, entries []*api.ServiceEntry) []*api.ServiceEntry {
 	return slices.DeleteFunc(slices.Clone(entries), func(e *api.ServiceEntry) bool {
 		return isExportedBy(fabric, e.Service.Meta)
@@ -116,8 +116,8 @@ func healthyAddresses(entries []*api.ServiceEntry) (map[int32][]netip.Addr, erro
 		if address == "" {
 			address = e.Node.Address
 		}
-		// The API server rejects other addresses (validation.ValidateEndpointIP), and the pod
-		// network supports only IPv4.
+		// Skip instances without a port or a global unicast IPv4 address. The API server rejects special addresses
+		// such as loopback (validation.ValidateEndpointIP), and the pod network supports only IPv4.
 		addr, err := netip.ParseAddr(address)
 		if err != nil || !addr.Is4() || !addr.IsGlobalUnicast() || e.Service.Port == 0 {
 			skipped = append(skipped, fmt.Sprintf("%s:%d", address, e.Service.Port))
@@ -163,7 +163,7 @@ func endpointSlices(svc *corev1.Service, byPort map[int32][]netip.Addr) (map[str
 				ObjectMeta: metav1.ObjectMeta{
 					Namespace: svc.Namespace, Name: fmt.Sprintf("%s-consul-%d-%d", svc.Name, number, n),
 					Labels: map[string]string{discoveryv1.LabelServiceName: svc.Name, discoveryv1.LabelManagedBy: Manager},
-					// blockOwnerDeletion would require permission to update the Service's
+					// Do not set blockOwnerDeletion: it would require permission to update the Service's
 					// finalizers.
 					OwnerReferences: []metav1.OwnerReference{
 						{APIVersion: "v1", Kind: "Service", Name: svc.Name, UID: svc.UID, Controller: new(true)},

@@ -110,8 +110,8 @@ func (p *importPass) want(w wantedService) {
 	}
 }
 
-// syncServices creates the wanted Services that Consul has, deletes the unwanted ones, and finds
-// those that are missing in Consul.
+// syncServices creates the Services that Namespaces import, if Consul has instances for them. It deletes the
+// Services in p.unwanted. If a Service that it created earlier is gone from Consul, it records that in p.missing.
 func (i *importer) syncServices(ctx context.Context, p *importPass) {
 	for _, svc := range p.unwanted {
 		p.failed(i.deleteService(ctx, svc, "its Namespace no longer imports it"))

@@ -43,7 +43,7 @@ type watch[T any] struct {
 	lastError string
 }
 
-// get returns false if there is no answer yet.
+// get returns the last answer from Consul, or false if there is none yet.
 func (w *watch[T]) get() (answer T, ok bool) {
 	if w == nil {
 		return answer, false

@@ -24,7 +24,7 @@ const (
 	SourceKubernetes = "kubernetes"
 )
 
-// isExportedBy reports whether the fabric has exported the instance with this metadata.
+// isExportedBy reports whether a Consul instance with this metadata was exported from the named pod network.
 func isExportedBy(fabric string, meta map[string]string) bool {
 	return meta[MetaSource] == SourceKubernetes && meta[MetaFabric] == fabric
 }

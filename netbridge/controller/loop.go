@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// passInterval is the shortest average time between two passes. A burst of passes can be
+	// passInterval is the shortest average time between two reconcile passes of runLoop. A burst of passes can be
 	// faster.
 	passInterval = 200 * time.Millisecond
 	passBurst    = 3
@@ -17,17 +17,17 @@ const (
 	retryInterval = 2 * time.Second
 )
 
-// trigger starts a pass of [runLoop].
+// trigger wakes [runLoop], so that it reconciles again.
 type trigger chan struct{}
 
-// newTrigger returns a trigger that has fired, for the first pass.
+// newTrigger returns a trigger that has already fired, so that [runLoop] reconciles once at its start.
 func newTrigger() trigger {
 	t := make(trigger, 1)
 	t.fire()
 	return t
 }
 
-// fire never blocks. If it is called during a pass, another pass follows.
+// fire requests a reconcile pass, and never blocks. If a pass is running, another one follows it.
 func (t trigger) fire() {
 	select {
 	case t <- struct{}{}:
@@ -35,7 +35,7 @@ func (t trigger) fire() {
 	}
 }
 
-// watch fires for each event of the informers.
+// watch fires the trigger for each event of the informers.
 func (t trigger) watch(informers ...cache.SharedInformer) error {
 	for _, i := range informers {
 		_, err := i.AddEventHandler(cache.ResourceEventHandlerFuncs{
@@ -48,9 +48,9 @@ func (t trigger) watch(informers ...cache.SharedInformer) error {
 	return nil
 }
 
-// runLoop calls pass until ctx ends: when the trigger fires, at the time that the last pass
-// returned, and after an error. Each pass must look at everything, because runLoop combines
-// triggers.
+// runLoop calls the function pass repeatedly until ctx ends. It makes a call when the trigger fires, at the time
+// that the previous call returned as its result, and after an error. Each call must check everything, because
+// several triggers can result in only one call.
 func runLoop(ctx context.Context, t trigger, pass func(context.Context) (next time.Time, err error)) {
 	limiter := rate.NewLimiter(rate.Every(passInterval), passBurst)
 	var timer <-chan time.Time

@@ -17,14 +17,17 @@ type metrics struct {
 	registry *prometheus.Registry
 
 	leads prometheus.Gauge
-	// exported counts instances in Consul, imported counts endpoints, and created counts Services
-	// that were created for Namespaces.
+	// exported counts the instances that are registered in Consul.
+	// imported counts the endpoints that come from Consul.
+	// created counts the Services that the controller created for Namespaces.
 	exported, imported, created prometheus.Gauge
-	// released has the label "kind", the kind of node.
+	// released counts the removed nodes whose addresses were released, by kind of node.
 	released *prometheus.CounterVec
-	// held, invalid and errors have the label "task".
+	// held counts the missing nodes or services whose removal is delayed, by task.
+	// invalid counts the objects with an invalid annotation, by task.
 	held, invalid *prometheus.GaugeVec
-	errors        *prometheus.CounterVec
+	// errors counts the failed reconcile passes, by task.
+	errors *prometheus.CounterVec
 }
 
 func newMetrics() *metrics {

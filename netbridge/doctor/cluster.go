@@ -22,8 +22,9 @@ const calicoPools = "cali40all-ipam-pools"
 
 // cluster has the facts about the cluster's own pod network on a Kubernetes node.
 type cluster struct {
-	// file is the CNI configuration that the container runtime uses, and types are its plugins.
-	file  string
+	// file is the path of the CNI configuration that the container runtime uses.
+	file string
+	// types are the plugin types in the CNI configuration.
 	types []string
 	err   error
 	// flannel has the variables in flannel's subnet.env.
@@ -53,8 +54,8 @@ func inspectCluster(dir, flannelEnv string) cluster {
 	return c
 }
 
-// plugins reads the first configuration file by name, like container runtimes
-// (containernetworking/cni, libcni, ConfFiles).
+// plugins returns the alphabetically first CNI configuration file in dir, and its plugin types. Container runtimes
+// choose the same file (containernetworking/cni, libcni, ConfFiles).
 func plugins(dir string) (file string, types []string, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -121,9 +122,9 @@ func checkCluster(c cluster, s *fabric.Settings, podCIDRs []netip.Prefix, h host
 	return []report.Check{check}
 }
 
-// checkPodAddresses finds pods whose addresses are outside the ranges that the node publishes. It sees two
-// kinds of addresses: single-address routes to the devices of pods, which Calico and other plugins create,
-// and Cilium's own address, which is in Cilium's range for the node.
+// checkPodAddresses finds pods whose addresses are outside the ranges that the node publishes. It reads the
+// addresses from the /32 routes to veth devices, which Calico and other plugins create. With Cilium, it checks the
+// address of the device cilium_host, which is in the same range as the node's pods.
 func checkPodAddresses(podCIDRs []netip.Prefix, h host) []report.Check {
 	var pods, outside []netip.Addr
 	for _, r := range h.routes {

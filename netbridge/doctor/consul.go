@@ -24,8 +24,9 @@ type consul struct {
 	settingsErr     error
 	list            registry.List
 	listErr         error
-	// blocks and hosts are the owners of blocks and overlay addresses.
-	blocks    map[netip.Prefix]fabric.ID
+	// blocks maps each pod address range to the node that owns it.
+	blocks map[netip.Prefix]fabric.ID
+	// hosts maps each overlay address to the node that owns it.
 	hosts     map[netip.Addr]fabric.ID
 	ownersErr error
 	// deniedWrites are keys that the agent must write, but that the token has no permission to write.
@@ -117,7 +118,7 @@ func checkConsul(c consul, n node) []report.Check {
 	return r.Checks
 }
 
-// consulBreaks is the effect if the agent cannot use Consul.
+// consulBreaks is the report text that describes what fails if the agent cannot use Consul.
 const consulBreaks = "a new machine gets no addresses, and existing machines do not see changes"
 
 // tokenRemedy returns the commands that create a token for agents.

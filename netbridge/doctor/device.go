@@ -25,7 +25,7 @@ func checkDevices(s fabric.Settings, n node, c *agent.Config, h host) []report.C
 // hasOverlay reports whether the overlay device exists and belongs to this node's agent.
 func hasOverlay(s fabric.Settings, n node, name string, h host) bool {
 	l, ok := h.link(name)
-	// WireGuard devices have no MAC address.
+	// Compare the MAC address only for VXLAN, because WireGuard devices have none.
 	return ok && l.kind == s.Backend && (s.Backend != fabric.BackendVXLAN || l.mac == n.id.MAC().String())
 }
 

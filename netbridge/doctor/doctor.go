@@ -42,8 +42,8 @@ type Doctor struct {
 	Nomad *nomadapi.Client
 	// Kube is nil if the agent does not read its Node.
 	Kube kubernetes.Interface
-	// CNIDir is the directory of the CNI configuration of a Kubernetes node. FlannelEnv is the file that
-	// flannel writes for its CNI plugin.
+	// CNIDir is the directory with a Kubernetes node's CNI configuration.
+	// FlannelEnv is the file that flannel writes for its CNI plugin.
 	CNIDir, FlannelEnv string
 }
 

@@ -73,7 +73,7 @@ func inspectHost() (host, error) {
 		case *netlink.Vxlan:
 			found.vni, found.port = v.VxlanId, v.Port
 		case *netlink.Tuntap:
-			// A WireGuard device of a userspace process.
+			// A tun device that has a WireGuard socket is a userspace WireGuard device.
 			if _, err := os.Stat("/var/run/wireguard/" + a.Name + ".sock"); err == nil {
 				found.kind = fabric.BackendWireGuard
 			}

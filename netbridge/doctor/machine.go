@@ -33,15 +33,17 @@ type machine struct {
 	iptables bool
 	// iptablesDrops reports whether iptables' FORWARD chain drops packets by default.
 	iptablesDrops bool
-	// vxlanErr is the error of creating a VXLAN device. vxlanTested is false with another backend.
-	vxlanErr    error
+	// vxlanErr is the error from creating a VXLAN device as a test.
+	vxlanErr error
+	// vxlanTested is false if the test was skipped: the backend is not VXLAN, or nftables was not readable.
 	vxlanTested bool
 	// forwarding has the values of net.ipv4.ip_forward and of the overlay device's own setting.
 	forwarding []string
-	// strictDevice is the underlay device if its rp_filter is strict. otherRoute are the endpoints of
-	// peers that this machine reaches through another device.
+	// strictDevice names the device with this node's endpoint address. It is empty unless the device's rp_filter is
+	// strict.
 	strictDevice string
-	otherRoute   []netip.Addr
+	// otherRoute are the peer endpoints whose routes do not use strictDevice.
+	otherRoute []netip.Addr
 	// kubeProxy reports whether kube-proxy's rules exist.
 	kubeProxy bool
 	// bridgeNF is net.bridge.bridge-nf-call-iptables. It is empty without the module br_netfilter.
@@ -176,8 +178,8 @@ func tooOld(version string) bool {
 	return v != nil && number(v[1])*1e6+number(v[2])*1e3+number(v[3]) < 1_000_001
 }
 
-// checkMachine returns the checks of the machine. configured reports whether the agent has already
-// set up this machine.
+// checkMachine returns the checks of the machine. The parameter configured is true if the agent has already set up
+// this machine.
 func checkMachine(m machine, configured bool, kind string) []report.Check {
 	var r report.Report
 	switch {
@@ -242,7 +244,8 @@ func checkForward(m machine) []report.Check {
 		r.OK(atMachine, what, "no chain drops them by default")
 	}
 	for _, c := range m.dropChains {
-		// An accept in another table does not help: each chain must accept the packet.
+		// Warn about each chain. The agent's own table cannot override it, because every chain must accept a
+		// packet.
 		r.Add(report.Check{
 			Where: atMachine, What: what, Result: report.Warn,
 			Found:  "the nftables chain " + c + " drops them by default",
@@ -310,7 +313,7 @@ func checkBridgeNF(value string) report.Check {
 	return c
 }
 
-// some formats at most five items.
+// some joins the first five values with commas. If there are more, it appends their number, such as "3 more".
 func some[T fmt.Stringer](items []T) string {
 	const limit = 5
 	var out []string

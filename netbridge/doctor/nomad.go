@@ -23,7 +23,8 @@ type nomad struct {
 	err       error
 	id        string
 	configDir string
-	// paths are the directories of CNI plugins. missing are the plugins that none of them contains.
+	// paths are the directories in which Nomad looks for CNI plugins.
+	// missing are the required plugins that are in none of these directories.
 	paths, missing []string
 	// nodeErr is the error of reading the node.
 	nodeErr error
@@ -70,8 +71,8 @@ func (d *Doctor) inspectNomad(ctx context.Context) nomad {
 		return n
 	}
 	n.hasNetwork, n.meta = hasNetwork(node), node.Meta[agent.MetaKey]
-	// The request has no metadata, so it changes nothing. Nomad checks the permissions first
-	// (client/meta_endpoint.go, Apply; nomad/structs, NodeMetaApplyRequest.Validate).
+	// Test whether the token can write metadata. The request has no metadata, so it changes nothing. Nomad checks
+	// the permissions first (client/meta_endpoint.go, Apply; nomad/structs, NodeMetaApplyRequest.Validate).
 	_, n.metaErr = d.Nomad.Nodes().Meta().Apply(&nomadapi.NodeMetaApplyRequest{NodeID: n.id}, q)
 	return n
 }
@@ -106,7 +107,7 @@ func missingPlugins(paths, names []string) (out []string) {
 const nomadTokenRemedy = "nomad acl policy apply netbridge-agent deploy/nomad/netbridge-agent.hcl\n" +
 	"then write a token with this policy to nomad.tokenFile"
 
-// noPods is the effect if the client is not ready for the pod network.
+// noPods is the report text that describes what fails if the client is not ready for the pod network.
 const noPods = "Nomad places no pods on this client"
 
 func checkNomad(n nomad, c *agent.Config, running bool) []report.Check {

@@ -24,8 +24,9 @@ import (
 )
 
 const (
-	// maxPeers is the number of peers to test. pingTimeout is the time for each of them.
-	maxPeers    = 20
+	// maxPeers is the maximum number of peers to ping.
+	maxPeers = 20
+	// pingTimeout is how long to wait for the answer of one peer.
 	pingTimeout = 2 * time.Second
 	// closedPort is the port of tcpmux, which no machine serves. A refused connection shows that the peer is
 	// reachable.
@@ -40,10 +41,11 @@ type path struct {
 	err  error
 }
 
-// paths has the tested paths. total is the number of all peers.
+// paths has the results of pinging peers.
 type paths struct {
 	tested []path
-	total  int
+	// total is the number of all peers, including those that were not pinged.
+	total int
 }
 
 // pingPeers connects to the overlay addresses of randomly selected peers, all at the same time.

@@ -63,7 +63,7 @@ type Node struct {
 	CIDRs []netip.Prefix `json:"cidrs"`
 	// Host is the address of the node in the overlay.
 	Host netip.Addr `json:"host"`
-	// Endpoint is the address of the node in the underlay.
+	// Endpoint is the node's real address, to which other nodes send tunnel packets.
 	Endpoint netip.Addr `json:"ep"`
 	// MTU is the MTU of the node's overlay device, in bytes.
 	MTU int `json:"mtu"`
@@ -146,14 +146,14 @@ func (s Settings) validateCIDR(id ID, c netip.Prefix) error {
 	return nil
 }
 
-// Accept returns the records that a node may use, and the reason for each record that it rejects.
-// known are the records that were accepted before.
+// Accept returns the records that a node may use, and the reason for each record that it rejects. The parameter
+// known has the records that were accepted before.
 //
-// If two nodes announce the same addresses, Accept prefers the known record. So a record that
-// claims the range of another node does not get the traffic of its pods.
+// If two nodes announce the same addresses, Accept prefers the known record. So a record that claims the range of
+// another node does not get the traffic of its pods.
 //
-// If the WireGuard key of a known node changes, Accept rejects the new record and keeps the known
-// one. Otherwise everybody who can write records could receive the traffic of other nodes.
+// If the WireGuard key of a known node changes, Accept rejects the new record and keeps the known one. Otherwise
+// everybody who can write records could receive the traffic of other nodes.
 func (s Settings) Accept(records, known map[ID]Node) (accepted map[ID]Node, rejected map[ID]error) {
 	accepted = map[ID]Node{}
 	records, rejected = s.pinKeys(records, known)

@@ -7,14 +7,14 @@ import (
 	"net/netip"
 )
 
-// Backends.
+// The values of Settings.Backend, which selects the type of tunnel between nodes.
 const (
 	BackendVXLAN = "vxlan"
-	// BackendWireGuard encrypts. Each node publishes its public key in its record.
+	// BackendWireGuard encrypts the traffic between nodes. Each node publishes its public key in its record.
 	BackendWireGuard = "wireguard"
 )
 
-// Settings are the settings of a fabric. They are the same on all its nodes. An operator writes
+// Settings are the settings of a pod network (a fabric). They are the same on all its nodes. An operator writes
 // them, and the agents only read them.
 type Settings struct {
 	// ClusterCIDRs are the ranges of the pods on the Kubernetes cluster's own nodes.
@@ -23,7 +23,8 @@ type Settings struct {
 	ServiceCIDR netip.Prefix `json:"serviceCIDR,omitzero"`
 	// BurstCIDR is the range of the pods on Nomad. Nomad clients claim blocks of it.
 	BurstCIDR netip.Prefix `json:"burstCIDR"`
-	// BlockBits is the prefix length of a block.
+	// BlockBits is the prefix length of a block. A block is a subnet of BurstCIDR that one Nomad client reserves
+	// for its pods.
 	BlockBits int `json:"blockBits"`
 	// HostCIDR is the range of the overlay devices: each node has one address.
 	HostCIDR netip.Prefix `json:"hostCIDR"`
@@ -110,7 +111,7 @@ func (s Settings) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Overlay lists the ranges of the fabric. Packets between them keep their source address.
+// Overlay lists the address ranges of the pod network. Packets between them keep their source address.
 func (s Settings) Overlay() []netip.Prefix {
 	return append([]netip.Prefix{s.BurstCIDR, s.HostCIDR}, s.ClusterCIDRs...)
 }
@@ -118,7 +119,7 @@ func (s Settings) Overlay() []netip.Prefix {
 // Blocks returns the number of blocks in BurstCIDR.
 func (s Settings) Blocks() int { return 1 << (s.BlockBits - s.BurstCIDR.Bits()) }
 
-// Block returns block i, from 0.
+// Block returns the subnet of BurstCIDR with index i. The first index is 0.
 func (s Settings) Block(i int) netip.Prefix {
 	return netip.PrefixFrom(addOffset(s.BurstCIDR.Addr(), uint32(i)<<(32-s.BlockBits)), s.BlockBits)
 }
@@ -126,7 +127,7 @@ func (s Settings) Block(i int) netip.Prefix {
 // Hosts returns the number of node addresses in HostCIDR, without the first and the last address.
 func (s Settings) Hosts() int { return 1<<(32-s.HostCIDR.Bits()) - 2 }
 
-// Host returns node address i, from 0.
+// Host returns the node address in HostCIDR with index i. The first index is 0.
 func (s Settings) Host(i int) netip.Addr { return addOffset(s.HostCIDR.Addr(), uint32(i)+1) }
 
 func addOffset(a netip.Addr, offset uint32) netip.Addr {

@@ -25,7 +25,7 @@ func deleteMasqueraded(r Rules) (uint, error) {
 type masqueraded struct{ r Rules }
 
 func (m masqueraded) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {
-	// The rules match the destination after DNAT, which is the source of the reply.
+	// Use the source of the reply as the destination. It is the destination after DNAT, which the rules match.
 	src, dst := address(f.Forward.SrcIP), address(f.Reverse.SrcIP)
 	if address(f.Reverse.DstIP) == src {
 		return false

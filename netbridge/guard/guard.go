@@ -32,7 +32,8 @@ type Guard struct {
 	last atomic.Pointer[state]
 }
 
-// state is what the kernel has unless another program changed it.
+// state describes the rules that Ensure last applied. The kernel still has them, unless another program changed
+// them.
 type state struct {
 	rules   Rules
 	applied string
@@ -98,7 +99,8 @@ func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, erro
 		return c, err
 	}
 	if now == "" || now != g.Applied || input != g.Input {
-		// A table that is missing at the first Ensure (last is nil) is not a foreign change: the machine has rebooted.
+		// Detect whether another program changed the table. A missing table at the first Ensure (last == nil) does
+		// not count, because a reboot also removes the table.
 		c.Foreign = g.Applied != "" && now != g.Applied && (now != "" || last != nil)
 		if err := g.write(ctx, tx, input, r.peers()); err != nil {
 			return c, err

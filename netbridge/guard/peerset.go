@@ -47,8 +47,8 @@ func listPeerSet() (map[netip.Addr]bool, error) {
 	return out, nil
 }
 
-// updatePeerSet changes the set from have to want in one transaction, and returns the number of
-// changed elements.
+// updatePeerSet updates the nftables set of peer addresses in one transaction. The parameters are the current and
+// the desired addresses. It returns the number of changed elements.
 func updatePeerSet(have, want map[netip.Addr]bool) (int, error) {
 	add, remove := difference(want, have), difference(have, want)
 	if len(add)+len(remove) == 0 {

@@ -19,19 +19,22 @@ type Rules struct {
 	// Bridge is the name of the bridge for pods on a Nomad client. It is empty on a Kubernetes
 	// node, where the cluster's CNI connects the pods.
 	Bridge string
-	// Cluster, Burst and Host are the ranges of the fabric. Packets from one range to another keep
-	// their source address. Packets within Cluster are left to the cluster's CNI.
-	Cluster     []netip.Prefix
+	// Cluster are the address ranges of pods on Kubernetes nodes. The cluster's CNI handles packets within them.
+	Cluster []netip.Prefix
+	// Burst is the address range of pods on Nomad.
+	// Host is the range of the nodes' overlay addresses.
+	// Packets between Cluster, Burst and Host keep their source address.
 	Burst, Host netip.Prefix
-	// Local are the blocks of this Nomad client. Packets from them to addresses outside the fabric
-	// get the address of the machine, because nobody outside has a route back.
+	// Local are the pod address ranges of this Nomad client. Packets from them that leave the pod network get the
+	// machine's address as their source, because nobody outside has a route back.
 	Local []netip.Prefix
-	// Port is the UDP port of the overlay, and Endpoints are the addresses that may send to it.
-	Port      int
+	// Port is the UDP port of the overlay.
+	Port int
+	// Endpoints are the peer addresses that may send packets to Port.
 	Endpoints []netip.Addr
 }
 
-// braces formats the items as an anonymous nftables set.
+// braces formats the values as an anonymous nftables set, such as "{ a, b }".
 func braces[T fmt.Stringer](items []T) string {
 	s := make([]string, len(items))
 	for i, p := range items {

@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Watch calls changed after any program, including this one, has written nftables rules. It returns
-// as soon as it listens, and continues in the background until ctx ends. It also sees changes by
-// iptables-nft. Only a periodic check finds changes by iptables-legacy.
+// Watch calls the callback after any program, including this one, has written nftables rules. It returns as soon as
+// it listens, and continues in the background until ctx ends. It also sees changes by iptables-nft. Only a periodic
+// check finds changes by iptables-legacy.
 func (g *Guard) Watch(ctx context.Context, changed func(what string)) error {
 	s, err := nl.Subscribe(unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES)
 	if err != nil {
@@ -21,7 +21,7 @@ func (g *Guard) Watch(ctx context.Context, changed func(what string)) error {
 	go func() {
 		for ctx.Err() == nil {
 			if _, _, err := s.Receive(); err != nil && ctx.Err() == nil && !errors.Is(err, unix.ENOBUFS) {
-				// The agent's periodic check continues without events.
+				// Stop watching. The agent's periodic check still finds changed rules.
 				g.log.Warn("watching nftables failed, continuing with periodic checks", "error", err)
 				return
 			}

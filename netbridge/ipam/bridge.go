@@ -31,9 +31,8 @@ func setBridgeMAC(bridge, mac string) error {
 		return fmt.Errorf("set hardware address of %s: %w", bridge, err)
 	}
 	defer unix.Close(fd)
-	// struct ifreq: 16 bytes for the name, then a struct sockaddr whose family is the type of the
-	// address (linux/if.h). A netlink library would make the program larger, and it starts for
-	// every pod.
+	// Build a struct ifreq by hand: 16 bytes for the name, then a struct sockaddr whose family is the address type
+	// (linux/if.h). A netlink library would make this program larger, and the program starts for every pod.
 	var req [40]byte
 	copy(req[:unix.IFNAMSIZ-1], bridge)
 	binary.NativeEndian.PutUint16(req[unix.IFNAMSIZ:], unix.ARPHRD_ETHER)

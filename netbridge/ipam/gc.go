@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// Grace is how long an address must have no owner before it is released. Nomad sets up the network
-// of an allocation before the Nomad servers list the allocation.
+// Grace is how long a container must be missing before the Collector releases its address. The delay protects new
+// pods: Nomad sets up the network of an allocation before the Nomad servers list the allocation.
 const Grace = 2 * time.Minute
 
 // Collector releases the addresses of pods that ended without a DEL call.
 type Collector struct {
 	Store *Store
-	// unowned is when each address was first seen without an owner.
+	// unowned has, for each address, the time when Collect first found that its container was missing.
 	unowned map[netip.Addr]time.Time
 }
 
@@ -28,10 +28,9 @@ func netnsExists(netns string) bool {
 	return err == nil
 }
 
-// Collect releases the addresses of containers that no longer exist, and returns these addresses.
-// live must contain all live containers: do not call Collect with an incomplete list. A container
-// whose network namespace exists is also live, because Nomad forgets the allocations of a purged
-// job before they have stopped.
+// Collect releases the addresses of containers that no longer exist, and returns these addresses. The map must
+// contain the IDs of all live containers: do not call Collect with an incomplete list. A container whose network
+// namespace exists is also live, because Nomad forgets the allocations of a purged job before they have stopped.
 func (c *Collector) Collect(live map[string]bool) (released []netip.Addr, err error) {
 	err = c.Store.locked(func() error {
 		entries, err := c.Store.entries()

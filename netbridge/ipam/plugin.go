@@ -38,8 +38,7 @@ type network struct {
 	IPAM   Config `json:"ipam"`
 }
 
-// Main runs the plugin. about is the text that the plugin prints when it is started without a CNI
-// command.
+// Main runs the plugin. If it is started without a CNI command, the plugin prints the given text.
 func Main(about string) {
 	skel.PluginMainFuncs(skel.CNIFuncs{Add: add, Check: check, Del: del}, version.All, about)
 }

@@ -209,7 +209,7 @@ func (s *Store) assign(a netip.Addr, o Owner) error {
 		return fmt.Errorf("assign %s: %w", a, err)
 	}
 	_ = os.Remove(s.path(releasedDir, a.String()))
-	// An error affects only the order in which addresses are assigned.
+	// Ignore the error: this file affects only the order in which addresses are assigned.
 	_ = os.WriteFile(s.path(nextFile), []byte(a.String()), 0o644)
 	return nil
 }
@@ -283,8 +283,8 @@ func (s *Store) entries() ([]Entry, error) {
 		if info, err := f.Info(); err == nil {
 			e.Since = info.ModTime()
 		}
-		// A power failure can leave an empty file. Its address has no owner, and stays in use until
-		// the garbage collector releases it.
+		// Ignore the error. A power failure can leave an empty file. Its address has no owner, and stays in use
+		// until the garbage collector releases it.
 		_ = json.Unmarshal(data, &e.Owner)
 		entries = append(entries, e)
 	}

@@ -6,13 +6,13 @@ import (
 	"net/netip"
 )
 
-// Peer is another machine of the fabric.
+// Peer is another machine in the pod network.
 type Peer struct {
 	// Name identifies the peer in logs and errors.
 	Name string
 	// Host is the peer's address in the overlay.
 	Host netip.Addr
-	// Endpoint is the peer's address in the underlay.
+	// Endpoint is the peer's real address, to which tunnel packets are sent.
 	Endpoint netip.Addr
 	// CIDRs are the ranges of the peer's pods.
 	CIDRs []netip.Prefix
@@ -24,18 +24,18 @@ type Peer struct {
 	MTU int
 }
 
-// Goal is the desired state of the kernel.
+// Goal describes the peers and routes that a backend must set up in the kernel.
 type Goal struct {
 	Peers []Peer
-	// Unreachable are the ranges of the fabric that get an unreachable route. The kernel rejects
-	// packets to these ranges unless a more specific route exists. Otherwise the packets would
-	// leave unencapsulated by the default route.
+	// Unreachable are the ranges of the pod network that get an unreachable route. The kernel rejects packets to
+	// these ranges unless a more specific route exists. Otherwise the packets would leave unencapsulated by the
+	// default route.
 	Unreachable []netip.Prefix
-	// Prune removes peers and routes that are not in the goal.
+	// Prune makes Ensure remove the peers and routes that this Goal does not list.
 	Prune bool
 }
 
-// Changes counts the changes of an Ensure.
+// Changes counts what one call of Backend.Ensure changed.
 type Changes struct {
 	// Device reports whether the device was created or replaced.
 	Device  bool
@@ -51,13 +51,13 @@ func (c Changes) Any() bool { return c.Device || c.Set+c.Removed > 0 }
 
 // Backend carries packets between machines.
 type Backend interface {
-	// Ensure brings the kernel to the goal. An error for one peer does not affect the
+	// Ensure sets up the device, peers and routes as the Goal describes. An error for one peer does not affect the
 	// others. The errors are joined.
 	Ensure(Goal) (Changes, error)
 	// Drift describes the changes that Ensure would make.
 	Drift(Goal) ([]string, error)
-	// Watch calls changed whenever another program changes what Ensure has set up. It returns after
-	// it has subscribed, and continues in the background until ctx ends.
+	// Watch calls the callback whenever another program changes what Ensure has set up. It returns after it has
+	// subscribed, and continues in the background until ctx ends.
 	Watch(ctx context.Context, changed func(what string)) error
 	// MTU returns the MTU for pods, in bytes.
 	MTU() int

@@ -16,7 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// States of a claim. An overlay address in use has no state.
+// States of an address reservation in Consul. For an overlay address in use, the state is empty.
 const (
 	// Active is the state of a block until the controller releases it.
 	Active = "active"
@@ -34,21 +34,20 @@ type owner struct {
 	index uint64
 }
 
-// Request is what a node claims.
+// Request describes the addresses that a node wants to reserve, and the record that it wants to publish.
 type Request struct {
 	ID       fabric.ID
 	Settings fabric.Settings
 	// Blocks is the number of blocks that a Nomad client wants. If there are too few free blocks,
 	// it gets fewer, but at least one.
 	Blocks int
-	// Held are the blocks of the node's existing pods. The claim fails if another node owns one of
-	// them.
+	// Held are the address blocks that the node's existing pods use. Claim fails if another node owns one of them.
 	Held []netip.Prefix
 	// PodCIDRs are the ranges of a Kubernetes node.
 	PodCIDRs []netip.Prefix
-	// HeldHost is the overlay address that the node has; invalid if it has none.
+	// HeldHost is the overlay address that the node already uses. It is the zero value if the node has none.
 	HeldHost netip.Addr
-	// Endpoint is the node's address in the underlay.
+	// Endpoint is the node's real address, to which other nodes send tunnel packets.
 	Endpoint netip.Addr
 	// MTU is the MTU of the overlay device, in bytes.
 	MTU int
@@ -56,11 +55,12 @@ type Request struct {
 	WG string
 }
 
-// Claim claims the blocks and the overlay address of the node and publishes its record, in one
+// Claim reserves the node's pod address blocks and overlay address, and publishes its record, in one Consul
 // transaction. If nothing has changed, it writes nothing.
 //
-// It retries until ctx ends, except if another node owns what this node holds ([fabric.ErrOwned]),
-// if no block or address is free, or if the token has no write permission ([ErrDenied]).
+// It retries until ctx ends. It fails at once if another node owns an address that this node uses
+// ([fabric.ErrOwned]), if no block or address is free, if the record is invalid, or if the token has no write
+// permission ([ErrDenied]).
 func (r *Registry) Claim(ctx context.Context, q Request) (fabric.Node, error) {
 	const minBackoff, maxBackoff = 10 * time.Millisecond, 2 * time.Second
 	backoff := minBackoff
@@ -87,8 +87,8 @@ type permanentError struct{ error }
 
 func (e *permanentError) Unwrap() error { return e.error }
 
-// claim tries once. It returns false without an error if another process made a change at the same
-// time.
+// claim makes one attempt to reserve the addresses and publish the record. It returns false without an error if
+// another process made a change at the same time.
 func (r *Registry) claim(ctx context.Context, q Request) (fabric.Node, bool, error) {
 	blocks, hosts, err := r.claims(ctx)
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// List reads the published records once. A complete list must contain self ([ErrNoRecord]).
+// List reads the published node records once. If the given node has no record, the list is marked as incomplete
+// ([ErrNoRecord]).
 func (r *Registry) List(ctx context.Context, self fabric.ID) (List, error) {
 	q, cancel := queryOptions(ctx)
 	defer cancel()

@@ -12,14 +12,15 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// Parts is the number of parts into which a [Watcher] can divide the records of each kind of node.
-// The part is the first digit of the ID, which is a UUID for both kinds. The keys in Consul are the
-// same with and without parts.
+// Parts is the number of groups into which a [Watcher] can divide the records of each node kind. Each group has its
+// own Consul query. The first hexadecimal digit of a node's UUID selects the group. Grouping does not change the
+// keys in Consul.
 const Parts = 16
 
 const hexDigits = "0123456789abcdef"
 
-// CheckParts returns an error if the node cannot watch the records in parts.
+// CheckParts returns an error unless the node's ID, after the slash, starts with a lower-case hexadecimal digit. A
+// [Watcher] needs that digit to divide the records into groups (see [Parts]).
 func CheckParts(self fabric.ID) error {
 	_, name, _ := strings.Cut(string(self), "/")
 	if name == "" || !strings.Contains(hexDigits, name[:1]) {
@@ -28,7 +29,7 @@ func CheckParts(self fabric.ID) error {
 	return nil
 }
 
-// prefixes returns the key prefixes to watch, one for each part.
+// prefixes returns the Consul key prefixes to watch. Each prefix gets its own blocking query.
 func (w *Watcher) prefixes() []string {
 	if w.Parts <= 1 {
 		return []string{nodesDir}
@@ -59,9 +60,9 @@ func (a answer) same(b answer) bool {
 	})
 }
 
-// merge combines the last answers of all parts. known are the nodes of the last complete list. No
-// part contains the sentinel. So if a known node is missing, merge checks that Consul has not lost
-// its data.
+// merge combines the last answers for all key prefixes into one list. The parameter known has the nodes of the last
+// complete list. If one of them is missing now, merge checks that Consul has not lost its data. This needs an extra
+// query, because no prefix covers the marker key nodes/.keep.
 func (w *Watcher) merge(ctx context.Context, parts []part, known map[fabric.ID]fabric.Node) List {
 	l := List{Nodes: map[fabric.ID]fabric.Node{}, Broken: map[string]error{}}
 	for _, p := range parts {
@@ -79,8 +80,8 @@ func (w *Watcher) merge(ctx context.Context, parts []part, known map[fabric.ID]f
 	return l
 }
 
-// mayMiss reports whether a known node is missing. It also returns true before the first complete
-// list, when known is nil.
+// mayMiss reports whether a previously known node is missing from the new list. It also returns true if there was
+// no complete list yet (known == nil).
 func mayMiss(nodes, known map[fabric.ID]fabric.Node) bool {
 	for id := range known {
 		if _, ok := nodes[id]; !ok {

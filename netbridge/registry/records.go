@@ -26,15 +26,17 @@ type Record struct {
 	// CIDRs are the ranges that the node announces.
 	CIDRs []netip.Prefix
 
-	// nodeIndex and seenIndex are the indexes of the node's keys, 0 if there is no such key.
+	// nodeIndex is Consul's ModifyIndex of the node's record, or 0 if there is no record.
+	// seenIndex is the same for the node's heartbeat.
 	nodeIndex, seenIndex uint64
 }
 
-// Records reads the records of all nodes, except invalid ones. It includes nodes that have a
-// heartbeat but no record: if somebody deleted the record, the claims still exist. It fails if the
-// list may be incomplete.
+// Records reads the records of all nodes, except invalid ones. It includes nodes that have a heartbeat but no
+// record: if somebody deleted the record, the node's addresses are still reserved. It fails if the list may be
+// incomplete.
 func (r *Registry) Records(ctx context.Context) (map[fabric.ID]Record, error) {
-	// Read seen/ first. So a node that joins between the two reads has no heartbeat yet.
+	// Read the heartbeats (seen/) first. A node that joins between the two reads then has no heartbeat in the
+	// result, so it cannot be released.
 	seen, err := r.list(ctx, seenDir)
 	if err != nil {
 		return nil, err
@@ -71,8 +73,8 @@ func (r *Registry) Records(ctx context.Context) (map[fabric.ID]Record, error) {
 	return records, nil
 }
 
-// Release deletes the record of a removed node and releases its claims. It returns [ErrConflict] if
-// the node has sent a heartbeat or changed its record since rec was read.
+// Release deletes the record of a removed node and releases its reserved addresses. It returns [ErrConflict] if the
+// node has sent a heartbeat or changed its record since rec was read.
 func (r *Registry) Release(ctx context.Context, rec Record) error {
 	if rec.seenIndex == 0 {
 		return fmt.Errorf("release %s: it has never sent a heartbeat", rec.ID)

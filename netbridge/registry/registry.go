@@ -30,8 +30,8 @@ const (
 	callTimeout = 5 * time.Second
 )
 
-// Registry gives access to the keys of one fabric. Use one for the whole process, because Consul
-// allows only 200 connections from one address.
+// Registry gives access to the Consul keys of one pod network. Use one for the whole process, because Consul allows
+// only 200 connections from one address.
 type Registry struct {
 	client *api.Client
 	prefix string
@@ -140,8 +140,8 @@ func (r *Registry) Ping(ctx context.Context) error {
 	return err
 }
 
-// CheckIntact returns an error if Consul may have lost records: it has no leader, or the sentinel
-// is missing.
+// CheckIntact returns an error if Consul may have lost records: it has no leader, or the marker key nodes/.keep is
+// missing.
 func (r *Registry) CheckIntact(ctx context.Context) error {
 	pair, err := r.readSentinel(ctx)
 	switch {
@@ -193,9 +193,9 @@ var (
 	ErrConflict = errors.New("another process made a change at the same time")
 )
 
-// txn runs a transaction. It returns false if a check failed, so that nothing was written. After an
-// error, the writes may have happened, except after [ErrDenied]: Consul reports missing permissions
-// like failed checks (agent/consul/txn_endpoint.go).
+// txn runs a Consul transaction. It returns false if a check failed, so that nothing was written. After
+// [ErrDenied], nothing was written either: Consul reports missing permissions like failed checks
+// (agent/consul/txn_endpoint.go). After any other error, the writes may have happened.
 func (r *Registry) txn(ctx context.Context, ops api.KVTxnOps) (bool, error) {
 	q, cancel := queryOptions(ctx)
 	defer cancel()

@@ -18,7 +18,8 @@ const (
 	// pingInterval is how often the watcher checks that Consul is reachable. A blocking query does
 	// not notice lost packets for a minute.
 	pingInterval = 5 * time.Second
-	// recheckInterval is how soon an incomplete list is checked again, if it was watched in parts.
+	// recheckInterval is how soon an incomplete list of nodes is checked again. It applies only if Watcher.Parts is
+	// above 1.
 	recheckInterval = 5 * time.Second
 )
 
@@ -33,7 +34,7 @@ type List struct {
 	Index uint64
 }
 
-// ErrNoRecord is in List.Incomplete if only the node's own record is missing.
+// ErrNoRecord means that this node's own record is missing in Consul. List.Incomplete can wrap it.
 var ErrNoRecord = errors.New("is missing")
 
 // Watcher watches the records that the nodes of a fabric publish.
@@ -92,8 +93,8 @@ func (w *Watcher) Run(ctx context.Context) {
 			if l.Incomplete == nil {
 				known = l.Nodes
 			} else {
-				// Check again later. The list can become complete without waking any query, for
-				// example when the sentinel is restored.
+				// Check again later. The list can become complete without waking any query, for example when the
+				// marker key nodes/.keep is restored.
 				recheck = time.After(recheckInterval)
 			}
 			w.Handle(l)
@@ -167,9 +168,9 @@ func (w *Watcher) query(q *api.QueryOptions, prefix string,
 		}
 	}()
 	q = q.WithContext(ctx)
-	// With an index, any server can answer, because it waits until it has newer data. Without an
-	// index, a server that has just started or lags behind could leave out new nodes. So the leader
-	// must answer.
+	// Let any Consul server answer a query that has an index, because the server waits until it has newer data.
+	// Only the leader may answer a query without an index: a server that has just started or lags behind could
+	// leave out new nodes.
 	q.AllowStale = q.WaitIndex > 0
 	pairs, meta, err := w.Registry.client.KV().List(w.Registry.prefix+prefix, q)
 	if err != nil && context.Cause(ctx) == consulwatch.ErrRestart {
@@ -208,7 +209,8 @@ func (w *Watcher) parse(a answer) part {
 	return p
 }
 
-// single returns the list of a watcher without parts.
+// single returns the list of nodes when one query has read all records. It also checks whether the list is
+// complete.
 func (w *Watcher) single(p part) List {
 	l := p.List
 	if l.Incomplete == nil && !p.sentinel {

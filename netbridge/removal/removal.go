@@ -12,33 +12,36 @@ import (
 // DefaultHold is the default of [Guard.Hold].
 const DefaultHold = 5 * time.Minute
 
-// Guard keeps track of missing entries of one kind. It is not safe for concurrent use.
+// Guard delays the removal of entries that vanish from a list, if the list's source may have lost data. It is not
+// safe for concurrent use.
 type Guard[K cmp.Ordered] struct {
-	// Hold is how long a held entry must be missing before it can be removed. 0 means
+	// Hold is how long Check delays the removal of a missing entry when it suspects data loss. 0 means
 	// [DefaultHold].
 	Hold time.Duration
 
-	// missingSince is the time at which each held entry was first missing. An entry stays in the
-	// map after its hold time ends, until it is no longer reported as missing or Forget is called.
+	// missingSince has the entries whose removal was delayed, with the time when each was first missing. An entry
+	// stays in the map after its delay ends, until it is no longer reported as missing or Forget is called.
 	missingSince map[K]time.Time
 	doubtUntil   time.Time
 }
 
-// Doubt makes Check hold every entry that goes missing up to the given time, even a single entry. Call Doubt after a
-// list that was incomplete or could not be read: a store that lost its data may get its entries back one by one.
+// Doubt makes Check delay the removal of every entry that goes missing up to the given time, even a single entry.
+// Call Doubt after a list that was incomplete or could not be read: a store that lost its data may get its entries
+// back one by one.
 func (g *Guard[K]) Doubt(until time.Time) {
 	if until.After(g.doubtUntil) {
 		g.doubtUntil = until
 	}
 }
 
-// Check divides the missing entries into those to remove and those to hold, both sorted. total is
-// the number of all entries, including the missing ones. If Check holds entries, recheckAt is when
-// the first of them can be removed.
+// Check divides the missing entries into those to remove now and those to keep for a while, both sorted. The
+// parameter total counts all entries, including the missing ones. recheckAt is when the first kept entry can be
+// removed.
 //
-// If an entry comes back and vanishes again, its hold time starts again.
+// If an entry comes back and vanishes again, its delay starts again.
 func (g *Guard[K]) Check(now time.Time, missing []K, total int) (remove, hold []K, recheckAt time.Time) {
-	// If more than half of the entries vanish at once, the store has probably lost data.
+	// Delay removals if the store may have lost data: after a call of Doubt, or if several entries are missing and
+	// they are more than half of all entries.
 	suspicious := !now.After(g.doubtUntil) || len(missing) > 1 && 2*len(missing) > total
 	missingSince := map[K]time.Time{}
 	for _, k := range slices.Sorted(slices.Values(missing)) {
@@ -50,7 +53,7 @@ func (g *Guard[K]) Check(now time.Time, missing []K, total int) (remove, hold []
 			}
 			since = now
 		}
-		// Keep the time even if the hold has ended. If the removal fails, the next call must not hold the entry again.
+		// Keep the time even if the delay is over. If the removal fails, the next call must not start a new delay.
 		missingSince[k] = since
 		due := since.Add(cmp.Or(g.Hold, DefaultHold))
 		if !due.After(now) {

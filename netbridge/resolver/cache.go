@@ -17,10 +17,10 @@ const (
 	// maxNegativeTTL limits the TTL of a negative answer. RFC 2308, 5, allows more, but pods must
 	// find a new Service soon.
 	maxNegativeTTL = 30 * time.Second
-	// staleLimit is how long an answer is kept after its TTL, and staleTTL is the TTL of the
-	// records in it (RFC 8767, 4 and 5).
+	// staleLimit is how long an answer stays in the cache after its TTL has expired (RFC 8767, section 5).
 	staleLimit = 24 * time.Hour
-	staleTTL   = 30 * time.Second
+	// staleTTL is the TTL that clients get with an expired answer (RFC 8767, section 4).
+	staleTTL = 30 * time.Second
 	// retryInterval is the time between a failed query and the next one, if there is a stale
 	// answer.
 	retryInterval = 5 * time.Second
@@ -31,7 +31,9 @@ type question struct {
 	name   string
 	qtype  uint16
 	qclass uint16
-	// dnssec (DO) and checkingDisabled (CD) are flags that change the answer of a server.
+	// The query's DNSSEC flags are part of the cache key, because they change a server's answer.
+	// dnssec is the DO flag.
+	// checkingDisabled is the CD flag.
 	dnssec, checkingDisabled bool
 }
 
@@ -73,7 +75,8 @@ func ttl(q question, m *dns.Msg) time.Duration {
 	limit, records := maxTTL, m.Answer
 	if isNegative(q, m) {
 		limit = maxNegativeTTL
-		// A negative answer can contain a CNAME record whose target does not exist.
+		// Include the TTLs of the answer section. A negative answer can contain a CNAME record whose target does
+		// not exist.
 		records = slices.Clone(m.Answer)
 		for _, rr := range m.Ns {
 			if soa, ok := rr.(*dns.SOA); ok {

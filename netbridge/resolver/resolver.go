@@ -46,8 +46,8 @@ type Resolver struct {
 	queries singleflight.Group
 }
 
-// New returns a resolver without zones: call SetZones before it can answer. It calls count for each
-// answer, with the zone and the source.
+// New returns a resolver without zones: call SetZones before it can answer. For metrics, the resolver passes the
+// zone and the source of each answer, such as [FromCache], to the callback.
 func New(log hclog.Logger, count func(zone, source string)) *Resolver {
 	r := &Resolver{count: count, log: log, cache: newCache()}
 	r.SetZones(nil)
@@ -182,8 +182,8 @@ func (r *Resolver) resolve(req *dns.Msg, zone *Zone) (*dns.Msg, string) {
 	return nil, Failed
 }
 
-// query tries up to three times: one server after the other, and then again from the first one,
-// because a packet may have been lost.
+// query sends the question to the servers in order, until one answers. After the last server it starts again with
+// the first, because a packet may have been lost. It makes at most three attempts, and at most two for each server.
 func query(servers []string, q question) (*dns.Msg, error) {
 	m := &dns.Msg{Question: []dns.Question{{Name: q.name, Qtype: q.qtype, Qclass: q.qclass}}}
 	m.RecursionDesired, m.CheckingDisabled = true, q.checkingDisabled

@@ -1,2 +1,3 @@
-// Package overlaytest has the host, the peers and the goals for the tests of all backends.
+// Package overlaytest has test helpers for all overlay backends: a simulated host, sample peers and [overlay.Goal]
+// values.
 package overlaytest

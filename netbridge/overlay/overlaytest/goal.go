@@ -29,8 +29,8 @@ func Peer(n byte, cidrs ...string) overlay.Peer {
 	return p
 }
 
-// Goal returns a goal with two peers and three ranges, which need five routes, and with one
-// unreachable range.
+// Goal returns a sample desired state. It has two peers and three pod ranges, which need five routes in total. It
+// also has one unreachable range.
 func Goal() overlay.Goal {
 	return overlay.Goal{
 		Prune:       true,

@@ -40,7 +40,7 @@ func NewHost(t testing.TB, programs ...string) *Host {
 	return h
 }
 
-// Ensure brings the host to the goal.
+// Ensure calls b.Ensure(g) in the host's network namespace. An error fails the test.
 func (h *Host) Ensure(b overlay.Backend, g overlay.Goal) (c overlay.Changes) {
 	h.t.Helper()
 	h.Must(func() (err error) {
@@ -63,7 +63,7 @@ func (h *Host) EnsureError(b overlay.Backend, g overlay.Goal) error {
 	return err
 }
 
-// ExpectNoDrift fails the test if the host differs from the goal.
+// ExpectNoDrift fails the test if the host's network differs from the desired state g.
 func (h *Host) ExpectNoDrift(b overlay.Backend, g overlay.Goal) {
 	h.t.Helper()
 	var drift []string
@@ -76,7 +76,8 @@ func (h *Host) ExpectNoDrift(b overlay.Backend, g overlay.Goal) {
 	}
 }
 
-// ExpectOutput fails the test if the output of a command lacks a text. The map is from text to command.
+// ExpectOutput runs commands and checks their output. Each map value is a command, and its key is the text that the
+// output must contain.
 func (h *Host) ExpectOutput(want map[string]string) {
 	h.t.Helper()
 	for text, command := range want {
@@ -109,7 +110,7 @@ func (e *Events) Drain() {
 	}
 }
 
-// Await waits for an event that contains want.
+// Await waits for an event that contains the given text. It fails the test after eventTimeout.
 func (e *Events) Await(want string) {
 	e.t.Helper()
 	for timeout := time.After(eventTimeout); ; {

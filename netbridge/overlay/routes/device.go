@@ -36,8 +36,8 @@ func DeviceNotFound(err error) bool {
 	return errors.As(err, &notFound)
 }
 
-// Configure sets what can change while a device is in use: its MTU in bytes, its state
-// (up), and host as its only address. It also enables IP forwarding on this machine.
+// Configure sets the device's MTU in bytes, sets the device up, and makes the given address its only IPv4 address.
+// This is safe while the device is in use. Configure also enables IP forwarding on this machine.
 func Configure(link netlink.Link, mtu int, host netip.Addr) error {
 	a := link.Attrs()
 	if a.MTU != mtu {

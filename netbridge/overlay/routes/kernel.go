@@ -17,7 +17,8 @@ import (
 // the kernel prefers them.
 const unreachableMetric = 4278198272
 
-// Dump reads the main table. Routes of netbridge on a device other than link never match a desired route.
+// Dump reads the main routing table. If a netbridge route uses a device other than the given one, Dump marks it, so
+// that it matches no desired route.
 func Dump(link netlink.Link) (Table, error) {
 	t := NewTable()
 	filter := &netlink.Route{Table: unix.RT_TABLE_MAIN}
@@ -79,7 +80,7 @@ func (t Table) Apply(link netlink.Link, o Op) error {
 			r.Scope, r.Gw, r.Flags = netlink.SCOPE_UNIVERSE, o.Route.Via.AsSlice(), int(netlink.FLAG_ONLINK)
 		}
 		if foreign, ok := t.Foreign[o.Route.Dst]; ok && !o.Del {
-			// RouteReplace would replace the other program's route.
+			// Return an error, because RouteReplace would overwrite the other program's route.
 			return fmt.Errorf("another program already has a route to it (%s)", foreign)
 		}
 	}

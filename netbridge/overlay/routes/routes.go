@@ -37,8 +37,8 @@ type Table struct {
 // NewTable returns an empty table.
 func NewTable() Table { return Table{map[Key]Route{}, map[netip.Prefix]string{}} }
 
-// Desired returns the routes of a goal: one to the address of each peer, and one to each
-// of its ranges via that address. mtu is the MTU of the device, in bytes.
+// Desired returns the routes that g requires: one to the address of each peer, and one to each of its ranges via
+// that address. mtu is the MTU of the device, in bytes.
 func Desired(g overlay.Goal, mtu int) Table {
 	t := NewTable()
 	for _, p := range g.Peers {
@@ -78,8 +78,8 @@ func (o Op) String() string {
 	return fmt.Sprintf("%s route %s", verb, o.Route.Dst)
 }
 
-// Plan returns the routes to set and, with prune, the routes to remove. Each list is in the
-// order in which the kernel accepts the changes.
+// Plan returns the routes to set and, if prune is true, the routes to remove. Each list is in the order in which
+// the kernel accepts the changes.
 func Plan(want, have Table, prune bool) (set, remove []Op) {
 	for _, k := range slices.SortedFunc(maps.Keys(want.Routes), byKey) {
 		if h, ok := have.Routes[k]; !ok || h != want.Routes[k] {

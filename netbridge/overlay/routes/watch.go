@@ -22,13 +22,13 @@ const (
 	resubscribeDelay = 200 * time.Millisecond
 )
 
-// Source subscribes to one kind of events until done is closed. read calls changed for each
-// relevant event, and returns when the subscription ends.
+// Source subscribes to one kind of kernel event, until the channel is closed. It returns a function that reads the
+// events. That function calls the callback for each relevant event, and returns when the subscription ends.
 type Source func(done <-chan struct{}, changed func(what string)) (read func(), err error)
 
-// Watch subscribes to the sources and returns. It calls changed for their events until ctx
-// ends. If the buffer is full, the kernel drops events and the subscription fails. Watch then
-// subscribes again, and also calls changed.
+// Watch subscribes to the sources and returns. It calls the callback for their events until ctx ends. If the buffer
+// is full, the kernel drops events and the subscription fails. Watch then subscribes again, and calls the callback
+// to report the loss.
 func Watch(ctx context.Context, log hclog.Logger, changed func(string), sources ...Source) error {
 	ended, err := subscribe(ctx, changed, sources)
 	if err != nil {
@@ -86,8 +86,8 @@ func subscribe(ctx context.Context, changed func(string), sources []Source) (<-c
 	return ended, nil
 }
 
-// DeviceEvents returns a [Source] that reports when the device is removed or set down. It also
-// reports each change for which differs returns true.
+// DeviceEvents returns a [Source] that reports when the device is removed or set down. It also reports each change
+// for which the given function returns true.
 func DeviceEvents(name string, differs func(*netlink.LinkAttrs) bool) Source {
 	return func(done <-chan struct{}, changed func(string)) (func(), error) {
 		links := make(chan netlink.LinkUpdate)

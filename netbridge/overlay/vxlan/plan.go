@@ -10,7 +10,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/routes"
 )
 
-// table is the current or the desired state.
+// table has the neighbours, forwarding entries and routes of the VXLAN device, either the current or the desired
+// ones.
 type table struct {
 	neighbours map[netip.Addr]string // overlay address to MAC address
 	forwarding map[string]netip.Addr // MAC address to endpoint
@@ -21,7 +22,8 @@ func newTable() table {
 	return table{map[netip.Addr]string{}, map[string]netip.Addr{}, routes.NewTable()}
 }
 
-// desired returns the table of a goal. mtu is the MTU of the device, in bytes.
+// desired returns the neighbours, forwarding entries and routes that g requires. mtu is the MTU of the device, in
+// bytes.
 func desired(g overlay.Goal, mtu int) table {
 	t := newTable()
 	for _, p := range g.Peers {
@@ -33,7 +35,7 @@ func desired(g overlay.Goal, mtu int) table {
 	return t
 }
 
-// op is one change.
+// op sets or removes one neighbour, forwarding entry or route.
 type op struct {
 	del  bool
 	kind kind

@@ -25,7 +25,8 @@ type Config struct {
 	VNI  int
 	// Port is the UDP port, the same on all machines.
 	Port int
-	// Endpoint is this machine's address in the underlay. The MTU depends on the device that has this address.
+	// Endpoint is this machine's real address, which tunnel packets use. The MTU depends on the device that has
+	// this address.
 	Endpoint netip.Addr
 	// Host is this machine's address in the overlay.
 	Host netip.Addr
@@ -170,7 +171,7 @@ func (b *Backend) mismatch(link netlink.Link) string {
 	return ""
 }
 
-// configureDevice sets what can change while the device is in use.
+// configureDevice sets the MAC address, MTU and IP address, and sets the device up. The device can be in use.
 func (b *Backend) configureDevice(link netlink.Link) error {
 	if a := link.Attrs(); !bytes.Equal(a.HardwareAddr, b.cfg.MAC) {
 		if err := netlink.LinkSetHardwareAddr(link, b.cfg.MAC); err != nil {

@@ -29,7 +29,8 @@ func (b *Backend) neighbourEvents(done <-chan struct{}, changed func(string)) (f
 	}
 	return func() {
 		for u := range neighs {
-			// For a removed neighbour, the kernel first sends an event with the state failed.
+			// Treat the state NUD_FAILED as a removal, too. The kernel reports this state first when a neighbour is
+			// removed.
 			if (u.Type == unix.RTM_DELNEIGH || u.State&netlink.NUD_FAILED != 0) && b.isOwnDevice(u.LinkIndex) {
 				changed("a neighbour or forwarding entry was removed")
 			}

@@ -34,7 +34,7 @@ func readKey(file string) (wgtypes.Key, error) {
 	}
 	key, err := wgtypes.ParseKey(strings.TrimSpace(string(data)))
 	if err != nil {
-		// The parser's error could contain the key.
+		// Do not include the parser's error, because it could contain the private key.
 		return key, fmt.Errorf("%s is not a valid WireGuard key: remove it to create a new one", file)
 	}
 	return key, nil
@@ -54,7 +54,8 @@ func writeKey(file string, key wgtypes.Key) error {
 	if err := os.Link(f.Name(), file); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	// Sync the directory, too: the other machines will trust only this key.
+	// Sync the directory, too, so that the key survives a power failure. The other machines will trust only this
+	// key.
 	dir, err := os.Open(filepath.Dir(file))
 	if err != nil {
 		return err

@@ -33,8 +33,7 @@ type peer struct {
 	handshake bool
 }
 
-// desired returns the peers of a goal, and their names for messages. All of them have the same
-// port.
+// desired returns the WireGuard peers that g requires, and their names for messages. All peers use the given port.
 func desired(g overlay.Goal, port int) (peers map[wgtypes.Key]peer, names map[wgtypes.Key]string, err error) {
 	peers, names = map[wgtypes.Key]peer{}, map[wgtypes.Key]string{}
 	for _, p := range g.Peers {
@@ -83,7 +82,7 @@ type change struct {
 	text string
 }
 
-// plan returns the peers to set and, with prune, the peers to remove.
+// plan returns the peers to set and, if prune is true, the peers to remove.
 func plan(want, have map[wgtypes.Key]peer, names map[wgtypes.Key]string, prune bool) (set, remove []change) {
 	for _, k := range slices.SortedFunc(maps.Keys(want), byKey) {
 		h, exists := have[k]
@@ -108,8 +107,8 @@ func plan(want, have map[wgtypes.Key]peer, names map[wgtypes.Key]string, prune b
 
 func byKey(a, b wgtypes.Key) int { return bytes.Compare(a[:], b[:]) }
 
-// diff returns the change from h to w, and whether there is one. The change has only the fields that
-// differ, so that the peer keeps its session.
+// diff returns the change from a peer's current state h to its desired state w, and whether there is one. The
+// change has only the fields that differ, so that the peer keeps its session.
 func diff(k wgtypes.Key, w, h peer, exists, prune bool) (change, bool) {
 	c := change{cfg: wgtypes.PeerConfig{PublicKey: k}}
 	if !exists {
@@ -144,7 +143,8 @@ func diff(k wgtypes.Key, w, h peer, exists, prune bool) (change, bool) {
 	if keepaliveDiffers {
 		c.cfg.PersistentKeepaliveInterval = &keepalive
 	}
-	// A change of the keepalive must not create a peer again that was removed in the meantime.
+	// If only the keepalive changes, set UpdateOnly. Otherwise the change could recreate a peer that was just
+	// removed.
 	c.cfg.UpdateOnly = c.text == ""
 	return c, keepaliveDiffers || c.text != ""
 }

@@ -28,7 +28,8 @@ type Config struct {
 	Key wgtypes.Key
 	// Port is the UDP port, the same on all machines.
 	Port int
-	// Endpoint is this machine's address in the underlay. The MTU depends on the device that has this address.
+	// Endpoint is this machine's real address, which tunnel packets use. The MTU depends on the device that has
+	// this address.
 	Endpoint netip.Addr
 	// Host is this machine's address in the overlay.
 	Host netip.Addr
@@ -73,8 +74,8 @@ func (b *Backend) Ensure(g overlay.Goal) (overlay.Changes, error) {
 	if err := b.ensureDevice(); err != nil {
 		return c, err
 	}
-	// A userspace process responds only after it has set up the device. So this call must come
-	// before Ensure changes the device.
+	// Open the device before changing it. This waits for a userspace WireGuard process, which responds only after
+	// it has set up the device.
 	client, dev, err := b.openDevice()
 	if err != nil {
 		return c, err
