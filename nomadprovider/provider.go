@@ -61,7 +61,7 @@ func (p *Provider) lead(ctx context.Context) error {
 	defer events.Shutdown()
 	events.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: p.Kube.CoreV1().Events("")})
 	recorder := events.NewRecorder(scheme.Scheme, corev1.EventSource{Component: "nomad-kubelet"})
-	// Users and programs expect the events of pods from the kubelet.
+	// Record pod events with the source "kubelet", because users and programs expect that source.
 	podRecorder := events.NewRecorder(scheme.Scheme, corev1.EventSource{Component: "kubelet"})
 
 	clients := node.NewClients(p.Nomad, p.Log.Named("clients"), clock.RealClock{})

@@ -19,7 +19,7 @@ const (
 	startTimeout = 2 * time.Minute
 	// guestTimeout is how long the guest may run before it counts as hanging. It needs less than a second.
 	guestTimeout = 20 * time.Second
-	// purgeTimeout limits the removal of the job.
+	// purgeTimeout is the timeout for removing the test job from Nomad.
 	purgeTimeout = 10 * time.Second
 )
 
@@ -97,8 +97,8 @@ func job(id, namespace, client, pool, accelerator string) *api.Job {
 	}
 }
 
-// Supports runs a guest on a client with an accelerator of qemu, and reports whether the guest ran. An error
-// means that the result is unknown.
+// Supports runs a test VM on the given Nomad client with the given qemu accelerator, such as kvm. It reports whether
+// the VM ran successfully. An error means that the result is unknown.
 func Supports(ctx context.Context, nomad *api.Client, namespace, client, pool, accelerator string) (
 	works bool, err error) {
 	id := "nomad-kubelet-" + accelerator + "-" + client

@@ -145,7 +145,7 @@ func (a *Agent) Serve(ctx context.Context, l net.Listener) error {
 func (a *Agent) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+agentapi.VersionPath, func(w http.ResponseWriter, _ *http.Request) {
-		// An error means that the client has disconnected.
+		// Ignore the error: it only means that the caller has disconnected.
 		_ = json.NewEncoder(w).Encode(agentapi.Version{Protocol: agentapi.Protocol, Version: a.Version})
 	})
 	mux.HandleFunc("POST "+agentapi.LogsPath, a.serveLog)
@@ -165,7 +165,8 @@ func (a *Agent) handler() http.Handler {
 	return mux
 }
 
-// Pipe connects in and out to the agent that listens on a socket, until either side closes the connection.
+// Pipe connects to the agent's Unix socket. It copies the reader to the socket and the socket to the writer, until
+// either side closes the connection.
 func Pipe(socket string, in io.Reader, out io.Writer) error {
 	conn, err := net.Dial("unix", socket)
 	if err != nil {

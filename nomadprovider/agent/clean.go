@@ -69,7 +69,7 @@ func (a *Agent) forget(allocation string) {
 	a.removeVM(allocation)
 	a.runs.forget(allocation)
 	a.writing.Delete(allocation)
-	// Nomad does not delete a network namespace that is in use at that moment.
+	// Delete the allocation's network namespace. Nomad leaves it behind if it was still in use during Nomad's cleanup.
 	namespace := filepath.Join(namespaces, allocation)
 	if unix.Unmount(namespace, unix.MNT_DETACH) == nil {
 		_ = os.Remove(namespace) // an empty file

@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// startPause is the polling interval while a command has not started yet, and startTries the number of tries.
+	// startPause is the polling interval while a command has not started yet.
 	startPause = 50 * time.Millisecond
+	// startTries is the maximum number of polls for the start of a command.
 	startTries = 200
 	// shellTimeout is the time that a shell has to end after its client has disconnected.
 	shellTimeout = time.Second
@@ -34,8 +35,8 @@ type streams struct {
 	sizes <-chan remotecommand.TerminalSize
 }
 
-// copy copies the streams from and to the Docker engine until the output ends. It closes the engine's input at the end
-// of the input only if endInput is true.
+// copy forwards input to the Docker engine and output from it, until the output ends. If endInput is true, copy also
+// forwards the end of the input (EOF) to the engine.
 func (s *streams) copy(ctx context.Context, engine client.HijackedResponse, endInput bool) error {
 	defer engine.Close()
 	defer context.AfterFunc(ctx, engine.Close)()
@@ -96,8 +97,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// exec runs a command in a container or a VM and returns the exit code. If ctx ends first, exec returns at once. A
-// command in a container then gets the signal.
+// exec runs a command in a container or a VM and returns the exit code. If ctx ends first, exec returns at once. If the
+// command runs in a container, exec then sends it the given signal.
 func (a *Agent) exec(
 	ctx context.Context, container string, argv []string, s streams, signal syscall.Signal,
 ) (code int, err error) {
@@ -142,8 +143,8 @@ func (a *Agent) end(ctx context.Context, command string, signal syscall.Signal, 
 	if pid == 0 {
 		return
 	}
-	// Each command in a container is the leader of its own session and process group (runc,
-	// libcontainer/nsenter/nsexec.c).
+	// Signal the whole process group. Each command in a container is the leader of its own session and process group
+	// (runc, libcontainer/nsenter/nsexec.c).
 	if err := syscall.Kill(-pid, signal); err != nil && !errors.Is(err, syscall.ESRCH) {
 		a.Log.Warn("sending signal to command failed", "pid", pid, "error", err)
 	}

@@ -12,10 +12,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
-// exitCodeTimeout is how long a restart waits for the exit code of the last run. Docker might have lost the code.
+// exitCodeTimeout limits how long the restart of a container waits for the previous exit code. The limit is needed
+// because Docker might have lost the code.
 const exitCodeTimeout = 10 * time.Second
 
-// sigterm is the signal with which Nomad stops containers, as in Docker's events.
+// sigterm is SIGTERM as it appears in Docker's events. Nomad stops containers with this signal.
 const sigterm = "15"
 
 // followDocker gets exit codes from Docker's events until ctx ends. Docker first replays its stored events, starting at
@@ -50,8 +51,8 @@ func (r *runs) readEvents(ctx context.Context, stream client.EventsResult, since
 	}
 }
 
-// ended stores the exit code of a run. It ignores IDs that the runtime has not recorded: placeholders, and
-// containers outside of pods.
+// ended stores the exit code of the Docker container with the given ID. It does nothing unless the runtime has recorded
+// that exit. So it ignores containers outside of pods, and placeholders (which sleep while the real container waits).
 func (r *runs) ended(ctx context.Context, name, id string, code int32) {
 	run, err := r.Dir.Read(name)
 	if err != nil || !slices.ContainsFunc(run.Ends, func(e podruns.End) bool { return e.ID == id }) {

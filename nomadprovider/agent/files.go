@@ -20,15 +20,16 @@ import (
 type writer struct {
 	// root is the directory of the volumes.
 	root string
-	// begin prepares the pod's VM. disk returns the path of one of its disks.
+	// begin prepares the pod's VM for its start.
 	begin func(context.Context, *agentapi.VM) error
-	disk  func(agentapi.Entry) (path string, err error)
+	// disk returns the path at which to create a disk of the VM.
+	disk func(agentapi.Entry) (path string, err error)
 	// agent returns the path of the guest agent's socket.
 	agent func() string
 }
 
-// write reads one [agentapi.Entry] per line, up to the one with End. Each volume is updated atomically, and only if its
-// files have changed.
+// write reads one [agentapi.Entry] per line, until an entry has End set, and writes the files. Each volume is updated
+// atomically, and only if its files have changed.
 func (w *writer) write(ctx context.Context, list io.Reader) error {
 	dec := json.NewDecoder(bufio.NewReader(list))
 	var open vm.Files
@@ -62,7 +63,8 @@ func (w *writer) write(ctx context.Context, list io.Reader) error {
 	}
 }
 
-// open begins the volume, disk or VM of an entry. It returns nil if the entry has no files.
+// open prepares the volume, disk or VM that e describes. The caller adds the files that follow e to the result. The
+// result is nil if e takes no files, for example if e is a VM.
 func (w *writer) open(ctx context.Context, e agentapi.Entry) (vm.Files, error) {
 	switch {
 	case e.VM != nil:
@@ -184,7 +186,7 @@ func (v *volume) Commit() error {
 }
 
 func countFiles(dir string) (n int) {
-	// After an error, the count differs, and the volume is replaced.
+	// Ignore errors. They make the count too low, which normally just makes Commit replace the volume.
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err == nil && !d.IsDir() {
 			n++

@@ -58,7 +58,8 @@ func (a *Agent) serveLog(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// read copies a log to out. If the log is followed, read returns when the container has ended.
+// read copies the log file at the given path to the writer. If o.Follow is set, read continues until the container has
+// exited.
 func (a *Agent) read(ctx context.Context, path, container string, o *corev1.PodLogOptions, out io.Writer) error {
 	stdout, stderr := out, out
 	if o.Stream != nil {
@@ -72,7 +73,8 @@ func (a *Agent) read(ctx context.Context, path, container string, o *corev1.PodL
 	o.Follow = o.Follow && container != ""
 	engine, err := filepath.EvalSymlinks(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		// The container has ended in the meantime, or Docker has deleted it.
+		// The log file is gone, because the container has just exited or Docker has deleted it. Resolve the path again,
+		// and do not follow the log.
 		o.Follow = false
 		engine, err = filepath.EvalSymlinks(path)
 	}
@@ -159,7 +161,8 @@ func (d *bufferedResponse) flush() error {
 	return d.err
 }
 
-// end sends the rest. It must be called before the handler returns. A flush by the timer has no effect afterwards.
+// end sends the remaining buffered data. It must be called before the handler returns. A flush by the timer has no
+// effect afterwards.
 func (d *bufferedResponse) end() error {
 	err := d.flush()
 	d.mu.Lock()

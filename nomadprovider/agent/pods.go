@@ -118,7 +118,7 @@ func dialIn(n *netdial.Namespace) probes.Dial {
 	}
 }
 
-// networkOf returns the network of the pod that a request is about.
+// networkOf returns the network namespace of the pod named in r, or nil if the pod uses the host network.
 func (a *Agent) networkOf(r *http.Request) (*netdial.Namespace, error) {
 	p, err := podOf(r)
 	if err != nil {
@@ -127,8 +127,8 @@ func (a *Agent) networkOf(r *http.Request) (*netdial.Namespace, error) {
 	return a.network(r.Context(), p)
 }
 
-// namespaces is the directory of the network namespaces that Nomad creates for allocations without Docker containers
-// (client/lib/nsutil).
+// namespaces is the directory in which Nomad creates network namespaces (client/lib/nsutil). Nomad uses it only for
+// allocations without Docker containers.
 const namespaces = "/var/run/netns"
 
 // network returns the network namespace of a pod, or nil for a pod in the client's network. Probes and port forwarding

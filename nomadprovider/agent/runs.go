@@ -25,8 +25,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// runs tracks the states of the containers of pods. It gets starts and ends from the records of the runtime, and exit
-// codes from Docker. It decides when waiting containers start, and reports all changes to nomad-kubelet.
+// runs tracks the states of the containers of pods. It gets container starts and exits from the record files that the
+// runtime writes, and exit codes from Docker. It decides when waiting containers start, and reports all changes to
+// nomad-kubelet.
 type runs struct {
 	Dir    podruns.Dir
 	Docker client.APIClient
@@ -37,24 +38,25 @@ type runs struct {
 	// Lifecycle runs the hooks and probes of containers, and stops containers.
 	Lifecycle *lifecycle.Manager
 
-	// reading is held while a record is read and applied, so that an older one never replaces a newer one.
+	// reading is locked while a container's record file is read and applied, so that an older record never replaces a
+	// newer one.
 	reading    sync.Mutex
 	mu         sync.Mutex
 	containers map[string]*podContainer // by name
 	// changed is closed and replaced at each change of containers.
 	changed chan struct{}
-	// subscribers get events and the attempts of probes.
+	// subscribers are the channels that receive container events and probe attempts.
 	subscribers map[chan agentapi.Change]bool
-	// stops are the timers of the pods with a deadline, by allocation ID.
+	// stops has the timers that stop pods at their activeDeadlineSeconds, by allocation ID.
 	stops map[string]*time.Timer
-	// loaded is closed when all records have been read once.
+	// loaded is closed when the record files of all containers have been read once.
 	loaded chan struct{}
 }
 
 // podContainer is the state of a container.
 type podContainer struct {
 	agentapi.Run
-	// markedDone is true when nomad-kubelet has marked the container as done.
+	// markedDone is true after nomad-kubelet has reported that other containers no longer need to wait for this one.
 	markedDone bool
 	version    int // incremented at each change
 }
@@ -67,7 +69,8 @@ func newRuns(dir podruns.Dir, allocations string, docker client.APIClient, log h
 	}
 }
 
-// begin reads all records. The returned function processes changes until ctx ends.
+// begin creates r.Lifecycle, watches r.Dir, and reads the record files of all containers. The returned function
+// processes later changes until ctx ends.
 func (r *runs) begin(ctx context.Context, o lifecycle.Options) (follow func() error, err error) {
 	o.Runs, o.Log = r.Dir, r.Log
 	o.Changed, o.Event, o.Probed = r.stateChanged, r.event, r.probed
@@ -106,8 +109,8 @@ func (r *runs) follow(ctx context.Context, watcher *fsnotify.Watcher) {
 	}
 }
 
-// readAll reads all records. It returns the time from which Docker's events are needed: the earliest start of a run
-// whose exit code is unknown.
+// readAll reads the record files of all containers. It returns the time from which Docker must replay its events: the
+// earliest start time among the containers with an unknown exit code, or else the current time.
 func (r *runs) readAll() (since time.Time) {
 	since = time.Now()
 	names, err := r.Dir.Names()
@@ -126,7 +129,8 @@ func (r *runs) readAll() (since time.Time) {
 	return since
 }
 
-// read reads a changed record. If containers were waiting for this change, read lets them start.
+// read reads the record file of a container after a change. If containers were waiting for this change, read lets them
+// start.
 func (r *runs) read(ctx context.Context, name string) {
 	r.reading.Lock()
 	defer r.reading.Unlock()
@@ -251,8 +255,8 @@ func (r *runs) allowStarts(ctx context.Context, allocation string) {
 	}
 }
 
-// stopPlaceholder stops a placeholder, so that Nomad starts the actual container. It repeats the signal, because a
-// process that has just started ignores it.
+// stopPlaceholder stops the sleeping container that runs in place of a waiting one. Nomad then starts the real
+// container. It repeats the signal, because a process that has just started ignores it.
 func (r *runs) stopPlaceholder(ctx context.Context, id string) {
 	for {
 		if _, err := r.Docker.ContainerKill(ctx, id, client.ContainerKillOptions{Signal: "SIGTERM"}); err != nil {
@@ -360,8 +364,8 @@ func (r *runs) serveRuns(w http.ResponseWriter, q *http.Request) {
 	}
 }
 
-// since returns the containers that have changed since the versions in sent, and updates sent. changed is closed at the
-// next change.
+// since returns the containers that have changed or were removed. It compares them with the given map, which has the
+// last version sent for each container, and updates that map. The returned channel is closed at the next change.
 func (r *runs) since(sent map[string]int) (out []agentapi.Change, changed <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -51,7 +51,7 @@ func (r *runs) scheduleStop(allocation string) {
 	}
 	if !d.Stop.IsZero() {
 		r.stops[allocation] = time.AfterFunc(time.Until(d.Stop), func() {
-			<-r.loaded // the order of the stops depends on all containers
+			<-r.loaded // wait until all containers are known, to stop them in the right order
 			r.Lifecycle.Stop(allocation, d.Kill)
 		})
 	}

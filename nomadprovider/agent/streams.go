@@ -26,9 +26,9 @@ import (
 )
 
 const (
-	// streamIdle and streamCreation are the kubelet's timeouts
-	// (pkg/kubelet/apis/config/v1beta1/defaults.go; cri/streaming).
-	streamIdle     = 4 * time.Hour
+	// streamIdle is how long a stream may be idle, as in the kubelet (pkg/kubelet/apis/config/v1beta1/defaults.go).
+	streamIdle = 4 * time.Hour
+	// streamCreation is how long a client may take to open its streams, as in the kubelet (cri/streaming).
 	streamCreation = 30 * time.Second
 	// drainTimeout is how long a client can continue to send after the pod has closed a forwarded connection, as in
 	// containerd (internal/cri/server/sandbox_portforward_linux.go).
@@ -108,7 +108,7 @@ func (s *session) ExecInContainer(ctx context.Context, _ string, _ types.UID, co
 	if !s.stdin {
 		in = nil
 	}
-	// Commands that must continue without the client ignore SIGHUP (nohup).
+	// Send SIGHUP to the command if the client disconnects. A command that must continue can ignore it (nohup).
 	code, err := s.exec(ctx, container, argv, streams{in, writerOf(out), writerOf(errOut), tty, resize}, syscall.SIGHUP)
 	if err == nil && code != 0 {
 		return utilexec.CodeExitError{Err: fmt.Errorf("command terminated with exit code %d", code), Code: code}
@@ -160,7 +160,7 @@ func (s *session) AttachContainer(ctx context.Context, _ string, _ types.UID, co
 		_, err := s.Docker.ContainerResize(ctx, container, size)
 		return err
 	})
-	// With endInput, Docker would end the output at the end of the input.
+	// Do not forward the end of the input (EOF), because Docker would then close the output, too.
 	return all.copy(ctx, engine.HijackedResponse, false)
 }
 

@@ -65,7 +65,8 @@ func (a *Agent) removeContainer(ctx context.Context, id string) {
 	}
 }
 
-// removeDiskContainers removes the containers of copyImage that were left over when the agent was killed.
+// removeDiskContainers removes leftover temporary containers. copyImage leaves one behind if the agent is killed during
+// a copy.
 func (a *Agent) removeDiskContainers(ctx context.Context) {
 	left, err := a.Docker.ContainerList(ctx, client.ContainerListOptions{
 		All: true, Filters: make(client.Filters).Add("label", diskLabel),

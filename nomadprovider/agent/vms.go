@@ -52,8 +52,9 @@ type podVM struct {
 
 func (m *podVM) path(name string) string { return filepath.Join(m.dir, name) }
 
-// disk returns the path at which to create a disk. An in-memory disk is created in dir; the parameter memory is the
-// final path of dir. In-memory and persistent disks get a symbolic link in the directory of the VM's task.
+// disk returns the path at which to create a disk. An in-memory disk is created in dir. The caller may rename dir
+// later, so the last parameter gives its final path. In-memory and persistent disks get a symbolic link in the
+// directory of the VM's task.
 func (m *podVM) disk(e agentapi.Entry, dir, memory string) (string, error) {
 	switch {
 	case filepath.IsAbs(e.Disk):
@@ -81,7 +82,8 @@ type vmConfig struct {
 	Host bool `json:"host,omitempty"` // the pod is in the client's network
 }
 
-// beginVM prepares a VM before its start, and begins to manage it.
+// beginVM prepares a VM for its start: it saves the configuration, calls runVM, and fetches the disk image. It skips
+// the steps that an earlier call has done.
 func (a *Agent) beginVM(ctx context.Context, p pod, v *agentapi.VM) (*podVM, error) {
 	if v.Task == "" || filepath.Base(v.Task) != v.Task || !filepath.IsLocal(v.Task) {
 		return nil, fmt.Errorf("invalid task name %q", v.Task)
@@ -93,7 +95,7 @@ func (a *Agent) beginVM(ctx context.Context, p pod, v *agentapi.VM) (*podVM, err
 	if m == nil {
 		at := filepath.Join(dir, vmConfigFile)
 		config := vmConfig{VM: *v, Host: p.host}
-		config.Image = nil // may contain a password
+		config.Image = nil // do not save it, because it may contain a password
 		data, err := json.Marshal(config)
 		if err == nil {
 			err = os.MkdirAll(filepath.Dir(at), 0o755)

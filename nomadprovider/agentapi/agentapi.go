@@ -75,9 +75,10 @@ const (
 	AllocationParam = "allocation"
 	// HostParam is true for a pod in the client's network.
 	HostParam = "host"
-	// NameParam and UIDParam identify the pod in error messages.
+	// NameParam is the pod's name, for error messages.
 	NameParam = "name"
-	UIDParam  = "uid"
+	// UIDParam is the pod's UID, for error messages.
+	UIDParam = "uid"
 	// DeadlineParam is the time by which the containers must have ended, in milliseconds since 1970.
 	DeadlineParam = "deadline"
 )
@@ -88,11 +89,11 @@ type Version struct {
 	Version  string `json:"version"`
 }
 
-// LogRequest asks for the log of one run of a container.
+// LogRequest asks for the log of a container. Each start of the container has a separate log.
 type LogRequest struct {
 	// Name is the container's runtimespec.LogName.
 	Name string `json:"name"`
-	// Previous selects the run before the latest one.
+	// Previous selects the log from before the container's latest restart.
 	Previous bool `json:"previous,omitempty"`
 	// Options select the part of the log and its format. The agent ignores Container and Previous in them.
 	Options corev1.PodLogOptions `json:"options"`
@@ -101,7 +102,8 @@ type LogRequest struct {
 // SessionConfig returns the yamux settings, which are the same on both sides.
 func SessionConfig() *yamux.Config {
 	c := yamux.DefaultConfig()
-	// Nomad does not report that nomad-kubelet has disconnected. The agent detects it within the sum of these times.
+	// Use keep-alives, because Nomad does not tell the agent that nomad-kubelet has disconnected. The agent detects the
+	// disconnect within the sum of these two durations.
 	c.KeepAliveInterval, c.ConnectionWriteTimeout = 10*time.Second, 10*time.Second
 	c.MaxStreamWindowSize = 4 << 20 // in bytes; it limits the throughput of a stream
 	c.LogOutput = io.Discard

@@ -26,24 +26,26 @@ type Usages struct {
 // Usage is the resource usage of a container or a VM. The counters come from the kernel. Memory is calculated as in the
 // kubelet. For a VM, Memory is the usage that the guest reports, or else the RSS of qemu.
 type Usage struct {
-	// ID changes with each start.
+	// ID changes each time the container or VM starts.
 	ID string    `json:"id"`
 	At time.Time `json:"at"` // by the client's clock
 	// CPU is the CPU time used since the start, in nanoseconds.
 	CPU uint64 `json:"cpu"`
-	// Periods counts the periods of the CPU quota. ThrottledPeriods counts the periods in which the quota was used up.
-	// Throttled is the throttled time in nanoseconds.
-	Periods          uint64 `json:"periods,omitempty"`
+	// Periods counts the elapsed periods of the CPU quota.
+	Periods uint64 `json:"periods,omitempty"`
+	// ThrottledPeriods counts the periods in which the CPU quota was used up.
 	ThrottledPeriods uint64 `json:"throttledPeriods,omitempty"`
-	Throttled        uint64 `json:"throttled,omitempty"`
+	// Throttled is the total time of CPU throttling, in nanoseconds.
+	Throttled uint64 `json:"throttled,omitempty"`
 	// Memory is in bytes.
 	Memory     uint64  `json:"memory"`
 	WorkingSet uint64  `json:"workingSet"`
 	RSS        uint64  `json:"rss"`
 	Cache      uint64  `json:"cache"`
 	Swap       *uint64 `json:"swap,omitempty"` // nil if the kernel does not count it
-	// Faults and MajorFaults are the page faults since the start.
-	Faults      uint64      `json:"faults"`
+	// Faults counts all page faults since the start.
+	Faults uint64 `json:"faults"`
+	// MajorFaults counts the major page faults since the start.
 	MajorFaults uint64      `json:"majorFaults"`
 	Interfaces  []Interface `json:"interfaces,omitempty"`
 }
@@ -56,12 +58,15 @@ type Machine struct {
 	// CPU is the CPU time used since the boot on all CPUs, in nanoseconds.
 	CPU  uint64 `json:"cpu"`
 	CPUs int    `json:"cpus"`
-	// Memory and Available are in bytes.
-	Memory    uint64 `json:"memory"`
+	// Memory is the machine's total memory, in bytes.
+	Memory uint64 `json:"memory"`
+	// Available is the memory that is still available, in bytes.
 	Available uint64 `json:"available"`
-	// Disk, DiskUsed and DiskFree describe the file system of Nomad's allocations, in bytes.
-	Disk     uint64 `json:"disk"`
+	// Disk is the size of the file system that contains Nomad's allocations, in bytes.
+	Disk uint64 `json:"disk"`
+	// DiskUsed is the used part of Disk, in bytes.
 	DiskUsed uint64 `json:"diskUsed"`
+	// DiskFree is the available part of Disk, in bytes.
 	DiskFree uint64 `json:"diskFree"`
 }
 
@@ -87,11 +92,11 @@ func ContainerName(allocation, task string) string { return task + "-" + allocat
 // ContainerQuery returns the parameters of a request about a container.
 func ContainerQuery(container string) url.Values { return url.Values{ContainerParam: {container}} }
 
-// Run is the state of a container: the record of its runs, and the results of its hooks and probes.
+// Run is the state of a container: its recorded starts and exits, and the results of its hooks and probes.
 type Run struct {
 	podruns.Run
 	lifecycle.State
-	// Image is the ID of the latest run's image, empty until Docker reports it.
+	// Image is the image ID from the container's latest start. It is empty until Docker reports it.
 	Image string `json:"image,omitempty"`
 }
 

@@ -15,23 +15,24 @@ type Entry struct {
 	Persistent string `json:"persistent,omitempty"`
 	// Memory is true for a disk that must be in memory, because it may contain secrets.
 	Memory bool `json:"memory,omitempty"`
-	// Base is the path of the image that the disk is based on, absolute or relative to the disk's directory.
-	// Image is the image's name for error messages.
-	Base  string `json:"base,omitempty"`
+	// Base is the path of the disk's base image, absolute or relative to the disk's directory.
+	Base string `json:"base,omitempty"`
+	// Image is the name of the base image, for error messages.
 	Image string `json:"image,omitempty"`
 	// SizeMB is the disk's size in MiB, 0 for the size of the image.
 	SizeMB int64 `json:"sizeMB,omitempty"`
-	// Raw is true for an unformatted disk that is kept when its VM is deleted. If it is ReadOnly, it must
-	// exist.
-	Raw      bool `json:"raw,omitempty"`
+	// Raw is true for an unformatted disk that is kept when its VM is deleted.
+	Raw bool `json:"raw,omitempty"`
+	// ReadOnly is true for a read-only disk. A raw disk that is read-only must already exist.
 	ReadOnly bool `json:"readOnly,omitempty"`
 	// Label is the label of the disk's ISO 9660 file system. It is empty for other kinds of disks.
 	Label string `json:"label,omitempty"`
-	// Archive is true for a disk that is a tar archive of its files and of Process.
+	// Archive is true if the disk is a tar archive. The archive contains the disk's files and the data in Process.
 	Archive bool     `json:"archive,omitempty"`
 	Process *Process `json:"process,omitempty"`
-	// File is a path relative to the volume or disk, and Data the content of the file.
+	// File is the path of a file, relative to its volume or disk.
 	File string `json:"file,omitempty"`
+	// Data is the content of the file.
 	Data []byte `json:"data,omitempty"`
 	Mode uint32 `json:"mode,omitempty"` // permission bits, and 02000 for setgid
 	GID  int    `json:"gid,omitempty"`
@@ -41,12 +42,14 @@ type Entry struct {
 
 // VM describes a virtual machine, without its disks.
 type VM struct {
-	// Task is the name of the VM's Nomad task, and Log the container's runtimespec.LogName.
+	// Task is the name of the VM's Nomad task.
 	Task string `json:"task"`
-	Log  string `json:"log"`
-	// Lifecycle is a podspec.Container. Address is the pod's address, empty for a pod in the client's network.
+	// Log is the container's runtimespec.LogName.
+	Log string `json:"log"`
+	// Lifecycle has the hooks and probes: a podspec.Container as JSON.
 	Lifecycle json.RawMessage `json:"lifecycle,omitempty"`
-	Address   string          `json:"address,omitempty"`
+	// Address is the pod's IP address, or empty if the pod uses the host network.
+	Address string `json:"address,omitempty"`
 	// Command is true if the VM ends when the command of its container ends.
 	Command bool `json:"command,omitempty"`
 	// Guest is set if the guest has the pod's address.
@@ -58,9 +61,9 @@ type VM struct {
 // Guest is the network configuration of a VM's guest that has the pod's address.
 type Guest struct {
 	MAC string `json:"mac"`
-	// Servers and Searches are the pod's DNS servers and search domains. If Servers is empty, the guest gets the
-	// client's DNS settings.
-	Servers  []string `json:"servers,omitempty"`
+	// Servers are the pod's DNS servers. If there are none, the guest gets the DNS settings of the Nomad client.
+	Servers []string `json:"servers,omitempty"`
+	// Searches are the pod's DNS search domains.
 	Searches []string `json:"searches,omitempty"`
 }
 
@@ -74,8 +77,9 @@ type Image struct {
 	Path string `json:"path,omitempty"`
 	// Policy is the container's imagePullPolicy.
 	Policy string `json:"policy,omitempty"`
-	// Username and Password are for the registry of a container image.
+	// Username is the user name for the image registry.
 	Username string `json:"username,omitempty"`
+	// Password is the password for the image registry.
 	Password string `json:"password,omitempty"`
 	// PrivateHosts are the hosts that a URL may name although their addresses are not public.
 	PrivateHosts []string `json:"privateHosts,omitempty"`

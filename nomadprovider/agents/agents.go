@@ -39,11 +39,12 @@ const (
 type Agents struct {
 	// Connected, if set, is called with the client's ID after each new connection.
 	Connected func(client string)
-	// Changed is called when the state of a pod's container has changed, Event for each event of a container, and
-	// Probed after each attempt of a probe. All three are required.
+	// Changed is called when the state of a pod's container has changed. It is required.
 	Changed func(pod types.UID)
-	Event   func(pod types.UID, container string, e lifecycle.Event)
-	Probed  func(pod types.UID, attempt probes.Attempt)
+	// Event is called for each event of a container. It is required.
+	Event func(pod types.UID, container string, e lifecycle.Event)
+	// Probed is called after each probe attempt. It is required.
+	Probed func(pod types.UID, attempt probes.Attempt)
 
 	nomad   *api.Client
 	clients *node.Clients
@@ -121,7 +122,7 @@ func (a *Agents) Run(ctx context.Context) {
 	}
 }
 
-// list sends the allocations of the agents' job, and sends them again after each change.
+// list sends the allocations of the agents' Nomad job to the channel: once at first, and again after each change.
 func (a *Agents) list(ctx context.Context, to chan<- []*api.AllocationListStub) {
 	q := &api.QueryOptions{Namespace: agentapi.Namespace}
 	for ctx.Err() == nil {
@@ -138,7 +139,7 @@ func (a *Agents) list(ctx context.Context, to chan<- []*api.AllocationListStub) 
 		case <-ctx.Done():
 		}
 		if len(allocs) == 0 {
-			sleep(ctx, retryPause) // without the job, a change of any allocation ends the next blocking query
+			sleep(ctx, retryPause) // limit the rate: without the job, the query returns whenever any allocation changes
 		}
 	}
 }
@@ -262,16 +263,16 @@ func (a *Agents) change() <-chan struct{} {
 	return a.changed
 }
 
-// connection returns the connection to a client's agent, or nil if there is none. changed is closed at the next change
-// of the connections.
+// connection returns the connection to a client's agent, or nil if there is none. The returned channel is closed at the
+// next change of the connections.
 func (a *Agents) connection(client string) (c *connection, changed <-chan struct{}) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.connections[client], a.changed
 }
 
-// updateMeta writes the protocol versions of the agents into the clients' metadata. assigned has the IDs of the clients
-// that should have an agent. These clients keep the version while their agent restarts.
+// updateMeta writes the protocol versions of the agents into the clients' metadata. The given map is true for the
+// clients that should have an agent. These clients keep the version while their agent restarts.
 func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) {
 	for _, client := range a.clients.List() {
 		c, _ := a.connection(client.ID)

@@ -51,8 +51,8 @@ func (p Pod) query() url.Values {
 	return url.Values{agentapi.AllocationParam: {p.Allocation}, agentapi.HostParam: {strconv.FormatBool(p.HostNetwork)}}
 }
 
-// WriteVolumes writes the files of a pod's volumes and creates a VM's disks. list has one [agentapi.Entry] per line. If
-// the agent cannot fetch the VM's disk image, the error is an [Error] with [agentapi.StatusNoImage].
+// WriteVolumes writes the files of a pod's volumes and creates a VM's disks. The given list has one [agentapi.Entry]
+// per line. If the agent cannot fetch the VM's disk image, the error is an [Error] with [agentapi.StatusNoImage].
 func (a *Agents) WriteVolumes(ctx context.Context, p Pod, list []byte) error {
 	return a.discard(a.do(ctx, p.Client, http.MethodPut, agentapi.VolumesPath, p.query(), bytes.NewReader(list)))
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// Runs returns the last reported states of containers on a client, by container name. known is false if the client's
-// agent has not reported anything yet.
+// Runs returns the last reported states of containers on a client, by container name. The second result is false if the
+// client's agent has not reported anything yet.
 func (a *Agents) Runs(client string, containers []string) (runs map[string]agentapi.Run, known bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

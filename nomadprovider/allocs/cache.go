@@ -47,7 +47,7 @@ type Cache struct {
 	notify  func(types.UID)
 
 	mu sync.RWMutex
-	// jobs has the jobs of each pod by ephemeral container. The key of the pod's own job is "".
+	// jobs is indexed by pod UID, and then by the name of the ephemeral container. The pod's own job has the name "".
 	jobs       map[types.UID]map[string]*Entry
 	namespaces []*namespaceSync
 }
@@ -193,8 +193,8 @@ func (c *Cache) Registered(uid types.UID, j Job) {
 	})
 }
 
-// deregistered forgets a job that Nomad has deleted at an index. If the job was modified at that index or later, Nomad
-// has only stopped it, or there is a new job with the same ID.
+// deregistered handles a deregistration event with the given Raft index: it removes the job from the cache. It keeps a
+// job that was modified at that index or later. Such a job was only stopped, or is a new job with the same ID.
 func (c *Cache) deregistered(k jobKey, index uint64) {
 	c.mu.Lock()
 	e := c.entry(k)
@@ -214,7 +214,8 @@ func (c *Cache) updateExisting(k jobKey, change func(*Entry) bool) {
 	c.change(k, false, change)
 }
 
-// update changes the entry of a job, and creates it if it does not exist. change returns whether to notify.
+// update calls the given function on the cache entry of a job, and creates the entry first if necessary. If the
+// function returns true, update calls c.notify.
 func (c *Cache) update(k jobKey, change func(*Entry) bool) {
 	c.change(k, true, change)
 }
@@ -242,7 +243,8 @@ func (c *Cache) change(k jobKey, create bool, change func(*Entry) bool) {
 
 // putAlloc adds or replaces an allocation and reports whether the entry has changed.
 func (e *Entry) putAlloc(a *api.Allocation) bool {
-	// Nomad keeps the allocations of a purged job for a while. They do not belong to a new job with the same ID.
+	// Ignore an allocation that is older than the job. It belongs to a purged job with the same ID: Nomad keeps such
+	// allocations for a while.
 	if a.CreateIndex < e.Job.CreateIndex {
 		return false
 	}
@@ -313,8 +315,9 @@ func (c *Cache) handleAlloc(ev nomadstream.Event) error {
 	return nil
 }
 
-// The types of the events when a job is stopped or deleted (nomad/structs/event.go). Nomad writes the job first, then
-// the evaluation, both with the same index. Only some versions of Nomad also send an event of a deleted job.
+// Nomad uses these event types both when it stops a job and when it deletes one (nomad/structs/event.go). The cache
+// detects a deletion from the evaluation event, because only some Nomad versions send a job event for it. For a stopped
+// job, the job event comes first and has the same index as the evaluation event.
 const (
 	typeDeregistered      = "JobDeregistered"
 	typeBatchDeregistered = "JobBatchDeregistered"

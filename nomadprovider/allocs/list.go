@@ -19,8 +19,8 @@ const (
 	maxReads = 16
 )
 
-// list replaces the entries of one Nomad namespace, and notifies for each pod that has changed or disappeared. It
-// returns the index of the list.
+// list reloads the cache entries of one Nomad namespace, and calls c.notify for each pod that has changed or
+// disappeared. It returns the Raft index of the job list.
 func (c *Cache) list(ctx context.Context, s *namespaceSync) (uint64, error) {
 	jobs, index, err := c.listJobs(ctx, s)
 	if err != nil {
@@ -50,7 +50,8 @@ func (c *Cache) list(ctx context.Context, s *namespaceSync) (uint64, error) {
 	return index, nil
 }
 
-// dropMissing deletes the entries of the namespace whose jobs are not in the list. index is the index of the list.
+// dropMissing removes a namespace's cached jobs if they are missing from the given jobs, which Nomad listed at the
+// given Raft index.
 func (c *Cache) dropMissing(s *namespaceSync, jobs map[jobKey]Job, index uint64) {
 	var gone []jobKey
 	c.mu.Lock()
@@ -60,7 +61,7 @@ func (c *Cache) dropMissing(s *namespaceSync, jobs map[jobKey]Job, index uint64)
 			if _, ok := jobs[k]; ok || e.Job.Namespace != s.namespace {
 				continue
 			}
-			// A job with a later index was registered after the list.
+			// Keep a job with a later index, because it was registered after the jobs were listed.
 			if e.Job.ModifyIndex <= index {
 				gone = append(gone, k)
 			}
@@ -75,7 +76,7 @@ func (c *Cache) dropMissing(s *namespaceSync, jobs map[jobKey]Job, index uint64)
 	}
 }
 
-// listJobs returns the jobs of all pods, and the index of the first list.
+// listJobs returns the jobs of all pods, and the Raft index of Nomad's first response.
 func (c *Cache) listJobs(ctx context.Context, s *namespaceSync) (map[jobKey]Job, uint64, error) {
 	out := map[jobKey]Job{}
 	var index uint64
@@ -188,7 +189,8 @@ func fromStub(s *api.AllocationListStub) *api.Allocation {
 	}
 }
 
-// listUnplaced returns why Nomad cannot place jobs, from the evaluations of the jobs without an allocation.
+// listUnplaced returns the reasons why Nomad cannot place jobs. It reads the evaluations of each job that is not
+// stopped and has no allocation.
 func (c *Cache) listUnplaced(ctx context.Context, s *namespaceSync, jobs map[jobKey]Job,
 	allocs map[jobKey][]*api.Allocation) (map[jobKey]string, error) {
 	out := map[jobKey]string{}

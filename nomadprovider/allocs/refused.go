@@ -10,7 +10,7 @@ import (
 )
 
 // dropRefused removes refused starts from the history of the tasks. The runtime refuses to start a container that must
-// not run again. Nomad tries this if its client restarts at the wrong moment.
+// not run again. Nomad attempts such a start if its client restarts at the wrong moment.
 func dropRefused(a *api.Allocation) {
 	for _, ts := range a.TaskStates {
 		var refused uint64

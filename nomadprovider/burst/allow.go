@@ -21,14 +21,14 @@ import (
 )
 
 // retryInterval is the delay before the controller repeats a refused dry run or eviction. No event reports when they
-// would succeed: for example, the Nomad token cannot see the jobs of other users end.
+// would succeed: for example, when another user's job ends and frees capacity, our Nomad token cannot see that.
 const retryInterval = 10 * time.Second
 
-// refusal is the reason why a pod cannot burst.
+// refusal is the reason why a pod cannot burst (run on a virtual node because the regular nodes are full).
 type refusal struct {
 	// result is a label of the metrics, and message is the text of the event.
 	result, message string
-	// retry is true if the cause can end without a change of a watched object.
+	// retry is true if the check must be repeated on a timer, because no watch reports when the cause is gone.
 	retry bool
 }
 
@@ -103,8 +103,8 @@ func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) er
 	return nil
 }
 
-// allow writes the tolerations of pod, and the label. The patch replaces the whole list of tolerations, so it requires
-// the resource version.
+// allow patches the pod in the API server: it writes pod.Spec.Tolerations, and sets the burst label to "allowed". The
+// patch replaces all tolerations, so it includes the resource version to detect concurrent changes.
 func (c *controller) allow(ctx context.Context, pod *corev1.Pod, n *Node, waited time.Duration) error {
 	patch, err := json.Marshal(map[string]any{
 		"metadata": map[string]any{"resourceVersion": pod.ResourceVersion, "labels": map[string]string{label: allowed}},

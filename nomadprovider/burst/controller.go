@@ -29,7 +29,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// The label of pods. The controller sets it to "allowed". Users set it to "never".
+// The pod label that controls bursting. The controller sets it to "allowed" when it lets a pod run on a virtual node.
+// Users set it to "never" to opt out.
 const (
 	label   = translate.Domain + "/burst"
 	allowed = "allowed"
@@ -67,12 +68,13 @@ type controller struct {
 
 	// refusals has the last reported refusal for each refusalKey.
 	refusals sync.Map
-	// planning allows one dry run in Nomad at a time. plans has the recent results.
+	// planning is locked during a dry run in Nomad, so that only one runs at a time.
 	planning sync.Mutex
-	plans    *utilcache.Expiring
+	// plans caches the results of recent dry runs.
+	plans *utilcache.Expiring
 	// justAllowed has the UIDs of the pods that got a toleration within the last retryInterval.
 	justAllowed *utilcache.Expiring
-	// moves is indexed by workload. Only the one worker of workloadQueue uses it.
+	// moves has the eviction history of each workload, by workload ID. Only the one worker of workloadQueue uses it.
 	moves map[string]*moveState
 }
 
@@ -83,7 +85,8 @@ const (
 	byWorkload = "workload"
 )
 
-// Run runs the controller until ctx ends. If no node bursts, Run only deletes old placeholders.
+// Run runs the controller until ctx ends. If no virtual node has bursting enabled, Run only deletes leftover
+// placeholder pods.
 func Run(ctx context.Context, o Options) {
 	c := &controller{
 		Options: o, podQueue: newQueue("burst"), workloadQueue: newQueue("home"),
@@ -148,7 +151,7 @@ func (c *controller) work(
 	}
 }
 
-// node returns a virtual node with bursting, or nil.
+// node returns the virtual node with the given name, or nil if it is unknown or has bursting disabled.
 func (c *controller) node(name string) *Node {
 	if i := slices.IndexFunc(c.Nodes, func(n Node) bool { return n.Name == name }); i >= 0 {
 		return &c.Nodes[i]
@@ -156,7 +159,8 @@ func (c *controller) node(name string) *Node {
 	return nil
 }
 
-// settingsOf returns the burst settings of a pod's node. It returns nil if the pod is not a burst pod.
+// settingsOf returns the burst settings of a pod's node. It returns nil unless the pod was allowed to burst and is on a
+// virtual node with bursting enabled.
 func (c *controller) settingsOf(pod *corev1.Pod) *config.Burst {
 	if n := c.node(pod.Spec.NodeName); n != nil && pod.Labels[label] == allowed {
 		return n.Burst

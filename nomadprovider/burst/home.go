@@ -23,28 +23,33 @@ import (
 // the capacity, it preempts the placeholder. Otherwise, the next pod can move without another settle time.
 
 const (
-	// renewAfter limits how long a placeholder is pending. kube-prometheus alerts after 15 minutes (KubePodNotReady).
+	// renewAfter limits how long a placeholder pod stays pending before it is recreated. kube-prometheus alerts after
+	// 15 minutes (KubePodNotReady).
 	renewAfter = 10 * time.Minute
-	// A workload holds capacity for refusedLimit while its evictions are refused, and for unreadyLimit while its pods
-	// are not ready. Then it leaves the capacity to other workloads for refusedLimit.
+	// refusedLimit is how long a workload keeps capacity reserved while its evictions are refused. It is also how long
+	// a blocked workload then leaves the capacity to others.
 	refusedLimit = time.Minute
+	// unreadyLimit is how long a workload keeps capacity reserved while its pods are not ready.
 	unreadyLimit = 10 * time.Minute
-	// If a workload bursts again within flapWindow after an eviction, its pods stay on Nomad for firstPause. The pause
-	// doubles each time.
+	// flapWindow detects useless evictions. If a workload bursts again within this time (plus burst.after) after an
+	// eviction, the controller pauses the workload's evictions.
 	flapWindow = 10 * time.Minute
+	// firstPause is how long a workload's evictions are paused the first time. Each further pause is twice as long.
 	firstPause = time.Hour
-	maxPause   = 24 * time.Hour
+	// maxPause is the longest time for which a workload's evictions are paused.
+	maxPause = 24 * time.Hour
 )
 
 // moveState is the recent history of a workload. A restart loses it, which can cost one needless eviction.
 type moveState struct {
 	// evicted is the last evicted pod. The cache can still show it as active.
 	evicted types.UID
-	// newest is the creation time of the newest burst pod at that eviction. A newer one before flapUntil is a flap.
+	// newest is the creation time of the newest burst pod, as of the last eviction. If an even newer burst pod appears
+	// before flapUntil, the eviction was useless, and evictions are paused.
 	newest, flapUntil time.Time
 	pause             time.Duration
 	pausedUntil       time.Time
-	// blockedSince is the time since which the capacity is reserved, but no pod can move.
+	// blockedSince is when the controller first found that no pod can move, although capacity is reserved.
 	blockedSince time.Time
 }
 
@@ -67,7 +72,7 @@ func workloadOf(pod *corev1.Pod) string {
 	if owner == nil || owner.APIVersion != "apps/v1" || owner.Kind != "ReplicaSet" && owner.Kind != "StatefulSet" {
 		return ""
 	}
-	return hash([]any{pod.Namespace, owner.UID}) // a pod's author can name any UID
+	return hash([]any{pod.Namespace, owner.UID}) // include the namespace, because a pod's author can name any UID
 }
 
 func active(pod *corev1.Pod) bool {
@@ -107,7 +112,7 @@ func (c *controller) workload(id string) *workload {
 			w.others = append(w.others, pod)
 		}
 	}
-	// Pods that do not work on Nomad move first. Two leaders choose the same pod.
+	// Sort unready pods first, so that they move first. Then sort by name, so that every leader chooses the same pod.
 	rank := map[bool]int{true: 0, false: 1}
 	slices.SortFunc(w.movable, func(a, b *corev1.Pod) int {
 		return cmp.Or(rank[unready(a)]-rank[unready(b)], cmp.Compare(a.Name, b.Name))
@@ -143,7 +148,7 @@ func (c *controller) reconcileWorkload(ctx context.Context, id string) error {
 	return c.move(ctx, w, state)
 }
 
-// flapped reports whether a pod has burst soon after an eviction. If so, it starts a pause.
+// flapped reports whether a pod has burst soon after an eviction. If so, it pauses the workload's evictions.
 func (s *moveState) flapped(newest, now time.Time) bool {
 	if !newest.After(s.newest) || now.After(s.flapUntil) {
 		return false
@@ -153,13 +158,15 @@ func (s *moveState) flapped(newest, now time.Time) bool {
 	return true
 }
 
-// move evicts the next pod of a workload whose placeholder has settled.
+// move evicts the next burst pod of a workload, if that is safe. The workload's placeholder pod must have been on a
+// regular node for the settle time.
 func (c *controller) move(ctx context.Context, w *workload, state *moveState) error {
 	pod := w.movable[0]
 	if slices.ContainsFunc(w.movable, func(p *corev1.Pod) bool { return p.UID == state.evicted }) {
 		return nil // the watch event of the eviction requeues the workload
 	}
-	// The placeholder cannot model all constraints. If the replacement does not fit, it must be able to burst again.
+	// Do not evict a pod with spread or anti-affinity rules unless its replacement could burst again. The placeholder
+	// pod cannot model all these rules, so the replacement might not fit on a regular node.
 	n := c.node(pod.Spec.NodeName)
 	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
 		c.blocked(w, state, refusedLimit)
@@ -188,7 +195,8 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 	return nil
 }
 
-// blocked schedules the next attempt to move a pod. After limit, it pauses the workload.
+// blocked schedules the next attempt to move a pod. If the workload has been blocked for the given limit, it pauses the
+// workload's evictions instead.
 func (c *controller) blocked(w *workload, state *moveState, limit time.Duration) {
 	state.blockedSince = cmp.Or(state.blockedSince, time.Now())
 	if time.Since(state.blockedSince) < limit {
@@ -212,7 +220,7 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		// A pod that cannot start keeps the StatefulSet from creating the next ones.
+		// Accept missing replicas if the pod is pending, because it keeps the StatefulSet from creating the next pods.
 		replicas := int(*set.Spec.Replicas)
 		return replicas > 1 && (replicas == w.size() || pending(pod)), nil
 	}
@@ -220,7 +228,7 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	// During a rollout, the ReplicaSet has only a part of the Deployment's replicas.
+	// Move no pods during a rollout. In a rollout, the ReplicaSet has only a part of the Deployment's replicas.
 	desired, ok := set.Annotations["deployment.kubernetes.io/desired-replicas"]
 	rollout := ok && desired != strconv.Itoa(w.size())
 	return !rollout && w.size() > 1 && int(*set.Spec.Replicas) == w.size(), nil
@@ -232,7 +240,7 @@ func (c *controller) evict(ctx context.Context, pod *corev1.Pod, reason, message
 		ObjectMeta:    metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name},
 		DeleteOptions: metav1.NewPreconditionDeleteOptions(string(pod.UID)),
 	}
-	// Without MaxRetries, client-go blocks the worker while it waits for a budget.
+	// Disable retries. Otherwise, client-go blocks the worker while it waits for the PodDisruptionBudget.
 	err := c.Kube.PolicyV1().RESTClient().Post().AbsPath("/api/v1").Namespace(pod.Namespace).Resource("pods").
 		Name(pod.Name).SubResource("eviction").Body(eviction).MaxRetries(0).Do(ctx).Error()
 	if apierrors.IsNotFound(err) {

@@ -18,7 +18,7 @@ import (
 // The label of all virtual nodes.
 const typeLabel, virtualType = "type", "virtual-kubelet"
 
-// watchPods returns an informer of pods. If all is false, it watches only the placeholders.
+// watchPods returns an informer of all pods or, if the argument is false, only of the placeholder pods.
 func (c *controller) watchPods(all bool) cache.SharedIndexInformer {
 	namespace := PlaceholderNamespace
 	if all {
@@ -34,7 +34,8 @@ func (c *controller) watchPods(all bool) cache.SharedIndexInformer {
 	return inf
 }
 
-// trim saves memory. For most pods of a cluster, the controller needs only the owner and the readiness.
+// trim removes unused fields from a pod before it is cached, to save memory. For most pods of a cluster, the controller
+// needs only the owner and the readiness.
 func trim(x any) (any, error) {
 	pod := x.(*corev1.Pod)
 	pod.ManagedFields = nil
@@ -88,7 +89,8 @@ func (c *controller) requeue(namespace string) {
 	}
 }
 
-// onChange calls f for each change of an object. old is nil for a new object, and now is nil for a deleted one.
+// onChange calls f with the old and the new version of each changed object. The old version is nil for a created
+// object, and the new version is nil for a deleted one.
 func onChange[T any](inf cache.SharedIndexInformer, f func(old, now *T)) {
 	_, _ = inf.AddEventHandler(cache.ResourceEventHandlerFuncs{ // fails only if the informer has stopped
 		AddFunc:    func(x any) { f(nil, x.(*T)) },

@@ -28,9 +28,10 @@ const (
 	placeholderClass    = "nomad-kubelet-placeholder"
 	placeholderPriority = -1000
 
-	// The labels of a placeholder: the IDs of its workload, and of the installation that created it.
+	// workloadLabel is the label of a placeholder pod that identifies its workload.
 	workloadLabel = translate.Domain + "/workload"
-	ownerLabel    = translate.Domain + "/installation"
+	// ownerLabel is the label of a placeholder pod that identifies the nomad-kubelet installation.
+	ownerLabel = translate.Domain + "/installation"
 )
 
 // reservable reports whether a placeholder can reserve capacity for a pod. The pod's replacement must be able to
@@ -45,7 +46,8 @@ func reservable(pod *corev1.Pod) bool {
 		ptr.Deref(pod.Spec.PreemptionPolicy, "") != corev1.PreemptNever
 }
 
-// spreads reports whether a pod has constraints that its placeholder might lack.
+// spreads reports whether a pod has topology spread constraints or pod anti-affinity. Its placeholder pod might lack
+// these constraints.
 func spreads(pod *corev1.Pod) bool {
 	return len(pod.Spec.TopologySpreadConstraints) > 0 ||
 		pod.Spec.Affinity != nil && pod.Spec.Affinity.PodAntiAffinity != nil
@@ -57,7 +59,8 @@ func (c *controller) usable(ctx context.Context, placeholder *corev1.Pod) (bool,
 	return err == nil && checkFit(placeholder, node) == nil, err
 }
 
-// reserve maintains the placeholder for the next pod of a workload. It reports whether the placeholder has settled.
+// reserve creates or renews the placeholder pod, which reserves capacity for the next pod that moves back to a regular
+// node. It reports whether the placeholder has been on a node for the configured settle time.
 func (c *controller) reserve(ctx context.Context, w *workload) (settled bool, err error) {
 	pod := w.movable[0]
 	want := c.placeholder(pod)
@@ -78,7 +81,8 @@ func (c *controller) reserve(ctx context.Context, w *workload) (settled bool, er
 		return false, nil
 	}
 	p := w.placeholders[0]
-	// A kubelet can reject or evict the placeholder. Such a placeholder is also kept until its renewal, to avoid a loop.
+	// If a kubelet has rejected or evicted the placeholder pod, keep it until it is renewAfter old. Recreating it at
+	// once could cause a loop.
 	holds := p.Spec.NodeName != "" && active(p) && condition(p, corev1.DisruptionTarget).Status != corev1.ConditionTrue
 	left := renewAfter - time.Since(p.CreationTimestamp.Time)
 	if holds {

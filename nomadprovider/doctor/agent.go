@@ -68,8 +68,8 @@ func (a *agentSelf) plugin(name string) values {
 	return nil
 }
 
-// readClientAgent reads the configuration of a client's agent. It connects to the
-// client's address, because Nomad's servers do not forward this request.
+// readClientAgent reads the configuration of the Nomad agent on a client. It connects to the client's address, because
+// Nomad's servers do not forward this request.
 func (d *Doctor) readClientAgent(ctx context.Context, n *api.Node) (*agentSelf, error) {
 	q, stop := query(ctx, "")
 	defer stop()

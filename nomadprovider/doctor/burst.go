@@ -40,8 +40,8 @@ func (d *Doctor) burst(ctx context.Context, r *report.Report) {
 	}
 }
 
-// topologySpread finds workloads whose spread constraints count a virtual node as an empty domain, although its taint
-// keeps their pods off the node (kubernetes/kubernetes#107464).
+// topologySpread warns about workloads whose spread constraints count virtual nodes. kube-scheduler treats a virtual
+// node as an empty topology domain, even if its taint keeps the pods away (kubernetes/kubernetes#107464).
 func (d *Doctor) topologySpread(ctx context.Context, r *report.Report) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

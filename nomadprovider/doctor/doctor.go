@@ -11,7 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
 )
 
-// callTimeout limits each call.
+// callTimeout is the timeout for one request to Nomad or Kubernetes.
 const callTimeout = 10 * time.Second
 
 // Doctor has the configuration and the clients for the checks. If a client could
@@ -40,7 +40,7 @@ func (d *Doctor) Run(ctx context.Context) *report.Report {
 	return r
 }
 
-// query returns the options for one call. The caller must call stop after it.
+// query returns the options for one Nomad request, with a timeout. Call the returned function after the request.
 func query(ctx context.Context, namespace string) (q *api.QueryOptions, stop context.CancelFunc) {
 	ctx, stop = context.WithTimeout(ctx, callTimeout)
 	return (&api.QueryOptions{Namespace: namespace}).WithContext(ctx), stop

@@ -4,10 +4,10 @@ package doctor
 type permission struct {
 	group, resource, sub, name, namespace string
 	verbs                                 []string
-	// breaks is the effect if the permission is missing. vital is true if no pod
-	// works without it.
+	// breaks describes what fails if the permission is missing.
 	breaks string
-	vital  bool
+	// vital is true if a missing permission is reported as a failure instead of a warning.
+	vital bool
 }
 
 // permissions are the rules of deploy/kubernetes/rbac.yaml.

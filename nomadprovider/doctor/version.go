@@ -7,8 +7,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// vulnerability is a CVE of Nomad that a container can use to attack its client.
-// fixed is the first version with the fix.
+// vulnerability is a CVE of Nomad that a container can use to attack its client. The field "fixed" is the first version
+// with the fix.
 type vulnerability struct{ id, fixed string }
 
 // vulnerabilities has the versions that the CVE records give for the community

@@ -49,8 +49,9 @@ type Options struct {
 }
 
 const (
-	// minRetryDelay and maxRetryDelay limit the backoff after a failure.
+	// minRetryDelay is the first delay after a failure.
 	minRetryDelay = time.Second
+	// maxRetryDelay is the longest delay after repeated failures.
 	maxRetryDelay = time.Minute
 
 	// labelProvidedBy is the label of all virtual nodes, including those of other processes.
@@ -69,7 +70,7 @@ func Run(ctx context.Context, o Options) {
 		controller.FailedProvisionThreshold(0), controller.FailedDeleteThreshold(0),
 		// With the finalizer, a deleted PersistentVolume stays until its directory is deleted.
 		controller.AddFinalizer(true),
-		// One claim at a time, so that choose sees the volumes of all earlier claims.
+		// Process one claim at a time, so that provisioner.choose sees the volumes of all earlier claims.
 		controller.Threadiness(1),
 	).Run(ctx)
 }
@@ -121,7 +122,8 @@ func (p *provisioner) Provision(ctx context.Context, o controller.ProvisionOptio
 	return p.persistentVolume(o, client), controller.ProvisioningFinished, nil
 }
 
-// choose returns the client that has another volume of the claim's pod, or else the client with the fewest volumes.
+// choose selects the Nomad client for a new volume. If the claim's pod already has a volume on a client, choose returns
+// that client. Otherwise it returns the ready client with the fewest volumes.
 func (p *provisioner) choose(ctx context.Context, node *Node, claim *corev1.PersistentVolumeClaim) (Client, error) {
 	volumes, err := p.Kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {

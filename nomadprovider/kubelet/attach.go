@@ -12,7 +12,7 @@ func (s *Server) attach(w http.ResponseWriter, r *http.Request) {
 		fail(w, code, err)
 		return
 	}
-	// Same as GetAttach of the kubelet (pkg/kubelet/kubelet_pods.go), which finds only running containers.
+	// Reject a container that is not running, like the kubelet's GetAttach (pkg/kubelet/kubelet_pods.go).
 	if t.allocID == "" || t.status == nil || t.status.State.Running == nil {
 		fail(w, http.StatusInternalServerError,
 			fmt.Errorf("container %s not found in pod %s_%s", t.container, t.pod.Name, t.pod.Namespace))

@@ -23,7 +23,7 @@ func (s *Server) exec(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusBadRequest, errors.New("no command given"))
 		return
 	}
-	// Same as ExecInContainer of the kubelet, which finds only running containers.
+	// Reject a container that is not running, like the kubelet's ExecInContainer.
 	if t.allocID == "" || t.status != nil && t.status.State.Running == nil {
 		fail(w, http.StatusInternalServerError, fmt.Errorf("container not found (%q)", t.container))
 		return

@@ -94,7 +94,7 @@ func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o co
 	}
 	log, err := s.o.Agents.Log(r.Context(), t.client, agentapi.LogRequest{
 		Name: runtimespec.LogName(t.pod.Namespace, t.pod.Name, string(t.pod.UID), t.container),
-		// While a container waits for its next run, its previous run is the latest one with a log
+		// While a container waits for a restart, "kubectl logs --previous" means its latest log, so ask for that one
 		// (validateContainerLogStatus in pkg/kubelet/kubelet_pods.go).
 		Previous: o.Previous && (t.status == nil || t.status.State.Waiting == nil),
 		Options:  o,
@@ -134,7 +134,7 @@ func (s *Server) logsAvailable(t *target, o *corev1.PodLogOptions) error {
 		return nil // Nomad has started the task, even if the pod status is older
 	}
 	if t.allocID == "" && t.status != nil && t.status.State.Terminated != nil {
-		// Nomad may have removed the job of a pod that has ended. The status still has the allocation.
+		// Take the allocation ID from the container status, because Nomad may have removed the job of a finished pod.
 		t.allocID = translate.ContainerAlloc(t.status.State.Terminated.ContainerID)
 	}
 	if t.status == nil || t.allocID == "" {

@@ -94,8 +94,8 @@ func (r running) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// count adds a pod's containers to states, by the state names of the container runtime. Waiting containers do not
-// count, because they are not created yet.
+// count adds a pod's containers to the counters "running" and "exited" in the given map. It skips waiting containers,
+// because they are not created yet.
 func count(states map[string]int, p *corev1.Pod) {
 	for _, list := range [][]corev1.ContainerStatus{p.Status.InitContainerStatuses, p.Status.ContainerStatuses,
 		p.Status.EphemeralContainerStatuses} {

@@ -42,8 +42,9 @@ type Pods interface {
 type Agents interface {
 	// Log returns the log of a container on a client. Errors of type [agents.Error] have an HTTP status.
 	Log(ctx context.Context, client string, r agentapi.LogRequest) (io.ReadCloser, error)
-	// Exec and Attach serve requests for a container or a VM. container is the result of [agentapi.ContainerName].
+	// Exec serves kubectl exec for the container or VM with the given [agentapi.ContainerName].
 	Exec(w http.ResponseWriter, r *http.Request, client, container string)
+	// Attach serves kubectl attach for the container or VM with the given [agentapi.ContainerName].
 	Attach(w http.ResponseWriter, r *http.Request, client, container string)
 	PortForward(w http.ResponseWriter, r *http.Request, p agents.Pod, name string, uid types.UID)
 }
@@ -64,9 +65,10 @@ type Options struct {
 	// Node is the virtual node's name.
 	Node   string
 	Config config.Kubelet
-	// NodeIP and Port are published on the Node. The server listens on Port at Config.Address.
+	// NodeIP is the address that is published on the Node. The server itself listens at Config.Address.
 	NodeIP string
-	Port   int
+	// Port is the port on which the server listens. It is published on the Node.
+	Port int
 	// Kube is used for TokenReviews and SubjectAccessReviews.
 	Kube   kubernetes.Interface
 	Agents Agents
@@ -75,8 +77,9 @@ type Options struct {
 	List func() []*corev1.Pod
 	// HostNetwork reports whether all pods use the network of their client.
 	HostNetwork bool
-	// Stats and Metrics are optional. Without them, their paths do not exist.
-	Stats   Stats
+	// Stats is optional. Without it, /stats/summary does not exist.
+	Stats Stats
+	// Metrics is optional. The server has no route for a source that is nil.
 	Metrics Metrics
 	Log     hclog.Logger
 }

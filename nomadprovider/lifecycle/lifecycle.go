@@ -22,8 +22,8 @@ import (
 
 // Node gives access to the containers on the Nomad client. Containers have the same names as in package podruns.
 type Node interface {
-	// Exec runs a command in a container. It returns the exit code and at most limit bytes of output. When ctx ends,
-	// it kills the command.
+	// Exec runs a command in a container. It returns the exit code and the output, cut to the given limit in bytes.
+	// When ctx ends, it kills the command.
 	Exec(ctx context.Context, container string, argv []string, limit int) (code int, output []byte, err error)
 	// Network returns a function that connects from the network of a container. The function is valid until ctx ends.
 	// host is true for a container in the client's network.
@@ -42,11 +42,12 @@ type Options struct {
 	// Agent is the user agent of network probes, such as kube-probe/1.35.
 	Agent string
 	Log   hclog.Logger
-	// Changed is called when the [State] of a container has changed, Event for each event, and Probed after each
-	// attempt of a probe. Several goroutines can call them at the same time.
+	// Changed is called when the [State] of a container has changed. Calls can be concurrent.
 	Changed func(container string)
-	Event   func(container string, e Event)
-	Probed  func(container string, a probes.Attempt)
+	// Event is called for each event of a container. Calls can be concurrent.
+	Event func(container string, e Event)
+	// Probed is called after each probe attempt. Calls can be concurrent.
+	Probed func(container string, a probes.Attempt)
 }
 
 // Event is a Kubernetes event of a container, as a kubelet records it.
@@ -65,7 +66,7 @@ const (
 	reasonPreStop   = "FailedPreStopHook"
 )
 
-// State is the state of the current run of a container, as its hooks and probes report it.
+// State has the results of a container's hooks and probes since its latest start.
 type State struct {
 	// Starting is true until the postStart hook has succeeded.
 	Starting bool `json:"starting,omitempty"`
@@ -93,29 +94,30 @@ func New(ctx context.Context, o Options) *Manager {
 // Wait waits until all goroutines have ended. The caller must first cancel the context that it passed to [New].
 func (m *Manager) Wait() { m.group.Wait() }
 
-// container is one run of a container.
+// container is a running container, from its start to its exit. Each restart creates a new value.
 type container struct {
 	*Manager
 	podspec.Container
 	name, id string
 	address  string
 	started  time.Time
-	ctx      context.Context // ends with the run
+	ctx      context.Context // canceled when the container exits
 	cancel   context.CancelFunc
 
 	mu         sync.Mutex
 	checkpoint checkpoint
 	set        *probes.Set
 	network    probes.Dial // nil until it is needed
-	// deadline is the time by which the container must end, zero if it is not being stopped. deadlineChanged is closed
-	// and replaced when the deadline becomes earlier.
-	deadline        time.Time
+	// deadline is the time by which the container must exit, or zero if the Manager is not stopping it.
+	deadline time.Time
+	// deadlineChanged is closed and replaced when the deadline is set or becomes earlier.
 	deadlineChanged chan struct{}
 	// stopping is true if Nomad stops the container.
 	stopping bool
 }
 
-// checkpoint is the state of a run that the agent needs after a restart.
+// checkpoint has the hook and probe results of a running container. It is saved to a file, so that the results survive
+// a restart of the agent.
 type checkpoint struct {
 	ID string `json:"id"`
 	// PostStart is true when the postStart hook has succeeded.
@@ -188,8 +190,8 @@ func (c *container) updateCheckpoint(f func(*checkpoint)) {
 	c.Changed(c.name)
 }
 
-// run runs the postStart hook and the probes until the container ends. resumed is true if the agent has restarted
-// during this run of the container.
+// run runs the postStart hook and the probes until the container ends. The argument is true if the agent has restarted
+// and found a checkpoint for the running container.
 func (c *container) run(resumed bool) {
 	if c.PostStart != nil && !c.checkpoint.PostStart {
 		err := c.hook(c.ctx, c.PostStart)
@@ -428,7 +430,8 @@ func (c *container) signal(signal string) {
 	}
 }
 
-// expired returns a channel that is closed when the container has ended, or at the deadline but not before earliest.
+// expired returns a channel that is closed when the container exits, or when both c.deadline and the given time have
+// passed.
 func (c *container) expired(earliest time.Time) <-chan struct{} {
 	done := make(chan struct{})
 	c.group.Go(func() {

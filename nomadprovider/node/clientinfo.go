@@ -26,20 +26,21 @@ type ClientInfo struct {
 	Status string
 	// Eligible is true if the client is eligible for scheduling and not draining.
 	Eligible bool
-	// MHz is the total of all cores. ReservedMHz, ReservedMemoryMB and
-	// ReservedDiskMB are reserved in the client's configuration.
-	MHz, ReservedMHz           int64
-	Cores                      int64
+	// MHz is the total of all cores. ReservedMHz is the part that the client's configuration reserves.
+	MHz, ReservedMHz int64
+	Cores            int64
+	// MemoryMB is the total memory. ReservedMemoryMB is the part that the client's configuration reserves.
 	MemoryMB, ReservedMemoryMB int64
-	DiskMB, ReservedDiskMB     int64
+	// DiskMB is the total disk space. ReservedDiskMB is the part that the client's configuration reserves.
+	DiskMB, ReservedDiskMB int64
 	// Devices is the number of healthy devices by Kubernetes resource name, for
 	// example nvidia.com/gpu.
 	Devices map[string]int64
 	// Agent is the protocol version of the client's agent, from [translate.AgentMeta].
 	Agent string
-	// QEMU is true if the client has the qemu driver. Accelerator is the accelerator for the client's VMs, from
-	// [translate.AcceleratorMeta], or empty if unknown.
-	QEMU        bool
+	// QEMU is true if the client has the qemu driver.
+	QEMU bool
+	// Accelerator is the accelerator for the client's VMs, from [translate.AcceleratorMeta], or empty if unknown.
 	Accelerator string
 	// HostVolumes maps the names of the client's host volumes to their paths.
 	HostVolumes map[string]string

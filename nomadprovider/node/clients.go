@@ -118,8 +118,8 @@ func (c *Clients) List() []ClientInfo {
 	return out
 }
 
-// Subscribe returns a channel that gets a value after changes of clients or
-// health. One value can stand for several changes. stop ends the subscription.
+// Subscribe returns a channel that gets a value after changes of clients or health. One value can stand for several
+// changes. The returned function ends the subscription.
 func (c *Clients) Subscribe() (changed <-chan struct{}, stop func()) {
 	ch := make(chan struct{}, 1)
 	c.mu.Lock()

@@ -25,7 +25,7 @@ const (
 	leaseSeconds    = 40
 	nodePing        = 10 * time.Second
 	nodePingTimeout = 5 * time.Second
-	// debounce combines changes of clients into one status update.
+	// debounce is the delay before a status update, so that several changes of Nomad clients cause only one update.
 	debounce = time.Second
 	// refreshInterval is how often the Node is checked if nothing changes.
 	refreshInterval = 10 * time.Second
@@ -55,9 +55,10 @@ type Options struct {
 	Kube    kubernetes.Interface
 	// Region is the Nomad region, from [Clients.Region].
 	Region string
-	// NodeIP and Port are the address of this node's kubelet API.
+	// NodeIP is the IP address of this node's kubelet API.
 	NodeIP string
-	Port   int32
+	// Port is the port of this node's kubelet API.
+	Port int32
 	// Version is the kubelet version to report, from package kubeversion.
 	Version  string
 	Recorder record.EventRecorder
@@ -72,14 +73,15 @@ type Node struct {
 	ref    *corev1.ObjectReference
 
 	mu sync.Mutex
-	// sum, oversubscribed and serverVersion are inputs of Profile.
-	sum            poolSummary
+	// sum is the latest summary of the pool's Nomad clients.
+	sum poolSummary
+	// oversubscribed is true if memory oversubscription is enabled for the pool.
 	oversubscribed bool
-	serverVersion  string
-	conditions     []corev1.NodeCondition
-	readiness      readiness
-	// reportedFault is the reason of the last fault for which an event was
-	// recorded. It is empty after the fault has ended.
+	// serverVersion is the lowest version among Nomad's servers.
+	serverVersion string
+	conditions    []corev1.NodeCondition
+	readiness     readiness
+	// reportedFault is the reason in the Node's last warning event. It is empty after the problem has ended.
 	reportedFault string
 	// adopted is the status of the Node from before this process started. Its
 	// capacity is used until the Nomad clients are listed.
@@ -167,7 +169,7 @@ func (n *Node) NotifyNodeStatus(ctx context.Context, cb func(*corev1.Node)) {
 	}()
 }
 
-// enqueue replaces the Node that waits for Virtual Kubelet. It never blocks,
+// enqueue queues a Node update for Virtual Kubelet, and drops any older update that is still queued. It never blocks,
 // because the mutex prevents other writers from filling the channel.
 func (n *Node) enqueue(node *corev1.Node) {
 	n.updateMu.Lock()
@@ -179,8 +181,8 @@ func (n *Node) enqueue(node *corev1.Node) {
 	n.update <- node
 }
 
-// build returns the Node for the current state. If recheck is not zero, the caller must call build again after that
-// time, even if nothing changes.
+// build returns the Node for the current state. If the returned duration is not zero, the caller must call build again
+// after that time, even if nothing changes.
 func (n *Node) build() (node *corev1.Node, recheck time.Duration) {
 	now := n.o.Clock.Now()
 	ok, since, reason := n.o.Clients.Healthy()
@@ -240,7 +242,8 @@ func (n *Node) faultLocked(ok bool, since time.Time, reason string, sum poolSumm
 		"none of the %d clients of node pool %q is ready and eligible", sum.members, pool)}
 }
 
-// recordEventLocked records an event when a fault begins, changes or ends.
+// recordEventLocked records a Node event when Nomad becomes unable to place pods, when the reason changes, and when
+// Nomad recovers.
 func (n *Node) recordEventLocked(f fault) {
 	if f.reason == n.reportedFault {
 		return
@@ -253,8 +256,8 @@ func (n *Node) recordEventLocked(f fault) {
 	n.reportedFault = f.reason
 }
 
-// poll reads from Nomad what the event stream does not contain, at most once
-// in each poll interval.
+// poll reads the server version, the scheduler's settings and whether the pool exists, each at most once per poll
+// interval. Nomad's stream of node events does not contain this data.
 func (n *Node) poll(ctx context.Context) {
 	if ok, _, _ := n.o.Clients.Healthy(); !ok {
 		return

@@ -20,7 +20,7 @@ const (
 	labelType      = "type"
 	labelTypeValue = "virtual-kubelet"
 
-	// labelKVM is true, some or false: how many clients run VMs with KVM.
+	// labelKVM shows how many Nomad clients run VMs with KVM: "true" (all), "some" or "false" (none).
 	labelKVM = translate.Domain + "/kvm"
 
 	// AnnotationProvider identifies a Node that this program registered.
@@ -64,8 +64,8 @@ func labels(
 	return l
 }
 
-// mergeTaints returns the configured taints and those that others added, such as
-// the not-ready taint of Kubernetes. applied is the value of annotationTaints.
+// mergeTaints returns the configured taints and those that others added, such as the not-ready taint of Kubernetes. The
+// last argument is the value of annotationTaints.
 func mergeTaints(present, configured []corev1.Taint, applied string) []corev1.Taint {
 	own := map[string]bool{}
 	var names []string

@@ -16,7 +16,7 @@ const (
 
 const messageReady = "Nomad is reachable and has ready clients"
 
-// readiness decides the status of the Ready condition. The field after is how long a fault must last before Ready
+// readiness decides the status of the Ready condition. The field "after" is how long a fault must last before Ready
 // becomes False. When the fault ends, Ready becomes True at once. readiness is not safe for concurrent use.
 type readiness struct {
 	after time.Duration

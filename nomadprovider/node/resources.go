@@ -14,14 +14,13 @@ const defaultMHzPerCore = 1000
 type poolSummary struct {
 	// members counts all clients. ready counts the clients that can run pods.
 	members, ready int
-	// mhzPerCore is the highest rate among the clients.
+	// mhzPerCore is the highest MHz per CPU core among the clients.
 	mhzPerCore  int
 	capacity    corev1.ResourceList
 	allocatable corev1.ResourceList
 	// nomad is the lowest version among the ready clients.
 	nomad string
-	// qemu is the number of ready clients with qemu whose accelerator is known,
-	// and kvm is how many of them use KVM.
+	// qemu counts the ready clients that have qemu and a known accelerator. kvm counts those that use KVM.
 	qemu, kvm int
 	// sample is the first ready client, or else the first client. It provides
 	// values that a Node has only once, such as the kernel version.

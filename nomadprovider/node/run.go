@@ -135,8 +135,8 @@ func (n *Node) loop(ctx context.Context, stop context.CancelCauseFunc, registere
 	}
 }
 
-// publish gives the Node to Virtual Kubelet if it differs from the last one, or
-// from the Node in the API server. It returns when to publish again, as build does.
+// publish gives the Node to Virtual Kubelet if it differs from the last one, or from the Node in the API server. It
+// returns the delay after which it must be called again, or 0 if that is not needed.
 func (n *Node) publish(lister corelisters.NodeLister) time.Duration {
 	node, recheck := n.build()
 	present, err := lister.Get(n.Name())

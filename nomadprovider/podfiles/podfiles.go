@@ -39,7 +39,7 @@ const Owner = ".allocation"
 // Dir returns the directory of an allocation's volumes. The directory appears when all volumes are complete.
 func Dir(allocation string) string { return filepath.Join(Root, allocation) }
 
-// Persistent returns the directory of a PersistentVolume. allocations is the directory in which Nomad keeps all
+// Persistent returns the directory of a PersistentVolume. The first argument is the directory in which Nomad keeps all
 // allocations.
 func Persistent(allocations, volume string) string {
 	return filepath.Join(filepath.Dir(allocations), "nomad-kubelet-volumes", volume)

@@ -39,7 +39,7 @@ const owner = ".allocation"
 // started is a file that exists if the container has been started.
 const started = ".started"
 
-// maxRuns is the number of runs of a container that keep their log: the current and the previous one.
+// maxRuns is how many logs are kept for a container: the current log, and the one from before the last restart.
 const maxRuns = 2
 
 // validName matches the names that runtimespec.LogName returns. The name comes from the Nomad job, so the pattern must
@@ -56,7 +56,8 @@ type Source struct {
 	Allocation string
 }
 
-// Begin creates the log of a container's next run and returns its path for [End].
+// Begin creates a new log for a container that is about to start, and deletes the oldest logs. Pass the returned path
+// to [End] when the container exits.
 func (d Dir) Begin(name string, from Source) (path string, err error) {
 	if !validName.MatchString(name) {
 		return "", fmt.Errorf("%q does not name a container of a pod", name)
@@ -119,7 +120,7 @@ func Start(path string) error {
 	return os.WriteFile(filepath.Join(filepath.Dir(path), started), nil, 0o600)
 }
 
-// Number returns the run number in the path of a log. The run number equals the container's restart count.
+// Number returns N for a log path that ends in N.log. N equals the container's restart count.
 func Number(path string) int {
 	n, _ := strconv.Atoi(strings.TrimSuffix(filepath.Base(path), ".log")) // cannot fail for a path from Begin
 	return n
@@ -235,7 +236,7 @@ func link(target, path string) error {
 
 func file(dir string, run int) string { return filepath.Join(dir, strconv.Itoa(run)+".log") }
 
-// runs returns the numbers of the runs that have a log, in ascending order.
+// runs returns the number N of each file N.log in dir, in ascending order. Each start of a container gets a new number.
 func runs(dir string) ([]int, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -1,6 +1,6 @@
-// Package podruns stores the starts and ends of the containers of pods on a Nomad client.
+// Package podruns stores the starts and exits of pod containers on a Nomad client.
 //
-// The runtime (package podruntime) writes the records. It also enforces the back-off between two runs. The agent reads
+// The runtime (package podruntime) writes the records. It also enforces the back-off before a restart. The agent reads
 // the records, decides when waiting containers start, and reports all changes to nomad-kubelet.
 package podruns
 
@@ -27,27 +27,30 @@ type Dir string
 // System is the directory that the runtime uses.
 const System Dir = "/run/nomad-kubelet/runs"
 
-// Run is the record of a container.
+// Run is the stored record of a container: its latest start, its recent exits, and whether it waits to start.
 type Run struct {
 	// Allocation is the directory of the container's Nomad allocation.
 	Allocation string `json:"allocation"`
 	// Log is the container's runtimespec.LogName.
 	Log  string           `json:"log"`
 	Rule runtimespec.Rule `json:"rule"`
-	// Lifecycle is a podspec.Container, and Address the pod's IP address.
+	// Lifecycle has the hooks and probes: a podspec.Container as JSON.
 	Lifecycle json.RawMessage `json:"lifecycle,omitempty"`
-	Address   string          `json:"address,omitempty"`
-	// ID is the Docker container ID of the latest run.
+	// Address is the pod's IP address.
+	Address string `json:"address,omitempty"`
+	// ID is the Docker container ID from the latest start. It changes with each restart.
 	ID       string `json:"id,omitempty"`
 	Restarts int    `json:"restarts,omitempty"`
-	// Started is the start of the latest run, zero if there was none. Ended is its end, zero while it runs.
+	// Started is when the container last started, or zero if it has never started.
 	Started time.Time `json:"started,omitzero"`
-	Ended   time.Time `json:"ended,omitzero"`
-	// Ends describes how the latest runs ended, oldest first.
+	// Ended is when the container exited after its latest start. It is zero while the container runs.
+	Ended time.Time `json:"ended,omitzero"`
+	// Ends has the container's most recent exits, oldest first.
 	Ends []End `json:"ends,omitempty"`
-	// Crashes is the number of ends since the back-off was last reset. Next is the earliest time of the next start.
-	Crashes int       `json:"crashes,omitempty"`
-	Next    time.Time `json:"next,omitzero"`
+	// Crashes counts the container's exits, with any exit code, since the restart back-off was last reset.
+	Crashes int `json:"crashes,omitempty"`
+	// Next is the earliest time at which the container may start again.
+	Next time.Time `json:"next,omitzero"`
 	// WaitingID is the ID of the container that waits until the agent allows its start, empty for none.
 	WaitingID string `json:"waits,omitempty"`
 	// Placeholder is the ID of the placeholder container that runs while the real container waits, or empty. For a VM,
@@ -55,7 +58,7 @@ type Run struct {
 	Placeholder string `json:"standIn,omitempty"`
 }
 
-// End describes how a run ended.
+// End describes one exit of a container.
 type End struct {
 	ID      string    `json:"id"`
 	Started time.Time `json:"started"`
@@ -71,20 +74,20 @@ type End struct {
 // MaxContainerTerminationMessageLength).
 const MessageBytes = 4096
 
-// keptEnds is the maximum number of ends in a record. A container can end several times before nomad-kubelet reads
-// the record.
+// keptEnds is the maximum length of [Run.Ends]. A container can exit several times before nomad-kubelet reads its
+// record.
 const keptEnds = 3
 
 // The kubelet's back-off (pkg/kubelet/kubelet.go, backOffPeriod and MaxContainerBackOff).
 const (
 	backoffFirst = 10 * time.Second
 	backoffMax   = 300 * time.Second
-	// backoffReset is the run time after which the back-off starts from the beginning.
+	// backoffReset is how long a container must run before its restart back-off is reset.
 	backoffReset = 10 * time.Minute
 )
 
-// Backoff returns the delay before the next start of a container after the given number of ends in a row. It is 0
-// after the first end, then 10 s, and then doubles up to 300 s.
+// Backoff returns the restart delay for a container that has exited the given number of times in a row. It is 0 after
+// the first exit, then 10 s, and then doubles up to 300 s.
 func Backoff(ends int) time.Duration {
 	if ends <= 1 {
 		return 0
@@ -96,13 +99,14 @@ func Backoff(ends int) time.Duration {
 	return min(d, backoffMax)
 }
 
-// Start records the start of a run.
+// Start records that the container has started with the given Docker ID.
 func (r *Run) Start(id string, restarts int, now time.Time) {
 	r.ID, r.Restarts, r.Started, r.Ended = id, restarts, now, time.Time{}
 	r.WaitingID, r.Placeholder = "", ""
 }
 
-// End records the end of the latest run, unless it is already recorded.
+// End records that the container has exited, and calculates its restart back-off. It does nothing unless the container
+// is recorded as running.
 func (r *Run) End(message string, now time.Time) {
 	if r.Started.IsZero() || !r.Ended.IsZero() {
 		return
@@ -117,7 +121,7 @@ func (r *Run) End(message string, now time.Time) {
 	r.Ends = r.Ends[max(0, len(r.Ends)-keptEnds):]
 }
 
-// Last returns the latest end, or nil if there is none.
+// Last returns the container's latest exit, or nil if there is none.
 func (r *Run) Last() *End {
 	if len(r.Ends) == 0 {
 		return nil
@@ -128,8 +132,8 @@ func (r *Run) Last() *End {
 // Running reports whether the container is running.
 func (r *Run) Running() bool { return !r.Started.IsZero() && r.Ended.IsZero() }
 
-// Message reads the first [MessageBytes] bytes of a file, or the last bytes if last is true. It returns an empty
-// message if the file does not exist.
+// Message reads the first [MessageBytes] bytes of a file, or the last bytes if the second argument is true. It returns
+// an empty message if the file does not exist.
 func Message(path string, last bool) (string, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -203,7 +207,7 @@ func write(path string, from any) error {
 	return nil
 }
 
-// ExitCodes returns the known exit codes of a container by the ID of the run.
+// ExitCodes returns the known exit codes of a container. The key is the Docker ID, which changes with each restart.
 func (d Dir) ExitCodes(name string) (codes map[string]int32, err error) {
 	err = read(d.path(name)+exitCodesExt, &codes)
 	return codes, err
@@ -219,7 +223,7 @@ func (d Dir) ReadCheckpoint(name string, into any) error {
 	return read(d.path(name)+checkpointExt, into)
 }
 
-// WriteCheckpoint writes the state of a container that package lifecycle needs after a restart of the agent.
+// WriteCheckpoint saves a container's hook and probe results. Package lifecycle reads them after the agent restarts.
 func (d Dir) WriteCheckpoint(name string, from any) error {
 	return write(d.path(name)+checkpointExt, from)
 }
@@ -252,11 +256,11 @@ func (d Dir) BlockStarts(allocation string) error {
 	return os.WriteFile(d.path(allocation)+blockedExt, nil, 0o600)
 }
 
-// Deadline is the end of a pod's activeDeadlineSeconds.
+// Deadline specifies when to stop a pod because its activeDeadlineSeconds has expired.
 type Deadline struct {
 	// Stop is when the containers are stopped. It is zero for a pod without a deadline.
 	Stop time.Time `json:"stop"`
-	// Kill is the end of their grace period.
+	// Kill is when the grace period is over and the remaining containers are killed.
 	Kill time.Time `json:"kill"`
 }
 

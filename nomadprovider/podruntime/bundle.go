@@ -9,16 +9,18 @@ import (
 	"path/filepath"
 )
 
-// metadata is the data that later calls for a container need. It is stored in the container's bundle.
+// metadata is what the create command saves for later runc commands on the same container. It is stored in the
+// container's OCI bundle directory.
 type metadata struct {
 	// Address is the pod's address.
 	Address string `json:"address,omitempty"`
-	// Name is the container's name in package podruns, empty if it has no record.
+	// Name identifies the container's record of starts and exits (package podruns). It is empty if there is no record.
 	Name string `json:"name,omitempty"`
-	// Placeholder is true if this container is a placeholder for the container Name, which must wait.
+	// Placeholder is true if this container only waits, because the real container must not start yet.
 	Placeholder bool `json:"standIn,omitempty"`
-	// Log is the path of the log, and Message the path of the termination message.
-	Log     string `json:"log,omitempty"`
+	// Log is the path of the container's log.
+	Log string `json:"log,omitempty"`
+	// Message is the path of the file with the termination message.
 	Message string `json:"message,omitempty"`
 }
 

@@ -23,8 +23,8 @@ type call struct {
 	command, id string
 	// log is the path of the log file. The shim reads errors from it.
 	log string
-	// bundle is the container's directory. It is only set for create. process is the path of the process specification
-	// for exec.
+	// bundle is the container's directory. It is set only for create.
+	// process is the path of the process specification. It is set only for exec.
 	bundle, process string
 	// next is the name of the runtime that executes the call.
 	next string
@@ -74,7 +74,7 @@ func Run(args []string) error {
 	case len(args) == 2 && args[0] == waitCommand:
 		wait(args[1])
 	}
-	// Namespaces belong to a thread. The thread that enters them must also start runc.
+	// Stay on one thread. Namespaces belong to a thread, so the thread that enters them must also start runc.
 	runtime.LockOSThread()
 	c := parse(args)
 	var err error
@@ -94,7 +94,7 @@ func Run(args []string) error {
 	return c.report(err)
 }
 
-// execNext replaces this process with the next runtime. It returns only if that fails.
+// execNext replaces this process with the underlying runtime (c.next, usually runc). It returns only if that fails.
 func (c *call) execNext() error {
 	path, err := find(c.next)
 	if err != nil {
@@ -135,9 +135,9 @@ func (c *call) write(level string, message error) error {
 	return errors.Join(err, f.Close())
 }
 
-// rewordedErrors replaces words from which the Docker engine concludes that the request is invalid (daemon/errors.go,
-// translateContainerdStartErr). Nomad does not retry after such an error, and stops the other containers of the pod. A
-// kubelet retries.
+// rewordedErrors replaces phrases in error messages so that Nomad retries the start, as a kubelet does. The original
+// phrases make Docker treat the request as invalid (daemon/errors.go, translateContainerdStartErr). Nomad would then
+// give up and stop the other containers of the pod.
 var rewordedErrors = strings.NewReplacer(
 	"executable file not found in $PATH", "there is no such program in $PATH",
 	"no such file or directory", "the file does not exist",
@@ -145,8 +145,8 @@ var rewordedErrors = strings.NewReplacer(
 	"not a directory", "expected a directory",
 )
 
-// runNext runs the next runtime as a child process. If that succeeds, it calls onSuccess and exits. Otherwise, it
-// returns the runtime's error.
+// runNext runs the underlying runtime (c.next, usually runc) as a child process. If that succeeds, it calls onSuccess
+// and exits. Otherwise, it returns the runtime's error.
 func (c *call) runNext(onSuccess func()) error {
 	path, err := find(c.next)
 	if err != nil {

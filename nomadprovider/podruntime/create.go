@@ -95,8 +95,8 @@ func (c *call) create() error {
 		return nil
 	}
 	if want.Once && podlogs.System.Started(want.Log) {
-		// Nomad can start a finished container again when the Nomad client restarts. Before 1.7.7, Nomad also does so
-		// if a client changes after the pod has ended.
+		// Refuse a second start. Nomad can start a finished container again when the Nomad client restarts. Before
+		// 1.7.7, Nomad also does so if a client changes after the pod has ended.
 		return errors.New(runtimespec.HasRun)
 	}
 	meta := metadata{}

@@ -59,7 +59,8 @@ func (c *call) recordStart() {
 	c.warn(err)
 }
 
-// recordEnd saves the log of a container before the container is deleted, and records its end.
+// recordEnd saves the log of a container before the container is deleted, and records the exit time and the termination
+// message.
 func (c *call) recordEnd() {
 	n, err := c.readMetadata()
 	if err == nil && n.Log != "" {
@@ -75,7 +76,8 @@ func (c *call) recordEnd() {
 	})))
 }
 
-// change changes the container's record, if it has one.
+// change applies f to the container's record of starts and exits, and saves the result. It does nothing if the
+// container has no record.
 func (m *metadata) change(f func(*podruns.Run)) error {
 	if m.Name == "" {
 		return nil

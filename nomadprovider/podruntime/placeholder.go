@@ -25,7 +25,8 @@ func (c *call) replaceFailed(spec, process object, mounts []mount, message strin
 	return c.replace(spec, process, mounts, endCommand)
 }
 
-// replace changes the process of a container to this program with the given arguments.
+// replace edits the container's specification so that the container runs this binary with args instead of its own
+// command.
 func (c *call) replace(spec, process object, mounts []mount, args ...string) error {
 	self, err := os.Executable()
 	if err != nil {

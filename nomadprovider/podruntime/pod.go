@@ -15,7 +15,8 @@ import (
 // pod has the resources that the containers of a pod share. They belong to the container that Nomad creates for the
 // network namespace of an allocation (the sandbox). A pod in the client's network has no sandbox.
 type pod struct {
-	// proc is the directory of the sandbox's process in /proc, empty for none.
+	// proc is the /proc/PID directory of the container that owns the pod's network namespace. It is empty if the pod
+	// uses the client's network.
 	proc    string
 	address string
 	// ipc is true if the container uses the pod's IPC namespace and not the client's.
@@ -79,8 +80,9 @@ func (p *pod) share(spec object) error {
 
 const devShm = "/dev/shm"
 
-// mount mounts a directory from the sandbox's mount namespace at a path of the client. find runs in that namespace and
-// returns a file descriptor of the directory. Only a detached clone of a mount can leave a mount namespace.
+// mount makes a directory of the pod's sandbox container available at the given path on the client. The callback find
+// runs in the sandbox's mount namespace and must return a file descriptor of the directory. The mount is cloned,
+// because only a detached clone can leave a mount namespace.
 func (p *pod) mount(at string, find func() (dir int, err error)) error {
 	dir, err := os.Getwd() // entering a mount namespace changes the working directory
 	if err != nil {
@@ -102,8 +104,8 @@ func (p *pod) mount(at string, find func() (dir int, err error)) error {
 	return errors.Join(attach(tree, at), os.Chdir(dir))
 }
 
-// within runs a function in another namespace and then returns to the namespace of this thread. name is the name of the
-// namespace in /proc/self/ns, and kind its CLONE_NEW flag.
+// within runs f in the Linux namespace at path, and then switches the thread back. The argument name is the namespace's
+// entry in /proc/self/ns, such as "net". The argument kind is the matching CLONE_NEW flag.
 func within(path, name string, kind int, f func() error) error {
 	own, err := os.Open("/proc/thread-self/ns/" + name)
 	if err != nil {

@@ -69,8 +69,9 @@ func wanted(process object) (*runtimespec.Container, error) {
 	return nil, nil
 }
 
-// edit sets the environment and the group of a process as the pod spec requires. first is true for the main process of
-// a container. For that process, edit also checks the user and inserts the pod's address into the arguments.
+// edit sets the environment and the group of a process as the pod spec requires. The argument first is true for the
+// main process of a container. For that process, edit also checks the user and inserts the pod's address into the
+// arguments.
 func edit(process object, want *runtimespec.Container, address string, first bool) error {
 	var env, args []string
 	user := object{}

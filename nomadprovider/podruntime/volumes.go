@@ -17,8 +17,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// memoryDir is the directory of the memory volumes in the pod's sandbox; see pod. The volumes exist as long as the
-// sandbox.
+// memoryDir is the directory of the memory volumes in the sandbox, the container that owns the pod's network namespace.
+// The volumes exist as long as the sandbox.
 const memoryDir = "/.k8s-memory"
 
 // filesTimeout is how long the runtime waits for the files of a container's volumes. nomad-kubelet sends them when
@@ -63,7 +63,8 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 			}
 		case runtimespec.VolumeMemory:
 			if pod.proc == "" {
-				// A pod in the client's network has no sandbox for the volume, so its containers do not share it.
+				// Give the container its own tmpfs. A pod in the client's network has no sandbox container in which a
+				// shared volume could be created.
 				options := []string{"nosuid", "nodev", memoryOptions(v)}
 				if v.ReadOnly {
 					options = append(options, "ro")
@@ -142,8 +143,8 @@ func shareWithGroup(path string, gid int64) error {
 	return errors.Join(os.Lchown(path, -1, int(gid)), os.Chmod(path, info.Mode().Perm()|0o070|fs.ModeSetgid))
 }
 
-// message adds a mount of an empty file for the termination message, which the runtime reads after the container's end.
-// task is the directory of the Nomad task.
+// message mounts an empty file at target for the termination message. The runtime reads the file after the container
+// has exited. The argument task is the directory of the Nomad task.
 func message(mounts []mount, target, task string) ([]mount, error) {
 	if target == "" || task == "" {
 		return mounts, nil

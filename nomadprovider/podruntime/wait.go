@@ -23,7 +23,7 @@ const (
 // permission is the decision whether a container may start.
 type permission struct {
 	start bool
-	// at is the time when the back-off ends and the container may start, zero if the agent decides.
+	// at is the time when the restart back-off ends. It is set only if the back-off is what prevents the start.
 	at time.Time
 }
 
@@ -85,11 +85,11 @@ func taskDir(mounts []mount) string {
 	return ""
 }
 
-// waitCommand is the argument that makes this program run as a placeholder.
+// waitCommand is the argument that makes this program only wait, in place of a container that must not start yet.
 const waitCommand = "wait"
 
-// wait exits the process on a signal, or at a deadline. until is the deadline in Unix milliseconds, or empty for
-// none.
+// wait exits the process on a signal, or at a deadline. The argument until is the deadline in Unix milliseconds, or
+// empty for none.
 func wait(until string) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGHUP, syscall.SIGUSR1,

@@ -40,8 +40,8 @@ func hostPorts(pod *corev1.Pod) (out []string) {
 	return out
 }
 
-// portsTaken reports whether another pod of the node has one of the pod's host ports, and was created earlier or has a
-// job already.
+// portsTaken reports whether another pod on the node uses one of this pod's host ports. The other pod counts only if it
+// was created earlier or already has a job.
 func (c *Controller) portsTaken(pod *corev1.Pod) bool {
 	for _, port := range hostPorts(pod) {
 		for _, inf := range c.informers {

@@ -21,7 +21,7 @@ import (
 type claimUse struct {
 	pod string // namespace/name
 	vm  bool
-	// readOnly has an entry for each claim, by namespace/name.
+	// readOnly has an entry for each claim, by namespace/name. The value is true if the pod only reads the claim.
 	readOnly map[string]bool
 }
 
@@ -48,7 +48,7 @@ func (c *Controller) useClaims(pod *corev1.Pod) (reason string) {
 	if len(own.readOnly) == 0 {
 		return ""
 	}
-	// After a restart, the claims of running pods are not known yet.
+	// First record the claims of the running pods. They are not known yet after nomad-kubelet has restarted.
 	for _, inf := range c.informers {
 		list, _ := inf.GetIndexer().ByIndex(cache.NamespaceIndex, pod.Namespace) // fails only without the index
 		for _, x := range list {

@@ -91,13 +91,14 @@ type Controller struct {
 	guard orphanGuard
 	// starting are the registered pods whose first status is delayed; see reportdelay.go.
 	starting map[types.UID]struct{}
-	// claims are the claims that pods use. waiting are the pods that wait for a claim or for a client; see claims.go.
-	claims  map[types.UID]claimUse
+	// claims has the PersistentVolumeClaims that each pod uses; see claims.go.
+	claims map[types.UID]claimUse
+	// waiting has the pods that wait for a claim, or for a Nomad client with their host volume.
 	waiting map[types.UID]struct{}
 }
 
-// passTimeout bounds one pass. Without it, a pass would block its worker when Nomad stops answering, until the kernel
-// closes the connection.
+// passTimeout limits one reconcile pass for a pod. Without it, a pass would block its worker when Nomad stops
+// answering, until the kernel closes the connection.
 const passTimeout = time.Minute
 
 // New returns a Controller. Its work starts with [Controller.Run].
@@ -156,7 +157,8 @@ func (c *Controller) Run(ctx context.Context) {
 		synced = append(synced, inf.HasSynced)
 	}
 	wg.Go(func() { c.jobs.Run(ctx) })
-	// With incomplete caches, a pass would register a job twice, or stop the job of an existing pod.
+	// Wait for the caches. With incomplete caches, a reconcile pass would register a job twice, or stop the job of an
+	// existing pod.
 	if !cache.WaitForCacheSync(ctx.Done(), synced...) || c.jobs.WaitForSync(ctx) != nil {
 		return
 	}

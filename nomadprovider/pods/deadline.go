@@ -14,7 +14,7 @@ import (
 // The agent stops a pod when activeDeadlineSeconds expires, even while nomad-kubelet is down. The job does not contain
 // the deadline, because users can shorten the deadline while the pod runs.
 
-// deadlineOf returns the end of the pod's activeDeadlineSeconds, or zero if there is none.
+// deadlineOf returns when the pod's activeDeadlineSeconds expires, or zero if the pod has no deadline yet.
 func deadlineOf(pod *corev1.Pod, s *corev1.PodStatus) time.Time {
 	if pod.Spec.ActiveDeadlineSeconds == nil || s.StartTime == nil {
 		return time.Time{}
@@ -40,7 +40,8 @@ func (c *Controller) activeDeadline(p *pass, s *corev1.PodStatus) (left time.Dur
 	return max(left, 0), left <= 0
 }
 
-// untilDeadline takes a step for a pod that has no running container. After the deadline, it fails the pod instead.
+// untilDeadline calls the given function for a pod that has no running container. If the pod's activeDeadlineSeconds
+// has expired, it fails the pod instead.
 func (c *Controller) untilDeadline(
 	ctx context.Context, p *pass, step func(context.Context, *pass) (time.Duration, error),
 ) (time.Duration, error) {
@@ -69,7 +70,8 @@ func lastEnd(pod *corev1.Pod, s *corev1.PodStatus) (end time.Time) {
 	return end
 }
 
-// sendDeadline sends a new deadline to the agent. It returns when to retry after a failure.
+// sendDeadline tells the agent when the pod's activeDeadlineSeconds expires, unless that time was already sent. It
+// returns the retry delay after a failure, or else 0.
 func (c *Controller) sendDeadline(ctx context.Context, p *pass, s *corev1.PodStatus) (retryAfter time.Duration) {
 	deadline := sentDeadline{filesTarget(p), deadlineOf(p.pod, s).UTC()}
 	var sent sentDeadline

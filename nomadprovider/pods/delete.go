@@ -17,7 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// terminate ends the containers of a pod that is being deleted. When they have ended, it reports the last status and
+// terminate stops the containers of a pod that is being deleted. When they have exited, it reports the last status and
 // removes the pod.
 func (c *Controller) terminate(ctx context.Context, p *pass) (time.Duration, error) {
 	if !p.registered {
@@ -98,7 +98,8 @@ func (c *Controller) cleanUp(
 	c.withState(uid, func(state *podState) { s = *state })
 	prefix := translate.EphemeralJobPrefix(c.Cluster, uid)
 	if !registered && len(entry.Ephemeral) == 0 {
-		// Nomad garbage-collects stopped jobs, but not their Variables.
+		// Delete the Variables even though the job is gone. Nomad garbage-collects stopped jobs, but not their
+		// Variables.
 		if s.deleted {
 			job := allocs.Job{ID: translate.JobID(c.Cluster, uid), Namespace: s.namespace}
 			if err := c.deleteVariables(ctx, job); err != nil {
@@ -146,7 +147,8 @@ func (c *Controller) cleanUp(
 		return 0, nil // the event of the last purge requeues the pod
 	}
 	if s.hadEphemeral {
-		// A Variable can exist without a job, because the Variable is written first.
+		// Delete the remaining Variables of ephemeral containers. A Variable can exist without a job, because the
+		// Variable is written first.
 		if err := c.deleteVariablesOf(ctx, entry.Job.Namespace, prefix, anyJob); err != nil {
 			return 0, err
 		}
@@ -161,7 +163,8 @@ func (c *Controller) cleanUp(
 // collectTimeout bounds the wait for a client that deletes an allocation.
 const collectTimeout = 5 * time.Second
 
-// purge deletes a job whose allocations have ended, with their files, volumes and logs, and the job's Variables.
+// purge deletes a job and its Variables. It also deletes the job's allocations, including their files, volumes and
+// logs. The allocations must have ended.
 func (c *Controller) purge(ctx context.Context, entry allocs.Entry) error {
 	job := entry.Job
 	for _, a := range entry.Allocs {
@@ -194,8 +197,8 @@ func (c *Controller) deleteVariables(ctx context.Context, job allocs.Job) error 
 
 func anyJob(string) bool { return true }
 
-// deleteVariablesOf deletes the Variables of each job whose ID starts with prefix and satisfies match. A prefix alone
-// cannot select a single job, because one job ID can be a prefix of another.
+// deleteVariablesOf deletes the Variables of each job whose ID starts with the given prefix and is accepted by the
+// match function. A prefix alone cannot select a single job, because one job ID can be a prefix of another.
 func (c *Controller) deleteVariablesOf(
 	ctx context.Context, namespace, prefix string, match func(jobID string) bool,
 ) error {

@@ -23,10 +23,10 @@ import (
 const (
 	reasonCreating = "ContainerCreating"
 	reasonUnknown  = "ContainerStatusUnknown"
-	// exitCannotRun and exitUnknown are the kubelet's exit codes for a container that could not be started, and for one
-	// whose exit code is unknown.
+	// exitCannotRun is the kubelet's exit code for a container that could not be started.
 	exitCannotRun = 128
-	exitUnknown   = 137
+	// exitUnknown is the exit code that the kubelet reports if the real one is unknown.
+	exitUnknown = 137
 )
 
 // syncEphemeral takes the next step for every ephemeral container of the pod.
@@ -40,7 +40,7 @@ func (c *Controller) syncEphemeral(ctx context.Context, p *pass) (requeueAfter t
 	}
 	c.withState(p.pod.UID, func(s *podState) { s.ephemeral = facts })
 	if finished(p.pod) {
-		// Nothing else changes in the status of a finished pod.
+		// Update the statuses of the ephemeral containers here. Nothing else changes in the status of a finished pod.
 		status := *p.pod.Status.DeepCopy()
 		status.EphemeralContainerStatuses = translate.EphemeralStatuses(p.pod, c.facts(p))
 		errs = append(errs, c.patchStatus(ctx, p, status))
@@ -90,7 +90,7 @@ func waitingFor(reason, message string) corev1.ContainerState {
 	return corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason, Message: message}}
 }
 
-// neverStarted reports whether the allocation has ended without a start of the container.
+// neverStarted reports whether the allocation has ended before the container ever started.
 func neverStarted(alloc *api.Allocation, name string) bool {
 	ts := alloc.TaskStates[translate.TaskName(name)]
 	return alloc.ClientTerminalStatus() && (ts == nil || ts.StartedAt.IsZero())

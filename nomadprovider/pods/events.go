@@ -82,7 +82,8 @@ func containerEvents(old, now *corev1.PodStatus) (out []event) {
 					was = lists[0][j].State
 				}
 			}
-			// Nomad repeats the first pulls at once, so the status can skip ErrImagePull. Users still need the cause.
+			// Record the pull error here if the status has skipped ErrImagePull, so that users still see the cause.
+			// This happens because Nomad retries the first pulls at once.
 			if w := st.State.Waiting; w != nil && w.Reason == "ImagePullBackOff" &&
 				(was.Waiting == nil || !strings.Contains(was.Waiting.Reason, "ImagePull")) {
 				out = append(out, pullFailed(st))
@@ -101,7 +102,7 @@ func containerEvent(st *corev1.ContainerStatus, was corev1.ContainerState) (even
 			was.Running == nil || was.Running.StartedAt.Unix() != r.StartedAt.Unix()
 	}
 	if t := st.State.Terminated; t != nil && !t.StartedAt.IsZero() && was.Running == nil && was.Terminated == nil {
-		// The container ended before it was reported as running.
+		// Record the start now, because the container exited before it was reported as running.
 		return event{corev1.EventTypeNormal, "Started", "Started container " + st.Name}, true
 	}
 	w := st.State.Waiting

@@ -27,9 +27,9 @@ type files struct {
 	tokens projection.Tokens
 	// failure is the message of the last FailedMount event.
 	failure string
-	// sending is true while the files of a VM are being sent. This includes the download of the disk image. retryAt is
-	// when to try again after a failure.
+	// sending is true while the files of a VM are being sent. This includes the download of the disk image.
 	sending bool
+	// retryAt is when to send the files again after a failure.
 	retryAt time.Time
 	image   diskImage
 }
@@ -108,9 +108,9 @@ func (c *Controller) sendFiles(
 	return sooner(refreshAfter, c.sendVMFiles(p.pod, f.VM.Image != nil, send)), nil
 }
 
-// sendVMFiles calls send in the background, because the agent answers only after it has downloaded the disk image. Each
-// pod has one transfer at a time, and is requeued when the transfer ends. wait is the remaining back-off after a
-// failure.
+// sendVMFiles calls the given function in the background, because the agent answers only after it has downloaded the
+// disk image. Each pod has one transfer at a time, and is requeued when the transfer ends. The result is the remaining
+// back-off after a failure.
 func (c *Controller) sendVMFiles(
 	pod *corev1.Pod, download bool, send func(context.Context) time.Duration,
 ) (wait time.Duration) {

@@ -51,7 +51,7 @@ func (c *Controller) podUpdated(old, pod *corev1.Pod) {
 		c.enqueue(old.UID) // a pod of the same name replaced the old pod between two lists
 	}
 	c.recordImageChanges(old, pod)
-	// The downward API shows labels and annotations.
+	// If labels or annotations have changed, check the NetworkPolicies again and refresh the downward API values.
 	if !maps.Equal(old.Labels, pod.Labels) || !maps.Equal(old.Annotations, pod.Annotations) {
 		c.policies.enqueue(pod.UID)
 		c.objectsChanged(pod.UID)

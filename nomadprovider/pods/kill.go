@@ -15,9 +15,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// endContainers ends all containers of a pod by a deadline. Usually it stops the job at once, and Nomad ends the main
-// containers first, then the sidecar. If there are preStop hooks or several sidecars, the agent ends the containers one
-// after the other, and the job is stopped when none is left.
+// endContainers stops all containers of a pod by a deadline. Usually it stops the job at once, and Nomad stops the main
+// containers first, then the sidecar. If there are preStop hooks or several sidecars, the agent stops the containers in
+// order, and the job is stopped when none is left.
 func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.Time) (time.Duration, error) {
 	left := deadline.Sub(c.Clock.Now())
 	if p.entry.Job.Stopped || left <= 0 || !c.endedByAgent(p) {
@@ -50,7 +50,8 @@ func (c *Controller) vmWaits(p *pass) bool {
 	return reported && (!known || vm.Placeholder != "")
 }
 
-// endedByAgent reports whether the agent must end the running containers.
+// endedByAgent reports whether the agent, instead of Nomad, must stop the running containers. This is the case with a
+// preStop hook, with several sidecars, or if the agent is already stopping them.
 func (c *Controller) endedByAgent(p *pass) bool {
 	var begun bool
 	c.withState(p.pod.UID, func(s *podState) { begun = !s.stopBy.IsZero() || s.expired && s.deadline.alloc != "" })
@@ -107,7 +108,7 @@ func (c *Controller) killTask(ctx context.Context, driver string, alloc *api.All
 	return fmt.Errorf("send SIGKILL to task %s of allocation %s: %w", task, alloc.ID, err)
 }
 
-// gracePeriod returns how long the pod's containers have to end.
+// gracePeriod returns the pod's terminationGracePeriodSeconds, or the default, as a duration.
 func gracePeriod(pod *corev1.Pod) time.Duration {
 	s := int64(corev1.DefaultTerminationGracePeriodSeconds)
 	if pod.Spec.TerminationGracePeriodSeconds != nil {

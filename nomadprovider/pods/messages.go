@@ -72,7 +72,8 @@ func (c *Controller) readMessage(ctx context.Context, p *pass, ct *corev1.Contai
 	return nil
 }
 
-// terminationMessage returns the message for an end, and the exit code of a VM's command.
+// terminationMessage returns the termination message of the container that exited with the given event. For a VM, the
+// result also has the exit code of the command in the guest, if known.
 func (c *Controller) terminationMessage(
 	ctx context.Context, p *pass, ct *corev1.Container, alloc *api.Allocation, end *api.TaskEvent,
 ) (m translate.Message, err error) {
@@ -84,7 +85,7 @@ func (c *Controller) terminationMessage(
 	}
 	for _, e := range run.Ends {
 		if e.Started.UnixNano() <= end.Time {
-			m.Text = e.Message // the last run that started before the event wins
+			m.Text = e.Message // use the message from the latest start before the event
 		}
 	}
 	exit := translate.ExitCode(end)
@@ -98,7 +99,7 @@ func (c *Controller) terminationMessage(
 	fromLog := ct.TerminationMessagePolicy == corev1.TerminationMessageFallbackToLogsOnError
 	var stderr string
 	if vm && (fromLog || m.Code == nil && exit == qemuFailed) {
-		// qemu reports on its standard error why it cannot run the VM, for example an unknown machine type.
+		// Read qemu's standard error. There qemu reports why it cannot run the VM, for example an unknown machine type.
 		if stderr, err = c.Agents.Errors(ctx, alloc.NodeID, agentapi.ContainerName(alloc.ID, task)); err != nil {
 			return m, err
 		}
@@ -112,7 +113,8 @@ func (c *Controller) terminationMessage(
 	return m, nil
 }
 
-// logTail returns the end of a container's log. previous selects the log of the previous run.
+// logTail returns the last lines of a container's log. If the last argument is true, it reads the log from before the
+// latest restart.
 func (c *Controller) logTail(
 	ctx context.Context, pod *corev1.Pod, container, client string, previous bool,
 ) (string, error) {

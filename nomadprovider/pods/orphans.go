@@ -18,11 +18,11 @@ import (
 // controller deletes each one after the API server confirms that the pod does not exist. If there are many, the
 // controller logs an error and waits for OrphanGuard. This gives an operator time to stop nomad-kubelet.
 
-// fewOrphans is the maximum number of orphans that are deleted without a delay. If all jobs are orphans, the maximum is
-// one.
+// fewOrphans is the maximum number of orphans (jobs whose pod is missing) that are deleted without a delay. If all jobs
+// are orphans, the maximum is one.
 const fewOrphans = 3
 
-// orphanGuard records when the controller first saw too many orphans.
+// orphanGuard records when the controller first saw too many jobs whose pod is missing.
 type orphanGuard struct{ since time.Time }
 
 // checkOrphan returns how long a job without a pod must be kept, 0 if it can be deleted now.
@@ -51,7 +51,7 @@ func (c *Controller) checkOrphan(ctx context.Context, uid types.UID, entry alloc
 	return c.guardOrphans(), nil
 }
 
-// guardOrphans returns how long orphans must be kept, which depends on their number.
+// guardOrphans returns how long jobs without a pod must be kept, which depends on their number.
 func (c *Controller) guardOrphans() time.Duration {
 	orphans, jobs := 0, 0
 	for _, uid := range c.jobs.UIDs() {

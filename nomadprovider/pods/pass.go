@@ -12,15 +12,17 @@ import (
 // pass is the state of a pod that one reconcile pass works with.
 type pass struct {
 	pod *corev1.Pod
-	// entry has the pod's jobs and allocations, with the actual task states; see taskstates.go.
+	// entry has the pod's jobs and allocations. The task states are corrected with the agent's reports; see
+	// taskstates.go.
 	entry allocs.Entry
 	// registered is true if Nomad has the pod's job.
 	registered bool
 	// alloc is the pod's allocation, nil if there is none.
 	alloc *api.Allocation
-	// profile describes the pod's node. driver is the Nomad task driver of the pod's containers.
+	// profile describes the pod's virtual node.
 	profile translate.NodeProfile
-	driver  string
+	// driver is the Nomad task driver of the pod's containers.
+	driver string
 }
 
 func (c *Controller) newPass(pod *corev1.Pod, entry allocs.Entry, registered bool) *pass {

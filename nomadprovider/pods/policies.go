@@ -136,7 +136,8 @@ func (p *policies) createEvent(ctx context.Context, pod *corev1.Pod, np *network
 	defer cancel()
 	now := metav1.NewTime(p.c.Clock.Now())
 	sum := sha256.Sum256([]byte(pod.UID + "/" + np.UID))
-	// A name has at most 253 bytes (apimachinery/pkg/util/validation, DNS1123SubdomainMaxLength).
+	// Shorten the pod's name, because the name of an event has at most 253 bytes (apimachinery/pkg/util/validation,
+	// DNS1123SubdomainMaxLength).
 	name := fmt.Sprintf("%.220s.%x", pod.Name, sum[:8])
 	_, err := p.c.Kube.CoreV1().Events(pod.Namespace).Create(ctx, &corev1.Event{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: pod.Namespace},

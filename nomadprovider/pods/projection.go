@@ -11,9 +11,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// syncProjection updates the Variable and the files of a running pod. It does so after a change of an object that the
-// pod refers to, when a token must be replaced, once after the start of this process, and when the agent of the pod's
-// client has connected.
+// syncProjection updates the Nomad Variable and the volume files of a running pod. It does so when a referenced object
+// (such as a Secret) has changed, when a token must be replaced, once after this process has started, and when the
+// agent on the pod's Nomad client has connected.
 func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration, error) {
 	p = c.withAddresses(p)
 	target := filesTarget(p)
@@ -72,8 +72,8 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	return refreshAfter, nil
 }
 
-// withAddresses returns a copy of the pass whose pod status has the addresses of the current allocation. The original
-// status might still have the addresses of an earlier allocation.
+// withAddresses returns a copy of p in which the pod status has the IP addresses of the current allocation. The
+// original status might still have those of an earlier allocation.
 func (c *Controller) withAddresses(p *pass) *pass {
 	out, pod := *p, *p.pod
 	out.pod = &pod

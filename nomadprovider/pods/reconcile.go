@@ -66,7 +66,8 @@ func notFound(err error) bool {
 	return errors.As(err, &r) && r.StatusCode() == http.StatusNotFound
 }
 
-// sync updates the status of a registered pod, and does what its containers need.
+// sync reconciles a pod that has a Nomad job. It updates the pod's Variable, files and status. It also stops the
+// remaining containers if the pod has finished or its deadline has expired.
 func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
 	if other := p.replacement(); other != nil {
 		return 0, c.failReplaced(ctx, p, other)
@@ -99,7 +100,7 @@ func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
 		}
 		requeueAfter = sooner(requeueAfter, wait)
 	}
-	// The phase must not be final while a container runs.
+	// Set a final phase only after all allocations have ended, so that no container is still running.
 	if expired && len(liveAll(p.entry)) == 0 {
 		return 0, c.failExpired(ctx, p)
 	}
@@ -113,7 +114,8 @@ func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
 	return requeueAfter, c.patchStatus(ctx, p, status)
 }
 
-// endBy returns the deadline for the remaining containers of a pod that ends without being deleted.
+// endBy returns when to kill the remaining containers of a finished or expired pod: one grace period after the first
+// call for that pod.
 func (c *Controller) endBy(pod *corev1.Pod) (deadline time.Time) {
 	c.withState(pod.UID, func(s *podState) {
 		if s.endBy.IsZero() {

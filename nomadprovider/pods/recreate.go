@@ -16,19 +16,19 @@ import (
 // Nomad stops retrying if it regards the failure as final, or if the pod has one container and restartPolicy Never. The
 // controller then replaces the job. This is safe as long as no container of the pod has ever started.
 
-// retry is the state of the back-off between two jobs.
+// retry is the back-off state for replacing a job that failed to start.
 type retry struct {
 	alloc    string // the ID of the allocation that failed last
 	failures int
 	at       time.Time // when to create the next job
 }
 
-// after returns the state after the failure of an allocation.
+// after returns the new back-off state after the given allocation has failed. Each allocation counts only once.
 func (r retry) after(alloc string, now time.Time) retry {
 	if r.alloc == alloc {
 		return r
 	}
-	// The kubelet's back-off for images starts with 10 s, without an immediate retry.
+	// Add 2 to skip the immediate retry, because the kubelet's back-off for images starts with 10 s.
 	delay := podruns.Backoff(r.failures + 2)
 	return retry{alloc: alloc, failures: r.failures + 1, at: now.Add(delay)}
 }

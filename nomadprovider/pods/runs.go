@@ -23,7 +23,7 @@ func (c *Controller) Runs(pod *corev1.Pod) []Run {
 	return runs(pod, c.entry(pod))
 }
 
-// entry returns the jobs and allocations of a pod, with the actual task states.
+// entry returns the jobs and allocations of a pod. The task states are corrected with the agent's reports.
 func (c *Controller) entry(pod *corev1.Pod) allocs.Entry {
 	entry, _ := c.jobs.Get(pod.UID)
 	entry, _ = c.withActualStates(pod, entry)

@@ -96,8 +96,8 @@ func jobRejected(err error) bool {
 		(strings.Contains(r.Body(), "error occurred:") || strings.Contains(r.Body(), "errors occurred:"))
 }
 
-// recordApproximations records one event for all fields that are only approximated, except for those that nearly
-// every pod has.
+// recordApproximations records one event that lists the pod fields that Nomad can only approximate. It omits fields
+// that nearly every pod has.
 func (c *Controller) recordApproximations(pod *corev1.Pod, id string, notes []translate.Note) {
 	var parts []string
 	for _, n := range notes {
@@ -118,7 +118,8 @@ func truncate(s string, n int) string {
 	return s[:n] + " ..."
 }
 
-// translate converts the pod to a Nomad job. ready is false until the objects that the pod refers to have been read.
+// translate converts the pod to a Nomad job. The boolean result is false until the objects that the pod refers to have
+// been read.
 func (c *Controller) translate(p *pass) (result *translate.Result, ready bool, err error) {
 	in, ready, err := c.inputs(p)
 	if err != nil || !ready {
@@ -128,8 +129,8 @@ func (c *Controller) translate(p *pass) (result *translate.Result, ready bool, e
 	return result, true, err
 }
 
-// inputs collects the data that [translate.Job] needs besides the pod. ready is false until the objects that the pod
-// refers to have been read.
+// inputs collects the data that [translate.Job] needs besides the pod. The boolean result is false until the objects
+// that the pod refers to have been read.
 func (c *Controller) inputs(p *pass) (in translate.Inputs, ready bool, err error) {
 	if !c.objects.Watch(c.runCtx, p.pod) {
 		return in, false, nil

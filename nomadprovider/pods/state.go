@@ -9,15 +9,18 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// podState is what the controller remembers of a pod between passes. A restart loses it, which only causes repeated
-// work or a less precise message.
+// podState is what the controller remembers about a pod between reconcile passes. A restart loses it, which only causes
+// repeated work or a less precise message.
 type podState struct {
-	// deleted is true after the watch has reported the deletion of the pod. The other fields in this block describe the
-	// deleted pod: its grace period, Nomad namespace and driver, and whether it had ephemeral containers.
-	deleted      bool
-	grace        *int64
-	namespace    string
-	driver       string
+	// deleted is true after the watch has reported the deletion of the pod.
+	deleted bool
+	// grace is the grace period of the deleted pod, in seconds.
+	grace *int64
+	// namespace is the Nomad namespace of the deleted pod.
+	namespace string
+	// driver is the Nomad task driver of the deleted pod.
+	driver string
+	// hadEphemeral is true if the deleted pod had ephemeral containers.
 	hadEphemeral bool
 
 	// status is the latest computed status. It can be newer than the status in the informer's cache.
@@ -26,32 +29,35 @@ type podState struct {
 	registeredAt time.Time
 	// recreation is the back-off for replacing a job that failed to start; see recreate.go.
 	recreation retry
-	// endBy is the deadline for the remaining containers of a pod that ends without being deleted.
+	// endBy is when to kill the remaining containers after the pod has finished or exceeded activeDeadlineSeconds.
 	endBy time.Time
 	// stopBy is the deadline of the last Stop request to the agent, or zero if there was no request.
 	stopBy time.Time
-	// deadline is the activeDeadlineSeconds deadline that was sent to the agent. expired is true if the pod was still
-	// active at its deadline.
+	// deadline is the activeDeadlineSeconds deadline that was sent to the agent.
 	deadline sentDeadline
-	expired  bool
+	// expired is true if the pod was still active at its deadline.
+	expired bool
 
-	// The keys of these maps are task names. done has the tasks that reportDone has sent to the agent. messages has the
-	// termination messages of the last runs.
+	// startFailures counts the failed attempts to start each container, by task name.
 	startFailures map[string]uint64
-	done          map[string]bool
-	messages      map[string]translate.Message
+	// done has the names of the tasks that reportDone has sent to the agent.
+	done map[string]bool
+	// messages has the latest termination message of each container, by task name.
+	messages map[string]translate.Message
 
-	// projected is true after this process has written items to the job's Variable. refreshAt is when the next update
-	// is due, for example to replace a token. dirty is true if the Variable or the files might be out of date.
+	// projected is true after this process has brought the job's Nomad Variable up to date.
 	projected bool
-	dirty     bool
-	items     []translate.Item
+	// dirty is true if the job's Variable or the pod's files might be out of date.
+	dirty bool
+	// items lists the keys of the job's Variable, and the source of each value.
+	items []translate.Item
+	// refreshAt is when the Variable or the files must be updated next, for example to replace a token.
 	refreshAt time.Time
 	files     files
 
-	// ephemeral is the state of the ephemeral containers in the last pass. ephemeralRetry has the back-off of each
-	// ephemeral container that failed to start.
-	ephemeral      map[string]translate.EphemeralFacts
+	// ephemeral is the state of the ephemeral containers in the last reconcile pass.
+	ephemeral map[string]translate.EphemeralFacts
+	// ephemeralRetry has the back-off of each ephemeral container that failed to start.
 	ephemeralRetry map[string]retry
 }
 

@@ -150,7 +150,8 @@ func (c *Controller) nomadAnnotations(p *pass, status *corev1.PodStatus) map[str
 	if p.alloc != nil && p.alloc.ID == id {
 		out[translate.AnnotationClient] = p.alloc.NodeName
 	}
-	// A ReplicaSet that scales down deletes the pods with the lowest cost first (KEP-2255).
+	// Set a low deletion cost, so that pods on Nomad are removed first. A ReplicaSet that scales down deletes the pods
+	// with the lowest cost first (KEP-2255).
 	owner := metav1.GetControllerOf(p.pod)
 	if owner != nil && owner.Kind == "ReplicaSet" && p.pod.Annotations[corev1.PodDeletionCost] == "" {
 		out[corev1.PodDeletionCost] = "-100"

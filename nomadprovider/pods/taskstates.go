@@ -20,8 +20,8 @@ import (
 // controller takes container starts from the agent, which also reports them sooner. It takes container exits from
 // Nomad, because Nomad decides whether a task restarts.
 
-// withActualStates returns the entry of a pod with the actual task states. known is false until the agent for each live
-// allocation has reported the states of its containers.
+// withActualStates returns a copy of the entry in which Nomad's task states are corrected with the agent's reports. The
+// second result is false if an allocation has not ended and its agent has not reported yet.
 func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ allocs.Entry, known bool) {
 	driver := c.driver(pod)
 	if driver != translate.DriverDocker && driver != translate.DriverQemu {
@@ -75,7 +75,7 @@ func containerNames(alloc *api.Allocation) []string {
 }
 
 // actualState uses the agent's record of a container to correct Nomad's task state. If the record is empty, actualState
-// only removes the runs of placeholders.
+// only removes the events and restarts caused by placeholders (which sleep while the real container waits).
 func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	ts := *nomad
 	ts.Events = slices.Clone(ts.Events)
@@ -88,7 +88,7 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 		return &ts
 	}
 	if last := run.Last(); last != nil && (run.Placeholder != "" || run.Running()) && !endedAfter(&ts, last.Started) {
-		ts.Events = append(ts.Events, endEvent(last)) // Nomad's client has missed this end
+		ts.Events = append(ts.Events, endEvent(last)) // Nomad's client has missed this exit
 	}
 	ended := endedAfter(&ts, run.Started)
 	switch {
@@ -99,14 +99,16 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	}
 	ts.StartedAt = run.Started
 	ts.Restarts = uint64(run.Restarts)
-	// Nomad counts a restart when it decides to restart the task. The agent counts only when the container starts.
+	// Add the pending restart. Nomad counts a restart when it decides to restart the task. The agent counts only when
+	// the container starts.
 	if ended && (ts.State == "pending" || ts.State == "dead" && translate.RestartDue(&ts)) {
 		ts.Restarts++
 	}
 	return &ts
 }
 
-// removePlaceholders removes the events of placeholders that have ended, and returns the number of these placeholders.
+// removePlaceholders removes the task events of exited placeholders, and returns the number of these placeholders. A
+// placeholder is a sleeping process that runs while the real container waits to start.
 func removePlaceholders(ts *api.TaskState) (n uint64) {
 	for i := 0; i < len(ts.Events); i++ {
 		e := ts.Events[i]
@@ -127,13 +129,13 @@ func removePlaceholders(ts *api.TaskState) (n uint64) {
 	return n
 }
 
-// endedAfter reports whether Nomad has reported an end of the task after a start.
+// endedAfter reports whether Nomad has an exit event for the task at or after the given time.
 func endedAfter(ts *api.TaskState, start time.Time) bool {
 	e := translate.LastEnd(ts)
 	return e != nil && e.Time >= start.UnixNano()
 }
 
-// endEvent returns the event that Nomad would have reported for an end.
+// endEvent converts a container exit that the agent has reported into a Nomad task event.
 func endEvent(end *podruns.End) *api.TaskEvent {
 	code := int32(137) // as the kubelet reports if it does not know the exit code
 	if end.Code != nil {

@@ -22,8 +22,8 @@ const dir = "/run/nomad-kubelet/stdin"
 // Command is the first argument of the process that [Begin] starts. The program must then call [Relay].
 const Command = "relay-stdin"
 
-// Dial connects to the input of a container. container is its ID in the engine. Dial fails if the container has no such
-// input, or if another client has already connected.
+// Dial connects to the input of the container with the given Docker ID. Dial fails if the container has no such input,
+// or if another client has already connected.
 func Dial(container string) (net.Conn, error) { return net.Dial("unix", filepath.Join(dir, container)) }
 
 // Begin starts the process that relays the input, and returns the file that becomes the container's standard input.

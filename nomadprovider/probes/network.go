@@ -25,7 +25,8 @@ type Network struct {
 // Dial opens a connection, like [net.Dialer.DialContext].
 type Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
-// NewNetwork returns a Network with the given user agent, such as kube-probe/1.35. dial should use [Direct].
+// NewNetwork returns a Network with the given user agent, such as kube-probe/1.35. The dial function should connect
+// with [Direct].
 func NewNetwork(agent string, dial Dial) *Network {
 	return &Network{agent: agent, dial: dial, http: &http.Transport{
 		// As in the kubelet, probes do not verify certificates, use no proxy, and open a new connection each time.
@@ -87,7 +88,7 @@ func (n *Network) get(ctx context.Context, h *HTTP, timeout time.Duration) (Outc
 	case err != nil:
 		return Failure, "", fmt.Errorf("read the response of %s: %w", req.URL, err)
 	case res.StatusCode < http.StatusOK || res.StatusCode >= http.StatusBadRequest:
-		// The body may be confidential (kubernetes/kubernetes#99425).
+		// Leave the body out of the message, because it may be confidential (kubernetes/kubernetes#99425).
 		return Failure, fmt.Sprintf("HTTP probe failed with statuscode: %d", res.StatusCode), nil
 	case res.StatusCode >= http.StatusMultipleChoices:
 		return Warning, fmt.Sprintf("Probe terminated redirects, Response body: %s", body), nil

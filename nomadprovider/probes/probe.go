@@ -15,11 +15,11 @@ const (
 	Startup   Kind = "Startup"
 )
 
-// Probe is one probe of one run of a container.
+// Probe describes one probe of a running container. It is valid until the container exits.
 type Probe struct {
 	Container string `json:"container"`
 	Kind      Kind   `json:"kind"`
-	// Run is an ID of the container's current run. It changes with each start.
+	// Run identifies the running instance of the container. It changes with each restart.
 	Run       string    `json:"run"`
 	StartedAt time.Time `json:"startedAt"`
 
@@ -29,8 +29,8 @@ type Probe struct {
 	SuccessThreshold int           `json:"successThreshold,omitempty"`
 	FailureThreshold int           `json:"failureThreshold,omitempty"`
 
-	// Known is the last result for this run, for example from before a restart of the agent, or nil if there is none.
-	// If Known is not nil, the first attempt waits for the next multiple of the period.
+	// Known is the probe's last result since the container started, for example from before a restart of the agent, or
+	// nil if there is none. If Known is not nil, the first attempt waits for the next multiple of the period.
 	Known *bool `json:"known,omitempty"`
 
 	Action Action `json:"action"`

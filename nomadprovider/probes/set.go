@@ -32,8 +32,9 @@ type key struct {
 	kind      Kind
 }
 
-// NewSet returns an empty Set, which runs until ctx ends. The Set calls probed after every attempt. Several goroutines
-// can call report and probed at the same time. Both callbacks can run once more for a probe that was removed.
+// NewSet returns an empty Set, which runs until ctx ends. The Set calls the first callback with each [Report], and the
+// second after every attempt. Several goroutines can call them at the same time. Both callbacks can run once more for a
+// probe that was removed.
 func NewSet(ctx context.Context, prober Prober, c clock.Clock, report func(Report), probed func(Attempt)) *Set {
 	return &Set{ctx: ctx, clock: c, prober: prober, report: report, probed: probed, workers: map[key]*worker{}}
 }
@@ -57,7 +58,7 @@ func (s *Set) Update(want []Probe) {
 		if old != nil {
 			old.stop()
 			if old.probe.Run == p.Run {
-				// The run is the same, so its result is still valid.
+				// Keep the probe's last result, because the container has not restarted.
 				if known := old.known(); known != nil {
 					p.Known = known
 				}
@@ -97,7 +98,7 @@ func same(a, b Probe) bool {
 	return sameStart && reflect.DeepEqual(a, b)
 }
 
-// worker runs one probe for one run of a container.
+// worker repeats one probe of a running container. A restarted container gets a new worker.
 type worker struct {
 	set   *Set
 	probe Probe
@@ -106,9 +107,10 @@ type worker struct {
 	mu     sync.Mutex
 	result *bool // as last reported
 
-	// lastSuccess is whether the last attempt succeeded, and resultRun the number of equal outcomes in a row.
+	// lastSuccess is true if the last attempt succeeded.
 	lastSuccess bool
-	resultRun   int
+	// resultRun counts the consecutive attempts with the same outcome.
+	resultRun int
 }
 
 func (w *worker) known() *bool {
@@ -131,9 +133,10 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// The agent sees a start within milliseconds, before a server listens. A failed readiness probe would then delay the
-// pod by a whole period. A kubelet sees a start up to earlyTime later, and also probes more often while a container is
-// not ready (pkg/kubelet/prober/prober_manager.go, manualTriggerCh).
+// Network readiness probes are retried quickly after a container starts; see readyEarly. The agent sees a start within
+// milliseconds, before a server listens. A failed readiness probe would then delay the pod by a whole period. A kubelet
+// sees a start up to earlyTime later, and also probes more often while a container is not ready
+// (pkg/kubelet/prober/prober_manager.go, manualTriggerCh).
 const (
 	earlyTime  = time.Second
 	earlyPause = 20 * time.Millisecond
@@ -220,7 +223,7 @@ func (w *worker) try(ctx context.Context) Report {
 	return r
 }
 
-// record counts and reports an attempt. final is true if the result of the probe cannot change any more.
+// record counts and reports an attempt. It returns true if the result of the probe cannot change any more.
 func (w *worker) record(r Report) (final bool) {
 	p := w.probe
 	w.set.probed(Attempt{Container: p.Container, Kind: p.Kind, Outcome: r.Outcome, Took: w.set.clock.Since(r.At)})

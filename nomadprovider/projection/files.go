@@ -13,11 +13,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// Tokens are the service account tokens in the files of a pod, by item key.
+// Tokens has the service account tokens in a pod's files. The map key is [translate.Item.Key].
 type Tokens map[string]string
 
-// Files returns the list of [agentapi.Entry] for the agent, as JSON. It reuses the tokens in old unless they need a
-// refresh. next is the time until the next refresh, or 0 if the pod has no tokens. The error is a
+// Files returns the list of [agentapi.Entry] for the agent, as JSON. It reuses the given tokens unless they need a
+// refresh. The returned duration is the time until the next refresh, or 0 if the pod has no tokens. The error is a
 // [translate.MissingError] if an object or key that the pod requires does not exist.
 func (w *Writer) Files(ctx context.Context, pod *corev1.Pod, f *translate.Files, old Tokens) (
 	list []byte, tokens Tokens, next time.Duration, err error) {
@@ -78,7 +78,7 @@ func (w *Writer) Files(ctx context.Context, pod *corev1.Pod, f *translate.Files,
 	return buf.Bytes(), tokens, next, nil
 }
 
-// newVM converts a VM for the agent, with the values of its items.
+// newVM converts v to the agent's format. It looks up the registry user name and password in the values map.
 func newVM(v *translate.VM, values map[string][]byte) *agentapi.VM {
 	out := &agentapi.VM{Task: v.Task, Log: v.Log, Lifecycle: v.Lifecycle, Address: v.Address, Command: v.Command}
 	if g := v.Guest; g != nil {
@@ -93,8 +93,8 @@ func newVM(v *translate.VM, values map[string][]byte) *agentapi.VM {
 	return out
 }
 
-// newProcess converts a program for the agent, with the values of its items. It omits a variable if its value is a
-// missing optional key, as the kubelet does.
+// newProcess converts p to the agent's format. Keys in the command and the environment are looked up in the values map.
+// It omits a variable if its value is a missing optional key, as the kubelet does.
 func newProcess(p *translate.Program, values map[string][]byte) *agentapi.Process {
 	if p == nil {
 		return nil
@@ -114,7 +114,7 @@ func newProcess(p *translate.Program, values map[string][]byte) *agentapi.Proces
 	return out
 }
 
-// expand returns the text of a value, with the values of its items.
+// expand joins the parts of v. A part is literal text, or a key that is looked up in the values map.
 func expand(v translate.Value, values map[string][]byte) []byte {
 	out := []byte{}
 	for _, p := range v {

@@ -51,8 +51,9 @@ type object struct {
 	data map[string][]byte
 	// binary are the keys of a ConfigMap's binaryData.
 	binary []string
-	// claim and volume are nil while the object does not exist or is of another kind.
-	claim  *corev1.PersistentVolumeClaim
+	// claim is nil unless the object is an existing PersistentVolumeClaim.
+	claim *corev1.PersistentVolumeClaim
+	// volume is nil unless the object is an existing PersistentVolume.
 	volume *corev1.PersistentVolume
 }
 
@@ -62,7 +63,7 @@ func NewObjects(kube kubernetes.Interface, notify func(types.UID)) *Objects {
 	return &Objects{kube: kube, notify: notify, watched: map[ref]*object{}, pods: map[types.UID][]ref{}}
 }
 
-// Watch watches all objects that a pod refers to. ready is false until all of them have been read once. Objects calls
+// Watch watches all objects that a pod refers to. It returns false until all of them have been read once. Objects calls
 // notify for the pod after each first read. The watches end when ctx ends or with [Objects.Release].
 func (o *Objects) Watch(ctx context.Context, pod *corev1.Pod) (ready bool) {
 	o.mu.Lock()
@@ -94,7 +95,7 @@ func (o *Objects) Watch(ctx context.Context, pod *corev1.Pod) (ready bool) {
 	return ready
 }
 
-// Release ends the watches of objects that no other pod uses.
+// Release removes a pod from the users of its objects, and stops watching the objects that no other pod uses.
 func (o *Objects) Release(uid types.UID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -112,7 +113,7 @@ func (o *Objects) Release(uid types.UID) {
 }
 
 // Keys returns the keys of the ConfigMaps and Secrets of a pod, by object name. Objects that do not exist have no
-// entry. binary are the keys of binaryData, which are also in configMaps.
+// entry. The second result has the keys of binaryData, which are also in the first result.
 func (o *Objects) Keys(uid types.UID) (configMaps, binary, secrets translate.Keys) {
 	configMaps, binary, secrets = translate.Keys{}, translate.Keys{}, translate.Keys{}
 	o.mu.Lock()
@@ -188,7 +189,8 @@ func (o *Objects) set(obj *object, x any) {
 	})
 }
 
-// update calls change while holding the lock. If change returns true, update notifies the pods that use the object.
+// update calls the given function with o.mu locked. If the function returns true, update notifies the pods that use the
+// object.
 func (o *Objects) update(obj *object, change func() bool) {
 	o.mu.Lock()
 	var users []types.UID

@@ -53,7 +53,7 @@ func (w *Writer) auths(namespace, name string) (map[string]dockerAuth, error) {
 		err = json.Unmarshal(raw, &auths)
 	}
 	if err != nil {
-		// The error of the parser may contain the secret.
+		// Do not wrap the parser's error, because it may contain the secret.
 		return nil, fmt.Errorf("imagePullSecret %s/%s is not a valid Docker configuration", namespace, name)
 	}
 	for k, a := range auths {

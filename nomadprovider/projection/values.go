@@ -35,7 +35,7 @@ type Writer struct {
 	clock   clock.Clock
 }
 
-// NewWriter returns a Writer that reads ConfigMaps and Secrets from objects.
+// NewWriter returns a Writer that reads ConfigMaps and Secrets from the given [Objects].
 func NewWriter(kube kubernetes.Interface, objects *Objects, c clock.Clock) *Writer {
 	return &Writer{kube: kube, objects: objects, clock: c}
 }
@@ -102,7 +102,8 @@ func equal(a, b api.VariableItems) bool {
 	return true
 }
 
-// values returns the content of the Variable. It reuses the tokens in old unless they need a refresh.
+// values returns the new content of a job's Nomad Variable, and the time until a token must be refreshed. It reuses the
+// tokens from the old content unless they need a refresh.
 func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.Item, old api.VariableItems,
 	mode Mode) (api.VariableItems, time.Duration, error) {
 	out := api.VariableItems{}
@@ -125,8 +126,8 @@ func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.
 	return out, next, nil
 }
 
-// missing reports whether the ConfigMap or Secret of an item does not exist. This also matters for optional items,
-// because the keys of a required object are optional if the pod uses the whole object.
+// missing reports whether a value comes from a ConfigMap or Secret that does not exist. This also matters for optional
+// values: if a pod requires a whole object, each single key is marked as optional.
 func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	switch {
 	case it.ConfigMap != nil:
@@ -137,9 +138,9 @@ func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	return false
 }
 
-// value returns the value of an item. old is the current value in base64, or "". next is the time until a token must be
-// refreshed. ok is false if an optional key does not exist, or if a required key was deleted and old has its last
-// value.
+// value reads one value from its source, such as a Secret key or a token. The last argument is the previous value in
+// base64, or "". The returned duration is the time until a token must be refreshed. ok is false if an optional key does
+// not exist, or if a required key was deleted but has a previous value.
 func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, old string) (
 	data []byte, next time.Duration, ok bool, err error) {
 	fromObject := func(k kind, r *translate.KeyRef) ([]byte, time.Duration, bool, error) {
@@ -170,8 +171,8 @@ func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, 
 	return nil, 0, false, fmt.Errorf("item %s has no source", it.Key)
 }
 
-// token returns a token and the time until its next refresh. It decodes old from base64 and reuses that token, unless a
-// refresh is due. Otherwise it requests a new token that is bound to the pod.
+// token returns a token and the time until its next refresh. It reuses the previous token (the last argument, in
+// base64), unless a refresh is due. Otherwise it requests a new token that is bound to the pod.
 func (w *Writer) token(ctx context.Context, pod *corev1.Pod, t *translate.TokenRef, old string) (
 	string, time.Duration, error) {
 	if raw, err := base64.StdEncoding.DecodeString(old); err == nil && len(raw) > 0 {

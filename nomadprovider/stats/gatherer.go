@@ -33,7 +33,7 @@ type Pod struct {
 	Containers []Container
 }
 
-// Container is the current run of a container.
+// Container is a running container.
 type Container struct {
 	Name    string
 	AllocID string
@@ -52,8 +52,9 @@ type Client struct {
 // Options configure a [Gatherer]. All fields are required.
 type Options struct {
 	Node string // the name of the virtual node
-	// Pods returns the pods of the node. Clients returns the ready Nomad clients, including those of other nodes.
-	Pods    func() []Pod
+	// Pods returns the pods of the node.
+	Pods func() []Pod
+	// Clients returns the ready Nomad clients, including those of other nodes.
 	Clients func() []Client
 	Agents  Agents
 	Clock   clock.PassiveClock
@@ -67,14 +68,14 @@ type Gatherer struct {
 
 	mu   sync.Mutex
 	last *snapshot
-	// The counters continue from one reading to the next.
+	// The following fields keep the CPU counters between two readings of the usage.
 	runs  map[run]*record
 	pods  map[types.UID]*total
 	hosts map[string]*hostRecord // by client
 	node  total
 }
 
-// run identifies one run of a container.
+// run identifies a container from one start to its exit. A restarted container has a different value.
 type run struct {
 	allocID, container string
 	started            int64
@@ -82,7 +83,7 @@ type run struct {
 
 func (c Container) run() run { return run{c.AllocID, c.Name, c.StartedAt.UnixNano()} }
 
-// record is the state of a run.
+// record has the CPU counter and the last known usage of a running container.
 type record struct {
 	meter meter
 	last  agentapi.Usage
@@ -90,7 +91,7 @@ type record struct {
 	part  part
 }
 
-// hostRecord is the state of a client's machine.
+// hostRecord has the CPU counter and the last known usage of a Nomad client's machine.
 type hostRecord struct {
 	meter meter
 	last  agentapi.Machine
@@ -101,13 +102,14 @@ type hostRecord struct {
 // stale reports whether a value is too old to report.
 func stale(read, now time.Time) bool { return read.IsZero() || now.Sub(read) > Keep }
 
-// part is the value of a counter that a total already includes.
+// part remembers how much of one CPU counter has already been added to a total.
 type part struct{ counted uint64 }
 
 // total is the sum of counters that appear and disappear. It never decreases.
 type total struct{ nanoseconds uint64 }
 
-// add adds the increase of a counter since the last call. now is the value of the counter.
+// add takes the current value of a CPU counter, and adds its increase since the last call to t. p stores the value for
+// the next call.
 func (t *total) add(p *part, now uint64) {
 	t.nanoseconds += now - p.counted
 	p.counted = now
@@ -176,8 +178,8 @@ func (g *Gatherer) get(ctx context.Context) *snapshot {
 	return g.last
 }
 
-// update adds new readings to the counters, deletes the counters of pods and runs that have ended, and returns the
-// resulting usage.
+// update adds new readings to the counters, deletes the counters of pods and containers that have ended, and returns
+// the resulting usage.
 func (g *Gatherer) update(pods []Pod, clients []Client, r *readings) *snapshot {
 	now := g.o.Clock.Now()
 	s := &snapshot{at: now, err: errors.Join(r.errs...), node: g.updateHosts(now, clients, r)}

@@ -3,8 +3,8 @@ package stats
 import "time"
 
 const (
-	// maxInitialAge applies to the first reading of a run. If the run is younger than this, the meter reports the
-	// average since the start as the current rate.
+	// maxInitialAge applies to the first reading of a container after its start. If the container is younger than this,
+	// the meter reports the average since the start as the current rate.
 	maxInitialAge = time.Minute
 	// minCPU is the minimum value of a counter, in nanoseconds. metrics-server treats zero as unknown
 	// (checkContainerMetrics in pkg/scraper/client/resource/decode.go).
@@ -26,8 +26,8 @@ type meter struct {
 	cores *float64
 }
 
-// add adds a reading if it is newer than the last reading. start is when the run started. If start is zero, the total
-// excludes the CPU time before the first reading.
+// add adds a reading if it is newer than the last reading. The second argument is the container's start time. If it is
+// zero, the total excludes the CPU time before the first reading.
 func (m *meter) add(r reading, start time.Time) {
 	first, previous := m.last.at.IsZero(), m.total
 	switch {

@@ -28,7 +28,8 @@ type readings struct {
 	errs       []error
 }
 
-// read calls the agents of the node's clients, and of all clients with pods of the node, in parallel.
+// read asks the agents for their usage, in parallel. It asks each Nomad client that counts toward the node's capacity
+// or runs one of the node's pods.
 func (g *Gatherer) read(ctx context.Context, pods []Pod, clients []Client) *readings {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

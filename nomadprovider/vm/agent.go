@@ -36,7 +36,7 @@ func GuestCommand(
 		if s.Exited {
 			return s.end(out, errOut)
 		}
-		// The guest agent does not send a notification when a command ends.
+		// Poll, because the guest agent sends no notification when a command exits.
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():

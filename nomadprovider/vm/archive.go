@@ -198,8 +198,9 @@ func archiveLength(disk []byte) (int, error) {
 	}
 }
 
-// SyncGuest sends a VM's archive to the guest whenever the guest is outdated, until ctx ends. It tries at once, after
-// each change, and then with a pause that grows from minRetry to maxRetry.
+// SyncGuest sends the pod's files to the running guest whenever its copy is outdated, until ctx ends. It tries at once,
+// and after each signal on the channel changed. If the very first attempt fails, it retries every maxRetry. After a
+// signal, the pause between retries starts at minRetry and doubles up to maxRetry.
 func SyncGuest(ctx context.Context, changed <-chan struct{}, disk, socket string) {
 	pause := maxRetry
 	for {

@@ -22,8 +22,8 @@ type Console struct {
 	end context.CancelFunc // disconnects the current client
 }
 
-// Join connects a client to the console until its input ends, the VM ends, or ctx ends. out gets the output from now
-// on. Join disconnects the previous client.
+// Join connects a client to the console until its input ends, the VM ends, or ctx ends. New console output is written
+// to the writer out. Join disconnects the previous client.
 func (c *Console) Join(ctx context.Context, in io.Reader, out io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

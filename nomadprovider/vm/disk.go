@@ -53,8 +53,8 @@ type Files interface {
 	Abandon() error
 }
 
-// MakeDisk creates or updates a disk of a VM. It returns nil if the disk has no files. agent is the path of the guest
-// agent's socket.
+// MakeDisk creates or updates a disk of a VM. For a disk with files, the caller must add them to the returned Files and
+// call Commit. For other disks, the returned Files is nil. The argument agent is the path of the guest agent's socket.
 func MakeDisk(e agentapi.Entry, agent string) (Files, error) {
 	switch {
 	case e.Archive:

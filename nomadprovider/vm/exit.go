@@ -19,8 +19,8 @@ import (
 
 // Exit holds the paths that [ForwardExitCode] uses.
 type Exit struct {
-	// Port is the socket of the serial port on which the guest reports the exit code. File is qemu's log of that port.
-	// Its first line is the exit code.
+	// Port is the socket of the serial port on which the guest reports the exit code.
+	// File is qemu's log of that port. Its first line is the exit code.
 	Port, File string
 	// Monitor is the socket of a qemu monitor (QMP) without other clients.
 	Monitor string
@@ -49,14 +49,15 @@ func ForwardExitCode(ctx context.Context, e Exit) {
 	}
 }
 
-// follow waits for the exit code during one run of the VM.
+// follow waits until the guest reports a nonzero exit code, and then makes qemu exit with a failure. It also returns
+// when qemu exits by itself.
 func (e Exit) follow(ctx context.Context, port net.Conn) error {
 	unblock := context.AfterFunc(ctx, func() { port.Close() })
 	defer unblock()
 	buf := make([]byte, 512)
 	var deadline time.Time // none
 	for {
-		// The guest may have reported the exit code while the agent was restarting.
+		// Check the file before waiting. The guest may have reported the exit code while the agent was restarting.
 		if code := e.code(); code > 0 {
 			return e.end(ctx, port, code)
 		}
@@ -86,8 +87,8 @@ func (e Exit) code() int {
 	return code
 }
 
-// end tells the guest to shut down, and then makes qemu exit with the code. To do so, it configures qemu to pause after
-// the shutdown instead of exiting.
+// end tells the guest to shut down, and then makes qemu exit with code|1, because only odd codes are possible. To do
+// so, it configures qemu to pause after the shutdown instead of exiting.
 func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 	m, err := dialQMP(ctx, e.Monitor)
 	if err != nil {

@@ -34,7 +34,7 @@ func makeRawDisk(e agentapi.Entry) error {
 	if err := errors.Join(f.Truncate(e.SizeMB*mebibyte), f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	// Unlike a rename, a link does not replace an existing file.
+	// Use a hard link instead of a rename, so that an existing disk is never replaced.
 	if err := os.Link(f.Name(), e.Disk); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}

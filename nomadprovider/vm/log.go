@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// consoleLog copies the output of a VM's console to the log of the VM's current run. qemu writes the console to its
-// standard output, which Nomad stores in numbered files.
+// consoleLog copies the output of a VM's console to the container log. Each start of the VM has its own log. qemu
+// writes the console to its standard output, which Nomad stores in numbered files.
 type consoleLog struct {
 	source string // the path of Nomad's files without their number
 	state  string // the path of the file that stores position
@@ -25,13 +25,14 @@ type consoleLog struct {
 
 // position is how far the console output has been copied.
 type position struct {
-	Log    string `json:"log"`    // the path of the current run's log
-	Runs   bool   `json:"runs"`   // whether the run has started
+	Log    string `json:"log"`    // the path of the log that is being written
+	Runs   bool   `json:"runs"`   // whether the VM has started since that log was created
 	File   int    `json:"file"`   // the number of Nomad's file
 	Offset int64  `json:"offset"` // in that file
 }
 
-// resume continues at the position from before a restart of the agent. If there is none, it begins the first log.
+// resume loads the copy position that was saved before the agent restarted. If none was saved, it creates the first log
+// file.
 func (l *consoleLog) resume() error {
 	data, err := os.ReadFile(l.state)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -43,7 +44,7 @@ func (l *consoleLog) resume() error {
 	return err
 }
 
-// next begins the log of the next run.
+// next creates the log file for the next start of the VM, and switches to it.
 func (l *consoleLog) next() (err error) {
 	if l.at.Log, err = l.begin(); err != nil {
 		return err
@@ -52,7 +53,8 @@ func (l *consoleLog) next() (err error) {
 	return l.save()
 }
 
-// start begins a new log if the VM has restarted. Earlier console output belongs to the previous run.
+// start records that the VM has started. If this is a restart, it copies the remaining console output to the old log
+// and creates a new log.
 func (l *consoleLog) start() (err error) {
 	if l.at.Runs {
 		err = errors.Join(l.copy(), l.next())
@@ -69,10 +71,11 @@ func (l *consoleLog) save() error {
 	return atomicFile(l.state, data)
 }
 
-// copy copies the new output.
+// copy appends new console output from Nomad's files to the container log, and saves the position.
 func (l *consoleLog) copy() error {
 	for {
-		// Nomad starts a new file only when the previous one is complete. It deletes old files.
+		// Look for a newer file before copying: if there is one, the current file is complete. The current file may be
+		// missing, because Nomad deletes old files.
 		later := l.later()
 		n, err := l.copyFile()
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {

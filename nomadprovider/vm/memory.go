@@ -60,7 +60,7 @@ func inspectVM(ctx context.Context, socket string) (pid int, m *Memory, err erro
 		case time.Now().After(end):
 			return pid, nil, nil
 		}
-		// qemu sends no notification when the guest has responded.
+		// Poll, because qemu sends no notification when the guest has responded.
 		select {
 		case <-ctx.Done():
 			return pid, nil, ctx.Err()

@@ -29,7 +29,7 @@ func PressPowerButton(ctx context.Context, socket string) error {
 // Kill ends the VM at once. qemu exits with code 137, like a killed process.
 func Kill(ctx context.Context, socket string) error { return command(ctx, socket, exitKilled) }
 
-// command runs a command on the monitor. It waits for the next prompt or the end of qemu, because qemu may ignore the
+// command runs a command on the monitor. It waits for the next prompt or for qemu to exit, because qemu may ignore the
 // command of a client that disconnects earlier.
 func command(ctx context.Context, socket, line string) error {
 	conn, err := startCommand(ctx, socket, line)

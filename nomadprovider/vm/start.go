@@ -19,14 +19,17 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// Record has the location and the fixed fields of a VM's record in package podruns.
+// Record describes where the starts and exits of a VM are recorded (package podruns). It also has the values that are
+// the same for every start.
 type Record struct {
 	Dir  podruns.Dir
 	Name string
-	// Log is the container's runtimespec.LogName, Lifecycle its podspec.Container, and Address the pod's address.
-	Log       string
+	// Log is the container's runtimespec.LogName.
+	Log string
+	// Lifecycle is the container's podspec.Container as JSON.
 	Lifecycle json.RawMessage
-	Address   string
+	// Address is the pod's IP address.
+	Address string
 	// Ready waits until the VM's disks are complete.
 	Ready func(context.Context) error
 }
@@ -73,8 +76,8 @@ func (v *VM) socketID() string {
 	return strconv.FormatInt(info.ModTime().UnixNano(), 36)
 }
 
-// run handles one run of qemu: it starts the VM, records the start, waits for the end of qemu, and records that. After
-// a restart of the agent, it continues with a VM that is already running.
+// run handles one qemu process: it starts the VM, records the start, waits until qemu exits, and records the exit.
+// After a restart of the agent, it continues with a VM that is already running.
 func (v *VM) run(ctx context.Context, id string) error {
 	run, err := v.record.Dir.Read(v.record.Name)
 	if err != nil {
@@ -82,7 +85,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 	}
 	started := run.Running() && run.ID == id
 	if !started {
-		ended := v.end(&run) // the previous run may have ended while the agent did not run
+		ended := v.end(&run) // the previous qemu process may have exited while the agent was down
 		run.Log, run.Lifecycle, run.Address, run.Placeholder = v.record.Log, v.record.Lifecycle, v.record.Address, id
 		run.Allocation = filepath.Dir(v.dir)
 		if err := errors.Join(ended, v.record.Dir.Write(v.record.Name, run)); err != nil {
@@ -123,7 +126,8 @@ func (v *VM) run(ctx context.Context, id string) error {
 	return errors.Join(v.end(&run), v.record.Dir.Write(v.record.Name, run))
 }
 
-// end records the end of a run. It must be called before the next run, because qemu then truncates vmspec.Exit.
+// end stores the VM's exit time and termination message in the given record. Call it before the VM starts again,
+// because qemu then truncates the file vmspec.Exit.
 func (v *VM) end(run *podruns.Run) error {
 	if !run.Running() {
 		return nil

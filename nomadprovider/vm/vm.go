@@ -31,13 +31,14 @@ type VM struct {
 	changed chan struct{}
 }
 
-// New returns a VM. dir is the directory of its Nomad task, and memory the directory of its disks in memory. beginLog
-// creates the log of the VM's next run and returns its path. Call Run to manage the VM.
+// New returns a VM. Call Run to manage it. The argument dir is the directory of the Nomad task. The argument memory is
+// the directory for disks that are kept in RAM. The callback beginLog creates the log file for the VM's next start and
+// returns its path.
 func New(dir, memory string, record Record, beginLog func() (string, error), log hclog.Logger) (*VM, error) {
 	v := &VM{
 		Console: Console{Socket: filepath.Join(dir, vmspec.Console)},
 		console: consoleLog{
-			// client/taskrunner/logmon_hook.go; client/logmon/logmon.go
+			// Nomad writes the task's standard output here (client/taskrunner/logmon_hook.go, client/logmon/logmon.go).
 			source: filepath.Join(filepath.Dir(dir), "alloc", "logs", filepath.Base(dir)+".stdout."),
 			state:  filepath.Join(dir, "local", ".k8s", "log"), begin: beginLog,
 		},
@@ -49,7 +50,8 @@ func New(dir, memory string, record Record, beginLog func() (string, error), log
 
 func (v *VM) path(name string) string { return filepath.Join(v.dir, name) }
 
-// Run manages the VM until ctx ends. command is true for a VM that ends when the command of its container ends.
+// Run manages the VM until ctx ends. Set the argument command if the VM runs the container's command and shuts down
+// when that command exits.
 func (v *VM) Run(ctx context.Context, command bool) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -145,10 +147,10 @@ func (v *VM) exec(ctx context.Context, argv []string, in []byte, out, errOut io.
 	return GuestCommand(ctx, v.path(vmspec.GuestAgent), argv, env, in, out, errOut)
 }
 
-// watch copies the console to the VM's log. It also replaces the socket of the monitor that Nomad's driver uses to
-// press the power button of a VM. The driver disconnects immediately after writing the command, and qemu before 9.0
-// ignores the input of a disconnected client (chardev/char-socket.c, tcp_chr_hup). qemu creates this socket again at
-// each start, which is how watch detects a restart of the VM.
+// watch copies the console to the VM's log. It also forwards power button requests from Nomad's driver to qemu. For
+// this, it replaces the driver's monitor socket with its own. The driver disconnects immediately after writing the
+// command, and qemu before 9.0 ignores the input of a disconnected client (chardev/char-socket.c, tcp_chr_hup). qemu
+// creates this socket again at each start, which is how watch detects a restart of the VM.
 func (v *VM) watch(ctx context.Context) error {
 	watcher, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -167,7 +169,7 @@ func (v *VM) watch(ctx context.Context) error {
 	}()
 	var own fs.FileInfo // of the agent's socket
 	for {
-		// If the socket does not exist, qemu may be about to create it.
+		// Replace the socket only after qemu has created it. If it is missing, qemu may be about to create it.
 		if file, err := os.Lstat(path); err == nil && (own == nil || !os.SameFile(file, own)) {
 			if button != nil {
 				_ = button.Close()

@@ -48,16 +48,17 @@ func Open(dir string, check Check) (*Cache, error) {
 	return &Cache{dir: dir, check: check, usage: statfs, now: time.Now}, nil
 }
 
-// record is the last known image of a source, with the values for conditional requests to its server.
+// record names the image that was last fetched from a URL or a container image. It also stores the HTTP headers that
+// are needed to ask the server whether the image has changed.
 type record struct {
 	Image    string `json:"image"`
 	ETag     string `json:"etag,omitempty"`
 	Modified string `json:"modified,omitempty"`
 }
 
-// get returns the image of a source, with a shared lock. It calls fetch with the record of the source, or with nil if
-// the image is not in the cache. fetch returns the same record to use the cached image, or the record of a new image
-// that it has stored. Only one fetch runs for a name at a time.
+// get opens a cached image with a shared lock. The argument name identifies the image's source, such as a URL. The
+// callback fetch gets the cache record, or nil if the image is not cached. It must return the same record to use the
+// cached image, or store a new image and return a new record. Only one fetch runs for a name at a time.
 func (c *Cache) get(ctx context.Context, name string, fetch func(*record) (*record, error)) (*os.File, error) {
 	sum := sha256.Sum256([]byte(name))
 	id := hex.EncodeToString(sum[:])

@@ -48,8 +48,8 @@ func (c *Cache) Copy(ctx context.Context, id, path string, files Files) (*os.Fil
 var errNoDisk = errors.New("the container image has no file below /disk: " +
 	"name its disk in annotation nomad-kubelet.io/vm-image-path")
 
-// storeOnly stores the only file of an archive. It fails if there are several. path is the path that the pod names, or
-// "".
+// storeOnly stores the only file of an archive. It fails if there are several. The argument path is the disk's path
+// from the pod's annotation, or "".
 func (c *Cache) storeOnly(ctx context.Context, r *tar.Reader, path string) (image string, err error) {
 	count, name := 0, path
 	for {

@@ -23,7 +23,7 @@ const (
 	minImageAge = time.Hour
 	// minPartialAge is how long an unlocked partial file is kept after its last write.
 	minPartialAge = time.Minute
-	// step is the number of bytes for which roomMaker makes room at a time.
+	// step is the number of bytes that roomMaker asks the cache to keep free each time.
 	step = 64 << 20
 )
 
@@ -38,13 +38,14 @@ func statfs(dir string) (usage, error) {
 	return usage{total: int64(s.Blocks) * s.Bsize, free: int64(s.Bavail) * s.Bsize}, nil
 }
 
-// fits reports whether the file system can store need more bytes without exceeding highThreshold.
+// fits reports whether the file system can store the given number of additional bytes without exceeding highThreshold.
 func (u usage) fits(need int64) bool {
 	return need <= u.free && (u.total-u.free+need)/100 <= u.total/100*highThreshold/100
 }
 
-// makeRoom evicts unused images until the file system can store need more bytes without exceeding highThreshold. It
-// starts with the least recently requested image. It fails only if the bytes do not fit on the file system at all.
+// makeRoom evicts unused images until the file system can store the given number of additional bytes without exceeding
+// highThreshold. It starts with the least recently requested image. It fails only if the bytes do not fit on the file
+// system at all.
 func (c *Cache) makeRoom(ctx context.Context, need int64) error {
 	lock, err := filelock.Exclusive(ctx, filepath.Join(c.dir, locks, "evict"))
 	if err != nil {
@@ -130,7 +131,8 @@ func (c *Cache) cleanUp() {
 	}
 }
 
-// roomMaker makes room for a file of unknown size while it is written. Only the data counts, not the holes.
+// roomMaker evicts unused images to free disk space while a file of unknown size is written. Holes in the sparse file
+// do not count as used space.
 type roomMaker struct {
 	c    *Cache
 	ctx  context.Context

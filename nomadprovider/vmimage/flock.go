@@ -37,7 +37,8 @@ func OpenLocked(path string) (*os.File, error) {
 			f.Close()
 			return nil, err
 		}
-		// The file may have been deleted or replaced before the lock was taken.
+		// Check that the path still names the locked file. It may have been deleted or replaced before the lock was
+		// taken.
 		locked, err := f.Stat()
 		if err == nil {
 			var current os.FileInfo

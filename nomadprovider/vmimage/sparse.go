@@ -37,8 +37,8 @@ func (s *sparse) Write(p []byte) (int, error) {
 // end sets the length of the file, which may end with a hole.
 func (s *sparse) end() error { return s.f.Truncate(s.offset) }
 
-// segment returns the number of bytes at the beginning of p that are all in blocks of zeroes (hole is true), or all in
-// other blocks. offset is the position of p in the file.
+// segment measures the leading blocks of p that are of the same kind: all zeroes (hole is true) or data. It returns
+// their length in bytes. The argument offset is the position of p in the file.
 func segment(p []byte, offset int64) (hole bool, n int) {
 	for n < len(p) {
 		end := min(n+blockSize-int((offset+int64(n))%blockSize), len(p))

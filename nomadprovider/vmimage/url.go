@@ -42,7 +42,7 @@ func (c *Cache) Fetch(ctx context.Context, u URL) (*os.File, error) {
 	if _, err := parseChecksum(u.Checksum); err != nil {
 		return nil, err
 	}
-	// The name includes the URL, because a user who knows the checksum may have no access to the image.
+	// The cache key includes the URL, because a user who knows the checksum may have no access to the image.
 	return c.get(ctx, "url\x00"+u.Address+"\x00"+u.Checksum, func(old *record) (*record, error) {
 		switch {
 		case old != nil && (u.Policy != PullAlways || u.Checksum != ""):
@@ -124,7 +124,7 @@ func withoutURL(err error) error {
 	return err
 }
 
-// client returns an HTTP client that connects only to public addresses, except for the hosts in private. Otherwise the
+// client returns an HTTP client that connects only to public addresses, except for the given hosts. Otherwise the
 // author of a pod could reach services in the networks of the Nomad client.
 func client(private []string) *http.Client {
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -142,7 +142,7 @@ func client(private []string) *http.Client {
 		DialContext: dial, ForceAttemptHTTP2: true,
 		TLSClientConfig: &tls.Config{RootCAs: roots()}, TLSHandshakeTimeout: responseTimeout,
 		ResponseHeaderTimeout: responseTimeout,
-		// The checksum is of the file as it is on the server.
+		// Do not decompress the response, because the checksum applies to the file as it is on the server.
 		DisableCompression: true,
 	}}
 }

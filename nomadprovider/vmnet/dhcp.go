@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// infiniteLease is the lease time without an end (RFC 2131, 3.3), in seconds.
+// infiniteLease is the lease time that means "never expires" (RFC 2131, 3.3).
 const infiniteLease = 0xffffffff
 
 // Server is the DHCP server of a guest.
@@ -26,8 +26,8 @@ type Server struct {
 }
 
 // Listen returns the server that gives the pod's address to its guest. The caller must be in the pod's network
-// namespace, after [Connect]. servers and searches are the name servers and search domains of the guest. The server
-// calls report for each reply that fails.
+// namespace, after [Connect]. The arguments servers and searches are the name servers and search domains of the guest.
+// The server calls report for each reply that fails.
 func Listen(servers []net.IP, searches []string, report func(error)) (*Server, error) {
 	up, err := findUplink()
 	if err != nil {

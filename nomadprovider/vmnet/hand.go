@@ -23,13 +23,13 @@ const (
 	rulePriority = 100
 )
 
-// self is the address of the namespace for connections to the guest. Resolvers, gateways and cloud metadata services
-// use lower addresses of 169.254/16.
+// self is the source address for connections from the pod's network namespace to the guest. Resolvers, gateways and
+// cloud metadata services use lower addresses of 169.254/16.
 var self = netip.MustParseAddr("169.254.217.1")
 
-// Connect connects a guest to the pod's network and routes the pod's address to it. guest is the guest's MAC. Connect
-// creates the tap, which the VM opens. Connect is idempotent. The caller must be in the pod's network namespace, and
-// needs CAP_NET_ADMIN, CAP_NET_RAW and /dev/net/tun.
+// Connect connects a guest to the pod's network and routes the pod's address to it. The argument guest is the guest's
+// MAC address. Connect creates the tap, which the VM opens. Connect is idempotent. The caller must be in the pod's
+// network namespace, and needs CAP_NET_ADMIN, CAP_NET_RAW and /dev/net/tun.
 func Connect(guest net.HardwareAddr) error {
 	up, err := findUplink()
 	if err != nil {
@@ -74,7 +74,7 @@ func makeBridge(mac net.HardwareAddr, mtu int) (netlink.Link, error) {
 	link, err := find(bridgeName)
 	if err == nil && link == nil {
 		attrs := netlink.NewLinkAttrs()
-		// Without a fixed MAC, the MAC of a bridge changes with its ports.
+		// Set a fixed MAC address. Otherwise the bridge's address changes with its ports.
 		attrs.Name, attrs.HardwareAddr = bridgeName, mac
 		if err = netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: new(false)}); err == nil {
 			link, err = find(bridgeName)

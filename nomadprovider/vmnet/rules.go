@@ -101,13 +101,13 @@ func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) e
 	}{
 		// This chain runs before the bridge chooses the port for a frame.
 		{"prerouting", nftables.ChainHookPrerouting, nftables.ChainPriorityRaw, nftables.ChainPolicyAccept, []match{
-			// Frames of the guest that a bridge in hairpin mode returns.
+			// Drop the guest's own frames when the client's bridge sends them back (hairpin mode).
 			all(from(up), ether(etherSource, eq, guest), drop()),
 			// The guest must use its own MAC and the pod's address.
 			all(from(tapName), ether(etherSource, ne, guest), drop()),
 			all(from(tapName), arp(arpSender, ne, address), arp(arpSender, ne, none), drop()),
 			all(from(tapName), ip(ipSource, ne, address), ip(ipSource, ne, none), drop()),
-			// Replies to the namespace, which the guest sends to its gateway.
+			// Redirect replies for the pod's network namespace to the bridge. The guest addresses them to its gateway.
 			all(from(tapName), ip(ipDest, eq, self), toSelf(bridge)),
 		}},
 		{"input", nftables.ChainHookInput, nftables.ChainPriorityFilter, nftables.ChainPolicyAccept,

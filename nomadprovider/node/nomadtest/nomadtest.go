@@ -31,9 +31,8 @@ type Agent struct {
 	cmd     *exec.Cmd
 }
 
-// Start runs "bin/nomad agent -dev" until the test ends, and waits until its
-// client is ready. extra is additional HCL configuration. Start skips the test if
-// bin/nomad does not exist.
+// Start runs "bin/nomad agent -dev" until the test ends, and waits until its client is ready. The string argument is
+// additional HCL configuration. Start skips the test if bin/nomad does not exist.
 func Start(t testing.TB, extra string) *Agent {
 	t.Helper()
 	bin := binary(t)
@@ -112,7 +111,7 @@ func unmountBelow(t testing.TB, dir string) {
 	}
 }
 
-// Stop stops the agent and waits for its end.
+// Stop stops the agent and waits until its process has exited.
 func (a *Agent) Stop() {
 	if a.cmd.ProcessState != nil {
 		return
