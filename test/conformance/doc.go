@@ -10,10 +10,11 @@
 // images.go builds the suite's images under their upstream names, because the machine may not have access to a
 // registry. Docker and containerd load the same archive, so that a fault of an image shows on both nodes.
 //
-// A run writes the JUnit report, the log and a summary to .dev/conformance/NODE. Only runs of all specs of a special
-// interest group are kept, in test/conformance/results: "sig-node" for example, and "sig-node, serial" (-serial) for
-// the specs that must run alone. docs/conformance.md is generated from the kept results.
+// The command writes the JUnit report, the log and a summary to .dev/conformance/NODE. Unless -focus, -skip or -short
+// is set, it also saves the results in test/conformance/results. They are named after the special interest group, such
+// as "sig-node". With -serial, which selects the specs that must run alone, the name is "sig-node, serial".
+// docs/conformance.md is generated from the saved results.
 //
-// reasons.yaml is written by hand and explains the failures. The command fails if a failure has no reason, or if a
-// spec with a reason passes.
+// reasons.yaml is written by hand and explains the failures. The command fails if a failed spec has no entry there. It
+// also fails if a spec with an entry passes, unless the entry has the kind "sometimes".
 package main

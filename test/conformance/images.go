@@ -20,7 +20,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
 )
 
-// recipeLabel is the image label with the [archive.recipe].
+// recipeLabel is the image label that stores a digest of the build inputs ([archive.recipe]).
 const recipeLabel = "nomad-kubelet.io/recipe"
 
 // image is an image of the suite.
@@ -97,8 +97,8 @@ func suiteImages(b *base, binDir, kubernetes string) ([]image, error) {
 	}, nil
 }
 
-// busyboxEntries returns what makes the Debian base behave like busybox, as far as specs depend on it. The shell is
-// that of busybox, because specs expect its messages. wget is that of Debian, because that of busybox does not work.
+// busyboxEntries returns the files that make the Debian base image look like busybox to the specs. It uses busybox's
+// shell, because specs expect its messages. It keeps Debian's wget, because busybox's wget does not work.
 func busyboxEntries(b *base, shellenv string) ([]entry, error) {
 	static, err := devcluster.StaticBusybox()
 	if err != nil {

@@ -113,7 +113,8 @@ func (w workspace) selection(f flags) (selection, error) {
 	return s, nil
 }
 
-// runOnAll runs the suite on each node and keeps the results. The error also names what does not match reasons.yaml.
+// runOnAll runs the suite on each node. If sel.keepAs is set, it saves the results in the repository and writes
+// docs/conformance.md. It then also returns an error for results that do not match reasons.yaml.
 func (w workspace) runOnAll(
 	ctx context.Context, nodes []string, sel selection, images *archive, f flags, out io.Writer,
 ) error {
@@ -192,7 +193,8 @@ func (w workspace) runOn(
 	return got, writeJSON(filepath.Join(dir, "results.json"), got)
 }
 
-// writeDocs writes docs/conformance.md. The error names failures without a reason, and reasons without a failure.
+// writeDocs writes docs/conformance.md. It returns an error if a failed spec has no entry in reasons.yaml, or if an
+// entry is outdated.
 func (w workspace) writeDocs(out io.Writer) error {
 	byNode, reasons, err := w.load()
 	if err != nil {
@@ -213,7 +215,7 @@ func (w workspace) writeDocs(out io.Writer) error {
 	return errors.Join(errs...)
 }
 
-// load returns the kept results of both nodes, and the reasons.
+// load reads the saved results of both nodes, and the entries of reasons.yaml.
 func (w workspace) load() (map[string]results, []reason, error) {
 	byNode := map[string]results{}
 	for _, node := range []string{virtualNode, controlNode} {

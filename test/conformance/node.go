@@ -28,7 +28,7 @@ const (
 	controlNode = "kubelet"
 )
 
-// workspace has the directories that a run uses.
+// workspace has the directories that the conformance command uses.
 type workspace struct {
 	root   string // the repository
 	binDir string
@@ -74,7 +74,8 @@ var (
 	noPrivileged = regexp.MustCompile(`allow_privileged = false`)
 )
 
-// allowPrivileged changes deploy/nomad/client.hcl so that Nomad's client allows the same access.
+// allowPrivileged takes the text of deploy/nomad/client.hcl and returns a version that allows privileged containers and
+// all capabilities.
 func allowPrivileged(hcl string) (string, error) {
 	for _, change := range []struct {
 		from *regexp.Regexp
@@ -108,7 +109,8 @@ func (w workspace) start(
 	if err != nil {
 		return c, err
 	}
-	// ImageLabel reads from Docker only. With the pod network, containerd of the control needs the images, too.
+	// With the pod network, always load the images. The real kubelet's containerd needs them, too, and ImageLabel
+	// checks only Docker.
 	if network || c.ImageLabel(ctx, images.probe, recipeLabel) != images.recipe {
 		fmt.Fprintln(out, "  loading the suite's images")
 		if err := c.LoadImages(ctx, images.file); err != nil {

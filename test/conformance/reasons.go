@@ -10,7 +10,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// The kinds of reasons.
+// The values of the field kind in reasons.yaml.
 const (
 	kindOpen       = "open"       // can be fixed
 	kindImpossible = "impossible" // Nomad does not allow a fix
@@ -20,18 +20,18 @@ const (
 
 // reason is an entry of reasons.yaml, which is written by hand. It explains why specs fail.
 type reason struct {
-	// Specs is a regular expression of specs. All of them must fail, unless the kind is sometimes.
+	// Specs is a regular expression for spec names. No matching spec may pass, unless Kind is "sometimes".
 	Specs string `json:"specs"`
 	// Failure is a regular expression that the text of the failure must match, too.
 	Failure string `json:"failure,omitempty"`
 	// Node is virtual (the default) or kubelet.
 	Node string `json:"node,omitempty"`
-	// Kind is open, impossible, sometimes or machine.
+	// Kind is "open", "impossible", "sometimes" or "machine".
 	Kind   string `json:"kind"`
 	Reason string `json:"reason"`
-	// WayOut describes the fix. The kinds open and sometimes require it.
+	// WayOut describes the fix. It is required if Kind is "open" or "sometimes".
 	WayOut string `json:"wayOut,omitempty"`
-	// Proof explains why no fix is possible. The kind impossible requires it.
+	// Proof explains why no fix is possible. It is required if Kind is "impossible".
 	Proof string `json:"proof,omitempty"`
 
 	specs, failure *regexp.Regexp
@@ -99,8 +99,8 @@ func reasonFor(list []reason, node string, failed result) *reason {
 	return nil
 }
 
-// stale returns an error for each spec that passes although it has a reason to fail, and for each reason that matches
-// no spec.
+// stale returns errors for outdated entries of reasons.yaml. An entry is outdated if it matches no spec, or if a
+// matching spec passes and the kind is not "sometimes".
 func stale(list []reason, byNode map[string]results) []error {
 	var errs []error
 	for _, r := range list {

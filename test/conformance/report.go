@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// report returns docs/conformance.md for the kept results and the reasons. Equal arguments result in equal pages.
+// report builds the text of docs/conformance.md from the saved results and the entries of reasons.yaml. The same
+// arguments always give the same text.
 func report(byNode map[string]results, reasons []reason) string {
 	var b strings.Builder
 	b.WriteString(`# Conformance
@@ -75,7 +76,9 @@ func nodeTitle(node string) string {
 // node. It counts only specs that ran on both.
 func writeComparison(b *strings.Builder, byNode map[string]results) {
 	v, c := byNode[virtualNode].all(), byNode[controlNode].all()
-	// The control passes total specs, and nodeTotal of them are labelled [NodeConformance].
+	// The variable total counts the specs that passed on the real kubelet.
+	// onVirtual counts those that also passed on the virtual node.
+	// nodeTotal and nodeOnVirtual are the same counts for specs with the label [NodeConformance].
 	total, onVirtual, nodeTotal, nodeOnVirtual := 0, 0, 0, 0
 	for spec, r := range c {
 		if _, ran := v[spec]; !ran || r.State != passed {
@@ -101,8 +104,8 @@ func writeComparison(b *strings.Builder, byNode map[string]results) {
 		total, onVirtual, nodeTotal, nodeOnVirtual)
 }
 
-// writeReasons writes the failures on the virtual node that have a reason of the given kind. If detail is not nil, the
-// table has another column with that title.
+// writeReasons writes the failures on the virtual node that have a reason of the given kind. If the function detail is
+// not nil, it fills an extra column with the heading detailTitle.
 func writeReasons(
 	b *strings.Builder, title, detailTitle string, specs map[string]result, reasons []reason, kind string,
 	detail func(*reason) string,
@@ -129,7 +132,7 @@ func writeReasons(
 	fmt.Fprintf(b, "\n## %s: %d\n\n%s\n%s\n%s\n", title, len(rows), head, rule, strings.Join(rows, "\n"))
 }
 
-// writeUnexplained writes the failures on the virtual node that have no reason.
+// writeUnexplained writes the failures on the virtual node that have no entry in reasons.yaml.
 func writeUnexplained(b *strings.Builder, specs map[string]result, reasons []reason) {
 	rows := unexplained(specs, virtualNode, reasons)
 	if len(rows) == 0 {
@@ -141,7 +144,7 @@ func writeUnexplained(b *strings.Builder, specs map[string]result, reasons []rea
 	}
 }
 
-// writeControl writes all failures on the control.
+// writeControl writes a table of the specs that failed on the real kubelet.
 func writeControl(b *strings.Builder, byNode map[string]results, reasons []reason) {
 	specs := byNode[controlNode].all()
 	rows := failures(specs)
@@ -198,7 +201,7 @@ func failures(specs map[string]result) []string {
 	return out
 }
 
-// unexplained returns the failed specs without a reason.
+// unexplained returns the failed specs that have no entry in reasons.yaml.
 func unexplained(specs map[string]result, node string, reasons []reason) []string {
 	return slices.DeleteFunc(failures(specs), func(spec string) bool {
 		return reasonFor(reasons, node, specs[spec]) != nil

@@ -38,7 +38,7 @@ type suiteRun struct {
 	Results  []result  `json:"results"`
 }
 
-// results are the kept runs on a node, by name ([selection.keepAs]).
+// results are the saved suite results of one node, by a name such as "sig-node" ([selection.keepAs]).
 type results map[string]*suiteRun
 
 func (s *suiteRun) count(state string) int {
@@ -128,7 +128,7 @@ func (c junitCase) result() result {
 	case c.Error != nil:
 		r.State, r.Failure = failed, oneLine(c.Error.Message)
 	case c.Skipped != nil:
-		// Only a spec that skips itself has a reason.
+		// Report only specs that skipped themselves. They give a reason, unlike specs that were not selected.
 		if why, ok := strings.CutPrefix(c.Skipped.Message, "skipped - "); ok {
 			r.State, r.Failure = skipped, oneLine(why)
 		}
@@ -161,7 +161,8 @@ func resultsFile(root, node string) string {
 	return filepath.Join(root, "test", "conformance", "results", node+".json")
 }
 
-// loadResults returns the kept results of a node. Without a file, it returns empty results and no error.
+// loadResults reads a node's results from test/conformance/results. Without a file, it returns empty results and no
+// error.
 func loadResults(root, node string) (results, error) {
 	r := results{}
 	data, err := os.ReadFile(resultsFile(root, node))
@@ -177,7 +178,7 @@ func loadResults(root, node string) (results, error) {
 	return r, nil
 }
 
-// keep adds a run to the kept results of a node, or replaces the one with the same name.
+// keep saves s in the node's file in test/conformance/results. It replaces earlier results of the same name.
 func keep(root, node, name string, s *suiteRun) error {
 	all, err := loadResults(root, node)
 	if err != nil {

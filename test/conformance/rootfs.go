@@ -17,11 +17,12 @@ import (
 
 const debianSuite = "bookworm"
 
-// debianPackages replace what the upstream images contain besides their own program: the Alpine packages in agnhost's
-// Dockerfile, and nginx.
+// debianPackages are installed in the base image. They provide the tools of the upstream images: nginx, and the
+// equivalents of the Alpine packages in agnhost's Dockerfile.
 var debianPackages = []string{"curl", "wget", "iproute2", "netcat-openbsd", "bind9-dnsutils", "nginx-light"}
 
-// notInBase are patterns of files that the container engine provides, or that no spec reads.
+// notInBase are patterns of files to leave out of the base image. The container engine provides them, or no spec reads
+// them.
 var notInBase = []string{
 	"./dev/*", "./proc/*", "./sys/*", "./run/*", "./tmp/*", "./var/cache/apt/*", "./var/lib/apt/lists/*",
 	"./usr/share/doc/*", "./usr/share/man/*", "./usr/share/locale/*", "./etc/resolv.conf", "./etc/hostname",

@@ -18,7 +18,7 @@ import (
 
 // selection describes which specs to run.
 type selection struct {
-	keepAs      string // the name of the kept results; if empty, they are not kept
+	keepAs      string // the name under which the results are saved in the repository; empty to not save them
 	focus, skip string // regular expressions
 	labels      string // a ginkgo label filter
 	procs       int    // the number of specs that run at the same time
