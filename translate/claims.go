@@ -65,7 +65,7 @@ func (b *builder) claim(v *volume) *Claim {
 	case !ok:
 		b.addPendingClaim("persistentvolumeclaim %q not found", name)
 	case c.Pending != "" || c.Volume == nil:
-		// The kubelet's words (desired_state_of_world_populator.go).
+		// Use the same message as the kubelet (desired_state_of_world_populator.go).
 		b.addPendingClaim("error processing PVC %s/%s: %s", b.pod.Namespace, name, c.Pending)
 	case c.Volume.VolumeMode != nil && *c.Volume.VolumeMode == corev1.PersistentVolumeBlock:
 		b.reject(v.field, "claim %q is a block device: Nomad supports only volumeMode Filesystem", name)
@@ -205,7 +205,7 @@ func (b *builder) requestVolume(v *volume, r *api.VolumeRequest) {
 
 // clientPath returns the directory of a host volume on the client, for mounts that Nomad does not support. The client
 // is not known yet. A dynamic volume is on only one client, but static volumes of the same name can have different
-// paths. The argument what names the feature that needs the path, for error messages.
+// paths. The last argument names the feature that needs the path, for error messages.
 func (b *builder) clientPath(v *volume, what string) (string, bool) {
 	paths := slices.Compact(slices.Sorted(slices.Values(v.paths)))
 	name := ClaimName(b.pod, v.Volume)

@@ -16,7 +16,7 @@ func (b *builder) dockerTask(c *container) {
 		b.reject(c.path+".image", "is required")
 	}
 	b.pull(c)
-	// A kubelet ignores the health check of an image.
+	// Disable the image's health check, because a kubelet ignores it.
 	c.config["healthchecks"] = []map[string]any{{"disable": true}}
 	b.command(c)
 	if c.WorkingDir != "" {
@@ -76,8 +76,8 @@ func (b *builder) login(image string, config map[string]any) map[string]text {
 	return map[string]text{runtimespec.PullUsername: {{item: username}}, runtimespec.PullPassword: {{item: password}}}
 }
 
-// credentials returns the keys of the items with the user name and the password for the image's registry. They are
-// empty if there are no imagePullSecrets.
+// credentials adds two references ([Item]) to the given collection: the user name and the password for the image's
+// registry. It returns their keys. The keys are empty if none of the pod's imagePullSecrets exists.
 func (b *builder) credentials(to *items, image string) (username, password string) {
 	var have []string
 	for _, s := range b.pod.Spec.ImagePullSecrets {
@@ -134,7 +134,8 @@ func (b *builder) genericTask(c *container) {
 	}
 }
 
-// isServiceAccountVolume reports whether admission has added the volume to the pod.
+// isServiceAccountVolume reports whether the name looks like that of the service account token volume, which the API
+// server adds to pods.
 func (b *builder) isServiceAccountVolume(name string) bool {
 	return strings.HasPrefix(name, "kube-api-access-") || strings.HasPrefix(name, "default-token-")
 }

@@ -54,7 +54,7 @@ func (b *builder) environment(c *container) {
 	b.deliverEnv(c, c.env)
 }
 
-// variables sets c.env.
+// variables collects the container's environment variables from services, envFrom and env, and stores them in c.env.
 func (b *builder) variables(c *container) {
 	e := &environment{values: map[string]text{}, services: b.serviceEnv(), names: map[string]string{}}
 	c.env = e
@@ -76,8 +76,8 @@ func (b *builder) variables(c *container) {
 	}
 }
 
-// envItems returns the collection for projected environment values. These values go into the job's Variable, or into
-// the files of a VM.
+// envItems returns the collection for environment values that are resolved later, such as Secret keys. These values go
+// into the job's Nomad Variable, or into the files of a VM.
 func (b *builder) envItems() *items {
 	if b.runtime.Driver == DriverQemu {
 		return &b.fileItems
@@ -159,7 +159,7 @@ func (b *builder) envFrom(c *container, e *environment, from *corev1.EnvFromSour
 }
 
 // nomadVariableName matches the names that Nomad accepts in environment templates (github.com/hashicorp/go-envparse).
-// Projected values are set by such templates.
+// Values from ConfigMaps and Secrets are set by such templates.
 var nomadVariableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_./]*$`)
 
 // kubernetesVariableName matches the names that Kubernetes accepts: printable ASCII without '=' (KEP-4369).
@@ -190,8 +190,8 @@ func (b *builder) invalidName(name string) string {
 	return ""
 }
 
-// deliverEnv adds plain values to the task's env, and all others to a template. Projected values must not be in the
-// job, and "${" cannot be escaped in env.
+// deliverEnv adds plain values to the task's env, and all others to a template. Values from ConfigMaps and Secrets must
+// not be in the job, and "${" cannot be escaped in env.
 func (b *builder) deliverEnv(c *container, e *environment) {
 	plain := map[string]string{}
 	late := map[string]text{}
@@ -234,7 +234,7 @@ func (b *builder) envTemplate(env map[string]text) *api.Template {
 	return &api.Template{
 		EmbeddedTmpl: new(b.inVariable(strings.Join(lines, ""), values...)),
 		DestPath:     new("secrets/k8s/env"), Envvars: new(true),
-		// As in Kubernetes, a running process keeps its environment.
+		// Do not restart the task when a value changes. As in Kubernetes, a running process keeps its environment.
 		ChangeMode: new("noop"), Wait: templateWait(),
 	}
 }
@@ -265,7 +265,8 @@ func (b *builder) podAddress() (text, error) {
 	return nil, fmt.Errorf("the pod's address is not available with driver %s", b.runtime.Driver)
 }
 
-// inVariable wraps a template in the scope of the job's Variable if any of the values comes from that Variable.
+// inVariable wraps the template text in a "with nomadVar" block if any of the values is read from the job's Nomad
+// Variable.
 func (b *builder) inVariable(data string, values ...text) string {
 	if !slices.ContainsFunc(values, text.projected) {
 		return data
@@ -273,7 +274,7 @@ func (b *builder) inVariable(data string, values ...text) string {
 	return `{{ with nomadVar "` + VariablePath(*b.job.ID) + `" }}` + data + `{{ end }}`
 }
 
-// objectKind is the kind of an object with projected values.
+// objectKind distinguishes ConfigMaps from Secrets.
 type objectKind string
 
 // The kinds, as they are written in messages.
@@ -289,8 +290,8 @@ func (k objectKind) item(name, key string, optional bool) Item {
 	return Item{ConfigMap: &KeyRef{name, key}, Optional: optional}
 }
 
-// objectKeys returns the sorted keys of an object. If the object does not exist and is not optional, it is recorded as
-// missing.
+// objectKeys returns the sorted keys of a ConfigMap or Secret. If the object does not exist and is not optional, it is
+// recorded as missing.
 func (b *builder) objectKeys(kind objectKind, name string, optional bool) (keys []string, known bool) {
 	from := b.in.ConfigMaps
 	if kind == kindSecret {
@@ -308,7 +309,8 @@ func (b *builder) objectKeys(kind objectKind, name string, optional bool) (keys 
 	return slices.Compact(keys), true
 }
 
-// hasKey reports whether an object has a key. If a required key does not exist, hasKey records the key as missing.
+// hasKey reports whether a ConfigMap or Secret has a key. If a required key does not exist, hasKey records the key as
+// missing.
 func (b *builder) hasKey(kind objectKind, name, key string, optional bool) bool {
 	keys, known := b.objectKeys(kind, name, optional)
 	if !known {

@@ -46,7 +46,7 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	b := newBuilder(pod, in)
 	c := &container{Container: Ephemeral(pod, name), path: "spec.ephemeralContainers[" + name + "]"}
 	c.runtimeSpec.Once, c.runtimeSpec.Allocation = true, alloc.ID
-	c.runtimeSpec.Rule = &runtimespec.Rule{} // it starts at once, and its end is recorded
+	c.runtimeSpec.Rule = &runtimespec.Rule{} // it starts at once, and its exit is recorded
 	b.findRuntime()
 	if b.runtime.Driver != DriverDocker {
 		b.reject(c.path, "ephemeral containers require driver docker, but the pod runs on driver %s", b.runtime.Driver)
@@ -86,7 +86,7 @@ func (b *builder) newEphemeralJob(c *container, alloc *api.Allocation) {
 	b.job.UI.Description = "Ephemeral container of " + b.job.UI.Description
 	b.job.Constraints = []*api.Constraint{{LTarget: "${node.unique.id}", Operand: "=", RTarget: alloc.NodeID}}
 	if d := b.dns(); d != nil {
-		// Nomad writes resolv.conf for the task.
+		// Set the DNS configuration, so that Nomad writes resolv.conf for the task.
 		b.group.Networks = []*api.NetworkResource{{Mode: "host", DNS: d}}
 	}
 }

@@ -21,7 +21,7 @@ func (b *builder) fieldValue(path string) (text, error) {
 	case "metadata.uid":
 		return literal(string(b.pod.UID)), nil
 	case "spec.nodeName":
-		// Not spec.nodeName, which is empty in a dry run.
+		// Use the virtual node's name, because spec.nodeName is empty in a dry run.
 		return literal(b.in.Node.Name), nil
 	case "spec.serviceAccountName":
 		return literal(b.pod.Spec.ServiceAccountName), nil

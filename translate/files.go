@@ -8,12 +8,12 @@ import (
 )
 
 // Files are the files that the agent on the pod's client writes before the containers start. It writes them again when
-// an object changes.
+// a source, such as a ConfigMap or Secret, changes.
 type Files struct {
 	// VM is nil unless the pod is a VM.
 	VM      *VM
 	Volumes []FileVolume
-	// Items are the sources of the contents.
+	// Items refer to the values that go into the files, such as keys of ConfigMaps and Secrets.
 	Items []Item
 }
 
@@ -24,7 +24,8 @@ type FileVolume struct {
 	Files []VolumeFile
 }
 
-// VolumeFile is a file. Its content is the value of Item, or Data if Item is empty.
+// VolumeFile is a file in a volume or on a VM's disk. If Item is set, the content comes from the entry of Files.Items
+// with that key. Otherwise the content is Data.
 type VolumeFile struct {
 	Path string
 	Item string // Item.Key
@@ -37,9 +38,10 @@ type VM struct {
 	Task string
 	// Log is the container's [runtimespec.LogName].
 	Log string
-	// Lifecycle is a podspec.Container as JSON. Address is the pod's address, empty if the pod has none of its own.
+	// Lifecycle is a podspec.Container as JSON.
 	Lifecycle json.RawMessage
-	Address   string
+	// Address is the pod's address, empty if the pod has none of its own.
+	Address string
 	// Command is true for a VM that ends when its container's command ends.
 	Command bool
 	// Guest is nil unless the guest has the pod's address.
@@ -59,7 +61,8 @@ type Guest struct {
 // Image is a disk image from a URL, or a file in a container image.
 type Image struct {
 	Source, Checksum, Path, Policy string
-	// Username and Password are the keys of the items with the registry credentials, empty for none.
+	// Username and Password are not the registry credentials themselves, but their keys in Files.Items. They are empty
+	// if there are no credentials.
 	Username, Password string
 	// PrivateHosts are the hosts in URLs that may have a non-public address.
 	PrivateHosts []string
@@ -75,11 +78,13 @@ type Disk struct {
 	// Memory is true for a disk that may contain secrets. The agent keeps such a disk in memory.
 	Memory bool
 	// Base is the path of a qcow2 or raw image: absolute, or relative to the disk. The disk stores only the VM's
-	// changes. Image is the name of the image for messages.
+	// changes.
+	// Image is the name of the image for messages.
 	Base, Image string
 	// SizeMB is the size of the disk in MiB, or 0 to use the image's size.
 	SizeMB int64
-	// Raw disks have no format and are kept when the pod is deleted. A ReadOnly disk must exist.
+	// Raw is true for an unformatted disk that is kept when the pod is deleted.
+	// ReadOnly is true if the VM cannot write to the disk. Such a disk must already exist.
 	Raw, ReadOnly bool
 	// Label is the label of the ISO 9660 file system with Files.
 	Label string
@@ -94,7 +99,8 @@ type Disk struct {
 type Program struct {
 	Env   []Variable
 	Words []Value
-	// Dir is the working directory of the command. Message is the path of its termination message.
+	// Dir is the working directory of the command.
+	// Message is the path of its termination message.
 	Dir, Message string
 }
 
@@ -107,11 +113,11 @@ type Variable struct {
 // Value is the concatenation of its parts.
 type Value []Part
 
-// Part is a part of a value: either Text or the value of an item.
+// Part is a piece of a [Value]. It is either literal text (Text), or a key to look up in Files.Items (Item).
 type Part struct{ Text, Item string }
 
-// files returns the files of the pod's volumes and the disks of a VM. They depend only on the pod and the keys of the
-// objects.
+// files returns the files of the pod's volumes and the disks of a VM. They depend only on the pod and the keys of its
+// ConfigMaps and Secrets.
 func (b *builder) files() *Files {
 	f := &Files{VM: b.machine, Items: b.fileItems.list}
 	gid := b.fsGroup()
@@ -135,7 +141,8 @@ func (b *builder) files() *Files {
 	return f
 }
 
-// completeFiles is like files, without the volumes that lack an object or a key.
+// completeFiles is like [builder.files], but omits each volume for which a required ConfigMap, Secret or key is
+// missing. It returns nil for a VM.
 func (b *builder) completeFiles() *Files {
 	f := b.files()
 	if f == nil || b.runtime.Driver == DriverQemu {

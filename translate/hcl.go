@@ -27,7 +27,7 @@ func HCL(job *api.Job) ([]byte, error) {
 	}
 	out := *job
 	if out.UI != nil {
-		// Older versions of Nomad reject the ui block.
+		// Write the description as a comment, because older versions of Nomad reject the ui block.
 		comment := hclwrite.Token{Type: hclsyntax.TokenComment, Bytes: []byte("# " + out.UI.Description + "\n")}
 		file.Body().AppendUnstructuredTokens(hclwrite.Tokens{&comment})
 		out.UI = nil
@@ -88,7 +88,7 @@ func isEmpty(f reflect.Value) bool {
 func (w *hclWriter) block(body *hclwrite.Body, name string, f reflect.Value) {
 	switch {
 	case f.Kind() == reflect.Map && (name == "env" || name == "meta") && !identifiers(f):
-		// In the form of an attribute, keys need not be identifiers.
+		// Write the map as an attribute, because a block allows only identifiers as keys.
 		w.attribute(body, name, f)
 	case f.Kind() == reflect.Map && f.Type().Elem().Kind() == reflect.Pointer:
 		for _, key := range sortedMapKeys(f) {

@@ -13,7 +13,7 @@ func JobID(cluster string, uid types.UID) string {
 	return fmt.Sprintf("k8s-%s-%s", cluster, uid)
 }
 
-// JobIDPrefix is the common prefix of the jobs of a cluster's pods. No other jobs have it.
+// JobIDPrefix returns the prefix that [JobID] uses for all pods of a cluster. No other jobs have it.
 func JobIDPrefix(cluster string) string { return "k8s-" + cluster + "-" }
 
 // PodUID is the inverse of [JobID]. ok is false for other jobs, including those of other clusters.
@@ -27,15 +27,15 @@ func EphemeralJobID(cluster string, uid types.UID, name string) string {
 	return EphemeralJobPrefix(cluster, uid) + name
 }
 
-// EphemeralJobPrefix is the common prefix of the jobs of a pod's ephemeral containers. No other jobs have it.
+// EphemeralJobPrefix returns the prefix that [EphemeralJobID] uses for the given pod. No other jobs have it.
 func EphemeralJobPrefix(cluster string, uid types.UID) string {
 	return ephemeralJobPrefix(cluster) + string(uid) + "-"
 }
 
 func ephemeralJobPrefix(cluster string) string { return "k8sx-" + cluster + "-" }
 
-// JobIDPrefixes returns the prefixes of all jobs of a cluster's pods, including those of ephemeral containers. No other
-// jobs have them.
+// JobIDPrefixes returns a cluster's job ID prefixes: one for pods and one for ephemeral containers. No other jobs have
+// them.
 func JobIDPrefixes(cluster string) []string {
 	return []string{JobIDPrefix(cluster), ephemeralJobPrefix(cluster)}
 }
@@ -65,7 +65,8 @@ func TaskName(container string) string {
 	return container
 }
 
-// VariablePath returns the path of the Variable with a job's projected values.
+// VariablePath returns the path of a job's Nomad Variable. The Variable stores registry credentials, and environment
+// values from ConfigMaps and Secrets.
 func VariablePath(jobID string) string { return "nomad/jobs/" + jobID }
 
 // maxVariablePath is the maximum length of a Variable's path (nomad/structs/variables.go).

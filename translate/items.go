@@ -8,13 +8,15 @@ import (
 	"strings"
 )
 
-// items collects projected values. Each source occurs once.
+// items collects references to values that are resolved later, such as Secret keys; see [Item]. Each source occurs
+// once.
 type items struct {
 	list []Item
 	keys map[string]string
 }
 
-// add returns the key of the item. It adds the item if it is new.
+// add adds a reference to the collection, unless one with the same source exists. It returns the key under which the
+// value will be stored.
 func (s *items) add(it Item) string {
 	kind, id, label := it.identity()
 	if key, ok := s.keys[id]; ok {
@@ -56,7 +58,8 @@ func (it *Item) identity() (kind, id, label string) {
 	return "lit", join("lit", *it.Literal), ""
 }
 
-// sanitize returns s in a form that is valid in an item's key.
+// sanitize makes s usable in Item.Key. It replaces all characters except ASCII letters and digits with '_', and keeps
+// at most 24 bytes.
 func sanitize(s string) string {
 	s = strings.Map(func(r rune) rune {
 		switch {

@@ -21,7 +21,8 @@ type builder struct {
 	runtime Runtime
 	job     *api.Job
 	group   *api.TaskGroup
-	// items go into the job's Variable, fileItems into [Files].
+	// items refers to the values for the job's Nomad Variable, such as Secret keys.
+	// fileItems refers to the values for [Files].
 	items, fileItems items
 
 	notes      []Note
@@ -119,7 +120,7 @@ func (b *builder) note(field, format string, args ...any) {
 	}
 }
 
-// noteCommon adds a note with [Note.Common].
+// noteCommon adds a note that applies to all pods of the virtual node or RuntimeClass; see [Note.Common].
 func (b *builder) noteCommon(field, format string, args ...any) {
 	b.notes = append(b.notes, Note{Field: field, Message: fmt.Sprintf(format, args...), Common: true})
 }
@@ -196,9 +197,9 @@ func (b *builder) newJob() {
 	}
 	again := func(c corev1.Container) bool { return RestartsAfter(b.pod, &c, false, 0) }
 	if slices.ContainsFunc(b.pod.Spec.Containers, again) || b.sidecarsEndInOrder() {
-		// Nomad restarts successful tasks only in service jobs. Service jobs also keep their sidecars after the last
-		// main task. The runtime holds back the containers that must not restart. With max_parallel = 0, Nomad creates
-		// no deployment.
+		// Use a service job: only there does Nomad restart successful tasks, and keep sidecars running after the last
+		// main task. Package podruntime blocks the start of containers that must not restart. With max_parallel = 0,
+		// Nomad creates no deployment.
 		b.job.Type = new(api.JobTypeService)
 		b.job.Update = &api.UpdateStrategy{MaxParallel: new(0)}
 		b.group.Update = &api.UpdateStrategy{MaxParallel: new(0)}
@@ -307,7 +308,8 @@ func (b *builder) gracePeriod() time.Duration {
 // maxSeconds limits durations from users to the range of time.Duration.
 const maxSeconds = 100 * 365 * 24 * 3600
 
-// The size of a task's log, in files per stream and MB per file.
+// logFiles is the number of log files that Nomad keeps for each output stream of a VM.
+// logFileSize is the size of each file in MB.
 const (
 	logFiles    = 3
 	logFileSize = 10

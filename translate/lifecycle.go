@@ -46,7 +46,8 @@ func (b *builder) hooks(c *container) {
 	}
 }
 
-// HookRuns reports whether a hook is run with the driver.
+// HookRuns reports whether the hook is passed to the agent, which runs it. tcpSocket hooks never run, and the mock
+// driver runs no hooks. It returns false if h is nil.
 func HookRuns(h *corev1.LifecycleHandler, driver string) bool {
 	return h != nil && h.TCPSocket == nil && driver != DriverMock
 }
@@ -85,7 +86,7 @@ func (b *builder) rule(c *container) *runtimespec.Rule {
 }
 
 // BlocksNext reports whether the next container must wait for the startup probe or the postStart hook of container i.
-// Init containers are counted first.
+// The index i counts the init containers first, then the main containers.
 func BlocksNext(pod *corev1.Pod, i int, driver string) bool {
 	postStart := func(c *corev1.Container) bool { return c.Lifecycle != nil && HookRuns(c.Lifecycle.PostStart, driver) }
 	if inits := len(pod.Spec.InitContainers); i >= inits {
@@ -95,7 +96,7 @@ func BlocksNext(pod *corev1.Pod, i int, driver string) bool {
 	return Sidecar(c) && (ProbeRuns(c.StartupProbe, driver) || postStart(c))
 }
 
-// forAgent returns the [podspec.Container] as JSON.
+// forAgent returns the container's hooks, probes and stop settings for the agent, as a [podspec.Container] in JSON.
 func (b *builder) forAgent(c *container) json.RawMessage {
 	spec := WithReadiness(b.pod, c.Container)
 	out := podspec.Container{
@@ -148,9 +149,9 @@ func (b *builder) probe(c *corev1.Container, p *corev1.Probe) *corev1.Probe {
 // restart sets the task's restart policy and the rules of the runtime for restarts.
 //
 // When a main or prestart task fails permanently, Nomad stops the other tasks of the group. Kubernetes never does that.
-// So Nomad restarts the tasks of a pod with several containers without limit, and the runtime holds back a container
-// that must not run again. The runtime also applies the kubelet's back-off. After quickRestarts, Nomad delays restarts
-// too, but less than the back-off. This limits how often Nomad tries to pull an image.
+// So Nomad restarts the tasks of a pod with several containers without limit, and the runtime blocks the start of a
+// container that must not run again. The runtime also applies the kubelet's back-off. After quickRestarts attempts,
+// Nomad delays restarts too, but less than the back-off. This limits how often Nomad tries to pull an image.
 func (b *builder) restart(c *container) {
 	for _, r := range c.RestartPolicyRules {
 		if r.Action != corev1.ContainerRestartRuleActionRestart {
@@ -174,8 +175,8 @@ func (b *builder) restart(c *container) {
 	}
 }
 
-// Nomad restarts a task quickRestarts times in each restartInterval without a delay. A container that crashes
-// immediately has then ended three times, and the runtime has held it back once or twice.
+// Nomad restarts a task quickRestarts times in each restartInterval without a delay. For a container that crashes
+// immediately, this covers three crashes, plus one or two starts that only wait for the back-off.
 const (
 	quickRestarts   = 4
 	restartInterval = 30 * time.Second

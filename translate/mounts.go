@@ -58,7 +58,8 @@ func (b *builder) mounts(c *container) {
 			mounts = append(mounts, bindMount(source, target, readOnly, propagation))
 			continue
 		}
-		// Docker creates a missing source for a volume, but not for a mount.
+		// Use the driver's "volumes" option, so that Docker creates a missing source directory. With "mount", it does
+		// not.
 		binds = append(binds, escapeHCL(bindSpec(source, target, readOnly, propagation)))
 	}
 	if len(binds) > 0 {
@@ -109,7 +110,7 @@ func (b *builder) subPath(c *container, m *corev1.VolumeMount) (sub string, ok b
 			return "", false
 		}
 		if strings.Contains(strings.ReplaceAll(s, runtimespec.PodAddress, ""), "$(") {
-			// The kubelet waits, because the pod's annotations may change.
+			// Let the pod wait instead of rejecting it, as the kubelet does. The pod's annotations may still change.
 			b.addMissing("failed to expand subPath for volumeMount %q: missing value in %s", m.Name, s)
 			return "", false
 		}

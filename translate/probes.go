@@ -7,29 +7,31 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// ProbeState is the state of a container's probes in its current run.
+// ProbeState has the results of a container's probes since its last start.
 type ProbeState struct {
-	// Started is true if the startup probe has succeeded or there is none. Ready is true if the last result of the
-	// readiness probe was a success or there is none.
+	// Started is true if the startup probe has succeeded or there is none.
+	// Ready is true if the last result of the readiness probe was a success or there is none.
 	Started, Ready bool
 }
 
-// ProbeRuns reports whether a probe is run with the driver. The agent on the pod's client runs it.
+// ProbeRuns reports whether the agent will run the probe. Exec probes run with every driver. Network probes run only
+// with docker and qemu. It returns false if p is nil.
 func ProbeRuns(p *corev1.Probe, driver string) bool {
 	return p != nil && (p.Exec != nil || probesNetwork(driver))
 }
 
-// probesNetwork reports whether the agent runs network probes and HTTP hooks with the driver.
+// probesNetwork reports whether the agent runs network probes and HTTP hooks for tasks of the given Nomad driver.
 func probesNetwork(driver string) bool { return driver == DriverDocker || driver == DriverQemu }
 
-// vmReadyCommands are the commands of the startup probe for the values of [AnnotationVMReady].
+// vmReadyCommands maps each value of [AnnotationVMReady] to the command for the VM's startup probe.
 var vmReadyCommands = map[string][]string{
 	"agent": {"true"},
 	// Exit code 2 means success with warnings (cloud-init, doc/rtd/explanation/return_codes.rst).
 	"cloud-init": {"sh", "-c", "cloud-init status --wait; code=$?; [ $code -eq 0 ] || [ $code -eq 2 ]"},
 }
 
-// WithReadiness returns the container with the startup probe for [AnnotationVMReady]. This probe never gives up.
+// WithReadiness returns a copy of c with the startup probe that [AnnotationVMReady] requests. This probe never gives
+// up. It returns c itself if the annotation does not apply or c already has a startup probe.
 func WithReadiness(pod *corev1.Pod, c *corev1.Container) *corev1.Container {
 	command := vmReadyCommands[pod.Annotations[AnnotationVMReady]]
 	if command == nil || pod.Spec.RuntimeClassName == nil || c.StartupProbe != nil {

@@ -77,7 +77,7 @@ func (b *builder) vm(c *container) {
 		}
 	}
 	args := []string{
-		// qemu uses the last -m. The driver sets another one, with the task's memory.
+		// Override the driver's -m option, which has the memory of the whole task. qemu uses the last -m.
 		"-m", strconv.Itoa(b.vmGuestMemory(c)),
 		"-smp", b.vmCPUs(c),
 		// If the guest crashes, qemu ends with an exit code other than 0.
@@ -170,7 +170,7 @@ func (b *builder) checkVM(c *container) {
 	}{
 		{len(c.VolumeDevices) > 0, "volumeDevices"},
 		{len(c.RestartPolicyRules) > 0, "restartPolicyRules"},
-		// The hook would run before the guest has booted.
+		// Reject postStart, because the hook would run before the guest has booted.
 		{c.Lifecycle != nil && c.Lifecycle.PostStart != nil, "lifecycle.postStart"},
 		{c.Lifecycle != nil && c.Lifecycle.StopSignal != nil, "lifecycle.stopSignal"},
 		{c.SecurityContext != nil && *c.SecurityContext != corev1.SecurityContext{}, "securityContext"},

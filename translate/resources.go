@@ -11,7 +11,7 @@ import (
 
 const (
 	mebi = 1 << 20
-	// minCPU is the minimum for runc, which needs 2 shares. Nomad's own minimum is 1.
+	// minCPU is the smallest CPU reservation of a task, in MHz. runc needs 2 shares. Nomad's own minimum is 1.
 	minCPU = 2
 	// minMemoryMB is Nomad's minimum (api.MinResources).
 	minMemoryMB = 10

@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Facts is the information for a pod's status in addition to the pod and its allocation.
+// Facts has the inputs for [Status] that are neither in the pod nor in its Nomad allocation.
 type Facts struct {
 	Now time.Time
 	Addresses
@@ -30,9 +30,9 @@ type Facts struct {
 	Probes map[string]ProbeState
 	// Ephemeral is the information about ephemeral containers, by name.
 	Ephemeral map[string]EphemeralFacts
-	// Retrying is true if no container of the pod has started and the job will be replaced. FailedStarts is the number
-	// of jobs that have failed.
-	Retrying     bool
+	// Retrying is true if no container of the pod has started and the job will be replaced.
+	Retrying bool
+	// FailedStarts is the number of the pod's jobs that have failed.
 	FailedStarts uint64
 	// Unplaced is Nomad's reason why no client can run the pod. It is empty if Nomad has placed the pod or has not
 	// tried yet.
@@ -41,7 +41,7 @@ type Facts struct {
 	Waiting *corev1.ContainerStateWaiting
 }
 
-// Addresses is the information for a pod's address in addition to the allocation.
+// Addresses has the inputs for [PodIP] that are neither in the pod nor in its Nomad allocation.
 type Addresses struct {
 	// HostIP is the address of the Nomad client that runs the allocation.
 	HostIP string
@@ -131,7 +131,8 @@ func Status(pod *corev1.Pod, alloc *api.Allocation, f Facts) corev1.PodStatus {
 	s.Phase = phase(pod, &s)
 	runs := alloc != nil && !alloc.ClientTerminalStatus() && anyRunning(&s) || ephemeralRuns(&s)
 	if isTerminal(s.Phase) && !isTerminal(pod.Status.Phase) && runs {
-		// In a terminal phase, no container may run (pkg/kubelet/status/status_manager.go, mergePodStatus).
+		// Keep the previous phase until all containers have stopped. In a terminal phase, no container may run
+		// (pkg/kubelet/status/status_manager.go, mergePodStatus).
 		if s.Phase = pod.Status.Phase; s.Phase == "" {
 			s.Phase = corev1.PodPending
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// view contains the common arguments of the functions for containers.
+// view has the inputs for computing the container statuses of one pod.
 type view struct {
 	pod         *corev1.Pod
 	alloc       *api.Allocation
@@ -77,7 +77,8 @@ func (v *view) container(c *corev1.Container, prev corev1.ContainerStatus, init 
 			st.State.Terminated.ContainerID = st.ContainerID
 		}
 		keepTermination(&st, prev)
-		// Two runs may have ended since the last report.
+		// Take the last termination state from Nomad's events. The container may have exited twice since the last
+		// report.
 		if former := v.terminationBy(c, ts, secondLastEnd(ts), st.ContainerID); former != nil {
 			keepMessage(former, prev)
 			st.LastTerminationState = corev1.ContainerState{Terminated: former}
@@ -138,8 +139,8 @@ func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus) {
 	}
 }
 
-// keepMessage keeps the message and the exit code that were reported for the same termination, because they are read
-// only once.
+// keepMessage copies the message and the exit code from prev to t, if t has no message and both describe the same exit.
+// These values are read from the client only once.
 func keepMessage(t *corev1.ContainerStateTerminated, prev corev1.ContainerStatus) {
 	for _, was := range []*corev1.ContainerStateTerminated{prev.State.Terminated, prev.LastTerminationState.Terminated} {
 		if t.Message == "" && was != nil && was.FinishedAt.Equal(&t.FinishedAt) && was.ContainerID == t.ContainerID {

@@ -66,8 +66,8 @@ func lastEvent(ts *api.TaskState, kinds ...string) *api.TaskEvent {
 // LastEnd returns the event of the task's last exit, nil if Nomad has none.
 func LastEnd(ts *api.TaskState) *api.TaskEvent { return lastEvent(ts, api.TaskTerminated) }
 
-// endBeforeRun returns the event of the last exit before the task's current run, nil for none. If Nomad still reports
-// the current run as running, its exit event is ignored.
+// endBeforeRun returns the task's latest exit event, or nil if there is none. While Nomad reports the task as running,
+// only exits before its latest start count.
 func endBeforeRun(ts *api.TaskState) *api.TaskEvent {
 	for _, e := range slices.Backward(ts.Events) {
 		if e.Type == api.TaskTerminated && (ts.State != taskRunning || e.Time < ts.StartedAt.UnixNano()) {
@@ -93,7 +93,7 @@ func (v *view) termination(c *corev1.Container, ts *api.TaskState, id string) *c
 	return v.terminationBy(c, ts, LastEnd(ts), id)
 }
 
-// terminationBy returns the termination for an exit event, nil if e is nil.
+// terminationBy converts the Nomad exit event e into the container's terminated state. It returns nil if e is nil.
 func (v *view) terminationBy(
 	c *corev1.Container, ts *api.TaskState, e *api.TaskEvent, id string,
 ) *corev1.ContainerStateTerminated {
@@ -147,9 +147,10 @@ func ExitCode(e *api.TaskEvent) int32 {
 	return int32(e.ExitCode)
 }
 
-// ParseVMExit parses the content of vmspec.Exit. exit is the exit code of qemu. code is nil unless the VM
-// ended because its command ended. In that case exit equals code with the lowest bit set, or it is 1 if the guest could
-// not shut down and crashed.
+// ParseVMExit returns the exit code and the termination message of a VM's command, from the content of the file
+// vmspec.Exit. The first argument is qemu's exit code. The returned code is nil unless the VM stopped because its
+// command exited. In that case qemu exits with 0 if the command succeeded. If the command failed, qemu exits with the
+// command's code with the lowest bit set, or with 1 if the guest crashed instead of shutting down.
 func ParseVMExit(exit int32, content string) (code *int32, message string) {
 	line, message, whole := strings.Cut(content, "\n")
 	n, err := strconv.ParseUint(strings.TrimSpace(line), 10, 8)

@@ -122,8 +122,8 @@ func allocFailure(alloc *api.Allocation) string {
 	return alloc.ClientDescription
 }
 
-// FinalStatus returns the final status of a pod whose allocation has ended. Containers without a known end are reported
-// with the kubelet's exit code and reason for that case. Containers that never started stay waiting
+// FinalStatus returns the final status of a pod whose allocation has ended. A container with no recorded exit gets exit
+// code 137 and reason ContainerStatusUnknown, as on a kubelet. Containers that never started stay waiting
 // (pkg/kubelet/status/status_manager.go, TerminatePod).
 func FinalStatus(pod *corev1.Pod, s corev1.PodStatus, f Facts) corev1.PodStatus {
 	s = *s.DeepCopy()
@@ -148,8 +148,8 @@ func FinalStatus(pod *corev1.Pod, s corev1.PodStatus, f Facts) corev1.PodStatus 
 	return s
 }
 
-// terminate sets the status of a container whose pod has ended. If reached is false, the pod ended before the
-// container's turn to start, and the container stays waiting.
+// terminate sets the status of a container whose pod has ended. If the argument reached is false, the pod ended before
+// the container's turn to start, and the container stays waiting.
 func terminate(st *corev1.ContainerStatus, reached bool, f Facts) {
 	st.Started = new(bool)
 	// A successful init container stays ready, as on a kubelet.
@@ -211,7 +211,7 @@ func setConditions(s *corev1.PodStatus, pod *corev1.Pod, alloc *api.Allocation, 
 		message = fmt.Sprintf("containers with unready status: [%s]", strings.Join(unready, " "))
 	}
 	set(corev1.PodReadyToStartContainers, !over && (s.PodIP != "" || alloc != nil && anyStarted(s)), "", "")
-	// A failed pod may never have been initialized.
+	// Assume initialization only for a pod that has succeeded. A failed pod may never have been initialized.
 	set(corev1.PodInitialized, initDone || s.Phase == corev1.PodSucceeded,
 		"ContainersNotInitialized", initMessage(s, initDone))
 	set(corev1.ContainersReady, !over && len(unready) == 0 && initDone, reason("ContainersNotReady"), message)

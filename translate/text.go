@@ -9,7 +9,7 @@ import (
 // A segment is a part of a value. At most one of its fields is set. If none is set, it is the empty string.
 type segment struct {
 	lit string
-	// item is the key of a projected value.
+	// item is the Item.Key of a value that is resolved later, such as a Secret key.
 	item string
 	// attribute is the name of an attribute of the Nomad client.
 	attribute string
@@ -38,7 +38,7 @@ func (t text) static() (string, bool) {
 	return b.String(), true
 }
 
-// uses reports whether any segment satisfies the predicate has.
+// uses reports whether any segment satisfies the given predicate.
 func (t text) uses(has func(segment) bool) bool {
 	for _, s := range t {
 		if has(s) {
@@ -90,7 +90,7 @@ func (t text) config() string {
 			continue
 		}
 		b.WriteString(escapeHCL(lit))
-		// A literal that ends with '$' or '%' would escape the reference that follows.
+		// Quote a trailing '$' or '%' as an expression. Otherwise it would escape the reference that follows.
 		if strings.HasSuffix(lit, "$") || strings.HasSuffix(lit, "%") {
 			v := b.String()
 			b.Reset()
@@ -107,7 +107,8 @@ func (t text) config() string {
 	return b.String()
 }
 
-// template returns a text as the argument of a pipeline in a Go template, within the scope of the job's Variable.
+// template returns t as a Go template expression. If t refers to the job's Nomad Variable, the expression must be used
+// inside a "with nomadVar" block.
 func (t text) template() string {
 	parts := make([]string, 0, len(t))
 	for _, s := range t {
@@ -129,8 +130,9 @@ func (t text) template() string {
 	return `printf "` + strings.Repeat("%s", len(parts)) + `" ` + strings.Join(parts, " ")
 }
 
-// itemExpr returns the expression for the decoded value of an item. It is empty for a missing item, because an error in
-// one template stops all later updates of the task.
+// itemExpr returns a template expression that reads a key from the job's Nomad Variable and decodes the value. A
+// missing key gives an empty string instead of an error, because an error in one template stops all later updates of
+// the task.
 func itemExpr(key string) string {
 	return `((index . "` + key + `").Value | base64Decode)`
 }

@@ -12,8 +12,8 @@ const (
 	// GroupName is the name of the only task group in a pod's job.
 	GroupName = "pod"
 
-	// LayoutVersion is the version of the layout of the jobs that this release writes. A release that changes the
-	// layout increases it and still reads the older layouts.
+	// LayoutVersion identifies how this release structures its Nomad jobs. A release that changes the structure
+	// increases the number and still reads older jobs.
 	LayoutVersion = 1
 
 	// Domain is the prefix of this project's annotations, labels and condition types.
@@ -24,12 +24,14 @@ const (
 	// from -100 to 100.
 	AnnotationConstraints = Domain + "/constraints"
 	AnnotationAffinities  = Domain + "/affinities"
-	// AnnotationJob, AnnotationAllocation and AnnotationClient contain the IDs of the pod's objects in Nomad.
-	// AnnotationUI is the URL of the allocation in Nomad's UI.
-	AnnotationJob        = Domain + "/job"
+	// AnnotationJob contains the ID of the pod's Nomad job.
+	AnnotationJob = Domain + "/job"
+	// AnnotationAllocation contains the ID of the pod's Nomad allocation.
 	AnnotationAllocation = Domain + "/allocation"
-	AnnotationClient     = Domain + "/client"
-	AnnotationUI         = Domain + "/ui"
+	// AnnotationClient identifies the pod's Nomad client.
+	AnnotationClient = Domain + "/client"
+	// AnnotationUI is the URL of the allocation in Nomad's UI.
+	AnnotationUI = Domain + "/ui"
 	// AnnotationImageChecksum is the checksum ("sha256:...") of a VM's disk image that is downloaded from a URL.
 	AnnotationImageChecksum = Domain + "/image-checksum"
 )
@@ -117,10 +119,11 @@ type Runtime struct {
 type NodeProfile struct {
 	// Name is the name of the virtual node in Kubernetes.
 	Name string
-	// Region, Namespace, NodePool and Datacenters define where the jobs run in Nomad. Empty Datacenters mean all ("*").
+	// Region, Namespace and NodePool define where the jobs run in Nomad.
 	Region, Namespace, NodePool string
-	Datacenters                 []string
-	Network                     NetworkMode
+	// Datacenters are the Nomad datacenters for the jobs. Empty means all ("*").
+	Datacenters []string
+	Network     NetworkMode
 	// MHzPerCore is the number of MHz in Nomad for one CPU core of the pool. It is 1000 where clients set
 	// cpu_total_compute = 1000 * cores.
 	MHzPerCore int
@@ -141,7 +144,7 @@ type NodeProfile struct {
 	Runtimes map[string]Runtime
 }
 
-// Keys are the keys of existing objects, by the name of the object. An object that does not exist has no entry.
+// Keys maps the name of a ConfigMap or Secret to its keys. An object that does not exist has no entry.
 type Keys map[string][]string
 
 // Inputs are the inputs of the translation in addition to the pod.
@@ -171,12 +174,14 @@ type Claim struct {
 	AccessModes []corev1.PersistentVolumeAccessMode
 	// Volume is the spec of the bound volume, nil for none.
 	Volume *corev1.PersistentVolumeSpec
-	// Paths are the paths of the bound Nomad host volume on the clients of the virtual node that have it.
+	// Paths lists the directories of the bound Nomad host volume. They come from the virtual node's clients that have
+	// the volume.
 	Paths []string
 }
 
-// Item is a projected value: a key and a source. Exactly one source is set. The value goes into the job's Variable, in
-// base64, or to the agent ([Files]).
+// Item refers to a value that package projection resolves later, such as a Secret key or a token. Key identifies the
+// value. Exactly one of the source fields is set. The value goes into the job's Variable, in base64, or to the agent
+// ([Files]).
 type Item struct {
 	Key       string
 	ConfigMap *KeyRef
@@ -191,7 +196,7 @@ type Item struct {
 	Token   *TokenRef
 	// Registry is the user name or the password for the registry of an image.
 	Registry *RegistryRef
-	// Optional is true for an item that stays empty if its source does not exist.
+	// Optional is true if a missing source gives an empty value instead of an error.
 	Optional bool
 }
 
@@ -226,7 +231,8 @@ type Note struct {
 // Result is a translated pod.
 type Result struct {
 	Job *api.Job
-	// Items are the contents of the Variable [VariablePath]. Items is empty if the job needs no Variable.
+	// Items refer to the values that must be stored in the job's Nomad Variable ([VariablePath]). Items is empty if the
+	// job needs no Variable.
 	Items []Item
 	// Files are the files that the agent writes on the client, nil for none.
 	Files *Files
@@ -247,13 +253,14 @@ func (e *RejectedError) Error() string {
 	return strings.Join(parts, "; ")
 }
 
-// MissingError is the error for a pod that waits for an object, a key or a bound claim. Its text is the kubelet's, such
-// as "configmap \"x\" not found".
+// MissingError is the error for a pod that waits for a ConfigMap, a Secret, one of their keys, or a bound claim. Its
+// text is the kubelet's, such as "configmap \"x\" not found".
 type MissingError struct {
 	Messages []string
 	// Claims are the messages about volumes that cannot be mounted yet. The kubelet reports them in events.
 	Claims []string
-	// Files are the volumes that lack nothing. A running pod still gets their updates. Files is nil for a VM.
+	// Files are the volumes whose required ConfigMaps, Secrets and keys all exist. A running pod still gets their
+	// updates. Files is nil for a VM.
 	Files *Files
 }
 

@@ -9,8 +9,8 @@ type VerdictKind string
 const (
 	// Supported fields have the same meaning on Nomad as on a kubelet.
 	Supported VerdictKind = "supported"
-	// Approximated fields differ in the way that the text says. If the difference can affect a pod, the pod gets a
-	// [Note].
+	// Approximated fields differ from a kubelet's behavior as Verdict.Text describes. If the difference can affect a
+	// pod, the pod gets a [Note].
 	Approximated VerdictKind = "approximated"
 	// Rejected fields make the pod fail with a [RejectedError].
 	Rejected VerdictKind = "rejected"

@@ -22,7 +22,7 @@ const (
 	serialLength = 20
 )
 
-// guest collects what a VM's guest gets.
+// guest collects the mount script, files, disks and qemu options for a VM's volumes.
 type guest struct {
 	// script consists of calls to functions of nomadprovider/vm/guest/apply.sh.
 	script []string

@@ -14,9 +14,10 @@ const annotationVM = Domain + "/vm-"
 
 // Annotations of VM pods.
 const (
-	// AnnotationVMUserData is the user-data for cloud-init. AnnotationVMUserDataFrom names an object that contains the
-	// user-data: configmap/NAME/KEY or secret/NAME/KEY. The default key is user-data.
-	AnnotationVMUserData     = annotationVM + "user-data"
+	// AnnotationVMUserData is the user-data for cloud-init.
+	AnnotationVMUserData = annotationVM + "user-data"
+	// AnnotationVMUserDataFrom names an object that contains the user-data: configmap/NAME/KEY or secret/NAME/KEY. The
+	// default key is user-data.
 	AnnotationVMUserDataFrom = annotationVM + "user-data-from"
 	// AnnotationVMNetworkConfig is the network-config for cloud-init. By default, it is generated from the pod's DNS
 	// settings.
@@ -25,10 +26,11 @@ const (
 	AnnotationVMNetwork = annotationVM + "network"
 	// AnnotationVMSSHKeys are the public keys for the image's default user, one per line.
 	AnnotationVMSSHKeys = annotationVM + "ssh-keys"
-	// AnnotationVMKernel and AnnotationVMInitrd are files on the Nomad client that the VM boots instead of its disk.
+	// AnnotationVMKernel is a kernel file on the Nomad client. The VM boots it instead of its disk.
+	AnnotationVMKernel = annotationVM + "kernel"
+	// AnnotationVMInitrd is the file on the Nomad client with the initial RAM disk for that kernel.
+	AnnotationVMInitrd = annotationVM + "initrd"
 	// AnnotationVMCmdline is the kernel's command line.
-	AnnotationVMKernel  = annotationVM + "kernel"
-	AnnotationVMInitrd  = annotationVM + "initrd"
 	AnnotationVMCmdline = annotationVM + "cmdline"
 	// AnnotationVMFirmware is a file on the Nomad client with the UEFI firmware (OVMF). By default, the VM boots with
 	// BIOS.
@@ -42,9 +44,9 @@ const (
 	// AnnotationVMCPUTopology is the CPU topology of the VM: sockets,cores,threads.
 	AnnotationVMCPUTopology = annotationVM + "cpu-topology"
 	// AnnotationVMHugePages is "true" if the VM uses the client's huge pages ([HostAccess].HugePages).
+	AnnotationVMHugePages = annotationVM + "hugepages"
 	// AnnotationVMPCIDevices are the addresses of client devices for the VM, separated by commas
 	// ([HostAccess].PCIDevices).
-	AnnotationVMHugePages  = annotationVM + "hugepages"
 	AnnotationVMPCIDevices = annotationVM + "pci-devices"
 )
 
@@ -130,7 +132,7 @@ func (b *builder) vmUserData() VolumeFile {
 	return VolumeFile{}
 }
 
-// vmMetaData returns cloud-init's meta-data. JSON is valid YAML.
+// vmMetaData returns cloud-init's meta-data as JSON, which is valid YAML.
 func (b *builder) vmMetaData() string {
 	m := map[string]any{"instance-id": string(b.pod.UID), "local-hostname": b.hostname()}
 	var keys []string

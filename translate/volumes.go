@@ -13,7 +13,7 @@ import (
 // volume is a volume of the pod and its location on the client.
 type volume struct {
 	*corev1.Volume
-	// incomplete is true if a required object or key of the volume does not exist.
+	// incomplete is true if a required ConfigMap, Secret or key of the volume does not exist.
 	incomplete bool
 	field      string
 	// source is the directory on the client. It is empty for rejected volumes and for volumes that the runtime or Nomad
@@ -27,7 +27,7 @@ type volume struct {
 	requested bool
 	// csi is true if the volume belongs to a CSI plugin of Nomad.
 	csi bool
-	// paths are the known directories of a requested volume on the clients.
+	// paths are the known directories of a Nomad host volume on the clients.
 	paths []string
 	// subdir is the path of the volume relative to source, or empty.
 	subdir string
@@ -37,7 +37,8 @@ type volume struct {
 	mounted *runtimespec.Volume
 }
 
-// file is a projected file. Its content is data or the value of an item.
+// file is a file in a ConfigMap, Secret, downward API or projected volume. If the field item is set, the content comes
+// from the [Item] with that key. Otherwise the content is in the field data.
 type file struct {
 	path string
 	item string

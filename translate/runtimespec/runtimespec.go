@@ -61,8 +61,8 @@ type Container struct {
 	// Moved maps the paths of mounts below [StagingDir] to their final paths. They replace what Docker or Nomad
 	// mounts there.
 	Moved map[string]string `json:"moved,omitempty"`
-	// SubPaths are the sub-paths of volumes, by the path where the job mounts the whole volume. Links in them
-	// cannot leave the volume.
+	// SubPaths maps a volume's mount path to the file or directory in the volume that the runtime mounts there instead.
+	// Symbolic links in a sub-path cannot leave the volume.
 	SubPaths map[string]SubPath `json:"subPaths,omitempty"`
 	// Volumes are the pod's volumes that the runtime mounts, by mount path.
 	Volumes map[string]Volume `json:"volumes,omitempty"`
@@ -77,11 +77,12 @@ type Container struct {
 	Hosts string `json:"hosts,omitempty"`
 }
 
-// Rule defines when a container of a pod may start. The back-off always applies in addition.
+// Rule defines when a container of a pod may start. The restart back-off always applies in addition.
 type Rule struct {
-	// After lists the tasks that must be done before the container starts for the first time.
+	// After lists the tasks that this container waits for before its first start. Each task's Rule.Done defines the
+	// event to wait for.
 	After []string `json:"after,omitempty"`
-	// Done defines when this container is done for the containers that wait for it.
+	// Done is the event of this container that lets the containers waiting for it start.
 	Done Done `json:"done,omitempty"`
 	// Once is true for a container that must never be restarted, although Nomad restarts its task.
 	Once bool `json:"once,omitempty"`

@@ -5,15 +5,16 @@ package vmspec
 // Sockets of qemu. The names are short, because the path of a socket has at most 108 bytes. Each socket accepts
 // one client at a time.
 const (
-	// DriverMonitor is the monitor with which Nomad's qemu driver presses the power button. GuestAgent is the
-	// socket of the guest agent. The driver chooses both names (drivers/qemu/driver.go).
+	// DriverMonitor is the monitor with which Nomad's qemu driver presses the power button. The driver chooses the name
+	// (drivers/qemu/driver.go).
 	DriverMonitor = "qm.sock"
-	GuestAgent    = "qa.sock"
+	// GuestAgent is the socket of the guest agent. Nomad's qemu driver chooses the name.
+	GuestAgent = "qa.sock"
 	// Start is the socket on which qemu waits for the agent before it starts the VM.
 	Start = "go.sock"
-	// Monitor is the agent's monitor for human-readable commands (HMP). QMPMonitor is the agent's monitor for QMP. Only
-	// a VM with a command has a QMPMonitor.
-	Monitor    = "mon.sock"
+	// Monitor is the agent's monitor for human-readable commands (HMP).
+	Monitor = "mon.sock"
+	// QMPMonitor is the agent's monitor for QMP. Only a VM with a command has a QMPMonitor.
 	QMPMonitor = "end.sock"
 	// Console is the serial console of the guest.
 	Console = "con.sock"
@@ -24,14 +25,15 @@ const (
 // Tap is the name of the tap device of a guest that has the pod's address.
 const Tap = "vmtap0"
 
-// Files.
+// Paths of a VM's files, relative to the directory of its Nomad task.
 const (
 	// Exit contains what the guest has written to ExitPort: the exit code of the container's command in the first
 	// line, and then the termination message.
 	Exit = "local/.k8s/exit"
 	// Image is a link to the disk image that the agent has downloaded.
 	Image = "local/image"
-	// PodDisk is a tar archive with the pod's data for the guest. SeedDisk is the disk for cloud-init.
-	PodDisk  = "local/pod.tar"
+	// PodDisk is a tar archive with the pod's data for the guest.
+	PodDisk = "local/pod.tar"
+	// SeedDisk is the disk for cloud-init.
 	SeedDisk = "local/seed.iso"
 )
