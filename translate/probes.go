@@ -9,8 +9,8 @@ import (
 
 // ProbeState has the results of a container's probes since its last start.
 type ProbeState struct {
-	// Started is true if the startup probe has succeeded or there is none.
-	// Ready is true if the last result of the readiness probe was a success or there is none.
+	// Started is true if the container has no startup probe, or the probe has succeeded. Ready is true if the
+	// container has no readiness probe, or the probe's last result was a success.
 	Started, Ready bool
 }
 

@@ -100,7 +100,7 @@ func AllocID(status *corev1.PodStatus) string {
 	return ""
 }
 
-// ContainerAlloc returns the allocation in a [ContainerID], empty if the ID has another form.
+// ContainerAlloc extracts the allocation ID from a [ContainerID]. It returns "" if containerID has another format.
 func ContainerAlloc(containerID string) string {
 	rest, _ := strings.CutPrefix(containerID, "nomad://")
 	if id, _, ok := strings.Cut(rest, "/"); ok && rest != containerID {

@@ -157,8 +157,8 @@ type Inputs struct {
 	// BinaryKeys are the keys in binaryData of ConfigMaps. These keys become files in volumes, but not environment
 	// variables.
 	BinaryKeys Keys
-	// Services are the services in the pod's namespace and default/kubernetes, sorted by name. The pod gets
-	// environment variables for them.
+	// Services has the Services of the pod's namespace, plus the Service "kubernetes" of the namespace "default". They
+	// are sorted by name. The pod gets environment variables for them.
 	Services []corev1.Service
 	// Claims are the pod's PersistentVolumeClaims by name. A claim that does not exist has no entry.
 	Claims map[string]Claim

@@ -61,9 +61,9 @@ type Node struct {
 
 // Watch configures how the agent watches the records of other nodes.
 type Watch struct {
-	// Parts is the number of groups in which the node records are watched: 1 or 16. With 16, a change transfers
-	// only a sixteenth of the records, but the agent runs 32 blocking queries in Consul (16 for each kind of node)
-	// instead of one.
+	// Parts splits the node records into 1 or 16 groups. With 1, the agent watches all records with one blocking query
+	// in Consul. With 16, a change transfers only the records of one group. This needs 32 queries: 16 for each of the
+	// two kinds of node.
 	Parts int `json:"parts,omitempty"`
 }
 

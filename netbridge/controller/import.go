@@ -19,8 +19,9 @@ import (
 // intactRetryInterval is how soon the importer checks again whether Consul has lost data.
 const intactRetryInterval = 2 * time.Second
 
-// importer makes services in Consul available as Services: the healthy instances become the endpoints of each
-// Service that imports them. It also creates Services for Namespaces that import services.
+// importer makes Consul services available in Kubernetes. If a Kubernetes Service imports a Consul service, the
+// healthy instances become its endpoints. If a Namespace imports Consul services, the importer also creates the
+// Kubernetes Services.
 //
 // If Consul knows the service, the endpoints follow its instances at once, even if none is healthy. If the service
 // is missing in Consul, a [removal.Guard] decides when to remove the endpoints. While Consul is unreachable, empty

@@ -55,7 +55,8 @@ const (
 
 	DeadlinePath = "/deadline" // PUT the podruns.Deadline of a pod; since protocol 3
 
-	// Requests of the kubelet API. The agent gets the container or pod as additional parameters.
+	// Paths for the kubelet API requests that nomad-kubelet forwards to the agent. nomad-kubelet adds query parameters
+	// that identify the container or pod.
 	ExecPath        = "/exec"
 	AttachPath      = "/attach"
 	PortForwardPath = "/portForward"

@@ -14,7 +14,8 @@ const (
 	Start = "go.sock"
 	// Monitor is the agent's monitor for human-readable commands (HMP).
 	Monitor = "mon.sock"
-	// QMPMonitor is the agent's monitor for QMP. Only a VM with a command has a QMPMonitor.
+	// QMPMonitor is the socket through which the agent controls qemu with QMP, qemu's JSON protocol. It exists only if
+	// the VM's container specifies a command.
 	QMPMonitor = "end.sock"
 	// Console is the serial console of the guest.
 	Console = "con.sock"
