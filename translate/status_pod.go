@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
@@ -179,6 +180,22 @@ func FailedStatus(pod *corev1.Pod, alloc *api.Allocation, reason, message string
 	return FinalStatus(pod, s, f)
 }
 
+const (
+	reasonDisconnected  = "NomadClientDisconnected"
+	messageDisconnected = "Nomad has lost contact with the client that runs the pod"
+)
+
+// DisconnectedStatus returns the pod's current status with Ready=False. Use it if the pod's Nomad client is
+// disconnected and the state of the containers is unknown.
+func DisconnectedStatus(pod *corev1.Pod, now time.Time) corev1.PodStatus {
+	s := pod.Status.DeepCopy()
+	setCondition(s, corev1.PodCondition{
+		Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: reasonDisconnected, Message: messageDisconnected,
+		ObservedGeneration: pod.Generation,
+	}, metaTime(now))
+	return *s
+}
+
 // setConditions sets the conditions of the kubelet and [ConditionPlaced]. It keeps the conditions of other controllers,
 // such as PodScheduled.
 func setConditions(s *corev1.PodStatus, pod *corev1.Pod, alloc *api.Allocation, f Facts) {
@@ -221,7 +238,7 @@ func setConditions(s *corev1.PodStatus, pod *corev1.Pod, alloc *api.Allocation, 
 	}
 	switch {
 	case !over && alloc != nil && alloc.ClientStatus == api.AllocClientStatusUnknown:
-		set(corev1.PodReady, false, "NomadClientDisconnected", "Nomad has lost contact with the client that runs the pod")
+		set(corev1.PodReady, false, reasonDisconnected, messageDisconnected)
 	case !over && gateMsg != "":
 		set(corev1.PodReady, false, "ReadinessGatesNotReady", gateMsg)
 	default:

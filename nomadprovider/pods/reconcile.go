@@ -50,6 +50,9 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		return c.untilDeadline(ctx, p, c.start)
 	case entry.Job.Stopped && len(entry.Allocs) == 0:
 		return 0, c.fail(ctx, p, reasonLost, "the pod's Nomad job was stopped before Nomad placed it")
+	case !reported && p.alloc.ClientStatus == api.AllocClientStatusUnknown:
+		// The agent may never report. Services must stop sending requests to the pod.
+		return 0, c.patchStatus(ctx, p, translate.DisconnectedStatus(pod, c.Clock.Now()))
 	case !reported:
 		return 0, nil // AgentConnected requeues the pod
 	default:

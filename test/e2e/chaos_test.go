@@ -192,7 +192,10 @@ func (h *testCluster) allocation(p *corev1.Pod) (*api.Allocation, error) {
 func (h *testCluster) killClient(t *testing.T, s *steadyPods) {
 	t.Helper()
 	p := s.pods[0]
+	// The new nomad-kubelet gets no report from the client's agent. It must still notice that the client is down.
+	h.kill(t, devcluster.NomadKubelet)
 	h.kill(t, devcluster.NomadClient)
+	h.start(t, devcluster.NomadKubelet)
 	await(t, h.kube, p, 90*time.Second, "reported as disconnected", func(p *corev1.Pod) bool {
 		return conditionOf(p, corev1.PodReady).Reason == "NomadClientDisconnected"
 	})
@@ -337,7 +340,13 @@ func (s *steadyPods) verify(t *testing.T, h *testCluster, limit time.Duration) {
 				}
 			}
 			if p.Name == "log" {
-				got := logs(t, h.kube, p, &corev1.PodLogOptions{})
+				// After its restart, nomad-kubelet serves logs only when it has become the leader.
+				got := ""
+				eventually(t, limit, "the log is readable", func() error {
+					data, err := h.kube.CoreV1().Pods(p.Namespace).GetLogs(p.Name, &corev1.PodLogOptions{}).DoRaw(t.Context())
+					got = string(data)
+					return err
+				})
 				if want := numbers(strings.Count(got, "\n")); got == "" || got != want {
 					t.Errorf("the log has %d bytes, want %d bytes with the numbers of its lines", len(got), len(want))
 				}
