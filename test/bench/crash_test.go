@@ -31,7 +31,7 @@ const (
 // crashScript exits once, when the marker file go appears, and marks its end and its second start. The marker files
 // have the job's ID in their names, because pods and direct jobs run the same script.
 const crashScript = `trap 'exit 0' TERM
-j=$NOMAD_JOB_ID
+j=$JOB_PREFIX$POD_UID; [ -z "$NOMAD_JOB_ID" ] || j=$NOMAD_JOB_ID
 if [ -e "/marks/$j.exit" ]; then : > "/marks/$j.back"; sleep 36000 & wait; exit 0; fi
 until [ -e "/marks/$j.go" ]; do sleep 0.1; done
 : > "/marks/$j.exit"
@@ -76,6 +76,11 @@ func crashPod(m marks, name string, containers int) *corev1.Pod {
 	p := pod(name)
 	m.mount(p)
 	p.Spec.Containers[0].Command = []string{"sh", "-c", crashScript}
+	// Pods do not see Nomad's variables.
+	p.Spec.Containers[0].Env = []corev1.EnvVar{
+		{Name: "JOB_PREFIX", Value: translate.JobIDPrefix(cluster.ClusterID())},
+		{Name: "POD_UID", ValueFrom: &corev1.EnvVarSource{FieldRef: &corev1.ObjectFieldSelector{FieldPath: "metadata.uid"}}},
+	}
 	for i := 1; i < containers; i++ {
 		other := pod(name).Spec.Containers[0]
 		other.Name = fmt.Sprintf("other%d", i)

@@ -259,6 +259,21 @@ func TestInitContainersInOrder(t *testing.T) {
 	})
 }
 
+// runc looks for the program when it creates a container. So the runtime cannot create containers in advance.
+func TestProgramFromInitContainer(t *testing.T) {
+	t.Parallel()
+	p := create(t, kube, namespace(t, kube), pod("copied", "", restart(corev1.RestartPolicyNever), func(p *corev1.Pod) {
+		p.Spec.Volumes = []corev1.Volume{emptyDir("s")}
+		p.Spec.InitContainers = []corev1.Container{container("copy", "sleep 1; cp /bin/sleep /s/sleep")}
+		mounts := []corev1.VolumeMount{{Name: "s", MountPath: "/s"}}
+		p.Spec.InitContainers[0].VolumeMounts, p.Spec.Containers[0].VolumeMounts = mounts, mounts
+		p.Spec.Containers[0].Command = []string{"/s/sleep", "0"}
+	}))
+	await(t, kube, p, 60*time.Second, "succeeded", func(p *corev1.Pod) bool {
+		return p.Status.Phase == corev1.PodSucceeded
+	})
+}
+
 func TestWaitsForConfigMap(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
