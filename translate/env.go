@@ -190,8 +190,8 @@ func (b *builder) invalidName(name string) string {
 	return ""
 }
 
-// deliverEnv adds plain values to the task's env, and all others to a template. Values from ConfigMaps and Secrets must
-// not be in the job, and "${" cannot be escaped in env.
+// deliverEnv adds literal values to the task's env. It uses a template for two other kinds of values. Values from
+// ConfigMaps and Secrets must stay out of the job. Values with "${" cannot be escaped in env.
 func (b *builder) deliverEnv(c *container, e *environment) {
 	plain := map[string]string{}
 	late := map[string]text{}

@@ -102,7 +102,8 @@ func (b *builder) hostPort(n *api.NetworkResource, taken map[int32]int32, p core
 	}
 }
 
-// dns follows the kubelet's DNS policies (pkg/kubelet/network/dns). It returns nil for the client's resolver.
+// dns follows the kubelet's DNS policies (pkg/kubelet/network/dns). It returns nil if the pod uses the DNS
+// settings of the Nomad client.
 func (b *builder) dns() *api.DNSConfig {
 	spec := &b.pod.Spec
 	policy := spec.DNSPolicy

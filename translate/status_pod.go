@@ -288,7 +288,7 @@ func unreadyNames(statuses []corev1.ContainerStatus) []string {
 	return names
 }
 
-// unreadySidecars returns the names of the sidecars that are not ready. They count like main containers.
+// unreadySidecars returns the names of the sidecars that are not ready. They make the pod unready.
 func unreadySidecars(pod *corev1.Pod, s *corev1.PodStatus) []string {
 	var names []string
 	for i := range s.InitContainerStatuses {

@@ -85,8 +85,8 @@ func UserDataFrom(pod *corev1.Pod) (ref UserDataRef, ok bool) {
 	return UserDataRef{Secret: kind == string(kindSecret), Name: name, Key: key}, ok
 }
 
-// vmSeed returns the disk with the NoCloud data source for cloud-init. It is never updated, because cloud-init reads it
-// only on the first boot of an instance, and the instance is the pod.
+// vmSeed returns the disk with the NoCloud data source for cloud-init. The disk is never updated, because cloud-
+// init reads it only on the first boot in each pod.
 func (b *builder) vmSeed() Disk {
 	d := Disk{Path: vmspec.SeedDisk, Memory: true, Label: seedLabel}
 	add := func(name string, f VolumeFile) {

@@ -37,8 +37,8 @@ type volume struct {
 	mounted *runtimespec.Volume
 }
 
-// file is a file in a ConfigMap, Secret, downward API or projected volume. If the field item is set, the content comes
-// from the [Item] with that key. Otherwise the content is in the field data.
+// file is a file in a ConfigMap, Secret, downward API or projected volume. Its content is the [Item] with the key
+// file.item. If file.item is empty, the content is file.data.
 type file struct {
 	path string
 	item string

@@ -2,8 +2,7 @@ package config
 
 import "github.com/nomad-kubelet/nomad-kubelet/translate"
 
-// DefaultMHzPerCore fits clients with cpu_total_compute = 1000 * cores, as this
-// project requires: one MHz is one millicore.
+// DefaultMHzPerCore makes one MHz equal to one millicore. It fits clients with cpu_total_compute = 1000 * cores.
 const DefaultMHzPerCore = 1000
 
 // Profile returns what translate needs to know about the virtual node. The caller

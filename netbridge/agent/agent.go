@@ -320,9 +320,8 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 	}
 }
 
-// fence stops the assignment of addresses if another node has claimed addresses of this node. An
-// empty reason resumes the assignment. Running pods keep their addresses and stay reachable,
-// because the other nodes keep the record that they accepted first.
+// fence stops assigning pod addresses, or resumes if reason is empty. Call it when another node claims this node's
+// addresses. Running pods stay reachable, because the other nodes ignore the later claim.
 func (a *Agent) fence(reason string) {
 	if a.store != nil {
 		a.setProblem("fence", a.store.Fence(reason))

@@ -59,8 +59,8 @@ type portmap struct {
 	SNAT         bool            `json:"snat"`
 }
 
-// Render returns the content of the file. The bridge plugin does not set the addresses of the
-// bridge; package bridge does.
+// Render returns the content of the file. The file has no addresses for the bridge device: the package
+// netbridge/bridge sets them.
 func Render(c Config) ([]byte, error) {
 	if len(c.Blocks) == 0 {
 		return nil, errors.New("render CNI configuration: the node has no address blocks")

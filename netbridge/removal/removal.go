@@ -69,8 +69,8 @@ func (g *Guard[K]) Check(now time.Time, missing []K, total int) (remove, hold []
 	return remove, hold, recheckAt
 }
 
-// Forget tells the guard that entries were removed. If they come back and vanish again between two
-// calls of [Guard.Check], they count as newly missing.
+// Forget clears the timers of entries that were removed. If such an entry returns and vanishes again, its timer
+// starts at zero.
 func (g *Guard[K]) Forget(removed []K) {
 	for _, k := range removed {
 		delete(g.missingSince, k)

@@ -136,8 +136,8 @@ func (a *Agent) exec(
 	return end.ExitCode, err
 }
 
-// end sends a signal to a command. If the command has not started yet, end waits for the start. A shell can ignore the
-// signal while its terminal exists, so end kills a command with a terminal after shellTimeout.
+// end waits until a command has started, and sends it a signal. With tty, it also sends SIGKILL after
+// shellTimeout, because an interactive shell can ignore the signal.
 func (a *Agent) end(ctx context.Context, command string, signal syscall.Signal, tty bool) {
 	pid := a.pid(ctx, command)
 	if pid == 0 {

@@ -58,7 +58,7 @@ type VM struct {
 	Image *Image `json:"image,omitempty"`
 }
 
-// Guest is the network configuration of a VM's guest that has the pod's address.
+// Guest configures the network inside a VM that uses the pod's IP address.
 type Guest struct {
 	MAC string `json:"mac"`
 	// Servers are the pod's DNS servers. If there are none, the guest gets the DNS settings of the Nomad client.

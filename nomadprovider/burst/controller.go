@@ -1,8 +1,8 @@
 // Package burst lets pods run on virtual nodes when the regular nodes are full, and moves them back later.
 //
 // It never binds a pod. It adds a toleration to an unschedulable pod, and kube-scheduler decides (allow.go). To move a
-// pod back, it reserves capacity with a placeholder pod, and then evicts the pod (home.go). "Home" means the regular
-// nodes. The progress is stored in the pods, so a new leader continues at any step.
+// pod back, it reserves capacity with a placeholder pod, and then evicts the pod (moveback.go). "Home" means the
+// regular nodes. The progress is stored in the pods, so a new leader continues at any step.
 package burst
 
 import (

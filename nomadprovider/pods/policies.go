@@ -48,7 +48,8 @@ func newPolicies(c *Controller) *policies {
 
 func (p *policies) enqueue(uid types.UID) { p.queue.Add(uid) }
 
-// watchFailed logs a missing permission only once. Without the permission, only the events are missing.
+// watchFailed logs a missing permission only once. Pods still run without the permission, but get no warning about
+// their NetworkPolicies.
 func (p *policies) watchFailed(ctx context.Context, r *cache.Reflector, err error) {
 	if !apierrors.IsForbidden(err) {
 		cache.DefaultWatchErrorHandler(ctx, r, err)

@@ -17,7 +17,7 @@ import (
 const (
 	// Interval is how long a result is cached.
 	Interval = 10 * time.Second
-	// Keep is how long the last value is reported if it can no longer be read. It is the same as for cAdvisor
+	// Keep is how long the last good value is still reported after reads begin to fail. It is the same as for cAdvisor
 	// (statsCacheDuration in pkg/kubelet/cadvisor).
 	Keep = 2 * time.Minute
 	// gatherTimeout limits reading the usage. It is below the timeout of metrics-server, which is 10 seconds.

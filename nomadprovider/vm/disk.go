@@ -195,7 +195,7 @@ func overlay(size uint64, backing, format string) ([]byte, error) {
 	clusters := func(n, by uint64) uint64 { return (n + by - 1) / by }
 	l1 := clusters(clusters(size, clusterSize), perL2)
 	used := 3 + clusters(l1*8, clusterSize)
-	// The refcount block has room for 32768 clusters, far more than needed here.
+	// Up to this size, the metadata fits in the 32768 clusters that one refcount block covers.
 	const maxSize = 1 << 50
 	if size == 0 || size > maxSize {
 		return nil, fmt.Errorf("invalid disk size of %d bytes: it must be between 1 byte and %d TiB",

@@ -20,7 +20,8 @@ const (
 
 // reason is an entry of reasons.yaml, which is written by hand. It explains why specs fail.
 type reason struct {
-	// Specs is a regular expression for spec names. No matching spec may pass, unless Kind is "sometimes".
+	// Specs is a regular expression for spec names. It is an error if a matching spec passes, unless Kind is
+	// "sometimes".
 	Specs string `json:"specs"`
 	// Failure is a regular expression that the text of the failure must match, too.
 	Failure string `json:"failure,omitempty"`
