@@ -1,5 +1,5 @@
-# Settings that nomad-kubelet needs on each Nomad client that runs pods. Copy them into your
-# configuration, which also sets addresses, data_dir and the servers to join.
+# Settings that nomad-kubelet needs on each Nomad client that runs pods. `nomad-kubelet client-setup`
+# installs this file, and overwrites it at each upgrade. Put your own settings into another file.
 # `nomad-kubelet doctor` reports which of them are missing on a running client.
 
 client {
@@ -30,6 +30,10 @@ client {
   bridge_network_hairpin_mode = true
 
   template {
+    # This is Nomad's default, but Nomad 1.6 drops it if there is a template block. These functions
+    # would let every job run programs and write files as root.
+    function_denylist = ["plugin", "writeToFile"]
+
     # Environment variables from ConfigMaps and Secrets are templates that read Nomad Variables.
     # A client renders them again when it restarts. If the servers are unreachable, this fails,
     # and after 12 attempts (5 minutes) Nomad kills the pod. 0 means no limit.
