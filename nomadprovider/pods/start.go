@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
@@ -162,11 +164,9 @@ func (c *Controller) handleStartError(ctx context.Context, p *pass, err error) e
 	var large *projection.TooLargeError
 	switch {
 	case errors.As(err, &rejected):
-		c.Recorder.Event(p.pod, corev1.EventTypeWarning, reasonUnsupported, truncate(rejected.Error(), 1000))
-		return c.fail(ctx, p, reasonUnsupported, rejected.Error())
+		return c.reject(ctx, p, reasonUnsupported, rejected.Error())
 	case errors.As(err, &large):
-		c.Recorder.Event(p.pod, corev1.EventTypeWarning, reasonTooLarge, large.Error())
-		return c.fail(ctx, p, reasonTooLarge, large.Error())
+		return c.reject(ctx, p, reasonTooLarge, large.Error())
 	case errors.As(err, &missing):
 		reason := reasonConfigError
 		if len(missing.Claims) > 0 {
@@ -178,6 +178,20 @@ func (c *Controller) handleStartError(ctx context.Context, p *pass, err error) e
 		return c.reportWaiting(ctx, p, reason, missing.Error())
 	}
 	return err
+}
+
+// reject fails a pod that cannot run on Nomad. The pod of a DaemonSet stays Pending instead, because the DaemonSet
+// would replace a failed pod on the same node forever.
+func (c *Controller) reject(ctx context.Context, p *pass, reason, message string) error {
+	reported := slices.ContainsFunc(slices.Concat(p.pod.Status.InitContainerStatuses, p.pod.Status.ContainerStatuses),
+		func(s corev1.ContainerStatus) bool { return s.State.Waiting != nil && s.State.Waiting.Reason == reason })
+	if !reported {
+		c.Recorder.Event(p.pod, corev1.EventTypeWarning, reason, truncate(message, 1000))
+	}
+	if owner := metav1.GetControllerOf(p.pod); owner != nil && owner.Kind == "DaemonSet" && !p.registered {
+		return c.reportWaiting(ctx, p, reason, truncate(message, 2000))
+	}
+	return c.fail(ctx, p, reason, message)
 }
 
 // reportWaiting writes into the pod's status why the pod has no job yet.
