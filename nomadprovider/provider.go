@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -45,18 +47,31 @@ type Provider struct {
 	NodeIP  string
 	Version string
 	Log     hclog.Logger
+
+	leading, sawOtherLeader atomic.Bool
 }
 
 // Run runs the virtual nodes while this process is the leader. It returns when ctx ends, or with an error that a
 // retry cannot fix.
 func (p *Provider) Run(ctx context.Context) error {
 	e := election.Election{Kube: p.Kube, Log: p.Log, Config: p.Config.LeaderElection}
+	e.OnOtherLeader = func(string) { p.sawOtherLeader.Store(true) }
+	if address := p.Config.HealthAddress; address != "" {
+		l, err := net.Listen("tcp", address)
+		if err != nil {
+			return fmt.Errorf("healthAddress: %w: use a free port", err)
+		}
+		defer l.Close()
+		go p.serveHealth(l)
+	}
 	return e.Run(ctx, p.lead)
 }
 
 // lead runs the virtual nodes until ctx ends or a part fails. It starts without state, because the state of an
 // earlier leadership may be out of date.
 func (p *Provider) lead(ctx context.Context) error {
+	p.leading.Store(true)
+	defer p.leading.Store(false)
 	events := record.NewBroadcaster(record.WithContext(ctx))
 	defer events.Shutdown()
 	events.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: p.Kube.CoreV1().Events("")})
@@ -76,7 +91,7 @@ func (p *Provider) lead(ctx context.Context) error {
 		})
 		views[i] = view{nodes[i], clients}
 	}
-	agentConns := agents.New(p.Nomad, clients, p.Log.Named("agents"))
+	agentConns := agents.New(p.Nomad, p.Config.Nomad, clients, p.Log.Named("agents"))
 	ctrl := pods.New(pods.Options{
 		Kube: p.Kube, Nomad: p.Nomad, Agents: agentConns, Cluster: p.Cluster, Nodes: views, Recorder: podRecorder,
 		Clock: clock.RealClock{}, Log: p.Log.Named("pods"), OrphanGuard: p.Config.OrphanGuard.Duration, Workers: workers,

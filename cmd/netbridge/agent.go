@@ -40,7 +40,7 @@ func runAgent(cmd *cobra.Command, file string) error {
 		return err
 	}
 	log := logging.Named("netbridge", os.Stderr, cfg.LogLevel, cfg.LogFormat)
-	consul, err := connectConsul(cfg.Consul)
+	consul, err := connect.Consul(cfg.Consul)
 	if err != nil {
 		return err
 	}

@@ -45,7 +45,7 @@ func runDoctor(cmd *cobra.Command, d doctor.Doctor, file, format string) (err er
 	if d.Config, err = config.Load[agent.Config](file); err != nil {
 		return err
 	}
-	if d.Consul, err = connectConsul(d.Config.Consul); err != nil {
+	if d.Consul, err = connect.Consul(d.Config.Consul); err != nil {
 		return err
 	}
 	if d.Config.Node.Kind == fabric.KindNomad && !d.Config.Nomad.Disabled {

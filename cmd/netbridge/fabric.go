@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
 )
@@ -19,7 +20,7 @@ func newFabricCommand() *cobra.Command {
 		Short: "Read or write the settings of the pod network in Consul",
 	}
 	open := func() (*registry.Registry, error) {
-		client, err := connectConsul(config.Consul{Address: address})
+		client, err := connect.Consul(config.Consul{Address: address})
 		if err != nil {
 			return nil, err
 		}

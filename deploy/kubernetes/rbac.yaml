@@ -46,7 +46,13 @@ rules:
   - apiGroups: [storage.k8s.io]
     resources: [storageclasses]
     verbs: [get, list, watch]
-  # `nomad-kubelet doctor` checks whether the CSIDriver exists.
+  # `nomad-kubelet doctor` checks DaemonSets, RuntimeClasses and the CSIDriver.
+  - apiGroups: [apps]
+    resources: [daemonsets]
+    verbs: [list]
+  - apiGroups: [node.k8s.io]
+    resources: [runtimeclasses]
+    verbs: [get]
   - apiGroups: [storage.k8s.io]
     resources: [csidrivers]
     verbs: [get]

@@ -24,7 +24,7 @@ type Config struct {
 	Cluster string `json:"cluster,omitempty"`
 	// Kubeconfig is a path. Default: $KUBECONFIG, then the in-cluster service account.
 	Kubeconfig string `json:"kubeconfig,omitempty"`
-	// Nomad configures the connection to Nomad.
+	// Nomad configures the connection to Nomad. nomad-kubelet reads the files again when they change.
 	Nomad Nomad `json:"nomad,omitempty"`
 	// LeaderElection allows several processes with the same configuration. One of them
 	// is active.
@@ -33,6 +33,8 @@ type Config struct {
 	Kubelet Kubelet `json:"kubelet,omitempty"`
 	// VirtualNodes are the Nodes that this process registers, at least one.
 	VirtualNodes []VirtualNode `json:"virtualNodes"`
+	// HealthAddress is the HOST:PORT that serves /readyz. The Helm chart sets it. Default: none.
+	HealthAddress string `json:"healthAddress,omitempty"`
 	// LogLevel is one of trace, debug, info, warn, error.
 	LogLevel string `json:"logLevel,omitempty"`
 	// LogFormat is text or json.

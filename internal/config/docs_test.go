@@ -14,14 +14,14 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "write docs/configuration.md")
+var update = flag.Bool("update", false, "write the generated files")
 
 const referenceHead = `# Configuration
 
 <!-- Generated from the Go types. To update it, run: go test ./internal/config -update -->
 
 'nomad-kubelet run --config FILE' reads a YAML file. An unknown key is an error. Without a file, there is one virtual
-node, 'nomad', for the Nomad node pool 'default'.
+node, 'nomad', for the Nomad node pool 'default'. With Helm, the same keys are below 'config' in 'values.yaml'.
 
     nomad:
       address: https://nomad.example.com:4646
@@ -46,6 +46,10 @@ func TestDocumentation(t *testing.T) {
 	defaults.Complete()
 	r := reference{t: t, comments: fieldComments(t, "*.go", "../../translate/types.go")}
 	want := strings.ReplaceAll(referenceHead, "'", "`") + r.section("", reflect.ValueOf(*defaults))
+	checkGenerated(t, file, want)
+}
+
+func checkGenerated(t *testing.T, file, want string) {
 	if *update {
 		if err := os.WriteFile(file, []byte(want), 0o644); err != nil {
 			t.Fatal(err)

@@ -91,8 +91,7 @@ type LeaderElection struct {
 // Consul has the settings of the connection to Consul. Defaults come from Consul's
 // environment variables (CONSUL_HTTP_ADDR, ...).
 type Consul struct {
-	Address string `json:"address,omitempty"`
-	// TokenFile is read at start. A restart of a netbridge agent loses no packets.
+	Address   string `json:"address,omitempty"`
 	TokenFile string `json:"tokenFile,omitempty"`
 	CAFile    string `json:"caFile,omitempty"`
 	CertFile  string `json:"certFile,omitempty"`

@@ -1,4 +1,4 @@
-// Package connect creates clients for Kubernetes and Nomad from the configuration
+// Package connect creates clients for Kubernetes, Nomad and Consul from the configuration
 // and the environment.
 package connect
 
@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"strings"
 
 	"github.com/hashicorp/go-cleanhttp"
 	"github.com/hashicorp/nomad/api"
@@ -52,9 +51,15 @@ func Kubernetes(path, version string) (*rest.Config, error) {
 	return c, nil
 }
 
-// Nomad returns a client for Nomad. Nomad's environment variables provide the
-// settings that n leaves empty.
-func Nomad(n config.Nomad) (*api.Client, error) {
+// Nomad returns a client for Nomad. Nomad's environment variables provide the settings that n leaves empty. The client
+// reads the token and the certificates again when their files change. For Nomad's exec API, use [NomadForExec].
+func Nomad(n config.Nomad) (*api.Client, error) { return newNomad(n, true) }
+
+// NomadForExec is like [Nomad], but reads the files only once. Nomad's library supports exec only with a plain
+// [http.Transport]. Create such a client for each exec call.
+func NomadForExec(n config.Nomad) (*api.Client, error) { return newNomad(n, false) }
+
+func newNomad(n config.Nomad, reload bool) (*api.Client, error) {
 	c := api.DefaultConfig()
 	setIfGiven(&c.Address, n.Address)
 	setIfGiven(&c.Region, n.Region)
@@ -62,19 +67,29 @@ func Nomad(n config.Nomad) (*api.Client, error) {
 	setIfGiven(&c.TLSConfig.ClientCert, n.CertFile)
 	setIfGiven(&c.TLSConfig.ClientKey, n.KeyFile)
 	setIfGiven(&c.TLSConfig.TLSServerName, n.TLSServerName)
-	if n.TokenFile != "" {
-		token, err := os.ReadFile(n.TokenFile)
-		if err != nil {
-			return nil, fmt.Errorf("nomad.tokenFile: %w", err)
-		}
-		c.SecretID = strings.TrimSpace(string(token))
+	r := &reloader{
+		files:  []string{n.TokenFile, c.TLSConfig.CACert, c.TLSConfig.ClientCert, c.TLSConfig.ClientKey},
+		header: "X-Nomad-Token",
+		load: func() (*http.Transport, string, error) {
+			transport := cleanhttp.DefaultPooledTransport()
+			transport.MaxIdleConnsPerHost, transport.DisableKeepAlives = nomadIdleConns, !reload
+			transport.ForceAttemptHTTP2 = false // exec uses a WebSocket, which requires HTTP/1.1
+			transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12}
+			if err := api.ConfigureTLS(&http.Client{Transport: transport}, c.TLSConfig); err != nil {
+				return nil, "", fmt.Errorf("TLS for Nomad: %w", err)
+			}
+			token, err := readToken("nomad.tokenFile", n.TokenFile)
+			return transport, token, err
+		},
 	}
-	transport := cleanhttp.DefaultPooledTransport()
-	transport.MaxIdleConnsPerHost = nomadIdleConns
-	transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12}
+	transport, token, err := r.current()
+	if err != nil {
+		return nil, err
+	}
+	setIfGiven(&c.SecretID, token)
 	c.HttpClient = &http.Client{Transport: transport}
-	if err := api.ConfigureTLS(c.HttpClient, c.TLSConfig); err != nil {
-		return nil, fmt.Errorf("TLS for Nomad: %w", err)
+	if reload {
+		c.HttpClient.Transport = r
 	}
 	client, err := api.NewClient(c)
 	if err != nil {

@@ -2,6 +2,8 @@ package connect
 
 import (
 	"encoding/pem"
+	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -10,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/nomad/api"
+	certutil "k8s.io/client-go/util/cert"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
@@ -156,5 +159,38 @@ func TestDenied(t *testing.T) {
 	_, _, broken := c.Allocations().List(nil)
 	if !Denied(forbidden) || !Denied(unauthorized) || Denied(broken) || Denied(nil) {
 		t.Errorf("%v %v %v", Denied(forbidden), Denied(unauthorized), Denied(broken))
+	}
+}
+
+func TestReload(t *testing.T) {
+	clearEnv(t)
+	s := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintf(w, "%q", r.Header.Get("X-Nomad-Token")+r.Header.Get("X-Consul-Token"))
+	}))
+	defer s.Close()
+	otherCA, _, err := certutil.GenerateSelfSignedCertKey("other", nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ca, token := write(t, string(otherCA)), write(t, "")
+	nomad, err := Nomad(config.Nomad{Address: s.URL, CAFile: ca, TokenFile: token})
+	consul, consulErr := Consul(config.Consul{Address: s.URL, CAFile: ca, TokenFile: token})
+	if err := errors.Join(err, consulErr); err != nil {
+		t.Fatal(err)
+	}
+	for i, step := range []struct{ file, content, want string }{
+		{token, "first", ""}, // the CA is wrong
+		{ca, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw})), "first"},
+		{token, "second", "second"},
+		{ca, "half written", "second"},
+	} {
+		if err := os.WriteFile(step.file, []byte(step.content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for _, call := range []func() (string, error){nomad.Status().Leader, consul.Status().Leader} {
+			if got, err := call(); got != step.want {
+				t.Errorf("step %d: got %q (error: %v), want %q", i, got, err, step.want)
+			}
+		}
 	}
 }

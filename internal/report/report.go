@@ -33,6 +33,8 @@ type Check struct {
 	Breaks string `json:"breaks,omitempty"`
 	// Remedy is the command or setting that fixes the problem.
 	Remedy string `json:"remedy,omitempty"`
+	// SideEffect describes how the remedy affects other Nomad jobs.
+	SideEffect string `json:"sideEffect,omitempty"`
 }
 
 // Report has the checks in the order in which they were made.
@@ -81,9 +83,9 @@ func (r *Report) WriteJSON(w io.Writer) error {
 // the effect and the remedy.
 func (r *Report) WriteText(w io.Writer) error {
 	var b strings.Builder
-	where, width := "", 0
+	where, width := "", map[string]int{}
 	for _, c := range r.Checks {
-		width = max(width, len(c.What))
+		width[c.Where] = max(width[c.Where], len(c.What))
 	}
 	for _, c := range r.Checks {
 		if c.Where != where {
@@ -93,11 +95,11 @@ func (r *Report) WriteText(w io.Writer) error {
 			where = c.Where
 			b.WriteString(where + "\n")
 		}
-		fmt.Fprintf(&b, "  %-7s  %-*s  %s\n", c.Result, width, c.What, c.Found)
+		fmt.Fprintf(&b, "  %-7s  %-*s  %s\n", c.Result, width[where], c.What, c.Found)
 		if c.Result == OK {
 			continue
 		}
-		for _, l := range [][2]string{{"breaks", c.Breaks}, {"do", c.Remedy}} {
+		for _, l := range [][2]string{{"breaks", c.Breaks}, {"do", c.Remedy}, {"then", c.SideEffect}} {
 			if l[1] == "" {
 				continue
 			}

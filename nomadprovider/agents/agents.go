@@ -19,6 +19,7 @@ import (
 	"github.com/hashicorp/yamux"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
@@ -47,6 +48,7 @@ type Agents struct {
 	Probed func(pod types.UID, attempt probes.Attempt)
 
 	nomad   *api.Client
+	config  config.Nomad
 	clients *node.Clients
 	log     hclog.Logger
 
@@ -66,9 +68,9 @@ type connection struct {
 }
 
 // New returns Agents without connections. Call Run to connect.
-func New(nomad *api.Client, clients *node.Clients, log hclog.Logger) *Agents {
+func New(nomad *api.Client, cfg config.Nomad, clients *node.Clients, log hclog.Logger) *Agents {
 	return &Agents{
-		nomad: nomad, clients: clients, log: log,
+		nomad: nomad, config: cfg, clients: clients, log: log,
 		connections: map[string]*connection{}, changed: make(chan struct{}), runs: map[string]map[string]agentapi.Run{},
 	}
 }
@@ -171,6 +173,10 @@ func (a *Agents) stayConnected(ctx context.Context, alloc *api.AllocationListStu
 func (a *Agents) connect(ctx context.Context, alloc *api.AllocationListStub, log hclog.Logger) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	nomad, err := connect.NomadForExec(a.config)
+	if err != nil {
+		return err
+	}
 	own, other := net.Pipe()
 	defer own.Close()
 	ended := make(chan error, 1)
@@ -179,7 +185,7 @@ func (a *Agents) connect(ctx context.Context, alloc *api.AllocationListStub, log
 		var stderr bytes.Buffer
 		q := (&api.QueryOptions{Namespace: agentapi.Namespace}).WithContext(ctx)
 		on := &api.Allocation{ID: alloc.ID, NodeID: alloc.NodeID, Namespace: agentapi.Namespace}
-		code, err := a.nomad.Allocations().Exec(
+		code, err := nomad.Allocations().Exec(
 			ctx, on, agentapi.Task, false, agentapi.Command, other, other, &stderr, nil, q)
 		if err == nil {
 			err = fmt.Errorf("the agent closed the connection with exit code %d: %s", code, strings.TrimSpace(stderr.String()))

@@ -23,6 +23,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/clock"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
@@ -79,7 +80,7 @@ func TestAgents(t *testing.T) {
 	}
 	log := hclog.New(&hclog.LoggerOptions{Output: t.Output(), Level: hclog.Debug})
 	clients := node.NewClients(nomad.Client, log, clock.RealClock{})
-	a := New(nomad.Client, clients, log)
+	a := New(nomad.Client, config.Nomad{Address: nomad.Address}, clients, log)
 	a.Changed = func(types.UID) {}
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan struct{})
@@ -156,7 +157,7 @@ func TestForwardedQuery(t *testing.T) {
 		got = r.URL.String() + r.Header.Get("Authorization")
 	}))
 	defer srv.Close()
-	a := New(nil, nil, hclog.NewNullLogger())
+	a := New(nil, config.Nomad{}, nil, hclog.NewNullLogger())
 	dial := func(context.Context, string, string) (net.Conn, error) {
 		return net.Dial("tcp", srv.Listener.Addr().String())
 	}

@@ -36,7 +36,7 @@ var burstPermissions = []permission{
 
 func (d *Doctor) burst(ctx context.Context, r *report.Report) {
 	if slices.ContainsFunc(d.Config.VirtualNodes, func(n config.VirtualNode) bool { return n.Burst != nil }) {
-		d.permissions(ctx, r, "permissions for bursting", burstPermissions, "kubectl apply -f deploy/kubernetes/burst")
+		d.permissions(ctx, r, "permissions for bursting", burstPermissions)
 	}
 }
 
@@ -61,7 +61,7 @@ func (d *Doctor) topologySpread(ctx context.Context, r *report.Report) {
 		Remedy: "set nodeTaintsPolicy: Honor in the topologySpreadConstraints of these workloads"}
 	switch {
 	case err != nil:
-		check.Result, check.Found, check.Remedy = report.Unknown, err.Error(), applyRBAC
+		check.Result, check.Found, check.Remedy = report.Unknown, err.Error(), installChart
 	case len(found) == 0:
 		r.OK(atKubernetes, check.What, "no hard constraint counts a virtual node")
 		return

@@ -29,13 +29,19 @@ func (d *Doctor) client(ctx context.Context, r *report.Report, c poolClient) {
 		r.Add(report.Check{Where: where, What: "agent settings", Result: report.Unknown, Found: err.Error(),
 			Breaks: "an outage of Nomad's servers may kill pods, and logs may be deleted early",
 			Remedy: "compare the client's configuration with deploy/nomad/client.hcl:\n" +
-				"grep -A4 -E 'nomad_retry|max_kill_timeout|gc_max_allocs|allow_caps|http_max_conns' /etc/nomad.d/*.hcl"})
+				"grep -A4 -E 'nomad_retry|max_kill_timeout|gc_max_allocs|allow_|http_max_conns' /etc/nomad.d/*.hcl"})
 		return
 	}
 	for _, s := range clientSettings {
 		s.check(r, where, agent)
 	}
 	if slices.Contains(drivers(c), translate.DriverDocker) {
+		if !slices.Contains(agent.plugin("docker").list("allow_runtimes"), runtimespec.Runtime) {
+			r.Add(report.Check{Where: where, What: "docker allow_runtimes", Result: report.Fail,
+				Found: "missing: " + runtimespec.Runtime, Breaks: "containers fail to start on this client",
+				Remedy:     `add "nomad-kubelet" to plugin "docker" { config { allow_runtimes } }`,
+				SideEffect: "all docker jobs can use this runtime"})
+		}
 		capabilities(r, where, agent, c.vn.HostAccess.Capabilities)
 		if c.vn.HostAccess.Privileged && !agent.plugin("docker").boolean("allow_privileged") {
 			r.Add(report.Check{Where: where, What: "docker privileged", Result: report.Warn, Found: "off",
@@ -78,13 +84,20 @@ func (d *Doctor) drivers(r *report.Report, where string, c poolClient) {
 		// (Nomad's drivers/docker/fingerprint.go).
 		if on := c.node.Attributes["driver.docker.volumes.enabled"]; on != "1" && on != "true" {
 			r.Add(report.Check{Where: where, What: "driver docker", Result: report.Warn,
-				Found:  version + ", volumes are off",
-				Breaks: "pods with hostPath volumes fail to start",
-				Remedy: `set plugin "docker" { config { volumes { enabled = true } } }`})
+				Found:      version + ", volumes are off",
+				Breaks:     "pods with hostPath volumes fail to start",
+				Remedy:     `set plugin "docker" { config { volumes { enabled = true } } }`,
+				SideEffect: "all docker jobs can mount directories of the client"})
 		} else {
 			r.OK(where, "driver docker", version+", volumes on")
 		}
 		podRuntime(r, where, c.node.Attributes[translate.RuntimesAttribute])
+		if exec := c.node.Drivers["raw_exec"]; c.node.Meta[translate.AgentMeta] == "" && (exec == nil || !exec.Healthy) {
+			r.Add(report.Check{Where: where, What: "driver raw_exec", Result: report.Fail, Found: "off",
+				Breaks:     "nomad-kubelet's agent cannot run, so this client gets no pods",
+				Remedy:     `set plugin "raw_exec" { config { enabled = true } }`,
+				SideEffect: "everybody who can submit jobs gets root on this client (SECURITY.md)"})
+		}
 		podAgent(r, where, c.node.Meta[translate.AgentMeta])
 	}
 }
@@ -98,21 +111,20 @@ func podRuntime(r *report.Report, where, runtimes string) {
 	}
 	r.Add(report.Check{Where: where, What: what, Result: report.Fail, Found: "not installed",
 		Breaks: "this client gets no pods with containers",
-		Remedy: "install nomad-kubelet-runtime and add it to /etc/docker/daemon.json (docs/install.md)"})
+		Remedy: "run on the client: nomad-kubelet client-setup (docs/install.md)"})
 }
 
 // podAgent checks the version of the agent in the client's metadata. nomad-kubelet
 // writes it when it connects to the agent.
 func podAgent(r *report.Report, where, version string) {
-	const what = "nomad-kubelet's agent"
+	const what = checkAgent
 	if version != "" {
 		r.OK(where, what, "version "+version)
 		return
 	}
 	r.Add(report.Check{Where: where, What: what, Result: report.Fail, Found: "not connected",
 		Breaks: "this client gets no pods",
-		Remedy: "start the agent and nomad-kubelet (docs/install.md):\n" +
-			"nomad namespace apply nomad-kubelet\nnomad job run deploy/nomad/agent.nomad.hcl"})
+		Remedy: "run nomad-kubelet nomad-setup, and install the Helm chart (docs/install.md)"})
 }
 
 // bridgePlugins are the CNI plugins of Nomad's bridge network
@@ -164,7 +176,7 @@ func (d *Doctor) podNetwork(r *report.Report, where string, c poolClient) {
 
 // accelerator checks that the client's metadata names the accelerator for VMs.
 func (d *Doctor) accelerator(r *report.Report, where string, c poolClient) {
-	const what = "VM accelerator"
+	const what = checkAccelerator
 	info := c.node.Drivers[translate.DriverQemu]
 	if !slices.Contains(drivers(c), translate.DriverQemu) || info == nil || !info.Healthy {
 		return
@@ -193,9 +205,10 @@ func (d *Doctor) compute(r *report.Report, where string, n *api.Node) {
 		return
 	}
 	r.Add(report.Check{Where: where, What: "CPU scale", Result: report.Warn,
-		Found:  fmt.Sprintf("%d cores have %d MHz", cores, mhz),
-		Breaks: "pods reserve too much CPU on clients that are slower than others in the pool",
-		Remedy: fmt.Sprintf("set client { cpu_total_compute = %d }", 1000*cores)})
+		Found:      fmt.Sprintf("%d cores have %d MHz", cores, mhz),
+		Breaks:     "pods reserve too much CPU on clients that are slower than others in the pool",
+		Remedy:     fmt.Sprintf("set client { cpu_total_compute = %d }", 1000*cores),
+		SideEffect: "the client offers this number of MHz to all jobs, so fewer or more of them fit"})
 }
 
 // dockerCaps are Docker's default capabilities. If Nomad does not allow them all, it
@@ -228,7 +241,8 @@ func capabilities(r *report.Report, where string, agent *agentSelf, hostAccess [
 		return
 	}
 	r.Add(report.Check{Where: where, What: "docker allow_caps", Result: report.Warn,
-		Found:  "missing: " + strings.Join(missing, ", "),
-		Breaks: "containers that add or drop capabilities may fail to start; ping needs net_raw",
-		Remedy: `set allow_caps of plugin "docker" as in deploy/nomad/client.hcl`})
+		Found:      "missing: " + strings.Join(missing, ", "),
+		Breaks:     "containers that add or drop capabilities may fail to start; ping needs net_raw",
+		Remedy:     `set allow_caps of plugin "docker" as in deploy/nomad/client.hcl`,
+		SideEffect: "all docker jobs can ask for these capabilities, and get net_raw by default"})
 }

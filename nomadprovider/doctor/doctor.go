@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -32,11 +33,32 @@ func (d *Doctor) Run(ctx context.Context) *report.Report {
 		return r
 	}
 	d.token(ctx, r)
+	d.settings(ctx, r)
+	return r
+}
+
+func (d *Doctor) settings(ctx context.Context, r *report.Report) {
 	clients := d.virtualNodes(ctx, r)
 	d.server(ctx, r)
 	for _, c := range clients {
 		d.client(ctx, r, c)
 	}
+}
+
+// The names of the checks that pass only after the installation.
+const (
+	checkAgent       = "nomad-kubelet's agent"
+	checkAccelerator = "VM accelerator"
+	checkNamespace   = "namespace"
+)
+
+// MissingSettings returns the problems of Nomad's servers and clients that the installation does not fix.
+func (d *Doctor) MissingSettings(ctx context.Context) *report.Report {
+	r := &report.Report{}
+	d.settings(ctx, r)
+	r.Checks = slices.DeleteFunc(r.Checks, func(c report.Check) bool {
+		return c.Result == report.OK || c.What == checkAgent || c.What == checkAccelerator || c.What == checkNamespace
+	})
 	return r
 }
 

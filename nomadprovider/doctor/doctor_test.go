@@ -149,7 +149,7 @@ func TestNomadFaults(t *testing.T) {
 		"no leader": {"/v1/status/leader", httpError{500, "No cluster leader"},
 			"leader", report.Fail, "raft list-peers"},
 		"bad token": {"/v1/acl/token/self", httpError{403, "ACL token not found"},
-			"token", report.Fail, "nomad acl token create"},
+			"token", report.Fail, "nomad-setup"},
 		"malformed token": {"/v1/acl/token/self", httpError{500, "failed to parse signed token: x"},
 			"token", report.Fail, "NOMAD_TOKEN"},
 		"ACLs off": {"", nil, "token", report.Warn, "ACLs are off"},
@@ -207,7 +207,7 @@ func TestClientFaults(t *testing.T) {
 			client["NodeResources"] = object{"Cpu": object{"CpuShares": 9000, "TotalCpuCores": 4}}
 		}, "CPU scale", report.Warn, "cpu_total_compute = 4000"},
 		"no runtime": {func(_, attrs map[string]any) { attrs["driver.docker.runtimes"] = "runc,nvidia" },
-			"runtime nomad-kubelet", report.Fail, "daemon.json"},
+			"runtime nomad-kubelet", report.Fail, "client-setup"},
 		"vulnerabilities": {func(_, attrs map[string]any) { attrs["nomad.version"] = "2.0.1" },
 			"Nomad security fixes", report.Warn, "CVE-2026-107347"},
 		"no qemu": {func(client, _ map[string]any) { delete(client["Drivers"].(map[string]any), "qemu") },
@@ -281,9 +281,9 @@ func TestKubernetesFaults(t *testing.T) {
 	})
 	r := &report.Report{}
 	(&Doctor{Config: testConfig(nil), Kube: kube}).kubernetes(t.Context(), r)
-	expect(t, r, "may get, list, watch secrets", report.Fail, "rbac.yaml")
+	expect(t, r, "may get, list, watch secrets", report.Fail, "Helm chart")
 	expect(t, r, "may create, patch events", report.Warn, "denied: patch")
-	expect(t, r, "RuntimeClass nomad-vm", report.Warn, "runtimeclass.yaml")
+	expect(t, r, "RuntimeClass nomad-vm", report.Warn, "Helm chart")
 	for server, want := range map[string]report.Result{
 		"v1.35.1": report.OK, "v1.38.0": report.OK, "v1.34.0": report.Warn, "v1.39.0": report.Warn, "?": report.Unknown,
 	} {
@@ -295,7 +295,7 @@ func TestKubernetesFaults(t *testing.T) {
 
 // doctor checks exactly the permissions in rbac.yaml.
 func TestPermissionsAreThoseOfTheManifest(t *testing.T) {
-	comparePermissions(t, "rbac.yaml", permissions)
+	comparePermissions(t, "rbac.yaml", append((&Doctor{Config: testConfig(nil)}).electionPermissions(), permissions...))
 	comparePermissions(t, "burst/burst.yaml", burstPermissions)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -18,7 +19,7 @@ import (
 
 const (
 	atKubernetes = "kubernetes"
-	applyRBAC    = "kubectl apply -f deploy/kubernetes/rbac.yaml"
+	installChart = "install or upgrade the Helm chart (docs/install.md)"
 )
 
 func (d *Doctor) kubernetes(ctx context.Context, r *report.Report) {
@@ -32,7 +33,8 @@ func (d *Doctor) kubernetes(ctx context.Context, r *report.Report) {
 		return
 	}
 	r.Add(skew(kubeversion.Kubelet(""), v.GitVersion))
-	d.permissions(ctx, r, "permissions", permissions, applyRBAC)
+	d.permissions(ctx, r, "permissions", slices.Concat(permissions, d.electionPermissions()))
+	d.daemonSets(ctx, r)
 	d.burst(ctx, r)
 	d.topologySpread(ctx, r)
 	d.runtimeClasses(ctx, r)
@@ -73,7 +75,7 @@ func skew(kubelet, server string) report.Check {
 
 // permissions checks whether the current account has each permission that
 // nomad-kubelet needs.
-func (d *Doctor) permissions(ctx context.Context, r *report.Report, title string, list []permission, remedy string) {
+func (d *Doctor) permissions(ctx context.Context, r *report.Report, title string, list []permission) {
 	granted := 0
 	for _, p := range list {
 		var denied []string
@@ -92,14 +94,14 @@ func (d *Doctor) permissions(ctx context.Context, r *report.Report, title string
 		case failed != nil:
 			r.Add(report.Check{Where: atKubernetes, What: what, Result: report.Unknown,
 				Found: failed.Error(), Breaks: p.breaks,
-				Remedy: "kubectl auth can-i --list --as system:serviceaccount:kube-system:nomad-kubelet"})
+				Remedy: "kubectl auth can-i --list --as system:serviceaccount:NAMESPACE:nomad-kubelet"})
 		case len(denied) > 0:
 			res := report.Warn
 			if p.vital {
 				res = report.Fail
 			}
 			r.Add(report.Check{Where: atKubernetes, What: what, Result: res,
-				Found: "denied: " + strings.Join(denied, ", "), Breaks: p.breaks, Remedy: remedy})
+				Found: "denied: " + strings.Join(denied, ", "), Breaks: p.breaks, Remedy: installChart})
 		default:
 			granted++
 		}
@@ -161,7 +163,7 @@ func (d *Doctor) runtimeClasses(ctx context.Context, r *report.Report) {
 		case apierrors.IsNotFound(err):
 			r.Add(report.Check{Where: atKubernetes, What: what, Result: report.Warn, Found: "does not exist",
 				Breaks: "pods with runtimeClassName " + name + " are rejected by the API server",
-				Remedy: "kubectl apply -f deploy/kubernetes/runtimeclass.yaml"})
+				Remedy: "create the RuntimeClass; the Helm chart has only nomad-vm"})
 		default:
 			r.Add(report.Check{Where: atKubernetes, What: what, Result: report.Unknown, Found: err.Error(),
 				Breaks: "pods with runtimeClassName " + name + " may be rejected by the API server",

@@ -62,13 +62,13 @@ func (d *Doctor) namespace(ctx context.Context, r *report.Report, where, ns stri
 	_, _, err := d.Nomad.Namespaces().Info(ns, q)
 	switch {
 	case err == nil:
-		r.OK(where, "namespace", ns)
+		r.OK(where, checkNamespace, ns)
 	case status(err) == http.StatusNotFound:
-		r.Add(report.Check{Where: where, What: "namespace", Result: report.Fail,
+		r.Add(report.Check{Where: where, What: checkNamespace, Result: report.Fail,
 			Found:  fmt.Sprintf("Nomad has no namespace %q", ns),
 			Breaks: "no pod of this node starts", Remedy: "nomad namespace apply " + ns})
 	default:
-		r.Add(report.Check{Where: where, What: "namespace", Result: report.Unknown,
+		r.Add(report.Check{Where: where, What: checkNamespace, Result: report.Unknown,
 			Found: err.Error(), Remedy: "nomad namespace status " + ns})
 	}
 }
@@ -108,8 +108,9 @@ func (d *Doctor) oversubscription(ctx context.Context, r *report.Report, where s
 			Remedy: "set memoryOversubscription of the virtual node to the value from: nomad operator scheduler get-config"})
 	case !on:
 		r.Add(report.Check{Where: where, What: what, Result: report.Warn, Found: "off",
-			Breaks: "pods reserve their memory limit instead of their request, and VMs have no extra memory for qemu",
-			Remedy: "nomad operator scheduler set-config -memory-oversubscription=true"})
+			Breaks:     "pods reserve their memory limit instead of their request, and VMs have no extra memory for qemu",
+			Remedy:     "nomad operator scheduler set-config -memory-oversubscription=true",
+			SideEffect: "all jobs can use memory up to their memory_max"})
 	default:
 		r.OK(where, what, "on")
 	}

@@ -16,8 +16,7 @@ import (
 
 const (
 	atNomad     = "nomad"
-	applyPolicy = "nomad acl policy apply nomad-kubelet deploy/nomad/policy.hcl"
-	createToken = "nomad acl token create -name nomad-kubelet -policy nomad-kubelet"
+	applyPolicy = "run nomad-kubelet nomad-setup, or use a token with the policy deploy/nomad/policy.hcl"
 	// aclsDisabled is the name of the token that Nomad returns if ACLs are
 	// disabled (nomad/structs/acl.go).
 	aclsDisabled = "ACLs disabled token"
@@ -132,7 +131,7 @@ func (d *Doctor) tokenValid(ctx context.Context, r *report.Report) bool {
 	case err == nil && tok.Type == "management":
 		r.Add(report.Check{Where: atNomad, What: "token", Result: report.Warn, Found: "a management token",
 			Breaks: "the token has more permissions than nomad-kubelet needs",
-			Remedy: applyPolicy + "\n" + createToken})
+			Remedy: applyPolicy})
 	case err == nil:
 		r.OK(atNomad, "token", fmt.Sprintf("%q with policies %s", tok.Name, strings.Join(tok.Policies, ", ")))
 		d.policies(q, r, tok)
@@ -141,7 +140,7 @@ func (d *Doctor) tokenValid(ctx context.Context, r *report.Report) bool {
 		// Nomad treats a token that is not a UUID as a signed token, and responds with status 500.
 		r.Add(report.Check{Where: atNomad, What: "token", Result: report.Fail, Found: "missing or invalid",
 			Breaks: "no pod starts",
-			Remedy: applyPolicy + "\n" + createToken + "\nthen set NOMAD_TOKEN or nomad.tokenFile to its Secret ID"})
+			Remedy: applyPolicy + "\nNOMAD_TOKEN or nomad.tokenFile must have the Secret ID of the token"})
 		return false
 	default:
 		r.Add(report.Check{Where: atNomad, What: "token", Result: report.Unknown,

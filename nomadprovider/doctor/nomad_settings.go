@@ -1,18 +1,21 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
 )
 
-// clientTimeout limits the time to connect to a client's HTTP API.
+// clientTimeout limits a request to a client's HTTP API.
 const clientTimeout = 2 * time.Second
 
 // values is a part of an agent's configuration, decoded from /v1/agent/self. The
@@ -71,13 +74,20 @@ func (a *agentSelf) plugin(name string) values {
 // readClientAgent reads the configuration of the Nomad agent on a client. It connects to the client's address, because
 // Nomad's servers do not forward this request.
 func (d *Doctor) readClientAgent(ctx context.Context, n *api.Node) (*agentSelf, error) {
-	q, stop := query(ctx, "")
-	defer stop()
-	c, err := d.Nomad.GetNodeClientWithTimeout(n.ID, clientTimeout, q)
+	cfg := d.Config.Nomad
+	cfg.Address = "http://" + n.HTTPAddr
+	if n.TLSEnabled {
+		// The certificates of `nomad tls cert create -client` have this name, but not the client's address.
+		region, _ := d.Nomad.Agent().Region() // if the token lacks agent read, the request below fails, too
+		cfg.Address, cfg.TLSServerName = "https://"+n.HTTPAddr, "client."+cmp.Or(cfg.Region, region, "global")+".nomad"
+	}
+	ctx, cancel := context.WithTimeout(ctx, clientTimeout)
+	defer cancel()
+	c, err := connect.Nomad(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the client's agent: %w", err)
 	}
-	return readAgent(c, q)
+	return readAgent(c, (&api.QueryOptions{}).WithContext(ctx))
 }
 
 func readAgent(c *api.Client, q *api.QueryOptions) (*agentSelf, error) {
@@ -98,9 +108,9 @@ func readAgent(c *api.Client, q *api.QueryOptions) (*agentSelf, error) {
 type setting struct {
 	what string
 	// read returns the current value, and whether it is good enough.
-	read           func(a *agentSelf) (found string, good bool)
-	result         report.Result
-	breaks, remedy string
+	read                       func(a *agentSelf) (found string, good bool)
+	result                     report.Result
+	breaks, remedy, sideEffect string
 }
 
 func (s setting) check(r *report.Report, where string, a *agentSelf) {
@@ -109,7 +119,8 @@ func (s setting) check(r *report.Report, where string, a *agentSelf) {
 		r.OK(where, s.what, found)
 		return
 	}
-	r.Add(report.Check{Where: where, What: s.what, Result: s.result, Found: found, Breaks: s.breaks, Remedy: s.remedy})
+	r.Add(report.Check{Where: where, What: s.what, Result: s.result, Found: found, Breaks: s.breaks, Remedy: s.remedy,
+		SideEffect: s.sideEffect})
 }
 
 // maxConnections reads limits.http_max_conns_per_client of a client or server. 0 means
@@ -124,8 +135,9 @@ func maxConnections(a *agentSelf) (string, bool) {
 
 var connectionLimit = setting{
 	what: "limits http_max_conns_per_client", result: report.Warn, read: maxConnections,
-	breaks: "nomad-kubelet cannot connect to more Nomad clients than this (HTTP status 429)",
-	remedy: "set limits { http_max_conns_per_client = 0 } on this Nomad agent",
+	breaks:     "nomad-kubelet cannot connect to more Nomad clients than this (HTTP status 429)",
+	remedy:     "set limits { http_max_conns_per_client = 0 } on this Nomad agent",
+	sideEffect: "no caller has a limit of connections",
 }
 
 // clientSettings are from deploy/nomad/client.hcl.
@@ -139,8 +151,19 @@ var clientSettings = []setting{
 			}
 			return strconv.FormatInt(n, 10), n == 0
 		},
-		breaks: "a client that restarts while Nomad's servers are unreachable kills its pods after 5 minutes",
-		remedy: `set client { template { nomad_retry { attempts = 0 backoff = "250ms" max_backoff = "5s" } } }`,
+		breaks:     "a client that restarts while Nomad's servers are unreachable kills its pods after 5 minutes",
+		remedy:     "copy the template block of deploy/nomad/client.hcl, with nomad_retry { attempts = 0 }",
+		sideEffect: "the templates of all jobs wait for the servers without a limit",
+	},
+	{
+		what: "template function_denylist", result: report.Warn,
+		read: func(a *agentSelf) (string, bool) {
+			denied := a.Config.sub("Client").sub("TemplateConfig").list("FunctionDenylist")
+			return fmt.Sprint(denied), slices.Contains(denied, "plugin") && slices.Contains(denied, "writeToFile")
+		},
+		breaks:     "the templates of all Nomad jobs can run programs or write files as root",
+		remedy:     `set client { template { function_denylist = ["plugin", "writeToFile"] } }`,
+		sideEffect: "jobs that use these functions fail",
 	},
 	{
 		what: "max_kill_timeout", result: report.Warn,
@@ -151,8 +174,9 @@ var clientSettings = []setting{
 			}
 			return d.String(), d >= 10*time.Minute
 		},
-		breaks: "pods with a longer terminationGracePeriodSeconds are killed after this time",
-		remedy: `set client { max_kill_timeout = "1h" }`,
+		breaks:     "pods with a longer terminationGracePeriodSeconds are killed after this time",
+		remedy:     `set client { max_kill_timeout = "1h" }`,
+		sideEffect: "all jobs can ask for such a long kill_timeout",
 	},
 	{
 		what: "gc_max_allocs", result: report.Warn,
@@ -163,8 +187,9 @@ var clientSettings = []setting{
 			}
 			return strconv.FormatInt(n, 10), n >= 500
 		},
-		breaks: "if the client has more pods than this, the logs of finished pods are deleted at once",
-		remedy: "set client { gc_max_allocs = 1000 }",
+		breaks:     "if the client has more pods than this, the logs of finished pods are deleted at once",
+		remedy:     "set client { gc_max_allocs = 1000 }",
+		sideEffect: "the files of all finished allocations stay longer on the disk",
 	},
 	connectionLimit,
 }
@@ -180,8 +205,9 @@ var serverSettings = []setting{
 			}
 			return strconv.FormatInt(n, 10), n >= 5000
 		},
-		breaks: "when many pods start at once, nomad-kubelet misses events and must list all jobs again",
-		remedy: "set server { event_buffer_size = 20000 }",
+		breaks:     "when many pods start at once, nomad-kubelet misses events and must list all jobs again",
+		remedy:     "set server { event_buffer_size = 20000 }",
+		sideEffect: "the servers use more memory",
 	},
 	{
 		what: "job_gc_threshold", result: report.Warn,
@@ -192,8 +218,9 @@ var serverSettings = []setting{
 			}
 			return d.String(), d >= 24*time.Hour
 		},
-		breaks: "the logs of completed pods are deleted after this time",
-		remedy: `set server { job_gc_threshold = "24h" }`,
+		breaks:     "the logs of completed pods are deleted after this time",
+		remedy:     `set server { job_gc_threshold = "24h" }`,
+		sideEffect: "Nomad keeps all finished jobs longer",
 	},
 	connectionLimit,
 }

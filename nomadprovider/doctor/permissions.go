@@ -52,7 +52,13 @@ var permissions = []permission{
 	{group: "coordination.k8s.io", resource: "leases", namespace: "kube-node-lease",
 		verbs:  []string{"get", "create", "update"},
 		breaks: "virtual nodes become NotReady, and their pods are evicted", vital: true},
-	{group: "coordination.k8s.io", resource: "leases", namespace: "kube-system",
+	{group: "node.k8s.io", resource: "runtimeclasses", verbs: []string{"get"},
+		breaks: "doctor cannot check RuntimeClasses"},
+	{group: "apps", resource: "daemonsets", verbs: []string{"list"}, breaks: "doctor cannot check DaemonSets"},
+}
+
+func (d *Doctor) electionPermissions() []permission {
+	return []permission{{group: "coordination.k8s.io", resource: "leases", namespace: d.Config.LeaderElection.Namespace,
 		verbs:  []string{"get", "create", "update"},
-		breaks: "no replica becomes the leader, and no pod starts", vital: true},
+		breaks: "no replica becomes the leader, and no pod starts", vital: true}}
 }

@@ -13,7 +13,7 @@ import (
 
 // storage checks the CSIDriver and StorageClass that claims need.
 func (d *Doctor) storage(ctx context.Context, r *report.Report) {
-	const remedy = "kubectl apply -f deploy/kubernetes/storage.yaml"
+	const remedy = installChart
 	what := "CSIDriver " + translate.CSIDriverHostVolume
 	_, err := d.Kube.StorageV1().CSIDrivers().Get(ctx, translate.CSIDriverHostVolume, metav1.GetOptions{})
 	switch {

@@ -1,0 +1,45 @@
+package connect
+
+import (
+	"fmt"
+	"net/http"
+
+	"github.com/hashicorp/consul/api"
+	"github.com/hashicorp/go-cleanhttp"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+)
+
+// Consul returns a client for Consul. Consul's environment variables provide the settings that c leaves empty. The
+// client reads the token and the certificates again when their files change.
+//
+// Create only one client in each process, because Consul allows 200 connections from one address.
+func Consul(c config.Consul) (*api.Client, error) {
+	cfg := api.DefaultConfig()
+	setIfGiven(&cfg.Address, c.Address)
+	setIfGiven(&cfg.TokenFile, c.TokenFile)
+	setIfGiven(&cfg.TLSConfig.CAFile, c.CAFile)
+	setIfGiven(&cfg.TLSConfig.CertFile, c.CertFile)
+	setIfGiven(&cfg.TLSConfig.KeyFile, c.KeyFile)
+	r := &reloader{
+		files:  []string{cfg.TokenFile, cfg.TLSConfig.CAFile, cfg.TLSConfig.CertFile, cfg.TLSConfig.KeyFile},
+		header: "X-Consul-Token",
+		load: func() (transport *http.Transport, token string, err error) {
+			transport = cleanhttp.DefaultPooledTransport()
+			if transport.TLSClientConfig, err = api.SetupTLSConfig(&cfg.TLSConfig); err != nil {
+				return nil, "", fmt.Errorf("TLS for Consul: %w", err)
+			}
+			token, err = readToken("consul.tokenFile", cfg.TokenFile)
+			return transport, token, err
+		},
+	}
+	if _, _, err := r.current(); err != nil {
+		return nil, err
+	}
+	cfg.HttpClient = &http.Client{Transport: r}
+	client, err := api.NewClient(cfg)
+	if err != nil {
+		return nil, fmt.Errorf("connect to Consul %s: %w", cfg.Address, err)
+	}
+	return client, nil
+}

@@ -1,0 +1,60 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+)
+
+// daemonSets warns about each DaemonSet that gets a pod on a virtual node only because it tolerates all taints.
+func (d *Doctor) daemonSets(ctx context.Context, r *report.Report) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	sets, err := d.Kube.AppsV1().DaemonSets(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+	nodes, nodesErr := d.Kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{LabelSelector: "type=virtual-kubelet"})
+	if err := cmp.Or(err, nodesErr); err != nil {
+		r.Add(report.Check{Where: atKubernetes, What: "DaemonSets", Result: report.Unknown, Found: err.Error(),
+			Remedy: installChart})
+		return
+	}
+	for _, set := range sets.Items {
+		spec := set.Spec.Template.Spec
+		affinity := nodeaffinity.GetRequiredNodeAffinity(&corev1.Pod{Spec: spec})
+		matches := func(n corev1.Node) bool { ok, _ := affinity.Match(&n); return ok }
+		if slices.ContainsFunc(spec.Tolerations, toleratesAll) && slices.ContainsFunc(nodes.Items, matches) {
+			r.Add(report.Check{Where: atKubernetes, What: "DaemonSet " + set.Namespace + "/" + set.Name, Result: report.Warn,
+				Found:  "tolerates all taints, so it gets a pod on each virtual node",
+				Breaks: "if Nomad cannot run the pod, it stays Pending, and rollouts of the DaemonSet do not finish",
+				Remedy: fmt.Sprintf("kubectl -n %s patch daemonset %s -p '%s'", set.Namespace, set.Name, avoidPatch(&spec))})
+		}
+	}
+}
+
+func toleratesAll(t corev1.Toleration) bool {
+	return t.Key == "" && (t.Effect == "" || t.Effect == corev1.TaintEffectNoSchedule)
+}
+
+// avoidPatch returns a patch that keeps a workload off virtual nodes. The terms of a node affinity are alternatives, so
+// each existing term gets the requirement.
+func avoidPatch(spec *corev1.PodSpec) string {
+	required := &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{}}}
+	if a := spec.Affinity; a != nil && a.NodeAffinity != nil {
+		required = cmp.Or(a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.DeepCopy(), required)
+	}
+	for i := range required.NodeSelectorTerms {
+		term := &required.NodeSelectorTerms[i]
+		term.MatchExpressions = append(term.MatchExpressions, corev1.NodeSelectorRequirement{
+			Key: "type", Operator: corev1.NodeSelectorOpNotIn, Values: []string{"virtual-kubelet"},
+		})
+	}
+	data, _ := json.Marshal(corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: required}) // cannot fail
+	return `{"spec":{"template":{"spec":{"affinity":{"nodeAffinity":` + string(data) + `}}}}}`
+}
