@@ -53,15 +53,20 @@ build: ## Build the project's own programs into bin/
 	$(GO) build -ldflags "-X main.version=$(VERSION)" -o bin/netbridge ./cmd/netbridge
 	$(GO) build -ldflags "-s -w -X main.version=$(VERSION)" -o bin/netbridge-ipam ./cmd/netbridge-ipam
 
-.PHONY: image
-image: ## Build the images nomad-kubelet and nomad-kubelet/netbridge with docker
-	@mkdir -p bin/image
-	$(GO) build -trimpath -ldflags "-s -w -X main.version=$(VERSION)" -o bin/image/nomad-kubelet ./cmd/nomad-kubelet
-	$(GO) build -trimpath -ldflags "-s -w -X main.version=$(VERSION)" -o bin/image/netbridge ./cmd/netbridge
-	$(GO) build -trimpath -ldflags "-s -w -X main.version=$(VERSION)" -o bin/image/netbridge-ipam ./cmd/netbridge-ipam
-	cp /etc/ssl/certs/ca-certificates.crt bin/image/
-	docker build -t nomad-kubelet:$(VERSION) -t nomad-kubelet:latest --target nomad-kubelet .
-	docker build -t nomad-kubelet/netbridge:$(VERSION) -t nomad-kubelet/netbridge:latest --target netbridge .
+# The repository of the image. The chart uses it by default. PUSH=1 pushes the image there.
+IMAGE ?= nomad-kubelet
+ARCHS ?= amd64 arm64
+DIST ?= dist
+RELEASE_FLAGS ?= -trimpath
+
+.PHONY: release
+release: bin/helm bin/cyclonedx-gomod ## Build programs, image and chart into dist/ [VERSION=v0.1.0 IMAGE= PUSH=1]
+	@$(foreach v,VERSION IMAGE PUSH ARCHS DIST RELEASE_FLAGS,$v='$($v)') tools/release/release.sh
+
+.PHONY: netbridge-image
+netbridge-image: ## Build the image nomad-kubelet/netbridge with docker
+	$(GO) build -trimpath -ldflags "-s -w -X main.version=$(VERSION)" -o bin/image/ ./cmd/netbridge ./cmd/netbridge-ipam
+	docker build -t nomad-kubelet/netbridge:$(VERSION) -t nomad-kubelet/netbridge:latest .
 
 .PHONY: third-party
 third-party: $(DEMO_BINS) ## Build the third-party programs of the demo into bin/
@@ -95,12 +100,16 @@ lint: ## Check licences, documentation, formatting, go vet, staticcheck
 
 .PHONY: test-unit
 test-unit: ## Run the unit tests
-	$(GO) test $$($(GO) list ./... | grep -vE '/test/(bench|burst|e2e|netbridge)')
+	$(GO) test $$($(GO) list ./... | grep -vE '/test/(bench|burst|e2e|install|netbridge)')
 	CGO_ENABLED=1 $(GO) test -race $(CONCURRENT)
 
 .PHONY: test-e2e
 test-e2e: programs bin/metrics-server ## Run the end-to-end tests with real components
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 60m ./test/e2e
+
+.PHONY: test-install
+test-install: programs bin/kubelet bin/helm bin/cyclonedx-gomod ## Build a release, and follow docs/install.md (as root)
+	$(GO) test -count=1 -timeout 30m ./test/install
 
 .PHONY: test-burst
 test-burst: programs network-programs bin/promtool ## Run the tests of bursting (as root)
@@ -169,7 +178,7 @@ suite:
 	@$(MAKE) --no-print-directory -j2 $(SUITE_BINS) $(if $(filter virtual,$(NODE)),,bin/kubelet)
 
 .PHONY: test
-test: lint test-unit test-e2e test-burst-short test-netbridge-short conformance-short ## Run the tests of CI
+test: lint test-unit test-install test-e2e test-burst-short test-netbridge-short conformance-short ## Run CI's tests
 
 .PHONY: clean
 clean: ## Delete bin and .dev; run make demo-down first
@@ -232,6 +241,11 @@ bin/metrics-server: tools/metrics-server/go.mod
 $(PLATFORMS): bin/%: tools/%/go.mod
 	@echo "Building $* (up to 15 minutes without a cache)"
 	@cd tools/$* && $(GO) build -v -gcflags "all=-N -l -dwarf=false" -ldflags "-s -w" -o ../../$@/ tool $(PROGRESS)
+	@touch $@
+
+bin/helm bin/cyclonedx-gomod: bin/%: tools/%/go.mod
+	@echo "Building $* (up to 4 minutes without a cache)"
+	@cd tools/$* && $(GO) build -v -gcflags "all=-N -l -dwarf=false" -ldflags "-s -w" -o ../../bin/ tool $(PROGRESS)
 	@touch $@
 
 # Unpack Debian's package, because an installation would start a Prometheus server.

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"fmt"
-
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/kubernetes"
 
@@ -12,7 +10,7 @@ import (
 )
 
 func newDoctorCommand() *cobra.Command {
-	var path, format string
+	var path string
 	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Check that Kubernetes, Nomad and its clients are set up for virtual nodes",
@@ -22,19 +20,15 @@ Use the configuration, the kubeconfig and the Nomad token of nomad-kubelet run.
 The command changes nothing. The exit code is 1 if pods are at risk.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if format != "text" && format != "json" {
-				return fmt.Errorf("--output: %q must be text or json", format)
-			}
-			cmd.SilenceUsage = true
-			return runDoctor(cmd, path, format)
+			return runDoctor(cmd, path)
 		},
 	}
 	cmd.Flags().StringVar(&path, "config", "", "configuration file of nomad-kubelet run")
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
+	outputFlag(cmd)
 	return cmd
 }
 
-func runDoctor(cmd *cobra.Command, path, format string) error {
+func runDoctor(cmd *cobra.Command, path string) error {
 	cfg := &config.Config{}
 	cfg.Complete()
 	if path != "" {
@@ -50,13 +44,5 @@ func runDoctor(cmd *cobra.Command, path, format string) error {
 		d.Kube, d.KubeErr = nil, err
 	}
 	d.Nomad, d.NomadErr = connect.Nomad(cfg.Nomad)
-	report := d.Run(cmd.Context())
-	write := report.WriteText
-	if format == "json" {
-		write = report.WriteJSON
-	}
-	if err := write(cmd.OutOrStdout()); err != nil {
-		return err
-	}
-	return report.Err()
+	return printReport(cmd, d.Run(cmd.Context()))
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -33,5 +34,10 @@ func newRootCommand() *cobra.Command {
 		SilenceErrors: true,
 	}
 	root.AddCommand(newRunCommand(), newTranslateCommand(), newDevCommand(), newDoctorCommand(), newVersionCommand())
+	root.AddCommand(newClientSetupCommand(), newNomadSetupCommand(), newUninstallCommand())
+	root.AddCommand(newStatusCommand(), newTestCommand(), newBundleCommand())
+	if filepath.Base(os.Args[0]) == "kubectl-nomad" {
+		root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl nomad"}
+	}
 	return root
 }

@@ -1,5 +1,4 @@
-// Package kubernetes contains the manifests of nomad-kubelet. The development cluster
-// uses some of them.
+// Package kubernetes is the Helm chart of nomad-kubelet. The development cluster uses some of its manifests.
 package kubernetes
 
 import _ "embed"

@@ -1,9 +1,6 @@
-# nomad-kubelet's agent, on each Nomad client with Docker (docs/install.md). It runs as root,
-# and requires the raw_exec driver (client.hcl). Pods keep running if the agent is stopped,
-# updated or restarted.
-#
-#   nomad namespace apply nomad-kubelet
-#   nomad job run agent.nomad.hcl
+# nomad-kubelet's agent, on each Nomad client that has the runtime. It runs as root, and requires
+# the raw_exec driver (client.hcl). Pods keep running if the agent is stopped, updated or restarted.
+# `nomad-kubelet nomad-setup` registers this job.
 
 # The path of the program on each client.
 variable "program" {
@@ -23,8 +20,9 @@ job "nomad-kubelet-agent" {
   priority  = 95
 
   constraint {
-    attribute = "${attr.driver.docker}"
-    operator  = "is_set"
+    attribute = "${attr.driver.docker.runtimes}"
+    operator  = "set_contains"
+    value     = "nomad-kubelet"
   }
 
   group "agent" {

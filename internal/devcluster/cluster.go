@@ -83,7 +83,7 @@ func (c *Cluster) NomadAddress() string {
 	if c.opts.NomadAddress != "" {
 		return c.opts.NomadAddress
 	}
-	return fmt.Sprintf("http://127.0.0.1:%d", c.Ports.NomadHTTP)
+	return c.nomadURL(c.Ports.NomadHTTP)
 }
 
 // DockerHost returns the URL of the Docker engine, or "" if there is none.
@@ -151,6 +151,9 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 		if err := c.joinNomad(ctx); err != nil {
 			return c, err
 		}
+	}
+	if opts.NotInstalled {
+		return c, c.shareImages(ctx)
 	}
 	if err := c.writeProviderConfig(); err != nil {
 		return c, err
@@ -247,7 +250,7 @@ func (c *Cluster) startNomadSide(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if !c.hasAgent() {
+	if !c.hasAgent() || c.opts.NotInstalled {
 		return nil
 	}
 	return c.step(agentProgram, func() (string, error) { return "a Nomad job", c.runAgent(ctx) })

@@ -52,7 +52,7 @@ func (c *Cluster) component(name string) (component, error) {
 		return httpOK(fmt.Sprintf("%s://127.0.0.1:%d%s", scheme, port, path))
 	}
 	if a, ok := c.agent(name); ok {
-		return component{func() (command, error) { return c.agentCommand(a) }, c.agentReady(a), a.address()}, nil
+		return component{func() (command, error) { return c.agentCommand(a) }, c.agentReady(a), c.nomadURL(a.http)}, nil
 	}
 	switch name {
 	case Etcd:

@@ -197,6 +197,10 @@ func (c *Cluster) dockerdCommand() (command, error) {
 	if err != nil {
 		return command{}, err
 	}
+	settings := fmt.Sprintf(`{"runtimes": {%q: {"path": %q}}}`, runtimespec.Runtime, podRuntime)
+	if c.opts.NotInstalled {
+		settings = "{}"
+	}
 	run := filepath.Join(c.opts.shortDir(), "run")
 	return command{path: path, args: []string{
 		"--host=" + c.ownDockerHost(), "--data-root=" + filepath.Join(c.opts.CacheDir, "docker"),
@@ -204,8 +208,9 @@ func (c *Cluster) dockerdCommand() (command, error) {
 		// Nomad creates the pods' networks, so Docker's bridge and firewall rules are
 		// not needed.
 		"--bridge=none", "--iptables=false", "--ip6tables=false",
-		"--add-runtime=" + runtimespec.Runtime + "=" + podRuntime,
-		// An empty file, so that dockerd ignores the machine's /etc/docker/daemon.json.
-		"--config-file=" + filepath.Join(c.opts.Dir, "run", "docker.json"),
-	}}, os.WriteFile(filepath.Join(c.opts.Dir, "run", "docker.json"), []byte("{}\n"), 0o644)
+		"--config-file=" + c.DockerConfigFile(),
+	}}, os.WriteFile(c.DockerConfigFile(), []byte(settings), 0o644)
 }
+
+// DockerConfigFile returns the path that replaces /etc/docker/daemon.json.
+func (c *Cluster) DockerConfigFile() string { return filepath.Join(c.opts.Dir, "run", "docker.json") }

@@ -61,6 +61,9 @@ func (c *Cluster) controllersReady(ctx context.Context) error {
 
 // runtimeClasses returns the RuntimeClasses of the virtual node.
 func (c *Cluster) runtimeClasses() []string {
+	if c.opts.NotInstalled {
+		return nil
+	}
 	classes := []string{"nomad-vm"}
 	if c.opts.MockRuntime {
 		classes = append(classes, "nomad-mock")
@@ -93,6 +96,9 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 	_, err = client.RbacV1().ClusterRoleBindings().Create(ctx, binding, metav1.CreateOptions{})
 	if err != nil && !apierrors.IsAlreadyExists(err) {
 		return fmt.Errorf("create ClusterRoleBinding %s: %w", binding.Name, err)
+	}
+	if c.opts.NotInstalled {
+		return nil
 	}
 	if err := c.apply(ctx, "serviceaccount.yaml", deploykubernetes.ServiceAccount); err != nil {
 		return err

@@ -1,7 +1,9 @@
 package devcluster
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -52,7 +54,35 @@ func (c *Cluster) agent(component string) (agent, bool) {
 	return agent{}, false
 }
 
-func (a agent) address() string { return fmt.Sprintf("http://127.0.0.1:%d", a.http) }
+// nomadURL returns the URL of the Nomad agent that listens on a port.
+func (c *Cluster) nomadURL(port int) string {
+	if c.opts.NomadTLS != nil {
+		return fmt.Sprintf("https://127.0.0.1:%d", port)
+	}
+	return fmt.Sprintf("http://127.0.0.1:%d", port)
+}
+
+// nomadContains checks that the response of a Nomad agent contains text. It sends no token.
+func (c *Cluster) nomadContains(ctx context.Context, port int, path, text string) error {
+	ctx, cancel := context.WithTimeout(ctx, loopback.Timeout)
+	defer cancel()
+	client, err := api.NewClient(&api.Config{Address: c.nomadURL(port), TLSConfig: c.opts.NomadTLS})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	var body json.RawMessage
+	_, err = client.Raw().Query(path, &body, (&api.QueryOptions{}).WithContext(ctx))
+	if err == nil && !strings.Contains(string(body), text) {
+		err = fmt.Errorf("%s: %s", path, body)
+	}
+	return err
+}
+
+// NomadConfigDir returns the configuration directory of [Nomad] or [NomadClient].
+func (c *Cluster) NomadConfigDir(component string) string {
+	return filepath.Join(c.opts.Dir, "nomad-config", component)
+}
 
 // startNomad starts the agents that are not running.
 func (c *Cluster) startNomad(ctx context.Context) error {
@@ -115,7 +145,7 @@ func (c *Cluster) ManagementTokenFile() string {
 // NomadClient returns a Nomad API client with the management token.
 func (c *Cluster) NomadClient() (*api.Client, error) {
 	// Do not use api.DefaultConfig: it would read NOMAD_TOKEN and other variables from the user's environment.
-	cfg := &api.Config{Address: c.NomadAddress(), TLSConfig: &api.TLSConfig{}}
+	cfg := &api.Config{Address: c.NomadAddress(), TLSConfig: cmp.Or(c.opts.NomadTLS, &api.TLSConfig{})}
 	if token, err := os.ReadFile(c.ManagementTokenFile()); err == nil {
 		cfg.SecretID = strings.TrimSpace(string(token))
 	}
@@ -133,11 +163,11 @@ func (c *Cluster) agentCommand(a agent) (command, error) {
 	if err != nil {
 		return command{}, err
 	}
-	dir := filepath.Join(c.opts.Dir, "nomad-config", a.component)
+	dir := c.NomadConfigDir(a.component)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return command{}, err
 	}
-	args := []string{"agent"}
+	args := []string{"agent", "-config=" + dir}
 	for _, f := range []struct {
 		name, text string
 		wanted     bool
@@ -152,7 +182,6 @@ func (c *Cluster) agentCommand(a agent) (command, error) {
 		if err := os.WriteFile(file, []byte(f.text), 0o644); err != nil {
 			return command{}, err
 		}
-		args = append(args, "-config="+file)
 	}
 	var env []string
 	if c.dockerHost != "" {
@@ -297,7 +326,7 @@ func findCNI() string {
 // first start) or the server is not running, the check of a client only calls the health endpoint.
 func (c *Cluster) agentReady(a agent) func(context.Context) error {
 	return func(ctx context.Context) error {
-		if err := httpOK(a.address() + "/v1/agent/health")(ctx); err != nil {
+		if err := c.nomadContains(ctx, a.http, "/v1/agent/health", ""); err != nil {
 			return err
 		}
 		switch {
@@ -313,9 +342,9 @@ func (c *Cluster) agentReady(a agent) func(context.Context) error {
 // keyringReady checks that the server has the key that signs the identities of clients
 // and tasks. Nomad before 1.7 has no JWKS endpoint, but its list of keys needs no token.
 func (c *Cluster) keyringReady(ctx context.Context) error {
-	err := httpContains(c.NomadAddress()+"/.well-known/jwks.json", `"kid"`)(ctx)
+	err := c.nomadContains(ctx, c.Ports.NomadHTTP, "/.well-known/jwks.json", `"kid"`)
 	if err != nil && strings.Contains(err.Error(), "404") {
-		return httpContains(c.NomadAddress()+"/v1/operator/keyring/keys", `"KeyID"`)(ctx)
+		return c.nomadContains(ctx, c.Ports.NomadHTTP, "/v1/operator/keyring/keys", `"KeyID"`)
 	}
 	return err
 }

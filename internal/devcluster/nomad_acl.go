@@ -34,6 +34,9 @@ func (c *Cluster) bootstrapACL(ctx context.Context) error {
 			return err
 		}
 	}
+	if c.opts.NotInstalled {
+		return c.ready(ctx, Nomad, nil, c.clientReady)
+	}
 	policy := cmp.Or(c.opts.PolicyHCL, deploynomad.Policy)
 	if err := createToken(client, "nomad-kubelet", policy, c.NomadTokenFile()); err != nil {
 		return err

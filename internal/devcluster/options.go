@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"time"
 
+	"github.com/hashicorp/nomad/api"
+
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
@@ -79,6 +81,11 @@ type Options struct {
 	// NoNomadKubelet does not start nomad-kubelet. The caller can run it with
 	// [Cluster.ConfigFile].
 	NoNomadKubelet bool `json:"noNomadKubelet,omitempty"`
+	// NotInstalled leaves out everything that docs/install.md installs: nomad-kubelet, its objects in Kubernetes and
+	// Nomad, and the runtime. It requires OnPremNode.
+	NotInstalled bool `json:"notInstalled,omitempty"`
+	// NomadTLS is the TLS configuration for requests to Nomad. Set it if ExtraNomadHCL enables TLS.
+	NomadTLS *api.TLSConfig `json:"nomadTLS,omitempty"`
 	// Configure can change nomad-kubelet's configuration before it is written.
 	Configure func(*config.Config) `json:"-"`
 

@@ -2,6 +2,7 @@ package burst
 
 import (
 	"fmt"
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -22,6 +23,15 @@ func TestPages(t *testing.T) {
 		if err := cluster.RunPage(t.Context(), root, page); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+// The command tests Services only if there is a pod network, which the cluster of test/install lacks.
+func TestPagesServiceCalls(t *testing.T) {
+	t.Setenv("PATH", binDir+":"+os.Getenv("PATH"))
+	out, err := exec.Command("nomad-kubelet", "test", "--kubeconfig", cluster.KubeconfigFile()).CombinedOutput()
+	if err != nil || strings.Count(string(out), "calls Service") != 2 {
+		t.Errorf("got error %v, want two calls:\n%s", err, out)
 	}
 }
 

@@ -1,19 +1,15 @@
-# nomad-kubelet with two replicas. Only the leader is active.
-#
-# The pods need a Secret with a Nomad token that has the policy deploy/nomad/policy.hcl:
-#
-#   kubectl -n kube-system create secret generic nomad-kubelet-nomad --from-file=token=FILE
-#
-# If Nomad's certificates have a private CA, add --from-file=ca.pem=FILE.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: nomad-kubelet
-  namespace: kube-system
+  namespace: {{ quote .Release.Namespace }}
   labels:
     app.kubernetes.io/name: nomad-kubelet
 spec:
-  replicas: 2
+  replicas: {{ .Values.replicas }}
+  # If new pods do not become ready, the old ones keep running.
+  strategy:
+    rollingUpdate: {maxUnavailable: 0}
   selector:
     matchLabels:
       app.kubernetes.io/name: nomad-kubelet
@@ -21,9 +17,15 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: nomad-kubelet
+      annotations:
+        # A change of the configuration replaces the pods.
+        checksum/config: {{ toJson .Values.config | sha256sum | quote }}
     spec:
       serviceAccountName: nomad-kubelet
-      priorityClassName: system-cluster-critical
+      priorityClassName: {{ quote .Values.priorityClassName }}
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -50,19 +52,19 @@ spec:
                     app.kubernetes.io/name: nomad-kubelet
       containers:
         - name: nomad-kubelet
-          image: nomad-kubelet:latest
-          imagePullPolicy: IfNotPresent
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [run, --config=/etc/nomad-kubelet/config/config.yaml]
           ports:
-            # The kubelet API of the first virtual node. The second node has port 10251.
+            # The kubelet API of the first virtual node. The second node has the next port.
             - name: kubelet
-              containerPort: 10250
-          resources:
-            requests:
-              cpu: 100m
-              memory: 128Mi
-            limits:
-              memory: 512Mi
+              containerPort: {{ dig "kubelet" "port" 10250 .Values.config }}
+          readinessProbe:
+            httpGet: {path: /readyz, port: 10248}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources: {{ toJson .Values.resources }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

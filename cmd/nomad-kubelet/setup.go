@@ -1,0 +1,156 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/install"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/doctor"
+)
+
+// kubectlFlags adds the flags that select the installation.
+func kubectlFlags(cmd *cobra.Command, k *install.Kubectl) {
+	cmd.Flags().StringVar(&k.Kubeconfig, "kubeconfig", "", "kubeconfig of the cluster, as for kubectl")
+	cmd.Flags().StringVar(&k.Context, "context", "", "context in the kubeconfig")
+	cmd.Flags().StringVarP(&k.Namespace, "namespace", "n", install.Name, "Kubernetes namespace of the Helm chart")
+}
+
+func applyFlag(cmd *cobra.Command, apply *bool) {
+	cmd.Flags().BoolVar(apply, "apply", false, "make the changes; without this flag, only print them")
+}
+
+func valuesFlag(cmd *cobra.Command, path *string) {
+	cmd.Flags().StringVarP(path, "values", "f", "values.yaml", "values file of the Helm chart")
+}
+
+func newClientSetupCommand() *cobra.Command {
+	var c install.Client
+	var apply, remove bool
+	cmd := &cobra.Command{
+		Use:   "client-setup",
+		Short: "Install the agent, the runtime and their settings on this Nomad client",
+		Args:  cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cmd.SilenceUsage = true
+			self, err := os.Executable()
+			if err != nil {
+				return err
+			}
+			c.Source = filepath.Dir(self)
+			operation := c.Setup
+			if remove {
+				operation = c.Remove
+			}
+			plan, err := operation()
+			if err != nil {
+				return err
+			}
+			return plan.Run(cmd.OutOrStdout(), apply)
+		},
+	}
+	applyFlag(cmd, &apply)
+	cmd.Flags().StringVar(&c.ProgramDir, "program-dir", install.DefaultProgramDir, "where to install the programs")
+	cmd.Flags().BoolVar(&remove, "remove", false, "remove them; run nomad-kubelet uninstall first")
+	cmd.Flags().StringVar(&c.DockerConfig, "docker-config", "/etc/docker/daemon.json", "configuration file of Docker")
+	cmd.Flags().StringVar(&c.NomadConfigDir, "nomad-config-dir", "/etc/nomad.d", "configuration directory of Nomad")
+	return cmd
+}
+
+// connectAsAdmin connects to both clusters, and prints their addresses.
+func connectAsAdmin(cmd *cobra.Command, k install.Kubectl) (*install.Clusters, error) {
+	cmd.SilenceUsage = true
+	c, err := install.Connect(cmd.Context(), k)
+	if err == nil {
+		fmt.Fprintf(cmd.OutOrStdout(), "Kubernetes: %s\nNomad:      %s\n\n", c.APIServer, c.Nomad.Address())
+	}
+	return c, err
+}
+
+func newNomadSetupCommand() *cobra.Command {
+	var k install.Kubectl
+	var apply bool
+	o := install.SetupOptions{Version: version}
+	cmd := &cobra.Command{
+		Use:   "nomad-setup",
+		Short: "Prepare Nomad for the Helm chart: namespaces, policy, token and agents",
+		Long: `Prepare Nomad for the Helm chart: namespaces, policy, token and agents.
+
+The command reads Nomad's environment variables, such as NOMAD_ADDR. It requires
+a management token in NOMAD_TOKEN. It also lists the settings that are missing on
+Nomad's servers and clients, but does not change them.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := connectAsAdmin(cmd, k)
+			if err != nil {
+				return err
+			}
+			plan, cfg, err := c.Setup(cmd.Context(), o)
+			if err != nil {
+				return err
+			}
+			cfg.Nomad = config.Nomad{} // its paths exist only in the pods
+			out := cmd.OutOrStdout()
+			if r := (&doctor.Doctor{Config: cfg, Nomad: c.Nomad}).MissingSettings(cmd.Context()); len(r.Checks) > 0 {
+				fmt.Fprint(out, "This command does not change the following settings. Fix each \"fail\" yourself.\n"+
+					"A client that has just restarted can still report its old settings.\n\n")
+				if err := r.WriteText(out); err != nil {
+					return err
+				}
+				fmt.Fprintln(out)
+			}
+			return plan.Run(out, apply)
+		},
+	}
+	kubectlFlags(cmd, &k)
+	applyFlag(cmd, &apply)
+	valuesFlag(cmd, &o.Values)
+	cmd.Flags().StringVar(&o.ProgramDir, "program-dir", "", "the --program-dir of client-setup; later runs remember it")
+	cmd.Flags().StringVar(&o.DockerHost, "docker-host", "", "a non-default URL of Docker; later runs remember it")
+	cmd.Flags().BoolVar(&o.Rotate, "rotate", false, "write a new token and the current certificates to the Secret")
+	return cmd
+}
+
+func newUninstallCommand() *cobra.Command {
+	var k install.Kubectl
+	var values string
+	var apply, force bool
+	cmd := &cobra.Command{
+		Use:   "uninstall",
+		Short: "Drain the virtual nodes, and remove nomad-kubelet from Nomad",
+		Long: `Drain the virtual nodes, and remove nomad-kubelet from Nomad.
+
+The command requires kubectl and the environment of nomad-setup. It keeps
+PersistentVolumes and their data. Run helm uninstall afterwards.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := connectAsAdmin(cmd, k)
+			if err != nil {
+				return err
+			}
+			plan, err := c.Uninstall(cmd.Context(), values, force)
+			if err != nil {
+				return err
+			}
+			if err := plan.Run(cmd.OutOrStdout(), apply); err != nil || !apply {
+				return err
+			}
+			if plan, err = c.Uninstall(cmd.Context(), values, force); err != nil {
+				return err
+			}
+			if len(plan) > 0 {
+				return fmt.Errorf("%d steps are left, such as %q: run the command again", len(plan), plan[0].Action)
+			}
+			fmt.Fprintln(cmd.OutOrStdout(), "Checked: no Node, Nomad job, Variable or token of this cluster is left.")
+			return nil
+		},
+	}
+	kubectlFlags(cmd, &k)
+	applyFlag(cmd, &apply)
+	valuesFlag(cmd, &values)
+	cmd.Flags().BoolVar(&force, "force", false, "delete the pods without a drain, and ignore PodDisruptionBudgets")
+	return cmd
+}

@@ -1,0 +1,111 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/install"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+)
+
+func outputFlag(cmd *cobra.Command) {
+	format := cmd.Flags().StringP("output", "o", "text", "text or json")
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		if *format != "text" && *format != "json" {
+			return fmt.Errorf("--output: %q must be text or json", *format)
+		}
+		cmd.SilenceUsage = true
+		return nil
+	}
+}
+
+// printReport prints a report in the format of [outputFlag]. It returns an error if a check has failed.
+func printReport(cmd *cobra.Command, r *report.Report) error {
+	write := r.WriteText
+	if cmd.Flag("output").Value.String() == "json" {
+		write = r.WriteJSON
+	}
+	return cmp.Or(write(cmd.OutOrStdout()), r.Err())
+}
+
+func newStatusCommand() *cobra.Command {
+	var k install.Kubectl
+	var wait bool
+	var timeout time.Duration
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show the state of the installation in Kubernetes and Nomad",
+		Long: `Show the state of the installation in Kubernetes and Nomad.
+
+The command runs doctor in a pod of nomad-kubelet, so it needs no access to Nomad.
+The exit code is 1 if a check fails.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			ctx, deadline := cmd.Context(), time.Now().Add(timeout)
+			r := k.Status(ctx)
+			for wait && r.Err() != nil && ctx.Err() == nil && time.Now().Before(deadline) {
+				time.Sleep(2 * time.Second) // doctor's checks cannot be watched
+				r = k.Status(ctx)
+			}
+			return printReport(cmd, r)
+		},
+	}
+	kubectlFlags(cmd, &k)
+	outputFlag(cmd)
+	cmd.Flags().BoolVar(&wait, "wait", false, "wait until no check fails")
+	cmd.Flags().DurationVar(&timeout, "timeout", 3*time.Minute, "time limit of --wait")
+	return cmd
+}
+
+func newTestCommand() *cobra.Command {
+	var k install.Kubectl
+	var t install.Test
+	cmd := &cobra.Command{
+		Use:   "test",
+		Short: "Run a pod on each virtual node, and test logs, exec and Services",
+		Long: `Run a pod on each virtual node, and test logs, exec and Services.
+
+The command uses a temporary namespace. It tests Services only on nodes with the
+pod network. The exit code is 1 if a test fails.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			r := t.Run(cmd.Context(), k)
+			if r.Err() != nil {
+				isOK := func(c report.Check) bool { return c.Result == report.OK }
+				r.Add(slices.DeleteFunc(k.Status(cmd.Context()).Checks, isOK)...)
+			}
+			return printReport(cmd, r)
+		},
+	}
+	kubectlFlags(cmd, &k)
+	outputFlag(cmd)
+	cmd.Flags().StringVar(&t.Image, "image", "busybox:1.36", "an image with busybox")
+	cmd.Flags().StringVar(&t.VMImage, "vm-image", "", "also start a VM with this disk image")
+	cmd.Flags().DurationVar(&t.Timeout, "timeout", 2*time.Minute, "time limit of each test")
+	return cmd
+}
+
+func newBundleCommand() *cobra.Command {
+	var k install.Kubectl
+	cmd := &cobra.Command{
+		Use:   "bundle FILE.zip",
+		Short: "Write an archive for a bug report, without Secrets and pod specs",
+		Args:  cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			cmd.SilenceUsage = true
+			f, err := os.OpenFile(args[0], os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+			if err != nil {
+				return err
+			}
+			return errors.Join(k.Bundle(cmd.Context(), f), f.Close())
+		},
+	}
+	kubectlFlags(cmd, &k)
+	return cmd
+}

@@ -1,0 +1,20 @@
+# The configuration of nomad-kubelet (docs/configuration.md). `nomad-kubelet nomad-setup` writes a first version.
+# The files of the Secret nomad-kubelet-nomad are in /etc/nomad-kubelet/nomad.
+config:
+  nomad: {}
+
+image:
+  repository: nomad-kubelet
+  # Default: the version of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Only one replica is active.
+replicas: 2
+priorityClassName: system-cluster-critical
+resources:
+  requests: {cpu: 100m, memory: 128Mi}
+  limits: {memory: 512Mi}
+nodeSelector: {}
+tolerations: []

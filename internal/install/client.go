@@ -1,0 +1,137 @@
+package install
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+
+	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+)
+
+const (
+	agentProgram   = "nomad-kubelet-agent"
+	runtimeProgram = "nomad-kubelet-runtime"
+	// Nomad reads its files in alphabetical order. With this name, the user's own settings take precedence.
+	settingsFile = "00-nomad-kubelet.hcl"
+)
+
+// Client has the paths on a Nomad client.
+type Client struct {
+	// Source is the directory of the unpacked release.
+	Source string
+	// ProgramDir is where the agent and the runtime are installed.
+	ProgramDir string
+	// DockerConfig is Docker's daemon.json.
+	DockerConfig string
+	// NomadConfigDir is the directory with the configuration of the Nomad client.
+	NomadConfigDir string
+}
+
+// Setup plans the installation or upgrade of the agent, the runtime and their settings.
+func (c Client) Setup() (p Plan, err error) {
+	if !filepath.IsAbs(c.ProgramDir) {
+		return nil, fmt.Errorf("--program-dir: %q must be an absolute path", c.ProgramDir)
+	}
+	warning, err := c.checkNomadConfig()
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range []string{agentProgram, runtimeProgram} {
+		data, err := os.ReadFile(filepath.Join(c.Source, name))
+		if err != nil {
+			return nil, fmt.Errorf("%w: run the nomad-kubelet in the unpacked release", err)
+		}
+		p.writeFile(filepath.Join(c.ProgramDir, name), data, 0o755, "")
+	}
+	p.writeFile(filepath.Join(c.NomadConfigDir, settingsFile), []byte(deploynomad.Client), 0o644,
+		"It is a copy of deploy/nomad/client.hcl. The settings in your own files take precedence.\n"+
+			"It enables raw_exec and Docker volumes: everybody who can submit jobs gets root on this machine.\n"+
+			"All Docker jobs get NET_RAW and larger logs. Nomad keeps their images and allocations longer.\n"+warning+
+			"Afterwards, run: systemctl restart nomad")
+	err = c.setRuntime(&p, map[string]any{"path": filepath.Join(c.ProgramDir, runtimeProgram)})
+	return p, err
+}
+
+var (
+	dockerBlock   = regexp.MustCompile(`(?m)^\s*plugin\s+"?docker\b`)
+	dockerOptions = regexp.MustCompile(`(?m)^[^#/\n]*"docker\.[a-z_.]+"\s*[=:]`)
+)
+
+// checkNomadConfig looks for settings of the user that conflict with the plugin "docker" block in [settingsFile].
+func (c Client) checkNomadConfig() (warning string, err error) {
+	files, err := os.ReadDir(c.NomadConfigDir)
+	if err != nil {
+		return "", fmt.Errorf("%w: run this on a Nomad client, or set --nomad-config-dir", err)
+	}
+	for _, f := range files {
+		if ext := filepath.Ext(f.Name()); f.Name() == settingsFile || ext != ".hcl" && ext != ".json" {
+			continue
+		}
+		path := filepath.Join(c.NomadConfigDir, f.Name())
+		switch data, err := os.ReadFile(path); {
+		case err != nil:
+			return "", err
+		case dockerOptions.Match(data):
+			return "", fmt.Errorf(`%s has "docker.*" options, which Nomad would ignore after this setup: `+
+				`move them to a plugin "docker" block`, path)
+		case dockerBlock.Match(data):
+			warning = "WARNING: " + path + ` has a plugin "docker" block. Copy our Docker settings into it.` + "\n"
+		}
+	}
+	return warning, nil
+}
+
+// Remove plans the opposite of [Client.Setup].
+func (c Client) Remove() (p Plan, err error) {
+	processes, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
+	for _, path := range processes {
+		if line, _ := os.ReadFile(path); string(line) == filepath.Join(c.ProgramDir, agentProgram)+"\x00" {
+			return nil, errors.New("the agent still runs here: run nomad-kubelet uninstall, or drain this Nomad client")
+		}
+	}
+	if err := c.setRuntime(&p, nil); err != nil {
+		return nil, err
+	}
+	for _, path := range []string{
+		filepath.Join(c.NomadConfigDir, settingsFile),
+		filepath.Join(c.ProgramDir, agentProgram), filepath.Join(c.ProgramDir, runtimeProgram),
+	} {
+		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+			p.add("delete "+path, "", func() error { return os.Remove(path) })
+		}
+	}
+	return p, nil
+}
+
+// setRuntime sets the runtime in Docker's configuration, or removes it if entry is nil. It keeps all other settings.
+func (c Client) setRuntime(p *Plan, entry any) error {
+	settings, runtimes := map[string]json.RawMessage{}, map[string]any{}
+	data, err := os.ReadFile(c.DockerConfig)
+	if len(bytes.TrimSpace(data)) > 0 {
+		err = json.Unmarshal(data, &settings)
+	}
+	if old := settings["runtimes"]; err == nil && old != nil && string(old) != "null" {
+		err = json.Unmarshal(old, &runtimes)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("read %s: %w: fix the file, or set --docker-config", c.DockerConfig, err)
+	}
+	if reflect.DeepEqual(runtimes[runtimespec.Runtime], entry) {
+		return nil
+	}
+	if runtimes[runtimespec.Runtime] = entry; entry == nil {
+		delete(runtimes, runtimespec.Runtime)
+	}
+	settings["runtimes"], _ = json.Marshal(runtimes) // all values were decoded from JSON
+	data, _ = json.MarshalIndent(settings, "", "  ")
+	p.writeFile(c.DockerConfig, append(data, '\n'), 0o644,
+		"Only the runtime nomad-kubelet changes. Afterwards, run: systemctl reload docker")
+	return nil
+}

@@ -1,0 +1,49 @@
+package install
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/clientcmd"
+)
+
+// Name is the name of the chart's Deployment and ConfigMap, and their default namespace.
+const Name = "nomad-kubelet"
+
+// Selector selects the chart's objects.
+const Selector = "app.kubernetes.io/name=" + Name
+
+// Kubectl runs the user's kubectl. Empty fields select kubectl's defaults.
+type Kubectl struct{ Kubeconfig, Context, Namespace string }
+
+// Command returns a kubectl command.
+func (k Kubectl) Command(ctx context.Context, args ...string) *exec.Cmd {
+	flags := []string{"--kubeconfig=" + k.Kubeconfig, "--context=" + k.Context, "--namespace=" + k.Namespace}
+	return exec.CommandContext(ctx, "kubectl", append(flags, args...)...)
+}
+
+// Output returns the standard output of kubectl, also if kubectl fails. The error contains its standard error.
+func (k Kubectl) Output(ctx context.Context, args ...string) ([]byte, error) {
+	out, err := k.Command(ctx, args...).Output()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && len(exit.Stderr) > 0 {
+		err = fmt.Errorf("kubectl %s: %s", args[0], bytes.TrimSpace(exit.Stderr))
+	}
+	return out, err
+}
+
+// Client returns a client for the same cluster, and the address of its API server.
+func (k Kubectl) Client() (_ kubernetes.Interface, address string, err error) {
+	rules := clientcmd.NewDefaultClientConfigLoadingRules()
+	rules.ExplicitPath = k.Kubeconfig
+	overrides := &clientcmd.ConfigOverrides{CurrentContext: k.Context, Timeout: "30s"}
+	cfg, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides).ClientConfig()
+	if err != nil {
+		return nil, "", fmt.Errorf("find the API server: %w: set KUBECONFIG or --kubeconfig", err)
+	}
+	kube, err := kubernetes.NewForConfig(cfg)
+	return kube, cfg.Host, err
+}

@@ -1,0 +1,78 @@
+// Package install sets up and removes the parts of nomad-kubelet that the Helm chart cannot manage: the objects in
+// Nomad, and the files on Nomad clients. It also checks an installation (status.go, smoketest.go).
+//
+// Each operation first compares the current state with the goal, and returns a [Plan]. So an operation can be
+// repeated after a failure, and an empty plan proves that it is complete.
+package install
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// Change is one step of a [Plan].
+type Change struct {
+	Action string
+	Reason string
+	apply  func() error
+}
+
+// Plan lists changes in the order in which they must be applied.
+type Plan []Change
+
+func (p *Plan) add(action, reason string, apply func() error) {
+	*p = append(*p, Change{action, reason, apply})
+}
+
+// Run prints each change. If apply is true, it also applies the changes, and stops at the first error.
+func (p Plan) Run(w io.Writer, apply bool) error {
+	for _, c := range p {
+		fmt.Fprintln(w, "-", c.Action)
+		for line := range strings.Lines(c.Reason) {
+			fmt.Fprintln(w, "   ", strings.TrimSuffix(line, "\n"))
+		}
+		if apply {
+			if err := c.apply(); err != nil {
+				return fmt.Errorf("%s: %w", c.Action, err)
+			}
+		}
+	}
+	if len(p) == 0 {
+		fmt.Fprintln(w, "Nothing to change.")
+	} else if !apply {
+		fmt.Fprintln(w, "Nothing was changed. Add --apply to make these changes.")
+	}
+	return nil
+}
+
+// writeFile adds a change unless the file has this content.
+func (p *Plan) writeFile(path string, data []byte, mode fs.FileMode, reason string) {
+	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
+		return
+	}
+	// Keep the link and the permissions of an existing file.
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		path = target
+	}
+	if info, err := os.Stat(path); err == nil {
+		mode = info.Mode().Perm()
+	}
+	p.add("write "+path, reason, func() error {
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			return err
+		}
+		// Replace the file atomically, because it may be a running program.
+		if err := os.WriteFile(path+".new", data, mode); err != nil {
+			return err
+		}
+		if err := os.Chmod(path+".new", mode); err != nil { // ignore the umask
+			return err
+		}
+		return os.Rename(path+".new", path)
+	})
+}

@@ -1,0 +1,190 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// description marks the Nomad namespaces and policies that [Clusters.Setup] has created.
+const description = "Created by nomad-kubelet nomad-setup"
+
+// SetupOptions configures [Clusters.Setup].
+type SetupOptions struct {
+	// Values is the path of the chart's values file.
+	Values string
+	// ProgramDir is the directory of the agent on the clients. If it is empty, the current job decides.
+	ProgramDir string
+	// DockerHost is the URL of Docker on the clients. If it is empty, the current job decides.
+	DockerHost string
+	// Version is the version of the release. A new version restarts the agents.
+	Version string
+	// Rotate replaces the token and the certificates in the Secret.
+	Rotate bool
+}
+
+// Setup plans the Nomad namespaces, the policy, the agent's job, and the Kubernetes Secret with a token. It returns
+// the configuration from the values file.
+func (c *Clusters) Setup(ctx context.Context, o SetupOptions) (p Plan, cfg *config.Config, err error) {
+	if cfg, err = c.planValues(ctx, &p, o.Values); err != nil {
+		return nil, nil, err
+	}
+	pods := podNamespaces(cfg)
+	if slices.Contains(pods, agentapi.Namespace) {
+		return nil, nil, fmt.Errorf("%s: the Nomad namespace %s is reserved for the agents: use another one for pods",
+			o.Values, agentapi.Namespace)
+	}
+	for _, name := range pods {
+		err = cmp.Or(err, c.planNamespace(ctx, &p, name, "pods", translate.DriverDocker, translate.DriverQemu))
+	}
+	err = cmp.Or(err, c.planNamespace(ctx, &p, agentapi.Namespace, "agents", "raw_exec"),
+		c.planPolicy(ctx, &p, pods), c.planAgent(ctx, &p, o), c.planSecret(ctx, &p, o.Rotate))
+	return p, cfg, err
+}
+
+func (c *Clusters) planNamespace(ctx context.Context, p *Plan, name, users string, drivers ...string) error {
+	_, _, err := c.Nomad.Namespaces().Info(name, query(ctx, ""))
+	if ok, err := exists(err); ok || err != nil {
+		return err
+	}
+	ns := &api.Namespace{
+		Name: name, Description: description, Capabilities: &api.NamespaceCapabilities{EnabledTaskDrivers: drivers},
+	}
+	p.add("create Nomad namespace "+name, "It separates the "+users+" from your other jobs.",
+		func() error { return errorOf(c.Nomad.Namespaces().Register(ns, write(ctx, ""))) })
+	return nil
+}
+
+// podRules matches the block of deploy/nomad/policy.hcl that each namespace of pods needs.
+var podRules = regexp.MustCompile(`(?ms)^namespace "default" \{.*?^\}\n`)
+
+func (c *Clusters) planPolicy(ctx context.Context, p *Plan, namespaces []string) error {
+	rules := podRules.ReplaceAllStringFunc(deploynomad.Policy, func(block string) (blocks string) {
+		for _, name := range namespaces {
+			blocks += strings.Replace(block, `"default"`, strconv.Quote(name), 1)
+		}
+		return blocks
+	})
+	old, _, err := c.Nomad.ACLPolicies().Info(c.aclName(), query(ctx, ""))
+	if ok, err := exists(err); err != nil || ok && old.Rules == rules {
+		return err
+	}
+	policy := &api.ACLPolicy{Name: c.aclName(), Description: description, Rules: rules}
+	p.add("write Nomad policy "+policy.Name,
+		"It has the rules of deploy/nomad/policy.hcl, for these namespaces: "+strings.Join(namespaces, ", "),
+		func() error { return errorOf(c.Nomad.ACLPolicies().Upsert(policy, write(ctx, ""))) })
+	return nil
+}
+
+// DefaultProgramDir is the default directory of the agent and the runtime.
+const DefaultProgramDir = "/usr/local/bin"
+
+// planAgent stores its inputs in the job's metadata. Nomad replaces the agents when the metadata changes.
+func (c *Clusters) planAgent(ctx context.Context, p *Plan, o SetupOptions) error {
+	old, _, err := c.Nomad.Jobs().Info(agentapi.Job, query(ctx, agentapi.Namespace))
+	if ok, err := exists(err); err != nil {
+		return err
+	} else if !ok {
+		old = &api.Job{}
+	}
+	meta := map[string]string{
+		"version":     o.Version,
+		"program_dir": cmp.Or(o.ProgramDir, old.Meta["program_dir"], DefaultProgramDir),
+		"docker_host": cmp.Or(o.DockerHost, old.Meta["docker_host"], "unix:///var/run/docker.sock"),
+	}
+	if maps.Equal(meta, old.Meta) && !*old.Stop {
+		return nil
+	}
+	program := filepath.Join(meta["program_dir"], agentProgram)
+	variables := fmt.Sprintf("program = %q\ndocker_host = %q\n", program, meta["docker_host"])
+	job, err := c.Nomad.Jobs().ParseHCLOpts(&api.JobsParseRequest{JobHCL: deploynomad.Agent, Variables: variables})
+	if err != nil {
+		return fmt.Errorf("parse the job of the agent: %w", err)
+	}
+	job.Meta = meta
+	p.add("run Nomad job "+agentapi.Job,
+		"It runs "+program+" as root on each client that has the runtime.\n"+
+			"It reserves 50 MHz and 64 MB. On a full client, Nomad can preempt other jobs for it.",
+		func() error {
+			_, _, err := c.Nomad.Jobs().Register(job, write(ctx, agentapi.Namespace))
+			return err
+		})
+	return nil
+}
+
+// planSecret plans a new token if the Secret has none or rotate is true.
+func (c *Clusters) planSecret(ctx context.Context, p *Plan, rotate bool) error {
+	secret, err := c.kube.CoreV1().Secrets(c.kubectl.Namespace).Get(ctx, secretName, metav1.GetOptions{})
+	if _, err := exists(err); err != nil {
+		return err
+	}
+	token := &api.ACLToken{Name: c.aclName(), Type: "client", Policies: []string{c.aclName()}}
+	reason := "nomad-kubelet connects to Nomad with it."
+	data, env := map[string][]byte{}, api.DefaultConfig().TLSConfig
+	for _, f := range [][2]string{{caKey, env.CACert}, {certKey, env.ClientCert}, {keyKey, env.ClientKey}} {
+		if key, path := f[0], f[1]; path != "" {
+			if data[key], err = os.ReadFile(path); err != nil {
+				return err
+			}
+			reason += "\nThe Secret also gets a copy of " + path
+		}
+	}
+	q := query(ctx, "")
+	if q.AuthToken = strings.TrimSpace(string(secret.Data[tokenKey])); q.AuthToken != "" {
+		old, _, err := c.Nomad.ACLTokens().Self(q)
+		switch {
+		case !rotate && err != nil:
+			return fmt.Errorf("check the token in Secret %s: %w: to replace it, add --rotate", secretName, err)
+		case !rotate:
+			return nil
+		case err == nil:
+			token.Policies = slices.Compact(slices.Sorted(slices.Values(append(old.Policies, c.aclName()))))
+			token.Roles = old.Roles
+			reason += "\nTwo minutes after this step has succeeded, run: nomad acl token delete " + old.AccessorID
+		}
+	}
+	p.add("create a Nomad token, and write it to Secret "+c.kubectl.Namespace+"/"+secretName, reason, func() error {
+		created, _, err := c.Nomad.ACLTokens().Create(token, write(ctx, ""))
+		if err != nil {
+			return err
+		}
+		data[tokenKey] = []byte(created.SecretID)
+		return c.writeSecret(ctx, data)
+	})
+	return nil
+}
+
+// writeSecret sets keys of the Secret, and keeps its other keys. It creates the namespace and the Secret if necessary.
+func (c *Clusters) writeSecret(ctx context.Context, data map[string][]byte) error {
+	ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: c.kubectl.Namespace}}
+	_, err := c.kube.CoreV1().Namespaces().Create(ctx, ns, metav1.CreateOptions{})
+	if err != nil && !apierrors.IsAlreadyExists(err) {
+		return err
+	}
+	secrets := c.kube.CoreV1().Secrets(ns.Name)
+	secret := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: secretName}, Data: data}
+	if _, err = secrets.Create(ctx, secret, metav1.CreateOptions{}); !apierrors.IsAlreadyExists(err) {
+		return err
+	}
+	patch, _ := json.Marshal(secret) // API types always marshal
+	return errorOf(secrets.Patch(ctx, secretName, types.MergePatchType, patch, metav1.PatchOptions{}))
+}

@@ -1,0 +1,114 @@
+package install
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/rand"
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// Test runs pods on the virtual nodes, as a user would.
+type Test struct {
+	// Image is an image with busybox.
+	Image string
+	// VMImage is a disk image. If it is empty, no VM is started.
+	VMImage string
+	// Timeout limits each step.
+	Timeout time.Duration
+}
+
+// Run tests each virtual node in a temporary namespace.
+func (t Test) Run(ctx context.Context, k Kubectl) *report.Report {
+	r := &report.Report{}
+	nodes, err := k.nodes(ctx)
+	if err != nil {
+		r.Add(check(Name, "Nodes", "", err, ""))
+	}
+	for _, n := range nodes {
+		k.Namespace = Name + "-test-" + rand.String(5)
+		(&nodeTest{Test: t, kubectl: k, results: r, node: n.Name}).run(ctx, n.Labels[translate.Domain+"/network"])
+	}
+	return r
+}
+
+type nodeTest struct {
+	Test
+	kubectl Kubectl
+	results *report.Report
+	node    string
+}
+
+// run tests one node. network is the value of the Node's network label.
+func (t *nodeTest) run(ctx context.Context, network string) {
+	ns := t.kubectl.Namespace
+	if !t.step(ctx, "create namespace", "", "create", "namespace", ns) {
+		return
+	}
+	defer t.step(context.WithoutCancel(ctx), "delete namespace", "", "delete", "namespace", ns, "--wait=false")
+	t.step(ctx, "label namespace", "", "label", "namespace", ns, "pod-security.kubernetes.io/enforce=baseline")
+	web := corev1.PodSpec{Containers: []corev1.Container{{Name: "web", Image: t.Image,
+		Command: []string{"sh", "-c", "echo hello | tee /tmp/index.html; httpd -p 8080 -h /tmp; sleep 3600"}}}}
+	if !t.start(ctx, "on-nomad", t.node, web) {
+		return
+	}
+	t.step(ctx, "logs", "hello", "logs", "on-nomad")
+	t.step(ctx, "exec", "hello", "exec", "on-nomad", "--", "cat", "/tmp/index.html")
+	if network == "cni-netbridge" && t.start(ctx, "in-cluster", "", web) {
+		t.call(ctx, "on-nomad", "in-cluster")
+		t.call(ctx, "in-cluster", "on-nomad")
+	}
+	if t.VMImage != "" {
+		t.start(ctx, "vm", t.node, corev1.PodSpec{
+			RuntimeClassName: new("nomad-vm"), Containers: []corev1.Container{{Name: "vm", Image: t.VMImage}},
+		})
+	}
+}
+
+// start runs a pod, and reports whether it has become ready. Without a node name, the pod runs on a regular node.
+func (t *nodeTest) start(ctx context.Context, pod, nodeName string, spec corev1.PodSpec) bool {
+	spec.NodeName, spec.TerminationGracePeriodSeconds = nodeName, new(int64(1))
+	overrides, _ := json.Marshal(map[string]any{"spec": spec}) // cannot fail
+	return t.step(ctx, "create pod "+pod, "", "run", pod, "--image=overridden", "--overrides="+string(overrides)) &&
+		t.step(ctx, "pod "+pod+" is ready", "Ready=True", "get", "pod", pod, "-o=jsonpath={.status.phase} {.status.message}"+
+			"{range .status.conditions[?(@.type=='Ready')]}Ready={.status}{end} {..waiting.reason} {..waiting.message}")
+}
+
+// call sends a request from a pod to the cluster IP of a Service.
+func (t *nodeTest) call(ctx context.Context, pod, service string) {
+	t.step(ctx, "create Service "+service, "", "expose", "pod", service, "--port=8080")
+	ip, _ := t.kubectl.Output(ctx, "get", "service", service, "-o=jsonpath={.spec.clusterIP}") // else the step fails
+	t.step(ctx, "pod "+pod+" calls Service "+service, "hello",
+		"exec", pod, "--", "sh", "-c", `printf 'GET / HTTP/1.0\r\n\r\n' | nc -w 3 "$0" 8080`, string(ip))
+}
+
+// step repeats a kubectl command until it succeeds and its output contains want. It reports whether that happened.
+func (t *nodeTest) step(ctx context.Context, what, want string, args ...string) bool {
+	begin := time.Now()
+	var last error
+	err := wait.PollUntilContextTimeout(ctx, time.Second, t.Timeout, true, func(ctx context.Context) (bool, error) {
+		out, err := t.kubectl.Output(ctx, args...)
+		if err == nil && !strings.Contains(string(out), want) {
+			err = fmt.Errorf("got %q, want %q", bytes.TrimSpace(out), want)
+		}
+		if ctx.Err() == nil {
+			last = err
+		}
+		return err == nil, nil
+	})
+	if err != nil {
+		err = cmp.Or(last, err)
+	}
+	took := time.Since(begin).Round(100 * time.Millisecond)
+	t.results.Add(check("test of node "+t.node, what, took.String(), err, "see docs/troubleshooting.md"))
+	return err == nil
+}

@@ -1,0 +1,114 @@
+package install
+
+import (
+	"archive/zip"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+const virtualNodes = "--selector=" + translate.Domain + "/provided-by"
+
+// get decodes the result of kubectl get.
+func (k Kubectl) get(ctx context.Context, into any, args ...string) error {
+	out, err := k.Output(ctx, append([]string{"get", "-o=json", "--request-timeout=30s"}, args...)...)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(out, into)
+}
+
+func (k Kubectl) nodes(ctx context.Context) ([]corev1.Node, error) {
+	var list corev1.NodeList
+	err := k.get(ctx, &list, "nodes", virtualNodes)
+	if err == nil && len(list.Items) == 0 {
+		err = errors.New("no virtual node is registered")
+	}
+	return list.Items, err
+}
+
+// check returns a check that has failed if err is not nil.
+func check(where, what, found string, err error, remedy string) report.Check {
+	if err != nil {
+		return report.Check{Where: where, What: what, Result: report.Fail, Found: err.Error(), Remedy: remedy}
+	}
+	return report.Check{Where: where, What: what, Result: report.OK, Found: found}
+}
+
+// Status checks the Deployment and the Nodes, and runs doctor in a pod of the Deployment.
+func (k Kubectl) Status(ctx context.Context) *report.Report {
+	r, logs := &report.Report{}, "kubectl -n "+k.Namespace+" logs -l "+Selector
+	var d appsv1.Deployment
+	err := k.get(ctx, &d, "deployment", Name)
+	if err != nil {
+		r.Add(check(Name, "Deployment", "", err, "install the Helm chart, or select its namespace with -n"))
+		return r
+	}
+	found := fmt.Sprintf("%d of %d replicas are ready", d.Status.ReadyReplicas, d.Status.Replicas)
+	if d.Status.ReadyReplicas < max(1, d.Status.Replicas) {
+		err = errors.New(found)
+	}
+	r.Add(check(Name, "Deployment", found, err, "kubectl -n "+k.Namespace+" describe pods\n"+logs))
+	nodes, err := k.nodes(ctx)
+	if err != nil {
+		r.Add(check(Name, "Nodes", "", err, logs))
+	}
+	for _, n := range nodes {
+		r.Add(check(Name, "Node "+n.Name, "Ready", nodeReady(&n), logs))
+	}
+	out, err := k.Output(ctx, "exec", "deployment/"+Name, "--pod-running-timeout=1s", "--",
+		"/nomad-kubelet", "doctor", "--config=/etc/nomad-kubelet/config/config.yaml", "--output=json")
+	var inPod report.Report
+	if invalid := json.Unmarshal(out, &inPod); invalid != nil {
+		r.Add(check(Name, "doctor", "", cmp.Or(err, invalid), logs))
+	}
+	r.Add(inPod.Checks...)
+	return r
+}
+
+func nodeReady(n *corev1.Node) error {
+	message := ""
+	for _, c := range n.Status.Conditions {
+		if c.Type == corev1.NodeReady {
+			if message = c.Message; c.Status == corev1.ConditionTrue {
+				return nil
+			}
+		}
+	}
+	return errors.New("not Ready: " + message)
+}
+
+// Bundle writes a zip archive with the status, the configuration and the logs of the installation. It reads no Secrets.
+// It only lists the pods of users, because a pod spec can contain passwords. If a part fails, its file has the error.
+func (k Kubectl) Bundle(ctx context.Context, to io.Writer) error {
+	archive := zip.NewWriter(to)
+	w, err := archive.Create("status.txt")
+	if err == nil {
+		err = k.Status(ctx).WriteText(w)
+	}
+	commands := map[string][]string{
+		"version.txt":  {"version"},
+		"nodes.txt":    {"describe", "nodes", virtualNodes},
+		"objects.yaml": {"get", "deployments,configmaps,pods", "--selector=" + Selector, "-o=yaml"},
+		"logs.txt":     {"logs", "--selector=" + Selector, "--prefix", "--ignore-errors", "--tail=10000"},
+	}
+	for file, args := range commands {
+		if err == nil {
+			w, err = archive.Create(file)
+		}
+		if err == nil {
+			out, _ := k.Command(ctx, args...).CombinedOutput()
+			_, err = w.Write(out)
+		}
+	}
+	return errors.Join(err, archive.Close())
+}

@@ -1,0 +1,209 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/nomad/api"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// Uninstall plans to drain the virtual nodes, to stop nomad-kubelet, and to delete its objects in both clusters. It
+// keeps PersistentVolumes, the chart's objects, and everything that other Kubernetes clusters use.
+//
+// A drain requires a ready nomad-kubelet. Without one, Uninstall deletes the jobs of pods only if force is true.
+func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p Plan, err error) {
+	cfg, err := c.readValues(values)
+	if err != nil {
+		return nil, err
+	}
+	running, err := c.isRunning(ctx, cfg)
+	err = cmp.Or(err, c.planDrain(ctx, &p, cfg, running && !force), c.planAccessRemoval(ctx, &p),
+		c.planJobRemoval(ctx, &p, cfg, running || force))
+	return p, err
+}
+
+func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, drain bool) error {
+	var nodes []string
+	for _, vn := range cfg.VirtualNodes {
+		n, err := c.kube.CoreV1().Nodes().Get(ctx, vn.Name, metav1.GetOptions{})
+		if ok, err := exists(err); err != nil {
+			return err
+		} else if ok && n.Annotations[node.AnnotationProvider] != "" {
+			nodes = append(nodes, n.Name)
+		}
+	}
+	if drain && len(nodes) > 0 {
+		args := append([]string{"drain", "--ignore-daemonsets", "--delete-emptydir-data", "--force"}, nodes...)
+		cmd := c.kubectl.Command(ctx, args...)
+		cmd.Stderr = os.Stderr // shows why the drain waits
+		p.add("drain Node "+strings.Join(nodes, ", "),
+			"This deletes all pods on Nomad. It waits for PodDisruptionBudgets.", cmd.Run)
+	}
+	objects := []string{"deployment/" + Name, "lease/" + cfg.LeaderElection.Name, "secret/" + secretName}
+	for _, name := range nodes {
+		objects = append(objects, "node/"+name)
+	}
+	found, err := c.kubectl.Output(ctx, append([]string{"get", "--ignore-not-found", "-o=name"}, objects...)...)
+	for object := range strings.FieldsSeq(string(found)) {
+		// Wait for the Deployment's pods, because they would register the Nodes again.
+		p.add("delete "+object, "", func() error {
+			return errorOf(c.kubectl.Output(ctx, "delete", "--cascade=foreground", "--ignore-not-found", object))
+		})
+	}
+	return err
+}
+
+// isRunning reports whether nomad-kubelet is ready, so that a drain can finish. It returns an error if the installation
+// does not match the namespace or the configuration, because its pods would then be killed without a drain.
+func (c *Clusters) isRunning(ctx context.Context, cfg *config.Config) (bool, error) {
+	d, err := c.deployment(ctx)
+	if d == nil {
+		return false, err
+	}
+	installed := &config.Config{}
+	cm, err := c.kube.CoreV1().ConfigMaps(d.Namespace).Get(ctx, Name, metav1.GetOptions{})
+	if err == nil {
+		err = yaml.Unmarshal([]byte(cm.Data["config.yaml"]), installed)
+	}
+	installed.Complete()
+	same := func(a, b config.VirtualNode) bool { return a.Name == b.Name && a.Namespace == b.Namespace }
+	if err == nil && (installed.Cluster != cfg.Cluster ||
+		!slices.EqualFunc(installed.VirtualNodes, cfg.VirtualNodes, same)) {
+		err = errors.New("the values file does not match the installation: use the output of helm get values -o yaml")
+	}
+	return d.Status.ReadyReplicas > 0, err
+}
+
+// planJobRemoval deletes this cluster's jobs and Variables. Unless other clusters need them, it also deletes the agents
+// and the namespaces.
+func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cfg *config.Config, mayDeletePods bool) error {
+	jobs, _, jobsErr := c.Nomad.Jobs().List(query(ctx, "*"))
+	variables, _, variablesErr := c.Nomad.Variables().List(query(ctx, "*"))
+	policies, _, policiesErr := c.Nomad.ACLPolicies().List(query(ctx, ""))
+	if err := cmp.Or(jobsErr, variablesErr, policiesErr); err != nil {
+		return err
+	}
+	shared := slices.ContainsFunc(policies, func(p *api.ACLPolicyListStub) bool {
+		return p.Description == description && p.Name != c.aclName()
+	})
+	ours := func(jobID string) bool {
+		_, _, ok := translate.Owner(cmp.Or(cfg.Cluster, c.id), jobID)
+		return ok
+	}
+	used, hasAgent := map[string]bool{}, false // used has the namespaces that contain objects of others
+	for _, j := range jobs {
+		switch {
+		case ours(j.ID) && !mayDeletePods:
+			return fmt.Errorf("pod %s has a Nomad job, but no ready nomad-kubelet can drain it: "+
+				"to delete all pods without a drain, add --force", j.Name)
+		case ours(j.ID):
+			p.add("delete the Nomad job of pod "+j.Name, "", func() error { return c.purge(ctx, j.Namespace, j.ID) })
+		case j.ID == agentapi.Job && j.Namespace == agentapi.Namespace:
+			hasAgent = true
+		default:
+			used[j.Namespace], shared = true, shared || podJob.MatchString(j.ID)
+		}
+	}
+	for _, v := range variables {
+		if !ours(strings.TrimPrefix(v.Path, translate.VariablePath(""))) {
+			used[v.Namespace] = true
+			continue
+		}
+		p.add("delete Nomad Variable "+v.Path, "",
+			func() error { return errorOf(c.Nomad.Variables().Delete(v.Path, write(ctx, v.Namespace))) })
+	}
+	if shared {
+		return nil
+	}
+	if hasAgent {
+		p.add("delete Nomad job "+agentapi.Job, "No other Kubernetes cluster uses it.",
+			func() error { return c.removeAgents(ctx) })
+	}
+	namespaces, _, err := c.Nomad.Namespaces().List(query(ctx, ""))
+	for _, ns := range namespaces {
+		if ns.Description == description && !used[ns.Name] {
+			p.add("delete Nomad namespace "+ns.Name, "",
+				func() error { return errorOf(c.Nomad.Namespaces().Delete(ns.Name, write(ctx, ""))) })
+		}
+	}
+	return err
+}
+
+// podJob matches the [translate.JobID] of any Kubernetes cluster.
+var podJob = regexp.MustCompile(`^k8s-[a-z0-9]+-[0-9a-f-]{36}$`)
+
+// purge deletes a job, and waits until its tasks have ended. It then makes the clients delete the files of the tasks.
+func (c *Clusters) purge(ctx context.Context, namespace, id string) error {
+	_, _, err := c.Nomad.Jobs().Info(id, query(ctx, namespace))
+	if ok, err := exists(err); !ok {
+		return err // the drain has deleted the job
+	}
+	if _, _, err := c.Nomad.Jobs().Deregister(id, true, write(ctx, namespace)); err != nil {
+		return err
+	}
+	active := func(a *api.AllocationListStub) bool {
+		return a.ClientStatus == api.AllocClientStatusRunning || a.ClientStatus == api.AllocClientStatusPending
+	}
+	for q := query(ctx, namespace); ; {
+		allocs, meta, err := c.Nomad.Jobs().Allocations(id, true, q)
+		if err != nil {
+			return err
+		}
+		if q.WaitIndex = meta.LastIndex; slices.ContainsFunc(allocs, active) {
+			continue
+		}
+		for _, a := range allocs {
+			// Ignore errors, because Nomad deletes the files later anyway.
+			_, _ = c.Nomad.Raw().Query("/v1/client/allocation/"+a.ID+"/gc", &struct{}{}, query(ctx, namespace))
+		}
+		return nil
+	}
+}
+
+// removeAgents deletes the agent's version from the metadata of the reachable clients, and then the agent's job.
+func (c *Clusters) removeAgents(ctx context.Context) error {
+	allocs, _, err := c.Nomad.Jobs().Allocations(agentapi.Job, false, query(ctx, agentapi.Namespace))
+	for _, a := range allocs {
+		if err == nil && a.ClientStatus == api.AllocClientStatusRunning {
+			unset := &api.NodeMetaApplyRequest{NodeID: a.NodeID, Meta: map[string]*string{translate.AgentMeta: nil}}
+			_, err = c.Nomad.Nodes().Meta().Apply(unset, query(ctx, ""))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return c.purge(ctx, agentapi.Namespace, agentapi.Job)
+}
+
+func (c *Clusters) planAccessRemoval(ctx context.Context, p *Plan) error {
+	tokens, _, err := c.Nomad.ACLTokens().List(query(ctx, ""))
+	if err != nil {
+		return err
+	}
+	for _, t := range tokens {
+		if t.Name == c.aclName() {
+			p.add("delete the Nomad token with accessor ID "+t.AccessorID, "",
+				func() error { return errorOf(c.Nomad.ACLTokens().Delete(t.AccessorID, write(ctx, ""))) })
+		}
+	}
+	_, _, err = c.Nomad.ACLPolicies().Info(c.aclName(), query(ctx, ""))
+	ok, err := exists(err)
+	if ok {
+		p.add("delete Nomad policy "+c.aclName(), "",
+			func() error { return errorOf(c.Nomad.ACLPolicies().Delete(c.aclName(), write(ctx, ""))) })
+	}
+	return err
+}

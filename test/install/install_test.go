@@ -1,0 +1,198 @@
+package install
+
+import (
+	"archive/zip"
+	"fmt"
+	"io/fs"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// nomadState lists what an installation adds to Nomad.
+const nomadState = `nomad namespace list; nomad acl policy list; nomad acl token list
+	nomad job status -namespace '*'; nomad var list -namespace '*'`
+
+func TestInstall(t *testing.T) {
+	s := newSite(t)
+	step := func(name string, f func(*testing.T)) {
+		if !t.Run(name, f) {
+			t.FailNow()
+		}
+	}
+	s.sh(t, `echo '{"labels": ["mine=1"], "runtimes": {"mine": {"path": "/bin/true"}}}' >`+s.DockerConfigFile())
+	state := nomadState + "; kubectl get nodes,clusterroles,validatingadmissionpolicies -o name" +
+		"; kubectl -n nomad-kubelet get secrets,leases,pods -o name; tr -d ' \n' <" + s.DockerConfigFile() +
+		"; ls " + s.programDir + " " + s.NomadConfigDir(devcluster.Nomad)
+	before := "^" + regexp.QuoteMeta(s.sh(t, state)) + "$"
+	step("bad input", s.testBadInput)
+	step("dry run", func(t *testing.T) {
+		s.expect(t, "nomad-kubelet client-setup", "Nothing was changed")
+		s.expect(t, "nomad-kubelet nomad-setup", `(?s)fail +driver raw_exec.*gets root.*fail +template nomad_retry`)
+		s.expect(t, state, before)
+	})
+	step("install", s.testInstall)
+
+	s.sh(t, "kubectl apply -f "+s.root+"/test/install/testdata/workloads.yaml")
+	s.sh(t, "kubectl rollout status deployment/counter daemonset/wanted --timeout=2m")
+	const containers = "kubectl get pods -l app=counter -o jsonpath='{..uid} {..restartCount} {..startedAt} {..ready}'"
+	running := "^" + regexp.QuoteMeta(s.sh(t, containers)) + "$"
+	step("DaemonSets", s.testDaemonSets)
+	step("rotate", s.testRotate)
+	step("change the configuration", s.testChange)
+	step("upgrade", s.testUpgrade)
+	step("pods are unharmed", func(t *testing.T) {
+		s.expect(t, "kubectl logs deployment/counter 2>/dev/null | awk '$1 != NR { exit 1 } END { print NR }'", `^\d\d+$`)
+		s.expect(t, containers, running)
+	})
+	step("bundle", s.testBundle)
+	step("uninstall", func(t *testing.T) {
+		s.testUninstall(t)
+		s.expect(t, state, before)
+	})
+}
+
+func (s *site) testBadInput(t *testing.T) {
+	for change, fix := range map[string]string{
+		"NOMAD_ADDR=https://127.0.0.1:1":                   "NOMAD_ADDR",
+		"NOMAD_ADDR=" + s.NomadAddress():                   "cannot reach",
+		"NOMAD_TOKEN=":                                     "NOMAD_TOKEN",
+		"NOMAD_TOKEN=11111111-2222-3333-4444-555555555555": "NOMAD_TOKEN",
+		"NOMAD_CACERT=":                                    "set NOMAD_CACERT",
+		"NOMAD_TLS_SERVER_NAME=":                           "NOMAD_TLS_SERVER_NAME",
+		"NOMAD_CLIENT_CERT= NOMAD_CLIENT_KEY=":             "NOMAD_CLIENT_CERT",
+		"KUBECONFIG=/none":                                 "KUBECONFIG",
+	} {
+		s.expect(t, "! "+change+" nomad-kubelet nomad-setup --apply >/dev/null", "^.*"+fix+".*$") // one line
+	}
+	own := s.NomadConfigDir(devcluster.Nomad) + "/own.hcl"
+	s.expect(t, `echo 'plugin "docker" {}' >`+own+"; nomad-kubelet client-setup", "WARNING: .*own.hcl")
+	s.expect(t, `echo 'client { options { "docker.auth.config" = "x" } }' >`+own+
+		"; ! nomad-kubelet client-setup --apply && rm "+own, "own.hcl has")
+	s.expect(t, "! helm install x chart.tgz", "config.nomad.address is missing")
+	s.expect(t, "! helm install x chart.tgz --set config.nomad.adress=x", "'adress' not allowed")
+	s.expect(t, "! kubectl nomad status", "install the Helm chart")
+}
+
+func (s *site) testInstall(t *testing.T) {
+	begin := time.Now()
+	s.follow(t, "Install")
+	if n, took := len(s.commands(t, "Install")), time.Since(begin); n > 6 || took > 5*time.Minute {
+		t.Errorf("%d commands took %s, want at most 6 commands and 5 minutes", n, took)
+	}
+	s.expect(t, "nomad-kubelet client-setup", "Nothing to change")
+	s.expect(t, "nomad-kubelet nomad-setup --program-dir= --docker-host=", "Nothing to change")
+	s.expect(t, "! nomad-kubelet nomad-setup --apply -f lost.yaml", "helm get values")
+	s.expect(t, "! NOMAD_ADDR="+s.NomadAddress()+" nomad-kubelet nomad-setup --apply", "is for another Nomad")
+	s.expect(t, "! nomad-kubelet client-setup --remove --apply", "still runs")
+	s.expect(t, "kubectl nomad status", "(?s)ok +template function_denylist.* 0 unknown")
+	s.expect(t, "! NOMAD_TOKEN=$("+readToken+") nomad job status -namespace default", "Permission denied")
+}
+
+const readToken = "kubectl -n nomad-kubelet get secret nomad-kubelet-nomad -o jsonpath='{.data.token}' | base64 -d"
+
+func (s *site) testDaemonSets(t *testing.T) {
+	const pods = "kubectl get pods -l app=everywhere "
+	s.expect(t, pods+"--field-selector spec.nodeName=nomad,status.phase=Pending", "UnsupportedByNomad")
+	patches := regexp.MustCompile(`kubectl .* patch daemonset .*`).FindAllString(s.sh(t, "kubectl nomad status"), -1)
+	if len(patches) != 1 || !strings.Contains(patches[0], "special") {
+		t.Fatalf("got %q, want one patch that keeps the affinity", patches)
+	}
+	s.sh(t, patches[0])
+	s.expect(t, pods+"-o jsonpath='{..spec.nodeName}'", "^on-prem$")
+	s.sh(t, "! kubectl nomad status | grep 'patch daemonset'")
+}
+
+// testRotate replaces the token, the CA and all certificates, so that nothing old works any more.
+func (s *site) testRotate(t *testing.T) {
+	processes := ownPods("get pods -o jsonpath='{..containerID}'")
+	before := s.sh(t, processes)
+	s.createCertificates(t)
+	must(t, s.Stop(t.Context(), devcluster.Nomad))
+	must(t, s.Start(t.Context(), devcluster.Nomad))
+	s.sh(t, ownPods("wait pods --for=condition=Ready=false --timeout=2m"))
+	s.expect(t, "! nomad-kubelet uninstall", "add --force")
+	out := s.follow(t, "Rotate the token and the certificates")
+	s.expect(t, regexp.MustCompile(`nomad acl token delete \S+`).FindString(out), "deleted")
+	s.sh(t, ownPods("annotate pods rotated=true")) // the kubelet then updates the files at once
+	s.sh(t, "kubectl nomad status --wait; kubectl nomad test")
+	s.expect(t, processes, "^"+before+"$")
+}
+
+// testChange adds a virtual node with another Nomad namespace, and enables VMs and bursting.
+func (s *site) testChange(t *testing.T) {
+	s.sh(t, `cat >>values.yaml <<END
+    hostAccess: {imagePaths: [`+devcluster.VMImageDir+`]}
+  - name: second
+    namespace: second
+    hostAccess: {imagePaths: [`+devcluster.VMImageDir+`]}
+    taints: [{key: nomad-kubelet.io/provider, value: second, effect: NoSchedule}]
+    limits: {cpu: 2, memory: 4Gi, pods: 10}
+    burst: {namespaceSelector: {}, after: 1m}
+END`)
+	s.follow(t, "Change the configuration")
+	s.expect(t, "kubectl nomad status", `(?s)ok +Node second.*ok +permissions for bursting`)
+	s.expect(t, "kubectl nomad test --vm-image "+devcluster.VMImageDir+"/demo.img", `(?s)node second.*ok +pod vm is ready`)
+	s.expect(t, "! kubectl --as system:serviceaccount:nomad-kubelet:nomad-kubelet label pods -l app=counter a=b",
+		"may change only")
+}
+
+// testUpgrade builds a second release from the same source.
+func (s *site) testUpgrade(t *testing.T) {
+	s.release(t, "v0.2.0")
+	s.follow(t, "Upgrade")
+	s.expect(t, "kubectl get node second", `nomad-kubelet\.0\.2\.0`)
+	s.expect(t, ownPods("logs --tail=-1"), `connected to agent.*v0\.2\.0`)
+}
+
+func (s *site) testBundle(t *testing.T) {
+	s.follow(t, "Report a problem")
+	archive, err := zip.OpenReader(s.dir + "/support.zip")
+	must(t, err)
+	defer archive.Close()
+	all := ""
+	for _, f := range archive.File {
+		data, err := fs.ReadFile(archive, f.Name)
+		must(t, err)
+		all += string(data)
+	}
+	for text, want := range map[string]bool{
+		"became leader": true, "virtualNodes": true, "counter-": true, "CNI plugins": true,
+		"hunter2": false, "PRIVATE KEY": false, s.sh(t, readToken): false,
+	} {
+		if strings.Contains(all, text) != want {
+			t.Errorf("the bundle contains %q: got %t, want %t", text, !want, want)
+		}
+	}
+}
+
+func (s *site) testUninstall(t *testing.T) {
+	s.expect(t, "! nomad-kubelet uninstall --apply -n default", "add -n nomad-kubelet")
+	s.expect(t, "sed s/second/third/ values.yaml >old.yaml; ! nomad-kubelet uninstall --apply -f old.yaml", "not match")
+	// Another Kubernetes cluster still needs the agents.
+	nomad, err := s.NomadClient()
+	must(t, err)
+	_, err = nomad.ACLPolicies().Upsert(&api.ACLPolicy{
+		Name: "other", Description: "Created by nomad-kubelet nomad-setup", Rules: `node { policy = "read" }`,
+	}, nil)
+	must(t, err)
+	if out := s.sh(t, "nomad-kubelet uninstall"); regexp.MustCompile("nomad-kubelet-agent|namespace").MatchString(out) {
+		t.Errorf("the plan deletes shared objects:\n%s", out)
+	}
+	s.sh(t, "nomad acl policy delete other")
+
+	// The Nomad client has a network namespace, a device and firewall rules for each pod.
+	allocations := s.sh(t, `kubectl get pods -o jsonpath='{..annotations.`+
+		strings.ReplaceAll(translate.AnnotationAllocation, ".", `\.`)+`}' | tr ' ' '|'`)
+	leftovers := "{ iptables-save; ls /run/netns /run/nomad-kubelet/*; } | grep -E '" + allocations + "'"
+	s.sh(t, leftovers)
+	s.follow(t, "Uninstall")
+	s.expect(t, "! "+leftovers, "^$")
+	s.expect(t, fmt.Sprintf("ip link show master nkdev%d", portBase), "^$")
+}

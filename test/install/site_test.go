@@ -1,0 +1,204 @@
+// Package install builds a release and follows docs/install.md. It starts from Kubernetes with a real kubelet,
+// and a Nomad agent with default settings, ACLs and mTLS.
+package install
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/registry"
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+)
+
+const (
+	portBase = 27000
+	// host is the address of this machine in the network of the real node. It depends on portBase.
+	host = "172.29.168.1"
+)
+
+// site is a user's clusters and working directory.
+type site struct {
+	*devcluster.Cluster
+	root     string // the repository
+	dir      string // the unpacked release
+	certs    string
+	registry string
+	// programDir replaces /usr/local/bin on the Nomad client.
+	programDir string
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func newSite(t *testing.T) *site {
+	root, err := filepath.Abs("../..")
+	must(t, err)
+	s := &site{root: root, dir: t.TempDir(), certs: t.TempDir(), programDir: t.TempDir()}
+	t.Setenv("PATH", s.dir+":"+root+"/bin:"+os.Getenv("PATH"))
+	images := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
+	t.Cleanup(images.Close)
+	s.registry = images.Listener.Addr().String()
+	s.release(t, "v0.1.0")
+	s.createCertificates(t)
+	s.start(t)
+	return s
+}
+
+func (s *site) createCertificates(t *testing.T) {
+	s.sh(t, "cd "+s.certs+`; rm -f *.pem; nomad tls ca create; nomad tls cert create -cli
+		nomad tls cert create -server -additional-dnsname client.global.nomad`)
+}
+
+// release builds a release for this machine's architecture, and unpacks it. Without -trimpath, the build uses the same
+// cache as all other tests.
+func (s *site) release(t *testing.T, version string) {
+	dist, command := t.TempDir(), s.commands(t, "Build a release")[0]
+	command = strings.NewReplacer("registry.example.com", s.registry, "v0.1.0", version).Replace(command)
+	s.sh(t, fmt.Sprintf("%s -C %s ARCHS=%s RELEASE_FLAGS= DIST=%s", command, s.root, runtime.GOARCH, dist))
+	s.sh(t, "tar --strip-components=1 -xf "+dist+"/*.tar.gz; cd "+dist+"; sha256sum --check SHA256SUMS")
+	s.sh(t, "grep -q k8s.io/client-go sbom/nomad-kubelet.cdx.json")
+}
+
+func (s *site) start(t *testing.T) {
+	dir, err := os.MkdirTemp("", "nkinstall")
+	must(t, err)
+	ca, cli := s.certs+"/nomad-agent-ca.pem", s.certs+"/global-cli-nomad"
+	opts := devcluster.Options{
+		Dir: dir, BinDir: s.root + "/bin", PortBase: portBase, BindAddress: "0.0.0.0",
+		NotInstalled: true, OnPremNode: true, VMImage: true,
+		ServerHCL: "server { enabled = true }", ClientHCL: "client { enabled = true }",
+		NomadTLS: &api.TLSConfig{CACert: ca, ClientCert: cli + ".pem", ClientKey: cli + "-key.pem"},
+		// As in real clusters, the advertised address is not in the certificate.
+		ExtraNomadHCL: fmt.Sprintf(`
+			addresses { http = "0.0.0.0" }
+			advertise { http = "`+host+`" }
+			tls {
+				http = true
+				rpc  = true
+				ca_file   = %q
+				cert_file = "%[2]s.pem"
+				key_file  = "%[2]s-key.pem"
+				verify_server_hostname = true
+				verify_https_client    = true
+			}`, ca, s.certs+"/global-server-nomad"),
+	}
+	must(t, devcluster.Prerequisites(t.Context(), opts, true, os.Stdout))
+	s.Cluster, err = devcluster.Up(t.Context(), opts)
+	if s.Cluster != nil {
+		t.Cleanup(func() {
+			if t.Failed() {
+				out, _ := s.try("kubectl get pods -A -o wide; " + ownPods("logs --tail=30"))
+				t.Log(out)
+			}
+			must(t, s.Down(context.Background()))
+			must(t, os.RemoveAll(dir))
+		})
+	}
+	must(t, err)
+	for name, value := range map[string]string{
+		"NOMAD_ADDR": fmt.Sprintf("https://%s:%d", host, s.Ports.NomadHTTP), "NOMAD_TLS_SERVER_NAME": "server.global.nomad",
+		"NOMAD_CACERT": ca, "NOMAD_CLIENT_CERT": cli + ".pem", "NOMAD_CLIENT_KEY": cli + "-key.pem",
+		"NOMAD_TOKEN": s.sh(t, "cat "+s.ManagementTokenFile()),
+	} {
+		t.Setenv(name, value)
+	}
+	// This rule replaces kube-proxy, which would change the whole machine.
+	rule := fmt.Sprintf("PREROUTING -t nat -s %s/22 -d 10.96.0.1 -p tcp -j DNAT --to %[1]s:%d", host, s.Ports.APIServer)
+	s.sh(t, "iptables -I "+rule)
+	t.Cleanup(func() { s.sh(t, "iptables -D "+rule) })
+}
+
+// ownPods returns a kubectl command for the pods of nomad-kubelet.
+func ownPods(args string) string {
+	return "kubectl -n nomad-kubelet " + args + " -l app.kubernetes.io/name=nomad-kubelet"
+}
+
+// try runs a shell script in the unpacked release. It adds the paths of this machine to the setup commands.
+func (s *site) try(script string) (string, error) {
+	if s.Cluster != nil {
+		script = strings.NewReplacer("sudo ", "",
+			"client-setup", fmt.Sprintf("client-setup --program-dir=%s --docker-config=%s --nomad-config-dir=%s",
+				s.programDir, s.DockerConfigFile(), s.NomadConfigDir(devcluster.Nomad)),
+			"nomad-setup", fmt.Sprintf("nomad-setup --program-dir=%s --docker-host=%s", s.programDir, s.DockerHost()),
+		).Replace(script)
+	}
+	cmd := exec.Command("timeout", "15m", "sh", "-ec", script)
+	cmd.Dir = s.dir
+	if s.Cluster != nil {
+		cmd.Env = append(cmd.Environ(), "KUBECONFIG="+s.KubeconfigFile())
+	}
+	out, err := cmd.CombinedOutput()
+	return strings.TrimSpace(string(out)), err
+}
+
+// sh runs a script that must succeed.
+func (s *site) sh(t *testing.T, script string) string {
+	t.Helper()
+	out, err := s.try(script)
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return out
+}
+
+// expect runs a script until it succeeds and its output matches a regular expression.
+func (s *site) expect(t *testing.T, script, want string) {
+	t.Helper()
+	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(time.Second) {
+		out, err := s.try(script)
+		if err == nil && regexp.MustCompile(want).MatchString(out) {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("%s: got error %v, want %q:\n%s", script, err, want, out)
+		}
+	}
+}
+
+// commands returns the commands in a section of docs/install.md.
+func (s *site) commands(t *testing.T, heading string) []string {
+	page, err := os.ReadFile(s.root + "/docs/install.md")
+	must(t, err)
+	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	commands := regexp.MustCompile(`(?m)^ {4}.*$`).FindAllString(section, -1)
+	if len(commands) == 0 {
+		t.Fatalf("section %q has no commands", heading)
+	}
+	return commands
+}
+
+// follow runs the commands of a section, and returns their output.
+func (s *site) follow(t *testing.T, heading string) (all string) {
+	t.Helper()
+	for _, command := range s.commands(t, heading) {
+		if strings.HasSuffix(command, "systemctl reload docker && sudo systemctl restart nomad") {
+			must(t, s.Signal(devcluster.Docker, syscall.SIGHUP))
+			must(t, s.Stop(t.Context(), devcluster.Nomad))
+			must(t, s.Start(t.Context(), devcluster.Nomad))
+			continue
+		}
+		out := s.sh(t, command)
+		t.Logf("$ %s\n%s", strings.TrimSpace(command), out)
+		all += out + "\n"
+	}
+	return all
+}
