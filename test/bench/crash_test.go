@@ -118,6 +118,7 @@ func (tc *testCluster) crashDirect(b *testing.B, ctx context.Context, m marks, p
 	for _, p := range pods {
 		job, err := tc.directJob(p, services)
 		must(b, err)
+		job.TaskGroups[0].Tasks[0].Config["volumes"] = []string{string(m) + ":/marks"}
 		must(b, tc.register(ctx, job))
 		ids = append(ids, *job.ID)
 	}

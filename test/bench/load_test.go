@@ -133,9 +133,7 @@ func (tc *testCluster) create(ctx context.Context, ns string, n int,
 func (tc *testCluster) directJob(p *corev1.Pod, services []corev1.Service) (*api.Job, error) {
 	p = p.DeepCopy()
 	p.UID = uuid.NewUUID()
-	if len(p.Spec.Volumes) > 0 && p.Spec.Volumes[0].HostPath == nil { // other volumes require the runtime
-		p.Spec.Volumes, p.Spec.Containers[0].VolumeMounts = nil, nil
-	}
+	p.Spec.Volumes, p.Spec.Containers[0].VolumeMounts = nil, nil
 	in := translate.Inputs{Cluster: directCluster, Node: tc.profile, Services: services}
 	in.Node.Namespace = directNamespace
 	result, err := translate.Job(p, in)
