@@ -30,6 +30,9 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 	known = true
 	entry.Allocs = slices.Clone(entry.Allocs)
 	for i, a := range entry.Allocs {
+		if driver == translate.DriverDocker {
+			a = c.beforeFirstReport(pod, a)
+		}
 		runs, ok := c.Agents.Runs(a.NodeID, containerNames(a))
 		known = known && (ok || a.ClientTerminalStatus())
 		changed := *a
@@ -44,6 +47,26 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 		entry.Allocs[i] = &changed
 	}
 	return entry, known
+}
+
+// beforeFirstReport adds the tasks and the address to an allocation that the Nomad client has not reported yet. That
+// report takes up to a second. Pods with init containers wait for it, because their status needs Nomad's exit events.
+func (c *Controller) beforeFirstReport(pod *corev1.Pod, a *api.Allocation) *api.Allocation {
+	if len(a.TaskStates) > 0 || a.ClientStatus != api.AllocClientStatusPending || len(pod.Spec.InitContainers) > 0 {
+		return a
+	}
+	early := *a
+	early.TaskStates = map[string]*api.TaskState{}
+	for i := range pod.Spec.Containers {
+		early.TaskStates[translate.TaskName(pod.Spec.Containers[i].Name)] = &api.TaskState{State: "pending"}
+	}
+	for _, run := range c.runsOf(&early) {
+		if run.Address != "" {
+			early.NetworkStatus = &api.AllocNetworkStatus{Address: run.Address}
+			return &early
+		}
+	}
+	return a
 }
 
 // RunChanged requeues a pod after the state of one of its containers has changed.
@@ -91,10 +114,12 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 		ts.Events = append(ts.Events, endEvent(last)) // Nomad's client has missed this exit
 	}
 	ended := endedAfter(&ts, run.Started)
+	// Until Nomad reports the exit, a container stays running. Otherwise, it would go back to waiting.
+	unreported := nomad.StartedAt.IsZero() && nomad.Restarts == 0
 	switch {
 	case ts.State == "running" && (ended || run.Placeholder != ""):
 		ts.State = "pending"
-	case ts.State == "pending" && run.Running() && !ended:
+	case ts.State == "pending" && (run.Running() || unreported) && !ended:
 		ts.State = "running"
 	}
 	ts.StartedAt = run.Started

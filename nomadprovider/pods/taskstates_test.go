@@ -56,6 +56,11 @@ func TestRealState(t *testing.T) {
 			run:   run(func(r *podruns.Run) { r.Start("1", 0, at(5)); r.End("", at(7)) }),
 			state: "running", started: 5,
 		},
+		"start and end that Nomad has not reported": {
+			nomad: &api.TaskState{State: "pending"},
+			run:   run(func(r *podruns.Run) { r.Start("1", 0, at(5)); r.End("", at(7)) }),
+			state: "running", started: 5,
+		},
 		"end that Nomad has missed": {
 			nomad: state("running", 0, 8, start(5), start(8)),
 			run: run(func(r *podruns.Run) {

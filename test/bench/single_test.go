@@ -62,9 +62,10 @@ func onePods(b *testing.B, figure string, build func(string) *corev1.Pod) {
 	// The first pair only warms up the container engine.
 	for i := range *pairs + 1 {
 		podTook, times, p := tc.onePod(b, ns, build(podName(i)))
+		// Remove the pod first. Otherwise, Nomad's pending report for it could delay the baseline.
+		must(b, tc.removePods(b.Context(), ns))
 		directTook, directID := tc.oneDirect(b, p, services)
 		must(b, tc.removeDirect(b.Context(), []string{directID}))
-		must(b, tc.removePods(b.Context(), ns))
 		if i == 0 {
 			continue
 		}
