@@ -175,10 +175,11 @@ func (c *Cluster) agentCommand(a agent) (command, error) {
 		{"1-server.hcl", c.opts.ServerHCL, a.server}, {"2-client.hcl", c.opts.ClientHCL, a.client},
 		{"3-machine.hcl", machine, true}, {"4-extra.hcl", c.opts.ExtraNomadHCL, true},
 	} {
+		file := filepath.Join(dir, f.name)
 		if !f.wanted {
+			_ = os.Remove(file) // it exists only after a start with other options
 			continue
 		}
-		file := filepath.Join(dir, f.name)
 		if err := os.WriteFile(file, []byte(f.text), 0o644); err != nil {
 			return command{}, err
 		}

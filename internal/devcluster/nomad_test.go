@@ -1,6 +1,7 @@
 package devcluster
 
 import (
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -55,10 +56,7 @@ func TestAgentCommand(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var names []string
-			for _, arg := range cmd.args[1:] {
-				names = append(names, filepath.Base(arg))
-			}
+			names, _ := fs.Glob(os.DirFS(strings.TrimPrefix(cmd.args[1], "-config=")), "*")
 			machine, err := os.ReadFile(filepath.Join(c.Dir(), "nomad-config", a.component, "3-machine.hcl"))
 			if err != nil || !strings.Contains(string(machine), `data_dir  = "`+a.dataDir+`"`) {
 				t.Errorf("%s: data_dir is not %s: %v\n%s", a.component, a.dataDir, err, machine)
