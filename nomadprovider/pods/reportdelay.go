@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // The controller delays the first status of a new pod. Most pods are running after the delay, so they need one patch
@@ -51,6 +52,23 @@ func (c *Controller) imageDelay(p *pass) (left time.Duration) {
 	for _, r := range c.runsOf(p.alloc) {
 		if r.Running() && r.Image == "" {
 			left = max(left, r.Started.Add(imageTimeout).Sub(c.Clock.Now()))
+		}
+	}
+	return left
+}
+
+// initExitTimeout limits the wait for Nomad's report that an init container has exited.
+const initExitTimeout = 3 * time.Second
+
+// initExitDelay returns how long to delay the status until Nomad reports the exit of an init container. Otherwise, the
+// status could show the init container and the next container as running at the same time.
+func (c *Controller) initExitDelay(p *pass) (left time.Duration) {
+	if p.alloc == nil {
+		return 0
+	}
+	for task, r := range c.runsOf(p.alloc) {
+		if r.Rule.Done == runtimespec.DoneEnded && !r.Ended.IsZero() && p.alloc.TaskStates[task].State == "running" {
+			left = max(left, r.Ended.Add(initExitTimeout).Sub(c.Clock.Now()))
 		}
 	}
 	return left

@@ -251,6 +251,11 @@ func TestInitContainersInOrder(t *testing.T) {
 		}
 	}))
 	p = await(t, kube, p, 60*time.Second, "ready", ready)
+	for _, s := range p.Status.InitContainerStatuses {
+		if s.State.Terminated == nil {
+			t.Errorf("the pod is ready, but init container %s has not terminated:\n%s", s.Name, describe(p))
+		}
+	}
 	eventually(t, 5*time.Second, "the init containers ran in order", func() error {
 		if got := logs(t, kube, p, &corev1.PodLogOptions{Container: "c"}); got != "one\ntwo\nthree\n" {
 			return fmt.Errorf("got %q", got)
