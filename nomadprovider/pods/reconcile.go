@@ -111,7 +111,7 @@ func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
 		status = translate.FinalStatus(p.pod, status, facts)
 	}
 	requeueAfter = sooner(requeueAfter, left)
-	if delay := max(c.reportDelay(p), c.imageDelay(p), c.initExitDelay(p)); delay > 0 {
+	if delay := max(c.reportDelay(p), c.imageDelay(p), c.exitDelay(p)); delay > 0 {
 		return sooner(requeueAfter, delay), nil
 	}
 	return requeueAfter, c.patchStatus(ctx, p, status)

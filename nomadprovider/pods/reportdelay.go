@@ -57,18 +57,18 @@ func (c *Controller) imageDelay(p *pass) (left time.Duration) {
 	return left
 }
 
-// initExitTimeout limits the wait for Nomad's report that an init container has exited.
-const initExitTimeout = 3 * time.Second
+// exitTimeout limits the wait for Nomad's report that a container has exited.
+const exitTimeout = 3 * time.Second
 
-// initExitDelay returns how long to delay the status until Nomad reports the exit of an init container. Otherwise, the
-// status could show the init container and the next container as running at the same time.
-func (c *Controller) initExitDelay(p *pass) (left time.Duration) {
+// exitDelay returns how long to delay the status until Nomad reports an exit that the agent has seen. Otherwise, the
+// status could show an init container and the next container as running at the same time.
+func (c *Controller) exitDelay(p *pass) (left time.Duration) {
 	if p.alloc == nil {
 		return 0
 	}
 	for task, r := range c.runsOf(p.alloc) {
 		if r.Rule.Done == runtimespec.DoneEnded && !r.Ended.IsZero() && p.alloc.TaskStates[task].State == "running" {
-			left = max(left, r.Ended.Add(initExitTimeout).Sub(c.Clock.Now()))
+			left = max(left, r.Ended.Add(exitTimeout).Sub(c.Clock.Now()))
 		}
 	}
 	return left
