@@ -134,7 +134,8 @@ func (v *view) ends(task string, ts *api.TaskState) uint64 {
 // keepTermination keeps the termination that was reported first, because Nomad stores only ten events for each task.
 func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus) {
 	was, is := prev.State.Terminated, st.State.Terminated
-	if was != nil && was.StartedAt.Equal(&is.StartedAt) && was.ContainerID == is.ContainerID {
+	sameRun := prev.RestartCount == st.RestartCount // two runs can start in the same second
+	if was != nil && sameRun && was.StartedAt.Equal(&is.StartedAt) && was.ContainerID == is.ContainerID {
 		st.State.Terminated = was
 	}
 }
