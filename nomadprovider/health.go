@@ -5,22 +5,36 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+	"golang.org/x/time/rate"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // serveHealth serves /readyz until l is closed. Only the log gets errors, because callers are not authenticated.
 func (p *Provider) serveHealth(l net.Listener) {
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
-		if err := p.ready(r.Context()); err != nil {
+	// Any pod can call this endpoint, so limit the requests that it causes in Nomad and Kubernetes.
+	limit := rate.Sometimes{Interval: time.Second}
+	var ready atomic.Bool
+	check := func() {
+		ctx, cancel := context.WithTimeout(context.Background(), 4*time.Second)
+		defer cancel()
+		err := p.ready(ctx)
+		if err != nil {
 			p.Log.Warn("not ready", "error", err)
+		}
+		ready.Store(err == nil)
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
+		limit.Do(check)
+		if !ready.Load() {
 			http.Error(w, "not ready: see the log", http.StatusServiceUnavailable)
 		}
 	})
-	_ = (&http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}).Serve(l)
+	_ = (&http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}).Serve(l) // fails when l is closed
 }
 
 // ready returns nil if Nomad accepts the token and the virtual nodes are registered. A replica that waits for

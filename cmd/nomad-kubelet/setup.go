@@ -54,7 +54,7 @@ func newClientSetupCommand() *cobra.Command {
 	}
 	applyFlag(cmd, &apply)
 	cmd.Flags().StringVar(&c.ProgramDir, "program-dir", install.DefaultProgramDir, "where to install the programs")
-	cmd.Flags().BoolVar(&remove, "remove", false, "remove them; run nomad-kubelet uninstall first")
+	cmd.Flags().BoolVar(&remove, "remove", false, "undo the setup; run nomad-kubelet uninstall first")
 	cmd.Flags().StringVar(&c.DockerConfig, "docker-config", "/etc/docker/daemon.json", "configuration file of Docker")
 	cmd.Flags().StringVar(&c.NomadConfigDir, "nomad-config-dir", "/etc/nomad.d", "configuration directory of Nomad")
 	return cmd

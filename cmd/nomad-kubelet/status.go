@@ -95,7 +95,7 @@ func newBundleCommand() *cobra.Command {
 	var k install.Kubectl
 	cmd := &cobra.Command{
 		Use:   "bundle FILE.zip",
-		Short: "Write an archive for a bug report, without Secrets and pod specs",
+		Short: "Write an archive for a bug report, without Secrets or the specs of your pods",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cmd.SilenceUsage = true

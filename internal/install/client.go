@@ -130,7 +130,7 @@ func (c Client) setRuntime(p *Plan, entry any) error {
 		delete(runtimes, runtimespec.Runtime)
 	}
 	settings["runtimes"], _ = json.Marshal(runtimes) // all values were decoded from JSON
-	data, _ = json.MarshalIndent(settings, "", "  ")
+	data, _ = json.MarshalIndent(settings, "", "  ") // cannot fail, for the same reason
 	p.writeFile(c.DockerConfig, append(data, '\n'), 0o644,
 		"Only the runtime nomad-kubelet changes. Afterwards, run: systemctl reload docker")
 	return nil

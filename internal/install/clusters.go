@@ -110,13 +110,18 @@ func connectionFix(err error) string {
 
 // deployment returns the chart's Deployment, or nil. It is an error if the chart is in another namespace.
 func (c *Clusters) deployment(ctx context.Context) (*appsv1.Deployment, error) {
-	list, err := c.kube.AppsV1().Deployments(metav1.NamespaceAll).List(ctx, metav1.ListOptions{LabelSelector: Selector})
-	if err != nil || len(list.Items) == 0 {
+	// Take the namespace from a cluster-wide object. Any user could create a Deployment that looks like ours, and the
+	// error would then direct the Nomad token to that user's namespace.
+	binding, err := c.kube.RbacV1().ClusterRoleBindings().Get(ctx, Name, metav1.GetOptions{})
+	if ok, err := exists(err); !ok || len(binding.Subjects) == 0 {
 		return nil, err
 	}
-	d := &list.Items[0]
-	if d.Namespace != c.kubectl.Namespace {
-		return nil, fmt.Errorf("nomad-kubelet is not in namespace %s: add -n %s", c.kubectl.Namespace, d.Namespace)
+	if ns := binding.Subjects[0].Namespace; ns != c.kubectl.Namespace {
+		return nil, fmt.Errorf("nomad-kubelet is not in namespace %s: add -n %s", c.kubectl.Namespace, ns)
+	}
+	d, err := c.kube.AppsV1().Deployments(c.kubectl.Namespace).Get(ctx, Name, metav1.GetOptions{})
+	if ok, err := exists(err); !ok {
+		return nil, err
 	}
 	return d, nil
 }

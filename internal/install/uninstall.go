@@ -21,7 +21,7 @@ import (
 )
 
 // Uninstall plans to drain the virtual nodes, to stop nomad-kubelet, and to delete its objects in both clusters. It
-// keeps PersistentVolumes, the chart's objects, and everything that other Kubernetes clusters use.
+// keeps PersistentVolumes, and everything that other Kubernetes clusters use. Helm deletes the rest of the chart.
 //
 // A drain requires a ready nomad-kubelet. Without one, Uninstall deletes the jobs of pods only if force is true.
 func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p Plan, err error) {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -56,5 +57,7 @@ func avoidPatch(spec *corev1.PodSpec) string {
 		})
 	}
 	data, _ := json.Marshal(corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: required}) // cannot fail
-	return `{"spec":{"template":{"spec":{"affinity":{"nodeAffinity":` + string(data) + `}}}}}`
+	// An administrator pastes the patch into a shell, so a user's value must not end the quotes.
+	escaped := strings.ReplaceAll(string(data), "'", `\u0027`)
+	return `{"spec":{"template":{"spec":{"affinity":{"nodeAffinity":` + escaped + `}}}}}`
 }

@@ -31,6 +31,9 @@ func TestInstall(t *testing.T) {
 		"; kubectl -n nomad-kubelet get secrets,leases,pods -o name; tr -d ' \n' <" + s.DockerConfigFile() +
 		"; ls " + s.programDir + " " + s.NomadConfigDir(devcluster.Nomad)
 	before := "^" + regexp.QuoteMeta(s.sh(t, state)) + "$"
+	// All commands must ignore a user's Deployment that looks like ours.
+	s.sh(t, `kubectl create deployment nomad-kubelet --image=none --replicas=0
+		kubectl label deployment nomad-kubelet app.kubernetes.io/name=nomad-kubelet`)
 	step("bad input", s.testBadInput)
 	step("dry run", func(t *testing.T) {
 		s.expect(t, "nomad-kubelet client-setup", "Nothing was changed")

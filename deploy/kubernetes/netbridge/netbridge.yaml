@@ -1,6 +1,5 @@
 # netbridge in Kubernetes (docs/networking.md): an agent on each node, and the controller with
-# two replicas, of which only the leader is active. This file is in a separate directory, so
-# that kubectl apply -f deploy/kubernetes does not install it.
+# two replicas, of which only the leader is active. The Helm chart does not install this file.
 #
 # Before you apply it:
 #
