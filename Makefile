@@ -31,7 +31,7 @@ METRICS_SERVER := v0.8.0
 CONCURRENT := ./nomadprovider/pods ./nomadprovider/probes ./nomadprovider/podruns ./nomadprovider/lifecycle \
 	./nomadprovider/allocs ./nomadprovider/projection ./nomadprovider/vm ./nomadprovider/vmimage \
 	./nomadprovider/agent ./nomadprovider/agents ./internal/nomadstream ./netbridge/registry ./netbridge/resolver \
-	./netbridge/consulwatch
+	./netbridge/consulwatch ./nomadprovider/hostvolumes
 
 # Prints one line for each 100 packages that go build -v compiles.
 PROGRESS = 2>&1 | awk ' \

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -187,12 +188,18 @@ func (c *Cluster) tail(name string, lines int) string {
 		return ""
 	}
 	defer f.Close()
-	const window = 16 << 10
+	const window = 1 << 20
 	if st, err := f.Stat(); err == nil && st.Size() > window {
 		_, _ = f.Seek(-window, 2)
 	}
 	var buf bytes.Buffer
 	_, _ = buf.ReadFrom(f)
 	all := strings.Split(strings.TrimSpace(buf.String()), "\n")
+	// After a crash, the cause is at the start of a long stack dump.
+	for i, line := range slices.Backward(all) {
+		if strings.HasPrefix(line, "panic: ") || strings.HasPrefix(line, "fatal error: ") {
+			return strings.Join(all[i:min(len(all), i+3*lines)], "\n")
+		}
+	}
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
 }
