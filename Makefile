@@ -22,7 +22,7 @@ SUITE_BINS := bin/e2e.test bin/ginkgo bin/agnhost bin/nonewprivs bin/pause
 # For test-platforms. Each is a directory with the tools of its go.mod.
 PLATFORMS := bin/keda bin/knative bin/kueue
 
-KUBE := v1.35.4
+KUBE := v1.37.2
 NOMAD := 1.6.3
 CONSUL := 1.14.11
 METRICS_SERVER := v0.8.0

@@ -79,6 +79,11 @@ func (p *Provider) lead(ctx context.Context) error {
 	// Record pod events with the source "kubelet", because users and programs expect that source.
 	podRecorder := events.NewRecorder(scheme.Scheme, corev1.EventSource{Component: "kubelet"})
 
+	apiServer, err := p.Kube.Discovery().ServerVersion()
+	if err != nil {
+		return fmt.Errorf("read the version of the API server: %w", err)
+	}
+	version := kubeversion.Kubelet(p.Version, apiServer.GitVersion)
 	clients := node.NewClients(p.Nomad, p.Log.Named("clients"), clock.RealClock{})
 	region := p.region(clients)
 	nodes := make([]*node.Node, len(p.Config.VirtualNodes))
@@ -86,7 +91,7 @@ func (p *Provider) lead(ctx context.Context) error {
 	for i, vn := range p.Config.VirtualNodes {
 		nodes[i] = node.New(node.Options{
 			Config: vn, Clients: clients, Kube: p.Kube, Region: region, NodeIP: p.NodeIP,
-			Port: int32(p.Config.Kubelet.Port + i), Version: kubeversion.Kubelet(p.Version), Recorder: recorder,
+			Port: int32(p.Config.Kubelet.Port + i), Version: version, Recorder: recorder,
 			Log: p.Log.Named("node").With("node", vn.Name),
 		})
 		views[i] = view{nodes[i], clients}

@@ -47,8 +47,9 @@ func (b *builder) checkPod() {
 	if spec.OS != nil && spec.OS.Name == corev1.Windows {
 		b.reject("spec.os", "Windows pods are not supported")
 	}
-	if spec.WorkloadRef != nil {
-		b.note("spec.workloadRef", "Nomad places each pod independently")
+	if spec.SchedulingGroup != nil {
+		b.note("spec.schedulingGroup", "Nomad places each pod independently")
 	}
 	b.checkPodSecurity()
+	b.rejectAlphaFields()
 }

@@ -29,10 +29,10 @@ func leaves(t reflect.Type, path string, out *[]string) {
 	}
 	for i := range t.NumField() {
 		f := t.Field(i)
-		name, opts, _ := strings.Cut(f.Tag.Get("json"), ",")
+		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 		switch {
 		case name == "-":
-		case name == "" && strings.Contains(opts, "inline"):
+		case name == "":
 			leaves(f.Type, path, out)
 		default:
 			leaves(f.Type, strings.TrimPrefix(path+"."+name, "."), out)

@@ -15,7 +15,7 @@ func newVersionCommand() *cobra.Command {
 		Args:  cobra.NoArgs,
 		Run: func(cmd *cobra.Command, _ []string) {
 			fmt.Fprintf(cmd.OutOrStdout(), "nomad-kubelet %s\nkubelet version on nodes: %s\n",
-				version, kubeversion.Kubelet(version))
+				version, kubeversion.Kubelet(version, ""))
 		},
 	}
 }

@@ -21,12 +21,10 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
-
-// oldestKubernetes must match kubeVersion in deploy/kubernetes/Chart.yaml.
-const oldestKubernetes = "1.35"
 
 // Clusters is an administrator's access to Kubernetes and Nomad.
 type Clusters struct {
@@ -63,8 +61,8 @@ func Connect(ctx context.Context, k Kubectl) (_ *Clusters, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: check KUBECONFIG and --context", err)
 	}
-	if v, err := utilversion.Parse(info.GitVersion); err == nil && v.LessThan(utilversion.MustParse(oldestKubernetes)) {
-		return nil, fmt.Errorf("the API server %s has version %s: upgrade it to %s", c.APIServer, v, oldestKubernetes)
+	if v, err := utilversion.Parse(info.GitVersion); err == nil && v.LessThan(utilversion.MustParse(kubeversion.Oldest)) {
+		return nil, fmt.Errorf("the API server %s has version %s: upgrade it to %s", c.APIServer, v, kubeversion.Oldest)
 	}
 	c.id, err = nomadprovider.ClusterID(ctx, c.kube, hclog.NewNullLogger())
 	return c, err

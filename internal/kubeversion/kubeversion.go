@@ -5,23 +5,31 @@ import (
 	"regexp"
 	"runtime/debug"
 	"strings"
+
+	utilversion "k8s.io/apimachinery/pkg/util/version"
 )
 
+// Oldest is the oldest supported API server. It must match kubeVersion in deploy/kubernetes/Chart.yaml.
+const Oldest = "1.35"
+
 // fallbackKubernetes is used if the binary has no build information.
-const fallbackKubernetes = "v1.35.0"
+const fallbackKubernetes = "v1.37.0"
 
 var notInBuildMetadata = regexp.MustCompile(`[^0-9A-Za-z.-]+`)
 
-// Kubelet returns the kubelet version that the Node reports, for example
-// v1.35.4+nomad-kubelet.0.1.0. It is the Kubernetes release of the libraries in
-// this program. The program's own version is only build metadata, so that version
-// comparisons work.
-func Kubelet(own string) string {
+// Kubelet returns the kubelet version that the Node reports, for example v1.37.2+nomad-kubelet.0.1.0. It is the
+// Kubernetes release of the libraries in this program, or the API server's release if that is older: Kubernetes allows
+// no kubelet that is newer than the API server. The program's own version is only build metadata.
+func Kubelet(own, apiServer string) string {
 	own = strings.Trim(notInBuildMetadata.ReplaceAllString(strings.TrimPrefix(own, "v"), "-"), "-.")
 	if own == "" {
 		own = "dev"
 	}
-	return release() + "+nomad-kubelet." + own
+	kubernetes := release()
+	if v, err := utilversion.ParseGeneric(apiServer); err == nil && v.LessThan(utilversion.MustParse(kubernetes)) {
+		kubernetes = "v" + v.String()
+	}
+	return kubernetes + "+nomad-kubelet." + own
 }
 
 // ProbeAgent returns the user agent of the kubelet's probes, for example

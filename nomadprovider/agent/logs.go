@@ -81,8 +81,16 @@ func (a *Agent) read(ctx context.Context, path, container string, o *corev1.PodL
 	if err != nil {
 		return err
 	}
-	options := logs.NewLogOptions(o, time.Now())
-	err = logs.ReadLogs(ctx, nil, engine, container, options, containers{agent: a}, stdout, stderr)
+	options := &logs.LogOptions{
+		TailLines: o.TailLines, LimitBytes: o.LimitBytes, Follow: o.Follow, Timestamp: o.Timestamps,
+	}
+	switch {
+	case o.SinceSeconds != nil:
+		options.Since = time.Now().Add(-time.Duration(*o.SinceSeconds) * time.Second)
+	case o.SinceTime != nil:
+		options.Since = o.SinceTime.Time
+	}
+	err = logs.ReadLogs(ctx, engine, container, options, containers{agent: a}, stdout, stderr)
 	if _, statErr := os.Stat(filepath.Dir(engine)); o.Follow && errors.Is(statErr, fs.ErrNotExist) {
 		return nil // ReadLogs has read the complete log, and only failed to watch it
 	}

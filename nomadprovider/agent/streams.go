@@ -11,11 +11,9 @@ import (
 
 	"github.com/moby/moby/client"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 	remotecommandconsts "k8s.io/apimachinery/pkg/util/remotecommand"
-	"k8s.io/client-go/tools/remotecommand"
-	"k8s.io/kubelet/pkg/cri/streaming/portforward"
-	crirc "k8s.io/kubelet/pkg/cri/streaming/remotecommand"
+	"k8s.io/cri-streaming/pkg/streaming/portforward"
+	crirc "k8s.io/cri-streaming/pkg/streaming/remotecommand"
 	utilexec "k8s.io/utils/exec"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/hangup"
@@ -103,8 +101,8 @@ func (a *Agent) serveStreams(w http.ResponseWriter, r *http.Request,
 
 // ExecInContainer implements [crirc.Executor]. It does not wrap the exit error, because the streaming library does not
 // unwrap errors.
-func (s *session) ExecInContainer(ctx context.Context, _ string, _ types.UID, container string, argv []string,
-	in io.Reader, out, errOut io.WriteCloser, tty bool, resize <-chan remotecommand.TerminalSize, _ time.Duration) error {
+func (s *session) ExecInContainer(ctx context.Context, _, _, container string, argv []string,
+	in io.Reader, out, errOut io.WriteCloser, tty bool, resize <-chan crirc.TerminalSize, _ time.Duration) error {
 	if !s.stdin {
 		in = nil
 	}
@@ -125,8 +123,8 @@ func writerOf(w io.WriteCloser) io.Writer {
 }
 
 // AttachContainer implements [crirc.Attacher]. container is a Docker container ID or the name of a VM.
-func (s *session) AttachContainer(ctx context.Context, _ string, _ types.UID, container string,
-	in io.Reader, out, errOut io.WriteCloser, tty bool, resize <-chan remotecommand.TerminalSize) error {
+func (s *session) AttachContainer(ctx context.Context, _, _, container string,
+	in io.Reader, out, errOut io.WriteCloser, tty bool, resize <-chan crirc.TerminalSize) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if !s.stdin {
@@ -181,11 +179,11 @@ func (a *Agent) servePortForward(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	s := &session{Agent: a, ctx: ctx, network: network}
 	portforward.ServePortForward(hangup.Writer(w, cancel), r.WithContext(ctx), s, q.Get(agentapi.NameParam),
-		types.UID(q.Get(agentapi.UIDParam)), o, streamIdle, streamCreation, portforward.SupportedProtocols)
+		q.Get(agentapi.UIDParam), o, streamIdle, streamCreation, portforward.SupportedProtocols)
 }
 
 // PortForward implements [portforward.PortForwarder]. It forwards one connection.
-func (s *session) PortForward(_ context.Context, _ string, _ types.UID, port int32, stream io.ReadWriteCloser) error {
+func (s *session) PortForward(_ context.Context, _, _ string, port int32, stream io.ReadWriteCloser) error {
 	conn, err := s.network.Dial(func() (net.Conn, error) { return vmnet.DialLocal(s.ctx, int(port)) })
 	if err != nil {
 		return err

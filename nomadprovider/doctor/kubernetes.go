@@ -3,15 +3,14 @@ package doctor
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"sort"
-	"strconv"
 	"strings"
 
 	authzv1 "k8s.io/api/authorization/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilversion "k8s.io/apimachinery/pkg/util/version"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
@@ -32,7 +31,7 @@ func (d *Doctor) kubernetes(ctx context.Context, r *report.Report) {
 		d.noAPIServer(r, err)
 		return
 	}
-	r.Add(skew(kubeversion.Kubelet(""), v.GitVersion))
+	r.Add(skew(kubeversion.Kubelet("", ""), v.GitVersion))
 	d.permissions(ctx, r, "permissions", slices.Concat(permissions, d.electionPermissions()))
 	d.daemonSets(ctx, r)
 	d.burst(ctx, r)
@@ -51,24 +50,20 @@ func (d *Doctor) noAPIServer(r *report.Report, err error) {
 		Remedy: "set KUBECONFIG, or kubeconfig in the configuration; test it with: kubectl version"})
 }
 
-var minorVersion = regexp.MustCompile(`^v?1\.(\d+)`)
-
-// skew checks the version skew policy of Kubernetes: a kubelet can be up to three
-// minor versions older than the API server, but not newer.
+// skew checks that the API server is supported. Kubernetes lets it be up to three minor versions newer than a kubelet.
 func skew(kubelet, server string) report.Check {
 	c := report.Check{Where: atKubernetes, What: "API server", Result: report.OK, Found: server}
-	a, b := minorVersion.FindStringSubmatch(kubelet), minorVersion.FindStringSubmatch(server)
-	if a == nil || b == nil {
+	v, err := utilversion.ParseMajorMinor(server)
+	if err != nil {
 		c.Result, c.Found = report.Unknown, fmt.Sprintf("cannot compare version %q with %s", server, kubelet)
 		c.Breaks, c.Remedy = "the API server may not support nomad-kubelet", "kubectl version"
 		return c
 	}
-	own, _ := strconv.Atoi(a[1])
-	minor, _ := strconv.Atoi(b[1])
-	if d := minor - own; d < 0 || d > 3 {
+	newest := utilversion.MustParseMajorMinor(kubelet).AddMinor(3)
+	if v.LessThan(utilversion.MustParse(kubeversion.Oldest)) || v.GreaterThan(newest) {
 		c.Result = report.Warn
-		c.Breaks = fmt.Sprintf("this nomad-kubelet supports only API servers 1.%d to 1.%d", own, own+3)
-		c.Remedy = fmt.Sprintf("install a release of nomad-kubelet for Kubernetes 1.%d", minor)
+		c.Breaks = fmt.Sprintf("this nomad-kubelet supports only API servers %s to %s", kubeversion.Oldest, newest)
+		c.Remedy = "install a release of nomad-kubelet for Kubernetes " + v.String()
 	}
 	return c
 }

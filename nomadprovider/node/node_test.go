@@ -66,7 +66,7 @@ func newTestNode(kube *fake.Clientset, src ClientSource, clk clock.WithTicker) (
 	rec := record.NewFakeRecorder(50)
 	return New(Options{
 		Config: testConfig("burst"), Clients: src, Kube: kube, Region: "global", NodeIP: "192.0.2.1", Port: 10250,
-		Version: kubeversion.Kubelet("0.1.0"), Recorder: rec, Log: hclog.NewNullLogger(), Clock: clk,
+		Version: kubeversion.Kubelet("0.1.0", ""), Recorder: rec, Log: hclog.NewNullLogger(), Clock: clk,
 	}), rec
 }
 

@@ -46,7 +46,7 @@ func suiteImages(b *base, binDir, kubernetes string) ([]image, error) {
 	porter := filepath.Join(kubernetes, "test", "images", "agnhost", "porter")
 	return []image{
 		{
-			names: []string{e2eImages + "agnhost:2.59", e2eImages + "agnhost:2.55"},
+			names: []string{e2eImages + "agnhost:2.66.1", e2eImages + "agnhost:2.55"},
 			entries: []entry{
 				{name: "agnhost", mode: 0o755, from: bin("agnhost")},
 				{name: "agnhost-2", link: "agnhost"},
@@ -62,25 +62,25 @@ func suiteImages(b *base, binDir, kubernetes string) ([]image, error) {
 				ExposedPorts: map[string]struct{}{"80/tcp": {}, "8080/tcp": {}, "8081/tcp": {}, "9376/tcp": {}, "5000/tcp": {}}},
 		},
 		{
-			names:   []string{e2eImages + "busybox:1.37.0-1"},
+			names:   []string{e2eImages + "busybox:1.37.0-2"},
 			entries: busybox,
 			config:  v1.Config{Env: searchPath, Cmd: []string{"sh"}},
 		},
 		{
-			names:   []string{e2eImages + "nonroot:1.4"},
+			names:   []string{e2eImages + "nonroot:1.5"},
 			entries: busybox,
 			config:  v1.Config{Env: searchPath, Cmd: []string{"sh"}, User: "1234"},
 		},
 		{
-			names:   []string{e2eImages + "nonewprivs:1.3"},
+			names:   []string{e2eImages + "nonewprivs:1.4"},
 			entries: []entry{{name: "usr/local/bin/nnp", mode: 0o6755, from: bin("nonewprivs")}},
 			config:  v1.Config{Env: searchPath, Cmd: []string{"nnp"}},
 		},
-		{names: []string{e2eImages + "ipc-utils:1.3"}, config: v1.Config{Env: searchPath, Cmd: []string{"sh"}}},
-		{names: []string{e2eImages + "jessie-dnsutils:1.7"}, config: v1.Config{Env: searchPath, Cmd: []string{"sh"}}},
+		{names: []string{e2eImages + "ipc-utils:1.4"}, config: v1.Config{Env: searchPath, Cmd: []string{"sh"}}},
+		{names: []string{e2eImages + "glibc-dns-testing:2.1.1"}, config: v1.Config{Env: searchPath, Cmd: []string{"sh"}}},
 		{names: []string{e2eImages + "perl:5.26"}, config: v1.Config{Env: searchPath, Cmd: []string{"perl"}}},
 		{
-			names: []string{e2eImages + "nginx:1.14-4", e2eImages + "nginx:1.15-4"},
+			names: []string{e2eImages + "nginx:1.27.0-2", e2eImages + "nginx:1.28.0-2"},
 			entries: []entry{
 				{name: "var/log/nginx/access.log", link: "/dev/stdout"},
 				{name: "var/log/nginx/error.log", link: "/dev/stderr"},
@@ -89,7 +89,7 @@ func suiteImages(b *base, binDir, kubernetes string) ([]image, error) {
 				ExposedPorts: map[string]struct{}{"80/tcp": {}}},
 		},
 		{
-			names:   []string{"registry.k8s.io/pause:3.10.1"},
+			names:   []string{"registry.k8s.io/pause:3.10.1", "registry.k8s.io/pause:3.10.2"},
 			bare:    true,
 			entries: []entry{{name: "pause", mode: 0o755, from: bin("pause")}},
 			config:  v1.Config{Env: searchPath, User: "65535:65535", Entrypoint: []string{"/pause"}},

@@ -22,11 +22,11 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/apimachinery/pkg/util/httpstream"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/tools/portforward"
 	"k8s.io/client-go/tools/remotecommand"
+	"k8s.io/streaming/pkg/httpstream"
 )
 
 // executors returns client-go's ways to run a command. kubectl uses "fallback": websocket, or SPDY if the server does
@@ -112,7 +112,7 @@ func TestPortForwardByWebsocket(t *testing.T) {
 	awaitPage(t, p, 8080, "/f")
 	ws, spdy := dialers(t, p)
 	for name, dialer := range map[string]httpstream.Dialer{
-		"websocket": ws, "fallback": portforward.NewFallbackDialer(ws, spdy, httpstream.IsUpgradeFailure),
+		"websocket": ws, "fallback": portforward.NewFallbackDialerForStreaming(ws, spdy, httpstream.IsUpgradeFailure),
 	} {
 		base := forwardWith(t, dialer, 8080)
 		for range 20 {

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/util/httpstream"
 	"k8s.io/client-go/tools/portforward"
 	"k8s.io/client-go/transport/spdy"
+	"k8s.io/streaming/pkg/httpstream"
 )
 
 // dialers returns the two protocols with which clients request a port-forward: websocket, and the older SPDY.
@@ -19,7 +19,7 @@ func dialers(t *testing.T, p *corev1.Pod) (overWebsocket, overSPDY httpstream.Di
 	t.Helper()
 	url := kube.CoreV1().RESTClient().Post().Resource("pods").Namespace(p.Namespace).Name(p.Name).
 		SubResource("portforward").URL()
-	ws, err := portforward.NewSPDYOverWebsocketDialer(url, restCfg)
+	ws, err := portforward.NewSPDYOverWebsocketDialerForStreaming(url, restCfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +27,7 @@ func dialers(t *testing.T, p *corev1.Pod) (overWebsocket, overSPDY httpstream.Di
 	if err != nil {
 		t.Fatal(err)
 	}
-	return ws, spdy.NewDialer(upgrader, &http.Client{Transport: transport}, "POST", url)
+	return ws, spdy.NewDialerForStreaming(upgrader, &http.Client{Transport: transport}, "POST", url)
 }
 
 // awaitPage waits until the HTTP server in the pod responds.
@@ -46,7 +46,7 @@ func awaitPage(t *testing.T, p *corev1.Pod, port int, path string) {
 func forwardWith(t *testing.T, dialer httpstream.Dialer, port int) (url string) {
 	t.Helper()
 	done, stop, isReady := make(chan error, 1), make(chan struct{}), make(chan struct{})
-	f, err := portforward.NewOnAddresses(dialer, []string{"127.0.0.1"}, []string{fmt.Sprintf("0:%d", port)},
+	f, err := portforward.NewOnAddressesForStreaming(dialer, []string{"127.0.0.1"}, []string{fmt.Sprintf("0:%d", port)},
 		stop, isReady, io.Discard, io.Discard)
 	if err != nil {
 		t.Fatal(err)
