@@ -23,6 +23,7 @@ SUITE_BINS := bin/e2e.test bin/ginkgo bin/agnhost bin/nonewprivs bin/pause
 PLATFORMS := bin/keda bin/knative bin/kueue
 
 KUBE := v1.37.2
+OLDEST_KUBE := v1.35.4
 NOMAD := 1.6.3
 CONSUL := 1.14.11
 METRICS_SERVER := v0.8.0
@@ -109,7 +110,11 @@ test-e2e: programs bin/metrics-server ## Run the end-to-end tests with real comp
 
 .PHONY: test-install
 test-install: programs bin/kubelet bin/helm bin/cyclonedx-gomod ## Build a release, and follow docs/install.md (as root)
-	$(GO) test -count=1 -timeout 30m ./test/install
+	$(GO) test -count=1 -timeout 30m ./test/install $(INSTALL_FLAGS)
+
+.PHONY: test-oldest
+test-oldest: bin/oldest ## Run test-install with the oldest supported Kubernetes (not in CI)
+	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS=-bin=bin/oldest
 
 .PHONY: test-burst
 test-burst: programs network-programs bin/promtool ## Run the tests of bursting (as root)
@@ -211,8 +216,8 @@ bin/consul: tools/consul/go.mod
 		-o ../../bin/consul github.com/hashicorp/consul $(PROGRESS)
 	@touch $@
 
-KUBE_PARTS := $(subst ., ,$(KUBE:v%=%))
-KUBE_LDFLAGS := $(foreach p,k8s.io/component-base/version k8s.io/client-go/pkg/version,\
+KUBE_PARTS = $(subst ., ,$(KUBE:v%=%))
+KUBE_LDFLAGS = $(foreach p,k8s.io/component-base/version k8s.io/client-go/pkg/version,\
 	-X $p.gitVersion=$(KUBE) -X $p.gitTreeState=clean \
 	-X $p.gitMajor=$(word 1,$(KUBE_PARTS)) -X $p.gitMinor=$(word 2,$(KUBE_PARTS)))
 
@@ -228,6 +233,13 @@ bin/kubelet bin/kube-proxy: tools/kubernetes/go.mod
 	@echo "Building $(@F) $(KUBE) (2 minutes without a cache)"
 	@cd tools/kubernetes && $(GO) build -v -ldflags "-s -w $(KUBE_LDFLAGS)" \
 		-o ../../$@ k8s.io/kubernetes/cmd/$(@F) $(PROGRESS)
+	@touch $@
+
+bin/oldest: KUBE = $(OLDEST_KUBE)
+bin/oldest: tools/kubernetes-oldest/go.mod
+	@echo "Building Kubernetes $(KUBE) (15 minutes without a cache)"
+	@cd tools/kubernetes-oldest && $(GO) build -v -ldflags "-s -w $(KUBE_LDFLAGS)" -o ../../$@/ \
+		k8s.io/kubernetes/cmd/kube{-apiserver,-controller-manager,-scheduler,let,-proxy} $(PROGRESS)
 	@touch $@
 
 bin/metrics-server: tools/metrics-server/go.mod

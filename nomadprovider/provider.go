@@ -21,6 +21,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/election"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
@@ -42,6 +43,7 @@ const workers = 32
 type Provider struct {
 	Config  *config.Config
 	Kube    kubernetes.Interface
+	AsNode  connect.NodeClients
 	Nomad   *api.Client
 	Cluster string // from [ClusterID]; part of every job's ID
 	NodeIP  string
@@ -90,7 +92,7 @@ func (p *Provider) lead(ctx context.Context) error {
 	views := make([]pods.Node, len(nodes))
 	for i, vn := range p.Config.VirtualNodes {
 		nodes[i] = node.New(node.Options{
-			Config: vn, Clients: clients, Kube: p.Kube, Region: region, NodeIP: p.NodeIP,
+			Config: vn, Clients: clients, Kube: p.Kube, AsNode: p.AsNode[vn.Name], Region: region, NodeIP: p.NodeIP,
 			Port: int32(p.Config.Kubelet.Port + i), Version: version, Recorder: recorder,
 			Log: p.Log.Named("node").With("node", vn.Name),
 		})
@@ -98,8 +100,9 @@ func (p *Provider) lead(ctx context.Context) error {
 	}
 	agentConns := agents.New(p.Nomad, p.Config.Nomad, clients, p.Log.Named("agents"))
 	ctrl := pods.New(pods.Options{
-		Kube: p.Kube, Nomad: p.Nomad, Agents: agentConns, Cluster: p.Cluster, Nodes: views, Recorder: podRecorder,
-		Clock: clock.RealClock{}, Log: p.Log.Named("pods"), OrphanGuard: p.Config.OrphanGuard.Duration, Workers: workers,
+		Kube: p.Kube, AsNode: p.AsNode, Nomad: p.Nomad, Agents: agentConns, Cluster: p.Cluster, Nodes: views,
+		Recorder: podRecorder, Clock: clock.RealClock{}, Log: p.Log.Named("pods"),
+		OrphanGuard: p.Config.OrphanGuard.Duration, Workers: workers,
 	})
 	agentConns.Connected, agentConns.Changed = ctrl.AgentConnected, ctrl.RunChanged
 	agentConns.Event, agentConns.Probed = ctrl.RecordEvent, ctrl.RecordProbe
@@ -129,7 +132,7 @@ func (p *Provider) lead(ctx context.Context) error {
 		})
 		server, err := kubelet.New(kubelet.Options{
 			Node: vn.Name, Config: p.Config.Kubelet, NodeIP: p.NodeIP, Port: p.Config.Kubelet.Port + i,
-			Kube: p.Kube, Agents: agentConns, Pods: finder{ctrl, vn.Name},
+			Kube: p.Kube, AsNode: p.AsNode[vn.Name], Agents: agentConns, Pods: finder{ctrl, vn.Name},
 			List:        func() []*corev1.Pod { return ctrl.Pods(vn.Name) },
 			HostNetwork: vn.Network == translate.NetworkHost,
 			Stats:       used,
@@ -166,7 +169,7 @@ func (p *Provider) lead(ctx context.Context) error {
 // runBurst runs the burst controller until ctx ends.
 func (p *Provider) runBurst(ctx context.Context, nodes []*node.Node, recorder record.EventRecorder) {
 	o := burst.Options{
-		Kube: p.Kube, Nomad: p.Nomad, Cluster: p.Cluster, Recorder: recorder, Log: p.Log.Named("burst"),
+		Kube: p.Kube, AsNode: p.AsNode, Nomad: p.Nomad, Cluster: p.Cluster, Recorder: recorder, Log: p.Log.Named("burst"),
 		Lease: types.NamespacedName{Namespace: p.Config.LeaderElection.Namespace, Name: p.Config.LeaderElection.Name},
 	}
 	for i, n := range nodes {

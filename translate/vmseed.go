@@ -1,6 +1,7 @@
 package translate
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -16,8 +17,8 @@ const annotationVM = Domain + "/vm-"
 const (
 	// AnnotationVMUserData is the user-data for cloud-init.
 	AnnotationVMUserData = annotationVM + "user-data"
-	// AnnotationVMUserDataFrom names an object that contains the user-data: configmap/NAME/KEY or secret/NAME/KEY. The
-	// default key is user-data.
+	// AnnotationVMUserDataFrom names the pod's Secret or ConfigMap volume that contains the user-data: VOLUME or
+	// VOLUME/KEY. The default key is user-data. It names a volume, because a node can read only the objects in the spec.
 	AnnotationVMUserDataFrom = annotationVM + "user-data-from"
 	// AnnotationVMNetworkConfig is the network-config for cloud-init. By default, it is generated from the pod's DNS
 	// settings.
@@ -66,23 +67,17 @@ const (
 	seedLabel         = "cidata"
 )
 
-// UserDataRef is the ConfigMap or Secret with a VM's user-data.
-type UserDataRef struct {
-	// Secret is true for a Secret and false for a ConfigMap.
-	Secret    bool
-	Name, Key string
-}
-
-// UserDataFrom parses [AnnotationVMUserDataFrom]. ok is false if it is missing or invalid.
-func UserDataFrom(pod *corev1.Pod) (ref UserDataRef, ok bool) {
-	kind, rest, _ := strings.Cut(pod.Annotations[AnnotationVMUserDataFrom], "/")
-	name, key, given := strings.Cut(rest, "/")
-	if !given {
-		key = seedUserData
+// volumeObject returns the Secret or ConfigMap of a volume. The name is empty if the pod has no such volume.
+func volumeObject(pod *corev1.Pod, volume string) (kind objectKind, name string) {
+	for _, v := range pod.Spec.Volumes {
+		switch {
+		case v.Name == volume && v.Secret != nil:
+			return kindSecret, v.Secret.SecretName
+		case v.Name == volume && v.ConfigMap != nil:
+			return kindConfigMap, v.ConfigMap.Name
+		}
 	}
-	ok = (kind == string(kindConfigMap) || kind == string(kindSecret)) &&
-		name != "" && key != "" && !strings.Contains(key, "/")
-	return UserDataRef{Secret: kind == string(kindSecret), Name: name, Key: key}, ok
+	return "", ""
 }
 
 // vmSeed returns the disk with the NoCloud data source for cloud-init. The disk is never updated, because cloud-
@@ -108,26 +103,22 @@ func (b *builder) vmUserData() VolumeFile {
 	const none = "#cloud-config\n{}\n"
 	inline, from := b.pod.Annotations[AnnotationVMUserData], b.pod.Annotations[AnnotationVMUserDataFrom]
 	field := "metadata.annotations[" + AnnotationVMUserDataFrom + "]"
-	switch ref, ok := UserDataFrom(b.pod); {
+	volume, key, _ := strings.Cut(from, "/")
+	key = cmp.Or(key, seedUserData)
+	switch kind, name := volumeObject(b.pod, volume); {
 	case from == "" && inline == "":
 		return VolumeFile{Data: none}
 	case from == "":
 		return VolumeFile{Data: inline}
 	case inline != "":
 		b.reject(field, "cannot be combined with %s: remove one of them", AnnotationVMUserData)
-	case !ok:
-		b.reject(field, "%q is invalid: use configmap/NAME/KEY or secret/NAME/KEY", from)
+	case name == "":
+		b.reject(field, "spec.volumes has no Secret or ConfigMap volume %q: add one, and use VOLUME or VOLUME/KEY", volume)
 	default:
-		kind := kindConfigMap
-		if ref.Secret {
-			kind = kindSecret
+		if keys, known := b.objectKeys(kind, name, false); known && !slices.Contains(keys, key) {
+			b.addMissing("couldn't find key %s in %s %s/%s", key, kind, b.pod.Namespace, name)
 		}
-		if keys, known := b.objectKeys(kind, ref.Name, false); known {
-			if !slices.Contains(keys, ref.Key) {
-				b.addMissing("couldn't find key %s in %s %s/%s", ref.Key, kind, b.pod.Namespace, ref.Name)
-			}
-		}
-		return VolumeFile{Item: b.fileItems.add(kind.item(ref.Name, ref.Key, false))}
+		return VolumeFile{Item: b.fileItems.add(kind.item(name, key, false))}
 	}
 	return VolumeFile{}
 }

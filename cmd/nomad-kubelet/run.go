@@ -112,6 +112,9 @@ func run(cmd *cobra.Command, f runFlags) error {
 	p := &nomadprovider.Provider{
 		Config: cfg, Kube: kube, Nomad: nomad, Cluster: cfg.Cluster, NodeIP: cfg.Kubelet.NodeIP, Version: version, Log: log,
 	}
+	if p.AsNode, err = connect.AsNodes(rest, cfg.VirtualNodes); err != nil {
+		return err
+	}
 	if p.Cluster == "" {
 		if p.Cluster, err = nomadprovider.ClusterID(ctx, kube, log); err != nil {
 			return fmt.Errorf("API server %s: %w", rest.Host, err)

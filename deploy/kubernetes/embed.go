@@ -9,6 +9,8 @@ var (
 	ServiceAccount string
 	//go:embed rbac.yaml
 	RBAC string
+	//go:embed admission.yaml
+	Admission string
 	//go:embed storage.yaml
 	Storage string
 	//go:embed burst/burst.yaml

@@ -1,5 +1,5 @@
-# The permissions that nomad-kubelet needs in Kubernetes. `nomad-kubelet doctor` checks
-# each of them.
+# The permissions that nomad-kubelet needs in Kubernetes. `nomad-kubelet doctor` checks each of them. The chart replaces
+# the node name "nomad" with the names of your virtual nodes.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -7,36 +7,41 @@ metadata:
   labels:
     app.kubernetes.io/name: nomad-kubelet
 rules:
-  # Create virtual nodes, and update their labels and taints. nomad-kubelet never deletes a
-  # node.
+  # Act as the kubelet of each virtual node. The API server then allows what it allows a kubelet: to update the pods of
+  # this node, and to get their Secrets, ConfigMaps and tokens.
+  - apiGroups: [""]
+    resources: [users]
+    resourceNames: ["system:node:nomad"]
+    verbs: [impersonate]
+  - apiGroups: [""]
+    resources: [groups]
+    resourceNames: ["system:nodes"]
+    verbs: [impersonate]
+  # Create and update the virtual nodes. A kubelet may not change its taints. admission.yaml limits create.
   - apiGroups: [""]
     resources: [nodes]
-    verbs: [get, list, watch, create, patch, update]
-  # Update the capacity and conditions of virtual nodes.
+    verbs: [get, list, watch, create]
   - apiGroups: [""]
-    resources: [nodes/status]
+    resources: [nodes, nodes/status]
+    resourceNames: [nomad]
     verbs: [patch, update]
-  # Watch the pods of virtual nodes, and remove terminated pods.
+  # Watch pods. Volumes and bursting also need the pods that have no node yet.
   - apiGroups: [""]
     resources: [pods]
-    verbs: [get, list, watch, delete]
-  # Update the status of pods.
-  - apiGroups: [""]
-    resources: [pods/status]
-    verbs: [patch]
+    verbs: [get, list, watch]
   # Create events for pods and nodes. patch updates the count of repeated events.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]
-  # Read the values for environment variables and volumes, and watch their changes.
-  # nomad-kubelet reads only objects that its pods refer to, but RBAC cannot express that.
+  # Read the CA of the certificate with which the API server calls kubelets.
   - apiGroups: [""]
-    resources: [configmaps, secrets]
+    resources: [configmaps]
+    resourceNames: [extension-apiserver-authentication]
     verbs: [get, list, watch]
   # Read the claims and volumes of pods. Create and delete volumes for the claims of
   # StorageClass nomad-host-volume. update removes the selected node from a claim, so that
   # the scheduler selects another one. With volumes.noProvisioning, nomad-kubelet does not
-  # read storageclasses.
+  # read storageclasses. admission.yaml limits the changes.
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get, list, watch, update]
@@ -65,10 +70,6 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
-  # Create service account tokens for projected volumes. They are bound to the pod.
-  - apiGroups: [""]
-    resources: [serviceaccounts/token]
-    verbs: [create]
   # Authenticate and authorize the callers of the kubelet API (logs, exec).
   - apiGroups: [authentication.k8s.io]
     resources: [tokenreviews]
@@ -76,11 +77,6 @@ rules:
   - apiGroups: [authorization.k8s.io]
     resources: [subjectaccessreviews]
     verbs: [create]
-  # Request serving certificates (kubelet.serverTLSBootstrap). nomad-kubelet does not
-  # approve them.
-  - apiGroups: [certificates.k8s.io]
-    resources: [certificatesigningrequests]
-    verbs: [create, get, list, watch]
   # Read the UID of kube-system, which is the cluster ID in the IDs of Nomad jobs.
   - apiGroups: [""]
     resources: [namespaces]
@@ -96,35 +92,6 @@ metadata:
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
-  name: nomad-kubelet
-subjects:
-  - kind: ServiceAccount
-    name: nomad-kubelet
-    namespace: kube-system
----
-# Renew the Leases of virtual nodes.
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: nomad-kubelet
-  namespace: kube-node-lease
-  labels:
-    app.kubernetes.io/name: nomad-kubelet
-rules:
-  - apiGroups: [coordination.k8s.io]
-    resources: [leases]
-    verbs: [get, create, update]
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: nomad-kubelet
-  namespace: kube-node-lease
-  labels:
-    app.kubernetes.io/name: nomad-kubelet
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: Role
   name: nomad-kubelet
 subjects:
   - kind: ServiceAccount

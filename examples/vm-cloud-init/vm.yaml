@@ -25,8 +25,8 @@ kind: Pod
 metadata:
   name: debian-vm
   annotations:
-    # The user data of cloud-init. The Nomad job does not contain it.
-    nomad-kubelet.io/vm-user-data-from: secret/debian-vm
+    # The volume with the user data of cloud-init. The Nomad job does not contain it.
+    nomad-kubelet.io/vm-user-data-from: cloud-init
     # Your public SSH key, for the default user of the image (debian).
     nomad-kubelet.io/vm-ssh-keys: ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGQf3nLZc2Rp5m9pYwUq0wZb0k9m8oJpS0Q7m1t2x3y4
 spec:
@@ -63,6 +63,9 @@ spec:
           # The size of the root disk.
           ephemeral-storage: 4Gi
   volumes:
+    - name: cloud-init
+      secret:
+        secretName: debian-vm
     - name: config
       configMap:
         name: debian-vm

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/go-cleanhttp"
 	"github.com/hashicorp/nomad/api"
+	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
@@ -49,6 +50,23 @@ func Kubernetes(path, version string) (*rest.Config, error) {
 	c.ContentType = "application/vnd.kubernetes.protobuf"
 	c.AcceptContentTypes = "application/vnd.kubernetes.protobuf,application/json"
 	return c, nil
+}
+
+// NodeClients has a client for each virtual node, by name. Each client acts as the kubelet of its node. The API server
+// then limits it to the node's pods, and to the objects that these pods refer to.
+type NodeClients map[string]kubernetes.Interface
+
+// AsNodes returns clients that impersonate the kubelets of the nodes.
+func AsNodes(c *rest.Config, nodes []config.VirtualNode) (clients NodeClients, err error) {
+	clients = NodeClients{}
+	for _, n := range nodes {
+		c := rest.CopyConfig(c)
+		c.Impersonate = rest.ImpersonationConfig{UserName: "system:node:" + n.Name, Groups: []string{"system:nodes"}}
+		if clients[n.Name], err = kubernetes.NewForConfig(c); err != nil {
+			return nil, err
+		}
+	}
+	return clients, nil
 }
 
 // Nomad returns a client for Nomad. Nomad's environment variables provide the settings that n leaves empty. The client

@@ -103,7 +103,13 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 	if err := c.apply(ctx, "serviceaccount.yaml", deploykubernetes.ServiceAccount); err != nil {
 		return err
 	}
-	if err := c.apply(ctx, "rbac.yaml", deploykubernetes.RBAC); err != nil {
+	var nodes, users []string
+	for _, n := range c.providerConfig().VirtualNodes {
+		nodes, users = append(nodes, n.Name), append(users, "system:node:"+n.Name)
+	}
+	rbac := strings.NewReplacer("[nomad]", `["`+strings.Join(nodes, `", "`)+`"]`,
+		"system:node:nomad", strings.Join(users, `", "`)).Replace(deploykubernetes.RBAC)
+	if err := c.apply(ctx, "rbac.yaml", rbac+"---\n"+deploykubernetes.Admission); err != nil {
 		return err
 	}
 	if c.opts.Burst {

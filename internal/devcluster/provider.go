@@ -65,12 +65,17 @@ func (c *Cluster) Config() *config.Config {
 	return cfg
 }
 
-func (c *Cluster) writeProviderConfig() error {
+// providerConfig returns [Cluster.Config] with the changes of [Options.Configure].
+func (c *Cluster) providerConfig() *config.Config {
 	cfg := c.Config()
 	if c.opts.Configure != nil {
 		c.opts.Configure(cfg)
 	}
-	data, err := yaml.Marshal(cfg)
+	return cfg
+}
+
+func (c *Cluster) writeProviderConfig() error {
+	data, err := yaml.Marshal(c.providerConfig())
 	if err != nil {
 		return err
 	}

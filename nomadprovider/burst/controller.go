@@ -26,6 +26,7 @@ import (
 	"k8s.io/client-go/util/workqueue"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -45,8 +46,9 @@ type Node struct {
 
 // Options configures [Run]. All fields are required.
 type Options struct {
-	Kube  kubernetes.Interface
-	Nomad *api.Client
+	Kube   kubernetes.Interface
+	AsNode connect.NodeClients
+	Nomad  *api.Client
 	// Cluster is the ID of the Kubernetes cluster, which is part of each job's ID.
 	Cluster string
 	// Lease identifies this installation. The pods in its namespace never burst.

@@ -241,8 +241,8 @@ func (c *controller) evict(ctx context.Context, pod *corev1.Pod, reason, message
 		DeleteOptions: metav1.NewPreconditionDeleteOptions(string(pod.UID)),
 	}
 	// Disable retries. Otherwise, client-go blocks the worker while it waits for the PodDisruptionBudget.
-	err := c.Kube.PolicyV1().RESTClient().Post().AbsPath("/api/v1").Namespace(pod.Namespace).Resource("pods").
-		Name(pod.Name).SubResource("eviction").Body(eviction).MaxRetries(0).Do(ctx).Error()
+	err := c.AsNode[pod.Spec.NodeName].PolicyV1().RESTClient().Post().AbsPath("/api/v1").Namespace(pod.Namespace).
+		Resource("pods").Name(pod.Name).SubResource("eviction").Body(eviction).MaxRetries(0).Do(ctx).Error()
 	if apierrors.IsNotFound(err) {
 		return nil
 	}

@@ -28,10 +28,9 @@ const (
 var burstPermissions = []permission{
 	{resource: "pods", verbs: []string{"patch"}, breaks: noBurst, vital: true},
 	{resource: "namespaces", verbs: []string{"list", "watch"}, breaks: noBurst, vital: true},
-	{resource: "pods", sub: "eviction", verbs: []string{"create"}, breaks: noHome},
 	{group: "apps", resource: "replicasets", verbs: []string{"get"}, breaks: noHome},
 	{group: "apps", resource: "statefulsets", verbs: []string{"get"}, breaks: noHome},
-	{resource: "pods", namespace: burst.PlaceholderNamespace, verbs: []string{"create"}, breaks: noHome},
+	{resource: "pods", namespace: burst.PlaceholderNamespace, verbs: []string{"create", "delete"}, breaks: noHome},
 }
 
 func (d *Doctor) burst(ctx context.Context, r *report.Report) {

@@ -277,12 +277,12 @@ func TestKubernetesFaults(t *testing.T) {
 	kube.PrependReactor("create", "selfsubjectaccessreviews", func(a ktesting.Action) (bool, runtime.Object, error) {
 		r := a.(ktesting.CreateAction).GetObject().(*authzv1.SelfSubjectAccessReview).DeepCopy()
 		at := r.Spec.ResourceAttributes
-		r.Status.Allowed = at.Resource != "secrets" && !(at.Resource == "events" && at.Verb == "patch")
+		r.Status.Allowed = at.Resource != "users" && !(at.Resource == "events" && at.Verb == "patch")
 		return true, r, nil
 	})
 	r := &report.Report{}
 	(&Doctor{Config: testConfig(nil), Kube: kube}).kubernetes(t.Context(), r)
-	expect(t, r, "may get, list, watch secrets", report.Fail, "Helm chart")
+	expect(t, r, "may impersonate users system:node:nomad", report.Fail, "Helm chart")
 	expect(t, r, "may create, patch events", report.Warn, "denied: patch")
 	expect(t, r, "RuntimeClass nomad-vm", report.Warn, "Helm chart")
 	for server, want := range map[string]report.Result{
@@ -296,7 +296,7 @@ func TestKubernetesFaults(t *testing.T) {
 
 // doctor checks exactly the permissions in rbac.yaml.
 func TestPermissionsAreThoseOfTheManifest(t *testing.T) {
-	comparePermissions(t, "rbac.yaml", append((&Doctor{Config: testConfig(nil)}).electionPermissions(), permissions...))
+	comparePermissions(t, "rbac.yaml", append((&Doctor{Config: testConfig(nil)}).configuredPermissions(), permissions...))
 	comparePermissions(t, "burst/burst.yaml", burstPermissions)
 }
 

@@ -32,7 +32,7 @@ func (d *Doctor) kubernetes(ctx context.Context, r *report.Report) {
 		return
 	}
 	r.Add(skew(kubeversion.Kubelet("", ""), v.GitVersion))
-	d.permissions(ctx, r, "permissions", slices.Concat(permissions, d.electionPermissions()))
+	d.permissions(ctx, r, "permissions", slices.Concat(permissions, d.configuredPermissions()))
 	d.daemonSets(ctx, r)
 	d.burst(ctx, r)
 	d.topologySpread(ctx, r)

@@ -70,7 +70,9 @@ type Options struct {
 	// Port is the port on which the server listens. It is published on the Node.
 	Port int
 	// Kube is used for TokenReviews and SubjectAccessReviews.
-	Kube   kubernetes.Interface
+	Kube kubernetes.Interface
+	// AsNode has the identity of this node's kubelet. It requests the serving certificate.
+	AsNode kubernetes.Interface
 	Agents Agents
 	Pods   Pods
 	// List returns all pods of the node. Without it, /pods fails.
@@ -135,7 +137,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		},
 	}
 	if s.o.Config.ServerTLSBootstrap {
-		b, err := newBootstrap(ctx, s.o.Kube, s.o.Config, s.o.Node, s.o.NodeIP, s.cert)
+		b, err := newBootstrap(ctx, s.o.AsNode, s.o.Config, s.o.Node, s.o.NodeIP, s.cert)
 		if err != nil {
 			return fmt.Errorf("kubelet API of node %q: %w", s.o.Node, err)
 		}

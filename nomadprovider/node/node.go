@@ -53,6 +53,8 @@ type Options struct {
 	Config  config.VirtualNode
 	Clients ClientSource
 	Kube    kubernetes.Interface
+	// AsNode has the identity of this node's kubelet. It renews the Lease. It cannot set taints or all labels.
+	AsNode kubernetes.Interface
 	// Region is the Nomad region, from [Clients.Region].
 	Region string
 	// NodeIP is the IP address of this node's kubelet API.

@@ -65,7 +65,8 @@ func testConfig(name string) config.VirtualNode {
 func newTestNode(kube *fake.Clientset, src ClientSource, clk clock.WithTicker) (*Node, *record.FakeRecorder) {
 	rec := record.NewFakeRecorder(50)
 	return New(Options{
-		Config: testConfig("burst"), Clients: src, Kube: kube, Region: "global", NodeIP: "192.0.2.1", Port: 10250,
+		Config: testConfig("burst"), Clients: src, Kube: kube, AsNode: kube, Region: "global",
+		NodeIP: "192.0.2.1", Port: 10250,
 		Version: kubeversion.Kubelet("0.1.0", ""), Recorder: rec, Log: hclog.NewNullLogger(), Clock: clk,
 	}), rec
 }

@@ -32,7 +32,7 @@ func (n *Node) Run(ctx context.Context) error {
 	first.Spec.Taints = n.taints
 	first.Annotations[annotationTaints] = taintNames(n.taints)
 	ctrl, err := vknode.NewNodeController(n, first, n.o.Kube.CoreV1().Nodes(),
-		vknode.WithNodeEnableLeaseV1(n.o.Kube.CoordinationV1().Leases(corev1.NamespaceNodeLease), leaseSeconds),
+		vknode.WithNodeEnableLeaseV1(n.o.AsNode.CoordinationV1().Leases(corev1.NamespaceNodeLease), leaseSeconds),
 		vknode.WithNodePingInterval(nodePing),
 		vknode.WithNodePingTimeout(nodePingTimeout),
 		vknode.WithNodeStatusUpdateErrorHandler(n.statusError),

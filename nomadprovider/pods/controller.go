@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/util/workqueue"
 	"k8s.io/utils/clock"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
@@ -54,6 +55,7 @@ type Agents interface {
 // Options configures a [Controller]. All fields are required.
 type Options struct {
 	Kube   kubernetes.Interface
+	AsNode connect.NodeClients
 	Nomad  *api.Client
 	Agents Agents
 	// Cluster is the ID of the Kubernetes cluster, which is part of each job's ID.
@@ -125,8 +127,8 @@ func New(o Options) *Controller {
 		c.informers = append(c.informers, c.podInformer(n.Name()))
 	}
 	c.jobs = allocs.New(o.Nomad, namespaces, o.Cluster, c.enqueue, o.Log.Named("allocs"))
-	c.objects = projection.NewObjects(o.Kube, c.objectsChanged)
-	c.writer = projection.NewWriter(o.Kube, c.objects, o.Clock)
+	c.objects = projection.NewObjects(o.Kube, o.AsNode, c.objectsChanged)
+	c.writer = projection.NewWriter(c.objects, o.Clock)
 	c.probes = newProbeMetrics(o.Nodes)
 	c.factory = informers.NewSharedInformerFactory(o.Kube, 0)
 	c.services = c.factory.Core().V1().Services().Lister()

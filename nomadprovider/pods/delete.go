@@ -68,7 +68,7 @@ func (c *Controller) removePod(ctx context.Context, p *pass, last corev1.PodStat
 		return err
 	}
 	c.releaseClaims(pod.UID)
-	err := c.Kube.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
+	err := c.AsNode[pod.Spec.NodeName].CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
 		GracePeriodSeconds: new(int64(0)), Preconditions: &metav1.Preconditions{UID: &pod.UID},
 	})
 	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {

@@ -23,6 +23,7 @@ import (
 	clocktesting "k8s.io/utils/clock/testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
@@ -311,7 +312,7 @@ func (r *fixture) restart() {
 	c := config.Config{VirtualNodes: []config.VirtualNode{{Name: "n"}}}
 	c.Complete()
 	r.Controller = New(Options{
-		Kube: r.kube, Nomad: client, Agents: fakeAgents{r}, Cluster: "c1",
+		Kube: r.kube, AsNode: connect.NodeClients{"n": r.kube}, Nomad: client, Agents: fakeAgents{r}, Cluster: "c1",
 		Nodes:    []Node{testNode{config.Profile(c.VirtualNodes[0]), r.volumes}},
 		Recorder: r.events, Clock: r.clock, Log: hclog.NewNullLogger(), OrphanGuard: 10 * time.Minute, Workers: 2,
 	})

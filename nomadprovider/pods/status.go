@@ -123,8 +123,8 @@ func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.Pod
 	if err != nil {
 		return fmt.Errorf("create a status patch for pod %s/%s: %w", pod.Namespace, pod.Name, err)
 	}
-	_, err = c.Kube.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.StrategicMergePatchType, patch,
-		metav1.PatchOptions{}, "status")
+	_, err = c.AsNode[pod.Spec.NodeName].CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name,
+		types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) && c.pod(pod.UID) == nil {
 		return nil // the pod has been deleted
 	}

@@ -40,13 +40,13 @@ func (o *Objects) Claims(pod *corev1.Pod) map[string]translate.Claim {
 		if name == "" {
 			continue
 		}
-		obj := o.watched[ref{claim, pod.Namespace, name}]
+		obj := o.watched[refOf(pod, claim, name)]
 		if obj == nil || obj.claim == nil {
 			continue
 		}
 		c := translate.Claim{AccessModes: obj.claim.Spec.AccessModes}
 		var pv *corev1.PersistentVolume
-		if obj := o.watched[ref{volume, "", obj.claim.Spec.VolumeName}]; obj != nil {
+		if obj := o.watched[refOf(pod, volume, obj.claim.Spec.VolumeName)]; obj != nil {
 			pv = obj.volume
 		}
 		if c.Pending = pendingReason(pod, v, obj.claim, pv); c.Pending == "" {

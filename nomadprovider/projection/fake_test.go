@@ -25,6 +25,8 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 	clocktesting "k8s.io/utils/clock/testing"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 )
 
 // kube is a fake API server that supports field selectors, which client-go's fake does not, and counts watches.
@@ -207,7 +209,8 @@ type fixture struct {
 func newFixture(t *testing.T, objects ...runtime.Object) *fixture {
 	r := &fixture{t: t, kube: newKube(objects...), vars: newVariables(t), notified: make(chan types.UID, 1000),
 		clock: clocktesting.NewFakeClock(time.Unix(1_800_000_000, 0))}
-	r.Writer = NewWriter(r.kube, NewObjects(r.kube, func(uid types.UID) { r.notified <- uid }), r.clock)
+	watched := NewObjects(r.kube, connect.NodeClients{"": r.kube}, func(uid types.UID) { r.notified <- uid })
+	r.Writer = NewWriter(watched, r.clock)
 	return r
 }
 

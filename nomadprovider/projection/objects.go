@@ -5,16 +5,21 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/util/retry"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -27,15 +32,25 @@ const (
 	volume    kind = "persistentvolume"
 )
 
-// ref is a reference to an object. The namespace of a PersistentVolume is empty.
+// ref is a reference to an object. The namespace of a PersistentVolume is empty. Each node has separate watches,
+// because each has different permissions.
 type ref struct {
-	kind            kind
-	namespace, name string
+	kind                  kind
+	node, namespace, name string
+}
+
+// refOf returns a pod's reference to an object.
+func refOf(pod *corev1.Pod, k kind, name string) ref {
+	if k == volume {
+		return ref{k, pod.Spec.NodeName, "", name}
+	}
+	return ref{k, pod.Spec.NodeName, pod.Namespace, name}
 }
 
 // Objects watches the ConfigMaps, Secrets and PersistentVolumeClaims of pods, and the PersistentVolumes of the claims.
 type Objects struct {
 	kube   kubernetes.Interface
+	asNode connect.NodeClients
 	notify func(types.UID)
 
 	mu      sync.Mutex
@@ -59,8 +74,8 @@ type object struct {
 
 // NewObjects returns an Objects. It calls notify, without locks, for each pod that uses an object whose content has
 // changed.
-func NewObjects(kube kubernetes.Interface, notify func(types.UID)) *Objects {
-	return &Objects{kube: kube, notify: notify, watched: map[ref]*object{}, pods: map[types.UID][]ref{}}
+func NewObjects(kube kubernetes.Interface, asNode connect.NodeClients, notify func(types.UID)) *Objects {
+	return &Objects{kube: kube, asNode: asNode, notify: notify, watched: map[ref]*object{}, pods: map[types.UID][]ref{}}
 }
 
 // Watch watches all objects that a pod refers to. It returns false until all of them have been read once. Objects calls
@@ -86,7 +101,7 @@ func (o *Objects) Watch(ctx context.Context, pod *corev1.Pod) (ready bool) {
 		obj.users[pod.UID] = struct{}{}
 		ready = ready && obj.synced
 		if c := obj.claim; c != nil && c.Spec.VolumeName != "" {
-			if v := (ref{volume, "", c.Spec.VolumeName}); !slices.Contains(refs, v) {
+			if v := refOf(pod, volume, c.Spec.VolumeName); !slices.Contains(refs, v) {
 				refs = append(refs, v)
 			}
 		}
@@ -204,16 +219,17 @@ func (o *Objects) update(obj *object, change func() bool) {
 }
 
 func (o *Objects) listWatch(r ref) (cache.ListerWatcher, runtime.Object) {
-	core := o.kube.CoreV1()
+	// Kubelets may not watch claims and volumes, so use the service account for them.
+	core, asNode := o.kube.CoreV1(), o.asNode[r.node].CoreV1()
 	switch r.kind {
 	case configMap:
-		return listWatch(o.kube, core.ConfigMaps(r.namespace), r.name), &corev1.ConfigMap{}
+		return listWatch(o.kube, asNode.ConfigMaps(r.namespace), r.name), &corev1.ConfigMap{}
 	case claim:
 		return listWatch(o.kube, core.PersistentVolumeClaims(r.namespace), r.name), &corev1.PersistentVolumeClaim{}
 	case volume:
 		return listWatch(o.kube, core.PersistentVolumes(), r.name), &corev1.PersistentVolume{}
 	}
-	return listWatch(o.kube, core.Secrets(r.namespace), r.name), &corev1.Secret{}
+	return listWatch(o.kube, asNode.Secrets(r.namespace), r.name), &corev1.Secret{}
 }
 
 // resource is the part of client-go's typed clients that all kinds of objects have.
@@ -228,13 +244,24 @@ func listWatch[L runtime.Object](kube kubernetes.Interface, c resource[L], name 
 	return cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, opts metav1.ListOptions) (runtime.Object, error) {
 			opts.FieldSelector = only
-			return c.List(ctx, opts)
+			return retryForbidden(func() (L, error) { return c.List(ctx, opts) })
 		},
 		WatchFuncWithContext: func(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error) {
 			opts.FieldSelector = only
-			return c.Watch(ctx, opts)
+			return retryForbidden(func() (watch.Interface, error) { return c.Watch(ctx, opts) })
 		},
 	}, kube)
+}
+
+// retryForbidden retries a forbidden request for about 300 ms. The API server's Node authorizer can learn of a new pod
+// later than nomad-kubelet does. An informer would wait a second before its first retry.
+func retryForbidden[T any](request func() (T, error)) (result T, err error) {
+	backoff := wait.Backoff{Duration: 5 * time.Millisecond, Factor: 2, Steps: 7}
+	_ = retry.OnError(backoff, apierrors.IsForbidden, func() error { // it would hide a canceled context
+		result, err = request()
+		return err
+	})
+	return result, err
 }
 
 // content returns the data of a ConfigMap or Secret, and the keys of binaryData. It returns nil for other objects.
@@ -259,7 +286,7 @@ func references(pod *corev1.Pod) []ref {
 	seen := map[ref]struct{}{}
 	add := func(k kind, name string) {
 		if name != "" {
-			seen[ref{k, pod.Namespace, name}] = struct{}{}
+			seen[refOf(pod, k, name)] = struct{}{}
 		}
 	}
 	for _, s := range pod.Spec.ImagePullSecrets {
@@ -276,13 +303,6 @@ func references(pod *corev1.Pod) []ref {
 	for i := range pod.Spec.Volumes {
 		volumeReferences(&pod.Spec.Volumes[i].VolumeSource, add)
 		add(claim, translate.ClaimName(pod, &pod.Spec.Volumes[i]))
-	}
-	if r, ok := translate.UserDataFrom(pod); ok {
-		k := configMap
-		if r.Secret {
-			k = secret
-		}
-		add(k, r.Name)
 	}
 	return slices.SortedFunc(maps.Keys(seen), func(a, b ref) int {
 		if a.kind+kind(a.name) < b.kind+kind(b.name) {

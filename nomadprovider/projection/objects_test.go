@@ -7,8 +7,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 func TestReferences(t *testing.T) {
@@ -36,14 +34,13 @@ func TestReferences(t *testing.T) {
 			{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "t"}},
 		}}}},
 	}
-	pod.Annotations = map[string]string{translate.AnnotationVMUserDataFrom: "secret/s-vm/config"}
 	var got []string
 	for _, r := range references(pod) {
 		got = append(got, fmt.Sprintf("%s %s/%s", r.kind, r.namespace, r.name))
 	}
 	want := []string{
 		"configmap ns/c-env", "configmap ns/c-init", "configmap ns/c-proj", "configmap ns/same",
-		"secret ns/pull", "secret ns/s-env", "secret ns/s-init", "secret ns/s-proj", "secret ns/s-vm", "secret ns/same",
+		"secret ns/pull", "secret ns/s-env", "secret ns/s-init", "secret ns/s-proj", "secret ns/same",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got  %v\nwant %v", got, want)
@@ -119,7 +116,7 @@ func TestWatchesAreSharedAndReleased(t *testing.T) {
 	r.objects.Release("two")
 	r.objects.Release("two")
 	r.eventually("watches are still open", func() bool { return r.kube.watches.Load() == 0 })
-	if _, ok := r.objects.value(ref{configMap, "ns", "c"}, "k"); ok {
+	if _, ok := r.objects.value(ref{configMap, "", "ns", "c"}, "k"); ok {
 		t.Error("a released object is kept")
 	}
 }

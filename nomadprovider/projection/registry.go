@@ -24,7 +24,7 @@ type dockerAuth struct {
 // matches, because the image may be public.
 func (w *Writer) registry(pod *corev1.Pod, r *translate.RegistryRef) (string, error) {
 	for _, name := range r.Secrets {
-		auths, err := w.auths(pod.Namespace, name)
+		auths, err := w.auths(refOf(pod, secret, name))
 		if err != nil {
 			return "", err
 		}
@@ -39,8 +39,7 @@ func (w *Writer) registry(pod *corev1.Pod, r *translate.RegistryRef) (string, er
 }
 
 // auths returns the credentials in a pull secret by registry.
-func (w *Writer) auths(namespace, name string) (map[string]dockerAuth, error) {
-	at := ref{secret, namespace, name}
+func (w *Writer) auths(at ref) (map[string]dockerAuth, error) {
 	auths := map[string]dockerAuth{}
 	var err error
 	if raw, ok := w.objects.value(at, corev1.DockerConfigJsonKey); ok {
@@ -54,7 +53,7 @@ func (w *Writer) auths(namespace, name string) (map[string]dockerAuth, error) {
 	}
 	if err != nil {
 		// Do not wrap the parser's error, because it may contain the secret.
-		return nil, fmt.Errorf("imagePullSecret %s/%s is not a valid Docker configuration", namespace, name)
+		return nil, fmt.Errorf("imagePullSecret %s/%s is not a valid Docker configuration", at.namespace, at.name)
 	}
 	for k, a := range auths {
 		if a.Username == "" && a.Auth != "" {

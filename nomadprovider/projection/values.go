@@ -11,7 +11,6 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes"
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -30,14 +29,13 @@ func (e *TooLargeError) Error() string {
 
 // Writer writes the Nomad Variables of pods, and encodes their files. Nothing else writes these Variables.
 type Writer struct {
-	kube    kubernetes.Interface
 	objects *Objects
 	clock   clock.Clock
 }
 
 // NewWriter returns a Writer that reads ConfigMaps and Secrets from the given [Objects].
-func NewWriter(kube kubernetes.Interface, objects *Objects, c clock.Clock) *Writer {
-	return &Writer{kube: kube, objects: objects, clock: c}
+func NewWriter(objects *Objects, c clock.Clock) *Writer {
+	return &Writer{objects: objects, clock: c}
 }
 
 // Mode is the state of the pod for [Writer.Sync].
@@ -131,9 +129,9 @@ func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.
 func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	switch {
 	case it.ConfigMap != nil:
-		return !w.objects.exists(ref{configMap, pod.Namespace, it.ConfigMap.Name})
+		return !w.objects.exists(refOf(pod, configMap, it.ConfigMap.Name))
 	case it.Secret != nil:
-		return !w.objects.exists(ref{secret, pod.Namespace, it.Secret.Name})
+		return !w.objects.exists(refOf(pod, secret, it.Secret.Name))
 	}
 	return false
 }
@@ -144,7 +142,7 @@ func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, old string) (
 	data []byte, next time.Duration, ok bool, err error) {
 	fromObject := func(k kind, r *translate.KeyRef) ([]byte, time.Duration, bool, error) {
-		v, ok := w.objects.value(ref{k, pod.Namespace, r.Name}, r.Key)
+		v, ok := w.objects.value(refOf(pod, k, r.Name), r.Key)
 		if !ok && !it.Optional && old == "" {
 			message := fmt.Sprintf("couldn't find key %s in %s %s/%s", r.Key, k, pod.Namespace, r.Name)
 			return nil, 0, false, &translate.MissingError{Messages: []string{message}}
@@ -193,7 +191,10 @@ func (w *Writer) token(ctx context.Context, pod *corev1.Pod, t *translate.TokenR
 	if account == "" {
 		account = "default"
 	}
-	got, err := w.kube.CoreV1().ServiceAccounts(pod.Namespace).CreateToken(ctx, account, req, metav1.CreateOptions{})
+	accounts := w.objects.asNode[pod.Spec.NodeName].CoreV1().ServiceAccounts(pod.Namespace)
+	got, err := retryForbidden(func() (*authenticationv1.TokenRequest, error) {
+		return accounts.CreateToken(ctx, account, req, metav1.CreateOptions{})
+	})
 	if err != nil {
 		return "", 0, fmt.Errorf("request a token for service account %s/%s: %w", pod.Namespace, account, err)
 	}

@@ -126,14 +126,14 @@ func TestDeletedFromUnderAPod(t *testing.T) {
 		if err := r.kube.CoreV1().ConfigMaps("ns").Delete(background, name, metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		r.eventually(name+" still exists", func() bool { return !r.objects.exists(ref{configMap, "ns", name}) })
+		r.eventually(name+" still exists", func() bool { return !r.objects.exists(ref{configMap, "", "ns", name}) })
 	}
 	if _, err := r.kube.CoreV1().ConfigMaps("ns").Update(background, cm("lives", map[string]string{"k": "33"}),
 		metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	r.eventually("the change does not arrive",
-		func() bool { v, _ := r.objects.value(ref{configMap, "ns", "lives"}, "k"); return string(v) == "33" })
+		func() bool { v, _ := r.objects.value(ref{configMap, "", "ns", "lives"}, "k"); return string(v) == "33" })
 	check := func(want map[string]string) {
 		t.Helper()
 		for key, value := range want {

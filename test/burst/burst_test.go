@@ -10,8 +10,6 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/kubernetes"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
@@ -212,13 +210,7 @@ func TestAdmissionPolicy(t *testing.T) {
 	const list = "/spec/tolerations/-"
 	const toleration = `{"key": "nomad-kubelet.io/provider", "operator": "Equal", "value": "x", "effect": "NoSchedule"}`
 	s.must(add("app", list, toleration))
-	cfg, err := cluster.RESTConfig()
-	s.must(err)
-	cfg.Impersonate.UserName = strings.TrimPrefix(asNomadKubelet, "--as=")
-	_, byStatus := kubernetes.NewForConfigOrDie(cfg).CoreV1().Pods(s.ns).Patch(t.Context(), "app", types.MergePatchType,
-		[]byte(`{"metadata": {"labels": {"x": "y"}}}`), metav1.PatchOptions{}, "status")
 	for name, err := range map[string]error{
-		"label by status":   byStatus,
 		"image":             add("app", "/spec/containers/0/image", `"evil"`),
 		"deadline":          add("app", "/spec/activeDeadlineSeconds", "1"),
 		"other toleration":  add("app", list, `{"operator": "Exists"}`),

@@ -85,10 +85,11 @@ func TestVirtualMachineCloudInit(t *testing.T) {
 		p.Annotations = map[string]string{
 			translate.AnnotationVMKernel: kernel, translate.AnnotationVMInitrd: initrd,
 			translate.AnnotationVMCmdline:      "root=/dev/vda rw console=ttyS0",
-			translate.AnnotationVMUserDataFrom: "secret/seed/config",
+			translate.AnnotationVMUserDataFrom: "seed/config",
 			translate.AnnotationVMSSHKeys:      public,
 			translate.AnnotationVMReady:        "cloud-init",
 		}
+		p.Spec.Volumes = append(p.Spec.Volumes, seedVolume)
 		c := &p.Spec.Containers[0]
 		c.Image, c.Ports, c.ReadinessProbe = disk, []corev1.ContainerPort{{ContainerPort: 22}}, nil
 		c.Command = []string{"sh", "-c", `echo "the command: $(cat /root/ran) $C_greeting $(cat /etc/conf/greeting)"; ` +

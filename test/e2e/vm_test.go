@@ -111,7 +111,8 @@ func TestVirtualMachinePodFeatures(t *testing.T) {
 	}
 	start := time.Now()
 	p := create(t, kube, ns, vmPod("vm", func(p *corev1.Pod) {
-		p.Annotations[translate.AnnotationVMUserDataFrom] = "secret/seed"
+		p.Annotations[translate.AnnotationVMUserDataFrom] = "seed"
+		p.Spec.Volumes = append(p.Spec.Volumes, seedVolume)
 		p.Annotations[translate.AnnotationVMSSHKeys] = "ssh-ed25519 AAAA me"
 		p.Spec.Containers[0].Resources.Limits = corev1.ResourceList{
 			corev1.ResourceEphemeralStorage: resource.MustParse("3Gi"),
@@ -326,4 +327,8 @@ func TestVirtualMachineQemuError(t *testing.T) {
 	if st := status(p, "c").State.Terminated; st == nil || st.ExitCode != 1 || !strings.Contains(st.Message, want) {
 		t.Errorf("got %+v, want exit code 1 and a message that contains %q", st, want)
 	}
+}
+
+var seedVolume = corev1.Volume{
+	Name: "seed", VolumeSource: corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: "seed"}},
 }

@@ -46,6 +46,7 @@ func TestInstall(t *testing.T) {
 	s.sh(t, "kubectl rollout status deployment/counter daemonset/wanted --timeout=2m")
 	const containers = "kubectl get pods -l app=counter -o jsonpath='{..uid} {..restartCount} {..startedAt} {..ready}'"
 	running := "^" + regexp.QuoteMeta(s.sh(t, containers)) + "$"
+	step("least privilege", s.testLeastPrivilege)
 	step("DaemonSets", s.testDaemonSets)
 	step("rotate", s.testRotate)
 	step("change the configuration", s.testChange)

@@ -4,6 +4,7 @@ package install
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"io"
 	"log"
@@ -29,6 +30,8 @@ const (
 	// host is the address of this machine in the network of the real node. It depends on portBase.
 	host = "172.29.168.1"
 )
+
+var binDir = flag.String("bin", "bin", "directory of the repository with the programs of Kubernetes")
 
 // site is a user's clusters and working directory.
 type site struct {
@@ -82,7 +85,7 @@ func (s *site) start(t *testing.T) {
 	must(t, err)
 	ca, cli := s.certs+"/nomad-agent-ca.pem", s.certs+"/global-cli-nomad"
 	opts := devcluster.Options{
-		Dir: dir, BinDir: s.root + "/bin", PortBase: portBase, BindAddress: "0.0.0.0",
+		Dir: dir, BinDir: s.root + "/" + *binDir, PortBase: portBase, BindAddress: "0.0.0.0",
 		NotInstalled: true, OnPremNode: true, VMImage: true,
 		ServerHCL: "server { enabled = true }", ClientHCL: "client { enabled = true }",
 		NomadTLS: &api.TLSConfig{CACert: ca, ClientCert: cli + ".pem", ClientKey: cli + "-key.pem"},

@@ -57,36 +57,6 @@ spec:
   policyName: nomad-kubelet-burst
   validationActions: [Deny]
 ---
-# A status patch could also change labels. Kubernetes forbids this only for kubelets.
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicy
-metadata:
-  name: nomad-kubelet-status
-  labels:
-    app.kubernetes.io/name: nomad-kubelet
-spec:
-  failurePolicy: Fail
-  matchConstraints:
-    resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [pods/status]}]
-  matchConditions:
-    - name: nomad-kubelet
-      expression: request.userInfo.username == "system:serviceaccount:kube-system:nomad-kubelet"
-  validations:
-    - message: nomad-kubelet may not change labels or finalizers with the status
-      expression: >-
-        object.metadata.?labels == oldObject.metadata.?labels &&
-        object.metadata.?finalizers == oldObject.metadata.?finalizers
----
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicyBinding
-metadata:
-  name: nomad-kubelet-status
-  labels:
-    app.kubernetes.io/name: nomad-kubelet
-spec:
-  policyName: nomad-kubelet-status
-  validationActions: [Deny]
----
 # nomad-kubelet may create only pods that do nothing.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -150,7 +120,6 @@ rules:
   # Evaluate burst.namespaceSelector.
   - {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
   # Move pods back, if their workload has all its replicas.
-  - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
   - {apiGroups: [apps], resources: [replicasets, statefulsets], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -170,8 +139,8 @@ metadata:
   labels:
     app.kubernetes.io/name: nomad-kubelet
 rules:
-  # Create placeholders.
-  - {apiGroups: [""], resources: [pods], verbs: [create]}
+  # Create and delete placeholders.
+  - {apiGroups: [""], resources: [pods], verbs: [create, delete]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -55,3 +55,8 @@ spec:
       terminationGracePeriodSeconds: 1
       containers: [{name: c, image: "busybox:1.36", command: [sleep, 1d], volumeMounts: [{name: log, mountPath: /log}]}]
       volumes: [{name: log, hostPath: {path: /var/log}}]
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: unbound}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}

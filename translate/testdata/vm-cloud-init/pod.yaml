@@ -6,13 +6,14 @@ metadata:
   namespace: default
   uid: dddddddd-dddd-4ddd-8ddd-dddddddddddd
   annotations:
-    nomad-kubelet.io/vm-user-data-from: secret/seed/config
+    nomad-kubelet.io/vm-user-data-from: cloud-init/config
     nomad-kubelet.io/vm-ssh-keys: |
       ssh-ed25519 AAAAC3Nz a@b
       ssh-ed25519 AAAAC3Nx c@d
 spec:
   runtimeClassName: nomad-vm
   hostname: db
+  volumes: [{name: cloud-init, secret: {secretName: seed}}]
   containers:
   - name: vm
     image: /var/lib/images/debian.qcow2

@@ -1,0 +1,92 @@
+# Limits for the permissions in rbac.yaml that RBAC cannot express.
+#
+# RBAC cannot limit the name of a new object.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: nomad-kubelet-nodes
+  labels:
+    app.kubernetes.io/name: nomad-kubelet
+spec:
+  matchConstraints:
+    resourceRules:
+      - {apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [nodes]}
+  matchConditions:
+    - name: nomad-kubelet
+      expression: request.userInfo.username == "system:serviceaccount:kube-system:nomad-kubelet"
+  validations:
+    - message: nomad-kubelet may create only its virtual nodes
+      expression: authorizer.group("").resource("nodes").name(object.metadata.name).check("update").allowed()
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: nomad-kubelet-nodes
+  labels:
+    app.kubernetes.io/name: nomad-kubelet
+spec:
+  policyName: nomad-kubelet-nodes
+  validationActions: [Deny]
+---
+# A PersistentVolume could give a pod any host path, or give a node any Secret.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: nomad-kubelet-volumes
+  labels:
+    app.kubernetes.io/name: nomad-kubelet
+spec:
+  matchConstraints:
+    resourceRules:
+      - {apiGroups: [""], apiVersions: [v1], operations: [CREATE, UPDATE, DELETE], resources: [persistentvolumes]}
+  matchConditions:
+    - name: nomad-kubelet
+      expression: request.userInfo.username == "system:serviceaccount:kube-system:nomad-kubelet"
+  validations:
+    - message: nomad-kubelet may change only its own volumes, and they may not refer to Secrets
+      expression: >-
+        [object, oldObject].all(v, v == null ||
+        v.spec.?csi.?driver.orValue("") == "host-volume.nomad-kubelet.io" &&
+        !has(v.spec.csi.nodePublishSecretRef) && !has(v.spec.csi.nodeStageSecretRef) &&
+        !has(v.spec.csi.nodeExpandSecretRef))
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: nomad-kubelet-volumes
+  labels:
+    app.kubernetes.io/name: nomad-kubelet
+spec:
+  policyName: nomad-kubelet-volumes
+  validationActions: [Deny]
+---
+# With spec.volumeName, a claim could take the volume of somebody else.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: nomad-kubelet-claims
+  labels:
+    app.kubernetes.io/name: nomad-kubelet
+spec:
+  matchConstraints:
+    resourceRules:
+      - {apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [persistentvolumeclaims]}
+  matchConditions:
+    - name: nomad-kubelet
+      expression: request.userInfo.username == "system:serviceaccount:kube-system:nomad-kubelet"
+  validations:
+    - message: nomad-kubelet may change only the metadata of the claims that it provisions
+      expression: >-
+        object.spec == oldObject.spec &&
+        oldObject.metadata.?annotations[?"volume.kubernetes.io/storage-provisioner"].orValue("") ==
+        "host-volume.nomad-kubelet.io"
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: nomad-kubelet-claims
+  labels:
+    app.kubernetes.io/name: nomad-kubelet
+spec:
+  policyName: nomad-kubelet-claims
+  validationActions: [Deny]
