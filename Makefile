@@ -64,11 +64,6 @@ RELEASE_FLAGS ?= -trimpath
 release: bin/helm bin/cyclonedx-gomod ## Build programs, image and chart into dist/ [VERSION=v0.1.0 IMAGE= PUSH=1]
 	@$(foreach v,VERSION IMAGE PUSH ARCHS DIST RELEASE_FLAGS,$v='$($v)') tools/release/release.sh
 
-.PHONY: netbridge-image
-netbridge-image: ## Build the image nomad-kubelet/netbridge with docker
-	$(GO) build -trimpath -ldflags "-s -w -X main.version=$(VERSION)" -o bin/image/ ./cmd/netbridge ./cmd/netbridge-ipam
-	docker build -t nomad-kubelet/netbridge:$(VERSION) -t nomad-kubelet/netbridge:latest .
-
 .PHONY: third-party
 third-party: $(DEMO_BINS) ## Build the third-party programs of the demo into bin/
 
@@ -109,8 +104,13 @@ test-e2e: programs bin/metrics-server ## Run the end-to-end tests with real comp
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 60m ./test/e2e
 
 .PHONY: test-install
-test-install: programs bin/kubelet bin/helm bin/cyclonedx-gomod ## Build a release, and follow docs/install.md (as root)
+test-install: programs network-programs bin/helm bin/cyclonedx-gomod ## Build a release, and follow docs/install.md
 	$(GO) test -count=1 -timeout 30m ./test/install $(INSTALL_FLAGS)
+
+FROM ?= HEAD~1
+.PHONY: test-upgrade
+test-upgrade: ## Install an earlier commit, and upgrade it (not in CI) [FROM=HEAD~1]
+	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS='-run TestUpgradeFrom -from=$(FROM)'
 
 .PHONY: test-oldest
 test-oldest: bin/oldest ## Run test-install with the oldest supported Kubernetes (not in CI)

@@ -33,6 +33,6 @@ func newRootCommand() *cobra.Command {
 		SilenceErrors: true,
 	}
 	root.AddCommand(newAgentCommand(), newControllerCommand(), newStatusCommand(), newFabricCommand(),
-		newRemoveCommand(), newDoctorCommand(), newWireGuardCommand())
+		newRemoveCommand(), newDoctorCommand(), newWireGuardCommand(), newCopyCommand())
 	return root
 }

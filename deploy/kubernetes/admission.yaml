@@ -90,3 +90,36 @@ metadata:
 spec:
   policyName: nomad-kubelet-claims
   validationActions: [Deny]
+---
+# A kubelet may also create mirror pods, which can attract the traffic of Services, and may request a client
+# certificate, which cannot be revoked. A virtual node needs neither.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: nomad-kubelet-kubelets
+  labels:
+    app.kubernetes.io/name: nomad-kubelet
+spec:
+  matchConstraints:
+    resourceRules:
+      - {apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}
+      - apiGroups: [certificates.k8s.io]
+        apiVersions: [v1]
+        operations: [CREATE]
+        resources: [certificatesigningrequests]
+  matchConditions:
+    - name: virtual-node
+      expression: request.userInfo.username in ["system:node:nomad"]
+  validations:
+    - message: nomad-kubelet may not create pods or request client certificates
+      expression: dyn(object.spec).?signerName.orValue("") == "kubernetes.io/kubelet-serving"
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: nomad-kubelet-kubelets
+  labels:
+    app.kubernetes.io/name: nomad-kubelet
+spec:
+  policyName: nomad-kubelet-kubelets
+  validationActions: [Deny]

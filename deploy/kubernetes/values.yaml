@@ -3,6 +3,10 @@
 config:
   nomad: {}
 
+# Set consulAddress to install the pod network (docs/networking.md).
+podNetwork:
+  consulAddress: ""
+
 image:
   repository: nomad-kubelet
   # Default: the version of the chart.

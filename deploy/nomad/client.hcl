@@ -74,6 +74,7 @@ plugin "docker" {
       "audit_write", "chown", "dac_override", "fowner", "fsetid", "kill",
       "mknod", "net_bind_service", "net_raw", "setfcap", "setgid", "setpcap",
       "setuid", "sys_chroot",
+      "net_admin", # for kube-proxy in the pod network; pods get it only with hostAccess.capabilities
     ]
 
     # A privileged pod has root access to the machine. If you need such pods, set this and

@@ -4,7 +4,7 @@ package nomad
 
 import _ "embed"
 
-// The files that the development cluster uses.
+// The files that the setup commands and the development cluster use.
 var (
 	//go:embed client.hcl
 	Client string
@@ -16,4 +16,10 @@ var (
 	Agent string
 	//go:embed netbridge-agent.hcl
 	NetbridgeAgent string
+	//go:embed netbridge-controller.hcl
+	NetbridgeController string
+	//go:embed netbridge.nomad.hcl
+	Netbridge string
+	//go:embed kube-proxy.nomad.hcl
+	KubeProxy string
 )

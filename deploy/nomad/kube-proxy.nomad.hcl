@@ -1,15 +1,6 @@
 # kube-proxy on each Nomad client of a pool, so that pods in the pod network can connect to
-# ClusterIPs (docs/networking.md). It needs the token of a service account with the role
-# system:node-proxier:
-#
-#   kubectl -n kube-system create serviceaccount nomad-kube-proxy
-#   kubectl create clusterrolebinding nomad-kube-proxy \
-#     --clusterrole=system:node-proxier --serviceaccount=kube-system:nomad-kube-proxy
-#   nomad var put nomad/jobs/kube-proxy \
-#     server=https://API-SERVER:6443 \
-#     ca="$(kubectl get configmap kube-root-ca.crt -o jsonpath='{.data.ca\.crt}' | base64 -w0)" \
-#     token="$(kubectl -n kube-system create token nomad-kube-proxy --duration=8760h)"
-#   nomad job run -var node_pool=default -var virtual_node=nomad kube-proxy.nomad.hcl
+# ClusterIPs (docs/networking.md). `nomad-kubelet nomad-setup` registers this job, and writes the
+# token of a service account with the role system:node-proxier to the Variable nomad/jobs/kube-proxy.
 
 variable "node_pool" {
   type    = string
@@ -23,8 +14,7 @@ variable "virtual_node" {
 }
 
 variable "image" {
-  type    = string
-  default = "registry.k8s.io/kube-proxy:v1.35.4"
+  type = string
 }
 
 job "kube-proxy" {
@@ -37,13 +27,20 @@ job "kube-proxy" {
       mode = "host"
     }
 
+    restart {
+      attempts = 10
+      interval = "5m"
+      delay    = "5s"
+      mode     = "delay"
+    }
+
     task "kube-proxy" {
       driver = "docker"
 
       config {
         image        = var.image
         network_mode = "host"
-        # Add net_admin to allow_caps of the docker plugin (client.hcl).
+
         cap_add = ["net_admin"]
         command = "/usr/local/bin/kube-proxy"
         args = [
@@ -76,7 +73,7 @@ job "kube-proxy" {
 
       resources {
         cpu    = 50
-        memory = 64
+        memory = 256
       }
     }
   }

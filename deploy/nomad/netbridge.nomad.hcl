@@ -3,15 +3,8 @@
 # raw_exec driver and nft 1.0.1 or later. The network keeps working if the job is stopped,
 # updated or restarted.
 #
-# The programs netbridge and netbridge-ipam must be in program_dir on each client, or in the
-# archive at source. On the first start, the log of the netbridge agent asks you to send a SIGHUP
-# to the Nomad agent of the client, so that it reads the new CNI network.
-#
-# With ACLs, create tokens with the policies deploy/consul/netbridge-agent.hcl and
-# deploy/nomad/netbridge-agent.hcl:
-#
-#   nomad var put nomad/jobs/netbridge consul_token=... nomad_token=...
-#   nomad job run -var consul_address=http://127.0.0.1:8500 netbridge.nomad.hcl
+# `nomad-kubelet nomad-setup` registers this job, and writes its tokens and certificates to the Variable
+# nomad/jobs/netbridge. `nomad-kubelet client-setup` installs the programs.
 
 variable "node_pool" {
   type    = string
@@ -34,16 +27,28 @@ variable "nomad_address" {
   default = "http://127.0.0.1:4646"
 }
 
+# The name in the certificate of that agent, if the certificate lacks its address.
+variable "nomad_tls_server_name" {
+  type    = string
+  default = ""
+}
+
 variable "program_dir" {
   type    = string
   default = "/usr/local/bin"
 }
 
-# The URL of an archive with the two programs, for go-getter. If it is empty, they must be in
-# program_dir.
-variable "source" {
+# The address at which other machines reach the client. It can be a Nomad template. If it is empty, the agent uses the
+# address of the default route.
+variable "endpoint" {
   type    = string
   default = ""
+}
+
+# Whether pods can use hostPort. This slows down the start of pods.
+variable "host_ports" {
+  type    = bool
+  default = false
 }
 
 # The job installs netbridge-ipam in this directory. The client's cni_path must contain it.
@@ -104,19 +109,11 @@ job "netbridge" {
         hook = "prestart"
       }
 
-      dynamic "artifact" {
-        for_each = var.source == "" ? [] : [var.source]
-        content {
-          source      = artifact.value
-          destination = "local"
-        }
-      }
-
       config {
         command = "/bin/sh"
         # Replace the file atomically, because Nomad may run it at this moment.
         args = ["-ec", <<-EOT
-          from=${var.source == "" ? var.program_dir : "$${NOMAD_TASK_DIR}"}/netbridge-ipam
+          from=${var.program_dir}/netbridge-ipam
           to=${var.cni_bin_dir}/netbridge-ipam
           cmp -s "$from" "$to" && exit 0
           mkdir -p ${var.cni_bin_dir}
@@ -134,16 +131,8 @@ job "netbridge" {
     task "agent" {
       driver = "raw_exec"
 
-      dynamic "artifact" {
-        for_each = var.source == "" ? [] : [var.source]
-        content {
-          source      = artifact.value
-          destination = "local"
-        }
-      }
-
       config {
-        command = var.source == "" ? "${var.program_dir}/netbridge" : "local/netbridge"
+        command = "${var.program_dir}/netbridge"
         args    = ["agent", "--config=${NOMAD_TASK_DIR}/agent.yaml"]
       }
 
@@ -154,42 +143,41 @@ job "netbridge" {
           fabric: ${var.fabric}
           node:
             kind: nomad
+            endpoint: "${var.endpoint}"
           consul:
             address: ${var.consul_address}
-          {{- if nomadVarExists "nomad/jobs/netbridge" }}
-            tokenFile: {{ env "NOMAD_SECRETS_DIR" }}/consul-token
-          {{- end }}
+            tokenFile: {{ env "NOMAD_SECRETS_DIR" }}/consul_token
+            caFile: {{ env "NOMAD_SECRETS_DIR" }}/consul_ca
+            certFile: {{ env "NOMAD_SECRETS_DIR" }}/consul_cert
+            keyFile: {{ env "NOMAD_SECRETS_DIR" }}/consul_key
           nomad:
             address: ${var.nomad_address}
-          {{- if nomadVarExists "nomad/jobs/netbridge" }}
-            tokenFile: {{ env "NOMAD_SECRETS_DIR" }}/nomad-token
-          {{- end }}
+            tlsServerName: "${var.nomad_tls_server_name}"
+            tokenFile: {{ env "NOMAD_SECRETS_DIR" }}/nomad_token
+            caFile: {{ env "NOMAD_SECRETS_DIR" }}/nomad_ca
+            certFile: {{ env "NOMAD_SECRETS_DIR" }}/nomad_cert
+            keyFile: {{ env "NOMAD_SECRETS_DIR" }}/nomad_key
           cni:
             configDir: ${var.cni_config_dir}
+            hostPorts: ${var.host_ports}
           %{if var.dns_address != ""}dns: {address: ${var.dns_address}}%{endif}
           stateDir: ${var.state_dir}
           socket: ${var.socket}
         EOT
       }
 
-      template {
-        destination = "secrets/consul-token"
-        perms       = "0400"
-        change_mode = "restart"
-        data        = <<-EOT
-          {{- if nomadVarExists "nomad/jobs/netbridge" }}{{ with nomadVar "nomad/jobs/netbridge" }}
-          {{- .consul_token }}{{ end }}{{ end -}}
-        EOT
-      }
-
-      template {
-        destination = "secrets/nomad-token"
-        perms       = "0400"
-        change_mode = "restart"
-        data        = <<-EOT
-          {{- if nomadVarExists "nomad/jobs/netbridge" }}{{ with nomadVar "nomad/jobs/netbridge" }}
-          {{- .nomad_token }}{{ end }}{{ end -}}
-        EOT
+      # The agent ignores empty files, and reads changed files without a restart.
+      dynamic "template" {
+        for_each = [
+          "consul_token", "consul_ca", "consul_cert", "consul_key",
+          "nomad_token", "nomad_ca", "nomad_cert", "nomad_key",
+        ]
+        content {
+          destination = "secrets/${template.value}"
+          perms       = "0400"
+          change_mode = "noop"
+          data        = "{{ with nomadVar `nomad/jobs/netbridge` }}{{ index . `${template.value}` }}{{ end }}"
+        }
       }
 
       resources {

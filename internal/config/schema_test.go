@@ -12,8 +12,9 @@ import (
 
 // chartValues describes deploy/kubernetes/values.yaml.
 type chartValues struct {
-	Config Config `json:"config"`
-	Image  struct {
+	Config     Config     `json:"config"`
+	PodNetwork PodNetwork `json:"podNetwork"`
+	Image      struct {
 		Repository string `json:"repository"`
 		Tag        string `json:"tag"`
 		PullPolicy string `json:"pullPolicy"`

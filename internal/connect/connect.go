@@ -85,6 +85,7 @@ func newNomad(n config.Nomad, reload bool) (*api.Client, error) {
 	setIfGiven(&c.TLSConfig.ClientCert, n.CertFile)
 	setIfGiven(&c.TLSConfig.ClientKey, n.KeyFile)
 	setIfGiven(&c.TLSConfig.TLSServerName, n.TLSServerName)
+	ignoreEmpty(&c.TLSConfig.CACert, &c.TLSConfig.ClientCert, &c.TLSConfig.ClientKey)
 	r := &reloader{
 		files:  []string{n.TokenFile, c.TLSConfig.CACert, c.TLSConfig.ClientCert, c.TLSConfig.ClientKey},
 		header: "X-Nomad-Token",
@@ -114,6 +115,15 @@ func newNomad(n config.Nomad, reload bool) (*api.Client, error) {
 		return nil, fmt.Errorf("connect to Nomad %s: %w", c.Address, err)
 	}
 	return client, nil
+}
+
+// ignoreEmpty clears the paths of empty files. So one Secret or Nomad template can serve setups with and without TLS.
+func ignoreEmpty(paths ...*string) {
+	for _, path := range paths {
+		if info, err := os.Stat(*path); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
+			*path = ""
+		}
+	}
 }
 
 func setIfGiven(field *string, value string) {

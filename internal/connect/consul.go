@@ -21,6 +21,7 @@ func Consul(c config.Consul) (*api.Client, error) {
 	setIfGiven(&cfg.TLSConfig.CAFile, c.CAFile)
 	setIfGiven(&cfg.TLSConfig.CertFile, c.CertFile)
 	setIfGiven(&cfg.TLSConfig.KeyFile, c.KeyFile)
+	ignoreEmpty(&cfg.TLSConfig.CAFile, &cfg.TLSConfig.CertFile, &cfg.TLSConfig.KeyFile)
 	r := &reloader{
 		files:  []string{cfg.TokenFile, cfg.TLSConfig.CAFile, cfg.TLSConfig.CertFile, cfg.TLSConfig.KeyFile},
 		header: "X-Consul-Token",

@@ -147,13 +147,13 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 	if err := g.Wait(); err != nil {
 		return c, err
 	}
+	if opts.NotInstalled {
+		return c, c.shareImages(ctx)
+	}
 	if opts.PodNetwork {
 		if err := c.joinNomad(ctx); err != nil {
 			return c, err
 		}
-	}
-	if opts.NotInstalled {
-		return c, c.shareImages(ctx)
 	}
 	if err := c.writeProviderConfig(); err != nil {
 		return c, err

@@ -108,8 +108,8 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 		nodes, users = append(nodes, n.Name), append(users, "system:node:"+n.Name)
 	}
 	rbac := strings.NewReplacer("[nomad]", `["`+strings.Join(nodes, `", "`)+`"]`,
-		"system:node:nomad", strings.Join(users, `", "`)).Replace(deploykubernetes.RBAC)
-	if err := c.apply(ctx, "rbac.yaml", rbac+"---\n"+deploykubernetes.Admission); err != nil {
+		"system:node:nomad", strings.Join(users, `", "`)).Replace(deploykubernetes.RBAC + "---\n" + deploykubernetes.Admission)
+	if err := c.apply(ctx, "rbac.yaml", rbac); err != nil {
 		return err
 	}
 	if c.opts.Burst {

@@ -240,7 +240,7 @@ func (c *Cluster) machineHCL(a agent) (string, error) {
 		}
 		cni = filepath.Dir(plugin) + ":" + cni
 		network = fmt.Sprintf("network_interface = %q", c.underlayDevice())
-		cniConfig = fmt.Sprintf("cni_config_dir = %q", c.cniConfigDir())
+		cniConfig = fmt.Sprintf("cni_config_dir = %q", c.CNIConfigDir())
 	}
 	ports := 20000 + c.slot()%6*2000
 	return fmt.Sprintf(`# Written by nomad-kubelet dev. These settings are specific to this machine.

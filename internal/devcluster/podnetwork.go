@@ -37,10 +37,10 @@ func (c *Cluster) startConsul(ctx context.Context) error {
 	if err := c.createUnderlay(ctx); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(c.cniConfigDir(), 0o755); err != nil {
+	if err := os.MkdirAll(c.CNIConfigDir(), 0o755); err != nil {
 		return err
 	}
-	if err := c.Start(ctx, Consul); err != nil {
+	if err := c.Start(ctx, Consul); err != nil || c.opts.NotInstalled {
 		return err
 	}
 	return c.setFabric(ctx)
@@ -53,6 +53,9 @@ func (c *Cluster) joinOnPremNode(ctx context.Context) error {
 		return err
 	}
 	for _, name := range []string{OnPremNetbridge, OnPremKubeProxy, CoreDNS} {
+		if name == OnPremNetbridge && c.opts.NotInstalled {
+			continue
+		}
 		if err := c.Start(ctx, name); err != nil {
 			return err
 		}

@@ -33,6 +33,7 @@ func (c *Cluster) consulCommand() (command, error) {
 		"ports":   map[string]any{"grpc": -1, "grpc_tls": -1, "http": consulHTTP, "dns": consulDNS},
 		"connect": map[string]any{"enabled": false}, "disable_update_check": true, "log_level": "warn",
 		"performance": map[string]any{"raft_multiplier": 1},
+		"acl":         map[string]any{"enabled": c.opts.NotInstalled, "default_policy": "deny"},
 	})
 	if err != nil {
 		return command{}, err
@@ -86,15 +87,15 @@ func (c *Cluster) netbridgeSocket(component string) string {
 // netbridgeTokenFile returns the file with netbridge's Nomad token.
 func (c *Cluster) netbridgeTokenFile() string { return filepath.Join(c.opts.Dir, "netbridge.token") }
 
-// cniConfigDir returns Nomad's cni_config_dir. netbridge writes its CNI network there.
-func (c *Cluster) cniConfigDir() string { return filepath.Join(c.opts.Dir, "run", "cni") }
+// CNIConfigDir returns Nomad's cni_config_dir. netbridge writes its CNI network there.
+func (c *Cluster) CNIConfigDir() string { return filepath.Join(c.opts.Dir, "run", "cni") }
 
 // netbridgeCommand returns the command of the Nomad client's netbridge agent.
 func (c *Cluster) netbridgeCommand() (command, error) {
 	return c.netbridgeAgent(Netbridge, map[string]any{
 		"node":  map[string]any{"kind": "nomad", "endpoint": c.underlayAddress().String()},
 		"nomad": map[string]any{"address": c.NomadAddress(), "tokenFile": c.netbridgeTokenFile()},
-		"cni":   map[string]any{"configDir": c.cniConfigDir(), "hostPorts": true},
+		"cni":   map[string]any{"configDir": c.CNIConfigDir(), "hostPorts": true},
 		"dns": map[string]any{"address": nodeLocalDNS,
 			"consulAddress": netip.AddrPortFrom(c.underlayAddress(), consulDNS).String()},
 	})

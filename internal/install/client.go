@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"strings"
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -22,6 +24,12 @@ const (
 	settingsFile = "00-nomad-kubelet.hcl"
 )
 
+var clientPrograms = []string{agentProgram, runtimeProgram, netbridge, "netbridge-ipam"}
+
+// unusedNetwork is the CNI configuration until the netbridge agent replaces it. Nomad detects networks only when it
+// starts, so with this file the pod network needs no second restart.
+const unusedNetwork = `{"cniVersion": "1.0.0", "name": "netbridge", "plugins": [{"type": "netbridge-is-not-running"}]}`
+
 // Client has the paths on a Nomad client.
 type Client struct {
 	// Source is the directory of the unpacked release.
@@ -32,7 +40,11 @@ type Client struct {
 	DockerConfig string
 	// NomadConfigDir is the directory with the configuration of the Nomad client.
 	NomadConfigDir string
+	// CNIConfigDir is the cni_config_dir of the Nomad client.
+	CNIConfigDir string
 }
+
+func (c Client) networkFile() string { return filepath.Join(c.CNIConfigDir, "netbridge.conflist") }
 
 // Setup plans the installation or upgrade of the agent, the runtime and their settings.
 func (c Client) Setup() (p Plan, err error) {
@@ -43,17 +55,21 @@ func (c Client) Setup() (p Plan, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range []string{agentProgram, runtimeProgram} {
+	for _, name := range clientPrograms {
 		data, err := os.ReadFile(filepath.Join(c.Source, name))
 		if err != nil {
 			return nil, fmt.Errorf("%w: run the nomad-kubelet in the unpacked release", err)
 		}
 		p.writeFile(filepath.Join(c.ProgramDir, name), data, 0o755, "")
 	}
+	if _, err := os.Stat(c.networkFile()); errors.Is(err, fs.ErrNotExist) {
+		p.writeFile(c.networkFile(), []byte(unusedNetwork), 0o644, "It has no effect until you install the pod network.")
+	}
 	p.writeFile(filepath.Join(c.NomadConfigDir, settingsFile), []byte(deploynomad.Client), 0o644,
 		"It is a copy of deploy/nomad/client.hcl. The settings in your own files take precedence.\n"+
 			"It enables raw_exec and Docker volumes: everybody who can submit jobs gets root on this machine.\n"+
-			"All Docker jobs get NET_RAW and larger logs. Nomad keeps their images and allocations longer.\n"+warning+
+			"All Docker jobs get NET_RAW and larger logs, and can add NET_ADMIN.\n"+
+			"Nomad keeps their images and allocations longer.\n"+warning+
 			"Afterwards, run: systemctl restart nomad")
 	err = c.setRuntime(&p, map[string]any{"path": filepath.Join(c.ProgramDir, runtimeProgram)})
 	return p, err
@@ -99,15 +115,32 @@ func (c Client) Remove() (p Plan, err error) {
 	if err := c.setRuntime(&p, nil); err != nil {
 		return nil, err
 	}
-	for _, path := range []string{
-		filepath.Join(c.NomadConfigDir, settingsFile),
-		filepath.Join(c.ProgramDir, agentProgram), filepath.Join(c.ProgramDir, runtimeProgram),
-	} {
+	if data, err := os.ReadFile(c.networkFile()); err == nil && string(data) != unusedNetwork {
+		p.add("delete the devices and firewall rules of netbridge and kube-proxy", "", c.leaveNetwork)
+	}
+	paths := []string{filepath.Join(c.NomadConfigDir, settingsFile), c.networkFile()}
+	for _, name := range clientPrograms {
+		paths = append(paths, filepath.Join(c.ProgramDir, name))
+	}
+	for _, path := range paths {
 		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 			p.add("delete "+path, "", func() error { return os.Remove(path) })
 		}
 	}
 	return p, nil
+}
+
+func (c Client) leaveNetwork() error {
+	// Hide the CNI configuration from netbridge. It must stay until this step succeeds, so that the step is repeated.
+	remove := exec.Command(filepath.Join(c.Source, netbridge), "remove", "--config=/dev/stdin")
+	remove.Stdin = strings.NewReader("node: {kind: nomad}\nnomad: {disabled: true}\ncni: {configDir: /nonexistent}\n")
+	if out, err := remove.CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %s", err, out)
+	}
+	for _, family := range []string{"ip", "ip6"} {
+		_ = exec.Command("nft", "delete", "table", family, kubeProxy).Run() // fails if the table does not exist
+	}
+	return nil
 }
 
 // setRuntime sets the runtime in Docker's configuration, or removes it if entry is nil. It keeps all other settings.

@@ -37,6 +37,8 @@ type Clusters struct {
 	kube    kubernetes.Interface
 	// id is the default ID of the Kubernetes cluster.
 	id string
+	// version is the version of the API server, such as v1.37.2-eks-1.
+	version string
 }
 
 // Connect connects to Nomad with Nomad's environment variables, and to Kubernetes. It checks the versions and the
@@ -64,6 +66,7 @@ func Connect(ctx context.Context, k Kubectl) (_ *Clusters, err error) {
 	if v, err := utilversion.Parse(info.GitVersion); err == nil && v.LessThan(utilversion.MustParse(kubeversion.Oldest)) {
 		return nil, fmt.Errorf("the API server %s has version %s: upgrade it to %s", c.APIServer, v, kubeversion.Oldest)
 	}
+	c.version = info.GitVersion
 	c.id, err = nomadprovider.ClusterID(ctx, c.kube, hclog.NewNullLogger())
 	return c, err
 }

@@ -49,15 +49,16 @@ func (c *Clusters) Setup(ctx context.Context, o SetupOptions) (p Plan, cfg *conf
 		return nil, nil, err
 	}
 	pods := podNamespaces(cfg)
-	if slices.Contains(pods, agentapi.Namespace) {
-		return nil, nil, fmt.Errorf("%s: the Nomad namespace %s is reserved for the agents: use another one for pods",
-			o.Values, agentapi.Namespace)
+	if slices.Contains(pods, agentapi.Namespace) || slices.Contains(pods, netbridge) {
+		return nil, nil, fmt.Errorf("%s: the Nomad namespaces %s and %s are reserved: use another one for pods",
+			o.Values, agentapi.Namespace, netbridge)
 	}
 	for _, name := range pods {
 		err = cmp.Or(err, c.planNamespace(ctx, &p, name, "pods", translate.DriverDocker, translate.DriverQemu))
 	}
 	err = cmp.Or(err, c.planNamespace(ctx, &p, agentapi.Namespace, "agents", "raw_exec"),
-		c.planPolicy(ctx, &p, pods), c.planAgent(ctx, &p, o), c.planSecret(ctx, &p, o.Rotate))
+		c.planPolicy(ctx, &p, pods), c.planAgent(ctx, &p, &o), c.planSecret(ctx, &p, o.Rotate),
+		c.planNetwork(ctx, &p, cfg, o))
 	return p, cfg, err
 }
 
@@ -84,13 +85,16 @@ func (c *Clusters) planPolicy(ctx context.Context, p *Plan, namespaces []string)
 		}
 		return blocks
 	})
-	old, _, err := c.Nomad.ACLPolicies().Info(c.aclName(), query(ctx, ""))
-	if ok, err := exists(err); err != nil || ok && old.Rules == rules {
+	return c.planNomadPolicy(ctx, p, &api.ACLPolicy{Name: c.aclName(), Description: description, Rules: rules},
+		"It has the rules of deploy/nomad/policy.hcl, for these namespaces: "+strings.Join(namespaces, ", "))
+}
+
+func (c *Clusters) planNomadPolicy(ctx context.Context, p *Plan, policy *api.ACLPolicy, reason string) error {
+	old, _, err := c.Nomad.ACLPolicies().Info(policy.Name, query(ctx, ""))
+	if ok, err := exists(err); err != nil || ok && old.Rules == policy.Rules {
 		return err
 	}
-	policy := &api.ACLPolicy{Name: c.aclName(), Description: description, Rules: rules}
-	p.add("write Nomad policy "+policy.Name,
-		"It has the rules of deploy/nomad/policy.hcl, for these namespaces: "+strings.Join(namespaces, ", "),
+	p.add("write Nomad policy "+policy.Name, reason,
 		func() error { return errorOf(c.Nomad.ACLPolicies().Upsert(policy, write(ctx, ""))) })
 	return nil
 }
@@ -99,7 +103,8 @@ func (c *Clusters) planPolicy(ctx context.Context, p *Plan, namespaces []string)
 const DefaultProgramDir = "/usr/local/bin"
 
 // planAgent stores its inputs in the job's metadata. Nomad replaces the agents when the metadata changes.
-func (c *Clusters) planAgent(ctx context.Context, p *Plan, o SetupOptions) error {
+// planAgent also sets o.ProgramDir.
+func (c *Clusters) planAgent(ctx context.Context, p *Plan, o *SetupOptions) error {
 	old, _, err := c.Nomad.Jobs().Info(agentapi.Job, query(ctx, agentapi.Namespace))
 	if ok, err := exists(err); err != nil {
 		return err
@@ -111,6 +116,7 @@ func (c *Clusters) planAgent(ctx context.Context, p *Plan, o SetupOptions) error
 		"program_dir": cmp.Or(o.ProgramDir, old.Meta["program_dir"], DefaultProgramDir),
 		"docker_host": cmp.Or(o.DockerHost, old.Meta["docker_host"], "unix:///var/run/docker.sock"),
 	}
+	o.ProgramDir = meta["program_dir"]
 	if maps.Equal(meta, old.Meta) && !*old.Stop {
 		return nil
 	}
@@ -168,23 +174,23 @@ func (c *Clusters) planSecret(ctx context.Context, p *Plan, rotate bool) error {
 			return err
 		}
 		data[tokenKey] = []byte(created.SecretID)
-		return c.writeSecret(ctx, data)
+		return c.writeSecret(ctx, secretName, data)
 	})
 	return nil
 }
 
 // writeSecret sets keys of the Secret, and keeps its other keys. It creates the namespace and the Secret if necessary.
-func (c *Clusters) writeSecret(ctx context.Context, data map[string][]byte) error {
+func (c *Clusters) writeSecret(ctx context.Context, name string, data map[string][]byte) error {
 	ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: c.kubectl.Namespace}}
 	_, err := c.kube.CoreV1().Namespaces().Create(ctx, ns, metav1.CreateOptions{})
 	if err != nil && !apierrors.IsAlreadyExists(err) {
 		return err
 	}
 	secrets := c.kube.CoreV1().Secrets(ns.Name)
-	secret := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: secretName}, Data: data}
+	secret := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: name}, Data: data}
 	if _, err = secrets.Create(ctx, secret, metav1.CreateOptions{}); !apierrors.IsAlreadyExists(err) {
 		return err
 	}
 	patch, _ := json.Marshal(secret) // API types always marshal
-	return errorOf(secrets.Patch(ctx, secretName, types.MergePatchType, patch, metav1.PatchOptions{}))
+	return errorOf(secrets.Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{}))
 }

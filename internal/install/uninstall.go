@@ -30,8 +30,9 @@ func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p 
 		return nil, err
 	}
 	running, err := c.isRunning(ctx, cfg)
-	err = cmp.Or(err, c.planDrain(ctx, &p, cfg, running && !force), c.planAccessRemoval(ctx, &p),
-		c.planJobRemoval(ctx, &p, cfg, running || force))
+	err = cmp.Or(err, c.planDrain(ctx, &p, cfg, running && !force), c.planAccessRemoval(ctx, &p, c.aclName()),
+		c.planJobRemoval(ctx, &p, cfg, running || force),
+		c.planNetworkRemoval(ctx, &p, cmp.Or(cfg.Cluster, c.id), values, force))
 	return p, err
 }
 
@@ -56,9 +57,14 @@ func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, d
 	for _, name := range nodes {
 		objects = append(objects, "node/"+name)
 	}
+	// Delete the Deployment first, because its pods would register the Nodes again.
+	return c.planDelete(ctx, p, objects...)
+}
+
+// planDelete deletes Kubernetes objects in this order. It waits until their pods have ended.
+func (c *Clusters) planDelete(ctx context.Context, p *Plan, objects ...string) error {
 	found, err := c.kubectl.Output(ctx, append([]string{"get", "--ignore-not-found", "-o=name"}, objects...)...)
 	for object := range strings.FieldsSeq(string(found)) {
-		// Wait for the Deployment's pods, because they would register the Nodes again.
 		p.add("delete "+object, "", func() error {
 			return errorOf(c.kubectl.Output(ctx, "delete", "--cascade=foreground", "--ignore-not-found", object))
 		})
@@ -130,7 +136,7 @@ func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cfg *config.Conf
 	}
 	if hasAgent {
 		p.add("delete Nomad job "+agentapi.Job, "No other Kubernetes cluster uses it.",
-			func() error { return c.removeAgents(ctx) })
+			func() error { return c.removeAgents(ctx, agentapi.Namespace, agentapi.Job, translate.AgentMeta) })
 	}
 	namespaces, _, err := c.Nomad.Namespaces().List(query(ctx, ""))
 	for _, ns := range namespaces {
@@ -173,37 +179,41 @@ func (c *Clusters) purge(ctx context.Context, namespace, id string) error {
 	}
 }
 
-// removeAgents deletes the agent's version from the metadata of the reachable clients, and then the agent's job.
-func (c *Clusters) removeAgents(ctx context.Context) error {
-	allocs, _, err := c.Nomad.Jobs().Allocations(agentapi.Job, false, query(ctx, agentapi.Namespace))
-	for _, a := range allocs {
-		if err == nil && a.ClientStatus == api.AllocClientStatusRunning {
-			unset := &api.NodeMetaApplyRequest{NodeID: a.NodeID, Meta: map[string]*string{translate.AgentMeta: nil}}
-			_, err = c.Nomad.Nodes().Meta().Apply(unset, query(ctx, ""))
-		}
+// removeAgents deletes a system job, and then the key that it has set in the metadata of the reachable clients.
+func (c *Clusters) removeAgents(ctx context.Context, namespace, job, metaKey string) error {
+	allocs, _, err := c.Nomad.Jobs().Allocations(job, false, query(ctx, namespace))
+	if err == nil {
+		err = c.purge(ctx, namespace, job)
 	}
 	if err != nil {
 		return err
 	}
-	return c.purge(ctx, agentapi.Namespace, agentapi.Job)
+	for _, a := range allocs {
+		if a.ClientStatus == api.AllocClientStatusRunning {
+			unset := &api.NodeMetaApplyRequest{NodeID: a.NodeID, Meta: map[string]*string{metaKey: nil}}
+			err = errors.Join(err, errorOf(c.Nomad.Nodes().Meta().Apply(unset, query(ctx, ""))))
+		}
+	}
+	return err
 }
 
-func (c *Clusters) planAccessRemoval(ctx context.Context, p *Plan) error {
+// planAccessRemoval deletes the Nomad tokens and the Nomad policy with this name.
+func (c *Clusters) planAccessRemoval(ctx context.Context, p *Plan, name string) error {
 	tokens, _, err := c.Nomad.ACLTokens().List(query(ctx, ""))
 	if err != nil {
 		return err
 	}
 	for _, t := range tokens {
-		if t.Name == c.aclName() {
+		if t.Name == name {
 			p.add("delete the Nomad token with accessor ID "+t.AccessorID, "",
 				func() error { return errorOf(c.Nomad.ACLTokens().Delete(t.AccessorID, write(ctx, ""))) })
 		}
 	}
-	_, _, err = c.Nomad.ACLPolicies().Info(c.aclName(), query(ctx, ""))
+	_, _, err = c.Nomad.ACLPolicies().Info(name, query(ctx, ""))
 	ok, err := exists(err)
 	if ok {
-		p.add("delete Nomad policy "+c.aclName(), "",
-			func() error { return errorOf(c.Nomad.ACLPolicies().Delete(c.aclName(), write(ctx, ""))) })
+		p.add("delete Nomad policy "+name, "",
+			func() error { return errorOf(c.Nomad.ACLPolicies().Delete(name, write(ctx, ""))) })
 	}
 	return err
 }

@@ -70,8 +70,7 @@ func (c *Clusters) planValues(ctx context.Context, p *Plan, path string) (*confi
 		return cfg, err
 	}
 	env := api.DefaultConfig()
-	u, err := url.Parse(env.Address)
-	if err != nil || u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback() {
+	if !isRemote(env.Address) {
 		return nil, fmt.Errorf("pods in Kubernetes cannot reach %s: set NOMAD_ADDR to a network address", env.Address)
 	}
 	if env.TLSConfig.Insecure || env.TLSConfig.CAPath != "" {
@@ -107,4 +106,10 @@ func podNamespaces(cfg *config.Config) (names []string) {
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
+}
+
+// isRemote reports whether address is a URL that other machines could reach.
+func isRemote(address string) bool {
+	u, err := url.Parse(address)
+	return err == nil && u.Host != "" && u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()
 }

@@ -344,7 +344,7 @@ func checkServers(s fabric.Settings, kubeProxy bool) []report.Check {
 			Where: atFabric, What: what, Result: report.Fail,
 			Found:  some(services) + " is the address of a Service, but this machine has no kube-proxy",
 			Breaks: "pods on this client cannot resolve the names of the cluster",
-			Remedy: "nomad job run deploy/nomad/kube-proxy.nomad.hcl, " +
+			Remedy: "run nomad-kubelet nomad-setup, which starts kube-proxy, " +
 				"or set dns.servers to the addresses of CoreDNS pods (netbridge fabric set)",
 		}}
 	}

@@ -53,7 +53,7 @@ func checkNodeObject(o nodeObject, c *agent.Config, n node) []report.Check {
 		if n.last != nil {
 			check.Result, check.Breaks = report.Warn, "the agent does not see changes of the Node's ranges"
 		}
-		check.Remedy = "kubectl get node " + c.Node.Name + "; kubectl apply -f deploy/kubernetes/netbridge"
+		check.Remedy = "kubectl get node " + c.Node.Name + "; install or upgrade the Helm chart"
 	case len(o.ranges) == 0 && len(c.Node.PodCIDRs) == 0:
 		check.Result, check.Found = report.Fail, "spec.podCIDRs has no IPv4 range"
 		check.Breaks = "the other machines have no routes to the pods of this node"

@@ -103,6 +103,12 @@ func (r *Registry) SetSettings(ctx context.Context, s fabric.Settings) error {
 	return nil
 }
 
+// DeleteAll deletes the settings and all records of the fabric.
+func (r *Registry) DeleteAll(ctx context.Context) error {
+	_, err := r.client.KV().DeleteTree(r.prefix, (&api.WriteOptions{}).WithContext(ctx))
+	return err
+}
+
 // checkChange returns an error if the new settings would cut off nodes.
 func (r *Registry) checkChange(ctx context.Context, old, s fabric.Settings) error {
 	if old.BurstCIDR != s.BurstCIDR || old.HostCIDR != s.HostCIDR || old.BlockBits != s.BlockBits ||

@@ -257,7 +257,8 @@ func listWatch[L runtime.Object](kube kubernetes.Interface, c resource[L], name 
 // later than nomad-kubelet does. An informer would wait a second before its first retry.
 func retryForbidden[T any](request func() (T, error)) (result T, err error) {
 	backoff := wait.Backoff{Duration: 5 * time.Millisecond, Factor: 2, Steps: 7}
-	_ = retry.OnError(backoff, apierrors.IsForbidden, func() error { // it would hide a canceled context
+	unknownPod := func(err error) bool { return apierrors.IsForbidden(err) || apierrors.IsNotFound(err) }
+	_ = retry.OnError(backoff, unknownPod, func() error { // it would hide a canceled context
 		result, err = request()
 		return err
 	})

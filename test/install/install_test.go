@@ -2,8 +2,10 @@ package install
 
 import (
 	"archive/zip"
+	"flag"
 	"fmt"
 	"io/fs"
+	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -20,16 +22,16 @@ const nomadState = `nomad namespace list; nomad acl policy list; nomad acl token
 	nomad job status -namespace '*'; nomad var list -namespace '*'`
 
 func TestInstall(t *testing.T) {
-	s := newSite(t)
+	s := newSite(t, "")
 	step := func(name string, f func(*testing.T)) {
 		if !t.Run(name, f) {
 			t.FailNow()
 		}
 	}
 	s.sh(t, `echo '{"labels": ["mine=1"], "runtimes": {"mine": {"path": "/bin/true"}}}' >`+s.DockerConfigFile())
-	state := nomadState + "; kubectl get nodes,clusterroles,validatingadmissionpolicies -o name" +
+	state := nomadState + "; kubectl get nodes,clusterroles,clusterrolebindings,validatingadmissionpolicies -o name" +
 		"; kubectl -n nomad-kubelet get secrets,leases,pods -o name; tr -d ' \n' <" + s.DockerConfigFile() +
-		"; ls " + s.programDir + " " + s.NomadConfigDir(devcluster.Nomad)
+		"; ls " + s.programDir + " " + s.NomadConfigDir(devcluster.Nomad) + " " + s.CNIConfigDir() + "; " + networkState
 	before := "^" + regexp.QuoteMeta(s.sh(t, state)) + "$"
 	// All commands must ignore a user's Deployment that looks like ours.
 	s.sh(t, `kubectl create deployment nomad-kubelet --image=none --replicas=0
@@ -42,24 +44,49 @@ func TestInstall(t *testing.T) {
 	})
 	step("install", s.testInstall)
 
-	s.sh(t, "kubectl apply -f "+s.root+"/test/install/testdata/workloads.yaml")
-	s.sh(t, "kubectl rollout status deployment/counter daemonset/wanted --timeout=2m")
-	const containers = "kubectl get pods -l app=counter -o jsonpath='{..uid} {..restartCount} {..startedAt} {..ready}'"
-	running := "^" + regexp.QuoteMeta(s.sh(t, containers)) + "$"
+	unharmed := s.startWorkloads(t)
 	step("least privilege", s.testLeastPrivilege)
 	step("DaemonSets", s.testDaemonSets)
+	step("pod network", s.testPodNetwork)
 	step("rotate", s.testRotate)
+	step("export a Service", s.testExport)
 	step("change the configuration", s.testChange)
 	step("upgrade", s.testUpgrade)
-	step("pods are unharmed", func(t *testing.T) {
-		s.expect(t, "kubectl logs deployment/counter 2>/dev/null | awk '$1 != NR { exit 1 } END { print NR }'", `^\d\d+$`)
-		s.expect(t, containers, running)
-	})
+	step("pods are unharmed", unharmed)
 	step("bundle", s.testBundle)
 	step("uninstall", func(t *testing.T) {
 		s.testUninstall(t)
 		s.expect(t, state, before)
 	})
+}
+
+var from = flag.String("from", "", "Git revision for TestUpgradeFrom")
+
+// TestUpgradeFrom installs the release of an earlier commit, and upgrades it while pods run.
+func TestUpgradeFrom(t *testing.T) {
+	if *from == "" {
+		t.Skip("run make test-upgrade")
+	}
+	old := t.TempDir()
+	const export = `cd ../..; git archive "$1" | tar -xC "$0"; mkdir "$0/bin"; cp bin/helm bin/cyclonedx-gomod "$0/bin"`
+	must(t, exec.Command("sh", "-ec", export, old, *from).Run())
+	s := newSite(t, old)
+	s.follow(t, "Install")
+	unharmed := s.startWorkloads(t)
+	s.testUpgrade(t)
+	unharmed(t)
+}
+
+// startWorkloads starts pods. It returns a test that none of them has restarted or lost a line of its log.
+func (s *site) startWorkloads(t *testing.T) func(*testing.T) {
+	s.sh(t, "kubectl apply -f "+s.root+"/test/install/testdata/workloads.yaml")
+	s.sh(t, "kubectl rollout status deployment/counter daemonset/wanted --timeout=2m")
+	const containers = "kubectl get pods -l app=counter -o jsonpath='{..uid} {..restartCount} {..startedAt} {..ready}'"
+	running := "^" + regexp.QuoteMeta(s.sh(t, containers)) + "$"
+	return func(t *testing.T) {
+		s.expect(t, "kubectl logs deployment/counter 2>/dev/null | awk '$1 != NR { exit 1 } END { print NR }'", `^\d\d+$`)
+		s.expect(t, containers, running)
+	}
 }
 
 func (s *site) testBadInput(t *testing.T) {
@@ -91,6 +118,7 @@ func (s *site) testInstall(t *testing.T) {
 		t.Errorf("%d commands took %s, want at most 6 commands and 5 minutes", n, took)
 	}
 	s.expect(t, "nomad-kubelet client-setup", "Nothing to change")
+	s.expect(t, "kubectl __complete nomad stat", `(?m)^status\b`)
 	s.expect(t, "nomad-kubelet nomad-setup --program-dir= --docker-host=", "Nothing to change")
 	s.expect(t, "! nomad-kubelet nomad-setup --apply -f lost.yaml", "helm get values")
 	s.expect(t, "! NOMAD_ADDR="+s.NomadAddress()+" nomad-kubelet nomad-setup --apply", "is for another Nomad")
@@ -123,8 +151,12 @@ func (s *site) testRotate(t *testing.T) {
 	s.sh(t, ownPods("wait pods --for=condition=Ready=false --timeout=2m"))
 	s.expect(t, "! nomad-kubelet uninstall", "add --force")
 	out := s.follow(t, "Rotate the token and the certificates")
-	s.expect(t, regexp.MustCompile(`nomad acl token delete \S+`).FindString(out), "deleted")
-	s.sh(t, ownPods("annotate pods rotated=true")) // the kubelet then updates the files at once
+	deletions := regexp.MustCompile(`(nomad|consul) acl token delete .+`).FindAllString(out, -1)
+	s.expect(t, strings.Join(deletions, "\n")+"\n", `^(.*deleted.*\n?){6}$`)
+	s.sh(t, "kubectl -n nomad-kubelet annotate pods --all rotated=true") // the kubelet then updates the files at once
+	// The netbridge agent restores this key only if it can reach Nomad.
+	s.expect(t, "nomad node meta apply netbridge=x", "")
+	s.expect(t, "nomad node meta read", "netbridge += ready")
 	s.sh(t, "kubectl nomad status --wait; kubectl nomad test")
 	s.expect(t, processes, "^"+before+"$")
 }
@@ -147,11 +179,11 @@ END`)
 		"may change only")
 }
 
-// testUpgrade builds a second release from the same source.
+// testUpgrade builds a second release from the current source.
 func (s *site) testUpgrade(t *testing.T) {
-	s.release(t, "v0.2.0")
+	s.release(t, s.root, "v0.2.0")
 	s.follow(t, "Upgrade")
-	s.expect(t, "kubectl get node second", `nomad-kubelet\.0\.2\.0`)
+	s.expect(t, "kubectl get node nomad", `nomad-kubelet\.0\.2\.0`)
 	s.expect(t, ownPods("logs --tail=-1"), `connected to agent.*v0\.2\.0`)
 }
 
@@ -179,6 +211,10 @@ func (s *site) testBundle(t *testing.T) {
 func (s *site) testUninstall(t *testing.T) {
 	s.expect(t, "! nomad-kubelet uninstall --apply -n default", "add -n nomad-kubelet")
 	s.expect(t, "sed s/second/third/ values.yaml >old.yaml; ! nomad-kubelet uninstall --apply -f old.yaml", "not match")
+	s.sh(t, "nomad job run -detach "+s.root+"/test/install/testdata/plain.nomad.hcl")
+	s.expect(t, "! nomad-kubelet uninstall", "job plain .* uses the pod network")
+	s.sh(t, "nomad job stop -detach -purge plain")
+	s.expect(t, "nomad-kubelet uninstall", "Nothing was changed")
 	// Another Kubernetes cluster still needs the agents.
 	nomad, err := s.NomadClient()
 	must(t, err)
@@ -186,7 +222,8 @@ func (s *site) testUninstall(t *testing.T) {
 		Name: "other", Description: "Created by nomad-kubelet nomad-setup", Rules: `node { policy = "read" }`,
 	}, nil)
 	must(t, err)
-	if out := s.sh(t, "nomad-kubelet uninstall"); regexp.MustCompile("nomad-kubelet-agent|namespace").MatchString(out) {
+	shared := regexp.MustCompile("nomad-kubelet-agent|namespace (nomad-kubelet|kubernetes|second)")
+	if out := s.sh(t, "nomad-kubelet uninstall"); shared.MatchString(out) {
 		t.Errorf("the plan deletes shared objects:\n%s", out)
 	}
 	s.sh(t, "nomad acl policy delete other")

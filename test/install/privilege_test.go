@@ -33,6 +33,9 @@ func (s *site) testLeastPrivilege(t *testing.T) {
 		account + "get secret password",
 		account + "--as system:node:on-prem --as-group system:nodes get node on-prem",
 		account + "--as system:node:nomad --as-group system:masters get secret other",
+		node + `run mirror --image=x --annotations=kubernetes.io/config.mirror=x --overrides='{"spec": {"nodeName": "nomad"},
+			"metadata": {"labels": null, "ownerReferences": [{"apiVersion": "v1", "kind": "Node", "name": "nomad",
+			"controller": true, "uid": "` + s.sh(t, "kubectl get node nomad -o jsonpath='{.metadata.uid}'") + `"}]}}'`,
 	}
 	for _, command := range []string{
 		"get secret other", "get secrets -A", "get configmaps -A", "-n nomad-kubelet get secret nomad-kubelet-nomad",

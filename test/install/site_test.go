@@ -3,11 +3,13 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http/httptest"
 	"os"
 	"os/exec"
@@ -21,6 +23,7 @@ import (
 
 	"github.com/google/go-containerregistry/pkg/registry"
 	"github.com/hashicorp/nomad/api"
+	"github.com/vishvananda/netns"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
 )
@@ -29,6 +32,10 @@ const (
 	portBase = 27000
 	// host is the address of this machine in the network of the real node. It depends on portBase.
 	host = "172.29.168.1"
+	// routeToPods lets the API server reach the pods of the real node until the pod network is installed.
+	routeToPods = "10.244.0.0/16 via 172.29.168.2 metric 999"
+	// nodeNetns is the network namespace of the real node.
+	nodeNetns = "nknode27000"
 )
 
 var binDir = flag.String("bin", "bin", "directory of the repository with the programs of Kubernetes")
@@ -51,7 +58,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func newSite(t *testing.T) *site {
+// newSite starts both clusters, and unpacks a release of the source code in a directory.
+func newSite(t *testing.T, source string) *site {
 	root, err := filepath.Abs("../..")
 	must(t, err)
 	s := &site{root: root, dir: t.TempDir(), certs: t.TempDir(), programDir: t.TempDir()}
@@ -59,10 +67,22 @@ func newSite(t *testing.T) *site {
 	images := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
 	t.Cleanup(images.Close)
 	s.registry = images.Listener.Addr().String()
-	s.release(t, "v0.1.0")
+	s.release(t, cmp.Or(source, root), "v0.1.0")
 	s.createCertificates(t)
 	s.start(t)
+	go func() { _ = images.Config.Serve(listenOnNode(t, s.registry)) }()
 	return s
+}
+
+// listenOnNode listens in the network of the real node. The calling goroutine stays in that network.
+func listenOnNode(t *testing.T, address string) net.Listener {
+	runtime.LockOSThread()
+	ns, err := netns.GetFromName(nodeNetns)
+	must(t, cmp.Or(err, netns.Set(ns), ns.Close()))
+	l, err := net.Listen("tcp", address)
+	must(t, err)
+	t.Cleanup(func() { _ = l.Close() })
+	return l
 }
 
 func (s *site) createCertificates(t *testing.T) {
@@ -72,10 +92,10 @@ func (s *site) createCertificates(t *testing.T) {
 
 // release builds a release for this machine's architecture, and unpacks it. Without -trimpath, the build uses the same
 // cache as all other tests.
-func (s *site) release(t *testing.T, version string) {
+func (s *site) release(t *testing.T, source, version string) {
 	dist, command := t.TempDir(), s.commands(t, "Build a release")[0]
 	command = strings.NewReplacer("registry.example.com", s.registry, "v0.1.0", version).Replace(command)
-	s.sh(t, fmt.Sprintf("%s -C %s ARCHS=%s RELEASE_FLAGS= DIST=%s", command, s.root, runtime.GOARCH, dist))
+	s.sh(t, fmt.Sprintf("%s -C %s ARCHS=%s RELEASE_FLAGS= DIST=%s", command, source, runtime.GOARCH, dist))
 	s.sh(t, "tar --strip-components=1 -xf "+dist+"/*.tar.gz; cd "+dist+"; sha256sum --check SHA256SUMS")
 	s.sh(t, "grep -q k8s.io/client-go sbom/nomad-kubelet.cdx.json")
 }
@@ -86,7 +106,7 @@ func (s *site) start(t *testing.T) {
 	ca, cli := s.certs+"/nomad-agent-ca.pem", s.certs+"/global-cli-nomad"
 	opts := devcluster.Options{
 		Dir: dir, BinDir: s.root + "/" + *binDir, PortBase: portBase, BindAddress: "0.0.0.0",
-		NotInstalled: true, OnPremNode: true, VMImage: true,
+		NotInstalled: true, PodNetwork: true, VMImage: true,
 		ServerHCL: "server { enabled = true }", ClientHCL: "client { enabled = true }",
 		NomadTLS: &api.TLSConfig{CACert: ca, ClientCert: cli + ".pem", ClientKey: cli + "-key.pem"},
 		// As in real clusters, the advertised address is not in the certificate.
@@ -103,12 +123,23 @@ func (s *site) start(t *testing.T) {
 				verify_https_client    = true
 			}`, ca, s.certs+"/global-server-nomad"),
 	}
+	// The DaemonSet of netbridge creates these directories.
+	for _, dir := range []string{"/var/lib/netbridge", "/run/netbridge"} {
+		if _, err := os.Stat(dir); err != nil {
+			t.Cleanup(func() { must(t, os.RemoveAll(dir)) })
+		}
+	}
 	must(t, devcluster.Prerequisites(t.Context(), opts, true, os.Stdout))
 	s.Cluster, err = devcluster.Up(t.Context(), opts)
+	if err == nil {
+		t.Cleanup(func() { s.removeNetwork(t) })
+	}
 	if s.Cluster != nil {
 		t.Cleanup(func() {
 			if t.Failed() {
-				out, _ := s.try("kubectl get pods -A -o wide; " + ownPods("logs --tail=30"))
+				out, _ := s.try("kubectl get pods -A -o wide; " + ownPods("logs --tail=30") + `
+					kubectl -n nomad-kubelet logs --tail=20 -l app.kubernetes.io/name=netbridge
+					tail ` + dir + "/nomad/alloc/*/alloc/logs/*.stderr.0")
 				t.Log(out)
 			}
 			must(t, s.Down(context.Background()))
@@ -123,10 +154,9 @@ func (s *site) start(t *testing.T) {
 	} {
 		t.Setenv(name, value)
 	}
-	// This rule replaces kube-proxy, which would change the whole machine.
-	rule := fmt.Sprintf("PREROUTING -t nat -s %s/22 -d 10.96.0.1 -p tcp -j DNAT --to %[1]s:%d", host, s.Ports.APIServer)
-	s.sh(t, "iptables -I "+rule)
-	t.Cleanup(func() { s.sh(t, "iptables -D "+rule) })
+	s.sh(t, "ip route add "+routeToPods)
+	t.Setenv("CONSUL_HTTP_ADDR", "http://"+host+":8500")
+	t.Setenv("CONSUL_HTTP_TOKEN", s.sh(t, "consul acl bootstrap | awk '/^SecretID/ { print $2 }'"))
 }
 
 // ownPods returns a kubectl command for the pods of nomad-kubelet.
@@ -139,7 +169,7 @@ func (s *site) try(script string) (string, error) {
 	if s.Cluster != nil {
 		script = strings.NewReplacer("sudo ", "",
 			"client-setup", fmt.Sprintf("client-setup --program-dir=%s --docker-config=%s --nomad-config-dir=%s",
-				s.programDir, s.DockerConfigFile(), s.NomadConfigDir(devcluster.Nomad)),
+				s.programDir, s.DockerConfigFile(), s.NomadConfigDir(devcluster.Nomad))+" --cni-config-dir="+s.CNIConfigDir(),
 			"nomad-setup", fmt.Sprintf("nomad-setup --program-dir=%s --docker-host=%s", s.programDir, s.DockerHost()),
 		).Replace(script)
 	}

@@ -15,7 +15,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/netlab"
 )
@@ -56,9 +55,6 @@ func TestDemo(t *testing.T) {
 		})
 	}
 	calls(inCluster, onNomad, "on-nomad")
-	calls(onNomad, inCluster, "in-cluster")
-	kubeProxyJob(t, c, kube)
-	calls(onNomad, onNomad2(t, c, kube, onNomad), "on-nomad-2") // only the kube-proxy of the job knows this Service
 	calls(onNomad, inCluster, "in-cluster")
 	// busybox's nslookup does not use the search domains.
 	if out := tryKubectl(c, "exec", onNomad.Name, "--", "nslookup",
@@ -109,8 +105,6 @@ func startDemo(t *testing.T) (*devcluster.Cluster, *kubernetes.Clientset) {
 	t.Helper()
 	return startCluster(t, devcluster.Options{
 		PodNetwork: true,
-		// deploy/nomad/kube-proxy.nomad.hcl requires this change.
-		ClientHCL: strings.Replace(deploynomad.Client, `"mknod", `, `"mknod", "net_admin", `, 1),
 	}, devcluster.NomadKubelet, devcluster.Netbridge, devcluster.OnPremNetbridge, devcluster.Kubelet, devcluster.CoreDNS)
 }
 
@@ -140,25 +134,6 @@ func waitReadyPod(t *testing.T, kube *kubernetes.Clientset, app string) (pod *co
 		return false
 	})
 	return pod
-}
-
-// onNomad2 creates another pod like the one on Nomad, with its own Service.
-func onNomad2(t *testing.T, c *devcluster.Cluster, kube *kubernetes.Clientset, template *corev1.Pod) *corev1.Pod {
-	t.Helper()
-	const name = "on-nomad-2"
-	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"app": name}},
-		Spec: corev1.PodSpec{
-			NodeSelector: template.Spec.NodeSelector, Tolerations: template.Spec.Tolerations,
-			Volumes: template.Spec.Volumes[:1], Containers: template.Spec.Containers,
-		}}
-	for i := range p.Spec.Containers {
-		p.Spec.Containers[i].VolumeMounts = p.Spec.Containers[i].VolumeMounts[:1]
-	}
-	if _, err := kube.CoreV1().Pods("default").Create(t.Context(), p, metav1.CreateOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	kubectl(t, c, "expose", "pod", name, "--port=80", "--target-port=8080")
-	return waitReadyPod(t, kube, name)
 }
 
 // measureEndpoint measures the time from the start of a pod's container until the pod is a ready endpoint of its

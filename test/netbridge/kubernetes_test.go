@@ -22,7 +22,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/client-go/kubernetes"
 
-	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/netlab"
@@ -160,8 +159,6 @@ func startVirtualNode(t *testing.T, machine *host) (*devcluster.Cluster, *kubern
 	t.Helper()
 	return startCluster(t, devcluster.Options{
 		VMImage: true,
-		// deploy/nomad/kube-proxy.nomad.hcl requires this change.
-		ClientHCL: strings.Replace(deploynomad.Client, `"mknod", `, `"mknod", "net_admin", `, 1),
 		ExtraNomadHCL: fmt.Sprintf("client {\n  network_interface = \"seg1\"\n  cni_path = \"%s:%s\"\n"+
 			"  cni_config_dir = %q\n}\n",
 			filepath.Dir(program), cniDir, filepath.Join(machine.dir, "cni")),

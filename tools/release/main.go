@@ -1,5 +1,5 @@
 // Command release builds the multi-platform image of nomad-kubelet without Docker. release.sh runs it with one argument
-// ARCH=PROGRAM for each platform.
+// ARCH=DIRECTORY for each platform.
 package main
 
 import (
@@ -47,8 +47,8 @@ func run() error {
 	}
 	var index v1.ImageIndex = empty.Index
 	for _, arg := range flag.Args() {
-		arch, program, _ := strings.Cut(arg, "=")
-		image, err := build(arch, program)
+		arch, programs, _ := strings.Cut(arg, "=")
+		image, err := build(arch, programs)
 		if err != nil {
 			return err
 		}
@@ -69,11 +69,12 @@ func run() error {
 	return remote.WriteIndex(tag, index, remote.WithAuthFromKeychain(authn.DefaultKeychain))
 }
 
-// build returns an image that has only the program and the public CAs.
-func build(arch, program string) (v1.Image, error) {
+// build returns an image that has only nomad-kubelet, netbridge and the public CAs.
+func build(arch, programs string) (v1.Image, error) {
 	var files bytes.Buffer
 	w := tar.NewWriter(&files)
-	err := errors.Join(add(w, publicCAs[1:], publicCAs, 0o644), add(w, "nomad-kubelet", program, 0o755), w.Close())
+	err := errors.Join(add(w, publicCAs[1:], publicCAs, 0o644), add(w, "nomad-kubelet", programs+"/nomad-kubelet", 0o755),
+		add(w, "netbridge", programs+"/netbridge", 0o755), w.Close())
 	if err != nil {
 		return nil, err
 	}

@@ -26,10 +26,12 @@ for arch in $ARCHS; do
 		bin/cyclonedx-gomod bin -json -std -version "$VERSION" -output "$dir/sbom/$program.cdx.json" "$dir/$program"
 	done
 	ln -s nomad-kubelet "$dir/kubectl-nomad"
+	printf '#!/bin/sh\nexec kubectl-nomad __complete "$@"\n' >"$dir/kubectl_complete-nomad"
+	chmod +x "$dir/kubectl_complete-nomad"
 	cp "$out"/*.tgz "$dir/chart.tgz"
 	cp -r LICENSE ./*.md docs examples deploy "$dir/"
 	archive --exclude='*.go' -f "$out/$name.tar.gz" -C "$work" "$name"
-	programs+=("$arch=$dir/nomad-kubelet")
+	programs+=("$arch=$dir")
 done
 
 go -C tools/release run . -layout "$work/image" -name "$IMAGE:$VERSION" ${PUSH:+-push} "${programs[@]}"

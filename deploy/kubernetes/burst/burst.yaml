@@ -19,6 +19,8 @@ spec:
     - {name: labels, expression: "object.metadata.?labels.orValue({})"}
     - {name: oldLabels, expression: "oldObject.metadata.?labels.orValue({})"}
   validations:
+    - message: nomad-kubelet may not change the pods in kube-system and in its own namespace
+      expression: request.namespace != "kube-system" && request.namespace != request.userInfo.username.split(":")[2]
     - message: nomad-kubelet may change only pods that have no node
       expression: "!has(oldObject.spec.nodeName)"
     # These are all other fields that an update of a pod can change.

@@ -1,42 +1,5 @@
-# netbridge in Kubernetes (docs/networking.md): an agent on each node, and the controller with
-# two replicas, of which only the leader is active. The Helm chart does not install this file.
-#
-# Before you apply it:
-#
-# 1. Write the settings of the fabric with netbridge fabric set.
-# 2. Set the addresses of Consul and Nomad below.
-# 3. Create tokens with these policies, and put them into Secrets. Without ACLs, remove
-#    tokenFile and the volumes of the Secrets instead.
-#    - agent: deploy/consul/netbridge-agent.hcl with "nodes/k8s/" and "seen/k8s/"
-#    - controller: deploy/consul/netbridge-controller.hcl, deploy/nomad/netbridge-controller.hcl
-#
-#   kubectl -n kube-system create secret generic netbridge-agent --from-file=consul-token=FILE
-#   kubectl -n kube-system create secret generic netbridge-controller \
-#     --from-file=consul-token=FILE --from-file=nomad-token=FILE
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: netbridge
-  namespace: kube-system
-  labels:
-    app.kubernetes.io/name: netbridge
-data:
-  agent.yaml: |
-    fabric: default
-    node:
-      kind: k8s # the name of the node is in NODE_NAME
-    consul:
-      address: http://consul.example:8500
-      tokenFile: /etc/netbridge/tokens/consul-token
-  controller.yaml: |
-    fabric: default
-    consul:
-      address: http://consul.example:8500
-      tokenFile: /etc/netbridge/tokens/consul-token
-    nomad:
-      address: http://nomad.example:4646
-      tokenFile: /etc/netbridge/tokens/nomad-token
----
+# netbridge in Kubernetes (docs/networking.md): an agent on each node, and the controller with two replicas, of which
+# only the leader is active. templates/netbridge.yaml sets the words in capitals. nomad-setup creates the Secrets.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -173,7 +136,11 @@ spec:
       labels:
         app.kubernetes.io/name: netbridge
         app.kubernetes.io/component: agent
+      annotations:
+        checksum/config: CHECKSUM
     spec:
+      imagePullSecrets: []
+      nodeSelector: {kubernetes.io/os: linux}
       serviceAccountName: netbridge-agent
       priorityClassName: system-node-critical
       hostNetwork: true
@@ -190,10 +157,26 @@ spec:
                   - key: type
                     operator: NotIn
                     values: [virtual-kubelet]
+      # The agent requires nft and iptables. The image of kube-proxy has them, so run the agent in that image.
+      initContainers:
+        - name: copy
+          image: OWN_IMAGE
+          command: [/netbridge, copy, /program/netbridge]
+          securityContext:
+            capabilities:
+              drop: [ALL]
+            allowPrivilegeEscalation: false
+          volumeMounts:
+            - name: program
+              mountPath: /program
       containers:
         - name: agent
-          image: nomad-kubelet/netbridge:latest
-          imagePullPolicy: IfNotPresent
+          image: KUBE_PROXY_IMAGE
+          command: [/program/netbridge]
+          readinessProbe:
+            exec:
+              command: [/program/netbridge, status]
+            timeoutSeconds: 5
           args: [agent, --config=/etc/netbridge/config/agent.yaml]
           env:
             - name: NODE_NAME
@@ -224,6 +207,9 @@ spec:
             - name: tokens
               mountPath: /etc/netbridge/tokens
               readOnly: true
+            - name: program
+              mountPath: /program
+              readOnly: true
             - name: state
               mountPath: /var/lib/netbridge
             - name: run
@@ -239,6 +225,8 @@ spec:
           secret:
             secretName: netbridge-agent
             defaultMode: 0400
+        - name: program
+          emptyDir: {}
         - name: state
           hostPath:
             path: /var/lib/netbridge
@@ -271,7 +259,11 @@ spec:
       labels:
         app.kubernetes.io/name: netbridge
         app.kubernetes.io/component: controller
+      annotations:
+        checksum/config: CHECKSUM
     spec:
+      imagePullSecrets: []
+      nodeSelector: {kubernetes.io/os: linux}
       serviceAccountName: netbridge-controller
       priorityClassName: system-cluster-critical
       securityContext:
@@ -300,8 +292,8 @@ spec:
                     app.kubernetes.io/component: controller
       containers:
         - name: controller
-          image: nomad-kubelet/netbridge:latest
-          imagePullPolicy: IfNotPresent
+          image: OWN_IMAGE
+          command: [/netbridge]
           args: [controller, --config=/etc/netbridge/config/controller.yaml]
           ports:
             - name: metrics

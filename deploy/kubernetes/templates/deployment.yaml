@@ -19,7 +19,7 @@ spec:
         app.kubernetes.io/name: nomad-kubelet
       annotations:
         # A change of the configuration replaces the pods.
-        checksum/config: {{ toJson .Values.config | sha256sum | quote }}
+        checksum/config: {{ include (print .Template.BasePath "/config.yaml") . | sha256sum | quote }}
     spec:
       serviceAccountName: nomad-kubelet
       priorityClassName: {{ quote .Values.priorityClassName }}

@@ -1,0 +1,30 @@
+{{- if .Values.podNetwork.consulAddress }}
+{{- $network := .Values.podNetwork }}
+{{- $consul := dict "address" $network.consulAddress }}
+{{- $nomad := pick .Values.config.nomad "address" "region" "tlsServerName" }}
+{{- range list "token" "ca" "cert" "key" }}
+  {{- $_ := set $consul (print . "File") (print "/etc/netbridge/tokens/consul_" .) }}
+  {{- $_ := set $nomad (print . "File") (print "/etc/netbridge/tokens/nomad_" .) }}
+{{- end }}
+{{- $agent := dict "node" (dict "kind" "k8s") "consul" (deepCopy $consul) }}
+{{- $controller := dict "consul" $consul "nomad" $nomad "leaderElection" (dict "namespace" .Release.Namespace) }}
+{{- $files := dict
+  "agent.yaml" (mergeOverwrite $agent (default dict $network.agent) | toYaml)
+  "controller.yaml" (mergeOverwrite $controller (default dict $network.controller) | toYaml) }}
+{{- $kubeProxy := print "registry.k8s.io/kube-proxy:" (regexFind "^v[0-9.]+" .Capabilities.KubeVersion.Version) }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: netbridge
+  namespace: {{ quote .Release.Namespace }}
+  labels:
+    app.kubernetes.io/name: netbridge
+data: {{ toJson $files }}
+---
+{{ .Files.Get "netbridge/netbridge.yaml"
+  | replace "namespace: kube-system" (printf "namespace: %q" .Release.Namespace)
+  | replace "OWN_IMAGE" (print .Values.image.repository ":" (default .Chart.AppVersion .Values.image.tag) | quote)
+  | replace "KUBE_PROXY_IMAGE" (default $kubeProxy $network.kubeProxyImage | quote)
+  | replace "CHECKSUM" (toJson $files | sha256sum | quote)
+  | replace "imagePullSecrets: []" (print "imagePullSecrets: " (toJson .Values.imagePullSecrets)) }}
+{{- end }}

@@ -1,0 +1,166 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	consulapi "github.com/hashicorp/consul/api"
+	"github.com/hashicorp/nomad/api"
+	"sigs.k8s.io/yaml"
+
+	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+)
+
+const (
+	// netbridge is the name of the pod network's program, Nomad namespace, Nomad job and key in the clients' metadata.
+	netbridge = "netbridge"
+	kubeProxy = "kube-proxy"
+	// localDNS is the name server on each client. It must match deploy/kubernetes/templates/config.yaml.
+	localDNS = "169.254.20.53"
+)
+
+// network sets up and removes the pod network.
+type network struct {
+	*Clusters
+	values   config.PodNetwork
+	consul   *consulapi.Client
+	registry *registry.Registry
+	// excluded are the virtual nodes for which the values file sets another network.
+	excluded []string
+	// consulACLs reports whether Consul has ACLs enabled.
+	consulACLs bool
+	// consulTokens are the existing tokens.
+	consulTokens []*consulapi.ACLTokenListEntry
+	// installed reports whether the Nomad namespace exists. It is created first and deleted last.
+	installed bool
+}
+
+// connectNetwork connects to the Consul in the values file. It returns nil if the pod network is not enabled.
+func (c *Clusters) connectNetwork(ctx context.Context, path string) (*network, error) {
+	n := &network{Clusters: c}
+	var values struct {
+		PodNetwork json.RawMessage
+		Config     config.Config
+	}
+	data, _ := os.ReadFile(path) // the caller has checked the file, which is missing on the first run
+	if err := yaml.Unmarshal(data, &values); err != nil {
+		return nil, err
+	}
+	if err := config.Decode(values.PodNetwork, &n.values); err != nil {
+		return nil, fmt.Errorf("%s: podNetwork: %w", path, err)
+	}
+	for _, vn := range values.Config.VirtualNodes {
+		if vn.Network != "" && vn.Network != translate.NetworkNetbridge {
+			n.excluded = append(n.excluded, vn.Name)
+		}
+	}
+	ns, _, err := c.Nomad.Namespaces().Info(netbridge, query(ctx, ""))
+	found, err := exists(err)
+	n.installed = found && ns.Meta["cluster"] == c.id
+	address := n.values.ConsulAddress
+	switch {
+	case address == "" && n.installed:
+		return nil, fmt.Errorf("%s: the pod network is installed: set podNetwork.consulAddress again", path)
+	case address == "" || err != nil:
+		return nil, err
+	case found && !n.installed:
+		return nil, fmt.Errorf("%s: the Nomad namespace %s belongs to somebody else: remove podNetwork", path, netbridge)
+	case !isRemote(address):
+		return nil, fmt.Errorf("podNetwork.consulAddress: %q is not a URL that other machines can reach", address)
+	}
+	if n.consul, err = connect.Consul(config.Consul{Address: address}); err == nil {
+		ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+		defer cancel()
+		n.consulTokens, _, err = n.consul.ACL().TokenList((&consulapi.QueryOptions{}).WithContext(ctx))
+	}
+	if err != nil && !strings.Contains(err.Error(), "ACL support disabled") {
+		return nil, fmt.Errorf("consul at %s: %w: check podNetwork.consulAddress and CONSUL_CACERT, "+
+			"and set CONSUL_HTTP_TOKEN to a management token", address, err)
+	}
+	n.consulACLs, n.registry = err == nil, registry.New(n.consul, "default")
+	return n, nil
+}
+
+// planNetwork plans the parts of the pod network that are not in the chart.
+func (c *Clusters) planNetwork(ctx context.Context, p *Plan, cfg *config.Config, o SetupOptions) error {
+	n, err := c.connectNetwork(ctx, o.Values)
+	if n == nil {
+		return err
+	}
+	if !n.installed {
+		ns := &api.Namespace{Name: netbridge, Description: "The pod network", Meta: map[string]string{"cluster": c.id}}
+		p.add("create Nomad namespace "+netbridge, "",
+			func() error { return errorOf(c.Nomad.Namespaces().Register(ns, write(ctx, ""))) })
+	}
+	err = n.planFabric(ctx, p)
+	for _, a := range accounts {
+		err = cmp.Or(err, n.planPolicies(ctx, p, a), n.planCredentials(ctx, p, a, o.Rotate))
+	}
+	return cmp.Or(err, n.planKubeProxyAccount(ctx, p, o.Rotate), n.planJobs(ctx, p, cfg, o))
+}
+
+var plainVersion = regexp.MustCompile(`^v[0-9.]+`)
+
+func (n *network) planJobs(ctx context.Context, p *Plan, cfg *config.Config, o SetupOptions) error {
+	var nodes, pools []string
+	hostPorts := false
+	for _, vn := range cfg.VirtualNodes {
+		if !slices.Contains(n.excluded, vn.Name) {
+			nodes, pools, hostPorts = append(nodes, vn.Name), append(pools, vn.NodePool), hostPorts || vn.HostAccess.HostPorts
+		}
+	}
+	if len(nodes) == 0 {
+		return errors.New("podNetwork: each virtual node has another network: remove config.virtualNodes[].network")
+	}
+	where := []*api.Constraint{api.NewConstraint("${attr.driver.docker.runtimes}", "set_contains", runtimespec.Runtime)}
+	if pools = slices.Compact(slices.Sorted(slices.Values(pools))); !slices.Contains(pools, api.NodePoolAll) {
+		where = append(where, api.NewConstraint("${node.pool}", "set_contains_any", strings.Join(pools, ",")))
+	}
+	plan := func(hcl string, variables map[string]string, reason string) error {
+		request := &api.JobsParseRequest{JobHCL: hcl, Variables: "node_pool = \"all\"\n"}
+		for _, name := range slices.Sorted(maps.Keys(variables)) {
+			request.Variables += fmt.Sprintf("%s = %q\n", name, variables[name])
+		}
+		job, err := n.Nomad.Jobs().ParseHCLOpts(request)
+		if err != nil {
+			return fmt.Errorf("podNetwork.jobVariables: %w", err)
+		}
+		job.Namespace, job.Constraints = new(netbridge), where
+		job.Meta = map[string]string{"version": o.Version, "variables": request.Variables, "pools": fmt.Sprint(pools)}
+		old, _, err := n.Nomad.Jobs().Info(*job.ID, query(ctx, netbridge))
+		if ok, err := exists(err); err != nil || ok && maps.Equal(job.Meta, old.Meta) && !*old.Stop {
+			return err
+		}
+		p.add("run Nomad job "+*job.ID, reason, func() error {
+			_, _, err := n.Nomad.Jobs().Register(job, write(ctx, netbridge))
+			return err
+		})
+		return nil
+	}
+	scheme, _, _ := strings.Cut(n.Nomad.Address(), ":")
+	variables := map[string]string{
+		"consul_address": n.values.ConsulAddress, "nomad_address": scheme + "://127.0.0.1:4646",
+		"program_dir": o.ProgramDir, "dns_address": localDNS, "host_ports": strconv.FormatBool(hostPorts),
+	}
+	maps.Copy(variables, n.values.JobVariables)
+	image := cmp.Or(n.values.KubeProxyImage, "registry.k8s.io/kube-proxy:"+plainVersion.FindString(n.version))
+	return cmp.Or(
+		plan(deploynomad.Netbridge, variables, "It adds routes and firewall rules for the pods' addresses to each client."),
+		plan(deploynomad.KubeProxy, map[string]string{"image": image, "virtual_node": nodes[0]},
+			"All jobs on these clients can then reach Kubernetes Services. NodePorts are also open on the clients."))
+}

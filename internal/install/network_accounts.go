@@ -1,0 +1,223 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	consulapi "github.com/hashicorp/consul/api"
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	deployconsul "github.com/nomad-kubelet/nomad-kubelet/deploy/consul"
+	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// account is the access of one part of netbridge.
+type account struct {
+	// name is the name of its Kubernetes Secret, and the prefix of its policies and tokens.
+	name string
+	// nomadRules is empty if it does not use Nomad.
+	consulRules, nomadRules string
+	// onNomad means that the credentials are in the Variable of the Nomad job, not in a Secret.
+	onNomad bool
+}
+
+var accounts = []account{
+	{name: "netbridge-agent", consulRules: strings.ReplaceAll(deployconsul.Agent, "/nomad/", "/k8s/")},
+	{name: "netbridge-controller", consulRules: deployconsul.Controller, nomadRules: deploynomad.NetbridgeController},
+	{name: "netbridge-client", consulRules: deployconsul.Agent, nomadRules: deploynomad.NetbridgeAgent, onNomad: true},
+}
+
+// policyName returns the name of an account's policies and tokens.
+func (n *network) policyName(a account) string { return a.name + "-" + n.id }
+
+func (n *network) planPolicies(ctx context.Context, p *Plan, a account) error {
+	name := n.policyName(a)
+	if a.nomadRules != "" {
+		if err := n.planNomadPolicy(ctx, p, &api.ACLPolicy{Name: name, Rules: a.nomadRules}, ""); err != nil {
+			return err
+		}
+	}
+	old, err := n.consulPolicy(name)
+	if err != nil || !n.consulACLs || old != nil && old.Rules == a.consulRules {
+		return err
+	}
+	policy, upsert := &consulapi.ACLPolicy{Name: name, Rules: a.consulRules}, n.consul.ACL().PolicyCreate
+	if old != nil {
+		policy.ID, upsert = old.ID, n.consul.ACL().PolicyUpdate
+	}
+	p.add("write Consul policy "+name, "", func() error {
+		_, _, err := upsert(policy, nil)
+		return err
+	})
+	return nil
+}
+
+// consulPolicy returns a policy, or nil if it does not exist.
+func (n *network) consulPolicy(name string) (*consulapi.ACLPolicy, error) {
+	if !n.consulACLs {
+		return nil, nil
+	}
+	// Use the list, because Consul 1.14 reports a missing policy as a missing permission.
+	all, _, err := n.consul.ACL().PolicyList(nil)
+	if !slices.ContainsFunc(all, func(p *consulapi.ACLPolicyListEntry) bool { return p.Name == name }) {
+		return nil, err
+	}
+	policy, _, err := n.consul.ACL().PolicyReadByName(name, nil)
+	return policy, err
+}
+
+// planCredentials plans new tokens, and copies of the administrator's certificates.
+func (n *network) planCredentials(ctx context.Context, p *Plan, a account, rotate bool) error {
+	store, files := "Secret "+a.name, map[string][]byte{}
+	secret, err := n.kube.CoreV1().Secrets(n.kubectl.Namespace).Get(ctx, a.name, metav1.GetOptions{})
+	found, err := exists(err)
+	maps.Copy(files, secret.Data)
+	if a.onNomad {
+		var v *api.Variable
+		v, _, err = n.Nomad.Variables().Peek(translate.VariablePath(netbridge), query(ctx, netbridge))
+		if store, found = "the Nomad Variable of job "+netbridge, v != nil; found {
+			for key, value := range v.Items {
+				files[key] = []byte(value)
+			}
+		}
+	}
+	if err != nil || found && !rotate {
+		return err
+	}
+	reason, err := addCertificates(a, files)
+	oldTokens, _, listErr := n.Nomad.ACLTokens().List(query(ctx, ""))
+	const later = "Two minutes after this step has succeeded, run: "
+	for _, t := range oldTokens {
+		if t.Name == n.policyName(a) {
+			reason += later + "nomad acl token delete " + t.AccessorID + "\n"
+		}
+	}
+	for _, t := range n.consulTokens {
+		if t.Description == n.policyName(a) {
+			reason += later + "consul acl token delete -id " + t.AccessorID + "\n"
+		}
+	}
+	p.add("create tokens, and write them to "+store, reason, func() error {
+		if err := n.createTokens(ctx, a, files); err != nil {
+			return err
+		}
+		if a.onNomad {
+			return n.writeVariable(ctx, netbridge, files)
+		}
+		return n.writeSecret(ctx, a.name, files)
+	})
+	return cmp.Or(err, listErr)
+}
+
+// addCertificates reads the files that the environment variables of Consul and Nomad name. If a variable is not set,
+// its file keeps the old content, or is empty.
+func addCertificates(a account, files map[string][]byte) (reason string, err error) {
+	c, n := consulapi.DefaultConfig().TLSConfig, api.DefaultConfig().TLSConfig
+	paths := map[string]string{
+		"consul_token": "", "consul_ca": c.CAFile, "consul_cert": c.CertFile, "consul_key": c.KeyFile,
+	}
+	if a.nomadRules != "" {
+		paths["nomad_ca"], paths["nomad_cert"], paths["nomad_key"] = n.CACert, n.ClientCert, n.ClientKey
+	}
+	for _, key := range slices.Sorted(maps.Keys(paths)) {
+		if files[key] == nil {
+			files[key] = []byte{}
+		}
+		if paths[key] != "" && err == nil {
+			files[key], err = os.ReadFile(paths[key])
+			reason += "It also gets a copy of " + paths[key] + "\n"
+		}
+	}
+	return reason, err
+}
+
+// createTokens adds new tokens to files.
+func (n *network) createTokens(ctx context.Context, a account, files map[string][]byte) error {
+	name := n.policyName(a)
+	if n.consulACLs {
+		token := &consulapi.ACLToken{Description: name, Policies: []*consulapi.ACLLink{{Name: name}}}
+		token, _, err := n.consul.ACL().TokenCreate(token, nil)
+		if err != nil {
+			return err
+		}
+		files["consul_token"] = []byte(token.SecretID)
+	}
+	if a.nomadRules != "" {
+		token := &api.ACLToken{Name: name, Type: "client", Policies: []string{name}}
+		token, _, err := n.Nomad.ACLTokens().Create(token, write(ctx, ""))
+		if err != nil {
+			return err
+		}
+		files["nomad_token"] = []byte(token.SecretID)
+	}
+	return nil
+}
+
+func (n *network) writeVariable(ctx context.Context, job string, files map[string][]byte) error {
+	v := &api.Variable{Namespace: netbridge, Path: translate.VariablePath(job), Items: api.VariableItems{}}
+	for key, data := range files {
+		v.Items[key] = string(data)
+	}
+	_, _, err := n.Nomad.Variables().Update(v, write(ctx, netbridge))
+	return err
+}
+
+// kubeProxyAccount is not in the chart, because the Nomad job needs its token before the chart is installed. The token
+// is in a Secret, because other tokens expire.
+const kubeProxyAccount = `
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: nomad-kube-proxy}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: nomad-kube-proxy}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "system:node-proxier"}
+subjects: [{kind: ServiceAccount, name: nomad-kube-proxy, namespace: %q}]
+---
+apiVersion: v1
+kind: Secret
+type: kubernetes.io/service-account-token
+metadata: {name: nomad-kube-proxy, annotations: {kubernetes.io/service-account.name: nomad-kube-proxy}}
+`
+
+func (n *network) planKubeProxyAccount(ctx context.Context, p *Plan, rotate bool) error {
+	server := cmp.Or(n.values.APIServer, n.APIServer)
+	if !isRemote(server) {
+		return fmt.Errorf("the Nomad clients cannot reach %s: set podNetwork.apiServer to the URL of Kubernetes", server)
+	}
+	old, _, err := n.Nomad.Variables().Peek(translate.VariablePath(kubeProxy), query(ctx, netbridge))
+	current, getErr := n.kube.CoreV1().Secrets(n.kubectl.Namespace).Get(ctx, "nomad-kube-proxy", metav1.GetOptions{})
+	upToDate := old != nil && old.Items["server"] == server && old.Items["token"] == string(current.Data["token"])
+	if err = cmp.Or(err, errorOf(exists(getErr))); err != nil || upToDate && !rotate {
+		return err
+	}
+	p.add("create the service account nomad-kube-proxy, and write its token to the Nomad Variable of job "+kubeProxy,
+		"It has the role system:node-proxier. The clients connect to "+server, func() error {
+			cmd := n.kubectl.Command(ctx, "replace", "--force", "--filename=-")
+			cmd.Stdin = strings.NewReader(fmt.Sprintf(kubeProxyAccount, n.kubectl.Namespace))
+			if out, err := cmd.CombinedOutput(); err != nil {
+				return fmt.Errorf("%w: %s", err, out)
+			}
+			const name = "secret/nomad-kube-proxy"
+			var secret corev1.Secret
+			_, err := n.kubectl.Output(ctx, "wait", name, "--for=jsonpath={.data.token}")
+			if err = cmp.Or(err, n.kubectl.get(ctx, &secret, name)); err != nil {
+				return err
+			}
+			return n.writeVariable(ctx, kubeProxy, map[string][]byte{
+				"server": []byte(server), "token": secret.Data["token"],
+				"ca": base64.StdEncoding.AppendEncode(nil, secret.Data["ca.crt"]),
+			})
+		})
+	return nil
+}

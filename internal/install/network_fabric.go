@@ -1,0 +1,116 @@
+package install
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
+)
+
+// planFabric plans the settings in Consul. The values file takes precedence over the current settings, and these over
+// the detected ones.
+func (n *network) planFabric(ctx context.Context, p *Plan) error {
+	s, err := n.registry.Settings(ctx)
+	switch {
+	case err == nil && !n.installed:
+		return errors.New("this Consul has a pod network that nomad-setup has not created: use another Consul")
+	case err != nil && !errors.Is(err, registry.ErrNoSettings):
+		return err
+	}
+	old, _ := yaml.Marshal(s) // settings and values always marshal
+	overrides, _ := yaml.Marshal(n.values.Fabric)
+	nodes, err := n.regularNodes(ctx)
+	if err != nil {
+		return err
+	}
+	n.detect(ctx, &s, nodes)
+	if err = config.Decode(overrides, &s); err == nil {
+		s.Complete()
+		err = cmp.Or(s.Validate(), n.checkRanges(ctx, s, nodes))
+	}
+	if err != nil {
+		return fmt.Errorf("podNetwork.fabric: %w", err)
+	}
+	if now, _ := yaml.Marshal(s); !bytes.Equal(old, now) {
+		p.add("write the settings of the pod network to Consul", string(now),
+			func() error { return n.registry.SetSettings(ctx, s) })
+	}
+	return nil
+}
+
+// regularNodes returns the nodes that run netbridge's DaemonSet.
+func (n *network) regularNodes(ctx context.Context) ([]corev1.Node, error) {
+	const selector = "type!=virtual-kubelet,kubernetes.io/os=linux"
+	list, err := n.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{LabelSelector: selector})
+	return list.Items, err
+}
+
+// detect adds what it finds in Kubernetes to the settings. checkRanges reports what is still missing.
+func (n *network) detect(ctx context.Context, s *fabric.Settings, nodes []corev1.Node) {
+	for _, node := range nodes {
+		// Kubernetes does not publish the cluster's range. Most installers use a /16.
+		if pods := firstIPv4(node.Spec.PodCIDRs); pods.IsValid() && !slices.ContainsFunc(s.ClusterCIDRs, pods.Overlaps) {
+			s.ClusterCIDRs = append(s.ClusterCIDRs, netip.PrefixFrom(pods.Addr(), min(16, pods.Bits())).Masked())
+		}
+	}
+	if found, err := n.kube.NetworkingV1().ServiceCIDRs().Get(ctx, "kubernetes", metav1.GetOptions{}); err == nil {
+		s.ServiceCIDR = cmp.Or(s.ServiceCIDR, firstIPv4(found.Spec.CIDRs))
+	}
+	found, _ := n.kube.CoreV1().Services(metav1.NamespaceSystem).Get(ctx, "kube-dns", metav1.GetOptions{})
+	if server, err := netip.ParseAddr(found.Spec.ClusterIP); err == nil && len(s.DNS.Servers) == 0 {
+		s.DNS.Servers = []netip.Addr{server}
+	}
+}
+
+func firstIPv4(ranges []string) netip.Prefix {
+	for _, text := range ranges {
+		if p, err := netip.ParsePrefix(text); err == nil && p.Addr().Is4() {
+			return p
+		}
+	}
+	return netip.Prefix{}
+}
+
+// checkRanges returns an error if the settings do not fit the machines of both clusters.
+func (n *network) checkRanges(ctx context.Context, s fabric.Settings, nodes []corev1.Node) error {
+	if len(s.DNS.Servers) == 0 {
+		return errors.New("dns.servers: the Service kube-system/kube-dns was not found: set the address of the cluster's DNS")
+	}
+	machines := map[string]string{} // names by address
+	for _, node := range nodes {
+		switch pods := firstIPv4(node.Spec.PodCIDRs); {
+		case !pods.IsValid():
+			return fmt.Errorf("node %s has no IPv4 range in spec.podCIDRs: see docs/networking.md for your CNI", node.Name)
+		case !slices.ContainsFunc(s.ClusterCIDRs, pods.Overlaps):
+			return fmt.Errorf("clusterCIDRs: add the range of node %s, %s", node.Name, pods)
+		}
+		for _, a := range node.Status.Addresses {
+			machines[a.Address] = node.Name
+		}
+	}
+	clients, _, err := n.Nomad.Nodes().List(query(ctx, ""))
+	for _, c := range clients {
+		machines[c.Address] = c.Name
+	}
+	for text, name := range machines {
+		address, _ := netip.ParseAddr(text) // a host name is in no range
+		for _, r := range s.Overlay() {
+			if r.Contains(address) {
+				return fmt.Errorf("%s contains the address of machine %s: set other values for burstCIDR, hostCIDR "+
+					"or clusterCIDRs", r, name)
+			}
+		}
+	}
+	return err
+}

@@ -1,0 +1,120 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	consulapi "github.com/hashicorp/consul/api"
+	"github.com/hashicorp/nomad/api"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+const agentSet = "daemonset/netbridge-agent"
+
+// planNetworkRemoval plans the opposite of planNetwork. [Client.Remove] deletes the devices and rules on Nomad clients.
+func (c *Clusters) planNetworkRemoval(ctx context.Context, p *Plan, cluster, values string, force bool) error {
+	n, err := c.connectNetwork(ctx, values)
+	if n == nil || !n.installed {
+		return err
+	}
+	if err := n.checkUnused(ctx, cluster); err != nil {
+		return err
+	}
+	set, err := c.kube.AppsV1().DaemonSets(c.kubectl.Namespace).Get(ctx, "netbridge-agent", metav1.GetOptions{})
+	found, err := exists(err)
+	if found && !force {
+		p.add("delete the devices and rules of the pod network from the Kubernetes nodes",
+			"Nodes that are not Ready keep them until they restart. --force skips this step.",
+			func() error { return n.cleanNodes(ctx, set) })
+	}
+	err = cmp.Or(err, c.planDelete(ctx, p, agentSet, "deployment/netbridge-controller", "lease/netbridge-controller",
+		"secret/netbridge-agent", "secret/netbridge-controller",
+		"secret/nomad-kube-proxy", "clusterrolebinding/nomad-kube-proxy", "serviceaccount/nomad-kube-proxy"))
+	for _, job := range []string{netbridge, kubeProxy} {
+		p.add("delete Nomad job "+job+" and its Variable", "", func() error {
+			if err := c.removeAgents(ctx, netbridge, job, netbridge); err != nil {
+				return err
+			}
+			return errorOf(c.Nomad.Variables().Delete(translate.VariablePath(job), write(ctx, netbridge)))
+		})
+	}
+	for _, a := range accounts {
+		err = cmp.Or(err, c.planAccessRemoval(ctx, p, n.policyName(a)), n.planConsulAccessRemoval(p, n.policyName(a)))
+	}
+	p.add("delete the records of the pod network and the exported services from Consul", "", func() error {
+		_, err := n.consul.Catalog().Deregister(&consulapi.CatalogDeregistration{Node: "k8s-default"}, nil)
+		return cmp.Or(err, n.registry.DeleteAll(ctx))
+	})
+	p.add("delete Nomad namespace "+netbridge, "",
+		func() error { return errorOf(c.Nomad.Namespaces().Delete(netbridge, write(ctx, ""))) })
+	return err
+}
+
+// checkUnused returns an error if a job uses the pod network that is not a pod of this cluster.
+func (n *network) checkUnused(ctx context.Context, cluster string) error {
+	q := query(ctx, "*")
+	q.Params = map[string]string{"resources": "true"}
+	allocs, _, err := n.Nomad.Allocations().List(q)
+	inNetwork := func(r *api.NetworkResource) bool { return r.Mode == string(translate.NetworkNetbridge) }
+	for _, a := range allocs {
+		if _, _, ours := translate.Owner(cluster, a.JobID); !ours && a.ClientStatus == api.AllocClientStatusRunning &&
+			a.AllocatedResources != nil && slices.ContainsFunc(a.AllocatedResources.Shared.Networks, inNetwork) {
+			return fmt.Errorf("the Nomad job %s in namespace %s uses the pod network: stop it first", a.JobID, a.Namespace)
+		}
+	}
+	return err
+}
+
+func (n *network) planConsulAccessRemoval(p *Plan, name string) error {
+	for _, t := range n.consulTokens {
+		if t.Description == name {
+			p.add("delete the Consul token with accessor ID "+t.AccessorID, "",
+				func() error { return errorOf(n.consul.ACL().TokenDelete(t.AccessorID, nil)) })
+		}
+	}
+	policy, err := n.consulPolicy(name)
+	if policy != nil {
+		p.add("delete Consul policy "+name, "", func() error { return errorOf(n.consul.ACL().PolicyDelete(policy.ID, nil)) })
+	}
+	return err
+}
+
+// cleanNodes stops the agents, and runs netbridge remove in a copy of the agent's pod on each node. That command fails
+// until the agent has stopped. Kubernetes deletes the copies together with the DaemonSet.
+func (n *network) cleanNodes(ctx context.Context, set *appsv1.DaemonSet) error {
+	nodes, err := n.regularNodes(ctx)
+	if err == nil {
+		const noNodes = `{"spec": {"template": {"spec": {"nodeSelector": {"nomad-kubelet.io/uninstalled": "true"}}}}}`
+		_, err = n.kubectl.Output(ctx, "patch", agentSet, "--patch="+noNodes)
+	}
+	if err != nil {
+		return err
+	}
+	pod := &corev1.Pod{Spec: set.Spec.Template.Spec, ObjectMeta: metav1.ObjectMeta{
+		GenerateName:    "netbridge-remove-",
+		OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "DaemonSet", Name: set.Name, UID: set.UID}},
+	}}
+	pod.Spec.NodeSelector, pod.Spec.RestartPolicy = nil, corev1.RestartPolicyOnFailure
+	pod.Spec.Containers[0].Args[0] = "remove"
+	command := []string{"wait", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=5m"}
+	var pods []string
+	for _, node := range nodes {
+		if pod.Spec.NodeName = node.Name; nodeReady(&node) == nil {
+			created, err := n.kube.CoreV1().Pods(set.Namespace).Create(ctx, pod, metav1.CreateOptions{})
+			if err != nil {
+				return err
+			}
+			pods = append(pods, "pod/"+created.Name)
+		}
+	}
+	if len(pods) == 0 {
+		return nil
+	}
+	return errorOf(n.kubectl.Output(ctx, append(command, pods...)...))
+}
