@@ -21,7 +21,7 @@ spec:
           command: [sh, -c, 'i=1; while :; do echo $i; i=$((i+1)); sleep 0.2; done']
           env: [{name: PLAIN, value: hunter2}]
           envFrom: [{secretRef: {name: password}}]
-          livenessProbe: {exec: {command: ["true"]}, periodSeconds: 2, timeoutSeconds: 10}
+          livenessProbe: {exec: {command: ["true"]}, periodSeconds: 5, timeoutSeconds: 60}
 ---
 # A drain skips this pod, so uninstall must delete its job and its Variable.
 apiVersion: apps/v1
