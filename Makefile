@@ -19,6 +19,8 @@ NET_BINS := bin/consul bin/kubelet bin/kube-proxy bin/coredns
 TEST_BINS := $(NET_BINS) bin/flanneld bin/e2e.test bin/ginkgo bin/agnhost bin/nonewprivs bin/pause bin/metrics-server
 # For the conformance suite, in addition to DEMO_BINS. With NODE=kubelet or both, it also needs bin/kubelet.
 SUITE_BINS := bin/e2e.test bin/ginkgo bin/agnhost bin/nonewprivs bin/pause
+# For TestMonitoring.
+MONITORING := bin/helm bin/otelcol bin/prometheus bin/promtool bin/monitoring-crds
 # For test-platforms. Each is a directory with the tools of its go.mod.
 PLATFORMS := bin/keda bin/knative bin/kueue
 
@@ -27,6 +29,8 @@ OLDEST_KUBE := v1.35.4
 NOMAD := 1.6.3
 CONSUL := 1.14.11
 METRICS_SERVER := v0.8.0
+PROMETHEUS_OPERATOR := github.com/prometheus-operator/prometheus-operator@v0.94.2
+DASHBOARD := deploy/kubernetes/monitoring/dashboard.json
 
 # The packages that test-unit also tests with the race detector.
 CONCURRENT := ./nomadprovider/pods ./nomadprovider/probes ./nomadprovider/podruns ./nomadprovider/lifecycle \
@@ -91,6 +95,7 @@ lint: ## Check licences, documentation, formatting, go vet, staticcheck
 	@tools/lint/words.sh
 	@bad=$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null | grep . || find . -name '*.go' -not -path './.dev/*')); \
 	if [ -n "$$bad" ]; then echo "Not formatted, run gofmt -w:"; echo "$$bad"; exit 1; fi
+	@$(GO) -C tools/dashboard run . | cmp - $(DASHBOARD) || { echo "Run make dashboard"; exit 1; }
 	$(GO) vet ./...
 	$(GO) tool -modfile=tools/lint/go.mod staticcheck ./...
 
@@ -100,8 +105,14 @@ test-unit: ## Run the unit tests
 	CGO_ENABLED=1 $(GO) test -race $(CONCURRENT)
 
 .PHONY: test-e2e
-test-e2e: programs bin/metrics-server ## Run the end-to-end tests with real components
+test-e2e: programs bin/metrics-server $(MONITORING) ## Run the end-to-end tests with real components
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 60m ./test/e2e
+
+.PHONY: dashboard
+dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw docs/dashboard.png from the test's data
+	$(GO) -C tools/dashboard run . >$(DASHBOARD)
+	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 ./test/e2e -run TestMonitoring -panels=$(CURDIR)/bin/panels.json
+	$(GO) -C tools/dashboard run ./draw <bin/panels.json >docs/dashboard.png
 
 .PHONY: test-install
 test-install: programs network-programs bin/helm bin/cyclonedx-gomod ## Build a release, and follow docs/install.md
@@ -255,15 +266,21 @@ $(PLATFORMS): bin/%: tools/%/go.mod
 	@cd tools/$* && $(GO) build -v -gcflags "all=-N -l -dwarf=false" -ldflags "-s -w" -o ../../$@/ tool $(PROGRESS)
 	@touch $@
 
-bin/helm bin/cyclonedx-gomod: bin/%: tools/%/go.mod
+bin/helm bin/cyclonedx-gomod bin/otelcol: bin/%: tools/%/go.mod
 	@echo "Building $* (up to 4 minutes without a cache)"
 	@cd tools/$* && $(GO) build -v -gcflags "all=-N -l -dwarf=false" -ldflags "-s -w" -o ../../bin/ tool $(PROGRESS)
 	@touch $@
 
-# Unpack Debian's package, because an installation would start a Prometheus server.
-bin/promtool:
-	@mkdir -p bin && cd bin && apt-get -qq update && apt-get -qq -o APT::Sandbox::User=root download prometheus && \
-		dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x --strip-components=3 ./usr/bin/promtool && rm prometheus_*.deb
+# Debian's package has no service discovery for Kubernetes.
+bin/prometheus bin/promtool &: tools/prometheus/go.mod
+	@echo "Building Prometheus (4 minutes without a cache)"
+	@cd tools/prometheus && $(GO) build -v -tags remove_all_sd,enable_kubernetes_sd -gcflags "all=-N -l -dwarf=false" \
+		-ldflags "-s -w" -o ../../bin/ tool $(PROGRESS)
+	@touch bin/prometheus bin/promtool
+
+bin/monitoring-crds:
+	@dir=$$($(GO) mod download -json $(PROMETHEUS_OPERATOR) | awk -F '"' '$$2 == "Dir" { print $$4 }'); \
+	install -Dm644 -t $@ "$$dir"/example/prometheus-operator-crd/*_{podmonitors,prometheusrules,scrapeconfigs}.yaml
 
 bin/coredns: tools/coredns/go.mod tools/coredns/main.go
 	@echo "Building CoreDNS (2 minutes without a cache)"

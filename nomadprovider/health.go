@@ -11,9 +11,10 @@ import (
 	"github.com/hashicorp/nomad/api"
 	"golang.org/x/time/rate"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/component-base/metrics/legacyregistry"
 )
 
-// serveHealth serves /readyz until l is closed. Only the log gets errors, because callers are not authenticated.
+// serveHealth serves /readyz and /metrics until l is closed. Callers are not authenticated, so they get no details.
 func (p *Provider) serveHealth(l net.Listener) {
 	// Any pod can call this endpoint, so limit the requests that it causes in Nomad and Kubernetes.
 	limit := rate.Sometimes{Interval: time.Second}
@@ -28,6 +29,7 @@ func (p *Provider) serveHealth(l net.Listener) {
 		ready.Store(err == nil)
 	}
 	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", legacyregistry.Handler())
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		limit.Do(check)
 		if !ready.Load() {

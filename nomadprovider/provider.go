@@ -29,6 +29,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/burst"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/hostvolumes"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/kubelet"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/stats"
@@ -58,6 +59,10 @@ type Provider struct {
 func (p *Provider) Run(ctx context.Context) error {
 	e := election.Election{Kube: p.Kube, Log: p.Log, Config: p.Config.LeaderElection}
 	e.OnOtherLeader = func(string) { p.sawOtherLeader.Store(true) }
+	defer metrics.RegisterGauges(func(s metrics.Scrape) {
+		s.Set(metrics.BuildInfo, 1, p.Version)
+		s.SetBool(metrics.Leader, p.leading.Load())
+	})()
 	if address := p.Config.HealthAddress; address != "" {
 		l, err := net.Listen("tcp", address)
 		if err != nil {
@@ -107,6 +112,7 @@ func (p *Provider) lead(ctx context.Context) error {
 	agentConns.Connected, agentConns.Changed = ctrl.AgentConnected, ctrl.RunChanged
 	agentConns.Event, agentConns.Probed = ctrl.RecordEvent, ctrl.RecordProbe
 
+	defer metrics.RegisterGauges(leaderGauges{nodes, clients, agentConns, ctrl}.collect)()
 	vms := accelerator.Finder{Nomad: p.Nomad, Clients: clients, Log: p.Log.Named("accelerator")}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { clients.Run(ctx); return nil })

@@ -376,33 +376,3 @@ func qosClass(pod *corev1.Pod) corev1.PodQOSClass {
 	}
 	return corev1.PodQOSBurstable
 }
-
-// UnplacedReason returns why Nomad could not place an allocation, as nomad job status shows it.
-func UnplacedReason(m *api.AllocationMetric) string {
-	if m == nil {
-		return ""
-	}
-	var parts []string
-	add := func(n int, what string) {
-		if n > 0 {
-			parts = append(parts, fmt.Sprintf("%d %s", n, what))
-		}
-	}
-	if m.NodesEvaluated == 0 {
-		parts = append(parts,
-			fmt.Sprintf("no client of node pool %q is ready and eligible in the job's datacenters", m.NodePool))
-	}
-	for _, k := range sortedKeys(m.ConstraintFiltered) {
-		add(m.ConstraintFiltered[k], fmt.Sprintf("clients filtered by constraint %q", k))
-	}
-	for _, k := range sortedKeys(m.DimensionExhausted) {
-		add(m.DimensionExhausted[k], fmt.Sprintf("clients without enough %s", k))
-	}
-	for _, q := range m.QuotaExhausted {
-		parts = append(parts, "quota reached: "+q)
-	}
-	if len(parts) == 0 {
-		add(m.NodesEvaluated, "clients evaluated, none fits")
-	}
-	return strings.Join(parts, ", ")
-}

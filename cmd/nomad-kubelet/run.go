@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/logging"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/tracing"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -94,6 +95,11 @@ func run(cmd *cobra.Command, f runFlags) error {
 	ctx := cmd.Context()
 	log := logging.New(os.Stderr, cfg.LogLevel, cfg.LogFormat)
 	log.Info("starting", "version", version)
+	stopTracing, err := tracing.Start(ctx, version, log)
+	if err != nil {
+		return err
+	}
+	defer stopTracing()
 	rest, err := connect.Kubernetes(cfg.Kubeconfig, version)
 	if err != nil {
 		return err

@@ -7,6 +7,15 @@ config:
 podNetwork:
   consulAddress: ""
 
+# Objects for the Prometheus Operator and Grafana (docs/monitoring.md).
+monitoring:
+  enabled: false
+  # The labels by which your Prometheus selects its objects.
+  labels: {}
+
+# Environment variables of nomad-kubelet, for example for traces.
+env: []
+
 image:
   repository: nomad-kubelet
   # Default: the version of the chart.

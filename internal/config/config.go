@@ -33,7 +33,7 @@ type Config struct {
 	Kubelet Kubelet `json:"kubelet,omitempty"`
 	// VirtualNodes are the Nodes that this process registers, at least one.
 	VirtualNodes []VirtualNode `json:"virtualNodes"`
-	// HealthAddress is the HOST:PORT that serves /readyz. The Helm chart sets it. Default: none.
+	// HealthAddress is the HOST:PORT that serves /readyz and /metrics. The Helm chart sets it. Default: none.
 	HealthAddress string `json:"healthAddress,omitempty"`
 	// LogLevel is one of trace, debug, info, warn, error.
 	LogLevel string `json:"logLevel,omitempty"`

@@ -14,7 +14,12 @@ import (
 type chartValues struct {
 	Config     Config     `json:"config"`
 	PodNetwork PodNetwork `json:"podNetwork"`
-	Image      struct {
+	Monitoring struct {
+		Enabled bool              `json:"enabled"`
+		Labels  map[string]string `json:"labels"`
+	} `json:"monitoring"`
+	Env   []map[string]any `json:"env"`
+	Image struct {
 		Repository string `json:"repository"`
 		Tag        string `json:"tag"`
 		PullPolicy string `json:"pullPolicy"`

@@ -40,7 +40,7 @@ func newMetrics() *metrics {
 	m.addresses = gauge("addresses_used", "Addresses that are assigned to pods of this node.")
 	m.capacity = gauge("addresses", "Addresses in the blocks of this node.")
 	m.collected = counter("addresses_collected_total", "Addresses released because their pods ended without a CNI DEL.")
-	m.deviceCreated = counter("device_made_total", "Times the overlay device was created.")
+	m.deviceCreated = counter("device_created_total", "Times the overlay device was created.")
 	m.routesSet = counter("overlay_set_total", "Neighbours, forwarding entries and routes set.")
 	m.routesRemoved = counter("overlay_removed_total", "Neighbours, forwarding entries and routes removed.")
 	m.rulesWritten = counter("rules_written_total", "Times the nftables table was written.")

@@ -45,13 +45,13 @@ func newMetrics() *metrics {
 	}
 	m := &metrics{
 		registry: prometheus.NewRegistry(),
-		leads:    gauge("leads", "Whether this process is the leader."),
+		leads:    gauge("leader", "Whether this process is the leader."),
 		exported: gauge("exported_instances", "Instances of the cluster's Services in Consul."),
 		imported: gauge("imported_endpoints", "Endpoints in the cluster that are instances in Consul."),
-		created:  gauge("made_services", "Services that the controller created for Namespaces."),
+		created:  gauge("created_services", "Services that the controller created for Namespaces."),
 		released: counters("nodes_released_total", "Removed nodes whose addresses were released.", "kind"),
 		held:     gauges("held", "Nodes or services that are missing, but kept for now."),
-		invalid:  gauges("wrong_objects", "Objects with an invalid annotation."),
+		invalid:  gauges("invalid_objects", "Objects with an invalid annotation."),
 		errors:   counters("errors_total", "Failed passes.", "task"),
 	}
 	m.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),

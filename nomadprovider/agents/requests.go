@@ -218,6 +218,9 @@ func (a *Agents) do(
 	return resp.Body, nil
 }
 
+// IsConnected reports whether there is a connection to a client's agent.
+func (a *Agents) IsConnected(client string) bool { return a.connected(client) == nil }
+
 // connected returns an error if there is no connection to a client's agent.
 func (a *Agents) connected(client string) error {
 	if c, _ := a.connection(client); c == nil {

@@ -6,12 +6,14 @@ import (
 	"slices"
 	"sort"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadstream"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -310,6 +312,9 @@ func (c *Cache) handleAlloc(ev nomadstream.Event) error {
 	k, ok := c.key(a.JobID)
 	if !ok {
 		return nil
+	}
+	if ev.Type == "AllocationUpdated" { // some other events do not change ModifyTime
+		metrics.EventLag.Observe(max(0, time.Since(time.Unix(0, a.ModifyTime)).Seconds()))
 	}
 	c.updateExisting(k, func(e *Entry) bool { return e.putAlloc(a) })
 	return nil

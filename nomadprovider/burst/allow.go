@@ -17,6 +17,7 @@ import (
 	schedulinghelper "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -96,7 +97,7 @@ func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) er
 		}
 		report := string(pod.UID) + r.result
 		if last, _ := c.refusals.Swap(refusalKey{key, n.Name}, report); last != report {
-			decisions.WithLabelValues(n.Name, r.result).Inc()
+			metrics.BurstDecisions.WithLabelValues(n.Name, r.result).Inc()
 			c.Recorder.Eventf(pod, corev1.EventTypeNormal, "BurstRefused", "Cannot burst to node %s: %.900s", n.Name, r.message)
 		}
 	}
@@ -124,7 +125,7 @@ func (c *controller) allow(ctx context.Context, pod *corev1.Pod, n *Node, waited
 		return fmt.Errorf("add the toleration: %w", err)
 	}
 	c.justAllowed.Set(pod.UID, true, retryInterval)
-	decisions.WithLabelValues(n.Name, allowed).Inc()
+	metrics.BurstDecisions.WithLabelValues(n.Name, allowed).Inc()
 	c.Recorder.Eventf(pod, corev1.EventTypeNormal, "BurstAllowed", "Can run on node %s: the pod was unschedulable for %s",
 		n.Name, waited.Truncate(time.Second))
 	return nil

@@ -13,6 +13,8 @@ import (
 	coreinformers "k8s.io/client-go/informers/core/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 )
 
 // The label of all virtual nodes.
@@ -56,7 +58,7 @@ func (c *controller) podChanged(old, pod *corev1.Pod) {
 	}
 	c.podQueue.Add(cache.MetaObjectToName(cmp.Or(pod, old)).String())
 	if old != nil && pod != nil && unschedulable(old) && c.settingsOf(pod) != nil {
-		waitSeconds.Observe(age(condition(old, corev1.PodScheduled)).Seconds())
+		metrics.BurstWait.Observe(age(condition(old, corev1.PodScheduled)).Seconds())
 	}
 }
 

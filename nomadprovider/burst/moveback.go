@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -247,10 +248,10 @@ func (c *controller) evict(ctx context.Context, pod *corev1.Pod, reason, message
 		return nil
 	}
 	if err != nil {
-		evictions.WithLabelValues(pod.Spec.NodeName, "refused").Inc()
+		metrics.HomeEvictions.WithLabelValues(pod.Spec.NodeName, "refused").Inc()
 		return err
 	}
-	evictions.WithLabelValues(pod.Spec.NodeName, "evicted").Inc()
+	metrics.HomeEvictions.WithLabelValues(pod.Spec.NodeName, "evicted").Inc()
 	c.Recorder.Event(pod, corev1.EventTypeNormal, reason, message)
 	return nil
 }

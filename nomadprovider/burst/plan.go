@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -117,7 +118,7 @@ func (c *controller) cachedPlan(ctx context.Context, n *Node, job *api.Job) *ref
 func (c *controller) plan(ctx context.Context, job *api.Job) *refusal {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
-	plansTotal.Inc()
+	metrics.BurstPlans.Inc()
 	plan, _, err := c.Nomad.Jobs().Plan(job, false, (&api.WriteOptions{Namespace: *job.Namespace}).WithContext(ctx))
 	if err != nil {
 		// Other pods share this result, and the error can contain parts of the job. So only the log gets the error.

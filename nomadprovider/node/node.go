@@ -140,6 +140,13 @@ func (n *Node) InPool(c ClientInfo) bool {
 	return inPool(c, n.o.Config.NodePool, n.o.Config.Datacenters)
 }
 
+// Allocatable returns the resources that pods can request. It is nil until the Nomad clients are listed.
+func (n *Node) Allocatable() corev1.ResourceList {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.sum.allocatable.DeepCopy()
+}
+
 // Profile returns the current properties of this node that the translation of
 // pods depends on.
 func (n *Node) Profile() translate.NodeProfile {

@@ -23,6 +23,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -120,6 +121,7 @@ func New(o Options) *Controller {
 	var namespaces []string
 	for _, n := range o.Nodes {
 		c.nodes[n.Name()] = n
+		initMetrics(n.Name())
 		if ns := n.Profile().Namespace; !seen[ns] {
 			seen[ns] = true
 			namespaces = append(namespaces, ns)
@@ -194,6 +196,7 @@ func (c *Controller) work(ctx context.Context) {
 			return
 		case err != nil:
 			c.Log.Warn("reconcile failed, retrying", "pod", uid, "error", err)
+			metrics.ReconcileErrors.Inc()
 			c.queue.AddRateLimited(uid)
 		default:
 			c.queue.Forget(uid)

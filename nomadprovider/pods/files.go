@@ -142,6 +142,9 @@ func (c *Controller) filesSent(pod *corev1.Pod, sent files, err error) (wait tim
 	if forgotten {
 		return 0
 	}
+	if err == nil && c.driver(pod) == translate.DriverQemu {
+		c.reach(pod.UID, podHasImage)
+	}
 	var answer *agents.Error
 	noImage := errors.As(err, &answer) && answer.Status == agentapi.StatusNoImage
 	if err != nil && !noImage {

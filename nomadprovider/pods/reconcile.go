@@ -36,6 +36,9 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	}
 	entry, reported := c.withActualStates(pod, entry)
 	p := c.newPass(pod, entry, registered)
+	if p.alloc != nil {
+		c.reach(uid, podPlaced)
+	}
 	if len(pod.Spec.EphemeralContainers) > 0 {
 		// An error from an ephemeral container must not stop the pass for the pod.
 		wait, failed := c.syncEphemeral(ctx, p)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
@@ -25,6 +24,7 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	if alloc := translate.AllocID(&p.pod.Status); alloc != "" {
 		return 0, c.failLost(ctx, p, alloc)
 	}
+	c.beginTimeline(p.pod)
 	if c.portsTaken(p.pod) {
 		c.Recorder.Event(p.pod, corev1.EventTypeWarning, reasonNodePorts, messagePorts)
 		return 0, c.fail(ctx, p, reasonNodePorts, "Pod was rejected: "+messagePorts)
@@ -40,6 +40,7 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 		c.recordMountFailure(p.pod, reason)
 		return 0, c.reportWaiting(ctx, p, reasonCreating, reason)
 	}
+	c.reach(p.pod.UID, podTranslated)
 	id := *result.Job.ID
 	refreshAfter, err := c.writer.Sync(ctx, c.Nomad, namespace, id, p.pod, result.Items, projection.Fresh)
 	if err != nil {
@@ -52,6 +53,7 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	created, err := c.register(ctx, p.pod.UID, namespace, result.Job)
 	switch {
 	case created:
+		c.reach(p.pod.UID, podRegistered)
 		c.projected(p.pod.UID, result.Items, refreshAfter)
 	case jobRejected(err):
 		msg := fmt.Sprintf("Nomad rejected the pod's job: %v", err)
@@ -183,9 +185,7 @@ func (c *Controller) handleStartError(ctx context.Context, p *pass, err error) e
 // reject fails a pod that cannot run on Nomad. The pod of a DaemonSet stays Pending instead, because the DaemonSet
 // would replace a failed pod on the same node forever.
 func (c *Controller) reject(ctx context.Context, p *pass, reason, message string) error {
-	reported := slices.ContainsFunc(slices.Concat(p.pod.Status.InitContainerStatuses, p.pod.Status.ContainerStatuses),
-		func(s corev1.ContainerStatus) bool { return s.State.Waiting != nil && s.State.Waiting.Reason == reason })
-	if !reported {
+	if rejection(&p.pod.Status) != reason {
 		c.Recorder.Event(p.pod, corev1.EventTypeWarning, reason, truncate(message, 1000))
 	}
 	if owner := metav1.GetControllerOf(p.pod); owner != nil && owner.Kind == "DaemonSet" && !p.registered {

@@ -27,6 +27,10 @@ type podState struct {
 	status *corev1.PodStatus
 	// registeredAt is when this process began to register the job. It is zero if an earlier process did.
 	registeredAt time.Time
+	timeline     timeline
+	// restarts and rejected are what the metrics have counted for this pod.
+	restarts int32
+	rejected bool
 	// recreation is the back-off for replacing a job that failed to start; see recreate.go.
 	recreation retry
 	// endBy is when to kill the remaining containers after the pod has finished or exceeded activeDeadlineSeconds.
@@ -77,6 +81,7 @@ func (c *Controller) withState(uid types.UID, f func(*podState)) {
 
 // forget deletes everything that the controller knows of a pod.
 func (c *Controller) forget(uid types.UID) {
+	c.trace(c.takeTimeline(uid), "Deleted")
 	c.mu.Lock()
 	delete(c.state, uid)
 	delete(c.starting, uid)

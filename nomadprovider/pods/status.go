@@ -132,6 +132,8 @@ func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.Pod
 		return fmt.Errorf("patch the status of pod %s/%s: %w", pod.Namespace, pod.Name, err)
 	}
 	c.recordContainerEvents(pod, &status)
+	c.countChanges(pod, &status)
+	c.endTimeline(p, &status)
 	return nil
 }
 

@@ -306,6 +306,13 @@ func (h *testCluster) testOrphans(t *testing.T, keep *corev1.Pod) {
 		t.Fatal(err)
 	}
 	up := time.Now()
+	eventually(t, orphanGuard, "the metric of the guard", func() error {
+		text, err := scrape(t, h.Cluster, "metrics")
+		if v, _ := metricValue(t, text, "nomad_kubelet_orphan_guard_active"); v != 1 {
+			return fmt.Errorf("got %g and error %v", v, err)
+		}
+		return nil
+	})
 	// New pods run during that time.
 	h.runPod(t, namespace(t, h.kube), "new", 30*time.Second)
 	if now := h.runningJobs(t); time.Since(up) < orphanGuard && now < before+1 {

@@ -540,7 +540,7 @@ func (p *controlPlane) apiServerRestarted(worker *host) {
 	}
 	// Wait until both replicas have lost the Lease.
 	eventually(p.t, "loss of the Lease", 20*time.Second, func() bool {
-		return !slices.ContainsFunc(p.replicas, func(r *replica) bool { return r.metric("netbridge_controller_leads") != 0 })
+		return !slices.ContainsFunc(p.replicas, func(r *replica) bool { return r.metric("netbridge_controller_leader") != 0 })
 	})
 	if got := p.catalog("web"); len(got) != 1 {
 		p.t.Errorf("instances of web without the API server: got %v, want one", got)

@@ -340,7 +340,7 @@ func (r *replica) ready() bool {
 	return code == http.StatusOK
 }
 
-// metric returns the value of a metric, such as netbridge_controller_leads, or -1 if it does not exist.
+// metric returns the value of a metric, such as netbridge_controller_leader, or -1 if it does not exist.
 func (r *replica) metric(name string) float64 {
 	_, body := r.get("/metrics")
 	for s := bufio.NewScanner(bytes.NewReader(body)); s.Scan(); {
@@ -356,7 +356,7 @@ func (r *replica) metric(name string) float64 {
 func (p *controlPlane) leader() *replica {
 	var leaders []*replica
 	for _, r := range p.replicas {
-		if r.metric("netbridge_controller_leads") == 1 {
+		if r.metric("netbridge_controller_leader") == 1 {
 			leaders = append(leaders, r)
 		}
 	}

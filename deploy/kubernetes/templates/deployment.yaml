@@ -55,7 +55,10 @@ spec:
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [run, --config=/etc/nomad-kubelet/config/config.yaml]
+          env: {{ toJson .Values.env }}
           ports:
+            - name: metrics
+              containerPort: 10248
             # The kubelet API of the first virtual node. The second node has the next port.
             - name: kubelet
               containerPort: {{ dig "kubelet" "port" 10250 .Values.config }}

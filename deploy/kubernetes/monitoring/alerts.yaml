@@ -1,0 +1,75 @@
+# Alert rules for Prometheus (docs/monitoring.md).
+groups:
+  - name: nomad-kubelet
+    rules:
+      - alert: NomadKubeletDown
+        expr: absent(nomad_kubelet_leader{job="nomad-kubelet"} == 1)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: No replica of nomad-kubelet is the leader.
+          runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/down.md
+
+      - alert: NomadKubeletNomadUnreachable
+        expr: max(nomad_kubelet_nomad_up{job="nomad-kubelet"}) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: nomad-kubelet cannot reach Nomad.
+          runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/nomad-unreachable.md
+
+      - alert: NomadKubeletNoClients
+        expr: |
+          max by (node) (nomad_kubelet_agents{job="nomad-kubelet", state="connected"}) == 0
+          and on () nomad_kubelet_nomad_up{job="nomad-kubelet"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Node {{ $labels.node }} has no Nomad client that can run pods.
+          runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/no-clients.md
+
+      - alert: NomadKubeletAgentDisconnected
+        expr: |
+          max by (node) (nomad_kubelet_agents{job="nomad-kubelet", state="disconnected"}) > 0
+          and on () nomad_kubelet_nomad_up{job="nomad-kubelet"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: An agent of node {{ $labels.node }} is unreachable.
+          runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/agent-disconnected.md
+
+      - alert: NomadKubeletJobsWithoutPods
+        expr: max(nomad_kubelet_orphan_guard_active{job="nomad-kubelet"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: Many Nomad jobs have no pod, and nomad-kubelet will delete them.
+          runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/jobs-without-pods.md
+
+      - alert: NomadKubeletPodsUnplaced
+        expr: max by (node, reason) (nomad_kubelet_pods_unplaced{job="nomad-kubelet"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Nomad finds no client for pods of node {{ $labels.node }}.
+          runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/pods-unplaced.md
+
+      - alert: NomadKubeletNodeAlmostFull
+        expr: |
+          max by (node, resource) (
+            nomad_kubelet_requested{job="nomad-kubelet"} / (nomad_kubelet_allocatable{job="nomad-kubelet"} > 0)
+          ) > 0.9
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Pods request more than 90 % of a resource of node {{ $labels.node }}.
+          runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/node-almost-full.md
+
+      - alert: NomadKubeletReconcileErrors
+        expr: |
+          sum(rate(nomad_kubelet_reconcile_errors_total{job="nomad-kubelet"}[5m])) > 0
+          and on () nomad_kubelet_nomad_up{job="nomad-kubelet"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: nomad-kubelet keeps failing to reconcile pods.
+          runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/reconcile-errors.md

@@ -1,0 +1,90 @@
+package pods
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// rejections are the reasons why a pod can never run on Nomad.
+var rejections = []string{reasonUnsupported, reasonTooLarge, reasonJobRejected, reasonNodePorts}
+
+// initMetrics creates the series of a node. Otherwise, rate() would miss their first increase.
+func initMetrics(node string) {
+	metrics.PodStart.WithLabelValues(node)
+	metrics.ContainerRestarts.WithLabelValues(node)
+	for _, step := range startSteps {
+		metrics.PodStartStep.WithLabelValues(node, step)
+	}
+	for _, reason := range rejections {
+		metrics.PodsRejected.WithLabelValues(node, reason)
+	}
+}
+
+// FollowsNomad reports whether the controller receives the changes of jobs and allocations.
+func (c *Controller) FollowsNomad() bool { return c.jobs.Current() == nil }
+
+// Collect reports the gauges of pods.
+func (c *Controller) Collect(s metrics.Scrape) {
+	c.mu.Lock()
+	guarding := c.Clock.Since(c.guard.since) < c.OrphanGuard
+	c.mu.Unlock()
+	s.SetBool(metrics.OrphanGuard, guarding)
+
+	for node := range c.nodes {
+		phases, unplaced := map[corev1.PodPhase]float64{}, map[string]float64{}
+		for _, pod := range c.Pods(node) {
+			phases[pod.Status.Phase]++
+			if pod.Status.Phase != corev1.PodPending {
+				continue
+			}
+			if entry, _ := c.jobs.Get(pod.UID); entry.Unplaced != "" {
+				unplaced[translate.UnplacedKind(entry.Unplaced)]++
+			}
+		}
+		for _, phase := range []corev1.PodPhase{corev1.PodPending, corev1.PodRunning, corev1.PodSucceeded, corev1.PodFailed} {
+			s.Set(metrics.Pods, phases[phase], node, string(phase))
+		}
+		for _, kind := range translate.UnplacedKinds {
+			s.Set(metrics.PodsUnplaced, unplaced[kind], node, kind)
+		}
+	}
+}
+
+// countChanges updates the counters after a status patch. It remembers what it has counted, because the informer may
+// still have the old status in the next pass.
+func (c *Controller) countChanges(pod *corev1.Pod, status *corev1.PodStatus) {
+	c.withState(pod.UID, func(s *podState) {
+		if before, now := max(s.restarts, restarts(&pod.Status)), restarts(status); now > before {
+			s.restarts = now
+			metrics.ContainerRestarts.WithLabelValues(pod.Spec.NodeName).Add(float64(now - before))
+		}
+		if reason := rejection(status); reason != "" && !s.rejected && rejection(&pod.Status) == "" {
+			s.rejected = true
+			metrics.PodsRejected.WithLabelValues(pod.Spec.NodeName, reason).Inc()
+		}
+	})
+}
+
+func restarts(status *corev1.PodStatus) (n int32) {
+	for _, s := range slices.Concat(status.InitContainerStatuses, status.ContainerStatuses) {
+		n += s.RestartCount
+	}
+	return n
+}
+
+// rejection returns the reason for which a pod was rejected, or "". The rejected pods of DaemonSets keep waiting.
+func rejection(status *corev1.PodStatus) string {
+	if slices.Contains(rejections, status.Reason) {
+		return status.Reason
+	}
+	for _, s := range slices.Concat(status.InitContainerStatuses, status.ContainerStatuses) {
+		if w := s.State.Waiting; w != nil && slices.Contains(rejections, w.Reason) {
+			return w.Reason
+		}
+	}
+	return ""
+}

@@ -1,0 +1,150 @@
+package pods
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/trace"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// milestone is a point in the start of a pod. The step startSteps[m] lasts from milestone m to milestone m+1.
+type milestone int
+
+const (
+	podCreated milestone = iota
+	podTranslated
+	podRegistered
+	podPlaced
+	podHasImage
+	podRunning
+)
+
+var (
+	startSteps     = [podRunning]string{"wait", "registration", "placement", "image", "start"}
+	milestoneNames = [...]string{"created", "translated", "registered", "placed", "image ready", "running"}
+)
+
+// timeline has the times of a pod's start. They become metrics and one trace when the start ends.
+type timeline struct {
+	// pod is nil before and after the start, and if another process has registered the job.
+	pod *corev1.Pod
+	// seen is the time of the first reconcile pass.
+	seen time.Time
+	// at is zero for the milestones that the pod has not reached.
+	at [podRunning + 1]time.Time
+}
+
+// beginTimeline starts to measure the start of a pod. Only the first call has an effect.
+func (c *Controller) beginTimeline(pod *corev1.Pod) {
+	c.withState(pod.UID, func(s *podState) {
+		if t := &s.timeline; t.seen.IsZero() {
+			t.pod, t.seen = pod, c.Clock.Now()
+			// Kubernetes truncates the time to seconds. Take the latest possible time, which is nearly exact for a pod
+			// that was scheduled at once.
+			t.at[podCreated] = earlier(t.seen, pod.CreationTimestamp.Add(time.Second))
+		}
+	})
+}
+
+// reach records when a pod first reaches a milestone.
+func (c *Controller) reach(uid types.UID, m milestone) {
+	c.withState(uid, func(s *podState) { s.timeline.at[m] = cmp.Or(s.timeline.at[m], c.Clock.Now()) })
+}
+
+// takeTimeline returns the timeline of a pod. Only the first result has a pod.
+func (c *Controller) takeTimeline(uid types.UID) (t timeline) {
+	c.withState(uid, func(s *podState) { t, s.timeline.pod = s.timeline, nil })
+	return t
+}
+
+// endTimeline reports the start of a pod that is no longer pending.
+func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
+	if status.Phase == corev1.PodPending || p.pod.DeletionTimestamp != nil { // forget reports deleted pods
+		return
+	}
+	t, now := c.takeTimeline(p.pod.UID), c.Clock.Now()
+	if t.pod == nil {
+		return
+	}
+	if p.alloc == nil || t.at[podPlaced].IsZero() || !slices.ContainsFunc(status.ContainerStatuses, hasRun) {
+		c.trace(t, cmp.Or(status.Reason, string(status.Phase)))
+		return
+	}
+	t.at[podHasImage] = cmp.Or(t.at[podHasImage], earlier(now, t.at[podPlaced].Add(pullDuration(p.alloc))))
+	t.at[podRunning] = now
+	node := p.pod.Spec.NodeName
+	metrics.PodStart.WithLabelValues(node).Observe(now.Sub(t.at[podCreated]).Seconds())
+	for m, step := range startSteps {
+		t.at[m+1] = cmp.Or(t.at[m+1], t.at[m]) // for example, if Nomad's response to the registration was lost
+		metrics.PodStartStep.WithLabelValues(node, step).Observe(t.at[m+1].Sub(t.at[m]).Seconds())
+	}
+	c.trace(t, "", attribute.String("nomad.allocation.id", p.alloc.ID), attribute.String("nomad.client", p.alloc.NodeName))
+}
+
+func hasRun(s corev1.ContainerStatus) bool {
+	ended := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated)
+	return s.State.Running != nil || ended != nil && ended.StartedAt.Unix() > 0
+}
+
+// pullDuration returns the time from the first image pull to the next start of a container, or 0 without a pull. Nomad
+// has no event for the end of a pull. Both times come from the clock of the client.
+func pullDuration(alloc *api.Allocation) time.Duration {
+	var begin, end time.Time
+	for _, task := range alloc.TaskStates {
+		for _, e := range task.Events {
+			if strings.HasPrefix(e.DriverMessage, "Downloading image") && !task.StartedAt.IsZero() {
+				begin, end = earlier(begin, time.Unix(0, e.Time)), earlier(end, task.StartedAt)
+			}
+		}
+	}
+	return max(0, end.Sub(begin))
+}
+
+// earlier returns the earlier of two times. It ignores a if a is zero.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// trace exports one span for the start of a pod, with a child for each step. failure is empty if the pod has started.
+func (c *Controller) trace(t timeline, failure string, more ...attribute.KeyValue) {
+	if t.pod == nil {
+		return
+	}
+	tracer, end := otel.Tracer("nomad-kubelet"), cmp.Or(t.at[podRunning], c.Clock.Now())
+	ctx, root := tracer.Start(context.Background(), "start pod", trace.WithTimestamp(t.at[podCreated]))
+	defer root.End(trace.WithTimestamp(end))
+	if !root.IsRecording() {
+		return
+	}
+	root.SetAttributes(append(more,
+		attribute.String("k8s.namespace.name", t.pod.Namespace), attribute.String("k8s.pod.name", t.pod.Name),
+		attribute.String("k8s.pod.uid", string(t.pod.UID)), attribute.String("k8s.node.name", t.pod.Spec.NodeName),
+		attribute.String("nomad.job.id", translate.JobID(c.Cluster, t.pod.UID)))...)
+	if failure != "" {
+		root.SetStatus(codes.Error, failure)
+	}
+	root.AddEvent("seen", trace.WithTimestamp(t.seen))
+	for m, step := range startSteps {
+		_, span := tracer.Start(ctx, step, trace.WithTimestamp(t.at[m]))
+		span.End(trace.WithTimestamp(cmp.Or(t.at[m+1], end)))
+		if t.at[m+1].IsZero() {
+			return
+		}
+		root.AddEvent(milestoneNames[m+1], trace.WithTimestamp(t.at[m+1]))
+	}
+}

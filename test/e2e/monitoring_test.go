@@ -1,0 +1,184 @@
+package e2e
+
+import (
+	"fmt"
+	"io"
+	"io/fs"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/registry"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+)
+
+// pullDelay is how long the registry of TestMonitoring takes for an image.
+const pullDelay = 3 * time.Second
+
+func TestAlertRules(t *testing.T) {
+	shell(t, cluster, `promtool test rules test/e2e/testdata/alerts.yaml
+		awk '/- alert:/ { name = $3 } /runbook_url/ { sub(".*/main/", ""); print name, $0 }' `+alertsFile+` |
+		while read name page; do
+			grep -x "# $name" $page; grep $name docs/monitoring.md; grep $name test/e2e/testdata/alerts.yaml
+		done`)
+}
+
+// TestMonitoring observes a cluster with the real Prometheus and the real OpenTelemetry Collector.
+func TestMonitoring(t *testing.T) {
+	store := newOTLPStore(t)
+	t.Setenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", store.URL+"/v1/traces")
+	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "100")
+	h := newTestCluster(t, portBase()+300, func(o *devcluster.Options) {
+		o.NoDocker = false
+		o.ClientHCL = strings.Replace(deploynomad.Client, `"25m"`, `"100k"`, 1) // rotate logs sooner
+		o.Configure = func(c *config.Config) {
+			c.HealthAddress = fmt.Sprint("127.0.0.1:", o.PortBase+50)
+			second := c.VirtualNodes[0]
+			second.Name, second.Taints = secondNode, &[]corev1.Taint{{Key: "second", Effect: corev1.TaintEffectNoSchedule}}
+			c.VirtualNodes = append(c.VirtualNodes, second)
+		}
+	})
+	prom, ns := h.startPrometheus(t), namespace(t, h.kube)
+	const series = `count({job="nomad-kubelet", __name__=~"nomad_kubelet_.*"})`
+	prom.expect(t, `nk_agents{node="nomad", state="connected"} == 1`)
+	before := prom.expect(t, series)
+
+	t.Run("metrics", func(t *testing.T) { h.testMetrics(t, prom, ns) })
+	t.Run("traces", func(t *testing.T) { testTraces(t, store) })
+	t.Run("logs", func(t *testing.T) { h.testLogCollector(t, store, ns) })
+	t.Run("pods add no series", func(t *testing.T) { prom.expect(t, series+" == "+before) })
+	t.Run("runbooks", func(t *testing.T) {
+		pages, _ := fs.Glob(os.DirFS("../.."), "docs/runbooks/*.md")
+		for _, page := range pages {
+			must(t, h.RunPage(t.Context(), "../..", page))
+		}
+	})
+	t.Run("alert", func(t *testing.T) {
+		const critical = `ALERTS{alertstate="firing", severity="critical"`
+		prom.expect(t, "absent("+critical+"})")
+		must(t, h.Stop(t.Context(), devcluster.Nomad))
+		prom.expect(t, critical+`, alertname="NomadKubeletNomadUnreachable"}`)
+		prom.expect(t, "count("+critical+"}) == 1")
+		h.start(t, devcluster.Nomad)
+		prom.expect(t, "absent("+critical+"})")
+	})
+	t.Run("dashboard", prom.testDashboard)
+}
+
+func (h *testCluster) testMetrics(t *testing.T, prom *prometheus, ns string) {
+	image := slowImage(t)
+	create(t, h.kube, ns, pod("pulled", "", func(p *corev1.Pod) {
+		p.Spec.NodeName = secondNode
+		p.Spec.Containers = []corev1.Container{{
+			Name: "c", Image: image, Command: []string{"/busybox", "sleep", "1d"},
+			Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{"cpu": resource.MustParse("250m")}},
+		}}
+	}))
+	create(t, h.kube, ns, pod("crashes", "test -e /v/ran || { touch /v/ran; exit 1; }", func(p *corev1.Pod) {
+		p.Spec.RestartPolicy, p.Spec.Volumes = corev1.RestartPolicyOnFailure, []corev1.Volume{emptyDir("v")}
+		p.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "v", MountPath: "/v"}}
+	}))
+	create(t, h.kube, ns, pod("rejected", "true", func(p *corev1.Pod) { p.Spec.HostPID = true }))
+	huge := create(t, h.kube, ns, pod("huge", "true", func(p *corev1.Pod) {
+		p.Spec.NodeName = devcluster.VirtualNode
+		p.Spec.Containers[0].Resources = corev1.ResourceRequirements{
+			Requests: corev1.ResourceList{"memory": resource.MustParse("10Ti")},
+		}
+	}))
+	prom.expect(t, `nk_pods_unplaced{node="nomad", reason="memory"} == 1`)
+	remove(t, h.kube, huge, nil)
+	for _, query := range []string{
+		`nk_pods{node="nomad", phase="Succeeded"} == 1`,
+		`nk_pods{node="nomad-second", phase="Running"} == 1`,
+		`nk_requested{node="nomad-second", resource="cpu"} == 0.25`,
+		`nk_allocatable{node="nomad-second", resource="cpu"} >= 1`,
+		`nk_container_restarts_total{node="nomad"} == 1`,
+		`nk_pods_rejected_total{reason="UnsupportedByNomad"} == 1`,
+		`sum(nk_pods_unplaced{}) == 0`,
+		`sum(nk_pod_start_seconds_count{}) == 2`,
+		`abs(sum(nk_pod_start_seconds_sum{}) - sum(nk_pod_start_step_seconds_sum{})) < 0.01`,
+		fmt.Sprint(`nk_pod_start_step_seconds_sum{node="nomad-second", step="image"} >= `, pullDelay.Seconds()),
+		`nk_pod_start_step_seconds_sum{node="nomad", step="image"} == 0`,
+		`nk_event_lag_seconds_sum{} / nk_event_lag_seconds_count{} > 0 < 5`,
+		// Each virtual node is scraped at its own port.
+		`sum(up{job="kubelet"}) == 6`,
+		`container_memory_working_set_bytes{pod="pulled", node="nomad-second"}`,
+		`absent(container_memory_working_set_bytes{pod="pulled", node="nomad"})`,
+	} {
+		prom.expect(t, query)
+	}
+}
+
+// slowImage returns an image whose pull takes at least pullDelay.
+func slowImage(t *testing.T) string {
+	path, err := devcluster.StaticBusybox()
+	must(t, err)
+	return serveProgram(t, path, pullDelay)
+}
+
+// serveProgram starts a registry, and returns the name of an image whose entrypoint is the program.
+func serveProgram(t *testing.T, path string, delay time.Duration) string {
+	store := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/blobs/") {
+			time.Sleep(delay)
+		}
+		store.ServeHTTP(w, r)
+	}))
+	t.Cleanup(server.Close)
+	dir, program := filepath.Split(path)
+	archive := t.TempDir() + "/layer.tar"
+	must(t, exec.Command("tar", "-chf", archive, "-C", dir, program).Run())
+	layer, err := tarball.LayerFromFile(archive, tarball.WithCompressionLevel(0))
+	must(t, err)
+	image, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{
+		OS: "linux", Architecture: runtime.GOARCH, RootFS: v1.RootFS{Type: "layers"},
+		Config: v1.Config{Entrypoint: []string{"/" + program}},
+	})
+	must(t, err)
+	image, err = mutate.AppendLayers(image, layer)
+	must(t, err)
+	tag, err := name.NewTag(server.Listener.Addr().String() + "/" + program + ":1")
+	must(t, err)
+	must(t, remote.Write(tag, image))
+	return tag.String()
+}
+
+// shell runs a script in the root of the repository, and returns its standard output.
+func shell(t *testing.T, c *devcluster.Cluster, script string) string {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := exec.CommandContext(t.Context(), "sh", "-exc", script)
+	cmd.Dir, cmd.Stderr = "../..", &stderr
+	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.KubeconfigFile(), "PATH="+binDir()+":"+os.Getenv("PATH"))
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%v\n%s%s", err, &stderr, out)
+	}
+	return string(out)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,78 @@
+# Each alert is silent for 20 minutes. Then its cause begins, and it fires.
+rule_files: [../../../deploy/kubernetes/monitoring/alerts.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'nomad_kubelet_leader{job="nomad-kubelet"}', values: 1x20 0x60}
+    alert_rule_test: [{eval_time: 22m, alertname: NomadKubeletDown}]
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="NomadKubeletDown", alertstate="firing"})
+        eval_time: 23m
+        exp_samples: [{value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'nomad_kubelet_nomad_up{job="nomad-kubelet"}', values: 1x20 0x60}
+    alert_rule_test: [{eval_time: 22m, alertname: NomadKubeletNomadUnreachable}]
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="NomadKubeletNomadUnreachable", alertstate="firing"})
+        eval_time: 23m
+        exp_samples: [{value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'nomad_kubelet_agents{job="nomad-kubelet", node="n", state="connected"}', values: 1x20 0x60}
+      - {series: 'nomad_kubelet_nomad_up{job="nomad-kubelet"}', values: 1x80}
+    alert_rule_test: [{eval_time: 25m, alertname: NomadKubeletNoClients}]
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="NomadKubeletNoClients", alertstate="firing"})
+        eval_time: 26m
+        exp_samples: [{value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'nomad_kubelet_agents{job="nomad-kubelet", node="n", state="disconnected"}', values: 1x80}
+      - {series: 'nomad_kubelet_nomad_up{job="nomad-kubelet"}', values: 0x20 1x60}
+    alert_rule_test: [{eval_time: 25m, alertname: NomadKubeletAgentDisconnected}]
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="NomadKubeletAgentDisconnected", alertstate="firing"})
+        eval_time: 26m
+        exp_samples: [{value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'nomad_kubelet_orphan_guard_active{job="nomad-kubelet"}', values: 0x20 1x60}
+    alert_rule_test: [{eval_time: 20m, alertname: NomadKubeletJobsWithoutPods}]
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="NomadKubeletJobsWithoutPods", alertstate="firing"})
+        eval_time: 21m
+        exp_samples: [{value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'nomad_kubelet_pods_unplaced{job="nomad-kubelet", node="n", reason="memory"}', values: 0x20 2x60}
+    alert_rule_test: [{eval_time: 35m, alertname: NomadKubeletPodsUnplaced}]
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="NomadKubeletPodsUnplaced", alertstate="firing"})
+        eval_time: 36m
+        exp_samples: [{value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'nomad_kubelet_requested{job="nomad-kubelet", node="n", resource="cpu"}', values: 9x20 9.5x60}
+      - {series: 'nomad_kubelet_allocatable{job="nomad-kubelet", node="n", resource="cpu"}', values: 10x80}
+    alert_rule_test: [{eval_time: 50m, alertname: NomadKubeletNodeAlmostFull}]
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="NomadKubeletNodeAlmostFull", alertstate="firing"})
+        eval_time: 51m
+        exp_samples: [{value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'nomad_kubelet_reconcile_errors_total{job="nomad-kubelet"}', values: 0 3x19 4+2x60}
+      - {series: 'nomad_kubelet_nomad_up{job="nomad-kubelet"}', values: 1x80}
+    alert_rule_test: [{eval_time: 35m, alertname: NomadKubeletReconcileErrors}]
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="NomadKubeletReconcileErrors", alertstate="firing"})
+        eval_time: 36m
+        exp_samples: [{value: 1}]

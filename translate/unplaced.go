@@ -1,0 +1,55 @@
+package translate
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/hashicorp/nomad/api"
+)
+
+// UnplacedReason returns why Nomad could not place an allocation, as nomad job status shows it.
+func UnplacedReason(m *api.AllocationMetric) string {
+	if m == nil {
+		return ""
+	}
+	var parts []string
+	add := func(n int, what string) {
+		if n > 0 {
+			parts = append(parts, fmt.Sprintf("%d %s", n, what))
+		}
+	}
+	if m.NodesEvaluated == 0 {
+		parts = append(parts,
+			fmt.Sprintf("no client of node pool %q is ready and eligible in the job's datacenters", m.NodePool))
+	}
+	for _, k := range sortedKeys(m.ConstraintFiltered) {
+		add(m.ConstraintFiltered[k], fmt.Sprintf("clients filtered by constraint %q", k))
+	}
+	for _, k := range sortedKeys(m.DimensionExhausted) {
+		add(m.DimensionExhausted[k], fmt.Sprintf("clients without enough %s", k))
+	}
+	for _, q := range m.QuotaExhausted {
+		parts = append(parts, "quota reached: "+q)
+	}
+	if len(parts) == 0 {
+		add(m.NodesEvaluated, "clients evaluated, none fits")
+	}
+	return strings.Join(parts, ", ")
+}
+
+// UnplacedKinds are the results of [UnplacedKind].
+var UnplacedKinds = []string{"cpu", "memory", "disk", "network", "devices", "constraint", "no_clients", "other"}
+
+// UnplacedKind reduces an [UnplacedReason] to one word. Resources take precedence, because Nomad checks them only on
+// clients that meet the constraints.
+func UnplacedKind(reason string) string {
+	for _, kind := range UnplacedKinds {
+		if strings.Contains(reason, "without enough "+kind) || strings.Contains(reason, "filtered by "+kind) {
+			return kind
+		}
+	}
+	if strings.HasPrefix(reason, "no client") {
+		return "no_clients"
+	}
+	return "other"
+}
