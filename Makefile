@@ -144,8 +144,8 @@ test-netbridge: programs network-programs bin/flanneld ## Run the tests of the p
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 30m ./netbridge/... ./test/netbridge
 
 .PHONY: test-netbridge-short
-test-netbridge-short: programs network-programs ## Run only TestNetbridge and TestDemo of these tests
-	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 20m ./test/netbridge -run 'TestNetbridge$$|TestDemo$$'
+test-netbridge-short: programs network-programs ## Run only the main tests of the pod network
+	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 20m ./test/netbridge -run 'Test(Netbridge|Demo|Spoof|NodeT)'
 
 .PHONY: bench
 bench: programs ## Compare nomad-kubelet with Nomad alone (40 minutes; BENCH_FLAGS=-strict fails on missed goals)
@@ -156,10 +156,10 @@ bench-burst: programs network-programs ## Measure bursting (as root, 15 minutes)
 	$(GO) test -count=1 -timeout 60m ./test/burst -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-network
-bench-network: programs bin/consul bin/kube-proxy ## Compare the pod network with others (as root, 10 minutes)
+bench-network: programs network-programs ## Compare the pod network with others (as root, 10 minutes)
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 20m ./test/bench/network -run '^$$' -bench . $(BENCH_FLAGS)
 
-# Run the specs of this SIG, for example node for [sig-node].
+# Run the specs of this SIG, for example node for [sig-node]. netpol selects the specs of NetworkPolicies.
 SIG ?= node
 # Run them on a virtual node (virtual), on a real kubelet for comparison (kubelet), or on both.
 NODE ?= both
@@ -168,7 +168,7 @@ PROCS ?= 6
 # FOCUS and SKIP are regular expressions of specs. They replace the default selection.
 CONFORMANCE = $(GO) run ./test/conformance -sig=$(SIG) -node=$(NODE) -procs=$(PROCS) \
 	$(if $(FOCUS),-focus='$(FOCUS)') $(if $(SKIP),-skip='$(SKIP)')
-CONFORMANCE_BINS = programs suite $(if $(filter network,$(SIG)),network-programs)
+CONFORMANCE_BINS = programs suite $(if $(filter network netpol,$(SIG)),network-programs)
 
 .PHONY: conformance
 conformance: $(CONFORMANCE_BINS) ## Run the conformance suite [SIG=node FOCUS= SKIP= NODE=virtual|kubelet PROCS=6]

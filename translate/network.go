@@ -10,6 +10,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
+// PoliciesMeta is a key in the metadata of clients. It is [NetbridgeReady] if the client enforces NetworkPolicies.
+const PoliciesMeta = "netbridge_policies"
+
 // ownAddress reports whether the pod has its own network namespace.
 func (b *builder) ownAddress() bool {
 	return !b.pod.Spec.HostNetwork && b.in.Node.Network != NetworkHost && !b.noNetwork()
@@ -42,6 +45,9 @@ func (b *builder) requireNetbridge() {
 		return
 	}
 	b.constrain(api.Constraint{LTarget: "${meta." + NetbridgeMeta + "}", Operand: "=", RTarget: NetbridgeReady})
+	if b.in.Node.NetworkPolicies {
+		b.constrain(api.Constraint{LTarget: "${meta." + PoliciesMeta + "}", Operand: "=", RTarget: NetbridgeReady})
+	}
 }
 
 // dropEmptyNetwork removes the group's network if it sets nothing.

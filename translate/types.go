@@ -135,6 +135,8 @@ type NodeProfile struct {
 	Nomad string
 	// KVM is true if at least one client of the pool runs VMs with KVM ([AcceleratorMeta]).
 	KVM bool
+	// NetworkPolicies is true if pods must run on clients that enforce NetworkPolicies.
+	NetworkPolicies bool
 	// DefaultMemoryMB is reserved for a container without a memory request and limit.
 	DefaultMemoryMB int
 	ClusterDNS      []string

@@ -50,7 +50,7 @@ func runAgent(cmd *cobra.Command, file string) error {
 			return err
 		}
 	}
-	if cfg.Node.Name != "" {
+	if cfg.Node.Name != "" || cfg.NetworkPolicies {
 		if a.Kube, err = connectKubernetes(cfg.Kubernetes); err != nil {
 			return err
 		}

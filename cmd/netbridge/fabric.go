@@ -2,7 +2,9 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -73,6 +75,37 @@ func newFabricCommand() *cobra.Command {
 	}
 	set.Flags().StringVarP(&file, "file", "f", "", "file with the settings, YAML or JSON")
 	_ = set.MarkFlagRequired("file")
-	cmd.AddCommand(show, set)
+	cmd.AddCommand(show, set, newEnrollCommand(open))
+	return cmd
+}
+
+func newEnrollCommand(open func() (*registry.Registry, error)) *cobra.Command {
+	var blocks int
+	var podCIDR netip.Prefix
+	cmd := &cobra.Command{
+		Use:   "enroll nomad/NODE_ID | k8s/NODE_UID",
+		Short: "Claim addresses for a machine, and print a Consul token that can write only its record",
+		Args:  cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			id, ranges := fabric.ID(args[0]), []netip.Prefix(nil)
+			if podCIDR.IsValid() {
+				ranges = append(ranges, podCIDR)
+			} else if id.Kind() == fabric.KindK8s {
+				return errors.New("--pod-cidr is missing: set it to spec.podCIDR of the Node")
+			}
+			cmd.SilenceUsage = true
+			r, err := open()
+			if err != nil {
+				return err
+			}
+			token, err := r.Enroll(cmd.Context(), id, blocks, ranges)
+			if err == nil {
+				_, err = fmt.Fprintln(cmd.OutOrStdout(), token)
+			}
+			return err
+		},
+	}
+	cmd.Flags().IntVar(&blocks, "blocks", 2, "number of address blocks of a Nomad client")
+	cmd.Flags().TextVar(&podCIDR, "pod-cidr", netip.Prefix{}, "pod range of a Kubernetes node")
 	return cmd
 }

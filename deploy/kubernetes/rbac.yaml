@@ -65,7 +65,7 @@ rules:
   - apiGroups: [""]
     resources: [services]
     verbs: [get, list, watch]
-  # Create an event for pods with NetworkPolicies, because they are not enforced on Nomad
+  # Create an event for pods with NetworkPolicies, if they are not enforced on Nomad
   # clients.
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]

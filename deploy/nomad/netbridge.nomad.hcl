@@ -51,6 +51,19 @@ variable "host_ports" {
   default = false
 }
 
+# Whether to enforce NetworkPolicies. The Variable nomad/jobs/netbridge/netbridge must then have the
+# items server, ca and token of Kubernetes.
+variable "network_policies" {
+  type    = bool
+  default = false
+}
+
+# Whether each client has its own Consul token, in the file consul_token of state_dir.
+variable "node_tokens" {
+  type    = bool
+  default = false
+}
+
 # The job installs netbridge-ipam in this directory. The client's cni_path must contain it.
 variable "cni_bin_dir" {
   type    = string
@@ -146,7 +159,7 @@ job "netbridge" {
             endpoint: "${var.endpoint}"
           consul:
             address: ${var.consul_address}
-            tokenFile: {{ env "NOMAD_SECRETS_DIR" }}/consul_token
+            tokenFile: %{if var.node_tokens}${var.state_dir}%{else}{{ env "NOMAD_SECRETS_DIR" }}%{endif}/consul_token
             caFile: {{ env "NOMAD_SECRETS_DIR" }}/consul_ca
             certFile: {{ env "NOMAD_SECRETS_DIR" }}/consul_cert
             keyFile: {{ env "NOMAD_SECRETS_DIR" }}/consul_key
@@ -157,12 +170,29 @@ job "netbridge" {
             caFile: {{ env "NOMAD_SECRETS_DIR" }}/nomad_ca
             certFile: {{ env "NOMAD_SECRETS_DIR" }}/nomad_cert
             keyFile: {{ env "NOMAD_SECRETS_DIR" }}/nomad_key
+          networkPolicies: ${var.network_policies}
+          kubernetes:
+            kubeconfig: {{ env "NOMAD_SECRETS_DIR" }}/kubeconfig
           cni:
             configDir: ${var.cni_config_dir}
             hostPorts: ${var.host_ports}
           %{if var.dns_address != ""}dns: {address: ${var.dns_address}}%{endif}
           stateDir: ${var.state_dir}
           socket: ${var.socket}
+        EOT
+      }
+
+      template {
+        destination = "secrets/kubeconfig"
+        perms       = "0400"
+        change_mode = "restart"
+        data        = <<-EOT
+          {{ if ${var.network_policies} }}{{ with nomadVar "nomad/jobs/netbridge/netbridge" }}
+          clusters: [{name: c, cluster: {server: "{{ .server }}", certificate-authority-data: "{{ .ca }}"}}]
+          users: [{name: u, user: {token: "{{ .token }}"}}]
+          contexts: [{name: d, context: {cluster: c, user: u}}]
+          current-context: d
+          {{ end }}{{ end }}
         EOT
       }
 
@@ -182,7 +212,7 @@ job "netbridge" {
 
       resources {
         cpu    = 50
-        memory = 64
+        memory = 128
       }
     }
   }

@@ -23,8 +23,7 @@ type Burst struct {
 	PodSelector metav1.LabelSelector `json:"podSelector,omitzero"`
 	// After is how long a pod must be unschedulable before it bursts.
 	After *metav1.Duration `json:"after,omitempty"`
-	// IgnoreNetworkPolicies lets pods burst although a NetworkPolicy selects them. Nomad clients do not enforce the
-	// policy.
+	// IgnoreNetworkPolicies lets pods that a NetworkPolicy selects burst to a node that does not enforce it.
 	IgnoreNetworkPolicies bool `json:"ignoreNetworkPolicies,omitempty"`
 	// PlacementTimeout is how long a burst pod waits for a Nomad client. Then nomad-kubelet evicts the pod.
 	PlacementTimeout *metav1.Duration `json:"placementTimeout,omitempty"`

@@ -92,6 +92,9 @@ type VirtualNode struct {
 	// Network is bridge, host, or cni/NAME. cni/netbridge is the pod network of
 	// docs/networking.md.
 	Network translate.NetworkMode `json:"network,omitempty"`
+	// NetworkPolicies runs pods only on clients that enforce NetworkPolicies. It requires the network cni/netbridge.
+	// The Helm chart sets it.
+	NetworkPolicies bool `json:"networkPolicies,omitempty"`
 	// Labels is a map of additional labels for the Node.
 	Labels map[string]string `json:"labels,omitempty"`
 	// Taints is the list of the taints of the Node. It can be empty. Default: nomad-kubelet.io/provider=nomad, once
@@ -297,6 +300,9 @@ func (n *VirtualNode) validateNumbers(at string, bad func(string, ...any)) {
 	}
 	if n.UnreachableAfter.Duration < 0 {
 		bad("%s.unreachableAfter: %s must not be negative", at, n.UnreachableAfter.Duration)
+	}
+	if n.NetworkPolicies && n.Network != translate.NetworkNetbridge {
+		bad("%s.networkPolicies: remove it, or set network to cni/netbridge", at)
 	}
 	for _, ip := range n.ClusterDNS {
 		if _, err := netip.ParseAddr(ip); err != nil {

@@ -9,6 +9,8 @@ type PodNetwork struct {
 	// KubeProxyImage runs on Nomad clients. On Kubernetes nodes, it provides nft and iptables for netbridge.
 	// Default: the official image for the version of the API server.
 	KubeProxyImage string `json:"kubeProxyImage"`
+	// IgnoreNetworkPolicies turns off the enforcement of NetworkPolicies on Nomad clients.
+	IgnoreNetworkPolicies bool `json:"ignoreNetworkPolicies"`
 	// Fabric overrides the detected address ranges and other settings of the network (docs/networking.md).
 	Fabric map[string]any `json:"fabric"`
 	// JobVariables are variables of deploy/nomad/netbridge.nomad.hcl.

@@ -17,6 +17,7 @@ func Profile(n VirtualNode) translate.NodeProfile {
 		MHzPerCore:             DefaultMHzPerCore,
 		MemoryOversubscription: n.MemoryOversubscription != nil && *n.MemoryOversubscription,
 		DefaultMemoryMB:        n.DefaultMemoryMB,
+		NetworkPolicies:        n.NetworkPolicies,
 		ClusterDNS:             n.ClusterDNS,
 		ClusterDomain:          n.ClusterDomain,
 		HostAccess:             n.HostAccess,

@@ -93,9 +93,10 @@ func (c *Cluster) CNIConfigDir() string { return filepath.Join(c.opts.Dir, "run"
 // netbridgeCommand returns the command of the Nomad client's netbridge agent.
 func (c *Cluster) netbridgeCommand() (command, error) {
 	return c.netbridgeAgent(Netbridge, map[string]any{
-		"node":  map[string]any{"kind": "nomad", "endpoint": c.underlayAddress().String()},
-		"nomad": map[string]any{"address": c.NomadAddress(), "tokenFile": c.netbridgeTokenFile()},
-		"cni":   map[string]any{"configDir": c.CNIConfigDir(), "hostPorts": true},
+		"node":            map[string]any{"kind": "nomad", "endpoint": c.underlayAddress().String()},
+		"nomad":           map[string]any{"address": c.NomadAddress(), "tokenFile": c.netbridgeTokenFile()},
+		"networkPolicies": true, "kubernetes": map[string]any{"kubeconfig": c.KubeconfigFile()},
+		"cni": map[string]any{"configDir": c.CNIConfigDir(), "hostPorts": true},
 		"dns": map[string]any{"address": nodeLocalDNS,
 			"consulAddress": netip.AddrPortFrom(c.underlayAddress(), consulDNS).String()},
 	})
@@ -162,4 +163,14 @@ func (c *Cluster) netbridgeReady(component string) func(context.Context) error {
 		}
 		return nil
 	}
+}
+
+// PodNetns returns the path of the network namespace of a pod on Nomad, by its address in the pod network.
+func (c *Cluster) PodNetns(address string) (string, error) {
+	var owner struct{ Netns string }
+	data, err := os.ReadFile(filepath.Join(c.opts.Dir, Netbridge, "ipam", "used", address))
+	if err == nil {
+		err = json.Unmarshal(data, &owner)
+	}
+	return owner.Netns, err
 }

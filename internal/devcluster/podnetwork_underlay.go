@@ -118,3 +118,9 @@ func (c *Cluster) inNode(cmd command) command {
 	}
 	return cmd
 }
+
+// OnPremCommand returns a command that runs in the network of the real node. It requires [Options.PodNetwork].
+func (c *Cluster) OnPremCommand(ctx context.Context, path string, args ...string) *exec.Cmd {
+	cmd := c.inNode(command{path: path, args: args})
+	return exec.CommandContext(ctx, cmd.path, cmd.args...)
+}

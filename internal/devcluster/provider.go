@@ -43,6 +43,7 @@ func (c *Cluster) Config() *config.Config {
 	}
 	if c.opts.PodNetwork {
 		node.Network, node.ClusterDNS = translate.NetworkNetbridge, []string{nodeLocalDNS, clusterDNS}
+		node.NetworkPolicies = true
 	}
 	if c.opts.Burst {
 		node.Limits = config.Limits{"cpu": 64, "memory": "256Gi", "pods": 200}

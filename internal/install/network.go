@@ -111,8 +111,15 @@ func (c *Clusters) planNetwork(ctx context.Context, p *Plan, cfg *config.Config,
 	for _, a := range accounts {
 		err = cmp.Or(err, n.planPolicies(ctx, p, a), n.planCredentials(ctx, p, a, o.Rotate))
 	}
-	return cmp.Or(err, n.planKubeProxyAccount(ctx, p, o.Rotate), n.planJobs(ctx, p, cfg, o))
+	err = cmp.Or(err, n.planServiceAccount(ctx, p, kubeProxyAccount, o.Rotate))
+	if !n.values.IgnoreNetworkPolicies {
+		err = cmp.Or(err, n.planServiceAccount(ctx, p, policyAccount, o.Rotate))
+	}
+	return cmp.Or(err, n.planJobs(ctx, p, cfg, o))
 }
+
+// nodeTokens reports whether each machine has its own Consul token.
+func (n *network) nodeTokens() bool { return n.values.Fabric["nodeTokens"] == true }
 
 var plainVersion = regexp.MustCompile(`^v[0-9.]+`)
 
@@ -156,6 +163,7 @@ func (n *network) planJobs(ctx context.Context, p *Plan, cfg *config.Config, o S
 	variables := map[string]string{
 		"consul_address": n.values.ConsulAddress, "nomad_address": scheme + "://127.0.0.1:4646",
 		"program_dir": o.ProgramDir, "dns_address": localDNS, "host_ports": strconv.FormatBool(hostPorts),
+		"network_policies": fmt.Sprint(!n.values.IgnoreNetworkPolicies), "node_tokens": fmt.Sprint(n.nodeTokens()),
 	}
 	maps.Copy(variables, n.values.JobVariables)
 	image := cmp.Or(n.values.KubeProxyImage, "registry.k8s.io/kube-proxy:"+plainVersion.FindString(n.version))

@@ -46,6 +46,9 @@ func (n *network) planPolicies(ctx context.Context, p *Plan, a account) error {
 			return err
 		}
 	}
+	if n.nodeTokens() && a.consulRules != deployconsul.Controller {
+		a.consulRules = "# Each machine has its own token."
+	}
 	old, err := n.consulPolicy(name)
 	if err != nil || !n.consulACLs || old != nil && old.Rules == a.consulRules {
 		return err
@@ -171,50 +174,75 @@ func (n *network) writeVariable(ctx context.Context, job string, files map[strin
 	return err
 }
 
-// kubeProxyAccount is not in the chart, because the Nomad job needs its token before the chart is installed. The token
-// is in a Secret, because other tokens expire.
-const kubeProxyAccount = `
+// serviceAccount is the access of a Nomad job to Kubernetes. It is not in the chart, because the job needs its token
+// before the chart is installed. The token is in a Secret, because other tokens expire.
+type serviceAccount struct {
+	name, role string
+	// variable is the path of the Nomad Variable below nomad/jobs.
+	variable string
+	// rights describes the role. objects defines it, unless Kubernetes has it.
+	rights, objects string
+}
+
+var (
+	kubeProxyAccount = serviceAccount{
+		name: "nomad-kube-proxy", role: "system:node-proxier", variable: kubeProxy,
+		rights: "It has the role system:node-proxier.",
+	}
+	policyAccount = serviceAccount{
+		name: "nomad-network-policies", role: "nomad-network-policies", variable: netbridge + "/" + netbridge,
+		rights: "It can read all pods, namespaces and NetworkPolicies.", objects: `---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: nomad-network-policies}
+rules:
+  - {apiGroups: [""], resources: [pods, namespaces], verbs: [list, watch]}
+  - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch]}
+`}
+)
+
+const serviceAccountObjects = `
 apiVersion: v1
 kind: ServiceAccount
-metadata: {name: nomad-kube-proxy}
+metadata: {name: %[1]s}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
-metadata: {name: nomad-kube-proxy}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "system:node-proxier"}
-subjects: [{kind: ServiceAccount, name: nomad-kube-proxy, namespace: %q}]
+metadata: {name: %[1]s}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: %[2]q}
+subjects: [{kind: ServiceAccount, name: %[1]s, namespace: %[3]q}]
 ---
 apiVersion: v1
 kind: Secret
 type: kubernetes.io/service-account-token
-metadata: {name: nomad-kube-proxy, annotations: {kubernetes.io/service-account.name: nomad-kube-proxy}}
+metadata: {name: %[1]s, annotations: {kubernetes.io/service-account.name: %[1]s}}
 `
 
-func (n *network) planKubeProxyAccount(ctx context.Context, p *Plan, rotate bool) error {
+func (n *network) planServiceAccount(ctx context.Context, p *Plan, a serviceAccount, rotate bool) error {
 	server := cmp.Or(n.values.APIServer, n.APIServer)
 	if !isRemote(server) {
 		return fmt.Errorf("the Nomad clients cannot reach %s: set podNetwork.apiServer to the URL of Kubernetes", server)
 	}
-	old, _, err := n.Nomad.Variables().Peek(translate.VariablePath(kubeProxy), query(ctx, netbridge))
-	current, getErr := n.kube.CoreV1().Secrets(n.kubectl.Namespace).Get(ctx, "nomad-kube-proxy", metav1.GetOptions{})
+	old, _, err := n.Nomad.Variables().Peek(translate.VariablePath(a.variable), query(ctx, netbridge))
+	current, getErr := n.kube.CoreV1().Secrets(n.kubectl.Namespace).Get(ctx, a.name, metav1.GetOptions{})
 	upToDate := old != nil && old.Items["server"] == server && old.Items["token"] == string(current.Data["token"])
 	if err = cmp.Or(err, errorOf(exists(getErr))); err != nil || upToDate && !rotate {
 		return err
 	}
-	p.add("create the service account nomad-kube-proxy, and write its token to the Nomad Variable of job "+kubeProxy,
-		"It has the role system:node-proxier. The clients connect to "+server, func() error {
+	p.add("create the service account "+a.name+", and write its token to a Nomad Variable",
+		a.rights+" The clients connect to "+server, func() error {
 			cmd := n.kubectl.Command(ctx, "replace", "--force", "--filename=-")
-			cmd.Stdin = strings.NewReader(fmt.Sprintf(kubeProxyAccount, n.kubectl.Namespace))
+			cmd.Stdin = strings.NewReader(fmt.Sprintf(serviceAccountObjects, a.name, a.role, n.kubectl.Namespace) + a.objects)
 			if out, err := cmd.CombinedOutput(); err != nil {
 				return fmt.Errorf("%w: %s", err, out)
 			}
-			const name = "secret/nomad-kube-proxy"
+			name := "secret/" + a.name
 			var secret corev1.Secret
 			_, err := n.kubectl.Output(ctx, "wait", name, "--for=jsonpath={.data.token}")
 			if err = cmp.Or(err, n.kubectl.get(ctx, &secret, name)); err != nil {
 				return err
 			}
-			return n.writeVariable(ctx, kubeProxy, map[string][]byte{
+			return n.writeVariable(ctx, a.variable, map[string][]byte{
 				"server": []byte(server), "token": secret.Data["token"],
 				"ca": base64.StdEncoding.AppendEncode(nil, secret.Data["ca.crt"]),
 			})

@@ -34,6 +34,7 @@ func (n *network) planFabric(ctx context.Context, p *Plan) error {
 	if err != nil {
 		return err
 	}
+	s.NodeTokens = false // only the values file can set it, because the chart also depends on it
 	n.detect(ctx, &s, nodes)
 	if err = config.Decode(overrides, &s); err == nil {
 		s.Complete()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	consulapi "github.com/hashicorp/consul/api"
 	"github.com/hashicorp/nomad/api"
@@ -34,15 +35,23 @@ func (c *Clusters) planNetworkRemoval(ctx context.Context, p *Plan, cluster, val
 			func() error { return n.cleanNodes(ctx, set) })
 	}
 	err = cmp.Or(err, c.planDelete(ctx, p, agentSet, "deployment/netbridge-controller", "lease/netbridge-controller",
-		"secret/netbridge-agent", "secret/netbridge-controller",
-		"secret/nomad-kube-proxy", "clusterrolebinding/nomad-kube-proxy", "serviceaccount/nomad-kube-proxy"))
+		"secret/netbridge-agent", "secret/netbridge-controller", "clusterrole/"+policyAccount.role))
 	for _, job := range []string{netbridge, kubeProxy} {
-		p.add("delete Nomad job "+job+" and its Variable", "", func() error {
-			if err := c.removeAgents(ctx, netbridge, job, netbridge); err != nil {
-				return err
-			}
-			return errorOf(c.Nomad.Variables().Delete(translate.VariablePath(job), write(ctx, netbridge)))
+		p.add("delete Nomad job "+job, "",
+			func() error { return c.removeAgents(ctx, netbridge, job, netbridge, translate.PoliciesMeta) })
+	}
+	for _, name := range []string{netbridge, kubeProxyAccount.variable, policyAccount.variable} {
+		p.add("delete Nomad Variable "+translate.VariablePath(name), "", func() error {
+			return errorOf(c.Nomad.Variables().Delete(translate.VariablePath(name), write(ctx, netbridge)))
 		})
+	}
+	for _, name := range []string{kubeProxyAccount.name, policyAccount.name} {
+		err = cmp.Or(err, c.planDelete(ctx, p, "secret/"+name, "clusterrolebinding/"+name, "serviceaccount/"+name))
+	}
+	for _, t := range n.consulTokens {
+		if strings.HasPrefix(t.Description, n.registry.NodeTokenPrefix()) {
+			err = cmp.Or(err, n.planConsulAccessRemoval(p, t.Description))
+		}
 	}
 	for _, a := range accounts {
 		err = cmp.Or(err, c.planAccessRemoval(ctx, p, n.policyName(a)), n.planConsulAccessRemoval(p, n.policyName(a)))

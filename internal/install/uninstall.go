@@ -179,8 +179,12 @@ func (c *Clusters) purge(ctx context.Context, namespace, id string) error {
 	}
 }
 
-// removeAgents deletes a system job, and then the key that it has set in the metadata of the reachable clients.
-func (c *Clusters) removeAgents(ctx context.Context, namespace, job, metaKey string) error {
+// removeAgents deletes a system job, and then the keys that it has set in the metadata of the reachable clients.
+func (c *Clusters) removeAgents(ctx context.Context, namespace, job string, metaKeys ...string) error {
+	meta := map[string]*string{}
+	for _, key := range metaKeys {
+		meta[key] = nil
+	}
 	allocs, _, err := c.Nomad.Jobs().Allocations(job, false, query(ctx, namespace))
 	if err == nil {
 		err = c.purge(ctx, namespace, job)
@@ -190,7 +194,7 @@ func (c *Clusters) removeAgents(ctx context.Context, namespace, job, metaKey str
 	}
 	for _, a := range allocs {
 		if a.ClientStatus == api.AllocClientStatusRunning {
-			unset := &api.NodeMetaApplyRequest{NodeID: a.NodeID, Meta: map[string]*string{metaKey: nil}}
+			unset := &api.NodeMetaApplyRequest{NodeID: a.NodeID, Meta: meta}
 			err = errors.Join(err, errorOf(c.Nomad.Nodes().Meta().Apply(unset, query(ctx, ""))))
 		}
 	}

@@ -46,7 +46,7 @@ type Agent struct {
 	// Nomad is optional. Without it, the agent does not release the addresses of pods that ended without a CNI DEL
 	// call.
 	Nomad *nomadapi.Client
-	// Kube reads the Node object. It is nil if node.name is not set.
+	// Kube reads the Node object or NetworkPolicies. It is nil unless node.name or networkPolicies is set.
 	Kube    kubernetes.Interface
 	Version string
 	Log     hclog.Logger
@@ -82,6 +82,8 @@ type Agent struct {
 	// nodeCIDRs are the pod ranges of the Node object. It is nil until the API server answers.
 	nodeCIDRs atomic.Pointer[[]netip.Prefix]
 	readiness readiness
+	// policyErr is the result of the last pass for NetworkPolicies. It is nil before the first one.
+	policyErr atomic.Pointer[error]
 
 	// Only the goroutine that runs Agent.loop uses the following fields.
 
@@ -134,11 +136,11 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 	go a.watchRules(ctx)
 	if a.store != nil {
-		if err := a.watchStore(ctx); err != nil {
+		if err := errors.Join(a.watchStore(ctx), a.startPolicies(ctx)); err != nil {
 			return err
 		}
 	}
-	if a.Kube != nil {
+	if a.Config.Node.Name != "" {
 		a.watchKubernetesNode(ctx, stop)
 	}
 	go a.claim(ctx, a.state.Own)
@@ -305,7 +307,7 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 	file := filepath.Join(a.Config.CNI.ConfigDir, cniconf.Network+".conflist")
 	written, err := cniconf.Write(file, cniconf.Config{
 		Bridge: a.Config.CNI.Bridge, MAC: a.bridgeMAC(), MTU: c.own.MTU, Blocks: c.own.CIDRs,
-		DataDir: a.store.Dir(), HostPorts: a.Config.CNI.HostPorts,
+		DataDir: a.store.Dir(), HostPorts: a.Config.CNI.HostPorts, NetworkPolicies: a.Config.NetworkPolicies,
 	})
 	a.setProblem("cni", err)
 	if err == nil {
@@ -346,7 +348,7 @@ func (a *Agent) prepare(ctx context.Context) error {
 	name := c.Node.ID
 	last := peers.LastID(filepath.Join(c.StateDir, peersFile))
 	if name == "" {
-		if a.Kube != nil {
+		if a.Config.Node.Name != "" {
 			name, err = a.findNodeUID(ctx, last)
 		} else {
 			name, err = a.findNomadID(ctx, last)

@@ -108,6 +108,9 @@ func (a *Agent) claimOnce(ctx context.Context, own fabric.Node) (c claimResult) 
 		if a.store != nil && len(c.own.CIDRs) < q.Blocks {
 			c.shortage = fmt.Errorf("the node has only %d of %d requested blocks: burstCIDR %s has no free block",
 				len(c.own.CIDRs), q.Blocks, c.settings.BurstCIDR)
+			if c.settings.NodeTokens {
+				c.shortage = fmt.Errorf("few addresses are left: run netbridge fabric enroll %s --blocks=%d", a.id, q.Blocks)
+			}
 		}
 	}
 	return c

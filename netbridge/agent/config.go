@@ -23,11 +23,13 @@ type Config struct {
 	Node   Node                 `json:"node"`
 	Consul config.Consul        `json:"consul,omitempty"`
 	Nomad  config.OptionalNomad `json:"nomad,omitempty"`
-	// Kubernetes is used to read the Node object that Node.Name names.
+	// Kubernetes is used to read the Node object that Node.Name names, and NetworkPolicies.
 	Kubernetes config.Kubernetes `json:"kubernetes,omitempty"`
 	CNI        CNI               `json:"cni,omitempty"`
 	DNS        DNS               `json:"dns,omitempty"`
 	Watch      Watch             `json:"watch,omitempty"`
+	// NetworkPolicies makes a Nomad client enforce NetworkPolicies. It requires access to Kubernetes and Nomad.
+	NetworkPolicies bool `json:"networkPolicies,omitempty"`
 	// StateDir has the peers file and the address store. It must survive a restart of the machine.
 	StateDir string `json:"stateDir,omitempty"`
 	// Socket is the Unix socket for netbridge status.
@@ -144,6 +146,9 @@ func (c *Config) Validate() error {
 		}
 	default:
 		bad("node.kind: %q is neither nomad nor k8s", c.Node.Kind)
+	}
+	if c.NetworkPolicies && (c.Node.Kind != fabric.KindNomad || c.Nomad.Disabled) {
+		bad("networkPolicies: remove it, it requires node.kind nomad and access to Nomad")
 	}
 	if c.Node.Endpoint != "" {
 		if a, err := netip.ParseAddr(c.Node.Endpoint); err != nil || !a.Is4() {

@@ -20,6 +20,8 @@ const (
 	// includes metadata, but not networks (nomad/structs/node_class.go).
 	MetaKey   = "netbridge"
 	MetaReady = "ready"
+	// MetaPolicies is set to MetaReady if the client also enforces NetworkPolicies.
+	MetaPolicies = "netbridge_policies"
 	// nodeWait is the maximum duration of a blocking query for the node.
 	nodeWait = 5 * time.Minute
 )
@@ -27,12 +29,17 @@ const (
 // readiness tracks whether this Nomad client can run pods in the pod network.
 type readiness struct {
 	// ready is nil until the agent knows whether it can assign addresses.
-	ready   atomic.Pointer[bool]
-	changed chan struct{}
+	ready atomic.Pointer[bool]
+	// policies is nil until the agent knows whether it enforces NetworkPolicies.
+	policies atomic.Pointer[bool]
+	changed  chan struct{}
 }
 
-func (r *readiness) set(ready bool) {
-	if was := r.ready.Swap(&ready); was != nil && *was == ready {
+func (r *readiness) set(ready bool)         { r.store(&r.ready, ready) }
+func (r *readiness) setPolicies(ready bool) { r.store(&r.policies, ready) }
+
+func (r *readiness) store(field *atomic.Pointer[bool], ready bool) {
+	if was := field.Swap(&ready); was != nil && *was == ready {
 		return
 	}
 	select {
@@ -72,11 +79,13 @@ func (a *Agent) syncReadiness(ctx context.Context) {
 			hinted = true
 			a.Log.Warn("Nomad has not detected the CNI network yet: send SIGHUP to the Nomad agent, or restart it")
 		}
-		ready := *agentReady && detected
-		changed, err := setReadyMeta(ctx, a.Nomad, a.clientID(), node.Meta[MetaKey], ready)
+		want := map[string]bool{MetaKey: *agentReady && detected}
+		if policies := a.readiness.policies.Load(); policies != nil {
+			want[MetaPolicies] = *policies
+		}
+		changed, err := setReadyMeta(ctx, a.Nomad, node, want)
 		if changed {
-			value := map[bool]string{true: MetaReady, false: "unset"}[ready]
-			a.Log.Info("updated the metadata of the Nomad client", "meta."+MetaKey, value)
+			a.Log.Info("updated the metadata of the Nomad client", "ready", want)
 		}
 		if err != nil {
 			a.Log.Warn("updating the metadata of the Nomad client failed (requires node write)", "error", err)
@@ -119,19 +128,25 @@ func hasNetwork(n *nomadapi.Node) bool {
 	return n.NodeResources != nil && slices.ContainsFunc(n.NodeResources.Networks, ours)
 }
 
-// setReadyMeta sets or deletes MetaKey in the metadata of the node, unless the current value is
-// already correct. It reports whether it changed the metadata.
-func setReadyMeta(ctx context.Context, nomad *nomadapi.Client, node, current string, ready bool) (bool, error) {
-	var want *string // nil deletes the key
-	if ready {
-		want = new(MetaReady)
+// setReadyMeta sets keys in the metadata of the node to MetaReady, or deletes them. It reports whether it changed the
+// metadata.
+func setReadyMeta(
+	ctx context.Context, nomad *nomadapi.Client, node *nomadapi.Node, want map[string]bool,
+) (bool, error) {
+	changes := map[string]*string{}
+	for key, ready := range want {
+		if ready && node.Meta[key] != MetaReady {
+			changes[key] = new(MetaReady)
+		} else if !ready && node.Meta[key] != "" {
+			changes[key] = nil
+		}
 	}
-	if ready && current == MetaReady || !ready && current == "" {
+	if len(changes) == 0 {
 		return false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
 	defer cancel()
-	req := &nomadapi.NodeMetaApplyRequest{NodeID: node, Meta: map[string]*string{MetaKey: want}}
+	req := &nomadapi.NodeMetaApplyRequest{NodeID: node.ID, Meta: changes}
 	_, err := nomad.Nodes().Meta().Apply(req, (&nomadapi.QueryOptions{}).WithContext(ctx))
 	return err == nil, err
 }

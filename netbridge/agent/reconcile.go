@@ -43,7 +43,13 @@ func (a *Agent) reconcile(ctx context.Context, verifyRules bool) {
 	}
 	a.view.Settings, a.view.Self, a.view.Own = a.state.Settings, a.id, a.state.Own
 	var l registry.List
-	if a.list != nil {
+	var err error
+	if a.list != nil && a.list.Unclaimed == nil && a.state.Settings.NodeTokens {
+		a.list.Unclaimed, err = a.registry.Unclaimed(ctx, a.list.Nodes)
+	}
+	if err != nil {
+		l.Incomplete = err
+	} else if a.list != nil {
 		l = *a.list
 	} else {
 		l.Incomplete = errors.New("consul has not answered yet")
@@ -79,6 +85,7 @@ func (a *Agent) reconcile(ctx context.Context, verifyRules bool) {
 	}
 	if a.store != nil {
 		a.countAddresses()
+		a.setProblem("policies", a.reconcilePolicies())
 	}
 	a.savePeers(r)
 	a.publish(goal, &r)

@@ -20,6 +20,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/guard"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/peers"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
 )
 
 // Remove removes everything that an agent leaves on the machine when it stops: the device, routes
@@ -57,7 +58,7 @@ func Remove(ctx context.Context, c *Config, nomad *nomadapi.Client) ([]string, e
 	}
 	devices, err := overlay.Remove(c.Device)
 	rules, guardErr := guard.Remove(ctx)
-	return slices.Concat(done, devices, rules), errors.Join(metaErr, err, guardErr)
+	return slices.Concat(done, devices, rules), errors.Join(metaErr, err, guardErr, policyrules.Remove())
 }
 
 // unsetReadyMeta deletes MetaKey from the client's metadata, and reports whether it was set. Nomad
@@ -83,7 +84,7 @@ func unsetReadyMeta(ctx context.Context, c *Config, nomad *nomadapi.Client) (boo
 	}
 	var unset bool
 	if err == nil {
-		unset, err = setReadyMeta(ctx, nomad, name, node.Meta[MetaKey], false)
+		unset, err = setReadyMeta(ctx, nomad, node, map[string]bool{MetaKey: false, MetaPolicies: false})
 	}
 	if err != nil {
 		return false, fmt.Errorf("pods may still be placed here, run nomad node meta apply -node-id %s -unset %s: %w",

@@ -32,6 +32,8 @@ type Config struct {
 	// HostPorts also makes the ports of allocations available on the client's address. This slows down the
 	// start of pods: each pod needs iptables rules, and Nomad sets up only one pod's network at a time.
 	HostPorts bool
+	// NetworkPolicies is true if the agent enforces NetworkPolicies.
+	NetworkPolicies bool
 }
 
 type list struct {
@@ -69,7 +71,10 @@ func Render(c Config) ([]byte, error) {
 		loopback{"loopback"},
 		bridge{
 			Type: "bridge", Bridge: c.Bridge, HairpinMode: true, MTU: c.MTU,
-			IPAM: ipam.Config{Type: ipam.Plugin, DataDir: c.DataDir, Blocks: c.Blocks, BridgeMAC: c.MAC.String()},
+			IPAM: ipam.Config{
+				Type: ipam.Plugin, DataDir: c.DataDir, Blocks: c.Blocks, BridgeMAC: c.MAC.String(),
+				FilterSource: true, NetworkPolicies: c.NetworkPolicies,
+			},
 		},
 	}
 	if c.HostPorts {

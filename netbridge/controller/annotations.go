@@ -14,8 +14,7 @@ import (
 const (
 	// AnnotationExport is "true" or "false". On a Namespace, it is the default for its Services.
 	AnnotationExport = "nomad-kubelet.io/consul-export"
-	// AnnotationService is the name of an exported Service in Consul. The default is the Service's
-	// name.
+	// AnnotationService is the name of an exported Service in Consul. The default is NAME--NAMESPACE.
 	AnnotationService = "nomad-kubelet.io/consul-service"
 	// AnnotationPort is the name or number of the Service's port, if it has several.
 	AnnotationPort = "nomad-kubelet.io/consul-port"
@@ -65,18 +64,6 @@ func isExported(svc *corev1.Service, ns *corev1.Namespace) (bool, error) {
 			"remove one of the two annotations", annotationPath(AnnotationExport))
 	}
 	return true, nil
-}
-
-// consulName returns the name of an exported Service in Consul.
-func consulName(svc *corev1.Service) (string, error) {
-	name, ok := svc.Annotations[AnnotationService]
-	if !ok {
-		return svc.Name, nil
-	}
-	if errs := validation.IsDNS1123Label(name); len(errs) > 0 {
-		return "", fmt.Errorf("%s: %q is not a valid DNS name: %s", annotationPath(AnnotationService), name, errs[0])
-	}
-	return name, nil
 }
 
 // consulPort returns the port of the Service that is exported or imported. It is nil if the Service

@@ -72,16 +72,22 @@ func TestPortOf(t *testing.T) {
 }
 
 func TestNames(t *testing.T) {
-	if n, err := consulName(service(nil, corev1.ServiceSpec{})); n != "web" || err != nil {
-		t.Error(n, err)
+	for _, c := range []struct{ annotation, allowed, want string }{
+		{"", "", "web--shop"}, {"", "web", "web"}, {"front--shop", "", "front--shop"}, {"front", "f*", "front"},
+		{"front", "", ""}, {"web--bank", "*", ""}, {"web--bank--shop", "", ""},
+	} {
+		svc := service(nil, corev1.ServiceSpec{})
+		if c.annotation != "" {
+			svc.Annotations = map[string]string{AnnotationService: c.annotation}
+		}
+		if got, err := consulName(svc, []string{c.allowed}); got != c.want || (err != nil) != (got == "") {
+			t.Errorf("%+v: got %q, %v", c, got, err)
+		}
 	}
-	renamed := service(map[string]string{AnnotationService: "front"}, corev1.ServiceSpec{})
-	if n, err := consulName(renamed); n != "front" || err != nil {
-		t.Error(n, err)
-	}
+	renamed := service(map[string]string{}, corev1.ServiceSpec{})
 	for _, bad := range []string{"", "Front End", "a.b"} {
 		renamed.Annotations[AnnotationService] = bad
-		if _, err := consulName(renamed); err == nil || !strings.Contains(err.Error(), AnnotationService) {
+		if _, err := consulName(renamed, []string{"*"}); err == nil || !strings.Contains(err.Error(), AnnotationService) {
 			t.Errorf("%q: %v", bad, err)
 		}
 	}

@@ -49,6 +49,8 @@ type Export struct {
 	// Node is the node in Consul's catalog that has the instances. The default is "k8s-" followed
 	// by the name of the fabric.
 	Node string `json:"node,omitempty"`
+	// Names lists for each namespace the names that it may export besides NAME--NAMESPACE. * matches any text.
+	Names map[string][]string `json:"names,omitempty"`
 }
 
 // Import configures the import of services from Consul.

@@ -145,7 +145,9 @@ func (c *Controller) tasks(factory informers.SharedInformerFactory,
 		if err != nil {
 			return nil, err
 		}
-		e := &exporter{serviceSync: s, node: c.Config.Export.Node, guard: removal.Guard[string]{Hold: hold}}
+		e := &exporter{
+			serviceSync: s, node: c.Config.Export.Node, allowed: c.Config.Export.Names, guard: removal.Guard[string]{Hold: hold},
+		}
 		tasks, exported = append(tasks, e.run), e.names
 	}
 	if !c.Config.Import.Disabled {

@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/consul/api"
+	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -32,10 +35,13 @@ type exporter struct {
 	// node is the node in Consul's catalog that has the instances.
 	node  string
 	guard removal.Guard[string]
+	// allowed is [Export.Names].
+	allowed map[string][]string
+	// foreign has the names of the services on other nodes as keys. It is nil until Consul answers.
+	foreign atomic.Pointer[map[string][]string]
 
 	mu sync.Mutex // protects registered
-	// registered are the instances that this pod network has exported to the Consul node, by ID. It is nil if they
-	// are not known.
+	// registered are all instances on the Consul node, by ID. It is nil if they are not known.
 	registered map[string]*api.AgentService
 	// held are the Services that are missing in Kubernetes, but stay in Consul for now. It prevents repeated log
 	// messages.
@@ -47,6 +53,7 @@ func (e *exporter) run(ctx context.Context) {
 	go consulwatch.RunComplete(ctx, func(q *api.QueryOptions) (*api.CatalogNodeServiceList, *api.QueryMeta, error) {
 		return e.consul.Catalog().NodeServiceList(e.node, q)
 	}, e.setRegistered)
+	go e.watchForeignNames(ctx)
 	runLoop(ctx, e.trigger, e.pass)
 }
 
@@ -59,9 +66,7 @@ func (e *exporter) setRegistered(list *api.CatalogNodeServiceList, err error) {
 		registered = map[string]*api.AgentService{}
 		if list != nil {
 			for _, s := range list.Services {
-				if isExportedBy(e.fabric, s.Meta) {
-					registered[s.ID] = s
-				}
+				registered[s.ID] = s
 			}
 		}
 	}
@@ -82,14 +87,16 @@ func (e *exporter) names() (map[string]bool, bool) {
 	registered := e.getRegistered()
 	names := map[string]bool{}
 	for _, s := range registered {
-		names[s.Service] = true
+		if isExportedBy(e.fabric, s.Meta) {
+			names[s.Service] = true
+		}
 	}
 	return names, registered != nil
 }
 
 func (e *exporter) pass(ctx context.Context) (time.Time, error) {
 	registered := e.getRegistered()
-	if registered == nil {
+	if registered == nil || e.foreign.Load() == nil {
 		return time.Time{}, nil // the answer from Consul starts the next pass
 	}
 	next, err := e.sync(ctx, registered)
@@ -107,9 +114,12 @@ func (e *exporter) sync(ctx context.Context, registered map[string]*api.AgentSer
 	if err != nil {
 		return time.Time{}, err
 	}
+	owners := e.nameOwners(registered)
 	registered = maps.Clone(registered)
-	maps.DeleteFunc(registered, func(_ string, s *api.AgentService) bool { return s.Meta[MetaCluster] != cluster })
-	wanted, existing, err := e.wanted(cluster)
+	maps.DeleteFunc(registered, func(_ string, s *api.AgentService) bool {
+		return !isExportedBy(e.fabric, s.Meta) || s.Meta[MetaCluster] != cluster
+	})
+	wanted, existing, err := e.wanted(cluster, owners)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -131,12 +141,14 @@ func (e *exporter) clusterID() (string, error) {
 
 // wanted returns the instances that must be in Consul, and the names of all existing Services. A
 // Service with an invalid annotation has no instances, and gets an Event.
-func (e *exporter) wanted(cluster string) (map[string]*api.AgentService, map[string]bool, error) {
+func (e *exporter) wanted(cluster string, owners nameOwners) (map[string]*api.AgentService, map[string]bool, error) {
 	services, err := e.services.List(labels.Everything())
 	if err != nil {
 		return nil, nil, err
 	}
 	wanted, existing := map[string]*api.AgentService{}, map[string]bool{}
+	// If two namespaces want the same free name, the same one must win in each pass.
+	slices.SortFunc(services, func(a, b *corev1.Service) int { return strings.Compare(a.Namespace, b.Namespace) })
 	problems := e.problems.begin()
 	for _, svc := range services {
 		existing[svc.Namespace+"/"+svc.Name] = true
@@ -146,12 +158,20 @@ func (e *exporter) wanted(cluster string) (map[string]*api.AgentService, map[str
 			problems.add(svc, err)
 			continue
 		}
+		name, err := consulName(svc, e.allowed[svc.Namespace])
+		if err == nil {
+			err = owners.take(name, svc.Namespace)
+		}
+		if err != nil {
+			problems.add(svc, err)
+			continue
+		}
 		endpointSlices, err := e.endpointSlices.EndpointSlices(svc.Namespace).List(
 			labels.SelectorFromSet(labels.Set{discoveryv1.LabelServiceName: svc.Name}))
 		if err != nil {
 			return nil, nil, err
 		}
-		instances, err := instancesOf(e.fabric, cluster, svc, endpointSlices)
+		instances, err := instancesOf(e.fabric, cluster, name, svc, endpointSlices)
 		problems.add(svc, err)
 		maps.Copy(wanted, instances)
 	}

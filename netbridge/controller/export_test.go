@@ -43,7 +43,7 @@ func TestWhatCannotBeRegisteredKeepsNothing(t *testing.T) {
 			t.Error(err)
 		}
 		switch {
-		case strings.HasSuffix(r.URL.Path, "/register") && strings.Contains(string(body), `"forbidden"`):
+		case strings.HasSuffix(r.URL.Path, "/register") && strings.Contains(string(body), `"forbidden--shop"`):
 			http.Error(w, "Permission denied: token lacks permission 'service:write'", http.StatusForbidden)
 		case strings.HasSuffix(r.URL.Path, "/register"):
 		case strings.HasSuffix(r.URL.Path, "/deregister"):
@@ -81,6 +81,7 @@ func TestWhatCannotBeRegisteredKeepsNothing(t *testing.T) {
 			indexer(t, slice("forbidden", "10.0.0.1"), slice("web", "10.0.0.2"))),
 		problems: &problemRecorder{recorder: record.NewFakeRecorder(10), reason: "ConsulExport"},
 	}}
+	e.foreign.Store(&map[string][]string{})
 	const old = "shop/web/10.0.0.9:80"
 	meta := map[string]string{MetaSource: SourceKubernetes, MetaFabric: "prod", MetaCluster: "one",
 		MetaNamespace: "shop", MetaService: "web"}

@@ -33,12 +33,8 @@ func isExportedBy(fabric string, meta map[string]string) bool {
 func serviceOf(meta map[string]string) string { return meta[MetaNamespace] + "/" + meta[MetaService] }
 
 // instancesOf returns the instances of a Service in Consul by ID: one for each ready endpoint.
-func instancesOf(fabric, cluster string, svc *corev1.Service,
+func instancesOf(fabric, cluster, name string, svc *corev1.Service,
 	slices []*discoveryv1.EndpointSlice) (map[string]*api.AgentService, error) {
-	name, err := consulName(svc)
-	if err != nil {
-		return nil, err
-	}
 	port, err := consulPort(svc)
 	if err != nil {
 		return nil, err

@@ -54,7 +54,7 @@ func (d *Doctor) inspectConsul(ctx context.Context, reg *registry.Registry, n no
 	c.list, c.listErr = reg.List(ctx, n.id)
 	c.blocks, c.hosts, c.ownersErr = reg.Owners(ctx)
 	if n.id != "" {
-		c.deniedWrites, c.writeErr = reg.DeniedWrites(ctx, n.id)
+		c.deniedWrites, c.writeErr = reg.DeniedWrites(ctx, n.id, s.NodeTokens)
 	}
 	// If the token has no permission to read services, Consul returns none.
 	if services, err := d.Consul.Agent().ServicesWithFilterOpts("", q); err == nil {

@@ -118,6 +118,7 @@ func (d *Doctor) Run(ctx context.Context) *report.Report {
 		r.Add(checkCluster(inspectCluster(d.CNIDir, d.FlannelEnv), n.settings, ranges, h)...)
 		r.Add(checkPodAddresses(ranges, h)...)
 	case fabric.KindNomad:
+		r.Add(checkIsolation(d.Config.NetworkPolicies)...)
 		r.Add(checkNomad(nomad, d.Config, running)...)
 	}
 	r.Add(checkAgent(st, running, configured)...)

@@ -105,7 +105,7 @@ func (s Settings) ValidateNode(id ID, n Node) error {
 		return fmt.Errorf("MTU %d is not between %d and 65535", n.MTU, minMTU)
 	}
 	for _, c := range n.CIDRs {
-		if err := s.validateCIDR(id, c); err != nil {
+		if err := s.ValidateCIDR(id, c); err != nil {
 			return err
 		}
 	}
@@ -128,8 +128,8 @@ func validateKey(text string) error {
 	return nil
 }
 
-// validateCIDR returns an error if the node must not announce the range.
-func (s Settings) validateCIDR(id ID, c netip.Prefix) error {
+// ValidateCIDR returns an error if the node must not announce the range.
+func (s Settings) ValidateCIDR(id ID, c netip.Prefix) error {
 	if !c.IsValid() || c != c.Masked() {
 		return fmt.Errorf("range %v is not a valid CIDR", c)
 	}

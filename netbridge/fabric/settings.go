@@ -35,6 +35,9 @@ type Settings struct {
 	// Port is the UDP port of the overlay. Do not use 4789: Calico drops packets to this port
 	// unless they come from its own nodes.
 	Port int `json:"port"`
+	// NodeTokens means that an operator enrolls each node. Agents then claim nothing, and reject the records of nodes
+	// that announce addresses without a claim.
+	NodeTokens bool `json:"nodeTokens,omitempty"`
 	// DNS is the cluster's DNS, for pods on Nomad.
 	DNS DNS `json:"dns,omitzero"`
 }

@@ -205,7 +205,7 @@ func TestOnlyDriftIsWritten(t *testing.T) {
 	}
 	for _, line := range []string{
 		"nft flush chain ip netbridge nomasq", "nft delete table ip netbridge", "nft flush ruleset",
-		"nft add rule ip netbridge mss counter",
+		"nft add rule ip netbridge forwarded counter",
 	} {
 		r.Run(line)
 		if c := r.ensure(t); !c.Written || !c.Foreign {
@@ -213,7 +213,7 @@ func TestOnlyDriftIsWritten(t *testing.T) {
 		}
 	}
 	out := r.Run("nft list ruleset")
-	if strings.Contains(out, "mss counter") || !strings.Contains(out, "snat to ip saddr") {
+	if strings.Contains(out, "counter") || !strings.Contains(out, "snat to ip saddr") {
 		t.Error(out)
 	}
 }

@@ -72,11 +72,21 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 		"oifname "+r.device()+" tcp option maxseg size set rt mtu",
 		"iifname "+r.device()+" tcp option maxseg size set rt mtu")
 	hook("nomasq", knftables.NATType, knftables.PostroutingHook, "srcnat-10", r.nomasq()...)
-	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw",
-		"iifname "+r.device()+" jump inner", fmt.Sprintf("udp dport %d fib daddr type local goto tunnel", r.Port))
+	port := fmt.Sprintf("udp dport %d ", r.Port)
+	arriving := []string{"iifname " + r.device() + " jump inner", port + "fib daddr type local goto tunnel"}
+	if r.Bridge != "" {
+		// Containers in other networks of this machine must not use the addresses of pods.
+		arriving = append(arriving,
+			fmt.Sprintf(`iifname != { %s, %q, "lo" } ip saddr %s drop`, r.device(), r.Bridge, braces(r.overlay())))
+	}
+	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw", arriving...)
+	// A pod could also reach the port by a broadcast, through a Service, or masqueraded as its machine.
+	chain("indirect", "ct status dnat drop", "ip saddr != @"+peerSet+" drop")
+	hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
 	hook("leaving", knftables.FilterType, knftables.OutputHook, "raw",
 		fmt.Sprintf("udp dport %d notrack", r.Port))
-	hook("mss", knftables.FilterType, knftables.ForwardHook, "mangle", "tcp flags syn jump clamp")
+	hook("forwarded", knftables.FilterType, knftables.ForwardHook, "mangle", "tcp flags syn jump clamp",
+		port+"ip daddr != "+braces(r.overlay())+" goto indirect")
 	return tx
 }
 

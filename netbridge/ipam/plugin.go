@@ -2,6 +2,7 @@ package ipam
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -11,7 +12,10 @@ import (
 	current "github.com/containernetworking/cni/pkg/types/100"
 	"github.com/containernetworking/cni/pkg/version"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/netdial"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/sourcefilter"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
 )
 
 // Plugin is the name of the program, which the bridge plugin calls.
@@ -27,6 +31,10 @@ type Config struct {
 	// BridgeMAC is the hardware address of the bridge. If it is empty, the plugin does not change
 	// the address.
 	BridgeMAC string `json:"bridgeMAC,omitempty"`
+	// FilterSource lets the pod send only from its own addresses.
+	FilterSource bool `json:"filterSource,omitempty"`
+	// NetworkPolicies isolates the pod until the agent has checked which policies select it.
+	NetworkPolicies bool `json:"networkPolicies,omitempty"`
 }
 
 type network struct {
@@ -67,6 +75,9 @@ func add(args *skel.CmdArgs) error {
 	if err != nil {
 		return err
 	}
+	if err := restrict(args, n, addr); err != nil {
+		return errors.Join(err, s.Release(owner))
+	}
 	gateway := net.IP(fabric.Gateway(block).AsSlice())
 	return types.PrintResult(&current.Result{
 		CNIVersion: current.ImplementedSpecVersion,
@@ -76,6 +87,24 @@ func add(args *skel.CmdArgs) error {
 		}},
 		Routes: []*types.Route{{Dst: net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}, GW: gateway}},
 	}, n.CNIVersion)
+}
+
+// restrict limits what a pod can send. The agent could not do this before the pod's first packet.
+func restrict(args *skel.CmdArgs, n network, addr netip.Addr) error {
+	if n.IPAM.NetworkPolicies {
+		if err := policyrules.Isolate(n.Bridge, addr); err != nil {
+			return err
+		}
+	}
+	if !n.IPAM.FilterSource {
+		return nil
+	}
+	pod, err := netdial.Open(args.Netns)
+	if err != nil {
+		return err
+	}
+	defer pod.Close()
+	return sourcefilter.Add(pod, args.IfName, addr)
 }
 
 func check(args *skel.CmdArgs) error {

@@ -75,12 +75,16 @@ func (v *View) Apply(now time.Time, l registry.List) Result {
 	for _, id := range keep {
 		records[id] = v.peers[id]
 	}
+	for id := range l.Unclaimed {
+		delete(records, id)
+	}
 	known := map[fabric.ID]fabric.Node{}
 	maps.Copy(known, v.peers)
 	if v.Own.Host.IsValid() {
 		records[v.Self], known[v.Self] = v.Own, v.Own
 	}
 	r.Peers, r.Refused = v.Settings.Accept(records, known)
+	maps.Copy(r.Refused, l.Unclaimed)
 	delete(r.Peers, v.Self)
 	for _, id := range keep {
 		if _, ok := r.Peers[id]; ok {

@@ -63,6 +63,9 @@ type Request struct {
 // permission ([ErrDenied]).
 func (r *Registry) Claim(ctx context.Context, q Request) (fabric.Node, error) {
 	const minBackoff, maxBackoff = 10 * time.Millisecond, 2 * time.Second
+	if q.Settings.NodeTokens {
+		q.Blocks = 1 // the node keeps the blocks from [Registry.Enroll], and cannot claim more
+	}
 	backoff := minBackoff
 	for {
 		node, done, err := r.claim(ctx, q)

@@ -48,9 +48,12 @@ func (r *Registry) Owners(ctx context.Context) (map[netip.Prefix]fabric.ID, map[
 // DeniedWrites returns the keys that the node's agent must write, but that the token has no
 // permission to write. It writes nothing: it sends writes with an index that no key has, and Consul
 // checks the permissions first (agent/consul/txn_endpoint.go, preCheck).
-func (r *Registry) DeniedWrites(ctx context.Context, id fabric.ID) (denied []string, err error) {
+func (r *Registry) DeniedWrites(ctx context.Context, id fabric.ID, nodeTokens bool) (denied []string, err error) {
 	// "-" stands for any block and any address.
 	keys := []string{nodesDir + string(id), blocksDir + "-", hostsDir + "-", seenDir + string(id)}
+	if nodeTokens {
+		keys = []string{nodesDir + string(id), seenDir + string(id)}
+	}
 	var ops api.KVTxnOps
 	for _, k := range keys {
 		ops = append(ops, &api.KVTxnOp{Verb: api.KVCAS, Key: r.prefix + k, Value: []byte("{}"), Index: math.MaxInt64})

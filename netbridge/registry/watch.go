@@ -30,6 +30,8 @@ type List struct {
 	Incomplete error
 	// Broken has the keys whose values are not valid records.
 	Broken map[string]error
+	// Unclaimed is the result of [Registry.Unclaimed], if the caller has set it.
+	Unclaimed map[fabric.ID]error
 	// Index is Consul's index of the list.
 	Index uint64
 }

@@ -16,6 +16,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/sourcefilter"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
@@ -195,6 +196,9 @@ func (a *Agent) serveGuest(ctx, vmCtx context.Context, p pod, g *agentapi.Guest)
 		return err
 	}
 	defer network.Close()
+	if err := sourcefilter.ChangeMAC(network, mac); err != nil {
+		return err
+	}
 	servers, searches := vmnet.Resolvers("/etc/resolv.conf")
 	if len(g.Servers) > 0 {
 		servers, searches = nil, g.Searches

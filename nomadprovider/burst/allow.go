@@ -187,9 +187,9 @@ func checkFit(pod *corev1.Pod, node *corev1.Node) *refusal {
 func (c *controller) checkPolicies(pod *corev1.Pod, n *Node) *refusal {
 	policies, _ := c.policies.NetworkPolicies(pod.Namespace).List(labels.Everything()) // a cache does not fail
 	for _, p := range policies {
-		if !n.Burst.IgnoreNetworkPolicies && matches(&p.Spec.PodSelector, pod.Labels) {
-			return refuse("network_policy", "NetworkPolicy %s selects the pod, and Nomad clients do not enforce it: "+
-				"to burst anyway, set burst.ignoreNetworkPolicies", p.Name)
+		if !n.NetworkPolicies && !n.Burst.IgnoreNetworkPolicies && matches(&p.Spec.PodSelector, pod.Labels) {
+			return refuse("network_policy", "NetworkPolicy %s selects the pod, and the node does not enforce it: "+
+				"add the pod network, or set burst.ignoreNetworkPolicies", p.Name)
 		}
 	}
 	return nil

@@ -20,7 +20,7 @@ import (
 
 const reasonPolicy = "NetworkPolicyNotEnforced"
 
-// policies records an event for each NetworkPolicy that selects a pod, because no policy is enforced on Nomad clients.
+// policies records an event for each NetworkPolicy that selects a pod, if the pod's node does not enforce it.
 // It has its own queue and worker, so that it does not delay the start of pods.
 type policies struct {
 	c      *Controller
@@ -102,7 +102,7 @@ func (p *policies) reconcile(ctx context.Context, uid types.UID) error {
 		delete(p.recorded, uid)
 		return nil
 	}
-	if pod.Spec.HostNetwork || finished(pod) || pod.DeletionTimestamp != nil {
+	if pod.Spec.HostNetwork || finished(pod) || pod.DeletionTimestamp != nil || p.c.profile(pod).NetworkPolicies {
 		return nil
 	}
 	list, err := p.lister.NetworkPolicies(pod.Namespace).List(labels.Everything())
@@ -148,7 +148,7 @@ func (p *policies) createEvent(ctx context.Context, pod *corev1.Pod, np *network
 		},
 		Type: corev1.EventTypeWarning, Reason: reasonPolicy, Count: 1, FirstTimestamp: now, LastTimestamp: now,
 		Source:  corev1.EventSource{Component: "kubelet", Host: pod.Spec.NodeName},
-		Message: fmt.Sprintf("NetworkPolicy %s selects the pod, but policies are not enforced on Nomad clients", np.Name),
+		Message: fmt.Sprintf("NetworkPolicy %s selects the pod, but policies are not enforced on this node", np.Name),
 	}, metav1.CreateOptions{})
 	switch {
 	case apierrors.IsAlreadyExists(err), apierrors.IsNotFound(err),

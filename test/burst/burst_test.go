@@ -72,6 +72,7 @@ func TestLimits(t *testing.T) {
 	s := fullScene(t)
 	s.configure(func(n *config.VirtualNode) { n.Limits["cpu"], n.Burst.Home = "200m", nil })
 	s.kubectl("wait", "node/nomad", "--for=jsonpath={.status.allocatable.cpu}=200m")
+	s.apply("networking.k8s.io/v1", "NetworkPolicy", "deny", "spec: {podSelector: {}}") // the node enforces it
 	s.deploy("app", 4, 100)
 	s.await("all pods can burst", func() bool { return s.events("app", "BurstAllowed", "") == 4 })
 	s.awaitReady("app", 0, 2)
@@ -89,6 +90,7 @@ func (s *scene) claim(name, class string) (change string) {
 func TestRefusals(t *testing.T) {
 	s, other := fullScene(t), newScene(t)
 	s.configure(func(n *config.VirtualNode) {
+		n.NetworkPolicies = false
 		n.Burst.PodSelector.MatchExpressions = []metav1.LabelSelectorRequirement{{Key: "skip", Operator: "DoesNotExist"}}
 	})
 	s.kubectl("label", "namespace", other.ns, "burst-")

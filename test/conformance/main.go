@@ -46,8 +46,12 @@ func command(ctx context.Context, args []string, out io.Writer) error {
 	set.BoolVar(&f.docs, "docs", false, "only write docs/conformance.md from the kept results")
 	set.BoolVar(&f.images, "images", false, "only build the suite's images")
 	set.BoolVar(&f.leave, "leave", false, "leave the cluster running for inspection; the next run deletes it")
+	enforce := set.String("enforce", "", "internal: enforce the NetworkPolicies of the cluster with this kubeconfig")
 	if err := set.Parse(args); err != nil {
 		return err
+	}
+	if *enforce != "" {
+		return enforcePolicies(ctx, *enforce)
 	}
 	w, err := findWorkspace()
 	if err != nil {
@@ -88,7 +92,8 @@ func findWorkspace() (workspace, error) {
 }
 
 func (w workspace) selection(f flags) (selection, error) {
-	s := selection{focus: f.focus, skip: f.skip, procs: f.procs, network: f.sig == networkSIG}
+	s := selection{focus: f.focus, skip: f.skip, procs: f.procs, policies: f.sig == netpolSIG}
+	s.network = s.policies || f.sig == networkSIG
 	switch {
 	case f.short:
 		specs, err := shortSpecs(filepath.Join(w.root, "test", "conformance", "short.txt"))
@@ -101,6 +106,8 @@ func (w workspace) selection(f flags) (selection, error) {
 		if f.focus == "" && f.skip == "" {
 			s.keepAs, s.skip = "sig-"+f.sig+", serial", serialSkip
 		}
+	case s.policies && f.focus == "" && f.skip == "":
+		s.keepAs, s.focus = "NetworkPolicy", netpolFocus
 	case f.focus == "" && f.skip == "":
 		s.keepAs, s.skip = "sig-"+f.sig, defaultSkip
 	}
@@ -161,6 +168,13 @@ func (w workspace) runOn(
 	}
 	if err != nil {
 		return nil, err
+	}
+	if sel.policies && node == controlNode {
+		stop, err := startControlPolicies(ctx, c)
+		if err != nil {
+			return nil, err
+		}
+		defer stop()
 	}
 	software, err := softwareOf(ctx, c, node)
 	if err != nil {

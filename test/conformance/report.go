@@ -20,7 +20,7 @@ containerd (the control). Both run on the same machine, each as the only node of
 cluster has both nodes in one [pod network](networking.md), and the suite's pods run only on the node under test. Both
 nodes use the same images, which are built on the machine under their upstream names. During the test, the virtual node
 has no taints and allows host access. The specs are grouped by special interest group. *serial* are those that must run
-alone in the cluster.
+alone in the cluster. For the NetworkPolicy specs, the control runs kube-network-policies.
 
 `)
 	writeTotals(&b, byNode)

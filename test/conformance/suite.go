@@ -23,6 +23,7 @@ type selection struct {
 	labels      string // a ginkgo label filter
 	procs       int    // the number of specs that run at the same time
 	network     bool   // the specs need the pod network
+	policies    bool   // the specs need NetworkPolicies
 }
 
 // networkSIG is the special interest group whose specs need the pod network.

@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Nothing enforces NetworkPolicies on Nomad clients. A pod gets one event for each policy that selects it, and none for
+// This node does not enforce NetworkPolicies. A pod gets one event for each policy that selects it, and none for
 // other policies.
 func TestNetworkPolicyEvents(t *testing.T) {
 	ns := namespace(t, kube)

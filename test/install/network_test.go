@@ -67,13 +67,19 @@ END
 		--command -- nslookup kubernetes.default.svc.cluster.local`)
 	s.expect(t, "kubectl logs dns", `(?s)169\.254\.20\.53.*10\.96\.0\.1\b`)
 	s.sh(t, "kubectl delete pod dns")
+	s.expect(t, "kubectl -n nomad-kubelet get configmap nomad-kubelet -o yaml; nomad node meta read",
+		"(?s)networkPolicies: true.*netbridge_policies += ready")
+	s.expect(t, `sed 's|{}|{nodeTokens: true}|' values.yaml >tokens.yaml
+		nomad-kubelet nomad-setup -f tokens.yaml; helm template chart.tgz -f tokens.yaml`,
+		"(?s)nodeTokens: true.*Consul policy netbridge-client.*job netbridge.*/var/lib/netbridge/consul_token")
+	s.sh(t, "netbridge fabric enroll nomad/unused") // uninstall must delete its token
 }
 
 // testExport shows that the controller can write to Consul with its current token.
 func (s *site) testExport(t *testing.T) {
 	s.sh(t, `kubectl expose deployment counter --port=80
 		kubectl annotate service counter nomad-kubelet.io/consul-export=true`)
-	s.expect(t, "consul catalog services", "counter")
+	s.expect(t, "consul catalog services", "counter--default")
 }
 
 // pushKubeProxy builds a replacement for the official image of kube-proxy, and returns its name.

@@ -318,9 +318,21 @@ func (p *controlPlane) exports() {
 		t.Errorf("a Service with export=false is in Consul: got %v", got)
 	}
 
+	// A namespace can use only its own names, and only while nobody else uses them.
+	for name, reason := range map[string]string{"vault": "may not export", "foreign": `"foreign" in Consul has`} {
+		p.annotate("service", "two", controller.AnnotationService, name)
+		p.waitEvent("default", "ConsulExport", reason)
+	}
+	p.annotate("service", "two", controller.AnnotationService, "")
+	p.waitExported("two--default", "10.244.1.8:8081")
+	p.register("plain", "192.0.2.10", &consulapi.AgentService{ID: "x", Service: "Two--default", Address: "a", Port: 1}, "")
+	p.waitExported("two--default", "a:1")
+	p.deregister("plain", "x")
+	p.waitExported("two--default", "10.244.1.8:8081")
+
 	// The instances of a deleted Service are removed.
 	p.kubectl("delete", "service", "two")
-	p.waitExported("front")
+	p.waitExported("two--default")
 	for _, name := range []string{"foreign", "theirs"} {
 		if got := p.catalog(name); len(got) != 1 {
 			t.Errorf("instances of %s, which others have registered: got %v, want one", name, got)
@@ -427,6 +439,7 @@ func (p *controlPlane) imports() {
 	p.kubectl("delete", "service", "mixed")
 	p.waitImported("default", "mixed") // the garbage collector deletes them by their owner reference
 	p.deregister("plain", "web-plain")
+	p.waitExported("web", "10.244.1.6:8080", "10.244.1.7:8080")
 
 	p.service("chosen", map[string]string{controller.AnnotationImport: "db"},
 		corev1.ServiceSpec{Ports: sql, Selector: map[string]string{"a": "b"}})

@@ -280,6 +280,7 @@ nomad: {address: %q, tokenFile: %q}
 kubernetes: {kubeconfig: %q}
 leaderElection: {leaseDuration: 4s}
 collect: {after: %s, interval: 500ms}
+export: {names: {default: [web, console, front, other, quiet, foreign, "mass-*"]}}
 hold: %s
 address: "127.0.0.1:%d"
 logLevel: debug

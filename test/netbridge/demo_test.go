@@ -61,6 +61,7 @@ func TestDemo(t *testing.T) {
 		"kubernetes.default.svc.cluster.local"); !strings.Contains(out, "Address: 10.96.0.1") {
 		t.Errorf("nslookup in a pod on Nomad: got %s, want 10.96.0.1", out)
 	}
+	t.Run("NetworkPolicies", func(t *testing.T) { testPolicies(t, c, here) })
 	measureEndpoint(t, c, kube)
 	kill := func(names ...string) {
 		t.Helper()
@@ -104,7 +105,7 @@ func TestDemo(t *testing.T) {
 func startDemo(t *testing.T) (*devcluster.Cluster, *kubernetes.Clientset) {
 	t.Helper()
 	return startCluster(t, devcluster.Options{
-		PodNetwork: true,
+		PodNetwork: true, Configure: addSecondNode,
 	}, devcluster.NomadKubelet, devcluster.Netbridge, devcluster.OnPremNetbridge, devcluster.Kubelet, devcluster.CoreDNS)
 }
 

@@ -8,6 +8,7 @@
   {{- range $nodes }}
     {{- if eq (default "cni/netbridge" .network) "cni/netbridge" }}
       {{- $_ := merge . (dict "network" "cni/netbridge" "clusterDNS" (compact $dns)) }}
+      {{- $_ := set . "networkPolicies" (not $.Values.podNetwork.ignoreNetworkPolicies) }}
     {{- end }}
   {{- end }}
   {{- $_ := set $fixed "virtualNodes" $nodes }}

@@ -7,6 +7,9 @@
   {{- $_ := set $nomad (print . "File") (print "/etc/netbridge/tokens/nomad_" .) }}
 {{- end }}
 {{- $agent := dict "node" (dict "kind" "k8s") "consul" (deepCopy $consul) }}
+{{- if dig "fabric" "nodeTokens" false $network }}
+  {{- $_ := set $agent.consul "tokenFile" "/var/lib/netbridge/consul_token" }}
+{{- end }}
 {{- $controller := dict "consul" $consul "nomad" $nomad "leaderElection" (dict "namespace" .Release.Namespace) }}
 {{- $files := dict
   "agent.yaml" (mergeOverwrite $agent (default dict $network.agent) | toYaml)

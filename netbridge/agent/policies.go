@@ -1,0 +1,45 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policy"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
+)
+
+// startPolicies enforces NetworkPolicies until ctx ends.
+func (a *Agent) startPolicies(ctx context.Context) error {
+	if !a.Config.NetworkPolicies {
+		a.readiness.setPolicies(false)
+		return nil
+	}
+	e := &policy.Enforcer{
+		Kube: a.Kube, Nomad: a.Nomad, Store: a.store, Bridge: a.Config.CNI.Bridge,
+		Changed: make(chan string, 1), Log: a.Log.Named("policies"),
+	}
+	e.Report = func(err error) {
+		a.readiness.setPolicies(err == nil)
+		if was := a.policyErr.Swap(&err); was == nil || (*was == nil) != (err == nil) {
+			notify(a.networkChanged, "the state of network policies has changed")
+		}
+	}
+	go func() {
+		if err := e.Run(ctx); ctx.Err() == nil {
+			e.Report(fmt.Errorf("the policy engine has stopped: %w: restart the agent", err))
+		}
+	}()
+	return a.guard.Watch(ctx, func(what string) { notify(e.Changed, what) })
+}
+
+// reconcilePolicies reports the state of NetworkPolicies, or removes their rules if they are turned off.
+func (a *Agent) reconcilePolicies() error {
+	if !a.Config.NetworkPolicies {
+		return policyrules.Remove()
+	}
+	if err := a.policyErr.Load(); err != nil {
+		return *err
+	}
+	return errors.New("waiting for the API server")
+}

@@ -1,0 +1,88 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/consul/api"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/consulwatch"
+)
+
+// namespaceSeparator is two dashes, because one would make Service a-b in namespace c equal to Service a in b-c.
+const namespaceSeparator = "--"
+
+// consulName returns the name of an exported Service in Consul. allowed has patterns of the names that the Service's
+// namespace may use besides NAME--NAMESPACE.
+func consulName(svc *corev1.Service, allowed []string) (string, error) {
+	isAllowed := func(name string) bool {
+		if _, namespace, ok := strings.Cut(name, namespaceSeparator); ok {
+			return namespace == svc.Namespace || slices.Contains(allowed, name)
+		}
+		return slices.ContainsFunc(allowed, func(pattern string) bool { ok, _ := path.Match(pattern, name); return ok })
+	}
+	name, ok := svc.Annotations[AnnotationService]
+	if !ok {
+		if name = svc.Name; !isAllowed(name) {
+			name += namespaceSeparator + svc.Namespace
+		}
+	}
+	if errs := validation.IsDNS1123Label(name); len(errs) > 0 {
+		return "", fmt.Errorf("%s: %q is not a valid DNS name: %s", annotationPath(AnnotationService), name, errs[0])
+	}
+	if !isAllowed(name) {
+		return "", fmt.Errorf("%s: this namespace may not export the name %q: use NAME--%s, or add the name to "+
+			"export.names of the controller", annotationPath(AnnotationService), name, svc.Namespace)
+	}
+	return name, nil
+}
+
+// watchForeignNames watches the names of the services on all other nodes of Consul's catalog, until ctx ends.
+func (e *exporter) watchForeignNames(ctx context.Context) {
+	// Accept partial answers: the token cannot register a name that it cannot read.
+	consulwatch.Run(ctx, func(q *api.QueryOptions) (map[string][]string, *api.QueryMeta, error) {
+		q.Filter = fmt.Sprintf("Node != %q", e.node)
+		return e.consul.Catalog().Services(q)
+	}, func(names map[string][]string, changed bool, _ error) { // setRegistered logs outages
+		if changed {
+			e.foreign.Store(&names)
+			e.trigger.fire()
+		}
+	})
+}
+
+// nameOwners has the namespace that uses each name in Consul, or foreignOwner. The names are in lower case, because
+// Consul ignores case.
+type nameOwners map[string]string
+
+const foreignOwner = "(foreign)"
+
+func (e *exporter) nameOwners(registered map[string]*api.AgentService) nameOwners {
+	owners := nameOwners{}
+	for _, s := range registered {
+		name, owner := strings.ToLower(s.Service), s.Meta[MetaNamespace]
+		if !isExportedBy(e.fabric, s.Meta) || cmp.Or(owners[name], owner) != owner {
+			owner = foreignOwner
+		}
+		owners[name] = owner
+	}
+	for name := range *e.foreign.Load() {
+		owners[strings.ToLower(name)] = foreignOwner
+	}
+	return owners
+}
+
+// take reserves a name for a namespace, unless others use it.
+func (o nameOwners) take(name, namespace string) error {
+	if o[name] = cmp.Or(o[name], namespace); o[name] != namespace {
+		return fmt.Errorf("%s: service %q in Consul has instances of others: use another name",
+			annotationPath(AnnotationService), name)
+	}
+	return nil
+}

@@ -1,0 +1,49 @@
+package doctor
+
+import (
+	"cmp"
+	"net/netip"
+	"runtime"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/sourcefilter"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policy"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
+)
+
+// checkIsolation tries the kernel features that separate the pods of a Nomad client.
+func checkIsolation(policies bool) (checks []report.Check) {
+	add := func(what string, err error, breaks, remedy string) {
+		c := report.Check{Where: atMachine, What: what, Result: report.OK, Found: "works"}
+		if err != nil {
+			c.Result, c.Found, c.Breaks, c.Remedy = report.Fail, err.Error(), breaks, remedy
+		}
+		checks = append(checks, c)
+	}
+	add("source filter", trySourceFilter(), "pods fail to start", "as root: modprobe -a sch_ingress cls_bpf")
+	if policies {
+		const breaks = "the client cannot enforce NetworkPolicies, and gets no pods"
+		add("packet queue", policyrules.Try(), breaks, "as root: modprobe -a nft_compat xt_NFQUEUE || modprobe nft_queue")
+		add("policies between local pods", policy.CheckBridgeFilter(), breaks,
+			"modprobe br_netfilter && sysctl -w net.bridge.bridge-nf-call-iptables=1")
+	}
+	return checks
+}
+
+// trySourceFilter creates a filter in a temporary network namespace.
+func trySourceFilter() error {
+	result := make(chan error)
+	go func() {
+		runtime.LockOSThread() // the thread and its namespace end with the goroutine
+		err := unix.Unshare(unix.CLONE_NEWNET)
+		if err == nil {
+			err = cmp.Or(netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "pod"}, PeerName: "host"}),
+				sourcefilter.Add(nil, "pod", netip.IPv4Unspecified()))
+		}
+		result <- err
+	}()
+	return <-result
+}

@@ -1,0 +1,251 @@
+// Package policy enforces NetworkPolicies on a Nomad client.
+//
+// The engine, SIG Network's kube-network-policies, decides about each new connection. This package selects the
+// connections that the engine sees. The engine's own selection is not usable here: it supports only one node name,
+// ignores a pod until its status has an address, and ends when the process stops.
+package policy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"net/netip"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/fsnotify/fsnotify"
+	"github.com/hashicorp/go-hclog"
+	nomadapi "github.com/hashicorp/nomad/api"
+	"golang.org/x/time/rate"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes"
+	networkinglisters "k8s.io/client-go/listers/networking/v1"
+	"k8s.io/client-go/tools/cache"
+	"sigs.k8s.io/kube-network-policies/pkg/networkpolicy"
+
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
+)
+
+const (
+	byUID, byAddress = "uid", "address"
+	// passInterval is the shortest time between two passes. It is far less than the start of a container takes.
+	passInterval = 50 * time.Millisecond
+	// recheckInterval is the time between two passes without an event.
+	recheckInterval = 5 * time.Second
+)
+
+// Enforcer enforces the policies. Set the exported fields, then call Run once.
+type Enforcer struct {
+	Kube   kubernetes.Interface
+	Nomad  *nomadapi.Client
+	Store  *ipam.Store
+	Bridge string
+	// Changed starts a pass. It needs a buffer of one. Send to it when nftables rules have changed.
+	Changed chan string
+	// Report gets the result of each pass: nil if policies are enforced.
+	Report func(error)
+	Log    hclog.Logger
+
+	pods     cache.Indexer
+	policies networkinglisters.NetworkPolicyLister
+	synced   atomic.Bool
+	// jobs has the job ID of each allocation that has an address. It is "" while Nomad has not answered.
+	jobs sync.Map
+}
+
+func (e *Enforcer) wake() {
+	select {
+	case e.Changed <- "":
+	default:
+	}
+}
+
+// Run enforces the policies until ctx ends or the engine fails. It leaves the rules in place.
+func (e *Enforcer) Run(ctx context.Context) error {
+	store, err := fsnotify.NewWatcher()
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	ended, err := e.startEngine(ctx)
+	if err = cmp.Or(err, store.Add(e.Store.UsedDir())); err != nil {
+		return err
+	}
+	for limit := rate.NewLimiter(rate.Every(passInterval), 3); limit.Wait(ctx) == nil; {
+		synced := e.synced.Load()
+		if err := cmp.Or(e.reconcile(ctx, synced), CheckBridgeFilter()); err != nil || synced {
+			e.Report(err)
+		}
+		select {
+		case err := <-ended:
+			return err
+		case <-e.Changed:
+		case <-store.Events:
+		case <-store.Errors:
+		case <-time.After(recheckInterval):
+		}
+	}
+	return nil
+}
+
+// CheckBridgeFilter returns an error if packets between the pods of this machine bypass the firewall.
+func CheckBridgeFilter() error {
+	if value, _ := os.ReadFile("/proc/sys/net/bridge/bridge-nf-call-iptables"); string(value) != "1\n" {
+		return errors.New("br_netfilter is off: run modprobe br_netfilter, and set net.bridge.bridge-nf-call-iptables=1")
+	}
+	return nil
+}
+
+func (e *Enforcer) startEngine(ctx context.Context) (ended chan error, err error) {
+	all := informers.NewSharedInformerFactory(e.Kube, 0)
+	// A finished pod keeps its address in its status, although another pod may have the address by now.
+	unfinished := informers.NewSharedInformerFactoryWithOptions(e.Kube, 0, informers.WithTweakListOptions(
+		func(o *metav1.ListOptions) { o.FieldSelector = "status.phase!=Succeeded,status.phase!=Failed" }))
+	pods, policies := unfinished.Core().V1().Pods(), all.Networking().V1().NetworkPolicies()
+	engine, err := networkpolicy.NewController(e.Kube, policies, all.Core().V1().Namespaces(), pods, nil, nil, nil, nil,
+		networkpolicy.Config{QueueID: policyrules.Queue, NFTableName: policyrules.EngineTable, NodeName: "(none)"})
+	if err != nil {
+		return nil, err
+	}
+	e.pods, e.policies = pods.Informer().GetIndexer(), policies.Lister()
+	wake := cache.ResourceEventHandlerFuncs{
+		AddFunc: func(any) { e.wake() }, UpdateFunc: func(any, any) { e.wake() }, DeleteFunc: func(any) { e.wake() },
+	}
+	// These calls fail only after the informers have started.
+	_, _ = policies.Informer().AddEventHandler(wake)
+	_, _ = pods.Informer().AddEventHandler(cache.FilteringResourceEventHandler{FilterFunc: e.mayBeLocal, Handler: wake})
+	_ = pods.Informer().SetTransform(trim)
+	_ = pods.Informer().AddIndexers(cache.Indexers{
+		byUID:     func(x any) ([]string, error) { return []string{string(x.(*corev1.Pod).UID)}, nil },
+		byAddress: func(x any) ([]string, error) { return []string{x.(*corev1.Pod).Status.PodIP}, nil },
+	})
+	all.Start(ctx.Done())
+	unfinished.Start(ctx.Done())
+	ended = make(chan error, 1)
+	go func() { ended <- engine.Run(ctx) }()
+	go func() {
+		all.WaitForCacheSync(ctx.Done())
+		unfinished.WaitForCacheSync(ctx.Done())
+		e.synced.Store(ctx.Err() == nil)
+		e.wake()
+	}()
+	return ended, nil
+}
+
+// mayBeLocal reports whether an informer's object may be a pod on this client.
+func (e *Enforcer) mayBeLocal(x any) bool {
+	pod, ok := x.(*corev1.Pod)
+	for _, job := range e.jobs.Range {
+		if !ok || strings.HasSuffix(job.(string), string(pod.UID)) {
+			return true
+		}
+	}
+	return false
+}
+
+// trim keeps only the fields of a pod that policies depend on. Each client has all pods of the cluster in memory.
+func trim(x any) (any, error) {
+	if pod, ok := x.(*corev1.Pod); ok {
+		var ports []corev1.ContainerPort
+		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+			ports = append(ports, c.Ports...)
+		}
+		pod.Annotations, pod.ManagedFields, pod.OwnerReferences = nil, nil, nil
+		pod.Spec = corev1.PodSpec{HostNetwork: pod.Spec.HostNetwork, Containers: []corev1.Container{{Ports: ports}}}
+		pod.Status = corev1.PodStatus{Phase: pod.Status.Phase, PodIP: pod.Status.PodIP, PodIPs: pod.Status.PodIPs}
+	}
+	return x, nil
+}
+
+// podJob matches the ID of a pod's Nomad job (translate.JobID), and captures the pod's UID.
+var podJob = regexp.MustCompile(`^k8s-[a-z0-9]+-([0-9a-f-]{36})$`)
+
+// reconcile sets the mode of each address. An address keeps its mode until Nomad and the API server have answered.
+func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
+	entries, err := e.Store.Entries()
+	if err != nil {
+		return err
+	}
+	have, want, allocations := policyrules.Read(), policyrules.Modes{}, sets.New[any]()
+	for _, entry := range entries {
+		allocations.Insert(entry.Owner.Container)
+		job, mode := e.jobOf(ctx, entry.Owner.Container), have[entry.Address]
+		if match := podJob.FindStringSubmatch(job); match != nil && synced {
+			mode = e.modeOf(match[1], entry.Address)
+		} else if match == nil && job != "" {
+			mode = policyrules.Open // not a pod
+		}
+		if mode != policyrules.Isolated {
+			want[entry.Address] = mode
+		}
+	}
+	for id := range e.jobs.Range {
+		if !allocations.Has(id) {
+			e.jobs.Delete(id)
+		}
+	}
+	// When enforcement is turned on, do not cut off the running pods before their policies are known.
+	if have == nil && !synced || have != nil && maps.Equal(have, want) {
+		return nil
+	}
+	return policyrules.Write(e.Bridge, want)
+}
+
+// jobOf returns the job ID of an allocation. If the ID is not known yet, it returns "" and asks Nomad in the
+// background, so that an outage of Nomad does not delay new policies.
+func (e *Enforcer) jobOf(ctx context.Context, allocation string) string {
+	job, asked := e.jobs.LoadOrStore(allocation, "")
+	if !asked {
+		go func() {
+			ctx, cancel := context.WithTimeout(ctx, recheckInterval)
+			defer cancel()
+			alloc, _, err := e.Nomad.Allocations().Info(allocation, (&nomadapi.QueryOptions{}).WithContext(ctx))
+			if err != nil {
+				e.Log.Warn("reading an allocation failed, retrying", "allocation", allocation, "error", err)
+				<-ctx.Done()
+				e.jobs.Delete(allocation)
+			} else {
+				e.jobs.Store(allocation, alloc.JobID)
+			}
+			e.wake()
+		}()
+	}
+	return job.(string)
+}
+
+func (e *Enforcer) modeOf(uid string, address netip.Addr) policyrules.Mode {
+	found, _ := e.pods.ByIndex(byUID, uid) // caches do not fail
+	if len(found) == 0 {
+		return policyrules.Isolated
+	}
+	pod := found[0].(*corev1.Pod)
+	// The engine identifies pods by address. It would give this pod the rights of another pod with the same address.
+	owners, _ := e.pods.ByIndex(byAddress, address.String())
+	if slices.ContainsFunc(owners, func(x any) bool { return x.(*corev1.Pod).UID != pod.UID }) {
+		return policyrules.Isolated
+	}
+	policies, _ := e.policies.NetworkPolicies(pod.Namespace).List(labels.Everything())
+	selects := func(p *networkingv1.NetworkPolicy) bool {
+		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.PodSelector)
+		return err != nil || selector.Matches(labels.Set(pod.Labels))
+	}
+	switch {
+	case !slices.ContainsFunc(policies, selects):
+		return policyrules.Open
+	case len(owners) == 0:
+		return policyrules.Isolated // the engine would accept everything from an unknown address
+	}
+	return policyrules.Checked
+}

@@ -1,0 +1,181 @@
+// Package policyrules writes the nftables table that sends new connections of pods to the policy engine (package
+// policy). The table fails closed: it drops the connections of unknown addresses, and the kernel drops queued packets
+// while no engine runs. Established connections always pass.
+package policyrules
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"github.com/google/nftables/xt"
+)
+
+const (
+	// Table is the name of the table, in the family ip.
+	Table = "netbridge-policies"
+	// EngineTable is the table that kube-network-policies creates, in the family inet. It matches no packets.
+	EngineTable = "netbridge-policy-engine"
+	// Queue is the number of the netfilter queue.
+	Queue = 8473
+)
+
+// Mode is how the table treats new connections from and to an address.
+type Mode string
+
+// The modes. Except for Isolated, each is also the name of a set in the table.
+const (
+	Isolated Mode = ""        // dropped
+	Open     Mode = "open"    // accepted
+	Checked  Mode = "checked" // sent to the engine
+)
+
+// Modes has the addresses that are not isolated.
+type Modes map[netip.Addr]Mode
+
+var table = &nftables.Table{Family: nftables.TableFamilyIPv4, Name: Table}
+
+func set(t *nftables.Table, m Mode) *nftables.Set {
+	return &nftables.Set{Table: t, Name: string(m), KeyType: nftables.TypeIPAddr}
+}
+
+func chain(t *nftables.Table) *nftables.Chain {
+	return &nftables.Chain{
+		Table: t, Name: "forwarded", Type: nftables.ChainTypeFilter,
+		Hooknum: nftables.ChainHookForward, Priority: nftables.ChainPriorityFilter,
+	}
+}
+
+// Read returns the modes in the kernel, or nil if the table is missing or damaged.
+func Read() Modes {
+	c := &nftables.Conn{}
+	if found, err := c.GetRules(table, chain(table)); err != nil || len(found) != len(rules("", nil)) {
+		return nil
+	}
+	modes := Modes{}
+	for _, m := range []Mode{Open, Checked} {
+		elements, err := c.GetSetElements(set(table, m))
+		if err != nil {
+			return nil
+		}
+		for _, e := range elements {
+			address, _ := netip.AddrFromSlice(e.Key) // the type of the set guarantees it
+			modes[address] = m
+		}
+	}
+	return modes
+}
+
+// Write creates or replaces the table atomically.
+func Write(bridge string, modes Modes) error {
+	return commit(table, bridge, func(c *nftables.Conn) (err error) {
+		for _, m := range []Mode{Open, Checked} {
+			var elements []nftables.SetElement
+			for address, mode := range modes {
+				if mode == m {
+					elements = append(elements, nftables.SetElement{Key: address.AsSlice()})
+				}
+			}
+			c.FlushSet(set(table, m))
+			for part := range slices.Chunk(elements, 500) { // a netlink attribute has at most 64 KiB
+				err = cmp.Or(err, c.SetAddElements(set(table, m), part))
+			}
+		}
+		return err
+	})
+}
+
+// Isolate isolates a new pod, even if the agent is down. It creates the table after a reboot, and removes the mode of
+// the previous pod with this address.
+func Isolate(bridge string, address netip.Addr) error {
+	if modes := Read(); modes != nil && modes[address] == Isolated {
+		return nil
+	}
+	element := []nftables.SetElement{{Key: address.AsSlice()}}
+	return commit(table, bridge, func(c *nftables.Conn) (err error) {
+		for _, m := range []Mode{Open, Checked} {
+			// Deleting a missing element fails, so add it first.
+			err = cmp.Or(err, c.SetAddElements(set(table, m), element), c.SetDeleteElements(set(table, m), element))
+		}
+		return err
+	})
+}
+
+// Try returns an error if the kernel rejects the rules. It changes nothing.
+func Try() error {
+	trial := &nftables.Table{Family: table.Family, Name: Table + "-trial"}
+	return commit(trial, "none", func(c *nftables.Conn) error { c.DelTable(trial); return nil })
+}
+
+// Remove deletes both tables, if they exist.
+func Remove() error {
+	c := &nftables.Conn{}
+	tables, err := c.ListTables()
+	for _, t := range tables {
+		if t.Name == Table || t.Name == EngineTable {
+			c.DelTable(t)
+		}
+	}
+	return cmp.Or(err, c.Flush())
+}
+
+// commit writes the rules, and further changes, in one transaction. It keeps the chain, because the kernel drops all
+// queued packets when a chain is deleted.
+func commit(t *nftables.Table, bridge string, more func(*nftables.Conn) error) (err error) {
+	// Some kernels have only the target of iptables, and some only the statement of nftables.
+	number := xt.Unknown(binary.NativeEndian.AppendUint16(nil, Queue))
+	for _, queue := range []expr.Any{&expr.Target{Name: "NFQUEUE", Info: &number}, &expr.Queue{Num: Queue}} {
+		c := &nftables.Conn{}
+		c.AddTable(t)
+		err = cmp.Or(c.AddSet(set(t, Open), nil), c.AddSet(set(t, Checked), nil))
+		c.FlushChain(c.AddChain(chain(t)))
+		for _, r := range rules(bridge, queue) {
+			c.AddRule(&nftables.Rule{Table: t, Chain: chain(t), Exprs: r})
+		}
+		if err = cmp.Or(err, more(c), c.Flush()); err == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("write nftables table %s (kernel module xt_NFQUEUE or nft_queue): %w", Table, err)
+}
+
+func rules(bridge string, queue expr.Any) [][]expr.Any {
+	type rule = []expr.Any
+	const source, destination = 12, 16 // offsets in the IPv4 header
+	state := func(bits uint32) rule {
+		zero := make([]byte, 4)
+		return rule{
+			&expr.Ct{Register: 1, Key: expr.CtKeySTATE},
+			&expr.Bitwise{
+				SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binary.NativeEndian.AppendUint32(nil, bits), Xor: zero,
+			},
+			&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: zero},
+		}
+	}
+	lookup := func(offset uint32, m Mode, invert bool) rule {
+		return rule{
+			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: 4},
+			&expr.Lookup{SourceRegister: 1, SetName: string(m), Invert: invert},
+		}
+	}
+	checked := func(offset uint32) rule { return lookup(offset, Checked, false) }
+	isolated := func(device expr.MetaKey, offset uint32) rule {
+		onBridge := rule{&expr.Meta{Register: 1, Key: device}, &expr.Cmp{Register: 1, Data: append([]byte(bridge), 0)}}
+		return slices.Concat(onBridge, lookup(offset, Open, true), lookup(offset, Checked, true))
+	}
+	drop := &expr.Verdict{Kind: expr.VerdictDrop}
+	return []rule{
+		append(state(expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), &expr.Verdict{Kind: expr.VerdictAccept}),
+		append(isolated(expr.MetaKeyIIFNAME, source), drop),
+		append(isolated(expr.MetaKeyOIFNAME, destination), drop),
+		slices.Concat(checked(source), state(expr.CtStateBitNEW), rule{queue}),
+		slices.Concat(checked(destination), state(expr.CtStateBitNEW), rule{queue}),
+		// Never queue invalid packets: a truncated TCP header crashes the engine (v0.8.0, parsePacket).
+		append(checked(source), drop),
+		append(checked(destination), drop),
+	}
+}

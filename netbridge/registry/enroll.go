@@ -1,0 +1,101 @@
+package registry
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/hashicorp/consul/api"
+
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
+)
+
+// NodeTokenPrefix starts the names of the policies and tokens that [Registry.Enroll] creates.
+func (r *Registry) NodeTokenPrefix() string { return "netbridge-node-" + r.name + "-" }
+
+// Enroll claims addresses for a node, and returns a Consul token that can write only the node's record and heartbeat.
+// A Nomad client gets a number of blocks, and a Kubernetes node gets podCIDRs. A node keeps the addresses and the token
+// that it has. Enroll requires a management token.
+func (r *Registry) Enroll(ctx context.Context, id fabric.ID, blocks int, podCIDRs []netip.Prefix) (string, error) {
+	if err := id.Validate(); err != nil {
+		return "", err
+	}
+	if id.Kind() == fabric.KindK8s {
+		blocks = 0
+	}
+	if err := r.reserve(ctx, Request{ID: id, Blocks: blocks, Held: podCIDRs}); err != nil {
+		return "", err
+	}
+	acl, name := r.client.ACL(), r.NodeTokenPrefix()+strings.ReplaceAll(string(id), "/", "-")
+	q, w := (&api.QueryOptions{}).WithContext(ctx), (&api.WriteOptions{}).WithContext(ctx)
+	const rules = "key_prefix %q { policy = \"read\" }\nkey %q { policy = \"write\" }\nkey %q { policy = \"write\" }\n"
+	_, _, err := acl.PolicyCreate(&api.ACLPolicy{
+		Name: name, Rules: fmt.Sprintf(rules, r.prefix, r.prefix+nodesDir+string(id), r.prefix+seenDir+string(id)),
+	}, w)
+	if err != nil && !strings.Contains(err.Error(), "already exists") {
+		return "", fmt.Errorf("create Consul policy %s: %w", name, err)
+	}
+	tokens, _, err := acl.TokenList(q)
+	if err != nil {
+		return "", err
+	}
+	for _, t := range tokens {
+		if t.Description == name {
+			return t.SecretID, nil
+		}
+	}
+	token, _, err := acl.TokenCreate(&api.ACLToken{Description: name, Policies: []*api.ACLLink{{Name: name}}}, w)
+	if err != nil {
+		return "", err
+	}
+	return token.SecretID, nil
+}
+
+// reserve claims the addresses of a node without a record. The heartbeat lets the controller release them if the node
+// never joins.
+func (r *Registry) reserve(ctx context.Context, q Request) (err error) {
+	if q.Settings, err = r.Settings(ctx); err != nil {
+		return err
+	}
+	blocks, hosts, err := r.claims(ctx)
+	for _, cidr := range q.Held {
+		err = cmp.Or(err, q.Settings.ValidateCIDR(q.ID, cidr))
+	}
+	if err != nil {
+		return err
+	}
+	_, ops, err := r.pickBlocks(q, blocks)
+	_, op, hostErr := r.pickHost(q, hosts)
+	if op != nil {
+		ops = append(ops, op)
+	}
+	if err = cmp.Or(err, hostErr); err == nil && len(ops) > 0 {
+		err = r.mustTxn(ctx, ops)
+	}
+	if err != nil {
+		return err
+	}
+	return r.Heartbeat(ctx, q.ID, 0)
+}
+
+// Unclaimed returns an error for each node that announces an address or range that is not claimed for it.
+func (r *Registry) Unclaimed(ctx context.Context, nodes map[fabric.ID]fabric.Node) (map[fabric.ID]error, error) {
+	blocks, hosts, err := r.Owners(ctx)
+	if err != nil {
+		return nil, err
+	}
+	unclaimed := map[fabric.ID]error{}
+	for id, n := range nodes {
+		if owner := hosts[n.Host]; owner != id {
+			unclaimed[id] = fmt.Errorf("host address %s belongs to %s", n.Host, cmp.Or(owner, "no enrolled node"))
+		}
+		for _, cidr := range n.CIDRs {
+			if owner := blocks[cidr]; owner != id {
+				unclaimed[id] = fmt.Errorf("range %s belongs to %s", cidr, cmp.Or(owner, "no enrolled node"))
+			}
+		}
+	}
+	return unclaimed, nil
+}

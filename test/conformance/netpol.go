@@ -1,0 +1,47 @@
+package main
+
+import (
+	"context"
+	"os"
+
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/clientcmd"
+	"sigs.k8s.io/kube-network-policies/pkg/networkpolicy"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+)
+
+const (
+	// netpolSIG selects the specs of NetworkPolicies. They belong to sig-network, but are not conformance specs.
+	netpolSIG   = "netpol"
+	netpolFocus = `\[sig-network\] Netpol`
+)
+
+// startControlPolicies runs kube-network-policies on the control node until stop is called. netbridge takes no part.
+func startControlPolicies(ctx context.Context, c *devcluster.Cluster) (stop func(), err error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	// This rule replaces the engine's own table, because some kernels have no queue statement in nftables.
+	const script = `iptables -t mangle -A FORWARD -m conntrack --ctstate NEW -j NFQUEUE --queue-num 100; exec "$0" "$1"`
+	cmd := c.OnPremCommand(ctx, "sh", "-ec", script, self, "-enforce="+c.KubeconfigFile())
+	return func() { _, _ = cmd.Process.Kill(), cmd.Wait() }, cmd.Start()
+}
+
+func enforcePolicies(ctx context.Context, kubeconfig string) error {
+	conf, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
+	if err != nil {
+		return err
+	}
+	kube := kubernetes.NewForConfigOrDie(conf)
+	f := informers.NewSharedInformerFactory(kube, 0)
+	engine, err := networkpolicy.NewController(kube, f.Networking().V1().NetworkPolicies(), f.Core().V1().Namespaces(),
+		f.Core().V1().Pods(), nil, nil, nil, nil, networkpolicy.Config{QueueID: 100, NodeName: "(none)"})
+	if err != nil {
+		return err
+	}
+	f.Start(ctx.Done())
+	return engine.Run(ctx)
+}
