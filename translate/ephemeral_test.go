@@ -183,7 +183,7 @@ func TestEphemeralRefusals(t *testing.T) {
 			ec.SecurityContext = &corev1.SecurityContext{Privileged: new(true)}
 		}, "spec.ephemeralContainers[dbg].securityContext.privileged"},
 		"capability": {func(_ *corev1.Pod, ec *corev1.EphemeralContainer) {
-			add := []corev1.Capability{"SYS_PTRACE"}
+			add := []corev1.Capability{"NET_ADMIN"}
 			ec.SecurityContext = &corev1.SecurityContext{Capabilities: &corev1.Capabilities{Add: add}}
 		}, "add it to virtualNodes[].hostAccess.capabilities"},
 		"long name with a value": {func(_ *corev1.Pod, ec *corev1.EphemeralContainer) {

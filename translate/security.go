@@ -132,6 +132,7 @@ func (b *builder) capabilities(c *container, caps *corev1.Capabilities) {
 		return
 	}
 	allowed := b.in.Node.HostAccess.Capabilities
+	var add []corev1.Capability
 	for _, a := range caps.Add {
 		name := capability(a)
 		ok := slices.Contains(defaultCapabilities, name)
@@ -139,12 +140,19 @@ func (b *builder) capabilities(c *container, caps *corev1.Capabilities) {
 			h = capability(corev1.Capability(h))
 			ok = ok || h == name || h == "ALL"
 		}
-		if !ok {
+		switch {
+		case ok:
+			add = append(add, a)
+		case name == "SYS_PTRACE" && ephemeral(b.pod, c.Name) != nil:
+			// kubectl debug adds it by default, and would wait forever for a rejected container.
+			b.note(c.path+".securityContext.capabilities.add",
+				"the container runs without SYS_PTRACE: to allow it, add it to virtualNodes[].hostAccess.capabilities")
+		default:
 			b.reject(c.path+".securityContext.capabilities.add",
 				"capability %s is not allowed: add it to virtualNodes[].hostAccess.capabilities", name)
 		}
 	}
-	for key, list := range map[string][]corev1.Capability{"cap_add": caps.Add, "cap_drop": caps.Drop} {
+	for key, list := range map[string][]corev1.Capability{"cap_add": add, "cap_drop": caps.Drop} {
 		var names []string
 		for _, n := range list {
 			names = append(names, escapeHCL(capability(n)))

@@ -274,6 +274,7 @@ func TestKubectlDebug(t *testing.T) {
 	if err := b.awaitExit(t, 30*time.Second); err != nil {
 		t.Errorf("kubectl debug: %v", err)
 	}
+	awaitEventWith(t, kube, p, "Approximated", "without SYS_PTRACE")
 }
 
 // kubectl cp copies a directory into a pod and back without changes.

@@ -133,7 +133,7 @@ func TestDeployedJobs(t *testing.T) {
 	}
 	for _, job := range jobs {
 		cmd := exec.CommandContext(t.Context(), filepath.Join(binDir(), "nomad"), "job", "validate", job)
-		cmd.Env = nomadEnv(t)
+		cmd.Env = append(nomadEnv(t), "NOMAD_VAR_image=kube-proxy")
 		out, err := cmd.CombinedOutput()
 		if err != nil || strings.Contains(string(out), "Warning") {
 			t.Errorf("%s: %v\n%s", job, err, out)
