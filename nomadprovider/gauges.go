@@ -29,9 +29,11 @@ func (g leaderGauges) collect(s metrics.Scrape) {
 }
 
 func (g leaderGauges) collectAgents(s metrics.Scrape, n *node.Node) {
-	states := map[string]float64{"connected": 0, "disconnected": 0, "missing": 0}
+	states := map[string]float64{"connected": 0, "disconnected": 0, "missing": 0, "down": 0}
 	for _, c := range g.clients.List() {
 		switch {
+		case n.InPool(c) && c.Status == "disconnected": // unlike with the status down, Nomad still has its pods
+			states["down"]++
 		case !n.InCapacity(c):
 		case g.agents.IsConnected(c.ID):
 			states["connected"]++

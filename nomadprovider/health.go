@@ -9,6 +9,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	dto "github.com/prometheus/client_model/go"
 	"golang.org/x/time/rate"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-base/metrics/legacyregistry"
@@ -29,14 +32,27 @@ func (p *Provider) serveHealth(l net.Listener) {
 		ready.Store(err == nil)
 	}
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", legacyregistry.Handler())
+	mux.Handle("GET /metrics", promhttp.HandlerFor(cachedMetrics(), promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		limit.Do(check)
 		if !ready.Load() {
 			http.Error(w, "not ready: see the log", http.StatusServiceUnavailable)
 		}
 	})
-	_ = (&http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}).Serve(l) // fails when l is closed
+	_ = (&http.Server{Handler: mux, ReadTimeout: time.Minute, WriteTimeout: time.Minute}).Serve(l) // until l is closed
+}
+
+// cachedMetrics limits how often anonymous callers can make the controller count its pods.
+func cachedMetrics() prometheus.GathererFunc {
+	limit := rate.Sometimes{Interval: 500 * time.Millisecond}
+	var latest atomic.Value
+	return func() ([]*dto.MetricFamily, error) {
+		limit.Do(func() {
+			families, _ := legacyregistry.DefaultGatherer.Gather() // the kubelet API logs errors
+			latest.Store(families)
+		})
+		return latest.Load().([]*dto.MetricFamily), nil
+	}
 }
 
 // ready returns nil if Nomad accepts the token and the virtual nodes are registered. A replica that waits for

@@ -35,7 +35,7 @@ variable "state_dir" {
 }
 
 job "log-collector" {
-  namespace = "logs"
+  namespace = "nomad-kubelet-logs"
   type      = "system"
   node_pool = "all"
 

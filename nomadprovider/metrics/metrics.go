@@ -38,9 +38,10 @@ var (
 var (
 	BuildInfo    = gauge("build_info", "The version of nomad-kubelet. The value is always 1.", "version")
 	Leader       = gauge("leader", "Whether this process is the leader.")
+	Synced       = gauge("caches_synced", "Whether the leader has listed all pods and jobs, and reconciles them.")
 	NomadUp      = gauge("nomad_up", "Whether Nomad is reachable and its event streams work.")
 	OrphanGuard  = gauge("orphan_guard_active", "Whether many jobs have no pod, and will be deleted after orphanGuard.")
-	Agents       = gauge("agents", "Ready Nomad clients by the state of their agent.", "node", "state")
+	Agents       = gauge("agents", "Nomad clients by the state of their agent.", "node", "state")
 	Pods         = gauge("pods", "Pods by phase.", "node", "phase")
 	PodsUnplaced = gauge("pods_unplaced", "Pods for which Nomad has found no client.", "node", "reason")
 	Allocatable  = gauge("allocatable", "What pods can request, in cores, bytes or pods.", "node", "resource")

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -84,6 +85,8 @@ type Controller struct {
 	factory   informers.SharedInformerFactory
 	policies  *policies
 	nodes     map[string]Node
+	// synced is true after the caches are complete.
+	synced atomic.Bool
 	// runCtx is the context of Run. The watches of objects and the transfers of VM files end with it.
 	runCtx context.Context
 	// transfers are the running transfers of VM files.
@@ -166,6 +169,7 @@ func (c *Controller) Run(ctx context.Context) {
 	if !cache.WaitForCacheSync(ctx.Done(), synced...) || c.jobs.WaitForSync(ctx) != nil {
 		return
 	}
+	c.synced.Store(true)
 	uids := c.jobs.UIDs()
 	c.Log.Info("caches synced", "pods", c.podCount(), "jobs", len(uids))
 	for _, uid := range uids {

@@ -32,6 +32,7 @@ func (c *Controller) Collect(s metrics.Scrape) {
 	c.mu.Lock()
 	guarding := c.Clock.Since(c.guard.since) < c.OrphanGuard
 	c.mu.Unlock()
+	s.SetBool(metrics.Synced, c.synced.Load())
 	s.SetBool(metrics.OrphanGuard, guarding)
 
 	for node := range c.nodes {

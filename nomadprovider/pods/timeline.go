@@ -82,7 +82,14 @@ func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
 		c.trace(t, cmp.Or(status.Reason, string(status.Phase)))
 		return
 	}
-	t.at[podHasImage] = cmp.Or(t.at[podHasImage], earlier(now, t.at[podPlaced].Add(pullDuration(p.alloc))))
+	// After failed pulls, the pod gets a new job. All earlier attempts then belong to the step image.
+	attempt := t.at[podPlaced]
+	c.withState(p.pod.UID, func(s *podState) {
+		if s.registeredAt.After(attempt) {
+			attempt = s.registeredAt
+		}
+	})
+	t.at[podHasImage] = cmp.Or(t.at[podHasImage], earlier(now, attempt.Add(pullDuration(p.alloc))))
 	t.at[podRunning] = now
 	node := p.pod.Spec.NodeName
 	metrics.PodStart.WithLabelValues(node).Observe(now.Sub(t.at[podCreated]).Seconds())

@@ -179,8 +179,9 @@ func (h *testCluster) testLogCollector(t *testing.T, s *otlpStore, ns string) {
 	shell(t, h.Cluster, "ls "+file(vm)+".1 $(readlink "+file(long)+").1") // both logs were rotated
 
 	// After a restart, the collector continues where it has stopped.
-	allocs, _, err := h.nomad.Jobs().Allocations("log-collector", false, &api.QueryOptions{Namespace: "logs"})
+	q := &api.QueryOptions{Namespace: "nomad-kubelet-logs"}
+	allocs, _, err := h.nomad.Jobs().Allocations("log-collector", false, q)
 	must(t, err)
-	must(t, h.nomad.Allocations().Restart(&api.Allocation{ID: allocs[0].ID}, "", &api.QueryOptions{Namespace: "logs"}))
+	must(t, h.nomad.Allocations().Restart(&api.Allocation{ID: allocs[0].ID}, "", q))
 	write(vm, "/dev/ttyS0")
 }

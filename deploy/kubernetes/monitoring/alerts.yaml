@@ -3,11 +3,11 @@ groups:
   - name: nomad-kubelet
     rules:
       - alert: NomadKubeletDown
-        expr: absent(nomad_kubelet_leader{job="nomad-kubelet"} == 1)
+        expr: absent(nomad_kubelet_caches_synced{job="nomad-kubelet"} == 1)
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: No replica of nomad-kubelet is the leader.
+          summary: No replica of nomad-kubelet reconciles pods.
           runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/down.md
 
       - alert: NomadKubeletNomadUnreachable
@@ -30,7 +30,7 @@ groups:
 
       - alert: NomadKubeletAgentDisconnected
         expr: |
-          max by (node) (nomad_kubelet_agents{job="nomad-kubelet", state="disconnected"}) > 0
+          max by (node) (nomad_kubelet_agents{job="nomad-kubelet", state=~"disconnected|down"}) > 0
           and on () nomad_kubelet_nomad_up{job="nomad-kubelet"} == 1
         for: 5m
         labels: {severity: warning}
@@ -46,7 +46,7 @@ groups:
           runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/jobs-without-pods.md
 
       - alert: NomadKubeletPodsUnplaced
-        expr: max by (node, reason) (nomad_kubelet_pods_unplaced{job="nomad-kubelet"}) > 0
+        expr: sum by (node) (nomad_kubelet_pods_unplaced{job="nomad-kubelet"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -66,7 +66,7 @@ groups:
 
       - alert: NomadKubeletReconcileErrors
         expr: |
-          sum(rate(nomad_kubelet_reconcile_errors_total{job="nomad-kubelet"}[5m])) > 0
+          sum(increase(nomad_kubelet_reconcile_errors_total{job="nomad-kubelet"}[5m])) >= 3
           and on () nomad_kubelet_nomad_up{job="nomad-kubelet"} == 1
         for: 15m
         labels: {severity: warning}

@@ -3,7 +3,7 @@ rule_files: [../../../deploy/kubernetes/monitoring/alerts.yaml]
 tests:
   - interval: 1m
     input_series:
-      - {series: 'nomad_kubelet_leader{job="nomad-kubelet"}', values: 1x20 0x60}
+      - {series: 'nomad_kubelet_caches_synced{job="nomad-kubelet"}', values: 1x20 0x60}
     alert_rule_test: [{eval_time: 22m, alertname: NomadKubeletDown}]
     promql_expr_test:
       - expr: count(ALERTS{alertname="NomadKubeletDown", alertstate="firing"})
@@ -69,7 +69,7 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'nomad_kubelet_reconcile_errors_total{job="nomad-kubelet"}', values: 0 3x19 4+2x60}
+      - {series: 'nomad_kubelet_reconcile_errors_total{job="nomad-kubelet"}', values: 0 3x19 6+2x60}
       - {series: 'nomad_kubelet_nomad_up{job="nomad-kubelet"}', values: 1x80}
     alert_rule_test: [{eval_time: 35m, alertname: NomadKubeletReconcileErrors}]
     promql_expr_test:
