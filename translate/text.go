@@ -167,7 +167,7 @@ func hclString(s string) string {
 	return `"` + r.Replace(s) + `"`
 }
 
-// expand replaces $(NAME) in s. $$ stands for $, and unknown names stay as they are, as in
+// expand replaces $(NAME) in s. $$ becomes $, and unknown names stay as they are, as in
 // k8s.io/kubernetes/third_party/forked/golang/expansion.
 func expand(s string, lookup func(name string) (text, bool)) text {
 	var out text

@@ -131,7 +131,8 @@ func (c Client) Remove() (p Plan, err error) {
 }
 
 func (c Client) leaveNetwork() error {
-	// Hide the CNI configuration from netbridge. It must stay until this step succeeds, so that the step is repeated.
+	// Use a fake CNI directory, so that netbridge keeps the real configuration. If this step fails, the next run finds
+	// that configuration and retries.
 	remove := exec.Command(filepath.Join(c.Source, netbridge), "remove", "--config=/dev/stdin")
 	remove.Stdin = strings.NewReader("node: {kind: nomad}\nnomad: {disabled: true}\ncni: {configDir: /nonexistent}\n")
 	if out, err := remove.CombinedOutput(); err != nil {

@@ -180,8 +180,10 @@ type serviceAccount struct {
 	name, role string
 	// variable is the path of the Nomad Variable below nomad/jobs.
 	variable string
-	// rights describes the role. objects defines it, unless Kubernetes has it.
-	rights, objects string
+	// rights describes the role's permissions in words.
+	rights string
+	// objects is the role's manifest. It is empty for a built-in role.
+	objects string
 }
 
 var (

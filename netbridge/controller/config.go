@@ -49,7 +49,8 @@ type Export struct {
 	// Node is the node in Consul's catalog that has the instances. The default is "k8s-" followed
 	// by the name of the fabric.
 	Node string `json:"node,omitempty"`
-	// Names lists for each namespace the names that it may export besides NAME--NAMESPACE. * matches any text.
+	// Names maps a namespace to the Consul service names that it may export. "*" is a wildcard. NAME--NAMESPACE is
+	// always allowed.
 	Names map[string][]string `json:"names,omitempty"`
 }
 

@@ -126,7 +126,7 @@ func Remove() error {
 // commit writes the rules, and further changes, in one transaction. It keeps the chain, because the kernel drops all
 // queued packets when a chain is deleted.
 func commit(t *nftables.Table, bridge string, more func(*nftables.Conn) error) (err error) {
-	// Some kernels have only the target of iptables, and some only the statement of nftables.
+	// Try both ways to queue a packet: some kernels have only iptables' NFQUEUE, and others only nftables' queue.
 	number := xt.Unknown(binary.NativeEndian.AppendUint16(nil, Queue))
 	for _, queue := range []expr.Any{&expr.Target{Name: "NFQUEUE", Info: &number}, &expr.Queue{Num: Queue}} {
 		c := &nftables.Conn{}

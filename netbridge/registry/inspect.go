@@ -49,7 +49,7 @@ func (r *Registry) Owners(ctx context.Context) (map[netip.Prefix]fabric.ID, map[
 // permission to write. It writes nothing: it sends writes with an index that no key has, and Consul
 // checks the permissions first (agent/consul/txn_endpoint.go, preCheck).
 func (r *Registry) DeniedWrites(ctx context.Context, id fabric.ID, nodeTokens bool) (denied []string, err error) {
-	// "-" stands for any block and any address.
+	// "-" means any block and any address.
 	keys := []string{nodesDir + string(id), blocksDir + "-", hostsDir + "-", seenDir + string(id)}
 	if nodeTokens {
 		keys = []string{nodesDir + string(id), seenDir + string(id)}

@@ -9,7 +9,7 @@ type Entry struct {
 	// Volume is the name of a directory. All its files change at once.
 	Volume string `json:"volume,omitempty"`
 	// Disk is the path of a VM's disk. It is absolute for a disk in a Nomad host volume, and otherwise
-	// relative to the directory of the VM's task. The agent does not change an existing disk, except an archive.
+	// relative to the directory of the VM's task. The agent rewrites an existing disk only if Archive is set.
 	Disk string `json:"disk,omitempty"`
 	// Persistent is the name of the PersistentVolume that contains the disk.
 	Persistent string `json:"persistent,omitempty"`

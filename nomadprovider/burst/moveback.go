@@ -86,7 +86,8 @@ func unready(pod *corev1.Pod) bool {
 
 func pending(pod *corev1.Pod) bool { return pod.Status.Phase == corev1.PodPending }
 
-// evictable reports whether a controller replaces the pod without loss, and the pod has not opted out.
+// evictable reports whether the pod is safe to evict: a controller will recreate it, it has no claims, and it has not
+// opted out.
 func evictable(pod *corev1.Pod) bool {
 	return active(pod) && workloadOf(pod) != "" &&
 		pod.Annotations["karpenter.sh/do-not-disrupt"] != "true" &&

@@ -230,8 +230,8 @@ func (p *provisioner) Delete(ctx context.Context, pv *corev1.PersistentVolume) e
 	return nil
 }
 
-// parameterNode is the only parameter of StorageClasses: the virtual node of the claims, for volumeBindingMode
-// Immediate.
+// parameterNode is the only StorageClass parameter. With volumeBindingMode Immediate, it selects the virtual node of
+// new volumes.
 const parameterNode = "virtualNode"
 
 // nodeOf returns the virtual node of a claim, which the scheduler has selected or the StorageClass names. Its errors

@@ -118,7 +118,7 @@ func (c *Clients) List() []ClientInfo {
 	return out
 }
 
-// Subscribe returns a channel that gets a value after changes of clients or health. One value can stand for several
+// Subscribe returns a channel that gets a value after changes of clients or health. One value can represent several
 // changes. The returned function ends the subscription.
 func (c *Clients) Subscribe() (changed <-chan struct{}, stop func()) {
 	ch := make(chan struct{}, 1)

@@ -2,7 +2,8 @@ package podruns
 
 import "time"
 
-// The kubelet's back-off (pkg/kubelet/kubelet.go, backOffPeriod and MaxContainerBackOff).
+// The kubelet's back-off (pkg/kubelet/kubelet.go, backOffPeriod and MaxContainerBackOff). Retries of image pulls use
+// it, too.
 const (
 	backoffFirst = 10 * time.Second
 	backoffMax   = 300 * time.Second

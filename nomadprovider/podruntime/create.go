@@ -96,7 +96,7 @@ func (c *call) create() error {
 	}
 	if want.Once && podlogs.System.Started(want.Log) {
 		// Refuse a second start. Nomad can start a finished container again when the Nomad client restarts. Before
-		// 1.7.7, Nomad also does so if a client changes after the pod has ended.
+		// 1.7.7, an update of the client's node record can have the same effect.
 		return errors.New(runtimespec.HasRun)
 	}
 	meta := metadata{}

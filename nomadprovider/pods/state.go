@@ -28,7 +28,7 @@ type podState struct {
 	// registeredAt is when this process began to register the job. It is zero if an earlier process did.
 	registeredAt time.Time
 	timeline     timeline
-	// restarts and rejected are what the metrics have counted for this pod.
+	// The metrics already include these values. They are kept so that nothing is counted twice.
 	restarts int32
 	rejected bool
 	// recreation is the back-off for replacing a job that failed to start; see recreate.go.
