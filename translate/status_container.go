@@ -70,21 +70,19 @@ func (v *view) container(c *corev1.Container, prev corev1.ContainerStatus, init 
 		}
 	}
 	st.State = v.state(c, ts, st.ContainerID, init)
-	last := v.terminationBy(c, ts, endBeforeRun(ts), st.ContainerID)
+	last := v.earlierTermination(c, ts, endBeforeRun(ts), st.ContainerID, prev)
 	switch {
 	case st.State.Terminated != nil:
 		if st.State.Terminated.ContainerID == "" {
 			st.State.Terminated.ContainerID = st.ContainerID
 		}
-		keepTermination(&st, prev)
+		keepTermination(&st, prev, ts)
 		// Take the last termination state from Nomad's events. The container may have exited twice since the last
 		// report.
-		if former := v.terminationBy(c, ts, secondLastEnd(ts), st.ContainerID); former != nil {
-			keepMessage(former, prev)
+		if former := v.earlierTermination(c, ts, secondLastEnd(ts), st.ContainerID, prev); former != nil {
 			st.LastTerminationState = corev1.ContainerState{Terminated: former}
 		}
 	case last != nil:
-		keepMessage(last, prev)
 		st.LastTerminationState = corev1.ContainerState{Terminated: last}
 	case prev.State.Terminated != nil:
 		st.LastTerminationState = prev.State
@@ -132,22 +130,36 @@ func (v *view) ends(task string, ts *api.TaskState) uint64 {
 }
 
 // keepTermination keeps the termination that was reported first, because Nomad stores only ten events for each task.
-func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus) {
+func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts *api.TaskState) {
 	was, is := prev.State.Terminated, st.State.Terminated
-	sameRun := prev.RestartCount == st.RestartCount // two runs can start in the same second
-	if was != nil && sameRun && was.StartedAt.Equal(&is.StartedAt) && was.ContainerID == is.ContainerID {
+	sameRun := was != nil && prev.RestartCount == st.RestartCount && was.StartedAt.Equal(&is.StartedAt)
+	if sameRun && was.ContainerID == is.ContainerID && (LastEnd(ts) == nil || sameCode(was, is)) {
 		st.State.Terminated = was
 	}
 }
 
-// keepMessage copies the message and the exit code from prev to t, if t has no message and both describe the same exit.
-// These values are read from the client only once.
-func keepMessage(t *corev1.ContainerStateTerminated, prev corev1.ContainerStatus) {
+// sameCode reports whether two exit codes can belong to the same exit. The status has times in whole seconds, so the
+// times alone cannot distinguish two short runs. For a failed VM, qemu sets the lowest bit; see [ParseVMExit].
+func sameCode(was, is *corev1.ContainerStateTerminated) bool {
+	return was.ExitCode == is.ExitCode || was.ExitCode != 0 && was.ExitCode|1 == is.ExitCode
+}
+
+// earlierTermination is like terminationBy. It takes a missing message and the exit code from prev, because the client
+// does not keep them for long.
+func (v *view) earlierTermination(
+	c *corev1.Container, ts *api.TaskState, e *api.TaskEvent, id string, prev corev1.ContainerStatus,
+) *corev1.ContainerStateTerminated {
+	t := v.terminationBy(c, ts, e, id)
+	if t == nil || ts.State != taskRunning && v.facts.Messages[TaskName(c.Name)].End == e.Time {
+		return t // this is the latest run, and its message is known
+	}
 	for _, was := range []*corev1.ContainerStateTerminated{prev.State.Terminated, prev.LastTerminationState.Terminated} {
-		if t.Message == "" && was != nil && was.FinishedAt.Equal(&t.FinishedAt) && was.ContainerID == t.ContainerID {
+		sameExit := was != nil && was.FinishedAt.Equal(&t.FinishedAt) && was.ContainerID == id && sameCode(was, t)
+		if sameExit && t.Message == "" {
 			t.Message, t.ExitCode = was.Message, was.ExitCode
 		}
 	}
+	return t
 }
 
 func (v *view) notStarted(init bool) *corev1.ContainerStateWaiting {

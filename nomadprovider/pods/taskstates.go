@@ -115,7 +115,8 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	}
 	ended := endedAfter(&ts, run.Started)
 	// Until Nomad reports the exit, a container stays running. Otherwise, it would go back to waiting.
-	unreported := nomad.StartedAt.IsZero() && nomad.Restarts == 0
+	unreported := nomad.StartedAt.IsZero() && nomad.Restarts == 0 ||
+		!slices.ContainsFunc(nomad.Events, func(e *api.TaskEvent) bool { return e.Time >= run.Started.UnixNano() })
 	switch {
 	case ts.State == "running" && (ended || run.Placeholder != ""):
 		ts.State = "pending"

@@ -61,6 +61,11 @@ func TestRealState(t *testing.T) {
 			run:   run(func(r *podruns.Run) { r.Start("1", 0, at(5)); r.End("", at(7)) }),
 			state: "running", started: 5,
 		},
+		"second start and end that Nomad has not reported": {
+			nomad: state("pending", 1, 5, start(5), terminated(1, at(6)), restart(6)),
+			run:   run(func(r *podruns.Run) { r.Start("2", 1, at(7)); r.End("", at(8)) }),
+			state: "running", restarts: 1, started: 7, ends: 1,
+		},
 		"end that Nomad has missed": {
 			nomad: state("running", 0, 8, start(5), start(8)),
 			run: run(func(r *podruns.Run) {
