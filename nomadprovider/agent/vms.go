@@ -149,7 +149,7 @@ func (a *Agent) resumeVMs() {
 // runVM manages a VM in the background until its allocation is removed.
 func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmConfig) (*podVM, error) {
 	beginLog := func() (string, error) {
-		return a.Logs.Begin(config.Log, podlogs.Source{DataRoot: filepath.Dir(a.Allocations), Allocation: filepath.Dir(dir)})
+		return a.Logs.Begin(config.Log, podlogs.Source{Allocation: filepath.Dir(dir)})
 	}
 	record := vm.Record{
 		Dir: a.runs.Dir, Name: agentapi.ContainerName(allocation, filepath.Base(dir)),

@@ -4,7 +4,8 @@
 // The Docker engine writes a container's log into the container's directory. Nomad removes the container when it ends,
 // and the engine then deletes that directory. So a log starts as a symbolic link to the engine's file. When the
 // container ends, a hard link to the same file replaces it. Hard links cannot cross file systems, so the directory of a
-// pod is in the engine's data-root, and /var/log/pods has a symbolic link to it.
+// pod is in the engine's data-root, and /var/log/pods has a symbolic link to it. The directory of a VM's pod is
+// directly in /var/log/pods.
 //
 // The runtime (package podruntime) writes the logs. The agent reads and deletes them.
 package podlogs
@@ -48,7 +49,7 @@ var validName = regexp.MustCompile(`^[a-z0-9-]+_[a-z0-9.-]+_[a-zA-Z0-9-]+/[a-z0-
 
 // Source is the origin of a log.
 type Source struct {
-	// DataRoot is the data-root of the Docker engine.
+	// DataRoot is the data-root of the Docker engine. It is empty for a VM.
 	DataRoot string
 	// ID is the ID of the container in the engine. If it is empty, Begin creates an empty file for the caller to fill.
 	ID string
@@ -67,13 +68,15 @@ func (d Dir) Begin(name string, from Source) (path string, err error) {
 		return "", err
 	}
 	defer unlock()
-	store := filepath.Join(from.DataRoot, storeName)
-	dir := filepath.Join(store, name)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return "", err
+	dir := filepath.Join(string(d), name)
+	if from.DataRoot != "" {
+		stored := filepath.Join(from.DataRoot, storeName, name)
+		if err := link(filepath.Dir(stored), filepath.Dir(dir)); err != nil {
+			return "", err
+		}
+		dir = stored
 	}
-	pod := filepath.Dir(name)
-	if err := link(filepath.Join(store, pod), filepath.Join(string(d), pod)); err != nil {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
 	if err := link(from.Allocation, filepath.Join(dir, owner)); err != nil {
@@ -196,7 +199,7 @@ func remove(dir string) error {
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	pod, err := os.Readlink(filepath.Dir(dir))
+	pod, err := filepath.EvalSymlinks(filepath.Dir(dir))
 	if err != nil {
 		return err
 	}

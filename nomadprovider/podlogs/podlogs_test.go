@@ -145,6 +145,21 @@ func TestClean(t *testing.T) {
 }
 
 // The name comes from the job, so a name that leads to another directory must fail.
+// Log agents find the log of a VM without access to Nomad's directories.
+func TestLogOfVM(t *testing.T) {
+	e := newEngine(t)
+	path, err := e.dir.Begin(web, Source{Allocation: e.from.Allocation})
+	e.must(err)
+	if actual, err := filepath.EvalSymlinks(path); actual != filepath.Join(string(e.dir), web, "0.log") {
+		t.Errorf("got %s, %v", actual, err)
+	}
+	e.must(os.Remove(e.from.Allocation))
+	e.must(e.dir.Clean())
+	if left, err := os.ReadDir(string(e.dir)); err != nil || len(left) > 0 {
+		t.Errorf("after the end of the allocation: got %v, %v", left, err)
+	}
+}
+
 func TestNames(t *testing.T) {
 	e := newEngine(t)
 	for _, name := range []string{"", "web", "../web", "a_b_1/../..", "a_b_1/c/d", "a_b_1/", "a_../../b_1/c",
