@@ -120,6 +120,7 @@ func TestResources(t *testing.T) {
 		{name: "one byte more than a MiB", requests: corev1.ResourceList{"memory": q("33554433")}, cpu: 2, mem: 33},
 		{name: "little", requests: corev1.ResourceList{"cpu": q("1m"), "memory": q("1")}, over: true, cpu: 2, mem: 10,
 			max: unlimitedMemory},
+		{name: "huge", requests: corev1.ResourceList{"memory": q("2Ti")}, over: true, cpu: 2, mem: 2 << 20},
 		{name: "less than a millicore", requests: corev1.ResourceList{"cpu": q("100u")}, cpu: 2, mem: 128},
 		{name: "request and limit", requests: corev1.ResourceList{"cpu": q("250m"), "memory": q("64Mi")},
 			limit: corev1.ResourceList{"cpu": q("1"), "memory": q("1Gi")}, over: true, cpu: 250, mem: 64, max: 1024},

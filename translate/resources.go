@@ -125,7 +125,7 @@ func (b *builder) memory(c *corev1.Container) memoryPlan {
 		}
 		return p
 	case over:
-		return memoryPlan{reserve: reserve, limit: unlimitedMemory}
+		return memoryPlan{reserve: reserve, limit: max(unlimitedMemory, reserve)} // Nomad rejects a lower limit
 	case hasReq:
 		return memoryPlan{reserve: reserve, limit: reserve, field: "requests.memory",
 			note: "is also the limit, because Nomad's memory oversubscription is off"}
