@@ -115,13 +115,14 @@ job "log-collector" {
         destination = "secrets/kubeconfig"
         perms       = "0400"
         data        = <<-EOT
-          {{ $secret := (nomadVar "nomad/jobs/log-collector").secret.Value | parseJSON }}
+          {{ with nomadVar "nomad/jobs/log-collector" }}{{ $secret := .secret.Value | parseJSON }}
           clusters:
             - name: c
               cluster: {server: "${var.api_server}", certificate-authority-data: "{{ index $secret.data "ca.crt" }}"}
           users: [{name: u, user: {token: "{{ base64Decode $secret.data.token }}"}}]
           contexts: [{name: d, context: {cluster: c, user: u}}]
           current-context: d
+          {{ end }}
         EOT
       }
 

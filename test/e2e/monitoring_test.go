@@ -50,7 +50,7 @@ func TestMonitoring(t *testing.T) {
 		o.NoDocker = false
 		o.ClientHCL = strings.Replace(deploynomad.Client, `"25m"`, `"100k"`, 1) // rotate logs sooner
 		o.Configure = func(c *config.Config) {
-			c.HealthAddress = fmt.Sprint("127.0.0.1:", o.PortBase+50)
+			c.HealthAddress = healthAddress(*o)
 			second := c.VirtualNodes[0]
 			second.Name, second.Taints = secondNode, &[]corev1.Taint{{Key: "second", Effect: corev1.TaintEffectNoSchedule}}
 			c.VirtualNodes = append(c.VirtualNodes, second)
@@ -103,7 +103,8 @@ func (h *testCluster) testMetrics(t *testing.T, prom *prometheus, ns string) {
 			Requests: corev1.ResourceList{"memory": resource.MustParse("10Ti")},
 		}
 	}))
-	prom.expect(t, `nk_pods_unplaced{node="nomad", reason="memory"} == 1`)
+	// Wait for several samples, so that the queries of the dashboard cannot miss them.
+	prom.expect(t, `min_over_time(nk_pods_unplaced{node="nomad", reason="memory"}[3s]) == 1`)
 	remove(t, h.kube, huge, nil)
 	for _, query := range []string{
 		`nk_pods{node="nomad", phase="Succeeded"} == 1`,

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
 )
 
 const alertsFile = "deploy/kubernetes/monitoring/alerts.yaml"
@@ -24,6 +26,8 @@ type prometheus struct {
 	address string
 	started time.Time
 }
+
+func healthAddress(o devcluster.Options) string { return fmt.Sprint("127.0.0.1:", o.PortBase+50) }
 
 // startPrometheus applies the monitoring objects of the chart, and starts a Prometheus that uses them.
 func (h *testCluster) startPrometheus(t *testing.T) *prometheus {
@@ -48,7 +52,7 @@ global: {scrape_interval: 1s, evaluation_interval: 1s}
 rule_files: [rules.json]
 scrape_configs:
   - {job_name: nomad-kubelet, static_configs: [{targets: [%q]}]}
-`, h.Config().HealthAddress)
+`, healthAddress(h.opts))
 	keys := strings.NewReplacer("sourceLabels", "source_labels", "targetLabel", "target_label")
 	for line := range strings.Lines(scrapes) {
 		path, relabelings, _ := strings.Cut(strings.TrimSpace(line), " ")
