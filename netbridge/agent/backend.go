@@ -1,6 +1,8 @@
 package agent
 
 import (
+	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -34,6 +36,19 @@ func (a *Agent) newBackend() (overlay.Backend, error) {
 	return wireguard.New(wireguard.Config{
 		Name: a.Config.Device, Key: key, Port: s.Port, Endpoint: a.endpoint, Host: own.Host,
 	}, a.Log.Named("wireguard"))
+}
+
+// checkPort returns an error if another program uses the overlay's UDP port. The agent's rules would drop that
+// program's packets, for example those of the cluster's CNI.
+func checkPort(device string, port int) error {
+	if _, err := net.InterfaceByName(device); err == nil {
+		return nil // the agent's own device has the port
+	}
+	socket, err := net.ListenUDP("udp4", &net.UDPAddr{Port: port})
+	if err != nil {
+		return fmt.Errorf("%w: set the pod network's port to a free UDP port", err)
+	}
+	return socket.Close()
 }
 
 func (a *Agent) key() (wgtypes.Key, error) { return wireguard.LoadKey(a.keyPath) }

@@ -89,6 +89,9 @@ func (a *Agent) claimOnce(ctx context.Context, own fabric.Node) (c claimResult) 
 	if c.settings, c.err = a.registry.Settings(ctx); c.err != nil {
 		return c
 	}
+	if c.err = checkPort(a.Config.Device, c.settings.Port); c.err != nil {
+		return c
+	}
 	q := registry.Request{ID: a.id, Settings: c.settings, Endpoint: a.endpoint, HeldHost: own.Host}
 	if a.store == nil {
 		if q.PodCIDRs, c.err = a.announcedCIDRs(own); c.err != nil {

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
@@ -160,4 +161,21 @@ func TestDoctor(t *testing.T) {
 	if st, err := nom1.status(); err != nil || len(st.Peers) != 2 || st.ID != fabric.ID("nomad/nom1") {
 		t.Errorf("nom1 at the end: got status %+v, error %v, want two peers", st, err)
 	}
+}
+
+// The agent does not touch a machine on which another overlay has its port. It continues when the port is free.
+func TestTakenPort(t *testing.T) {
+	b := newEmptyTestbed(t)
+	h := b.host("nomad/nom1", 1, 11)
+	h.Run("ip link add vx9 up type vxlan id 9 dstport 8473")
+	h.start()
+	h.waitFor("error about the port", func(st agent.Status) bool {
+		return strings.Contains(st.Problems["claim"], "8473: bind: address already in use")
+	})
+	if got := h.Run("nft list ruleset") + h.Run("ip link"); strings.Contains(got, "8473") || strings.Contains(got, "nb0") {
+		t.Errorf("got rules or a device for the taken port:\n%s", got)
+	}
+	h.Run("ip link del vx9")
+	h.waitSettled()
+	h.Run("ip link show nb0")
 }
