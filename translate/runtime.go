@@ -30,7 +30,8 @@ func (b *builder) setRuntime(c *container) {
 
 // requireAgent constrains the job to clients with an agent.
 func (b *builder) requireAgent() {
-	b.constrain(api.Constraint{LTarget: "${meta." + AgentMeta + "}", Operand: "version", RTarget: ">= " + OldestAgent})
+	versions := ">= " + strconv.Itoa(OldestAgent)
+	b.constrain(api.Constraint{LTarget: "${meta." + AgentMeta + "}", Operand: "version", RTarget: versions})
 }
 
 func (b *builder) constrain(k api.Constraint) {

@@ -65,7 +65,7 @@ const (
 // least version OldestAgent.
 const (
 	AgentMeta   = "nomad_kubelet_agent"
-	OldestAgent = "2"
+	OldestAgent = 2
 )
 
 // AcceleratorMeta is the client metadata with the accelerator of its VMs: AcceleratorKVM or AcceleratorTCG.

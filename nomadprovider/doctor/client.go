@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
@@ -118,13 +119,17 @@ func podRuntime(r *report.Report, where, runtimes string) {
 // writes it when it connects to the agent.
 func podAgent(r *report.Report, where, version string) {
 	const what = checkAgent
-	if version != "" {
+	const breaks = "this client gets no pods"
+	switch n, err := strconv.Atoi(version); {
+	case err != nil:
+		r.Add(report.Check{Where: where, What: what, Result: report.Fail, Found: "not connected", Breaks: breaks,
+			Remedy: "run nomad-kubelet nomad-setup, and install the Helm chart (docs/install.md)"})
+	case n < translate.OldestAgent:
+		r.Add(report.Check{Where: where, What: what, Result: report.Fail, Found: "version " + version + " is too old",
+			Breaks: breaks, Remedy: "upgrade the client with nomad-kubelet client-setup (docs/install.md)"})
+	default:
 		r.OK(where, what, "version "+version)
-		return
 	}
-	r.Add(report.Check{Where: where, What: what, Result: report.Fail, Found: "not connected",
-		Breaks: "this client gets no pods",
-		Remedy: "run nomad-kubelet nomad-setup, and install the Helm chart (docs/install.md)"})
 }
 
 // bridgePlugins are the CNI plugins of Nomad's bridge network
