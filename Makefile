@@ -108,6 +108,10 @@ test-unit: ## Run the unit tests
 test-e2e: programs bin/metrics-server $(MONITORING) ## Run the end-to-end tests with real components
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 60m ./test/e2e
 
+.PHONY: test-outage
+test-outage: programs ## Run the chaos test, and stop nomad-kubelet for five minutes (not in CI)
+	PATH="$(CURDIR)/bin:$$PATH" E2E_RESTARTS=6 $(GO) test -count=1 -timeout 30m ./test/e2e -run TestChaos
+
 .PHONY: dashboard
 dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw docs/dashboard.png from the test's data
 	$(GO) -C tools/dashboard run . >$(DASHBOARD)
@@ -145,7 +149,8 @@ test-netbridge: programs network-programs bin/flanneld ## Run the tests of the p
 
 .PHONY: test-netbridge-short
 test-netbridge-short: programs network-programs ## Run only the main tests of the pod network
-	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 20m ./test/netbridge -run 'Test(Netbridge|Demo|Spoof|NodeT)'
+	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 20m ./test/netbridge \
+		-run 'Test(Netbridge|Demo|Spoof|NodeT|Taken)'
 
 .PHONY: bench
 bench: programs ## Compare nomad-kubelet with Nomad alone (40 minutes; BENCH_FLAGS=-strict fails on missed goals)

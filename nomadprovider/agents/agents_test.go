@@ -29,6 +29,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node/nomadtest"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
 // asAgent is the environment variable that makes the test program run as the agent.
@@ -158,14 +159,32 @@ func TestForwardedQuery(t *testing.T) {
 	}))
 	defer srv.Close()
 	a := New(nil, config.Nomad{}, nil, hclog.NewNullLogger())
-	dial := func(context.Context, string, string) (net.Conn, error) {
-		return net.Dial("tcp", srv.Listener.Addr().String())
-	}
-	a.connections["c"] = &connection{http: &http.Client{Transport: &http.Transport{DialContext: dial}}}
+	a.connections["c"] = &connection{http: clientOf(srv)}
 	r := httptest.NewRequest(http.MethodPost, "/portForward/ns/p?host=true&allocation=other&ports=80", nil)
 	r.Header.Set("Authorization", "Bearer secret")
 	a.PortForward(httptest.NewRecorder(), r, Pod{Client: "c", Allocation: "a"}, "p", "1")
 	if want := "/portForward?allocation=a&host=false&name=p&ports=80&uid=1"; got != want {
 		t.Errorf("forwarded\n  %s\nwant\n  %s", got, want)
 	}
+}
+
+// An agent of the previous protocol has no route for deadlines, so nomad-kubelet must not call it.
+func TestPreviousProtocol(t *testing.T) {
+	srv := httptest.NewServer(http.NotFoundHandler())
+	defer srv.Close()
+	a := New(nil, config.Nomad{}, nil, hclog.NewNullLogger())
+	for protocol, calls := range map[int]bool{2: false, agentapi.Protocol: true} {
+		a.connections["c"] = &connection{http: clientOf(srv), version: agentapi.Version{Protocol: protocol}}
+		if err := a.SetDeadline(t.Context(), Pod{Client: "c"}, podruns.Deadline{}); (err != nil) != calls {
+			t.Errorf("protocol %d: got error %v", protocol, err)
+		}
+	}
+}
+
+// clientOf returns a client that sends all requests to the server.
+func clientOf(srv *httptest.Server) *http.Client {
+	dial := func(context.Context, string, string) (net.Conn, error) {
+		return net.Dial("tcp", srv.Listener.Addr().String())
+	}
+	return &http.Client{Transport: &http.Transport{DialContext: dial}}
 }

@@ -11,9 +11,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -265,6 +268,39 @@ func TestSubPaths(t *testing.T) {
 	}
 	if entries, err := os.ReadDir(outside); err != nil || len(entries) != 1 {
 		t.Errorf("outside of the volume: %v, %v", entries, err)
+	}
+}
+
+// Another container of the pod can swap the sub-path and a link at any time. The mount must never follow the link.
+func TestSubPathRace(t *testing.T) {
+	volume, outside := t.TempDir(), t.TempDir()
+	dir, link := filepath.Join(volume, "dir"), filepath.Join(volume, "link")
+	if err := errors.Join(os.Mkdir(dir, 0o755), os.Symlink(outside, link),
+		os.WriteFile(dir+"/mine", nil, 0o644), os.WriteFile(outside+"/secret", nil, 0o644)); err != nil {
+		t.Fatal(err)
+	}
+	var swapper sync.WaitGroup
+	t.Cleanup(swapper.Wait)
+	swapper.Go(func() {
+		for t.Context().Err() == nil {
+			_ = unix.Renameat2(unix.AT_FDCWD, dir, unix.AT_FDCWD, link, unix.RENAME_EXCHANGE) // the counts show a failure
+		}
+	})
+	mounted, refused := 0, 0
+	for mounted < 5 || refused < 5 {
+		c := newContainer(t, "ls /v")
+		c.bind(volume, "/v")
+		c.want(runtimespec.Container{SubPaths: map[string]runtimespec.SubPath{"/v": {Path: "dir"}}})
+		switch out, err := c.run(""); {
+		case mounted+refused > 200:
+			t.Fatalf("got %d mounts and %d refusals, want 5 of each", mounted, refused)
+		case err == nil && out == "mine\n":
+			mounted++
+		case err != nil && strings.Contains(err.Error(), "outside of the volume"):
+			refused++
+		default:
+			t.Fatalf("got %q, %v", out, err)
+		}
 	}
 }
 

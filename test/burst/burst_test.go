@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
@@ -237,4 +238,26 @@ func TestCostRules(t *testing.T) {
 	if out, err := exec.Command(binDir+"/promtool", "test", "rules", "testdata/cost.yaml").CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
+}
+
+// The node with the shortest wait gets the pods that it accepts. The other node gets the rest.
+func TestTwoNodes(t *testing.T) {
+	s := fullScene(t)
+	s.Cleanup(func() { s.kubectl("delete", "node", "later") })
+	s.configureAll(func(c *config.Config) {
+		first := &c.VirtualNodes[0]
+		later, burst := *first, *first.Burst
+		later.Name, later.Burst = "later", &burst
+		later.Taints = &[]corev1.Taint{{Key: config.TaintKey, Value: "later", Effect: corev1.TaintEffectNoSchedule}}
+		burst.After = &metav1.Duration{Duration: 2 * after}
+		first.NetworkPolicies, later.NetworkPolicies, burst.IgnoreNetworkPolicies = false, false, true
+		c.VirtualNodes = []config.VirtualNode{*first, later}
+	})
+	s.apply("networking.k8s.io/v1", "NetworkPolicy", "deny", "spec: {podSelector: {matchLabels: {app: policy}}}")
+	s.pod("plain", 100)
+	s.pod("policy", 100)
+	s.await("each pod is on its node", func() bool {
+		return s.ready("plain", devcluster.VirtualNode) == 1 && s.ready("policy", "later") == 1
+	})
+	s.free("policy")
 }

@@ -248,7 +248,12 @@ func (s *scene) crash() { s.kill(); s.start() }
 
 // configure restarts nomad-kubelet with other settings of the virtual node, until the end of the test.
 func (s *scene) configure(change func(*config.VirtualNode)) {
-	s.writeConfig(cluster.ConfigFile(), func(c *config.Config) { change(&c.VirtualNodes[0]) })
+	s.configureAll(func(c *config.Config) { change(&c.VirtualNodes[0]) })
+}
+
+// configureAll is [scene.configure] for the whole configuration.
+func (s *scene) configureAll(change func(*config.Config)) {
+	s.writeConfig(cluster.ConfigFile(), change)
 	s.crash()
 	s.Cleanup(func() {
 		s.writeConfig(cluster.ConfigFile(), func(*config.Config) {})

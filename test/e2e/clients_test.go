@@ -378,3 +378,17 @@ func TestKeysInTerminal(t *testing.T) {
 	term.typeKeys(t, "\x10\x11")
 	term.awaitOutput(t, " 020 021", 30*time.Second)
 }
+
+// Ctrl-C reaches the program in the terminal, and does not end the session (moby/moby#11503).
+func TestInterruptInTerminal(t *testing.T) {
+	t.Parallel()
+	ns := namespace(t, kube)
+	await(t, kube, create(t, kube, ns, pod("p", idle)), 60*time.Second, "ready", ready)
+	term := openTerminal(t, "-n", ns, "exec", "-it", "p", "--", "sh", "-c",
+		`trap 'echo interrupted' INT; sh -c 'echo begun; exec sleep 600'; read line; echo "got $line"`)
+	term.awaitOutput(t, "begun", 30*time.Second)
+	term.typeKeys(t, "\x03")
+	term.awaitOutput(t, "interrupted", 30*time.Second)
+	term.typeKeys(t, "more\n")
+	term.awaitOutput(t, "got more", 30*time.Second)
+}

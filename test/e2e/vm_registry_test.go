@@ -67,9 +67,29 @@ func TestVirtualMachineFromHTTPS(t *testing.T) {
 	awaitGone(t, kube, p, 60*time.Second)
 }
 
-// A VM boots from a container image in a private registry only with the pod's imagePullSecrets.
-func TestVirtualMachineFromPrivateRegistry(t *testing.T) {
+// A pod gets an image from a private registry only with its imagePullSecrets.
+func TestPrivateRegistry(t *testing.T) {
 	t.Parallel()
+	t.Run("VM", func(t *testing.T) {
+		testPrivateRegistry(t, "disk/own.img", ownImage(t, 2), func(name, image string) *corev1.Pod {
+			return vmPod(name, fromDisk(image), cpu("100m"))
+		})
+	})
+	t.Run("container", func(t *testing.T) {
+		path, err := devcluster.StaticBusybox()
+		must(t, err)
+		program, err := os.ReadFile(path)
+		must(t, err)
+		testPrivateRegistry(t, "sleep", program, func(name, image string) *corev1.Pod {
+			return pod(name, "", func(p *corev1.Pod) {
+				p.Spec.Containers[0].Image, p.Spec.Containers[0].Command = image, []string{"/sleep", "600"}
+			})
+		})
+	})
+}
+
+// testPrivateRegistry runs a pod whose image has one file.
+func testPrivateRegistry(t *testing.T, path string, data []byte, newPod func(name, image string) *corev1.Pod) {
 	ns := namespace(t, kube)
 	const user, password = "puller", "open-sesame-42"
 	store := registry.New()
@@ -84,10 +104,10 @@ func TestVirtualMachineFromPrivateRegistry(t *testing.T) {
 	defer web.Close()
 	host := strings.TrimPrefix(web.URL, "http://")
 	image := host + "/disks/" + ns + ":1"
-	push(t, store, "disks/"+ns, map[string][]byte{"disk/own.img": ownImage(t, 2)})
+	push(t, store, "disks/"+ns, map[string][]byte{path: data})
 	t.Cleanup(func() { _ = cluster.RemoveImage(context.Background(), image) })
 
-	without := create(t, kube, ns, vmPod("without", fromDisk(image), cpu("10m")))
+	without := create(t, kube, ns, newPod("without", image))
 	await(t, kube, without, 60*time.Second, "waiting because it has no credentials", func(p *corev1.Pod) bool {
 		w := status(p, "c").State.Waiting
 		return w != nil && strings.Contains(w.Reason, "Pull") && strings.Contains(w.Message, "no basic auth credentials")
@@ -102,10 +122,9 @@ func TestVirtualMachineFromPrivateRegistry(t *testing.T) {
 	}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	p := create(t, kube, ns, vmPod("with", fromDisk(image), cpu("100m"), func(p *corev1.Pod) {
-		p.Spec.ImagePullSecrets = []corev1.LocalObjectReference{{Name: "disks"}}
-	}))
-	p = await(t, kube, p, 180*time.Second, "ready", ready)
+	p := newPod("with", image)
+	p.Spec.ImagePullSecrets = []corev1.LocalObjectReference{{Name: "disks"}}
+	p = await(t, kube, create(t, kube, ns, p), 180*time.Second, "ready", ready)
 	job, _, err := nomad.Jobs().Info(jobID(cluster, p), nil)
 	if err != nil || strings.Contains(toJSON(t, job), password) {
 		t.Errorf("want a job without the password (error: %v)", err)
@@ -134,7 +153,7 @@ func push(t *testing.T, store http.Handler, repository string, files map[string]
 	var buf bytes.Buffer
 	w := tar.NewWriter(&buf)
 	for path, data := range files {
-		header := &tar.Header{Name: path, Typeflag: tar.TypeReg, Mode: 0o444, Size: int64(len(data))}
+		header := &tar.Header{Name: path, Typeflag: tar.TypeReg, Mode: 0o555, Size: int64(len(data))}
 		if err := w.WriteHeader(header); err != nil {
 			t.Fatal(err)
 		}
@@ -151,7 +170,10 @@ func push(t *testing.T, store http.Handler, repository string, files map[string]
 	if err != nil {
 		t.Fatal(err)
 	}
-	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: "amd64"})
+	// The entrypoint does not exist. So a VM fails if the agent starts a container of its disk image.
+	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: "amd64", Config: v1.Config{
+		Entrypoint: []string{"/missing"}, Healthcheck: &v1.HealthConfig{Test: []string{"CMD", "/missing"}},
+	}})
 	if err == nil {
 		img, err = mutate.AppendLayers(img, layer)
 	}

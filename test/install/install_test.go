@@ -124,6 +124,7 @@ func (s *site) testInstall(t *testing.T) {
 	s.expect(t, "! NOMAD_ADDR="+s.NomadAddress()+" nomad-kubelet nomad-setup --apply", "is for another Nomad")
 	s.expect(t, "! nomad-kubelet client-setup --remove --apply", "still runs")
 	s.expect(t, "kubectl nomad status", "(?s)ok +template function_denylist.* 0 unknown")
+	s.expect(t, "kubectl nomad status -o json", `(?s)^\{.*"ok".*\}$`)
 	s.expect(t, "! NOMAD_TOKEN=$("+readToken+") nomad job status -namespace default", "Permission denied")
 }
 
