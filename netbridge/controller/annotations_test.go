@@ -77,6 +77,7 @@ func TestNames(t *testing.T) {
 		{"front", "", ""}, {"web--bank", "*", ""}, {"web--bank--shop", "", ""},
 	} {
 		svc := service(nil, corev1.ServiceSpec{})
+		svc.Namespace = "shop"
 		if c.annotation != "" {
 			svc.Annotations = map[string]string{AnnotationService: c.annotation}
 		}
