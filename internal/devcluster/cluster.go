@@ -161,7 +161,11 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 	if c.opts.NoNomadKubelet {
 		return c, nil
 	}
-	return c, c.Start(ctx, NomadKubelet)
+	if err := c.Start(ctx, NomadKubelet); err != nil || !opts.PodNetwork {
+		return c, err
+	}
+	// Start kube-proxy last, because it exits when its Node appears or gets another address.
+	return c, c.Start(ctx, KubeProxy)
 }
 
 func (c *Cluster) prepare() error {

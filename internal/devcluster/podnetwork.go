@@ -85,10 +85,7 @@ func (c *Cluster) joinNomad(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.shareImages(ctx); err != nil {
-		return err
-	}
-	return c.Start(ctx, KubeProxy)
+	return c.shareImages(ctx)
 }
 
 // inPodNetwork returns an error if no Nomad client is marked as ready for the pod

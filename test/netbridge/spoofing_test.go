@@ -2,6 +2,7 @@ package netbridge
 
 import (
 	"bytes"
+	"crypto/rand"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -110,8 +111,11 @@ func forgedFrames(t *testing.T, _ *testbed, pods []*pod) {
 	// The control without the filter shows that each attack would work.
 	for _, filtered := range []bool{true, false} {
 		for name, f := range frames {
-			_, _ = out.Write(slices.Concat(macOf(victim.NS), f[0], f[1])) // may report the drop
-			if got := arrives(in, text); got != (!filtered || strings.HasPrefix(name, "honest")) {
+			// Give each frame its own text, because the victim's ICMP errors repeat earlier ones.
+			unique := rand.Text()[:len(text)]
+			frame := slices.Concat(macOf(victim.NS), f[0], bytes.Replace(f[1], []byte(text), []byte(unique), 1))
+			_, _ = out.Write(frame) // may report the drop
+			if got := arrives(in, unique); got != (!filtered || strings.HasPrefix(name, "honest")) {
 				t.Errorf("%s, with filter %t: arrived is %t", name, filtered, got)
 			}
 		}
