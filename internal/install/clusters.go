@@ -109,7 +109,8 @@ func connectionFix(err error) string {
 	return "check the scheme, host and port in NOMAD_ADDR"
 }
 
-// deployment returns the chart's Deployment, or nil. It is an error if the chart is in another namespace.
+// deployment returns the chart's Deployment, or nil if the chart is not installed. It fails if the chart is not in the
+// namespace that the user has selected.
 func (c *Clusters) deployment(ctx context.Context) (*appsv1.Deployment, error) {
 	// Take the namespace from a cluster-wide object. Any user could create a Deployment that looks like ours, and the
 	// error would then direct the Nomad token to that user's namespace.

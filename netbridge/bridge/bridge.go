@@ -18,9 +18,8 @@ type Config struct {
 	Name string
 	// MTU is the MTU of the overlay, in bytes.
 	MTU int
-	// MAC is the hardware address of the bridge. A bridge without a configured address uses the
-	// address of one of its ports, so its address changes when pods start or end. This includes a
-	// bridge that the CNI plugin created before the agent started, for example after a boot.
+	// MAC is the fixed hardware address of the bridge. Without it, the bridge uses the MAC of one of its ports, which
+	// changes when pods start or end. So Ensure also sets it on a bridge that the CNI plugin has created.
 	MAC net.HardwareAddr
 	// Blocks are the address ranges of the client.
 	Blocks []netip.Prefix

@@ -186,7 +186,7 @@ func (v *volume) Commit() error {
 }
 
 func countFiles(dir string) (n int) {
-	// Ignore errors. They make the count too low, which normally just makes Commit replace the volume.
+	// Ignore errors. If the count is too low, Commit writes the files again, which is harmless.
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err == nil && !d.IsDir() {
 			n++

@@ -34,8 +34,8 @@ const (
 	ownerLabel = translate.Domain + "/installation"
 )
 
-// reservable reports whether a placeholder can reserve capacity for a pod. The pod's replacement must be able to
-// preempt the placeholder, and Pod Security forbids host ports for placeholders.
+// reservable reports whether a placeholder can reserve capacity for a pod. The pod must have no host ports, because
+// Pod Security forbids them for placeholders. Its priority must be high enough to preempt the placeholder.
 func reservable(pod *corev1.Pod) bool {
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		if slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 }) {

@@ -107,7 +107,7 @@ func (w workspace) selection(f flags) (selection, error) {
 			s.keepAs, s.skip = "sig-"+f.sig+", serial", serialSkip
 		}
 	case s.policies && f.focus == "" && f.skip == "":
-		s.keepAs, s.focus = "NetworkPolicy", netpolFocus
+		s.keepAs, s.focus, s.skip = "NetworkPolicy", netpolFocus, netpolSkip
 	case f.focus == "" && f.skip == "":
 		s.keepAs, s.skip = "sig-"+f.sig, defaultSkip
 	}

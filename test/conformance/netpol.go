@@ -16,6 +16,8 @@ const (
 	// netpolSIG selects the specs of NetworkPolicies. They belong to sig-network, but are not conformance specs.
 	netpolSIG   = "netpol"
 	netpolFocus = `\[sig-network\] Netpol`
+	// netpolSkip skips the specs that need a kernel with SCTP.
+	netpolSkip = `Feature:SCTPConnectivity`
 )
 
 // startControlPolicies runs kube-network-policies on the control node until stop is called. netbridge takes no part.

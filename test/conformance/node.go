@@ -37,8 +37,8 @@ type workspace struct {
 
 func (w workspace) nodeDir(node string) string { return filepath.Join(w.work, node) }
 
-// clusterOptions returns the options of a cluster whose only node is the given one. A cluster with the pod network has
-// both nodes, because the network connects them.
+// clusterOptions returns the options of a cluster for testing the given node. With the pod network, the cluster has
+// both the regular and the virtual node. Otherwise, it has only the given node.
 func (w workspace) clusterOptions(node string, network bool, out io.Writer) (devcluster.Options, error) {
 	opts := devcluster.Options{
 		Dir: filepath.Join(w.nodeDir(node), "cluster"), BinDir: w.binDir, Out: out, PodNetwork: network,

@@ -32,7 +32,7 @@ const networkSIG = "network"
 // The default selections.
 const (
 	defaultSkip = `Serial|Slow|Disruptive|InPlace`
-	// The specs that defaultSkip skips, except for resizing in place, which Nomad does not support.
+	// The serial run selects these labels. It skips resizing in place, which Nomad does not support.
 	serialLabels = `Serial || Slow || Disruptive`
 	serialSkip   = `InPlace`
 )

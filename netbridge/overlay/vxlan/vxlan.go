@@ -42,8 +42,8 @@ type Backend struct {
 
 var _ overlay.Backend = (*Backend)(nil)
 
-// New returns the backend. It changes nothing on the machine. It fails if no device has the
-// endpoint.
+// New returns the backend. It changes nothing on the machine. It fails if the machine does not have the IP address
+// cfg.Endpoint.
 func New(cfg Config, log hclog.Logger) (*Backend, error) {
 	mtu, err := routes.UnderlayMTU(cfg.Endpoint)
 	if err != nil {
