@@ -103,13 +103,7 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 	if err := c.apply(ctx, "serviceaccount.yaml", deploykubernetes.ServiceAccount); err != nil {
 		return err
 	}
-	var nodes, users []string
-	for _, n := range c.providerConfig().VirtualNodes {
-		nodes, users = append(nodes, n.Name), append(users, "system:node:"+n.Name)
-	}
-	rbac := strings.NewReplacer("[nomad]", `["`+strings.Join(nodes, `", "`)+`"]`,
-		"system:node:nomad", strings.Join(users, `", "`)).Replace(deploykubernetes.RBAC + "---\n" + deploykubernetes.Admission)
-	if err := c.apply(ctx, "rbac.yaml", rbac); err != nil {
+	if err := c.AllowNodes(ctx); err != nil {
 		return err
 	}
 	if c.opts.Burst {
@@ -121,6 +115,18 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 	const isDefault = "storageclass.kubernetes.io/is-default-class: "
 	storage := strings.Replace(deploykubernetes.Storage, isDefault+`"false"`, isDefault+`"true"`, 1)
 	return c.apply(ctx, "storage.yaml", storage)
+}
+
+// AllowNodes lets nomad-kubelet act as its configured virtual nodes, and as the additional ones.
+func (c *Cluster) AllowNodes(ctx context.Context, additional ...string) error {
+	var nodes []string
+	for _, n := range c.providerConfig().VirtualNodes {
+		nodes = append(nodes, n.Name)
+	}
+	nodes = append(nodes, additional...)
+	names := strings.NewReplacer("[nomad]", `["`+strings.Join(nodes, `", "`)+`"]`,
+		"system:node:nomad", "system:node:"+strings.Join(nodes, `", "system:node:`))
+	return c.apply(ctx, "rbac.yaml", names.Replace(deploykubernetes.RBAC+"---\n"+deploykubernetes.Admission))
 }
 
 // apply applies manifests, like kubectl apply --server-side. name is used in errors.

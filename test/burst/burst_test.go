@@ -240,14 +240,17 @@ func TestCostRules(t *testing.T) {
 	}
 }
 
+// laterNode is the second virtual node of TestTwoNodes.
+const laterNode = "later"
+
 // The node with the shortest wait gets the pods that it accepts. The other node gets the rest.
 func TestTwoNodes(t *testing.T) {
 	s := fullScene(t)
-	s.Cleanup(func() { s.kubectl("delete", "node", "later") })
+	s.Cleanup(func() { s.kubectl("delete", "node", "--ignore-not-found", laterNode) })
 	s.configureAll(func(c *config.Config) {
 		first := &c.VirtualNodes[0]
 		later, burst := *first, *first.Burst
-		later.Name, later.Burst = "later", &burst
+		later.Name, later.Burst = laterNode, &burst
 		later.Taints = &[]corev1.Taint{{Key: config.TaintKey, Value: "later", Effect: corev1.TaintEffectNoSchedule}}
 		burst.After = &metav1.Duration{Duration: 2 * after}
 		first.NetworkPolicies, later.NetworkPolicies, burst.IgnoreNetworkPolicies = false, false, true
@@ -257,7 +260,7 @@ func TestTwoNodes(t *testing.T) {
 	s.pod("plain", 100)
 	s.pod("policy", 100)
 	s.await("each pod is on its node", func() bool {
-		return s.ready("plain", devcluster.VirtualNode) == 1 && s.ready("policy", "later") == 1
+		return s.ready("plain", devcluster.VirtualNode) == 1 && s.ready("policy", laterNode) == 1
 	})
 	s.free("policy")
 }

@@ -78,7 +78,7 @@ func run(m *testing.M) (err error) {
 	if cluster, err = devcluster.Up(ctx, opts); err != nil {
 		return err
 	}
-	if err := connectAndWatch(ctx); err != nil {
+	if err := errors.Join(cluster.AllowNodes(ctx, laterNode), connectAndWatch(ctx)); err != nil {
 		return err
 	}
 	report = figures.New(*strict)

@@ -254,11 +254,11 @@ func (s *scene) configure(change func(*config.VirtualNode)) {
 // configureAll is [scene.configure] for the whole configuration.
 func (s *scene) configureAll(change func(*config.Config)) {
 	s.writeConfig(cluster.ConfigFile(), change)
-	s.crash()
 	s.Cleanup(func() {
 		s.writeConfig(cluster.ConfigFile(), func(*config.Config) {})
 		s.crash()
 	})
+	s.crash()
 }
 
 func (s *scene) writeConfig(file string, change func(*config.Config)) {
