@@ -826,7 +826,8 @@ func (p *controlPlane) clientDown(client fabric.ID) {
 	node := strings.TrimPrefix(string(client), "nomad/")
 	j := job(t, "waits", 1, node)
 	j.Constraints, j.TaskGroups[0].Networks = nil, nil
-	j.TaskGroups[0].Disconnect = &nomadapi.DisconnectStrategy{LostAfter: new(12 * time.Second)}
+	//lint:ignore SA1019 Nomad 1.6 has no disconnect block
+	j.TaskGroups[0].MaxClientDisconnect = new(12 * time.Second)
 	j.TaskGroups[0].Tasks[0].Config = map[string]any{"command": "/bin/sleep", "args": []string{"600"}}
 	if _, _, err := p.nomad.Jobs().Register(j, nil); err != nil {
 		t.Fatal(err)

@@ -69,12 +69,16 @@ func TestPodsOfKubernetes(t *testing.T) {
 	k8s.waitFor("address of the host", func(st agent.Status) bool { return st.Own.Host.IsValid() && len(st.Drift) == 0 })
 	far := k8s.pod()
 	names := nameServers(t, b, far)
+	token := t.TempDir() + "/token"
 	machine := b.machine(here, "nomad/machine", netip.MustParseAddr("192.168.101.1"), func(c map[string]any) {
 		c["node"] = map[string]any{"kind": "nomad", "endpoint": "192.168.101.1"}
-		c["nomad"] = map[string]any{"address": fmt.Sprintf("http://127.0.0.1:%d", portBase()+6)}
+		c["nomad"] = map[string]any{"address": fmt.Sprintf("http://127.0.0.1:%d", portBase()+6), "tokenFile": token}
 		c["dns"] = map[string]any{"address": dnsAddress, "upstream": []string{k8s.ep.String() + ":53"}}
 	})
 	c, kube := startVirtualNode(t, machine)
+	if err := os.Symlink(c.ManagementTokenFile(), token); err != nil {
+		t.Fatal(err)
+	}
 
 	// A pod that is created before the network waits, and its condition has the reason.
 	first := createPod(t, kube, "first")
