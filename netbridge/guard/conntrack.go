@@ -27,7 +27,7 @@ type masqueraded struct{ r Rules }
 func (m masqueraded) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {
 	// Use the source of the reply as the destination. It is the destination after DNAT, which the rules match.
 	src, dst := address(f.Forward.SrcIP), address(f.Reverse.SrcIP)
-	if address(f.Reverse.DstIP) == src {
+	if address(f.Reverse.DstIP) == src || dst == src {
 		return false
 	}
 	burst := func(a netip.Addr) bool { return m.r.Burst.Contains(a) || m.r.Host.Contains(a) }

@@ -90,22 +90,23 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 	return tx
 }
 
-// serviceMark matches packets that kube-proxy marked for masquerading (its masqueradeBit is 14),
-// such as packets from a pod that reaches itself through a Service.
+// serviceMark matches packets that kube-proxy marked for masquerading (its masqueradeBit is 14).
 const serviceMark = "meta mark & 0x4000 == 0x4000"
 
 // nomasq returns the rules for source addresses:
-//   - Packets within the fabric keep their source address.
+//   - Packets within the fabric keep their source address, unless a pod reaches itself through a Service.
 //   - Packets from local pods to addresses outside the fabric get the machine's address.
 //   - Packets from the machine itself into the fabric get its overlay address. If the machine calls
 //     a Service, the kernel chooses the source address before DNAT: the underlay address, which
 //     peers do not accept.
 func (r Rules) nomasq() []string {
 	bursts, overlay := braces([]netip.Prefix{r.Burst, r.Host}), braces(r.overlay())
-	rules := []string{
-		serviceMark + " return",
-		fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", bursts, overlay),
+	rules := []string{serviceMark + " return"}
+	if len(r.Local) > 0 {
+		// kube-proxy 1.37 no longer marks these packets. Its own rule comes too late, and covers only one virtual node.
+		rules = append(rules, "ct status dnat ip saddr . ip daddr "+selfPairs(r.Local)+" masquerade")
 	}
+	rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", bursts, overlay))
 	if len(r.Cluster) > 0 {
 		rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", braces(r.Cluster), bursts))
 	}
@@ -114,6 +115,17 @@ func (r Rules) nomasq() []string {
 		rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr != %s masquerade", braces(r.Local), overlay))
 	}
 	return rules
+}
+
+// selfPairs returns a set with the element "a . a" for each address, because nftables cannot compare two fields.
+func selfPairs(ranges []netip.Prefix) string {
+	var pairs []string
+	for _, p := range ranges {
+		for a := p.Addr(); p.Contains(a); a = a.Next() {
+			pairs = append(pairs, a.String()+" . "+a.String())
+		}
+	}
+	return "{ " + strings.Join(pairs, ", ") + " }"
 }
 
 // tunnel returns the rules for overlay packets to this machine. Only peers may send them, because

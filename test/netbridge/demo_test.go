@@ -61,6 +61,10 @@ func TestDemo(t *testing.T) {
 		"kubernetes.default.svc.cluster.local"); !strings.Contains(out, "Address: 10.96.0.1") {
 		t.Errorf("nslookup in a pod on Nomad: got %s, want 10.96.0.1", out)
 	}
+	eventually(t, "connection from a pod to itself through its Service", 30*time.Second, func() bool {
+		out := tryKubectl(c, "exec", onNomad.Name, "--", "sh", "/scripts/call", "on-nomad")
+		return strings.HasPrefix(out, "this is "+onNomad.Name)
+	})
 	t.Run("NetworkPolicies", func(t *testing.T) { testPolicies(t, c, here) })
 	measureEndpoint(t, c, kube)
 	kill := func(names ...string) {

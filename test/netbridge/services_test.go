@@ -124,9 +124,9 @@ func (s *services) check(first, second string) {
 	seen := map[string]int{}
 	eventually(t, "responses from both pods of the Service", 30*time.Second, func() bool {
 		seen[s.sourceSeen("first", burst)]++
+		delete(seen, "")
 		return seen[first] > 0 && len(seen) > 1
 	})
-	delete(seen, "")
 	if len(seen) > 2 {
 		t.Errorf("got source addresses %v, want two", seen)
 	}
