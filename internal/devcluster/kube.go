@@ -30,8 +30,8 @@ func (c *Cluster) apiServerURL() string {
 	return fmt.Sprintf("https://127.0.0.1:%d", c.Ports.APIServer)
 }
 
-// onPremAPIServer returns the URL of the API server for the real node.
-func (c *Cluster) onPremAPIServer() string {
+// OnPremAPIServer returns the URL of the API server for the real node.
+func (c *Cluster) OnPremAPIServer() string {
 	if !c.opts.PodNetwork {
 		return c.apiServerURL()
 	}

@@ -214,7 +214,7 @@ func (c *Cluster) kubeletCommand() (command, error) {
 		return command{}, err
 	}
 	kubeconfig, file := p.path(cert+".kubeconfig"), c.onPremDir("kubelet.yaml")
-	if err := c.writeKubeconfig(kubeconfig, cert, c.onPremAPIServer()); err != nil {
+	if err := c.writeKubeconfig(kubeconfig, cert, c.OnPremAPIServer()); err != nil {
 		return command{}, err
 	}
 	return c.inNode(command{path: path, args: []string{

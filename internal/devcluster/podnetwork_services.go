@@ -22,7 +22,7 @@ func (c *Cluster) kubeProxyCommand(node string) (command, error) {
 	}
 	server, name := c.apiServerURL(), KubeProxy
 	if node == OnPremNode {
-		server, name = c.onPremAPIServer(), OnPremKubeProxy
+		server, name = c.OnPremAPIServer(), OnPremKubeProxy
 	}
 	p := c.pki()
 	if err := p.issue("ca", "kube-proxy", subject{name: "system:kube-proxy"}); err != nil {
@@ -72,7 +72,7 @@ func (c *Cluster) coreDNSCommand() (command, error) {
 		return command{}, err
 	}
 	kubeconfig := p.path(account + ".kubeconfig")
-	if err := c.writeKubeconfig(kubeconfig, account, c.onPremAPIServer()); err != nil {
+	if err := c.writeKubeconfig(kubeconfig, account, c.OnPremAPIServer()); err != nil {
 		return command{}, err
 	}
 	// From kubeadm (Kubernetes' cmd/kubeadm/app/phases/addons/dns/manifests.go).

@@ -18,6 +18,8 @@ const (
 	netpolFocus = `\[sig-network\] Netpol`
 	// netpolSkip skips the specs that need a kernel with SCTP.
 	netpolSkip = `Feature:SCTPConnectivity`
+	// serverVariable has the API server's URL for the control node, which cannot reach the kubeconfig's 127.0.0.1.
+	serverVariable = "CONFORMANCE_API_SERVER"
 )
 
 // startControlPolicies runs kube-network-policies on the control node until stop is called. netbridge takes no part.
@@ -29,11 +31,12 @@ func startControlPolicies(ctx context.Context, c *devcluster.Cluster) (stop func
 	// This rule replaces the engine's own table, because some kernels have no queue statement in nftables.
 	const script = `iptables -t mangle -A FORWARD -m conntrack --ctstate NEW -j NFQUEUE --queue-num 100; exec "$0" "$1"`
 	cmd := c.OnPremCommand(ctx, "sh", "-ec", script, self, "-enforce="+c.KubeconfigFile())
+	cmd.Env = append(os.Environ(), serverVariable+"="+c.OnPremAPIServer())
 	return func() { _, _ = cmd.Process.Kill(), cmd.Wait() }, cmd.Start()
 }
 
 func enforcePolicies(ctx context.Context, kubeconfig string) error {
-	conf, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
+	conf, err := clientcmd.BuildConfigFromFlags(os.Getenv(serverVariable), kubeconfig)
 	if err != nil {
 		return err
 	}
