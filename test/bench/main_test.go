@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 	"time"
 
@@ -115,8 +116,10 @@ func start(ctx context.Context) error {
 		Dir: dir, BinDir: bin, PortBase: *portBase, MockRuntime: true, VMImage: true,
 		CacheDir: filepath.Join(bin, "..", ".dev", "bench-cache"),
 		// For debugging: Nomad's profiles show how many queries are waiting.
-		ExtraNomadHCL: "enable_debug = true\n",
-		Out:           os.Stdout, NomadKubelet: *program,
+		ExtraNomadHCL: "enable_debug = true\n" +
+			// Each pod reserves at least 2 MHz, so 1000 pods and the agent do not fit on 2 cores.
+			fmt.Sprintf("client { cpu_total_compute = %d }\n", 1000*max(3, runtime.NumCPU())),
+		Out: os.Stdout, NomadKubelet: *program,
 		Configure: func(c *config.Config) {
 			c.Nomad.Address = cluster.proxy.address
 			vn := &c.VirtualNodes[0]
