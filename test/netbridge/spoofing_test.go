@@ -2,7 +2,6 @@ package netbridge
 
 import (
 	"bytes"
-	"crypto/rand"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -61,7 +60,9 @@ func arrives(socket *os.File, text string) bool {
 	_ = socket.SetReadDeadline(time.Now().Add(500 * time.Millisecond))
 	for buf := make([]byte, 2048); ; {
 		n, err := socket.Read(buf)
-		if err != nil || bytes.Contains(buf[:n], []byte(text)) {
+		// Ignore ICMP, because the errors that the pod sends quote earlier packets.
+		icmp := buf[12] == 0x08 && buf[13] == 0 && buf[23] == unix.IPPROTO_ICMP
+		if err != nil || !icmp && bytes.Contains(buf[:n], []byte(text)) {
 			return err == nil
 		}
 	}
@@ -111,11 +112,8 @@ func forgedFrames(t *testing.T, _ *testbed, pods []*pod) {
 	// The control without the filter shows that each attack would work.
 	for _, filtered := range []bool{true, false} {
 		for name, f := range frames {
-			// Give each frame its own text, because the victim's ICMP errors repeat earlier ones.
-			unique := rand.Text()[:len(text)]
-			frame := slices.Concat(macOf(victim.NS), f[0], bytes.Replace(f[1], []byte(text), []byte(unique), 1))
-			_, _ = out.Write(frame) // may report the drop
-			if got := arrives(in, unique); got != (!filtered || strings.HasPrefix(name, "honest")) {
+			_, _ = out.Write(slices.Concat(macOf(victim.NS), f[0], f[1])) // may report the drop
+			if got := arrives(in, text); got != (!filtered || strings.HasPrefix(name, "honest")) {
 				t.Errorf("%s, with filter %t: arrived is %t", name, filtered, got)
 			}
 		}

@@ -230,6 +230,8 @@ func (s *services) dial(ip netip.Addr, port int) (took time.Duration, err error)
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	began := time.Now()
-	err = unix.Connect(fd, &unix.SockaddrInet4{Port: port, Addr: ip.As4()})
+	for err = unix.EINTR; err == unix.EINTR; { // with a timeout, Go's own signals interrupt the call
+		err = unix.Connect(fd, &unix.SockaddrInet4{Port: port, Addr: ip.As4()})
+	}
 	return time.Since(began), err
 }
