@@ -35,6 +35,8 @@ func (h *testCluster) startPrometheus(t *testing.T) *prometheus {
 	scrapes := shell(t, h.Cluster, `{
 		kubectl create namespace nomad-kubelet
 		kubectl create -f bin/monitoring-crds
+		# A new CRD has null as its conditions, and kubectl fails on that when it waits for a condition.
+		kubectl wait crd --all --for='jsonpath={.status.conditions[0].type}'
 		kubectl wait crd --all --for=condition=Established
 		helm template deploy/kubernetes -n nomad-kubelet -s templates/monitoring.yaml --set config.nomad.address=x \
 			--set 'monitoring.enabled=true,config.virtualNodes[0].name=nomad,config.virtualNodes[1].name=nomad-second' |
