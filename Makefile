@@ -104,9 +104,16 @@ test-unit: ## Run the unit tests
 	$(GO) test $$($(GO) list ./... | grep -vE '/test/(bench|burst|e2e|install|netbridge)')
 	CGO_ENABLED=1 $(GO) test -race $(CONCURRENT)
 
+# These end-to-end tests require more third-party programs, which take long to build.
+MONITORING_TESTS := ^Test(AlertRules|Autoscaling|Monitoring)$$
+
 .PHONY: test-e2e
-test-e2e: programs bin/metrics-server $(MONITORING) ## Run the end-to-end tests with real components
-	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 60m ./test/e2e
+test-e2e: programs ## Run the end-to-end tests with real components
+	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 60m ./test/e2e -skip '$(MONITORING_TESTS)'
+
+.PHONY: test-monitoring
+test-monitoring: programs bin/metrics-server $(MONITORING) ## Test with Prometheus, OpenTelemetry and metrics-server
+	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 30m ./test/e2e -run '$(MONITORING_TESTS)'
 
 .PHONY: test-outage
 test-outage: programs ## Run the chaos test, and stop nomad-kubelet for five minutes (not in CI)
@@ -199,7 +206,10 @@ suite:
 	@$(MAKE) --no-print-directory -j2 $(SUITE_BINS) $(if $(filter virtual,$(NODE)),,bin/kubelet)
 
 .PHONY: test
-test: lint test-unit test-install test-e2e test-burst-short test-netbridge-short conformance-short ## Run CI's tests
+test: lint test-unit test-e2e ## Run CI's tests
+
+.PHONY: test-long
+test-long: test-install test-monitoring test-burst-short test-netbridge-short conformance-short ## Run them before a merge
 
 .PHONY: clean
 clean: ## Delete bin and .dev; run make demo-down first
