@@ -206,10 +206,11 @@ suite:
 	@$(MAKE) --no-print-directory -j2 $(SUITE_BINS) $(if $(filter virtual,$(NODE)),,bin/kubelet)
 
 .PHONY: test
-test: lint test-unit test-e2e ## Run CI's tests
+test: lint test-unit test-e2e ## Run lint, the unit tests and the end-to-end tests
 
 .PHONY: test-long
-test-long: test-install test-monitoring test-burst-short test-netbridge-short conformance-short ## Run them before a merge
+test-long: ## Run the main tests of installation, monitoring, bursting, the pod network and conformance
+	@$(MAKE) --no-print-directory test-install test-monitoring test-burst-short test-netbridge-short conformance-short
 
 .PHONY: clean
 clean: ## Delete bin and .dev; run make demo-down first

@@ -10,11 +10,14 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 150
+    strategy:
+      matrix:
+        command: [.ci/run, make test-long]
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
         with: {go-version: "1.26", cache-dependency-path: "**/go.sum"}
-      - run: sudo --preserve-env env "PATH=$PATH" .ci/run
+      - run: sudo --preserve-env env "PATH=$PATH" ${{ matrix.command }}
   # Requires the variables IMAGE and REGISTRY_USER, and the secret REGISTRY_PASSWORD.
   release:
     if: github.ref_type == 'tag'
