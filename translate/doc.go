@@ -21,8 +21,8 @@
 //
 //	nomad/jobs/J   environment values and registry credentials: one item for each, in base64
 //
-// # Verdicts
+// # Unsupported fields
 //
-// Every field of PodSpec has a [Verdict]. A test fails if a field of the API types has none. Verdicts only document the
-// fields. Calls to builder.reject reject them.
+// builder.reject rejects a field. docs/pod-fields.md lists the support for each field of PodSpec. A test fails if the
+// page lacks a field.
 package translate
