@@ -5,15 +5,10 @@ package lifecycle
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	corev1 "k8s.io/api/core/v1"
-	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
@@ -103,17 +98,17 @@ type container struct {
 	started  time.Time
 	ctx      context.Context // canceled when the container exits
 	cancel   context.CancelFunc
+	// active is canceled earlier than ctx: when Nomad or the Manager begins to stop the container.
+	active    context.Context
+	beginStop context.CancelFunc
 
 	mu         sync.Mutex
 	checkpoint checkpoint
-	set        *probes.Set
-	network    probes.Dial // nil until it is needed
+	dial       probes.Dial // nil until it is needed
 	// deadline is the time by which the container must exit, or zero if the Manager is not stopping it.
 	deadline time.Time
 	// deadlineChanged is closed and replaced when the deadline is set or becomes earlier.
 	deadlineChanged chan struct{}
-	// stopping is true if Nomad stops the container.
-	stopping bool
 }
 
 // checkpoint has the hook and probe results of a running container. It is saved to a file, so that the results survive
@@ -157,6 +152,7 @@ func (m *Manager) Update(name string, run podruns.Run) {
 		c.checkpoint = checkpoint{ID: c.id}
 	}
 	c.ctx, c.cancel = context.WithCancel(m.managerCtx)
+	c.active, c.beginStop = context.WithCancel(c.ctx)
 	m.containers[name] = c
 	m.group.Go(func() { c.run(resumed) })
 }
@@ -207,272 +203,5 @@ func (c *container) run(resumed bool) {
 		}
 		c.updateCheckpoint(func(s *checkpoint) { s.PostStart = true })
 	}
-	if c.Liveness == nil && c.Readiness == nil && c.Startup == nil {
-		return
-	}
-	set := probes.NewSet(c.ctx, prober{c}, clock.RealClock{}, c.reported, func(a probes.Attempt) { c.Probed(c.name, a) })
-	c.mu.Lock()
-	c.set = set
-	c.mu.Unlock()
-	c.updateProbes(resumed)
-	<-c.ctx.Done()
-	set.Wait()
-}
-
-// updateProbes selects the probes that run now, as pkg/kubelet/prober does. Liveness and readiness probes start after
-// the startup probe has succeeded. While a container is being stopped, only its readiness probe runs.
-func (c *container) updateProbes(resumed bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.set == nil {
-		return
-	}
-	stopping := !c.deadline.IsZero() || c.stopping
-	var list []probes.Probe
-	add := func(kind probes.Kind, p *corev1.Probe) {
-		if p == nil {
-			return
-		}
-		spec := c.spec(kind, p)
-		spec.Run, spec.StartedAt = c.id, c.started
-		if result, ok := c.checkpoint.Results[kind]; ok {
-			spec.Known = &result
-		} else if resumed && kind == probes.Liveness {
-			spec.Known = new(true)
-		}
-		list = append(list, spec)
-	}
-	switch {
-	case c.Startup != nil && !c.checkpoint.Results[probes.Startup]:
-		if !stopping {
-			add(probes.Startup, c.Startup)
-		}
-	default:
-		add(probes.Readiness, c.Readiness)
-		if !stopping {
-			add(probes.Liveness, c.Liveness)
-		}
-	}
-	c.set.Update(list)
-}
-
-// reported handles the report of a probe.
-func (c *container) reported(r probes.Report) {
-	if c.ctx.Err() != nil {
-		return
-	}
-	output := r.Output
-	if len(output) > maxEvent {
-		output = output[:maxEvent] + " ..."
-	}
-	switch r.Outcome {
-	case probes.Failure:
-		c.Event(c.name, Event{true, reasonUnhealthy, fmt.Sprintf("%s probe failed: %s", r.Kind, output)})
-	case probes.Warning:
-		c.Event(c.name, Event{true, reasonWarning, fmt.Sprintf("%s probe warning: %s", r.Kind, output)})
-	case probes.Unknown:
-		message := fmt.Sprintf("%s probe errored and resulted in unknown state: %s", r.Kind, output)
-		c.Event(c.name, Event{true, reasonUnhealthy, message})
-	}
-	if r.Result == nil {
-		return
-	}
-	c.updateCheckpoint(func(s *checkpoint) {
-		if s.Results == nil {
-			s.Results = map[probes.Kind]bool{}
-		}
-		s.Results[r.Kind] = *r.Result
-	})
-	switch {
-	case r.Kind == probes.Startup && *r.Result:
-		c.updateProbes(false)
-	case r.Kind != probes.Readiness && !*r.Result:
-		c.unhealthy(r.Kind)
-	}
-}
-
-// maxEvent is the maximum length of a probe's output in an event, in bytes.
-const maxEvent = 900
-
-// unhealthy stops the container after its liveness or startup probe has failed.
-func (c *container) unhealthy(kind probes.Kind) {
-	probe, what := c.Liveness, "liveness"
-	if kind == probes.Startup {
-		probe, what = c.Startup, "startup"
-	}
-	message := fmt.Sprintf("Container %s failed %s probe", c.Name, what)
-	if c.Restarts {
-		message += ", will be restarted"
-	}
-	if c.end(time.Now().Add(c.grace(probe))) {
-		c.Event(c.name, Event{false, reasonKilling, message})
-	}
-}
-
-// grace returns the termination grace period of the container. p is the probe that has failed, nil for none.
-func (c *container) grace(p *corev1.Probe) time.Duration {
-	s := c.Grace
-	if p != nil && p.TerminationGracePeriodSeconds != nil {
-		s = *p.TerminationGracePeriodSeconds
-	}
-	return time.Duration(min(s, maxGrace)) * time.Second
-}
-
-// maxGrace is the longest grace period in seconds. It avoids an overflow of [time.Duration].
-const maxGrace = 100 * 365 * 24 * 3600
-
-// Stopping tells the Manager that Nomad stops a container.
-func (m *Manager) Stopping(name string) {
-	m.mu.Lock()
-	c := m.containers[name]
-	m.mu.Unlock()
-	if c != nil {
-		c.mu.Lock()
-		c.stopping = true
-		c.mu.Unlock()
-		c.updateProbes(false)
-	}
-}
-
-// Stop stops the containers of an allocation by a deadline: first the main containers, then the sidecars in reverse
-// start order. Another call can shorten the deadline, but cannot extend it.
-func (m *Manager) Stop(allocation string, deadline time.Time) {
-	for _, group := range m.stopOrder(allocation) {
-		for _, c := range group {
-			c.end(deadline)
-		}
-		for _, c := range group {
-			<-c.ctx.Done()
-		}
-	}
-}
-
-// stopOrder returns the running containers in groups that stop one after the other.
-func (m *Manager) stopOrder(allocation string) (groups [][]*container) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	var main, sidecars []*container
-	for name, c := range m.containers {
-		switch {
-		case podruns.Allocation(name) != allocation:
-		case c.Sidecar > 0:
-			sidecars = append(sidecars, c)
-		default:
-			main = append(main, c)
-		}
-	}
-	slices.SortFunc(sidecars, func(a, b *container) int { return b.Sidecar - a.Sidecar })
-	groups = append(groups, main)
-	for _, c := range sidecars {
-		groups = append(groups, []*container{c})
-	}
-	return groups
-}
-
-// end stops the container by a deadline, in the background. It returns false if the container is already being stopped;
-// then it only moves the deadline to an earlier time.
-func (c *container) end(deadline time.Time) (first bool) {
-	c.mu.Lock()
-	first = c.deadline.IsZero()
-	if first || deadline.Before(c.deadline) {
-		c.deadline = deadline
-		close(c.deadlineChanged)
-		c.deadlineChanged = make(chan struct{})
-	}
-	c.mu.Unlock()
-	if first {
-		c.group.Go(func() {
-			c.updateProbes(false)
-			c.terminate()
-		})
-	}
-	return first
-}
-
-// minimumGrace is the minimum time between the stop signal and SIGKILL, even if the preStop hook used up the grace
-// period (pkg/kubelet/kuberuntime/kuberuntime_container.go, minimumGracePeriodInSeconds).
-const minimumGrace = 2 * time.Second
-
-// terminate runs the preStop hook, sends the stop signal, and sends SIGKILL at the deadline.
-func (c *container) terminate() {
-	if c.PreStop != nil {
-		ctx, cancel := context.WithCancel(c.ctx)
-		done := make(chan error, 1)
-		c.group.Go(func() { done <- c.hook(ctx, c.PreStop) })
-		select {
-		case err := <-done:
-			if err != nil && c.ctx.Err() == nil {
-				c.Log.Debug("preStop hook failed", "container", c.name, "error", err)
-				c.Event(c.name, Event{true, reasonPreStop, "PreStopHook failed: container " + c.Name})
-			}
-		case <-c.expired(time.Time{}):
-		}
-		cancel()
-	}
-	signal := c.StopSignal
-	if signal == "" {
-		signal = "SIGTERM"
-	}
-	c.signal(signal)
-	<-c.expired(time.Now().Add(minimumGrace))
-	for c.ctx.Err() == nil { // retries because the Docker engine may be unavailable
-		c.signal("SIGKILL")
-		select {
-		case <-time.After(minimumGrace):
-		case <-c.ctx.Done():
-		}
-	}
-}
-
-func (c *container) signal(signal string) {
-	if err := c.Node.Signal(c.ctx, c.name, signal); err != nil && c.ctx.Err() == nil {
-		c.Log.Warn("sending signal to container failed", "container", c.name, "signal", signal, "error", err)
-	}
-}
-
-// expired returns a channel that is closed when the container exits, or when both c.deadline and the given time have
-// passed.
-func (c *container) expired(earliest time.Time) <-chan struct{} {
-	done := make(chan struct{})
-	c.group.Go(func() {
-		defer close(done)
-		for {
-			c.mu.Lock()
-			deadline, changed := c.deadline, c.deadlineChanged
-			c.mu.Unlock()
-			if deadline.Before(earliest) {
-				deadline = earliest
-			}
-			select {
-			case <-time.After(time.Until(deadline)):
-				return
-			case <-changed:
-			case <-c.ctx.Done():
-				return
-			}
-		}
-	})
-	return done
-}
-
-// hook runs a lifecycle hook.
-func (c *container) hook(ctx context.Context, h *corev1.LifecycleHandler) error {
-	switch {
-	case h.Exec != nil:
-		code, _, err := c.Node.Exec(ctx, c.name, h.Exec.Command, 0)
-		if err == nil && code != 0 {
-			err = fmt.Errorf("the command ended with exit code %d", code)
-		}
-		return err
-	case h.Sleep != nil:
-		select {
-		case <-time.After(time.Duration(h.Sleep.Seconds) * time.Second):
-			return nil
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	case h.HTTPGet != nil:
-		return c.get(ctx, h.HTTPGet)
-	}
-	return errors.New("unsupported hook: it must be exec, httpGet or sleep")
+	c.runProbes(resumed)
 }

@@ -356,23 +356,3 @@ func TestHTTPHook(t *testing.T) {
 		t.Errorf("without a handler: %v", err)
 	}
 }
-
-// Probes get the API's defaults, and port names are resolved.
-func TestSpec(t *testing.T) {
-	c := &container{address: "192.0.2.2", Container: podspec.Container{Name: "web", Ports: map[string]int32{"http": 8080}}}
-	tcp := &corev1.TCPSocketAction{Port: intstr.FromString("http")}
-	got := c.spec(probes.Liveness, &corev1.Probe{ProbeHandler: corev1.ProbeHandler{TCPSocket: tcp}})
-	if got.Period != 10*time.Second || got.Timeout != time.Second || got.SuccessThreshold != 1 ||
-		got.FailureThreshold != 3 || *got.Action.TCP != (probes.TCP{Host: "192.0.2.2", Port: 8080}) {
-		t.Errorf("%+v", got)
-	}
-	for port, want := range map[string]int{"99": 99, "http": 8080, "none": 0, "70000": 0} {
-		n, err := c.port(intstr.FromString(port))
-		if n != want || (err == nil) != (want > 0) {
-			t.Errorf("port %s: %d, %v", port, n, err)
-		}
-	}
-	if a := c.action(&corev1.ProbeHandler{}); a.Broken == "" {
-		t.Errorf("%+v", a)
-	}
-}

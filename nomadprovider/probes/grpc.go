@@ -13,18 +13,20 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 )
 
 // check calls the server's health service. The messages are those of pkg/probe/grpc/grpc.go.
-func (n *Network) check(ctx context.Context, g *GRPC, timeout time.Duration) (Outcome, string, error) {
+func (n Network) check(ctx context.Context, g *corev1.GRPCAction, timeout time.Duration) (Outcome, string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	addr := net.JoinHostPort(g.Host, strconv.Itoa(g.Port))
+	addr := net.JoinHostPort(n.Host, strconv.Itoa(int(g.Port)))
 	conn, err := grpc.NewClient("passthrough:///"+addr,
-		grpc.WithUserAgent(n.agent),
+		grpc.WithUserAgent(n.UserAgent),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
-			return n.dial(ctx, "tcp", addr)
+			return n.Dial(ctx, "tcp", addr)
 		}))
 	if err != nil {
 		return Failure, fmt.Sprintf("error: failed to connect service at %q: %v", addr, err), nil
@@ -36,7 +38,7 @@ func (n *Network) check(ctx context.Context, g *GRPC, timeout time.Duration) (Ou
 			return Failure, fmt.Sprintf("timeout: failed to connect service %q within %v: %v", addr, timeout, ctx.Err()), nil
 		}
 	}
-	resp, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{Service: g.Service})
+	resp, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{Service: ptr.Deref(g.Service, "")})
 	switch status.Code(err) {
 	case codes.OK:
 	case codes.Unimplemented:

@@ -1,6 +1,7 @@
 package probes
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -13,31 +14,25 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// Network runs HTTP, TCP and gRPC probes. It implements [Prober].
+// Network runs the HTTP, TCP and gRPC probes of one container.
 type Network struct {
-	agent string
-	dial  Dial
-	http  *http.Transport
+	// UserAgent is sent with each probe, for example kube-probe/1.35.
+	UserAgent string
+	// Dial connects from the container's network. It should use [Direct].
+	Dial Dial
+	// Host is the pod's address, for probes that name no host.
+	Host string
+	// Ports are the container's named ports.
+	Ports map[string]int32
 }
 
 // Dial opens a connection, like [net.Dialer.DialContext].
 type Dial func(ctx context.Context, network, address string) (net.Conn, error)
-
-// NewNetwork returns a Network with the given user agent, such as kube-probe/1.35. The dial function should connect
-// with [Direct].
-func NewNetwork(agent string, dial Dial) *Network {
-	return &Network{agent: agent, dial: dial, http: &http.Transport{
-		// As in the kubelet, probes do not verify certificates, use no proxy, and open a new connection each time.
-		TLSClientConfig:     &tls.Config{InsecureSkipVerify: true},
-		TLSHandshakeTimeout: 10 * time.Second,
-		DisableKeepAlives:   true,
-		DisableCompression:  true,
-		ForceAttemptHTTP2:   true,
-		DialContext:         dial,
-	}}
-}
 
 // Direct connects to an address from the current network namespace. Closed connections stay in the TIME-WAIT state
 // for at most a second (pkg/probe/dialer_others.go).
@@ -54,30 +49,55 @@ func Direct(ctx context.Context, network, address string) (net.Conn, error) {
 	return d.DialContext(ctx, network, address)
 }
 
-// Probe implements [Prober].
-func (n *Network) Probe(ctx context.Context, p Probe) (Outcome, string, error) {
-	a := p.Action
+// Probe is a [Prober].
+func (n Network) Probe(ctx context.Context, p Probe) (Outcome, string, error) {
 	switch {
-	case a.Broken != "":
-		return Unknown, "", errors.New(a.Broken)
-	case a.HTTP != nil:
-		return n.get(ctx, a.HTTP, p.Timeout)
-	case a.TCP != nil:
-		return n.connect(ctx, a.TCP, p.Timeout)
-	case a.GRPC != nil:
-		return n.check(ctx, a.GRPC, p.Timeout)
+	case p.HTTPGet != nil:
+		return n.get(ctx, p.HTTPGet, p.Timeout())
+	case p.TCPSocket != nil:
+		return n.connect(ctx, p.TCPSocket, p.Timeout())
+	case p.GRPC != nil:
+		return n.check(ctx, p.GRPC, p.Timeout())
 	}
-	return Unknown, "", errors.New("missing probe handler")
+	return Unknown, "", fmt.Errorf("missing probe handler for container %s", p.Container)
+}
+
+// address returns HOST:PORT. It resolves a port name as pkg/probe/util.go (ResolveContainerPort) does.
+func (n Network) address(host string, port intstr.IntOrString) (string, error) {
+	number := cmp.Or(int(n.Ports[port.StrVal]), port.IntValue())
+	if number == 0 && port.Type == intstr.String {
+		return "", fmt.Errorf("port %s not found", port.StrVal)
+	}
+	if number <= 0 || number > 65535 {
+		return "", fmt.Errorf("invalid port number: %v", number)
+	}
+	return net.JoinHostPort(cmp.Or(host, n.Host), strconv.Itoa(number)), nil
 }
 
 // get succeeds if the status is between 200 and 399. It follows redirects to the same host. A redirect to another host
 // is a warning (pkg/probe/http/http.go).
-func (n *Network) get(ctx context.Context, h *HTTP, timeout time.Duration) (Outcome, string, error) {
-	req, err := n.request(ctx, h)
+func (n Network) get(ctx context.Context, g *corev1.HTTPGetAction, timeout time.Duration) (Outcome, string, error) {
+	req, err := n.Request(ctx, g)
 	if err != nil {
 		return Unknown, "", err
 	}
-	client := &http.Client{Timeout: timeout, Transport: n.http, CheckRedirect: sameHost}
+	if _, given := req.Header["User-Agent"]; !given {
+		req.Header.Set("User-Agent", n.UserAgent)
+	}
+	if _, given := req.Header["Accept"]; !given {
+		req.Header.Set("Accept", "*/*")
+	} else if req.Header.Get("Accept") == "" {
+		req.Header.Del("Accept")
+	}
+	client := &http.Client{Timeout: timeout, CheckRedirect: sameHost, Transport: &http.Transport{
+		// As in the kubelet, probes do not verify certificates, use no proxy, and open a new connection each time.
+		TLSClientConfig:     &tls.Config{InsecureSkipVerify: true},
+		TLSHandshakeTimeout: 10 * time.Second,
+		DisableKeepAlives:   true,
+		DisableCompression:  true,
+		ForceAttemptHTTP2:   true,
+		DialContext:         n.Dial,
+	}}
 	res, err := client.Do(req)
 	if err != nil {
 		return Failure, err.Error(), nil
@@ -106,41 +126,36 @@ func sameHost(req *http.Request, via []*http.Request) error {
 	return nil
 }
 
-// request builds the request as pkg/probe/http/request.go does. It removes an Accept header with an empty value.
-func (n *Network) request(ctx context.Context, h *HTTP) (*http.Request, error) {
-	u, err := url.Parse(h.Path)
+// Request returns the request of an httpGet probe or hook, as pkg/probe/http/request.go does.
+func (n Network) Request(ctx context.Context, g *corev1.HTTPGetAction) (*http.Request, error) {
+	u, err := url.Parse(g.Path)
 	if err != nil {
-		u = &url.URL{Path: h.Path}
+		u = &url.URL{Path: g.Path}
 	}
-	u.Scheme = "http"
-	if h.Scheme != "" {
-		u.Scheme = strings.ToLower(h.Scheme)
+	u.Scheme = cmp.Or(strings.ToLower(string(g.Scheme)), "http")
+	if u.Host, err = n.address(g.Host, g.Port); err != nil {
+		return nil, err
 	}
-	u.Host = net.JoinHostPort(h.Host, strconv.Itoa(h.Port))
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
 		return nil, err
 	}
-	for _, header := range h.Headers {
+	for _, header := range g.HTTPHeaders {
 		req.Header.Add(header.Name, header.Value)
-	}
-	if _, given := req.Header["User-Agent"]; !given {
-		req.Header.Set("User-Agent", n.agent)
-	}
-	if _, given := req.Header["Accept"]; !given {
-		req.Header.Set("Accept", "*/*")
-	} else if req.Header.Get("Accept") == "" {
-		req.Header.Del("Accept")
 	}
 	req.Host = req.Header.Get("Host")
 	return req, nil
 }
 
 // connect succeeds if the server accepts the connection.
-func (n *Network) connect(ctx context.Context, t *TCP, timeout time.Duration) (Outcome, string, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+func (n Network) connect(ctx context.Context, t *corev1.TCPSocketAction, limit time.Duration) (Outcome, string, error) {
+	addr, err := n.address(t.Host, t.Port)
+	if err != nil {
+		return Unknown, "", err
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	conn, err := n.dial(ctx, "tcp", net.JoinHostPort(t.Host, strconv.Itoa(t.Port)))
+	conn, err := n.Dial(ctx, "tcp", addr)
 	if err != nil {
 		return Failure, err.Error(), nil
 	}

@@ -10,30 +10,35 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-func try(t *testing.T, timeout time.Duration, a Action) (Outcome, string) {
+type handler = corev1.ProbeHandler
+
+var local = Network{UserAgent: "kube-probe/1.35", Dial: Direct, Host: "127.0.0.1", Ports: map[string]int32{"web": 81}}
+
+// try makes one attempt with the default timeout of one second.
+func try(t *testing.T, h handler) (Outcome, string) {
 	t.Helper()
-	outcome, output, err := NewNetwork("kube-probe/1.35", Direct).Probe(t.Context(), Probe{Timeout: timeout, Action: a})
+	outcome, output, err := local.Probe(t.Context(), Probe{Probe: corev1.Probe{ProbeHandler: h}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return outcome, output
 }
 
-func address(t *testing.T, s *httptest.Server) (host string, port int) {
+func address(t *testing.T, s *httptest.Server) (host string, port intstr.IntOrString) {
 	t.Helper()
 	u, err := url.Parse(s.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
-	port, _ = strconv.Atoi(u.Port())
-	return u.Hostname(), port
+	return u.Hostname(), intstr.Parse(u.Port())
 }
 
 func TestHTTP(t *testing.T) {
@@ -74,13 +79,13 @@ func TestHTTP(t *testing.T) {
 		"not a path":           {"%zz", false, Failure, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := &HTTP{Path: c.path}
+			h := &corev1.HTTPGetAction{Path: c.path}
 			h.Host, h.Port = address(t, plain)
 			if c.secure {
 				h.Scheme = "HTTPS"
 				h.Host, h.Port = address(t, secure)
 			}
-			got, output := try(t, 300*time.Millisecond, Action{HTTP: h})
+			got, output := try(t, handler{HTTPGet: h})
 			if got != c.want || !strings.HasPrefix(output, c.output) || len(output) > MaxOutput {
 				t.Errorf("%s, %.200q", got, output)
 			}
@@ -88,10 +93,10 @@ func TestHTTP(t *testing.T) {
 	}
 	t.Run("no server", func(t *testing.T) {
 		closed := httptest.NewServer(mux)
-		h := &HTTP{}
+		h := &corev1.HTTPGetAction{}
 		h.Host, h.Port = address(t, closed)
 		closed.Close()
-		if got, output := try(t, time.Second, Action{HTTP: h}); got != Failure ||
+		if got, output := try(t, handler{HTTPGet: h}); got != Failure ||
 			!strings.Contains(output, "connection refused") {
 			t.Errorf("%s, %q", got, output)
 		}
@@ -106,23 +111,25 @@ func TestHTTPHeaders(t *testing.T) {
 			r.Host
 	}))
 	defer s.Close()
-	h := &HTTP{Path: "/"}
+	h := &corev1.HTTPGetAction{Path: "/"}
 	h.Host, h.Port = address(t, s)
-	get := func(headers ...Header) {
+	get := func(headers ...corev1.HTTPHeader) {
 		t.Helper()
-		h.Headers = headers
-		if outcome, output := try(t, time.Second, Action{HTTP: h}); outcome != Success {
+		h.HTTPHeaders = headers
+		if outcome, output := try(t, handler{HTTPGet: h}); outcome != Success {
 			t.Fatal(output)
 		}
 	}
 	get()
 	if len(got) != 3 || got.Get("User-Agent") != "kube-probe/1.35" || got.Get("Accept") != "*/*" ||
 		got.Get("Connection") != "close" ||
-		host != net.JoinHostPort(h.Host, strconv.Itoa(h.Port)) {
+		host != net.JoinHostPort(h.Host, h.Port.String()) {
 		t.Errorf("%v, host %s", got, host)
 	}
-	get(Header{"host", "example.org"}, Header{"X-A", "1"}, Header{"x-a", "2"}, Header{"User-Agent", "me"},
-		Header{"Accept", ""})
+	get([]corev1.HTTPHeader{
+		{Name: "host", Value: "example.org"}, {Name: "X-A", Value: "1"}, {Name: "x-a", Value: "2"},
+		{Name: "User-Agent", Value: "me"}, {Name: "Accept"},
+	}...)
 	if host != "example.org" || fmt.Sprint(got["X-A"]) != "[1 2]" || got.Get("User-Agent") != "me" {
 		t.Errorf("%v, host %s", got, host)
 	}
@@ -136,26 +143,26 @@ func TestTCP(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tcp := &TCP{Host: "127.0.0.1", Port: l.Addr().(*net.TCPAddr).Port}
-	if got, output := try(t, time.Second, Action{TCP: tcp}); got != Success || output != "" {
+	tcp := &corev1.TCPSocketAction{Port: intstr.FromInt(l.Addr().(*net.TCPAddr).Port)}
+	if got, output := try(t, handler{TCPSocket: tcp}); got != Success || output != "" {
 		t.Errorf("%s, %q", got, output)
 	}
 	l.Close()
-	if got, output := try(t, time.Second, Action{TCP: tcp}); got != Failure ||
+	if got, output := try(t, handler{TCPSocket: tcp}); got != Failure ||
 		!strings.Contains(output, "connection refused") {
 		t.Errorf("%s, %q", got, output)
 	}
 }
 
 func TestGRPC(t *testing.T) {
-	serve := func(s *grpc.Server) *GRPC {
+	serve := func(s *grpc.Server) int {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
 		go func() { _ = s.Serve(l) }() // ends with Stop
 		t.Cleanup(s.Stop)
-		return &GRPC{Host: "127.0.0.1", Port: l.Addr().(*net.TCPAddr).Port}
+		return l.Addr().(*net.TCPAddr).Port
 	}
 	s, hs := grpc.NewServer(), health.NewServer()
 	healthpb.RegisterHealthServer(s, hs)
@@ -167,9 +174,9 @@ func TestGRPC(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	silent := &GRPC{Host: "127.0.0.1", Port: l.Addr().(*net.TCPAddr).Port}
+	silent := l.Addr().(*net.TCPAddr).Port
 	for name, c := range map[string]struct {
-		to      *GRPC
+		to      int
 		service string
 		want    Outcome
 		output  string
@@ -180,13 +187,12 @@ func TestGRPC(t *testing.T) {
 		"unknown":     {healthy, "none", Failure, "error: health rpc probe failed: rpc error: code = NotFound"},
 		"no health":   {noHealth, "", Failure, "error: this server does not implement the grpc health protocol"},
 		"no response": {silent, "", Failure, "timeout: failed to connect service \"127.0.0.1:"},
-		"no server": {&GRPC{Host: "127.0.0.1", Port: 1}, "", Failure,
-			"timeout: failed to connect service \"127.0.0.1:1\" within 500ms"},
+		"no server": {1, "", Failure,
+			"timeout: failed to connect service \"127.0.0.1:1\" within 1s"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			to := *c.to
-			to.Service = c.service
-			if got, output := try(t, 500*time.Millisecond, Action{GRPC: &to}); got != c.want ||
+			to := corev1.GRPCAction{Port: int32(c.to), Service: &c.service}
+			if got, output := try(t, handler{GRPC: &to}); got != c.want ||
 				!strings.HasPrefix(output, c.output) {
 				t.Errorf("%s, %q", got, output)
 			}
@@ -194,9 +200,24 @@ func TestGRPC(t *testing.T) {
 	}
 }
 
+func TestPorts(t *testing.T) {
+	for port, want := range map[string]string{
+		"99": "127.0.0.1:99", "web": "127.0.0.1:81", "none": "port none not found", "70000": "invalid port number: 70000",
+	} {
+		got, err := local.address("", intstr.FromString(port))
+		if err != nil {
+			got = err.Error()
+		}
+		if got != want {
+			t.Errorf("port %s: got %q, want %q", port, got, want)
+		}
+	}
+}
+
 func TestBroken(t *testing.T) {
-	for _, a := range []Action{{Broken: "port web not found"}, {}} {
-		if outcome, _, err := NewNetwork("", Direct).Probe(t.Context(), Probe{Action: a}); outcome != Unknown || err == nil {
+	for _, h := range []handler{{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromString("none")}}, {}} {
+		outcome, _, err := local.Probe(t.Context(), Probe{Probe: corev1.Probe{ProbeHandler: h}})
+		if outcome != Unknown || err == nil {
 			t.Errorf("%s, %v", outcome, err)
 		}
 	}
@@ -207,14 +228,17 @@ func TestDial(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Host) }))
 	defer s.Close()
 	var dialed []string
-	n := NewNetwork("", func(ctx context.Context, network, address string) (net.Conn, error) {
+	n := Network{Host: "10.9.9.9", Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
 		dialed = append(dialed, address)
 		return Direct(ctx, network, s.Listener.Addr().String())
-	})
-	for name, a := range map[string]Action{"http": {HTTP: &HTTP{Host: "10.9.9.9", Port: 80}},
-		"tcp": {TCP: &TCP{Host: "10.9.9.9", Port: 80}}, "grpc": {GRPC: &GRPC{Host: "10.9.9.9", Port: 80}}} {
+	}}
+	for name, h := range map[string]handler{
+		"http": {HTTPGet: &corev1.HTTPGetAction{Port: intstr.FromInt(80)}},
+		"tcp":  {TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt(80)}},
+		"grpc": {GRPC: &corev1.GRPCAction{Port: 80}},
+	} {
 		dialed = nil
-		outcome, output, err := n.Probe(t.Context(), Probe{Timeout: time.Second, Action: a})
+		outcome, output, err := n.Probe(t.Context(), Probe{Probe: corev1.Probe{ProbeHandler: h}})
 		// The server does not support gRPC.
 		if len(dialed) == 0 || dialed[0] != "10.9.9.9:80" || err != nil || name != "grpc" && outcome != Success {
 			t.Errorf("%s: %s %q %v, dialed %q", name, outcome, output, err, dialed)

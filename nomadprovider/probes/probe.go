@@ -1,8 +1,11 @@
 package probes
 
 import (
+	"cmp"
 	"context"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 )
 
 // Kind is the kind of a probe. The kubelet uses the same words in events.
@@ -15,64 +18,29 @@ const (
 	Startup   Kind = "Startup"
 )
 
-// Probe describes one probe of a running container. It is valid until the container exits.
+// Probe is one probe of a running container. Its unset numbers get the API's defaults (pkg/apis/core/v1/defaults.go).
 type Probe struct {
-	Container string `json:"container"`
-	Kind      Kind   `json:"kind"`
-	// Run identifies the running instance of the container. It changes with each restart.
-	Run       string    `json:"run"`
-	StartedAt time.Time `json:"startedAt"`
-
-	InitialDelay     time.Duration `json:"initialDelay,omitempty"`
-	Period           time.Duration `json:"period"`
-	Timeout          time.Duration `json:"timeout"`
-	SuccessThreshold int           `json:"successThreshold,omitempty"`
-	FailureThreshold int           `json:"failureThreshold,omitempty"`
-
-	// Known is the probe's last result since the container started, for example from before a restart of the agent, or
-	// nil if there is none. If Known is not nil, the first attempt waits for the next multiple of the period.
-	Known *bool `json:"known,omitempty"`
-
-	Action Action `json:"action"`
+	corev1.Probe
+	Container string
+	Kind      Kind
+	StartedAt time.Time // of the container
+	// Known is the probe's result from before a restart of the agent, or nil.
+	Known *bool
 }
 
-// Action is what a probe does. Exactly one of the fields is set.
-type Action struct {
-	Exec []string `json:"exec,omitempty"`
-	HTTP *HTTP    `json:"http,omitempty"`
-	TCP  *TCP     `json:"tcp,omitempty"`
-	GRPC *GRPC    `json:"grpc,omitempty"`
-	// Broken is the reason why the probe cannot run, such as an unknown port name. Such a probe never succeeds.
-	Broken string `json:"broken,omitempty"`
+// Timeout returns the time limit of one attempt.
+func (p Probe) Timeout() time.Duration { return seconds(cmp.Or(p.TimeoutSeconds, 1)) }
+
+func (p Probe) period() time.Duration { return seconds(cmp.Or(p.PeriodSeconds, 10)) }
+
+func (p Probe) threshold(success bool) int32 {
+	if success {
+		return cmp.Or(p.SuccessThreshold, 1)
+	}
+	return cmp.Or(p.FailureThreshold, 3)
 }
 
-// HTTP is a GET request.
-type HTTP struct {
-	Scheme  string   `json:"scheme,omitempty"` // http or https, case-insensitive, http if empty
-	Host    string   `json:"host"`
-	Port    int      `json:"port"`
-	Path    string   `json:"path,omitempty"`
-	Headers []Header `json:"headers,omitempty"`
-}
-
-// Header is a header of a request. Several headers can have the same name.
-type Header struct {
-	Name  string `json:"name"`
-	Value string `json:"value"`
-}
-
-// TCP is an attempt to connect.
-type TCP struct {
-	Host string `json:"host"`
-	Port int    `json:"port"`
-}
-
-// GRPC is a call of grpc.health.v1.Health/Check.
-type GRPC struct {
-	Host    string `json:"host"`
-	Port    int    `json:"port"`
-	Service string `json:"service,omitempty"`
-}
+func seconds(n int32) time.Duration { return time.Duration(n) * time.Second }
 
 // Outcome is the outcome of one attempt.
 type Outcome string
@@ -87,24 +55,17 @@ const (
 	Unknown Outcome = "unknown"
 )
 
-// Prober makes one attempt. Probe must return soon after the probe times out or ctx ends. It returns an error if the
+// Prober makes one attempt. It must return soon after the probe times out or ctx ends. It returns an error if the
 // attempt could not be made.
-type Prober interface {
-	Probe(ctx context.Context, p Probe) (outcome Outcome, output string, err error)
-}
+type Prober func(ctx context.Context, p Probe) (outcome Outcome, output string, err error)
 
-// Report describes an attempt that changed the result of the probe, or whose outcome is not [Success]. Other attempts
-// are not reported.
+// Report describes an attempt and its effect.
 type Report struct {
-	Container string    `json:"container"`
-	Kind      Kind      `json:"kind"`
-	Run       string    `json:"run"`
-	At        time.Time `json:"at"` // when the attempt began
-	Outcome   Outcome   `json:"outcome"`
-	Output    string    `json:"output,omitempty"` // at most MaxOutput bytes
+	Attempt
+	Output string // at most MaxOutput bytes
 	// Result is the new result of the probe, after applying its thresholds, or nil if this attempt did not change it.
 	// The initial results are: alive, not ready, not started.
-	Result *bool `json:"result,omitempty"`
+	Result *bool
 }
 
 // Attempt describes an attempt for metrics.

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"k8s.io/utils/clock"
+	corev1 "k8s.io/api/core/v1"
 )
 
 // script is a Prober with scripted answers for each container and kind of probe. It repeats the last answer, and
@@ -50,39 +50,42 @@ func (s *script) Probe(ctx context.Context, p Probe) (Outcome, string, error) {
 	return a.outcome, "output " + string(a.outcome), a.err
 }
 
-// testSet is a Set with a scripted Prober. It records all reports.
+// testSet runs probes with a scripted Prober. It records all reports.
 type testSet struct {
-	*Set
 	*script
+	ctx     context.Context
+	cancel  context.CancelFunc
+	group   sync.WaitGroup
 	start   time.Time
 	mu      sync.Mutex
-	reports []string
-	counted []string
-	cancel  context.CancelFunc
+	reports []string // except for successes that change nothing
+	counted []string // all attempts
 }
 
 func newTestSet(answers map[string][]answer) *testSet {
 	b := &testSet{script: &script{answers: answers, attempts: map[string][]time.Time{}}, start: time.Now()}
-	ctx, cancel := context.WithCancel(context.Background())
-	b.cancel = cancel
-	b.Set = NewSet(ctx, b.script, clock.RealClock{}, b.reported, b.probed)
+	b.ctx, b.cancel = context.WithCancel(context.Background())
 	return b
 }
 
-func (b *testSet) probed(a Attempt) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.counted = append(b.counted, fmt.Sprintf("%s/%s %s %v", a.Container, a.Kind, a.Outcome, a.Took))
+func (b *testSet) run(probes ...Probe) {
+	for _, p := range probes {
+		b.group.Go(func() { Run(b.ctx, b.Probe, p, b.reported) })
+	}
 }
 
 func (b *testSet) reported(r Report) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	attempt := fmt.Sprintf("%s/%s %s", r.Container, r.Kind, r.Outcome)
+	b.counted = append(b.counted, fmt.Sprint(attempt, " ", r.Took))
 	result := "-"
 	if r.Result != nil {
 		result = fmt.Sprint(*r.Result)
+	} else if r.Outcome == Success {
+		return
 	}
-	b.reports = append(b.reports, fmt.Sprintf("%v %s/%s %s %s", r.At.Sub(b.start), r.Container, r.Kind, r.Outcome, result))
+	b.reports = append(b.reports, fmt.Sprintf("%v %s %s", time.Since(b.start)-r.Took, attempt, result))
 }
 
 // until waits until a time after the start, and returns the reports since the last call.
@@ -107,11 +110,12 @@ func (b *testSet) at(name string) string {
 	return strings.Join(out, " ")
 }
 
-func (b *testSet) close() { b.cancel(); b.Wait() }
+func (b *testSet) close() { b.cancel(); b.group.Wait() }
 
+// probe returns an exec probe with the API's defaults: a period of 10 seconds, and thresholds of 1 and 3.
 func probe(kind Kind, change func(*Probe)) Probe {
-	p := Probe{Container: "c", Kind: kind, Run: "1", StartedAt: time.Now(), Period: 10 * time.Second, Timeout: time.Second,
-		SuccessThreshold: 1, FailureThreshold: 3}
+	p := Probe{Container: "c", Kind: kind, StartedAt: time.Now()}
+	p.Exec = &corev1.ExecAction{}
 	if change != nil {
 		change(&p)
 	}
@@ -131,7 +135,7 @@ func TestReadiness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestSet(map[string][]answer{"c/Readiness": {bad, good, good, bad, bad, good, bad, bad, bad, good}})
 		defer b.close()
-		b.Update([]Probe{probe(Readiness, func(p *Probe) { p.SuccessThreshold = 2 })})
+		b.run(probe(Readiness, func(p *Probe) { p.SuccessThreshold = 2 }))
 		want(t, b.until(100*time.Second),
 			"0s c/Readiness failure -",
 			"20s c/Readiness success true",
@@ -144,19 +148,14 @@ func TestReadiness(t *testing.T) {
 	})
 }
 
-func TestLivenessIsOnHoldUntilTheNextRun(t *testing.T) {
+func TestLivenessEndsAfterFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestSet(map[string][]answer{"c/Liveness": {good, bad, bad, good, bad}})
 		defer b.close()
 		p := probe(Liveness, func(p *Probe) { p.FailureThreshold = 2 })
-		b.Update([]Probe{p})
+		b.run(p)
 		want(t, b.until(60*time.Second), "10s c/Liveness failure -", "20s c/Liveness failure false")
-		b.Update([]Probe{p})
-		want(t, b.until(90*time.Second), "")
 		want(t, b.at("c/Liveness"), "0s 10s 20s")
-		p.Run, p.StartedAt = "2", b.start.Add(90*time.Second)
-		b.Update([]Probe{p})
-		want(t, b.until(130*time.Second), "1m40s c/Liveness failure -", "1m50s c/Liveness failure false")
 	})
 }
 
@@ -164,10 +163,8 @@ func TestStartup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestSet(map[string][]answer{"c/Startup": {bad, bad, good}, "d/Startup": {bad}})
 		defer b.close()
-		b.Update([]Probe{
-			probe(Startup, func(p *Probe) { p.Period = time.Second }),
-			probe(Startup, func(p *Probe) { p.Container = "d"; p.InitialDelay = 5 * time.Second }),
-		})
+		b.run(probe(Startup, func(p *Probe) { p.PeriodSeconds = 1 }),
+			probe(Startup, func(p *Probe) { p.Container, p.InitialDelaySeconds = "d", 5 }))
 		want(t, b.until(100*time.Second),
 			"0s c/Startup failure -", "1s c/Startup failure -", "2s c/Startup success true",
 			"5s d/Startup failure -", "15s d/Startup failure -", "25s d/Startup failure false")
@@ -182,8 +179,7 @@ func TestUnknown(t *testing.T) {
 		no := answer{err: errors.New("no way")}
 		b := newTestSet(map[string][]answer{"c/Liveness": {bad, bad, no, no, no, bad, good}, "d/Liveness": {no, no, good}})
 		defer b.close()
-		b.Update([]Probe{probe(Liveness, nil), probe(Liveness,
-			func(p *Probe) { p.Container, p.InitialDelay = "d", time.Second })})
+		b.run(probe(Liveness, nil), probe(Liveness, func(p *Probe) { p.Container, p.InitialDelaySeconds = "d", 1 }))
 		want(t, b.until(39*time.Second),
 			"0s c/Liveness failure -", "10s c/Liveness failure -", "20s c/Liveness unknown -", "30s c/Liveness failure false")
 		want(t, b.at("d/Liveness"), "1s 1s 1s 11s 21s 31s")
@@ -194,7 +190,7 @@ func TestWarningCountsAsSuccess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestSet(map[string][]answer{"c/Readiness": {{outcome: Warning}}})
 		defer b.close()
-		b.Update([]Probe{probe(Readiness, nil)})
+		b.run(probe(Readiness, nil))
 		want(t, b.until(11*time.Second), "0s c/Readiness warning true", "10s c/Readiness warning -")
 	})
 }
@@ -218,12 +214,12 @@ func TestFirst(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newTestSet(nil)
 				defer b.close()
-				b.Update([]Probe{probe(Liveness, func(p *Probe) {
-					p.StartedAt, p.InitialDelay = p.StartedAt.Add(c.started), c.delay
+				b.run(probe(Liveness, func(p *Probe) {
+					p.StartedAt, p.InitialDelaySeconds = p.StartedAt.Add(c.started), int32(c.delay.Seconds())
 					if c.known {
 						p.Known = new(true)
 					}
-				})})
+				}))
 				b.until(29 * time.Second)
 				want(t, b.at("c/Liveness"), c.want)
 			})
@@ -236,7 +232,7 @@ func TestKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestSet(map[string][]answer{"c/Readiness": {good, bad}})
 		defer b.close()
-		b.Update([]Probe{probe(Readiness, func(p *Probe) { p.Known, p.FailureThreshold = new(true), 1 })})
+		b.run(probe(Readiness, func(p *Probe) { p.Known, p.FailureThreshold = new(true), 1 }))
 		want(t, b.until(15*time.Second), "10s c/Readiness failure false")
 	})
 }
@@ -247,7 +243,7 @@ func TestSlow(t *testing.T) {
 		b := newTestSet(nil)
 		defer b.close()
 		b.duration = 25 * time.Second
-		b.Update([]Probe{probe(Liveness, nil)})
+		b.run(probe(Liveness, nil))
 		b.until(76 * time.Second)
 		want(t, b.at("c/Liveness"), "0s 25s 50s 1m15s")
 		// Every attempt is counted at its end, including those that are not reported.
@@ -255,62 +251,35 @@ func TestSlow(t *testing.T) {
 	})
 }
 
-// An update does not disturb an unchanged probe. If only the action changes, the result is kept.
-func TestUpdate(t *testing.T) {
+// A server that listens a moment after its start is ready without a warning, and before the next period.
+func TestReadyEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newTestSet(nil)
+		b := newTestSet(map[string][]answer{"c/Readiness": {bad, bad, good}})
 		defer b.close()
-		p := probe(Readiness, nil)
-		b.Update([]Probe{p})
-		want(t, b.until(5*time.Second), "0s c/Readiness success true")
-		p.Known = new(true)
-		b.Update([]Probe{p, probe(Liveness, nil)})
-		b.until(12 * time.Second)
-		b.Update([]Probe{p})
-		b.until(22 * time.Second)
-		want(t, b.at("c/Readiness"), "0s 10s 20s")
-		want(t, b.at("c/Liveness"), "5s")
-		p.Known, p.Action.TCP = nil, &TCP{Host: "h", Port: 1}
-		b.Update([]Probe{p})
-		want(t, b.until(35*time.Second), "")
-		want(t, b.at("c/Readiness"), "0s 10s 20s 30s")
-		b.Update(nil)
-		b.until(60 * time.Second)
-		want(t, b.at("c/Readiness"), "0s 10s 20s 30s")
+		b.run(probe(Readiness, func(p *Probe) { p.Exec, p.TCPSocket = nil, &corev1.TCPSocketAction{} }))
+		want(t, b.until(time.Second), "60ms c/Readiness success true")
 	})
 }
 
-// When a probe is removed, its current attempt is cancelled and not reported.
+// When the context ends, the current attempt is cancelled and not reported.
 func TestStopsAnAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestSet(map[string][]answer{"c/Liveness": {bad}})
-		defer b.close()
 		b.duration = time.Hour
-		b.Update([]Probe{probe(Liveness, nil)})
+		b.run(probe(Liveness, nil))
 		b.until(time.Second)
-		b.Update(nil)
-		b.Wait()
-		b.Update([]Probe{probe(Readiness, nil)})
+		b.close()
 		want(t, b.until(2*time.Second), "")
 	})
 }
 
 func TestOutputIsBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var got Report
-		long := prober(func() (Outcome, string, error) { return Failure, strings.Repeat("x", 2*MaxOutput), nil })
-		ctx, end := context.WithCancel(context.Background())
-		s := NewSet(ctx, long, clock.RealClock{}, func(r Report) { got = r }, func(Attempt) {})
-		s.Update([]Probe{probe(Liveness, nil)})
-		synctest.Wait()
-		end()
-		s.Wait()
-		if len(got.Output) != MaxOutput {
-			t.Errorf("%d bytes", len(got.Output))
-		}
-	})
+	long := func(context.Context, Probe) (Outcome, string, error) {
+		return Failure, strings.Repeat("x", 2*MaxOutput), nil
+	}
+	var got Report
+	Run(t.Context(), long, probe(Liveness, func(p *Probe) { p.FailureThreshold = 1 }), func(r Report) { got = r })
+	if len(got.Output) != MaxOutput {
+		t.Errorf("%d bytes", len(got.Output))
+	}
 }
-
-type prober func() (Outcome, string, error)
-
-func (f prober) Probe(context.Context, Probe) (Outcome, string, error) { return f() }

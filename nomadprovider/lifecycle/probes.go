@@ -1,0 +1,135 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
+)
+
+// runProbes runs the probes as pkg/kubelet/prober does. Liveness and readiness probes start after the startup probe has
+// succeeded. While a container is being stopped, only its readiness probe runs. resumed is as for run.
+func (c *container) runProbes(resumed bool) {
+	started := func() bool { return c.Startup == nil || ptr.Deref(c.result(probes.Startup), false) }
+	if !started() {
+		c.runProbe(c.active, probes.Startup, c.Startup, nil)
+		if resumed = false; !started() {
+			return
+		}
+	}
+	c.group.Go(func() { c.runProbe(c.ctx, probes.Readiness, c.Readiness, c.result(probes.Readiness)) })
+	alive := c.result(probes.Liveness)
+	if alive == nil && resumed {
+		alive = new(true) // the checkpoint has a liveness result only after a failure
+	}
+	c.runProbe(c.active, probes.Liveness, c.Liveness, alive)
+}
+
+// runProbe repeats p, unless it is nil. known is its result from before a restart of the agent, or nil.
+func (c *container) runProbe(ctx context.Context, kind probes.Kind, p *corev1.Probe, known *bool) {
+	if p != nil {
+		probe := probes.Probe{Probe: *p, Container: c.Name, Kind: kind, StartedAt: c.started, Known: known}
+		probes.Run(ctx, c.attempt, probe, c.reported)
+	}
+}
+
+// result returns the recorded result of a probe, or nil if it has none.
+func (c *container) result(kind probes.Kind) *bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if result, ok := c.checkpoint.Results[kind]; ok {
+		return &result
+	}
+	return nil
+}
+
+// attempt is the [probes.Prober] of the container.
+func (c *container) attempt(ctx context.Context, p probes.Probe) (probes.Outcome, string, error) {
+	if p.Exec == nil {
+		network, err := c.network()
+		if err != nil {
+			return probes.Unknown, "", err
+		}
+		return network.Probe(ctx, p)
+	}
+	limited, cancel := context.WithTimeout(ctx, p.Timeout())
+	defer cancel()
+	code, output, err := c.Node.Exec(limited, c.name, p.Exec.Command, probes.MaxOutput)
+	switch {
+	case err != nil && ctx.Err() == nil && errors.Is(limited.Err(), context.DeadlineExceeded):
+		command := strings.Join(p.Exec.Command, " ")
+		return probes.Failure, fmt.Sprintf("command timed out: %q timed out after %s", command, p.Timeout()), nil
+	case err != nil:
+		return probes.Unknown, "", err
+	case code != 0:
+		return probes.Failure, string(output), nil
+	}
+	return probes.Success, string(output), nil
+}
+
+// network returns the container's network, for probes and hooks.
+func (c *container) network() (n probes.Network, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.dial == nil {
+		c.dial, err = c.Node.Network(c.ctx, c.name, c.HostNetwork)
+	}
+	return probes.Network{UserAgent: c.Agent, Dial: c.dial, Host: c.address, Ports: c.Ports}, err
+}
+
+// reported handles the report of an attempt.
+func (c *container) reported(r probes.Report) {
+	c.Probed(c.name, r.Attempt)
+	if c.ctx.Err() != nil {
+		return
+	}
+	output := r.Output
+	if len(output) > maxEvent {
+		output = output[:maxEvent] + " ..."
+	}
+	switch r.Outcome {
+	case probes.Failure:
+		c.Event(c.name, Event{true, reasonUnhealthy, fmt.Sprintf("%s probe failed: %s", r.Kind, output)})
+	case probes.Warning:
+		c.Event(c.name, Event{true, reasonWarning, fmt.Sprintf("%s probe warning: %s", r.Kind, output)})
+	case probes.Unknown:
+		message := fmt.Sprintf("%s probe errored and resulted in unknown state: %s", r.Kind, output)
+		c.Event(c.name, Event{true, reasonUnhealthy, message})
+	}
+	if r.Result == nil {
+		return
+	}
+	c.updateCheckpoint(func(s *checkpoint) {
+		if s.Results == nil {
+			s.Results = map[probes.Kind]bool{}
+		}
+		s.Results[r.Kind] = *r.Result
+	})
+	if r.Kind != probes.Readiness && !*r.Result {
+		c.unhealthy(r.Kind)
+	}
+}
+
+// maxEvent is the maximum length of a probe's output in an event, in bytes.
+const maxEvent = 900
+
+// unhealthy stops the container after its liveness or startup probe has failed.
+func (c *container) unhealthy(kind probes.Kind) {
+	probe, what := c.Liveness, "liveness"
+	if kind == probes.Startup {
+		probe, what = c.Startup, "startup"
+	}
+	message := fmt.Sprintf("Container %s failed %s probe", c.Name, what)
+	if c.Restarts {
+		message += ", will be restarted"
+	}
+	if c.end(time.Now().Add(c.grace(probe))) {
+		c.Event(c.name, Event{false, reasonKilling, message})
+	}
+}
