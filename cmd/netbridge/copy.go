@@ -6,7 +6,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// newCopyCommand returns the command of the DaemonSet's init container, whose image has no cp.
+// newCopyCommand returns a command that copies this program. The DaemonSet's init container needs it, because the image
+// has no cp.
 func newCopyCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "copy FILE", Short: "Copy this program to FILE", Hidden: true, Args: cobra.ExactArgs(1),
