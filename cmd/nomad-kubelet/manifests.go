@@ -26,7 +26,7 @@ import (
 // manifests has the Kubernetes objects that the translate command read from its input.
 type manifests struct {
 	pods []dryRunPod
-	// These maps store key names, by namespace.
+	// These maps have only the names of the keys, not the values. They are indexed by namespace.
 	// configMaps has all keys of each ConfigMap.
 	// binary has only the binaryData keys of each ConfigMap.
 	// secrets has the keys of each Secret.
@@ -265,8 +265,7 @@ func addKeys(to map[string]translate.Keys, meta metav1.ObjectMeta, keys []string
 	to[ns][meta.Name] = slices.Compact(keys)
 }
 
-// inputs copies the given translate.Inputs. In the copy, it sets the namespace's ConfigMaps and Secrets, and all
-// Services.
+// inputs returns a copy of in with the namespace's ConfigMaps and Secrets, and with the Services of all namespaces.
 func (m *manifests) inputs(in translate.Inputs, namespace string) translate.Inputs {
 	in.ConfigMaps, in.BinaryKeys, in.Secrets = m.configMaps[namespace], m.binary[namespace], m.secrets[namespace]
 	in.Services = slices.Clone(m.services)

@@ -12,7 +12,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/doctor"
 )
 
-// kubectlFlags adds the flags that select the installation.
+// kubectlFlags adds the flags that select the Kubernetes cluster and the namespace of the Helm chart.
 func kubectlFlags(cmd *cobra.Command, k *install.Kubectl) {
 	cmd.Flags().StringVar(&k.Kubeconfig, "kubeconfig", "", "kubeconfig of the cluster, as for kubectl")
 	cmd.Flags().StringVar(&k.Context, "context", "", "context in the kubeconfig")
@@ -61,7 +61,7 @@ func newClientSetupCommand() *cobra.Command {
 	return cmd
 }
 
-// connectAsAdmin connects to both clusters, and prints their addresses.
+// connectAsAdmin connects to Kubernetes and Nomad, and prints their addresses.
 func connectAsAdmin(cmd *cobra.Command, k install.Kubectl) (*install.Clusters, error) {
 	cmd.SilenceUsage = true
 	c, err := install.Connect(cmd.Context(), k)
@@ -93,7 +93,7 @@ Nomad's servers and clients, but does not change them.`,
 			if err != nil {
 				return err
 			}
-			cfg.Nomad = config.Nomad{} // its paths exist only in the pods
+			cfg.Nomad = config.Nomad{} // the token and certificate files exist only in nomad-kubelet's pods
 			out := cmd.OutOrStdout()
 			if r := (&doctor.Doctor{Config: cfg, Nomad: c.Nomad}).MissingSettings(cmd.Context()); len(r.Checks) > 0 {
 				fmt.Fprint(out, "This command does not change the following settings. Fix each \"fail\" yourself.\n"+

@@ -25,7 +25,7 @@ func outputFlag(cmd *cobra.Command) {
 	}
 }
 
-// printReport prints a report in the format of [outputFlag]. It returns an error if a check has failed.
+// printReport prints a report in the format that --output selects. It returns an error if a check has failed.
 func printReport(cmd *cobra.Command, r *report.Report) error {
 	write := r.WriteText
 	if cmd.Flag("output").Value.String() == "json" {
@@ -50,7 +50,7 @@ The exit code is 1 if a check fails.`,
 			ctx, deadline := cmd.Context(), time.Now().Add(timeout)
 			r := k.Status(ctx)
 			for wait && r.Err() != nil && ctx.Err() == nil && time.Now().Before(deadline) {
-				time.Sleep(2 * time.Second) // doctor's checks cannot be watched
+				time.Sleep(2 * time.Second) // poll, because there is no way to watch the results of doctor
 				r = k.Status(ctx)
 			}
 			return printReport(cmd, r)
