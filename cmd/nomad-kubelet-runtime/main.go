@@ -1,5 +1,5 @@
-// Command nomad-kubelet-runtime is the OCI runtime for the containers of pods on a Nomad client.
-// It is configured in the Docker engine as the runtime nomad-kubelet, and is called like runc.
+// Command nomad-kubelet-runtime is the OCI runtime for the containers of pods on a Nomad client. Docker's
+// configuration lists it as the runtime "nomad-kubelet". Docker calls it with the same arguments as runc.
 package main
 
 import (
@@ -13,7 +13,7 @@ import (
 func main() {
 	if len(os.Args) == 2 && os.Args[1] == podstdin.Command {
 		if err := podstdin.Relay(); err != nil {
-			os.Exit(1) // nobody reads standard error
+			os.Exit(1) // print no message, because nobody reads standard error
 		}
 		return
 	}
