@@ -3,7 +3,7 @@ package consul
 
 import _ "embed"
 
-// The policies that nomad-setup writes.
+// The policies that the command nomad-setup writes to Consul.
 var (
 	//go:embed netbridge-agent.hcl
 	Agent string
