@@ -15,7 +15,7 @@ import (
 // TaintKey is the key of the taints that keep pods off virtual nodes.
 const TaintKey = translate.Domain + "/provider"
 
-// Burst selects the pods that burst to a virtual node.
+// Burst selects the pods that may burst: run on a virtual node when the regular nodes are full.
 type Burst struct {
 	// NamespaceSelector selects the namespaces whose pods can burst. It is required. {} selects all namespaces.
 	NamespaceSelector *metav1.LabelSelector `json:"namespaceSelector,omitempty"`
@@ -23,7 +23,7 @@ type Burst struct {
 	PodSelector metav1.LabelSelector `json:"podSelector,omitzero"`
 	// After is how long a pod must be unschedulable before it bursts.
 	After *metav1.Duration `json:"after,omitempty"`
-	// IgnoreNetworkPolicies lets pods that a NetworkPolicy selects burst to a node that does not enforce it.
+	// IgnoreNetworkPolicies lets a pod with a NetworkPolicy burst, even if this node does not enforce policies.
 	IgnoreNetworkPolicies bool `json:"ignoreNetworkPolicies,omitempty"`
 	// PlacementTimeout is how long a burst pod waits for a Nomad client. Then nomad-kubelet evicts the pod.
 	PlacementTimeout *metav1.Duration `json:"placementTimeout,omitempty"`
@@ -98,7 +98,8 @@ func (n *VirtualNode) validateBurst(at string, all []VirtualNode, bad func(strin
 	}
 }
 
-// Limits are quantities by resource name. They are parsed after decoding, so that an error can name the key.
+// Limits are quantities by resource name. The values have the type any, so that validation parses them instead of the
+// decoder. This lets the error name the wrong key.
 type Limits map[corev1.ResourceName]any
 
 var limited = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourcePods}

@@ -18,20 +18,18 @@ import (
 
 // Config is the configuration file of nomad-kubelet run.
 type Config struct {
-	// Cluster is a short ID of the Kubernetes cluster, [a-z0-9]{1,20}. It is part of
-	// the IDs of jobs and must not change. Default: the first 8 characters of the UID
-	// of the namespace kube-system.
+	// Cluster is a short ID of the Kubernetes cluster: 1 to 20 characters of a-z and 0-9. It is part of the IDs of
+	// Nomad jobs, so do not change it later. Default: the first 8 characters of the UID of the namespace kube-system.
 	Cluster string `json:"cluster,omitempty"`
-	// Kubeconfig is a path. Default: $KUBECONFIG, then the in-cluster service account.
+	// Kubeconfig is the path of a kubeconfig file. Default: $KUBECONFIG, then the in-cluster service account.
 	Kubeconfig string `json:"kubeconfig,omitempty"`
-	// Nomad configures the connection to Nomad. nomad-kubelet reads the files again when they change.
+	// Nomad configures the connection to Nomad. nomad-kubelet reloads changed token and certificate files.
 	Nomad Nomad `json:"nomad,omitempty"`
-	// LeaderElection allows several processes with the same configuration. One of them
-	// is active.
+	// LeaderElection lets you run several replicas with the same configuration. Only the leader is active.
 	LeaderElection LeaderElection `json:"leaderElection,omitempty"`
 	// Kubelet configures the kubelet API, which serves logs, exec and metrics.
 	Kubelet Kubelet `json:"kubelet,omitempty"`
-	// VirtualNodes are the Nodes that this process registers, at least one.
+	// VirtualNodes are the Nodes that nomad-kubelet registers. Default: one Node with the name nomad.
 	VirtualNodes []VirtualNode `json:"virtualNodes"`
 	// HealthAddress is the HOST:PORT that serves /readyz and /metrics. The Helm chart sets it. Default: none.
 	HealthAddress string `json:"healthAddress,omitempty"`
@@ -41,8 +39,8 @@ type Config struct {
 	LogFormat string `json:"logFormat,omitempty"`
 	// Volumes configures PersistentVolumes.
 	Volumes Volumes `json:"volumes,omitempty"`
-	// OrphanGuard is the time to wait before deleting jobs, if many jobs have no pod. This happens when the API
-	// server is empty or restored from a backup.
+	// OrphanGuard is how long nomad-kubelet keeps Nomad jobs whose pod is missing, if there are many such jobs. This
+	// protects the jobs when the API server has lost its data or was restored from a backup.
 	OrphanGuard metav1.Duration `json:"orphanGuard,omitempty"`
 }
 
@@ -58,10 +56,10 @@ type Volumes struct {
 type Kubelet struct {
 	// Address is the address to listen on. Default: all.
 	Address string `json:"address,omitempty"`
-	// NodeIP is the address in the status of the Nodes. Default: the first global
-	// unicast address of this machine.
+	// NodeIP is the address at which the API server reaches the kubelet API. It appears in the status of the Nodes.
+	// Default: the first global unicast IPv4 address of this machine.
 	NodeIP string `json:"nodeIP,omitempty"`
-	// Port is the port of the first virtual node. Each further node has the next one.
+	// Port is the port of the first virtual node. The second virtual node uses this port plus 1, and so on.
 	Port int `json:"port,omitempty"`
 	// TLSCertFile is the serving certificate. Default: a self-signed certificate.
 	TLSCertFile string `json:"tlsCertFile,omitempty"`
@@ -72,10 +70,11 @@ type Kubelet struct {
 	// setting with this name. Until the requests are approved, nomad-kubelet uses
 	// self-signed certificates.
 	ServerTLSBootstrap bool `json:"serverTLSBootstrap,omitempty"`
-	// CertDir is the directory for requested certificates. Default: none, and each process requests new ones.
+	// CertDir is the directory that stores the certificates of serverTLSBootstrap. Default: none, so nomad-kubelet
+	// requests new certificates at each start.
 	CertDir string `json:"certDir,omitempty"`
-	// ClientCAFile is the CA of client certificates, such as the API server's. Default:
-	// the CA in the ConfigMap kube-system/extension-apiserver-authentication.
+	// ClientCAFile is the CA that verifies callers of the kubelet API, such as the API server. Default: the CA in the
+	// ConfigMap kube-system/extension-apiserver-authentication.
 	ClientCAFile string `json:"clientCAFile,omitempty"`
 }
 
@@ -89,8 +88,8 @@ type VirtualNode struct {
 	Datacenters []string `json:"datacenters,omitempty"`
 	// Namespace is the Nomad namespace of the pods' jobs.
 	Namespace string `json:"namespace,omitempty"`
-	// Network is bridge, host, or cni/NAME. cni/netbridge is the pod network of
-	// docs/networking.md.
+	// Network is the Nomad network mode: bridge, host, or cni/NAME. The pod network (docs/networking.md) is
+	// cni/netbridge.
 	Network translate.NetworkMode `json:"network,omitempty"`
 	// NetworkPolicies runs pods only on clients that enforce NetworkPolicies. It requires the network cni/netbridge.
 	// The Helm chart sets it.
@@ -100,10 +99,10 @@ type VirtualNode struct {
 	// Taints is the list of the taints of the Node. It can be empty. Default: nomad-kubelet.io/provider=nomad, once
 	// with the effect NoSchedule and once with PreferNoSchedule.
 	Taints *[]corev1.Taint `json:"taints,omitempty"`
-	// Limits caps the capacity of the Node, for example {cpu: 64, memory: 256Gi, pods: 200}. kube-scheduler
-	// compares it with the requests of pods. Default: the capacity of the node pool.
+	// Limits caps the capacity of the Node, for example {cpu: 64, memory: 256Gi, pods: 200}. kube-scheduler compares
+	// this capacity with the requests of pods. Default: the capacity of the node pool.
 	Limits Limits `json:"limits,omitempty"`
-	// Burst lets pods run on this node when the regular nodes are full. It requires all three limits.
+	// Burst lets pods run on this node when the regular nodes are full. It requires limits for cpu, memory and pods.
 	Burst *Burst `json:"burst,omitempty"`
 	// PodsPerClient is the number of pods that each Nomad client adds to the Node's capacity.
 	PodsPerClient int `json:"podsPerClient,omitempty"`
@@ -113,15 +112,14 @@ type VirtualNode struct {
 	// MemoryOversubscription is true if pods reserve their memory request, and false if they reserve their limit.
 	// Default: Nomad's setting, or false if the token cannot read it.
 	MemoryOversubscription *bool `json:"memoryOversubscription,omitempty"`
-	// DefaultMemoryMB is the memory reserved for containers without a request and a
-	// limit, in MiB.
+	// DefaultMemoryMB is the memory in MiB that Nomad reserves for a container with no memory request or limit.
 	DefaultMemoryMB int `json:"defaultMemoryMB,omitempty"`
 	// ClusterDNS lists the name servers of pods. Default: those of the Nomad client.
 	ClusterDNS []string `json:"clusterDNS,omitempty"`
 	// ClusterDomain is the DNS domain of the cluster.
 	ClusterDomain string `json:"clusterDomain,omitempty"`
-	// HostAccess lists what pods may use on their Nomad client. By default, it allows nothing. The error of a
-	// rejected pod names the key that would allow the pod.
+	// HostAccess lists what pods may use on their Nomad client. By default, it allows nothing. If nomad-kubelet
+	// rejects a pod, the error names the key that you must set to allow the pod.
 	HostAccess translate.HostAccess `json:"hostAccess,omitempty"`
 	// Runtimes maps names of RuntimeClasses to Nomad drivers. It extends or replaces
 	// the built-in entries: "" is docker, "nomad-vm" is qemu.
@@ -141,15 +139,14 @@ const (
 	DefaultMemoryMB         = 128
 )
 
-// minLeaseDuration limits the load on the API server: processes retry after an eighth
-// of the duration.
+// minLeaseDuration limits the load on the API server: each replica polls the Lease eight times per lease duration.
 const minLeaseDuration = time.Second
 
 // machineTypeKey is the qemu driver's setting for the machine type.
 const machineTypeKey = "machine_type"
 
-// machineType matches the machine types that fit the arguments of VMs: PCs with PCI,
-// with or without a version (hw/i386/pc_piix.c and pc_q35.c in qemu).
+// machineType matches the qemu machine types that work with the arguments that we pass to qemu. These are PCs with
+// PCI, with or without a version (hw/i386/pc_piix.c and pc_q35.c in qemu).
 var machineType = regexp.MustCompile(`^(pc|q35|pc-(i440fx|q35)-[0-9]+\.[0-9]+)$`)
 
 var clusterID = regexp.MustCompile(`^[a-z0-9]{1,20}$`)
@@ -180,7 +177,7 @@ func (n *VirtualNode) complete() {
 	SetDefault(&n.DefaultMemoryMB, DefaultMemoryMB)
 	SetDefault(&n.ClusterDomain, "cluster.local")
 	if n.Taints == nil {
-		// With the second taint, pods that tolerate the first one prefer the regular nodes.
+		// PreferNoSchedule makes the scheduler prefer the regular nodes for pods that tolerate NoSchedule.
 		n.Taints = &[]corev1.Taint{
 			{Key: TaintKey, Value: "nomad", Effect: corev1.TaintEffectNoSchedule},
 			{Key: TaintKey, Value: "nomad", Effect: corev1.TaintEffectPreferNoSchedule},

@@ -2,11 +2,11 @@ package config
 
 import "github.com/nomad-kubelet/nomad-kubelet/translate"
 
-// DefaultMHzPerCore makes one MHz equal to one millicore. It fits clients with cpu_total_compute = 1000 * cores.
+// DefaultMHzPerCore makes one MHz equal to one millicore. This is correct if cpu_total_compute = 1000 * cores.
 const DefaultMHzPerCore = 1000
 
-// Profile returns what translate needs to know about the virtual node. The caller
-// sets Region, and also MemoryOversubscription if the configuration does not set it.
+// Profile returns the settings of the virtual node that package translate needs. The caller must set Region. If the
+// configuration leaves MemoryOversubscription unset, the caller must set that field, too.
 func Profile(n VirtualNode) translate.NodeProfile {
 	return translate.NodeProfile{
 		Name:                   n.Name,

@@ -19,7 +19,7 @@ type File[T any] interface {
 	Validate() error
 }
 
-// Load reads, completes and checks a configuration file. Its errors name the key.
+// Load reads a configuration file, sets the defaults, and validates the result. Errors name the wrong key.
 func Load[T any, F File[T]](file string) (F, error) {
 	data, err := os.ReadFile(file)
 	if err != nil {
@@ -48,7 +48,7 @@ func Decode(data []byte, into any) error {
 	return errors.Join(append(strict, err)...)
 }
 
-// SetDefault sets an empty field.
+// SetDefault sets the field to value if the field has its zero value.
 func SetDefault[T comparable](field *T, value T) {
 	var zero T
 	if *field == zero {
@@ -83,8 +83,7 @@ type LeaderElection struct {
 	Namespace string `json:"namespace,omitempty"`
 	// Name is the name of the Lease.
 	Name string `json:"name,omitempty"`
-	// LeaseDuration is how long the others wait for a leader that does not renew its
-	// Lease.
+	// LeaseDuration is how long the other replicas wait before they replace a leader that does not renew its Lease.
 	LeaseDuration metav1.Duration `json:"leaseDuration,omitempty"`
 }
 
@@ -98,7 +97,7 @@ type Consul struct {
 	KeyFile   string `json:"keyFile,omitempty"`
 }
 
-// OptionalNomad is [Nomad] for programs that can work without it.
+// OptionalNomad has the settings of the connection to Nomad, for programs that also work without Nomad.
 type OptionalNomad struct {
 	// Disabled means that the program does not use Nomad. Then a netbridge agent does not
 	// release the addresses of lost pods.
@@ -108,6 +107,6 @@ type OptionalNomad struct {
 
 // Kubernetes has the settings of the connection to the API server.
 type Kubernetes struct {
-	// Kubeconfig is a path. Default: $KUBECONFIG, then the in-cluster service account.
+	// Kubeconfig is the path of a kubeconfig file. Default: $KUBECONFIG, then the in-cluster service account.
 	Kubeconfig string `json:"kubeconfig,omitempty"`
 }
