@@ -52,8 +52,8 @@ func Kubernetes(path, version string) (*rest.Config, error) {
 	return c, nil
 }
 
-// NodeClients has a client for each virtual node, by name. Each client acts as the kubelet of its node. The API server
-// then limits it to the node's pods, and to the objects that these pods refer to.
+// NodeClients has a Kubernetes client for each virtual node, by name. Each client impersonates the kubelet of its
+// node. So the API server lets it access only the node's pods, and the objects that these pods refer to.
 type NodeClients map[string]kubernetes.Interface
 
 // AsNodes returns clients that impersonate the kubelets of the nodes.
@@ -73,8 +73,8 @@ func AsNodes(c *rest.Config, nodes []config.VirtualNode) (clients NodeClients, e
 // reads the token and the certificates again when their files change. For Nomad's exec API, use [NomadForExec].
 func Nomad(n config.Nomad) (*api.Client, error) { return newNomad(n, true) }
 
-// NomadForExec is like [Nomad], but reads the files only once. Nomad's library supports exec only with a plain
-// [http.Transport]. Create such a client for each exec call.
+// NomadForExec is like [Nomad], but never reloads the token and the certificates. Reloading needs a custom transport,
+// and Nomad's library supports exec only with a plain [http.Transport]. Call NomadForExec again for each exec.
 func NomadForExec(n config.Nomad) (*api.Client, error) { return newNomad(n, false) }
 
 func newNomad(n config.Nomad, reload bool) (*api.Client, error) {
@@ -117,7 +117,8 @@ func newNomad(n config.Nomad, reload bool) (*api.Client, error) {
 	return client, nil
 }
 
-// ignoreEmpty clears the paths of empty files. So one Secret or Nomad template can serve setups with and without TLS.
+// ignoreEmpty sets each path to "" if its file is empty. This lets a Secret or Nomad template always contain the TLS
+// files, and leave them empty if TLS is off.
 func ignoreEmpty(paths ...*string) {
 	for _, path := range paths {
 		if info, err := os.Stat(*path); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
@@ -139,7 +140,7 @@ func Denied(err error) bool {
 	return errors.As(err, &r) && (r.StatusCode() == http.StatusForbidden || r.StatusCode() == http.StatusUnauthorized)
 }
 
-// NomadVersion returns the lowest version of the servers in the client's region.
+// NomadVersion returns the lowest version of the live Nomad servers in the region that client connects to.
 func NomadVersion(ctx context.Context, client *api.Client) (string, error) {
 	members, err := client.Agent().MembersOpts((&api.QueryOptions{}).WithContext(ctx))
 	if err != nil {

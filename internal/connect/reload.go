@@ -35,8 +35,8 @@ func fileVersions(files []string) (versions string) {
 	return versions
 }
 
-// current returns the transport and the token. If the files have become invalid, it returns the previous values,
-// because a certificate and its key may be replaced one after the other.
+// current returns the transport and the token, and reloads them if the files have changed. If the reload fails, it
+// returns the previous values. A reload can fail briefly when a certificate is replaced before its key.
 func (r *reloader) current() (*http.Transport, string, error) {
 	versions := fileVersions(r.files)
 	r.mu.Lock()
