@@ -89,10 +89,10 @@ func (c *Cluster) NomadAddress() string {
 // DockerHost returns the URL of the Docker engine, or "" if there is none.
 func (c *Cluster) DockerHost() string { return c.dockerHost }
 
-// ownKubernetes reports whether the cluster has its own control plane.
+// ownKubernetes reports whether this package starts the control plane, instead of using an existing one.
 func (c *Cluster) ownKubernetes() bool { return c.opts.Kubeconfig == "" }
 
-// ownNomad reports whether the cluster has its own Nomad.
+// ownNomad reports whether this package starts Nomad for the cluster.
 func (c *Cluster) ownNomad() bool { return c.opts.NomadAddress == "" && !c.opts.NoNomad }
 
 // Up starts the components that are not running, and waits until all are ready. If
@@ -164,7 +164,8 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 	if err := c.Start(ctx, NomadKubelet); err != nil || !opts.PodNetwork {
 		return c, err
 	}
-	// Start kube-proxy last, because it exits when its Node appears or gets another address.
+	// Start kube-proxy after nomad-kubelet has registered the virtual node. kube-proxy exits when its Node is created
+	// or changes its address.
 	return c, c.Start(ctx, KubeProxy)
 }
 

@@ -31,7 +31,7 @@ const (
 	CoreDNS           = "coredns"
 )
 
-// components are in the order in which they start.
+// components lists all components. [Cluster.Down] stops them in reverse order.
 var components = []string{
 	Etcd, APIServer, ControllerManager, Scheduler, Consul, Docker, Nomad, NomadClient, NomadKubelet, Containerd, Kubelet,
 	OnPremNetbridge, OnPremKubeProxy, CoreDNS, Netbridge, KubeProxy, MetricsServer,
@@ -44,7 +44,7 @@ var programs = map[string]string{OnPremNetbridge: "netbridge", OnPremKubeProxy: 
 type component struct {
 	command func() (command, error)
 	check   func(context.Context) error // returns nil if the component is ready
-	detail  string                      // printed at the start
+	detail  string                      // printed when the component is ready
 }
 
 func (c *Cluster) component(name string) (component, error) {

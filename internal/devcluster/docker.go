@@ -16,7 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// engine is a client of Docker's API. With it, the docker command is not required.
+// engine is a minimal client of Docker's API, so that the docker command is not required.
 type engine struct {
 	http *http.Client
 	base string
@@ -181,7 +181,8 @@ func (c *Cluster) startDocker(ctx context.Context) error {
 	if exists(filepath.Join(c.nomadDir(), "client")) {
 		return nil
 	}
-	// Remove old containers. Docker's data is in the cache directory, so a killed cluster may have left some there.
+	// Nomad has no state yet, so all existing containers are from an earlier cluster. They remain if that cluster was
+	// killed, because Docker's data is in the cache directory.
 	return c.removeContainers(ctx)
 }
 
@@ -212,5 +213,5 @@ func (c *Cluster) dockerdCommand() (command, error) {
 	}}, os.WriteFile(c.DockerConfigFile(), []byte(settings), 0o644)
 }
 
-// DockerConfigFile returns the path that replaces /etc/docker/daemon.json.
+// DockerConfigFile returns the file that the cluster's Docker reads instead of /etc/docker/daemon.json.
 func (c *Cluster) DockerConfigFile() string { return filepath.Join(c.opts.Dir, "run", "docker.json") }

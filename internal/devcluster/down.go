@@ -143,16 +143,16 @@ func (c *Cluster) stopJobs(ctx context.Context) error {
 	return nil
 }
 
-// jobPurged reports whether a job no longer exists. nomad-kubelet may purge a job after it
-// was listed here. Nomad then responds with status 500 when the job is stopped.
+// jobPurged reports whether a job no longer exists. nomad-kubelet may purge a job after stopJobs has listed it.
+// Stopping a purged job fails with status 500, so stopJobs uses jobPurged to ignore that error.
 func jobPurged(client *api.Client, j *api.JobListStub) bool {
 	_, _, err := client.Jobs().Info(j.ID, &api.QueryOptions{Namespace: j.JobSummary.Namespace})
 	var r api.UnexpectedResponseError
 	return errors.As(err, &r) && r.StatusCode() == http.StatusNotFound
 }
 
-// removeVariables deletes the Nomad Variables of a job. It skips the cluster's own Nomad, because
-// Down deletes that Nomad's data directory.
+// removeVariables deletes the Nomad Variables of a job. It does nothing if this package started Nomad, because Down
+// then deletes Nomad's whole data directory.
 func (c *Cluster) removeVariables(client *api.Client, j *api.JobListStub) {
 	if c.ownNomad() {
 		return

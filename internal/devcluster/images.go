@@ -21,12 +21,10 @@ const (
 	pauseImage   = "registry.k8s.io/pause:3.10.1" // infra_image in deploy/nomad/client.hcl
 )
 
-// pullTimeout is short, because the images are small, and some networks drop packets to
-// the registry without an error.
+// pullTimeout limits the pull of these small images, because some networks silently drop packets to the registry.
 const pullTimeout = 20 * time.Second
 
-// prepareImages loads the images into the engine. If a registry is unreachable, it
-// creates a replacement from Debian's static busybox.
+// prepareImages pulls the missing images into Docker. If a pull fails, it builds a replacement from static busybox.
 func (c *Cluster) prepareImages(ctx context.Context) error {
 	images := []string{busyboxImage, pauseImage}
 	results := make([]string, len(images))
@@ -124,8 +122,8 @@ func (c *Cluster) ImageLabel(ctx context.Context, image, label string) string {
 	return out.Config.Labels[label]
 }
 
-// pauseScript is the process that keeps a pod's network namespace. With a shared process
-// namespace it is process 1, so it must reap orphans. The shell does that in wait.
+// pauseScript is the program of the replacement pause image, which keeps a pod's network namespace alive. If the pod
+// shares its process namespace, the script is process 1 and must reap orphans. The shell's wait does that.
 const pauseScript = `#!/bin/sh
 trap 'exit 0' TERM INT
 while :; do sleep 86400 & wait $!; done

@@ -117,7 +117,7 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 	return c.apply(ctx, "storage.yaml", storage)
 }
 
-// AllowNodes lets nomad-kubelet act as its configured virtual nodes, and as the additional ones.
+// AllowNodes lets nomad-kubelet impersonate the virtual nodes in its configuration, and the nodes in additional.
 func (c *Cluster) AllowNodes(ctx context.Context, additional ...string) error {
 	var nodes []string
 	for _, n := range c.providerConfig().VirtualNodes {

@@ -71,7 +71,7 @@ func (c *Cluster) owns(pid int) bool {
 
 // killLeftovers kills the remaining processes of the cluster.
 func (c *Cluster) killLeftovers(ctx context.Context) {
-	// A process can start another one before it is killed, so repeat this.
+	// Repeat, because a process can start a child just before it is killed.
 	for range 5 {
 		var pids []int
 		eachProcess(func(pid int) {
@@ -172,8 +172,8 @@ func (c *Cluster) clearMounts() error {
 	return nil
 }
 
-// clearShared removes the mounts and cgroups that Nomad and Docker created for the whole
-// machine, unless another cluster, Nomad or Docker uses them.
+// clearShared removes the machine-wide mounts and cgroups of Nomad and Docker. It does nothing if another cluster or
+// Nomad is running. It keeps Docker's cgroups if another Docker is running.
 func (c *Cluster) clearShared() {
 	if len(otherClusters(c.opts.Dir)) > 0 || programRunning("nomad") {
 		return

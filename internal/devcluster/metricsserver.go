@@ -20,8 +20,8 @@ var metricsServerManifests string
 // StartMetricsServer starts metrics-server, and waits until it has metrics of the
 // virtual node. The cluster must have its own control plane and Nomad.
 func (c *Cluster) StartMetricsServer(ctx context.Context) error {
-	// Use nodeIP, because Kubernetes rejects loopback addresses in endpoints. Only this machine and its pods reach
-	// nodeIP.
+	// Use the address of the pods' bridge, because Kubernetes rejects loopback addresses in endpoints. Only this
+	// machine and its pods can reach that address.
 	values := strings.NewReplacer("ADDRESS", c.nodeIP(), "PORT", strconv.Itoa(c.Ports.MetricsServer))
 	if err := c.apply(ctx, "metricsserver.yaml", values.Replace(metricsServerManifests)); err != nil {
 		return err

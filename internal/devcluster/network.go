@@ -42,16 +42,16 @@ func createBridge(ctx context.Context, name string, address netip.Prefix) error 
 	return nil
 }
 
-// createPodBridge creates the pods' bridge before the first pod, because the kubelet
-// API of the virtual nodes listens on its address. Nomad then uses this bridge.
+// createPodBridge creates the pods' bridge, which Nomad would create only for the first pod. The bridge must exist
+// earlier, because the kubelet API of the virtual nodes listens on its address.
 func (c *Cluster) createPodBridge(ctx context.Context) error {
 	subnet := netip.MustParsePrefix(c.podSubnet())
 	return createBridge(ctx, c.bridge(), netip.PrefixFrom(subnet.Addr().Next(), subnet.Bits()))
 }
 
-// nodeIP returns the address of the pods' bridge. Only pods and this machine can reach
-// it. Virtual nodes use it, because the API server does not connect to kubelets on
-// loopback (Kubernetes' pkg/registry/core/node/strategy.go, isProxyableHostname).
+// nodeIP returns the address of the virtual nodes, which is the address of the pods' bridge. Only pods and this
+// machine can reach it. A loopback address would not work, because the API server does not connect to kubelets there
+// (Kubernetes' pkg/registry/core/node/strategy.go, isProxyableHostname).
 func (c *Cluster) nodeIP() string { return netip.MustParsePrefix(c.podSubnet()).Addr().Next().String() }
 
 // KubeletAddress returns the address of the first virtual node's kubelet API. The
@@ -122,9 +122,9 @@ var sharedChains = []string{
 	"CNI-FORWARD", "NOMAD-ADMIN", "CNI-HOSTPORT-DNAT", "CNI-HOSTPORT-MASQ", "CNI-HOSTPORT-SETMARK", "CNI-ADMIN",
 }
 
-// obsoleteRules returns one argument list for each iptables command that cleans up after the subnet's pods. The
-// commands delete the pods' rules and chains. The parameter save is the output of iptables-save. If onlyCluster is
-// true, the commands also delete the shared chains, unless other pods have rules in them.
+// obsoleteRules returns the arguments of the iptables commands that delete the rules and chains of the subnet's pods.
+// save is the output of iptables-save. onlyCluster means that no other cluster runs on this machine. In that case, the
+// commands also delete the shared chains, unless other pods have rules in them.
 func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string {
 	type rule struct {
 		chain string
@@ -205,8 +205,8 @@ func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string 
 	return append(commands, deleteChains...)
 }
 
-// sharedInUse reports whether other pods have rules in the shared chains. The map has the number of remaining rules
-// in each chain. CNI-FORWARD always has a jump to NOMAD-ADMIN.
+// sharedInUse reports whether other pods have rules in the shared chains. remaining is the number of rules left in
+// each chain. One rule in CNI-FORWARD does not count: the jump to NOMAD-ADMIN is always there.
 func sharedInUse(remaining map[string]int) bool {
 	return remaining["CNI-FORWARD"] > 1 || remaining["NOMAD-ADMIN"] > 0 || remaining["CNI-HOSTPORT-DNAT"] > 0
 }

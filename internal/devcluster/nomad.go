@@ -26,8 +26,8 @@ type agent struct {
 	http           int // port of the HTTP API
 }
 
-// agents returns the Nomad agents in the order in which they start. With
-// [Options.SplitNomad] these are a server and a client, otherwise one agent for both.
+// agents returns the Nomad agents in the order in which they start. With [Options.SplitNomad], there is a server and a
+// client. Otherwise, one agent has both roles.
 func (c *Cluster) agents() []agent {
 	if !c.ownNomad() {
 		return nil
@@ -177,7 +177,7 @@ func (c *Cluster) agentCommand(a agent) (command, error) {
 	} {
 		file := filepath.Join(dir, f.name)
 		if !f.wanted {
-			_ = os.Remove(file) // it exists only after a start with other options
+			_ = os.Remove(file) // an earlier start with other options may have left the file
 			continue
 		}
 		if err := os.WriteFile(file, []byte(f.text), 0o644); err != nil {
@@ -192,16 +192,16 @@ func (c *Cluster) agentCommand(a agent) (command, error) {
 	return command{path: path, args: args, env: env}, nil
 }
 
-// createKeyring runs Nomad in server-only mode until the server has created its keyring. A server without a
-// keyring rejects clients, and a client retries only after 15 to 30 seconds. With [Options.SplitNomad], this
-// step is not needed, because the server is ready before the client starts.
+// createKeyring runs Nomad as a server only, until the server has created its keyring. This speeds up the start: a
+// server without a keyring rejects clients, and a client retries only after 15 to 30 seconds. With
+// [Options.SplitNomad], createKeyring does nothing, because the server is ready before the client starts.
 func (c *Cluster) createKeyring(ctx context.Context) error {
 	const seed = "nomad-seed"
 	if c.opts.SplitNomad {
 		return nil
 	}
 	defer c.Stop(context.WithoutCancel(ctx), seed)
-	if err := c.Stop(ctx, seed); err != nil { // it runs if the last start was interrupted
+	if err := c.Stop(ctx, seed); err != nil { // an interrupted start may have left it running
 		return err
 	}
 	if c.Running(Nomad) || exists(filepath.Join(c.nomadDir(), "client")) {
@@ -323,8 +323,8 @@ func findCNI() string {
 	return ""
 }
 
-// agentReady returns a check that a server has its keyring, or that a client is ready. If there is no token yet (on the
-// first start) or the server is not running, the check of a client only calls the health endpoint.
+// agentReady returns the readiness check of an agent. A server must have its keyring, and a client must be ready. A
+// client only has to pass its health check if there is no token yet (on the first start) or the server is not running.
 func (c *Cluster) agentReady(a agent) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if err := c.nomadContains(ctx, a.http, "/v1/agent/health", ""); err != nil {
@@ -340,8 +340,8 @@ func (c *Cluster) agentReady(a agent) func(context.Context) error {
 	}
 }
 
-// keyringReady checks that the server has the key that signs the identities of clients
-// and tasks. Nomad before 1.7 has no JWKS endpoint, but its list of keys needs no token.
+// keyringReady checks that the server has the key that signs the identities of clients and tasks. Nomad before 1.7 has
+// no JWKS endpoint. There, keyringReady reads the list of keys, which needs no token.
 func (c *Cluster) keyringReady(ctx context.Context) error {
 	err := c.nomadContains(ctx, c.Ports.NomadHTTP, "/.well-known/jwks.json", `"kid"`)
 	if err != nil && strings.Contains(err.Error(), "404") {

@@ -29,9 +29,9 @@ func (c *Cluster) onPremDir(elem ...string) string {
 // onPremBridge returns the name of the bridge of the real node's pods.
 func (c *Cluster) onPremBridge() string { return fmt.Sprintf("nknode%d", c.opts.PortBase) }
 
-// onPremSubnet returns the subnet of the real node. The node has the first address,
-// because a kubelet does not accept a loopback address. Its pods have the others. With
-// a pod network, the node has the second address, and its pods have onPremPodCIDR.
+// onPremSubnet returns the subnet of the real node. The node needs an address in it, because a kubelet rejects
+// loopback addresses. Without a pod network, the node has the first address, and its pods have the others. With a pod
+// network, the node has the second address, and its pods use onPremPodCIDR.
 func (c *Cluster) onPremSubnet() netip.Prefix {
 	return netip.MustParsePrefix(fmt.Sprintf("172.29.%d.0/22", c.slot()*4))
 }
@@ -157,8 +157,7 @@ func (c *Cluster) containerdReady(ctx context.Context) error {
 	return c.ctr(ctx, "images", "list", "--quiet")
 }
 
-// onPremKubelet returns the configuration of the real kubelet. It uses only its own
-// directories, and changes as little as possible on the machine.
+// onPremKubelet returns a configuration with which the real kubelet changes as little as possible on the machine.
 func (c *Cluster) onPremKubelet() ([]byte, error) {
 	dns, domain := []string(nil), ""
 	if c.opts.PodNetwork {

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// clearOnPremNode removes what containerd and the kubelet left on the machine. They
-// must not be running, and their mounts must be removed.
+// clearOnPremNode removes what containerd and the kubelet left on the machine. The caller must first stop both
+// programs and remove their mounts.
 func (c *Cluster) clearOnPremNode() error {
 	if !c.opts.OnPremNode {
 		return nil

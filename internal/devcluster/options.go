@@ -53,13 +53,12 @@ type Options struct {
 	NoNomad bool `json:"noNomad,omitempty"`
 	// OnPremNode adds a real node with containerd and a kubelet.
 	OnPremNode bool `json:"onPremNode,omitempty"`
-	// PodNetwork adds a real node in its own network namespace, and connects it and
-	// the Nomad client with a pod network: Consul, netbridge, kube-proxy and CoreDNS.
-	// The API server then listens on all addresses. A machine can have only one pod
-	// network.
+	// PodNetwork adds a real node in its own network namespace. A pod network (Consul, netbridge, kube-proxy and
+	// CoreDNS) connects this node with the Nomad client. The API server then listens on all addresses. A machine can
+	// have only one pod network.
 	PodNetwork bool `json:"podNetwork,omitempty"`
-	// Burst configures bursting as in docs/bursting.md, with short delays. The real node then offers
-	// 2 CPUs on every machine. Burst requires PodNetwork.
+	// Burst configures bursting as in docs/bursting.md, with short delays. It also limits the real node to 2
+	// allocatable CPUs, whatever the size of the machine. Burst requires PodNetwork.
 	Burst bool `json:"burst,omitempty"`
 
 	// ServerHCL, if set, is used instead of the content of deploy/nomad/server.hcl.
@@ -72,14 +71,13 @@ type Options struct {
 	// SplitNomad runs Nomad's server ([Nomad]) and client ([NomadClient]) as two
 	// agents, as in production.
 	SplitNomad bool `json:"splitNomad,omitempty"`
-	// ExtraNomadHCL is the last configuration file of each Nomad agent.
+	// ExtraNomadHCL is additional configuration that each Nomad agent reads last.
 	ExtraNomadHCL string `json:"extraNomadHCL,omitempty"`
 
 	// NomadKubelet is the path of the program. The default is nomad-kubelet in BinDir,
 	// or else the current executable.
 	NomadKubelet string `json:"nomadKubelet,omitempty"`
-	// NoNomadKubelet does not start nomad-kubelet. The caller can run it with
-	// [Cluster.ConfigFile].
+	// NoNomadKubelet starts everything except nomad-kubelet. The caller can run it with [Cluster.ConfigFile].
 	NoNomadKubelet bool `json:"noNomadKubelet,omitempty"`
 	// NotInstalled leaves out everything that docs/install.md installs: nomad-kubelet, its objects in Kubernetes and
 	// Nomad, and the runtime. It requires OnPremNode.
@@ -178,9 +176,9 @@ func (o *Options) complete() error {
 	return nil
 }
 
-// shortDir returns the directory for sockets and Nomad's allocations. The path of a Unix socket can
-// have only 107 characters, and paths in allocations are long. So if the path of the state
-// directory is long, shortDir returns a directory in /var/lib.
+// shortDir returns a directory with a short path, for sockets and Nomad's allocations. The path of a Unix socket can
+// have only 107 characters, and paths in allocations are long. The result is the state directory if its path is short
+// enough, and otherwise a directory in /var/lib.
 func (o *Options) shortDir() string {
 	if len(o.Dir) <= 32 {
 		return o.Dir

@@ -165,7 +165,7 @@ func (c *Cluster) netbridgeReady(component string) func(context.Context) error {
 	}
 }
 
-// PodNetns returns the path of the network namespace of a pod on Nomad, by its address in the pod network.
+// PodNetns returns the path of the network namespace of the pod on Nomad that has this IP address.
 func (c *Cluster) PodNetns(address string) (string, error) {
 	var owner struct{ Netns string }
 	data, err := os.ReadFile(filepath.Join(c.opts.Dir, Netbridge, "ipam", "used", address))

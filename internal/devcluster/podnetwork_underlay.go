@@ -19,8 +19,7 @@ func (c *Cluster) onPremNetns() string {
 	return c.onPremBridge()
 }
 
-// underlay returns the network between this machine, which has the first address, and
-// the real node, which has the second.
+// underlay returns the subnet that connects this machine (first address) with the real node (second address).
 func (c *Cluster) underlay() netip.Prefix { return netip.PrefixFrom(c.onPremSubnet().Addr(), 30) }
 
 // underlayAddress returns this machine's address on the veth pair that leads to the real node.

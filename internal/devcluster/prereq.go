@@ -62,9 +62,8 @@ func prerequisites(ctx context.Context, o Options) []Prerequisite {
 			func() bool { return exists("/usr/lib/syslinux/mbr/mbr.bin") }})
 }
 
-// Prerequisites checks that the programs needed for opts are installed. The error lists the missing ones and their
-// Debian packages. If the parameter install is true, it first tries to install them. That requires root and
-// apt-get.
+// Prerequisites checks that the programs needed for opts are installed. The error lists the missing programs and their
+// Debian packages. If install is true, Prerequisites first tries to install them, which requires root and apt-get.
 func Prerequisites(ctx context.Context, opts Options, install bool, out io.Writer) error {
 	if err := opts.complete(); err != nil {
 		return err
@@ -87,7 +86,7 @@ func Require(ctx context.Context, list []Prerequisite, install bool, out io.Writ
 		return fmt.Errorf("wait for another installation: %w", err)
 	}
 	defer lock.Close()
-	missing := missingError(list) // another installation may have installed all
+	missing := missingError(list) // another process may have installed them while we waited for the lock
 	if missing == nil {
 		return nil
 	}

@@ -195,7 +195,7 @@ func (c *Cluster) tail(name string, lines int) string {
 	var buf bytes.Buffer
 	_, _ = buf.ReadFrom(f)
 	all := strings.Split(strings.TrimSpace(buf.String()), "\n")
-	// After a crash, the cause is at the start of a long stack dump.
+	// After a crash, return the start of the stack dump instead, because it names the cause.
 	for i, line := range slices.Backward(all) {
 		if strings.HasPrefix(line, "panic: ") || strings.HasPrefix(line, "fatal error: ") {
 			return strings.Join(all[i:min(len(all), i+3*lines)], "\n")

@@ -12,7 +12,7 @@ import (
 // SetOutput sets [Options.Out].
 func (c *Cluster) SetOutput(w io.Writer) { c.opts.Out = w }
 
-// started returns the components of this cluster in the order in which they start.
+// started returns the components that this cluster should run, according to its options.
 func (c *Cluster) started() []string {
 	var out []string
 	for _, name := range components {

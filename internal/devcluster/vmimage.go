@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// The files of the demo VM, while a cluster with [Options.VMImage] is running. The disk
-// image can boot by itself. The VM boots faster with the separate kernel and initrd.
+// The files of the demo VM. They exist while a cluster with [Options.VMImage] is running. The disk image can boot by
+// itself, but the VM boots faster with the separate kernel and initrd.
 const (
 	VMImageDir   = "/var/lib/nomad-kubelet/images"
 	VMImagePath  = VMImageDir + "/demo.img"
@@ -185,7 +185,7 @@ func fetchAgent(ctx context.Context, work string) (program string, err error) {
 
 // unpack downloads a Debian package and unpacks it.
 func unpack(ctx context.Context, work, name string) (root string, err error) {
-	// Run as root, because apt's user cannot write to this directory.
+	// Make apt download as root, because its sandbox user cannot write to this directory.
 	if err := run(ctx, work, "apt-get", "-o", "APT::Sandbox::User=root", "download", name); err != nil {
 		return "", err
 	}

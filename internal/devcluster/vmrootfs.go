@@ -34,7 +34,7 @@ func vmVersion() string {
 }
 
 // vmFiles are the files of the VM's system, except busybox, qemu-ga and the modules.
-// Changing them, even a comment, makes every cache build the VM again.
+// Any change to their text, even to a shell comment, invalidates all cached VM images.
 var vmFiles = map[string]string{
 	"init": "#!/bin/sh\nexec /bin/busybox init\n",
 
