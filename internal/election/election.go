@@ -19,7 +19,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
 
-// retryDelay is the time between losing leadership, or an error, and the next attempt.
+// retryDelay is how long to wait after an error or the loss of leadership before the next attempt.
 const retryDelay = time.Second
 
 // Election runs a function while this process is the leader. Set the fields, then call
@@ -33,8 +33,7 @@ type Election struct {
 	OnOtherLeader func(leader string)
 }
 
-// transient reports whether the API server is unreachable or overloaded, so that the
-// request may succeed later.
+// transient reports whether err means that the API server is unreachable or overloaded, so that a retry may succeed.
 func transient(err error) bool {
 	var noResponse *url.Error
 	return errors.As(err, &noResponse) || apierrors.IsInternalError(err) || apierrors.IsServiceUnavailable(err) ||
@@ -61,9 +60,9 @@ func (e *Election) runWithoutLease(ctx context.Context, lead func(context.Contex
 // context, and tries to become the leader again. It returns nil when ctx ends, or lead's error if a retry cannot
 // fix it.
 //
-// The renew deadline and the retry period are in proportion to the lease duration, as in client-go's defaults (15
-// s, 10 s, 2 s). If the leader fails, another process takes over within the lease duration and one retry period. If
-// the leader shuts down normally, another process takes over at the next retry.
+// The renew deadline is 2/3 of the lease duration, and the retry period is 1/8. client-go's defaults have about the
+// same proportions. If the leader fails, another process takes over within the lease duration plus one retry period.
+// If the leader shuts down normally, another process takes over at the next retry.
 //
 // If the election is disabled, Run calls lead at once.
 func (e *Election) Run(ctx context.Context, lead func(context.Context) error) error {
