@@ -31,7 +31,7 @@ func Exclusive(ctx context.Context, path string) (*os.File, error) {
 	case err = <-locked:
 	case <-ctx.Done():
 		go func() {
-			<-locked // flock cannot be cancelled: release the lock once it is granted
+			<-locked // flock cannot be cancelled, so wait for the lock and then release it
 			f.Close()
 		}()
 		return nil, ctx.Err()
