@@ -11,8 +11,8 @@ import (
 	"net/http"
 )
 
-// Writer wraps w so that a hijacked connection calls cancel when it ends. net/http cancels the
-// context of plain requests only: after Hijack it no longer reads from the connection.
+// Writer wraps w so that cancel is called when the hijacked connection ends. net/http does not cancel the request's
+// context in this case, because it stops reading from the connection after Hijack.
 func Writer(w http.ResponseWriter, cancel context.CancelFunc) http.ResponseWriter {
 	return &writer{w, cancel}
 }
