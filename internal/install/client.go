@@ -20,17 +20,17 @@ import (
 const (
 	agentProgram   = "nomad-kubelet-agent"
 	runtimeProgram = "nomad-kubelet-runtime"
-	// Nomad reads its files in alphabetical order. With this name, the user's own settings take precedence.
+	// Nomad reads its files in alphabetical order, and later files win. The prefix 00 lets the user's settings win.
 	settingsFile = "00-nomad-kubelet.hcl"
 )
 
 var clientPrograms = []string{agentProgram, runtimeProgram, netbridge, "netbridge-ipam"}
 
-// unusedNetwork is the CNI configuration until the netbridge agent replaces it. Nomad detects networks only when it
-// starts, so with this file the pod network needs no second restart.
+// unusedNetwork is a dummy CNI configuration, which the netbridge agent replaces later. Nomad detects CNI networks
+// only when it starts. With this file, installing the pod network later needs no second restart of Nomad.
 const unusedNetwork = `{"cniVersion": "1.0.0", "name": "netbridge", "plugins": [{"type": "netbridge-is-not-running"}]}`
 
-// Client has the paths on a Nomad client.
+// Client installs and removes nomad-kubelet's files on a Nomad client.
 type Client struct {
 	// Source is the directory of the unpacked release.
 	Source string
@@ -131,8 +131,8 @@ func (c Client) Remove() (p Plan, err error) {
 }
 
 func (c Client) leaveNetwork() error {
-	// Use a fake CNI directory, so that netbridge keeps the real configuration. If this step fails, the next run finds
-	// that configuration and retries.
+	// Pass a CNI directory that does not exist, so that netbridge does not delete the real CNI configuration. If this
+	// step fails, the next [Client.Remove] finds that file and retries the step.
 	remove := exec.Command(filepath.Join(c.Source, netbridge), "remove", "--config=/dev/stdin")
 	remove.Stdin = strings.NewReader("node: {kind: nomad}\nnomad: {disabled: true}\ncni: {configDir: /nonexistent}\n")
 	if out, err := remove.CombinedOutput(); err != nil {

@@ -30,12 +30,12 @@ import (
 type Clusters struct {
 	// APIServer is the address of Kubernetes.
 	APIServer string
-	// Nomad has a management token.
+	// Nomad is an API client with a management token.
 	Nomad *api.Client
 
 	kubectl Kubectl
 	kube    kubernetes.Interface
-	// id is the default ID of the Kubernetes cluster.
+	// id is the cluster ID to use if the configuration sets none.
 	id string
 	// version is the version of the API server, such as v1.37.2-eks-1.
 	version string
@@ -112,8 +112,8 @@ func connectionFix(err error) string {
 // deployment returns the chart's Deployment, or nil if the chart is not installed. It fails if the chart is not in the
 // namespace that the user has selected.
 func (c *Clusters) deployment(ctx context.Context) (*appsv1.Deployment, error) {
-	// Take the namespace from a cluster-wide object. Any user could create a Deployment that looks like ours, and the
-	// error would then direct the Nomad token to that user's namespace.
+	// Read the namespace from the ClusterRoleBinding instead of searching for the Deployment. Any user could create a
+	// fake Deployment, and the error below would then direct the administrator's Nomad token to that user's namespace.
 	binding, err := c.kube.RbacV1().ClusterRoleBindings().Get(ctx, Name, metav1.GetOptions{})
 	if ok, err := exists(err); !ok || len(binding.Subjects) == 0 {
 		return nil, err
@@ -139,7 +139,7 @@ func write(ctx context.Context, namespace string) *api.WriteOptions {
 	return (&api.WriteOptions{Namespace: namespace}).WithContext(ctx)
 }
 
-// exists interprets the error from reading an object of Nomad or Kubernetes. "Not found" is not an error.
+// exists reports whether an object exists, given the error from reading it. "Not found" gives false and no error.
 func exists(err error) (bool, error) {
 	var r api.UnexpectedResponseError
 	if apierrors.IsNotFound(err) || errors.As(err, &r) && r.StatusCode() == http.StatusNotFound {
@@ -148,5 +148,5 @@ func exists(err error) (bool, error) {
 	return err == nil, err
 }
 
-// errorOf drops the result of a call.
+// errorOf returns only the error of a call that has two results.
 func errorOf[T any](_ T, err error) error { return err }

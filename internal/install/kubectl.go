@@ -26,7 +26,7 @@ func (k Kubectl) Command(ctx context.Context, args ...string) *exec.Cmd {
 	return exec.CommandContext(ctx, "kubectl", append(flags, args...)...)
 }
 
-// Output returns the standard output of kubectl, also if kubectl fails. The error contains its standard error.
+// Output runs kubectl and returns its standard output, even if kubectl fails. The error contains kubectl's stderr.
 func (k Kubectl) Output(ctx context.Context, args ...string) ([]byte, error) {
 	out, err := k.Command(ctx, args...).Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && len(exit.Stderr) > 0 {
@@ -35,7 +35,7 @@ func (k Kubectl) Output(ctx context.Context, args ...string) ([]byte, error) {
 	return out, err
 }
 
-// Client returns a client for the same cluster, and the address of its API server.
+// Client returns a Kubernetes client for the cluster that kubectl would use, and the address of its API server.
 func (k Kubectl) Client() (_ kubernetes.Interface, address string, err error) {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
 	rules.ExplicitPath = k.Kubeconfig

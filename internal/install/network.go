@@ -27,7 +27,7 @@ import (
 )
 
 const (
-	// netbridge is the name of the pod network's program, Nomad namespace, Nomad job and key in the clients' metadata.
+	// netbridge names the pod network's program, Nomad namespace and Nomad job. It is also a key of client metadata.
 	netbridge = "netbridge"
 	kubeProxy = "kube-proxy"
 	// localDNS is the name server on each client. It must match deploy/kubernetes/templates/config.yaml.
@@ -40,13 +40,14 @@ type network struct {
 	values   config.PodNetwork
 	consul   *consulapi.Client
 	registry *registry.Registry
-	// excluded are the virtual nodes for which the values file sets another network.
+	// excluded are the virtual nodes that do not use the pod network, according to the values file.
 	excluded []string
 	// consulACLs reports whether Consul has ACLs enabled.
 	consulACLs bool
 	// consulTokens are the existing tokens.
 	consulTokens []*consulapi.ACLTokenListEntry
-	// installed reports whether the Nomad namespace exists. It is created first and deleted last.
+	// installed reports whether this cluster has created the Nomad namespace netbridge. Setup creates the namespace
+	// first and Uninstall deletes it last, so installed is also true for a partial installation.
 	installed bool
 }
 
@@ -57,7 +58,7 @@ func (c *Clusters) connectNetwork(ctx context.Context, path string) (*network, e
 		PodNetwork json.RawMessage
 		Config     config.Config
 	}
-	data, _ := os.ReadFile(path) // the caller has checked the file, which is missing on the first run
+	data, _ := os.ReadFile(path) // the file is missing on the first run; the caller has handled other errors
 	if err := yaml.Unmarshal(data, &values); err != nil {
 		return nil, err
 	}

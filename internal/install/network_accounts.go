@@ -20,11 +20,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// account is the access of one part of netbridge.
+// account describes the Consul and Nomad permissions of one component of netbridge.
 type account struct {
 	// name is the name of its Kubernetes Secret, and the prefix of its policies and tokens.
 	name string
-	// nomadRules is empty if it does not use Nomad.
+	// consulRules and nomadRules are ACL policies. nomadRules is empty if the component does not use Nomad.
 	consulRules, nomadRules string
 	// onNomad means that the credentials are in the Variable of the Nomad job, not in a Secret.
 	onNomad bool
@@ -69,7 +69,7 @@ func (n *network) consulPolicy(name string) (*consulapi.ACLPolicy, error) {
 	if !n.consulACLs {
 		return nil, nil
 	}
-	// Use the list, because Consul 1.14 reports a missing policy as a missing permission.
+	// Check the list of policies first, because Consul 1.14 reports a missing policy as a missing permission.
 	all, _, err := n.consul.ACL().PolicyList(nil)
 	if !slices.ContainsFunc(all, func(p *consulapi.ACLPolicyListEntry) bool { return p.Name == name }) {
 		return nil, err
@@ -121,8 +121,8 @@ func (n *network) planCredentials(ctx context.Context, p *Plan, a account, rotat
 	return cmp.Or(err, listErr)
 }
 
-// addCertificates reads the files that the environment variables of Consul and Nomad name. If a variable is not set,
-// its file keeps the old content, or is empty.
+// addCertificates adds the administrator's certificates and keys to files. Their paths come from the environment
+// variables of Consul and Nomad. If a variable is not set, its entry keeps the old content, or is empty.
 func addCertificates(a account, files map[string][]byte) (reason string, err error) {
 	c, n := consulapi.DefaultConfig().TLSConfig, api.DefaultConfig().TLSConfig
 	paths := map[string]string{
@@ -174,8 +174,8 @@ func (n *network) writeVariable(ctx context.Context, job string, files map[strin
 	return err
 }
 
-// serviceAccount is the access of a Nomad job to Kubernetes. It is not in the chart, because the job needs its token
-// before the chart is installed. The token is in a Secret, because other tokens expire.
+// serviceAccount gives a Nomad job access to Kubernetes. The chart cannot create the account, because the job needs
+// the token before the chart is installed. The token comes from a Secret, because other kinds of tokens expire.
 type serviceAccount struct {
 	name, role string
 	// variable is the path of the Nomad Variable below nomad/jobs.

@@ -18,8 +18,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
 )
 
-// planFabric plans the settings in Consul. The values file takes precedence over the current settings, and these over
-// the detected ones.
+// planFabric plans to write the pod network's settings to Consul. Each setting comes from the first source that has
+// it: the values file, the current settings in Consul, or detection in Kubernetes.
 func (n *network) planFabric(ctx context.Context, p *Plan) error {
 	s, err := n.registry.Settings(ctx)
 	switch {
@@ -34,7 +34,7 @@ func (n *network) planFabric(ctx context.Context, p *Plan) error {
 	if err != nil {
 		return err
 	}
-	s.NodeTokens = false // only the values file can set it, because the chart also depends on it
+	s.NodeTokens = false // ignore the value in Consul: the chart reads only the values file, and both must agree
 	n.detect(ctx, &s, nodes)
 	if err = config.Decode(overrides, &s); err == nil {
 		s.Complete()
@@ -60,7 +60,7 @@ func (n *network) regularNodes(ctx context.Context) ([]corev1.Node, error) {
 // detect adds what it finds in Kubernetes to the settings. checkRanges reports what is still missing.
 func (n *network) detect(ctx context.Context, s *fabric.Settings, nodes []corev1.Node) {
 	for _, node := range nodes {
-		// Kubernetes does not publish the cluster's range. Most installers use a /16.
+		// Guess the cluster's pod range, because Kubernetes does not publish it. Most installers use a /16.
 		if pods := firstIPv4(node.Spec.PodCIDRs); pods.IsValid() && !slices.ContainsFunc(s.ClusterCIDRs, pods.Overlaps) {
 			s.ClusterCIDRs = append(s.ClusterCIDRs, netip.PrefixFrom(pods.Addr(), min(16, pods.Bits())).Masked())
 		}
@@ -83,7 +83,8 @@ func firstIPv4(ranges []string) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// checkRanges returns an error if the settings do not fit the machines of both clusters.
+// checkRanges returns an error if DNS servers are missing, if a node's pod range is not in the settings, or if a range
+// of the pod network contains the address of a machine.
 func (n *network) checkRanges(ctx context.Context, s fabric.Settings, nodes []corev1.Node) error {
 	if len(s.DNS.Servers) == 0 {
 		return errors.New("dns.servers: the Service kube-system/kube-dns was not found: set the address of the cluster's DNS")
@@ -105,7 +106,7 @@ func (n *network) checkRanges(ctx context.Context, s fabric.Settings, nodes []co
 		machines[c.Address] = c.Name
 	}
 	for text, name := range machines {
-		address, _ := netip.ParseAddr(text) // a host name is in no range
+		address, _ := netip.ParseAddr(text) // a host name gives the zero address, which no range contains
 		for _, r := range s.Overlay() {
 			if r.Contains(address) {
 				return fmt.Errorf("%s contains the address of machine %s: set other values for burstCIDR, hostCIDR "+

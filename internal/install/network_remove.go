@@ -65,7 +65,7 @@ func (c *Clusters) planNetworkRemoval(ctx context.Context, p *Plan, cluster, val
 	return err
 }
 
-// checkUnused returns an error if a job uses the pod network that is not a pod of this cluster.
+// checkUnused returns an error if any Nomad job other than this cluster's pods uses the pod network.
 func (n *network) checkUnused(ctx context.Context, cluster string) error {
 	q := query(ctx, "*")
 	q.Params = map[string]string{"resources": "true"}
@@ -94,8 +94,8 @@ func (n *network) planConsulAccessRemoval(p *Plan, name string) error {
 	return err
 }
 
-// cleanNodes stops the agents, and runs netbridge remove in a copy of the agent's pod on each node. That command fails
-// until the agent has stopped. Kubernetes deletes the copies together with the DaemonSet.
+// cleanNodes stops the netbridge agents. On each Ready node, it then runs "netbridge remove" in a copy of the agent's
+// pod. The command fails and restarts until the agent has stopped. Kubernetes deletes these pods with the DaemonSet.
 func (n *network) cleanNodes(ctx context.Context, set *appsv1.DaemonSet) error {
 	nodes, err := n.regularNodes(ctx)
 	if err == nil {

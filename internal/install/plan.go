@@ -50,12 +50,12 @@ func (p Plan) Run(w io.Writer, apply bool) error {
 	return nil
 }
 
-// writeFile adds a change unless the file has this content.
+// writeFile adds a change that writes the file, unless the file already has this content.
 func (p *Plan) writeFile(path string, data []byte, mode fs.FileMode, reason string) {
 	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
 		return
 	}
-	// Keep the link and the permissions of an existing file.
+	// If the path is a symbolic link, write to its target. Keep the permissions of an existing file.
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target
 	}

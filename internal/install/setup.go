@@ -32,9 +32,9 @@ const description = "Created by nomad-kubelet nomad-setup"
 type SetupOptions struct {
 	// Values is the path of the chart's values file.
 	Values string
-	// ProgramDir is the directory of the agent on the clients. If it is empty, the current job decides.
+	// ProgramDir is the directory of the agent on the clients. Empty keeps the value in the agent's current job.
 	ProgramDir string
-	// DockerHost is the URL of Docker on the clients. If it is empty, the current job decides.
+	// DockerHost is the URL of Docker on the clients. Empty keeps the value in the agent's current job.
 	DockerHost string
 	// Version is the version of the release. A new version restarts the agents.
 	Version string
@@ -75,7 +75,7 @@ func (c *Clusters) planNamespace(ctx context.Context, p *Plan, name, users strin
 	return nil
 }
 
-// podRules matches the block of deploy/nomad/policy.hcl that each namespace of pods needs.
+// podRules matches the block of deploy/nomad/policy.hcl that planPolicy repeats for each Nomad namespace with pods.
 var podRules = regexp.MustCompile(`(?ms)^namespace "default" \{.*?^\}\n`)
 
 func (c *Clusters) planPolicy(ctx context.Context, p *Plan, namespaces []string) error {
@@ -102,8 +102,8 @@ func (c *Clusters) planNomadPolicy(ctx context.Context, p *Plan, policy *api.ACL
 // DefaultProgramDir is the default directory of the agent and the runtime.
 const DefaultProgramDir = "/usr/local/bin"
 
-// planAgent stores its inputs in the job's metadata. Nomad replaces the agents when the metadata changes.
-// planAgent also sets o.ProgramDir.
+// planAgent plans the agent's job. It stores the version and the options in the job's metadata, so that Nomad replaces
+// the agents when one of them changes. It also sets o.ProgramDir to the directory that the job uses.
 func (c *Clusters) planAgent(ctx context.Context, p *Plan, o *SetupOptions) error {
 	old, _, err := c.Nomad.Jobs().Info(agentapi.Job, query(ctx, agentapi.Namespace))
 	if ok, err := exists(err); err != nil {

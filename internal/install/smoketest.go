@@ -86,7 +86,7 @@ func (t *nodeTest) start(ctx context.Context, pod, nodeName string, spec corev1.
 // call sends a request from a pod to the cluster IP of a Service.
 func (t *nodeTest) call(ctx context.Context, pod, service string) {
 	t.step(ctx, "create Service "+service, "", "expose", "pod", service, "--port=8080")
-	ip, _ := t.kubectl.Output(ctx, "get", "service", service, "-o=jsonpath={.spec.clusterIP}") // else the step fails
+	ip, _ := t.kubectl.Output(ctx, "get", "service", service, "-o=jsonpath={.spec.clusterIP}") // errors show below
 	t.step(ctx, "pod "+pod+" calls Service "+service, "hello",
 		"exec", pod, "--", "sh", "-c", `printf 'GET / HTTP/1.0\r\n\r\n' | nc -w 3 "$0" 8080`, string(ip))
 }

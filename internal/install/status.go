@@ -36,7 +36,7 @@ func (k Kubectl) nodes(ctx context.Context) ([]corev1.Node, error) {
 	return list.Items, err
 }
 
-// check returns a check that has failed if err is not nil.
+// check returns a failed check if err is not nil, and otherwise a passed check.
 func check(where, what, found string, err error, remedy string) report.Check {
 	if err != nil {
 		return report.Check{Where: where, What: what, Result: report.Fail, Found: err.Error(), Remedy: remedy}
@@ -87,8 +87,9 @@ func nodeReady(n *corev1.Node) error {
 	return errors.New("not Ready: " + message)
 }
 
-// Bundle writes a zip archive with the status, the configuration and the logs of the installation. It reads no Secrets.
-// It only lists the pods of users, because a pod spec can contain passwords. If a part fails, its file has the error.
+// Bundle writes a zip archive with the status, the configuration and the logs of the installation. It reads no
+// Secrets. It omits the specs of users' pods, because they can contain passwords. If a command fails, its file has the
+// error.
 func (k Kubectl) Bundle(ctx context.Context, to io.Writer) error {
 	archive := zip.NewWriter(to)
 	w, err := archive.Create("status.txt")

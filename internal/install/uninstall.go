@@ -23,7 +23,7 @@ import (
 // Uninstall plans to drain the virtual nodes, to stop nomad-kubelet, and to delete its objects in both clusters. It
 // keeps PersistentVolumes, and everything that other Kubernetes clusters use. Helm deletes the rest of the chart.
 //
-// A drain requires a ready nomad-kubelet. Without one, Uninstall deletes the jobs of pods only if force is true.
+// A drain works only if nomad-kubelet is ready. Otherwise, Uninstall deletes the jobs of pods only if force is true.
 func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p Plan, err error) {
 	cfg, err := c.readValues(values)
 	if err != nil {
@@ -61,7 +61,7 @@ func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, d
 	return c.planDelete(ctx, p, objects...)
 }
 
-// planDelete deletes Kubernetes objects in this order. It waits until their pods have ended.
+// planDelete plans to delete Kubernetes objects in the given order. Each step waits until the object's pods end.
 func (c *Clusters) planDelete(ctx context.Context, p *Plan, objects ...string) error {
 	found, err := c.kubectl.Output(ctx, append([]string{"get", "--ignore-not-found", "-o=name"}, objects...)...)
 	for object := range strings.FieldsSeq(string(found)) {
@@ -72,8 +72,9 @@ func (c *Clusters) planDelete(ctx context.Context, p *Plan, objects ...string) e
 	return err
 }
 
-// isRunning reports whether nomad-kubelet is ready, so that a drain can finish. It returns an error if the installation
-// does not match the namespace or the configuration, because its pods would then be killed without a drain.
+// isRunning reports whether nomad-kubelet is ready, so that a drain can finish. It returns an error if nomad-kubelet
+// is installed in another namespace, or with another cluster ID or other virtual nodes than cfg. Uninstall would
+// otherwise kill pods without a drain.
 func (c *Clusters) isRunning(ctx context.Context, cfg *config.Config) (bool, error) {
 	d, err := c.deployment(ctx)
 	if d == nil {
@@ -93,8 +94,8 @@ func (c *Clusters) isRunning(ctx context.Context, cfg *config.Config) (bool, err
 	return d.Status.ReadyReplicas > 0, err
 }
 
-// planJobRemoval deletes this cluster's jobs and Variables. Unless other clusters need them, it also deletes the agents
-// and the namespaces.
+// planJobRemoval plans to delete this cluster's Nomad jobs and Variables. Unless other Kubernetes clusters need them,
+// the plan also deletes the agents and the Nomad namespaces.
 func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cfg *config.Config, mayDeletePods bool) error {
 	jobs, _, jobsErr := c.Nomad.Jobs().List(query(ctx, "*"))
 	variables, _, variablesErr := c.Nomad.Variables().List(query(ctx, "*"))
@@ -109,7 +110,7 @@ func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cfg *config.Conf
 		_, _, ok := translate.Owner(cmp.Or(cfg.Cluster, c.id), jobID)
 		return ok
 	}
-	used, hasAgent := map[string]bool{}, false // used has the namespaces that contain objects of others
+	used, hasAgent := map[string]bool{}, false // used marks namespaces with jobs or Variables that are not ours
 	for _, j := range jobs {
 		switch {
 		case ours(j.ID) && !mayDeletePods:
@@ -179,7 +180,7 @@ func (c *Clusters) purge(ctx context.Context, namespace, id string) error {
 	}
 }
 
-// removeAgents deletes a system job, and then the keys that it has set in the metadata of the reachable clients.
+// removeAgents deletes a system job, and then deletes metaKeys from the metadata of the clients that ran the job.
 func (c *Clusters) removeAgents(ctx context.Context, namespace, job string, metaKeys ...string) error {
 	meta := map[string]*string{}
 	for _, key := range metaKeys {
@@ -201,7 +202,7 @@ func (c *Clusters) removeAgents(ctx context.Context, namespace, job string, meta
 	return err
 }
 
-// planAccessRemoval deletes the Nomad tokens and the Nomad policy with this name.
+// planAccessRemoval plans to delete the Nomad tokens and the Nomad policy with this name.
 func (c *Clusters) planAccessRemoval(ctx context.Context, p *Plan, name string) error {
 	tokens, _, err := c.Nomad.ACLTokens().List(query(ctx, ""))
 	if err != nil {

@@ -18,14 +18,14 @@ import (
 )
 
 const (
-	// The Secret that the chart mounts, and where its files appear.
+	// The name of the Secret with Nomad's credentials, and the directory where the chart mounts it.
 	secretName = Name + "-nomad"
 	secretDir  = "/etc/nomad-kubelet/nomad/"
 	// The keys of the Secret.
 	tokenKey, caKey, certKey, keyKey = "token", "ca.crt", "tls.crt", "tls.key"
 )
 
-// readValues returns the configuration in a values file of the chart. The file must name the connected Nomad.
+// readValues returns the configuration in the chart's values file. The file must match NOMAD_ADDR and NOMAD_REGION.
 func (c *Clusters) readValues(path string) (*config.Config, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -59,8 +59,8 @@ func parseValues(path string, data []byte) (*config.Config, error) {
 	return cfg, nil
 }
 
-// planValues reads the values file. For a first installation without a file, it plans one with the settings of Nomad's
-// environment variables.
+// planValues reads the values file. If the file is missing and the chart is not installed, it plans to create the file
+// from Nomad's environment variables.
 func (c *Clusters) planValues(ctx context.Context, p *Plan, path string) (*config.Config, error) {
 	installed, err := c.deployment(ctx)
 	if err != nil {
