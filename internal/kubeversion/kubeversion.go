@@ -17,9 +17,9 @@ const fallbackKubernetes = "v1.37.0"
 
 var notInBuildMetadata = regexp.MustCompile(`[^0-9A-Za-z.-]+`)
 
-// Kubelet returns the kubelet version that the Node reports, for example v1.37.2+nomad-kubelet.0.1.0. It is the
-// Kubernetes release of the libraries in this program, or the API server's release if that is older: Kubernetes allows
-// no kubelet that is newer than the API server. The program's own version is only build metadata.
+// Kubelet returns the kubelet version that the Node reports, for example v1.37.2+nomad-kubelet.0.1.0. The part before
+// "+" is the Kubernetes release of this program's libraries. If the API server is older, Kubelet uses its release
+// instead, because a kubelet must not be newer than the API server. The part after "+" has this program's version.
 func Kubelet(own, apiServer string) string {
 	own = strings.Trim(notInBuildMetadata.ReplaceAllString(strings.TrimPrefix(own, "v"), "-"), "-.")
 	if own == "" {
