@@ -8,8 +8,8 @@ import (
 // newLogr returns a logr.Logger for klog that writes to l.
 func newLogr(l hclog.Logger) logr.Logger { return logr.New(&sink{l: l}) }
 
-// maxVerbosity is the highest klog verbosity that is logged. From 8 on, client-go
-// logs the bodies of requests, which contain the values of Secrets.
+// maxVerbosity is the highest klog verbosity that is logged. It must stay below 8: at that verbosity, client-go logs
+// the bodies of requests, which contain the values of Secrets.
 const maxVerbosity = 5
 
 // verbosity returns the highest klog verbosity that the level includes.
@@ -40,7 +40,7 @@ func (s *sink) Error(err error, msg string, kv ...any) {
 func (s *sink) WithValues(kv ...any) logr.LogSink { return &sink{l: s.l.With(kv...)} }
 func (s *sink) WithName(name string) logr.LogSink { return &sink{l: s.l.Named(name)} }
 
-// level maps klog's verbosity: 0 is info, 1 to 4 are debug, higher ones trace.
+// level converts a klog verbosity to an hclog level: 0 is info, 1 to 4 are debug, and 5 or more is trace.
 func level(v int) hclog.Level {
 	switch {
 	case v <= 0:
