@@ -12,8 +12,8 @@ import (
 // Namespace is a network namespace. A nil *Namespace means the namespace of this process.
 type Namespace struct{ handle netns.NsHandle }
 
-// Open returns the namespace of a file such as /proc/PID/ns/net. The namespace exists until it is
-// closed, even if the file is deleted.
+// Open opens the network namespace of a file such as /proc/PID/ns/net. The kernel keeps the namespace at least until
+// Close, even if the file is deleted.
 func Open(path string) (*Namespace, error) {
 	handle, err := netns.GetFromPath(path)
 	if err != nil {
@@ -48,8 +48,8 @@ func (n *Namespace) Do(f func() error) error {
 	return <-done
 }
 
-// Dial calls dial in the namespace. dial must create the socket in the goroutine that calls it. So a
-// [net.Dialer] that tries two addresses at the same time does not work.
+// Dial calls the function dial in the namespace. dial must create the socket in the calling goroutine. A [net.Dialer]
+// that tries two addresses in parallel does not work, because it starts goroutines.
 func (n *Namespace) Dial(dial func() (net.Conn, error)) (conn net.Conn, err error) {
 	err = n.Do(func() (err error) {
 		conn, err = dial()
