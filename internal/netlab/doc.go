@@ -1,4 +1,4 @@
-// Package netlab creates network namespaces for tests. They have no names: the kernel deletes a namespace
-// when its thread, its file and its processes are gone. So nothing is left on the machine, no matter how the
-// test process ends, and the machine's own devices, routes and rules never change.
+// Package netlab creates network namespaces for tests. The namespaces have no entry in /run/netns, so the kernel
+// deletes each one when no thread, open file or process uses it. Nothing remains even if the test process is killed.
+// The machine's own devices, routes and rules never change.
 package netlab

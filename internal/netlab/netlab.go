@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// NS is a network namespace with a thread in it.
+// NS is a network namespace. It has a dedicated OS thread that runs functions inside the namespace.
 type NS struct {
 	Name string
 
@@ -43,7 +43,7 @@ func New(t testing.TB, name string) *NS { return start(t, name, unix.CLONE_NEWNE
 // Current returns the namespace of this process.
 func Current(t testing.TB, name string) *NS { return start(t, name, 0) }
 
-// start starts the thread, which creates a namespace if flags has CLONE_NEWNET.
+// start starts the OS thread of an NS. The thread creates a new namespace if flags has CLONE_NEWNET.
 func start(t testing.TB, name string, flags int) *NS {
 	t.Helper()
 	n := &NS{Name: name, t: t, work: make(chan func())}
