@@ -1,8 +1,8 @@
-// Package nomadstream keeps a view of Nomad's state current, with list and watch. It
-// lists, follows the event stream from the index of the list, and lists again each time
-// the stream ends. Nomad keeps only the latest events, and does not report a gap
-// (nomad/stream/event_buffer.go), so a new list is necessary after each interruption.
+// Package nomadstream keeps a copy of Nomad's state up to date, like list and watch in Kubernetes. It lists the
+// state, and then follows the event stream from the index of that list. When the stream ends, it lists again. This is
+// necessary because Nomad keeps only the latest events, and does not report that a reader has missed some
+// (nomad/stream/event_buffer.go).
 //
-// The package does not use the API client's decoder, because that hides the heartbeats.
+// The package does not use the event decoder of Nomad's library, because that decoder hides the heartbeats.
 // Without heartbeats, a dead connection looks like a quiet one.
 package nomadstream

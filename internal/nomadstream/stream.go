@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// defaultHeartbeatTimeout is how long a stream can be silent. Nomad sends a heartbeat
-	// every 30 s (command/agent/event_endpoint.go).
+	// defaultHeartbeatTimeout is how long a stream can be silent before the Follower reconnects. Nomad sends a
+	// heartbeat every 30 s (command/agent/event_endpoint.go).
 	defaultHeartbeatTimeout = 75 * time.Second
 	// defaultListTimeout limits a list request, in case the server has disappeared. The kernel's
 	// TCP timeout is much longer.
@@ -95,8 +95,8 @@ type Follower struct {
 	List func(ctx context.Context) (index uint64, err error)
 	// Handle must apply one event to the caller's copy of Nomad's state.
 	Handle func(Event)
-	// Health, if set, is called with nil when the caller's copy of Nomad's state is known to be current, and with
-	// the error when the stream ends.
+	// Health is optional. The Follower calls it with nil whenever the caller's copy is known to be up to date. It
+	// calls Health with the error when List fails or the stream ends.
 	Health func(error)
 
 	// heartbeatTimeout and listTimeout replace the defaults in tests.
