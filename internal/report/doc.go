@@ -5,7 +5,7 @@
 // A check has one of these results:
 //
 //   - ok
-//   - warn: something that a pod may ask for will not work.
+//   - warn: a feature that some pods need will not work.
 //   - fail: pods are at risk, or will not start.
 //   - unknown: the check could not run. The remedy is a command to check by hand.
 //
