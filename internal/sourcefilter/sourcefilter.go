@@ -23,7 +23,7 @@ import (
 const (
 	// podDevice is the name that Nomad gives to the pod's end of the veth pair.
 	podDevice = "eth0"
-	// handle identifies the filter among those of the device.
+	// handle is the tc handle that distinguishes this filter from other filters on the device.
 	handle = 0x6e62
 )
 
@@ -43,7 +43,8 @@ func Add(pod *netdial.Namespace, device string, address netip.Addr) error {
 	return write(host, address, link.Attrs().HardwareAddr)
 }
 
-// ChangeMAC allows the MAC address of a VM's guest instead of the pod's. It does nothing if the pod has no filter.
+// ChangeMAC makes the filter accept mac, the MAC address of a VM's guest, instead of the pod's MAC address. It does
+// nothing if the pod has no filter.
 func ChangeMAC(pod *netdial.Namespace, mac net.HardwareAddr) error {
 	var link netlink.Link
 	var addresses []netlink.Addr
@@ -64,7 +65,8 @@ func ChangeMAC(pod *netdial.Namespace, mac net.HardwareAddr) error {
 	return write(host.Index, netip.AddrFrom4([4]byte(addresses[0].IP.To4())), mac)
 }
 
-// write creates or replaces the filter. The netlink library supports only eBPF programs, so it builds the request.
+// write creates or replaces the filter. It builds the netlink request by hand, because the filter is classic BPF and
+// the netlink library supports only eBPF.
 func write(index int, address netip.Addr, mac net.HardwareAddr) error {
 	code, err := bpf.Assemble(program(address, mac))
 	if err != nil {
@@ -88,7 +90,8 @@ func write(index int, address netip.Addr, mac net.HardwareAddr) error {
 	return nil
 }
 
-// program accepts only IPv4 and ARP from the given addresses. IPv6 and VLAN tags would bypass network policies.
+// program returns the filter's BPF program, which accepts only IPv4 and ARP from the given addresses. It drops IPv6
+// and frames with VLAN tags, because they would bypass NetworkPolicies.
 func program(address netip.Addr, mac net.HardwareAddr) []bpf.Instruction {
 	// Offsets in an Ethernet frame.
 	const etherSource, etherType, arpSender, ipSource = 6, 12, 22, 26
@@ -97,7 +100,7 @@ func program(address netip.Addr, mac net.HardwareAddr) []bpf.Instruction {
 		return code{load, bpf.JumpIf{Cond: test, Val: value, SkipTrue: 1}, bpf.RetConstant{Val: uint32(netlink.TC_ACT_SHOT)}}
 	}
 	requireBytes := func(offset int, want ...byte) code {
-		// Check the length first, because a load beyond the end accepts the frame.
+		// Check the length first. If the program reads beyond the end of a frame, the kernel accepts the frame.
 		c := require(bpf.LoadExtension{Num: bpf.ExtLen}, bpf.JumpGreaterOrEqual, uint32(offset+len(want)))
 		for i := 0; i < len(want); i += 2 {
 			load := bpf.LoadAbsolute{Off: uint32(offset + i), Size: 2}
