@@ -27,11 +27,11 @@ import (
 )
 
 const (
-	// checkInterval is how often the agent checks everything without an event. This finds changes
-	// that cause no event, such as changes by iptables-legacy.
+	// checkInterval is the period of the agent's full check. The check finds changes that cause no event, such as
+	// changes by iptables-legacy.
 	checkInterval = 10 * time.Second
-	// rulesInterval is the minimum time between two checks of the rules. kube-proxy can write rules
-	// many times a second, and each check starts several processes.
+	// rulesInterval is the minimum time between two checks of the firewall rules. kube-proxy can write rules many times
+	// a second, and each check starts several processes.
 	rulesInterval = time.Second
 	peersFile     = "peers.json"
 	rulesFile     = "rules.json"
@@ -82,7 +82,7 @@ type Agent struct {
 	// nodeCIDRs are the pod ranges of the Node object. It is nil until the API server answers.
 	nodeCIDRs atomic.Pointer[[]netip.Prefix]
 	readiness readiness
-	// policyErr is the result of the last pass for NetworkPolicies. It is nil before the first one.
+	// policyErr is the result of the last reconcile of NetworkPolicies. It is nil before the first reconcile.
 	policyErr atomic.Pointer[error]
 
 	// Only the goroutine that runs Agent.loop uses the following fields.
@@ -200,8 +200,8 @@ func (a *Agent) lock(ctx context.Context) (*os.File, error) {
 	return f, nil
 }
 
-// notify sends the reason to a channel with a buffer of one. It never blocks: if the channel is
-// full, the receiver will run anyway, and checks everything.
+// notify sends the reason to a channel with a buffer of one, and never blocks. If the channel is full, notify drops the
+// reason. This is safe, because the receiver is about to run and checks everything.
 func notify(c chan string, reason string) {
 	select {
 	case c <- reason:
@@ -260,7 +260,7 @@ func (a *Agent) watchRules(ctx context.Context) {
 	}
 }
 
-// recheckTimer returns a channel that fires at recheckAt, or nil.
+// recheckTimer returns a channel that fires at recheckAt. It returns nil if recheckAt is zero.
 func (a *Agent) recheckTimer() <-chan time.Time {
 	if a.recheckAt.IsZero() {
 		return nil
@@ -268,7 +268,7 @@ func (a *Agent) recheckTimer() <-chan time.Time {
 	return time.After(time.Until(a.recheckAt))
 }
 
-// handleList stores a new list of nodes.
+// handleList stores a new list of nodes. If this node is missing from the list, the agent publishes its record again.
 func (a *Agent) handleList(l registry.List) {
 	a.list = &l
 	if l.Incomplete != nil {

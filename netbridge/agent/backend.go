@@ -17,7 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
 )
 
-// keyFile has the node's WireGuard private key. The key identifies the node to its peers.
+// keyFile is the file with the node's WireGuard private key. The key identifies the node to its peers.
 const keyFile = "wireguard.key"
 
 // newBackend returns the VXLAN or the WireGuard backend, as the pod network's settings specify.
@@ -42,7 +42,7 @@ func (a *Agent) newBackend() (overlay.Backend, error) {
 // program's packets, for example those of the cluster's CNI.
 func checkPort(device string, port int) error {
 	if _, err := net.InterfaceByName(device); err == nil {
-		return nil // the agent's own device has the port
+		return nil // the agent's own device uses the port
 	}
 	socket, err := net.ListenUDP("udp4", &net.UDPAddr{Port: port})
 	if err != nil {
@@ -53,9 +53,9 @@ func checkPort(device string, port int) error {
 
 func (a *Agent) key() (wgtypes.Key, error) { return wireguard.LoadKey(a.keyPath) }
 
-// keyPath returns the file of the node's key. If the machine had a different ID the last time, the
-// new ID gets a new key: the record of the old ID may still exist, and nodes reject a second record
-// with the same key.
+// keyPath returns the path of the node's WireGuard key. If the node's ID differs from the last ID, the node gets a new
+// key file. The old key is not usable: the record of the old ID may still exist in Consul, and nodes reject a second
+// record with the same key.
 func keyPath(stateDir string, id, last fabric.ID) string {
 	_, name, _ := strings.Cut(string(id), "/")
 	own := filepath.Join(stateDir, "wireguard-"+name+".key")

@@ -23,8 +23,8 @@ const (
 	// retryInterval is the delay after a failure, and the minimum time between two attempts to reserve addresses in
 	// Consul.
 	retryInterval = 2 * time.Second
-	// republishDelay is how long the agent waits before it publishes a deleted record again. The other nodes
-	// must see that the record was missing. Otherwise they reject a new WireGuard key in the record.
+	// republishDelay is how long the agent waits before it publishes its deleted record again. The delay lets the other
+	// nodes see the deletion. They accept a new WireGuard key only after they have forgotten the old record.
 	republishDelay = time.Second
 	// claimTimeout limits one attempt to reserve addresses in Consul. It also limits some calls to Nomad and the
 	// API server.
@@ -134,7 +134,7 @@ func (a *Agent) requestBlocks(own fabric.Node, q *registry.Request) error {
 	if err != nil {
 		return err
 	}
-	// Find the blocks by the assigned addresses, because the node may have lost its own record.
+	// Derive the blocks from the addresses of the pods. The parameter own is empty if the peers file was lost.
 	held := map[netip.Prefix]bool{}
 	for _, e := range entries {
 		if b, err := e.Address.Prefix(q.Settings.BlockBits); err == nil && q.Settings.BurstCIDR.Contains(e.Address) {

@@ -23,14 +23,14 @@ type Config struct {
 	Node   Node                 `json:"node"`
 	Consul config.Consul        `json:"consul,omitempty"`
 	Nomad  config.OptionalNomad `json:"nomad,omitempty"`
-	// Kubernetes is used to read the Node object that Node.Name names, and NetworkPolicies.
+	// Kubernetes is the connection to the API server. The agent reads this machine's Node and NetworkPolicies.
 	Kubernetes config.Kubernetes `json:"kubernetes,omitempty"`
 	CNI        CNI               `json:"cni,omitempty"`
 	DNS        DNS               `json:"dns,omitempty"`
 	Watch      Watch             `json:"watch,omitempty"`
 	// NetworkPolicies makes a Nomad client enforce NetworkPolicies. It requires access to Kubernetes and Nomad.
 	NetworkPolicies bool `json:"networkPolicies,omitempty"`
-	// StateDir has the peers file and the address store. It must survive a restart of the machine.
+	// StateDir is the directory for the saved list of peers and the addresses of pods. It must survive a reboot.
 	StateDir string `json:"stateDir,omitempty"`
 	// Socket is the Unix socket for netbridge status.
 	Socket string `json:"socket,omitempty"`
@@ -177,8 +177,7 @@ func (c *Config) Validate() error {
 	if p := c.Watch.Parts; p != 1 && p != registry.Parts {
 		bad("watch.parts: %d is neither 1 nor %d", p, registry.Parts)
 	} else if id := c.Node.ID; p == registry.Parts && id != "" {
-		// Check only a configured ID: one that the agent reads from Nomad or the API server is a
-		// UUID.
+		// Check the ID only if it is configured. An ID from Nomad or the API server is a UUID, and always passes.
 		if err := registry.CheckParts(fabric.ID(c.Node.Kind + "/" + id)); err != nil {
 			bad("watch.parts: %v", err)
 		}

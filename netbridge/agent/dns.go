@@ -18,9 +18,9 @@ const (
 	resolverFile = "/etc/resolv.conf"
 )
 
-// configureDNS starts the DNS server if it is configured, and updates its zones from the fabric's settings and the
-// machine's name servers. An error does not affect the connections of pods: the agent reports it, and tries again
-// when it next confirms its addresses in Consul.
+// configureDNS starts the DNS server if it is configured. It also updates the server's zones from the pod network's
+// settings and the machine's name servers. An error does not affect the connections of pods, so configureDNS only
+// reports it. The agent retries each time it confirms its addresses in Consul.
 func (a *Agent) configureDNS(ctx context.Context) {
 	address := a.Config.DNS.Address
 	if !address.IsValid() {
@@ -41,7 +41,7 @@ func (a *Agent) configureDNS(ctx context.Context) {
 	a.setProblem("dns", err)
 }
 
-// zones returns which servers answer which names.
+// zones returns the DNS zones (cluster, Consul, all other names), each with the servers that answer for it.
 func (a *Agent) zones() ([]resolver.Zone, error) {
 	s, c := a.state.Settings, a.Config.DNS
 	cluster := resolver.Zone{

@@ -5,6 +5,6 @@
 //	Consul --watch--> registry --list--> peers --goal--> overlay, guard
 //	  claim <-- own blocks --> cniconf, ipam store <-- garbage collection <-- Nomad
 //
-// When the agent starts, it uses the peers file until Consul answers. When it stops, it leaves
-// everything in place, and the next agent adopts it. So a restart loses no packets.
+// When the agent starts, it uses its saved list of peers until Consul answers. When it stops, it leaves the device,
+// routes and rules in place, and the next agent reuses them. So a restart loses no packets.
 package agent

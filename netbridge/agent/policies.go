@@ -33,7 +33,8 @@ func (a *Agent) startPolicies(ctx context.Context) error {
 	return a.guard.Watch(ctx, func(what string) { notify(e.Changed, what) })
 }
 
-// reconcilePolicies reports the state of NetworkPolicies, or removes their rules if they are turned off.
+// reconcilePolicies returns an error if NetworkPolicies are turned on but not enforced. If they are turned off, it
+// deletes their nftables tables.
 func (a *Agent) reconcilePolicies() error {
 	if !a.Config.NetworkPolicies {
 		return policyrules.Remove()

@@ -95,8 +95,8 @@ func (a *Agent) syncReadiness(ctx context.Context) {
 	}
 }
 
-// watchNomadNode waits until the node has changed since index, and returns it. If the readiness
-// changes first, it returns nil.
+// watchNomadNode waits until the Nomad node has changed since index, and returns the node. If a.readiness changes
+// first, it returns a nil node.
 func (a *Agent) watchNomadNode(ctx context.Context, index uint64) (*nomadapi.Node, uint64, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -145,7 +145,7 @@ func (a *Agent) savePeers(r peers.Result) {
 	a.state.Peers = r.Peers
 }
 
-// logRecords logs rejected records and missing nodes, each once.
+// logRecords logs each newly rejected record. It also logs when many nodes vanish from Consul together.
 func (a *Agent) logRecords(r peers.Result) {
 	rejected := map[fabric.ID]string{}
 	for id, err := range r.Refused {

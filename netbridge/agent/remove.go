@@ -61,9 +61,9 @@ func Remove(ctx context.Context, c *Config, nomad *nomadapi.Client) ([]string, e
 	return slices.Concat(done, devices, rules), errors.Join(metaErr, err, guardErr, policyrules.Remove())
 }
 
-// unsetReadyMeta deletes MetaKey from the client's metadata, and reports whether it was set. Nomad
-// keeps the metadata across restarts, and remembers the network until the client restarts. If the
-// key stayed, Nomad would still place pods here, and the pods would fail.
+// unsetReadyMeta deletes MetaKey and MetaPolicies from the client's metadata, and reports whether either was set.
+// Otherwise Nomad would still place pods here, and they would fail: Nomad keeps metadata across restarts, and remembers
+// the CNI network until the client restarts.
 func unsetReadyMeta(ctx context.Context, c *Config, nomad *nomadapi.Client) (bool, error) {
 	name := c.Node.ID
 	if name == "" {

@@ -32,7 +32,7 @@ type Status struct {
 	// Incomplete is the reason why the list of nodes is incomplete. While it is not empty, the agent removes no peers.
 	Incomplete string                    `json:"incomplete,omitempty"`
 	Peers      map[fabric.ID]fabric.Node `json:"peers"`
-	// Held are peers that are missing from Consul but kept for now.
+	// Held are peers that are missing from Consul. The agent keeps them for now, because Consul may have lost data.
 	Held []fabric.ID `json:"held,omitempty"`
 	// Refused are the reasons for rejected records, by node.
 	Refused map[fabric.ID]string `json:"refused,omitempty"`
@@ -59,7 +59,7 @@ type snapshot struct {
 	problems map[string]string
 	rejected map[fabric.ID]string
 	fenced   string
-	// incomplete is why the list of nodes is incomplete.
+	// incomplete is the reason why the list of nodes is incomplete, or empty.
 	incomplete string
 }
 
