@@ -18,12 +18,12 @@ type Config struct {
 	Name string
 	// MTU is the MTU of the overlay, in bytes.
 	MTU int
-	// MAC is the fixed hardware address of the bridge. Without it, the bridge uses the MAC of one of its ports, which
-	// changes when pods start or end. So Ensure also sets it on a bridge that the CNI plugin has created.
+	// MAC is the fixed hardware address of the bridge. By default, a bridge uses the MAC of one of its ports, which
+	// changes when pods start or end. Ensure sets MAC even if the CNI plugin created the bridge.
 	MAC net.HardwareAddr
 	// Blocks are the address ranges of the client.
 	Blocks []netip.Prefix
-	// ExtraAddr is an address in addition to the gateways. It is optional.
+	// ExtraAddr is an optional address for the bridge besides the gateway addresses. The DNS server listens on it.
 	ExtraAddr netip.Addr
 }
 
