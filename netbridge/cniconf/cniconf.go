@@ -105,9 +105,9 @@ func Write(file string, c Config) (bool, error) {
 	return true, nil
 }
 
-// replace syncs the data to disk before it renames the file. If a power failure left an empty file,
-// the Nomad client would not start (client/fingerprint/cni.go). Then an agent that runs as a Nomad
-// job would not start either, and could not repair the file.
+// replace writes the file atomically, and syncs it so that a power failure cannot leave it empty. With an empty file,
+// the Nomad client does not start (client/fingerprint/cni.go). The netbridge agent may run as a Nomad job, so it could
+// not fix the file.
 func replace(file string, data []byte) error {
 	// Nomad reads only *.conflist, *.conf and *.json, so it ignores this file.
 	f, err := os.OpenFile(file+".new", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o644)
