@@ -29,7 +29,7 @@ var (
 	ErrPartial = errors.New("the token may not read all of the answer")
 	// ErrNoLeader means that Consul has no leader, so the answer may be outdated.
 	ErrNoLeader = errors.New("consul has no leader")
-	// ErrRestart is the error that a query returns to make [Run] repeat the query at once, without an index.
+	// ErrRestart makes [Run] repeat a query at once, without an index. The query function can return it.
 	ErrRestart = errors.New("query restarted")
 )
 
@@ -90,10 +90,9 @@ func RunComplete[T any](ctx context.Context, query func(*api.QueryOptions) (T, *
 	Run(ctx, func(q *api.QueryOptions) (T, *api.QueryMeta, error) {
 		answer, meta, err := query(q)
 		if err == nil && meta.QueryBackend == api.QueryBackendStreaming {
-			// Consul answers blocking queries for the health of a service from a stream
-			// (agent/rpcclient/health/health.go). Such an answer does not report a missing leader
-			// or missing permissions. So it only signals a change, and a normal query reads the
-			// data.
+			// Consul serves blocking queries for service health from a stream (agent/rpcclient/health/health.go). A
+			// streamed answer does not report a missing leader or missing permissions. So read the data again with a
+			// non-blocking query, which reports both.
 			answer, meta, err = query((&api.QueryOptions{}).WithContext(q.Context()))
 		}
 		switch {
