@@ -14,12 +14,13 @@ import (
 const (
 	// AnnotationExport is "true" or "false". On a Namespace, it is the default for its Services.
 	AnnotationExport = "nomad-kubelet.io/consul-export"
-	// AnnotationService is the name of an exported Service in Consul. The default is NAME--NAMESPACE.
+	// AnnotationService is the name of an exported Service in Consul. The default is NAME if [Export.Names] allows that
+	// name, and NAME--NAMESPACE otherwise.
 	AnnotationService = "nomad-kubelet.io/consul-service"
-	// AnnotationPort is the name or number of the Service's port, if it has several.
+	// AnnotationPort selects the port to export or import, by name or number. A Service with several ports needs it.
 	AnnotationPort = "nomad-kubelet.io/consul-port"
-	// AnnotationImport is a service in Consul whose instances become the endpoints of the Service.
-	// On a Namespace, it is a comma-separated list of services, or [ImportAll].
+	// AnnotationImport names a service in Consul. Its instances become the endpoints of the annotated Service. On a
+	// Namespace, the value is a comma-separated list of services, or [ImportAll].
 	AnnotationImport = "nomad-kubelet.io/consul-import"
 	// AnnotationTag limits an import to the instances with this tag.
 	AnnotationTag = "nomad-kubelet.io/consul-tag"
@@ -103,7 +104,7 @@ func portNames(ports []corev1.ServicePort) string {
 	return strings.Join(names, ", ")
 }
 
-// importOf returns what the Service imports. The result is empty if it imports nothing.
+// importOf returns the Consul service and tag that svc imports. The result is empty if svc imports nothing.
 func importOf(svc *corev1.Service) (consulQuery, error) {
 	name := svc.Annotations[AnnotationImport]
 	switch {
@@ -119,8 +120,8 @@ func importOf(svc *corev1.Service) (consulQuery, error) {
 	return consulQuery{name, svc.Annotations[AnnotationTag]}, nil
 }
 
-// namespaceImports returns the services that the Namespace imports, sorted, and whether it imports
-// all.
+// namespaceImports returns the sorted names of the Consul services that the Namespace imports. The result all is true
+// if the Namespace imports every service.
 func namespaceImports(ns *corev1.Namespace) (names []string, all bool) {
 	for name := range strings.SplitSeq(ns.Annotations[AnnotationImport], ",") {
 		switch name = strings.TrimSpace(name); name {

@@ -21,10 +21,10 @@ import (
 
 // collector deletes the records of removed nodes, and releases their blocks and overlay addresses.
 //
-// A node counts as removed if its agent has sent no heartbeat for a long time, and Nomad or Kubernetes confirms it.
-// For Nomad, the client must be down or unknown, and have no running allocations. For Kubernetes, the Node with
-// that UID must be gone. If there is any doubt, the collector waits. It does not wait if another existing Node has
-// the range of the removed Node.
+// A node counts as removed if its agent has sent no heartbeat for a long time, and Nomad or Kubernetes confirms the
+// removal. In Nomad, the client must be down or unknown, and have no running allocations. In Kubernetes, the Node with
+// that UID must be gone. If data may have been lost, the collector delays the release. See replacedNodes for one case
+// that needs no heartbeat timeout.
 type collector struct {
 	registry *registry.Registry
 	// nomad may be nil. In that case, the collector never deletes the records of Nomad clients.
@@ -156,9 +156,9 @@ func (c *collector) removedClients(ctx context.Context, silent []fabric.ID) ([]f
 
 var errNomadLeader = errors.New("nomad has no leader")
 
-// hasRunningAllocs reports whether an allocation may still run on the Nomad node. The token must be
-// able to read the jobs of all namespaces (deploy/nomad/netbridge-controller.hcl): Nomad leaves out
-// the allocations of other namespaces, and returns an error only if the token can read none.
+// hasRunningAllocs reports whether an allocation may still run on the Nomad node. The token must be able to read the
+// jobs of all namespaces (deploy/nomad/netbridge-controller.hcl). Nomad silently omits the allocations of unreadable
+// namespaces. It returns an error only if the token can read no namespace.
 func (c *collector) hasRunningAllocs(ctx context.Context, node string) (bool, error) {
 	q := (&nomadapi.QueryOptions{Namespace: nomadapi.AllNamespacesNamespace,
 		Filter: fmt.Sprintf("NodeID == %q", node)}).WithContext(ctx)
@@ -206,10 +206,10 @@ func (c *collector) nodeUIDs() (map[string]bool, error) {
 	return uids, nil
 }
 
-// replacedNodes returns the Kubernetes nodes that another node has replaced: the old Node object is gone, and an
-// existing Node with a newer heartbeat has its range. This happens when a Node is deleted and created again, or
-// when kube-controller-manager reassigns the range of a deleted Node. The collector does not wait for the heartbeat
-// timeout of these nodes, because all agents reject the new record while the old record exists.
+// replacedNodes returns the Kubernetes nodes whose Node object is gone, and whose pod range now belongs to an existing
+// Node with a newer heartbeat. This happens when a Node is created again, or when kube-controller-manager reuses the
+// range of a deleted Node. The collector releases these nodes without waiting for the heartbeat timeout, because all
+// agents reject the new record while the old record exists.
 func (c *collector) replacedNodes(records map[fabric.ID]registry.Record) ([]fabric.ID, error) {
 	successors := map[fabric.ID][]fabric.ID{}
 	for id, rec := range records {

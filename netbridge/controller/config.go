@@ -46,11 +46,11 @@ type Collect struct {
 // Export configures the export of Services to Consul.
 type Export struct {
 	Disabled bool `json:"disabled,omitempty"`
-	// Node is the node in Consul's catalog that has the instances. The default is "k8s-" followed
-	// by the name of the fabric.
+	// Node is the node in Consul's catalog on which the controller registers the exported instances. The default is
+	// "k8s-" followed by [Config.Fabric].
 	Node string `json:"node,omitempty"`
-	// Names maps a namespace to the Consul service names that it may export. "*" is a wildcard. NAME--NAMESPACE is
-	// always allowed.
+	// Names lists, for each namespace, the Consul service names that the namespace may export. "*" is a wildcard. Names
+	// of the form NAME--NAMESPACE need no entry.
 	Names map[string][]string `json:"names,omitempty"`
 }
 

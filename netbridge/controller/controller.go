@@ -55,8 +55,7 @@ func (c *Controller) Run(ctx context.Context) error {
 	return e.Run(ctx, c.lead)
 }
 
-// lead runs the tasks while this process is the leader. It keeps no state from an earlier
-// leadership.
+// lead runs the tasks while this process is the leader. Each call starts with empty caches and new tasks.
 func (c *Controller) lead(ctx context.Context) error {
 	c.ready.Store(false)
 	defer c.ready.Store(false)
@@ -88,7 +87,7 @@ func (c *Controller) lead(ctx context.Context) error {
 	return g.Wait()
 }
 
-// removeUnused removes large fields that no task uses from the cached objects.
+// removeUnused saves memory in the informers' caches. It clears large fields that no task reads.
 func removeUnused(obj any) (any, error) {
 	if o, ok := obj.(metav1.Object); ok {
 		o.SetManagedFields(nil)

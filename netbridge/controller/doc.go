@@ -7,7 +7,6 @@
 //
 // Several processes run, and one is the leader. The agents of the nodes do not depend on it.
 //
-// Each task compares the desired state with the actual state, and fixes the differences. It keeps
-// no state on disk. Package removal delays what the tasks remove if Consul or the API server may
-// have lost data.
+// Each task compares the desired state with the actual state, and fixes the differences. It keeps no state on disk. If
+// Consul or the API server may have lost data, the tasks delay deletions (see package removal).
 package controller

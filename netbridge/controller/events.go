@@ -23,7 +23,7 @@ type problem struct {
 	message string
 }
 
-// problems collects the problems that one export or import pass finds in Services and Namespaces.
+// problems collects the errors that one reconcile of exports or imports finds in Services and Namespaces.
 type problems struct {
 	recorder *problemRecorder
 	current  map[problem]bool
@@ -31,7 +31,7 @@ type problems struct {
 
 func (r *problemRecorder) begin() *problems { return &problems{r, map[problem]bool{}} }
 
-// add records an Event for err, unless the previous pass has reported the same error. It ignores a nil err.
+// add records an Event for err, unless the previous reconcile found the same error. It ignores a nil err.
 func (p *problems) add(obj interface {
 	runtime.Object
 	metav1.Object

@@ -32,19 +32,19 @@ const consulTimeout = 5 * time.Second
 // Service is missing, a [removal.Guard] decides when to deregister them.
 type exporter struct {
 	serviceSync
-	// node is the node in Consul's catalog that has the instances.
+	// node is the node in Consul's catalog on which the exporter registers instances.
 	node  string
 	guard removal.Guard[string]
 	// allowed is [Export.Names].
 	allowed map[string][]string
-	// foreign has the names of the services on other nodes as keys. It is nil until Consul answers.
+	// foreign has a key for each service on the other nodes of Consul's catalog. It is nil until Consul answers.
 	foreign atomic.Pointer[map[string][]string]
 
 	mu sync.Mutex // protects registered
 	// registered are all instances on the Consul node, by ID. It is nil if they are not known.
 	registered map[string]*api.AgentService
-	// held are the Services that are missing in Kubernetes, but stay in Consul for now. It prevents repeated log
-	// messages.
+	// held are the Services that are missing in Kubernetes, but stay in Consul for now. The exporter logs a message
+	// only when this list changes.
 	held []string
 }
 
@@ -82,7 +82,8 @@ func (e *exporter) getRegistered() map[string]*api.AgentService {
 	return e.registered
 }
 
-// names returns the names in Consul of the exported Services, and false if they are not known.
+// names returns the Consul names of the exported Services. It returns false if the last read from Consul failed or has
+// not finished.
 func (e *exporter) names() (map[string]bool, bool) {
 	registered := e.getRegistered()
 	names := map[string]bool{}
@@ -97,7 +98,7 @@ func (e *exporter) names() (map[string]bool, bool) {
 func (e *exporter) pass(ctx context.Context) (time.Time, error) {
 	registered := e.getRegistered()
 	if registered == nil || e.foreign.Load() == nil {
-		return time.Time{}, nil // the answer from Consul starts the next pass
+		return time.Time{}, nil // wait for Consul: its answer triggers the next reconcile
 	}
 	next, err := e.sync(ctx, registered)
 	if err != nil {
@@ -147,7 +148,7 @@ func (e *exporter) wanted(cluster string, owners nameOwners) (map[string]*api.Ag
 		return nil, nil, err
 	}
 	wanted, existing := map[string]*api.AgentService{}, map[string]bool{}
-	// If two namespaces want the same free name, the same one must win in each pass.
+	// Sort the Services. If two namespaces want the same unused name, the same namespace then wins every time.
 	slices.SortFunc(services, func(a, b *corev1.Service) int { return strings.Compare(a.Namespace, b.Namespace) })
 	problems := e.problems.begin()
 	for _, svc := range services {

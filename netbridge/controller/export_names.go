@@ -15,11 +15,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/consulwatch"
 )
 
-// namespaceSeparator is two dashes, because one would make Service a-b in namespace c equal to Service a in b-c.
+// namespaceSeparator has two dashes. With one dash, the Services c/a-b and b-c/a would both get the name a-b-c.
 const namespaceSeparator = "--"
 
-// consulName returns the name of an exported Service in Consul. allowed has patterns of the names that the Service's
-// namespace may use besides NAME--NAMESPACE.
+// consulName returns the name of an exported Service in Consul. It fails unless the name has the form NAME--NAMESPACE
+// or matches a pattern in allowed.
 func consulName(svc *corev1.Service, allowed []string) (string, error) {
 	isAllowed := func(name string) bool {
 		if _, namespace, ok := strings.Cut(name, namespaceSeparator); ok {
@@ -45,7 +45,8 @@ func consulName(svc *corev1.Service, allowed []string) (string, error) {
 
 // watchForeignNames watches the names of the services on all other nodes of Consul's catalog, until ctx ends.
 func (e *exporter) watchForeignNames(ctx context.Context) {
-	// Accept partial answers: the token cannot register a name that it cannot read.
+	// Use Run, which accepts answers that ACLs have filtered. A hidden name cannot cause a conflict, because the token
+	// cannot register a name that it cannot read.
 	consulwatch.Run(ctx, func(q *api.QueryOptions) (map[string][]string, *api.QueryMeta, error) {
 		q.Filter = fmt.Sprintf("Node != %q", e.node)
 		return e.consul.Catalog().Services(q)
@@ -57,8 +58,8 @@ func (e *exporter) watchForeignNames(ctx context.Context) {
 	})
 }
 
-// nameOwners has the namespace that uses each name in Consul, or foreignOwner. The names are in lower case, because
-// Consul ignores case.
+// nameOwners maps each service name in Consul to the namespace that exports it. The value is foreignOwner if someone
+// else has registered the name. The keys are in lower case, because Consul ignores case.
 type nameOwners map[string]string
 
 const foreignOwner = "(foreign)"
@@ -78,7 +79,7 @@ func (e *exporter) nameOwners(registered map[string]*api.AgentService) nameOwner
 	return owners
 }
 
-// take reserves a name for a namespace, unless others use it.
+// take reserves a name for a namespace. It fails if the name already has another owner.
 func (o nameOwners) take(name, namespace string) error {
 	if o[name] = cmp.Or(o[name], namespace); o[name] != namespace {
 		return fmt.Errorf("%s: service %q in Consul has instances of others: use another name",

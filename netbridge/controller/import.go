@@ -16,7 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/removal"
 )
 
-// intactRetryInterval is how soon the importer checks again whether Consul has lost data.
+// intactRetryInterval is the time between two calls of importer.checkIntact while Consul may have lost data.
 const intactRetryInterval = 2 * time.Second
 
 // importer makes Consul services available in Kubernetes. If a Kubernetes Service imports a Consul service, the
@@ -37,8 +37,8 @@ type importer struct {
 	guard removal.Guard[string]
 
 	watches consulWatches
-	// held are the services that are missing in Consul, but stay imported for now. It prevents repeated log
-	// messages.
+	// held are the services that are missing in Consul, but stay imported for now. The importer logs a message only
+	// when this list changes.
 	held []string
 }
 
@@ -63,9 +63,9 @@ type importPass struct {
 	wanted []wantedService
 	// unwanted are Services that the controller created, but that their Namespace no longer imports.
 	unwanted []*corev1.Service
-	// The keys of both sets come from consulQuery.String.
-	// used has the queries that endpoints or controller-created Services depend on.
-	// missing has those of them that no longer find instances in Consul.
+	// used has the imports that have endpoints or a controller-created Service in Kubernetes.
+	// missing is the subset of used that has no instances in Consul.
+	// The keys come from consulQuery.String.
 	used, missing map[string]bool
 	endpoints     int
 	errs          []error
@@ -104,8 +104,8 @@ func (i *importer) pass(ctx context.Context) (time.Time, error) {
 	return next, err
 }
 
-// findImports finds the Services and Namespaces that import. It deletes the endpoints of Services
-// that do not import any more.
+// findImports adds the Services and Namespaces that import from Consul to p. If a Service no longer imports,
+// findImports deletes its imported EndpointSlices.
 func (i *importer) findImports(ctx context.Context, p *importPass) (err error) {
 	if p.services, err = i.services.List(labels.Everything()); err != nil {
 		return err

@@ -96,7 +96,7 @@ func (i *importer) deleteSlice(ctx context.Context, s *discoveryv1.EndpointSlice
 	return nil
 }
 
-// withoutExported returns the Consul instances, except those that were exported from the named pod network.
+// withoutExported returns the Consul instances, except those that the controller of this fabric exported.
 func withoutExported(fabric string, entries []*api.ServiceEntry) []*api.ServiceEntry {
 	return slices.DeleteFunc(slices.Clone(entries), func(e *api.ServiceEntry) bool {
 		return isExportedBy(fabric, e.Service.Meta)

@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// defaultPort is the port of a created Service if its instances have different ports.
+// defaultPort is the port of a controller-created Service if the Consul instances have no common port.
 const defaultPort = 80
 
 // wantedService is a Service that a Namespace imports.
@@ -31,8 +31,8 @@ func (w wantedService) query() consulQuery { return consulQuery{service: w.name}
 // It returns false if svc is nil.
 func isCreated(svc *corev1.Service) bool { return svc != nil && svc.Labels[LabelCreated] == Manager }
 
-// findNamespaceImports finds the Services that Namespaces import, and the created Services that
-// they do not import any more.
+// findNamespaceImports adds the Services that Namespaces import to p.wanted. It adds controller-created Services that
+// are no longer imported to p.unwanted.
 func (i *importer) findNamespaceImports(p *importPass) error {
 	namespaces, err := i.namespaces.List(labels.Everything())
 	if err != nil {
@@ -47,7 +47,7 @@ func (i *importer) findNamespaceImports(p *importPass) error {
 	}
 	for _, ns := range namespaces {
 		if ns.DeletionTimestamp != nil {
-			continue // Kubernetes deletes its Services
+			continue // Kubernetes deletes the Namespace's Services
 		}
 		names, all := namespaceImports(ns)
 		for _, name := range names {
@@ -71,13 +71,13 @@ func (i *importer) findNamespaceImports(p *importPass) error {
 	return nil
 }
 
-// findAll finds the Services of a Namespace that imports all services in Consul. It skips Consul's own
-// service, the services that this fabric exports, and the services that the Namespace imports by name.
+// findAll adds a Service to p.wanted for each service in Consul. It is for a Namespace with [ImportAll]. It skips the
+// service "consul", the services that this controller exports, and the services in named.
 func (i *importer) findAll(p *importPass, ns *corev1.Namespace, named []string, services map[string]*corev1.Service) {
 	names, ok := i.watches.serviceNames()
 	exported, known := i.exported()
 	if !ok || !known {
-		// Keep the created Services until the names are known.
+		// Consul has not answered yet. Keep the Services that the controller created earlier.
 		for name, svc := range services {
 			if isCreated(svc) && !slices.Contains(named, name) {
 				p.want(wantedService{ns: ns, name: name, existing: svc})
@@ -110,8 +110,8 @@ func (p *importPass) want(w wantedService) {
 	}
 }
 
-// syncServices creates the Services that Namespaces import, if Consul has instances for them. It deletes the
-// Services in p.unwanted. If a Service that it created earlier is gone from Consul, it records that in p.missing.
+// syncServices creates the Services in p.wanted that have instances in Consul, and deletes the Services in p.unwanted.
+// If a controller-created Service no longer exists in Consul, syncServices adds it to p.missing.
 func (i *importer) syncServices(ctx context.Context, p *importPass) {
 	for _, svc := range p.unwanted {
 		p.failed(i.deleteService(ctx, svc, "its Namespace no longer imports it"))

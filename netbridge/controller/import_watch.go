@@ -21,8 +21,8 @@ func (q consulQuery) String() string {
 	return q.service + " with tag " + q.tag
 }
 
-// consulWatches watches the instances for each query, and the names of all services if a Namespace
-// imports all. Services with the same query share a watch.
+// consulWatches runs one Consul watch for each query. Services with the same query share the watch. If a Namespace
+// imports all services, consulWatches also watches the list of service names.
 type consulWatches struct {
 	consul *api.Client
 	log    hclog.Logger
@@ -63,8 +63,7 @@ func (c *consulWatches) set(ctx context.Context, queries map[consulQuery]bool, a
 	}
 	for q := range queries {
 		if c.instances[q] == nil {
-			// Also read instances that are not healthy. A service without healthy instances still
-			// exists.
+			// Also read unhealthy instances, to tell an unhealthy service from a deleted service.
 			query := func(o *api.QueryOptions) ([]*api.ServiceEntry, *api.QueryMeta, error) {
 				return c.consul.Health().Service(q.service, q.tag, false, o)
 			}
@@ -80,8 +79,8 @@ func (c *consulWatches) set(ctx context.Context, queries map[consulQuery]bool, a
 	}
 }
 
-// startWatch starts a watch. After an error, the watch keeps its last answer, so that endpoints
-// stay.
+// startWatch repeats the query in the background. After an error, the watch keeps its last answer, so that the importer
+// keeps the endpoints.
 func startWatch[T any](ctx context.Context, c *consulWatches, what string,
 	query func(*api.QueryOptions) (T, *api.QueryMeta, error)) *watch[T] {
 	ctx, stop := context.WithCancel(ctx)

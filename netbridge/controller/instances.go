@@ -15,8 +15,7 @@ const (
 	// MetaSource is always [SourceKubernetes]. Consul's UI shows it.
 	MetaSource = "external-source"
 	MetaFabric = "netbridge-fabric"
-	// MetaCluster is the UID of the namespace kube-system. It differs between the clusters of one
-	// fabric.
+	// MetaCluster is the UID of the namespace kube-system. It distinguishes clusters that share a pod network.
 	MetaCluster   = "kubernetes-cluster"
 	MetaNamespace = "kubernetes-namespace"
 	MetaService   = "kubernetes-service"
@@ -68,8 +67,8 @@ func instancesOf(fabric, cluster, name string, svc *corev1.Service,
 	return instances, nil
 }
 
-// endpointPort returns the port number of the slice's endpoints for the Service's port, and false
-// if they do not have this port. It returns 0 for a Service without ports, such as a headless one.
+// endpointPort returns the port number that the slice has for the Service's port. It returns false if the slice lacks
+// this port. It returns 0 and true if port is nil, as for a headless Service without ports.
 func endpointPort(slice *discoveryv1.EndpointSlice, port *corev1.ServicePort) (int32, bool) {
 	if port == nil {
 		return 0, true

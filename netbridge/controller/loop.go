@@ -48,9 +48,9 @@ func (t trigger) watch(informers ...cache.SharedInformer) error {
 	return nil
 }
 
-// runLoop calls the function pass repeatedly until ctx ends. It makes a call when the trigger fires, at the time
-// that the previous call returned as its result, and after an error. Each call must check everything, because
-// several triggers can result in only one call.
+// runLoop calls the function pass until ctx ends. It makes a call when t fires, when the time next from the previous
+// call arrives, and retryInterval after an error. Each call must check everything, because several triggers can result
+// in only one call.
 func runLoop(ctx context.Context, t trigger, pass func(context.Context) (next time.Time, err error)) {
 	limiter := rate.NewLimiter(rate.Every(passInterval), passBurst)
 	var timer <-chan time.Time

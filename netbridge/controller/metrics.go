@@ -5,7 +5,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 )
 
-// Tasks, as in the metrics' label "task".
+// The values of the metric label "task".
 const (
 	taskCollect = "collect"
 	taskExport  = "export"
