@@ -29,7 +29,7 @@ type cluster struct {
 	err   error
 	// flannel has the variables in flannel's subnet.env.
 	flannel map[string]string
-	// pools are the ranges of Calico's IPPools. They are nil if they are not visible.
+	// pools are the ranges of Calico's IPPools. It is nil if this machine has no ipset calicoPools.
 	pools []netip.Prefix
 }
 
@@ -198,9 +198,9 @@ func containedIn(p netip.Prefix, ranges []netip.Prefix) bool {
 	return slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Bits() <= p.Bits() && r.Contains(p.Addr()) })
 }
 
-// calicoPool is a command that creates a disabled pool for a range of the fabric. The pool keeps Calico from
-// masquerading packets to the range (projectcalico/calico, issue 7446), and its BIRD from announcing the
-// kernel's routes to it. The command is one line, so that it can be copied from the indented report.
+// calicoPool is a command that creates a disabled IPPool for a range of the pod network. With this pool, Calico does
+// not masquerade packets to the range (projectcalico/calico, issue 7446), and its BGP daemon does not announce routes
+// to the range. The command is one line, so that users can copy it from the indented report.
 const calicoPool = `echo '{"apiVersion":"crd.projectcalico.org/v1","kind":"IPPool",` +
 	`"metadata":{"name":"netbridge-%s"},` +
 	`"spec":{"cidr":"%s","disabled":true,"disableBGPExport":true,"natOutgoing":false,` +
@@ -247,8 +247,8 @@ func checkCilium(s *fabric.Settings) []report.Check {
 	if s != nil {
 		ranges = some([]netip.Prefix{s.BurstCIDR, s.HostCIDR})
 	}
-	// The remedy does not suggest Cilium's VTEP feature: its VNI is 2, it has one mask for all
-	// ranges, and its settings need the address and the MAC address of each client.
+	// Do not suggest Cilium's VTEP feature. It supports only VNI 2 and one mask for all ranges, and it needs the IP and
+	// MAC address of each Nomad client in its settings.
 	return []report.Check{{
 		Where: atCluster, What: "plugin", Result: report.Warn,
 		Found: "Cilium, which is not tested with netbridge",

@@ -56,7 +56,7 @@ func (d *Doctor) inspectConsul(ctx context.Context, reg *registry.Registry, n no
 	if n.id != "" {
 		c.deniedWrites, c.writeErr = reg.DeniedWrites(ctx, n.id, s.NodeTokens)
 	}
-	// If the token has no permission to read services, Consul returns none.
+	// Find the Nomad clients. If the token has no permission to read services, the list is empty.
 	if services, err := d.Consul.Agent().ServicesWithFilterOpts("", q); err == nil {
 		for id := range services {
 			if strings.HasPrefix(id, nomadClient) {
@@ -166,8 +166,8 @@ func checkRights(c consul, n node) []report.Check {
 	return r.Checks
 }
 
-// unknownToken reports whether the token does not exist. Consul also returns 403 for a token with too few
-// permissions.
+// unknownToken reports whether err means that the token does not exist. It checks the text, because Consul also returns
+// status 403 for missing permissions.
 func unknownToken(err error) bool {
 	var s api.StatusError
 	return errors.As(err, &s) && s.Code == 403 && strings.Contains(s.Body, "ACL not found")

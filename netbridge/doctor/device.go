@@ -9,7 +9,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// calicoPort is the port where Calico accepts VXLAN packets, but only from its own nodes.
+// calicoPort is Calico's VXLAN port. Calico drops packets to this port unless they come from its own nodes.
 const calicoPort = 4789
 
 // checkDevices finds devices and ports that the agent needs, but that another program uses.

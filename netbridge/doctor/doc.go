@@ -2,8 +2,8 @@
 //
 // # Contract
 //
-// The results are those of package report. The checks leave no changes: they create one device and delete
-// it immediately, and they test the permissions of tokens with writes that cannot succeed.
+// The results use the types of package report. The checks leave no changes behind. They create one test device and
+// delete it immediately. They test the permissions of tokens with writes that cannot succeed.
 //
 // Functions named inspect collect facts. Functions named check are pure, and turn the facts into checks.
 // If a fact cannot be seen from this machine, there is no check for it.

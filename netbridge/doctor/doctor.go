@@ -155,7 +155,7 @@ func (d *Doctor) identify(nm nomad, object nodeObject) (fabric.ID, *peers.State)
 	}
 	last, err := peers.Load(file, d.Config.Fabric, id)
 	if err != nil {
-		return id, nil // of another node, or invalid: the agent ignores it, too
+		return id, nil // like the agent, ignore a file that is invalid or belongs to another node
 	}
 	return id, last
 }

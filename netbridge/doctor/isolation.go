@@ -14,7 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
 )
 
-// checkIsolation tries the kernel features that separate the pods of a Nomad client.
+// checkIsolation tests the kernel features that isolate the pods of a Nomad client from each other.
 func checkIsolation(policies bool) (checks []report.Check) {
 	add := func(what string, err error, breaks, remedy string) {
 		c := report.Check{Where: atMachine, What: what, Result: report.OK, Found: "works"}
@@ -33,11 +33,11 @@ func checkIsolation(policies bool) (checks []report.Check) {
 	return checks
 }
 
-// trySourceFilter creates a filter in a temporary network namespace.
+// trySourceFilter tests whether the kernel can filter a pod's source addresses. It uses a temporary network namespace.
 func trySourceFilter() error {
 	result := make(chan error)
 	go func() {
-		runtime.LockOSThread() // the thread and its namespace end with the goroutine
+		runtime.LockOSThread() // never unlock: the thread and its namespace must end with the goroutine
 		err := unix.Unshare(unix.CLONE_NEWNET)
 		if err == nil {
 			err = cmp.Or(netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "pod"}, PeerName: "host"}),

@@ -24,12 +24,11 @@ import (
 type machine struct {
 	// nft is the output of nft --version. It is empty if nft is not installed.
 	nft string
-	// nftablesErr is the error of reading nftables, which requires the same permissions as the agent.
+	// nftablesErr is the error from reading nftables. The read needs the same permissions as the agent.
 	nftablesErr error
-	// dropChains are the chains of nftables that drop forwarded packets by default, except
-	// iptables' own chain.
+	// dropChains are the nftables chains that drop forwarded packets by default, except the FORWARD chain of iptables.
 	dropChains []string
-	// iptables reports whether the program is installed.
+	// iptables reports whether the program iptables is installed.
 	iptables bool
 	// iptablesDrops reports whether iptables' FORWARD chain drops packets by default.
 	iptablesDrops bool
@@ -37,10 +36,10 @@ type machine struct {
 	vxlanErr error
 	// vxlanTested is false if the test was skipped: the backend is not VXLAN, or nftables was not readable.
 	vxlanTested bool
-	// forwarding has the values of net.ipv4.ip_forward and of the overlay device's own setting.
+	// forwarding has the sysctls net.ipv4.ip_forward and, if the overlay device exists,
+	// net.ipv4.conf.DEVICE.forwarding.
 	forwarding []string
-	// strictDevice names the device with this node's endpoint address. It is empty unless the device's rp_filter is
-	// strict.
+	// strictDevice is the device with this node's endpoint address, if its rp_filter is strict. Otherwise it is empty.
 	strictDevice string
 	// otherRoute are the peer endpoints whose routes do not use strictDevice.
 	otherRoute []netip.Addr
@@ -98,8 +97,7 @@ func (m *machine) inspectChains() {
 	}
 }
 
-// inspectIptables reads the rules with the program iptables. nftables does not show the rules of
-// iptables-legacy.
+// inspectIptables reads the rules with the program iptables, because inspectChains cannot see iptables-legacy rules.
 func (m *machine) inspectIptables() {
 	if _, err := exec.LookPath("iptables"); err != nil {
 		return
@@ -119,7 +117,7 @@ func (m *machine) inspectIptables() {
 	}
 }
 
-// testVXLAN creates a device and deletes it. The device is never up, so it opens no socket.
+// testVXLAN creates a VXLAN device and deletes it. The device stays down, so it does not occupy its UDP port.
 func testVXLAN() error {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = fmt.Sprintf("nbd%d", os.Getpid())
@@ -244,8 +242,7 @@ func checkForward(m machine) []report.Check {
 		r.OK(atMachine, what, "no chain drops them by default")
 	}
 	for _, c := range m.dropChains {
-		// Warn about each chain. The agent's own table cannot override it, because every chain must accept a
-		// packet.
+		// Warn about each chain. A packet must pass all chains, so an accept rule in the agent's table does not help.
 		r.Add(report.Check{
 			Where: atMachine, What: what, Result: report.Warn,
 			Found:  "the nftables chain " + c + " drops them by default",
@@ -326,8 +323,8 @@ func some[T fmt.Stringer](items []T) string {
 	return strings.Join(out, ", ")
 }
 
-// checkServers finds name servers that pods cannot reach: without kube-proxy, the addresses of Services
-// do not work.
+// checkServers finds DNS servers that pods cannot reach. A server with the address of a Service is unreachable if this
+// machine has no kube-proxy.
 func checkServers(s fabric.Settings, kubeProxy bool) []report.Check {
 	const what = "dns.servers"
 	var services []netip.Addr

@@ -34,7 +34,7 @@ type nomad struct {
 	meta string
 	// metaErr is the error of an empty metadata update, which tests the token's permissions.
 	metaErr error
-	// conflist reports whether the agent has written the configuration of the network.
+	// conflist reports whether the agent has written the CNI configuration file.
 	conflist bool
 }
 
@@ -83,7 +83,7 @@ func hasNetwork(n *nomadapi.Node) bool {
 	})
 }
 
-// requiredPlugins returns the plugins in the configuration of the network (package cniconf).
+// requiredPlugins returns the CNI plugins that the configuration from package cniconf uses.
 func requiredPlugins(hostPorts bool) []string {
 	out := []string{"bridge", "loopback", ipam.Plugin}
 	if hostPorts {
@@ -204,8 +204,8 @@ func checkNode(n nomad, running bool) []report.Check {
 	return r.Checks
 }
 
-// checkMeta checks the metadata that allows pods on this client. The agent sets the metadata only
-// after Nomad has loaded the network.
+// checkMeta checks the node metadata that jobs in the pod network require. The agent sets this metadata only after
+// Nomad has loaded the CNI network.
 func checkMeta(n nomad, running bool) report.Check {
 	check := report.Check{Where: atNomad, What: "meta." + agent.MetaKey, Result: report.OK, Found: n.meta}
 	if n.meta == agent.MetaReady {

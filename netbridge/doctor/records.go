@@ -12,7 +12,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
 )
 
-// checkRecords checks the records in Consul. It returns nothing if they are not readable.
+// checkRecords checks the node records in Consul. It returns no checks if it cannot read the records.
 func checkRecords(c consul, n node) []report.Check {
 	if c.settings == nil || c.listErr != nil || n.id == "" {
 		return nil
