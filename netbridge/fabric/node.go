@@ -20,8 +20,7 @@ const (
 	KindK8s   = "k8s"
 )
 
-// ID identifies a node. It is "nomad/" and the ID of the Nomad client, or "k8s/" and the UID of the
-// Kubernetes Node.
+// ID identifies a node. Its form is "nomad/CLIENT_ID" or "k8s/NODE_UID".
 type ID string
 
 // Kind returns the part before the slash: KindNomad or KindK8s.
@@ -39,15 +38,14 @@ func (id ID) Validate() error {
 	return nil
 }
 
-// MAC returns the hardware address of the node's overlay device. It is a hash of the ID: a record cannot
-// claim the address of another node, and a device that is created again has the same address.
+// MAC returns the hardware address of the node's overlay device, which is a hash of the ID. So a node cannot announce
+// the MAC address of another node, and a recreated device keeps its address.
 func (id ID) MAC() net.HardwareAddr {
 	sum := sha256.Sum256([]byte(id))
 	return append(net.HardwareAddr{0x02}, sum[:5]...)
 }
 
-// Slot returns the index from 0 to n-1 at which the node starts its search for a free block or
-// address.
+// Slot returns a hash of the ID from 0 to n-1. The node starts its search for a free block or address at this index.
 func (id ID) Slot(n int) int {
 	sum := sha256.Sum256([]byte("slot " + id))
 	return int(binary.BigEndian.Uint32(sum[:]) % uint32(n))
@@ -77,12 +75,12 @@ func (n Node) Equal(o Node) bool {
 		n.Endpoint == o.Endpoint && n.MTU == o.MTU && n.WG == o.WG
 }
 
-// minMTU is the smallest MTU that works in practice, and the minimum of IPv6 (RFC 8200). With a
-// smaller one, DNS answers and TLS handshakes fail.
+// minMTU is the smallest MTU that works in practice, and the minimum of IPv6 (RFC 8200). With a smaller MTU, DNS
+// answers and TLS handshakes fail.
 const minMTU = 1280
 
-// ValidateNode returns an error if the record must not be accepted. It does not compare the record
-// with the records of other nodes (see Accept).
+// ValidateNode returns an error if the node's record is invalid. It checks only this record. [Settings.Accept] finds
+// conflicts between records.
 func (s Settings) ValidateNode(id ID, n Node) error {
 	if err := id.Validate(); err != nil {
 		return err
@@ -212,9 +210,9 @@ type claim struct {
 	n  Node
 }
 
-// conflict returns an error if the record has the address, key or range of an accepted one. Two
-// nodes may have the same endpoint: a machine that was set up again has a new ID while its old
-// record still exists. The machine drops packets to the MAC address of its old ID.
+// conflict returns an error if n has the same overlay address, key or pod range as an accepted record. It allows the
+// same endpoint, because a reinstalled machine has a new ID while its old record still exists. This is safe: the
+// machine drops packets to the MAC address of its old ID.
 func conflict(claims []claim, n Node) error {
 	for _, other := range claims {
 		if other.n.Host == n.Host {
@@ -232,5 +230,5 @@ func conflict(claims []claim, n Node) error {
 	return nil
 }
 
-// ErrOwned means that the registry assigns an address or block of this node to another node.
+// ErrOwned means that this node uses an address or block that is reserved for another node in Consul.
 var ErrOwned = errors.New("is owned by another node")

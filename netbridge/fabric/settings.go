@@ -21,7 +21,7 @@ type Settings struct {
 	ClusterCIDRs []netip.Prefix `json:"clusterCIDRs"`
 	// ServiceCIDR is the range of the cluster's Services. The overlay never routes it.
 	ServiceCIDR netip.Prefix `json:"serviceCIDR,omitzero"`
-	// BurstCIDR is the range of the pods on Nomad. Nomad clients claim blocks of it.
+	// BurstCIDR is the range of the pods on Nomad. Each Nomad client reserves one or more subnets of it.
 	BurstCIDR netip.Prefix `json:"burstCIDR"`
 	// BlockBits is the prefix length of a block. A block is a subnet of BurstCIDR that one Nomad client reserves
 	// for its pods.
@@ -35,8 +35,8 @@ type Settings struct {
 	// Port is the UDP port of the overlay. Do not use 4789: Calico drops packets to this port
 	// unless they come from its own nodes.
 	Port int `json:"port"`
-	// NodeTokens means that an operator enrolls each node. Agents then claim nothing, and reject the records of nodes
-	// that announce addresses without a claim.
+	// NodeTokens means that each node has its own Consul token. An operator reserves the node's addresses and creates
+	// the token with "netbridge fabric enroll". Agents reject a node that announces other addresses.
 	NodeTokens bool `json:"nodeTokens,omitempty"`
 	// DNS is the cluster's DNS, for pods on Nomad.
 	DNS DNS `json:"dns,omitzero"`
@@ -46,9 +46,8 @@ type Settings struct {
 type DNS struct {
 	// Domain is the cluster's domain, without a final dot.
 	Domain string `json:"domain,omitempty"`
-	// Servers are the cluster's DNS servers, in order of preference, on port 53. They are addresses
-	// of pods, which are reachable through the overlay, or of a Service if the clients run
-	// kube-proxy.
+	// Servers are the cluster's DNS servers, in order of preference, on port 53. Pod addresses are always reachable.
+	// The address of a Service is reachable only if the Nomad clients run kube-proxy.
 	Servers []netip.Addr `json:"servers,omitempty"`
 }
 
