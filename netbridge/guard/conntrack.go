@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// deleteMasqueraded deletes the conntrack entries of connections that started while the rules were
-// missing, and whose source address was changed. Otherwise they would keep the wrong address until
-// they end. The next packet creates a correct entry.
+// deleteMasqueraded deletes the conntrack entries of connections that were wrongly masqueraded while our rules were
+// missing. Otherwise these connections would keep the wrong source address until they end. The next packet creates a
+// correct entry.
 func deleteMasqueraded(r Rules) (uint, error) {
 	n, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, masqueraded{r})
 	if err != nil {
@@ -20,12 +20,12 @@ func deleteMasqueraded(r Rules) (uint, error) {
 	return n, nil
 }
 
-// masqueraded matches connections whose source address was changed, although a rule of the chain
-// nomasq would have kept it.
+// masqueraded matches connections within the pod network whose source address was changed. The chain nomasq normally
+// prevents this change.
 type masqueraded struct{ r Rules }
 
 func (m masqueraded) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {
-	// Use the source of the reply as the destination. It is the destination after DNAT, which the rules match.
+	// The rules match the destination after DNAT. In a conntrack entry, this is the source of the reply.
 	src, dst := address(f.Forward.SrcIP), address(f.Reverse.SrcIP)
 	if address(f.Reverse.DstIP) == src || dst == src {
 		return false

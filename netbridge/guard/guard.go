@@ -24,8 +24,8 @@ type Guard struct {
 	nft knftables.Interface
 	log hclog.Logger
 
-	// file has a copy of lastWrite. With it, a new agent adopts a correct table instead of
-	// replacing it.
+	// file is the path where lastWrite is saved. After a restart, the agent uses it to recognize and keep a correct
+	// table.
 	file string
 	lastWrite
 	// last is the state after the last Ensure. It is nil before the first one.
@@ -154,7 +154,7 @@ func (g *Guard) write(ctx context.Context, tx *knftables.Transaction, input stri
 	return nil
 }
 
-// Drift returns what Ensure would have to correct because another program changed the rules.
+// Drift describes how the rules in the kernel differ from those that Ensure last applied.
 func (g *Guard) Drift(ctx context.Context) ([]string, error) {
 	last := g.last.Load()
 	if last == nil {
@@ -175,7 +175,7 @@ func (g *Guard) Drift(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Compare with the current peers, too: Ensure may run at the same time.
+	// Ensure may have changed the set during the read. So accept the peers from both before and after the read.
 	if !maps.Equal(have, before) && !maps.Equal(have, g.last.Load().rules.peers()) {
 		out = append(out, "write set "+peerSet+" of nftables table "+Table+": another program changed it")
 	}
@@ -186,9 +186,8 @@ func (g *Guard) Drift(ctx context.Context) ([]string, error) {
 	return out, err
 }
 
-// listTable returns the table without counters and without the elements of named sets, or "" if it
-// does not exist. The output contains handles: if another program replaces a rule by the same one,
-// its handle changes.
+// listTable returns the table as text, or "" if it does not exist. The text omits counters and the elements of named
+// sets. It includes the handles (IDs) of rules, so it changes even if another program rewrites an identical rule.
 func listTable(ctx context.Context) (string, error) {
 	cmd := exec.CommandContext(ctx, "nft", "--stateless", "--terse", "--handle", "list", "table", "ip", Table)
 	out, err := cmd.Output()
@@ -205,9 +204,9 @@ func listTable(ctx context.Context) (string, error) {
 	return "", fmt.Errorf("list nftables table %s: %w", Table, err)
 }
 
-// ensureForward adds accept rules to the FORWARD chain of iptables if the chain drops packets, as it does
-// with Docker. An accept rule in our own table does not help, because the packet also passes this chain.
-// br_netfilter, which Docker loads, sends even packets within the bridge through the chain.
+// ensureForward adds accept rules to the FORWARD chain of iptables if the chain drops packets, as it does with Docker.
+// An accept rule in our own table is not enough, because every chain must accept a packet. Docker loads br_netfilter,
+// so even packets between pods on the same bridge go through FORWARD.
 func ensureForward(r Rules) (int, error) {
 	ipt, rules, err := missingForward(r)
 	for i, rule := range rules {

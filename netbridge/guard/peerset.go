@@ -18,9 +18,8 @@ const (
 	elementsPerMessage = 500
 )
 
-// nftSet describes the peer set for the netlink library. The set is updated by netlink and not by
-// the nft program, because peers change much more often than rules, and the packets of a new peer
-// are dropped until it is in the set.
+// nftSet describes the peer set for the netlink library. Guard updates the set by netlink, which is faster than the
+// program nft. Speed matters: peers change often, and the rules drop a new peer's packets until it is in the set.
 func nftSet() *nftables.Set {
 	return &nftables.Set{
 		Name: peerSet, KeyType: nftables.TypeIPAddr,

@@ -53,8 +53,8 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 	tx.Delete(&knftables.Table{})
 	tx.Add(&knftables.Table{})
 	tx.Add(&knftables.Set{Name: peerSet, Type: "ipv4_addr"})
-	// Rules that apply to few packets are in chains without a hook. The jump to such a chain checks
-	// the common condition once for all its rules.
+	// Put rules that apply to few packets in chains without a hook. Most packets then need only one check, in the rule
+	// that jumps to the chain.
 	add := func(c *knftables.Chain, rules []string) {
 		tx.Add(c)
 		for _, rule := range rules {
@@ -75,12 +75,13 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 	port := fmt.Sprintf("udp dport %d ", r.Port)
 	arriving := []string{"iifname " + r.device() + " jump inner", port + "fib daddr type local goto tunnel"}
 	if r.Bridge != "" {
-		// Containers in other networks of this machine must not use the addresses of pods.
+		// Prevent spoofing: drop packets from other devices that have a source address of the pod network.
 		arriving = append(arriving,
 			fmt.Sprintf(`iifname != { %s, %q, "lo" } ip saddr %s drop`, r.device(), r.Bridge, braces(r.overlay())))
 	}
 	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw", arriving...)
-	// A pod could also reach the port by a broadcast, through a Service, or masqueraded as its machine.
+	// Block tunnel packets that a pod forges. They could reach the tunnel's port as a broadcast, through a Service, or
+	// masqueraded with the address of the pod's machine.
 	chain("indirect", "ct status dnat drop", "ip saddr != @"+peerSet+" drop")
 	hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
 	hook("leaving", knftables.FilterType, knftables.OutputHook, "raw",
@@ -96,14 +97,14 @@ const serviceMark = "meta mark & 0x4000 == 0x4000"
 // nomasq returns the rules for source addresses:
 //   - Packets within the fabric keep their source address, unless a pod reaches itself through a Service.
 //   - Packets from local pods to addresses outside the fabric get the machine's address.
-//   - Packets from the machine itself into the fabric get its overlay address. If the machine calls
-//     a Service, the kernel chooses the source address before DNAT: the underlay address, which
-//     peers do not accept.
+//   - Packets from the machine itself into the fabric get its overlay address. Otherwise a call to a Service
+//     would have the machine's real address, which peers reject: the kernel chooses the source before DNAT.
 func (r Rules) nomasq() []string {
 	bursts, overlay := braces([]netip.Prefix{r.Burst, r.Host}), braces(r.overlay())
 	rules := []string{serviceMark + " return"}
 	if len(r.Local) > 0 {
-		// kube-proxy 1.37 no longer marks these packets. Its own rule comes too late, and covers only one virtual node.
+		// Masquerade the packets of a pod that reaches itself through a Service. kube-proxy 1.37 no longer marks them.
+		// Its own masquerade rule runs after our snat rule, and covers the pods of only one virtual node.
 		rules = append(rules, "ct status dnat ip saddr . ip daddr "+selfPairs(r.Local)+" masquerade")
 	}
 	rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", bursts, overlay))
@@ -117,7 +118,8 @@ func (r Rules) nomasq() []string {
 	return rules
 }
 
-// selfPairs returns a set with the element "a . a" for each address, because nftables cannot compare two fields.
+// selfPairs returns an nftables set with the pair "a . a" for each address a in the ranges. A rule uses the set to
+// match packets whose source equals their destination, because nftables cannot compare two fields.
 func selfPairs(ranges []netip.Prefix) string {
 	var pairs []string
 	for _, p := range ranges {
@@ -128,9 +130,9 @@ func selfPairs(ranges []netip.Prefix) string {
 	return "{ " + strings.Join(pairs, ", ") + " }"
 }
 
-// tunnel returns the rules for overlay packets to this machine. Only peers may send them, because
-// VXLAN has no authentication. The packets are not tracked: otherwise each flow between pods would
-// need a second conntrack entry and a second lookup.
+// tunnel returns the rules for overlay packets to this machine. Only peers may send them, because VXLAN has no
+// authentication. The rules turn off connection tracking for these packets. Otherwise each flow between pods would need
+// a second conntrack entry and a second lookup.
 func (r Rules) tunnel() []string {
 	return []string{"ip saddr != @" + peerSet + " drop", "notrack"}
 }

@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Watch calls the callback after any program, including this one, has written nftables rules. It returns as soon as
-// it listens, and continues in the background until ctx ends. It also sees changes by iptables-nft. Only a periodic
-// check finds changes by iptables-legacy.
+// Watch calls changed whenever any program, including this one, writes nftables rules. It returns after it has
+// subscribed, and continues in the background until ctx ends. It sees changes by iptables-nft, but not by
+// iptables-legacy.
 func (g *Guard) Watch(ctx context.Context, changed func(what string)) error {
 	s, err := nl.Subscribe(unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES)
 	if err != nil {
