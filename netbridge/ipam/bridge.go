@@ -7,11 +7,10 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// setBridgeMAC sets the hardware address of the bridge to the one that the agent would set. This is needed if
-// the bridge plugin created the bridge before the agent started. The plugin cannot leave this to the agent,
-// because the CNI result contains the address. If Nomad's CHECK finds a different address after a restart,
-// Nomad recreates the network of the running pod (client/allocrunner, network_hook.go). If there is no bridge
-// or no address is configured, setBridgeMAC does nothing.
+// setBridgeMAC gives the bridge the hardware address that the agent would set. It does nothing if the bridge does not
+// exist or mac is empty. It is needed if the bridge plugin creates the bridge before the agent starts. The CNI result
+// contains the bridge's address, so the address must not change later. Otherwise the CNI CHECK fails when Nomad
+// restarts, and Nomad recreates the network of the running pod (client/allocrunner, network_hook.go).
 func setBridgeMAC(bridge, mac string) error {
 	want, err := net.ParseMAC(mac)
 	if mac == "" || bridge == "" {

@@ -18,8 +18,8 @@ type Collector struct {
 	unowned map[netip.Addr]time.Time
 }
 
-// netnsExists reports whether the network namespace still exists. It ignores paths in /proc,
-// because another process may have the same PID by now.
+// netnsExists reports whether the network namespace still exists. It returns false for paths in /proc, because another
+// process may have the same PID by now.
 func netnsExists(netns string) bool {
 	if netns == "" || strings.HasPrefix(netns, "/proc/") {
 		return false
@@ -28,9 +28,9 @@ func netnsExists(netns string) bool {
 	return err == nil
 }
 
-// Collect releases the addresses of containers that no longer exist, and returns these addresses. The map must
-// contain the IDs of all live containers: do not call Collect with an incomplete list. A container whose network
-// namespace exists is also live, because Nomad forgets the allocations of a purged job before they have stopped.
+// Collect releases the addresses of containers that no longer exist, and returns these addresses. The map live must
+// contain the IDs of all live containers. Collect also keeps the address of a container whose network namespace exists,
+// because Nomad forgets the allocations of a purged job before they have stopped.
 func (c *Collector) Collect(live map[string]bool) (released []netip.Addr, err error) {
 	err = c.Store.locked(func() error {
 		entries, err := c.Store.entries()
@@ -44,7 +44,7 @@ func (c *Collector) Collect(live map[string]bool) (released []netip.Addr, err er
 				continue
 			}
 			first, seen := c.unowned[e.Address]
-			if !seen || e.Since.After(first) { // released and assigned again in between
+			if !seen || e.Since.After(first) { // newly missing, or reassigned since the last call
 				first = now
 			}
 			if now.Sub(first) < Grace {

@@ -18,7 +18,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
 )
 
-// Plugin is the name of the program, which the bridge plugin calls.
+// Plugin is the name of the IPAM executable. The CNI bridge plugin calls it.
 const Plugin = "netbridge-ipam"
 
 // Config is the "ipam" section of the CNI configuration.
@@ -31,17 +31,17 @@ type Config struct {
 	// BridgeMAC is the hardware address of the bridge. If it is empty, the plugin does not change
 	// the address.
 	BridgeMAC string `json:"bridgeMAC,omitempty"`
-	// FilterSource lets the pod send only from its own addresses.
+	// FilterSource drops packets from the pod that have a forged source address.
 	FilterSource bool `json:"filterSource,omitempty"`
-	// NetworkPolicies isolates the pod until the agent has checked which policies select it.
+	// NetworkPolicies blocks a new pod's connections until the agent has checked which policies select the pod.
 	NetworkPolicies bool `json:"networkPolicies,omitempty"`
 }
 
 type network struct {
 	CNIVersion string `json:"cniVersion"`
 	Name       string `json:"name"`
-	// Bridge is the bridge plugin's setting. That plugin passes its whole configuration to the IPAM
-	// plugin.
+	// Bridge is the name of the bridge device. It is a setting of the bridge plugin, which passes its whole
+	// configuration to the IPAM plugin.
 	Bridge string `json:"bridge"`
 	IPAM   Config `json:"ipam"`
 }
@@ -89,7 +89,8 @@ func add(args *skel.CmdArgs) error {
 	}, n.CNIVersion)
 }
 
-// restrict limits what a pod can send. The agent could not do this before the pod's first packet.
+// restrict applies the options NetworkPolicies and FilterSource to a new pod. The plugin does this, because the agent
+// would act only after the pod can send packets.
 func restrict(args *skel.CmdArgs, n network, addr netip.Addr) error {
 	if n.IPAM.NetworkPolicies {
 		if err := policyrules.Isolate(n.Bridge, addr); err != nil {

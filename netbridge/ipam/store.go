@@ -16,8 +16,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// Quarantine is how long a released address is not assigned again, unless no other address is free.
-// Peers, DNS caches and EndpointSlices may still use it for the previous pod.
+// Quarantine is how long the store avoids reusing a released address. Peers, DNS caches and EndpointSlices may still
+// associate the address with the previous pod. The store reuses it earlier only if no other address is free.
 const Quarantine = time.Minute
 
 const (
@@ -137,9 +137,9 @@ func blockOf(blocks []netip.Prefix, a netip.Addr) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// nextFree returns the next free address after the one that was assigned last, so that released
-// addresses stay unused as long as possible. If all free addresses are in quarantine, it returns
-// the one that was released first.
+// nextFree returns a free address. It searches round-robin from the last assigned address, so that released addresses
+// stay unused as long as possible. If all free addresses are in [Quarantine], it returns the one that was released
+// first.
 func (s *Store) nextFree(entries []Entry, blocks []netip.Prefix) (netip.Addr, error) {
 	used := map[netip.Addr]bool{}
 	for _, e := range entries {
@@ -309,8 +309,8 @@ func (s *Store) released() (map[netip.Addr]time.Time, error) {
 	return at, nil
 }
 
-// Fence makes Add fail with ErrFenced and the reason, which appears in the events of the pods. An
-// empty reason allows Add again.
+// Fence stops the assignment of addresses: Add then fails with ErrFenced and the reason. The reason appears in the
+// events of the pods. An empty reason resumes the assignment.
 func (s *Store) Fence(reason string) error {
 	if reason == "" {
 		if err := os.Remove(s.path(fenceFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
