@@ -27,9 +27,9 @@ type Peer struct {
 // Goal describes the peers and routes that a backend must set up in the kernel.
 type Goal struct {
 	Peers []Peer
-	// Unreachable are the ranges of the pod network that get an unreachable route. The kernel rejects packets to
-	// these ranges unless a more specific route exists. Otherwise the packets would leave unencapsulated by the
-	// default route.
+	// Unreachable are the ranges of the pod network that get a route of the type "unreachable". The kernel rejects
+	// packets to these ranges unless a more specific route exists. Otherwise packets to unknown pods would go to the
+	// default gateway.
 	Unreachable []netip.Prefix
 	// Prune makes Ensure remove the peers and routes that this Goal does not list.
 	Prune bool

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Protocol marks the routes of netbridge. User space can use any number above 4
+// Protocol is the routing protocol number that marks the routes of netbridge. Programs can use any number above 4
 // (rtnetlink(7)).
 const Protocol = 76
 
