@@ -12,7 +12,7 @@ import (
 )
 
 var (
-	// Endpoint is the address of a host in the underlay, on eth0.
+	// Endpoint is the real address of a [Host], on its device eth0.
 	Endpoint = netip.MustParseAddr("192.0.2.9")
 	// Addr is the address of a host in the overlay.
 	Addr = netip.MustParseAddr("10.78.0.9")
@@ -21,7 +21,7 @@ var (
 // eventTimeout is how long the tests wait for an event of a backend.
 const eventTimeout = 5 * time.Second
 
-// Host is a namespace with an underlay device and a default route.
+// Host is a simulated machine: a network namespace with the device eth0 and a default route.
 type Host struct {
 	*netlab.NS
 	t testing.TB
@@ -93,7 +93,7 @@ type Events struct {
 	changes chan string
 }
 
-// Watch calls the backend's Watch. It ends with the test.
+// Watch calls b.Watch and collects its events until the test ends.
 func (h *Host) Watch(b overlay.Backend) *Events {
 	h.t.Helper()
 	e := &Events{h.t, make(chan string, 100)}
