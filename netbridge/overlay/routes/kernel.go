@@ -13,12 +13,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 )
 
-// unreachableMetric is the metric of unreachable routes. Other routes have a lower one, so
-// the kernel prefers them.
+// unreachableMetric is the metric of unreachable routes. It is very high, so the kernel prefers any other route to the
+// same range.
 const unreachableMetric = 4278198272
 
-// Dump reads the main routing table. If a netbridge route uses a device other than the given one, Dump marks it, so
-// that it matches no desired route.
+// Dump reads the main routing table. A netbridge route on a device other than link gets the MTU -1, so that [Plan] sees
+// it as wrong and replaces it.
 func Dump(link netlink.Link) (Table, error) {
 	t := NewTable()
 	filter := &netlink.Route{Table: unix.RT_TABLE_MAIN}

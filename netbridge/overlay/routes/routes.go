@@ -13,7 +13,7 @@ import (
 // Route is a route of netbridge in the main table.
 type Route struct {
 	Dst netip.Prefix
-	// Via is the next hop in the overlay. It is invalid for a peer's own address.
+	// Via is the next hop in the overlay. It is the zero value in the route to a peer's overlay address.
 	Via netip.Addr
 	// MTU is 0 if the route has the device's MTU.
 	MTU         int
@@ -30,7 +30,7 @@ type Key struct {
 // Table is the current or the desired content of the main table.
 type Table struct {
 	Routes map[Key]Route
-	// Foreign describes routes of other programs with the same metric, by destination.
+	// Foreign describes the routes of other programs that have metric 0, like ours. Apply must not overwrite them.
 	Foreign map[netip.Prefix]string
 }
 
@@ -97,7 +97,8 @@ func Plan(want, have Table, prune bool) (set, remove []Op) {
 	return set, remove
 }
 
-// byKey sorts the addresses of peers first, because the routes to their ranges need them.
+// byKey sorts longer prefixes first. So the route to a peer's address comes before the routes that use this address as
+// their next hop.
 func byKey(a, b Key) int {
 	return cmp.Or(cmp.Compare(b.Dst.Bits(), a.Dst.Bits()), a.Dst.Addr().Compare(b.Dst.Addr()))
 }

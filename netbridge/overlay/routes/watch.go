@@ -15,15 +15,15 @@ import (
 )
 
 const (
-	// ReceiveBufferSize is the buffer size of a subscription, in bytes. It is enough for
-	// a burst of events of other programs.
+	// ReceiveBufferSize is the buffer size of a netlink subscription, in bytes. It is large enough for the bursts of
+	// events that other programs cause.
 	ReceiveBufferSize = 1 << 20
 	// resubscribeDelay is the time between attempts to subscribe.
 	resubscribeDelay = 200 * time.Millisecond
 )
 
-// Source subscribes to one kind of kernel event, until the channel is closed. It returns a function that reads the
-// events. That function calls the callback for each relevant event, and returns when the subscription ends.
+// Source subscribes to one kind of kernel event, until done is closed. The returned function read calls changed for
+// each relevant event, and returns when the subscription ends.
 type Source func(done <-chan struct{}, changed func(what string)) (read func(), err error)
 
 // Watch subscribes to the sources and returns. It calls the callback for their events until ctx ends. If the buffer
@@ -57,8 +57,8 @@ func Watch(ctx context.Context, log hclog.Logger, changed func(string), sources 
 	return nil
 }
 
-// subscribe subscribes to all sources. If one subscription ends, it ends the others and
-// closes the channel.
+// subscribe subscribes to all sources. If one subscription ends, subscribe ends the others and closes the returned
+// channel.
 func subscribe(ctx context.Context, changed func(string), sources []Source) (<-chan struct{}, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var reads []func()
