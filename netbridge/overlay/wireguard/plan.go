@@ -16,12 +16,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 )
 
-// firstKeepalive is the keepalive of a peer until the first handshake. The first keepalive packet starts the
-// handshake immediately. This matters if this device is new: the peer still uses its session with the old
-// device, and this device cannot decrypt the peer's packets until the handshake.
+// firstKeepalive is the keepalive interval of a peer until its first handshake. Setting a keepalive starts the
+// handshake immediately. A recreated device needs this: the peer still uses the old session, so the device cannot
+// decrypt the peer's packets until the handshake.
 //
-// A new peer gets the keepalive only at the next Ensure. By then the firewall allows the peer's
-// response. If a response is lost, WireGuard retries only after five seconds.
+// A new peer gets the keepalive only in the second call of Ensure, when the firewall allows the peer's response.
+// WireGuard would wait five seconds before it retries after a dropped response.
 const firstKeepalive = 25 * time.Second
 
 // peer is the current or the desired state of a peer.
@@ -29,7 +29,7 @@ type peer struct {
 	endpoint  netip.AddrPort
 	allowed   map[netip.Prefix]bool
 	keepalive time.Duration
-	// handshake reports whether there was a handshake.
+	// handshake reports whether the device has completed a handshake with the peer.
 	handshake bool
 }
 
@@ -77,8 +77,7 @@ func current(d *wgtypes.Device) map[wgtypes.Key]peer {
 // change is a change of one peer.
 type change struct {
 	cfg wgtypes.PeerConfig
-	// text describes the change. It is empty if only the keepalive changes, which is not
-	// reported.
+	// text describes the change. It is empty if only the keepalive changes. Ensure and Drift do not report that change.
 	text string
 }
 

@@ -67,15 +67,15 @@ func (b *Backend) Watch(ctx context.Context, changed func(string)) error {
 	return routes.Watch(ctx, b.log, changed, routes.DeviceEvents(b.cfg.Name, differs), routes.RouteEvents)
 }
 
-// Ensure implements [overlay.Backend]. Changes.Device is also true if the device had another
-// key, because its sessions are then lost.
+// Ensure implements [overlay.Backend]. It sets Changes.Device if it gave the device a new private key, because the
+// device then has no sessions.
 func (b *Backend) Ensure(g overlay.Goal) (overlay.Changes, error) {
 	var c overlay.Changes
 	if err := b.ensureDevice(); err != nil {
 		return c, err
 	}
-	// Open the device before changing it. This waits for a userspace WireGuard process, which responds only after
-	// it has set up the device.
+	// Open the device before changing it. With userspace WireGuard, this call waits until that process has finished
+	// setting up the device.
 	client, dev, err := b.openDevice()
 	if err != nil {
 		return c, err
@@ -99,7 +99,7 @@ func (b *Backend) Ensure(g overlay.Goal) (overlay.Changes, error) {
 	errs := []error{err}
 	setPeers, removePeers := plan(peers, current(dev), names, g.Prune)
 	setRoutes, removeRoutes := routes.Plan(routes.Desired(g, b.mtu), have, g.Prune)
-	// Peers are set before their routes, and removed after them.
+	// Set peers before their routes, and remove peers after their routes.
 	n, err := b.configurePeers(client, setPeers)
 	c.Set += n
 	c.Repeat = n > 0
