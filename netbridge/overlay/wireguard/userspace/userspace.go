@@ -14,8 +14,8 @@ import (
 	"golang.zx2c4.com/wireguard/tun"
 )
 
-// queueLength is the number of packets that can wait for this process. The default of a tun device is
-// 500. On a busy machine, one or two pods send more than that before the process runs.
+// queueLength is the number of packets that the tun device can queue for this process. The default of 500 is too small:
+// on a busy machine, one or two pods can fill the queue before this process gets CPU time.
 const queueLength = 2048
 
 // Run creates the device and serves it until ctx ends. If the device or the socket is removed, Run
