@@ -20,8 +20,8 @@ type View struct {
 
 	peers map[fabric.ID]fabric.Node
 	guard removal.Guard[fabric.ID]
-	// doubt means that the last list was incomplete. Then Consul may have lost its data, and the
-	// first complete list may lack nodes that have not published their records again.
+	// doubt is true if the last list was incomplete, so Consul may have lost its data. Apply then delays removals after
+	// the next complete list, because some nodes may not have published their records again yet.
 	doubt bool
 }
 
@@ -32,7 +32,7 @@ type Result struct {
 	Prune bool
 	// Refused has the reason for each rejected record.
 	Refused map[fabric.ID]error
-	// Held are the peers that are missing in the list, but kept for now.
+	// Held are the peers that are missing from the list. They stay in Peers for now, because Consul may have lost data.
 	Held []fabric.ID
 	// RecheckAt is when to apply the same list again; zero if this is not necessary.
 	RecheckAt time.Time
