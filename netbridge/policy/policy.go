@@ -1,8 +1,8 @@
 // Package policy enforces NetworkPolicies on a Nomad client.
 //
-// The engine, SIG Network's kube-network-policies, decides about each new connection. This package selects the
-// connections that the engine sees. The engine's own selection is not usable here: it supports only one node name,
-// ignores a pod until its status has an address, and ends when the process stops.
+// The policy engine, kube-network-policies of SIG Network, accepts or drops each new connection. This package selects
+// which connections go to the engine. The engine's own rules for this are not usable here. They support only one node
+// name, ignore a pod until its status has an address, and stop enforcing when the process stops.
 package policy
 
 import (
@@ -40,9 +40,9 @@ import (
 
 const (
 	byUID, byAddress = "uid", "address"
-	// passInterval is the shortest time between two passes. It is far less than the start of a container takes.
+	// passInterval is the shortest average time between two reconciles. A container takes much longer to start.
 	passInterval = 50 * time.Millisecond
-	// recheckInterval is the time between two passes without an event.
+	// recheckInterval is the time between two reconciles if there is no event.
 	recheckInterval = 5 * time.Second
 )
 
@@ -52,16 +52,16 @@ type Enforcer struct {
 	Nomad  *nomadapi.Client
 	Store  *ipam.Store
 	Bridge string
-	// Changed starts a pass. It needs a buffer of one. Send to it when nftables rules have changed.
+	// Changed triggers a reconcile. Send to it when nftables rules have changed. It needs a buffer of one.
 	Changed chan string
-	// Report gets the result of each pass: nil if policies are enforced.
+	// Report gets the result of each reconcile: nil if policies are enforced.
 	Report func(error)
 	Log    hclog.Logger
 
 	pods     cache.Indexer
 	policies networkinglisters.NetworkPolicyLister
 	synced   atomic.Bool
-	// jobs has the job ID of each allocation that has an address. It is "" while Nomad has not answered.
+	// jobs maps the ID of each allocation with an address to its job ID. The job ID is "" until Nomad answers.
 	jobs sync.Map
 }
 
@@ -110,7 +110,7 @@ func CheckBridgeFilter() error {
 
 func (e *Enforcer) startEngine(ctx context.Context) (ended chan error, err error) {
 	all := informers.NewSharedInformerFactory(e.Kube, 0)
-	// A finished pod keeps its address in its status, although another pod may have the address by now.
+	// Ignore finished pods. Their status still has an address, which may belong to another pod by now.
 	unfinished := informers.NewSharedInformerFactoryWithOptions(e.Kube, 0, informers.WithTweakListOptions(
 		func(o *metav1.ListOptions) { o.FieldSelector = "status.phase!=Succeeded,status.phase!=Failed" }))
 	pods, policies := unfinished.Core().V1().Pods(), all.Networking().V1().NetworkPolicies()
@@ -155,7 +155,8 @@ func (e *Enforcer) mayBeLocal(x any) bool {
 	return false
 }
 
-// trim keeps only the fields of a pod that policies depend on. Each client has all pods of the cluster in memory.
+// trim keeps only the fields of a pod that policies depend on. This saves memory, because each Nomad client caches all
+// pods of the cluster.
 func trim(x any) (any, error) {
 	if pod, ok := x.(*corev1.Pod); ok {
 		var ports []corev1.ContainerPort
@@ -172,7 +173,8 @@ func trim(x any) (any, error) {
 // podJob matches the ID of a pod's Nomad job (translate.JobID), and captures the pod's UID.
 var podJob = regexp.MustCompile(`^k8s-[a-z0-9]+-([0-9a-f-]{36})$`)
 
-// reconcile sets the mode of each address. An address keeps its mode until Nomad and the API server have answered.
+// reconcile sets the [policyrules.Mode] of each local address. An address keeps its current mode until Nomad and the
+// API server have answered.
 func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
 	entries, err := e.Store.Entries()
 	if err != nil {
@@ -185,7 +187,7 @@ func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
 		if match := podJob.FindStringSubmatch(job); match != nil && synced {
 			mode = e.modeOf(match[1], entry.Address)
 		} else if match == nil && job != "" {
-			mode = policyrules.Open // not a pod
+			mode = policyrules.Open // an ordinary Nomad job, not a pod
 		}
 		if mode != policyrules.Isolated {
 			want[entry.Address] = mode
@@ -196,7 +198,8 @@ func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
 			e.jobs.Delete(id)
 		}
 	}
-	// When enforcement is turned on, do not cut off the running pods before their policies are known.
+	// Skip the write if nothing has changed. Also, do not create the table before the caches are synced: it would block
+	// the running pods, because their policies are not known yet.
 	if have == nil && !synced || have != nil && maps.Equal(have, want) {
 		return nil
 	}
@@ -226,12 +229,13 @@ func (e *Enforcer) jobOf(ctx context.Context, allocation string) string {
 }
 
 func (e *Enforcer) modeOf(uid string, address netip.Addr) policyrules.Mode {
-	found, _ := e.pods.ByIndex(byUID, uid) // caches do not fail
+	found, _ := e.pods.ByIndex(byUID, uid) // fails only for an unknown index
 	if len(found) == 0 {
 		return policyrules.Isolated
 	}
 	pod := found[0].(*corev1.Pod)
-	// The engine identifies pods by address. It would give this pod the rights of another pod with the same address.
+	// Isolate the pod while another pod's status has the same address. The engine identifies pods by address, so it
+	// could apply the other pod's policies.
 	owners, _ := e.pods.ByIndex(byAddress, address.String())
 	if slices.ContainsFunc(owners, func(x any) bool { return x.(*corev1.Pod).UID != pod.UID }) {
 		return policyrules.Isolated
