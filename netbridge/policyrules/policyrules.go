@@ -18,7 +18,8 @@ import (
 const (
 	// Table is the name of the table, in the family ip.
 	Table = "netbridge-policies"
-	// EngineTable is the table that kube-network-policies creates, in the family inet. It matches no packets.
+	// EngineTable is the table that kube-network-policies creates, in the family inet. Its rules match no packets,
+	// because [Table] selects the packets for the engine.
 	EngineTable = "netbridge-policy-engine"
 	// Queue is the number of the netfilter queue.
 	Queue = 8473
@@ -34,7 +35,7 @@ const (
 	Checked  Mode = "checked" // sent to the engine
 )
 
-// Modes has the addresses that are not isolated.
+// Modes maps addresses to their modes. An address that is not in the map is [Isolated].
 type Modes map[netip.Addr]Mode
 
 var table = &nftables.Table{Family: nftables.TableFamilyIPv4, Name: Table}
@@ -89,8 +90,8 @@ func Write(bridge string, modes Modes) error {
 	})
 }
 
-// Isolate isolates a new pod, even if the agent is down. It creates the table after a reboot, and removes the mode of
-// the previous pod with this address.
+// Isolate makes the table drop the connections of a new pod, even if the agent is down. The address may still have the
+// mode of a previous pod, so Isolate removes it from all sets. It creates the table if needed, as after a reboot.
 func Isolate(bridge string, address netip.Addr) error {
 	if modes := Read(); modes != nil && modes[address] == Isolated {
 		return nil
@@ -111,7 +112,7 @@ func Try() error {
 	return commit(trial, "none", func(c *nftables.Conn) error { c.DelTable(trial); return nil })
 }
 
-// Remove deletes both tables, if they exist.
+// Remove deletes [Table] and [EngineTable], if they exist.
 func Remove() error {
 	c := &nftables.Conn{}
 	tables, err := c.ListTables()
@@ -123,8 +124,8 @@ func Remove() error {
 	return cmp.Or(err, c.Flush())
 }
 
-// commit writes the rules, and further changes, in one transaction. It keeps the chain, because the kernel drops all
-// queued packets when a chain is deleted.
+// commit writes the rules and the changes from the function more in one transaction. It empties the chain instead of
+// deleting it, because the kernel drops all queued packets when a chain is deleted.
 func commit(t *nftables.Table, bridge string, more func(*nftables.Conn) error) (err error) {
 	// Try both ways to queue a packet: some kernels have only iptables' NFQUEUE, and others only nftables' queue.
 	number := xt.Unknown(binary.NativeEndian.AppendUint16(nil, Queue))
@@ -174,7 +175,8 @@ func rules(bridge string, queue expr.Any) [][]expr.Any {
 		append(isolated(expr.MetaKeyOIFNAME, destination), drop),
 		slices.Concat(checked(source), state(expr.CtStateBitNEW), rule{queue}),
 		slices.Concat(checked(destination), state(expr.CtStateBitNEW), rule{queue}),
-		// Never queue invalid packets: a truncated TCP header crashes the engine (v0.8.0, parsePacket).
+		// Drop the remaining packets, which are invalid. Do not queue them: a truncated TCP header crashes the engine
+		// (v0.8.0, parsePacket).
 		append(checked(source), drop),
 		append(checked(destination), drop),
 	}
