@@ -18,9 +18,9 @@ import (
 
 // States of an address reservation in Consul. For an overlay address in use, the state is empty.
 const (
-	// Active is the state of a block until the controller releases it.
+	// Active is the state of a reserved block.
 	Active = "active"
-	// Released is the state of a block or address that any node can claim.
+	// Released is the state of a block or address whose node was removed. Any node can reserve it.
 	Released = "released"
 )
 
@@ -74,7 +74,7 @@ func (r *Registry) Claim(ctx context.Context, q Request) (fabric.Node, error) {
 			return node, err
 		}
 		if err == nil {
-			backoff = minBackoff // only a conflict with another node
+			backoff = minBackoff // another node wrote at the same time: retry soon
 		}
 		select {
 		case <-ctx.Done():
@@ -152,7 +152,7 @@ func (r *Registry) claims(ctx context.Context) (map[netip.Prefix]owner, map[neti
 
 func readOwners[K comparable](ctx context.Context, r *Registry, dir string,
 	parse func(string) (K, error)) (map[K]owner, error) {
-	pairs, err := r.list(ctx, dir) // a claim that is missing in an incomplete list would look free
+	pairs, err := r.list(ctx, dir) // fails if the list is incomplete: missing keys would look free
 	if err != nil {
 		return nil, err
 	}
@@ -191,9 +191,9 @@ func (r *Registry) node(ctx context.Context, id fabric.ID) (n *fabric.Node, inde
 	return n, pair.ModifyIndex, nil
 }
 
-// pickBlocks returns the node's blocks, sorted, and the writes that claim the new ones. The node
-// keeps the blocks that it owns in Consul, and claims the blocks that its pods use (q.Held). If the
-// node wants more, it gets unused blocks first, and then released blocks, oldest first.
+// pickBlocks returns the node's blocks, sorted, and the Consul writes that reserve the new blocks. The node keeps the
+// blocks that it owns in Consul, and reserves the blocks that its pods use (q.Held). If it wants more, it gets
+// never-used blocks first, and then released blocks, oldest first.
 func (r *Registry) pickBlocks(q Request, blocks map[netip.Prefix]owner) ([]netip.Prefix, api.KVTxnOps, error) {
 	var own []netip.Prefix
 	var ops api.KVTxnOps
@@ -234,7 +234,7 @@ func (r *Registry) pickBlocks(q Request, blocks map[netip.Prefix]owner) ([]netip
 	return own, ops, nil
 }
 
-// freeBlocks returns the unused blocks, and then the released ones, oldest first.
+// freeBlocks returns the blocks that no node has ever used, and then the released blocks, oldest first.
 func freeBlocks(q Request, blocks map[netip.Prefix]owner) []netip.Prefix {
 	n := q.Settings.Blocks()
 	var unused, released []netip.Prefix
@@ -251,8 +251,8 @@ func freeBlocks(q Request, blocks map[netip.Prefix]owner) []netip.Prefix {
 	return append(unused, released...)
 }
 
-// pickHost returns the node's overlay address, and the write that claims it if it is new. It uses
-// the same order of preference as pickBlocks.
+// pickHost returns the node's overlay address and, for a new address, the Consul write that reserves it. It uses the
+// same order of preference as pickBlocks.
 func (r *Registry) pickHost(q Request, hosts map[netip.Addr]owner) (netip.Addr, *api.KVTxnOp, error) {
 	for a, o := range hosts {
 		if o.Node == q.ID && o.State != Released && (!q.HeldHost.IsValid() || a == q.HeldHost) {

@@ -3,7 +3,7 @@
 //	netbridge/v1/<fabric>/config                 the settings, written by an operator
 //	netbridge/v1/<fabric>/blocks/10.77.3.0-25    the owner of a block
 //	netbridge/v1/<fabric>/hosts/10.78.0.17       the owner of an overlay address
-//	netbridge/v1/<fabric>/nodes/.keep            the sentinel: it exists unless Consul has lost data
+//	netbridge/v1/<fabric>/nodes/.keep            a marker (sentinel): if it is missing, Consul has lost data
 //	netbridge/v1/<fabric>/nodes/<kind>/<id>      the record that a node publishes
 //	netbridge/v1/<fabric>/seen/<kind>/<id>       the time of the last heartbeat; nobody watches it
 //
@@ -11,7 +11,7 @@
 // its node still had pods, two pods could get the same address. The controller releases the claims
 // of removed nodes.
 //
-// If a write fails, it may still have happened. So the next try reads the current state again. A
-// list is complete only if Consul has a leader, the ACL token may read all of it, and the sentinel
-// and the node's own record are in it.
+// A write that returns an error may still have happened, so each retry reads the current state again. A list of nodes
+// is complete only if Consul has a leader, the ACL token may read all keys, and the list contains nodes/.keep and this
+// node's own record.
 package registry

@@ -12,12 +12,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// NodeTokenPrefix starts the names of the policies and tokens that [Registry.Enroll] creates.
+// NodeTokenPrefix returns the name prefix of the Consul policies and tokens that [Registry.Enroll] creates.
 func (r *Registry) NodeTokenPrefix() string { return "netbridge-node-" + r.name + "-" }
 
-// Enroll claims addresses for a node, and returns a Consul token that can write only the node's record and heartbeat.
-// A Nomad client gets a number of blocks, and a Kubernetes node gets podCIDRs. A node keeps the addresses and the token
-// that it has. Enroll requires a management token.
+// Enroll reserves addresses for a node, and returns a Consul token that can write only the node's record and heartbeat.
+// A Nomad client gets the given number of blocks, and a Kubernetes node gets podCIDRs. An already enrolled node keeps
+// its addresses and its token. Enroll requires a Consul management token.
 func (r *Registry) Enroll(ctx context.Context, id fabric.ID, blocks int, podCIDRs []netip.Prefix) (string, error) {
 	if err := id.Validate(); err != nil {
 		return "", err
@@ -53,8 +53,8 @@ func (r *Registry) Enroll(ctx context.Context, id fabric.ID, blocks int, podCIDR
 	return token.SecretID, nil
 }
 
-// reserve claims the addresses of a node without a record. The heartbeat lets the controller release them if the node
-// never joins.
+// reserve reserves the addresses of a node, but publishes no record. It also writes a first heartbeat, so that the
+// controller can release the addresses if the node never joins.
 func (r *Registry) reserve(ctx context.Context, q Request) (err error) {
 	if q.Settings, err = r.Settings(ctx); err != nil {
 		return err
@@ -80,7 +80,7 @@ func (r *Registry) reserve(ctx context.Context, q Request) (err error) {
 	return r.Heartbeat(ctx, q.ID, 0)
 }
 
-// Unclaimed returns an error for each node that announces an address or range that is not claimed for it.
+// Unclaimed returns an error for each node whose record has an address or range that is not reserved for this node.
 func (r *Registry) Unclaimed(ctx context.Context, nodes map[fabric.ID]fabric.Node) (map[fabric.ID]error, error) {
 	blocks, hosts, err := r.Owners(ctx)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// Heartbeat writes the current time below seen/, unless the last heartbeat of the node is newer than
-// interval. The heartbeat is not part of the node's record, because all nodes watch the records.
+// Heartbeat writes the current time to the node's key in seen/, unless the last heartbeat is newer than interval. The
+// heartbeat has its own key, because each change of a node's record wakes the watches of all nodes.
 func (r *Registry) Heartbeat(ctx context.Context, id fabric.ID, interval time.Duration) error {
 	key := r.prefix + seenDir + string(id)
 	q, cancel := queryOptions(ctx)

@@ -12,8 +12,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// List reads the published node records once. If the given node has no record, the list is marked as incomplete
-// ([ErrNoRecord]).
+// List reads the published node records once. If the node self has no record, List.Incomplete wraps [ErrNoRecord].
 func (r *Registry) List(ctx context.Context, self fabric.ID) (List, error) {
 	q, cancel := queryOptions(ctx)
 	defer cancel()
@@ -45,11 +44,11 @@ func (r *Registry) Owners(ctx context.Context) (map[netip.Prefix]fabric.ID, map[
 	return b, h, nil
 }
 
-// DeniedWrites returns the keys that the node's agent must write, but that the token has no
-// permission to write. It writes nothing: it sends writes with an index that no key has, and Consul
-// checks the permissions first (agent/consul/txn_endpoint.go, preCheck).
+// DeniedWrites returns the keys that the node's agent must write, but that the token has no permission to write. It
+// changes nothing: it sends check-and-set writes with an impossible index. Consul checks the permissions before the
+// index (agent/consul/txn_endpoint.go, preCheck).
 func (r *Registry) DeniedWrites(ctx context.Context, id fabric.ID, nodeTokens bool) (denied []string, err error) {
-	// "-" means any block and any address.
+	// "-" is a sample key. It tests the permission for all blocks or all addresses.
 	keys := []string{nodesDir + string(id), blocksDir + "-", hostsDir + "-", seenDir + string(id)}
 	if nodeTokens {
 		keys = []string{nodesDir + string(id), seenDir + string(id)}

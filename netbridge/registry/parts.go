@@ -49,7 +49,7 @@ type answer struct {
 	meta  *api.QueryMeta
 }
 
-// same reports whether b has the same records, and is as complete as a. b can be empty.
+// same reports whether a and b have the same records, leader state and ACL filtering. b can be the zero value.
 func (a answer) same(b answer) bool {
 	if b.meta == nil || a.meta.KnownLeader != b.meta.KnownLeader ||
 		a.meta.ResultsFilteredByACLs != b.meta.ResultsFilteredByACLs {
@@ -61,8 +61,8 @@ func (a answer) same(b answer) bool {
 }
 
 // merge combines the last answers for all key prefixes into one list. The parameter known has the nodes of the last
-// complete list. If one of them is missing now, merge checks that Consul has not lost its data. This needs an extra
-// query, because no prefix covers the marker key nodes/.keep.
+// complete list. If one of them is missing now, merge reads the marker key nodes/.keep to check that Consul has not
+// lost its data. The answers do not include this key, because it has none of the prefixes.
 func (w *Watcher) merge(ctx context.Context, parts []part, known map[fabric.ID]fabric.Node) List {
 	l := List{Nodes: map[fabric.ID]fabric.Node{}, Broken: map[string]error{}}
 	for _, p := range parts {

@@ -35,8 +35,8 @@ type Record struct {
 // record: if somebody deleted the record, the node's addresses are still reserved. It fails if the list may be
 // incomplete.
 func (r *Registry) Records(ctx context.Context) (map[fabric.ID]Record, error) {
-	// Read the heartbeats (seen/) first. A node that joins between the two reads then has no heartbeat in the
-	// result, so it cannot be released.
+	// Read the heartbeats (seen/) first. If a node joins between the two reads, the result has no heartbeat for it.
+	// This is safe, because Release rejects a node without a heartbeat.
 	seen, err := r.list(ctx, seenDir)
 	if err != nil {
 		return nil, err
@@ -113,7 +113,7 @@ func (r *Registry) Release(ctx context.Context, rec Record) error {
 			return fmt.Errorf("release the claims of %s: %w", rec.ID, err)
 		}
 	}
-	// Delete the record last: if this fails, the next try finds the node again.
+	// Delete the record and the heartbeat last. If an earlier step fails, a retry can still find the node.
 	if err := r.mustTxn(ctx, slices.Concat(unchanged, deletes)); err != nil {
 		return fmt.Errorf("delete the record of %s: %w", rec.ID, err)
 	}

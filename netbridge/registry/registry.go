@@ -25,8 +25,8 @@ const (
 	nodesDir  = "nodes/"
 	seenDir   = "seen/"
 	sentinel  = nodesDir + ".keep"
-	// callTimeout limits each call except blocking queries. If packets are lost, the kernel would
-	// wait for minutes.
+	// callTimeout limits each call to Consul, except blocking queries. Without it, a call would hang for minutes if
+	// packets are lost.
 	callTimeout = 5 * time.Second
 )
 
@@ -73,8 +73,8 @@ func (r *Registry) settings(ctx context.Context) (s fabric.Settings, index uint6
 
 // SetSettings writes the settings, unless another process writes them at the same time. It rejects
 // changes that would cut off nodes:
-//   - burstCIDR, hostCIDR, blockBits and backend cannot change while there are claims. The claims were made
-//     from the old ranges, and nodes with different backends cannot reach each other.
+//   - burstCIDR, hostCIDR, blockBits and backend cannot change while Consul has address reservations. The
+//     reserved addresses are in the old ranges, and nodes with different backends cannot reach each other.
 //   - clusterCIDRs must contain the ranges that the nodes announce.
 func (r *Registry) SetSettings(ctx context.Context, s fabric.Settings) error {
 	if err := s.Validate(); err != nil {
@@ -199,9 +199,9 @@ var (
 	ErrConflict = errors.New("another process made a change at the same time")
 )
 
-// txn runs a Consul transaction. It returns false if a check failed, so that nothing was written. After
-// [ErrDenied], nothing was written either: Consul reports missing permissions like failed checks
-// (agent/consul/txn_endpoint.go). After any other error, the writes may have happened.
+// txn runs a Consul transaction. If a check fails, it returns false. If a permission is missing, it returns [ErrDenied]
+// (agent/consul/txn_endpoint.go). In both cases, Consul has written nothing. After any other error, the writes may have
+// happened.
 func (r *Registry) txn(ctx context.Context, ops api.KVTxnOps) (bool, error) {
 	q, cancel := queryOptions(ctx)
 	defer cancel()

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// pingInterval is how often the watcher checks that Consul is reachable. A blocking query does
-	// not notice lost packets for a minute.
+	// pingInterval is how often the watcher checks that Consul is reachable. A blocking query alone would take a minute
+	// to notice a lost connection.
 	pingInterval = 5 * time.Second
 	// recheckInterval is how soon an incomplete list of nodes is checked again. It applies only if Watcher.Parts is
 	// above 1.
@@ -30,7 +30,8 @@ type List struct {
 	Incomplete error
 	// Broken has the keys whose values are not valid records.
 	Broken map[string]error
-	// Unclaimed is the result of [Registry.Unclaimed], if the caller has set it.
+	// Unclaimed has the nodes that announce addresses that are not reserved for them. The watcher leaves it nil. The
+	// caller can set it to the result of [Registry.Unclaimed].
 	Unclaimed map[fabric.ID]error
 	// Index is Consul's index of the list.
 	Index uint64
@@ -44,8 +45,8 @@ type Watcher struct {
 	Registry *Registry
 	// Self is this node. A complete list must contain it.
 	Self fabric.ID
-	// Parts is 1 or [Parts]. With [Parts], Consul sends only a part of the records for each change,
-	// but the watcher has 2*Parts blocking queries instead of one.
+	// Parts is the number of groups of records to watch: 1 or [Parts]. With [Parts], Consul sends only one group for
+	// each change, but the watcher needs 2*Parts blocking queries instead of one.
 	Parts int
 	// Handle gets each list, always from the same goroutine.
 	Handle func(List)
@@ -115,8 +116,8 @@ func (w *Watcher) watch(ctx context.Context, prefix string, reconnected <-chan s
 			last = answer{}
 			return
 		}
-		// Compare the answers, not their indexes. When a whole tree is deleted, the index of a part of it does not
-		// change. And if a part is empty, its index is the index of all keys (agent/consul/state/kvs.go, kvsListTxn).
+		// Compare the records, because the index is unreliable for a key prefix. It does not change when a parent tree
+		// is deleted. For a prefix without keys, it changes with every key (agent/consul/state/kvs.go, kvsListTxn).
 		if !a.same(last) {
 			handle(a)
 		}
@@ -124,8 +125,8 @@ func (w *Watcher) watch(ctx context.Context, prefix string, reconnected <-chan s
 	})
 }
 
-// ping pings Consul until ctx ends. It sends to the n returned channels when Consul is reachable
-// again: the queries from before may have lost their connection, and must restart.
+// ping pings Consul in the background until ctx ends. It returns n channels, one for each blocking query. It sends to
+// them when Consul is reachable again after an outage. The queries then restart, because their connections may be dead.
 func (w *Watcher) ping(ctx context.Context, n int) []chan struct{} {
 	reconnected := make([]chan struct{}, n)
 	for i := range reconnected {
@@ -222,7 +223,7 @@ func (w *Watcher) single(p part) List {
 	return l
 }
 
-// checkRecords marks the list as incomplete if this node's record is missing or a record is broken.
+// checkRecords marks the list as incomplete if this node's record is missing, or if any record is not valid JSON.
 func (w *Watcher) checkRecords(l *List) {
 	_, own := l.Nodes[w.Self]
 	switch {
