@@ -25,9 +25,9 @@ type Guard[K cmp.Ordered] struct {
 	doubtUntil   time.Time
 }
 
-// Doubt makes Check delay the removal of every entry that goes missing up to the given time, even a single entry.
-// Call Doubt after a list that was incomplete or could not be read: a store that lost its data may get its entries
-// back one by one.
+// Doubt makes Check delay every removal, even of a single entry, for entries that go missing until the given time. Call
+// Doubt after an incomplete or unreadable list. The store may have lost its data, and its entries may return one by
+// one.
 func (g *Guard[K]) Doubt(until time.Time) {
 	if until.After(g.doubtUntil) {
 		g.doubtUntil = until
