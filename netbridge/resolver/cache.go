@@ -14,15 +14,14 @@ const (
 	cacheSize = 10000
 	// maxTTL limits the TTL of an answer.
 	maxTTL = time.Hour
-	// maxNegativeTTL limits the TTL of a negative answer. RFC 2308, 5, allows more, but pods must
-	// find a new Service soon.
+	// maxNegativeTTL limits the TTL of a negative answer. It is shorter than RFC 2308, section 5 allows, because pods
+	// must find a new Service soon.
 	maxNegativeTTL = 30 * time.Second
 	// staleLimit is how long an answer stays in the cache after its TTL has expired (RFC 8767, section 5).
 	staleLimit = 24 * time.Hour
 	// staleTTL is the TTL that clients get with an expired answer (RFC 8767, section 4).
 	staleTTL = 30 * time.Second
-	// retryInterval is the time between a failed query and the next one, if there is a stale
-	// answer.
+	// retryInterval is how long the resolver serves an expired answer after a failed query, before it queries again.
 	retryInterval = 5 * time.Second
 )
 
@@ -53,7 +52,7 @@ type cache struct {
 
 func newCache() *cache { return &cache{lru.New(cacheSize), time.Now} }
 
-// put caches complete positive and negative answers.
+// put caches an answer, unless it is truncated or reports an error other than NXDOMAIN.
 func (c *cache) put(q question, m *dns.Msg) {
 	if m.Truncated || m.Rcode != dns.RcodeSuccess && m.Rcode != dns.RcodeNameError {
 		return
@@ -69,8 +68,8 @@ func (c *cache) delayRetry(q question) {
 	}
 }
 
-// ttl returns the TTL of an answer, which is the lowest TTL of its records. For a negative answer,
-// it also uses the zone's SOA record (RFC 2308, 5). It is 0 if there are no such records.
+// ttl returns how long to cache an answer: the lowest TTL of its records. For a negative answer, the zone's SOA record
+// also counts (RFC 2308, section 5). A negative answer without any of these records gets 0.
 func ttl(q question, m *dns.Msg) time.Duration {
 	limit, records := maxTTL, m.Answer
 	if isNegative(q, m) {
@@ -94,7 +93,7 @@ func ttl(q question, m *dns.Msg) time.Duration {
 	return limit
 }
 
-// isNegative reports whether the name does not exist, or has no record of the type.
+// isNegative reports whether m says that the name does not exist, or has no record of the requested type.
 func isNegative(q question, m *dns.Msg) bool {
 	return m.Rcode == dns.RcodeNameError || !slices.ContainsFunc(m.Answer, func(rr dns.RR) bool {
 		return q.qtype == dns.TypeANY || rr.Header().Rrtype == q.qtype

@@ -18,11 +18,10 @@ import (
 )
 
 const (
-	// queryTimeout limits a query to one server. The resolver of a pod waits 5 seconds
-	// (resolv.conf(5)).
+	// queryTimeout limits a query to one server. Three attempts fit in the 5 seconds that a pod waits (resolv.conf(5)).
 	queryTimeout = 1500 * time.Millisecond
-	// staleDelay is how long a pod waits for a new answer if there is a stale one (RFC 8767, 5,
-	// suggests 1.8 s).
+	// staleDelay is how long the resolver waits for a server before it returns an expired answer from the cache. RFC
+	// 8767, section 5 suggests 1.8 s.
 	staleDelay = 500 * time.Millisecond
 	// udpSize is the largest UDP answer that needs no fragmentation (RFC 9715).
 	udpSize = 1232
@@ -115,7 +114,7 @@ func (r *Resolver) ServeDNS(w dns.ResponseWriter, req *dns.Msg) {
 // reply sends m, a new or cached answer, as the answer to req.
 func reply(w dns.ResponseWriter, req, m *dns.Msg) {
 	m.Id, m.Response, m.RecursionDesired, m.RecursionAvailable = req.Id, true, req.RecursionDesired, true
-	m.Question = req.Question // with the same upper and lower case
+	m.Question = req.Question // keep the client's upper and lower case
 	size := dns.MinMsgSize
 	if opt := req.IsEdns0(); opt != nil {
 		m.SetEdns0(udpSize, opt.Do())
@@ -149,8 +148,8 @@ func (r *Resolver) resolve(req *dns.Msg, zone *Zone) (*dns.Msg, string) {
 	case cached != nil && !stale:
 		return cached, FromCache
 	}
-	// The query continues if this client stops waiting: the answer is also for other clients and
-	// for the cache.
+	// Run the query in the background. It continues after this call has returned, because other clients and the cache
+	// also need the answer.
 	result := r.queries.DoChan(fmt.Sprint(zone.Servers, q), func() (any, error) {
 		m, err := query(zone.Servers, q)
 		if err != nil {
@@ -160,8 +159,8 @@ func (r *Resolver) resolve(req *dns.Msg, zone *Zone) (*dns.Msg, string) {
 		r.cache.put(q, m)
 		return m, nil
 	})
-	// Do not return a stale negative answer early: the name may exist by now, and the first answer
-	// from a distant server can take longer.
+	// Return an expired answer after staleDelay, but only if it is positive. For a negative answer, wait for the
+	// server: the name may exist by now, and a distant server can need longer than staleDelay.
 	var timeout <-chan time.Time
 	if cached != nil && !isNegative(q, cached) {
 		timer := time.NewTimer(staleDelay)
