@@ -32,7 +32,7 @@ func (g leaderGauges) collectAgents(s metrics.Scrape, n *node.Node) {
 	states := map[string]float64{"connected": 0, "disconnected": 0, "missing": 0, "down": 0}
 	for _, c := range g.clients.List() {
 		switch {
-		case n.InPool(c) && c.Status == "disconnected": // unlike with the status down, Nomad still has its pods
+		case n.InPool(c) && c.Status == "disconnected": // Nomad keeps this client's pods, unlike for "down"
 			states["down"]++
 		case !n.InCapacity(c):
 		case g.agents.IsConnected(c.ID):

@@ -42,21 +42,21 @@ func (p *Provider) serveHealth(l net.Listener) {
 	_ = (&http.Server{Handler: mux, ReadTimeout: time.Minute, WriteTimeout: time.Minute}).Serve(l) // until l is closed
 }
 
-// cachedMetrics limits how often anonymous callers can make the controller count its pods.
+// cachedMetrics gathers the metrics at most twice a second. Callers are anonymous, and each gathering reads all pods.
 func cachedMetrics() prometheus.GathererFunc {
 	limit := rate.Sometimes{Interval: 500 * time.Millisecond}
 	var latest atomic.Value
 	return func() ([]*dto.MetricFamily, error) {
 		limit.Do(func() {
-			families, _ := legacyregistry.DefaultGatherer.Gather() // the kubelet API logs errors
+			families, _ := legacyregistry.DefaultGatherer.Gather() // the kubelet API's /metrics logs these errors
 			latest.Store(families)
 		})
 		return latest.Load().([]*dto.MetricFamily), nil
 	}
 }
 
-// ready returns nil if Nomad accepts the token and the virtual nodes are registered. A replica that waits for
-// leadership checks only Nomad. Otherwise, a rollout that adds a virtual node would never end.
+// ready returns nil if Nomad accepts the token and the virtual nodes are registered. A standby replica checks only
+// Nomad. Otherwise, a rollout that adds a virtual node would never end, because the old leader does not register it.
 func (p *Provider) ready(ctx context.Context) error {
 	standby := p.sawOtherLeader.Load() && !p.leading.Load()
 	for _, vn := range p.Config.VirtualNodes {

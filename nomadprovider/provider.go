@@ -36,8 +36,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// workers is the number of pods that are reconciled at the same time. Each worker uses at most one connection to Nomad.
-// By default, Nomad allows 100 per address (limits.http_max_conns_per_client). Sessions to agents count, too.
+// workers is the number of pods that are reconciled at the same time. Each worker uses at most one connection to
+// Nomad. Workers and agent connections together must stay below Nomad's limit, which is 100 connections per address by
+// default (limits.http_max_conns_per_client).
 const workers = 32
 
 // Provider runs all virtual nodes of one process.
@@ -74,8 +75,8 @@ func (p *Provider) Run(ctx context.Context) error {
 	return e.Run(ctx, p.lead)
 }
 
-// lead runs the virtual nodes until ctx ends or a part fails. It starts without state, because the state of an
-// earlier leadership may be out of date.
+// lead runs the virtual nodes until ctx ends or a component fails. It creates all caches and controllers again on each
+// call, because those from an earlier time as leader may be out of date.
 func (p *Provider) lead(ctx context.Context) error {
 	p.leading.Store(true)
 	defer p.leading.Store(false)
@@ -184,8 +185,8 @@ func (p *Provider) runBurst(ctx context.Context, nodes []*node.Node, recorder re
 	burst.Run(ctx, o)
 }
 
-// region returns the configured region, or else the region of the Nomad agent. If neither is known, it returns "",
-// and Nomad uses the region of the agent that gets the request.
+// region returns the configured region, or else asks Nomad for its region. If that fails, it returns "". Nomad then
+// uses the region of the Nomad agent that gets each request.
 func (p *Provider) region(clients *node.Clients) string {
 	if p.Config.Nomad.Region != "" {
 		return p.Config.Nomad.Region
@@ -197,7 +198,7 @@ func (p *Provider) region(clients *node.Clients) string {
 	return region
 }
 
-// runsVMs reports whether a virtual node has a qemu runtime without a configured accelerator.
+// runsVMs reports whether a node's clients need the KVM test: it has a qemu runtime with no configured accelerator.
 func runsVMs(vn config.VirtualNode) bool {
 	for _, r := range vn.Runtimes {
 		if _, given := r.Config["accelerator"]; r.Driver == translate.DriverQemu && !given {
