@@ -12,10 +12,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// retryInterval is the time between two tests of a client whose test failed without a result.
+// retryInterval is the minimum time before a client is tested again, if its last test gave no result.
 const retryInterval = 10 * time.Minute
 
-// Finder tests clients, one at a time.
+// Finder tests whether KVM works on Nomad clients, one client at a time.
 type Finder struct {
 	Nomad   *api.Client
 	Clients *node.Clients
@@ -63,8 +63,8 @@ func (f *Finder) Run(ctx context.Context) {
 	}
 }
 
-// namespace returns the Nomad namespace for the test of a client. ok is false if the client needs no test,
-// has no qemu, or is not amd64: the guest needs a PC BIOS.
+// namespace returns the Nomad namespace for the test of a client. ok is false if the client's accelerator is already
+// known, or if the client has no qemu, is in no pool, or is not amd64. The test guest needs a PC BIOS.
 func (f *Finder) namespace(c node.ClientInfo) (name string, ok bool) {
 	if !c.QEMU || c.Accelerator != "" || c.Arch != "amd64" {
 		return "", false
@@ -77,7 +77,7 @@ func (f *Finder) namespace(c node.ClientInfo) (name string, ok bool) {
 	return "", false
 }
 
-// test tests a client and stores the result. It returns false if the Nomad token lacks a permission, so that
+// test tests a client and stores the result. It returns false if the Nomad token lacks a permission, because all
 // further tests would fail, too.
 func (f *Finder) test(ctx context.Context, c node.ClientInfo, namespace string) bool {
 	works, err := Supports(ctx, f.Nomad, namespace, c.ID, c.Pool, translate.AcceleratorKVM)

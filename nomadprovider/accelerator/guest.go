@@ -17,7 +17,8 @@ const (
 	taskName = "guest"
 	// startTimeout is how long Nomad may take to place and start the job.
 	startTimeout = 2 * time.Minute
-	// guestTimeout is how long the guest may run before it counts as hanging. It needs less than a second.
+	// guestTimeout is how long the guest may run before it counts as hanging. A working guest needs less than a
+	// second.
 	guestTimeout = 20 * time.Second
 	// purgeTimeout is the timeout for removing the test job from Nomad.
 	purgeTimeout = 10 * time.Second
@@ -25,9 +26,10 @@ const (
 
 var errNotStarted = errors.New("the guest was not started: the client has no capacity for it, or is gone")
 
-// bootSector returns a disk of one sector that powers the machine off. The BIOS runs it in real mode. It
-// enters 64-bit mode and runs cmpxchg16b, which Linux uses and some nested hypervisors do not support. Then
-// it writes SLP_EN of state S5 to register PM1a_CNT, which SeaBIOS puts at 0x604 on qemu's machine "pc".
+// bootSector returns a one-sector disk with a program that powers the machine off. The BIOS starts the program in real
+// mode. The program enters 64-bit mode and runs cmpxchg16b. Linux needs this instruction, and some nested hypervisors
+// do not support it. To power off, the program writes SLP_EN for state S5 to the ACPI register PM1a_CNT. SeaBIOS puts
+// this register at port 0x604 on qemu's machine "pc".
 func bootSector() []byte {
 	b := make([]byte, 512)
 	copy(b, []byte{ // at 0x7c00
@@ -68,7 +70,7 @@ func bootSector() []byte {
 	return b
 }
 
-// job returns the test job for a client. It needs no files from elsewhere.
+// job returns the test job for a client. The job contains its boot disk, so it downloads nothing.
 func job(id, namespace, client, pool, accelerator string) *api.Job {
 	never := &api.RestartPolicy{Attempts: new(0), Mode: new("fail")}
 	task := &api.Task{
@@ -126,7 +128,7 @@ func wait(ctx context.Context, nomad *api.Client, namespace, id string) (bool, e
 		left := time.Until(deadline)
 		switch {
 		case left <= 0 && started:
-			return false, nil // it hangs
+			return false, nil // the guest hangs
 		case left <= 0:
 			return false, errNotStarted
 		}
