@@ -1,5 +1,5 @@
-// Package agent implements the agent, which runs on every Nomad client as a system job. It does what a kubelet does on
-// its node. Running containers do not depend on it, so it can restart at any time.
+// Package agent implements the agent, which runs on every Nomad client as a system job. It does the work of a kubelet
+// on that client. Running containers do not depend on the agent, so the agent can restart at any time.
 package agent
 
 import (
@@ -40,7 +40,7 @@ type Agent struct {
 	Version     string
 	Log         hclog.Logger
 
-	// writing has a mutex for the files of each allocation, by allocation ID.
+	// writing maps an allocation ID to the *sync.Mutex that serializes writes to the allocation's files.
 	writing sync.Map
 	vms     podVMs
 	runs    *runs
@@ -91,7 +91,7 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 	return g.Wait()
 }
 
-// linkProgram creates the symbolic link to this program for [agentapi.Command].
+// linkProgram creates a symbolic link at path to this executable. [agentapi.Command] runs that link.
 func linkProgram(path string) error {
 	self, err := os.Executable()
 	if err != nil {

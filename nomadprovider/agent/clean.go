@@ -46,8 +46,8 @@ func (a *Agent) clean(ctx context.Context) error {
 	}
 }
 
-// cleanFiles deletes the files of allocations that were removed while the agent was down. It ignores the allocations of
-// other Nomad clients on this machine, which use the same directory.
+// cleanFiles deletes the files of allocations whose removal the agent has missed, for example while it was down. It
+// skips the allocations of other Nomad clients on this machine, which also use podfiles.Root.
 func (a *Agent) cleanFiles() {
 	entries, err := os.ReadDir(podfiles.Root)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -72,7 +72,7 @@ func (a *Agent) forget(allocation string) {
 	// Delete the allocation's network namespace. Nomad leaves it behind if it was still in use during Nomad's cleanup.
 	namespace := filepath.Join(namespaces, allocation)
 	if unix.Unmount(namespace, unix.MNT_DETACH) == nil {
-		_ = os.Remove(namespace) // an empty file
+		_ = os.Remove(namespace) // the mount point, an empty file
 	}
 	if err := os.RemoveAll(podfiles.Dir(allocation)); err != nil {
 		a.Log.Warn("deleting volumes failed", "allocation", allocation, "error", err)

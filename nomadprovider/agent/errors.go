@@ -28,7 +28,7 @@ func (a *Agent) serveErrors(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, waitingMessage.ReplaceAllString(text, "")) // fails if the client has disconnected
 }
 
-// waitingMessage matches the line that qemu prints while it waits for the agent; see vmspec.Start.
+// waitingMessage matches the line that qemu prints while it waits for the agent to connect to the socket vmspec.Start.
 var waitingMessage = regexp.MustCompile(`(?m)^.*QEMU waiting for connection on: .*\n`)
 
 // latestLog returns the latest of Nomad's numbered log files.

@@ -20,9 +20,9 @@ const (
 	startPause = 50 * time.Millisecond
 	// startTries is the maximum number of polls for the start of a command.
 	startTries = 200
-	// shellTimeout is the time that a shell has to end after its client has disconnected.
+	// shellTimeout is how long a shell may keep running after its client has disconnected. The agent then kills it.
 	shellTimeout = time.Second
-	// detachKeys is a sequence that nobody types. With the default, Docker would intercept Ctrl-P.
+	// detachKeys makes Docker detach a client. Nobody types this sequence. The default would intercept Ctrl-P.
 	detachKeys = "ctrl-^,ctrl-^,ctrl-^,ctrl-^,ctrl-^,ctrl-^,ctrl-^,ctrl-^"
 )
 
@@ -75,7 +75,7 @@ func (s *streams) resize(ctx context.Context, set func(client.ContainerResizeOpt
 				return
 			}
 			if size.Width == 0 || size.Height == 0 {
-				continue // some clients send this at the end
+				continue // some clients send a zero size at the end of the session
 			}
 			for range startTries {
 				if set(client.ContainerResizeOptions{Width: uint(size.Width), Height: uint(size.Height)}) == nil ||
@@ -87,7 +87,7 @@ func (s *streams) resize(ctx context.Context, set func(client.ContainerResizeOpt
 	}
 }
 
-// sleep returns false if ctx ends before the time has passed.
+// sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -97,8 +97,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// exec runs a command in a container or a VM and returns the exit code. If ctx ends first, exec returns at once. If the
-// command runs in a container, exec then sends it the given signal.
+// exec runs a command in a container or a VM and returns the exit code. If ctx ends first, exec returns at once. In
+// that case, a command in a container gets the given signal.
 func (a *Agent) exec(
 	ctx context.Context, container string, argv []string, s streams, signal syscall.Signal,
 ) (code int, err error) {
@@ -136,8 +136,8 @@ func (a *Agent) exec(
 	return end.ExitCode, err
 }
 
-// end waits until a command has started, and sends it a signal. With tty, it also sends SIGKILL after
-// shellTimeout, because an interactive shell can ignore the signal.
+// end waits until a command has started, and sends it the signal. If tty is true, end also sends SIGKILL after
+// shellTimeout, because an interactive shell can ignore the first signal.
 func (a *Agent) end(ctx context.Context, command string, signal syscall.Signal, tty bool) {
 	pid := a.pid(ctx, command)
 	if pid == 0 {

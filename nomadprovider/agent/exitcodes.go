@@ -12,8 +12,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
-// exitCodeTimeout limits how long the restart of a container waits for the previous exit code. The limit is needed
-// because Docker might have lost the code.
+// exitCodeTimeout limits how long the agent delays the restart of a container while its last exit code is unknown. The
+// limit is needed because Docker might never report the code.
 const exitCodeTimeout = 10 * time.Second
 
 // sigterm is SIGTERM as it appears in Docker's events. Nomad stops containers with this signal.
@@ -51,8 +51,8 @@ func (r *runs) readEvents(ctx context.Context, stream client.EventsResult, since
 	}
 }
 
-// ended stores the exit code of the Docker container with the given ID. It does nothing unless the runtime has recorded
-// that exit. So it ignores containers outside of pods, and placeholders (which sleep while the real container waits).
+// ended stores the exit code of the Docker container with the given ID, if the runtime has recorded that exit. The
+// runtime records no exits for containers outside of pods, or for placeholders (see stopPlaceholder).
 func (r *runs) ended(ctx context.Context, name, id string, code int32) {
 	run, err := r.Dir.Read(name)
 	if err != nil || !slices.ContainsFunc(run.Ends, func(e podruns.End) bool { return e.ID == id }) {

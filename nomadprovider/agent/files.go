@@ -24,7 +24,7 @@ type writer struct {
 	begin func(context.Context, *agentapi.VM) error
 	// disk returns the path at which to create a disk of the VM.
 	disk func(agentapi.Entry) (path string, err error)
-	// agent returns the path of the guest agent's socket.
+	// agent returns the path of the socket of the qemu guest agent in the VM.
 	agent func() string
 }
 
@@ -63,8 +63,8 @@ func (w *writer) write(ctx context.Context, list io.Reader) error {
 	}
 }
 
-// open prepares the volume, disk or VM that e describes. The caller adds the files that follow e to the result. The
-// result is nil if e takes no files, for example if e is a VM.
+// open prepares the volume, disk or VM that e describes. The caller adds the files of the following entries to the
+// returned vm.Files. The result is nil if e cannot contain files, for example if e is a VM.
 func (w *writer) open(ctx context.Context, e agentapi.Entry) (vm.Files, error) {
 	switch {
 	case e.VM != nil:
@@ -97,8 +97,8 @@ func setOwner(path string, mode uint32, gid int) error {
 	return os.Chmod(path, m)
 }
 
-// Volumes have the same layout as in the kubelet (pkg/volume/util/atomic_writer.go). Each version has a directory. The
-// symbolic link ..data points to the current version. Each visible name is a symbolic link through ..data.
+// Volumes have the same layout as in the kubelet (pkg/volume/util/atomic_writer.go). Each version of the files has its
+// own directory. The symbolic link ..data points to the current one. Each visible NAME links to ..data/NAME.
 const (
 	dataLink     = "..data"
 	nextLink     = "..data_tmp"
@@ -196,7 +196,7 @@ func countFiles(dir string) (n int) {
 	return n
 }
 
-// updateLinks creates the visible links. It removes the links of deleted files, and old versions.
+// updateLinks creates the visible links. It removes the directories of old versions and the links to deleted files.
 func (v *volume) updateLinks() error {
 	for name := range v.names {
 		link := filepath.Join(v.dir, name)

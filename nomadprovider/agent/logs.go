@@ -25,7 +25,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
-// flushDelay is the maximum time that a part of a log is buffered. Flushing each line would double the CPU time.
+// flushDelay is the maximum time that log output stays in the buffer. Flushing each line would double the CPU time.
 const flushDelay = 10 * time.Millisecond
 
 // serveLog handles a [agentapi.LogRequest].
@@ -37,7 +37,7 @@ func (a *Agent) serveLog(w http.ResponseWriter, r *http.Request) {
 	}
 	path, container, err := a.Logs.Find(want.Name, want.Previous)
 	if m := a.vmByLog(want.Name); m != nil && !want.Previous {
-		container = want.Name // see containers.ContainerStatus
+		container = want.Name // containers.ContainerStatus finds a VM by the name of its log
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -73,8 +73,8 @@ func (a *Agent) read(ctx context.Context, path, container string, o *corev1.PodL
 	o.Follow = o.Follow && container != ""
 	engine, err := filepath.EvalSymlinks(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		// The log file is gone, because the container has just exited or Docker has deleted it. Resolve the path again,
-		// and do not follow the log.
+		// Docker has deleted the log file, so the container has exited. The runtime may have just replaced the
+		// symbolic link by a hard link. Resolve the path again, and do not follow the log.
 		o.Follow = false
 		engine, err = filepath.EvalSymlinks(path)
 	}
@@ -92,7 +92,7 @@ func (a *Agent) read(ctx context.Context, path, container string, o *corev1.PodL
 	}
 	err = logs.ReadLogs(ctx, engine, container, options, containers{agent: a}, stdout, stderr)
 	if _, statErr := os.Stat(filepath.Dir(engine)); o.Follow && errors.Is(statErr, fs.ErrNotExist) {
-		return nil // ReadLogs has read the complete log, and only failed to watch it
+		return nil // Docker has deleted the log's directory; ReadLogs has read the whole log but cannot watch it
 	}
 	return err
 }
@@ -103,8 +103,8 @@ type containers struct {
 	agent *Agent
 }
 
-// ContainerStatus implements [internalapi.RuntimeService]. id is a Docker container ID or the name of a VM's log.
-// Docker reports the end of a container after it has written the complete log.
+// ContainerStatus implements [internalapi.RuntimeService]. id is a Docker container ID or the name of a VM's log. No
+// log lines are lost, because Docker reports an exit only after it has written the complete log.
 func (c containers) ContainerStatus(
 	ctx context.Context, id string, _ bool,
 ) (*runtimeapi.ContainerStatusResponse, error) {
@@ -126,7 +126,7 @@ func (c containers) ContainerStatus(
 	return &runtimeapi.ContainerStatusResponse{Status: &runtimeapi.ContainerStatus{Id: id, State: state}}, nil
 }
 
-// bufferedResponse is a response that is flushed after flushDelay.
+// bufferedResponse buffers an HTTP response. It sends the data at most flushDelay after a write.
 type bufferedResponse struct {
 	mu      sync.Mutex
 	w       *bufio.Writer
@@ -169,8 +169,8 @@ func (d *bufferedResponse) flush() error {
 	return d.err
 }
 
-// end sends the remaining buffered data. It must be called before the handler returns. A flush by the timer has no
-// effect afterwards.
+// end sends the remaining buffered data, and turns later flushes into no-ops. The handler must call end before it
+// returns.
 func (d *bufferedResponse) end() error {
 	err := d.flush()
 	d.mu.Lock()

@@ -27,8 +27,8 @@ import (
 // validAllocation matches the IDs of Nomad allocations.
 var validAllocation = regexp.MustCompile(`^[a-f0-9-]{36}$`)
 
-// writeVolumes updates the files of a pod's volumes and a VM's disks. Containers wait until the first call has written
-// all files.
+// writeVolumes updates the files of a pod's volumes and a VM's disks. Containers that need the files do not start
+// until the first request has written all of them.
 func (a *Agent) writeVolumes(w http.ResponseWriter, r *http.Request) {
 	p, err := podOf(r)
 	if err != nil {
@@ -105,8 +105,8 @@ func (a *Agent) writeTo(ctx context.Context, p pod, dir string, list io.Reader) 
 	return err
 }
 
-// dialIn returns a function that connects from a pod's network. It handles VM guests that have the pod's address; see
-// [vmnet.DialAddress].
+// dialIn returns a function that opens connections from inside a pod's network namespace. In the pod of a VM, a
+// connection to a loopback address goes to the guest; see [vmnet.DialAddress].
 func dialIn(n *netdial.Namespace) probes.Dial {
 	return func(ctx context.Context, kind, address string) (net.Conn, error) {
 		return n.Dial(func() (net.Conn, error) {

@@ -32,7 +32,7 @@ type runs struct {
 	Dir    podruns.Dir
 	Docker client.APIClient
 	Log    hclog.Logger
-	// Allocations is the directory of this client's allocations. Other Nomad clients of the machine use the same Dir.
+	// Allocations is the directory of this client's allocations. The agent ignores other clients' records in Dir.
 	Allocations string
 
 	// Lifecycle runs the hooks and probes of containers, and stops containers.
@@ -109,8 +109,8 @@ func (r *runs) follow(ctx context.Context, watcher *fsnotify.Watcher) {
 	}
 }
 
-// readAll reads the record files of all containers. It returns the time from which Docker must replay its events: the
-// earliest start time among the containers with an unknown exit code, or else the current time.
+// readAll reads the record files of all containers. It returns the time from which Docker must replay its events. That
+// is the earliest start of a container whose exit code is still unknown, or now if there is no such container.
 func (r *runs) readAll() (since time.Time) {
 	since = time.Now()
 	names, err := r.Dir.Names()
@@ -141,7 +141,7 @@ func (r *runs) read(ctx context.Context, name string) {
 		return
 	}
 	if _, err := os.Stat(run.Allocation); errors.Is(err, fs.ErrNotExist) {
-		r.delete(name) // the allocation was removed while no agent ran, or while the container ended
+		r.delete(name) // Nomad removed the allocation while the agent was down, or while the container was exiting
 		return
 	}
 	if filepath.Dir(run.Allocation) != r.Allocations {
@@ -171,7 +171,7 @@ func (r *runs) read(ctx context.Context, name string) {
 	}
 }
 
-// readImage gets the ID of a new container's image. Docker answers when it has started the container.
+// readImage stores the image ID of a container that has just started. It blocks until Docker has finished the start.
 func (r *runs) readImage(ctx context.Context, name, id string) {
 	image, err := imageID(ctx, r.Docker, id)
 	if errdefs.IsNotFound(err) {
@@ -204,7 +204,7 @@ func (r *runs) notifyLocked() {
 	r.changed = make(chan struct{})
 }
 
-// stateChanged reads the new state of the hooks and probes of a container.
+// stateChanged stores a container's new hook and probe results, and checks whether waiting containers may start.
 func (r *runs) stateChanged(name string) {
 	r.update(name, func(c *podContainer) { c.State = r.Lifecycle.State(name) })
 	r.allowStarts(context.Background(), podruns.Allocation(name))
@@ -233,7 +233,7 @@ func (r *runs) publish(change agentapi.Change) {
 	}
 }
 
-// allowStarts lets each waiting container of an allocation start if the container no longer needs to wait.
+// allowStarts finds the waiting containers of an allocation that may start now, and lets them start.
 func (r *runs) allowStarts(ctx context.Context, allocation string) {
 	r.mu.Lock()
 	type waiting struct{ id, placeholder string }
@@ -241,7 +241,7 @@ func (r *runs) allowStarts(ctx context.Context, allocation string) {
 	for name, c := range r.containers {
 		if c.WaitingID != "" && podruns.Allocation(name) == allocation && r.mayStartLocked(c, allocation) {
 			ready[name] = waiting{c.WaitingID, c.Placeholder}
-			c.WaitingID = "" // until the runtime updates the record
+			c.WaitingID = "" // do not allow this start again; the next read of the record overwrites the field
 		}
 	}
 	r.mu.Unlock()
@@ -255,8 +255,8 @@ func (r *runs) allowStarts(ctx context.Context, allocation string) {
 	}
 }
 
-// stopPlaceholder stops the sleeping container that runs in place of a waiting one. Nomad then starts the real
-// container. It repeats the signal, because a process that has just started ignores it.
+// stopPlaceholder stops a placeholder: a container that sleeps while the real container waits. Nomad then starts the
+// real container. stopPlaceholder repeats SIGTERM, because a process that has just started ignores the signal.
 func (r *runs) stopPlaceholder(ctx context.Context, id string) {
 	for {
 		if _, err := r.Docker.ContainerKill(ctx, id, client.ContainerKillOptions{Signal: "SIGTERM"}); err != nil {
@@ -268,8 +268,8 @@ func (r *runs) stopPlaceholder(ctx context.Context, id string) {
 	}
 }
 
-// mayStartLocked reports whether a container may start. The first start waits until the containers in Rule.After are
-// done. A restart waits up to exitCodeTimeout for the last exit code, which must not be in Rule.Final.
+// mayStartLocked reports whether a container may start. The first start requires that the containers in Rule.After are
+// done. A restart requires that the last exit code is not in Rule.Final, or is still unknown after exitCodeTimeout.
 func (r *runs) mayStartLocked(c *podContainer, allocation string) bool {
 	if !c.Started.IsZero() {
 		last := c.Last()
@@ -364,8 +364,8 @@ func (r *runs) serveRuns(w http.ResponseWriter, q *http.Request) {
 	}
 }
 
-// since returns the containers that have changed or were removed. It compares them with the given map, which has the
-// last version sent for each container, and updates that map. The returned channel is closed at the next change.
+// since returns a Change for each container that has changed or was removed after the last call. sent has the last
+// version returned for each container, and this method updates it. The returned channel is closed at the next change.
 func (r *runs) since(sent map[string]int) (out []agentapi.Change, changed <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

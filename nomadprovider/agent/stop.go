@@ -40,7 +40,7 @@ func (r *runs) serveDeadline(w http.ResponseWriter, q *http.Request) {
 	r.scheduleStop(p.allocation)
 }
 
-// scheduleStop stops the containers of an allocation at its stored deadline, if it has one.
+// scheduleStop sets a timer that stops the containers of an allocation at the stored deadline, if there is one.
 func (r *runs) scheduleStop(allocation string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

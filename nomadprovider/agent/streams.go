@@ -36,9 +36,9 @@ const (
 // session handles one streaming request of the kubelet API.
 type session struct {
 	*Agent
-	// ctx ends when the client has disconnected. The streaming library does not pass it to PortForward.
+	// ctx ends when the client disconnects. PortForward uses it, because the library passes a different context.
 	ctx context.Context
-	// stdin is true if the client sends input. A websocket connection always has an input stream.
+	// stdin is true if the client sends input. The flag is needed because a websocket always has an input stream.
 	stdin   bool
 	network *netdial.Namespace
 }
@@ -77,8 +77,8 @@ func (a *Agent) serveAttach(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	a.serveStreams(w, r, func(w http.ResponseWriter, r *http.Request, s *session, o *crirc.Options) {
-		// The container determines whether there is a terminal, not the client (pkg/kubelet/kubelet_pods.go,
-		// GetAttach). With a terminal, there is no separate stderr.
+		// The container's configuration decides whether there is a terminal; the request does not
+		// (pkg/kubelet/kubelet_pods.go, GetAttach). With a terminal, there is no separate stderr.
 		if o.TTY = c.Container.Config.Tty; o.TTY {
 			o.Stderr = false
 		}
@@ -99,14 +99,14 @@ func (a *Agent) serveStreams(w http.ResponseWriter, r *http.Request,
 	serve(hangup.Writer(w, cancel), r.WithContext(ctx), &session{Agent: a, ctx: ctx, stdin: o.Stdin}, o)
 }
 
-// ExecInContainer implements [crirc.Executor]. It does not wrap the exit error, because the streaming library does not
-// unwrap errors.
+// ExecInContainer implements [crirc.Executor]. It returns a non-zero exit code as an unwrapped CodeExitError, because
+// the streaming library does not look inside wrapped errors.
 func (s *session) ExecInContainer(ctx context.Context, _, _, container string, argv []string,
 	in io.Reader, out, errOut io.WriteCloser, tty bool, resize <-chan crirc.TerminalSize, _ time.Duration) error {
 	if !s.stdin {
 		in = nil
 	}
-	// Send SIGHUP to the command if the client disconnects. A command that must continue can ignore it (nohup).
+	// Send SIGHUP to the command if the client disconnects. To keep running, a command can ignore SIGHUP (nohup).
 	code, err := s.exec(ctx, container, argv, streams{in, writerOf(out), writerOf(errOut), tty, resize}, syscall.SIGHUP)
 	if err == nil && code != 0 {
 		return utilexec.CodeExitError{Err: fmt.Errorf("command terminated with exit code %d", code), Code: code}
@@ -137,7 +137,7 @@ func (s *session) AttachContainer(ctx context.Context, _, _, container string,
 	}
 	var stdinOnce net.Conn // the input of a container with stdinOnce
 	if in != nil {
-		stdinOnce, _ = podstdin.Dial(container) // fails for other containers
+		stdinOnce, _ = podstdin.Dial(container) // fails for a container without stdinOnce
 	}
 	engine, err := s.Docker.ContainerAttach(ctx, container, client.ContainerAttachOptions{
 		Stream: true, Stdin: in != nil && stdinOnce == nil, Stdout: true, Stderr: true, DetachKeys: detachKeys,
@@ -145,7 +145,7 @@ func (s *session) AttachContainer(ctx context.Context, _, _, container string,
 	if err != nil {
 		return err
 	}
-	if stdinOnce != nil { // only after ContainerAttach, because the container may end as soon as it has input
+	if stdinOnce != nil { // send input only after attaching, because the container may exit as soon as it has input
 		defer stdinOnce.Close()
 		go func(in io.Reader) {
 			_, _ = io.Copy(stdinOnce, in) // ends when the client or the container closes its side
@@ -193,7 +193,7 @@ func (s *session) PortForward(_ context.Context, _, _ string, port int32, stream
 	sent := make(chan struct{})
 	go func() {
 		defer close(sent)
-		_, _ = io.Copy(conn, stream) // the other direction returns the error
+		_, _ = io.Copy(conn, stream) // only an error of the copy from conn is returned
 		_ = conn.(*net.TCPConn).CloseWrite()
 	}()
 	if _, err := io.Copy(stream, conn); err != nil {

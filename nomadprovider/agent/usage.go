@@ -78,8 +78,8 @@ func (a *Agent) usage(ctx context.Context, target agentapi.UsageTarget) (u agent
 	return u, err
 }
 
-// imageID returns the ID of a container's image for the pod's status. As in the kubelet, it is the digest with which the
-// image was pulled, or the digest of its configuration.
+// imageID returns the ID of a container's image for the pod's status. As in the kubelet, the ID is the image's
+// repository digest. If the image has none, the ID is the digest of the image's configuration.
 func imageID(ctx context.Context, docker client.APIClient, container string) (string, error) {
 	c, err := docker.ContainerInspect(ctx, container, client.ContainerInspectOptions{})
 	if err != nil {

@@ -21,7 +21,8 @@ import (
 // diskLabel is the label of the containers that copyImage creates.
 const diskLabel = "nomad-kubelet.io/disk-image"
 
-// copyImage returns the disk in a container image. It creates a container to copy the disk from, but does not start it.
+// copyImage copies a VM disk from a container image into the cache, and returns the cached file. For the copy, it
+// creates a temporary container but does not start it.
 func (a *Agent) copyImage(ctx context.Context, i *agentapi.Image) (*os.File, error) {
 	id, err := a.pullImage(ctx, i)
 	if err != nil {

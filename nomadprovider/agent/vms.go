@@ -47,15 +47,15 @@ type podVM struct {
 	*vm.VM
 	dir   string // the directory of its task
 	stop  context.CancelFunc
-	image *os.File // the locked disk image, nil for none
+	image *os.File // the disk image, locked so that it stays in the cache; nil for none
 	log   string   // the name of its log
 }
 
 func (m *podVM) path(name string) string { return filepath.Join(m.dir, name) }
 
-// disk returns the path at which to create a disk. An in-memory disk is created in dir. The caller may rename dir
-// later, so the last parameter gives its final path. In-memory and persistent disks get a symbolic link in the
-// directory of the VM's task.
+// disk returns the path at which to create a disk. For an in-memory or persistent disk, it also creates a symbolic
+// link to the disk in the VM's task directory. An in-memory disk is created in dir, which the caller may rename later.
+// The argument memory is the final path of dir, and the link uses that path.
 func (m *podVM) disk(e agentapi.Entry, dir, memory string) (string, error) {
 	switch {
 	case filepath.IsAbs(e.Disk):
@@ -125,7 +125,7 @@ func (a *Agent) beginVM(ctx context.Context, p pod, v *agentapi.VM) (*podVM, err
 	return m, err
 }
 
-// resumeVMs manages the VMs that existed before a restart of the agent.
+// resumeVMs calls runVM for each VM that already exists when the agent starts.
 func (a *Agent) resumeVMs() {
 	files, _ := filepath.Glob(filepath.Join(a.Allocations, "*", "*", vmConfigFile)) // the pattern is valid
 	for _, at := range files {
@@ -237,7 +237,7 @@ func (a *Agent) removeVM(allocation string) {
 	}
 }
 
-// vmOf returns the VM with the given [agentapi.ContainerName], or nil if it is the name of a container.
+// vmOf returns the VM with the given [agentapi.ContainerName], or nil if no VM has that name.
 func (a *Agent) vmOf(name string) *podVM {
 	a.vms.mu.Lock()
 	defer a.vms.mu.Unlock()
@@ -261,8 +261,8 @@ func (a *Agent) vmByLog(name string) *podVM {
 	return nil
 }
 
-// followVM copies the new console output of a VM to a client that sends no input. It reads the VM's log, because the
-// console accepts only one client at a time.
+// followVM copies new console output of a VM to out, for kubectl attach without input. It reads the VM's log instead
+// of the console, because the console accepts only one connection at a time.
 func (a *Agent) followVM(ctx context.Context, m *podVM, out io.Writer) error {
 	path, _, err := a.Logs.Find(m.log, false)
 	if err != nil {
@@ -273,7 +273,7 @@ func (a *Agent) followVM(ctx context.Context, m *podVM, out io.Writer) error {
 
 var errNoVM = errors.New("VM not found on this Nomad client")
 
-// serveKill kills a VM, if there is one.
+// serveKill kills the VM that the request names. It does nothing if there is no such VM.
 func (a *Agent) serveKill(w http.ResponseWriter, r *http.Request) {
 	if m := a.vmOf(r.URL.Query().Get(agentapi.ContainerParam)); m != nil {
 		if err := m.Kill(r.Context()); err != nil {
