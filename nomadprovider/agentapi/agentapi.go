@@ -15,8 +15,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Protocol is the version of this API. Each Nomad client has the version of its agent in its
-// metadata. Pods run only on clients whose agent is new enough.
+// Protocol is the version of this API. The metadata of each Nomad client has the Protocol of its agent. Pods run only
+// on clients whose agent is new enough.
 const Protocol = 3
 
 // The Nomad job that runs the agents. It has one task.
@@ -26,7 +26,8 @@ const (
 	Task      = "agent"
 )
 
-// Command connects standard input and output to the agent. It runs in the agent's task.
+// Command is the command that nomad-kubelet runs in the agent's task through Nomad's exec API. The command connects
+// its standard input and output to the agent's socket.
 var Command = []string{"/bin/sh", "-c", `exec "$NOMAD_TASK_DIR/` + Program + `" pipe`}
 
 // Program is the name of the symbolic link to the agent's program, in the directory of its task.
@@ -65,16 +66,16 @@ const (
 // StatusNoImage is the HTTP status of a [VolumesPath] request if the agent cannot fetch the VM's disk image.
 const StatusNoImage = http.StatusFailedDependency
 
-// ContainerParam is the [ContainerName] of a container or a VM.
+// ContainerParam is the query parameter with the [ContainerName] of a container or a VM.
 const ContainerParam = "dockerName"
 
-// VolumeParam is the name of a PersistentVolume.
+// VolumeParam is the query parameter with the name of a PersistentVolume.
 const VolumeParam = "volume"
 
-// Parameters of requests about a pod.
+// Query parameters of requests about a pod.
 const (
 	AllocationParam = "allocation"
-	// HostParam is true for a pod in the client's network.
+	// HostParam is "true" for a pod that uses the host network.
 	HostParam = "host"
 	// NameParam is the pod's name, for error messages.
 	NameParam = "name"
@@ -106,7 +107,7 @@ func SessionConfig() *yamux.Config {
 	// Use keep-alives, because Nomad does not tell the agent that nomad-kubelet has disconnected. The agent detects the
 	// disconnect within the sum of these two durations.
 	c.KeepAliveInterval, c.ConnectionWriteTimeout = 10*time.Second, 10*time.Second
-	c.MaxStreamWindowSize = 4 << 20 // in bytes; it limits the throughput of a stream
+	c.MaxStreamWindowSize = 4 << 20 // in bytes; a smaller window would lower the throughput of a stream
 	c.LogOutput = io.Discard
 	return c
 }

@@ -23,12 +23,12 @@ type Usages struct {
 	Containers map[string]Usage `json:"containers,omitempty"` // by [ContainerName]
 }
 
-// Usage is the resource usage of a container or a VM. The counters come from the kernel. Memory is calculated as in the
-// kubelet. For a VM, Memory is the usage that the guest reports, or else the RSS of qemu.
+// Usage is the resource usage of a container or a VM. The counters come from the kernel. The memory values are
+// calculated as in the kubelet. For a VM, Memory is what the guest reports, or the RSS of qemu without a report.
 type Usage struct {
 	// ID changes each time the container or VM starts.
 	ID string    `json:"id"`
-	At time.Time `json:"at"` // by the client's clock
+	At time.Time `json:"at"` // when it was measured, by the Nomad client's clock
 	// CPU is the CPU time used since the start, in nanoseconds.
 	CPU uint64 `json:"cpu"`
 	// Periods counts the elapsed periods of the CPU quota.
@@ -54,7 +54,7 @@ type Usage struct {
 type Machine struct {
 	// Boot changes each time the machine boots.
 	Boot string    `json:"boot"`
-	At   time.Time `json:"at"` // by the client's clock
+	At   time.Time `json:"at"` // when it was measured, by the Nomad client's clock
 	// CPU is the CPU time used since the boot on all CPUs, in nanoseconds.
 	CPU  uint64 `json:"cpu"`
 	CPUs int    `json:"cpus"`
@@ -100,8 +100,8 @@ type Run struct {
 	Image string `json:"image,omitempty"`
 }
 
-// Change is a change of a container: its new state, an event, or attempts of its probes. If all three are missing,
-// Nomad has removed the container's allocation.
+// Change is one message in the response of [RunsPath]. It has the new state of a container (Run), an Event, or probe
+// Attempts. If it has none of them, Nomad has removed the container's allocation.
 type Change struct {
 	Container string `json:"container"` // its [ContainerName]
 	// Log is the container's runtimespec.LogName.

@@ -2,11 +2,11 @@ package agentapi
 
 import "encoding/json"
 
-// Entry is one line of the list of a pod's files. Exactly one of VM, Volume, Disk, File and End is
-// set. VM comes first. A file belongs to the volume or disk before it.
+// Entry is one line in the list of a pod's files. Exactly one of VM, Volume, Disk, File and End is set. A VM entry
+// must be the first. A File entry belongs to the last Volume or Disk entry before it.
 type Entry struct {
 	VM *VM `json:"vm,omitempty"`
-	// Volume is the name of a directory. All its files change at once.
+	// Volume is the name of the directory of a volume. The agent updates all its files atomically.
 	Volume string `json:"volume,omitempty"`
 	// Disk is the path of a VM's disk. It is absolute for a disk in a Nomad host volume, and otherwise
 	// relative to the directory of the VM's task. The agent rewrites an existing disk only if Archive is set.
@@ -50,9 +50,9 @@ type VM struct {
 	Lifecycle json.RawMessage `json:"lifecycle,omitempty"`
 	// Address is the pod's IP address, or empty if the pod uses the host network.
 	Address string `json:"address,omitempty"`
-	// Command is true if the VM ends when the command of its container ends.
+	// Command is true if the guest runs the command of the container. The VM ends when that command ends.
 	Command bool `json:"command,omitempty"`
-	// Guest is set if the guest has the pod's address.
+	// Guest is set if the guest OS uses the pod's IP address.
 	Guest *Guest `json:"guest,omitempty"`
 	// Image is the disk image to fetch, nil for none.
 	Image *Image `json:"image,omitempty"`
@@ -81,11 +81,11 @@ type Image struct {
 	Username string `json:"username,omitempty"`
 	// Password is the password for the image registry.
 	Password string `json:"password,omitempty"`
-	// PrivateHosts are the hosts that a URL may name although their addresses are not public.
+	// PrivateHosts are the hosts from which the agent may download even if their addresses are not public.
 	PrivateHosts []string `json:"privateHosts,omitempty"`
 }
 
-// Process is the environment of a VM's container and, if there is one, its command.
+// Process has the environment variables of a VM's container, and its command and arguments (Words), if any.
 type Process struct {
 	Env   []Variable `json:"env,omitempty"`
 	Words [][]byte   `json:"words,omitempty"`
