@@ -36,7 +36,7 @@ const (
 )
 
 // Agents has one connection to the agent of each Nomad client. It also writes the agent's protocol version into the
-// client's metadata ([translate.AgentMeta]). Jobs require a minimum version.
+// client's metadata ([translate.AgentMeta]). The jobs of pods have a constraint on that version.
 type Agents struct {
 	// Connected, if set, is called with the client's ID after each new connection.
 	Connected func(client string)
@@ -141,7 +141,7 @@ func (a *Agents) list(ctx context.Context, to chan<- []*api.AllocationListStub) 
 		case <-ctx.Done():
 		}
 		if len(allocs) == 0 {
-			sleep(ctx, retryPause) // limit the rate: without the job, the query returns whenever any allocation changes
+			sleep(ctx, retryPause) // limit the rate: if the job does not exist, the query wakes up for every allocation
 		}
 	}
 }
@@ -277,8 +277,8 @@ func (a *Agents) connection(client string) (c *connection, changed <-chan struct
 	return a.connections[client], a.changed
 }
 
-// updateMeta writes the protocol versions of the agents into the clients' metadata. The given map is true for the
-// clients that should have an agent. These clients keep the version while their agent restarts.
+// updateMeta writes the protocol version of each agent into its client's metadata, and removes it from clients without
+// an agent. assigned has the clients that should have an agent. They keep the version while their agent restarts.
 func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) {
 	for _, client := range a.clients.List() {
 		c, _ := a.connection(client.ID)

@@ -96,8 +96,8 @@ func (a *Agents) post(ctx context.Context, client, path string, request, respons
 	return json.NewDecoder(resp).Decode(response)
 }
 
-// Errors returns the last part of the standard error of a VM's qemu. Errors, Done, Stop and SetDeadline fail at once if
-// the agent is not connected. The caller retries later.
+// Errors returns the last part of the standard error of a VM's qemu. Errors, Done, Stop and SetDeadline do not wait
+// for a connection to the agent. Without one they fail at once, and the caller retries later.
 func (a *Agents) Errors(ctx context.Context, client, vm string) (string, error) {
 	if err := a.connected(client); err != nil {
 		return "", err
@@ -119,8 +119,8 @@ func (a *Agents) Done(ctx context.Context, client, container string) error {
 	return a.discard(a.do(ctx, client, http.MethodPost, agentapi.DonePath, agentapi.ContainerQuery(container), nil))
 }
 
-// Stop asks the agent to stop the containers of a pod in order, by a deadline. The containers do not start again. Stop
-// does not wait for them to exit.
+// Stop asks the agent to stop the containers of a pod in order, and to kill those that still run at the deadline. The
+// containers do not start again. Stop does not wait for them to exit.
 func (a *Agents) Stop(ctx context.Context, p Pod, deadline time.Time) error {
 	if err := a.connected(p.Client); err != nil {
 		return err
@@ -130,8 +130,8 @@ func (a *Agents) Stop(ctx context.Context, p Pod, deadline time.Time) error {
 	return a.discard(a.do(ctx, p.Client, http.MethodPost, agentapi.StopPath, q, nil))
 }
 
-// SetDeadline makes the agent stop the containers of a pod at a deadline. With an agent of protocol 2 it does nothing.
-// Then only nomad-kubelet enforces the deadline.
+// SetDeadline makes the agent stop the containers of a pod at a deadline. Agents before protocol 3 cannot do that. For
+// them, SetDeadline does nothing, and only nomad-kubelet enforces the deadline.
 func (a *Agents) SetDeadline(ctx context.Context, p Pod, deadline podruns.Deadline) error {
 	c, _ := a.connection(p.Client)
 	if c == nil {
@@ -170,7 +170,7 @@ func (a *Agents) PortForward(w http.ResponseWriter, r *http.Request, p Pod, name
 	a.forward(w, r, p.Client, agentapi.PortForwardPath, q)
 }
 
-// forward forwards a request of the kubelet API with additional parameters.
+// forward proxies a kubelet API request to a client's agent, and adds params to its query.
 func (a *Agents) forward(w http.ResponseWriter, r *http.Request, client, path string, params url.Values) {
 	c, err := a.wait(r.Context(), client)
 	if err != nil {

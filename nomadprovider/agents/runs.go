@@ -30,7 +30,7 @@ func (a *Agents) Runs(client string, containers []string) (runs map[string]agent
 	return runs, known
 }
 
-// followRuns reads the states of all containers and returns. A goroutine then receives changes until ctx ends.
+// followRuns reads the states of all containers from an agent. A goroutine then receives changes until ctx ends.
 func (a *Agents) followRuns(ctx context.Context, client string, c *http.Client) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address(agentapi.RunsPath), nil)
 	if err != nil {
