@@ -23,13 +23,14 @@ type Job struct {
 	Name      string // <namespace>/<pod>
 	Namespace string // the Nomad namespace
 	Stopped   bool
-	// CreateIndex distinguishes jobs that had the same ID one after the other.
+	// CreateIndex distinguishes this job from an earlier, purged job with the same ID.
 	CreateIndex uint64
 	// ModifyIndex orders the versions of the job.
 	ModifyIndex uint64
 }
 
-// Entry is what Nomad runs for one pod. It is a copy, but callers must not change the allocations, which are shared.
+// Entry is what Nomad runs for one pod. Callers get a copy of the Entry, but must not change its allocations, which
+// are shared with the cache.
 type Entry struct {
 	// Job is the job of the pod. Its ID is empty if only jobs of ephemeral containers are left.
 	Job Job
@@ -37,8 +38,8 @@ type Entry struct {
 	Allocs []*api.Allocation
 	// Unplaced is the reason why the last evaluation could not place the job. It is empty after a placement.
 	Unplaced string
-	// Ephemeral has the jobs of ephemeral containers, by the container name in the job ID. In these entries
-	// Ephemeral is nil.
+	// Ephemeral has one entry for each ephemeral container's job, by container name. Those entries have no Ephemeral
+	// map of their own.
 	Ephemeral map[string]Entry
 }
 
@@ -82,11 +83,11 @@ type namespaceSync struct {
 	synced    chan struct{} // closed after the first list
 	once      sync.Once
 	mu        sync.Mutex
-	err       error // nil while the cache follows the namespace
+	err       error // nil while the namespace's entries are up to date
 }
 
-// New returns a cache of the cluster's jobs in the Nomad namespaces. It calls notify, without locks, for each pod whose
-// entry has changed.
+// New returns a cache of the cluster's jobs in the given Nomad namespaces. The cache calls notify for each pod whose
+// entry has changed. It holds no lock during that call.
 func New(client *api.Client, namespaces []string, cluster string, notify func(types.UID), log hclog.Logger) *Cache {
 	c := &Cache{cluster: cluster, log: log, notify: notify, jobs: map[types.UID]map[string]*Entry{}}
 	for _, ns := range namespaces {
@@ -136,7 +137,7 @@ func (c *Cache) WaitForSync(ctx context.Context) error {
 	return nil
 }
 
-// Current returns nil if the cache is up to date, or else the error that prevents it from following Nomad.
+// Current returns nil if the cache is up to date. Otherwise it returns the error from Nomad's list or event stream.
 func (c *Cache) Current() error {
 	for _, s := range c.namespaces {
 		s.mu.Lock()
@@ -149,8 +150,8 @@ func (c *Cache) Current() error {
 	return nil
 }
 
-// Get returns the entry of a pod. ok is false if Nomad has no job for the pod. The entry may still have jobs of
-// ephemeral containers.
+// Get returns the entry of a pod. ok is false if Nomad does not have the pod's own job. Even then, the entry can
+// contain jobs of ephemeral containers.
 func (c *Cache) Get(uid types.UID) (e Entry, ok bool) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -195,8 +196,8 @@ func (c *Cache) Registered(uid types.UID, j Job) {
 	})
 }
 
-// deregistered handles a deregistration event with the given Raft index: it removes the job from the cache. It keeps a
-// job that was modified at that index or later. Such a job was only stopped, or is a new job with the same ID.
+// deregistered removes a job from the cache after a deregistration event with the given Raft index. It keeps the job
+// if its ModifyIndex is that index or later: then the job was only stopped, or is a new job with the same ID.
 func (c *Cache) deregistered(k jobKey, index uint64) {
 	c.mu.Lock()
 	e := c.entry(k)
@@ -210,8 +211,8 @@ func (c *Cache) deregistered(k jobKey, index uint64) {
 	}
 }
 
-// updateExisting changes the entry of a job, if there is one. A missing entry means that the job was deleted, because
-// Nomad sends the event for a job before the events for its allocations.
+// updateExisting is like update, but does nothing if the job has no entry. Such a job has been deleted. It cannot be
+// new, because Nomad sends the event for a job before the events for its allocations.
 func (c *Cache) updateExisting(k jobKey, change func(*Entry) bool) {
 	c.change(k, false, change)
 }
@@ -261,7 +262,7 @@ func (e *Entry) putAlloc(a *api.Allocation) bool {
 		}
 		changed := old.ModifyIndex != a.ModifyIndex
 		if a.NetworkStatus == nil {
-			a.NetworkStatus = old.NetworkStatus // list stubs have none
+			a.NetworkStatus = old.NetworkStatus // Nomad's allocation list omits the network status
 		}
 		e.Allocs[i] = a
 		return changed
@@ -313,7 +314,7 @@ func (c *Cache) handleAlloc(ev nomadstream.Event) error {
 	if !ok {
 		return nil
 	}
-	if ev.Type == "AllocationUpdated" { // some other events do not change ModifyTime
+	if ev.Type == "AllocationUpdated" { // in some other event types, ModifyTime is old
 		metrics.EventLag.Observe(max(0, time.Since(time.Unix(0, a.ModifyTime)).Seconds()))
 	}
 	c.updateExisting(k, func(e *Entry) bool { return e.putAlloc(a) })
@@ -321,8 +322,8 @@ func (c *Cache) handleAlloc(ev nomadstream.Event) error {
 }
 
 // Nomad uses these event types both when it stops a job and when it deletes one (nomad/structs/event.go). The cache
-// detects a deletion from the evaluation event, because only some Nomad versions send a job event for it. For a stopped
-// job, the job event comes first and has the same index as the evaluation event.
+// detects a deletion from the evaluation event, because only some Nomad versions also send a job event. If the job was
+// only stopped, a job event with the same index arrives first, so [Cache.deregistered] keeps the job.
 const (
 	typeDeregistered      = "JobDeregistered"
 	typeBatchDeregistered = "JobBatchDeregistered"

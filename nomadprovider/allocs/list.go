@@ -50,8 +50,8 @@ func (c *Cache) list(ctx context.Context, s *namespaceSync) (uint64, error) {
 	return index, nil
 }
 
-// dropMissing removes a namespace's cached jobs if they are missing from the given jobs, which Nomad listed at the
-// given Raft index.
+// dropMissing removes the cached jobs of a namespace that are missing from Nomad's job list. index is the Raft index
+// of that list.
 func (c *Cache) dropMissing(s *namespaceSync, jobs map[jobKey]Job, index uint64) {
 	var gone []jobKey
 	c.mu.Lock()
@@ -130,8 +130,8 @@ func (c *Cache) listAllocs(ctx context.Context, s *namespaceSync) (map[jobKey][]
 	}
 }
 
-// fill converts list stubs to allocations. A stub has no network status, so fill reads the running allocations whose
-// network status is not in the cache.
+// fill converts Nomad's list entries (stubs) to allocations. A stub has no network status. So fill reads each running
+// allocation from Nomad, unless the cache already has its network status.
 func (c *Cache) fill(ctx context.Context, s *namespaceSync, stubs []*api.AllocationListStub) (
 	[]*api.Allocation, error) {
 	out := make([]*api.Allocation, len(stubs))
@@ -159,8 +159,8 @@ func (c *Cache) fill(ctx context.Context, s *namespaceSync, stubs []*api.Allocat
 	return out, g.Wait()
 }
 
-// hasNetwork reports whether the network status of an allocation is in the cache or not needed. Ephemeral containers
-// use the network of their pod.
+// hasNetwork reports whether the cache has the network status of an allocation. It always returns true for ephemeral
+// containers, because they use the network of their pod.
 func (c *Cache) hasNetwork(stub *api.AllocationListStub) bool {
 	k, _ := c.key(stub.JobID)
 	if k.ephemeral != "" {

@@ -9,8 +9,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// dropRefused removes refused starts from the history of the tasks. The runtime refuses to start a container that must
-// not run again. Nomad attempts such a start if its client restarts at the wrong moment.
+// dropRefused removes the starts that the runtime has refused from each task's events and restart count. If a Nomad
+// client restarts at the wrong moment, it tries to start a container that must not run again. The runtime refuses.
 func dropRefused(a *api.Allocation) {
 	for _, ts := range a.TaskStates {
 		var refused uint64
