@@ -21,13 +21,13 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// retryInterval is the delay before the controller repeats a refused dry run or eviction. No event reports when they
-// would succeed: for example, when another user's job ends and frees capacity, our Nomad token cannot see that.
+// retryInterval is the delay before the controller retries a refused dry run or eviction. The controller must poll,
+// because no event reports when a retry would succeed. For example, our Nomad token cannot see other users' jobs end.
 const retryInterval = 10 * time.Second
 
 // refusal is the reason why a pod cannot burst (run on a virtual node because the regular nodes are full).
 type refusal struct {
-	// result is a label of the metrics, and message is the text of the event.
+	// result is the value of the metric label "result". message is the text of the event.
 	result, message string
 	// retry is true if the check must be repeated on a timer, because no watch reports when the cause is gone.
 	retry bool
@@ -64,9 +64,9 @@ func (c *controller) reconcilePod(ctx context.Context, key string) error {
 	return c.evictUnplaced(ctx, key, pod)
 }
 
-// decide allows an unschedulable pod to burst to the first virtual node that accepts it.
+// decide lets an unschedulable pod burst: it adds the toleration for the first virtual node that can run the pod.
 func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) error {
-	if _, ok := c.justAllowed.Get(pod.UID); ok { // let kube-scheduler try that node before the next one
+	if _, ok := c.justAllowed.Get(pod.UID); ok { // let kube-scheduler try the last allowed node first
 		c.podQueue.AddAfter(key, retryInterval)
 		return nil
 	}
@@ -141,12 +141,12 @@ func matches(s *metav1.LabelSelector, set labels.Set) bool {
 	return err == nil && selector.Matches(set)
 }
 
-// checkSelected checks that the operator and the pod's author want the pod to burst.
+// checkSelected checks that the node's burst selectors match the pod, and that the pod is not excluded from bursting.
 func (c *controller) checkSelected(pod *corev1.Pod, n *Node) *refusal {
 	owner := metav1.GetControllerOf(pod)
 	ns, err := c.namespaces.Get(pod.Namespace)
 	switch value, labeled := pod.Labels[label]; {
-	case labeled && value != allowed: // a misspelled "never" must not burst
+	case labeled && value != allowed: // any other value opts out, even a misspelled "never"
 		return refuse("excluded", "the pod has the label %s=%s", label, value)
 	case owner != nil && owner.Kind == "DaemonSet":
 		return refuse("excluded", "pods of a DaemonSet never burst")
@@ -162,7 +162,7 @@ func (c *controller) checkSelected(pod *corev1.Pod, n *Node) *refusal {
 	return nil
 }
 
-// checkNode checks the labels and the taints of the virtual node.
+// checkNode checks that the pod matches the labels of the virtual node and tolerates its taints.
 func (c *controller) checkNode(pod *corev1.Pod, n *Node) *refusal {
 	node, err := c.nodes.Get(n.Name)
 	if err != nil {
@@ -183,7 +183,7 @@ func checkFit(pod *corev1.Pod, node *corev1.Node) *refusal {
 	return nil
 }
 
-// checkPolicies checks that the pod does not lose the protection of a NetworkPolicy.
+// checkPolicies refuses a pod if a NetworkPolicy selects it and the virtual node does not enforce policies.
 func (c *controller) checkPolicies(pod *corev1.Pod, n *Node) *refusal {
 	policies, _ := c.policies.NetworkPolicies(pod.Namespace).List(labels.Everything()) // a cache does not fail
 	for _, p := range policies {
@@ -195,8 +195,8 @@ func (c *controller) checkPolicies(pod *corev1.Pod, n *Node) *refusal {
 	return nil
 }
 
-// evictUnplaced evicts a burst pod that Nomad cannot place, because other jobs took the capacity after the dry run.
-// The replacement can then run wherever capacity becomes free first.
+// evictUnplaced evicts a pod that Nomad has not placed within the placement timeout. This happens if other jobs take
+// the capacity after the dry run. The replacement pod can then run on whichever node has capacity first.
 func (c *controller) evictUnplaced(ctx context.Context, key string, pod *corev1.Pod) error {
 	settings, placed := c.settingsOf(pod), condition(pod, translate.ConditionPlaced)
 	if settings == nil || placed.Status != corev1.ConditionFalse || !evictable(pod) {

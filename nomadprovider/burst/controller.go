@@ -1,8 +1,8 @@
 // Package burst lets pods run on virtual nodes when the regular nodes are full, and moves them back later.
 //
-// It never binds a pod. It adds a toleration to an unschedulable pod, and kube-scheduler decides (allow.go). To move a
-// pod back, it reserves capacity with a placeholder pod, and then evicts the pod (moveback.go). "Home" means the
-// regular nodes. The progress is stored in the pods, so a new leader continues at any step.
+// The controller never binds a pod. It adds a toleration to an unschedulable pod, and kube-scheduler picks the node
+// (allow.go). To move a pod back, it reserves capacity with a placeholder pod, and then evicts the pod (moveback.go).
+// "Home" means the regular nodes. The pods store the progress, so a new leader can continue at any step.
 package burst
 
 import (
@@ -40,7 +40,7 @@ const (
 // Node is a virtual node with a valid configuration.
 type Node struct {
 	config.VirtualNode
-	// Profile returns the node's current input for the translation of pods.
+	// Profile returns the node's current properties, which [translate.Job] needs.
 	Profile func() translate.NodeProfile
 }
 
@@ -51,7 +51,7 @@ type Options struct {
 	Nomad  *api.Client
 	// Cluster is the ID of the Kubernetes cluster, which is part of each job's ID.
 	Cluster string
-	// Lease identifies this installation. The pods in its namespace never burst.
+	// Lease names the leader election Lease, which identifies this installation. Pods in its namespace never burst.
 	Lease types.NamespacedName
 	// Nodes are all virtual nodes of this process, with and without bursting.
 	Nodes    []Node
@@ -161,8 +161,8 @@ func (c *controller) node(name string) *Node {
 	return nil
 }
 
-// settingsOf returns the burst settings of a pod's node. It returns nil unless the pod was allowed to burst and is on a
-// virtual node with bursting enabled.
+// settingsOf returns the burst settings of a pod's node. It returns nil if the pod was not allowed to burst, or is not
+// on a virtual node with bursting enabled.
 func (c *controller) settingsOf(pod *corev1.Pod) *config.Burst {
 	if n := c.node(pod.Spec.NodeName); n != nil && pod.Labels[label] == allowed {
 		return n.Burst

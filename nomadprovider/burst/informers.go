@@ -20,7 +20,7 @@ import (
 // The label of all virtual nodes.
 const typeLabel, virtualType = "type", "virtual-kubelet"
 
-// watchPods returns an informer of all pods or, if the argument is false, only of the placeholder pods.
+// watchPods returns an informer of all pods. If all is false, the informer watches only the placeholder pods.
 func (c *controller) watchPods(all bool) cache.SharedIndexInformer {
 	namespace := PlaceholderNamespace
 	if all {

@@ -17,8 +17,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// Each workload with burst pods has one placeholder. When the placeholder has been on a regular node for the settle
-// time, the controller evicts one burst pod. The replacement has no toleration, so it runs on a regular node.
+// A burst pod is a pod that has burst to a virtual node. Each workload with burst pods gets one placeholder: an idle
+// pod that reserves capacity on a regular node. When the placeholder has been there for burst.home.settle, the
+// controller evicts one burst pod. The replacement pod has no toleration, so it runs on a regular node.
 //
 // The placeholder stays after the eviction, so that no other placeholder takes the capacity. If the replacement needs
 // the capacity, it preempts the placeholder. Otherwise, the next pod can move without another settle time.
@@ -27,13 +28,13 @@ const (
 	// renewAfter limits how long a placeholder pod stays pending before it is recreated. kube-prometheus alerts after
 	// 15 minutes (KubePodNotReady).
 	renewAfter = 10 * time.Minute
-	// refusedLimit is how long a workload keeps capacity reserved while its evictions are refused. It is also how long
-	// a blocked workload then leaves the capacity to others.
+	// refusedLimit is how long a workload keeps its placeholder pod while evictions are refused. After that, the
+	// controller deletes the placeholder for the same length of time, so that other workloads can use the capacity.
 	refusedLimit = time.Minute
-	// unreadyLimit is how long a workload keeps capacity reserved while its pods are not ready.
+	// unreadyLimit is how long a workload keeps its placeholder pod while some of its pods are not ready.
 	unreadyLimit = 10 * time.Minute
-	// flapWindow detects useless evictions. If a workload bursts again within this time (plus burst.after) after an
-	// eviction, the controller pauses the workload's evictions.
+	// flapWindow is the time after an eviction (plus burst.after) in which the workload should not burst again. If it
+	// does, the eviction was useless, and the controller pauses the workload's evictions.
 	flapWindow = 10 * time.Minute
 	// firstPause is how long a workload's evictions are paused the first time. Each further pause is twice as long.
 	firstPause = time.Hour
@@ -41,7 +42,7 @@ const (
 	maxPause = 24 * time.Hour
 )
 
-// moveState is the recent history of a workload. A restart loses it, which can cost one needless eviction.
+// moveState is the eviction history of a workload. It is lost in a restart, which can cause one needless eviction.
 type moveState struct {
 	// evicted is the last evicted pod. The cache can still show it as active.
 	evicted types.UID
@@ -50,7 +51,7 @@ type moveState struct {
 	newest, flapUntil time.Time
 	pause             time.Duration
 	pausedUntil       time.Time
-	// blockedSince is when the controller first found that no pod can move, although capacity is reserved.
+	// blockedSince is when the controller first had reserved capacity but could not evict a pod.
 	blockedSince time.Time
 }
 
@@ -64,7 +65,7 @@ type workload struct {
 	newest time.Time
 }
 
-// workloadOf returns an ID for the ReplicaSet or StatefulSet of a pod or a placeholder, or "".
+// workloadOf returns an ID for a pod's ReplicaSet or StatefulSet, or "". A placeholder pod has the ID in a label.
 func workloadOf(pod *corev1.Pod) string {
 	if pod.Namespace == PlaceholderNamespace {
 		return pod.Labels[workloadLabel]
@@ -73,7 +74,7 @@ func workloadOf(pod *corev1.Pod) string {
 	if owner == nil || owner.APIVersion != "apps/v1" || owner.Kind != "ReplicaSet" && owner.Kind != "StatefulSet" {
 		return ""
 	}
-	return hash([]any{pod.Namespace, owner.UID}) // include the namespace, because a pod's author can name any UID
+	return hash([]any{pod.Namespace, owner.UID}) // with the namespace, because a pod can name any UID as its owner
 }
 
 func active(pod *corev1.Pod) bool {
@@ -86,8 +87,8 @@ func unready(pod *corev1.Pod) bool {
 
 func pending(pod *corev1.Pod) bool { return pod.Status.Phase == corev1.PodPending }
 
-// evictable reports whether the pod is safe to evict: a controller will recreate it, it has no claims, and it has not
-// opted out.
+// evictable reports whether the pod is safe to evict: a controller will recreate it, it has no PersistentVolumeClaims,
+// and no annotation forbids the eviction.
 func evictable(pod *corev1.Pod) bool {
 	return active(pod) && workloadOf(pod) != "" &&
 		pod.Annotations["karpenter.sh/do-not-disrupt"] != "true" &&
@@ -150,7 +151,7 @@ func (c *controller) reconcileWorkload(ctx context.Context, id string) error {
 	return c.move(ctx, w, state)
 }
 
-// flapped reports whether a pod has burst soon after an eviction. If so, it pauses the workload's evictions.
+// flapped reports whether the workload has burst again soon after an eviction. If so, it pauses further evictions.
 func (s *moveState) flapped(newest, now time.Time) bool {
 	if !newest.After(s.newest) || now.After(s.flapUntil) {
 		return false
@@ -160,15 +161,15 @@ func (s *moveState) flapped(newest, now time.Time) bool {
 	return true
 }
 
-// move evicts the next burst pod of a workload, if that is safe. The workload's placeholder pod must have been on a
-// regular node for the settle time.
+// move evicts the workload's next pod from its virtual node, if that is safe. Call it only after the workload's
+// placeholder pod has been on a regular node for burst.home.settle.
 func (c *controller) move(ctx context.Context, w *workload, state *moveState) error {
 	pod := w.movable[0]
 	if slices.ContainsFunc(w.movable, func(p *corev1.Pod) bool { return p.UID == state.evicted }) {
 		return nil // the watch event of the eviction requeues the workload
 	}
-	// Do not evict a pod with spread or anti-affinity rules unless its replacement could burst again. The placeholder
-	// pod cannot model all these rules, so the replacement might not fit on a regular node.
+	// The placeholder pod lacks some spread and anti-affinity rules, so the replacement of a pod with such rules might
+	// not fit on a regular node. Evict such a pod only if its replacement could burst again.
 	n := c.node(pod.Spec.NodeName)
 	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
 		c.blocked(w, state, refusedLimit)
@@ -197,7 +198,7 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 	return nil
 }
 
-// blocked schedules the next attempt to move a pod. If the workload has been blocked for the given limit, it pauses the
+// blocked schedules a retry after a pod could not be moved. If moves have failed for longer than limit, it pauses the
 // workload's evictions instead.
 func (c *controller) blocked(w *workload, state *moveState, limit time.Duration) {
 	state.blockedSince = cmp.Or(state.blockedSince, time.Now())
@@ -209,8 +210,8 @@ func (c *controller) blocked(w *workload, state *moveState, limit time.Duration)
 	c.workloadQueue.Add(w.id)
 }
 
-// complete reports whether the last evicted pod has a ready replacement. It reads the number of replicas, because the
-// replacement may not exist yet.
+// complete reports whether the workload has all its replicas, and whether those in w.others are ready. It reads the
+// desired number from the API server, because the replacement of the last evicted pod may not exist yet.
 func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 	if slices.ContainsFunc(w.others, unready) {
 		return false, nil
@@ -222,7 +223,7 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		// Accept missing replicas if the pod is pending, because it keeps the StatefulSet from creating the next pods.
+		// If the pod is pending, accept missing replicas: the StatefulSet creates no further pods until this one runs.
 		replicas := int(*set.Spec.Replicas)
 		return replicas > 1 && (replicas == w.size() || pending(pod)), nil
 	}
@@ -236,7 +237,7 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 	return !rollout && w.size() > 1 && int(*set.Spec.Replicas) == w.size(), nil
 }
 
-// evict evicts a pod within its PodDisruptionBudget, and records an event.
+// evict evicts a pod and records an event. It fails if a PodDisruptionBudget forbids the eviction.
 func (c *controller) evict(ctx context.Context, pod *corev1.Pod, reason, message string) error {
 	eviction := &policyv1.Eviction{
 		ObjectMeta:    metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name},

@@ -34,8 +34,8 @@ const (
 	ownerLabel = translate.Domain + "/installation"
 )
 
-// reservable reports whether a placeholder can reserve capacity for a pod. The pod must have no host ports, because
-// Pod Security forbids them for placeholders. Its priority must be high enough to preempt the placeholder.
+// reservable reports whether a placeholder pod can reserve capacity for pod. This requires that pod can preempt the
+// placeholder. It also requires that pod has no host ports, because Pod Security forbids them for placeholders.
 func reservable(pod *corev1.Pod) bool {
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		if slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 }) {
@@ -53,14 +53,14 @@ func spreads(pod *corev1.Pod) bool {
 		pod.Spec.Affinity != nil && pod.Spec.Affinity.PodAntiAffinity != nil
 }
 
-// usable reports whether the node of a placeholder still accepts pods. It may have been cordoned, or have failed.
+// usable reports whether the node of a placeholder pod still accepts pods. A cordoned or failed node does not.
 func (c *controller) usable(ctx context.Context, placeholder *corev1.Pod) (bool, error) {
 	node, err := c.Kube.CoreV1().Nodes().Get(ctx, placeholder.Spec.NodeName, metav1.GetOptions{})
 	return err == nil && checkFit(placeholder, node) == nil, err
 }
 
 // reserve creates or renews the placeholder pod, which reserves capacity for the next pod that moves back to a regular
-// node. It reports whether the placeholder has been on a node for the configured settle time.
+// node. It reports whether the placeholder has been on a node for burst.home.settle.
 func (c *controller) reserve(ctx context.Context, w *workload) (settled bool, err error) {
 	pod := w.movable[0]
 	want := c.placeholder(pod)
@@ -108,8 +108,8 @@ func (c *controller) deletePlaceholders(ctx context.Context, list ...*corev1.Pod
 	return nil
 }
 
-// placeholder returns a pod that does nothing, and that fits on the same regular nodes as pod. Equal pods of a workload
-// get the same placeholder name.
+// placeholder returns an idle pod that fits on the same regular nodes as the given pod. Pods of one workload with the
+// same requests and scheduling rules get the same placeholder name.
 func (c *controller) placeholder(pod *corev1.Pod) *corev1.Pod {
 	requests := resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{})
 	// Extended resources and huge pages require a limit.
@@ -144,7 +144,7 @@ func (c *controller) placeholder(pod *corev1.Pod) *corev1.Pod {
 	}}
 }
 
-// homeAffinity returns the required affinities of a pod for its placeholder. They exclude all virtual nodes.
+// homeAffinity returns the affinity for a pod's placeholder: the pod's required terms, on regular nodes only.
 func homeAffinity(pod *corev1.Pod) *corev1.Affinity {
 	from := cmp.Or(pod.Spec.Affinity.DeepCopy(), &corev1.Affinity{})
 	nodes := cmp.Or(cmp.Or(from.NodeAffinity, &corev1.NodeAffinity{}).RequiredDuringSchedulingIgnoredDuringExecution,
@@ -172,7 +172,7 @@ func homeAffinity(pod *corev1.Pod) *corev1.Affinity {
 		}
 	}
 	if a := from.PodAntiAffinity; a != nil {
-		// Keep only the terms for hosts. A term for a zone would also block pods on other nodes.
+		// Keep only the per-host terms. With a per-zone term, the placeholder would keep pods off the whole zone.
 		terms := slices.DeleteFunc(a.RequiredDuringSchedulingIgnoredDuringExecution,
 			func(t corev1.PodAffinityTerm) bool { return t.TopologyKey != corev1.LabelHostname })
 		to.PodAntiAffinity = &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: adapt(terms)}

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// planTTL is how long the result of a dry run is valid for jobs with the same needs.
+	// planTTL is how long the result of a dry run is reused for jobs with the same requirements.
 	planTTL     = time.Second
 	planTimeout = 10 * time.Second
 )
@@ -56,8 +56,8 @@ func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *
 
 var errForeignClaim = errors.New("the claim cannot be mounted on Nomad: use the StorageClass nomad-host-volume")
 
-// claim reads a claim, and its volume if it is bound. kube-scheduler would accept an unbound claim of any provisioner
-// (pkg/scheduler/framework/plugins/volumebinding/binder.go).
+// claim reads a claim, and its volume if it is bound. It fails if Nomad cannot mount the claim. kube-scheduler does
+// not check that for unbound claims (pkg/scheduler/framework/plugins/volumebinding/binder.go).
 func (c *controller) claim(ctx context.Context, namespace, name string) (claim translate.Claim, err error) {
 	pvc, err := c.Kube.CoreV1().PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
@@ -89,7 +89,7 @@ func (c *controller) claim(ctx context.Context, namespace, name string) (claim t
 	return claim, nil
 }
 
-// cachedPlan shares one dry run between jobs with the same needs, such as the replicas of a Deployment.
+// cachedPlan is like plan, but jobs with the same requirements share one dry run. An example is a Deployment's pods.
 func (c *controller) cachedPlan(ctx context.Context, n *Node, job *api.Job) *refusal {
 	group := job.TaskGroups[0]
 	needs := []any{
@@ -113,15 +113,15 @@ func (c *controller) cachedPlan(ctx context.Context, n *Node, job *api.Job) *ref
 	return r
 }
 
-// plan runs Nomad's scheduler as a dry run. The Node has only the total capacity of the pool, so kube-scheduler cannot
-// know whether the pod fits on a single client.
+// plan asks Nomad's scheduler in a dry run whether the job fits on a client. kube-scheduler cannot know this, because
+// the virtual node shows only the total capacity of all its clients.
 func (c *controller) plan(ctx context.Context, job *api.Job) *refusal {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	metrics.BurstPlans.Inc()
 	plan, _, err := c.Nomad.Jobs().Plan(job, false, (&api.WriteOptions{Namespace: *job.Namespace}).WithContext(ctx))
 	if err != nil {
-		// Other pods share this result, and the error can contain parts of the job. So only the log gets the error.
+		// Keep the error out of the event: it can contain parts of the job, and other pods share this result.
 		c.Log.Warn("dry run failed, retrying", "pod", *job.Name, "error", err)
 		return refuseForNow("plan_failed", "the dry run in Nomad failed: see the log of nomad-kubelet")
 	}
