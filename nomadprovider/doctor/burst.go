@@ -40,7 +40,7 @@ func (d *Doctor) burst(ctx context.Context, r *report.Report) {
 }
 
 // topologySpread warns about workloads whose spread constraints count virtual nodes. kube-scheduler treats a virtual
-// node as an empty topology domain, even if its taint keeps the pods away (kubernetes/kubernetes#107464).
+// node as an empty topology domain, even if the pods do not tolerate the node's taint (kubernetes/kubernetes#107464).
 func (d *Doctor) topologySpread(ctx context.Context, r *report.Report) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

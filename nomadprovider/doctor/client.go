@@ -14,8 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// client checks the attributes of a Nomad client and, if the token can read them,
-// the settings of its agent.
+// client checks the attributes of a Nomad client. It also checks the client's configuration if the token can read it.
 func (d *Doctor) client(ctx context.Context, r *report.Report, c poolClient) {
 	where := "client " + c.node.Name
 	version(r, where, c.node.Attributes["nomad.version"])
@@ -115,8 +114,8 @@ func podRuntime(r *report.Report, where, runtimes string) {
 		Remedy: "run on the client: nomad-kubelet client-setup (docs/install.md)"})
 }
 
-// podAgent checks the version of the agent in the client's metadata. nomad-kubelet
-// writes it when it connects to the agent.
+// podAgent checks the version of nomad-kubelet's agent. nomad-kubelet writes this version to the client's metadata
+// when it connects to the agent.
 func podAgent(r *report.Report, where, version string) {
 	const what = checkAgent
 	const breaks = "this client gets no pods"
@@ -136,8 +135,7 @@ func podAgent(r *report.Report, where, version string) {
 // (Nomad's client/allocrunner/networking_bridge_linux.go).
 var bridgePlugins = []string{"bridge", "firewall", "host-local", "loopback", "portmap"}
 
-// customPlugins are the CNI plugins that netbridge's network needs. doctor checks
-// them for all other CNI networks, too.
+// customPlugins are the CNI plugins that netbridge needs. doctor requires them for every custom CNI network.
 var customPlugins = []string{"bridge", "loopback"}
 
 func (d *Doctor) cni(r *report.Report, where string, c poolClient) {
@@ -216,13 +214,12 @@ func (d *Doctor) compute(r *report.Report, where string, n *api.Node) {
 		SideEffect: "the client offers this number of MHz to all jobs, so fewer or more of them fit"})
 }
 
-// dockerCaps are Docker's default capabilities. If Nomad does not allow them all, it
-// rejects containers that add or drop capabilities.
+// dockerCaps are Docker's default capabilities. Nomad's allow_caps must contain all of them. Otherwise Nomad rejects
+// containers that add or drop capabilities.
 var dockerCaps = []string{"audit_write", "chown", "dac_override", "fowner", "fsetid", "kill", "mknod",
 	"net_bind_service", "net_raw", "setfcap", "setgid", "setpcap", "setuid", "sys_chroot"}
 
-// capabilities checks that Docker's default capabilities and those of hostAccess are
-// allowed on the client.
+// capabilities checks that the client allows Docker's default capabilities and the capabilities in hostAccess.
 func capabilities(r *report.Report, where string, agent *agentSelf, hostAccess []string) {
 	have := agent.plugin("docker").list("allow_caps")
 	if slices.Contains(have, "all") {

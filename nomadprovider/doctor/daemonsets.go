@@ -43,8 +43,8 @@ func toleratesAll(t corev1.Toleration) bool {
 	return t.Key == "" && (t.Effect == "" || t.Effect == corev1.TaintEffectNoSchedule)
 }
 
-// avoidPatch returns a patch that keeps a workload off virtual nodes. The terms of a node affinity are alternatives, so
-// each existing term gets the requirement.
+// avoidPatch returns a patch that keeps a workload off virtual nodes. Kubernetes combines the terms of a node affinity
+// with OR, so the patch adds the requirement to every term.
 func avoidPatch(spec *corev1.PodSpec) string {
 	required := &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{}}}
 	if a := spec.Affinity; a != nil && a.NodeAffinity != nil {
@@ -57,7 +57,7 @@ func avoidPatch(spec *corev1.PodSpec) string {
 		})
 	}
 	data, _ := json.Marshal(corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: required}) // cannot fail
-	// An administrator pastes the patch into a shell, so a user's value must not end the quotes.
+	// An administrator pastes the patch into a shell in single quotes, so escape single quotes in the user's values.
 	escaped := strings.ReplaceAll(string(data), "'", `\u0027`)
 	return `{"spec":{"template":{"spec":{"affinity":{"nodeAffinity":` + escaped + `}}}}}`
 }

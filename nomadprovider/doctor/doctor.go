@@ -15,8 +15,8 @@ import (
 // callTimeout is the timeout for one request to Nomad or Kubernetes.
 const callTimeout = 10 * time.Second
 
-// Doctor has the configuration and the clients for the checks. If a client could
-// not be created, it is nil, and Run reports KubeErr or NomadErr.
+// Doctor holds the configuration and the API clients for the checks. Kube or Nomad is nil if that client could not be
+// created. Run then reports KubeErr or NomadErr.
 type Doctor struct {
 	Config   *config.Config
 	Kube     kubernetes.Interface
@@ -25,7 +25,7 @@ type Doctor struct {
 	NomadErr error
 }
 
-// Run makes all checks. It skips those that depend on a failed check.
+// Run runs all checks, except those that depend on a failed check.
 func (d *Doctor) Run(ctx context.Context) *report.Report {
 	r := &report.Report{}
 	d.kubernetes(ctx, r)
@@ -52,7 +52,8 @@ const (
 	checkNamespace   = "namespace"
 )
 
-// MissingSettings returns the problems of Nomad's servers and clients that the installation does not fix.
+// MissingSettings returns the problems of Nomad's servers and clients. It omits the problems that installing
+// nomad-kubelet will fix.
 func (d *Doctor) MissingSettings(ctx context.Context) *report.Report {
 	r := &report.Report{}
 	d.settings(ctx, r)

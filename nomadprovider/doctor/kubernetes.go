@@ -50,7 +50,8 @@ func (d *Doctor) noAPIServer(r *report.Report, err error) {
 		Remedy: "set KUBECONFIG, or kubeconfig in the configuration; test it with: kubectl version"})
 }
 
-// skew checks that the API server is supported. Kubernetes lets it be up to three minor versions newer than a kubelet.
+// skew checks the API server's version. Kubernetes allows an API server to be up to three minor versions newer than a
+// kubelet.
 func skew(kubelet, server string) report.Check {
 	c := report.Check{Where: atKubernetes, What: "API server", Result: report.OK, Found: server}
 	v, err := utilversion.ParseMajorMinor(server)

@@ -29,8 +29,8 @@ func status(err error) int {
 	return 0
 }
 
-// virtualNodes checks the Nomad namespace and node pool of each virtual node. It
-// returns the clients to check, each of them once.
+// virtualNodes checks the Nomad namespace and node pool of each virtual node. It returns their Nomad clients that are
+// not down, without duplicates.
 func (d *Doctor) virtualNodes(ctx context.Context, r *report.Report) []poolClient {
 	var out []poolClient
 	seen := map[string]bool{}
@@ -140,8 +140,8 @@ func (d *Doctor) clients(ctx context.Context, vn config.VirtualNode) ([]*api.Nod
 	return out, nil
 }
 
-// readyClients checks that some client can run pods, and some client has each
-// driver of the virtual node's runtimes.
+// readyClients checks that at least one client can run pods. It also checks that each driver of the virtual node's
+// runtimes is healthy on at least one ready client.
 func (d *Doctor) readyClients(r *report.Report, where string, vn config.VirtualNode, clients []*api.Node) {
 	ready := 0
 	healthy := map[string]int{}

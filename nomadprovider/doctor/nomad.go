@@ -22,8 +22,8 @@ const (
 	aclsDisabled = "ACLs disabled token"
 )
 
-// nomad reports whether Nomad is reachable and has a leader. All other Nomad checks depend on this. It also checks the
-// region.
+// nomad reports whether Nomad is reachable and has a leader, which all other Nomad checks require. If so, it also
+// checks the region.
 func (d *Doctor) nomad(ctx context.Context, r *report.Report) bool {
 	const (
 		breaks = "no pod starts"
@@ -149,8 +149,8 @@ func (d *Doctor) tokenValid(ctx context.Context, r *report.Report) bool {
 	return true
 }
 
-// policies checks the capabilities that accessChecks cannot test, because they
-// need a running pod. Nomad lets a token read its own policies.
+// policies searches the token's policies for the capability alloc-lifecycle. accessChecks cannot test it, because the
+// test would need a running pod. Nomad lets a token read its own policies.
 func (d *Doctor) policies(q *api.QueryOptions, r *report.Report, tok *api.ACLToken) {
 	var rules strings.Builder
 	for _, name := range tok.Policies {
@@ -163,7 +163,7 @@ func (d *Doctor) policies(q *api.QueryOptions, r *report.Report, tok *api.ACLTok
 		rules.WriteString(p.Rules)
 	}
 	if len(tok.Roles) > 0 || strings.Contains(rules.String(), `policy = "write"`) {
-		return // the token can have the capability without naming it
+		return // a role or a write policy can grant the capability implicitly
 	}
 	const capability = "alloc-lifecycle"
 	if !strings.Contains(rules.String(), `"`+capability+`"`) {

@@ -18,8 +18,8 @@ import (
 // clientTimeout limits a request to a client's HTTP API.
 const clientTimeout = 2 * time.Second
 
-// values is a part of an agent's configuration, decoded from /v1/agent/self. The
-// keys are the names of Nomad's Go fields.
+// values is a part of a Nomad agent's configuration, decoded from /v1/agent/self. The keys are the names of Nomad's Go
+// fields.
 type values map[string]any
 
 func (v values) sub(key string) values {
@@ -77,7 +77,7 @@ func (d *Doctor) readClientAgent(ctx context.Context, n *api.Node) (*agentSelf, 
 	cfg := d.Config.Nomad
 	cfg.Address = "http://" + n.HTTPAddr
 	if n.TLSEnabled {
-		// The certificates of `nomad tls cert create -client` have this name, but not the client's address.
+		// Certificates from `nomad tls cert create -client` are valid for client.REGION.nomad, not for the address.
 		region, _ := d.Nomad.Agent().Region() // if the token lacks agent read, the request below fails, too
 		cfg.Address, cfg.TLSServerName = "https://"+n.HTTPAddr, "client."+cmp.Or(cfg.Region, region, "global")+".nomad"
 	}
@@ -104,7 +104,7 @@ func readAgent(c *api.Client, q *api.QueryOptions) (*agentSelf, error) {
 	return &a, nil
 }
 
-// setting is a setting of deploy/nomad that pods need.
+// setting is a Nomad setting that pods need. The directory deploy/nomad has the recommended values.
 type setting struct {
 	what string
 	// read returns the current value, and whether it is good enough.
