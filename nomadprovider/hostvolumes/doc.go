@@ -1,4 +1,4 @@
-// Package hostvolumes provisions PersistentVolumes. For each claim of a StorageClass whose provisioner is
-// [translate.CSIDriverHostVolume], the agent on a Nomad client creates a directory. The agent deletes the directory
-// with the PersistentVolume. Kubernetes' library for external provisioners watches the objects and retries.
+// Package hostvolumes provisions PersistentVolumes for StorageClasses of [translate.CSIDriverHostVolume]. For each
+// claim, the agent on a Nomad client creates a directory. It deletes the directory when the PersistentVolume is
+// deleted. Kubernetes' external provisioner library watches the objects and retries.
 package hostvolumes

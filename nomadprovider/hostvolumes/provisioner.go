@@ -82,9 +82,8 @@ var (
 	_ controller.Qualifier   = (*provisioner)(nil)
 )
 
-// ShouldProvision implements [controller.Qualifier]. It returns false for claims whose selected node is a virtual node
-// of another process. It returns true if the selected node is not virtual, so that the claim gets an event with the
-// error of nodeOf.
+// ShouldProvision implements [controller.Qualifier]. It returns false if the claim's selected node is a virtual node
+// of another nomad-kubelet. It returns true for a regular node, so that Provision fails and an event explains why.
 func (p *provisioner) ShouldProvision(ctx context.Context, claim *corev1.PersistentVolumeClaim) bool {
 	name := claim.Annotations[annSelectedNode]
 	if name == "" || p.node(name) != nil {
@@ -154,7 +153,7 @@ func (p *provisioner) choose(ctx context.Context, node *Node, claim *corev1.Pers
 	}), nil
 }
 
-// mountedWith returns the names of all claims in the pods that use this claim.
+// mountedWith finds the pods that use the given claim, and returns the names of all their claims.
 func (p *provisioner) mountedWith(ctx context.Context, claim *corev1.PersistentVolumeClaim) (map[string]bool, error) {
 	pods, err := p.Kube.CoreV1().Pods(claim.Namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -234,8 +233,8 @@ func (p *provisioner) Delete(ctx context.Context, pv *corev1.PersistentVolume) e
 // new volumes.
 const parameterNode = "virtualNode"
 
-// nodeOf returns the virtual node of a claim, which the scheduler has selected or the StorageClass names. Its errors
-// appear as events of the claim.
+// nodeOf returns the virtual node for a claim: the node that the scheduler has selected, or else the node that the
+// StorageClass names. It also rejects unsupported settings. Its errors appear as events of the claim.
 func (p *provisioner) nodeOf(o controller.ProvisionOptions) (*Node, error) {
 	claim, class := o.PVC, o.StorageClass
 	switch {

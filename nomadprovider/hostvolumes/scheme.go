@@ -7,8 +7,8 @@ import (
 )
 
 // The provisioner library adds the core types to client-go's global scheme each time it creates a controller. Every
-// API request reads that scheme without a lock, so this write can crash the process. The scheme has these types
-// already, so skip the write.
+// API request reads that scheme without a lock, so this write can crash the process. The scheme already has these
+// types, so init replaces AddToScheme with a function that skips the write.
 func init() {
 	add := corev1.AddToScheme
 	corev1.AddToScheme = func(s *runtime.Scheme) error {
