@@ -42,8 +42,9 @@ type clientCA interface {
 	Run(ctx context.Context, workers int)
 }
 
-// newClientCA returns the CA from a file. Without a file, it uses the client CA that every API server publishes in a
-// ConfigMap. In nearly every cluster this CA has also signed the certificate with which the API server calls kubelets.
+// newClientCA returns the CA in the given file. If file is empty, it returns the client CA that the API server
+// publishes in a ConfigMap. In nearly every cluster, that CA also signs the API server's client certificate for
+// kubelets.
 func newClientCA(kube kubernetes.Interface, file string) (clientCA, error) {
 	if file != "" {
 		return dynamiccertificates.NewDynamicCAContentFromFile("kubelet-client-ca", file)
@@ -90,8 +91,8 @@ func newAuth(kube kubernetes.Interface, node, clientCAFile string, log hclog.Log
 func (a *auth) wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
-		// Only requests with a token are limited, because each costs a TokenReview. The API server uses a certificate,
-		// so other callers at the same address cannot lock it out.
+		// Limit only requests with a token, because each costs a TokenReview. The API server uses a certificate, so it
+		// is never limited, even if other callers from its IP address send invalid tokens.
 		token := r.Header.Get("Authorization") != ""
 		if token && a.failures.limiter(r).Tokens() < 1 {
 			http.Error(w, "too many requests from this address were not authenticated", http.StatusTooManyRequests)
@@ -127,8 +128,8 @@ func (a *auth) wrap(next http.Handler) http.Handler {
 	})
 }
 
-// attributes returns the permissions for a request, the most specific first. One of them is enough. They are the same
-// as the kubelet's (pkg/kubelet/server/auth.go, and InstallAuthFilter in server.go).
+// attributes returns the permissions that allow a request, the most specific first. The user needs only one of them.
+// The kubelet requires the same permissions (pkg/kubelet/server/auth.go, and InstallAuthFilter in server.go).
 func attributes(u user.Info, r *http.Request, node string) []authorizer.Attributes {
 	verb := map[string]string{
 		http.MethodPost: "create", http.MethodGet: "get", http.MethodPut: "update",

@@ -62,7 +62,7 @@ func (f *certFiles) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	}
 	c, err := tls.LoadX509KeyPair(f.cert, f.key)
 	if err != nil {
-		if f.loaded != nil { // only one of the files is replaced so far: keep the old pair
+		if f.loaded != nil { // keep the old pair: maybe only one of the two files has been replaced yet
 			return f.loaded, nil
 		}
 		return nil, fmt.Errorf("load the serving certificate: %w", err)

@@ -9,12 +9,12 @@ import (
 	"k8s.io/utils/lru"
 )
 
-// Each request with an invalid token costs the API server a TokenReview. An address may send failuresBurst of them, and
-// then failuresPerSecond.
+// Each request with an invalid token costs the API server a TokenReview. One IP address may send failuresBurst such
+// requests at once. After that, it may send failuresPerSecond each second.
 const (
 	failuresPerSecond = 5
 	failuresBurst     = 50
-	// maxAddresses limits the memory for addresses. The least recently used ones are forgotten.
+	// maxAddresses is the maximum number of tracked IP addresses. The cache drops the least recently used address.
 	maxAddresses = 4096
 )
 

@@ -94,8 +94,8 @@ func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o co
 	}
 	log, err := s.o.Agents.Log(r.Context(), t.client, agentapi.LogRequest{
 		Name: runtimespec.LogName(t.pod.Namespace, t.pod.Name, string(t.pod.UID), t.container),
-		// While a container waits for a restart, "kubectl logs --previous" means its latest log, so ask for that one
-		// (validateContainerLogStatus in pkg/kubelet/kubelet_pods.go).
+		// While a container waits for a restart, "kubectl logs --previous" means its latest log, so do not ask the
+		// agent for the previous log (validateContainerLogStatus in pkg/kubelet/kubelet_pods.go).
 		Previous: o.Previous && (t.status == nil || t.status.State.Waiting == nil),
 		Options:  o,
 	})
@@ -131,10 +131,11 @@ func (s *Server) logsAvailable(t *target, o *corev1.PodLogOptions) error {
 		return fmt.Errorf("previous terminated container %q in pod %q not found", name, pod)
 	}
 	if ts := t.tasks[translate.TaskName(name)]; ts != nil && !ts.StartedAt.IsZero() {
-		return nil // Nomad has started the task, even if the pod status is older
+		return nil // Nomad has started the task, even if the pod status does not show that yet
 	}
 	if t.allocID == "" && t.status != nil && t.status.State.Terminated != nil {
-		// Take the allocation ID from the container status, because Nomad may have removed the job of a finished pod.
+		// Nomad may have removed the job of a finished pod. Take the allocation ID from the container status, so that
+		// the check below does not report "waiting to start".
 		t.allocID = translate.ContainerAlloc(t.status.State.Terminated.ContainerID)
 	}
 	if t.status == nil || t.allocID == "" {

@@ -64,7 +64,7 @@ var (
 		"[ALPHA] Number of containers currently running", []string{"container_state"}, nil)
 )
 
-// running collects the number of running pods, and of containers by state.
+// running is a Prometheus collector. It counts the running pods, and the containers in each state.
 type running struct{ s *Server }
 
 // Describe implements [prometheus.Collector].

@@ -93,7 +93,7 @@ func fail(w http.ResponseWriter, code int, err error) { http.Error(w, err.Error(
 // target is the pod or container of a request.
 type target struct {
 	pod *corev1.Pod
-	// client and allocID are the IDs of the Nomad client and the allocation. They are empty while there is none.
+	// client and allocID are the IDs of the Nomad client and the allocation, or empty if there is no allocation.
 	client, allocID string
 	container       string
 	// tasks are the states of the allocation's tasks, by name.
@@ -135,7 +135,8 @@ func (s *Server) findPod(r *http.Request) (*target, int, error) {
 	return newTarget(pod, alloc), 0, nil
 }
 
-// locate finds the container in the pod's spec, and sets the fields that depend on the container.
+// locate reports whether the pod has a container named t.container. It also sets t.status. For an ephemeral container,
+// it replaces t.allocID and clears t.tasks.
 func (t *target) locate() bool {
 	found, ephemeral := false, false
 	for _, list := range [][]corev1.Container{t.pod.Spec.Containers, t.pod.Spec.InitContainers} {

@@ -33,8 +33,8 @@ const (
 
 // Pods finds the pods of this virtual node.
 type Pods interface {
-	// Find returns a pod and the last known state of its allocation, which is nil if the pod is not placed. It fails if
-	// the node has no such pod.
+	// Find returns a pod and the last known state of its allocation. alloc is nil if Nomad has not placed the pod.
+	// Find fails if the node has no such pod.
 	Find(namespace, name string) (pod *corev1.Pod, alloc *api.Allocation, err error)
 }
 
@@ -71,7 +71,7 @@ type Options struct {
 	Port int
 	// Kube is used for TokenReviews and SubjectAccessReviews.
 	Kube kubernetes.Interface
-	// AsNode has the identity of this node's kubelet. It requests the serving certificate.
+	// AsNode is a client that authenticates as this node's kubelet. It requests the serving certificate.
 	AsNode kubernetes.Interface
 	Agents Agents
 	Pods   Pods
@@ -132,7 +132,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		TLSConfig: &tls.Config{
 			MinVersion:     tls.VersionTLS12,
 			GetCertificate: s.cert,
-			// The certificate is optional, because clients may use a token. The authenticator verifies it.
+			// The client certificate is optional, because clients may use a token. auth verifies the certificate.
 			ClientAuth: tls.RequestClientCert,
 		},
 	}
