@@ -34,7 +34,7 @@ type Options struct {
 	Runs podruns.Dir
 	// HostAddress is the client's IP address.
 	HostAddress string
-	// Agent is the user agent of network probes, such as kube-probe/1.35.
+	// Agent is the User-Agent header of network probes, such as kube-probe/1.35.
 	Agent string
 	Log   hclog.Logger
 	// Changed is called when the [State] of a container has changed. Calls can be concurrent.
@@ -52,7 +52,7 @@ type Event struct {
 	Message string `json:"message"`
 }
 
-// The kubelet's reasons (pkg/kubelet/events/event.go).
+// The reasons of events, as in the kubelet (pkg/kubelet/events/event.go).
 const (
 	reasonKilling   = "Killing"
 	reasonUnhealthy = "Unhealthy"
@@ -121,7 +121,7 @@ type checkpoint struct {
 	Results map[probes.Kind]bool `json:"results,omitempty"`
 }
 
-// Update starts or stops managing a container according to its record.
+// Update starts a container's hooks and probes if its record shows a start, and stops them if it shows an exit.
 func (m *Manager) Update(name string, run podruns.Run) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -157,7 +157,7 @@ func (m *Manager) Update(name string, run podruns.Run) {
 	m.group.Go(func() { c.run(resumed) })
 }
 
-// State returns the state of a container. An unknown container has the state of one without hooks and probes.
+// State returns the state of a container. For an unknown container, only Passed and Ready are true.
 func (m *Manager) State(name string) State {
 	m.mu.Lock()
 	c := m.containers[name]
@@ -186,8 +186,8 @@ func (c *container) updateCheckpoint(f func(*checkpoint)) {
 	c.Changed(c.name)
 }
 
-// run runs the postStart hook and the probes until the container ends. The argument is true if the agent has restarted
-// and found a checkpoint for the running container.
+// run runs the postStart hook and the probes until the container ends. resumed is true if the agent has restarted and
+// found a checkpoint for the running container.
 func (c *container) run(resumed bool) {
 	if c.PostStart != nil && !c.checkpoint.PostStart {
 		err := c.hook(c.ctx, c.PostStart)
@@ -195,7 +195,7 @@ func (c *container) run(resumed bool) {
 			return
 		}
 		if err != nil {
-			// The output of a command may be secret, so the event does not contain it.
+			// Leave the details out of the event, because the output of a command may be secret.
 			c.Log.Debug("postStart hook failed", "container", c.name, "error", err)
 			c.Event(c.name, Event{true, reasonPostStart, "PostStartHook failed: container " + c.Name + " is stopped"})
 			c.end(time.Now().Add(c.grace(nil)))
