@@ -67,7 +67,7 @@ func gauge(name, help string, labels ...string) *prometheus.Desc {
 // Scrape receives the values of gauges.
 type Scrape chan<- prometheus.Metric
 
-// Set reports one series.
+// Set reports the value of a gauge for the given label values.
 func (s Scrape) Set(gauge *prometheus.Desc, value float64, labels ...string) {
 	s <- prometheus.MustNewConstMetric(gauge, prometheus.GaugeValue, value, labels...)
 }
