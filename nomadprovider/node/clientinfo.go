@@ -105,8 +105,8 @@ func goArch(arch string) string {
 	return arch
 }
 
-// devices counts the healthy devices. It skips those whose name is not valid for
-// a Kubernetes resource.
+// devices counts the healthy devices by resource name. It skips devices whose name is not a valid Kubernetes resource
+// name.
 func devices(groups []*api.NodeDeviceResource) map[string]int64 {
 	var out map[string]int64
 	for _, g := range groups {
@@ -127,8 +127,8 @@ func devices(groups []*api.NodeDeviceResource) map[string]int64 {
 	return out
 }
 
-// DeviceResource returns the Kubernetes resource name of a Nomad device:
-// nvidia.com/gpu for nvidia/gpu. It does not change a vendor that is a domain.
+// DeviceResource returns the Kubernetes resource name of a Nomad device, such as nvidia.com/gpu for nvidia/gpu. It
+// appends ".com" to the vendor unless the vendor contains a dot.
 func DeviceResource(vendor, kind string) string {
 	if !strings.Contains(vendor, ".") {
 		vendor += ".com"

@@ -78,8 +78,8 @@ func (c *Clients) Run(ctx context.Context) {
 	f.Run(ctx)
 }
 
-// Healthy reports whether Nomad is healthy, since when this state has lasted, and
-// the reason if Nomad is not healthy.
+// Healthy reports whether Nomad is healthy. It also returns the time when the health last changed, and the reason if
+// Nomad is not healthy.
 func (c *Clients) Healthy() (ok bool, since time.Time, reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -118,8 +118,8 @@ func (c *Clients) List() []ClientInfo {
 	return out
 }
 
-// Subscribe returns a channel that gets a value after changes of clients or health. One value can represent several
-// changes. The returned function ends the subscription.
+// Subscribe returns a channel that receives a value when a client or Nomad's health changes. One value can represent
+// several changes. The returned function ends the subscription.
 func (c *Clients) Subscribe() (changed <-chan struct{}, stop func()) {
 	ch := make(chan struct{}, 1)
 	c.mu.Lock()
@@ -206,8 +206,8 @@ func (c *Clients) readInfos(ctx context.Context, ids []string) ([]ClientInfo, er
 	return out, errs
 }
 
-// handle applies a Node event. The event has the complete client after the
-// change, or before a deregistration (Nomad's nomad/state/events.go).
+// handle applies a Node event to the list. The event contains the client's complete new state, or its last state if
+// the client was deregistered (Nomad's nomad/state/events.go).
 func (c *Clients) handle(e nomadstream.Event) {
 	n, err := e.Node()
 	if err != nil || n == nil || n.ID == "" {
@@ -272,8 +272,8 @@ func (c *Clients) ping(ctx context.Context) error {
 	return nil
 }
 
-// updateHealthLocked combines the results of ping and event stream, and notifies
-// the subscribers of changes.
+// updateHealthLocked computes Nomad's health from the last ping and the state of the event stream. It notifies the
+// subscribers if the result has changed.
 func (c *Clients) updateHealthLocked() {
 	healthy, reason := true, ""
 	switch {

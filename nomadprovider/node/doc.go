@@ -10,13 +10,11 @@
 // takes over the Node of another kubelet, and it does not change taints and
 // conditions that others set.
 //
-// The condition nomad-kubelet.io/NomadReachable follows Nomad's health at once.
-// Ready becomes False only after UnreachableAfter, because Kubernetes evicts the
-// pods of a NotReady node. Nomad keeps them running while its servers are
-// unreachable.
+// The condition nomad-kubelet.io/NomadReachable changes as soon as Nomad's health changes. Ready becomes False only
+// after the configured delay UnreachableAfter. The delay protects the pods: they keep running while Nomad's servers are
+// unreachable, but Kubernetes evicts the pods of a NotReady node.
 //
-// The Node's capacity is the sum of the ready and eligible clients of the pool.
-// MHz are converted to cores at the highest MHz per core among the clients, and
-// [Node.Profile] has the same rate for pods' requests. So the requests that
-// Kubernetes accepts never exceed the MHz of the clients.
+// The Node's capacity is the sum of the ready and eligible clients of the pool. Nomad measures CPU in MHz. The package
+// converts MHz to cores with the highest MHz per core among the clients. The CPU requests of pods use the same rate,
+// from [Node.Profile]. So the requests that Kubernetes accepts never exceed the MHz of the clients.
 package node

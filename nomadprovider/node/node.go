@@ -53,7 +53,8 @@ type Options struct {
 	Config  config.VirtualNode
 	Clients ClientSource
 	Kube    kubernetes.Interface
-	// AsNode has the identity of this node's kubelet. It renews the Lease. It cannot set taints or all labels.
+	// AsNode is a client that authenticates as this node's kubelet. It renews the Lease. Kube writes the Node, because
+	// a kubelet is not allowed to set taints and some labels.
 	AsNode kubernetes.Interface
 	// Region is the Nomad region, from [Clients.Region].
 	Region string
@@ -85,8 +86,8 @@ type Node struct {
 	readiness     readiness
 	// reportedFault is the reason in the Node's last warning event. It is empty after the problem has ended.
 	reportedFault string
-	// adopted is the status of the Node from before this process started. Its
-	// capacity is used until the Nomad clients are listed.
+	// adopted is the status that the Node had when this process started, or nil. The Node keeps the capacity from this
+	// status until the Nomad clients are listed.
 	adopted *corev1.NodeStatus
 
 	polledServers, polledPool time.Time
@@ -160,11 +161,11 @@ func (n *Node) Profile() translate.NodeProfile {
 }
 
 // Ping implements [vknode.NodeProvider]. Virtual Kubelet renews the Node's lease while Ping returns nil. Ping succeeds
-// even if Nomad is unreachable. The conditions report such an outage, because an expired lease cannot give a reason.
+// even if Nomad is unreachable. The Node's conditions report the outage instead, because they can show a reason.
 func (n *Node) Ping(ctx context.Context) error { return ctx.Err() }
 
-// NotifyNodeStatus implements [vknode.NodeProvider]. It calls cb with each new
-// Node, in a goroutine, because cb blocks during an update.
+// NotifyNodeStatus implements [vknode.NodeProvider]. It calls cb with each new version of the Node. The calls run in a
+// separate goroutine, because cb blocks during an update.
 func (n *Node) NotifyNodeStatus(ctx context.Context, cb func(*corev1.Node)) {
 	go func() {
 		for {
@@ -227,7 +228,7 @@ func (n *Node) build() (node *corev1.Node, recheck time.Duration) {
 	}, ready.recheck
 }
 
-// faultLocked returns what prevents Nomad from placing pods, if anything.
+// faultLocked returns the reason why Nomad cannot place pods, or the zero value if Nomad can place them.
 func (n *Node) faultLocked(ok bool, since time.Time, reason string, sum poolSummary) fault {
 	pool := n.o.Config.NodePool
 	switch {
@@ -309,7 +310,7 @@ func (n *Node) pollServers(ctx context.Context, pool string) {
 	}
 }
 
-// pollPool checks whether a pool without clients exists.
+// pollPool asks Nomad whether the pool exists, and updates poolUnknown. It asks only if the pool has no clients.
 func (n *Node) pollPool(ctx context.Context, now time.Time, pool string) {
 	n.mu.Lock()
 	empty, unknown := n.sum.members == 0 && n.o.Clients.Synced(), n.poolUnknown

@@ -30,13 +30,12 @@ const (
 	annotationTaints = translate.Domain + "/applied-taints"
 )
 
-// managed reports whether this program may manage the Node.
+// managed reports whether the Node is a virtual node. nomad-kubelet must not change other Nodes.
 func managed(n *corev1.Node) bool {
 	return n.Labels[labelType] == labelTypeValue || n.Annotations[AnnotationProvider] != ""
 }
 
-// labels returns the labels of the Node. The configured labels override the
-// others, except the type and the hostname.
+// labels returns the labels of the Node. Configured labels override the default labels, except type and hostname.
 func labels(
 	name, pool, region string, network translate.NetworkMode, sum poolSummary, configured map[string]string,
 ) map[string]string {
@@ -64,8 +63,8 @@ func labels(
 	return l
 }
 
-// mergeTaints returns the configured taints and those that others added, such as the not-ready taint of Kubernetes. The
-// last argument is the value of annotationTaints.
+// mergeTaints returns the configured taints, plus the present taints that nomad-kubelet did not add, such as
+// Kubernetes' not-ready taint. The argument applied is the value of the annotation annotationTaints.
 func mergeTaints(present, configured []corev1.Taint, applied string) []corev1.Taint {
 	own := map[string]bool{}
 	var names []string
@@ -86,7 +85,7 @@ func mergeTaints(present, configured []corev1.Taint, applied string) []corev1.Ta
 	return out
 }
 
-// taintName returns the key and effect, which are unique among a Node's taints.
+// taintName returns "key:effect", which identifies a taint on a Node.
 func taintName(t corev1.Taint) string { return t.Key + ":" + string(t.Effect) }
 
 func taintNames(taints []corev1.Taint) string {
@@ -98,7 +97,7 @@ func taintNames(taints []corev1.Taint) string {
 	return string(b)
 }
 
-// sameTaints compares taints, except their order and the time when they were added.
+// sameTaints reports whether a and b have the same taints. It ignores their order and TimeAdded.
 func sameTaints(a, b []corev1.Taint) bool {
 	if len(a) != len(b) {
 		return false
@@ -115,7 +114,7 @@ func sameTaints(a, b []corev1.Taint) bool {
 	return true
 }
 
-// foreignError reports that another kubelet has a Node with the same name.
+// foreignError returns the error for a Node that has the virtual node's name but belongs to another kubelet.
 func foreignError(n *corev1.Node) error {
 	return fmt.Errorf("node %q belongs to another kubelet (version %s, no label %s=%s): "+
 		"rename the virtual node, or delete the Node if its kubelet no longer exists",

@@ -14,7 +14,7 @@ import (
 // callTimeout is the timeout of PoolExists, MemoryOversubscription and ServerVersion.
 const callTimeout = 5 * time.Second
 
-// PoolExists reports whether Nomad has a node pool.
+// PoolExists reports whether the given node pool exists in Nomad.
 func (c *Clients) PoolExists(ctx context.Context, pool string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -57,8 +57,8 @@ func (c *Clients) ServerVersion(ctx context.Context) (string, error) {
 	return connect.NomadVersion(ctx, c.nomad)
 }
 
-// Region returns the name of the connected region. It is empty if there are
-// several regions and the token cannot read the agent's settings.
+// Region returns the name of the Nomad region that the API client connects to. The name is empty if there are several
+// regions and the token cannot read the Nomad agent's settings.
 func (c *Clients) Region() (string, error) {
 	if region, err := c.nomad.Agent().Region(); err == nil && region != "" {
 		return region, nil

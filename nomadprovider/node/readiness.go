@@ -37,8 +37,7 @@ type fault struct {
 type readyCondition struct {
 	ready           bool
 	reason, message string
-	// recheck is how long the condition is valid if the fault continues; zero
-	// means without limit.
+	// recheck is the time left until Ready becomes False if the fault continues. It is zero if no change is due.
 	recheck time.Duration
 }
 

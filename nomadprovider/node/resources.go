@@ -18,12 +18,12 @@ type poolSummary struct {
 	mhzPerCore  int
 	capacity    corev1.ResourceList
 	allocatable corev1.ResourceList
-	// nomad is the lowest version among the ready clients.
+	// nomad is the lowest Nomad version among the ready clients.
 	nomad string
 	// qemu counts the ready clients that have qemu and a known accelerator. kvm counts those that use KVM.
 	qemu, kvm int
-	// sample is the first ready client, or else the first client. It provides
-	// values that a Node has only once, such as the kernel version.
+	// sample is the first ready client, or the first client if none is ready. The Node reports this client's values
+	// for fields that cannot be summed, such as the kernel version.
 	sample ClientInfo
 	// arch is the most frequent architecture of the ready clients.
 	arch string

@@ -135,8 +135,8 @@ func (n *Node) loop(ctx context.Context, stop context.CancelCauseFunc, registere
 	}
 }
 
-// publish gives the Node to Virtual Kubelet if it differs from the last one, or from the Node in the API server. It
-// returns the delay after which it must be called again, or 0 if that is not needed.
+// publish builds the Node and queues it for Virtual Kubelet if it differs from the last queued Node or from the Node
+// in the API server. It returns the delay until publish must be called again, or 0 if no further call is needed.
 func (n *Node) publish(lister corelisters.NodeLister) time.Duration {
 	node, recheck := n.build()
 	present, err := lister.Get(n.Name())
@@ -147,7 +147,7 @@ func (n *Node) publish(lister corelisters.NodeLister) time.Duration {
 	return recheck
 }
 
-// sameNode compares the fields that this program sets, except heartbeats.
+// sameNode reports whether the Node have already contains the labels and status of want. It ignores timestamps.
 func sameNode(have, want *corev1.Node) bool {
 	for k, v := range want.Labels {
 		if have.Labels[k] != v {
@@ -246,9 +246,8 @@ func (n *Node) statusError(ctx context.Context, err error) error {
 	return err
 }
 
-// restoreTaints patches the Node if its taints differ from the configured ones.
-// The patch has the resource version, so that it does not overwrite the change
-// of somebody else.
+// restoreTaints patches the Node if its taints differ from the configured ones. The patch includes the resource
+// version, so that it cannot overwrite a concurrent change.
 func (n *Node) restoreTaints(ctx context.Context, present *corev1.Node) error {
 	nodes := n.o.Kube.CoreV1().Nodes()
 	first := true

@@ -63,9 +63,8 @@ func nodeInfo(in statusInput) corev1.NodeSystemInfo {
 	}
 }
 
-// conditions returns the conditions that a kubelet sets, and NomadReachable.
-// The pressure conditions are always False, because Nomad clients do not report
-// pressure, and Nomad's scheduler does not exceed their memory and disk.
+// conditions returns the conditions that a kubelet sets, and NomadReachable. The pressure conditions are always False:
+// Nomad clients do not report pressure, and Nomad places pods only where enough memory and disk are free.
 func conditions(in statusInput) []corev1.NodeCondition {
 	cond := func(t corev1.NodeConditionType, ok bool, reason, message string) corev1.NodeCondition {
 		status := corev1.ConditionFalse
