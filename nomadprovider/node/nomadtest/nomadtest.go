@@ -31,7 +31,7 @@ type Agent struct {
 	cmd     *exec.Cmd
 }
 
-// Start runs "bin/nomad agent -dev" until the test ends, and waits until its client is ready. The string argument is
+// Start runs "bin/nomad agent -dev" until the test ends, and waits until its client is ready. The argument extra is
 // additional HCL configuration. Start skips the test if bin/nomad does not exist.
 func Start(t testing.TB, extra string) *Agent {
 	t.Helper()
@@ -95,8 +95,7 @@ func (a *Agent) Needs(t testing.TB, f translate.Feature) {
 	}
 }
 
-// unmountBelow unmounts the file systems of tasks' secrets, which the agent does
-// not unmount.
+// unmountBelow unmounts all file systems below dir. The Nomad agent leaves the secrets directories of tasks mounted.
 func unmountBelow(t testing.TB, dir string) {
 	mounts, err := os.ReadFile("/proc/mounts")
 	if err != nil {
