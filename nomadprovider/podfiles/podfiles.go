@@ -1,5 +1,5 @@
-// Package podfiles has the paths of the volumes that the agent creates on a Nomad client and the runtime mounts. The
-// files of ConfigMaps, Secrets, tokens and the downward API are in memory. PersistentVolumes are on disk.
+// Package podfiles defines the paths of pod volumes on a Nomad client. The agent creates them, and the runtime mounts
+// them. The files of ConfigMaps, Secrets, tokens and the downward API are in memory. PersistentVolumes are on disk.
 package podfiles
 
 import (
@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Root contains a directory for each allocation, which contains a directory for each volume.
+// Root is the parent directory of the in-memory volumes. The path of a volume is Root/ALLOCATION/VOLUME.
 const Root = "/run/nomad-kubelet/volumes"
 
 // Prepare creates [Root] and mounts a tmpfs there, unless /run is already in memory. The agent calls it at its start.
@@ -36,7 +36,7 @@ func Prepare() error {
 // allocation.
 const Owner = ".allocation"
 
-// Dir returns the directory of an allocation's volumes. The directory appears when all volumes are complete.
+// Dir returns the directory of an allocation's volumes. It exists only after the agent has written all the volumes.
 func Dir(allocation string) string { return filepath.Join(Root, allocation) }
 
 // Persistent returns the directory of a PersistentVolume. The first argument is the directory in which Nomad keeps all
