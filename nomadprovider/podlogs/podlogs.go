@@ -1,13 +1,12 @@
 // Package podlogs keeps the logs of containers on a Nomad client at the paths that a kubelet uses:
 // /var/log/pods/NAMESPACE_NAME_UID/CONTAINER/RUN.log.
 //
-// The Docker engine writes a container's log into the container's directory. Nomad removes the container when it ends,
-// and the engine then deletes that directory. So a log starts as a symbolic link to the engine's file. When the
-// container ends, a hard link to the same file replaces it. Hard links cannot cross file systems, so the directory of a
-// pod is in the engine's data-root, and /var/log/pods has a symbolic link to it. The directory of a VM's pod is
-// directly in /var/log/pods.
+// RUN is the container's restart count. While the container runs, RUN.log is a symbolic link to Docker's log file.
+// Docker deletes that file when Nomad removes the exited container. To keep the log, [End] first replaces the symbolic
+// link by a hard link. Hard links cannot cross file systems, so a pod's directory is in Docker's data-root, and
+// /var/log/pods has a symbolic link to that directory. For a VM, the pod's directory is directly in /var/log/pods.
 //
-// The runtime (package podruntime) writes the logs. The agent reads and deletes them.
+// The runtime (package podruntime) creates the logs, except those of VMs. The agent reads and deletes all logs.
 package podlogs
 
 import (
@@ -30,14 +29,14 @@ type Dir string
 // System is the directory that kubelets use.
 const System Dir = "/var/log/pods"
 
-// storeName is the name of the directory in the engine's data-root.
+// storeName is the name of the directory in Docker's data-root that contains the log directories of pods.
 const storeName = "nomad-kubelet-logs"
 
 // owner is a symbolic link in the log directory of a container. It points to the directory of the container's
 // allocation. After Nomad has removed the allocation, Clean deletes the logs.
 const owner = ".allocation"
 
-// started is a file that exists if the container has been started.
+// started is the name of a file in a container's log directory. It exists if the container has ever started.
 const started = ".started"
 
 // maxRuns is how many logs are kept for a container: the current log, and the one from before the last restart.
@@ -47,7 +46,7 @@ const maxRuns = 2
 // exclude paths outside the log directory.
 var validName = regexp.MustCompile(`^[a-z0-9-]+_[a-z0-9.-]+_[a-zA-Z0-9-]+/[a-z0-9-]+$`)
 
-// Source is the origin of a log.
+// Source identifies the container or VM that writes a log.
 type Source struct {
 	// DataRoot is the data-root of the Docker engine. It is empty for a VM.
 	DataRoot string
@@ -135,8 +134,8 @@ func (d Dir) Started(name string) bool {
 	return err == nil
 }
 
-// Find returns the path of a container's latest log, or of the previous one. id is the container's ID in the engine, or
-// "" after the container has been removed. The error is [fs.ErrNotExist] if there is no such log.
+// Find returns the path of a container's latest log, or of the log before it if previous is true. id is the
+// container's Docker ID, or "" after the container was removed. The error is [fs.ErrNotExist] if there is no such log.
 func (d Dir) Find(name string, previous bool) (path, id string, err error) {
 	if !validName.MatchString(name) {
 		return "", "", fmt.Errorf("%q does not name a container of a pod", name)
@@ -185,7 +184,7 @@ func (d Dir) Clean() error {
 	for _, pod := range pods {
 		target, err := os.Readlink(pod)
 		if err != nil || filepath.Base(filepath.Dir(target)) != storeName {
-			continue // the directory of a kubelet
+			continue // not a link that Begin created; it may belong to a real kubelet
 		}
 		if _, err := os.Stat(target); errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, os.Remove(pod))
