@@ -20,7 +20,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// Dir is a directory with a record for each container. Records are named after the container in the Docker engine
+// Dir is a directory with a record file for each container. The file has the container's Docker name
 // (agentapi.ContainerName).
 type Dir string
 
@@ -51,10 +51,10 @@ type Run struct {
 	Crashes int `json:"crashes,omitempty"`
 	// Next is the earliest time at which the container may start again.
 	Next time.Time `json:"next,omitzero"`
-	// WaitingID is the ID of the container that waits until the agent allows its start, empty for none.
+	// WaitingID is the container's Docker ID while it waits for the agent to allow its start. Otherwise it is empty.
 	WaitingID string `json:"waits,omitempty"`
-	// Placeholder is the ID of the placeholder container that runs while the real container waits, or empty. For a VM,
-	// Placeholder identifies the qemu process that waits for the agent.
+	// Placeholder is the Docker ID of a container that sleeps in place of the real container while that must wait. It
+	// is empty if there is none. For a VM, Placeholder identifies the qemu process that waits for the agent.
 	Placeholder string `json:"standIn,omitempty"`
 }
 
@@ -74,8 +74,8 @@ type End struct {
 // MaxContainerTerminationMessageLength).
 const MessageBytes = 4096
 
-// keptEnds is the maximum length of [Run.Ends]. A container can exit several times before nomad-kubelet reads its
-// record.
+// keptEnds is the maximum length of [Run.Ends]. It is more than 1, because a container can exit several times before
+// nomad-kubelet reads its record.
 const keptEnds = 3
 
 // Start records that the container has started with the given Docker ID.
@@ -111,8 +111,8 @@ func (r *Run) Last() *End {
 // Running reports whether the container is running.
 func (r *Run) Running() bool { return !r.Started.IsZero() && r.Ended.IsZero() }
 
-// Message reads the first [MessageBytes] bytes of a file, or the last bytes if the second argument is true. It returns
-// an empty message if the file does not exist.
+// Message returns the first [MessageBytes] bytes of a file. If last is true, it returns the last bytes instead. It
+// returns an empty message if the file does not exist.
 func Message(path string, last bool) (string, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -141,7 +141,7 @@ const (
 	blockedExt    = ".closed"   // the agent forbids all starts in an allocation
 	deadlineExt   = ".deadline" // the [Deadline] of an allocation
 	exitCodesExt  = ".codes"    // the exit codes that the agent knows
-	checkpointExt = ".kept"     // the checkpoint of package lifecycle
+	checkpointExt = ".kept"     // the hook and probe results that package lifecycle saves
 )
 
 func (d Dir) path(name string) string { return filepath.Join(string(d), name) }
@@ -197,7 +197,7 @@ func (d Dir) WriteExitCodes(name string, codes map[string]int32) error {
 	return write(d.path(name)+exitCodesExt, codes)
 }
 
-// ReadCheckpoint reads the checkpoint of a container. It does nothing if there is no checkpoint.
+// ReadCheckpoint reads what [Dir.WriteCheckpoint] has saved for a container. It does nothing if there is no such file.
 func (d Dir) ReadCheckpoint(name string, into any) error {
 	return read(d.path(name)+checkpointExt, into)
 }
@@ -216,12 +216,12 @@ func (d Dir) Names() ([]string, error) {
 	return files, err
 }
 
-// Name returns the name of the container whose record is in a file. ok is false if the file is not a record.
+// Name returns the container name for the path of a record file. ok is false if the file is not a record.
 func Name(file string) (name string, ok bool) {
 	return strings.CutSuffix(filepath.Base(file), recordExt)
 }
 
-// Allow allows the start of the container with the ID in [Run.WaitingID].
+// Allow lets a waiting container start. id is the value of its [Run.WaitingID].
 func (d Dir) Allow(name, id string) error { return write(d.path(name)+allowedExt, id) }
 
 func (d Dir) allowed(name, id string) (bool, error) {
@@ -259,8 +259,8 @@ func (d Dir) UnblockStarts(allocation string) error {
 	return errors.Join(os.RemoveAll(d.path(allocation)+blockedExt), os.RemoveAll(d.path(allocation)+deadlineExt))
 }
 
-// StartsBlocked reports whether [Dir.BlockStarts] was called for the allocation of a container, or its deadline has
-// passed.
+// StartsBlocked reports whether a container must not start any more. That is the case after [Dir.BlockStarts] for its
+// allocation, and after the allocation's deadline.
 func (d Dir) StartsBlocked(name string) bool {
 	if _, err := os.Stat(d.path(Allocation(name)) + blockedExt); err == nil {
 		return true
@@ -275,7 +275,7 @@ func Allocation(name string) string { return name[max(0, len(name)-allocationLen
 // allocationLength is the length of a Nomad allocation ID.
 const allocationLength = 36
 
-// Await waits until [Dir.Allow] is called for a container. It returns false if that does not happen within the limit.
+// Await waits until the agent calls [Dir.Allow] for a container. It returns false if limit passes first.
 func (d Dir) Await(name, id string, limit time.Duration) (bool, error) {
 	watcher, err := fsnotify.NewWatcher()
 	if err != nil {
