@@ -34,8 +34,8 @@ func (c *call) writeMetadata(m metadata) error {
 	return os.WriteFile(filepath.Join(c.bundle, metadataFile), data, 0o600)
 }
 
-// readMetadata returns the metadata from the create call. The file is in the directory of the shim's log, which is the
-// bundle. Containers that do not belong to a pod have no metadata.
+// readMetadata returns the metadata that the create call has saved. Later calls have no --bundle flag, so it finds the
+// bundle as the directory of the log file. Containers that do not belong to a pod have no metadata.
 func (c *call) readMetadata() (m metadata, err error) {
 	data, err := os.ReadFile(filepath.Join(filepath.Dir(c.log), metadataFile))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -26,7 +26,7 @@ type call struct {
 	// bundle is the container's directory. It is set only for create.
 	// process is the path of the process specification. It is set only for exec.
 	bundle, process string
-	// next is the name of the runtime that executes the call.
+	// next is the name of the underlying runtime: runc, or nvidia-container-runtime for a container with GPUs.
 	next string
 }
 
@@ -129,15 +129,15 @@ func (c *call) write(level string, message error) error {
 	})
 	f, err := os.OpenFile(c.log, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644)
 	if err != nil {
-		return nil // there is no log if a user runs the program
+		return nil // there is no log file if somebody runs the runtime by hand
 	}
 	_, err = f.Write(append(line, '\n'))
 	return errors.Join(err, f.Close())
 }
 
-// rewordedErrors replaces phrases in error messages so that Nomad retries the start, as a kubelet does. The original
-// phrases make Docker treat the request as invalid (daemon/errors.go, translateContainerdStartErr). Nomad would then
-// give up and stop the other containers of the pod.
+// rewordedErrors replaces phrases in error messages so that Nomad retries the start, as a kubelet does. Docker looks
+// for the original phrases and reports an invalid request (daemon/errors.go, translateContainerdStartErr). Nomad does
+// not retry such an error, and stops the other containers of the pod.
 var rewordedErrors = strings.NewReplacer(
 	"executable file not found in $PATH", "there is no such program in $PATH",
 	"no such file or directory", "the file does not exist",

@@ -102,7 +102,7 @@ func (c *call) create() error {
 	meta := metadata{}
 	if want.Rule != nil {
 		task := taskDir(mounts)
-		meta.Name = filepath.Base(task) + "-" + filepath.Base(filepath.Dir(task)) // in Docker
+		meta.Name = filepath.Base(task) + "-" + filepath.Base(filepath.Dir(task)) // the container's Docker name
 		p, err := c.await(meta.Name, filepath.Dir(task), want)
 		if err != nil {
 			return err
@@ -147,7 +147,7 @@ func (c *call) create() error {
 	}
 	err = c.runNext(created)
 	if c.replaceFailed(spec, process, mounts, want.Message, err) == nil {
-		_ = c.runNext(created) // returns only with an error, and the first error is more useful
+		_ = c.runNext(created) // exits on success; on failure, report the first error, which is more useful
 	}
 	return err
 }
@@ -219,7 +219,7 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 			m.Destination = to
 			own[to] = m
 		} else {
-			at[m.Destination] = m // later mounts replace those of the engine
+			at[m.Destination] = m // the pod's mounts come later, and so replace Docker's at the same path
 		}
 	}
 	maps.Copy(at, own)
@@ -230,8 +230,8 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 	}), nil
 }
 
-// cloneShared clones the mounts that propagate to the client. It must be called before [unshareMounts], which stops the
-// propagation. The returned function attaches the clones afterwards.
+// cloneShared clones the mounts that propagate changes back to the client. Call it before [unshareMounts], which stops
+// that propagation. After unshareMounts, call the returned function to attach the clones.
 func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
 	trees := map[int]int{}
 	for i, m := range mounts {

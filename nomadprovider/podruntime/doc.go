@@ -1,7 +1,6 @@
-// Package podruntime is an OCI runtime between the Docker engine and runc. It creates the containers of pods as a
-// kubelet would: without Nomad's directories and variables, with sub-paths that cannot leave their volumes, and with
-// the pod's IPC namespace.
+// Package podruntime is an OCI runtime that wraps runc. It creates the containers of pods as a kubelet would. It hides
+// Nomad's directories and variables, keeps each subPath mount inside its volume, and joins the pod's IPC namespace.
 //
-// It has no daemon. containerd's shim starts it in place of runc for each call. It edits the specification of the
-// container or process, and then executes runc.
+// The runtime has no daemon. containerd's shim starts it in place of runc for each call. The runtime edits the OCI
+// specification of the container or process, and then executes runc.
 package podruntime

@@ -10,10 +10,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// replaceFailed replaces the process of a container that cannot be created, for example because its program does not
-// exist. The new process exits at once with the code that containerd uses for such a container
-// (internal/cri/server/container_start.go). The reason becomes the termination message. Without this, Nomad would stop
-// the other containers of the pod, or retry forever.
+// replaceFailed replaces the process of a container that runc cannot create, for example because its program does not
+// exist. After a failed create, Nomad would stop the other containers of the pod, or retry forever. The new process
+// exits at once with containerd's exit code for a failed start (internal/cri/server/container_start.go). The argument
+// reason becomes the termination message, and message is the path of that file in the container.
 func (c *call) replaceFailed(spec, process object, mounts []mount, message string, reason error) error {
 	i := slices.IndexFunc(mounts, func(m mount) bool { return m.Destination == message })
 	if i < 0 {
@@ -42,8 +42,8 @@ func (c *call) replace(spec, process object, mounts []mount, args ...string) err
 	return spec.write(filepath.Join(c.bundle, "config.json"))
 }
 
-// createPlaceholder creates a container that only waits, in place of a container that must not start yet. When the
-// placeholder ends, Nomad starts the container again, with its current image and variables.
+// createPlaceholder prepares a placeholder: a container that only sleeps, in place of a container that must not start
+// yet. When the placeholder exits, Nomad restarts the task with its current image and variables.
 func (c *call) createPlaceholder(name string, spec, process object, mounts []mount, p permission) error {
 	mounts = slices.DeleteFunc(mounts, func(m mount) bool { return m.Type == "bind" })
 	until := ""

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pod has the resources that the containers of a pod share. They belong to the container that Nomad creates for the
-// network namespace of an allocation (the sandbox). A pod in the client's network has no sandbox.
+// pod has the resources that the containers of a pod share. They belong to the sandbox: the container that Nomad
+// creates to own the allocation's network namespace. A pod in the client's network has no sandbox.
 type pod struct {
 	// proc is the /proc/PID directory of the container that owns the pod's network namespace. It is empty if the pod
 	// uses the client's network.
@@ -54,7 +54,7 @@ func findPod(spec object) (*pod, error) {
 	return &pod{}, nil
 }
 
-// share adds the container to the pod's IPC namespace, unless it uses the client's.
+// share adds the container to the pod's IPC namespace, unless the container uses the host's IPC namespace.
 func (p *pod) share(spec object) error {
 	if !p.ipc {
 		return nil

@@ -13,7 +13,7 @@ import (
 // exec edits the specification of an additional process in a container.
 func (c *call) exec() error {
 	if c.process == "" {
-		return nil // a user runs the program
+		return nil // somebody runs the runtime by hand; the shim always passes --process
 	}
 	process, err := read(c.process)
 	if err != nil {
@@ -36,14 +36,14 @@ func (c *call) exec() error {
 	return process.write(c.process)
 }
 
-// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container. If the container does not belong to a pod, hasGPU
-// looks for GPU IDs in NVIDIA_VISIBLE_DEVICES. Many images set that variable, too, but to the value "all".
+// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container. For a container outside of a pod, hasGPU looks
+// for GPU IDs in NVIDIA_VISIBLE_DEVICES. It ignores the value "all", because many images set that value themselves.
 func hasGPU(process object, want *runtimespec.Container) bool {
 	if want != nil {
 		return want.GPU
 	}
 	var env []string
-	_ = process.get("env", &env) // wanted has already checked it
+	_ = process.get("env", &env) // cannot fail: the function wanted has already decoded env
 	return slices.ContainsFunc(env, func(v string) bool {
 		return strings.HasPrefix(v, runtimespec.VisibleDevices+"=GPU-")
 	})
@@ -91,7 +91,7 @@ func edit(process object, want *runtimespec.Container, address string, first boo
 		if err := errors.Join(user.get("gid", &old), user.get("additionalGids", &others)); err != nil {
 			return err
 		}
-		// Docker adds the image's group to the additional groups.
+		// Remove the image's group from the additional groups, to which Docker has added it.
 		others = slices.DeleteFunc(others, func(gid int64) bool { return gid == old })
 		if err := errors.Join(
 			user.set("gid", *want.Group), user.set("additionalGids", others), process.set("user", user),
@@ -111,7 +111,7 @@ func edit(process object, want *runtimespec.Container, address string, first boo
 }
 
 // environment removes the variables of Nomad and of this runtime, and decodes the names of the pod's variables. The
-// pod's variables replace those of the image. The only exception is the variable with which Nomad assigns GPUs.
+// pod's variables override those of the image. If gpu is true, the pod cannot override NVIDIA_VISIBLE_DEVICES.
 func environment(env []string, address string, gpu bool) []string {
 	fromPod := map[string]bool{}
 	var out []string

@@ -14,9 +14,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// subPaths replaces each mount that has a sub-path by a mount of that sub-path. A pod can create symbolic links in its
-// volumes at any time. So the kernel resolves the path below the volume, and the mount uses the resulting file
-// descriptor.
+// subPaths changes the source of each mount with a subPath to that path in the volume. A pod could try to escape from
+// the volume by creating symbolic links at any time. To prevent this, the kernel resolves the path inside the volume,
+// and bindSubPath mounts the resulting file descriptor.
 func (c *call) subPaths(mounts []mount, wanted map[string]runtimespec.SubPath, address string) error {
 	for i := range mounts {
 		sub, ok := wanted[mounts[i].Destination]
@@ -34,8 +34,8 @@ func (c *call) subPaths(mounts []mount, wanted map[string]runtimespec.SubPath, a
 	return nil
 }
 
-// bindSubPath mounts a path below a volume at a new path. It creates missing directories with the mode and owner of the
-// volume.
+// bindSubPath bind-mounts the file or directory sub of a volume on the path given by at. It creates missing
+// directories with the mode and owner of the volume.
 func bindSubPath(volume string, sub runtimespec.SubPath, at string) error {
 	root, err := unix.Open(volume, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {

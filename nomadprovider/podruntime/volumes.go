@@ -17,16 +17,16 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// memoryDir is the directory of the memory volumes in the sandbox, the container that owns the pod's network namespace.
-// The volumes exist as long as the sandbox.
+// memoryDir is the directory of the in-memory emptyDir volumes. It is inside the sandbox, the container that owns the
+// pod's network namespace. The volumes exist as long as the sandbox exists.
 const memoryDir = "/.k8s-memory"
 
 // filesTimeout is how long the runtime waits for the files of a container's volumes. nomad-kubelet sends them when
 // Nomad has placed the pod, long before its first container is created.
 const filesTimeout = time.Minute
 
-// validVolume and validAllocation match names that are safe in paths. Everyone who can submit Nomad jobs can choose the
-// names.
+// validVolume and validAllocation match names that are safe in paths. The check is needed because anyone who can
+// submit Nomad jobs can choose the names.
 var (
 	validVolume     = regexp.MustCompile(`^[a-z0-9-]+$`)
 	validAllocation = regexp.MustCompile(`^[a-f0-9-]+$`)
@@ -143,8 +143,8 @@ func shareWithGroup(path string, gid int64) error {
 	return errors.Join(os.Lchown(path, -1, int(gid)), os.Chmod(path, info.Mode().Perm()|0o070|fs.ModeSetgid))
 }
 
-// message mounts an empty file at target for the termination message. The runtime reads the file after the container
-// has exited. The argument task is the directory of the Nomad task.
+// message creates an empty file for the termination message, and adds a mount of it at target. The runtime reads the
+// file after the container has exited. The argument task is the directory of the Nomad task.
 func message(mounts []mount, target, task string) ([]mount, error) {
 	if target == "" || task == "" {
 		return mounts, nil
@@ -159,9 +159,9 @@ func message(mounts []mount, target, task string) ([]mount, error) {
 	return append(mounts, bind(at, target, false)), os.Chmod(at, 0o666)
 }
 
-// memoryVolume creates a memory volume in the sandbox, unless another container of the pod has created it, and opens
-// it. Containers that share the pod's process namespace can write to the sandbox. So this function does not follow
-// symbolic links, and accepts only tmpfs.
+// memoryVolume opens an in-memory volume in the sandbox container. It creates the volume if it does not exist. It does
+// not follow symbolic links and accepts only tmpfs, because containers that share the pod's process namespace can
+// change the sandbox's files.
 func memoryVolume(m runtimespec.Volume) (int, error) {
 	if err := os.Mkdir(memoryDir, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
 		return -1, err

@@ -14,16 +14,17 @@ import (
 )
 
 const (
-	// maxWait is the maximum time that the creation of a container is delayed. Docker cannot remove images meanwhile.
+	// maxWait is the longest time that the runtime blocks a create call. During the call, Docker cannot remove images.
 	maxWait = 5 * time.Second
-	// restartTime is the time that Nomad needs to start a container again, plus a margin.
+	// restartTime is how long Nomad needs to start a container again, plus a margin. A placeholder container exits
+	// this long before the restart back-off ends.
 	restartTime = 1500 * time.Millisecond
 )
 
 // permission is the decision whether a container may start.
 type permission struct {
 	start bool
-	// at is the time when the restart back-off ends. It is set only if the back-off is what prevents the start.
+	// at is the end of the restart back-off. It is set only if the container must wait because of the back-off.
 	at time.Time
 }
 
@@ -75,7 +76,7 @@ func writeRecord(name string, run podruns.Run, want *runtimespec.Container, wait
 	return podruns.System.Write(name, run)
 }
 
-// taskDir returns the directory of the Nomad task, which is in the paths that Nomad mounts.
+// taskDir returns the directory of the Nomad task. It derives the path from Nomad's mount of /local.
 func taskDir(mounts []mount) string {
 	for _, m := range mounts {
 		if m.Destination == "/local" {
@@ -85,11 +86,11 @@ func taskDir(mounts []mount) string {
 	return ""
 }
 
-// waitCommand is the argument that makes this program only wait, in place of a container that must not start yet.
+// waitCommand is the argument that makes this program only sleep. See createPlaceholder.
 const waitCommand = "wait"
 
-// wait exits the process on a signal, or at a deadline. The argument until is the deadline in Unix milliseconds, or
-// empty for none.
+// wait sleeps until a signal arrives or a deadline passes, and then exits the process. The argument until is the
+// deadline in Unix milliseconds, or empty for none.
 func wait(until string) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGHUP, syscall.SIGUSR1,
