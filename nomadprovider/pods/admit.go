@@ -9,10 +9,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// A pod that names its node bypasses kube-scheduler. Like the kubelet (pkg/kubelet/lifecycle/predicate.go), this
-// package rejects a pod whose host port is in use. Nomad's check is not enough: on a client with two addresses, Nomad
-// assigns a port once for each address (nomad/structs/network.go, AssignPorts). If other resources are short, the pod
-// waits until Nomad can place it.
+// A pod that sets spec.nodeName bypasses kube-scheduler. So this package rejects a pod whose host port is in use, like
+// the kubelet (pkg/kubelet/lifecycle/predicate.go). Nomad's own check is not enough: on a client with two addresses,
+// Nomad can assign the same port twice (nomad/structs/network.go, AssignPorts). A pod that lacks other resources is
+// not rejected. It waits until Nomad can place it.
 
 const (
 	// byHostPort is the name of an index of pods.

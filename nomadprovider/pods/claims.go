@@ -12,10 +12,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// A VM uses a claim as a disk. Other pods must not use that claim at the same time, unless all of them only read. Two
-// guests would corrupt the file system. A container could replace the disk with another file, which qemu would open as
-// root on the client. Access modes do not prevent this: ReadWriteOnce allows several pods on a node, and Nomad's access
-// modes ignore a terminating pod. So a pod waits until the claim is free. qemu also locks the file.
+// A VM uses a PersistentVolumeClaim as a disk. It can share the claim with other pods only if all of them only read.
+// Two VMs would corrupt the file system. A container could replace the disk with another file, which qemu would open
+// as root on the client. Access modes do not prevent this: ReadWriteOnce allows several pods on a node, and Nomad's
+// access modes ignore a terminating pod. So a pod waits until the claim is free. qemu also locks the disk file.
 
 // claimUse is how a pod uses its claims.
 type claimUse struct {
@@ -41,14 +41,14 @@ func (c *Controller) claimUseOf(pod *corev1.Pod) claimUse {
 	return u
 }
 
-// useClaims reserves the pod's claims until [Controller.releaseClaims]. If there is a conflict with another pod over a
-// VM's disk, useClaims reserves nothing and returns the reason why the pod must wait.
+// useClaims reserves the pod's claims until [Controller.releaseClaims] is called. If a claim is a VM's disk and cannot
+// be shared with another pod that uses it, useClaims reserves nothing. It then returns why the pod must wait.
 func (c *Controller) useClaims(pod *corev1.Pod) (reason string) {
 	own := c.claimUseOf(pod)
 	if len(own.readOnly) == 0 {
 		return ""
 	}
-	// First record the claims of the running pods. They are not known yet after nomad-kubelet has restarted.
+	// First record the claims of the running pods, because c.claims is empty after a restart of nomad-kubelet.
 	for _, inf := range c.informers {
 		list, _ := inf.GetIndexer().ByIndex(cache.NamespaceIndex, pod.Namespace) // fails only without the index
 		for _, x := range list {

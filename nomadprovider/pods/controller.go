@@ -33,12 +33,12 @@ import (
 // Node is a virtual node.
 type Node interface {
 	Name() string
-	// Profile returns the node's current properties that the translation of pods depends on.
+	// Profile returns the node's current properties, which [translate.Job] needs.
 	Profile() translate.NodeProfile
 	// HostIP returns the address of a Nomad client, empty if it is not known.
 	HostIP(nomadNodeID string) string
-	// HostVolume returns the paths of a host volume on the node's Nomad clients. After a change,
-	// [Controller.ClientsChanged] must be called.
+	// HostVolume returns the paths of a host volume on the node's Nomad clients. Call [Controller.ClientsChanged] when
+	// the paths change.
 	HostVolume(name string) (paths []string)
 }
 
@@ -66,7 +66,7 @@ type Options struct {
 	Recorder record.EventRecorder
 	Clock    clock.WithTicker
 	Log      hclog.Logger
-	// OrphanGuard is how long jobs without pods are kept if there are many of them; see orphans.go.
+	// OrphanGuard is how long to wait before deleting jobs when many jobs have no pod; see orphans.go.
 	OrphanGuard time.Duration
 	// Workers is the number of pods that are reconciled at the same time.
 	Workers int
@@ -87,7 +87,7 @@ type Controller struct {
 	nodes     map[string]Node
 	// synced is true after the caches are complete.
 	synced atomic.Bool
-	// runCtx is the context of Run. The watches of objects and the transfers of VM files end with it.
+	// runCtx is the context of Run. It is for work that outlasts a reconcile pass: watches and transfers of VM files.
 	runCtx context.Context
 	// transfers are the running transfers of VM files.
 	transfers sync.WaitGroup
@@ -95,7 +95,7 @@ type Controller struct {
 	mu    sync.Mutex
 	state map[types.UID]*podState
 	guard orphanGuard
-	// starting are the registered pods whose first status is delayed; see reportdelay.go.
+	// starting has the pods whose job is registered and whose first status update is delayed; see reportdelay.go.
 	starting map[types.UID]struct{}
 	// claims has the PersistentVolumeClaims that each pod uses; see claims.go.
 	claims map[types.UID]claimUse
@@ -211,7 +211,7 @@ func (c *Controller) work(ctx context.Context) {
 	}
 }
 
-// Find returns a pod of a node with its latest status, and its allocation, which is nil until Nomad has placed the pod.
+// Find returns a pod of a node with its latest status. The returned allocation is nil until Nomad places the pod.
 func (c *Controller) Find(node, namespace, name string) (*corev1.Pod, *api.Allocation, error) {
 	for _, inf := range c.informers {
 		x, ok, err := inf.GetStore().GetByKey(namespace + "/" + name)

@@ -22,8 +22,8 @@ func deadlineOf(pod *corev1.Pod, s *corev1.PodStatus) time.Time {
 	return s.StartTime.Add(time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second)
 }
 
-// activeDeadline returns how long the pod may still be active, 0 if there is no limit. A pod that has ended before its
-// deadline does not expire.
+// activeDeadline returns the time until the pod's activeDeadlineSeconds expires (0 if there is no limit), and whether
+// it has expired. A pod that has ended before its deadline never expires.
 func (c *Controller) activeDeadline(p *pass, s *corev1.PodStatus) (left time.Duration, expired bool) {
 	deadline := deadlineOf(p.pod, s)
 	if deadline.IsZero() {
@@ -40,8 +40,8 @@ func (c *Controller) activeDeadline(p *pass, s *corev1.PodStatus) (left time.Dur
 	return max(left, 0), left <= 0
 }
 
-// untilDeadline calls the given function for a pod that has no running container. If the pod's activeDeadlineSeconds
-// has expired, it fails the pod instead.
+// untilDeadline calls step, or fails the pod if its activeDeadlineSeconds has expired. Use it only for a pod that has
+// no running container.
 func (c *Controller) untilDeadline(
 	ctx context.Context, p *pass, step func(context.Context, *pass) (time.Duration, error),
 ) (time.Duration, error) {
@@ -88,7 +88,7 @@ func (c *Controller) sendDeadline(ctx context.Context, p *pass, s *corev1.PodSta
 	return 0
 }
 
-// sentDeadline is the deadline that an agent has for an allocation.
+// sentDeadline is the expiry time of activeDeadlineSeconds that was sent to the agent for an allocation.
 type sentDeadline struct {
 	alloc string
 	at    time.Time

@@ -42,8 +42,8 @@ func (c *Controller) terminate(ctx context.Context, p *pass) (time.Duration, err
 	return requeueAfter, c.patchStatus(ctx, p, status)
 }
 
-// terminateUnplaced removes a pod without an allocation. It asks Nomad first, because the event of an allocation may
-// not have arrived yet.
+// terminateUnplaced removes a pod that has no allocation in the cache. It first confirms with Nomad that there is
+// none, because the event for a new allocation may not have arrived yet.
 func (c *Controller) terminateUnplaced(ctx context.Context, p *pass) (time.Duration, error) {
 	job := p.entry.Job
 	q := (&api.QueryOptions{Namespace: job.Namespace}).WithContext(ctx)
@@ -57,8 +57,8 @@ func (c *Controller) terminateUnplaced(ctx context.Context, p *pass) (time.Durat
 	return 0, c.removePod(ctx, p, p.pod.Status)
 }
 
-// deletionDeadline returns when the containers of a pod that is being deleted must have ended. The API server truncates
-// the time to seconds, so one second is added.
+// deletionDeadline returns when the grace period of a terminating pod ends. It adds one second, because the API server
+// truncates deletionTimestamp to seconds.
 func deletionDeadline(pod *corev1.Pod) time.Time { return pod.DeletionTimestamp.Add(time.Second) }
 
 // removePod reports the last status and removes the pod from the API server.
@@ -77,8 +77,8 @@ func (c *Controller) removePod(ctx context.Context, p *pass, last corev1.PodStat
 	return nil
 }
 
-// stopJob stops a job without purging it, unless it is stopped already. The logs are kept. A job whose allocation has
-// ended must be stopped, too: Nomad before 1.7.7 runs it again when its client changes (hashicorp/nomad#19564).
+// stopJob stops a job, unless it is already stopped. It does not purge the job, so the logs stay. Call it even if the
+// allocation has ended: otherwise, Nomad before 1.7.7 reruns the job when its client changes (hashicorp/nomad#19564).
 func (c *Controller) stopJob(ctx context.Context, job allocs.Job) error {
 	if job.Stopped {
 		return nil
@@ -144,7 +144,7 @@ func (c *Controller) cleanUp(
 		}
 	}
 	if !registered {
-		return 0, nil // the event of the last purge requeues the pod
+		return 0, nil // Nomad's event for the last purged job requeues the pod
 	}
 	if s.hadEphemeral {
 		// Delete the remaining Variables of ephemeral containers. A Variable can exist without a job, because the
@@ -160,7 +160,7 @@ func (c *Controller) cleanUp(
 	return 0, nil
 }
 
-// collectTimeout bounds the wait for a client that deletes an allocation.
+// collectTimeout is how long to wait for a Nomad client to delete an allocation.
 const collectTimeout = 5 * time.Second
 
 // purge deletes a job and its Variables. It also deletes the job's allocations, including their files, volumes and
@@ -197,8 +197,8 @@ func (c *Controller) deleteVariables(ctx context.Context, job allocs.Job) error 
 
 func anyJob(string) bool { return true }
 
-// deleteVariablesOf deletes the Variables of each job whose ID starts with the given prefix and is accepted by the
-// match function. A prefix alone cannot select a single job, because one job ID can be a prefix of another.
+// deleteVariablesOf deletes the Variables of each job whose ID starts with prefix, if match returns true for the ID. A
+// prefix alone cannot select a single job, because one job ID can be a prefix of another.
 func (c *Controller) deleteVariablesOf(
 	ctx context.Context, namespace, prefix string, match func(jobID string) bool,
 ) error {

@@ -16,9 +16,9 @@ import (
 )
 
 // Each ephemeral container has its own job. The controller registers the job when a container of the pod has started
-// and the target container, if any, is running. An ephemeral container never runs twice. If it fails to start, a new
-// job replaces the old one after the kubelet's back-off. The controller stops the job when the pod ends. It purges the
-// job only when the pod is deleted, because a purge deletes the logs.
+// and the target container, if any, is running. An ephemeral container never runs twice. If it fails to start, the
+// controller waits for the kubelet's back-off and then replaces the job. The controller stops the job when the pod
+// ends. It purges the job only when the pod is deleted, because a purge deletes the logs.
 
 const (
 	reasonCreating = "ContainerCreating"
@@ -40,7 +40,7 @@ func (c *Controller) syncEphemeral(ctx context.Context, p *pass) (requeueAfter t
 	}
 	c.withState(p.pod.UID, func(s *podState) { s.ephemeral = facts })
 	if finished(p.pod) {
-		// Update the statuses of the ephemeral containers here. Nothing else changes in the status of a finished pod.
+		// Patch the statuses of the ephemeral containers here, because reconcile patches no status for a finished pod.
 		status := *p.pod.Status.DeepCopy()
 		status.EphemeralContainerStatuses = translate.EphemeralStatuses(p.pod, c.facts(p))
 		errs = append(errs, c.patchStatus(ctx, p, status))
@@ -63,7 +63,7 @@ func (c *Controller) syncEphemeralContainer(
 		f.Alloc = job.Allocs[0]
 		err := c.readMessage(ctx, p, (*corev1.Container)(&ec.EphemeralContainerCommon), f.Alloc)
 		if err != nil && !p.ending() {
-			return translate.EphemeralFacts{}, 0, err // a terminated status is final, so wait for the message
+			return translate.EphemeralFacts{}, 0, err // retry: a terminated status cannot get its message later
 		}
 	}
 	switch {
@@ -97,7 +97,7 @@ func neverStarted(alloc *api.Allocation, name string) bool {
 }
 
 // endEphemeral stops the job of an ephemeral container. If the pod is being deleted, endEphemeral also kills the
-// container at the deletion deadline, which can come before the job's kill timeout.
+// container when the pod's grace period ends. Nomad's own kill timeout can be longer.
 func (c *Controller) endEphemeral(ctx context.Context, p *pass, job allocs.Entry) (time.Duration, error) {
 	if err := c.stopJob(ctx, job.Job); err != nil {
 		return 0, err
@@ -108,7 +108,7 @@ func (c *Controller) endEphemeral(ctx context.Context, p *pass, job allocs.Entry
 	return 0, nil
 }
 
-// lostEphemeral returns the state of a container that has run and whose job no longer exists.
+// lostEphemeral returns a terminated state for an ephemeral container whose job has vanished after the container ran.
 func (c *Controller) lostEphemeral(
 	ctx context.Context, p *pass, name, containerID string,
 ) (corev1.ContainerState, error) {
@@ -205,8 +205,8 @@ func (c *Controller) failEphemeral(pod *corev1.Pod, name, reason, message string
 	return c.terminated(reason, message)
 }
 
-// recreateEphemeral purges the job of a container that could not be started, after the kubelet's back-off for images.
-// The event of the purge requeues the pod, and the next pass registers a new job.
+// recreateEphemeral purges the job of a container that failed to start, after the kubelet's image pull back-off.
+// Nomad's event for the purge requeues the pod, and the next pass registers a new job.
 func (c *Controller) recreateEphemeral(
 	ctx context.Context, p *pass, name string, job allocs.Entry,
 ) (failures uint64, requeueAfter time.Duration, err error) {

@@ -17,7 +17,7 @@ const reasonImage = "ImageNotUpdated"
 type event struct{ kind, reason, message string }
 
 // recordImageChanges records a warning for each container whose image was changed in the pod spec. The container keeps
-// the old image, because Nomad would replace the allocation to apply the change.
+// the old image, because Nomad can change an image only by replacing the whole allocation.
 func (c *Controller) recordImageChanges(old, pod *corev1.Pod) {
 	if translate.AllocID(&pod.Status) == "" {
 		return
@@ -61,7 +61,7 @@ func containerRef(pod *corev1.Pod, container string) *corev1.ObjectReference {
 	}
 }
 
-// recordContainerEvents records what has changed in the container statuses, with the kubelet's reasons
+// recordContainerEvents records events for the changes in the container statuses. The event reasons are the kubelet's
 // (pkg/kubelet/events/event.go).
 func (c *Controller) recordContainerEvents(pod *corev1.Pod, status *corev1.PodStatus) {
 	for _, e := range containerEvents(&pod.Status, status) {
@@ -82,8 +82,8 @@ func containerEvents(old, now *corev1.PodStatus) (out []event) {
 					was = lists[0][j].State
 				}
 			}
-			// Record the pull error here if the status has skipped ErrImagePull, so that users still see the cause.
-			// This happens because Nomad retries the first pulls at once.
+			// The status can skip ErrImagePull, because Nomad retries the first pulls at once. In that case, record
+			// the pull error here, so that users still see the cause.
 			if w := st.State.Waiting; w != nil && w.Reason == "ImagePullBackOff" &&
 				(was.Waiting == nil || !strings.Contains(was.Waiting.Reason, "ImagePull")) {
 				out = append(out, pullFailed(st))

@@ -15,9 +15,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// The files of a pod's volumes and the disks of a VM are sent to the agent of the pod's client. They are neither in the
-// job nor in a Variable, so only the client's memory limits their size. The runtime starts no container before the
-// agent has written its volumes, and the agent starts no VM before its disks are complete.
+// The controller sends the files of a pod's volumes, and the disks of a VM, to the agent on the pod's Nomad client.
+// They are not in the job or in a Variable, so only the client's memory limits their size. The runtime starts a
+// container only after the agent has written its volumes. The agent starts a VM only after its disks are complete.
 
 // files tracks the transfer of a pod's files to the agent.
 type files struct {
@@ -75,7 +75,7 @@ func (c *Controller) AgentConnected(client string) {
 	}
 }
 
-// sendFiles sends the pod's files to the agent if they have changed. It returns the delay until the next call.
+// sendFiles sends changed files of the pod to the agent. It returns the time until the next token refresh or retry.
 func (c *Controller) sendFiles(
 	ctx context.Context, p *pass, f *translate.Files,
 ) (requeueAfter time.Duration, err error) {
@@ -108,15 +108,15 @@ func (c *Controller) sendFiles(
 	return sooner(refreshAfter, c.sendVMFiles(p.pod, f.VM.Image != nil, send)), nil
 }
 
-// sendVMFiles calls the given function in the background, because the agent answers only after it has downloaded the
-// disk image. Each pod has one transfer at a time, and is requeued when the transfer ends. The result is the remaining
-// back-off after a failure.
+// sendVMFiles calls send in the background, because the agent answers only after it has downloaded the disk image.
+// Each pod has one transfer at a time, and is requeued when the transfer ends. If the last transfer failed,
+// sendVMFiles returns the time until the next attempt.
 func (c *Controller) sendVMFiles(
 	pod *corev1.Pod, download bool, send func(context.Context) time.Duration,
 ) (wait time.Duration) {
 	begin := false
 	c.withState(pod.UID, func(s *podState) {
-		s.dirty = true // until a pass finds that the agent has these files
+		s.dirty = true // keep checking until the agent has these files
 		wait = max(0, s.files.retryAt.Sub(c.Clock.Now()))
 		if begin = wait == 0 && !s.files.sending; begin {
 			s.files.sending = true
@@ -134,7 +134,7 @@ func (c *Controller) sendVMFiles(
 	return wait
 }
 
-// filesSent records the result of sending files. It returns when to try again after a failure.
+// filesSent records the result of sending files. It returns the retry delay after a failure, or else 0.
 func (c *Controller) filesSent(pod *corev1.Pod, sent files, err error) (wait time.Duration) {
 	c.mu.Lock()
 	forgotten := c.state[pod.UID] == nil
@@ -159,7 +159,7 @@ func (c *Controller) filesSent(pod *corev1.Pod, sent files, err error) (wait tim
 		case noImage:
 			failures := s.files.image.failures + 1
 			s.files.image = diskImage{failures, translate.PullFailure(&pod.Spec.Containers[0], answer.Message, uint64(failures))}
-			wait = podruns.Backoff(failures + 1) // the kubelet's back-off for images
+			wait = podruns.Backoff(failures + 1) // the kubelet's image pull back-off
 		default:
 			wait = filesRetry
 		}

@@ -48,7 +48,7 @@ func (c *Controller) podInformer(node string) cache.SharedIndexInformer {
 
 func (c *Controller) podUpdated(old, pod *corev1.Pod) {
 	if old.UID != pod.UID {
-		c.enqueue(old.UID) // a pod of the same name replaced the old pod between two lists
+		c.enqueue(old.UID) // the watch missed that the pod was deleted and recreated with the same name
 	}
 	c.recordImageChanges(old, pod)
 	// If labels or annotations have changed, check the NetworkPolicies again and refresh the downward API values.
@@ -60,8 +60,8 @@ func (c *Controller) podUpdated(old, pod *corev1.Pod) {
 	c.enqueue(pod.UID)
 }
 
-// podDeleted remembers that the watch has reported the deletion of a pod. If a pod is only missing in a new list, its
-// job is an orphan; see orphans.go.
+// podDeleted requeues a deleted pod. It marks the pod as deleted only if the watch has reported the deletion. If the
+// pod is only missing after a relist, its job is treated as an orphan; see orphans.go.
 func (c *Controller) podDeleted(x any) {
 	switch x := x.(type) {
 	case *corev1.Pod:
@@ -80,7 +80,7 @@ func (c *Controller) podDeleted(x any) {
 	}
 }
 
-// pod returns a pod from the informers, nil if it is on none of the nodes.
+// pod returns the cached pod with the given UID, or nil if no virtual node has that pod.
 func (c *Controller) pod(uid types.UID) *corev1.Pod {
 	for _, inf := range c.informers {
 		if list, err := inf.GetIndexer().ByIndex(byUID, string(uid)); err == nil && len(list) > 0 {

@@ -15,9 +15,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// endContainers stops all containers of a pod by a deadline. Usually it stops the job at once, and Nomad stops the main
-// containers first, then the sidecar. If there are preStop hooks or several sidecars, the agent stops the containers in
-// order, and the job is stopped when none is left.
+// endContainers stops all containers of a pod by a deadline. Usually it stops the job at once. Nomad then stops the
+// main containers first, and the sidecar last. If there are preStop hooks or several sidecars, endContainers asks the
+// agent to stop the containers in order. It stops the job after they have ended.
 func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.Time) (time.Duration, error) {
 	left := deadline.Sub(c.Clock.Now())
 	if p.entry.Job.Stopped || left <= 0 || !c.endedByAgent(p) {
@@ -39,8 +39,8 @@ func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.T
 	return left, nil
 }
 
-// vmWaits reports whether the pod's qemu is waiting for the agent, for example because the disk image is missing. A
-// waiting qemu ignores the power button.
+// vmWaits reports whether the pod's qemu is waiting for the agent to start the VM, for example because the disk image
+// is missing. A waiting qemu ignores a graceful shutdown, so the caller must kill it.
 func (c *Controller) vmWaits(p *pass) bool {
 	if p.driver != translate.DriverQemu {
 		return false
@@ -71,9 +71,10 @@ func (c *Controller) endedByAgent(p *pass) bool {
 // killRetry is the delay before containers that have not ended are killed again.
 const killRetry = 2 * time.Second
 
-// killAt kills the running tasks if the deadline has passed. It returns the delay until the next call. Nomad's kill
-// timeout is not enough, because it is fixed when the task starts (client/allocrunner/taskrunner/driver_handle.go). A
-// deletion can have a shorter grace period, and hooks and sidecars can use up part of that period.
+// killAt kills the running tasks if the deadline has passed. It returns when the caller must call it again. Nomad's
+// kill timeout cannot replace killAt, because Nomad sets it when the task starts
+// (client/allocrunner/taskrunner/driver_handle.go). Less time can be left: a deletion can set a shorter grace period,
+// and hooks and sidecars can use up part of the period.
 func (c *Controller) killAt(
 	ctx context.Context, driver string, alloc *api.Allocation, deadline time.Time,
 ) (time.Duration, error) {

@@ -24,7 +24,7 @@ const (
 )
 
 // messageTimeout is how long the controller waits for the termination message of an ended container, and for the exit
-// code of a VM's command. The controller cannot correct a terminated status later.
+// code of a VM's command. It must wait, because it cannot add them to a terminated status later.
 const messageTimeout = time.Minute
 
 // qemuFailed is the exit code of qemu after an error.
@@ -43,8 +43,8 @@ func (c *Controller) readMessages(ctx context.Context, p *pass) error {
 	return errors.Join(errs...)
 }
 
-// readMessage reads the termination message of one container, if it has ended. An ephemeral container has its own
-// allocation.
+// readMessage reads the termination message of one container, if it has ended. alloc is the container's allocation,
+// which differs from p.alloc for an ephemeral container.
 func (c *Controller) readMessage(ctx context.Context, p *pass, ct *corev1.Container, alloc *api.Allocation) error {
 	task := translate.TaskName(ct.Name)
 	ts := alloc.TaskStates[task]
@@ -113,8 +113,7 @@ func (c *Controller) terminationMessage(
 	return m, nil
 }
 
-// logTail returns the last lines of a container's log. If the last argument is true, it reads the log from before the
-// latest restart.
+// logTail returns the last lines of a container's log. With previous, it reads the log from before the last restart.
 func (c *Controller) logTail(
 	ctx context.Context, pod *corev1.Pod, container, client string, previous bool,
 ) (string, error) {
@@ -131,7 +130,7 @@ func (c *Controller) logTail(
 	return string(all), err
 }
 
-// lastLines returns the end of a log within the limits of a termination message.
+// lastLines returns the end of a log: at most messageLogBytes bytes and messageLogLines lines.
 func lastLines(log []byte) string {
 	if over := len(log) - messageLogBytes; over > 0 {
 		log = log[over:]

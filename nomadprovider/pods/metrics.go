@@ -12,7 +12,7 @@ import (
 // rejections are the reasons why a pod can never run on Nomad.
 var rejections = []string{reasonUnsupported, reasonTooLarge, reasonJobRejected, reasonNodePorts}
 
-// initMetrics creates the series of a node. Otherwise, rate() would miss their first increase.
+// initMetrics creates a node's metric series with the value 0. Otherwise, rate() would miss their first increase.
 func initMetrics(node string) {
 	metrics.PodStart.WithLabelValues(node)
 	metrics.ContainerRestarts.WithLabelValues(node)
@@ -77,7 +77,7 @@ func restarts(status *corev1.PodStatus) (n int32) {
 	return n
 }
 
-// rejection returns the reason for which a pod was rejected, or "". The rejected pods of DaemonSets keep waiting.
+// rejection returns why a pod was rejected, or "". For a DaemonSet pod, the reason is in a waiting container's state.
 func rejection(status *corev1.PodStatus) string {
 	if slices.Contains(rejections, status.Reason) {
 		return status.Reason

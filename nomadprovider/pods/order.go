@@ -10,8 +10,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// reportDone tells the agent which containers no longer block other containers. It covers two cases that the agent
-// cannot detect: the agent missed the exit of an init container, or Nomad could not start a container.
+// reportDone tells the agent that the next container can stop waiting for an earlier one. This is needed only if the
+// agent missed the exit of an init container, or if Nomad could not start a container.
 func (c *Controller) reportDone(ctx context.Context, p *pass) error {
 	if p.alloc == nil || p.alloc.ClientTerminalStatus() || p.driver != translate.DriverDocker {
 		return nil

@@ -18,8 +18,8 @@ import (
 // controller deletes each one after the API server confirms that the pod does not exist. If there are many, the
 // controller logs an error and waits for OrphanGuard. This gives an operator time to stop nomad-kubelet.
 
-// fewOrphans is the maximum number of orphans (jobs whose pod is missing) that are deleted without a delay. If all jobs
-// are orphans, the maximum is one.
+// fewOrphans is the largest number of orphans (jobs whose pod is missing) that the controller deletes without a delay.
+// If no job has a pod, the limit is 1 instead.
 const fewOrphans = 3
 
 // orphanGuard records when the controller first saw too many jobs whose pod is missing.
@@ -51,7 +51,7 @@ func (c *Controller) checkOrphan(ctx context.Context, uid types.UID, entry alloc
 	return c.guardOrphans(), nil
 }
 
-// guardOrphans returns how long jobs without a pod must be kept, which depends on their number.
+// guardOrphans returns how much longer to keep the jobs that have no pod. It returns 0 if there are only a few.
 func (c *Controller) guardOrphans() time.Duration {
 	orphans, jobs := 0, 0
 	for _, uid := range c.jobs.UIDs() {

@@ -9,7 +9,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// pass is the state of a pod that one reconcile pass works with.
+// pass is the input of one reconcile pass: a snapshot of a pod and its Nomad job.
 type pass struct {
 	pod *corev1.Pod
 	// entry has the pod's jobs and allocations. The task states are corrected with the agent's reports; see
@@ -32,7 +32,7 @@ func (c *Controller) newPass(pod *corev1.Pod, entry allocs.Entry, registered boo
 	}
 }
 
-// agentPod identifies the pod to the agent of its client.
+// agentPod returns the value that identifies the pod in requests to the agent.
 func (p *pass) agentPod() agents.Pod {
 	host := p.pod.Spec.HostNetwork || p.profile.Network == translate.NetworkHost
 	return agents.Pod{Client: p.alloc.NodeID, Allocation: p.alloc.ID, HostNetwork: host}

@@ -20,8 +20,8 @@ import (
 
 const reasonPolicy = "NetworkPolicyNotEnforced"
 
-// policies records an event for each NetworkPolicy that selects a pod, if the pod's node does not enforce it.
-// It has its own queue and worker, so that it does not delay the start of pods.
+// policies records a warning event for each NetworkPolicy that selects a pod, if the pod's node does not enforce
+// policies. It has its own queue and worker, so that it does not delay the start of pods.
 type policies struct {
 	c      *Controller
 	lister networkinglisters.NetworkPolicyLister
@@ -48,8 +48,8 @@ func newPolicies(c *Controller) *policies {
 
 func (p *policies) enqueue(uid types.UID) { p.queue.Add(uid) }
 
-// watchFailed logs a missing permission only once. Pods still run without the permission, but get no warning about
-// their NetworkPolicies.
+// watchFailed handles errors of the NetworkPolicy watch. It logs a missing permission only once. Without the
+// permission, pods still run, but get no warning about their NetworkPolicies.
 func (p *policies) watchFailed(ctx context.Context, r *cache.Reflector, err error) {
 	if !apierrors.IsForbidden(err) {
 		cache.DefaultWatchErrorHandler(ctx, r, err)
@@ -130,8 +130,8 @@ func (p *policies) reconcile(ctx context.Context, uid types.UID) error {
 	return errors.Join(errs...)
 }
 
-// createEvent creates the event for a pod and a policy. The event's name is deterministic, so a restart of
-// nomad-kubelet creates no duplicate. An EventRecorder would create a duplicate.
+// createEvent creates the event for a pod and a policy. It sets a deterministic name, which an EventRecorder cannot
+// do. So a restart of nomad-kubelet creates no duplicate.
 func (p *policies) createEvent(ctx context.Context, pod *corev1.Pod, np *networkingv1.NetworkPolicy) error {
 	ctx, cancel := context.WithTimeout(ctx, passTimeout)
 	defer cancel()

@@ -49,8 +49,8 @@ func (c *Controller) ProbeMetrics(node string) prometheus.Gatherer {
 	return c.probes.nodes[node].registry
 }
 
-// RecordProbe records an attempt of a probe. As in the kubelet, the duration of a failure is not recorded
-// (pkg/kubelet/prober/worker.go).
+// RecordProbe adds the result of one probe to the metrics. Like the kubelet, it does not record the duration of a
+// failed probe (pkg/kubelet/prober/worker.go).
 func (c *Controller) RecordProbe(uid types.UID, a probes.Attempt) {
 	pod := c.pod(uid)
 	if pod == nil || c.probes.nodes[pod.Spec.NodeName] == nil {

@@ -11,9 +11,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// syncProjection updates the Nomad Variable and the volume files of a running pod. It does so when a referenced object
-// (such as a Secret) has changed, when a token must be replaced, once after this process has started, and when the
-// agent on the pod's Nomad client has connected.
+// syncProjection updates the Nomad Variable and the volume files of a running pod. It does nothing unless a referenced
+// object (such as a Secret) has changed, a token must be replaced, this process has just started, or the agent on the
+// pod's Nomad client has just connected.
 func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration, error) {
 	p = c.withAddresses(p)
 	target := filesTarget(p)
@@ -37,12 +37,12 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	}
 	result, ready, err := c.translate(p)
 	if !ready {
-		return retry(nil) // the objects requeue the pod when they have been read
+		return retry(nil) // c.objects requeues the pod when it has read the pod's objects
 	}
 	var missing *translate.MissingError
 	var rejected *translate.RejectedError
-	// If an object is missing, the running pod keeps the object's last values, as on the kubelet. Other values and
-	// volumes are still updated. Otherwise, the pod's token would expire.
+	// If an object is missing, the running pod keeps the object's last values, as on the kubelet. Still update the
+	// other values and volumes, so that the pod's service account token does not expire.
 	mode := projection.Partial
 	var volumes *translate.Files
 	switch {

@@ -54,10 +54,10 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	case entry.Job.Stopped && len(entry.Allocs) == 0:
 		return 0, c.fail(ctx, p, reasonLost, "the pod's Nomad job was stopped before Nomad placed it")
 	case !reported && p.alloc.ClientStatus == api.AllocClientStatusUnknown:
-		// The agent may never report. Services must stop sending requests to the pod.
+		// The client is disconnected, so its agent may never report. Mark the pod as not ready, to stop its traffic.
 		return 0, c.patchStatus(ctx, p, translate.DisconnectedStatus(pod, c.Clock.Now()))
 	case !reported:
-		return 0, nil // AgentConnected requeues the pod
+		return 0, nil // wait for the agent's first report; AgentConnected then requeues the pod
 	default:
 		return c.sync(ctx, p)
 	}
@@ -132,10 +132,10 @@ func (c *Controller) endBy(pod *corev1.Pod) (deadline time.Time) {
 	return deadline
 }
 
-// recordPlacement records an event when Nomad has placed the pod after a failed attempt, and for each new reason why
-// it cannot place the pod.
+// recordPlacement records an event for each new reason why Nomad cannot place the pod. It records another event if
+// Nomad places the pod after such a failure.
 func (c *Controller) recordPlacement(p *pass) {
-	reported := "" // the reason that the pod's status contains
+	reported := "" // the placement failure that the pod's status already shows
 	for _, cond := range p.pod.Status.Conditions {
 		if cond.Type == translate.ConditionPlaced && cond.Status == corev1.ConditionFalse {
 			reported = cond.Message
@@ -150,8 +150,8 @@ func (c *Controller) recordPlacement(p *pass) {
 	}
 }
 
-// replacement returns the allocation that replaces the pod's allocation, or nil. Nomad creates a replacement when a
-// client is drained or somebody stops the allocation.
+// replacement returns the allocation that Nomad has created to replace the pod's allocation, or nil. This happens when
+// a client is drained or somebody stops the allocation.
 func (p *pass) replacement() *api.Allocation {
 	for _, a := range p.entry.Allocs {
 		if a.ID != p.alloc.ID && !a.ClientTerminalStatus() && a.DesiredStatus == api.AllocDesiredStatusRun {

@@ -28,12 +28,12 @@ func (r retry) after(alloc string, now time.Time) retry {
 	if r.alloc == alloc {
 		return r
 	}
-	// Add 2 to skip the immediate retry, because the kubelet's back-off for images starts with 10 s.
+	// The kubelet's image pull back-off starts at 10 s. Backoff(2) is 10 s, so add 2.
 	delay := podruns.Backoff(r.failures + 2)
 	return retry{alloc: alloc, failures: r.failures + 1, at: now.Add(delay)}
 }
 
-// failedToStart reports whether no container of the pod has ever started and Nomad has stopped retrying.
+// failedToStart reports whether Nomad has stopped retrying a failed start before any container of the pod has run.
 func failedToStart(pod *corev1.Pod, alloc *api.Allocation) bool {
 	failed := false
 	for _, ct := range containersOf(pod) {
@@ -49,8 +49,8 @@ func failedToStart(pod *corev1.Pod, alloc *api.Allocation) bool {
 	return failed
 }
 
-// recreateJob reports a failed start, and purges the job after the back-off. The event of the purge requeues the pod,
-// and the next pass registers a new job.
+// recreateJob writes a failed start into the pod's status, and purges the job after the back-off. Nomad's event for
+// the purge requeues the pod, and the next pass registers a new job.
 func (c *Controller) recreateJob(ctx context.Context, p *pass) (time.Duration, error) {
 	var r retry
 	c.withState(p.pod.UID, func(s *podState) {

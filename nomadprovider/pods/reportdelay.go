@@ -16,8 +16,8 @@ const (
 	startBurst = 16
 )
 
-// reportDelay returns how long to delay the status of a pod that has just been registered. It is 0 if there is
-// something to report, such as a start or a failure.
+// reportDelay returns how long to delay the status update of a pod whose job has just been registered. It returns 0 if
+// there is something to report, such as a start or a failure.
 func (c *Controller) reportDelay(p *pass) time.Duration {
 	news := p.entry.Unplaced != "" || p.pod.Status.StartTime != nil
 	if p.alloc != nil {
@@ -43,8 +43,8 @@ func (c *Controller) reportDelay(p *pass) time.Duration {
 // imageTimeout limits the wait for the image ID of a new container.
 const imageTimeout = time.Second
 
-// imageDelay returns how long to delay the status until the agent reports the image ID of each running container. As in
-// the kubelet, the status of a running container has its image ID.
+// imageDelay returns how long to delay the status update while the agent has not reported the image ID of a running
+// container. The kubelet never reports a running container without its image ID.
 func (c *Controller) imageDelay(p *pass) (left time.Duration) {
 	if p.alloc == nil || p.driver != translate.DriverDocker {
 		return 0
@@ -60,8 +60,8 @@ func (c *Controller) imageDelay(p *pass) (left time.Duration) {
 // exitTimeout limits the wait for Nomad's report that a container has exited.
 const exitTimeout = 3 * time.Second
 
-// exitDelay returns how long to delay the status until Nomad reports an exit that the agent has seen. Otherwise, the
-// status could show an init container and the next container as running at the same time.
+// exitDelay returns how long to delay the status update while the agent has seen a container exit, but Nomad has not
+// reported it. Without the delay, an init container and the next container could both appear as running.
 func (c *Controller) exitDelay(p *pass) (left time.Duration) {
 	if p.alloc == nil {
 		return 0

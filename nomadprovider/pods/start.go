@@ -66,8 +66,8 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	return refreshAfter, nil
 }
 
-// register registers a job unless Nomad already has it. That happens if the event for an earlier registration has not
-// reached the cache yet.
+// register registers a job. It returns false and no error if Nomad already has the job. That happens if the event for
+// an earlier registration has not reached the cache yet.
 func (c *Controller) register(
 	ctx context.Context, uid types.UID, namespace string, job *api.Job,
 ) (created bool, err error) {
@@ -95,7 +95,7 @@ func jobRejected(err error) bool {
 	if r.StatusCode() == http.StatusBadRequest {
 		return true
 	}
-	// Nomad answers 500 for an invalid job (nomad/job_endpoint.go, multierror of Validate).
+	// Nomad also answers 500 for an invalid job. Match the error text of Validate (nomad/job_endpoint.go).
 	return r.StatusCode() == http.StatusInternalServerError &&
 		(strings.Contains(r.Body(), "error occurred:") || strings.Contains(r.Body(), "errors occurred:"))
 }
@@ -122,8 +122,7 @@ func truncate(s string, n int) string {
 	return s[:n] + " ..."
 }
 
-// translate converts the pod to a Nomad job. The boolean result is false until the objects that the pod refers to have
-// been read.
+// translate converts the pod to a Nomad job. ready is false until the pod's ConfigMaps, Secrets and claims are cached.
 func (c *Controller) translate(p *pass) (result *translate.Result, ready bool, err error) {
 	in, ready, err := c.inputs(p)
 	if err != nil || !ready {
@@ -133,8 +132,8 @@ func (c *Controller) translate(p *pass) (result *translate.Result, ready bool, e
 	return result, true, err
 }
 
-// inputs collects the data that [translate.Job] needs besides the pod. The boolean result is false until the objects
-// that the pod refers to have been read.
+// inputs collects the data that [translate.Job] needs besides the pod. ready is false until the pod's ConfigMaps,
+// Secrets and claims have been read.
 func (c *Controller) inputs(p *pass) (in translate.Inputs, ready bool, err error) {
 	if !c.objects.Watch(c.runCtx, p.pod) {
 		return in, false, nil
@@ -142,7 +141,7 @@ func (c *Controller) inputs(p *pass) (in translate.Inputs, ready bool, err error
 	in = translate.Inputs{Cluster: c.Cluster, Node: p.profile}
 	in.ConfigMaps, in.BinaryKeys, in.Secrets = c.objects.Keys(p.pod.UID)
 	if in.Claims = c.objects.Claims(p.pod); len(in.Claims) > 0 {
-		c.waitForClients(p.pod.UID) // before HostVolume, so that no change of a client is missed
+		c.waitForClients(p.pod.UID) // call this before HostVolume, so that no client change is missed
 	}
 	for name, claim := range in.Claims {
 		if claim.Volume == nil {

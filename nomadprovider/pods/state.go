@@ -9,8 +9,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// podState is what the controller remembers about a pod between reconcile passes. A restart loses it, which only causes
-// repeated work or a less precise message.
+// podState is what the controller remembers about a pod between reconcile passes. It is lost when nomad-kubelet
+// restarts. That only causes repeated work or a less precise message.
 type podState struct {
 	// deleted is true after the watch has reported the deletion of the pod.
 	deleted bool
@@ -25,19 +25,19 @@ type podState struct {
 
 	// status is the latest computed status. It can be newer than the status in the informer's cache.
 	status *corev1.PodStatus
-	// registeredAt is when this process began to register the job. It is zero if an earlier process did.
+	// registeredAt is when this process began to register the job. It is zero if an earlier process registered it.
 	registeredAt time.Time
 	timeline     timeline
-	// The metrics already include these values. They are kept so that nothing is counted twice.
+	// restarts and rejected are what the metrics have already counted for this pod, so that nothing is counted twice.
 	restarts int32
 	rejected bool
 	// recreation is the back-off for replacing a job that failed to start; see recreate.go.
 	recreation retry
 	// endBy is when to kill the remaining containers after the pod has finished or exceeded activeDeadlineSeconds.
 	endBy time.Time
-	// stopBy is the deadline of the last Stop request to the agent, or zero if there was no request.
+	// stopBy is the deadline that was sent with the last [Agents.Stop] request, or zero if there was no request.
 	stopBy time.Time
-	// deadline is the activeDeadlineSeconds deadline that was sent to the agent.
+	// deadline is the expiry time of activeDeadlineSeconds that was sent to the agent.
 	deadline sentDeadline
 	// expired is true if the pod was still active at its deadline.
 	expired bool

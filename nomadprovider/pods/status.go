@@ -72,7 +72,8 @@ func (c *Controller) facts(p *pass) translate.Facts {
 	return f
 }
 
-// probeStates returns the results of the probes, by task. Containers whose probes do not run have no entry.
+// probeStates returns the results of the startup and readiness probes, by task. A container has no entry if the agent
+// runs neither probe for it.
 func probeStates(p *pass, runs map[string]agentapi.Run) map[string]translate.ProbeState {
 	out := map[string]translate.ProbeState{}
 	for _, ct := range containersOf(p.pod) {
@@ -94,8 +95,8 @@ func (c *Controller) addresses(p *pass) translate.Addresses {
 	return a
 }
 
-// earlierStartFailures returns the number of start failures from before this process started: Nomad's restart count
-// minus the restart count in the pod's status. It returns 0 if the task has started again since that status.
+// earlierStartFailures returns how often a container failed to start before this nomad-kubelet process began. That is
+// Nomad's restart count minus the count in the pod's status. It returns 0 if the task has restarted since that status.
 func earlierStartFailures(pod *corev1.Pod, task string, ts *api.TaskState) uint64 {
 	for _, list := range [][]corev1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses} {
 		for i := range list {
@@ -167,7 +168,7 @@ func statusPatch(pod *corev1.Pod, status corev1.PodStatus, annotations map[strin
 		return nil, err
 	}
 	after, err := json.Marshal(corev1.Pod{
-		// With the UID, the API server rejects the patch for a later pod of the same name.
+		// Include the UID, so that the API server rejects the patch if the pod was recreated with the same name.
 		ObjectMeta: metav1.ObjectMeta{UID: pod.UID, Annotations: annotations},
 		Status:     status,
 	})

@@ -16,12 +16,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// Nomad reports a waiting container as running, because Nomad sees the placeholder or the waiting qemu process. So the
-// controller takes container starts from the agent, which also reports them sooner. It takes container exits from
-// Nomad, because Nomad decides whether a task restarts.
+// While a container waits to start, a sleeping process (the placeholder) or a waiting qemu runs in its place. So Nomad
+// reports the task as running too early. The controller therefore takes container starts from the agent, which also
+// reports them sooner. It takes container exits from Nomad, because Nomad decides whether a task restarts.
 
-// withActualStates returns a copy of the entry in which Nomad's task states are corrected with the agent's reports. The
-// second result is false if an allocation has not ended and its agent has not reported yet.
+// withActualStates returns a copy of the entry in which Nomad's task states are corrected with the agent's reports.
+// known is false if the agent of an unfinished allocation has not reported yet.
 func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ allocs.Entry, known bool) {
 	driver := c.driver(pod)
 	if driver != translate.DriverDocker && driver != translate.DriverQemu {
@@ -49,8 +49,9 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 	return entry, known
 }
 
-// beforeFirstReport adds the tasks and the address to an allocation that the Nomad client has not reported yet. That
-// report takes up to a second. Pods with init containers wait for it, because their status needs Nomad's exit events.
+// beforeFirstReport fills in the tasks and the IP address of a new allocation from the agent's report. The Nomad
+// client's own first report takes up to a second. Pods with init containers must wait for the Nomad client, because
+// their status needs Nomad's exit events.
 func (c *Controller) beforeFirstReport(pod *corev1.Pod, a *api.Allocation) *api.Allocation {
 	if len(a.TaskStates) > 0 || a.ClientStatus != api.AllocClientStatusPending || len(pod.Spec.InitContainers) > 0 {
 		return a
@@ -114,7 +115,8 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 		ts.Events = append(ts.Events, endEvent(last)) // Nomad's client has missed this exit
 	}
 	ended := endedAfter(&ts, run.Started)
-	// Until Nomad reports the exit, a container stays running. Otherwise, it would go back to waiting.
+	// If a container exits before Nomad has reported its start, keep it "running" until Nomad reports the exit.
+	// Otherwise, its status would go back to waiting.
 	unreported := nomad.StartedAt.IsZero() && nomad.Restarts == 0 ||
 		!slices.ContainsFunc(nomad.Events, func(e *api.TaskEvent) bool { return e.Time >= run.Started.UnixNano() })
 	switch {
@@ -125,8 +127,8 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	}
 	ts.StartedAt = run.Started
 	ts.Restarts = uint64(run.Restarts)
-	// Add the pending restart. Nomad counts a restart when it decides to restart the task. The agent counts only when
-	// the container starts.
+	// Count the restart that is due. Nomad counts a restart as soon as it decides to restart the task, but the agent
+	// counts it only when the container starts.
 	if ended && (ts.State == "pending" || ts.State == "dead" && translate.RestartDue(&ts)) {
 		ts.Restarts++
 	}

@@ -36,9 +36,9 @@ var (
 	milestoneNames = [...]string{"created", "translated", "registered", "placed", "image ready", "running"}
 )
 
-// timeline has the times of a pod's start. They become metrics and one trace when the start ends.
+// timeline records when a starting pod reaches each milestone. These times are exported as metrics and as one trace.
 type timeline struct {
-	// pod is nil before and after the start, and if another process has registered the job.
+	// pod is set only while this process measures the start. It stays nil if another process has registered the job.
 	pod *corev1.Pod
 	// seen is the time of the first reconcile pass.
 	seen time.Time
@@ -51,8 +51,8 @@ func (c *Controller) beginTimeline(pod *corev1.Pod) {
 	c.withState(pod.UID, func(s *podState) {
 		if t := &s.timeline; t.seen.IsZero() {
 			t.pod, t.seen = pod, c.Clock.Now()
-			// Kubernetes truncates the time to seconds. Take the latest possible time, which is nearly exact for a pod
-			// that was scheduled at once.
+			// Kubernetes truncates creationTimestamp to seconds. Use the latest time at which the pod can have been
+			// created. That is nearly exact for a pod that was scheduled at once.
 			t.at[podCreated] = earlier(t.seen, pod.CreationTimestamp.Add(time.Second))
 		}
 	})
@@ -63,15 +63,15 @@ func (c *Controller) reach(uid types.UID, m milestone) {
 	c.withState(uid, func(s *podState) { s.timeline.at[m] = cmp.Or(s.timeline.at[m], c.Clock.Now()) })
 }
 
-// takeTimeline returns the timeline of a pod. Only the first result has a pod.
+// takeTimeline returns the timeline of a pod. Later calls return it with a nil pod, so it is exported only once.
 func (c *Controller) takeTimeline(uid types.UID) (t timeline) {
 	c.withState(uid, func(s *podState) { t, s.timeline.pod = s.timeline, nil })
 	return t
 }
 
-// endTimeline reports the start of a pod that is no longer pending.
+// endTimeline exports the metrics and the trace of a pod's start, once the pod is no longer pending.
 func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
-	if status.Phase == corev1.PodPending || p.pod.DeletionTimestamp != nil { // forget reports deleted pods
+	if status.Phase == corev1.PodPending || p.pod.DeletionTimestamp != nil { // forget traces deleted pods
 		return
 	}
 	t, now := c.takeTimeline(p.pod.UID), c.Clock.Now()
@@ -82,7 +82,7 @@ func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
 		c.trace(t, cmp.Or(status.Reason, string(status.Phase)))
 		return
 	}
-	// After failed pulls, the pod gets a new job. All earlier attempts then belong to the step image.
+	// After failed image pulls, the pod gets a new job. Count the time of all earlier jobs as the step "image".
 	attempt := t.at[podPlaced]
 	c.withState(p.pod.UID, func(s *podState) {
 		if s.registeredAt.After(attempt) {
@@ -94,7 +94,7 @@ func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
 	node := p.pod.Spec.NodeName
 	metrics.PodStart.WithLabelValues(node).Observe(now.Sub(t.at[podCreated]).Seconds())
 	for m, step := range startSteps {
-		t.at[m+1] = cmp.Or(t.at[m+1], t.at[m]) // for example, if Nomad's response to the registration was lost
+		t.at[m+1] = cmp.Or(t.at[m+1], t.at[m]) // a milestone can be missing, for example after a lost response
 		metrics.PodStartStep.WithLabelValues(node, step).Observe(t.at[m+1].Sub(t.at[m]).Seconds())
 	}
 	c.trace(t, "", attribute.String("nomad.allocation.id", p.alloc.ID), attribute.String("nomad.client", p.alloc.NodeName))
@@ -105,8 +105,8 @@ func hasRun(s corev1.ContainerStatus) bool {
 	return s.State.Running != nil || ended != nil && ended.StartedAt.Unix() > 0
 }
 
-// pullDuration returns the time from the first image pull to the next start of a container, or 0 without a pull. Nomad
-// has no event for the end of a pull. Both times come from the clock of the client.
+// pullDuration estimates how long the image pulls took, or returns 0 if there were none. Nomad has no event for the
+// end of a pull, so it measures from the first pull to the next container start. Both times use the client's clock.
 func pullDuration(alloc *api.Allocation) time.Duration {
 	var begin, end time.Time
 	for _, task := range alloc.TaskStates {
@@ -119,7 +119,7 @@ func pullDuration(alloc *api.Allocation) time.Duration {
 	return max(0, end.Sub(begin))
 }
 
-// earlier returns the earlier of two times. It ignores a if a is zero.
+// earlier returns the earlier of two times. If the first time is zero, it returns the second.
 func earlier(a, b time.Time) time.Time {
 	if a.IsZero() || b.Before(a) {
 		return b
