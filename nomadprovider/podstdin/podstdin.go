@@ -1,7 +1,7 @@
 // Package podstdin implements stdinOnce: a container gets a standard input that ends when the first client disconnects.
 // The Docker engine has an option for that, but Nomad cannot set it.
 //
-// A separate process holds the other end of the input. The agent cannot do that, because it may restart.
+// The input is a pipe. A separate process keeps its write end open, because a restart of the agent would close it.
 package podstdin
 
 import (
@@ -66,7 +66,7 @@ func Relay() error {
 	path, out := l.Addr().String(), os.NewFile(4, "input")
 	go func() {
 		for {
-			// Poll reports an error on the pipe when it has no reader any more.
+			// Wait until the container has exited. Poll reports an error on the pipe when the pipe has no reader.
 			if n, err := unix.Poll([]unix.PollFd{{Fd: 4}}, -1); n > 0 || err != nil && !errors.Is(err, unix.EINTR) {
 				_ = os.Remove(path) // already removed if a client has connected
 				os.Exit(0)
