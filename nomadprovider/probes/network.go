@@ -38,7 +38,7 @@ type Dial func(ctx context.Context, network, address string) (net.Conn, error)
 // for at most a second (pkg/probe/dialer_others.go).
 func Direct(ctx context.Context, network, address string) (net.Conn, error) {
 	d := &net.Dialer{
-		FallbackDelay: -1, // tries the addresses in sequence, in this goroutine; see package netdial
+		FallbackDelay: -1, // no parallel dials: other goroutines would not run in this network namespace
 		Control: func(_, _ string, c syscall.RawConn) error {
 			var err error
 			return errors.Join(c.Control(func(fd uintptr) {
