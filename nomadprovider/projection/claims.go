@@ -8,8 +8,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// setStorage stores x if x is a claim or a volume. Otherwise it clears obj.claim and obj.volume. It reports whether
-// there is a change that affects pods.
+// setStorage stores x if it is a PersistentVolumeClaim or a PersistentVolume. Otherwise it clears obj.claim and
+// obj.volume. It reports whether there is a change that affects pods.
 func (obj *object) setStorage(x any) (changed bool) {
 	c, _ := x.(*corev1.PersistentVolumeClaim)
 	v, _ := x.(*corev1.PersistentVolume)

@@ -16,8 +16,8 @@ import (
 // Tokens has the service account tokens in a pod's files. The map key is [translate.Item.Key].
 type Tokens map[string]string
 
-// Files returns the list of [agentapi.Entry] for the agent, as JSON. It reuses the given tokens unless they need a
-// refresh. The returned duration is the time until the next refresh, or 0 if the pod has no tokens. The error is a
+// Files encodes a pod's files for the agent, as a list of [agentapi.Entry] in JSON. It reuses the tokens in old unless
+// they need a refresh. next is the time until the next refresh, or 0 if the pod has no tokens. The error is a
 // [translate.MissingError] if an object or key that the pod requires does not exist.
 func (w *Writer) Files(ctx context.Context, pod *corev1.Pod, f *translate.Files, old Tokens) (
 	list []byte, tokens Tokens, next time.Duration, err error) {
@@ -54,7 +54,7 @@ func (w *Writer) Files(ctx context.Context, pod *corev1.Pod, f *translate.Files,
 			if file.Item != "" {
 				var ok bool
 				if data, ok = values[file.Item]; !ok {
-					continue // optional, and deleted after the pod was translated
+					continue // an optional key was deleted after the pod was translated
 				}
 			}
 			put(agentapi.Entry{File: file.Path, Data: data, Mode: uint32(file.Mode)})
@@ -93,8 +93,8 @@ func newVM(v *translate.VM, values map[string][]byte) *agentapi.VM {
 	return out
 }
 
-// newProcess converts p to the agent's format. Keys in the command and the environment are looked up in the values map.
-// It omits a variable if its value is a missing optional key, as the kubelet does.
+// newProcess converts p to the agent's format. It replaces the references in the command and the environment with
+// their values. Like the kubelet, it omits an environment variable that refers to a missing optional key.
 func newProcess(p *translate.Program, values map[string][]byte) *agentapi.Process {
 	if p == nil {
 		return nil

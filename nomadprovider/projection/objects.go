@@ -32,8 +32,8 @@ const (
 	volume    kind = "persistentvolume"
 )
 
-// ref is a reference to an object. The namespace of a PersistentVolume is empty. Each node has separate watches,
-// because each has different permissions.
+// ref identifies a watched object. The namespace of a PersistentVolume is empty. ref includes the virtual node,
+// because each node has its own permissions and therefore its own watches.
 type ref struct {
 	kind                  kind
 	node, namespace, name string
@@ -72,19 +72,19 @@ type object struct {
 	volume *corev1.PersistentVolume
 }
 
-// NewObjects returns an Objects. It calls notify, without locks, for each pod that uses an object whose content has
-// changed.
+// NewObjects returns an Objects. When an object changes, Objects calls notify for each pod that uses the object. It
+// holds no lock during that call.
 func NewObjects(kube kubernetes.Interface, asNode connect.NodeClients, notify func(types.UID)) *Objects {
 	return &Objects{kube: kube, asNode: asNode, notify: notify, watched: map[ref]*object{}, pods: map[types.UID][]ref{}}
 }
 
-// Watch watches all objects that a pod refers to. It returns false until all of them have been read once. Objects calls
-// notify for the pod after each first read. The watches end when ctx ends or with [Objects.Release].
+// Watch starts watches for all objects that a pod refers to. It returns false until all of them have been read once.
+// Each first read causes a notify call for the pod. The watches run until ctx ends or [Objects.Release] is called.
 func (o *Objects) Watch(ctx context.Context, pod *corev1.Pod) (ready bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	// Ephemeral containers can add references while the pod runs. Only Release removes references, so keep the volumes
-	// that the pod's claims were bound to earlier.
+	// Compute the references on each call, because ephemeral containers can add some. Keep the PersistentVolumes from
+	// earlier calls in the list, so that Release finds them and stops their watches.
 	refs := references(pod)
 	for _, r := range o.pods[pod.UID] {
 		if r.kind == volume {
@@ -219,7 +219,7 @@ func (o *Objects) update(obj *object, change func() bool) {
 }
 
 func (o *Objects) listWatch(r ref) (cache.ListerWatcher, runtime.Object) {
-	// Kubelets may not watch claims and volumes, so use the service account for them.
+	// Kubelets have no permission to watch claims and volumes, so use nomad-kubelet's own service account for them.
 	core, asNode := o.kube.CoreV1(), o.asNode[r.node].CoreV1()
 	switch r.kind {
 	case configMap:
@@ -253,12 +253,12 @@ func listWatch[L runtime.Object](kube kubernetes.Interface, c resource[L], name 
 	}, kube)
 }
 
-// retryForbidden retries a forbidden request for about 300 ms. The API server's Node authorizer can learn of a new pod
-// later than nomad-kubelet does. An informer would wait a second before its first retry.
+// retryForbidden retries a forbidden request for about 300 ms. The API server's Node authorizer forbids access to a
+// new pod's objects until it has seen the pod. An informer's own first retry would take a second.
 func retryForbidden[T any](request func() (T, error)) (result T, err error) {
 	backoff := wait.Backoff{Duration: 5 * time.Millisecond, Factor: 2, Steps: 7}
 	unknownPod := func(err error) bool { return apierrors.IsForbidden(err) || apierrors.IsNotFound(err) }
-	_ = retry.OnError(backoff, unknownPod, func() error { // it would hide a canceled context
+	_ = retry.OnError(backoff, unknownPod, func() error { // OnError's result can hide a canceled context
 		result, err = request()
 		return err
 	})

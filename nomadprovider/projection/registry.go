@@ -38,7 +38,7 @@ func (w *Writer) registry(pod *corev1.Pod, r *translate.RegistryRef) (string, er
 	return "", nil
 }
 
-// auths returns the credentials in a pull secret by registry.
+// auths returns the credentials in an image pull secret. The map key is the registry.
 func (w *Writer) auths(at ref) (map[string]dockerAuth, error) {
 	auths := map[string]dockerAuth{}
 	var err error

@@ -38,7 +38,7 @@ func NewWriter(objects *Objects, c clock.Clock) *Writer {
 	return &Writer{objects: objects, clock: c}
 }
 
-// Mode is the state of the pod for [Writer.Sync].
+// Mode tells [Writer.Sync] whether the job is new, and whether the pod's required objects exist.
 type Mode int
 
 const (
@@ -124,8 +124,8 @@ func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.
 	return out, next, nil
 }
 
-// missing reports whether a value comes from a ConfigMap or Secret that does not exist. This also matters for optional
-// values: if a pod requires a whole object, each single key is marked as optional.
+// missing reports whether a value comes from a ConfigMap or Secret that does not exist. Item.Optional does not show
+// whether the object is optional: if a pod requires a whole object, each of its keys is still marked as optional.
 func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	switch {
 	case it.ConfigMap != nil:
@@ -136,9 +136,9 @@ func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	return false
 }
 
-// value reads one value from its source, such as a Secret key or a token. The last argument is the previous value in
-// base64, or "". The returned duration is the time until a token must be refreshed. ok is false if an optional key does
-// not exist, or if a required key was deleted but has a previous value.
+// value reads one value from its source, such as a Secret key or a token. old is the previous value in base64, or "".
+// next is the time until a token must be refreshed. ok is false if an optional key does not exist, or if a required
+// key was deleted but has a previous value.
 func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, old string) (
 	data []byte, next time.Duration, ok bool, err error) {
 	fromObject := func(k kind, r *translate.KeyRef) ([]byte, time.Duration, bool, error) {
@@ -169,8 +169,8 @@ func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, 
 	return nil, 0, false, fmt.Errorf("item %s has no source", it.Key)
 }
 
-// token returns a token and the time until its next refresh. It reuses the previous token (the last argument, in
-// base64), unless a refresh is due. Otherwise it requests a new token that is bound to the pod.
+// token returns a service account token and the time until its next refresh. It reuses the previous token (old, in
+// base64) unless a refresh is due. Otherwise it requests a new token that is bound to the pod.
 func (w *Writer) token(ctx context.Context, pod *corev1.Pod, t *translate.TokenRef, old string) (
 	string, time.Duration, error) {
 	if raw, err := base64.StdEncoding.DecodeString(old); err == nil && len(raw) > 0 {
