@@ -102,7 +102,8 @@ func (c cadvisorMetrics) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// machine sends the totals of all machines. Each ID label contains the node name, as in the Node's status.
+// machine sends the total cores and memory of all Nomad clients. All three ID labels are the node name, as in the
+// Node's status.
 func (c cadvisorMetrics) machine(m metrics, s *snapshot) {
 	if len(s.node.machines) == 0 {
 		return

@@ -20,14 +20,14 @@ const (
 	// Keep is how long the last good value is still reported after reads begin to fail. It is the same as for cAdvisor
 	// (statsCacheDuration in pkg/kubelet/cadvisor).
 	Keep = 2 * time.Minute
-	// gatherTimeout limits reading the usage. It is below the timeout of metrics-server, which is 10 seconds.
+	// gatherTimeout is the timeout for reading the usage. It is shorter than metrics-server's timeout of 10 seconds.
 	gatherTimeout = 8 * time.Second
 )
 
 // Pod is a pod that has not ended.
 type Pod struct {
 	Object *corev1.Pod
-	// HostNetwork reports whether the pod uses the network of its client. Then its traffic is unknown.
+	// HostNetwork reports whether the pod uses the network of its client. Such a pod has no network statistics.
 	HostNetwork bool
 	// Containers are the running containers.
 	Containers []Container
@@ -75,7 +75,7 @@ type Gatherer struct {
 	node  total
 }
 
-// run identifies a container from one start to its exit. A restarted container has a different value.
+// run identifies one execution of a container, from its start to its exit. Each restart is a new run.
 type run struct {
 	allocID, container string
 	started            int64
@@ -87,7 +87,7 @@ func (c Container) run() run { return run{c.AllocID, c.Name, c.StartedAt.UnixNan
 type record struct {
 	meter meter
 	last  agentapi.Usage
-	read  time.Time // by the clock of this process
+	read  time.Time // when last was read, by the clock of this process
 	part  part
 }
 
@@ -105,11 +105,11 @@ func stale(read, now time.Time) bool { return read.IsZero() || now.Sub(read) > K
 // part remembers how much of one CPU counter has already been added to a total.
 type part struct{ counted uint64 }
 
-// total is the sum of counters that appear and disappear. It never decreases.
+// total is the sum of several CPU counters. It never decreases, even if one of the counters disappears.
 type total struct{ nanoseconds uint64 }
 
-// add takes the current value of a CPU counter, and adds its increase since the last call to t. p stores the value for
-// the next call.
+// add increases t by the growth of one CPU counter. now is the counter's current value. p holds its previous value,
+// and add updates p.
 func (t *total) add(p *part, now uint64) {
 	t.nanoseconds += now - p.counted
 	p.counted = now

@@ -3,8 +3,8 @@ package stats
 import "time"
 
 const (
-	// maxInitialAge applies to the first reading of a container after its start. If the container is younger than this,
-	// the meter reports the average since the start as the current rate.
+	// maxInitialAge matters for a container's first reading, when there is no earlier reading to compute a rate. If
+	// the container is younger than maxInitialAge, the meter uses the average rate since the container's start.
 	maxInitialAge = time.Minute
 	// minCPU is the minimum value of a counter, in nanoseconds. metrics-server treats zero as unknown
 	// (checkContainerMetrics in pkg/scraper/client/resource/decode.go).
@@ -14,7 +14,7 @@ const (
 // reading is the value of a CPU counter at one time.
 type reading struct {
 	at      time.Time
-	counter string // ID of the counter, which changes when it restarts at zero
+	counter string // ID of the counter; the ID changes when the counter resets to zero
 	ns      uint64
 }
 
@@ -26,8 +26,8 @@ type meter struct {
 	cores *float64
 }
 
-// add adds a reading if it is newer than the last reading. The second argument is the container's start time. If it is
-// zero, the total excludes the CPU time before the first reading.
+// add adds a reading if it is newer than the last one. start is the container's start time. If start is zero, the
+// total excludes the CPU time before the first reading.
 func (m *meter) add(r reading, start time.Time) {
 	first, previous := m.last.at.IsZero(), m.total
 	switch {

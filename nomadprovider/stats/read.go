@@ -17,7 +17,7 @@ type Agents interface {
 	Usage(ctx context.Context, client string, of []agentapi.UsageTarget) (agentapi.Usages, error)
 }
 
-// callTimeout limits the calls to the agents.
+// callTimeout is the timeout of the calls to the agents.
 const callTimeout = 5 * time.Second
 
 // readings are the responses of all agents.

@@ -57,8 +57,8 @@ func (resourceMetrics) Describe(to chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect implements [prometheus.Collector]. It reports an error for values that could not be read, even while it still
-// reports the last values.
+// Collect implements [prometheus.Collector]. If a read has failed, it sets resource_scrape_error to 1, and still sends
+// the last known values.
 func (r resourceMetrics) Collect(to chan<- prometheus.Metric) {
 	found := r.g.get(context.Background())
 	m := metrics{to}
@@ -84,7 +84,7 @@ func (r resourceMetrics) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// metrics sends metrics with the time of their sample, like the kubelet.
+// metrics sends Prometheus metrics. Like the kubelet, it sets their timestamp to the time of the measurement.
 type metrics struct{ to chan<- prometheus.Metric }
 
 func (m metrics) send(at time.Time, d *prometheus.Desc, kind prometheus.ValueType, v float64, labels ...string) {
