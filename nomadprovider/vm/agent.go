@@ -164,8 +164,8 @@ func (a agent) call(ctx context.Context, command string, arguments, result any) 
 	return receive(r, result)
 }
 
-// resync skips responses to earlier connections. The response to guest-sync-delimited follows a delimiter byte that no
-// other response contains (qga/qapi-schema.json).
+// resync discards leftover responses from earlier connections. It sends guest-sync-delimited and reads until that
+// command's response. Only this response starts with the delimiter byte (qga/qapi-schema.json).
 func resync(w io.Writer, r *bufio.Reader) error {
 	const delimiter = 0xff
 	id := rand.Int64N(1 << 53)

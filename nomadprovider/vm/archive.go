@@ -18,9 +18,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
-// An archive is a disk of a VM that contains a tar file with the pod's files for the guest. The guest unpacks it at
-// every boot. The agent updates the disk in place, because qemu keeps the file open. While the running guest does not
-// have the latest version, there is a marker file next to the disk; see outdatedMark.
+// An archive is a VM disk that contains a tar file with the pod's files. The guest unpacks the tar file at every boot.
+// nomad-kubelet's agent updates the disk in place, because qemu keeps the disk open. A marker file next to the disk
+// shows that the running guest does not have the latest files yet; see outdatedMark.
 
 // The scripts that unpack and apply the archive in the guest. They need only a POSIX shell and common tools, which
 // busybox also has. guestBoot is cloud-init's vendor-data.
@@ -39,7 +39,7 @@ type archive struct {
 	size        int64
 	buf         bytes.Buffer
 	tar         *tar.Writer
-	err         error // from adding the container's command
+	err         error // from adding the scripts and the container's command; Commit returns it
 }
 
 func newArchive(e agentapi.Entry, agent string) *archive {
@@ -97,7 +97,7 @@ func (a *archive) Commit() error {
 	}
 	err = updateGuest(ctx, a.disk, a.agent)
 	if errors.Is(err, errNoResponse) {
-		return nil // the guest is booting, or has no guest agent; see SyncGuest
+		return nil // the guest is booting or has no guest agent; SyncGuest retries later
 	}
 	return err
 }
@@ -138,7 +138,7 @@ func (a *archive) Abandon() error { return nil }
 // the disk.
 func outdatedMark(disk string) string { return disk + ".behind" }
 
-// liveScript unpacks and applies the archive on its standard input in a running guest.
+// liveScript runs in a running guest. It reads the archive from standard input, unpacks it and applies it.
 const liveScript = `set -e; at=/run/nomad-kubelet/live.$$; trap 'rm -rf "$at"' EXIT; ` +
 	`(umask 077; mkdir -p "$at"); tar -xmf - -C "$at"; sh "$at/apply" "$at" live`
 
@@ -198,9 +198,9 @@ func archiveLength(disk []byte) (int, error) {
 	}
 }
 
-// SyncGuest sends the pod's files to the running guest whenever its copy is outdated, until ctx ends. It tries at once,
-// and after each signal on the channel changed. If the very first attempt fails, it retries every maxRetry. After a
-// signal, the pause between retries starts at minRetry and doubles up to maxRetry.
+// SyncGuest keeps the pod's files in the running guest up to date, until ctx ends. It tries an update at once, and
+// after each value on the channel changed. It retries while the guest is outdated. After a change, the pause between
+// retries starts at minRetry and doubles up to maxRetry. Before the first change, the pause is maxRetry.
 func SyncGuest(ctx context.Context, changed <-chan struct{}, disk, socket string) {
 	pause := maxRetry
 	for {
@@ -223,8 +223,8 @@ const (
 	maxRetry = time.Minute
 )
 
-// retryAfter returns a channel that fires after pause. If the guest is up to date, it returns a nil channel, which
-// blocks forever.
+// retryAfter returns a channel that fires after pause. If the marker file is missing, the guest is up to date, and
+// retryAfter returns a nil channel, which blocks forever.
 func retryAfter(mark string, pause time.Duration) <-chan time.Time {
 	if _, err := os.Stat(mark); err != nil {
 		return nil

@@ -22,8 +22,8 @@ type Console struct {
 	end context.CancelFunc // disconnects the current client
 }
 
-// Join connects a client to the console until its input ends, the VM ends, or ctx ends. New console output is written
-// to the writer out. Join disconnects the previous client.
+// Join connects a client to the console, and disconnects the previous client. It copies in to the console, and new
+// console output to out. It returns when the input ends, the VM ends, or ctx ends.
 func (c *Console) Join(ctx context.Context, in io.Reader, out io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -62,7 +62,7 @@ func drain(conn io.ReadCloser, out io.Writer) error {
 			if _, err := out.Write(p); err != nil {
 				conn.Close()
 				written <- err
-				for range pieces { // until the loop below closes it
+				for range pieces { // discard the rest until the loop below closes pieces
 				}
 				return
 			}

@@ -53,8 +53,9 @@ type Files interface {
 	Abandon() error
 }
 
-// MakeDisk creates or updates a disk of a VM. For a disk with files, the caller must add them to the returned Files and
-// call Commit. For other disks, the returned Files is nil. The argument agent is the path of the guest agent's socket.
+// MakeDisk creates or updates a disk of a VM. If the disk holds files (an archive or cloud-init's disk), the caller
+// must add them to the returned Files and call Commit. For other disks, the returned Files is nil. The argument agent
+// is the path of the guest agent's socket.
 func MakeDisk(e agentapi.Entry, agent string) (Files, error) {
 	switch {
 	case e.Archive:
@@ -188,8 +189,9 @@ func inspectRaw(f *os.File, head []byte) (string, uint64, error) {
 	return "raw", uint64(size), nil
 }
 
-// overlay returns the content of a new qcow2 disk with the given size in bytes and backing image. It consists of the
-// header, one cluster for the refcount table, one for its only refcount block, and the L1 table, which is empty.
+// overlay returns the content of a new qcow2 disk with the given size in bytes and backing image. The content is, in
+// this order: the header, one cluster for the refcount table, one cluster for the only refcount block, and an empty L1
+// table.
 func overlay(size uint64, backing, format string) ([]byte, error) {
 	const perL2 = clusterSize / 8 // the number of clusters in an L2 table
 	clusters := func(n, by uint64) uint64 { return (n + by - 1) / by }

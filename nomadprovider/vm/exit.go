@@ -30,9 +30,9 @@ type Exit struct {
 // retryPause is the pause before the next try to connect to a VM.
 const retryPause = time.Second
 
-// ForwardExitCode makes qemu exit with a failure if the command in its VM has failed. It runs until ctx ends. By
-// default, qemu exits with code 0 when the guest shuts down. qemu can only exit with an odd code (hw/misc/debugexit.c),
-// so the exact code is in Exit.File.
+// ForwardExitCode makes qemu exit with a nonzero code if the container's command fails in the VM. Otherwise qemu would
+// exit with 0 when the guest shuts down. ForwardExitCode runs until ctx ends. It can set only odd exit codes
+// (hw/misc/debugexit.c), so callers must read the exact code from Exit.File.
 func ForwardExitCode(ctx context.Context, e Exit) {
 	for {
 		if conn, err := (&net.Dialer{}).DialContext(ctx, "unix", e.Port); err == nil {
@@ -64,7 +64,7 @@ func (e Exit) follow(ctx context.Context, port net.Conn) error {
 		_ = port.SetReadDeadline(deadline) // if it fails, Read fails, too
 		switch _, err := port.Read(buf); {
 		case err == nil:
-			deadline = time.Now().Add(retryPause) // qemu writes to the socket before it writes to the file
+			deadline = time.Now().Add(retryPause) // check the file again soon: qemu writes it after the socket
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			deadline = time.Time{}
 		default:
@@ -87,8 +87,8 @@ func (e Exit) code() int {
 	return code
 }
 
-// end tells the guest to shut down, and then makes qemu exit with code|1, because only odd codes are possible. To do
-// so, it configures qemu to pause after the shutdown instead of exiting.
+// end tells the guest to shut down, and then makes qemu exit with code|1, because only odd codes are possible. First,
+// it configures qemu to pause after the shutdown, because qemu would otherwise exit with 0.
 func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 	m, err := dialQMP(ctx, e.Monitor)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 
 // makeRawDisk creates the disk of a persistent volume, unless it exists: an empty, sparse, unformatted file.
 //
-// qemu runs as root on the client and opens the disk by its path. A container may have used the volume before, and may
-// have created a link with that name. So makeRawDisk rejects everything except a regular file without other hard links.
+// qemu runs as root on the client and opens the disk by its path. A container that used the volume earlier may have
+// put a link to another file at that path. So makeRawDisk accepts only a regular file without other hard links.
 func makeRawDisk(e agentapi.Entry) error {
 	info, err := os.Lstat(e.Disk)
 	switch {

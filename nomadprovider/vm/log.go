@@ -18,7 +18,7 @@ import (
 // writes the console to its standard output, which Nomad stores in numbered files.
 type consoleLog struct {
 	source string // the path of Nomad's files without their number
-	state  string // the path of the file that stores position
+	state  string // the path of the file that stores the position
 	begin  func() (log string, err error)
 	at     position
 }
@@ -74,8 +74,8 @@ func (l *consoleLog) save() error {
 // copy appends new console output from Nomad's files to the container log, and saves the position.
 func (l *consoleLog) copy() error {
 	for {
-		// Look for a newer file before copying: if there is one, the current file is complete. The current file may be
-		// missing, because Nomad deletes old files.
+		// Look for a newer file before copying. If one exists, Nomad has finished writing the current file. The
+		// current file may be missing, because Nomad deletes old files.
 		later := l.later()
 		n, err := l.copyFile()
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -98,7 +98,7 @@ func (l *consoleLog) copy() error {
 
 // later returns the number of the file after the current one, or -1 if there is none.
 func (l *consoleLog) later() int {
-	files, _ := filepath.Glob(l.source + "*") // task names contain no special characters of patterns
+	files, _ := filepath.Glob(l.source + "*") // task names contain no glob characters
 	next := -1
 	for _, f := range files {
 		n, err := strconv.Atoi(strings.TrimPrefix(f, l.source))

@@ -19,7 +19,8 @@ const (
 	balloon = "/machine/peripheral/balloon"
 	// balloonInterval is the interval in seconds at which qemu polls the guest for memory statistics.
 	balloonInterval = 5
-	// balloonTimeout is the timeout for the first statistics. qemu starts to poll with the first call of inspectVM.
+	// balloonTimeout is how long inspectVM waits for statistics. qemu has none at the first call, because that call
+	// turns the polling on.
 	balloonTimeout = 2 * time.Second
 )
 

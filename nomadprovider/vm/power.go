@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// prompt is the prompt of qemu's human monitor.
+// prompt is the prompt of qemu's human monitor (HMP), which accepts text commands.
 var prompt = []byte("(qemu) ")
 
 const (
@@ -29,8 +29,8 @@ func PressPowerButton(ctx context.Context, socket string) error {
 // Kill ends the VM at once. qemu exits with code 137, like a killed process.
 func Kill(ctx context.Context, socket string) error { return command(ctx, socket, exitKilled) }
 
-// command runs a command on the monitor. It waits for the next prompt or for qemu to exit, because qemu may ignore the
-// command of a client that disconnects earlier.
+// command runs a command on qemu's monitor. It stays connected until the next prompt or until qemu exits. If it
+// disconnected earlier, qemu might ignore the command.
 func command(ctx context.Context, socket, line string) error {
 	conn, err := startCommand(ctx, socket, line)
 	if err != nil {

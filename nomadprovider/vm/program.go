@@ -28,8 +28,8 @@ const (
 // shellName matches the variable names that shells support.
 var shellName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
-// readOnlyVariables are read-only in bash, which is sh in some distributions. A script exits if it assigns to one of
-// them.
+// readOnlyVariables are read-only in bash, and some distributions use bash as sh. A script exits if it assigns to one
+// of these variables.
 var readOnlyVariables = []string{"UID", "EUID", "PPID", "BASHOPTS", "SHELLOPTS", "BASH_VERSINFO"}
 
 // programFiles returns the files that a guest needs to run the container's command.
@@ -77,8 +77,8 @@ func envQuote(s string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, "`", "\\`", `$`, `\$`).Replace(s) + `"`
 }
 
-// environ returns the container's environment from the archive on a disk, with defaults. It returns nil if there is
-// none.
+// environ reads the container's environment from the archive on a disk, and adds defaultEnv. It returns nil if the
+// disk is missing or has no variables.
 func environ(disk string) ([]string, error) {
 	f, err := os.Open(disk)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -108,8 +108,8 @@ func environ(disk string) ([]string, error) {
 	}
 }
 
-// defaultEnv are the variables that every process in a container has. If a command has its own environment, the guest
-// agent adds no variables.
+// defaultEnv are the variables that every process in a container has. The guest agent does not set them for a command
+// that has its own environment, so withDefaults adds them.
 var defaultEnv = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root"}
 
 func withDefaults(env []string) []string {

@@ -19,7 +19,7 @@ import (
 type seed struct {
 	disk, label string
 	work        string // the directory with the files
-	exists      bool   // the disk exists; all files are ignored
+	exists      bool   // the disk already exists, so Add and Commit do nothing
 }
 
 func newSeed(e agentapi.Entry) (Files, error) {
@@ -89,8 +89,8 @@ var userDataPrefixes = []string{
 	"## template: jinja", "content-type:", "mime-version:", "\x1f\x8b",
 }
 
-// validateCloudInit checks the format of a file. cloud-init ignores invalid files, and the guest would have no user or
-// no network.
+// validateCloudInit checks the format of a cloud-init file. cloud-init would ignore an invalid file, and the guest
+// would boot without its user or network.
 func validateCloudInit(name string, data []byte) error {
 	const config = "#cloud-config"
 	if name == "user-data" {

@@ -19,8 +19,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// Record describes where the starts and exits of a VM are recorded (package podruns). It also has the values that are
-// the same for every start.
+// Record describes where the agent records the starts and exits of a VM (package podruns). It also holds the values
+// that the agent records with every start.
 type Record struct {
 	Dir  podruns.Dir
 	Name string
@@ -34,8 +34,8 @@ type Record struct {
 	Ready func(context.Context) error
 }
 
-// manageStarts starts the VM each time Nomad has started qemu. qemu does not open its disks until the agent connects to
-// the socket vmspec.Start. The agent does that when the disks are complete and the back-off has passed.
+// manageStarts starts the VM each time Nomad has started qemu. qemu waits for a connection to the socket vmspec.Start
+// before it opens its disks. The agent connects when the disks are complete and the restart back-off has passed.
 func (v *VM) manageStarts(ctx context.Context) error {
 	watcher, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -66,8 +66,8 @@ func (v *VM) manageStarts(ctx context.Context) error {
 	}
 }
 
-// socketID returns an ID of the current qemu process. qemu creates a new socket each time it starts. The ID is empty if
-// there is no socket.
+// socketID returns an ID of the current qemu process, or "" if the socket vmspec.Start is missing. The ID is the
+// socket's modification time, because each qemu process creates the socket again.
 func (v *VM) socketID() string {
 	info, err := os.Lstat(v.path(vmspec.Start))
 	if err != nil {
@@ -76,8 +76,8 @@ func (v *VM) socketID() string {
 	return strconv.FormatInt(info.ModTime().UnixNano(), 36)
 }
 
-// run handles one qemu process: it starts the VM, records the start, waits until qemu exits, and records the exit.
-// After a restart of the agent, it continues with a VM that is already running.
+// run handles one qemu process: it starts the VM, records the start, waits until qemu exits, and records the exit. If
+// the VM is already running, as after a restart of the agent, run skips the start.
 func (v *VM) run(ctx context.Context, id string) error {
 	run, err := v.record.Dir.Read(v.record.Name)
 	if err != nil {
@@ -144,7 +144,7 @@ func (v *VM) end(run *podruns.Run) error {
 	return err
 }
 
-// killWaiting kills qemu if it is still waiting for its start. It returns false if the VM has already started.
+// killWaiting kills qemu if qemu is still waiting for the agent to start the VM. It reports whether qemu was waiting.
 func (v *VM) killWaiting(ctx context.Context) (bool, error) {
 	run, err := v.record.Dir.Read(v.record.Name)
 	if id := v.socketID(); err != nil || id == "" || run.Running() && run.ID == id {

@@ -147,10 +147,11 @@ func (v *VM) exec(ctx context.Context, argv []string, in []byte, out, errOut io.
 	return GuestCommand(ctx, v.path(vmspec.GuestAgent), argv, env, in, out, errOut)
 }
 
-// watch copies the console to the VM's log. It also forwards power button requests from Nomad's driver to qemu. For
-// this, it replaces the driver's monitor socket with its own. The driver disconnects immediately after writing the
-// command, and qemu before 9.0 ignores the input of a disconnected client (chardev/char-socket.c, tcp_chr_hup). qemu
-// creates this socket again at each start, which is how watch detects a restart of the VM.
+// watch copies the console to the VM's log, and forwards power button requests from Nomad's qemu driver to qemu.
+//
+// The driver disconnects right after it writes its request, and qemu before 9.0 then ignores the request
+// (chardev/char-socket.c, tcp_chr_hup). So watch replaces the driver's monitor socket with its own socket. qemu
+// creates the monitor socket again at each start, so a new socket also shows that the VM has restarted.
 func (v *VM) watch(ctx context.Context) error {
 	watcher, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -167,7 +168,7 @@ func (v *VM) watch(ctx context.Context) error {
 			_ = button.Close()
 		}
 	}()
-	var own fs.FileInfo // of the agent's socket
+	var own fs.FileInfo // identifies the socket that watch has created
 	for {
 		// Replace the socket only after qemu has created it. If it is missing, qemu may be about to create it.
 		if file, err := os.Lstat(path); err == nil && (own == nil || !os.SameFile(file, own)) {
@@ -197,7 +198,7 @@ func (v *VM) watch(ctx context.Context) error {
 	}
 }
 
-// started reports whether qemu listens on the monitor. If qemu does not listen, the socket is left over from before a
+// started reports whether qemu listens on the monitor socket. If not, the socket file is left over from before a
 // restart of the agent.
 func (v *VM) started(ctx context.Context, monitor string) bool {
 	conn, err := dial(ctx, monitor)
@@ -215,7 +216,7 @@ func replaceSocket(path string) (l *net.UnixListener, file fs.FileInfo, err erro
 	if l, err = net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: path}); err != nil {
 		return nil, nil, err
 	}
-	l.SetUnlinkOnClose(false) // qemu may have replaced it by then
+	l.SetUnlinkOnClose(false) // when l is closed, the path may be qemu's new socket
 	file, err = os.Lstat(path)
 	return l, file, err
 }
@@ -228,7 +229,7 @@ func (v *VM) serveButton(ctx context.Context, l net.Listener) {
 	for {
 		conn, err := l.Accept()
 		if err != nil {
-			return // closed
+			return // the listener is closed
 		}
 		_ = conn.SetReadDeadline(time.Now().Add(buttonTimeout)) // if it fails, ReadAll fails, too
 		line, _ := io.ReadAll(io.LimitReader(conn, 1024))
