@@ -25,7 +25,7 @@ type Check func(path string) error
 type Cache struct {
 	dir   string
 	check Check
-	// Tests replace usage and now.
+	// usage and now are fields so that tests can replace them.
 	usage func(dir string) (usage, error)
 	now   func() time.Time
 }
@@ -56,9 +56,9 @@ type record struct {
 	Modified string `json:"modified,omitempty"`
 }
 
-// get opens a cached image with a shared lock. The argument name identifies the image's source, such as a URL. The
-// callback fetch gets the cache record, or nil if the image is not cached. It must return the same record to use the
-// cached image, or store a new image and return a new record. Only one fetch runs for a name at a time.
+// get opens a cached image with a shared lock. The argument name identifies the image's source, such as a URL. get
+// calls fetch with the source's record, or with nil if the image is not cached. To use the cached image, fetch returns
+// that record. Otherwise, fetch stores a new image and returns a new record. Only one fetch runs for a name at a time.
 func (c *Cache) get(ctx context.Context, name string, fetch func(*record) (*record, error)) (*os.File, error) {
 	sum := sha256.Sum256([]byte(name))
 	id := hex.EncodeToString(sum[:])
@@ -89,7 +89,8 @@ func (c *Cache) get(ctx context.Context, name string, fetch func(*record) (*reco
 	return image, nil
 }
 
-// openImage opens an image with a shared lock, and sets its modification time, which is the time of the last request.
+// openImage opens an image with a shared lock. It sets the modification time to now, because eviction uses that time
+// as the time of the last request.
 func (c *Cache) openImage(image string) (*os.File, error) {
 	path := filepath.Join(c.dir, images, filepath.Base(image))
 	f, err := OpenLocked(path)
@@ -122,15 +123,15 @@ func writeRecord(path string, r *record) error {
 	if err != nil {
 		return err
 	}
-	// The caller holds the lock of the name, so nobody else writes this file.
+	// The caller holds the lock for this source, so nobody else writes this file.
 	if err := os.WriteFile(path+".new", data, 0o600); err != nil {
 		return err
 	}
 	return os.Rename(path+".new", path)
 }
 
-// store stores an image and returns its name. size is in bytes, or -1 if it is unknown. If r fails, or the image does
-// not match the checksum or is invalid, nothing is stored.
+// store copies an image from r into the cache and returns its name. size is in bytes, or -1 if it is unknown. store
+// keeps nothing if reading fails, if the checksum does not match, or if the image is invalid.
 func (c *Cache) store(ctx context.Context, r io.Reader, size int64, want checksum) (name string, err error) {
 	if err := c.makeRoom(ctx, max(size, 0)); err != nil {
 		return "", err

@@ -42,7 +42,7 @@ func parseChecksum(s string) (checksum, error) {
 
 func (c checksum) String() string { return c.kind + ":" + c.want }
 
-// writer returns the writer that must receive the content of the image before verify.
+// writer returns a writer that computes the checksum. Write the whole image to it before calling verify.
 func (c checksum) writer() io.Writer {
 	if c.sum == nil {
 		return io.Discard

@@ -18,9 +18,9 @@ const diskDir = "/disk"
 // it does not exist.
 type Files func(path string) (io.ReadCloser, error)
 
-// Copy returns the disk of a container image, with a shared lock that prevents its eviction until the file is closed.
-// The disk is the file at path, or the only file below /disk if path is empty. id is the ID of the container image.
-// files is called only if the disk is not in the cache.
+// Copy returns the VM disk that a container image contains. The file has a shared lock, which prevents eviction until
+// the file is closed. id is the ID of the container image. path is the disk's path in the image. If path is empty, the
+// disk is the only file below /disk. Copy calls files only if the disk is not in the cache.
 func (c *Cache) Copy(ctx context.Context, id, path string, files Files) (*os.File, error) {
 	return c.get(ctx, "container\x00"+id+"\x00"+path, func(old *record) (*record, error) {
 		if old != nil {
@@ -73,7 +73,7 @@ func (c *Cache) storeOnly(ctx context.Context, r *tar.Reader, path string) (imag
 		if path == "" {
 			name = filepath.Join("/", h.Name)
 		}
-		image, err = c.store(ctx, r, -1, checksum{}) // unknown size, because much of a disk may be holes
+		image, err = c.store(ctx, r, -1, checksum{}) // not h.Size: a sparse disk may need much less space
 	}
 	switch {
 	case count == 0:

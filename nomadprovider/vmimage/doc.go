@@ -9,7 +9,7 @@
 //	locks/<00..ff>       locks for looking up or fetching a source, by the first byte of the SHA-256 of its name
 //	locks/evict          the lock for evictions
 //
-// All locks use flock, so they end with their process. Each user of an image holds a shared lock on it. An image can be
-// evicted only if it has no lock and was not requested within the last hour. The hour gives an agent that restarts the
-// time to take its locks again.
+// All locks use flock, so the kernel releases them when their process exits. Each user of an image holds a shared lock
+// on it. An image can be evicted only if it is unlocked and its last request is at least an hour old. This hour gives
+// a restarted agent time to lock its images again.
 package vmimage

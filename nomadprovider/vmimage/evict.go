@@ -23,7 +23,7 @@ const (
 	minImageAge = time.Hour
 	// minPartialAge is how long an unlocked partial file is kept after its last write.
 	minPartialAge = time.Minute
-	// step is the number of bytes that roomMaker asks the cache to keep free each time.
+	// step is the number of bytes for which roomMaker makes room at a time.
 	step = 64 << 20
 )
 
@@ -137,7 +137,7 @@ type roomMaker struct {
 	c    *Cache
 	ctx  context.Context
 	out  *sparse
-	next int64 // size of the data at which to make room again
+	next int64 // make room again when out.data reaches this value
 }
 
 func (m *roomMaker) Write(p []byte) (int, error) {

@@ -9,8 +9,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/filelock"
 )
 
-// lockUnused opens a file with an exclusive lock. It returns nil if the file is in use: if it has a flock, or an open
-// file description lock, which qemu takes on its images (block/file-posix.c).
+// lockUnused opens a file with an exclusive lock. It returns nil if the file is in use. A file is in use if it has a
+// flock or an open file description (OFD) lock. qemu takes OFD locks on its images (block/file-posix.c).
 func lockUnused(path string) *os.File {
 	f, err := os.Open(path)
 	if err != nil {
@@ -25,8 +25,8 @@ func lockUnused(path string) *os.File {
 	return nil
 }
 
-// OpenLocked opens an image with a shared lock, which prevents its eviction until the file is closed. It can block for
-// a moment during an eviction of the image, and then fails with [fs.ErrNotExist].
+// OpenLocked opens an image with a shared lock, which prevents its eviction until the file is closed. If the image is
+// being evicted, OpenLocked blocks briefly and then fails with [fs.ErrNotExist].
 func OpenLocked(path string) (*os.File, error) {
 	for {
 		f, err := os.Open(path)

@@ -32,7 +32,7 @@ type URL struct {
 	// Policy is the container's imagePullPolicy. With Always, each fetch asks the server whether the image has changed,
 	// unless there is a checksum. With Never, only the cache is used.
 	Policy string
-	// PrivateHosts are the hosts that are allowed to have an address that is not public.
+	// PrivateHosts are the hosts that may have a private address. All other hosts must have a public address.
 	PrivateHosts []string
 }
 
@@ -42,7 +42,7 @@ func (c *Cache) Fetch(ctx context.Context, u URL) (*os.File, error) {
 	if _, err := parseChecksum(u.Checksum); err != nil {
 		return nil, err
 	}
-	// The cache key includes the URL, because a user who knows the checksum may have no access to the image.
+	// The checksum alone is not enough as the cache key: a user who knows it may have no access to the image.
 	return c.get(ctx, "url\x00"+u.Address+"\x00"+u.Checksum, func(old *record) (*record, error) {
 		switch {
 		case old != nil && (u.Policy != PullAlways || u.Checksum != ""):
@@ -147,8 +147,8 @@ func client(private []string) *http.Client {
 	}}
 }
 
-// roots returns the CAs that the Nomad client trusts. It reads the files each time, because Go reads the system's pool
-// only once.
+// roots returns the CAs that the Nomad client's machine trusts. Go reads the system's CAs only once, so roots reads
+// the files again at each call to find new CAs.
 func roots() *x509.CertPool {
 	pool, err := x509.SystemCertPool()
 	if err != nil {
