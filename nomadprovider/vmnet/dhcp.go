@@ -25,9 +25,9 @@ type Server struct {
 	conn   *net.UDPConn
 }
 
-// Listen returns the server that gives the pod's address to its guest. The caller must be in the pod's network
-// namespace, after [Connect]. The arguments servers and searches are the name servers and search domains of the guest.
-// The server calls report for each reply that fails.
+// Listen returns a DHCP server that gives the pod's address to the guest. Call it after [Connect], in the pod's
+// network namespace. The arguments servers and searches are the name servers and search domains of the guest. The
+// server calls report for each reply that fails.
 func Listen(servers []net.IP, searches []string, report func(error)) (*Server, error) {
 	up, err := findUplink()
 	if err != nil {
@@ -61,8 +61,8 @@ func (s *Server) Serve(ctx context.Context) error {
 	return nil
 }
 
-// listen opens the server's socket on the bridge. It disables UDP checksums (RFC 768). The kernel would leave them to
-// the device, and a tap does not compute them, so a DHCP client that reads raw frames could see a wrong checksum.
+// listen opens the server's socket on the bridge, and disables UDP checksums (RFC 768). The kernel expects the device
+// to compute checksums, but a tap device does not. So a DHCP client that reads raw frames could see a wrong checksum.
 func listen() (*net.UDPConn, error) {
 	conn, err := server4.NewIPv4UDPConn(bridgeName, &net.UDPAddr{Port: dhcpv4.ServerPort})
 	if err != nil {
@@ -127,8 +127,9 @@ func reply(m *dhcpv4.DHCPv4, up *uplink, servers []net.IP, searches []string) (*
 
 func same(ip net.IP, a netip.Addr) bool { return ip.Equal(a.AsSlice()) }
 
-// classlessRoutes returns the routes for the DHCP option of RFC 3442. It returns nil if the netmask and the router are
-// enough. A guest that supports the option ignores the router, so the routes include the default route.
+// classlessRoutes returns the routes for DHCP's classless static route option (RFC 3442). It returns nil if the
+// netmask and router options are enough. The routes include the default route, because a guest that supports RFC 3442
+// ignores the router option.
 func classlessRoutes(up *uplink) []*dhcpv4.Route {
 	add := func(to netip.Prefix, gateway netip.Addr) *dhcpv4.Route {
 		if !gateway.IsValid() {
@@ -143,7 +144,7 @@ func classlessRoutes(up *uplink) []*dhcpv4.Route {
 		return nil
 	}
 	var out []*dhcpv4.Route
-	// Routes on the link come first, because the gateways of other routes may be there.
+	// Put routes without a gateway first, because the guest may need them to reach the gateways of other routes.
 	for _, r := range up.routes {
 		if !r.gateway.IsValid() {
 			out = append(out, add(r.to, r.gateway))

@@ -2,28 +2,28 @@
 // the pod's device and the VM's tap, a [Server] answers the guest's DHCP requests, and [DialAddress] returns the
 // address of the guest.
 //
-// # The device of CNI
+// # The device that CNI creates
 //
-// The device that CNI has created keeps its name, MAC, address and routes, although the namespace no longer uses them:
+// This device must keep its name, MAC, address and routes, although the namespace no longer uses them:
 //
 //   - When a Nomad client restarts, Nomad lets CNI check them. If something is missing, Nomad recreates the namespace
 //     while the VM is running (client/allocrunner/networking_cni.go).
 //   - CNI uses the address on the device to remove the pod's masquerading (cmdDel in plugins/main/bridge).
 //
 // So the package does not change the device. It removes the address only from the namespace's table of local addresses.
-// A routing rule with a higher priority than the main table routes the pod's address to the guest, and nothing else.
+// A separate routing table overrides the main table. It routes the pod's address to the guest, and rejects all others.
 //
-// The guest has its own MAC, which is in the job. So the MAC stays the same if a reboot of the client recreates the
-// namespace, and the files that cloud-init has written for this MAC stay valid.
+// The guest has its own MAC, which is stored in the Nomad job. So the MAC stays the same even if the client reboots and
+// recreates the namespace. This matters because the files that cloud-init has written refer to the MAC.
 //
 // # Connections from the namespace to the guest
 //
-// The namespace uses a link-local address on the bridge. The guest sends its replies to its gateway, like all packets
-// to other networks, and nftables redirects them to the namespace. Unlike a DHCP route, this needs no support in the
-// guest.
+// The namespace connects from a link-local address on the bridge. The guest has no route for that address, so it sends
+// its replies to its gateway. nftables redirects these replies to the namespace. A route from DHCP could do the same,
+// but the guest would have to support it.
 //
-// All VMs use the same link-local address, so nftables also keeps that address within the namespace. nftables drops
-// packets from the guest if their source is not the pod's address.
+// All VM pods use the same link-local address, so nftables does not let the bridge forward packets with that address.
+// nftables also drops packets from the guest if their source is not the pod's address.
 //
 // All state is in the kernel, so it survives restarts of the agent and of the VM.
 package vmnet

@@ -18,13 +18,13 @@ import (
 const (
 	bridgeName = "vmbr0"
 	tapName    = vmspec.Tap
-	// table is the routing table of the namespace. The rule with rulePriority selects it before the main table.
+	// table is the routing table with the route to the guest. A rule at rulePriority selects it before the main one.
 	table        = 217
 	rulePriority = 100
 )
 
-// self is the source address for connections from the pod's network namespace to the guest. Resolvers, gateways and
-// cloud metadata services use lower addresses of 169.254/16.
+// self is the source address for connections from the pod's network namespace to the guest. It avoids the lower part
+// of 169.254/16, which resolvers, gateways and cloud metadata services use.
 var self = netip.MustParseAddr("169.254.217.1")
 
 // Connect connects a guest to the pod's network and routes the pod's address to it. The argument guest is the guest's
@@ -69,7 +69,7 @@ func bridgeMAC(guest net.HardwareAddr) net.HardwareAddr {
 	return mac
 }
 
-// makeBridge creates the bridge with the address of the namespace, or updates it.
+// makeBridge creates or updates the bridge, and gives it the IP address in the variable self.
 func makeBridge(mac net.HardwareAddr, mtu int) (netlink.Link, error) {
 	link, err := find(bridgeName)
 	if err == nil && link == nil {
@@ -124,8 +124,9 @@ func setUp(link netlink.Link, mtu int) error {
 	return errors.Join(netlink.LinkSetMTU(link, mtu), netlink.LinkSetUp(link))
 }
 
-// routeToGuest routes the pod's address to the guest. The address stays on CNI's device, but is no longer local. All
-// other addresses become unreachable from the namespace, because the replies would go to the guest.
+// routeToGuest routes the pod's address to the guest. The address stays on CNI's device, but the kernel no longer
+// treats it as local. routeToGuest makes all other addresses unreachable from the namespace, because their replies
+// would go to the guest.
 func routeToGuest(up *uplink, bridge netlink.Link) error {
 	address := up.address.Addr()
 	for _, r := range []*netlink.Route{
@@ -152,9 +153,9 @@ func routeToGuest(up *uplink, bridge netlink.Link) error {
 	return nil
 }
 
-// addPort adds a device to the bridge and disables MAC learning. A bridge with two ports needs no learning. Learning
-// would also do harm: in hairpin mode, the client's bridge sends the guest's broadcasts back, so this bridge would
-// learn the wrong port.
+// addPort adds a device to the bridge and disables MAC learning, which a bridge with two ports does not need. In
+// hairpin mode, the Nomad client's bridge sends the guest's broadcasts back. With learning, the pod's bridge would
+// then expect the guest on the wrong port.
 func addPort(link, bridge netlink.Link) error {
 	if link.Attrs().MasterIndex != bridge.Attrs().Index {
 		if err := netlink.LinkSetMaster(link, bridge); err != nil {
@@ -164,8 +165,8 @@ func addPort(link, bridge netlink.Link) error {
 	return netlink.LinkSetLearning(link, false)
 }
 
-// announce announces that the pod's address now has the guest's MAC. It sends an ARP announcement (RFC 5227, 3), which
-// is a request of the guest for its own address.
+// announce tells the network that the pod's address now has the guest's MAC. It sends an ARP announcement (RFC 5227,
+// 3): an ARP request from the guest for the guest's own address.
 func announce(index int, address netip.Addr, guest net.HardwareAddr) error {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

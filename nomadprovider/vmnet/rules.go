@@ -13,11 +13,11 @@ import (
 
 const tableName = "nomad-kubelet-vm"
 
-// match is a part of a rule. All conditions of a rule must match.
+// match is a list of nftables expressions: a condition, an action, or a whole rule. A rule's action runs only if all
+// its conditions match.
 type match []expr.Any
 
-// Offsets in the headers, in bytes: of Ethernet, IPv4, ARP (RFC 826, with Ethernet
-// and IPv4 addresses) and UDP.
+// Byte offsets in the headers of Ethernet, IPv4, ARP (RFC 826, with Ethernet and IPv4 addresses) and UDP.
 const (
 	etherDestination, etherSource = 0, 6
 	ipProtocol, ipSource, ipDest  = 9, 12, 16
@@ -90,7 +90,7 @@ func toSelf(mac net.HardwareAddr) match {
 // writeRules replaces the nftables table atomically.
 func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) error {
 	const eq, ne = expr.CmpOpEq, expr.CmpOpNeq
-	none := netip.IPv4Unspecified() // source address of a guest that has none yet
+	none := netip.IPv4Unspecified() // the guest's source address before it gets one from DHCP
 	all := slices.Concat[match]
 	chains := []struct {
 		name     string

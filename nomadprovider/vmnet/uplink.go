@@ -14,12 +14,12 @@ import (
 type uplink struct {
 	link    netlink.Link
 	address netip.Prefix
-	gateway netip.Addr // invalid if there is no default route
-	// routes are the routes except the default route and the route to the device's own subnet.
+	gateway netip.Addr // zero if there is no default route
+	// routes are the device's routes, except the default route and the route to the device's own subnet.
 	routes []route
 }
 
-// route is a route to a subnet. gateway is invalid if the subnet is on the link.
+// route is a route to a subnet. gateway is the zero value if the subnet is reachable without a gateway.
 type route struct {
 	to      netip.Prefix
 	gateway netip.Addr

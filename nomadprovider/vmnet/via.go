@@ -7,8 +7,8 @@ import (
 	"strconv"
 )
 
-// DialAddress translates an address (host:port) for a caller in a pod's network namespace. In the pod of a VM, it
-// replaces a loopback address by the pod's address, which the guest has. It does not change other addresses.
+// DialAddress returns the address (host:port) to dial from a pod's network namespace. If the pod is a VM, it replaces
+// a loopback address with the pod's address, so that the connection reaches the guest. Other addresses stay the same.
 func DialAddress(address string) string {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || !loopback(host) {
