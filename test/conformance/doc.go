@@ -4,11 +4,11 @@
 //	go run ./test/conformance -node both
 //	go run ./test/conformance -docs
 //
-// Each node has its own cluster in .dev/conformance, which [github.com/nomad-kubelet/nomad-kubelet/internal/devcluster]
-// starts. The command stops the cluster at the end, also after an interrupt.
+// The command uses [github.com/nomad-kubelet/nomad-kubelet/internal/devcluster] to start a separate cluster for each
+// node in .dev/conformance. It stops the cluster at the end, even after an interrupt.
 //
 // images.go builds the suite's images under their upstream names, because the machine may not have access to a
-// registry. Docker and containerd load the same archive, so that a fault of an image shows on both nodes.
+// registry. Docker and containerd load the same archive, so that a broken image fails on both nodes.
 //
 // The command writes the JUnit report, the log and a summary to .dev/conformance/NODE. Unless -focus, -skip or -short
 // is set, it also saves the results in test/conformance/results. They are named after the special interest group, such

@@ -26,7 +26,7 @@ const recipeLabel = "nomad-kubelet.io/recipe"
 // image is an image of the suite.
 type image struct {
 	names   []string // as in Kubernetes' test/utils/image/manifest.go
-	bare    bool     // without the Debian base
+	bare    bool     // if true, the image has no Debian base layer
 	entries []entry
 	config  v1.Config
 }
@@ -97,8 +97,8 @@ func suiteImages(b *base, binDir, kubernetes string) ([]image, error) {
 	}, nil
 }
 
-// busyboxEntries returns the files that make the Debian base image look like busybox to the specs. It uses busybox's
-// shell, because specs expect its messages. It keeps Debian's wget, because busybox's wget does not work.
+// busyboxEntries returns the files that make the Debian base image look like busybox to the specs. The image gets
+// busybox's shell, because specs expect that shell's messages. It keeps Debian's wget: busybox's wget does not work.
 func busyboxEntries(b *base, shellenv string) ([]entry, error) {
 	static, err := devcluster.StaticBusybox()
 	if err != nil {

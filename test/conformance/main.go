@@ -120,8 +120,8 @@ func (w workspace) selection(f flags) (selection, error) {
 	return s, nil
 }
 
-// runOnAll runs the suite on each node. If sel.keepAs is set, it saves the results in the repository and writes
-// docs/conformance.md. It then also returns an error for results that do not match reasons.yaml.
+// runOnAll runs the suite on each node. If sel.keepAs is set, it also saves the results in the repository, writes
+// docs/conformance.md, and returns an error if the results do not match reasons.yaml.
 func (w workspace) runOnAll(
 	ctx context.Context, nodes []string, sel selection, images *archive, f flags, out io.Writer,
 ) error {
@@ -149,7 +149,7 @@ func (w workspace) runOnAll(
 	return errors.Join(errs...)
 }
 
-// runOn starts the cluster of a node, runs the suite, and stops the cluster, also after an error.
+// runOn starts a node's cluster and runs the suite. Unless leave is true, it stops the cluster, even after an error.
 func (w workspace) runOn(
 	ctx context.Context, node string, sel selection, images *archive, leave bool, out io.Writer,
 ) (got *suiteRun, err error) {

@@ -13,22 +13,24 @@ import (
 )
 
 const (
-	// netpolSIG selects the specs of NetworkPolicies. They belong to sig-network, but are not conformance specs.
+	// netpolSIG is the value of -sig for the NetworkPolicy specs. They are in sig-network, but lack [Conformance].
 	netpolSIG   = "netpol"
 	netpolFocus = `\[sig-network\] Netpol`
 	// netpolSkip skips the specs that need a kernel with SCTP.
 	netpolSkip = `Feature:SCTPConnectivity`
-	// serverVariable has the API server's URL for the control node, which cannot reach the kubeconfig's 127.0.0.1.
+	// serverVariable is the environment variable with the API server's URL for the control node. That node cannot use
+	// the kubeconfig's 127.0.0.1, because it has its own network namespace.
 	serverVariable = "CONFORMANCE_API_SERVER"
 )
 
-// startControlPolicies runs kube-network-policies on the control node until stop is called. netbridge takes no part.
+// startControlPolicies runs kube-network-policies, without netbridge, on the control node until stop is called.
 func startControlPolicies(ctx context.Context, c *devcluster.Cluster) (stop func(), err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	// This rule replaces the engine's own table, because some kernels have no queue statement in nftables.
+	// Send new connections to kube-network-policies with an iptables rule. Its own nftables rules need the queue
+	// statement, which some kernels lack.
 	const script = `iptables -t mangle -A FORWARD -m conntrack --ctstate NEW -j NFQUEUE --queue-num 100; exec "$0" "$1"`
 	cmd := c.OnPremCommand(ctx, "sh", "-ec", script, self, "-enforce="+c.KubeconfigFile())
 	cmd.Env = append(os.Environ(), serverVariable+"="+c.OnPremAPIServer())

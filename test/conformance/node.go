@@ -37,8 +37,8 @@ type workspace struct {
 
 func (w workspace) nodeDir(node string) string { return filepath.Join(w.work, node) }
 
-// clusterOptions returns the options of a cluster for testing the given node. With the pod network, the cluster has
-// both the regular and the virtual node. Otherwise, it has only the given node.
+// clusterOptions returns the options of a cluster for testing the given node. If network is true, the cluster has a
+// pod network with both the control node and the virtual node. Otherwise, it has only the given node.
 func (w workspace) clusterOptions(node string, network bool, out io.Writer) (devcluster.Options, error) {
 	opts := devcluster.Options{
 		Dir: filepath.Join(w.nodeDir(node), "cluster"), BinDir: w.binDir, Out: out, PodNetwork: network,
@@ -64,7 +64,7 @@ func allowHostAccess(n *config.VirtualNode) {
 	n.Taints = &[]corev1.Taint{}
 	n.HostAccess = translate.HostAccess{
 		HostPaths: []string{"/"}, Privileged: true, HostNetwork: true, HostPID: true, HostIPC: true, HostPorts: true,
-		// No sysctls, because a spec checks that an unsafe one is rejected.
+		// Allow no additional sysctls, because a spec checks that the node rejects an unsafe sysctl.
 		Capabilities: []string{"ALL"}, Unconfined: true,
 	}
 }
@@ -89,8 +89,8 @@ func allowPrivileged(hcl string) (string, error) {
 	return hcl, nil
 }
 
-// start starts the cluster of a node and loads the suite's images. Before that, it stops the cluster that an
-// interrupted run has left behind. Also after an error, the caller must stop the cluster unless it is nil.
+// start starts the cluster of a node and loads the suite's images. It first stops any cluster that an earlier run has
+// left behind. If the returned cluster is not nil, the caller must stop it, even after an error.
 func (w workspace) start(
 	ctx context.Context, node string, network bool, images *archive, out io.Writer,
 ) (*devcluster.Cluster, error) {
@@ -123,7 +123,7 @@ func (w workspace) start(
 	return c, nil
 }
 
-// notMeasured keeps the suite's pods off the second node, which is only there for the pod network.
+// notMeasured is the taint of the node that is not under test. That node exists only for the pod network.
 var notMeasured = corev1.Taint{Key: "nomad-kubelet.io/not-measured", Effect: corev1.TaintEffectNoSchedule}
 
 func taintControl(ctx context.Context, c *devcluster.Cluster) error {

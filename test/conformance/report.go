@@ -104,8 +104,8 @@ func writeComparison(b *strings.Builder, byNode map[string]results) {
 		total, onVirtual, nodeTotal, nodeOnVirtual)
 }
 
-// writeReasons writes the failures on the virtual node that have a reason of the given kind. If the function detail is
-// not nil, it fills an extra column with the heading detailTitle.
+// writeReasons writes a table of the failures on the virtual node whose reason has the given kind. If detail is not
+// nil, the table gets an extra column with the heading detailTitle and the text that detail returns.
 func writeReasons(
 	b *strings.Builder, title, detailTitle string, specs map[string]result, reasons []reason, kind string,
 	detail func(*reason) string,

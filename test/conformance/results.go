@@ -90,8 +90,8 @@ type junitMessage struct {
 // specLabels matches the list of labels that ginkgo appends to the name of a spec.
 var specLabels = regexp.MustCompile(` \[[^][]*, [^][]*\]$`)
 
-// readJUnit returns the results of the selected specs, sorted by name. It returns an error if something outside the
-// specs failed, because then the results mean nothing.
+// readJUnit returns the results of the selected specs, sorted by name. It returns an error if a step outside the specs
+// failed, such as the suite's setup, because the results are then invalid.
 func readJUnit(data []byte) ([]result, error) {
 	var report junitReport
 	if err := xml.Unmarshal(data, &report); err != nil {

@@ -18,7 +18,7 @@ import (
 
 // selection describes which specs to run.
 type selection struct {
-	keepAs      string // the name under which the results are saved in the repository; empty to not save them
+	keepAs      string // the name of the saved results in the repository; if empty, they are not saved
 	focus, skip string // regular expressions
 	labels      string // a ginkgo label filter
 	procs       int    // the number of specs that run at the same time
@@ -64,8 +64,8 @@ func (s selection) command() string {
 	return "ginkgo " + strings.Join(quoted, " ") + " e2e.test -- --provider=skeleton"
 }
 
-// runSuite runs ginkgo against a cluster, and writes junit.xml and e2e.log to dir. It returns no error if specs fail,
-// but it does if none could run.
+// runSuite runs ginkgo against a cluster, and writes junit.xml and e2e.log to dir. Failed specs are not an error. It
+// returns an error if ginkgo is interrupted or writes no report.
 func (w workspace) runSuite(ctx context.Context, s selection, kubeconfig, dir string, out io.Writer) error {
 	junit := filepath.Join(dir, "junit.xml")
 	if err := os.Remove(junit); err != nil && !os.IsNotExist(err) {
@@ -81,7 +81,7 @@ func (w workspace) runSuite(ctx context.Context, s selection, kubeconfig, dir st
 		"--kubeconfig="+kubeconfig, "--provider=skeleton", "--kubectl-path="+filepath.Join(w.binDir, "kubectl"),
 		"--num-nodes=1", "--non-blocking-taints="+notMeasured.Key)
 	cmd := exec.CommandContext(ctx, filepath.Join(w.binDir, "ginkgo"), args...)
-	// After SIGTERM, ginkgo stops its child processes, which takes some time.
+	// Cancel with SIGTERM and then wait, so that ginkgo has time to stop its child processes.
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = 30 * time.Second
 	cmd.Dir = dir
