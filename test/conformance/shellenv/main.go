@@ -1,8 +1,8 @@
-// Command shellenv is installed as sh and env in the suite's busybox image, and runs these commands of busybox.
+// Command shellenv wraps busybox's sh and env. The suite's busybox image installs it under both names.
 //
 // Specs expect that the shell passes on environment variables whose names are not valid in a shell, such as a-b. The
-// shell of Debian's busybox drops them. So sh stores such variables in one variable with a valid name. env, with which
-// the specs read the environment, restores them.
+// shell of Debian's busybox drops them. So the sh wrapper packs these variables into one variable with a valid name.
+// The specs read the environment with env, and the env wrapper unpacks the variables again.
 package main
 
 import (
@@ -37,7 +37,7 @@ func main() {
 	}
 }
 
-// hide moves the variables that the shell drops into one that it keeps.
+// hide packs the variables that the shell would drop into the variable hiddenVar.
 func hide(env []string) []string {
 	var valid, others []string
 	for _, kv := range env {
