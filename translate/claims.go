@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// CSIDriverHostVolume is the CSI driver of PersistentVolumes on Nomad clients, and the provisioner of their
-	// StorageClasses. The volumeHandle is the name of the volume. With the attribute AttributeClient, the agent on
-	// that client has created the volume. Without it, the volume is a Nomad host volume.
+	// CSIDriverHostVolume is the CSI driver name of PersistentVolumes on Nomad clients. It is also the provisioner
+	// name of their StorageClasses. The volumeHandle is the name of the volume. If the volume has the attribute
+	// AttributeClient, the agent on that client created it. Otherwise, it is a Nomad host volume.
 	CSIDriverHostVolume = "host-volume." + Domain
 	// AttributeClient is the volume attribute with the ID of the Nomad client that has the volume.
 	AttributeClient = Domain + "/client"
@@ -23,9 +23,9 @@ const (
 	// volumeHandle is the ID of the volume in Nomad.
 	CSIDriverNomad = "csi." + Domain
 
-	// claimDisk is the file with a VM's disk in a volume.
+	// claimDisk is the name of a VM's disk file inside a Nomad host volume.
 	claimDisk = "disk.img"
-	// offlineVolumes is the directory of host volumes in a dry run.
+	// offlineVolumes is the made-up parent directory of host volumes in a dry run.
 	offlineVolumes = "/host-volumes"
 )
 
@@ -75,7 +75,7 @@ func (b *builder) claim(v *volume) *Claim {
 	return nil
 }
 
-// claimVolume finds the source of a volume with a claim.
+// claimVolume translates a volume that uses a PersistentVolumeClaim. It records in v how to mount the volume.
 func (b *builder) claimVolume(v *volume) {
 	c := b.claim(v)
 	if c == nil {
@@ -129,8 +129,8 @@ func readOnlyClaim(v *volume, c *Claim) bool {
 	return len(c.AccessModes) > 0 && !slices.ContainsFunc(c.AccessModes, writable)
 }
 
-// placeWithVolume constrains the pod to the client whose agent has created the volume. It returns false if no agent has
-// created it.
+// placeWithVolume constrains the pod to the client whose agent created the volume. It returns false if the volume is a
+// Nomad host volume, which no agent created.
 func (b *builder) placeWithVolume(v *volume, s *corev1.CSIPersistentVolumeSource) bool {
 	client := s.VolumeAttributes[AttributeClient]
 	switch {
@@ -148,9 +148,9 @@ func (b *builder) placeWithVolume(v *volume, s *corev1.CSIPersistentVolumeSource
 	return true
 }
 
-// hostVolume requests a Nomad host volume. Nomad then places the pod on a client that has it. Access modes need dynamic
-// host volumes: older Nomad versions reject a job with access modes, and newer ones ignore them for static volumes
-// (scheduler/feasible/feasible.go).
+// hostVolume requests a Nomad host volume, so that Nomad places the pod on a client that has the volume. It sets an
+// access mode only if Nomad supports dynamic host volumes, because older versions reject access modes. Newer versions
+// ignore them for static volumes (scheduler/feasible/feasible.go).
 func (b *builder) hostVolume(v *volume, c *Claim) {
 	r := &api.VolumeRequest{Type: api.CSIVolumeTypeHost, Source: c.Volume.CSI.VolumeHandle, ReadOnly: v.readOnly}
 	if b.in.Node.NomadHas(FeatureHostVolumes) {
@@ -203,9 +203,9 @@ func (b *builder) requestVolume(v *volume, r *api.VolumeRequest) {
 	b.group.Volumes[v.Name] = r
 }
 
-// clientPath returns the directory of a host volume on the client, for mounts that Nomad does not support. The client
-// is not known yet. A dynamic volume is on only one client, but static volumes of the same name can have different
-// paths. The last argument names the feature that needs the path, for error messages.
+// clientPath returns the directory of a host volume on the client, for uses where Nomad cannot mount the volume. Nomad
+// has not chosen the client yet, so the path must be the same on all clients that have the volume. Only static volumes
+// can have different paths. The argument what names the use in error messages.
 func (b *builder) clientPath(v *volume, what string) (string, bool) {
 	paths := slices.Compact(slices.Sorted(slices.Values(v.paths)))
 	name := ClaimName(b.pod, v.Volume)

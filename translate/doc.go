@@ -4,8 +4,8 @@
 // The functions are pure. They get all inputs as arguments. They open no connections, read no clock and write no
 // logs. The package imports only its own subpackages from this project.
 //
-// The package never gets the values of ConfigMaps and Secrets, so no secret can get into a job by mistake. It gets the
-// names of their keys and returns references ([Item]), which package projection resolves. Environment values and
+// The package never sees the values of ConfigMaps and Secrets, so it cannot put a secret into a job by mistake. It sees
+// only their keys, and returns references ([Item]) that package projection resolves. Environment values and
 // registry credentials of containers go into a Nomad Variable. The files of volumes and all values for VMs go to the
 // agent ([Files]).
 //
@@ -17,7 +17,7 @@
 //
 // An ephemeral container has a job of its own ([EphemeralJob]).
 //
-// # The Variable of a job J
+// # The Nomad Variable of a job with the ID J
 //
 //	nomad/jobs/J   environment values and registry credentials: one item for each, in base64
 //

@@ -26,7 +26,7 @@ func (b *builder) dockerTask(c *container) {
 		c.config["tty"] = true
 	}
 	switch {
-	case c.Stdin && c.StdinOnce && !c.TTY: // the input of a terminal has no end
+	case c.Stdin && c.StdinOnce && !c.TTY: // a terminal has no end of input, so stdinOnce does not apply to it
 		c.runtimeSpec.StdinOnce = true
 	case c.Stdin:
 		c.config["interactive"] = true
@@ -63,8 +63,8 @@ func (b *builder) pull(c *container) {
 	}
 }
 
-// login makes the docker driver log in to the image's registry if there are imagePullSecrets. It returns the variables
-// with the user name and the password.
+// login makes the docker driver log in to the image's registry if the pod has imagePullSecrets. It returns the
+// environment variables from which the driver reads the user name and the password.
 func (b *builder) login(image string, config map[string]any) map[string]text {
 	username, password := b.credentials(&b.items, image)
 	if username == "" {
@@ -100,9 +100,9 @@ func (b *builder) credentials(to *items, image string) (username, password strin
 	return part("username"), part("password")
 }
 
-// genericTask sets the configuration of drivers without their own translation. They get only a command. genericTask
-// rejects fields that these drivers would silently ignore. It rejects nothing for the mock driver, which runs no
-// process.
+// genericTask configures a task whose driver is neither docker nor qemu. Such a driver gets only a command.
+// genericTask rejects fields that the driver would silently ignore. It rejects nothing for the mock driver, which runs
+// no process.
 func (b *builder) genericTask(c *container) {
 	if b.runtime.Driver == DriverMock {
 		b.noteCommon(c.path, "driver %s runs no process: image, command, volumes and security context have no effect",
@@ -134,8 +134,7 @@ func (b *builder) genericTask(c *container) {
 	}
 }
 
-// isServiceAccountVolume reports whether the name looks like that of the service account token volume, which the API
-// server adds to pods.
+// isServiceAccountVolume reports whether name looks like that of the token volume that the API server adds to pods.
 func (b *builder) isServiceAccountVolume(name string) bool {
 	return strings.HasPrefix(name, "kube-api-access-") || strings.HasPrefix(name, "default-token-")
 }

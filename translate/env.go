@@ -35,7 +35,7 @@ func (e *environment) lookup(name string) (text, bool) {
 }
 
 // reference resolves $(NAME) in command and args. If the value is not known yet, it returns a reference to the
-// variable, which is resolved when the task starts.
+// environment variable. Nomad resolves the reference when the task starts.
 func (e *environment) reference(name string) (text, bool) {
 	v, ok := e.lookup(name)
 	if !ok {
@@ -126,8 +126,8 @@ func (b *builder) envValue(c *container, e *environment, v *corev1.EnvVar, field
 	return literal(""), true
 }
 
-// envFrom adds all keys of a ConfigMap or Secret. It leaves out names that the task cannot have, and adds a note, as
-// older kubelets do for invalid names.
+// envFrom adds a variable for each key of a ConfigMap or Secret. If a name is invalid for the task, envFrom skips the
+// variable and adds a note, as older kubelets do.
 func (b *builder) envFrom(c *container, e *environment, from *corev1.EnvFromSource) {
 	var kind objectKind
 	var name string
@@ -159,7 +159,7 @@ func (b *builder) envFrom(c *container, e *environment, from *corev1.EnvFromSour
 }
 
 // nomadVariableName matches the names that Nomad accepts in environment templates (github.com/hashicorp/go-envparse).
-// Values from ConfigMaps and Secrets are set by such templates.
+// The job uses these templates for values from ConfigMaps and Secrets.
 var nomadVariableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_./]*$`)
 
 // kubernetesVariableName matches the names that Kubernetes accepts: printable ASCII without '=' (KEP-4369).
@@ -181,7 +181,7 @@ func (b *builder) invalidName(name string) string {
 		return "the name of a variable must consist of printable ASCII characters other than '='"
 	}
 	if b.runtime.Driver == DriverQemu {
-		return "" // Nomad does not see it
+		return "" // a VM's variables do not pass through Nomad
 	}
 	if !nomadVariableName.MatchString(name) || runtimespec.Reserved(name) {
 		return "driver " + b.runtime.Driver + " supports only names of letters, digits, '_', '.' and '/' " +
@@ -190,8 +190,8 @@ func (b *builder) invalidName(name string) string {
 	return ""
 }
 
-// deliverEnv adds literal values to the task's env. It uses a template for two other kinds of values. Values from
-// ConfigMaps and Secrets must stay out of the job. Values with "${" cannot be escaped in env.
+// deliverEnv adds the variables to the task. Most values go into the task's env block. Two kinds go into a template:
+// values from ConfigMaps and Secrets, which must stay out of the job, and values with "${", which env cannot escape.
 func (b *builder) deliverEnv(c *container, e *environment) {
 	plain := map[string]string{}
 	late := map[string]text{}
@@ -253,8 +253,7 @@ func (b *builder) hostAddress() text {
 	return text{{attribute: hostIPAttribute}}
 }
 
-// podAddress returns the pod's address. It is a placeholder, because the address is known only after Nomad has placed
-// the pod.
+// podAddress returns a reference to the pod's address, which is known only after Nomad has placed the pod.
 func (b *builder) podAddress() (text, error) {
 	switch b.runtime.Driver {
 	case DriverDocker:
@@ -332,7 +331,7 @@ func (b *builder) hasKey(kind objectKind, name, key string, optional bool) bool 
 
 func isTrue(p *bool) bool { return p != nil && *p }
 
-// templateWait shortens Nomad's wait before it renders a template again. The default is 5 s.
+// templateWait returns how long Nomad waits before it renders a template again. Nomad's default is longer: 5 s.
 func templateWait() *api.WaitConfig {
 	return &api.WaitConfig{Min: new(100 * time.Millisecond), Max: new(time.Second)}
 }

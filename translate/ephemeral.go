@@ -10,13 +10,13 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// An ephemeral container is added to a running pod, but the job of a pod never changes. So the container has its own
-// job on the client of the pod's allocation.
+// Users add ephemeral containers to running pods, but the job of a pod never changes. So each ephemeral container gets
+// its own job, on the same Nomad client as the pod.
 //
 // The ephemeral container joins the namespaces of the pod's containers. The docker driver names the pod's network
 // container nomad_init_<allocation> (drivers/docker/network.go) and a task's container <task>-<allocation>
-// (drivers/docker/driver.go). The runtime finds the pod's volumes in the directory of the pod's allocation. Both
-// allocations are in the client's alloc_dir.
+// (drivers/docker/driver.go). The runtime can find the pod's volumes, because the directories of the pod's allocation
+// and of the container's allocation are both in the client's alloc_dir.
 
 // Ephemeral returns an ephemeral container of the pod as a normal container, nil if the pod has none of that name.
 func Ephemeral(pod *corev1.Pod, name string) *corev1.Container {
@@ -46,7 +46,7 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	b := newBuilder(pod, in)
 	c := &container{Container: Ephemeral(pod, name), path: "spec.ephemeralContainers[" + name + "]"}
 	c.runtimeSpec.Once, c.runtimeSpec.Allocation = true, alloc.ID
-	c.runtimeSpec.Rule = &runtimespec.Rule{} // it starts at once, and its exit is recorded
+	c.runtimeSpec.Rule = &runtimespec.Rule{} // an empty rule: start at once, but record the exit
 	b.findRuntime()
 	if b.runtime.Driver != DriverDocker {
 		b.reject(c.path, "ephemeral containers require driver docker, but the pod runs on driver %s", b.runtime.Driver)
@@ -58,14 +58,14 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	c.task.RestartPolicy = &api.RestartPolicy{Attempts: new(0), Mode: new(api.RestartPolicyModeFail)}
 	b.resources(c)
 	if r := c.task.Resources; r.MemoryMaxMB != nil && *r.MemoryMaxMB == unlimitedMemory {
-		r.MemoryMB = new(minMemoryMB) // as little as possible: in Kubernetes it reserves nothing
+		r.MemoryMB = new(minMemoryMB) // in Kubernetes, an ephemeral container reserves no memory
 	}
 	b.environment(c)
 	b.dockerTask(c)
 	b.finishTask(c)
 	b.join(c, ec.TargetContainerName, alloc.ID)
 	if mounts {
-		// With this constraint, Nomad reports the reason if the client does not allow Docker volumes.
+		// If the client does not allow Docker volumes, this constraint makes Nomad report that as the reason.
 		b.constrain(api.Constraint{LTarget: "${attr.driver.docker.volumes.enabled}", Operand: "is_set"})
 	}
 	b.group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new(minDiskMB), Migrate: new(false), Sticky: new(false)}
@@ -106,8 +106,8 @@ func (b *builder) join(c *container, target, allocID string) {
 	}
 }
 
-// joinVolumes finds the volumes of the pod that the container mounts. It reports whether Docker mounts any of them. The
-// client must allow such mounts.
+// joinVolumes finds the volumes of the pod that the container mounts. It reports whether Docker, and not the runtime,
+// mounts any of them. In that case, the client must allow Docker volumes.
 func (b *builder) joinVolumes(c *container) (mounts bool) {
 	layout := newBuilder(b.pod, b.in)
 	layout.findRuntime()
@@ -116,10 +116,10 @@ func (b *builder) joinVolumes(c *container) (mounts bool) {
 	for i := range c.VolumeMounts {
 		v := layout.volumes[c.VolumeMounts[i].Name]
 		if v == nil {
-			continue // mounts rejects it
+			continue // builder.mounts rejects a mount of an unknown volume
 		}
 		if v.requested {
-			// The job of the ephemeral container requests no volumes. So Docker mounts the directory.
+			// Nomad mounts this volume only in the pod's job. In this job, Docker mounts the volume's directory.
 			v.source, _ = layout.clientPath(v, "mounts in ephemeral containers")
 			v.requested, v.mustExist = false, true
 		}

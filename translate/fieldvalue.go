@@ -10,7 +10,7 @@ import (
 )
 
 // FieldValue returns the value of a downward API field in the pod's metadata or spec, as the kubelet writes it
-// (pkg/fieldpath/fieldpath.go). Maps are sorted lines of key="value".
+// (pkg/fieldpath/fieldpath.go). It formats labels and annotations as sorted lines of key="value".
 func FieldValue(pod *corev1.Pod, path string) (string, error) {
 	if base, key, ok := subscript(path); ok {
 		switch base {

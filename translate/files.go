@@ -17,9 +17,9 @@ type Files struct {
 	Items []Item
 }
 
-// FileVolume is a volume with files. All its files change at once.
+// FileVolume is a ConfigMap, Secret, downward API or projected volume. The agent updates all its files atomically.
 type FileVolume struct {
-	Name  string // of the volume in the pod
+	Name  string // name of the volume in the pod
 	GID   *int64 // owner group, nil for root
 	Files []VolumeFile
 }
@@ -40,11 +40,11 @@ type VM struct {
 	Log string
 	// Lifecycle is a podspec.Container as JSON.
 	Lifecycle json.RawMessage
-	// Address is the pod's address, empty if the pod has none of its own.
+	// Address is the pod's IP address. It is empty if the pod uses the client's network.
 	Address string
 	// Command is true for a VM that ends when its container's command ends.
 	Command bool
-	// Guest is nil unless the guest has the pod's address.
+	// Guest is set only if the guest has the pod's address (tap network).
 	Guest *Guest
 	// Image is the disk image to download, nil for none.
 	Image *Image
@@ -58,44 +58,42 @@ type Guest struct {
 	Servers, Searches []string
 }
 
-// Image is a disk image from a URL, or a file in a container image.
+// Image is a disk image that the agent downloads from a URL or extracts from a container image.
 type Image struct {
 	Source, Checksum, Path, Policy string
-	// Username and Password are not the registry credentials themselves, but their keys in Files.Items. They are empty
-	// if there are no credentials.
+	// Username and Password are the keys of the registry credentials in Files.Items, or empty if there are none.
 	Username, Password string
-	// PrivateHosts are the hosts in URLs that may have a non-public address.
+	// PrivateHosts are the hosts that the agent may download from even if their address is not public.
 	PrivateHosts []string
 }
 
-// Disk is a disk of a VM. The agent creates it once, before the VM starts. It is based on Base, contains Files, or is
-// empty.
+// Disk is a disk of a VM. The agent creates it once, before the VM starts. A disk is one of: an overlay on the image
+// Base, a disk that contains Files, or an empty disk.
 type Disk struct {
 	// Path is relative to the directory of the VM's task. It is absolute for a disk in a Nomad host volume.
 	Path string
-	// Persistent is the name of the PersistentVolume that contains the disk, if the agent has created it.
+	// Persistent is the name of the PersistentVolume that contains the disk, if the agent created that volume.
 	Persistent string
 	// Memory is true for a disk that may contain secrets. The agent keeps such a disk in memory.
 	Memory bool
-	// Base is the path of a qcow2 or raw image: absolute, or relative to the disk. The disk stores only the VM's
-	// changes.
-	// Image is the name of the image for messages.
+	// Base is the path of a qcow2 or raw image: absolute, or relative to the disk's directory. The disk stores only the
+	// VM's changes to this image. Image is the image's name in messages.
 	Base, Image string
 	// SizeMB is the size of the disk in MiB, or 0 to use the image's size.
 	SizeMB int64
-	// Raw is true for an unformatted disk that is kept when the pod is deleted.
+	// Raw is true for a disk in raw format instead of qcow2. Such a disk is kept when the pod is deleted.
 	// ReadOnly is true if the VM cannot write to the disk. Such a disk must already exist.
 	Raw, ReadOnly bool
 	// Label is the label of the ISO 9660 file system with Files.
 	Label string
-	// Archive is true for a tar archive of Files and Program. The agent keeps it up to date.
+	// Archive is true if the disk is a tar archive of Files and Program. The agent updates it when a file changes.
 	Archive bool
 	Files   []VolumeFile
 	Program *Program
 }
 
-// Program is the process of a container in a VM. Words are the command and its arguments. They are empty if the VM
-// starts its own processes.
+// Program is the container's process inside a VM. Words are the command and its arguments. Words is empty if the
+// container has no command, and the VM only boots its image.
 type Program struct {
 	Env   []Variable
 	Words []Value

@@ -14,8 +14,8 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// HCL returns a job in the format of nomad job run. Nomad parses the output into the same job. HCL escapes "${", unless
-// the whole string is a reference.
+// HCL formats a job as a job file for "nomad job run". Nomad parses the output into the same job. HCL escapes "${" in a
+// string, unless the whole string is one reference, such as ${attr.cpu.arch}.
 //
 // HCL follows the hcl tags of Nomad's API types. It returns an error if a field has an unknown type.
 func HCL(job *api.Job) ([]byte, error) {
@@ -73,7 +73,7 @@ func (w *hclWriter) structure(body *hclwrite.Body, v reflect.Value, skip string)
 	}
 }
 
-// isEmpty reports whether a field is unset. A pointer is never unset here, even if it points to a zero value.
+// isEmpty reports whether f is an empty slice or map, or a zero value. It returns false for all pointers.
 func isEmpty(f reflect.Value) bool {
 	switch f.Kind() {
 	case reflect.Slice, reflect.Map:
@@ -117,7 +117,7 @@ func (w *hclWriter) block(body *hclwrite.Body, name string, f reflect.Value) {
 	}
 }
 
-// label returns the label of a block. Its field has the tag "name,label" or ",label".
+// label returns the label of a block: the value of the field with the hcl tag "name,label" or ",label".
 func label(v reflect.Value) (string, bool) {
 	for i := range v.NumField() {
 		if _, kind, _ := strings.Cut(v.Type().Field(i).Tag.Get("hcl"), ","); kind == "label" {
@@ -230,7 +230,8 @@ func (w *hclWriter) tokens(v reflect.Value) hclwrite.Tokens {
 	return nil
 }
 
-// wholeReference matches a string that consists of one reference. Nomad's parser does not change it.
+// wholeReference matches a string that is exactly one ${...} reference. Nomad's parser keeps such a string as it is,
+// so it needs no escaping.
 var wholeReference = regexp.MustCompile(`^\$\{[A-Za-z_][A-Za-z0-9_.-]*\}$`)
 
 func stringTokens(s string) hclwrite.Tokens {

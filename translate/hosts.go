@@ -23,8 +23,8 @@ func (b *builder) domainName() string {
 }
 
 // hosts gives the container the same /etc/hosts as a kubelet would (pkg/kubelet/kubelet_pods.go,
-// managedHostsFileContent). If the pod has no address of its own, hosts only passes the host aliases to the docker
-// driver as extra_hosts.
+// managedHostsFileContent). If the pod uses the client's network, the function only passes the host aliases to the
+// docker driver, as extra_hosts.
 func (b *builder) hosts(c *container) {
 	if b.runtime.Driver != DriverDocker || !b.ownAddress() {
 		if hosts := hostAliases(b.pod); len(hosts) > 0 {

@@ -7,8 +7,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// JobID returns the ID of a pod's job: k8s-<cluster>-<pod UID>. It has no dots, which are not allowed in the paths of
-// Variables. No job ID is a prefix of another.
+// JobID returns the ID of a pod's job: k8s-<cluster>-<pod UID>. The ID has no dots, because the path of the job's
+// Nomad Variable must not contain them. No job ID is a prefix of another.
 func JobID(cluster string, uid types.UID) string {
 	return fmt.Sprintf("k8s-%s-%s", cluster, uid)
 }
@@ -40,7 +40,7 @@ func JobIDPrefixes(cluster string) []string {
 	return []string{JobIDPrefix(cluster), ephemeralJobPrefix(cluster)}
 }
 
-// uidLength is the length of UIDs of the API server (RFC 4122).
+// uidLength is the length of the UIDs that the API server generates (RFC 4122).
 const uidLength = 36
 
 // Owner is the inverse of [JobID] and [EphemeralJobID]. ephemeral is the name of the ephemeral container, empty for the

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// items collects references to values that are resolved later, such as Secret keys; see [Item]. Each source occurs
-// once.
+// items collects references to values that are resolved later, such as Secret keys; see [Item]. It has at most one
+// reference to each source.
 type items struct {
 	list []Item
 	keys map[string]string

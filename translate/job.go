@@ -13,8 +13,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// builder translates one pod. Its methods add to the job and record what is rejected, missing or approximated. They
-// never stop early, so that the user gets all problems at once.
+// builder translates one pod. Its methods add to the job, and record rejected fields, missing objects and notes. They
+// continue after a problem, so that the user sees all problems at once.
 type builder struct {
 	pod     *corev1.Pod
 	in      Inputs
@@ -34,7 +34,7 @@ type builder struct {
 	volumes map[string]*volume
 	// collecting is the volume whose source is being translated, or nil.
 	collecting *volume
-	// client is the ID of the Nomad client that has the pod's PersistentVolumes, "" for any.
+	// client is the ID of the Nomad client that has the pod's PersistentVolumes. It is "" if no agent created them.
 	client  string
 	machine *VM // nil unless the pod is a VM
 	guest   guest
@@ -48,7 +48,7 @@ type container struct {
 	init bool
 	// sidecar is true for an init container with restartPolicy Always.
 	sidecar bool
-	index   int // in the pod, init containers first
+	index   int // position in the pod; init containers come first
 	// config is the configuration of the task driver.
 	config map[string]any
 	env    *environment
@@ -58,8 +58,8 @@ type container struct {
 
 // Job translates a pod into a Nomad job. It does not change the pod. The same input always gives the same job.
 //
-// The error is a [*RejectedError] with all rejected fields if the virtual node does not support the pod. Otherwise it
-// is a [*MissingError] if the pod waits for objects or claims.
+// If the virtual node does not support the pod, Job returns a [*RejectedError] with all rejected fields. If the pod is
+// supported but must wait for ConfigMaps, Secrets or claims, Job returns a [*MissingError].
 func Job(pod *corev1.Pod, in Inputs) (*Result, error) {
 	b := newBuilder(pod, in)
 	b.findRuntime()
@@ -125,7 +125,7 @@ func (b *builder) noteCommon(field, format string, args ...any) {
 	b.notes = append(b.notes, Note{Field: field, Message: fmt.Sprintf(format, args...), Common: true})
 }
 
-// findRuntime finds the runtime for the pod's RuntimeClass.
+// findRuntime sets b.runtime to the entry of virtualNodes[].runtimes for the pod's RuntimeClass.
 func (b *builder) findRuntime() {
 	name := ""
 	if b.pod.Spec.RuntimeClassName != nil {
@@ -144,7 +144,7 @@ func (b *builder) findRuntime() {
 	}
 }
 
-// The Nomad task drivers with their own translation. For other drivers, see genericTask.
+// The Nomad task drivers that this package knows. See genericTask for drivers other than docker and qemu.
 const (
 	DriverDocker = "docker"
 	DriverQemu   = "qemu"
@@ -197,8 +197,8 @@ func (b *builder) newJob() {
 	}
 	again := func(c corev1.Container) bool { return RestartsAfter(b.pod, &c, false, 0) }
 	if slices.ContainsFunc(b.pod.Spec.Containers, again) || b.sidecarsEndInOrder() {
-		// Use a service job: only there does Nomad restart successful tasks, and keep sidecars running after the last
-		// main task. Package podruntime blocks the start of containers that must not restart. With max_parallel = 0,
+		// Use a service job. Only service jobs restart tasks that have succeeded, and keep sidecars running after the
+		// last main task. The runtime blocks the start of containers that must not restart. With max_parallel = 0,
 		// Nomad creates no deployment.
 		b.job.Type = new(api.JobTypeService)
 		b.job.Update = &api.UpdateStrategy{MaxParallel: new(0)}
@@ -206,8 +206,8 @@ func (b *builder) newJob() {
 	}
 }
 
-// sidecarsEndInOrder reports whether sidecars must end in order or after a preStop hook. In a batch job, Nomad kills
-// all sidecars when the last main task has ended.
+// sidecarsEndInOrder reports whether the pod has several sidecars, or a sidecar with a preStop hook. Such sidecars
+// need an ordered shutdown. In a batch job, Nomad would kill them all when the last main task ends.
 func (b *builder) sidecarsEndInOrder() bool {
 	sidecars, hook := 0, false
 	for i := range b.pod.Spec.InitContainers {
@@ -219,7 +219,7 @@ func (b *builder) sidecarsEndInOrder() bool {
 	return sidecars > 1 || hook
 }
 
-// description is shown in Nomad's UI. Unlike meta, it is not exported to the tasks.
+// description returns the text that Nomad's UI shows for the job. Unlike the job's meta, tasks cannot see it.
 func (b *builder) description() string {
 	owner := ""
 	if ref := metav1.GetControllerOf(b.pod); ref != nil {
@@ -305,7 +305,7 @@ func (b *builder) gracePeriod() time.Duration {
 	return time.Duration(min(s, maxSeconds)) * time.Second
 }
 
-// maxSeconds limits durations from users to the range of time.Duration.
+// maxSeconds caps the durations in a pod's spec, so that they do not overflow time.Duration.
 const maxSeconds = 100 * 365 * 24 * 3600
 
 // logFiles is the number of log files that Nomad keeps for each output stream of a VM.
@@ -315,8 +315,9 @@ const (
 	logFileSize = 10
 )
 
-// logs returns the task's log configuration. It never returns nil: by default, Nomad reserves 100 MB of disk for each
-// task, even if it collects no logs. Nomad collects logs only for VMs: the serial console and qemu's standard error.
+// logs returns the task's log configuration. Nomad collects logs only for VMs: the serial console and qemu's standard
+// error. Other tasks get the smallest log sizes. Otherwise, Nomad would reserve 100 MB of disk for each task, although
+// it collects no logs.
 func (b *builder) logs() *api.LogConfig {
 	if b.runtime.Driver != DriverQemu {
 		return &api.LogConfig{MaxFiles: new(1), MaxFileSizeMB: new(1), Disabled: new(true)}
@@ -324,11 +325,11 @@ func (b *builder) logs() *api.LogConfig {
 	return &api.LogConfig{MaxFiles: new(logFiles), MaxFileSizeMB: new(logFileSize)}
 }
 
-// minDiskMB is Nomad's minimum (nomad/structs, EphemeralDisk.Validate).
+// minDiskMB is the smallest ephemeral disk that Nomad accepts (nomad/structs, EphemeralDisk.Validate).
 const minDiskMB = 10
 
-// disk sets the size of the group's ephemeral disk. It is the size of all logs plus the requests of the containers.
-// Nomad reserves the space but does not limit its use.
+// disk sets the size of the group's ephemeral disk: the size of all logs plus the containers' ephemeral-storage
+// requests. Nomad reserves the space but does not limit its use.
 func (b *builder) disk() {
 	mb := int64(0)
 	for _, t := range b.group.Tasks {

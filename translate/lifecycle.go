@@ -11,8 +11,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// lifecycle makes init containers start before the others. Nomad starts all prestart tasks at the same time; see
-// [builder.rule] for their order.
+// lifecycle makes an init container a Nomad prestart task, which starts before the main tasks. It also checks hooks
+// and probes. Nomad starts all prestart tasks at the same time, so [builder.rule] defines their order.
 func (b *builder) lifecycle(c *container) {
 	if c.init {
 		c.task.Lifecycle = &api.TaskLifecycle{Hook: api.TaskLifecycleHookPrestart, Sidecar: c.sidecar}
@@ -23,7 +23,7 @@ func (b *builder) lifecycle(c *container) {
 	b.noteProbes(c)
 }
 
-// hooks adds notes on hooks that are not run, and sets the stop signal. The agent runs the hooks.
+// hooks adds a note for each hook that will not run, and sets the stop signal. The agent runs the other hooks.
 func (b *builder) hooks(c *container) {
 	l := c.Lifecycle
 	for _, h := range []struct {
@@ -52,9 +52,9 @@ func HookRuns(h *corev1.LifecycleHandler, driver string) bool {
 	return h != nil && h.TCPSocket == nil && driver != DriverMock
 }
 
-// rule returns when the container may start, in addition to Nomad's own order. Nomad starts all init containers at the
-// same time. It starts the other containers when the ordinary init containers have ended and the sidecars run. The
-// kubelet (pkg/kubelet/kuberuntime, computePodActions and startContainer) is stricter:
+// rule returns the conditions for the container's start. Nomad starts all init containers at the same time. It starts
+// the main containers when the ordinary init containers have ended and the sidecars run. The rule adds the stricter
+// order of the kubelet (pkg/kubelet/kuberuntime, computePodActions and startContainer):
 //   - Init containers start one after the other.
 //   - The container after a sidecar waits for the sidecar's startup probe.
 //   - The next container waits for the postStart hook of the previous one.
@@ -146,12 +146,12 @@ func (b *builder) probe(c *corev1.Container, p *corev1.Probe) *corev1.Probe {
 	return p
 }
 
-// restart sets the task's restart policy and the rules of the runtime for restarts.
+// restart sets the task's restart policy in Nomad, and tells the runtime when the container may restart.
 //
 // When a main or prestart task fails permanently, Nomad stops the other tasks of the group. Kubernetes never does that.
-// So Nomad restarts the tasks of a pod with several containers without limit, and the runtime blocks the start of a
-// container that must not run again. The runtime also applies the kubelet's back-off. After quickRestarts attempts,
-// Nomad delays restarts too, but less than the back-off. This limits how often Nomad tries to pull an image.
+// So the job allows unlimited restarts, unless the pod has only one container and it never restarts. The runtime blocks
+// the start of a container that must not run again, and applies the kubelet's back-off. After quickRestarts attempts,
+// Nomad adds its own delay, which is shorter than the back-off. Nomad's delay limits how often it retries image pulls.
 func (b *builder) restart(c *container) {
 	for _, r := range c.RestartPolicyRules {
 		if r.Action != corev1.ContainerRestartRuleActionRestart {
@@ -175,8 +175,8 @@ func (b *builder) restart(c *container) {
 	}
 }
 
-// Nomad restarts a task quickRestarts times in each restartInterval without a delay. For a container that crashes
-// immediately, this covers three crashes, plus one or two starts that only wait for the back-off.
+// Nomad restarts a task without a delay up to quickRestarts times in each restartInterval. This is enough for a
+// container that crashes immediately: three crashes, plus one or two task starts that only wait for the back-off.
 const (
 	quickRestarts   = 4
 	restartInterval = 30 * time.Second

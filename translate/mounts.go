@@ -58,8 +58,7 @@ func (b *builder) mounts(c *container) {
 			mounts = append(mounts, bindMount(source, target, readOnly, propagation))
 			continue
 		}
-		// Use the driver's "volumes" option, so that Docker creates a missing source directory. With "mount", it does
-		// not.
+		// Use the driver's "volumes" option: with "mount", Docker would not create a missing source directory.
 		binds = append(binds, escapeHCL(bindSpec(source, target, readOnly, propagation)))
 	}
 	if len(binds) > 0 {
@@ -83,7 +82,7 @@ func (b *builder) mountTarget(c *container, m *corev1.VolumeMount, field string)
 	return c.mountPoint(target), true
 }
 
-// mountByRuntime adds a volume that the runtime mounts. The runtime creates it or finds it by name.
+// mountByRuntime makes the runtime, and not Docker, mount the volume. The runtime creates it or finds it by name.
 func (b *builder) mountByRuntime(c *container, m *corev1.VolumeMount, v *volume, target, field string) {
 	mounted := *v.mounted
 	mounted.ReadOnly = m.ReadOnly || v.readOnly

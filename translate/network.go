@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// PoliciesMeta is a key in the metadata of clients. It is [NetbridgeReady] if the client enforces NetworkPolicies.
+// PoliciesMeta is a client metadata key. Its value is [NetbridgeReady] if the client enforces NetworkPolicies.
 const PoliciesMeta = "netbridge_policies"
 
 // ownAddress reports whether the pod has its own network namespace.
@@ -18,10 +18,10 @@ func (b *builder) ownAddress() bool {
 	return !b.pod.Spec.HostNetwork && b.in.Node.Network != NetworkHost && !b.noNetwork()
 }
 
-// noNetwork reports whether the driver cannot join a network namespace.
+// noNetwork reports whether the pod uses the mock driver, which cannot join a network namespace.
 func (b *builder) noNetwork() bool { return b.runtime.Driver == DriverMock }
 
-// network sets the group's network: mode, ports of the client, DNS and host name.
+// network sets the group's network: mode, host ports, DNS and host name.
 func (b *builder) network() {
 	n := &api.NetworkResource{Mode: "host"}
 	if b.ownAddress() {
@@ -36,10 +36,10 @@ func (b *builder) network() {
 	b.group.Networks = []*api.NetworkResource{n}
 }
 
-// requireNetbridge constrains pods of the pod network to clients where the netbridge agent is ready. Nomad itself
-// checks only that the client has the network. It does not retry a waiting job when a client gets the network, and it
-// does not notice when a client has no more addresses. The constraint solves both problems, because the netbridge agent
-// updates the metadata in both cases.
+// requireNetbridge constrains a pod on the pod network to clients whose netbridge agent is ready. Nomad's own check
+// for the network has two gaps. Nomad does not retry a waiting job when a client gets the network, and it does not
+// notice when a client runs out of addresses. The constraint covers both cases, because the netbridge agent changes
+// the client's metadata in both.
 func (b *builder) requireNetbridge() {
 	if b.in.Node.Network != NetworkNetbridge {
 		return
@@ -108,8 +108,8 @@ func (b *builder) hostPort(n *api.NetworkResource, taken map[int32]int32, p core
 	}
 }
 
-// dns follows the kubelet's DNS policies (pkg/kubelet/network/dns). It returns nil if the pod uses the DNS
-// settings of the Nomad client.
+// dns returns the pod's DNS configuration. It follows the kubelet's DNS policies (pkg/kubelet/network/dns). It returns
+// nil if the pod uses the DNS settings of the Nomad client.
 func (b *builder) dns() *api.DNSConfig {
 	spec := &b.pod.Spec
 	policy := spec.DNSPolicy
@@ -158,8 +158,8 @@ const (
 	maxSearchListChars = 2048
 )
 
-// dnsLimits applies the limits with the kubelet's messages (pkg/kubelet/network/dns, formDNSSearchFitsLimits and
-// formDNSNameserversFitsLimits).
+// dnsLimits drops the name servers and search paths that exceed the limits, and adds notes with the kubelet's messages
+// (pkg/kubelet/network/dns, formDNSSearchFitsLimits and formDNSNameserversFitsLimits).
 func (b *builder) dnsLimits(d *api.DNSConfig) {
 	if len(d.Servers) > maxNameservers {
 		d.Servers = d.Servers[:maxNameservers]

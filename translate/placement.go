@@ -9,7 +9,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Nomad's priorities. Their default is in the middle.
+// The range and the default of Nomad's job priorities.
 const (
 	minPriority     = 1
 	defaultPriority = 50
@@ -18,8 +18,8 @@ const (
 	systemPriority = 2_000_000_000
 )
 
-// priority maps the priorities of Kubernetes to Nomad's 1..100: 0 becomes 50, and system classes become 100. Other
-// priorities keep their order if their magnitudes differ.
+// priority maps a Kubernetes priority to Nomad's range 1..100. 0 becomes 50, and system classes become 100. Other
+// priorities use a logarithmic scale, so close values can get the same Nomad priority.
 func priority(p *int32) int {
 	switch {
 	case p == nil || *p == 0:
@@ -32,7 +32,7 @@ func priority(p *int32) int {
 	return max(minPriority, defaultPriority-bits.Len64(uint64(-int64(*p))))
 }
 
-// placementRule is an entry of the placement annotations.
+// placementRule is an entry of [AnnotationConstraints] or [AnnotationAffinities].
 type placementRule struct {
 	Attribute string `json:"attribute"`
 	Operator  string `json:"operator"`

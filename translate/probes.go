@@ -30,8 +30,8 @@ var vmReadyCommands = map[string][]string{
 	"cloud-init": {"sh", "-c", "cloud-init status --wait; code=$?; [ $code -eq 0 ] || [ $code -eq 2 ]"},
 }
 
-// WithReadiness returns a copy of c with the startup probe that [AnnotationVMReady] requests. This probe never gives
-// up. It returns c itself if the annotation does not apply or c already has a startup probe.
+// WithReadiness returns a copy of c with the startup probe that [AnnotationVMReady] requests. The probe retries until
+// it succeeds. WithReadiness returns c itself if the annotation does not apply or c already has a startup probe.
 func WithReadiness(pod *corev1.Pod, c *corev1.Container) *corev1.Container {
 	command := vmReadyCommands[pod.Annotations[AnnotationVMReady]]
 	if command == nil || pod.Spec.RuntimeClassName == nil || c.StartupProbe != nil {

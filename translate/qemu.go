@@ -13,9 +13,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// The memory that qemu needs in addition to the guest's memory, in MiB. The task reserves vmOverheadMB. vmTranslateMB
-// only raises the task's limit. It is for translated code, which needs up to 1 GiB without KVM
-// (accel/tcg/translate-all.c, DEFAULT_CODE_GEN_BUFFER_SIZE). The task's memory is a hard limit for the sum.
+// The memory that qemu needs in addition to the guest's memory, in MiB. vmOverheadMB is part of the task's
+// reservation. vmTranslateMB only raises the task's hard limit. Without KVM, qemu emulates the CPU and needs up to 1
+// GiB for translated code (accel/tcg/translate-all.c, DEFAULT_CODE_GEN_BUFFER_SIZE).
 const (
 	vmOverheadMB  = 128
 	vmTranslateMB = 1024
@@ -77,7 +77,7 @@ func (b *builder) vm(c *container) {
 		}
 	}
 	args := []string{
-		// Override the driver's -m option, which has the memory of the whole task. qemu uses the last -m.
+		// Override the driver's -m option, which would give the guest all the task's memory. qemu uses the last -m.
 		"-m", strconv.Itoa(b.vmGuestMemory(c)),
 		"-smp", b.vmCPUs(c),
 		// If the guest crashes, qemu ends with an exit code other than 0.
@@ -100,17 +100,17 @@ func (b *builder) vm(c *container) {
 	args = append(args, b.vmKernel(c)...)
 	args = append(args, b.vmNetwork(c)...)
 	b.vmAccelerator(c)
-	// The driver presses the power button and then sends a signal. The default signal would end qemu at once. SIGCONT has
-	// no effect, so Nomad waits for the grace period.
+	// To stop the VM, the driver presses the power button and then sends the kill signal. The default signal would end
+	// qemu at once. SIGCONT has no effect, so the guest gets the whole grace period to shut down.
 	c.config["graceful_shutdown"] = true
 	c.task.KillSignal = "SIGCONT"
 	c.config["guest_agent"] = true
 	c.config["args"] = escapeAll(args)
 }
 
-// vmAccelerator sets the accelerator from the client's metadata ([AcceleratorMeta]), unless the runtime's configuration
-// sets one. Nomad cannot start a task that refers to missing metadata, so clients without it are excluded. If no client
-// is known to have KVM, the job does not use the metadata.
+// vmAccelerator chooses KVM or emulation (TCG), unless the runtime's configuration sets the accelerator. If no client
+// is known to have KVM, it chooses TCG. Otherwise, the job reads the accelerator from the client's metadata
+// ([AcceleratorMeta]). A constraint excludes clients without this metadata, because the task could not start there.
 func (b *builder) vmAccelerator(c *container) {
 	c.config["accelerator"] = AcceleratorTCG
 	if _, given := b.runtime.Config["accelerator"]; given || !b.in.Node.KVM {
@@ -149,9 +149,9 @@ func (b *builder) vmCPUs(c *container) string {
 	return fmt.Sprintf("%d,sockets=%s,cores=%s,threads=%s", cpus, parts[0], parts[1], parts[2])
 }
 
-// vmConsole returns qemu's options for the serial console and the agent's monitor. The output of the console is the
-// task's log. One client at a time can connect to the console's socket. qemu starts the VM when the agent has connected
-// to the start socket. The paths are relative to the task's directory, because a socket's path has at most 108 bytes.
+// vmConsole returns qemu's options for three sockets: start, console and the agent's monitor. qemu starts the VM when
+// the agent has connected to the start socket. The console accepts one connection at a time, and its output is the
+// task's log. The paths are relative to the task's directory, because a socket's path has at most 108 bytes.
 func (b *builder) vmConsole() []string {
 	return []string{
 		"-chardev", "socket,id=start,path=" + vmspec.Start + ",server=on,wait=on",

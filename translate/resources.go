@@ -11,9 +11,9 @@ import (
 
 const (
 	mebi = 1 << 20
-	// minCPU is the smallest CPU reservation of a task, in MHz. runc needs 2 shares. Nomad's own minimum is 1.
+	// minCPU is the smallest CPU reservation of a task, in MHz. Nomad allows 1, but runc needs at least 2 CPU shares.
 	minCPU = 2
-	// minMemoryMB is Nomad's minimum (api.MinResources).
+	// minMemoryMB is the smallest memory reservation that Nomad accepts (api.MinResources).
 	minMemoryMB = 10
 	// unlimitedMemory is the memory_max, in MiB, of containers without a limit: 1 TiB, more than clients have. Nomad
 	// has a value for "no limit" only since 1.11.2.
@@ -53,12 +53,12 @@ func (b *builder) resources(c *container) {
 	}
 }
 
-// overheadFor reports whether the pod's overhead is added to the container.
+// overheadFor reports whether c reserves the pod's spec.overhead. Only the first main container does.
 func (b *builder) overheadFor(c *container) bool {
 	return c.index == len(b.pod.Spec.InitContainers) && len(b.pod.Spec.Overhead) > 0
 }
 
-// milliCPU returns the container's CPU request. As in the API server, it defaults to the limit.
+// milliCPU returns the container's CPU request in millicores. As in the API server, the request defaults to the limit.
 func milliCPU(c *corev1.Container) int64 {
 	if q, ok := c.Resources.Requests[corev1.ResourceCPU]; ok {
 		return q.MilliValue()

@@ -28,7 +28,7 @@ func (b *builder) setRuntime(c *container) {
 	b.requireAgent()
 }
 
-// requireAgent constrains the job to clients with an agent.
+// requireAgent constrains the job to clients with an agent of version [OldestAgent] or later.
 func (b *builder) requireAgent() {
 	versions := ">= " + strconv.Itoa(OldestAgent)
 	b.constrain(api.Constraint{LTarget: "${meta." + AgentMeta + "}", Operand: "version", RTarget: versions})
@@ -40,9 +40,9 @@ func (b *builder) constrain(k api.Constraint) {
 	}
 }
 
-// mountPoint returns the path at which the job mounts the volume for target. It returns a staging path if Docker or
-// Nomad already has a mount at target, because Docker rejects two mounts at one path. The runtime then moves the mount
-// to target.
+// mountPoint returns the path at which the job mounts a volume. Usually this is target. If Docker or Nomad already
+// mounts something at target, it is a staging path, because Docker rejects two mounts at one path. The runtime later
+// moves the mount from the staging path to target.
 func (c *container) mountPoint(target string) string {
 	if !slices.Contains(reservedMounts, target) {
 		return target

@@ -65,12 +65,12 @@ func (b *builder) user(c *container) {
 	case user == nil:
 		b.reject(field+".runAsNonRoot", "the image's user cannot be checked with driver %s: set runAsUser", b.runtime.Driver)
 	case *user == 0:
-		// The kubelet does not fail such a pod but waits (kuberuntime/security_context_others.go).
+		// Let the pod wait instead of rejecting it, as the kubelet does (kuberuntime/security_context_others.go).
 		b.addMissing("container's runAsUser breaks non-root policy (%s)", b.kubeletName(c))
 	}
 }
 
-// kubeletName returns the description of a container in the kubelet's messages.
+// kubeletName formats the pod's and the container's names as the kubelet does in its messages.
 func (b *builder) kubeletName(c *container) string {
 	return fmt.Sprintf("pod: %q, container: %s", b.pod.Name+"_"+b.pod.Namespace+"("+string(b.pod.UID)+")", c.Name)
 }
@@ -144,7 +144,7 @@ func (b *builder) capabilities(c *container, caps *corev1.Capabilities) {
 		case ok:
 			add = append(add, a)
 		case name == "SYS_PTRACE" && ephemeral(b.pod, c.Name) != nil:
-			// kubectl debug adds it by default, and would wait forever for a rejected container.
+			// Do not reject SYS_PTRACE: kubectl debug adds it by default, and would wait forever for the container.
 			b.note(c.path+".securityContext.capabilities.add",
 				"the container runs without SYS_PTRACE: to allow it, add it to virtualNodes[].hostAccess.capabilities")
 		default:
@@ -231,8 +231,8 @@ var safeSysctls = []string{
 	"net.ipv4.tcp_wmem",
 }
 
-// sysctl returns the name of a kernel parameter in the form with dots. If the first separator of a name is a slash, its
-// dots and slashes are swapped (sysctl.d(5)).
+// sysctl returns the name of a kernel parameter with dots as separators. If the first separator in name is a slash,
+// sysctl swaps all dots and slashes (sysctl.d(5)).
 func sysctl(name string) string {
 	if i := strings.IndexAny(name, "./"); i < 0 || name[i] == '.' {
 		return name

@@ -14,30 +14,30 @@ import (
 type Facts struct {
 	Now time.Time
 	Addresses
-	// StartFailures counts, for each task, the restarts before the task ran for the first time, for example because its
-	// image could not be pulled. They are not restarts of the container.
+	// StartFailures is the number of Nomad's restarts of each task before its first successful start, for example
+	// after failed image pulls. Status does not count them as restarts of the container.
 	StartFailures map[string]uint64
 	// Backoff is the current back-off of a task that waits for its next start.
 	Backoff map[string]time.Duration
 	// Starting are the running tasks whose postStart hook has not ended. Like the kubelet, Status reports them as
 	// waiting.
 	Starting map[string]bool
-	// Images are the known IDs of running images, by task.
+	// Images are the image IDs of the running containers, by task. An unknown ID is empty or missing.
 	Images map[string]string
 	// Messages are the termination messages, by task.
 	Messages map[string]Message
-	// Probes are the results of the probes, by task. A container without an entry is started and ready when it runs.
+	// Probes are the results of the probes, by task. A running container without an entry counts as started and ready.
 	Probes map[string]ProbeState
 	// Ephemeral is the information about ephemeral containers, by name.
 	Ephemeral map[string]EphemeralFacts
-	// Retrying is true if no container of the pod has started and the job will be replaced.
+	// Retrying is true if the job failed before any container started, and nomad-kubelet will replace the job.
 	Retrying bool
-	// FailedStarts is the number of the pod's jobs that have failed.
+	// FailedStarts is the number of the pod's jobs that failed before any container started.
 	FailedStarts uint64
 	// Unplaced is Nomad's reason why no client can run the pod. It is empty if Nomad has placed the pod or has not
 	// tried yet.
 	Unplaced string
-	// Waiting is the state of the containers of a pod without a job, such as CreateContainerConfigError.
+	// Waiting, if set, is the state of the containers that have not started, such as CreateContainerConfigError.
 	Waiting *corev1.ContainerStateWaiting
 }
 
@@ -109,9 +109,9 @@ func ContainerAlloc(containerID string) string {
 	return ""
 }
 
-// Status returns the pod's status as a kubelet would report it. alloc is nil if the pod has no allocation. Status is
-// based on the last reported status and keeps what Nomad does not store: the start time, last states and restart
-// counts. It also keeps the conditions of other controllers. It does not change pod.
+// Status returns the pod's status as a kubelet would report it. alloc is nil if the pod has no allocation. Status
+// starts from pod.Status, and keeps what Nomad does not store: the start time, last states and restart counts. It also
+// keeps the conditions of other controllers. It does not change pod.
 func Status(pod *corev1.Pod, alloc *api.Allocation, f Facts) corev1.PodStatus {
 	s := *pod.Status.DeepCopy()
 	if s.StartTime == nil {
@@ -160,7 +160,7 @@ func setAddresses(s *corev1.PodStatus, pod *corev1.Pod, alloc *api.Allocation, f
 	if f.HostIP != "" {
 		s.HostIP, s.HostIPs = f.HostIP, []corev1.HostIP{{IP: f.HostIP}}
 	}
-	// Keep the address if Nomad does not report it now.
+	// Keep the previous pod IPs if Nomad reports none.
 	if ips := podIPs(pod, alloc, f.Addresses); len(ips) > 0 {
 		s.PodIP, s.PodIPs = ips[0].IP, ips
 	}

@@ -101,8 +101,8 @@ func (v *view) container(c *corev1.Container, prev corev1.ContainerStatus, init 
 	return st
 }
 
-// restarts returns how often the container has been restarted. Nomad counts planned restarts, but the kubelet counts
-// only restarts that have happened. Nomad also counts the attempts before the first start.
+// restarts returns the container's restart count, as the kubelet counts it. Nomad's count is higher: it includes a
+// restart that is only planned, and the failed attempts before the first start.
 func (v *view) restarts(task string, ts *api.TaskState) uint64 {
 	n := v.ends(task, ts)
 	if n > 0 && (ts.State == taskPending || ts.State == taskDead && RestartDue(ts)) {
@@ -124,12 +124,13 @@ func RestartDue(ts *api.TaskState) bool {
 	return false
 }
 
-// ends returns how often the container has ended and Nomad has planned a restart.
+// ends returns the number of the container's exits after which Nomad planned a restart.
 func (v *view) ends(task string, ts *api.TaskState) uint64 {
 	return ts.Restarts - min(ts.Restarts, v.facts.StartFailures[task])
 }
 
-// keepTermination keeps the termination that was reported first, because Nomad stores only ten events for each task.
+// keepTermination keeps the terminated state of prev if it describes the same exit as st. The earlier state can be
+// more complete, because Nomad stores only the last ten events of a task.
 func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts *api.TaskState) {
 	was, is := prev.State.Terminated, st.State.Terminated
 	sameRun := was != nil && prev.RestartCount == st.RestartCount && was.StartedAt.Equal(&is.StartedAt)
@@ -138,20 +139,21 @@ func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts
 	}
 }
 
-// sameCode reports whether two exit codes can belong to the same exit. The status has times in whole seconds, so the
-// times alone cannot distinguish two short runs. For a failed VM, qemu sets the lowest bit; see [ParseVMExit].
+// sameCode reports whether two exit codes can belong to the same exit. Callers need this check because the status has
+// times in whole seconds, so two short runs can have the same times. The codes may differ in the lowest bit, which
+// qemu sets for a failed VM; see [ParseVMExit].
 func sameCode(was, is *corev1.ContainerStateTerminated) bool {
 	return was.ExitCode == is.ExitCode || was.ExitCode != 0 && was.ExitCode|1 == is.ExitCode
 }
 
-// earlierTermination is like terminationBy. It takes a missing message and the exit code from prev, because the client
-// does not keep them for long.
+// earlierTermination is like terminationBy, for an exit that may be older. The Nomad client does not keep termination
+// messages for long. So if the message is missing, the function copies the message and the exit code from prev.
 func (v *view) earlierTermination(
 	c *corev1.Container, ts *api.TaskState, e *api.TaskEvent, id string, prev corev1.ContainerStatus,
 ) *corev1.ContainerStateTerminated {
 	t := v.terminationBy(c, ts, e, id)
 	if t == nil || ts.State != taskRunning && v.facts.Messages[TaskName(c.Name)].End == e.Time {
-		return t // this is the latest run, and its message is known
+		return t // no exit, or the latest exit, whose message is known
 	}
 	for _, was := range []*corev1.ContainerStateTerminated{prev.State.Terminated, prev.LastTerminationState.Terminated} {
 		sameExit := was != nil && was.FinishedAt.Equal(&t.FinishedAt) && was.ContainerID == id && sameCode(was, t)
@@ -188,7 +190,7 @@ func (v *view) state(c *corev1.Container, ts *api.TaskState, id string, init boo
 	case taskDead:
 		return corev1.ContainerState{Terminated: v.ended(c, ts, id)}
 	}
-	// The task is pending: it has not started, waits for a restart, or has ended permanently.
+	// Nomad's state is pending: the container has not started, waits for a restart, or must not run again.
 	failure := lastEvent(ts, append([]string{api.TaskTerminated}, startFailures...)...)
 	if t := v.termination(c, ts, id); t != nil && failure.Type == api.TaskTerminated {
 		if v.pod.DeletionTimestamp != nil || !RestartsAfter(v.pod, c, init, t.ExitCode) || v.ends(TaskName(c.Name), ts) <= 1 {

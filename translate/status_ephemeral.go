@@ -13,8 +13,8 @@ type EphemeralFacts struct {
 	Alloc *api.Allocation
 	// FailedStarts is the number of jobs that could not start the container.
 	FailedStarts uint64
-	// State is the state of a container without an allocation: why it waits or cannot run. It is empty if the container
-	// is about to be created.
+	// State is the container's state while it has no allocation. It says why the container waits or cannot run. It is
+	// empty if the container is about to be created.
 	State corev1.ContainerState
 }
 

@@ -105,7 +105,7 @@ func (v *view) terminationBy(
 		FinishedAt:  metaTime(time.Unix(0, e.Time)),
 		ContainerID: id,
 	}
-	// Use the start time that was reported while the container ran. The time of the Started event is different.
+	// Prefer ts.StartedAt, which the status showed while the container ran. The Started event has a different time.
 	if !ts.StartedAt.IsZero() && ts.StartedAt.UnixNano() <= e.Time {
 		t.StartedAt = metaTime(ts.StartedAt)
 	} else if start := startBefore(ts, e.Time); start != nil {
@@ -147,10 +147,10 @@ func ExitCode(e *api.TaskEvent) int32 {
 	return int32(e.ExitCode)
 }
 
-// ParseVMExit returns the exit code and the termination message of a VM's command, from the content of the file
-// vmspec.Exit. The first argument is qemu's exit code. The returned code is nil unless the VM stopped because its
-// command exited. In that case qemu exits with 0 if the command succeeded. If the command failed, qemu exits with the
-// command's code with the lowest bit set, or with 1 if the guest crashed instead of shutting down.
+// ParseVMExit returns the exit code and the termination message of a VM's command. exit is qemu's exit code, and
+// content is the content of the file vmspec.Exit. code is nil unless the VM stopped because its command exited. To
+// check this, ParseVMExit compares the two exit codes. If the command succeeded, qemu exits with 0. If the command
+// failed, qemu exits with code|1, or with 1 if the guest crashed instead of shutting down.
 func ParseVMExit(exit int32, content string) (code *int32, message string) {
 	line, message, whole := strings.Cut(content, "\n")
 	n, err := strconv.ParseUint(strings.TrimSpace(line), 10, 8)

@@ -149,8 +149,8 @@ func FinalStatus(pod *corev1.Pod, s corev1.PodStatus, f Facts) corev1.PodStatus 
 	return s
 }
 
-// terminate sets the status of a container whose pod has ended. If the argument reached is false, the pod ended before
-// the container's turn to start, and the container stays waiting.
+// terminate sets the status of a container whose pod has ended. reached is false if the pod ended before the container
+// was due to start. Such a container stays waiting.
 func terminate(st *corev1.ContainerStatus, reached bool, f Facts) {
 	st.Started = new(bool)
 	// A successful init container stays ready, as on a kubelet.
@@ -196,8 +196,8 @@ func DisconnectedStatus(pod *corev1.Pod, now time.Time) corev1.PodStatus {
 	return *s
 }
 
-// setConditions sets the conditions of the kubelet and [ConditionPlaced]. It keeps the conditions of other controllers,
-// such as PodScheduled.
+// setConditions sets the pod conditions that a kubelet sets, and [ConditionPlaced]. It keeps the conditions of other
+// controllers, such as PodScheduled.
 func setConditions(s *corev1.PodStatus, pod *corev1.Pod, alloc *api.Allocation, f Facts) {
 	over, initDone := isTerminal(s.Phase), initialized(pod, s)
 	set := func(t corev1.PodConditionType, ok bool, reason, message string) {
@@ -228,7 +228,7 @@ func setConditions(s *corev1.PodStatus, pod *corev1.Pod, alloc *api.Allocation, 
 		message = fmt.Sprintf("containers with unready status: [%s]", strings.Join(unready, " "))
 	}
 	set(corev1.PodReadyToStartContainers, !over && (s.PodIP != "" || alloc != nil && anyStarted(s)), "", "")
-	// Assume initialization only for a pod that has succeeded. A failed pod may never have been initialized.
+	// A pod that has succeeded always counts as initialized. A failed pod does not: it may have failed earlier.
 	set(corev1.PodInitialized, initDone || s.Phase == corev1.PodSucceeded,
 		"ContainersNotInitialized", initMessage(s, initDone))
 	set(corev1.ContainersReady, !over && len(unready) == 0 && initDone, reason("ContainersNotReady"), message)
@@ -352,7 +352,7 @@ func gates(pod *corev1.Pod, s *corev1.PodStatus) (ok bool, message string) {
 	return len(missing) == 0, strings.Join(missing, ", ")
 }
 
-// qosClass returns the QoS class of a pod for which the API server has not set it (pkg/apis/core/v1/helper/qos).
+// qosClass computes the pod's QoS class (pkg/apis/core/v1/helper/qos). Usually, the API server has already set it.
 func qosClass(pod *corev1.Pod) corev1.PodQOSClass {
 	guaranteed, bestEffort := true, true
 	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {

@@ -17,8 +17,8 @@ type segment struct {
 	env string
 }
 
-// text is a value that consists of segments. So $(NAME) can refer to Secrets and addresses although their values are
-// not known here.
+// text is a string value that consists of segments. A segment can refer to a value that is not known yet. This lets
+// $(NAME) expand to a Secret value or an address.
 type text []segment
 
 // hostIPAttribute is the attribute with the address of the Nomad client.
@@ -26,7 +26,7 @@ const hostIPAttribute = "attr.unique.network.ip-address"
 
 func literal(s string) text { return text{{lit: s}} }
 
-// static returns the value of a text if it is already known.
+// static returns the value of t. It returns false if a segment refers to a value that is not known yet.
 func (t text) static() (string, bool) {
 	var b strings.Builder
 	for _, s := range t {
@@ -50,8 +50,8 @@ func (t text) uses(has func(segment) bool) bool {
 
 func (t text) projected() bool { return t.uses(func(s segment) bool { return s.item != "" }) }
 
-// plainEnv returns a text for Nomad's env block. There Nomad replaces ${name} for known names, and "${" cannot be
-// escaped. So ok is false if a literal contains "${".
+// plainEnv formats t for Nomad's env block. In that block, Nomad replaces ${name} for known names, and "${" cannot be
+// escaped. ok is false if a literal contains "${", or if t refers to an [Item] or to another variable.
 func (t text) plainEnv() (value string, ok bool) {
 	var b strings.Builder
 	for _, s := range t {
@@ -66,7 +66,7 @@ func (t text) plainEnv() (value string, ok bool) {
 			b.WriteString(s.lit)
 		}
 	}
-	// Check also for a literal that ends with '$' before a reference, and for "${" in two adjacent literals.
+	// Joining the segments can create "${" from two literals, or "$${" from a literal and a reference. Refuse both.
 	v := b.String()
 	references := 0
 	for _, s := range t {
@@ -80,7 +80,7 @@ func (t text) plainEnv() (value string, ok bool) {
 	return v, true
 }
 
-// config returns a text for a driver's config block, where Nomad evaluates HCL templates.
+// config formats t for a driver's config block, where Nomad evaluates HCL templates.
 func (t text) config() string {
 	var b strings.Builder
 	lit := ""

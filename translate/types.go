@@ -12,14 +12,14 @@ const (
 	// GroupName is the name of the only task group in a pod's job.
 	GroupName = "pod"
 
-	// LayoutVersion identifies how this release structures its Nomad jobs. A release that changes the structure
-	// increases the number and still reads older jobs.
+	// LayoutVersion is the version of the structure of the Nomad jobs. It appears in each job's description. A release
+	// that changes the structure must increase the number, and must still read older jobs.
 	LayoutVersion = 1
 
 	// Domain is the prefix of this project's annotations, labels and condition types.
 	Domain = "nomad-kubelet.io"
 
-	// AnnotationConstraints and AnnotationAffinities choose among the clients of the node pool. They are YAML lists
+	// AnnotationConstraints and AnnotationAffinities control which Nomad client runs the pod. They are YAML lists
 	// of {attribute, operator, value}, as in Nomad's constraint and affinity blocks. An affinity also has a weight
 	// from -100 to 100.
 	AnnotationConstraints = Domain + "/constraints"
@@ -28,7 +28,7 @@ const (
 	AnnotationJob = Domain + "/job"
 	// AnnotationAllocation contains the ID of the pod's Nomad allocation.
 	AnnotationAllocation = Domain + "/allocation"
-	// AnnotationClient identifies the pod's Nomad client.
+	// AnnotationClient contains the name of the pod's Nomad client.
 	AnnotationClient = Domain + "/client"
 	// AnnotationUI is the URL of the allocation in Nomad's UI.
 	AnnotationUI = Domain + "/ui"
@@ -50,7 +50,7 @@ const (
 	NetworkNetbridge NetworkMode = "cni/netbridge"
 )
 
-// CNI returns the name of the CNI network, which is defined in the cni_config_dir of the clients. ok is false for the
+// CNI returns NAME for a mode "cni/NAME". The clients define this CNI network in their cni_config_dir. ok is false for
 // other modes.
 func (m NetworkMode) CNI() (name string, ok bool) { return strings.CutPrefix(string(m), "cni/") }
 
@@ -93,7 +93,7 @@ type HostAccess struct {
 	HostPorts bool `json:"hostPorts,omitempty"`
 	// Sysctls are the kernel parameters that pods may set in addition to Kubernetes' safe set.
 	Sysctls []string `json:"sysctls,omitempty"`
-	// Unconfined allows seccomp and AppArmor profiles of type Unconfined and Localhost.
+	// Unconfined allows seccomp and AppArmor profiles of type Unconfined and Localhost, and SELinux options.
 	Unconfined bool `json:"unconfined,omitempty"`
 	// ImagePaths are the directories on clients that may contain disk images, kernels and firmware of VMs.
 	ImagePaths []string `json:"imagePaths,omitempty"`
@@ -103,7 +103,7 @@ type HostAccess struct {
 	// PCIDevices are the addresses, such as 0000:3b:00.0, of client devices that VMs may use directly. They must be
 	// bound to vfio-pci on the client. The guest has full control over the device.
 	PCIDevices []string `json:"pciDevices,omitempty"`
-	// ImageHosts are the hosts in URLs of VM disk images that may have a non-public address.
+	// ImageHosts are the hosts that VM disk images may be downloaded from even if their address is not public.
 	ImageHosts []string `json:"imageHosts,omitempty"`
 }
 
@@ -111,7 +111,7 @@ type HostAccess struct {
 type Runtime struct {
 	// Driver is the Nomad task driver: docker or qemu. Tests also use mock_driver.
 	Driver string `json:"driver"`
-	// Config is the operator's driver configuration. It overrides the keys that translation sets.
+	// Config is the operator's configuration of the task driver. It overrides the keys that this package sets.
 	Config map[string]any `json:"config,omitempty"`
 }
 
@@ -124,7 +124,7 @@ type NodeProfile struct {
 	// Datacenters are the Nomad datacenters for the jobs. Empty means all ("*").
 	Datacenters []string
 	Network     NetworkMode
-	// MHzPerCore is the number of MHz in Nomad for one CPU core of the pool. It is 1000 where clients set
+	// MHzPerCore converts CPU cores to MHz, which is Nomad's unit for CPU. It is 1000 if the clients set
 	// cpu_total_compute = 1000 * cores.
 	MHzPerCore int
 	// MemoryOversubscription is true if memory_max is enabled in Nomad. Only then can a memory limit differ from the
@@ -137,7 +137,7 @@ type NodeProfile struct {
 	KVM bool
 	// NetworkPolicies is true if pods must run on clients that enforce NetworkPolicies.
 	NetworkPolicies bool
-	// DefaultMemoryMB is reserved for a container without a memory request and limit.
+	// DefaultMemoryMB is the memory reservation of a container that has neither a memory request nor a limit.
 	DefaultMemoryMB int
 	ClusterDNS      []string
 	ClusterDomain   string
@@ -164,8 +164,8 @@ type Inputs struct {
 	Services []corev1.Service
 	// Claims are the pod's PersistentVolumeClaims by name. A claim that does not exist has no entry.
 	Claims map[string]Claim
-	// Offline is true if there is no cluster (dry run). Missing ConfigMaps and Secrets are then assumed to exist. A
-	// note says where the job depends on their keys.
+	// Offline is true in a dry run, which has no cluster. The translation then assumes that missing ConfigMaps and
+	// Secrets exist. It adds a note wherever the job depends on their keys.
 	Offline bool
 }
 
@@ -176,8 +176,7 @@ type Claim struct {
 	AccessModes []corev1.PersistentVolumeAccessMode
 	// Volume is the spec of the bound volume, nil for none.
 	Volume *corev1.PersistentVolumeSpec
-	// Paths lists the directories of the bound Nomad host volume. They come from the virtual node's clients that have
-	// the volume.
+	// Paths lists the directory of the bound Nomad host volume on each client of the virtual node that has the volume.
 	Paths []string
 }
 
@@ -188,10 +187,9 @@ type Item struct {
 	Key       string
 	ConfigMap *KeyRef
 	Secret    *KeyRef
-	// Field is a downward API field that may change while the pod runs, or that must not be in the job:
-	// metadata.labels, metadata.annotations, metadata.labels['x'], metadata.annotations['x'], any other metadata or
-	// spec field in a volume, status.podIP and status.hostIP. The addresses are empty until Nomad has placed the
-	// pod.
+	// Field is a downward API field that may change while the pod runs, or that must not be in the job. It is
+	// status.podIP, status.hostIP, or a metadata or spec field in a volume, such as metadata.labels['x']. The
+	// addresses are empty until Nomad has placed the pod.
 	Field string
 	// Literal is a known value that is not secret.
 	Literal *string
@@ -261,8 +259,8 @@ type MissingError struct {
 	Messages []string
 	// Claims are the messages about volumes that cannot be mounted yet. The kubelet reports them in events.
 	Claims []string
-	// Files are the volumes whose required ConfigMaps, Secrets and keys all exist. A running pod still gets their
-	// updates. Files is nil for a VM.
+	// Files has only the volumes whose required ConfigMaps, Secrets and keys all exist. A running pod still gets
+	// updates of these volumes. Files is nil for a VM.
 	Files *Files
 }
 

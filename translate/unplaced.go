@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// UnplacedReason returns why Nomad could not place an allocation, as nomad job status shows it.
+// UnplacedReason returns why Nomad could not place an allocation, like the output of "nomad job status".
 func UnplacedReason(m *api.AllocationMetric) string {
 	if m == nil {
 		return ""
@@ -37,11 +37,11 @@ func UnplacedReason(m *api.AllocationMetric) string {
 	return strings.Join(parts, ", ")
 }
 
-// UnplacedKinds are the results of [UnplacedKind].
+// UnplacedKinds lists the values that [UnplacedKind] can return.
 var UnplacedKinds = []string{"cpu", "memory", "disk", "network", "devices", "constraint", "no_clients", "other"}
 
-// UnplacedKind reduces an [UnplacedReason] to one word. Resources take precedence, because Nomad checks them only on
-// clients that meet the constraints.
+// UnplacedKind reduces an [UnplacedReason] to one word. If the reason names both a resource and a constraint, it
+// returns the resource, because Nomad checks resources only on clients that meet the constraints.
 func UnplacedKind(reason string) string {
 	for _, kind := range UnplacedKinds {
 		if strings.Contains(reason, "without enough "+kind) || strings.Contains(reason, "filtered by "+kind) {

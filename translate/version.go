@@ -6,8 +6,8 @@ import "k8s.io/apimachinery/pkg/util/version"
 // spite of max_client_disconnect.
 const OldestNomad = "1.6.3"
 
-// Feature is a feature of Nomad that older supported versions do not have, and that changes the job. Its value is the
-// first version with the feature.
+// Feature is a Nomad feature that not all supported versions have. The job differs depending on the feature. The value
+// is the first Nomad version that has it.
 type Feature string
 
 // The features.
@@ -15,12 +15,12 @@ const (
 	// FeatureDisconnect is the disconnect block of groups. It replaces max_client_disconnect, which Nomad ignores
 	// since 1.10.
 	FeatureDisconnect Feature = "1.8.0"
-	// FeatureHostVolumes are dynamic host volumes and their access modes.
+	// FeatureHostVolumes is support for dynamic host volumes and their access modes.
 	FeatureHostVolumes Feature = "1.10.0"
 )
 
-// NomadHas reports whether all servers and clients of the node have the feature. An unknown version counts as
-// [OldestNomad].
+// NomadHas reports whether the Nomad servers and all clients of the virtual node have the feature. An unknown version
+// counts as [OldestNomad].
 func (p *NodeProfile) NomadHas(f Feature) bool {
 	return !OlderNomad(p.Nomad, string(f))
 }

@@ -13,8 +13,8 @@ var pciAddress = regexp.MustCompile(`^[0-9a-f]{4}:[0-9a-f]{2}:[01][0-9a-f]\.[0-7
 // ValidPCIAddress reports whether s is the address of a PCI device's function.
 func ValidPCIAddress(s string) bool { return pciAddress.MatchString(s) }
 
-// vmHugePages returns qemu's options for memory from the client's huge pages. qemu allocates all the memory when it
-// starts. Otherwise SIGBUS would kill a VM that later finds too few pages.
+// vmHugePages returns qemu's options for using the client's huge pages. They make qemu allocate all the memory at the
+// start. Otherwise, SIGBUS would kill the VM later if the client runs out of huge pages.
 func (b *builder) vmHugePages() []string {
 	asked, given := b.pod.Annotations[AnnotationVMHugePages]
 	field, dir := "metadata.annotations["+AnnotationVMHugePages+"]", b.in.Node.HostAccess.HugePages
@@ -30,7 +30,7 @@ func (b *builder) vmHugePages() []string {
 	return []string{"-mem-path", path.Clean(dir), "-mem-prealloc"}
 }
 
-// vmPCIDevices returns qemu's options for devices of the client.
+// vmPCIDevices returns qemu's options that pass PCI devices of the client through to the VM.
 func (b *builder) vmPCIDevices() (args []string) {
 	asked, given := b.pod.Annotations[AnnotationVMPCIDevices]
 	if !given {

@@ -13,8 +13,8 @@ import (
 const (
 	// vmRootDisk is the VM's root disk.
 	vmRootDisk = "local/root.qcow2"
-	// vmUnusedDisk is an empty disk for the driver's image_path. No device of the VM uses it, because the name that the
-	// driver gives to this drive differs between versions.
+	// vmUnusedDisk is an empty dummy disk for the driver's image_path. The root disk cannot be the image_path: its
+	// device must name the drive, and the driver's name for that drive differs between Nomad versions.
 	vmUnusedDisk = "local/unused.qcow2"
 	// vmNoImage is the image name for an empty disk.
 	vmNoImage = "scratch"
@@ -22,8 +22,8 @@ const (
 	vmEmptyDiskMB = 1024
 )
 
-// vmDisks sets the VM's disks and returns qemu's options for them. The root disk is in the directory of the allocation
-// and is deleted with it. It contains only what the VM has written. The rest is read from the image, which VMs share.
+// vmDisks sets the VM's disks and returns qemu's options for them. The root disk is in the allocation's directory, so
+// Nomad deletes it with the allocation. It stores only the VM's writes. qemu reads the rest from the shared image.
 func (b *builder) vmDisks(c *container) []string {
 	root := Disk{Path: vmRootDisk, SizeMB: b.vmRootSize(c)}
 	b.vmImage(c, &root)
@@ -51,7 +51,7 @@ func (b *builder) vmRootSize(c *container) int64 {
 	return 0
 }
 
-// vmPath reports whether a VM may use a file of the Nomad client.
+// vmPath reports whether a VM may use the given file on the Nomad client. If not, it rejects the field.
 func (b *builder) vmPath(field, file string) bool {
 	switch {
 	case !path.IsAbs(file), slices.Contains(strings.Split(file, "/"), ".."), strings.ContainsAny(file, ",\n"):
@@ -75,7 +75,7 @@ func (b *builder) vmFirmware() []string {
 	return []string{"-drive", "if=pflash,unit=0,format=raw,readonly=on,file=" + path.Clean(file)}
 }
 
-// vmKernel makes the VM boot a kernel of the client instead of the disk.
+// vmKernel returns qemu's options for booting a kernel file on the client instead of the disk, if the pod asks for it.
 func (b *builder) vmKernel(c *container) (args []string) {
 	kernel := b.pod.Annotations[AnnotationVMKernel]
 	for _, f := range []struct{ annotation, option string }{

@@ -12,7 +12,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// checksums matches the supported checksums.
+// checksums matches the supported formats of [AnnotationImageChecksum].
 var checksums = regexp.MustCompile(
 	`^(md5:[0-9a-fA-F]{32}|sha1:[0-9a-fA-F]{40}|sha256:[0-9a-fA-F]{64}|sha512:[0-9a-fA-F]{128})$`)
 

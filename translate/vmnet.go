@@ -11,8 +11,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// ConfigNetwork is the key for the guests' network in the configuration of a runtime with the qemu driver. It is not
-// passed to the driver.
+// ConfigNetwork is the key in Runtime.Config that selects the network of VM guests. nomad-kubelet reads this key
+// itself, and does not pass it to the qemu driver.
 const ConfigNetwork = "network"
 
 // The networks of a guest, for ConfigNetwork and [AnnotationVMNetwork].
@@ -23,8 +23,8 @@ const (
 	VMNetworkTap = "tap"
 )
 
-// vmTap reports whether the guest has the pod's address. The entry in virtualNodes[].runtimes must allow this. The pod
-// can choose the user network instead.
+// vmTap reports whether the guest uses a tap device, and so has the pod's address. The entry in
+// virtualNodes[].runtimes must turn tap on. A pod can still choose qemu's user network with [AnnotationVMNetwork].
 func (b *builder) vmTap() bool {
 	allowed := b.runtime.Config[ConfigNetwork] == VMNetworkTap
 	asked := b.pod.Annotations[AnnotationVMNetwork]
@@ -73,8 +73,8 @@ func (b *builder) vmForwards(c *container) (forwards string) {
 	return forwards
 }
 
-// vmMAC returns the guest's MAC address, which is locally administered. With a tap it must be unique on the client's
-// bridge, so it has more random bytes.
+// vmMAC derives the guest's MAC address from the pod's UID. The address is locally administered. With a tap device, it
+// must be unique on the client's bridge, so it uses five bytes of the hash instead of three.
 func (b *builder) vmMAC() net.HardwareAddr {
 	sum := sha256.Sum256([]byte(b.pod.UID))
 	if b.machine.Guest != nil {

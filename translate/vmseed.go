@@ -18,7 +18,8 @@ const (
 	// AnnotationVMUserData is the user-data for cloud-init.
 	AnnotationVMUserData = annotationVM + "user-data"
 	// AnnotationVMUserDataFrom names the pod's Secret or ConfigMap volume that contains the user-data: VOLUME or
-	// VOLUME/KEY. The default key is user-data. It names a volume, because a node can read only the objects in the spec.
+	// VOLUME/KEY. The default key is user-data. The annotation cannot name the object directly, because a node may
+	// read only the objects that the pod's spec refers to.
 	AnnotationVMUserDataFrom = annotationVM + "user-data-from"
 	// AnnotationVMNetworkConfig is the network-config for cloud-init. By default, it is generated from the pod's DNS
 	// settings.
@@ -29,7 +30,7 @@ const (
 	AnnotationVMSSHKeys = annotationVM + "ssh-keys"
 	// AnnotationVMKernel is a kernel file on the Nomad client. The VM boots it instead of its disk.
 	AnnotationVMKernel = annotationVM + "kernel"
-	// AnnotationVMInitrd is the file on the Nomad client with the initial RAM disk for that kernel.
+	// AnnotationVMInitrd is the file on the Nomad client with the initial RAM disk for AnnotationVMKernel.
 	AnnotationVMInitrd = annotationVM + "initrd"
 	// AnnotationVMCmdline is the kernel's command line.
 	AnnotationVMCmdline = annotationVM + "cmdline"
@@ -80,8 +81,8 @@ func volumeObject(pod *corev1.Pod, volume string) (kind objectKind, name string)
 	return "", ""
 }
 
-// vmSeed returns the disk with the NoCloud data source for cloud-init. The disk is never updated, because cloud-
-// init reads it only on the first boot in each pod.
+// vmSeed returns the disk with the NoCloud data source for cloud-init. The agent never updates this disk, because
+// cloud-init reads it only when the pod's VM boots for the first time.
 func (b *builder) vmSeed() Disk {
 	d := Disk{Path: vmspec.SeedDisk, Memory: true, Label: seedLabel}
 	add := func(name string, f VolumeFile) {
@@ -138,9 +139,9 @@ func (b *builder) vmMetaData() string {
 	return asJSON(m)
 }
 
-// vmNetworkConfig returns cloud-init's network-config. The guest gets its address by DHCP: the address may change when
-// the client reboots, but cloud-init reads the file only once. The name servers are the pod's, because qemu's user
-// network would announce the client's.
+// vmNetworkConfig returns cloud-init's network-config. The guest uses DHCP, because its address may change when the
+// client reboots, and cloud-init reads this file only once. The file lists the pod's name servers, because DHCP in
+// qemu's user network would announce those of the client.
 func (b *builder) vmNetworkConfig() string {
 	card := map[string]any{"match": map[string]any{"macaddress": b.vmMAC().String()}, "set-name": "eth0", "dhcp4": true}
 	if d := b.group.Networks[0].DNS; d != nil && len(d.Servers) > 0 {
@@ -151,6 +152,6 @@ func (b *builder) vmNetworkConfig() string {
 }
 
 func asJSON(v any) string {
-	data, _ := json.Marshal(v) // strings, lists and maps cannot fail
+	data, _ := json.Marshal(v) // cannot fail for strings, lists and maps
 	return string(data) + "\n"
 }

@@ -16,8 +16,8 @@ type volume struct {
 	// incomplete is true if a required ConfigMap, Secret or key of the volume does not exist.
 	incomplete bool
 	field      string
-	// source is the directory on the client. It is empty for rejected volumes and for volumes that the runtime or Nomad
-	// mounts.
+	// source is the directory on the client that Docker mounts. It is empty for rejected volumes, and for volumes that
+	// the runtime or Nomad mounts. For a VM, it is the volume's name.
 	source string
 	// files are the files of a volume from ConfigMaps, Secrets, tokens or the downward API.
 	files []file
@@ -33,7 +33,7 @@ type volume struct {
 	subdir string
 	// mustExist is true for host paths that must not be created.
 	mustExist bool
-	// mounted is nil unless the runtime mounts the volume.
+	// mounted is set only if the runtime mounts the volume.
 	mounted *runtimespec.Volume
 }
 
@@ -122,7 +122,7 @@ func (b *builder) mountsOf(name string) (out []corev1.VolumeMount) {
 	return out
 }
 
-// hostPath adds a path on the client if the virtual node allows it.
+// hostPath makes a path on the client the source of v. It rejects paths that the virtual node does not allow.
 func (b *builder) hostPath(v *volume, field string, h *corev1.HostPathVolumeSource) {
 	clean := path.Clean(h.Path)
 	if !path.IsAbs(h.Path) || slices.Contains(strings.Split(h.Path, "/"), "..") {
