@@ -1,5 +1,5 @@
-// Package podspec describes a container for the agent on a Nomad client. The agent does what a kubelet does while
-// the container runs.
+// Package podspec describes a container for the agent on a Nomad client. The agent uses the description to run the
+// container's hooks and probes, and to stop the container.
 package podspec
 
 import corev1 "k8s.io/api/core/v1"
