@@ -1,6 +1,6 @@
-// Package runtimespec defines the instructions of a job for the runtime that starts its containers
-// (nomadprovider/podruntime). They contain nothing about the client: everybody who can submit Nomad jobs
-// can write them, and the runtime is root on the client.
+// Package runtimespec defines the instructions that a job gives to the runtime (nomadprovider/podruntime), which
+// starts the job's containers. For security, the instructions contain nothing about the client, such as its paths:
+// anyone who can submit Nomad jobs can write them, and the runtime runs as root on the client.
 package runtimespec
 
 import (
@@ -12,8 +12,8 @@ import (
 // Runtime is the name of the runtime in the Docker engine and in jobs.
 const Runtime = "nomad-kubelet"
 
-// Variable is the environment variable that holds a [Container] as JSON. The runtime removes it. A container
-// without it does not belong to a pod and is started unchanged.
+// Variable is the environment variable that holds a [Container] as JSON. The runtime removes the variable. A container
+// without this variable does not belong to a pod, and the runtime starts it unchanged.
 const Variable = "K8S_RUNTIME"
 
 // PullUsername and PullPassword are the variables with which the docker driver logs in to the registry of the
@@ -26,13 +26,13 @@ const (
 // VisibleDevices is the variable with which Nomad's device plugin assigns GPUs to a container.
 const VisibleDevices = "NVIDIA_VISIBLE_DEVICES"
 
-// PodAddress is the placeholder for the pod's address in variables, arguments and [Container.Hosts].
+// PodAddress is a marker in variables, arguments and [Container.Hosts]. The runtime replaces it with the pod's IP.
 const PodAddress = "$(K8S_POD_ADDRESS)"
 
 // StagingDir contains the mounts that the runtime moves to another path; see [Container.Moved].
 const StagingDir = "/.k8s/"
 
-// namePrefix starts the names that [EncodeName] returns.
+// namePrefix is the prefix of the names that [EncodeName] returns.
 const namePrefix = "K8S_NAME_"
 
 // MessageFile is the path of a container's termination message in the directory of its task. The runtime mounts the
@@ -52,17 +52,17 @@ type Container struct {
 	Lifecycle json.RawMessage `json:"lifecycle,omitempty"`
 	// StdinOnce is true for a container whose standard input is closed when the first client detaches.
 	StdinOnce bool `json:"stdinOnce,omitempty"`
-	// NonRoot is not empty if the container must not run as root. It names the container in the error message.
+	// NonRoot is set if the container must not run as root. Its value names the container in the error message.
 	NonRoot string `json:"nonRoot,omitempty"`
 	// Group is the primary group of the container's process. The user comes from the image.
 	Group *int64 `json:"group,omitempty"`
 	// GPU is true for a container that requests NVIDIA GPUs.
 	GPU bool `json:"gpu,omitempty"`
-	// Moved maps the paths of mounts below [StagingDir] to their final paths. They replace what Docker or Nomad
-	// mounts there.
+	// Moved maps the paths of mounts below [StagingDir] to their final paths. A moved mount replaces what Docker or
+	// Nomad mounts at the final path.
 	Moved map[string]string `json:"moved,omitempty"`
-	// SubPaths maps a volume's mount path to the file or directory in the volume that the runtime mounts there instead.
-	// Symbolic links in a sub-path cannot leave the volume.
+	// SubPaths maps a mount path to a file or directory in the volume. The runtime mounts this sub-path instead of the
+	// whole volume. Symbolic links in a sub-path cannot leave the volume.
 	SubPaths map[string]SubPath `json:"subPaths,omitempty"`
 	// Volumes are the pod's volumes that the runtime mounts, by mount path.
 	Volumes map[string]Volume `json:"volumes,omitempty"`
@@ -77,12 +77,12 @@ type Container struct {
 	Hosts string `json:"hosts,omitempty"`
 }
 
-// Rule defines when a container of a pod may start. The restart back-off always applies in addition.
+// Rule defines when a container of a pod may start. A restart must also wait for the back-off.
 type Rule struct {
 	// After lists the tasks that this container waits for before its first start. Each task's Rule.Done defines the
 	// event to wait for.
 	After []string `json:"after,omitempty"`
-	// Done is the event of this container that lets the containers waiting for it start.
+	// Done is the event that other containers wait for if they list this container in After.
 	Done Done `json:"done,omitempty"`
 	// Once is true for a container that must never be restarted, although Nomad restarts its task.
 	Once bool `json:"once,omitempty"`
@@ -90,7 +90,7 @@ type Rule struct {
 	Final []int32 `json:"final,omitempty"`
 }
 
-// Done is the event after which the containers that wait for a container may start.
+// Done is an event in the life of a container. Containers that wait for this container may start after the event.
 type Done string
 
 // The values of [Done].
@@ -101,12 +101,12 @@ const (
 	DoneStarted Done = "started"
 	// DoneReady means that the container's postStart hook and startup probe have succeeded.
 	DoneReady Done = "ready"
-	// DoneHooked means that the container's postStart hook or the container itself has ended.
+	// DoneHooked means that the container's postStart hook has ended, or that the container has exited.
 	DoneHooked Done = "hooked"
 )
 
-// WaitCode is the exit code of the process that the runtime starts in place of a container that must wait.
-// It is the exit code for signal 63, which nobody sends.
+// WaitCode is the exit code of the sleeping process that the runtime starts instead of a container that must wait. 191
+// (128 + 63) normally means that signal 63 killed the process, which is very unlikely.
 const WaitCode = 191
 
 // A container that cannot be started ends with the exit code StartErrorCode. Its termination message begins with
@@ -116,7 +116,7 @@ const (
 	StartError     = "failed to create the container: "
 )
 
-// HasRun is part of the error for a container that must not run again; see [Container.Once].
+// HasRun is part of the runtime's error message when it refuses to start a container again; see [Container.Once].
 const HasRun = "the container has run, and its pod does not restart it"
 
 // LogName returns the path of a container's logs below the pod log directory, as on a kubelet:
@@ -131,7 +131,7 @@ func ParseLogName(name string) (uid, container string) {
 	return pod[strings.LastIndex(pod, "_")+1:], container
 }
 
-// SubPath is a file or directory in a volume. Missing directories are created unless Exists is true.
+// SubPath is a file or directory in a volume. The runtime creates missing directories unless Exists is true.
 type SubPath struct {
 	Path   string `json:"path"`
 	Exists bool   `json:"exists,omitempty"`
@@ -143,7 +143,7 @@ type Volume struct {
 	Kind VolumeKind `json:"kind,omitempty"`
 	// Bytes is the size limit of a volume in memory, 0 for half of the client's memory.
 	Bytes int64 `json:"bytes,omitempty"`
-	// Group is the group that owns the volume, nil for root's.
+	// Group is the group that owns the volume. nil means the group root.
 	Group    *int64 `json:"group,omitempty"`
 	ReadOnly bool   `json:"readOnly,omitempty"`
 	// Follow propagates new mounts below the volume from the client to the container (HostToContainer).
