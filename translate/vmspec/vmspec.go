@@ -1,5 +1,5 @@
-// Package vmspec names the files with which the agent on a Nomad client controls a VM. They are in the
-// directory of the VM's task, where qemu runs. The job of the VM passes their names to qemu.
+// Package vmspec names the files that the agent on a Nomad client uses to control a VM. The files are in the directory
+// of the VM's task, where qemu runs. The job of the VM passes their names to qemu.
 package vmspec
 
 // Sockets of qemu. The names are short, because the path of a socket has at most 108 bytes. Each socket accepts
