@@ -1,9 +1,6 @@
 package translate
 
 import (
-	"slices"
-	"strings"
-
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -98,43 +95,4 @@ func (b *builder) credentials(to *items, image string) (username, password strin
 		return to.add(Item{Registry: &RegistryRef{Secrets: have, Image: image, Part: name}, Optional: true})
 	}
 	return part("username"), part("password")
-}
-
-// genericTask configures a task whose driver is neither docker nor qemu. Such a driver gets only a command.
-// genericTask rejects fields that the driver would silently ignore. It rejects nothing for the mock driver, which runs
-// no process.
-func (b *builder) genericTask(c *container) {
-	if b.runtime.Driver == DriverMock {
-		b.noteCommon(c.path, "driver %s runs no process: image, command, volumes and security context have no effect",
-			DriverMock)
-		return
-	}
-	b.user(c)
-	b.noteCommon(c.path+".image", "is ignored by driver %s", b.runtime.Driver)
-	words := slices.Concat(c.Command, c.Args)
-	if len(words) > 0 {
-		out := make([]string, len(words))
-		for i, s := range words {
-			out[i] = expand(s, c.env.reference).config()
-		}
-		c.config["command"] = out[0]
-		if len(out) > 1 {
-			c.config["args"] = out[1:]
-		}
-	}
-	for _, m := range c.VolumeMounts {
-		if b.isServiceAccountVolume(m.Name) {
-			b.note(c.path+".volumeMounts["+m.MountPath+"]", "is ignored: driver %s does not support volumes", b.runtime.Driver)
-			continue
-		}
-		b.reject(c.path+".volumeMounts["+m.MountPath+"]", "driver %s does not support volumes", b.runtime.Driver)
-	}
-	if s := c.SecurityContext; s != nil && (isTrue(s.Privileged) || s.Capabilities != nil && len(s.Capabilities.Add) > 0) {
-		b.reject(c.path+".securityContext", "driver %s does not support privileged and capabilities.add", b.runtime.Driver)
-	}
-}
-
-// isServiceAccountVolume reports whether name looks like that of the token volume that the API server adds to pods.
-func (b *builder) isServiceAccountVolume(name string) bool {
-	return strings.HasPrefix(name, "kube-api-access-") || strings.HasPrefix(name, "default-token-")
 }

@@ -14,17 +14,9 @@ import (
 // start of the container (kubelet: podFieldSelectorRuntimeValue).
 func (b *builder) fieldValue(path string) (text, error) {
 	switch path {
-	case "metadata.name":
-		return literal(b.pod.Name), nil
-	case "metadata.namespace":
-		return literal(b.pod.Namespace), nil
-	case "metadata.uid":
-		return literal(string(b.pod.UID)), nil
 	case "spec.nodeName":
 		// Use the virtual node's name, because spec.nodeName is empty in a dry run.
 		return literal(b.in.Node.Name), nil
-	case "spec.serviceAccountName":
-		return literal(b.pod.Spec.ServiceAccountName), nil
 	case FieldHostIP, "status.hostIPs":
 		return b.hostAddress(), nil
 	case "status.podIP", "status.podIPs":
@@ -33,13 +25,9 @@ func (b *builder) fieldValue(path string) (text, error) {
 		}
 		return b.hostAddress(), nil
 	}
-	if base, key, ok := subscript(path); ok {
-		switch base {
-		case "metadata.labels":
-			return literal(b.pod.Labels[key]), nil
-		case "metadata.annotations":
-			return literal(b.pod.Annotations[key]), nil
-		}
+	// A variable can have one label or annotation, but not all of them.
+	if v, err := FieldValue(b.pod, path); err == nil && path != "metadata.labels" && path != "metadata.annotations" {
+		return literal(v), nil
 	}
 	return nil, fmt.Errorf("field label not supported: %s", path)
 }

@@ -52,10 +52,8 @@ func (it *Item) identity() (kind, id, label string) {
 	case it.Registry != nil:
 		r := it.Registry
 		return "reg", join("reg", r.Image, r.Part, strings.Join(r.Secrets, ",")), r.Part
-	case it.Field != "":
-		return "fld", join("fld", it.Field), it.Field
 	}
-	return "lit", join("lit", *it.Literal), ""
+	return "fld", join("fld", it.Field), it.Field
 }
 
 // sanitize makes s usable in Item.Key. It replaces all characters except ASCII letters and digits with '_', and keeps

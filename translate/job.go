@@ -2,8 +2,8 @@ package translate
 
 import (
 	"fmt"
+	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -144,7 +144,7 @@ func (b *builder) findRuntime() {
 	}
 }
 
-// The Nomad task drivers that this package knows. See genericTask for drivers other than docker and qemu.
+// The Nomad task drivers that this package supports.
 const (
 	DriverDocker = "docker"
 	DriverQemu   = "qemu"
@@ -236,7 +236,7 @@ func (b *builder) containers() []*container {
 		c := &b.pod.Spec.InitContainers[i]
 		out = append(out, &container{
 			Container: c, path: "spec.initContainers[" + c.Name + "]", init: true, index: i,
-			sidecar: c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways,
+			sidecar: Sidecar(c),
 		})
 	}
 	for i := range b.pod.Spec.Containers {
@@ -254,15 +254,16 @@ func (b *builder) task(c *container) {
 	b.lifecycle(c)
 	b.restart(c)
 	b.resources(c)
-	switch {
-	case b.runtime.Driver == DriverQemu:
+	switch b.runtime.Driver {
+	case DriverQemu:
 		b.vm(c)
-	case b.runtime.Driver == DriverDocker:
+	case DriverDocker:
 		b.environment(c)
 		b.dockerTask(c)
-	default:
+	case DriverMock:
 		b.environment(c)
-		b.genericTask(c)
+		b.noteCommon(c.path, "driver %s runs no process: image, command, volumes and security context have no effect",
+			DriverMock)
 	}
 	b.finishTask(c)
 }
@@ -354,11 +355,4 @@ func (b *builder) disk() {
 	}
 }
 
-func sortedKeys[V any](m map[string]V) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	slices.SortFunc(keys, strings.Compare)
-	return keys
-}
+func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

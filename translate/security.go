@@ -1,6 +1,7 @@
 package translate
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -176,8 +177,8 @@ func (b *builder) profiles(c *container) (opts []string) {
 		seccomp, apparmor, selinux = s.SeccompProfile, s.AppArmorProfile, s.SELinuxOptions
 	}
 	if s := c.SecurityContext; s != nil {
-		seccomp, apparmor = or(s.SeccompProfile, seccomp), or(s.AppArmorProfile, apparmor)
-		selinux = or(s.SELinuxOptions, selinux)
+		seccomp, apparmor = cmp.Or(s.SeccompProfile, seccomp), cmp.Or(s.AppArmorProfile, apparmor)
+		selinux = cmp.Or(s.SELinuxOptions, selinux)
 	}
 	field := c.path + ".securityContext."
 	if seccomp != nil && seccomp.Type != corev1.SeccompProfileTypeRuntimeDefault && b.unconfined(field+"seccompProfile") {
@@ -206,13 +207,6 @@ func (b *builder) profiles(c *container) (opts []string) {
 		}
 	}
 	return opts
-}
-
-func or[T any](a, b *T) *T {
-	if a != nil {
-		return a
-	}
-	return b
 }
 
 func (b *builder) unconfined(field string) bool {

@@ -176,11 +176,3 @@ func podIPs(pod *corev1.Pod, alloc *api.Allocation, a Addresses) []corev1.PodIP 
 	}
 	return slices.DeleteFunc(ips, func(ip corev1.PodIP) bool { return ip.IP == "" })
 }
-
-// PodIP returns the pod's address, empty if Nomad has not reported it yet.
-func PodIP(pod *corev1.Pod, alloc *api.Allocation, a Addresses) string {
-	if ips := podIPs(pod, alloc, a); len(ips) > 0 {
-		return ips[0].IP
-	}
-	return pod.Status.PodIP
-}

@@ -2,6 +2,7 @@ package translate
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
@@ -79,10 +80,6 @@ func ephemeralStatus(
 
 // ephemeralRuns reports whether an ephemeral container runs.
 func ephemeralRuns(s *corev1.PodStatus) bool {
-	for i := range s.EphemeralContainerStatuses {
-		if s.EphemeralContainerStatuses[i].State.Running != nil {
-			return true
-		}
-	}
-	return false
+	running := func(c corev1.ContainerStatus) bool { return c.State.Running != nil }
+	return slices.ContainsFunc(s.EphemeralContainerStatuses, running)
 }

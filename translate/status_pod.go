@@ -270,12 +270,7 @@ func setCondition(s *corev1.PodStatus, c corev1.PodCondition, now metav1.Time) {
 }
 
 func hasCondition(s *corev1.PodStatus, t corev1.PodConditionType) bool {
-	for i := range s.Conditions {
-		if s.Conditions[i].Type == t {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.Conditions, func(c corev1.PodCondition) bool { return c.Type == t })
 }
 
 func unreadyNames(statuses []corev1.ContainerStatus) []string {

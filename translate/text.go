@@ -1,6 +1,7 @@
 package translate
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -38,17 +39,9 @@ func (t text) static() (string, bool) {
 	return b.String(), true
 }
 
-// uses reports whether any segment satisfies the given predicate.
-func (t text) uses(has func(segment) bool) bool {
-	for _, s := range t {
-		if has(s) {
-			return true
-		}
-	}
-	return false
+func (t text) projected() bool {
+	return slices.ContainsFunc(t, func(s segment) bool { return s.item != "" })
 }
-
-func (t text) projected() bool { return t.uses(func(s segment) bool { return s.item != "" }) }
 
 // plainEnv formats t for Nomad's env block. In that block, Nomad replaces ${name} for known names, and "${" cannot be
 // escaped. ok is false if a literal contains "${", or if t refers to an [Item] or to another variable.

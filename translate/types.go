@@ -191,9 +191,7 @@ type Item struct {
 	// status.podIP, status.hostIP, or a metadata or spec field in a volume, such as metadata.labels['x']. The
 	// addresses are empty until Nomad has placed the pod.
 	Field string
-	// Literal is a known value that is not secret.
-	Literal *string
-	Token   *TokenRef
+	Token *TokenRef
 	// Registry is the user name or the password for the registry of an image.
 	Registry *RegistryRef
 	// Optional is true if a missing source gives an empty value instead of an error.

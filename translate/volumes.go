@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -307,9 +308,4 @@ func (b *builder) addFile(v *volume, at string, f file) {
 	v.files = append(v.files, f)
 }
 
-func modeOr(p *int32) int32 {
-	if p == nil {
-		return corev1.ConfigMapVolumeSourceDefaultMode
-	}
-	return *p
-}
+func modeOr(p *int32) int32 { return ptr.Deref(p, corev1.ConfigMapVolumeSourceDefaultMode) }

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
 	"sigs.k8s.io/yaml"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -204,8 +206,8 @@ func (m *manifests) addPod(kind string, pod *corev1.Pod) {
 // setPodDefaults applies the API server's defaults for the fields that translate uses
 // (k8s.io/kubernetes/pkg/apis/core/v1/defaults.go).
 func setPodDefaults(spec *corev1.PodSpec) {
-	setDefault(&spec.RestartPolicy, corev1.RestartPolicyAlways)
-	setDefault(&spec.DNSPolicy, corev1.DNSClusterFirst)
+	config.SetDefault(&spec.RestartPolicy, corev1.RestartPolicyAlways)
+	config.SetDefault(&spec.DNSPolicy, corev1.DNSClusterFirst)
 	if spec.TerminationGracePeriodSeconds == nil {
 		spec.TerminationGracePeriodSeconds = new(int64(corev1.DefaultTerminationGracePeriodSeconds))
 	}
@@ -217,8 +219,8 @@ func setPodDefaults(spec *corev1.PodSpec) {
 }
 
 func setContainerDefaults(c *corev1.Container, hostNetwork bool) {
-	setDefault(&c.TerminationMessagePath, corev1.TerminationMessagePathDefault)
-	setDefault(&c.TerminationMessagePolicy, corev1.TerminationMessageReadFile)
+	config.SetDefault(&c.TerminationMessagePath, corev1.TerminationMessagePathDefault)
+	config.SetDefault(&c.TerminationMessagePolicy, corev1.TerminationMessageReadFile)
 	if c.ImagePullPolicy == "" {
 		c.ImagePullPolicy = corev1.PullIfNotPresent
 		name := c.Image[strings.LastIndexByte(c.Image, '/')+1:]
@@ -227,9 +229,9 @@ func setContainerDefaults(c *corev1.Container, hostNetwork bool) {
 		}
 	}
 	for i := range c.Ports {
-		setDefault(&c.Ports[i].Protocol, corev1.ProtocolTCP)
+		config.SetDefault(&c.Ports[i].Protocol, corev1.ProtocolTCP)
 		if hostNetwork {
-			setDefault(&c.Ports[i].HostPort, c.Ports[i].ContainerPort)
+			config.SetDefault(&c.Ports[i].HostPort, c.Ports[i].ContainerPort)
 		}
 	}
 	for name, limit := range c.Resources.Limits {
@@ -242,18 +244,8 @@ func setContainerDefaults(c *corev1.Container, hostNetwork bool) {
 	}
 }
 
-func setDefault[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
-}
-
 func namespaceOf(meta metav1.ObjectMeta) string {
-	if meta.Namespace == "" {
-		return corev1.NamespaceDefault
-	}
-	return meta.Namespace
+	return cmp.Or(meta.Namespace, corev1.NamespaceDefault)
 }
 
 func addKeys(to map[string]translate.Keys, meta metav1.ObjectMeta, keys []string) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -73,18 +74,12 @@ func (f runFlags) load() (*config.Config, error) {
 		}
 		cfg.VirtualNodes = []config.VirtualNode{{Name: name, NodePool: f.nodePool}}
 	}
-	override(&cfg.Kubeconfig, f.kubeconfig)
-	override(&cfg.Nomad.Address, f.nomadAddress)
-	override(&cfg.Nomad.TokenFile, f.nomadTokenFile)
-	override(&cfg.LogLevel, f.logLevel)
+	cfg.Kubeconfig = cmp.Or(f.kubeconfig, cfg.Kubeconfig)
+	cfg.Nomad.Address = cmp.Or(f.nomadAddress, cfg.Nomad.Address)
+	cfg.Nomad.TokenFile = cmp.Or(f.nomadTokenFile, cfg.Nomad.TokenFile)
+	cfg.LogLevel = cmp.Or(f.logLevel, cfg.LogLevel)
 	cfg.Complete()
 	return cfg, cfg.Validate()
-}
-
-func override(field *string, flag string) {
-	if flag != "" {
-		*field = flag
-	}
 }
 
 func run(cmd *cobra.Command, f runFlags) error {

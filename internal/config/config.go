@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"path"
 	"regexp"
@@ -190,9 +191,7 @@ func (n *VirtualNode) complete() {
 		"":         {Driver: translate.DriverDocker},
 		"nomad-vm": {Driver: translate.DriverQemu},
 	}
-	for name, r := range n.Runtimes {
-		runtimes[name] = r
-	}
+	maps.Copy(runtimes, n.Runtimes)
 	n.Runtimes = runtimes
 }
 

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -49,12 +50,7 @@ func Decode(data []byte, into any) error {
 }
 
 // SetDefault sets the field to value if the field has its zero value.
-func SetDefault[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
-}
+func SetDefault[T comparable](field *T, value T) { *field = cmp.Or(*field, value) }
 
 // Nomad has the settings of the connection to Nomad. Defaults come from Nomad's
 // environment variables (NOMAD_ADDR, NOMAD_TOKEN, NOMAD_REGION, NOMAD_CACERT, ...).

@@ -3,6 +3,7 @@
 package connect
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -79,12 +80,12 @@ func NomadForExec(n config.Nomad) (*api.Client, error) { return newNomad(n, fals
 
 func newNomad(n config.Nomad, reload bool) (*api.Client, error) {
 	c := api.DefaultConfig()
-	setIfGiven(&c.Address, n.Address)
-	setIfGiven(&c.Region, n.Region)
-	setIfGiven(&c.TLSConfig.CACert, n.CAFile)
-	setIfGiven(&c.TLSConfig.ClientCert, n.CertFile)
-	setIfGiven(&c.TLSConfig.ClientKey, n.KeyFile)
-	setIfGiven(&c.TLSConfig.TLSServerName, n.TLSServerName)
+	c.Address = cmp.Or(n.Address, c.Address)
+	c.Region = cmp.Or(n.Region, c.Region)
+	c.TLSConfig.CACert = cmp.Or(n.CAFile, c.TLSConfig.CACert)
+	c.TLSConfig.ClientCert = cmp.Or(n.CertFile, c.TLSConfig.ClientCert)
+	c.TLSConfig.ClientKey = cmp.Or(n.KeyFile, c.TLSConfig.ClientKey)
+	c.TLSConfig.TLSServerName = cmp.Or(n.TLSServerName, c.TLSConfig.TLSServerName)
 	ignoreEmpty(&c.TLSConfig.CACert, &c.TLSConfig.ClientCert, &c.TLSConfig.ClientKey)
 	r := &reloader{
 		files:  []string{n.TokenFile, c.TLSConfig.CACert, c.TLSConfig.ClientCert, c.TLSConfig.ClientKey},
@@ -105,7 +106,7 @@ func newNomad(n config.Nomad, reload bool) (*api.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	setIfGiven(&c.SecretID, token)
+	c.SecretID = cmp.Or(token, c.SecretID)
 	c.HttpClient = &http.Client{Transport: transport}
 	if reload {
 		c.HttpClient.Transport = r
@@ -127,17 +128,18 @@ func ignoreEmpty(paths ...*string) {
 	}
 }
 
-func setIfGiven(field *string, value string) {
-	if value != "" {
-		*field = value
-	}
+// Status returns the HTTP status of an error response from Nomad, or 0 for other errors.
+func Status(err error) int {
+	response, _ := errors.AsType[api.UnexpectedResponseError](err)
+	return response.StatusCode()
 }
 
-// Denied reports whether Nomad rejected a request because the token is missing or has
-// too few permissions.
+// NotFound reports whether Nomad answered that an object does not exist.
+func NotFound(err error) bool { return Status(err) == http.StatusNotFound }
+
+// Denied reports whether Nomad rejected a request because the token is missing or has too few permissions.
 func Denied(err error) bool {
-	var r api.UnexpectedResponseError
-	return errors.As(err, &r) && (r.StatusCode() == http.StatusForbidden || r.StatusCode() == http.StatusUnauthorized)
+	return Status(err) == http.StatusForbidden || Status(err) == http.StatusUnauthorized
 }
 
 // NomadVersion returns the lowest version of the live Nomad servers in the region that client connects to.

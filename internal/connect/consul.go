@@ -1,6 +1,7 @@
 package connect
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 
@@ -16,11 +17,11 @@ import (
 // Create only one client in each process, because Consul allows 200 connections from one address.
 func Consul(c config.Consul) (*api.Client, error) {
 	cfg := api.DefaultConfig()
-	setIfGiven(&cfg.Address, c.Address)
-	setIfGiven(&cfg.TokenFile, c.TokenFile)
-	setIfGiven(&cfg.TLSConfig.CAFile, c.CAFile)
-	setIfGiven(&cfg.TLSConfig.CertFile, c.CertFile)
-	setIfGiven(&cfg.TLSConfig.KeyFile, c.KeyFile)
+	cfg.Address = cmp.Or(c.Address, cfg.Address)
+	cfg.TokenFile = cmp.Or(c.TokenFile, cfg.TokenFile)
+	cfg.TLSConfig.CAFile = cmp.Or(c.CAFile, cfg.TLSConfig.CAFile)
+	cfg.TLSConfig.CertFile = cmp.Or(c.CertFile, cfg.TLSConfig.CertFile)
+	cfg.TLSConfig.KeyFile = cmp.Or(c.KeyFile, cfg.TLSConfig.KeyFile)
 	ignoreEmpty(&cfg.TLSConfig.CAFile, &cfg.TLSConfig.CertFile, &cfg.TLSConfig.KeyFile)
 	r := &reloader{
 		files:  []string{cfg.TokenFile, cfg.TLSConfig.CAFile, cfg.TLSConfig.CertFile, cfg.TLSConfig.KeyFile},

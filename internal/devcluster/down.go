@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -147,8 +147,7 @@ func (c *Cluster) stopJobs(ctx context.Context) error {
 // Stopping a purged job fails with status 500, so stopJobs uses jobPurged to ignore that error.
 func jobPurged(client *api.Client, j *api.JobListStub) bool {
 	_, _, err := client.Jobs().Info(j.ID, &api.QueryOptions{Namespace: j.JobSummary.Namespace})
-	var r api.UnexpectedResponseError
-	return errors.As(err, &r) && r.StatusCode() == http.StatusNotFound
+	return connect.NotFound(err)
 }
 
 // removeVariables deletes the Nomad Variables of a job. It does nothing if this package started Nomad, because Down

@@ -159,12 +159,12 @@ func (o *Options) complete() error {
 			return errors.New("a pod network requires the cluster's own control plane, Nomad and Docker engine")
 		}
 		o.OnPremNode = true
-		setDefault(&o.BindAddress, "0.0.0.0")
+		config.SetDefault(&o.BindAddress, "0.0.0.0")
 	}
-	setDefault(&o.BindAddress, "127.0.0.1")
-	setDefault(&o.ServerHCL, deploynomad.Server)
-	setDefault(&o.ClientHCL, deploynomad.Client)
-	setDefault(&o.Timeout, 90*time.Second)
+	config.SetDefault(&o.BindAddress, "127.0.0.1")
+	config.SetDefault(&o.ServerHCL, deploynomad.Server)
+	config.SetDefault(&o.ClientHCL, deploynomad.Client)
+	config.SetDefault(&o.Timeout, 90*time.Second)
 	if o.Kubeconfig != "" {
 		if o.Kubeconfig, err = filepath.Abs(o.Kubeconfig); err != nil {
 			return err
@@ -186,13 +186,6 @@ func (o *Options) shortDir() string {
 	h := fnv.New32a()
 	h.Write([]byte(o.Dir))
 	return fmt.Sprintf("/var/lib/nomad-kubelet-dev/%08x", h.Sum32())
-}
-
-func setDefault[T comparable](v *T, to T) {
-	var zero T
-	if *v == zero {
-		*v = to
-	}
 }
 
 func exists(path string) bool {

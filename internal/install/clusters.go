@@ -141,8 +141,7 @@ func write(ctx context.Context, namespace string) *api.WriteOptions {
 
 // exists reports whether an object exists, given the error from reading it. "Not found" gives false and no error.
 func exists(err error) (bool, error) {
-	var r api.UnexpectedResponseError
-	if apierrors.IsNotFound(err) || errors.As(err, &r) && r.StatusCode() == http.StatusNotFound {
+	if apierrors.IsNotFound(err) || connect.NotFound(err) {
 		return false, nil
 	}
 	return err == nil, err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/fsnotify/fsnotify"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
 )
 
@@ -34,7 +35,7 @@ func (a *Agent) watchStore(ctx context.Context) error {
 			case e := <-w.Events:
 				if e.Has(fsnotify.Create) {
 					notify(a.addressAssigned, "an address was assigned")
-					pause(ctx, countInterval)
+					timeutil.Sleep(ctx, countInterval)
 				}
 			case err := <-w.Errors:
 				a.Log.Debug("watching the address store failed", "error", err)

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/cniconf"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/guard"
@@ -256,7 +257,7 @@ func (a *Agent) watchRules(ctx context.Context) {
 		case len(drift) > 0:
 			notify(a.rulesDrifted, drift[0])
 		}
-		pause(ctx, rulesInterval)
+		timeutil.Sleep(ctx, rulesInterval)
 	}
 }
 

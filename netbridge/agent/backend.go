@@ -5,7 +5,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
@@ -57,7 +56,7 @@ func (a *Agent) key() (wgtypes.Key, error) { return wireguard.LoadKey(a.keyPath)
 // key file. The old key is not usable: the record of the old ID may still exist in Consul, and nodes reject a second
 // record with the same key.
 func keyPath(stateDir string, id, last fabric.ID) string {
-	_, name, _ := strings.Cut(string(id), "/")
+	name := id.Name()
 	own := filepath.Join(stateDir, "wireguard-"+name+".key")
 	if _, err := os.Stat(own); err == nil || last != "" && last != id {
 		return own

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
 )
@@ -68,18 +69,10 @@ func (a *Agent) claim(ctx context.Context, own fabric.Node) {
 		case <-time.After(wait):
 		case reason := <-a.claimSoon:
 			if reason == recordMissing {
-				pause(ctx, republishDelay)
+				timeutil.Sleep(ctx, republishDelay)
 			}
-			pause(ctx, time.Until(earliest))
+			timeutil.Sleep(ctx, time.Until(earliest))
 		}
-	}
-}
-
-// pause waits for d or until ctx ends.
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -15,6 +14,7 @@ import (
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
@@ -34,14 +34,14 @@ func (a *Agent) findNodeUID(ctx context.Context, last fabric.ID) (string, error)
 		}
 		if last.Kind() == fabric.KindK8s {
 			a.Log.Info("reading the Node failed, using the last known UID", "node", last, "error", err)
-			_, name, _ := strings.Cut(string(last), "/")
+			name := last.Name()
 			return name, nil
 		}
 		if logged != err.Error() {
 			logged = err.Error()
 			a.Log.Warn("reading the Node failed, retrying", "error", err)
 		}
-		pause(ctx, retryInterval)
+		timeutil.Sleep(ctx, retryInterval)
 		if ctx.Err() != nil {
 			return "", ctx.Err()
 		}
@@ -62,7 +62,7 @@ func (a *Agent) readNodeUID(ctx context.Context) (string, error) {
 // watchKubernetesNode watches the Node object until ctx ends. If the pod ranges change, the agent publishes them in
 // Consul. If the UID changes, the agent stops, because its addresses are reserved for the old UID.
 func (a *Agent) watchKubernetesNode(ctx context.Context, stop context.CancelCauseFunc) {
-	_, uid, _ := strings.Cut(string(a.id), "/")
+	uid := a.id.Name()
 	handle := func(obj any) {
 		n, ok := obj.(*corev1.Node)
 		switch {

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	nomadapi "github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
 )
@@ -37,7 +37,7 @@ func (a *Agent) findNomadID(ctx context.Context, last fabric.ID) (string, error)
 	if last.Kind() == fabric.KindNomad {
 		a.Log.Info("reading the node ID from Nomad failed, using the last known ID", "node", last, "error", err)
 		a.idAssumed = true
-		_, name, _ := strings.Cut(string(last), "/")
+		name := last.Name()
 		return name, nil
 	}
 	return a.waitForNomadID(ctx)
@@ -55,7 +55,7 @@ func (a *Agent) waitForNomadID(ctx context.Context) (string, error) {
 			logged = err.Error()
 			a.Log.Warn("reading the node ID from Nomad failed, retrying", "error", err)
 		}
-		pause(ctx, retryInterval)
+		timeutil.Sleep(ctx, retryInterval)
 		if ctx.Err() != nil {
 			return "", ctx.Err()
 		}
@@ -99,8 +99,8 @@ func (a *Agent) verifyNomadID(ctx context.Context) error {
 // ctx ends. It releases nothing while Nomad does not answer.
 func (a *Agent) collectAddresses(ctx context.Context) {
 	c := ipam.Collector{Store: a.store}
-	node := a.clientID()
-	for ; ctx.Err() == nil; pause(ctx, collectInterval) {
+	node := a.id.Name()
+	for ; ctx.Err() == nil; timeutil.Sleep(ctx, collectInterval) {
 		callCtx, cancel := context.WithTimeout(ctx, claimTimeout)
 		allocs, _, err := a.Nomad.Nodes().Allocations(node, (&nomadapi.QueryOptions{}).WithContext(callCtx))
 		cancel()
@@ -123,10 +123,4 @@ func (a *Agent) collectAddresses(ctx context.Context) {
 			a.metrics.collected.Add(float64(len(released)))
 		}
 	}
-}
-
-// clientID returns the node ID of the Nomad client.
-func (a *Agent) clientID() string {
-	_, node, _ := strings.Cut(string(a.id), "/")
-	return node
 }

@@ -8,6 +8,7 @@ import (
 
 	nomadapi "github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/cniconf"
 )
 
@@ -63,7 +64,7 @@ func (a *Agent) syncReadiness(ctx context.Context) {
 				a.Log.Warn("reading the Nomad client failed, not updating its metadata", "error", err)
 			}
 			failed, index = true, 0
-			pause(ctx, retryInterval)
+			timeutil.Sleep(ctx, retryInterval)
 			continue
 		case node == nil: // the readiness has changed
 			index = 0
@@ -90,7 +91,7 @@ func (a *Agent) syncReadiness(ctx context.Context) {
 		if err != nil {
 			a.Log.Warn("updating the metadata of the Nomad client failed (requires node write)", "error", err)
 			index = 0
-			pause(ctx, claimInterval)
+			timeutil.Sleep(ctx, claimInterval)
 		}
 	}
 }
@@ -111,7 +112,7 @@ func (a *Agent) watchNomadNode(ctx context.Context, index uint64) (*nomadapi.Nod
 		}
 	}()
 	q := (&nomadapi.QueryOptions{WaitIndex: index, WaitTime: nodeWait}).WithContext(ctx)
-	node, meta, err := a.Nomad.Nodes().Info(a.clientID(), q)
+	node, meta, err := a.Nomad.Nodes().Info(a.id.Name(), q)
 	cancel()
 	if <-readinessChanged {
 		return nil, 0, nil

@@ -4,16 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 
 	nomadapi "github.com/hashicorp/nomad/api"
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/bridge"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/cniconf"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
@@ -67,7 +66,7 @@ func Remove(ctx context.Context, c *Config, nomad *nomadapi.Client) ([]string, e
 func unsetReadyMeta(ctx context.Context, c *Config, nomad *nomadapi.Client) (bool, error) {
 	name := c.Node.ID
 	if name == "" {
-		_, name, _ = strings.Cut(string(peers.LastID(filepath.Join(c.StateDir, peersFile))), "/")
+		name = peers.LastID(filepath.Join(c.StateDir, peersFile)).Name()
 	}
 	if nomad == nil || name == "" {
 		return false, nil // no agent has set the metadata
@@ -75,9 +74,8 @@ func unsetReadyMeta(ctx context.Context, c *Config, nomad *nomadapi.Client) (boo
 	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
 	defer cancel()
 	node, _, err := nomad.Nodes().Info(name, (&nomadapi.QueryOptions{}).WithContext(ctx))
-	var respErr nomadapi.UnexpectedResponseError
 	switch {
-	case errors.As(err, &respErr) && respErr.StatusCode() == http.StatusNotFound:
+	case connect.NotFound(err):
 		return false, nil
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return false, nil // Nomad is stopped, and will not detect the network when it starts

@@ -11,6 +11,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/moby/sys/atomicwriter"
+
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
 )
 
@@ -99,24 +101,10 @@ func Write(file string, c Config) (bool, error) {
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return false, fmt.Errorf("write the CNI network: %w", err)
 	}
-	if err := replace(file, data); err != nil {
+	// A power failure must not leave the file empty. The Nomad client would not start (client/fingerprint/cni.go), and
+	// the netbridge agent could not fix the file, because it runs as a Nomad job.
+	if err := atomicwriter.WriteFile(file, data, 0o644); err != nil {
 		return false, fmt.Errorf("write the CNI network: %w", err)
 	}
 	return true, nil
-}
-
-// replace writes the file atomically, and syncs it so that a power failure cannot leave it empty. With an empty file,
-// the Nomad client does not start (client/fingerprint/cni.go). The netbridge agent may run as a Nomad job, so it could
-// not fix the file.
-func replace(file string, data []byte) error {
-	// Nomad reads only *.conflist, *.conf and *.json, so it ignores this file.
-	f, err := os.OpenFile(file+".new", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o644)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), file)
 }

@@ -9,6 +9,8 @@ import (
 
 	"github.com/hashicorp/consul/api"
 	"golang.org/x/time/rate"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
 const (
@@ -51,7 +53,7 @@ func Run[T any](ctx context.Context, query func(*api.QueryOptions) (T, *api.Quer
 		case err != nil:
 			handle(answer, false, err)
 			index = 0
-			sleep(ctx, backoff/2+rand.N(backoff))
+			timeutil.Sleep(ctx, backoff/2+rand.N(backoff))
 			backoff = min(2*backoff, maxBackoff)
 			continue
 		case newIndex < index:
@@ -74,13 +76,6 @@ func once[T any](ctx context.Context, index uint64,
 		return answer, 0, err
 	}
 	return answer, meta.LastIndex, nil
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 // RunComplete is like [Run], but it skips unchanged answers. If an answer may be incomplete or outdated, the

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -116,12 +115,6 @@ func (c *collector) pass(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// localID returns the ID without its kind: the Nomad client's ID or the Node's UID.
-func localID(id fabric.ID) string {
-	_, local, _ := strings.Cut(string(id), "/")
-	return local
-}
-
 // removedClients takes Nomad clients whose heartbeats have stopped, and returns the removed ones. A client is
 // removed if it is down or unknown to Nomad, and none of its allocations can still be running.
 func (c *collector) removedClients(ctx context.Context, silent []fabric.ID) ([]fabric.ID, error) {
@@ -139,11 +132,11 @@ func (c *collector) removedClients(ctx context.Context, silent []fabric.ID) ([]f
 	}
 	var removed []fabric.ID
 	for _, id := range silent {
-		i := slices.IndexFunc(nodes, func(n *nomadapi.NodeListStub) bool { return n.ID == localID(id) })
+		i := slices.IndexFunc(nodes, func(n *nomadapi.NodeListStub) bool { return n.ID == id.Name() })
 		if i >= 0 && nodes[i].Status != nomadapi.NodeStatusDown {
 			continue // only the agent is down
 		}
-		running, err := c.hasRunningAllocs(ctx, localID(id))
+		running, err := c.hasRunningAllocs(ctx, id.Name())
 		if err != nil {
 			return nil, err
 		}
@@ -187,7 +180,7 @@ func (c *collector) removedNodes(silent []fabric.ID) ([]fabric.ID, error) {
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(silent, func(id fabric.ID) bool { return uids[localID(id)] }), nil
+	return slices.DeleteFunc(silent, func(id fabric.ID) bool { return uids[id.Name()] }), nil
 }
 
 // nodeUIDs returns the UIDs of all Nodes.
@@ -227,7 +220,7 @@ func (c *collector) replacedNodes(records map[fabric.ID]registry.Record) ([]fabr
 	if err != nil {
 		return nil, err
 	}
-	exists := func(id fabric.ID) bool { return uids[localID(id)] }
+	exists := func(id fabric.ID) bool { return uids[id.Name()] }
 	var replaced []fabric.ID
 	for id, others := range successors {
 		if !exists(id) && slices.ContainsFunc(others, exists) {

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 
@@ -106,17 +107,12 @@ func inspectHost() (host, error) {
 	return h, err
 }
 
-func prefix(ip []byte, mask []byte) (netip.Prefix, bool) {
+func prefix(ip net.IP, mask net.IPMask) (netip.Prefix, bool) {
 	a, ok := netip.AddrFromSlice(ip)
 	a = a.Unmap()
 	if !ok || !a.Is4() {
 		return netip.Prefix{}, false
 	}
-	ones := 0
-	for _, b := range mask {
-		for ; b&0x80 != 0; b <<= 1 {
-			ones++
-		}
-	}
+	ones, _ := mask.Size()
 	return netip.PrefixFrom(a, ones), true
 }

@@ -2,7 +2,7 @@ package doctor
 
 import (
 	"context"
-	"errors"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,6 +10,7 @@ import (
 
 	nomadapi "github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/cniconf"
@@ -141,8 +142,7 @@ func checkNomad(n nomad, c *agent.Config, running bool) []report.Check {
 }
 
 func forbidden(err error) bool {
-	var u nomadapi.UnexpectedResponseError
-	return errors.As(err, &u) && u.StatusCode() == 403 || strings.Contains(err.Error(), "Permission denied")
+	return connect.Status(err) == http.StatusForbidden || strings.Contains(err.Error(), "Permission denied")
 }
 
 func checkPlugins(n nomad, c *agent.Config) []report.Check {

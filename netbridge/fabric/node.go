@@ -29,6 +29,12 @@ func (id ID) Kind() string {
 	return kind
 }
 
+// Name returns the part after the slash: the ID of the Nomad client, or the UID of the Node.
+func (id ID) Name() string {
+	_, name, _ := strings.Cut(string(id), "/")
+	return name
+}
+
 // Validate returns an error if the ID cannot be part of a key in Consul.
 func (id ID) Validate() error {
 	kind, name, _ := strings.Cut(string(id), "/")

@@ -1,6 +1,7 @@
 package fabric
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -53,20 +54,13 @@ type DNS struct {
 
 // Complete sets empty fields to their defaults.
 func (s *Settings) Complete() {
-	setDefault(&s.BurstCIDR, netip.MustParsePrefix("10.77.0.0/16"))
-	setDefault(&s.HostCIDR, netip.MustParsePrefix("10.78.0.0/20"))
-	setDefault(&s.BlockBits, 25)
-	setDefault(&s.Backend, BackendVXLAN)
-	setDefault(&s.VNI, 20034)
-	setDefault(&s.Port, 8473)
-	setDefault(&s.DNS.Domain, "cluster.local")
-}
-
-func setDefault[T comparable](v *T, to T) {
-	var zero T
-	if *v == zero {
-		*v = to
-	}
+	s.BurstCIDR = cmp.Or(s.BurstCIDR, netip.MustParsePrefix("10.77.0.0/16"))
+	s.HostCIDR = cmp.Or(s.HostCIDR, netip.MustParsePrefix("10.78.0.0/20"))
+	s.BlockBits = cmp.Or(s.BlockBits, 25)
+	s.Backend = cmp.Or(s.Backend, BackendVXLAN)
+	s.VNI = cmp.Or(s.VNI, 20034)
+	s.Port = cmp.Or(s.Port, 8473)
+	s.DNS.Domain = cmp.Or(s.DNS.Domain, "cluster.local")
 }
 
 // Validate checks the settings. Each error starts with the key of the wrong setting.

@@ -59,8 +59,4 @@ type Backend interface {
 	// Watch calls the callback whenever another program changes what Ensure has set up. It returns after it has
 	// subscribed, and continues in the background until ctx ends.
 	Watch(ctx context.Context, changed func(what string)) error
-	// MTU returns the MTU for pods, in bytes.
-	MTU() int
-	// Device returns the name of the network device.
-	Device() string
 }

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"reflect"
 
+	"github.com/moby/sys/atomicwriter"
+
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
@@ -76,17 +78,7 @@ func (s *State) Save(file string) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return fmt.Errorf("write the peers file: %w", err)
 	}
-	f, err := os.CreateTemp(filepath.Dir(file), ".peers-*")
-	if err != nil {
-		return fmt.Errorf("write the peers file: %w", err)
-	}
-	_, err = f.Write(data)
-	err = errors.Join(err, f.Sync(), f.Close())
-	if err == nil {
-		err = os.Rename(f.Name(), file)
-	}
-	if err != nil {
-		_ = os.Remove(f.Name())
+	if err := atomicwriter.WriteFile(file, data, 0o600); err != nil {
 		return fmt.Errorf("write the peers file %s: %w", file, err)
 	}
 	return nil

@@ -22,7 +22,7 @@ const hexDigits = "0123456789abcdef"
 // CheckParts returns an error unless the node's ID, after the slash, starts with a lower-case hexadecimal digit. A
 // [Watcher] needs that digit to divide the records into groups (see [Parts]).
 func CheckParts(self fabric.ID) error {
-	_, name, _ := strings.Cut(string(self), "/")
+	name := self.Name()
 	if name == "" || !strings.Contains(hexDigits, name[:1]) {
 		return fmt.Errorf("node ID %q does not start with a lower-case hexadecimal digit", self)
 	}

@@ -13,6 +13,8 @@ import (
 	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/client"
 	"k8s.io/cri-streaming/pkg/streaming/remotecommand"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
 const (
@@ -79,21 +81,11 @@ func (s *streams) resize(ctx context.Context, set func(client.ContainerResizeOpt
 			}
 			for range startTries {
 				if set(client.ContainerResizeOptions{Width: uint(size.Width), Height: uint(size.Height)}) == nil ||
-					!sleep(ctx, startPause) {
+					!timeutil.Sleep(ctx, startPause) {
 					break
 				}
 			}
 		}
-	}
-}
-
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 
@@ -148,7 +140,7 @@ func (a *Agent) end(ctx context.Context, command string, signal syscall.Signal, 
 	if err := syscall.Kill(-pid, signal); err != nil && !errors.Is(err, syscall.ESRCH) {
 		a.Log.Warn("sending signal to command failed", "pid", pid, "error", err)
 	}
-	if tty && sleep(ctx, shellTimeout) && a.pid(ctx, command) == pid {
+	if tty && timeutil.Sleep(ctx, shellTimeout) && a.pid(ctx, command) == pid {
 		_ = syscall.Kill(pid, syscall.SIGKILL) // fails if it has ended
 	}
 }
@@ -163,7 +155,7 @@ func (a *Agent) pid(ctx context.Context, command string) int {
 		case c.PID != 0:
 			return c.PID
 		}
-		sleep(ctx, startPause)
+		timeutil.Sleep(ctx, startPause)
 	}
 	return 0
 }

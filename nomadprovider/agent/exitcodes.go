@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/client"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
@@ -29,7 +30,7 @@ func (r *runs) followDocker(ctx context.Context, since time.Time) {
 		err := r.readEvents(ctx, stream, &since)
 		if ctx.Err() == nil {
 			r.Log.Warn("watching Docker events failed, retrying", "error", err)
-			sleep(ctx, time.Second)
+			timeutil.Sleep(ctx, time.Second)
 		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/moby/moby/client"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
@@ -262,7 +263,7 @@ func (r *runs) stopPlaceholder(ctx context.Context, id string) {
 		if _, err := r.Docker.ContainerKill(ctx, id, client.ContainerKillOptions{Signal: "SIGTERM"}); err != nil {
 			return // the placeholder has ended
 		}
-		if !sleep(ctx, time.Second) {
+		if !timeutil.Sleep(ctx, time.Second) {
 			return
 		}
 	}

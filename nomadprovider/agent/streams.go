@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	containertypes "github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 	corev1 "k8s.io/api/core/v1"
 	remotecommandconsts "k8s.io/apimachinery/pkg/util/remotecommand"
@@ -64,25 +65,22 @@ func (a *Agent) serveExec(w http.ResponseWriter, r *http.Request) {
 
 func (a *Agent) serveAttach(w http.ResponseWriter, r *http.Request) {
 	container := r.URL.Query().Get(agentapi.ContainerParam)
-	if a.vmOf(container) != nil {
-		a.serveStreams(w, r, func(w http.ResponseWriter, r *http.Request, s *session, o *crirc.Options) {
-			crirc.ServeAttach(w, r, s, "", "", container, o, streamIdle, streamCreation,
-				remotecommandconsts.SupportedStreamingProtocols)
-		})
-		return
-	}
-	c, err := a.Docker.ContainerInspect(r.Context(), container, client.ContainerInspectOptions{})
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-		return
+	var config *containertypes.Config // nil for a VM
+	if a.vmOf(container) == nil {
+		c, err := a.Docker.ContainerInspect(r.Context(), container, client.ContainerInspectOptions{})
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+		container, config = c.Container.ID, c.Container.Config
 	}
 	a.serveStreams(w, r, func(w http.ResponseWriter, r *http.Request, s *session, o *crirc.Options) {
 		// The container's configuration decides whether there is a terminal; the request does not
 		// (pkg/kubelet/kubelet_pods.go, GetAttach). With a terminal, there is no separate stderr.
-		if o.TTY = c.Container.Config.Tty; o.TTY {
-			o.Stderr = false
+		if config != nil {
+			o.TTY, o.Stderr = config.Tty, o.Stderr && !config.Tty
 		}
-		crirc.ServeAttach(w, r, s, "", "", c.Container.ID, o, streamIdle, streamCreation,
+		crirc.ServeAttach(w, r, s, "", "", container, o, streamIdle, streamCreation,
 			remotecommandconsts.SupportedStreamingProtocols)
 	})
 }
@@ -107,19 +105,11 @@ func (s *session) ExecInContainer(ctx context.Context, _, _, container string, a
 		in = nil
 	}
 	// Send SIGHUP to the command if the client disconnects. To keep running, a command can ignore SIGHUP (nohup).
-	code, err := s.exec(ctx, container, argv, streams{in, writerOf(out), writerOf(errOut), tty, resize}, syscall.SIGHUP)
+	code, err := s.exec(ctx, container, argv, streams{in, out, errOut, tty, resize}, syscall.SIGHUP)
 	if err == nil && code != 0 {
 		return utilexec.CodeExitError{Err: fmt.Errorf("command terminated with exit code %d", code), Code: code}
 	}
 	return err
-}
-
-// writerOf returns a nil interface for a nil stream.
-func writerOf(w io.WriteCloser) io.Writer {
-	if w == nil {
-		return nil
-	}
-	return w
 }
 
 // AttachContainer implements [crirc.Attacher]. container is a Docker container ID or the name of a VM.
@@ -131,9 +121,9 @@ func (s *session) AttachContainer(ctx context.Context, _, _, container string,
 		in = nil
 	}
 	if m := s.vmOf(container); m != nil && in == nil {
-		return s.followVM(ctx, m, orDiscard(writerOf(out)))
+		return s.followVM(ctx, m, orDiscard(out))
 	} else if m != nil {
-		return m.Console.Join(ctx, in, orDiscard(writerOf(out)))
+		return m.Console.Join(ctx, in, orDiscard(out))
 	}
 	var stdinOnce net.Conn // the input of a container with stdinOnce
 	if in != nil {
@@ -153,7 +143,7 @@ func (s *session) AttachContainer(ctx context.Context, _, _, container string,
 		}(in)
 		in = nil
 	}
-	all := streams{in, writerOf(out), writerOf(errOut), tty, resize}
+	all := streams{in, out, errOut, tty, resize}
 	go all.resize(ctx, func(size client.ContainerResizeOptions) error {
 		_, err := s.Docker.ContainerResize(ctx, container, size)
 		return err

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
 
@@ -95,31 +96,15 @@ func imageID(ctx context.Context, docker client.APIClient, container string) (st
 	return image.ID, nil
 }
 
-// engineStats has the required fields of Docker's statistics (api/types/container, StatsResponse).
-type engineStats struct {
-	Read time.Time `json:"read"`
-	CPU  struct {
-		Usage struct {
-			Total uint64 `json:"total_usage"`
-		} `json:"cpu_usage"`
-		Throttling struct {
-			Periods          uint64 `json:"periods"`
-			ThrottledPeriods uint64 `json:"throttled_periods"`
-			ThrottledTime    uint64 `json:"throttled_time"`
-		} `json:"throttling_data"`
-	} `json:"cpu_stats"`
-	Memory struct {
-		Usage uint64            `json:"usage"`
-		Stats map[string]uint64 `json:"stats"` // the counters in memory.stat
-	} `json:"memory_stats"`
-}
+// engineStats are Docker's statistics of a container.
+type engineStats container.StatsResponse
 
 func (s *engineStats) usage() agentapi.Usage {
 	u := agentapi.Usage{
-		At: s.Read, CPU: s.CPU.Usage.Total,
-		Periods: s.CPU.Throttling.Periods, ThrottledPeriods: s.CPU.Throttling.ThrottledPeriods,
-		Throttled: s.CPU.Throttling.ThrottledTime,
-		Memory:    s.Memory.Usage,
+		At: s.Read, CPU: s.CPUStats.CPUUsage.TotalUsage,
+		Periods: s.CPUStats.ThrottlingData.Periods, ThrottledPeriods: s.CPUStats.ThrottlingData.ThrottledPeriods,
+		Throttled: s.CPUStats.ThrottlingData.ThrottledTime,
+		Memory:    s.MemoryStats.Usage,
 		RSS:       s.stat("total_rss", "anon"), Cache: s.stat("total_cache", "file"),
 		Faults: s.stat("total_pgfault", "pgfault"), MajorFaults: s.stat("total_pgmajfault", "pgmajfault"),
 	}
@@ -129,7 +114,7 @@ func (s *engineStats) usage() agentapi.Usage {
 	// The working set is all memory except inactive file pages, as in the kubelet (cAdvisor,
 	// container/libcontainer/handler.go, setMemoryStats).
 	u.WorkingSet = u.Memory - min(u.Memory, s.stat("total_inactive_file", "inactive_file"))
-	if swap, ok := s.Memory.Stats["total_swap"]; ok {
+	if swap, ok := s.MemoryStats.Stats["total_swap"]; ok {
 		u.Swap = &swap
 	}
 	return u
@@ -138,7 +123,7 @@ func (s *engineStats) usage() agentapi.Usage {
 // stat returns the first counter that exists. Callers pass two names: one for cgroup v1 and one for cgroup v2.
 func (s *engineStats) stat(names ...string) uint64 {
 	for _, n := range names {
-		if v, ok := s.Memory.Stats[n]; ok {
+		if v, ok := s.MemoryStats.Stats[n]; ok {
 			return v
 		}
 	}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
@@ -132,7 +133,7 @@ func (a *Agents) list(ctx context.Context, to chan<- []*api.AllocationListStub) 
 		if err != nil {
 			a.log.Debug("listing agents failed, retrying", "error", err)
 			q.WaitIndex = 0
-			sleep(ctx, retryPause)
+			timeutil.Sleep(ctx, retryPause)
 			continue
 		}
 		q.WaitIndex = meta.LastIndex
@@ -141,15 +142,8 @@ func (a *Agents) list(ctx context.Context, to chan<- []*api.AllocationListStub) 
 		case <-ctx.Done():
 		}
 		if len(allocs) == 0 {
-			sleep(ctx, retryPause) // limit the rate: if the job does not exist, the query wakes up for every allocation
+			timeutil.Sleep(ctx, retryPause) // limit the rate: if the job does not exist, the query wakes up for every allocation
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
 	}
 }
 
@@ -165,7 +159,7 @@ func (a *Agents) stayConnected(ctx context.Context, alloc *api.AllocationListStu
 			log.Warn("no connection to agent, retrying", "error", err)
 			reported = text
 		}
-		sleep(ctx, retryPause)
+		timeutil.Sleep(ctx, retryPause)
 	}
 }
 
@@ -200,8 +194,8 @@ func (a *Agents) connect(ctx context.Context, alloc *api.AllocationListStub, log
 	c := &connection{http: &http.Client{Transport: &http.Transport{
 		DialContext: func(context.Context, string, string) (net.Conn, error) { return session.Open() },
 	}}}
-	if err = get(ctx, c.http, agentapi.VersionPath, &c.version); err == nil {
-		err = a.followRuns(ctx, alloc.NodeID, c.http)
+	if err = c.readVersion(ctx); err == nil {
+		err = a.followRuns(ctx, alloc.NodeID, c)
 	}
 	if err == nil {
 		log.Info("connected to agent", "version", c.version.Version)
@@ -220,25 +214,16 @@ func (a *Agents) connect(ctx context.Context, alloc *api.AllocationListStub, log
 	}
 }
 
-func get(ctx context.Context, c *http.Client, path string, into any) error {
+func (c *connection) readVersion(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address(path), nil)
+	body, err := c.do(ctx, http.MethodGet, agentapi.VersionPath, nil, nil)
 	if err != nil {
 		return err
 	}
-	resp, err := c.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("GET %s: %s", path, resp.Status)
-	}
-	return json.NewDecoder(resp.Body).Decode(into)
+	defer body.Close()
+	return json.NewDecoder(body).Decode(&c.version)
 }
-
-func address(path string) string { return "http://agent" + path }
 
 func (a *Agents) set(client string, c *connection) {
 	a.mu.Lock()

@@ -80,20 +80,17 @@ func (a *Agents) discard(body io.ReadCloser, err error) error {
 func (a *Agents) Usage(
 	ctx context.Context, client string, targets []agentapi.UsageTarget,
 ) (usages agentapi.Usages, err error) {
-	return usages, a.post(ctx, client, agentapi.UsagePath, targets, &usages)
-}
-
-func (a *Agents) post(ctx context.Context, client, path string, request, response any) error {
-	body, err := json.Marshal(request)
+	body, err := json.Marshal(targets)
 	if err != nil {
-		return err
+		return usages, err
 	}
-	resp, err := a.do(ctx, client, http.MethodPost, path, nil, bytes.NewReader(body))
+	resp, err := a.do(ctx, client, http.MethodPost, agentapi.UsagePath, nil, bytes.NewReader(body))
 	if err != nil {
-		return err
+		return usages, err
 	}
 	defer resp.Close()
-	return json.NewDecoder(resp).Decode(response)
+	err = json.NewDecoder(resp).Decode(&usages)
+	return usages, err
 }
 
 // Errors returns the last part of the standard error of a VM's qemu. Errors, Done, Stop and SetDeadline do not wait
@@ -202,7 +199,12 @@ func (a *Agents) do(
 	if err != nil {
 		return nil, err
 	}
-	req, err := http.NewRequestWithContext(ctx, method, address(path)+"?"+q.Encode(), body)
+	return c.do(ctx, method, path, q, body)
+}
+
+// do sends a request and returns the body of the response. If the status is not 200, it returns an [Error].
+func (c *connection) do(ctx context.Context, method, path string, q url.Values, body io.Reader) (io.ReadCloser, error) {
+	req, err := http.NewRequestWithContext(ctx, method, "http://agent"+path+"?"+q.Encode(), body)
 	if err != nil {
 		return nil, err
 	}

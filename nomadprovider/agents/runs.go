@@ -31,25 +31,17 @@ func (a *Agents) Runs(client string, containers []string) (runs map[string]agent
 }
 
 // followRuns reads the states of all containers from an agent. A goroutine then receives changes until ctx ends.
-func (a *Agents) followRuns(ctx context.Context, client string, c *http.Client) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address(agentapi.RunsPath), nil)
+func (a *Agents) followRuns(ctx context.Context, client string, c *connection) error {
+	body, err := c.do(ctx, http.MethodGet, agentapi.RunsPath, nil, nil)
 	if err != nil {
 		return err
 	}
-	resp, err := c.Do(req)
-	if err != nil {
-		return err
-	}
-	if resp.StatusCode != http.StatusOK {
-		_ = resp.Body.Close()
-		return fmt.Errorf("GET %s: %s", agentapi.RunsPath, resp.Status)
-	}
-	lines := bufio.NewReader(resp.Body)
+	lines := bufio.NewReader(body)
 	all := map[string]agentapi.Run{}
 	for {
 		c, err := readChange(lines)
 		if err != nil {
-			_ = resp.Body.Close()
+			_ = body.Close()
 			return err
 		}
 		if c.Container == "" {
@@ -61,7 +53,7 @@ func (a *Agents) followRuns(ctx context.Context, client string, c *http.Client) 
 	a.runs[client] = all
 	a.mu.Unlock()
 	go func() {
-		defer resp.Body.Close()
+		defer body.Close()
 		for {
 			c, err := readChange(lines)
 			if err != nil {

@@ -188,10 +188,9 @@ func (c *Cache) UIDs() []types.UID {
 func (c *Cache) Registered(uid types.UID, j Job) {
 	_, ephemeral, _ := translate.Owner(c.cluster, j.ID)
 	c.update(jobKey{uid, ephemeral}, func(e *Entry) bool {
-		if j.ModifyIndex < e.Job.ModifyIndex {
-			return false
+		if j.ModifyIndex >= e.Job.ModifyIndex {
+			e.Job = j
 		}
-		e.Job = j
 		return false
 	})
 }

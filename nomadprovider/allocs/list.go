@@ -2,14 +2,13 @@ package allocs
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net/http"
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -146,8 +145,7 @@ func (c *Cache) fill(ctx context.Context, s *namespaceSync, stubs []*api.Allocat
 		g.Go(func() error {
 			a, _, err := s.client.Allocations().Info(stub.ID, (&api.QueryOptions{Namespace: s.namespace}).WithContext(gctx))
 			if err != nil {
-				var answer api.UnexpectedResponseError
-				if !errors.As(err, &answer) || answer.StatusCode() != http.StatusNotFound {
+				if !connect.NotFound(err) {
 					return err
 				}
 				a = fromStub(stub) // garbage-collected since the list

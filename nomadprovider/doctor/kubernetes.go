@@ -3,8 +3,8 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
-	"sort"
 	"strings"
 
 	authzv1 "k8s.io/api/authorization/v1"
@@ -145,12 +145,7 @@ func (d *Doctor) runtimeClasses(ctx context.Context, r *report.Report) {
 			}
 		}
 	}
-	sorted := make([]string, 0, len(names))
-	for n := range names {
-		sorted = append(sorted, n)
-	}
-	sort.Strings(sorted)
-	for _, name := range sorted {
+	for _, name := range slices.Sorted(maps.Keys(names)) {
 		what := "RuntimeClass " + name
 		_, err := d.Kube.NodeV1().RuntimeClasses().Get(ctx, name, metav1.GetOptions{})
 		switch {

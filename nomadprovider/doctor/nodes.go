@@ -2,13 +2,13 @@ package doctor
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -18,15 +18,6 @@ import (
 type poolClient struct {
 	node *api.Node
 	vn   config.VirtualNode
-}
-
-// status returns the HTTP status of an error response from Nomad, or 0.
-func status(err error) int {
-	var u api.UnexpectedResponseError
-	if errors.As(err, &u) {
-		return u.StatusCode()
-	}
-	return 0
 }
 
 // virtualNodes checks the Nomad namespace and node pool of each virtual node. It returns their Nomad clients that are
@@ -63,7 +54,7 @@ func (d *Doctor) namespace(ctx context.Context, r *report.Report, where, ns stri
 	switch {
 	case err == nil:
 		r.OK(where, checkNamespace, ns)
-	case status(err) == http.StatusNotFound:
+	case connect.Status(err) == http.StatusNotFound:
 		r.Add(report.Check{Where: where, What: checkNamespace, Result: report.Fail,
 			Found:  fmt.Sprintf("Nomad has no namespace %q", ns),
 			Breaks: "no pod of this node starts", Remedy: "nomad namespace apply " + ns})
@@ -82,7 +73,7 @@ func (d *Doctor) pool(ctx context.Context, r *report.Report, where string, vn co
 	switch {
 	case err == nil || clients > 0:
 		r.OK(where, "node pool", vn.NodePool)
-	case status(err) == http.StatusNotFound:
+	case connect.Status(err) == http.StatusNotFound:
 		r.Add(report.Check{Where: where, What: "node pool", Result: report.Fail,
 			Found:  fmt.Sprintf("Nomad has no node pool %q", vn.NodePool),
 			Breaks: "the node is NotReady, and no pod starts",

@@ -93,7 +93,7 @@ func (d *Doctor) readClientAgent(ctx context.Context, n *api.Node) (*agentSelf, 
 func readAgent(c *api.Client, q *api.QueryOptions) (*agentSelf, error) {
 	var a agentSelf
 	if _, err := c.Raw().Query("/v1/agent/self", &a, q); err != nil {
-		switch status(err) {
+		switch connect.Status(err) {
 		case 403:
 			return nil, errors.New("the token cannot read the settings of agents (agent read)")
 		case 0:

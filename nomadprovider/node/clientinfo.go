@@ -12,13 +12,9 @@ import (
 
 // ClientInfo describes a Nomad client.
 type ClientInfo struct {
-	ID, Name, Datacenter, Pool, Class string
-	// HostIP is the attribute unique.network.ip-address, or else the host of
-	// HTTPAddr.
+	ID, Name, Datacenter, Pool string
+	// HostIP is the attribute unique.network.ip-address, or else the address of the client's HTTP API.
 	HostIP string
-	// HTTPAddr is the address of the client agent's HTTP API, host:port.
-	HTTPAddr string
-	TLS      bool
 	// Arch and OS are Go's names: amd64, linux.
 	Arch, OS                      string
 	Kernel, OSImage, NomadVersion string
@@ -53,10 +49,8 @@ func (c ClientInfo) Ready() bool { return c.Status == api.NodeStatusReady && c.E
 
 func clientInfo(n *api.Node) ClientInfo {
 	c := ClientInfo{
-		ID: n.ID, Name: n.Name, Datacenter: n.Datacenter, Pool: n.NodePool, Class: n.NodeClass,
+		ID: n.ID, Name: n.Name, Datacenter: n.Datacenter, Pool: n.NodePool,
 		HostIP:       n.Attributes["unique.network.ip-address"],
-		HTTPAddr:     n.HTTPAddr,
-		TLS:          n.TLSEnabled,
 		Arch:         goArch(n.Attributes["cpu.arch"]),
 		OS:           n.Attributes["kernel.name"],
 		Kernel:       n.Attributes["kernel.version"],

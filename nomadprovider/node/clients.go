@@ -10,8 +10,10 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
+	"golang.org/x/sync/errgroup"
 	"k8s.io/utils/clock"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadstream"
 )
 
@@ -176,34 +178,27 @@ func (c *Clients) list(ctx context.Context) (uint64, error) {
 // readInfos reads the details of clients. It skips clients that no longer exist.
 func (c *Clients) readInfos(ctx context.Context, ids []string) ([]ClientInfo, error) {
 	var (
-		mu   sync.Mutex
-		out  []ClientInfo
-		errs error
-		wg   sync.WaitGroup
-		work = make(chan string)
+		mu    sync.Mutex
+		out   []ClientInfo
+		group errgroup.Group
 	)
-	for range min(infoWorkers, len(ids)) {
-		wg.Go(func() {
-			for id := range work {
-				n, _, err := c.nomad.Nodes().Info(id, (&api.QueryOptions{}).WithContext(ctx))
-				mu.Lock()
-				switch {
-				case err == nil:
-					out = append(out, clientInfo(n))
-				case isStatus(err, 404): // deleted after it was listed
-				case errs == nil:
-					errs = fmt.Errorf("read Nomad client %s: %w", id, err)
-				}
-				mu.Unlock()
+	group.SetLimit(infoWorkers)
+	for _, id := range ids {
+		group.Go(func() error {
+			n, _, err := c.nomad.Nodes().Info(id, (&api.QueryOptions{}).WithContext(ctx))
+			if connect.NotFound(err) { // deleted after it was listed
+				return nil
+			} else if err != nil {
+				return fmt.Errorf("read Nomad client %s: %w", id, err)
 			}
+			mu.Lock()
+			defer mu.Unlock()
+			out = append(out, clientInfo(n))
+			return nil
 		})
 	}
-	for _, id := range ids {
-		work <- id
-	}
-	close(work)
-	wg.Wait()
-	return out, errs
+	err := group.Wait()
+	return out, err
 }
 
 // handle applies a Node event to the list. The event contains the client's complete new state, or its last state if
@@ -297,10 +292,4 @@ func (c *Clients) updateHealthLocked() {
 		c.healthy, c.reason = healthy, reason
 		c.notifyLocked()
 	}
-}
-
-// isStatus reports whether err is an HTTP response of Nomad with that status code.
-func isStatus(err error, code int) bool {
-	var u api.UnexpectedResponseError
-	return errors.As(err, &u) && u.StatusCode() == code
 }

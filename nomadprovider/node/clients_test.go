@@ -29,7 +29,7 @@ func TestClientsLive(t *testing.T) {
 	}
 	info := list[0]
 	if !info.Ready() || info.MHz != 4000 || info.Cores < 1 || info.MemoryMB < 1 ||
-		info.HostIP == "" || info.Arch == "" || info.OS != "linux" || info.HTTPAddr == "" {
+		info.HostIP == "" || info.Arch == "" || info.OS != "linux" {
 		t.Errorf("client %+v", info)
 	}
 	if on, err := c.MemoryOversubscription(ctx, "default"); err != nil || on {

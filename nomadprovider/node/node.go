@@ -16,6 +16,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -299,7 +300,7 @@ func (n *Node) pollServers(ctx context.Context, pool string) {
 		n.mu.Lock()
 		n.oversubscribed = on
 		n.mu.Unlock()
-	case isStatus(err, 403):
+	case connect.Status(err) == 403:
 		n.deniedOnce.Do(func() {
 			n.o.Log.Info("the Nomad token cannot read the scheduler configuration (operator read), "+
 				"reserving memory limits instead of requests; to change this, set memoryOversubscription of the virtual node",

@@ -19,7 +19,7 @@ func (c *Clients) PoolExists(ctx context.Context, pool string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	_, _, err := c.nomad.NodePools().Info(pool, (&api.QueryOptions{}).WithContext(ctx))
-	if isStatus(err, 404) {
+	if connect.Status(err) == 404 {
 		return false, nil
 	}
 	if err != nil {

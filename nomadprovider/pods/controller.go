@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -75,16 +76,17 @@ type Options struct {
 // Controller reconciles the pods of the virtual nodes.
 type Controller struct {
 	Options
-	queue     workqueue.TypedRateLimitingInterface[types.UID]
-	jobs      *allocs.Cache
-	objects   *projection.Objects
-	writer    *projection.Writer
-	probes    *probeMetrics
-	informers []cache.SharedIndexInformer
-	services  corelisters.ServiceLister
-	factory   informers.SharedInformerFactory
-	policies  *policies
-	nodes     map[string]Node
+	queue      workqueue.TypedRateLimitingInterface[types.UID]
+	jobs       *allocs.Cache
+	objects    *projection.Objects
+	writer     *projection.Writer
+	probes     *probeMetrics
+	informers  []cache.SharedIndexInformer
+	namespaces []string // the Nomad namespaces of the virtual nodes
+	services   corelisters.ServiceLister
+	factory    informers.SharedInformerFactory
+	policies   *policies
+	nodes      map[string]Node
 	// synced is true after the caches are complete.
 	synced atomic.Bool
 	// runCtx is the context of Run. It is for work that outlasts a reconcile pass: watches and transfers of VM files.
@@ -120,18 +122,15 @@ func New(o Options) *Controller {
 		claims:   map[types.UID]claimUse{},
 		waiting:  map[types.UID]struct{}{},
 	}
-	seen := map[string]bool{}
-	var namespaces []string
 	for _, n := range o.Nodes {
 		c.nodes[n.Name()] = n
 		initMetrics(n.Name())
-		if ns := n.Profile().Namespace; !seen[ns] {
-			seen[ns] = true
-			namespaces = append(namespaces, ns)
+		if ns := n.Profile().Namespace; !slices.Contains(c.namespaces, ns) {
+			c.namespaces = append(c.namespaces, ns)
 		}
 		c.informers = append(c.informers, c.podInformer(n.Name()))
 	}
-	c.jobs = allocs.New(o.Nomad, namespaces, o.Cluster, c.enqueue, o.Log.Named("allocs"))
+	c.jobs = allocs.New(o.Nomad, c.namespaces, o.Cluster, c.enqueue, o.Log.Named("allocs"))
 	c.objects = projection.NewObjects(o.Kube, o.AsNode, c.objectsChanged)
 	c.writer = projection.NewWriter(c.objects, o.Clock)
 	c.probes = newProbeMetrics(o.Nodes)

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -48,7 +49,7 @@ func (c *Controller) terminateUnplaced(ctx context.Context, p *pass) (time.Durat
 	job := p.entry.Job
 	q := (&api.QueryOptions{Namespace: job.Namespace}).WithContext(ctx)
 	stubs, _, err := c.Nomad.Jobs().Allocations(job.ID, true, q)
-	if err != nil && !notFound(err) {
+	if err != nil && !connect.NotFound(err) {
 		return 0, fmt.Errorf("list the allocations of job %s: %w", job.ID, err)
 	}
 	if len(stubs) > 0 {
@@ -84,7 +85,7 @@ func (c *Controller) stopJob(ctx context.Context, job allocs.Job) error {
 		return nil
 	}
 	w := (&api.WriteOptions{Namespace: job.Namespace}).WithContext(ctx)
-	if _, _, err := c.Nomad.Jobs().Deregister(job.ID, false, w); err != nil && !notFound(err) {
+	if _, _, err := c.Nomad.Jobs().Deregister(job.ID, false, w); err != nil && !connect.NotFound(err) {
 		return fmt.Errorf("stop job %s: %w", job.ID, err)
 	}
 	return nil
@@ -174,7 +175,7 @@ func (c *Controller) purge(ctx context.Context, entry allocs.Entry) error {
 		return err
 	}
 	w := (&api.WriteOptions{Namespace: job.Namespace}).WithContext(ctx)
-	if _, _, err := c.Nomad.Jobs().Deregister(job.ID, true, w); err != nil && !notFound(err) {
+	if _, _, err := c.Nomad.Jobs().Deregister(job.ID, true, w); err != nil && !connect.NotFound(err) {
 		return fmt.Errorf("purge job %s: %w", job.ID, err)
 	}
 	return nil
@@ -227,13 +228,7 @@ func jobOf(path string) string {
 // findLeftVariables finds Variables whose pod and job were both deleted while nomad-kubelet was down. It enqueues the
 // UIDs of these pods, so that cleanUp deletes the Variables.
 func (c *Controller) findLeftVariables(ctx context.Context) error {
-	done := map[string]bool{}
-	for _, n := range c.Nodes {
-		namespace := n.Profile().Namespace
-		if done[namespace] {
-			continue
-		}
-		done[namespace] = true
+	for _, namespace := range c.namespaces {
 		for _, prefix := range translate.JobIDPrefixes(c.Cluster) {
 			if err := c.findLeftVariablesIn(ctx, namespace, translate.VariablePath(prefix)); err != nil {
 				return err

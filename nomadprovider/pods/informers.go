@@ -1,15 +1,13 @@
 package pods
 
 import (
-	"context"
 	"maps"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/watch"
+	coreinformers "k8s.io/client-go/informers/core/v1"
 	"k8s.io/client-go/tools/cache"
 )
 
@@ -18,22 +16,13 @@ const byUID = "uid"
 
 // podInformer returns an informer of the pods on a node.
 func (c *Controller) podInformer(node string) cache.SharedIndexInformer {
-	selector := fields.OneTermEqualSelector("spec.nodeName", node).String()
-	pods := c.Kube.CoreV1().Pods(metav1.NamespaceAll)
-	lw := cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
-		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-			o.FieldSelector = selector
-			return pods.List(ctx, o)
-		},
-		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-			o.FieldSelector = selector
-			return pods.Watch(ctx, o)
-		},
-	}, c.Kube)
-	inf := cache.NewSharedIndexInformer(lw, &corev1.Pod{}, 0, cache.Indexers{
+	indexers := cache.Indexers{
 		byUID:                func(x any) ([]string, error) { return []string{string(x.(*corev1.Pod).UID)}, nil },
 		byHostPort:           func(x any) ([]string, error) { return hostPorts(x.(*corev1.Pod)), nil },
 		cache.NamespaceIndex: cache.MetaNamespaceIndexFunc,
+	}
+	inf := coreinformers.NewFilteredPodInformer(c.Kube, metav1.NamespaceAll, 0, indexers, func(o *metav1.ListOptions) {
+		o.FieldSelector = fields.OneTermEqualSelector("spec.nodeName", node).String()
 	})
 	_, _ = inf.AddEventHandler(cache.ResourceEventHandlerFuncs{ // fails only if the informer has stopped
 		AddFunc: func(x any) {

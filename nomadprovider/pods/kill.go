@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -111,9 +112,6 @@ func (c *Controller) killTask(ctx context.Context, driver string, alloc *api.All
 
 // gracePeriod returns the pod's terminationGracePeriodSeconds, or the default, as a duration.
 func gracePeriod(pod *corev1.Pod) time.Duration {
-	s := int64(corev1.DefaultTerminationGracePeriodSeconds)
-	if pod.Spec.TerminationGracePeriodSeconds != nil {
-		s = *pod.Spec.TerminationGracePeriodSeconds
-	}
+	s := ptr.Deref(pod.Spec.TerminationGracePeriodSeconds, corev1.DefaultTerminationGracePeriodSeconds)
 	return time.Duration(min(s, int64(100*365*24*3600))) * time.Second // the limit prevents an overflow
 }

@@ -3,6 +3,7 @@ package pods
 import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
@@ -48,11 +49,7 @@ func (c *Controller) profile(pod *corev1.Pod) translate.NodeProfile {
 
 // driver returns the Nomad task driver of a pod's containers.
 func (c *Controller) driver(pod *corev1.Pod) string {
-	class := ""
-	if pod.Spec.RuntimeClassName != nil {
-		class = *pod.Spec.RuntimeClassName
-	}
-	return c.profile(pod).Runtimes[class].Driver
+	return c.profile(pod).Runtimes[ptr.Deref(pod.Spec.RuntimeClassName, "")].Driver
 }
 
 // podAlloc returns the allocation that runs the pod: the one that the pod's status names, otherwise the oldest.

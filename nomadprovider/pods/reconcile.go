@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -65,11 +64,6 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 
 func finished(pod *corev1.Pod) bool {
 	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
-}
-
-func notFound(err error) bool {
-	var r api.UnexpectedResponseError
-	return errors.As(err, &r) && r.StatusCode() == http.StatusNotFound
 }
 
 // sync reconciles a pod that has a Nomad job. It updates the pod's Variable, files and status. It also stops the

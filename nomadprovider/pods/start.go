@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -217,7 +218,7 @@ func (c *Controller) confirmLost(ctx context.Context, namespace, id string) erro
 	switch {
 	case err == nil:
 		return fmt.Errorf("job %s exists, but its event has not arrived yet", id)
-	case !notFound(err):
+	case !connect.NotFound(err):
 		return fmt.Errorf("read job %s: %w", id, err)
 	}
 	return nil

@@ -3,6 +3,8 @@ package probes
 import (
 	"context"
 	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
 // maxTries is the number of tries for an attempt that fails with an error (pkg/kubelet/prober/prober.go,
@@ -17,7 +19,7 @@ func Run(ctx context.Context, prober Prober, p Probe, report func(Report)) {
 	if w.readyEarly(ctx) {
 		due = w.next(due)
 	}
-	for ; sleep(ctx, time.Until(due)); due = w.next(due) {
+	for ; timeutil.Sleep(ctx, time.Until(due)); due = w.next(due) {
 		if r := w.try(ctx); ctx.Err() != nil || w.record(r) {
 			return
 		}
@@ -53,7 +55,7 @@ func (w *worker) readyEarly(ctx context.Context) bool {
 			w.record(r)
 			return true
 		}
-		if !sleep(ctx, pause) {
+		if !timeutil.Sleep(ctx, pause) {
 			break
 		}
 	}
@@ -86,15 +88,6 @@ func (w *worker) next(due time.Time) time.Time {
 		due = due.Add(late - late%w.period())
 	}
 	return due
-}
-
-// sleep waits for d or until ctx ends. It reports whether ctx is still active.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }
 
 // try makes one attempt.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -61,7 +62,7 @@ func (w *Writer) Files(ctx context.Context, pod *corev1.Pod, f *translate.Files,
 		}
 	}
 	for _, v := range f.Volumes {
-		put(agentapi.Entry{Volume: v.Name, GID: gid(v.GID)})
+		put(agentapi.Entry{Volume: v.Name, GID: int(ptr.Deref(v.GID, 0))})
 		putFiles(v.Files)
 	}
 	if f.VM != nil {
@@ -122,11 +123,4 @@ func expand(v translate.Value, values map[string][]byte) []byte {
 		out = append(out, values[p.Item]...)
 	}
 	return out
-}
-
-func gid(p *int64) int {
-	if p == nil {
-		return 0
-	}
-	return int(*p)
 }

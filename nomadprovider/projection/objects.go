@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -306,10 +307,7 @@ func references(pod *corev1.Pod) []ref {
 		add(claim, translate.ClaimName(pod, &pod.Spec.Volumes[i]))
 	}
 	return slices.SortedFunc(maps.Keys(seen), func(a, b ref) int {
-		if a.kind+kind(a.name) < b.kind+kind(b.name) {
-			return -1
-		}
-		return 1
+		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.name, b.name))
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -78,7 +79,7 @@ func (w *Writer) Sync(ctx context.Context, nomad *api.Client, namespace, jobID s
 	if size > MaxVariableBytes {
 		return 0, &TooLargeError{Bytes: size}
 	}
-	if equal(old, values) {
+	if maps.Equal(old, values) {
 		return next, nil
 	}
 	v := &api.Variable{Namespace: namespace, Path: path, Items: values}
@@ -86,18 +87,6 @@ func (w *Writer) Sync(ctx context.Context, nomad *api.Client, namespace, jobID s
 		return 0, fmt.Errorf("write Variable %s: %w", path, err)
 	}
 	return next, nil
-}
-
-func equal(a, b api.VariableItems) bool {
-	if len(a) != len(b) {
-		return false
-	}
-	for k, v := range a {
-		if w, ok := b[k]; !ok || v != w {
-			return false
-		}
-	}
-	return true
 }
 
 // values returns the new content of a job's Nomad Variable, and the time until a token must be refreshed. It reuses the
@@ -154,8 +143,6 @@ func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, 
 		return fromObject(configMap, it.ConfigMap)
 	case it.Secret != nil:
 		return fromObject(secret, it.Secret)
-	case it.Literal != nil:
-		return []byte(*it.Literal), 0, true, nil
 	case it.Field != "":
 		s, err := translate.FieldValue(pod, it.Field)
 		return []byte(s), 0, true, err

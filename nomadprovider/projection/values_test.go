@@ -61,17 +61,16 @@ func TestValues(t *testing.T) {
 	pod := user("u", []string{"c", "gone"}, []string{"s"})
 	pod.Labels = map[string]string{"app": "web"}
 	r.ready(pod)
-	literal := "lit"
 	items := []translate.Item{
 		itemCM("a", "c", "k", false), itemCM("bin", "c", "b", false), itemSec("s", "s", "p", false),
 		itemCM("no", "gone", "k", true), itemCM("nokey", "c", "none", true),
-		{Key: "l", Literal: &literal}, {Key: "f", Field: "metadata.labels['app']"},
+		{Key: "f", Field: "metadata.labels['app']"},
 	}
 	if next := r.mustSync(pod, Fresh, items...); next != 0 {
 		t.Errorf("refresh in %s without a token", next)
 	}
 	for key, want := range map[string]string{"a": "one", "bin": "\x00\xff", "s": hidden, "no": "<none>",
-		"nokey": "<none>", "l": "lit", "f": "web"} {
+		"nokey": "<none>", "f": "web"} {
 		r.want(key, want)
 	}
 	if reads, writes := r.vars.counts(); reads != 0 || writes != 1 {
@@ -160,11 +159,12 @@ func TestTooLarge(t *testing.T) {
 		t.Error("the Variable was written")
 	}
 	// The limit is exact: 3 bytes are 4 characters in base64, and the key has 4 characters.
-	exact := strings.Repeat("x", (MaxVariableBytes-4)/4*3)
-	if _, err := r.sync(pod, Fresh, translate.Item{Key: "four", Literal: &exact}); err != nil {
+	pod.Annotations = map[string]string{"a": strings.Repeat("x", (MaxVariableBytes-4)/4*3)}
+	const exact = "metadata.annotations['a']"
+	if _, err := r.sync(pod, Fresh, translate.Item{Key: "four", Field: exact}); err != nil {
 		t.Error(err)
 	}
-	if _, err := r.sync(pod, Fresh, translate.Item{Key: "fives", Literal: &exact}); !errors.As(err, &large) {
+	if _, err := r.sync(pod, Fresh, translate.Item{Key: "fives", Field: exact}); !errors.As(err, &large) {
 		t.Errorf("one byte over the limit: %v", err)
 	}
 }

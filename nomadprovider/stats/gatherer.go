@@ -20,8 +20,6 @@ const (
 	// Keep is how long the last good value is still reported after reads begin to fail. It is the same as for cAdvisor
 	// (statsCacheDuration in pkg/kubelet/cadvisor).
 	Keep = 2 * time.Minute
-	// gatherTimeout is the timeout for reading the usage. It is shorter than metrics-server's timeout of 10 seconds.
-	gatherTimeout = 8 * time.Second
 )
 
 // Pod is a pod that has not ended.
@@ -167,8 +165,7 @@ func (g *Gatherer) get(ctx context.Context) *snapshot {
 		return g.last
 	}
 	// Other callers wait for this result, so continue if this caller's context ends.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), gatherTimeout)
-	defer cancel()
+	ctx = context.WithoutCancel(ctx)
 	pods, clients := g.o.Pods(), g.o.Clients()
 	readings := g.read(ctx, pods, clients)
 	g.last = g.update(pods, clients, readings)

@@ -116,11 +116,6 @@ const (
 var errNoResponse = errors.New(
 	"the guest agent (qemu-guest-agent) does not respond: it is not installed in the VM, or has not started yet")
 
-// agentError is an error that the guest agent returned.
-type agentError struct{ text string }
-
-func (e *agentError) Error() string { return e.text }
-
 // ping returns errNoResponse if the guest agent does not respond within the timeout.
 func (a agent) ping(ctx context.Context, timeout time.Duration) error {
 	pingCtx, cancel := context.WithTimeout(ctx, timeout)
@@ -199,7 +194,7 @@ func receive(r *bufio.Reader, result any) error {
 		return fmt.Errorf("parse the guest agent's response: %w", err)
 	}
 	if response.Error != nil {
-		return &agentError{response.Error.Desc}
+		return errors.New(response.Error.Desc)
 	}
 	return json.Unmarshal(response.Return, result)
 }

@@ -52,12 +52,6 @@ func New(cfg Config, log hclog.Logger) (*Backend, error) {
 	return &Backend{cfg: cfg, mtu: mtu - Overhead, log: log}, nil
 }
 
-// MTU returns the MTU of the device, in bytes.
-func (b *Backend) MTU() int { return b.mtu }
-
-// Device returns the name of the device.
-func (b *Backend) Device() string { return b.cfg.Name }
-
 // Ensure implements [overlay.Backend].
 func (b *Backend) Ensure(g overlay.Goal) (overlay.Changes, error) {
 	var c overlay.Changes

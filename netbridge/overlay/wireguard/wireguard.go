@@ -54,12 +54,6 @@ func New(cfg Config, log hclog.Logger) (*Backend, error) {
 	return &Backend{cfg: cfg, mtu: mtu - Overhead, log: log}, nil
 }
 
-// MTU returns the MTU of the device, in bytes.
-func (b *Backend) MTU() int { return b.mtu }
-
-// Device returns the name of the device.
-func (b *Backend) Device() string { return b.cfg.Name }
-
 // Watch implements [overlay.Backend]. It reports a removed or changed device, and removed
 // routes. The kernel has no events for changes of peers.
 func (b *Backend) Watch(ctx context.Context, changed func(string)) error {
