@@ -126,7 +126,7 @@ func (p *Provider) lead(ctx context.Context) error {
 			case <-ctx.Done():
 				return nil
 			case <-changed:
-				ctrl.ClientsChanged()
+				ctrl.RequeueWaiting()
 			}
 		}
 	})
@@ -150,7 +150,7 @@ func (p *Provider) lead(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if runsVMs(vn) {
+		if needsKVMTest(vn) {
 			vms.Pools = append(vms.Pools, accelerator.Pool{Namespace: vn.Namespace, Contains: n.InCapacity})
 		}
 		g.Go(func() error { return n.Run(ctx) })
@@ -198,8 +198,8 @@ func (p *Provider) region(clients *node.Clients) string {
 	return region
 }
 
-// runsVMs reports whether a node's clients need the KVM test: it has a qemu runtime with no configured accelerator.
-func runsVMs(vn config.VirtualNode) bool {
+// needsKVMTest reports whether a node's clients need the KVM test: it has a qemu runtime with no configured accelerator.
+func needsKVMTest(vn config.VirtualNode) bool {
 	for _, r := range vn.Runtimes {
 		if _, given := r.Config["accelerator"]; r.Driver == translate.DriverQemu && !given {
 			return true
@@ -296,7 +296,7 @@ func ClusterID(ctx context.Context, kube kubernetes.Interface, log hclog.Logger)
 		if err == nil || ctx.Err() != nil || time.Now().After(deadline) {
 			return id, err
 		}
-		log.Warn("API server is unreachable, retrying", "error", err)
+		log.Warn("reading the cluster ID failed, retrying", "error", err)
 		select {
 		case <-ctx.Done():
 		case <-time.After(retryInterval):

@@ -98,7 +98,7 @@ func BlocksNext(pod *corev1.Pod, i int, driver string) bool {
 
 // forAgent returns the container's hooks, probes and stop settings for the agent, as a [podspec.Container] in JSON.
 func (b *builder) forAgent(c *container) json.RawMessage {
-	spec := WithReadiness(b.pod, c.Container)
+	spec := WithVMStartupProbe(b.pod, c.Container)
 	out := podspec.Container{
 		Name: c.Name, StopSignal: c.task.KillSignal, Grace: int64(b.gracePeriod() / time.Second),
 		Restarts:    RestartsAfter(b.pod, c.Container, c.init, 1),
@@ -141,7 +141,7 @@ func (b *builder) probe(c *corev1.Container, p *corev1.Probe) *corev1.Probe {
 	}
 	if p.Exec != nil {
 		p = p.DeepCopy()
-		p.Exec.Command = ProbeCommand(c, p.Exec.Command)
+		p.Exec.Command = probeCommand(c, p.Exec.Command)
 	}
 	return p
 }

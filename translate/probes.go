@@ -30,9 +30,9 @@ var vmReadyCommands = map[string][]string{
 	"cloud-init": {"sh", "-c", "cloud-init status --wait; code=$?; [ $code -eq 0 ] || [ $code -eq 2 ]"},
 }
 
-// WithReadiness returns a copy of c with the startup probe that [AnnotationVMReady] requests. The probe retries until
-// it succeeds. WithReadiness returns c itself if the annotation does not apply or c already has a startup probe.
-func WithReadiness(pod *corev1.Pod, c *corev1.Container) *corev1.Container {
+// WithVMStartupProbe returns a copy of c with the startup probe that [AnnotationVMReady] requests. The probe retries until
+// it succeeds. WithVMStartupProbe returns c itself if the annotation does not apply or c already has a startup probe.
+func WithVMStartupProbe(pod *corev1.Pod, c *corev1.Container) *corev1.Container {
 	command := vmReadyCommands[pod.Annotations[AnnotationVMReady]]
 	if command == nil || pod.Spec.RuntimeClassName == nil || c.StartupProbe != nil {
 		return c
@@ -45,9 +45,9 @@ func WithReadiness(pod *corev1.Pod, c *corev1.Container) *corev1.Container {
 	return out
 }
 
-// ProbeCommand returns the command of an exec probe. It expands $(NAME) only for variables with a literal value, as the
+// probeCommand returns the command of an exec probe. It expands $(NAME) only for variables with a literal value, as the
 // kubelet does (pkg/kubelet/container/helpers.go, ExpandContainerCommandOnlyStatic).
-func ProbeCommand(c *corev1.Container, command []string) []string {
+func probeCommand(c *corev1.Container, command []string) []string {
 	env := map[string]text{}
 	for i := range c.Env {
 		env[c.Env[i].Name] = literal(c.Env[i].Value)

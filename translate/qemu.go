@@ -144,7 +144,7 @@ func (b *builder) vmCPUs(c *container) string {
 		parts[i] = strconv.FormatUint(n, 10)
 	}
 	if product != cpus {
-		b.reject(field, "%q are %d CPUs, but the container requests %d: make them equal", asked, product, cpus)
+		b.reject(field, "topology %q has %d CPUs, but the container requests %d: make them equal", asked, product, cpus)
 	}
 	return fmt.Sprintf("%d,sockets=%s,cores=%s,threads=%s", cpus, parts[0], parts[1], parts[2])
 }

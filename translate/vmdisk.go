@@ -27,7 +27,7 @@ const (
 func (b *builder) vmDisks(c *container) []string {
 	root := Disk{Path: vmRootDisk, SizeMB: b.vmRootSize(c)}
 	b.vmImage(c, &root)
-	b.machine.Disks = append([]Disk{{Path: vmUnusedDisk, SizeMB: 1}, root, b.vmSeed(), b.vmPod(c)}, b.guest.disks...)
+	b.machine.Disks = append([]Disk{{Path: vmUnusedDisk, SizeMB: 1}, root, b.vmSeed(), b.vmPodDisk(c)}, b.guest.disks...)
 	c.config["image_path"] = vmUnusedDisk
 	c.config["drive_interface"] = "none"
 	args := []string{

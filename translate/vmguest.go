@@ -31,7 +31,7 @@ type guest struct {
 	args   []string
 }
 
-// vmVolume adds a volume to a VM. The volume becomes files in the archive (see vmPod), a disk, or guest memory.
+// vmVolume adds a volume to a VM. The volume becomes files in the archive (see vmPodDisk), a disk, or guest memory.
 func (b *builder) vmVolume(v *volume) {
 	v.source = v.Name
 	if len(b.mountsOf(v.Name)) == 0 {
@@ -135,8 +135,8 @@ func (b *builder) vmMounts(c *container) {
 	}
 }
 
-// vmPod returns the disk with a tar archive for the guest: the mount script, volume files, environment and command.
-func (b *builder) vmPod(c *container) Disk {
+// vmPodDisk returns the disk with a tar archive for the guest: the mount script, volume files, environment and command.
+func (b *builder) vmPodDisk(c *container) Disk {
 	d := Disk{
 		Path: vmspec.PodDisk, Memory: true, SizeMB: vmPodDiskMB, Archive: true, Program: b.vmProgram(c),
 		Files: []VolumeFile{{Path: "mounts", Data: strings.Join(b.guest.script, ""), Mode: 0o600}},

@@ -107,7 +107,7 @@ func TestVMAnnotations(t *testing.T) {
 		if tc.want == "" && err != nil || tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want)) {
 			t.Errorf("%s %q: %v", tc.annotation, tc.value, err)
 		}
-		c := WithReadiness(pod, &pod.Spec.Containers[0])
+		c := WithVMStartupProbe(pod, &pod.Spec.Containers[0])
 		if has := c.StartupProbe != nil; has != (tc.want == "" && tc.annotation == AnnotationVMReady) ||
 			pod.Spec.Containers[0].StartupProbe != nil {
 			t.Errorf("%s %q: startup probe %v", tc.annotation, tc.value, c.StartupProbe)

@@ -81,11 +81,11 @@ func (b *builder) collectVolumes() {
 func unsupportedVolume(s *corev1.VolumeSource) string {
 	switch {
 	case s.CSI != nil:
-		return "CSI volumes are not there yet"
+		return "CSI volumes in the pod spec are not supported"
 	case s.Image != nil:
 		return "image volumes are not supported"
 	case s.NFS != nil:
-		return "NFS volumes are not there yet"
+		return "NFS volumes are not supported"
 	case s.GitRepo != nil:
 		return "gitRepo volumes were removed from Kubernetes"
 	}

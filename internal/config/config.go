@@ -239,7 +239,7 @@ func (c *Config) Validate() error {
 		if cni && name == "" || !cni && n.Network != translate.NetworkBridge && n.Network != translate.NetworkHost {
 			bad("%s.network: %q must be bridge, host or cni/NAME", at, n.Network)
 		}
-		n.validateNumbers(at, bad)
+		n.validateSettings(at, bad)
 		n.validateTaints(at, bad)
 		n.Limits.validate(at, bad)
 		n.validateBurst(at, c.VirtualNodes, bad)
@@ -287,7 +287,7 @@ func validateVMRuntime(at string, r translate.Runtime, bad func(string, ...any))
 	}
 }
 
-func (n *VirtualNode) validateNumbers(at string, bad func(string, ...any)) {
+func (n *VirtualNode) validateSettings(at string, bad func(string, ...any)) {
 	if n.PodsPerClient < 0 {
 		bad("%s.podsPerClient: %d must not be negative", at, n.PodsPerClient)
 	}

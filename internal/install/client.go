@@ -26,9 +26,9 @@ const (
 
 var clientPrograms = []string{agentProgram, runtimeProgram, netbridge, "netbridge-ipam"}
 
-// unusedNetwork is a dummy CNI configuration, which the netbridge agent replaces later. Nomad detects CNI networks
+// dummyCNIConfig is a dummy CNI configuration, which the netbridge agent replaces later. Nomad detects CNI networks
 // only when it starts. With this file, installing the pod network later needs no second restart of Nomad.
-const unusedNetwork = `{"cniVersion": "1.0.0", "name": "netbridge", "plugins": [{"type": "netbridge-is-not-running"}]}`
+const dummyCNIConfig = `{"cniVersion": "1.0.0", "name": "netbridge", "plugins": [{"type": "netbridge-is-not-running"}]}`
 
 // Client installs and removes nomad-kubelet's files on a Nomad client.
 type Client struct {
@@ -63,7 +63,7 @@ func (c Client) Setup() (p Plan, err error) {
 		p.writeFile(filepath.Join(c.ProgramDir, name), data, 0o755, "")
 	}
 	if _, err := os.Stat(c.networkFile()); errors.Is(err, fs.ErrNotExist) {
-		p.writeFile(c.networkFile(), []byte(unusedNetwork), 0o644, "It has no effect until you install the pod network.")
+		p.writeFile(c.networkFile(), []byte(dummyCNIConfig), 0o644, "It has no effect until you install the pod network.")
 	}
 	p.writeFile(filepath.Join(c.NomadConfigDir, settingsFile), []byte(deploynomad.Client), 0o644,
 		"It is a copy of deploy/nomad/client.hcl. The settings in your own files take precedence.\n"+
@@ -115,7 +115,7 @@ func (c Client) Remove() (p Plan, err error) {
 	if err := c.setRuntime(&p, nil); err != nil {
 		return nil, err
 	}
-	if data, err := os.ReadFile(c.networkFile()); err == nil && string(data) != unusedNetwork {
+	if data, err := os.ReadFile(c.networkFile()); err == nil && string(data) != dummyCNIConfig {
 		p.add("delete the devices and firewall rules of netbridge and kube-proxy", "", c.leaveNetwork)
 	}
 	paths := []string{filepath.Join(c.NomadConfigDir, settingsFile), c.networkFile()}

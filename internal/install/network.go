@@ -80,7 +80,8 @@ func (c *Clusters) connectNetwork(ctx context.Context, path string) (*network, e
 	case address == "" || err != nil:
 		return nil, err
 	case found && !n.installed:
-		return nil, fmt.Errorf("%s: the Nomad namespace %s belongs to somebody else: remove podNetwork", path, netbridge)
+		return nil, fmt.Errorf("%s: the Nomad namespace %s was not created for this cluster: remove podNetwork",
+			path, netbridge)
 	case !isRemote(address):
 		return nil, fmt.Errorf("podNetwork.consulAddress: %q is not a URL that other machines can reach", address)
 	}
@@ -133,7 +134,7 @@ func (n *network) planJobs(ctx context.Context, p *Plan, cfg *config.Config, o S
 		}
 	}
 	if len(nodes) == 0 {
-		return errors.New("podNetwork: each virtual node has another network: remove config.virtualNodes[].network")
+		return errors.New("podNetwork: no virtual node uses the network cni/netbridge: remove config.virtualNodes[].network")
 	}
 	where := []*api.Constraint{api.NewConstraint("${attr.driver.docker.runtimes}", "set_contains", runtimespec.Runtime)}
 	if pools = slices.Compact(slices.Sorted(slices.Values(pools))); !slices.Contains(pools, api.NodePoolAll) {

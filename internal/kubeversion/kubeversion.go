@@ -32,9 +32,9 @@ func Kubelet(own, apiServer string) string {
 	return kubernetes + "+nomad-kubelet." + own
 }
 
-// ProbeAgent returns the user agent of the kubelet's probes, for example
+// ProbeUserAgent returns the user agent of the kubelet's probes, for example
 // kube-probe/1.35.
-func ProbeAgent() string {
+func ProbeUserAgent() string {
 	major, rest, _ := strings.Cut(strings.TrimPrefix(release(), "v"), ".")
 	minor, _, _ := strings.Cut(rest, ".")
 	return "kube-probe/" + major + "." + minor

@@ -108,7 +108,7 @@ func (a *Agent) announcedCIDRs(own fabric.Node) ([]netip.Prefix, error) {
 	case cidrs == nil && len(own.CIDRs) > 0:
 		return own.CIDRs, nil
 	case cidrs == nil:
-		return nil, errors.New("the Node has no spec.podCIDRs yet")
+		return nil, errors.New("the API server has not answered yet")
 	case len(*cidrs) == 0:
 		return nil, errors.New("the Node has no IPv4 range in spec.podCIDRs: " +
 			"start kube-controller-manager with --allocate-node-cidrs, or set node.podCIDRs")

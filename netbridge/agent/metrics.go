@@ -63,7 +63,7 @@ func (m *metrics) rules(c guard.Changes) {
 	if c.Foreign {
 		m.rulesForeign.Inc()
 	}
-	m.rebound.Add(float64(c.Rebound))
+	m.rebound.Add(float64(c.ConntrackDeleted))
 }
 
 func (m *metrics) overlay(c overlay.Changes, g overlay.Goal) {

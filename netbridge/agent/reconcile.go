@@ -81,7 +81,7 @@ func (a *Agent) reconcile(ctx context.Context, verifyRules bool) {
 		notify(a.networkChanged, "new peers")
 	}
 	if rules.Foreign {
-		a.Log.Warn("restored rules that another program changed", "correctedConnections", rules.Rebound)
+		a.Log.Warn("restored rules that another program changed", "correctedConnections", rules.ConntrackDeleted)
 	}
 	if a.store != nil {
 		a.countAddresses()

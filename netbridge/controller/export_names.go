@@ -82,7 +82,7 @@ func (e *exporter) nameOwners(registered map[string]*api.AgentService) nameOwner
 // take reserves a name for a namespace. It fails if the name already has another owner.
 func (o nameOwners) take(name, namespace string) error {
 	if o[name] = cmp.Or(o[name], namespace); o[name] != namespace {
-		return fmt.Errorf("%s: service %q in Consul has instances of others: use another name",
+		return fmt.Errorf("%s: another namespace or cluster uses the service name %q in Consul: use another name",
 			annotationPath(AnnotationService), name)
 	}
 	return nil

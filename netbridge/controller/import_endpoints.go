@@ -139,7 +139,7 @@ func healthyAddresses(entries []*api.ServiceEntry) (map[int32][]netip.Addr, erro
 	return byPort, nil
 }
 
-var errNoPort = errors.New("spec.ports: an imported Service needs a port, which leads to the port of each instance")
+var errNoPort = errors.New("spec.ports: an imported Service needs a port, whose traffic goes to the port of each instance")
 
 // endpointSlices returns the EndpointSlices of a Service by name. An EndpointSlice has one port for
 // all its endpoints, so each port of the instances needs its own EndpointSlice.

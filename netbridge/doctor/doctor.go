@@ -98,7 +98,7 @@ func (d *Doctor) Run(ctx context.Context) *report.Report {
 	m := inspectMachine(d.Config.Device, n)
 	r.Add(checkMachine(m, configured, n.kind)...)
 	if n.settings != nil && d.Config.DNS.Address.IsValid() {
-		r.Add(checkServers(*n.settings, m.kubeProxy)...)
+		r.Add(checkDNSServers(*n.settings, m.kubeProxy)...)
 	}
 	if n.settings != nil {
 		r.Add(checkDevices(*n.settings, n, d.Config, h)...)

@@ -99,10 +99,10 @@ func TestMachine(t *testing.T) {
 func TestNameServers(t *testing.T) {
 	s := settings()
 	s.DNS.Servers = []netip.Addr{addr("10.244.1.5"), addr("10.96.0.10")}
-	expect(t, "a Service, with kube-proxy", checkServers(s, true), "")
-	expect(t, "a Service, without kube-proxy", checkServers(s, false), "fail dns.servers")
+	expect(t, "a Service, with kube-proxy", checkDNSServers(s, true), "")
+	expect(t, "a Service, without kube-proxy", checkDNSServers(s, false), "fail dns.servers")
 	s.DNS.Servers = s.DNS.Servers[:1]
-	expect(t, "a pod", checkServers(s, false), "")
+	expect(t, "a pod", checkDNSServers(s, false), "")
 }
 
 // machineWith returns a host with eth0 and the other links.

@@ -323,9 +323,9 @@ func some[T fmt.Stringer](items []T) string {
 	return strings.Join(out, ", ")
 }
 
-// checkServers finds DNS servers that pods cannot reach. A server with the address of a Service is unreachable if this
+// checkDNSServers finds DNS servers that pods cannot reach. A server with the address of a Service is unreachable if this
 // machine has no kube-proxy.
-func checkServers(s fabric.Settings, kubeProxy bool) []report.Check {
+func checkDNSServers(s fabric.Settings, kubeProxy bool) []report.Check {
 	const what = "dns.servers"
 	var services []netip.Addr
 	for _, a := range s.DNS.Servers {

@@ -71,9 +71,9 @@ type Changes struct {
 	Peers int
 	// Forward is the number of rules that were added to iptables.
 	Forward int
-	// Rebound is the number of connections with a wrong source address whose conntrack entries were
+	// ConntrackDeleted is the number of connections with a wrong source address whose conntrack entries were
 	// deleted.
-	Rebound uint
+	ConntrackDeleted uint
 }
 
 // Ensure updates the rules. It does not write a table that is already correct.
@@ -115,7 +115,7 @@ func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, erro
 		return c, err
 	}
 	if c.Written {
-		c.Rebound, err = deleteMasqueraded(r)
+		c.ConntrackDeleted, err = deleteMasqueraded(r)
 	}
 	return c, err
 }

@@ -358,7 +358,7 @@ func TestAFlushIsToldAndMended(t *testing.T) {
 		t.Fatalf("packets are not masqueraded without the guard: %s", s)
 	}
 	// Ensure corrects it.
-	if c := r.ensure(t); !c.Written || c.Rebound == 0 {
+	if c := r.ensure(t); !c.Written || c.ConntrackDeleted == 0 {
 		t.Errorf("%+v", c)
 	}
 	if s := seen(); s != "10.244.1.2" {

@@ -78,7 +78,7 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 	g, ctx := errgroup.WithContext(ctx)
 	a.vms.ctx = ctx
 	follow, err := a.runs.begin(ctx, lifecycle.Options{
-		Node: a, HostAddress: os.Getenv(agentapi.HostAddress), Agent: kubeversion.ProbeAgent(),
+		Node: a, HostAddress: os.Getenv(agentapi.HostAddress), Agent: kubeversion.ProbeUserAgent(),
 	})
 	if err != nil {
 		return err

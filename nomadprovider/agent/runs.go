@@ -315,7 +315,7 @@ func (r *runs) forget(allocation string) {
 	}
 	r.notifyLocked()
 	r.cancelStopLocked(allocation)
-	if err := r.Dir.UnblockStarts(allocation); err != nil {
+	if err := r.Dir.DeleteAllocation(allocation); err != nil {
 		r.Log.Warn("deleting allocation record failed", "allocation", allocation, "error", err)
 	}
 }

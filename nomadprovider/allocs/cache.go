@@ -374,7 +374,7 @@ func (c *Cache) handleJob(ev nomadstream.Event) error {
 	if err != nil || j == nil {
 		return err
 	}
-	c.update(k, func(e *Entry) bool { return e.putJob(fromHead(j)) })
+	c.update(k, func(e *Entry) bool { return e.putJob(fromJobStub(j)) })
 	return nil
 }
 
@@ -387,7 +387,7 @@ func (e *Entry) putJob(j Job) bool {
 	return changed
 }
 
-func fromHead(j *nomadstream.JobStub) Job {
+func fromJobStub(j *nomadstream.JobStub) Job {
 	return Job{ID: j.ID, Name: j.Name, Namespace: j.Namespace, Stopped: j.Stop, CreateIndex: j.CreateIndex,
 		ModifyIndex: j.ModifyIndex}
 }

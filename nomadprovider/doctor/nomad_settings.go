@@ -137,7 +137,7 @@ var connectionLimit = setting{
 	what: "limits http_max_conns_per_client", result: report.Warn, read: maxConnections,
 	breaks:     "nomad-kubelet cannot connect to more Nomad clients than this (HTTP status 429)",
 	remedy:     "set limits { http_max_conns_per_client = 0 } on this Nomad agent",
-	sideEffect: "no caller has a limit of connections",
+	sideEffect: "any caller can open unlimited connections",
 }
 
 // clientSettings are from deploy/nomad/client.hcl.

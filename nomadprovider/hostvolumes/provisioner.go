@@ -220,7 +220,7 @@ func (p *provisioner) nodesWith(client Client) (names []string) {
 func (p *provisioner) Delete(ctx context.Context, pv *corev1.PersistentVolume) error {
 	client := clientOf(pv)
 	if client == "" {
-		return &controller.IgnoredError{Reason: "it is a host volume of Nomad's, which nomad-kubelet does not delete"}
+		return &controller.IgnoredError{Reason: "nomad-kubelet deletes only the volumes that it has created"}
 	}
 	if err := p.Agents.DeleteVolume(ctx, client, pv.Spec.CSI.VolumeHandle); err != nil {
 		return fmt.Errorf("delete the volume on Nomad client %s: %w", client, err)

@@ -104,7 +104,7 @@ func goArch(arch string) string {
 func devices(groups []*api.NodeDeviceResource) map[string]int64 {
 	var out map[string]int64
 	for _, g := range groups {
-		name := DeviceResource(g.Vendor, g.Type)
+		name := deviceResource(g.Vendor, g.Type)
 		if len(validation.IsQualifiedName(name)) > 0 {
 			continue
 		}
@@ -121,9 +121,9 @@ func devices(groups []*api.NodeDeviceResource) map[string]int64 {
 	return out
 }
 
-// DeviceResource returns the Kubernetes resource name of a Nomad device, such as nvidia.com/gpu for nvidia/gpu. It
+// deviceResource returns the Kubernetes resource name of a Nomad device, such as nvidia.com/gpu for nvidia/gpu. It
 // appends ".com" to the vendor unless the vendor contains a dot.
-func DeviceResource(vendor, kind string) string {
+func deviceResource(vendor, kind string) string {
 	if !strings.Contains(vendor, ".") {
 		vendor += ".com"
 	}

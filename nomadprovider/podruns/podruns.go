@@ -65,14 +65,14 @@ type End struct {
 	Ended   time.Time `json:"ended"`
 	// Code is the exit code, nil if it is unknown. The agent adds it.
 	Code *int32 `json:"code,omitempty"`
-	// Message is the termination message, at most [MessageBytes] long. For a VM it is the guest's report about the
+	// Message is the termination message, at most [messageBytes] long. For a VM it is the guest's report about the
 	// container's command; see translate.ParseVMExit.
 	Message string `json:"message,omitempty"`
 }
 
-// MessageBytes is the maximum length of a termination message, in bytes (pkg/kubelet/container/runtime.go,
+// messageBytes is the maximum length of a termination message, in bytes (pkg/kubelet/container/runtime.go,
 // MaxContainerTerminationMessageLength).
-const MessageBytes = 4096
+const messageBytes = 4096
 
 // keptEnds is the maximum length of [Run.Ends]. It is more than 1, because a container can exit several times before
 // nomad-kubelet reads its record.
@@ -111,7 +111,7 @@ func (r *Run) Last() *End {
 // Running reports whether the container is running.
 func (r *Run) Running() bool { return !r.Started.IsZero() && r.Ended.IsZero() }
 
-// Message returns the first [MessageBytes] bytes of a file. If last is true, it returns the last bytes instead. It
+// Message returns the first [messageBytes] bytes of a file. If last is true, it returns the last bytes instead. It
 // returns an empty message if the file does not exist.
 func Message(path string, last bool) (string, error) {
 	f, err := os.Open(path)
@@ -128,9 +128,9 @@ func Message(path string, last bool) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		offset = max(0, info.Size()-MessageBytes)
+		offset = max(0, info.Size()-messageBytes)
 	}
-	data, err := io.ReadAll(io.NewSectionReader(f, offset, MessageBytes))
+	data, err := io.ReadAll(io.NewSectionReader(f, offset, messageBytes))
 	return string(data), err
 }
 
@@ -254,8 +254,8 @@ func (d Dir) Deadline(allocation string) (deadline Deadline, err error) {
 	return deadline, err
 }
 
-// UnblockStarts undoes BlockStarts and WriteDeadline.
-func (d Dir) UnblockStarts(allocation string) error {
+// DeleteAllocation undoes BlockStarts and WriteDeadline.
+func (d Dir) DeleteAllocation(allocation string) error {
 	return errors.Join(os.RemoveAll(d.path(allocation)+blockedExt), os.RemoveAll(d.path(allocation)+deadlineExt))
 }
 

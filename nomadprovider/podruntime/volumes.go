@@ -36,7 +36,7 @@ var (
 func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, allocation string) ([]mount, error) {
 	if want.Allocation != "" {
 		if !validAllocation.MatchString(want.Allocation) {
-			return nil, fmt.Errorf("%q is not an allocation", want.Allocation)
+			return nil, fmt.Errorf("invalid allocation ID %q", want.Allocation)
 		}
 		allocation = filepath.Join(filepath.Dir(allocation), want.Allocation)
 	}

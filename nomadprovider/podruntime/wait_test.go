@@ -96,7 +96,7 @@ func TestClosedAllocation(t *testing.T) {
 	if err := podruns.System.BlockStarts(allocation); err != nil {
 		t.Fatal(err)
 	}
-	defer podruns.System.UnblockStarts(allocation)
+	defer podruns.System.DeleteAllocation(allocation)
 	done := make(chan string)
 	go func() { out, _ := c.run(""); done <- out }()
 	for record(t, name).Placeholder == "" {

@@ -97,19 +97,19 @@ func (c *Controller) releaseClaims(uid types.UID) {
 	delete(c.waiting, uid)
 	c.mu.Unlock()
 	if used {
-		c.ClientsChanged()
+		c.RequeueWaiting()
 	}
 }
 
-// waitForClients makes the next [Controller.ClientsChanged] requeue the pod.
+// waitForClients makes the next [Controller.RequeueWaiting] requeue the pod.
 func (c *Controller) waitForClients(uid types.UID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.waiting[uid] = struct{}{}
 }
 
-// ClientsChanged requeues the pods that wait for a claim, or for a Nomad client with their host volume.
-func (c *Controller) ClientsChanged() {
+// RequeueWaiting requeues the pods that wait for a claim, or for a Nomad client with their host volume.
+func (c *Controller) RequeueWaiting() {
 	c.mu.Lock()
 	uids := slices.Collect(maps.Keys(c.waiting))
 	clear(c.waiting)

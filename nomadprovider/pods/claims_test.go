@@ -105,7 +105,7 @@ func TestClaimIsAwaited(t *testing.T) {
 		r.nextQueued("earlier changes")
 	}
 	r.volumes["pv"] = []string{"/opt/nomad/1"}
-	r.ClientsChanged()
+	r.RequeueWaiting()
 	if n := r.queue.Len(); n != 1 {
 		t.Errorf("%d pods are requeued", n)
 	}

@@ -38,7 +38,7 @@ type Node interface {
 	Profile() translate.NodeProfile
 	// HostIP returns the address of a Nomad client, empty if it is not known.
 	HostIP(nomadNodeID string) string
-	// HostVolume returns the paths of a host volume on the node's Nomad clients. Call [Controller.ClientsChanged] when
+	// HostVolume returns the paths of a host volume on the node's Nomad clients. Call [Controller.RequeueWaiting] when
 	// the paths change.
 	HostVolume(name string) (paths []string)
 }
@@ -175,8 +175,8 @@ func (c *Controller) Run(ctx context.Context) {
 		c.enqueue(uid)
 	}
 	wg.Go(func() { c.policies.run(ctx) })
-	if err := c.findLeftVariables(ctx); err != nil {
-		c.Log.Warn("deleting Variables of deleted pods failed", "error", err)
+	if err := c.findLeftoverVariables(ctx); err != nil {
+		c.Log.Warn("listing Variables of deleted pods failed", "error", err)
 	}
 	for range c.Workers {
 		wg.Go(func() { c.work(ctx) })

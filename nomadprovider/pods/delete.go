@@ -225,12 +225,12 @@ func jobOf(path string) string {
 	return strings.TrimPrefix(path, translate.VariablePath(""))
 }
 
-// findLeftVariables finds Variables whose pod and job were both deleted while nomad-kubelet was down. It enqueues the
+// findLeftoverVariables finds Variables whose pod and job were both deleted while nomad-kubelet was down. It enqueues the
 // UIDs of these pods, so that cleanUp deletes the Variables.
-func (c *Controller) findLeftVariables(ctx context.Context) error {
+func (c *Controller) findLeftoverVariables(ctx context.Context) error {
 	for _, namespace := range c.namespaces {
 		for _, prefix := range translate.JobIDPrefixes(c.Cluster) {
-			if err := c.findLeftVariablesIn(ctx, namespace, translate.VariablePath(prefix)); err != nil {
+			if err := c.findLeftoverVariablesIn(ctx, namespace, translate.VariablePath(prefix)); err != nil {
 				return err
 			}
 		}
@@ -238,7 +238,7 @@ func (c *Controller) findLeftVariables(ctx context.Context) error {
 	return nil
 }
 
-func (c *Controller) findLeftVariablesIn(ctx context.Context, namespace, prefix string) error {
+func (c *Controller) findLeftoverVariablesIn(ctx context.Context, namespace, prefix string) error {
 	q := (&api.QueryOptions{Namespace: namespace}).WithContext(ctx)
 	vars, _, err := c.Nomad.Variables().PrefixList(prefix, q)
 	if err != nil {

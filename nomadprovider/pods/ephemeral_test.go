@@ -406,7 +406,7 @@ func TestOrphanedEphemeralJob(t *testing.T) {
 func TestSweepFindsVariablesOfEphemeralJobs(t *testing.T) {
 	r := newFixture(t)
 	r.nomad.vars[translate.VariablePath(debugJob)] = nil
-	if err := r.findLeftVariables(ctx); err != nil {
+	if err := r.findLeftoverVariables(ctx); err != nil {
 		t.Fatal(err)
 	}
 	r.nomad.take()

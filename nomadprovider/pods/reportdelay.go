@@ -10,10 +10,10 @@ import (
 // The controller delays the first status of a new pod. Most pods are running after the delay, so they need one patch
 // instead of two or three. The delay is longer when many pods start at once, because each start takes longer.
 const (
-	firstReportDelay      = 2 * time.Second
-	firstReportDelayBurst = 10 * time.Second
-	// startBurst is the number of starting pods above which the longer delay applies.
-	startBurst = 16
+	firstReportDelay     = 2 * time.Second
+	firstReportDelayLong = 10 * time.Second
+	// manyStarts is the number of starting pods above which the longer delay applies.
+	manyStarts = 16
 )
 
 // reportDelay returns how long to delay the status update of a pod whose job has just been registered. It returns 0 if
@@ -28,8 +28,8 @@ func (c *Controller) reportDelay(p *pass) time.Duration {
 	var left time.Duration
 	c.withState(p.pod.UID, func(s *podState) {
 		delay := firstReportDelay
-		if len(c.starting) > startBurst {
-			delay = firstReportDelayBurst
+		if len(c.starting) > manyStarts {
+			delay = firstReportDelayLong
 		}
 		left = max(0, s.registeredAt.Add(delay).Sub(c.Clock.Now()))
 		if news || left == 0 {

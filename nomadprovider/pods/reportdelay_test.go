@@ -25,20 +25,20 @@ func TestNotYet(t *testing.T) {
 	if left := delay(allocs.Entry{}); left != firstReportDelay {
 		t.Errorf("delay %s", left)
 	}
-	for i := range startBurst {
+	for i := range manyStarts {
 		registered(types.UID(fmt.Sprint(i)))
 	}
-	if left := delay(allocs.Entry{}); left != firstReportDelayBurst {
+	if left := delay(allocs.Entry{}); left != firstReportDelayLong {
 		t.Errorf("delay %s if many pods start", left)
 	}
 	if left := delay(entry("pending", tasks{"web": {State: "pending", Restarts: 1}})); left != 0 {
 		t.Errorf("delay %s after a crash", left)
 	}
-	if len(r.starting) != startBurst {
+	if len(r.starting) != manyStarts {
 		t.Errorf("%d pods are starting", len(r.starting))
 	}
 	registered(pod.UID)
-	r.clock.Step(firstReportDelayBurst + time.Second)
+	r.clock.Step(firstReportDelayLong + time.Second)
 	if left := delay(allocs.Entry{}); left != 0 {
 		t.Errorf("delay %s after the maximum", left)
 	}

@@ -77,7 +77,7 @@ func (c *Controller) facts(p *pass) translate.Facts {
 func probeStates(p *pass, runs map[string]agentapi.Run) map[string]translate.ProbeState {
 	out := map[string]translate.ProbeState{}
 	for _, ct := range containersOf(p.pod) {
-		ct = translate.WithReadiness(p.pod, ct)
+		ct = translate.WithVMStartupProbe(p.pod, ct)
 		if translate.ProbeRuns(ct.StartupProbe, p.driver) || translate.ProbeRuns(ct.ReadinessProbe, p.driver) {
 			task := translate.TaskName(ct.Name)
 			r := runs[task]

@@ -17,15 +17,15 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// MaxVariableBytes is Nomad's limit for the keys and values of a Variable (nomad/structs/variables.go).
-const MaxVariableBytes = 64 << 10
+// maxVariableBytes is Nomad's limit for the keys and values of a Variable (nomad/structs/variables.go).
+const maxVariableBytes = 64 << 10
 
-// TooLargeError is the error for a pod whose values exceed [MaxVariableBytes].
+// TooLargeError is the error for a pod whose values exceed [maxVariableBytes].
 type TooLargeError struct{ Bytes int }
 
 func (e *TooLargeError) Error() string {
 	return fmt.Sprintf("the environment from ConfigMaps and Secrets needs %d bytes (base64), but Nomad allows %d: "+
-		"use fewer keys, or mount them as files", e.Bytes, MaxVariableBytes)
+		"use fewer keys, or mount them as files", e.Bytes, maxVariableBytes)
 }
 
 // Writer writes the Nomad Variables of pods, and encodes their files. Nothing else writes these Variables.
@@ -76,7 +76,7 @@ func (w *Writer) Sync(ctx context.Context, nomad *api.Client, namespace, jobID s
 	for k, v := range values {
 		size += len(k) + len(v)
 	}
-	if size > MaxVariableBytes {
+	if size > maxVariableBytes {
 		return 0, &TooLargeError{Bytes: size}
 	}
 	if maps.Equal(old, values) {

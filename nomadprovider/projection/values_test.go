@@ -159,7 +159,7 @@ func TestTooLarge(t *testing.T) {
 		t.Error("the Variable was written")
 	}
 	// The limit is exact: 3 bytes are 4 characters in base64, and the key has 4 characters.
-	pod.Annotations = map[string]string{"a": strings.Repeat("x", (MaxVariableBytes-4)/4*3)}
+	pod.Annotations = map[string]string{"a": strings.Repeat("x", (maxVariableBytes-4)/4*3)}
 	const exact = "metadata.annotations['a']"
 	if _, err := r.sync(pod, Fresh, translate.Item{Key: "four", Field: exact}); err != nil {
 		t.Error(err)

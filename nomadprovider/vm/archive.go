@@ -97,7 +97,7 @@ func (a *archive) Commit() error {
 	}
 	err = updateGuest(ctx, a.disk, a.agent)
 	if errors.Is(err, errNoResponse) {
-		return nil // the guest is booting or has no guest agent; SyncGuest retries later
+		return nil // the guest is booting or has no guest agent; syncGuest retries later
 	}
 	return err
 }
@@ -173,7 +173,7 @@ func updateGuest(ctx context.Context, disk, socket string) error {
 		return err
 	}
 	var stderr bytes.Buffer
-	code, err := GuestCommand(ctx, socket, []string{"sh", "-c", liveScript}, nil, data[:used], io.Discard, &stderr)
+	code, err := guestCommand(ctx, socket, []string{"sh", "-c", liveScript}, nil, data[:used], io.Discard, &stderr)
 	switch {
 	case ctx.Err() != nil:
 		return errNoResponse
@@ -198,10 +198,10 @@ func archiveLength(disk []byte) (int, error) {
 	}
 }
 
-// SyncGuest keeps the pod's files in the running guest up to date, until ctx ends. It tries an update at once, and
+// syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It tries an update at once, and
 // after each value on the channel changed. It retries while the guest is outdated. After a change, the pause between
 // retries starts at minRetry and doubles up to maxRetry. Before the first change, the pause is maxRetry.
-func SyncGuest(ctx context.Context, changed <-chan struct{}, disk, socket string) {
+func syncGuest(ctx context.Context, changed <-chan struct{}, disk, socket string) {
 	pause := maxRetry
 	for {
 		if trySync(ctx, disk, socket) {

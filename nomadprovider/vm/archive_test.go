@@ -125,7 +125,7 @@ func TestArchiveBehind(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	changed := make(chan struct{}, 1)
-	go func() { SyncGuest(ctx, changed, disk, silent); close(ended) }()
+	go func() { syncGuest(ctx, changed, disk, silent); close(ended) }()
 	<-calls
 	changed <- struct{}{}
 	<-calls

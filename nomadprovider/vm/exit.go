@@ -17,7 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// Exit holds the paths that [ForwardExitCode] uses.
+// Exit holds the paths that [forwardExitCode] uses.
 type Exit struct {
 	// Port is the socket of the serial port on which the guest reports the exit code.
 	// File is qemu's log of that port. Its first line is the exit code.
@@ -30,10 +30,10 @@ type Exit struct {
 // retryPause is the pause before the next try to connect to a VM.
 const retryPause = time.Second
 
-// ForwardExitCode makes qemu exit with a nonzero code if the container's command fails in the VM. Otherwise qemu would
-// exit with 0 when the guest shuts down. ForwardExitCode runs until ctx ends. It can set only odd exit codes
+// forwardExitCode makes qemu exit with a nonzero code if the container's command fails in the VM. Otherwise qemu would
+// exit with 0 when the guest shuts down. forwardExitCode runs until ctx ends. It can set only odd exit codes
 // (hw/misc/debugexit.c), so callers must read the exact code from Exit.File.
-func ForwardExitCode(ctx context.Context, e Exit) {
+func forwardExitCode(ctx context.Context, e Exit) {
 	for {
 		if conn, err := (&net.Dialer{}).DialContext(ctx, "unix", e.Port); err == nil {
 			if err := e.follow(ctx, conn); err != nil && ctx.Err() == nil {

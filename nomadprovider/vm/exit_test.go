@@ -49,7 +49,7 @@ func TestEnds(t *testing.T) {
 			"-chardev", "socket,id=end,path="+e.Monitor+",server=on,wait=off", "-mon", "chardev=end,mode=control")
 		cmd.Stderr = os.Stderr
 		ended := make(chan struct{})
-		forward := func() { ForwardExitCode(ctx, e); close(ended) }
+		forward := func() { forwardExitCode(ctx, e); close(ended) }
 		if !late {
 			go forward()
 		}

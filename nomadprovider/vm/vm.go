@@ -60,10 +60,10 @@ func (v *VM) Run(ctx context.Context, command bool) {
 			v.log.Error("watching VM starts failed, VM cannot start", "error", err)
 		}
 	})
-	all.Go(func() { SyncGuest(ctx, v.changed, v.archive, v.path(vmspec.GuestAgent)) })
+	all.Go(func() { syncGuest(ctx, v.changed, v.archive, v.path(vmspec.GuestAgent)) })
 	if command {
 		all.Go(func() {
-			ForwardExitCode(ctx, Exit{
+			forwardExitCode(ctx, Exit{
 				Port: v.path(vmspec.ExitPort), File: v.path(vmspec.Exit), Monitor: v.path(vmspec.QMPMonitor), Log: v.log,
 			})
 		})
@@ -144,7 +144,7 @@ func (v *VM) exec(ctx context.Context, argv []string, in []byte, out, errOut io.
 	if err != nil {
 		return 0, fmt.Errorf("read the container's environment: %w", err)
 	}
-	return GuestCommand(ctx, v.path(vmspec.GuestAgent), argv, env, in, out, errOut)
+	return guestCommand(ctx, v.path(vmspec.GuestAgent), argv, env, in, out, errOut)
 }
 
 // watch copies the console to the VM's log, and forwards power button requests from Nomad's qemu driver to qemu.

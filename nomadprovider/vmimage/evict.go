@@ -79,7 +79,7 @@ func explainFull(err error) error {
 	if !errors.Is(err, unix.ENOSPC) && !errors.Is(err, unix.EDQUOT) {
 		return err
 	}
-	return fmt.Errorf("the client's disk of Nomad's allocations is full: %w", err)
+	return fmt.Errorf("the disk that holds Nomad's allocations is full: %w", err)
 }
 
 // evict deletes a file if it has no lock and was not modified within minAge. It reports whether it has deleted the

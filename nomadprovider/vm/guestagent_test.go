@@ -57,12 +57,12 @@ func TestGuestCommand(t *testing.T) {
 		{"special characters", []string{"printf", "%s|", `a "b" $c \`, ""}, nil, 0, `a "b" $c \||`, ""},
 	} {
 		var out, errOut bytes.Buffer
-		code, err := GuestCommand(t.Context(), socket, tc.argv, nil, tc.in, &out, &errOut)
+		code, err := guestCommand(t.Context(), socket, tc.argv, nil, tc.in, &out, &errOut)
 		if code != tc.code || err != nil || out.String() != tc.out || errOut.String() != tc.err {
 			t.Errorf("%s: %d, %v, %.40q, %.40q", tc.name, code, err, out.String(), errOut.String())
 		}
 	}
-	if _, err := GuestCommand(t.Context(), socket, []string{"/none"}, nil, nil, &bytes.Buffer{},
+	if _, err := guestCommand(t.Context(), socket, []string{"/none"}, nil, nil, &bytes.Buffer{},
 		&bytes.Buffer{}); err == nil || !strings.Contains(err.Error(), "/none") {
 		t.Errorf("missing program: %v", err)
 	}
@@ -75,7 +75,7 @@ func TestGuestCommandsAtOnce(t *testing.T) {
 	for range 8 {
 		group.Go(func() {
 			var out bytes.Buffer
-			if code, err := GuestCommand(t.Context(), socket, []string{"sh", "-c", "sleep 0.3; echo done"}, nil, nil, &out,
+			if code, err := guestCommand(t.Context(), socket, []string{"sh", "-c", "sleep 0.3; echo done"}, nil, nil, &out,
 				&out); code != 0 || err != nil || out.String() != "done\n" {
 				t.Errorf("%d, %v, %q", code, err, out.String())
 			}
@@ -90,7 +90,7 @@ func TestGuestCommandCancelled(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
 	pidFile := filepath.Join(t.TempDir(), "pid")
-	_, err := GuestCommand(ctx, socket, []string{"sh", "-c", "echo $$ >" + pidFile + "; exec sleep 1000"}, nil, nil,
+	_, err := guestCommand(ctx, socket, []string{"sh", "-c", "echo $$ >" + pidFile + "; exec sleep 1000"}, nil, nil,
 		&bytes.Buffer{}, &bytes.Buffer{})
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v", err)
@@ -122,7 +122,7 @@ func TestGuestWithoutAgent(t *testing.T) {
 			conn.Close()
 		}
 	}()
-	if _, err := GuestCommand(t.Context(), socket, []string{"id"}, nil, nil, &bytes.Buffer{},
+	if _, err := guestCommand(t.Context(), socket, []string{"id"}, nil, nil, &bytes.Buffer{},
 		&bytes.Buffer{}); !errors.Is(err, errNoResponse) {
 		t.Errorf("%v", err)
 	}

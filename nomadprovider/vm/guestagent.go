@@ -15,12 +15,12 @@ import (
 	"time"
 )
 
-// GuestCommand runs a command in a VM through the qemu guest agent (qga/qapi-schema.json) and returns its exit code.
+// guestCommand runs a command in a VM through the qemu guest agent (qga/qapi-schema.json) and returns its exit code.
 // The guest agent gets the complete input before the command starts, and returns the complete output after the command
 // has ended. If env is empty, the command has the environment of the guest agent. When ctx ends, the command is killed.
 //
 // It returns an error if the guest agent does not respond, or if the program does not exist.
-func GuestCommand(
+func guestCommand(
 	ctx context.Context, socket string, argv, env []string, in []byte, out, errOut io.Writer,
 ) (int, error) {
 	a := agent{socket: socket}
