@@ -94,14 +94,16 @@ func (a *Agents) Run(ctx context.Context) {
 	listed := false
 	for {
 		changed := a.change()
-		if listed {
-			a.updateMeta(ctx, assigned)
+		var retry <-chan time.Time
+		if listed && !a.updateMeta(ctx, assigned) {
+			retry = time.After(metaRetryPause)
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-clients:
 		case <-changed:
+		case <-retry:
 		case allocs := <-lists:
 			listed = true
 			clear(assigned)
@@ -262,9 +264,14 @@ func (a *Agents) connection(client string) (c *connection, changed <-chan struct
 	return a.connections[client], a.changed
 }
 
+// metaRetryPause is the time between two attempts to write the metadata of a client.
+const metaRetryPause = 5 * time.Second
+
 // updateMeta writes the protocol version of each agent into its client's metadata, and removes it from clients without
 // an agent. assigned has the clients that should have an agent. They keep the version while their agent restarts.
-func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) {
+// updateMeta returns false if a write has failed and needs a retry.
+func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) (ok bool) {
+	ok = true
 	for _, client := range a.clients.List() {
 		c, _ := a.connection(client.ID)
 		var version *string // nil removes the key
@@ -280,6 +287,8 @@ func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) {
 		_, err := a.nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{
 			NodeID: client.ID, Meta: map[string]*string{translate.AgentMeta: version},
 		}, (&api.QueryOptions{}).WithContext(ctx))
+		// A client without a connection may be down for a long time. Its next change starts another attempt.
+		ok = ok && (err == nil || c == nil)
 		switch {
 		case err == nil || ctx.Err() != nil:
 			a.denied = false
@@ -291,4 +300,5 @@ func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) {
 			a.log.Warn("writing client metadata failed", "client", client.Name, "error", err)
 		}
 	}
+	return ok
 }

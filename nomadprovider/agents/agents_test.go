@@ -2,6 +2,7 @@ package agents
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -13,6 +14,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -53,6 +55,16 @@ func TestMain(m *testing.M) {
 	}
 }
 
+// failMeta fails the first three writes of client metadata.
+type failMeta struct{ writes atomic.Int32 }
+
+func (f *failMeta) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL.Path == "/v1/client/metadata" && f.writes.Add(1) <= 3 {
+		return nil, errors.New("injected failure")
+	}
+	return http.DefaultTransport.RoundTrip(r)
+}
+
 // This test connects to a real agent through a real Nomad.
 func TestAgents(t *testing.T) {
 	if os.Geteuid() != 0 {
@@ -81,7 +93,12 @@ func TestAgents(t *testing.T) {
 	}
 	log := hclog.New(&hclog.LoggerOptions{Output: t.Output(), Level: hclog.Debug})
 	clients := node.NewClients(nomad.Client, log, clock.RealClock{})
-	a := New(nomad.Client, config.Nomad{Address: nomad.Address}, clients, log)
+	// The first writes of the client's metadata fail.
+	flaky, err := api.NewClient(&api.Config{Address: nomad.Address, HttpClient: &http.Client{Transport: &failMeta{}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	a := New(flaky, config.Nomad{Address: nomad.Address}, clients, log)
 	a.Changed = func(types.UID) {}
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan struct{})
