@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 )
 
 func write(t *testing.T, entries ...agentapi.Entry) error {
@@ -185,5 +186,21 @@ func TestBrokenOffChangesNothing(t *testing.T) {
 		if old, _ := filepath.Glob(filepath.Join(dir, "..*")); len(old) != 2 {
 			t.Errorf("%s: old versions exist: %v", name, old)
 		}
+	}
+}
+
+// The files may contain Secrets, so a failed write must leave nothing behind.
+func TestFailedWriteLeavesNothing(t *testing.T) {
+	if err := os.MkdirAll(podfiles.Root, 0o700); err != nil || os.Geteuid() != 0 {
+		t.Skip("requires root")
+	}
+	a, p := &Agent{Allocations: t.TempDir()}, pod{allocation: fmt.Sprint("failed-write-", os.Getpid())}
+	if err := a.write(t.Context(), p, strings.NewReader("not a list")); err == nil {
+		t.Error("got no error")
+	}
+	left, _ := filepath.Glob(podfiles.Dir(p.allocation) + "*")
+	for _, path := range left {
+		t.Errorf("%s remains", path)
+		_ = os.RemoveAll(path)
 	}
 }

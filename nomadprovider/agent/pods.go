@@ -69,6 +69,7 @@ func (a *Agent) write(ctx context.Context, p pod, list io.Reader) error {
 		return errors.Join(err, a.writeTo(ctx, p, dir, list))
 	}
 	next := dir + ".new"
+	defer os.RemoveAll(next) // after a failure, it may contain Secrets
 	if err := errors.Join(os.RemoveAll(next), os.Mkdir(next, 0o755)); err != nil {
 		return err
 	}

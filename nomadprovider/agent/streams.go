@@ -129,6 +129,9 @@ func (s *session) AttachContainer(ctx context.Context, _, _, container string,
 	if in != nil {
 		stdinOnce, _ = podstdin.Dial(container) // fails for a container without stdinOnce
 	}
+	if stdinOnce != nil {
+		defer stdinOnce.Close()
+	}
 	engine, err := s.Docker.ContainerAttach(ctx, container, client.ContainerAttachOptions{
 		Stream: true, Stdin: in != nil && stdinOnce == nil, Stdout: true, Stderr: true, DetachKeys: detachKeys,
 	})
@@ -136,7 +139,6 @@ func (s *session) AttachContainer(ctx context.Context, _, _, container string,
 		return err
 	}
 	if stdinOnce != nil { // send input only after attaching, because the container may exit as soon as it has input
-		defer stdinOnce.Close()
 		go func(in io.Reader) {
 			_, _ = io.Copy(stdinOnce, in) // ends when the client or the container closes its side
 			stdinOnce.Close()
