@@ -25,19 +25,24 @@ func (c *Controller) podInformer(node string) cache.SharedIndexInformer {
 		o.FieldSelector = fields.OneTermEqualSelector("spec.nodeName", node).String()
 	})
 	_, _ = inf.AddEventHandler(cache.ResourceEventHandlerFuncs{ // fails only if the informer has stopped
-		AddFunc: func(x any) {
-			c.enqueue(x.(*corev1.Pod).UID)
-			c.policies.enqueue(x.(*corev1.Pod).UID)
-		},
+		AddFunc:    func(x any) { c.podChanged(x.(*corev1.Pod).UID) },
 		UpdateFunc: func(old, x any) { c.podUpdated(old.(*corev1.Pod), x.(*corev1.Pod)) },
 		DeleteFunc: c.podDeleted,
 	})
 	return inf
 }
 
+// podChanged requeues a pod that has appeared or disappeared.
+func (c *Controller) podChanged(uid types.UID) {
+	c.enqueue(uid)
+	c.policies.enqueue(uid)
+}
+
 func (c *Controller) podUpdated(old, pod *corev1.Pod) {
-	if old.UID != pod.UID {
-		c.enqueue(old.UID) // the watch missed that the pod was deleted and recreated with the same name
+	if old.UID != pod.UID { // the watch missed that the pod was deleted and recreated with the same name
+		c.podChanged(old.UID)
+		c.podChanged(pod.UID)
+		return
 	}
 	c.recordImageChanges(old, pod)
 	// If labels or annotations have changed, check the NetworkPolicies again and refresh the downward API values.
@@ -63,8 +68,7 @@ func (c *Controller) podDeleted(x any) {
 		c.enqueue(x.UID)
 	case cache.DeletedFinalStateUnknown:
 		if pod, ok := x.Obj.(*corev1.Pod); ok {
-			c.enqueue(pod.UID)
-			c.policies.enqueue(pod.UID)
+			c.podChanged(pod.UID)
 		}
 	}
 }

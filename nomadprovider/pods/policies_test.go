@@ -135,3 +135,15 @@ func TestPoliciesThatMayNotBeReadAreSaidOnce(t *testing.T) {
 		t.Errorf("%d times:\n%s", n, out.String())
 	}
 }
+
+// After a relist, a pod that was recreated with the same name looks like an update. Both pods need a check.
+func TestPoliciesOfRecreatedPod(t *testing.T) {
+	r := newFixture(t)
+	old := r.pod(labelled)
+	recreated := old.DeepCopy()
+	recreated.UID = "new"
+	r.podUpdated(old, recreated)
+	if n := r.policies.queue.Len(); n != 2 {
+		t.Errorf("got %d pods to check, want 2", n)
+	}
+}

@@ -81,6 +81,9 @@ func TestRegisterTrouble(t *testing.T) {
 			t.Errorf("%v: %s %s %q", a, s.Phase, s.Reason, s.Message)
 		}
 		r.wantEvent("Warning " + reasonJobRejected)
+		if len(r.starting) != 0 {
+			t.Errorf("%v: the rejected pod counts as starting", a)
+		}
 	}
 }
 

@@ -57,6 +57,7 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 		c.reach(p.pod.UID, podRegistered)
 		c.projected(p.pod.UID, result.Items, refreshAfter)
 	case jobRejected(err):
+		c.withState(p.pod.UID, func(*podState) { delete(c.starting, p.pod.UID) })
 		msg := fmt.Sprintf("Nomad rejected the pod's job: %v", err)
 		c.Recorder.Event(p.pod, corev1.EventTypeWarning, reasonJobRejected, msg)
 		return 0, c.fail(ctx, p, reasonJobRejected, msg)
