@@ -45,7 +45,7 @@ func newStatusCommand() *cobra.Command {
 func printStatus(w io.Writer, st agent.Status) error {
 	consul := "reachable"
 	if st.Consul != "" {
-		consul = fmt.Sprintf("unreachable since %s: %s", st.ConsulSeen.Format("15:04:05 MST"), st.Consul)
+		consul = st.ConsulProblem()
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "node\t%s\nfabric\t%s\nranges\t%s\noverlay address\t%s\nendpoint\t%s\nMTU\t%d\n",

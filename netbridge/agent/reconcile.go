@@ -47,6 +47,7 @@ func (a *Agent) reconcile(ctx context.Context, verifyRules bool) {
 	if a.list != nil && a.list.Unclaimed == nil && a.state.Settings.NodeTokens {
 		a.list.Unclaimed, err = a.registry.Unclaimed(ctx, a.list.Nodes)
 	}
+	a.setProblem("claims of peers", err)
 	if err != nil {
 		l.Incomplete = err
 	} else if a.list != nil {

@@ -48,6 +48,14 @@ type Status struct {
 	Addresses int `json:"addresses"`
 }
 
+// ConsulProblem describes since when and why Consul is unreachable. It requires that Consul is not empty.
+func (s Status) ConsulProblem() string {
+	if s.ConsulSeen.IsZero() {
+		return "unreachable since the agent started: " + s.Consul
+	}
+	return "unreachable since " + s.ConsulSeen.Format("15:04:05 MST") + ": " + s.Consul
+}
+
 // snapshot is a copy of the loop's state for other goroutines.
 type snapshot struct {
 	state peers.State

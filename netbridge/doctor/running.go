@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
@@ -35,7 +34,7 @@ func checkAgent(st agent.Status, running, configured bool) []report.Check {
 	if st.Consul != "" {
 		r.Add(report.Check{
 			Where: atAgent, What: "Consul", Result: report.Warn,
-			Found:  "unreachable since " + st.ConsulSeen.Format(time.TimeOnly) + ": " + st.Consul,
+			Found:  st.ConsulProblem(),
 			Breaks: "the agent does not see changes",
 			Remedy: "fix the problems of Consul above, or restart the agent if its token file has changed",
 		})

@@ -110,10 +110,10 @@ func (b *Backend) ensureDevice() (netlink.Link, bool, error) {
 	switch {
 	case err == nil:
 		if reason := b.mismatch(link); reason != "" {
-			b.log.Warn("replacing the overlay device, some packets will be lost", "device", b.cfg.Name, "reason", reason)
 			if link.Type() != "vxlan" {
 				return nil, false, fmt.Errorf("device %s is a %s of another program: remove or rename it", b.cfg.Name, link.Type())
 			}
+			b.log.Warn("replacing the overlay device, some packets will be lost", "device", b.cfg.Name, "reason", reason)
 			if err := netlink.LinkDel(link); err != nil {
 				return nil, false, fmt.Errorf("remove device %s: %w", b.cfg.Name, err)
 			}
