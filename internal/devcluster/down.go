@@ -238,7 +238,7 @@ func (c *Cluster) clearFiles() error {
 	// Do not remove the whole directory, because --dir can have other files.
 	for _, pattern := range []string{
 		"run", "pki", "nomad-config", "etcd", "nomad", "nomad-server", "images", "consul", "netbridge*", "kubeconfig*",
-		"nomad-kubelet.yaml", "*.token", "state.json",
+		"nomad-kubelet.yaml", "*.token", "state.json", "metrics-server",
 	} {
 		paths, _ := filepath.Glob(filepath.Join(c.opts.Dir, pattern))
 		for _, path := range paths {

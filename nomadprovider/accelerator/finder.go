@@ -38,8 +38,6 @@ func (f *Finder) Run(ctx context.Context) {
 	changed, stop := f.Clients.Subscribe()
 	defer stop()
 	tested := map[string]time.Time{}
-	retry := time.NewTicker(retryInterval)
-	defer retry.Stop()
 	for {
 		for _, c := range f.Clients.List() {
 			if ctx.Err() != nil {
@@ -58,7 +56,7 @@ func (f *Finder) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-changed:
-		case <-retry.C:
+		case <-time.After(retryInterval / 10):
 		}
 	}
 }

@@ -52,7 +52,7 @@ func (n *Node) Run(ctx context.Context) error {
 	switch {
 	case cause != nil && cause != context.Canceled:
 		return cause
-	case err != nil && ctx.Err() == nil:
+	case err != nil && cause == nil:
 		return fmt.Errorf("register node %q: %w", n.Name(), err)
 	}
 	return err

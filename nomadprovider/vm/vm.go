@@ -191,8 +191,8 @@ func (v *VM) watch(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case err := <-watcher.Errors:
-			return err
+		case err := <-watcher.Errors: // events were lost, but the loop checks the files anyway
+			v.log.Warn("watching the VM's files failed", "error", err)
 		case <-watcher.Events:
 		}
 	}
