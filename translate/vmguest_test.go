@@ -88,7 +88,7 @@ func TestVMAnnotations(t *testing.T) {
 	for _, tc := range []struct{ annotation, value, cpu, want string }{
 		{AnnotationVMCPUTopology, "2, 2,1", "4", ""},
 		{AnnotationVMCPUTopology, "1,1,2", "1500m", ""},
-		{AnnotationVMCPUTopology, "2,2,1", "2", "are 4 CPUs, but the container requests 2"},
+		{AnnotationVMCPUTopology, "2,2,1", "2", "has 4 CPUs, but the container requests 2"},
 		{AnnotationVMCPUTopology, "2,2", "4", "must have the form sockets,cores,threads"},
 		{AnnotationVMCPUTopology, "0,1,1", "1", "must have the form sockets,cores,threads"},
 		{AnnotationVMCPUTopology, "1,1,x", "1", "must have the form sockets,cores,threads"},
