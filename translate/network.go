@@ -88,6 +88,9 @@ func (b *builder) hostPort(n *api.NetworkResource, taken map[int32]int32, p core
 	if p.HostIP != "" && p.HostIP != "0.0.0.0" && p.HostIP != "::" {
 		b.reject(field+".hostIP", "Nomad reserves a port on all addresses of the client: remove hostIP")
 	}
+	if !b.ownAddress() && p.HostPort != p.ContainerPort { // Kubernetes has the same rule for hostNetwork
+		b.reject(field+".hostPort", "ports cannot be mapped in the client's network: set hostPort to %d", p.ContainerPort)
+	}
 	to, seen := taken[p.HostPort]
 	switch {
 	case seen && to == p.ContainerPort:

@@ -68,11 +68,7 @@ func (b *builder) vmForwards(c *container) (forwards string) {
 				"is not reachable, because the VM uses the client's network: set hostPort")
 			continue
 		}
-		listen := p.ContainerPort // Nomad maps a host port to this port of the pod's address
-		if !b.ownAddress() {
-			listen = p.HostPort
-		}
-		forwards += fmt.Sprintf(",hostfwd=%s::%d-:%d", protocol, listen, p.ContainerPort)
+		forwards += fmt.Sprintf(",hostfwd=%s::%d-:%d", protocol, p.ContainerPort, p.ContainerPort)
 	}
 	return forwards
 }

@@ -68,22 +68,24 @@ func TestVMNetwork(t *testing.T) {
 	}
 }
 
-// qemu must listen on the port that Nomad has reserved, and on no other port of the client.
-func TestVMHostPort(t *testing.T) {
-	for network, want := range map[NetworkMode]string{NetworkHost: "tcp::2222-:22", NetworkBridge: "tcp::22-:22"} {
-		in := testInputs()
-		in.Node.Network, in.Node.HostAccess = network, HostAccess{HostPorts: true, ImagePaths: []string{"/img"}}
-		pod := &corev1.Pod{Spec: corev1.PodSpec{RuntimeClassName: new("nomad-vm"), Containers: []corev1.Container{{
-			Name: "vm", Image: "/img/a", Ports: []corev1.ContainerPort{{ContainerPort: 22, HostPort: 2222}},
-		}}}}
-		pod.Name, pod.Namespace, pod.UID = "vm", "default", "1"
-		res, err := Job(pod, in)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if args := res.Job.TaskGroups[0].Tasks[0].Config["args"].([]string); !slices.Contains(args,
-			"user,id=net0,hostfwd="+want) {
-			t.Errorf("network %s: got %q, want hostfwd=%s", network, args, want)
+// In the client's network, a pod listens on its container port. Nomad must reserve that port, and no other.
+func TestHostPortInClientNetwork(t *testing.T) {
+	for _, class := range []*string{nil, new("nomad-vm")} {
+		for _, tc := range []struct {
+			network  NetworkMode
+			hostPort int32
+			rejected bool
+		}{{NetworkHost, 2222, true}, {NetworkHost, 22, false}, {NetworkBridge, 2222, false}} {
+			in := testInputs()
+			in.Node.Network, in.Node.HostAccess = tc.network, HostAccess{HostPorts: true, ImagePaths: []string{"/img"}}
+			pod := &corev1.Pod{Spec: corev1.PodSpec{RuntimeClassName: class, Containers: []corev1.Container{{
+				Name: "c", Image: "/img/a", Ports: []corev1.ContainerPort{{ContainerPort: 22, HostPort: tc.hostPort}},
+			}}}}
+			pod.Name, pod.Namespace, pod.UID = "p", "default", "1"
+			_, err := Job(pod, in)
+			if tc.rejected != (err != nil) || tc.rejected && !strings.Contains(err.Error(), "set hostPort to 22") {
+				t.Errorf("VM %v, %+v: %v", class != nil, tc, err)
+			}
 		}
 	}
 }
