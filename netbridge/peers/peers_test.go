@@ -144,7 +144,7 @@ func TestFile(t *testing.T) {
 	if _, err := Load(file, "prod", "nomad/00"); err == nil {
 		t.Error("no error for a broken file")
 	}
-	if left, _ := filepath.Glob(filepath.Join(filepath.Dir(file), ".peers-*")); len(left) > 0 {
+	if left, _ := filepath.Glob(filepath.Join(filepath.Dir(file), ".*")); len(left) > 0 {
 		t.Error(left)
 	}
 }

@@ -265,7 +265,7 @@ func (a *Agents) connection(client string) (c *connection, changed <-chan struct
 }
 
 // metaRetryPause is the time between two attempts to write the metadata of a client.
-const metaRetryPause = 5 * time.Second
+const metaRetryPause = 10 * time.Second
 
 // updateMeta writes the protocol version of each agent into its client's metadata, and removes it from clients without
 // an agent. assigned has the clients that should have an agent. They keep the version while their agent restarts.

@@ -66,7 +66,7 @@ func (c *Cache) makeRoom(ctx context.Context, need int64) error {
 		}
 	}
 	if need > u.free {
-		return fmt.Errorf("the image needs %s, but the client has %s left on the disk of Nomad's allocations, "+
+		return fmt.Errorf("the image needs %s, but the client has %s left on the disk that holds Nomad's allocations, "+
 			"and no image to evict", mib(need), mib(u.free))
 	}
 	return nil
