@@ -1,5 +1,5 @@
-// Command netbridge runs the agent of a machine in the pod network, or the controller. It
-// also has commands for operators.
+// Command netbridge runs the pod network. It can run as the agent on each machine, or as the controller. It also has
+// subcommands for operators.
 package main
 
 import (
