@@ -28,10 +28,9 @@ import (
 // manifests has the Kubernetes objects that the translate command read from its input.
 type manifests struct {
 	pods []dryRunPod
-	// These maps have only the names of the keys, not the values. They are indexed by namespace.
-	// configMaps has all keys of each ConfigMap.
-	// binary has only the binaryData keys of each ConfigMap.
-	// secrets has the keys of each Secret.
+	// The next three fields map a namespace to the key names of its objects. They contain no values. configMaps has
+	// all keys of each ConfigMap, and secrets has all keys of each Secret. The field binary has only the binaryData
+	// keys of each ConfigMap.
 	configMaps, binary, secrets map[string]translate.Keys
 	services                    []corev1.Service
 	// skipped describes objects that the command does not use.
@@ -257,7 +256,8 @@ func addKeys(to map[string]translate.Keys, meta metav1.ObjectMeta, keys []string
 	to[ns][meta.Name] = slices.Compact(keys)
 }
 
-// inputs returns a copy of in with the namespace's ConfigMaps and Secrets, and with the Services of all namespaces.
+// inputs returns a copy of the given Inputs for a pod in the namespace. It sets the ConfigMaps and Secrets of that
+// namespace, and the Services of all namespaces.
 func (m *manifests) inputs(in translate.Inputs, namespace string) translate.Inputs {
 	in.ConfigMaps, in.BinaryKeys, in.Secrets = m.configMaps[namespace], m.binary[namespace], m.secrets[namespace]
 	in.Services = slices.Clone(m.services)
