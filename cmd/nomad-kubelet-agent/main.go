@@ -1,5 +1,6 @@
-// Command nomad-kubelet-agent runs on every Nomad client with pods (deploy/nomad/agent.nomad.hcl).
-// With the argument pipe, it connects its standard input and output to the agent in the same task.
+// Command nomad-kubelet-agent is the agent that runs on every Nomad client with pods (deploy/nomad/agent.nomad.hcl).
+// To reach the agent, nomad-kubelet runs "nomad-kubelet-agent pipe" through Nomad's exec API. That command connects
+// its standard input and output to the socket of the running agent.
 package main
 
 import (
