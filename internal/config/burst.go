@@ -15,19 +15,20 @@ import (
 // TaintKey is the key of the taints that keep pods off virtual nodes.
 const TaintKey = translate.Domain + "/provider"
 
-// Burst selects the pods that may burst: run on a virtual node when the regular nodes are full.
+// Burst has the settings of bursting. A pod bursts when it runs on a virtual node because the regular nodes are full.
 type Burst struct {
 	// NamespaceSelector selects the namespaces whose pods can burst. It is required. {} selects all namespaces.
 	NamespaceSelector *metav1.LabelSelector `json:"namespaceSelector,omitempty"`
-	// PodSelector selects pods in these namespaces. Default: all pods.
+	// PodSelector selects the pods that can burst, within the selected namespaces. Default: all pods.
 	PodSelector metav1.LabelSelector `json:"podSelector,omitzero"`
 	// After is how long a pod must be unschedulable before it bursts.
 	After *metav1.Duration `json:"after,omitempty"`
-	// IgnoreNetworkPolicies lets a pod with a NetworkPolicy burst, even if this node does not enforce policies.
+	// IgnoreNetworkPolicies lets pods burst even if a NetworkPolicy selects them and this node does not enforce it.
 	IgnoreNetworkPolicies bool `json:"ignoreNetworkPolicies,omitempty"`
 	// PlacementTimeout is how long a burst pod waits for a Nomad client. Then nomad-kubelet evicts the pod.
 	PlacementTimeout *metav1.Duration `json:"placementTimeout,omitempty"`
-	// Home moves burst pods back to the regular nodes. {} enables it. Default: burst pods stay until they end.
+	// Home enables moving burst pods back to the regular nodes. Set it to {} to use the default settings. Default:
+	// burst pods stay on Nomad until they end.
 	Home *Home `json:"home,omitempty"`
 }
 
@@ -98,8 +99,8 @@ func (n *VirtualNode) validateBurst(at string, all []VirtualNode, bad func(strin
 	}
 }
 
-// Limits are quantities by resource name. The values have the type any, so that validation parses them instead of the
-// decoder. This lets the error name the wrong key.
+// Limits maps resource names to quantities. The value type is any instead of resource.Quantity, so that decoding never
+// fails on an invalid quantity. Validation parses the values later, and its error can name the key.
 type Limits map[corev1.ResourceName]any
 
 var limited = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourcePods}

@@ -40,8 +40,8 @@ type Config struct {
 	LogFormat string `json:"logFormat,omitempty"`
 	// Volumes configures PersistentVolumes.
 	Volumes Volumes `json:"volumes,omitempty"`
-	// OrphanGuard is how long nomad-kubelet keeps Nomad jobs whose pod is missing, if there are many such jobs. This
-	// protects the jobs when the API server has lost its data or was restored from a backup.
+	// OrphanGuard is how long nomad-kubelet waits before it deletes Nomad jobs, if the pods of many jobs vanish at
+	// once. The delay protects the jobs when the API server has lost its data or was restored from a backup.
 	OrphanGuard metav1.Duration `json:"orphanGuard,omitempty"`
 }
 
@@ -92,8 +92,8 @@ type VirtualNode struct {
 	// Network is the Nomad network mode: bridge, host, or cni/NAME. The pod network (docs/networking.md) is
 	// cni/netbridge.
 	Network translate.NetworkMode `json:"network,omitempty"`
-	// NetworkPolicies runs pods only on clients that enforce NetworkPolicies. It requires the network cni/netbridge.
-	// The Helm chart sets it.
+	// NetworkPolicies restricts pods to the Nomad clients that enforce Kubernetes NetworkPolicies. It requires the
+	// network cni/netbridge. The Helm chart sets it.
 	NetworkPolicies bool `json:"networkPolicies,omitempty"`
 	// Labels is a map of additional labels for the Node.
 	Labels map[string]string `json:"labels,omitempty"`
@@ -110,8 +110,8 @@ type VirtualNode struct {
 	// UnreachableAfter is how long Nomad can be unreachable before the Node becomes
 	// NotReady.
 	UnreachableAfter metav1.Duration `json:"unreachableAfter,omitempty"`
-	// MemoryOversubscription is true if pods reserve their memory request, and false if they reserve their limit.
-	// Default: Nomad's setting, or false if the token cannot read it.
+	// MemoryOversubscription selects how much memory Nomad reserves for a container: its request if true, its limit if
+	// false. Default: the same as in Nomad's scheduler configuration, or false if the Nomad token cannot read that.
 	MemoryOversubscription *bool `json:"memoryOversubscription,omitempty"`
 	// DefaultMemoryMB is the memory in MiB that Nomad reserves for a container with no memory request or limit.
 	DefaultMemoryMB int `json:"defaultMemoryMB,omitempty"`
@@ -122,12 +122,12 @@ type VirtualNode struct {
 	// HostAccess lists what pods may use on their Nomad client. By default, it allows nothing. If nomad-kubelet
 	// rejects a pod, the error names the key that you must set to allow the pod.
 	HostAccess translate.HostAccess `json:"hostAccess,omitempty"`
-	// Runtimes maps names of RuntimeClasses to Nomad drivers. It extends or replaces
-	// the built-in entries: "" is docker, "nomad-vm" is qemu.
+	// Runtimes maps names of RuntimeClasses to Nomad drivers. Two entries are built in, and you can override them:
+	// pods without a RuntimeClass use docker, and the RuntimeClass nomad-vm uses qemu.
 	Runtimes map[string]translate.Runtime `json:"runtimes,omitempty"`
 }
 
-// Defaults.
+// The default values of the settings.
 const (
 	DefaultVirtualNode      = "nomad"
 	DefaultNodePool         = "default"
@@ -178,7 +178,8 @@ func (n *VirtualNode) complete() {
 	SetDefault(&n.DefaultMemoryMB, DefaultMemoryMB)
 	SetDefault(&n.ClusterDomain, "cluster.local")
 	if n.Taints == nil {
-		// PreferNoSchedule makes the scheduler prefer the regular nodes for pods that tolerate NoSchedule.
+		// NoSchedule keeps ordinary pods off the virtual node. A pod that tolerates only this taint can run there, but
+		// the PreferNoSchedule taint makes the scheduler try the regular nodes first.
 		n.Taints = &[]corev1.Taint{
 			{Key: TaintKey, Value: "nomad", Effect: corev1.TaintEffectNoSchedule},
 			{Key: TaintKey, Value: "nomad", Effect: corev1.TaintEffectPreferNoSchedule},

@@ -6,12 +6,13 @@ type PodNetwork struct {
 	ConsulAddress string `json:"consulAddress"`
 	// APIServer is the URL at which Nomad clients reach Kubernetes. Default: the server in your kubeconfig.
 	APIServer string `json:"apiServer"`
-	// KubeProxyImage is the image of kube-proxy on Nomad clients. On Kubernetes nodes, netbridge uses nft and iptables
-	// from this image. Default: the official image for the version of the API server.
+	// KubeProxyImage is the image of kube-proxy on Nomad clients. The netbridge agents on Kubernetes nodes also use
+	// this image, for its programs nft and iptables. Default: the official image for the version of the API server.
 	KubeProxyImage string `json:"kubeProxyImage"`
 	// IgnoreNetworkPolicies turns off the enforcement of NetworkPolicies on Nomad clients.
 	IgnoreNetworkPolicies bool `json:"ignoreNetworkPolicies"`
-	// Fabric overrides the detected address ranges and other settings of the network (docs/networking.md).
+	// Fabric has settings of the whole pod network, such as its address ranges (docs/networking.md). They override the
+	// values that nomad-setup detects.
 	Fabric map[string]any `json:"fabric"`
 	// JobVariables are variables of deploy/nomad/netbridge.nomad.hcl.
 	JobVariables map[string]string `json:"jobVariables"`

@@ -2,11 +2,12 @@ package config
 
 import "github.com/nomad-kubelet/nomad-kubelet/translate"
 
-// DefaultMHzPerCore makes one MHz equal to one millicore. This is correct if cpu_total_compute = 1000 * cores.
+// DefaultMHzPerCore converts the CPU cores of Kubernetes to the MHz of Nomad: one millicore is one MHz. This is
+// correct if each Nomad client sets cpu_total_compute to 1000 times its number of cores.
 const DefaultMHzPerCore = 1000
 
-// Profile returns the settings of the virtual node that package translate needs. The caller must set Region. If the
-// configuration leaves MemoryOversubscription unset, the caller must set that field, too.
+// Profile converts the configuration of a virtual node to the settings that package translate needs. The caller must
+// set Region in the result. If n.MemoryOversubscription is nil, the caller must also set MemoryOversubscription.
 func Profile(n VirtualNode) translate.NodeProfile {
 	return translate.NodeProfile{
 		Name:                   n.Name,

@@ -95,8 +95,8 @@ type Consul struct {
 
 // OptionalNomad has the settings of the connection to Nomad, for programs that also work without Nomad.
 type OptionalNomad struct {
-	// Disabled means that the program does not use Nomad. Then a netbridge agent does not
-	// release the addresses of lost pods.
+	// Disabled means that the program does not use Nomad. A netbridge agent then cannot release the IP addresses of
+	// pods that ended without a CNI DEL call.
 	Disabled bool `json:"disabled,omitempty"`
 	Nomad
 }
