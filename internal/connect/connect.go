@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// The rate limit for the API server is high on purpose: it only slows down a loop that is out of control. The
-	// API server protects itself with API Priority and Fairness.
+	// The limit on requests to the API server is high on purpose. It only has to slow down a runaway loop in this
+	// program. The API server protects itself from overload with API Priority and Fairness.
 	kubeQPS   = 1000 // requests per second
 	kubeBurst = 2000
 	// nomadIdleConns is the number of idle connections to Nomad that are kept open.
@@ -74,8 +74,9 @@ func AsNodes(c *rest.Config, nodes []config.VirtualNode) (clients NodeClients, e
 // reads the token and the certificates again when their files change. For Nomad's exec API, use [NomadForExec].
 func Nomad(n config.Nomad) (*api.Client, error) { return newNomad(n, true) }
 
-// NomadForExec is like [Nomad], but never reloads the token and the certificates. Reloading needs a custom transport,
-// and Nomad's library supports exec only with a plain [http.Transport]. Call NomadForExec again for each exec.
+// NomadForExec returns a client for Nomad's exec API. Unlike [Nomad], it reads the token and the certificates only
+// once, so create a new client for each exec. Reloading them would need a custom transport, but exec in Nomad's
+// library works only with a plain [http.Transport].
 func NomadForExec(n config.Nomad) (*api.Client, error) { return newNomad(n, false) }
 
 func newNomad(n config.Nomad, reload bool) (*api.Client, error) {
@@ -118,8 +119,8 @@ func newNomad(n config.Nomad, reload bool) (*api.Client, error) {
 	return client, nil
 }
 
-// ignoreEmpty sets each path to "" if its file is empty. This lets a Secret or Nomad template always contain the TLS
-// files, and leave them empty if TLS is off.
+// ignoreEmpty sets each path to "" if its file is empty. A Secret or a Nomad template can then always provide the TLS
+// files: empty files mean that TLS is off.
 func ignoreEmpty(paths ...*string) {
 	for _, path := range paths {
 		if info, err := os.Stat(*path); err == nil && info.Mode().IsRegular() && info.Size() == 0 {

@@ -73,7 +73,8 @@ func (r *reloader) RoundTrip(req *http.Request) (*http.Response, error) {
 	return transport.RoundTrip(req)
 }
 
-// readToken returns the token in a file, or "" if the path is empty. key names the setting in errors.
+// readToken returns the token in the file at path, or "" if path is empty. key is the name of the setting that has the
+// path, for error messages.
 func readToken(key, path string) (string, error) {
 	if path == "" {
 		return "", nil
