@@ -34,8 +34,8 @@ type Server struct {
 // DNSPort is the server's DNS port on the loopback device of its namespace.
 const DNSPort = 8600
 
-// Start runs a server until the test ends. It also listens on all addresses of the
-// namespace. Without a consul binary, Start skips the test.
+// Start runs a Consul server in the network namespace ns until the test ends. The HTTP API listens on a Unix socket
+// and on all addresses of ns. Without a consul binary, Start skips the test.
 func Start(t testing.TB, ns *netlab.NS, acls bool) *Server {
 	t.Helper()
 	bin := findConsul(t)
