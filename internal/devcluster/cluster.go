@@ -164,8 +164,8 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 	if err := c.Start(ctx, NomadKubelet); err != nil || !opts.PodNetwork {
 		return c, err
 	}
-	// Start kube-proxy after nomad-kubelet has registered the virtual node. kube-proxy exits when its Node is created
-	// or changes its address.
+	// Start the virtual node's kube-proxy only after nomad-kubelet has registered the Node. A running kube-proxy exits
+	// when it sees that its Node appears or gets a new address.
 	return c, c.Start(ctx, KubeProxy)
 }
 

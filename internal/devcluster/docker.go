@@ -181,8 +181,8 @@ func (c *Cluster) startDocker(ctx context.Context) error {
 	if exists(filepath.Join(c.nomadDir(), "client")) {
 		return nil
 	}
-	// Nomad has no state yet, so all existing containers are from an earlier cluster. They remain if that cluster was
-	// killed, because Docker's data is in the cache directory.
+	// Nomad has never run in this cluster, so any container is left over from an earlier cluster that was killed. Such
+	// containers survive because Docker stores its data in the cache directory.
 	return c.removeContainers(ctx)
 }
 

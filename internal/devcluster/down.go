@@ -215,7 +215,7 @@ func (c *Cluster) deleteNode(ctx context.Context) error {
 	return client.NodeV1().RuntimeClasses().DeleteCollection(ctx, metav1.DeleteOptions{}, own)
 }
 
-// clearFiles removes the state, and the cluster's files in other directories.
+// clearFiles deletes the files that the cluster created, both in the state directory and elsewhere on the machine.
 func (c *Cluster) clearFiles() error {
 	for _, id := range c.allocations() {
 		os.RemoveAll(podfiles.Dir(id))
@@ -235,7 +235,8 @@ func (c *Cluster) clearFiles() error {
 		errs = append(errs, os.RemoveAll(short))
 		os.Remove(filepath.Dir(short))
 	}
-	// Do not remove the whole directory, because --dir can have other files.
+	// Remove only the cluster's own files. The user chooses the state directory (--dir), and may have other files in
+	// it.
 	for _, pattern := range []string{
 		"run", "pki", "nomad-config", "etcd", "nomad", "nomad-server", "images", "consul", "netbridge*", "kubeconfig*",
 		"nomad-kubelet.yaml", "*.token", "state.json", "metrics-server",

@@ -21,10 +21,12 @@ const (
 	pauseImage   = "registry.k8s.io/pause:3.10.1" // infra_image in deploy/nomad/client.hcl
 )
 
-// pullTimeout limits the pull of these small images, because some networks silently drop packets to the registry.
+// pullTimeout limits the time to pull busyboxImage or pauseImage. Without it, a pull hangs in networks that silently
+// drop packets to the registry. Both images are small.
 const pullTimeout = 20 * time.Second
 
-// prepareImages pulls the missing images into Docker. If a pull fails, it builds a replacement from static busybox.
+// prepareImages pulls busyboxImage and pauseImage, unless Docker has them. If a pull fails, it builds a replacement
+// image from this machine's statically linked busybox.
 func (c *Cluster) prepareImages(ctx context.Context) error {
 	images := []string{busyboxImage, pauseImage}
 	results := make([]string, len(images))
@@ -100,7 +102,7 @@ func (c *Cluster) LoadImages(ctx context.Context, archive string) error {
 	return nil
 }
 
-// ImportImage creates an image in Nomad's Docker. files is a tar archive.
+// ImportImage creates an image in Nomad's Docker from a tar archive of its root file system.
 func (c *Cluster) ImportImage(ctx context.Context, name string, files io.Reader) error {
 	return c.engine().importImage(ctx, name, files)
 }
@@ -122,8 +124,9 @@ func (c *Cluster) ImageLabel(ctx context.Context, image, label string) string {
 	return out.Config.Labels[label]
 }
 
-// pauseScript is the program of the replacement pause image, which keeps a pod's network namespace alive. If the pod
-// shares its process namespace, the script is process 1 and must reap orphans. The shell's wait does that.
+// pauseScript is the entry point of the pause image that prepareImages builds if the pull fails. The script keeps a
+// pod's network namespace alive. In a pod with a shared process namespace, it is also process 1 and must reap orphaned
+// processes. The shell's "wait" command reaps them.
 const pauseScript = `#!/bin/sh
 trap 'exit 0' TERM INT
 while :; do sleep 86400 & wait $!; done
@@ -153,7 +156,7 @@ func isStatic(path string) bool {
 	return true
 }
 
-// busyboxRootfs returns a root file system with busybox as a tar archive.
+// busyboxRootfs returns a tar archive of a root file system that contains busybox.
 func busyboxRootfs(pause bool) (io.Reader, error) {
 	path, err := StaticBusybox()
 	if err != nil {

@@ -13,12 +13,11 @@ import (
 
 const (
 	serviceCIDR = "10.96.0.0/16"
-	// kubernetesService is the cluster IP of the Service kubernetes, the first address
-	// of serviceCIDR.
+	// kubernetesService is the cluster IP of the Service "kubernetes". It is the first address of serviceCIDR.
 	kubernetesService = "10.96.0.1"
 
-	// apiserverGroup is the group of the API server when it connects to kubelets. It has
-	// the role system:kubelet-api-admin.
+	// apiserverGroup is the user group that the API server belongs to when it calls kubelets. The group has the role
+	// system:kubelet-api-admin.
 	apiserverGroup = "nomad-kubelet-dev:apiserver"
 	// The service account of nomad-kubelet, from deploy/kubernetes.
 	providerNamespace, providerAccount = "kube-system", "nomad-kubelet"
@@ -30,7 +29,7 @@ func (c *Cluster) apiServerURL() string {
 	return fmt.Sprintf("https://127.0.0.1:%d", c.Ports.APIServer)
 }
 
-// OnPremAPIServer returns the URL of the API server for the real node.
+// OnPremAPIServer returns the URL at which the real node reaches the API server.
 func (c *Cluster) OnPremAPIServer() string {
 	if !c.opts.PodNetwork {
 		return c.apiServerURL()
@@ -91,7 +90,7 @@ func (c *Cluster) writeKubeconfig(file, cert, server string) error {
 	kc.Contexts["dev"] = &clientcmdapi.Context{Cluster: "dev", AuthInfo: cert}
 	kc.CurrentContext = "dev"
 	if file == c.KubeconfigFile() {
-		// Users may copy the administrator's kubeconfig, so include its certificates.
+		// Embed the certificates in the administrator's kubeconfig, so that users can copy it as a single file.
 		if err := clientcmdapi.FlattenConfig(kc); err != nil {
 			return err
 		}
@@ -140,7 +139,8 @@ func (c *Cluster) apiServerCommand() (command, error) {
 		"--requestheader-extra-headers-prefix=X-Remote-Extra-",
 		"--proxy-client-cert-file=" + p.path("front-proxy-client.crt"),
 		"--proxy-client-key-file=" + p.path("front-proxy-client.key"),
-		// Without kube-proxy, the API server must connect to endpoints instead of Services.
+		// Make the API server call aggregated APIs, such as metrics-server, at their endpoint addresses. Their Service
+		// addresses do not work without kube-proxy.
 		"--enable-aggregator-routing",
 	}}, err
 }

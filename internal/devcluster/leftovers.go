@@ -47,9 +47,9 @@ func otherClusters(dir string) []string {
 	return out
 }
 
-// owns reports whether a process belongs to the cluster. It first looks for dirVariable in the process's
-// environment. Containers lack that variable, so it also checks whether the cluster's Docker or containerd stores
-// the process's root file system.
+// owns reports whether a process belongs to the cluster. Most of the cluster's processes have dirVariable in their
+// environment, but containers do not. A container belongs to the cluster if its root file system is in the data
+// directory of the cluster's Docker or containerd.
 func (c *Cluster) owns(pid int) bool {
 	if inCluster(pid, c.opts.Dir) {
 		return true
@@ -172,8 +172,8 @@ func (c *Cluster) clearMounts() error {
 	return nil
 }
 
-// clearShared removes the machine-wide mounts and cgroups of Nomad and Docker. It does nothing if another cluster or
-// Nomad is running. It keeps Docker's cgroups if another Docker is running.
+// clearShared removes the machine-wide mounts and cgroups of Nomad and Docker. It does nothing while another cluster
+// or any Nomad process is running. It keeps Docker's cgroups while any dockerd is running.
 func (c *Cluster) clearShared() {
 	if len(otherClusters(c.opts.Dir)) > 0 || programRunning("nomad") {
 		return
@@ -199,8 +199,8 @@ func (c *Cluster) clearShared() {
 	}
 }
 
-// removeCgroup removes a cgroup and its children. The kernel keeps cgroups that have
-// processes.
+// removeCgroup removes a cgroup and its children. A cgroup that still has processes stays, because the kernel refuses
+// to remove it.
 func removeCgroup(dir string) {
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {

@@ -42,16 +42,16 @@ func createBridge(ctx context.Context, name string, address netip.Prefix) error 
 	return nil
 }
 
-// createPodBridge creates the pods' bridge, which Nomad would create only for the first pod. The bridge must exist
-// earlier, because the kubelet API of the virtual nodes listens on its address.
+// createPodBridge creates the bridge of the pods on Nomad. Nomad itself would create it when the first pod starts.
+// That is too late, because the kubelet API of the virtual nodes listens on the bridge's address.
 func (c *Cluster) createPodBridge(ctx context.Context) error {
 	subnet := netip.MustParsePrefix(c.podSubnet())
 	return createBridge(ctx, c.bridge(), netip.PrefixFrom(subnet.Addr().Next(), subnet.Bits()))
 }
 
 // nodeIP returns the address of the virtual nodes, which is the address of the pods' bridge. Only pods and this
-// machine can reach it. A loopback address would not work, because the API server does not connect to kubelets there
-// (Kubernetes' pkg/registry/core/node/strategy.go, isProxyableHostname).
+// machine can reach it. Loopback would not work, because the API server refuses to connect to a kubelet on a loopback
+// address (Kubernetes' pkg/registry/core/node/strategy.go, isProxyableHostname).
 func (c *Cluster) nodeIP() string { return netip.MustParsePrefix(c.podSubnet()).Addr().Next().String() }
 
 // KubeletAddress returns the address of the first virtual node's kubelet API. The
@@ -60,8 +60,8 @@ func (c *Cluster) KubeletAddress() string {
 	return net.JoinHostPort(c.nodeIP(), strconv.Itoa(c.Ports.Kubelet))
 }
 
-// clearNetwork removes the pods' bridge, and the addresses and firewall rules that CNI
-// created for the pods. It removes shared chains only if no other pods use them.
+// clearNetwork removes the pods' bridge, and the addresses and firewall rules that CNI created for the pods. It keeps
+// the machine-wide iptables chains ([sharedChains]) if other pods use them.
 func (c *Cluster) clearNetwork() error {
 	_, subnet, err := net.ParseCIDR(c.podSubnet())
 	if err != nil {
@@ -116,15 +116,15 @@ var (
 	address  = regexp.MustCompile(`\b\d+\.\d+\.\d+\.\d+\b`)
 )
 
-// sharedChains are the chains for all pods of a machine. Nomad and CNI's firewall and
-// portmap plugins create them.
+// sharedChains are the iptables chains that all pods of a machine share. They are created by Nomad and by the CNI
+// plugins firewall and portmap.
 var sharedChains = []string{
 	"CNI-FORWARD", "NOMAD-ADMIN", "CNI-HOSTPORT-DNAT", "CNI-HOSTPORT-MASQ", "CNI-HOSTPORT-SETMARK", "CNI-ADMIN",
 }
 
-// obsoleteRules returns the arguments of the iptables commands that delete the rules and chains of the subnet's pods.
-// save is the output of iptables-save. onlyCluster means that no other cluster runs on this machine. In that case, the
-// commands also delete the shared chains, unless other pods have rules in them.
+// obsoleteRules returns the iptables commands that delete the rules and chains of the pods in subnet. Each command is
+// a list of arguments. The parameter save is the output of iptables-save. The commands also delete [sharedChains] if
+// this is the only cluster on the machine (onlyCluster) and no other pods have rules in those chains.
 func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string {
 	type rule struct {
 		chain string
@@ -205,8 +205,8 @@ func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string 
 	return append(commands, deleteChains...)
 }
 
-// sharedInUse reports whether other pods have rules in the shared chains. remaining is the number of rules left in
-// each chain. One rule in CNI-FORWARD does not count: the jump to NOMAD-ADMIN is always there.
+// sharedInUse reports whether pods outside this cluster have rules in [sharedChains]. The map counts the rules that
+// each chain has without this cluster's pods. CNI-FORWARD has one rule even without pods: the jump to NOMAD-ADMIN.
 func sharedInUse(remaining map[string]int) bool {
 	return remaining["CNI-FORWARD"] > 1 || remaining["NOMAD-ADMIN"] > 0 || remaining["CNI-HOSTPORT-DNAT"] > 0
 }

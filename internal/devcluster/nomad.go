@@ -84,7 +84,7 @@ func (c *Cluster) NomadConfigDir(component string) string {
 	return filepath.Join(c.opts.Dir, "nomad-config", component)
 }
 
-// startNomad starts the agents that are not running.
+// startNomad starts the Nomad agents that are not running.
 func (c *Cluster) startNomad(ctx context.Context) error {
 	for _, a := range c.agents() {
 		if err := c.Start(ctx, a.component); err != nil {
@@ -94,7 +94,7 @@ func (c *Cluster) startNomad(ctx context.Context) error {
 	return nil
 }
 
-// stopNomad stops the agents, the client before its server.
+// stopNomad stops the Nomad agents. It stops the client before the server.
 func (c *Cluster) stopNomad(ctx context.Context) error {
 	var errs []error
 	for _, a := range slices.Backward(c.agents()) {
@@ -103,19 +103,20 @@ func (c *Cluster) stopNomad(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// nomadRunning reports whether all agents are running.
+// nomadRunning reports whether all Nomad agents are running.
 func (c *Cluster) nomadRunning() bool {
 	return !slices.ContainsFunc(c.agents(), func(a agent) bool { return !c.Running(a.component) })
 }
 
-// nomadDir returns the data_dir of the agent that runs pods.
+// nomadDir returns the data_dir of the Nomad client.
 func (c *Cluster) nomadDir() string { return filepath.Join(c.opts.shortDir(), "nomad") }
 
 // bridge returns the name of the pods' bridge. Each cluster has a separate bridge, so
 // that deleting it does not affect other clusters or the machine's own Nomad.
 func (c *Cluster) bridge() string { return fmt.Sprintf("nkdev%d", c.opts.PortBase) }
 
-// slot maps PortBase to a number from 0 to 63, which selects the subnets and the dynamic ports of the cluster.
+// slot returns a number from 0 to 63 that depends on PortBase. The cluster derives its subnets and Nomad's dynamic
+// ports from this number, so that several clusters can run on one machine.
 func (c *Cluster) slot() int {
 	return ((c.opts.PortBase-DefaultPortBase)/20%64 + 64) % 64
 }
@@ -152,8 +153,8 @@ func (c *Cluster) NomadClient() (*api.Client, error) {
 	return api.NewClient(cfg)
 }
 
-// agentCommand returns the command of an agent. The configuration consists of the files in
-// deploy/nomad and the settings of this machine.
+// agentCommand returns the command of a Nomad agent. The configuration consists of the files in deploy/nomad and the
+// settings of this machine.
 func (c *Cluster) agentCommand(a agent) (command, error) {
 	path, err := c.find("nomad")
 	if err != nil {
@@ -186,15 +187,16 @@ func (c *Cluster) agentCommand(a agent) (command, error) {
 	}
 	var env []string
 	if c.dockerHost != "" {
-		// Set Docker's address in the environment: a second plugin block would replace the block in client.hcl.
+		// Pass Docker's address in the environment. In Nomad's configuration, the address would need a second plugin
+		// "docker" block, which would replace the block in client.hcl.
 		env = append(env, "DOCKER_HOST="+c.dockerHost)
 	}
 	return command{path: path, args: args, env: env}, nil
 }
 
-// createKeyring runs Nomad as a server only, until the server has created its keyring. This speeds up the start: a
-// server without a keyring rejects clients, and a client retries only after 15 to 30 seconds. With
-// [Options.SplitNomad], createKeyring does nothing, because the server is ready before the client starts.
+// createKeyring speeds up the first start of Nomad. A server rejects clients until it has created its keyring, and a
+// rejected client retries only after 15 to 30 seconds. So createKeyring first runs Nomad without the client, until the
+// keyring exists. With [Options.SplitNomad] it does nothing, because the server starts first anyway.
 func (c *Cluster) createKeyring(ctx context.Context) error {
 	const seed = "nomad-seed"
 	if c.opts.SplitNomad {
@@ -323,8 +325,9 @@ func findCNI() string {
 	return ""
 }
 
-// agentReady returns the readiness check of an agent. A server must have its keyring, and a client must be ready. A
-// client only has to pass its health check if there is no token yet (on the first start) or the server is not running.
+// agentReady returns the readiness check of a Nomad agent. Every agent must pass Nomad's health check. An agent
+// without a client must also pass keyringReady. A client must also pass clientReady, which needs a running server and
+// the management token. If one of these is missing, as on the first start, the check skips clientReady.
 func (c *Cluster) agentReady(a agent) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if err := c.nomadContains(ctx, a.http, "/v1/agent/health", ""); err != nil {
@@ -340,8 +343,9 @@ func (c *Cluster) agentReady(a agent) func(context.Context) error {
 	}
 }
 
-// keyringReady checks that the server has the key that signs the identities of clients and tasks. Nomad before 1.7 has
-// no JWKS endpoint. There, keyringReady reads the list of keys, which needs no token.
+// keyringReady checks that the Nomad server has created the key that signs the identities of clients and tasks. It
+// asks the JWKS endpoint. Nomad before 1.7 lacks that endpoint, so keyringReady falls back to the keyring API. Neither
+// request needs a token.
 func (c *Cluster) keyringReady(ctx context.Context) error {
 	err := c.nomadContains(ctx, c.Ports.NomadHTTP, "/.well-known/jwks.json", `"kid"`)
 	if err != nil && strings.Contains(err.Error(), "404") {

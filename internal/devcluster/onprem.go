@@ -29,9 +29,9 @@ func (c *Cluster) onPremDir(elem ...string) string {
 // onPremBridge returns the name of the bridge of the real node's pods.
 func (c *Cluster) onPremBridge() string { return fmt.Sprintf("nknode%d", c.opts.PortBase) }
 
-// onPremSubnet returns the subnet of the real node. The node needs an address in it, because a kubelet rejects
-// loopback addresses. Without a pod network, the node has the first address, and its pods have the others. With a pod
-// network, the node has the second address, and its pods use onPremPodCIDR.
+// onPremSubnet returns the subnet of the real node. The node needs a subnet because a kubelet rejects a loopback
+// address as its node IP. Without [Options.PodNetwork], the node has the first address, and its pods have the others.
+// With that option, this machine has the first address, the node has the second, and the pods use onPremPodCIDR.
 func (c *Cluster) onPremSubnet() netip.Prefix {
 	return netip.MustParsePrefix(fmt.Sprintf("172.29.%d.0/22", c.slot()*4))
 }
@@ -157,7 +157,8 @@ func (c *Cluster) containerdReady(ctx context.Context) error {
 	return c.ctr(ctx, "images", "list", "--quiet")
 }
 
-// onPremKubelet returns a configuration with which the real kubelet changes as little as possible on the machine.
+// onPremKubelet returns the configuration of the real kubelet. It keeps the kubelet from changing this machine's
+// settings where possible.
 func (c *Cluster) onPremKubelet() ([]byte, error) {
 	dns, domain := []string(nil), ""
 	if c.opts.PodNetwork {

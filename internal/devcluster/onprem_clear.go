@@ -27,7 +27,7 @@ func (c *Cluster) clearOnPremNode() error {
 			errs = append(errs, os.Remove(link))
 		}
 	}
-	// Remove the results that CNI cached for killed pods.
+	// Remove the files that the CNI library cached for the networks of killed pods.
 	results, _ := filepath.Glob("/var/lib/cni/results/" + c.onPremBridge() + "-*")
 	for _, result := range results {
 		errs = append(errs, os.Remove(result))

@@ -23,12 +23,12 @@ const DefaultPortBase = 14640
 type Options struct {
 	// Dir is the state directory.
 	Dir string `json:"dir"`
-	// CacheDir contains images and the VM disk, so that the next start is fast. Only
-	// one running cluster can use it. The default is the directory cache in Dir.
+	// CacheDir keeps container images and the VM disk, so that the next start is fast. Two running clusters cannot
+	// share it. The default is the subdirectory "cache" of Dir.
 	CacheDir string `json:"cacheDir,omitempty"`
-	// BinDir is searched for programs before PATH.
+	// BinDir is a directory with the programs of the components. It takes precedence over PATH.
 	BinDir string `json:"binDir,omitempty"`
-	// PortBase is the first of 20 ports on loopback.
+	// PortBase is the first of the 20 consecutive loopback ports that the cluster uses.
 	PortBase int `json:"portBase,omitempty"`
 	// ClusterID is part of the IDs of Nomad jobs.
 	ClusterID string `json:"clusterID,omitempty"`
@@ -74,8 +74,8 @@ type Options struct {
 	// ExtraNomadHCL is additional configuration that each Nomad agent reads last.
 	ExtraNomadHCL string `json:"extraNomadHCL,omitempty"`
 
-	// NomadKubelet is the path of the program. The default is nomad-kubelet in BinDir,
-	// or else the current executable.
+	// NomadKubelet is the path of the nomad-kubelet program. By default, the cluster looks for it in BinDir, and falls
+	// back to the current executable.
 	NomadKubelet string `json:"nomadKubelet,omitempty"`
 	// NoNomadKubelet starts everything except nomad-kubelet. The caller can run it with [Cluster.ConfigFile].
 	NoNomadKubelet bool `json:"noNomadKubelet,omitempty"`
@@ -109,7 +109,8 @@ type Ports struct {
 	Kubelet int
 	// KubeletHealth is the health port of the real kubelet; see [Options.OnPremNode].
 	KubeletHealth int
-	// MetricsServer is a port on the pods' bridge; see [Cluster.StartMetricsServer].
+	// MetricsServer is the port of metrics-server, which listens on the address of the pods' bridge instead of
+	// loopback. See [Cluster.StartMetricsServer].
 	MetricsServer int
 }
 
@@ -176,9 +177,9 @@ func (o *Options) complete() error {
 	return nil
 }
 
-// shortDir returns a directory with a short path, for sockets and Nomad's allocations. The path of a Unix socket can
-// have only 107 characters, and paths in allocations are long. The result is the state directory if its path is short
-// enough, and otherwise a directory in /var/lib.
+// shortDir returns the directory for Unix sockets and Nomad's allocations. Its path must be short: a socket path is
+// limited to 107 characters, and allocations have sockets in deep subdirectories. shortDir returns the state directory
+// if that path is short enough, and otherwise a directory in /var/lib.
 func (o *Options) shortDir() string {
 	if len(o.Dir) <= 32 {
 		return o.Dir

@@ -50,8 +50,8 @@ func (p pki) authority(name string) error {
 	return p.sign(name, tmpl, tmpl, key, key)
 }
 
-// issue creates a certificate, unless it exists. If s.hosts is not empty, it is a serving certificate, otherwise a
-// client certificate.
+// issue creates a certificate, unless it exists. The certificate is for a server if s.hosts is set, and otherwise for
+// a client.
 func (p pki) issue(caName, name string, s subject) error {
 	if exists(p.path(name+".key")) && exists(p.path(name+".crt")) {
 		return nil

@@ -88,8 +88,8 @@ func (c *Cluster) joinNomad(ctx context.Context) error {
 	return c.shareImages(ctx)
 }
 
-// inPodNetwork returns an error if no Nomad client is marked as ready for the pod
-// network.
+// inPodNetwork checks that a Nomad client has joined the pod network. Such a client has the key netbridgeMeta in its
+// metadata.
 func (c *Cluster) inPodNetwork(ctx context.Context) error {
 	client, err := c.NomadClient()
 	if err != nil {

@@ -140,8 +140,8 @@ func (c *Cluster) netbridgeAgent(component string, config map[string]any) (comma
 	return command{path: path, args: []string{"agent", "--config", file}}, os.WriteFile(file, data, 0o644)
 }
 
-// netbridgeReady returns a check that a netbridge agent has its address, and that its
-// status has no problems.
+// netbridgeReady returns the readiness check of a netbridge agent. The agent must have an address in the pod network,
+// and "netbridge status" must report no problems.
 func (c *Cluster) netbridgeReady(component string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		out, err := c.netbridge(ctx, "status", "--socket", c.netbridgeSocket(component), "-o", "json")

@@ -45,7 +45,8 @@ func (c *Cluster) kubeProxyCommand(node string) (command, error) {
 	return cmd, nil
 }
 
-// kubeProxyReady returns a check that kube-proxy has written its rules.
+// kubeProxyReady returns a check that the node's kube-proxy has written the nftables rule for the Service
+// "kubernetes".
 func (c *Cluster) kubeProxyReady(node string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		cmd := command{path: lookPath("nft"), args: []string{"list", "map", "ip", "kube-proxy", "service-ips"}}
@@ -75,7 +76,7 @@ func (c *Cluster) coreDNSCommand() (command, error) {
 	if err := c.writeKubeconfig(kubeconfig, account, c.OnPremAPIServer()); err != nil {
 		return command{}, err
 	}
-	// From kubeadm (Kubernetes' cmd/kubeadm/app/phases/addons/dns/manifests.go).
+	// This CoreDNS configuration is based on kubeadm's (Kubernetes' cmd/kubeadm/app/phases/addons/dns/manifests.go).
 	corefile := fmt.Sprintf(`.:53 {
     bind %s
     errors
@@ -96,7 +97,7 @@ func (c *Cluster) coreDNSCommand() (command, error) {
 	return c.inNode(command{path: path, args: []string{"-conf=" + file}}), os.WriteFile(file, []byte(corefile), 0o644)
 }
 
-// coreDNSReady checks that CoreDNS resolves the Service kubernetes.
+// coreDNSReady checks that CoreDNS resolves the name of the Service "kubernetes".
 func (c *Cluster) coreDNSReady(ctx context.Context) error {
 	busybox, err := StaticBusybox()
 	if err != nil {

@@ -71,11 +71,11 @@ func Prerequisites(ctx context.Context, opts Options, install bool, out io.Write
 	return Require(ctx, prerequisites(ctx, opts), install, out)
 }
 
-// installLock is a lock file for installations, because apt-get fails if another apt-get
+// installLock is the lock file that allows only one package installation at a time. apt-get fails if another apt-get
 // is running.
 const installLock = "/run/lock/nomad-kubelet-install"
 
-// Require does the same as [Prerequisites] for the given list.
+// Require is like [Prerequisites], but checks the given list instead of the programs that a cluster needs.
 func Require(ctx context.Context, list []Prerequisite, install bool, out io.Writer) error {
 	err := missingError(list)
 	if err == nil || !install || os.Geteuid() != 0 || lookPath("apt-get") == "" {

@@ -65,7 +65,8 @@ func (c *Cluster) spawn(name string, cmd command) (*child, error) {
 	c.mu.Lock()
 	c.children[name] = ch
 	c.mu.Unlock()
-	// Wait until the environment appears in /proc. Until then, Cluster.pid does not find the process.
+	// Wait until /proc shows the environment of the new process. Cluster.pid recognizes the cluster's processes by
+	// their environment, so until then it would report that the component is not running.
 	for begin := time.Now(); !inCluster(ch.pid, c.opts.Dir) && alive(ch.pid) && time.Since(begin) < time.Second; {
 		time.Sleep(time.Millisecond)
 	}
@@ -108,8 +109,8 @@ func (c *Cluster) pid(name string) int {
 	return pid
 }
 
-// alive reports whether a process is running. Zombies are not alive, because their
-// parent may never wait for them.
+// alive reports whether a process is running. A zombie counts as ended: it has exited, and its parent may never reap
+// it.
 func alive(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -195,7 +196,8 @@ func (c *Cluster) tail(name string, lines int) string {
 	var buf bytes.Buffer
 	_, _ = buf.ReadFrom(f)
 	all := strings.Split(strings.TrimSpace(buf.String()), "\n")
-	// After a crash, return the start of the stack dump instead, because it names the cause.
+	// If the component crashed, return the start of Go's stack dump instead of the last lines. The start names the
+	// cause of the crash.
 	for i, line := range slices.Backward(all) {
 		if strings.HasPrefix(line, "panic: ") || strings.HasPrefix(line, "fatal error: ") {
 			return strings.Join(all[i:min(len(all), i+3*lines)], "\n")

@@ -20,7 +20,7 @@ const (
 	VMInitrdPath = VMImageDir + "/demo.initrd"
 )
 
-// vmImageFiles maps the installed files to their names in the cache.
+// vmImageFiles maps the installed path of each VM file to its file name in the cache directory.
 var vmImageFiles = map[string]string{VMImagePath: "disk", VMKernelPath: "vmlinuz", VMInitrdPath: "initrd"}
 
 // The Debian packages in the VM.
@@ -70,9 +70,9 @@ func (c *Cluster) installVMImage(ctx context.Context) error {
 	})
 }
 
-// buildVMImage creates [vmImageFiles] in the output directory. The disk has a FAT partition with the syslinux boot
-// loader, Debian's cloud kernel, and an initial RAM disk that contains the complete system. No mounts are needed to
-// build it.
+// buildVMImage builds the disk, kernel and initrd of the demo VM, and moves them to the directory out. The disk has
+// one FAT partition with the syslinux boot loader, Debian's cloud kernel and the initrd. The initrd contains the
+// complete system. The build mounts nothing.
 func buildVMImage(ctx context.Context, work, out string) error {
 	if runtime.GOARCH != "amd64" {
 		return fmt.Errorf("architecture %s is not supported", runtime.GOARCH)
@@ -208,7 +208,8 @@ func partitionedDisk(path string) error {
 	entry := mbr[446:462]
 	entry[0] = 0x80 // active
 	entry[4] = 0x0e // FAT16 with LBA
-	// These CHS addresses mean "use LBA".
+	// Set the partition's first and last CHS (cylinder, head, sector) address to the maximum. This value means that
+	// the sector numbers (LBA) below apply instead.
 	copy(entry[1:4], []byte{0xfe, 0xff, 0xff})
 	copy(entry[5:8], []byte{0xfe, 0xff, 0xff})
 	binary.LittleEndian.PutUint32(entry[8:], partitionStart/sectorSize)

@@ -70,7 +70,7 @@ echo "demo-vm is up: Linux $(uname -r), http on port 8080` +
 		`, address $(ip -4 -o addr show scope global | awk '{print $4}')"
 `,
 
-	// Debian's qemu-guest-agent.
+	// This script starts qemu's guest agent on the agent's virtio serial port.
 	"etc/agent": `#!/bin/sh
 for port in /sys/class/virtio-ports/*; do
   [ "$(cat $port/name)" = org.qemu.guest_agent.0 ] && exec qemu-ga -m virtio-serial -p /dev/${port##*/}` +
@@ -110,8 +110,8 @@ fi
 	"etc/group":              "root:x:0:\n",
 }
 
-// initramfs returns the VM's initial RAM disk, which contains the complete system. The parameters are the directory
-// of the kernel modules and the path of Debian's qemu-ga.
+// initramfs returns the VM's initial RAM disk, which contains the complete system. The parameter modules is the
+// directory of the kernel modules. The parameter agent is the path of qemu's guest agent, qemu-ga.
 func initramfs(modules, agent string) ([]byte, error) {
 	busybox, err := StaticBusybox()
 	if err != nil {
@@ -180,8 +180,8 @@ func (a *cpio) add(name string, mode int, data []byte) {
 	a.pad()
 }
 
-// program adds a program and this machine's copies of its shared libraries. The libraries exist on
-// this machine, because qemu needs them, too.
+// program adds the program at path to the archive, with its shared libraries. It copies the libraries from this
+// machine. They are installed here because qemu uses the same libraries.
 func (a *cpio) program(name, path string) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
