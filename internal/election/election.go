@@ -40,8 +40,8 @@ func transient(err error) bool {
 		apierrors.IsServerTimeout(err) || apierrors.IsTimeout(err) || apierrors.IsTooManyRequests(err)
 }
 
-// runWithoutLease calls the function lead without an election, and calls it again after a temporary error. It
-// returns when ctx ends, or when the function returns nil or a permanent error.
+// runWithoutLease is [Election.Run] for a disabled election. It calls the function lead, and repeats the call after
+// each temporary error until ctx ends. It returns the result of the last call.
 func (e *Election) runWithoutLease(ctx context.Context, lead func(context.Context) error) error {
 	for {
 		err := lead(ctx)
@@ -56,9 +56,9 @@ func (e *Election) runWithoutLease(ctx context.Context, lead func(context.Contex
 	}
 }
 
-// Run calls the function lead each time this process becomes the leader. When leadership is lost, it cancels lead's
-// context, and tries to become the leader again. It returns nil when ctx ends, or lead's error if a retry cannot
-// fix it.
+// Run calls the function lead each time this process becomes the leader. When the process loses the Lease, Run cancels
+// the function's context, and tries to become the leader again. If the function fails with a permanent error, Run
+// returns that error. When ctx ends, Run returns nil.
 //
 // The renew deadline is 2/3 of the lease duration, and the retry period is 1/8. client-go's defaults have about the
 // same proportions. If the leader fails, another process takes over within the lease duration plus one retry period.
