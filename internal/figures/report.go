@@ -47,7 +47,7 @@ func (r *Report) Add(figure, measured, baseline string) {
 	r.add(Row{Figure: figure, Measured: measured, Baseline: baseline})
 }
 
-// Goal adds a benchmark result that has a goal. If the report is strict (see [New]), a missed goal fails the
+// Goal adds a benchmark result that has a goal. If met is false and the report is strict (see [New]), Goal fails the
 // benchmark.
 func (r *Report) Goal(b testing.TB, figure, measured, baseline, goal string, met bool) {
 	b.Helper()
