@@ -32,7 +32,7 @@ func (w *writer) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		return nil, nil, err
 	}
 	c := &connection{Conn: conn, cancel: w.cancel}
-	// Return the buffered bytes first: the HTTP server may already have read them from the connection.
+	// The HTTP server may have read ahead from the connection. The new reader must return those bytes first.
 	buffered, _ := rw.Reader.Peek(rw.Reader.Buffered())
 	r := io.MultiReader(bytes.NewReader(bytes.Clone(buffered)), c)
 	return c, bufio.NewReadWriter(bufio.NewReader(r), bufio.NewWriter(c)), nil
