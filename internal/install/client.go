@@ -20,14 +20,16 @@ import (
 const (
 	agentProgram   = "nomad-kubelet-agent"
 	runtimeProgram = "nomad-kubelet-runtime"
-	// Nomad reads its files in alphabetical order, and later files win. The prefix 00 lets the user's settings win.
+	// settingsFile has the prefix 00, so that the user's own files override it: Nomad reads its configuration files in
+	// alphabetical order.
 	settingsFile = "00-nomad-kubelet.hcl"
 )
 
 var clientPrograms = []string{agentProgram, runtimeProgram, netbridge, "netbridge-ipam"}
 
-// dummyCNIConfig is a dummy CNI configuration, which the netbridge agent replaces later. Nomad detects CNI networks
-// only when it starts. With this file, installing the pod network later needs no second restart of Nomad.
+// dummyCNIConfig is a placeholder for the CNI configuration of the pod network. Nomad detects CNI networks only when
+// it starts. With the placeholder, Nomad already knows the network, and needs no restart when the user installs the
+// pod network later. The netbridge agent then replaces the placeholder.
 const dummyCNIConfig = `{"cniVersion": "1.0.0", "name": "netbridge", "plugins": [{"type": "netbridge-is-not-running"}]}`
 
 // Client installs and removes nomad-kubelet's files on a Nomad client.
@@ -46,7 +48,7 @@ type Client struct {
 
 func (c Client) networkFile() string { return filepath.Join(c.CNIConfigDir, "netbridge.conflist") }
 
-// Setup plans the installation or upgrade of the agent, the runtime and their settings.
+// Setup returns the steps that install or upgrade the agent, the runtime and their settings.
 func (c Client) Setup() (p Plan, err error) {
 	if !filepath.IsAbs(c.ProgramDir) {
 		return nil, fmt.Errorf("--program-dir: %q must be an absolute path", c.ProgramDir)
@@ -104,7 +106,7 @@ func (c Client) checkNomadConfig() (warning string, err error) {
 	return warning, nil
 }
 
-// Remove plans the opposite of [Client.Setup].
+// Remove returns the steps that undo [Client.Setup].
 func (c Client) Remove() (p Plan, err error) {
 	processes, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
 	for _, path := range processes {
@@ -131,8 +133,8 @@ func (c Client) Remove() (p Plan, err error) {
 }
 
 func (c Client) leaveNetwork() error {
-	// Pass a CNI directory that does not exist, so that netbridge does not delete the real CNI configuration. If this
-	// step fails, the next [Client.Remove] finds that file and retries the step.
+	// Keep the CNI configuration file for now: if this cleanup fails, the next [Client.Remove] retries it only if the
+	// file still exists. "netbridge remove" would delete the file, so give it a directory that does not exist.
 	remove := exec.Command(filepath.Join(c.Source, netbridge), "remove", "--config=/dev/stdin")
 	remove.Stdin = strings.NewReader("node: {kind: nomad}\nnomad: {disabled: true}\ncni: {configDir: /nonexistent}\n")
 	if out, err := remove.CombinedOutput(); err != nil {
@@ -144,7 +146,8 @@ func (c Client) leaveNetwork() error {
 	return nil
 }
 
-// setRuntime sets the runtime in Docker's configuration, or removes it if entry is nil. It keeps all other settings.
+// setRuntime adds a step to p that registers nomad-kubelet's runtime in Docker's daemon.json. entry has the settings
+// of the runtime. If entry is nil, the step removes the runtime. All other settings stay the same.
 func (c Client) setRuntime(p *Plan, entry any) error {
 	settings, runtimes := map[string]json.RawMessage{}, map[string]any{}
 	data, err := os.ReadFile(c.DockerConfig)

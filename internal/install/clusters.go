@@ -41,8 +41,8 @@ type Clusters struct {
 	version string
 }
 
-// Connect connects to Nomad with Nomad's environment variables, and to Kubernetes. It checks the versions and the
-// token. Each error names the wrong value and the fix.
+// Connect connects to Kubernetes and Nomad, and checks their versions and the Nomad token. Nomad's address and token
+// come from Nomad's environment variables. Each error names the wrong value and the fix.
 func Connect(ctx context.Context, k Kubectl) (_ *Clusters, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
@@ -112,8 +112,9 @@ func connectionFix(err error) string {
 // deployment returns the chart's Deployment, or nil if the chart is not installed. It fails if the chart is not in the
 // namespace that the user has selected.
 func (c *Clusters) deployment(ctx context.Context) (*appsv1.Deployment, error) {
-	// Read the namespace from the ClusterRoleBinding instead of searching for the Deployment. Any user could create a
-	// fake Deployment, and the error below would then direct the administrator's Nomad token to that user's namespace.
+	// Find the chart's namespace in the ClusterRoleBinding. Searching all namespaces for the Deployment would be
+	// unsafe, because any user can create a fake one. The error below would then recommend that user's namespace, and
+	// the administrator would store a Nomad token there.
 	binding, err := c.kube.RbacV1().ClusterRoleBindings().Get(ctx, Name, metav1.GetOptions{})
 	if ok, err := exists(err); !ok || len(binding.Subjects) == 0 {
 		return nil, err
@@ -139,7 +140,8 @@ func write(ctx context.Context, namespace string) *api.WriteOptions {
 	return (&api.WriteOptions{Namespace: namespace}).WithContext(ctx)
 }
 
-// exists reports whether an object exists, given the error from reading it. "Not found" gives false and no error.
+// exists interprets the error from reading a Kubernetes or Nomad object. It returns true if err is nil, and false if
+// err means "not found". It returns any other error unchanged.
 func exists(err error) (bool, error) {
 	if apierrors.IsNotFound(err) || connect.NotFound(err) {
 		return false, nil

@@ -27,7 +27,8 @@ import (
 )
 
 const (
-	// netbridge names the pod network's program, Nomad namespace and Nomad job. It is also a key of client metadata.
+	// netbridge is the name of the pod network's program. The network's Nomad namespace, its Nomad job and its key in
+	// the metadata of Nomad clients have the same name.
 	netbridge = "netbridge"
 	kubeProxy = "kube-proxy"
 	// localDNS is the name server on each client. It must match deploy/kubernetes/templates/config.yaml.
@@ -44,14 +45,16 @@ type network struct {
 	excluded []string
 	// consulACLs reports whether Consul has ACLs enabled.
 	consulACLs bool
-	// consulTokens are the existing tokens.
+	// consulTokens are the ACL tokens that already exist in Consul.
 	consulTokens []*consulapi.ACLTokenListEntry
-	// installed reports whether this cluster has created the Nomad namespace netbridge. Setup creates the namespace
-	// first and Uninstall deletes it last, so installed is also true for a partial installation.
+	// installed reports whether the pod network is installed for this Kubernetes cluster, at least partly. It is true
+	// if the Nomad namespace "netbridge" has this cluster's ID. Setup creates that namespace first, and Uninstall
+	// deletes it last.
 	installed bool
 }
 
-// connectNetwork connects to the Consul in the values file. It returns nil if the pod network is not enabled.
+// connectNetwork reads the Helm values file at path, and connects to the Consul server that the file names. It returns
+// nil if the file does not enable the pod network.
 func (c *Clusters) connectNetwork(ctx context.Context, path string) (*network, error) {
 	n := &network{Clusters: c}
 	var values struct {
@@ -98,7 +101,7 @@ func (c *Clusters) connectNetwork(ctx context.Context, path string) (*network, e
 	return n, nil
 }
 
-// planNetwork plans the parts of the pod network that are not in the chart.
+// planNetwork adds steps to p that install the parts of the pod network that the Helm chart does not contain.
 func (c *Clusters) planNetwork(ctx context.Context, p *Plan, cfg *config.Config, o SetupOptions) error {
 	n, err := c.connectNetwork(ctx, o.Values)
 	if n == nil {

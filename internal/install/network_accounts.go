@@ -22,11 +22,12 @@ import (
 
 // account describes the Consul and Nomad permissions of one component of netbridge.
 type account struct {
-	// name is the name of its Kubernetes Secret, and the prefix of its policies and tokens.
+	// name is the name of the component's Kubernetes Secret. The names of its policies and tokens start with it.
 	name string
 	// consulRules and nomadRules are ACL policies. nomadRules is empty if the component does not use Nomad.
 	consulRules, nomadRules string
-	// onNomad means that the credentials are in the Variable of the Nomad job, not in a Secret.
+	// onNomad is true if the component runs as a Nomad job. Its credentials are then in the job's Nomad Variable
+	// instead of a Secret.
 	onNomad bool
 }
 
@@ -69,7 +70,8 @@ func (n *network) consulPolicy(name string) (*consulapi.ACLPolicy, error) {
 	if !n.consulACLs {
 		return nil, nil
 	}
-	// Check the list of policies first, because Consul 1.14 reports a missing policy as a missing permission.
+	// Look for the policy in the list before reading it. Consul 1.14 answers the read of a missing policy with a
+	// permission error.
 	all, _, err := n.consul.ACL().PolicyList(nil)
 	if !slices.ContainsFunc(all, func(p *consulapi.ACLPolicyListEntry) bool { return p.Name == name }) {
 		return nil, err
@@ -78,7 +80,8 @@ func (n *network) consulPolicy(name string) (*consulapi.ACLPolicy, error) {
 	return policy, err
 }
 
-// planCredentials plans new tokens, and copies of the administrator's certificates.
+// planCredentials adds a step to p that creates tokens for the account. The step stores them together with copies of
+// the administrator's certificates. Existing credentials are replaced only if rotate is true.
 func (n *network) planCredentials(ctx context.Context, p *Plan, a account, rotate bool) error {
 	store, files := "Secret "+a.name, map[string][]byte{}
 	secret, err := n.kube.CoreV1().Secrets(n.kubectl.Namespace).Get(ctx, a.name, metav1.GetOptions{})
@@ -121,8 +124,9 @@ func (n *network) planCredentials(ctx context.Context, p *Plan, a account, rotat
 	return cmp.Or(err, listErr)
 }
 
-// addCertificates adds the administrator's certificates and keys to files. Their paths come from the environment
-// variables of Consul and Nomad. If a variable is not set, its entry keeps the old content, or is empty.
+// addCertificates copies the administrator's TLS certificates and keys into the map files. The environment variables
+// of Consul and Nomad give their paths. If a variable is not set, the map keeps its old entry or gets an empty one.
+// The returned text lists the copied files for the user.
 func addCertificates(a account, files map[string][]byte) (reason string, err error) {
 	c, n := consulapi.DefaultConfig().TLSConfig, api.DefaultConfig().TLSConfig
 	paths := map[string]string{
@@ -143,7 +147,7 @@ func addCertificates(a account, files map[string][]byte) (reason string, err err
 	return reason, err
 }
 
-// createTokens adds new tokens to files.
+// createTokens creates the account's Consul and Nomad tokens, and stores them in the map files.
 func (n *network) createTokens(ctx context.Context, a account, files map[string][]byte) error {
 	name := n.policyName(a)
 	if n.consulACLs {
@@ -174,11 +178,12 @@ func (n *network) writeVariable(ctx context.Context, job string, files map[strin
 	return err
 }
 
-// serviceAccount gives a Nomad job access to Kubernetes. The chart cannot create the account, because the job needs
-// the token before the chart is installed. The token comes from a Secret, because other kinds of tokens expire.
+// serviceAccount is a Kubernetes service account for a Nomad job. The Helm chart cannot create the account, because
+// the job needs its token before the chart is installed. The token comes from a Secret of the type
+// service-account-token, because all other tokens expire.
 type serviceAccount struct {
 	name, role string
-	// variable is the path of the Nomad Variable below nomad/jobs.
+	// variable is the path of the Nomad Variable that stores the account's token, relative to nomad/jobs.
 	variable string
 	// rights describes the role's permissions in words.
 	rights string

@@ -83,8 +83,10 @@ func firstIPv4(ranges []string) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// checkRanges returns an error if DNS servers are missing, if a node's pod range is not in the settings, or if a range
-// of the pod network contains the address of a machine.
+// checkRanges checks the pod network's settings. It returns an error in these cases:
+//   - The settings have no DNS servers.
+//   - The pod range of a Kubernetes node is missing, or is outside clusterCIDRs.
+//   - A range of the pod network contains the address of a machine.
 func (n *network) checkRanges(ctx context.Context, s fabric.Settings, nodes []corev1.Node) error {
 	if len(s.DNS.Servers) == 0 {
 		return errors.New("dns.servers: the Service kube-system/kube-dns was not found: set the address of the cluster's DNS")

@@ -18,7 +18,8 @@ import (
 
 const agentSet = "daemonset/netbridge-agent"
 
-// planNetworkRemoval plans the opposite of planNetwork. [Client.Remove] deletes the devices and rules on Nomad clients.
+// planNetworkRemoval plans to remove what planNetwork has installed. The plan does not include the devices and
+// firewall rules on Nomad clients: [Client.Remove] deletes those.
 func (c *Clusters) planNetworkRemoval(ctx context.Context, p *Plan, cluster, values string, force bool) error {
 	n, err := c.connectNetwork(ctx, values)
 	if n == nil || !n.installed {
@@ -94,8 +95,10 @@ func (n *network) planConsulAccessRemoval(p *Plan, name string) error {
 	return err
 }
 
-// cleanNodes stops the netbridge agents. On each Ready node, it then runs "netbridge remove" in a copy of the agent's
-// pod. The command fails and restarts until the agent has stopped. Kubernetes deletes these pods with the DaemonSet.
+// cleanNodes removes the pod network from the Kubernetes nodes. It stops the netbridge agents, and creates a cleanup
+// pod on each Ready node. This pod is a copy of the agent's pod that runs "netbridge remove". The command fails while
+// the agent still runs, so the pod restarts until it succeeds. The DaemonSet owns the cleanup pods, so Kubernetes
+// deletes them together with it.
 func (n *network) cleanNodes(ctx context.Context, set *appsv1.DaemonSet) error {
 	nodes, err := n.regularNodes(ctx)
 	if err == nil {

@@ -42,8 +42,8 @@ type SetupOptions struct {
 	Rotate bool
 }
 
-// Setup plans the Nomad namespaces, the policy, the agent's job, and the Kubernetes Secret with a token. It returns
-// the configuration from the values file.
+// Setup returns a plan that creates the Nomad namespaces, the Nomad ACL policy, the agent's job, and the Kubernetes
+// Secret with a Nomad token. It also returns the configuration from the values file.
 func (c *Clusters) Setup(ctx context.Context, o SetupOptions) (p Plan, cfg *config.Config, err error) {
 	if cfg, err = c.planValues(ctx, &p, o.Values); err != nil {
 		return nil, nil, err
@@ -102,8 +102,9 @@ func (c *Clusters) planNomadPolicy(ctx context.Context, p *Plan, policy *api.ACL
 // DefaultProgramDir is the default directory of the agent and the runtime.
 const DefaultProgramDir = "/usr/local/bin"
 
-// planAgent plans the agent's job. It stores the version and the options in the job's metadata, so that Nomad replaces
-// the agents when one of them changes. It also sets o.ProgramDir to the directory that the job uses.
+// planAgent plans to register the agent's Nomad job. The job's metadata has the version and the options, so a change
+// of any of these values makes Nomad replace the running agents. If o.ProgramDir is empty, planAgent sets it to the
+// directory that the job uses.
 func (c *Clusters) planAgent(ctx context.Context, p *Plan, o *SetupOptions) error {
 	old, _, err := c.Nomad.Jobs().Info(agentapi.Job, query(ctx, agentapi.Namespace))
 	if ok, err := exists(err); err != nil {

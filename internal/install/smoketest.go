@@ -48,7 +48,7 @@ type nodeTest struct {
 	node    string
 }
 
-// run tests one node. network is the value of the Node's network label.
+// run tests one virtual node. The parameter network is the value of the Node's label nomad-kubelet.io/network.
 func (t *nodeTest) run(ctx context.Context, network string) {
 	ns := t.kubectl.Namespace
 	if !t.step(ctx, "create namespace", "", "create", "namespace", ns) {

@@ -20,10 +20,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// Uninstall plans to drain the virtual nodes, to stop nomad-kubelet, and to delete its objects in both clusters. It
-// keeps PersistentVolumes, and everything that other Kubernetes clusters use. Helm deletes the rest of the chart.
+// Uninstall plans to drain the virtual nodes, to stop nomad-kubelet, and to delete its objects in Kubernetes and
+// Nomad. It keeps PersistentVolumes, and everything that other Kubernetes clusters use. Helm deletes the rest of the
+// chart.
 //
-// A drain works only if nomad-kubelet is ready. Otherwise, Uninstall deletes the jobs of pods only if force is true.
+// A drain works only if nomad-kubelet is ready. Set force to delete the jobs of pods without a drain.
 func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p Plan, err error) {
 	cfg, err := c.readValues(values)
 	if err != nil {
@@ -72,9 +73,10 @@ func (c *Clusters) planDelete(ctx context.Context, p *Plan, objects ...string) e
 	return err
 }
 
-// isRunning reports whether nomad-kubelet is ready, so that a drain can finish. It returns an error if nomad-kubelet
-// is installed in another namespace, or with another cluster ID or other virtual nodes than cfg. Uninstall would
-// otherwise kill pods without a drain.
+// isRunning reports whether a replica of nomad-kubelet is ready. A drain needs such a replica.
+//
+// It returns an error if the installed nomad-kubelet has a different Kubernetes namespace, cluster ID or list of
+// virtual nodes than expected. With such a mismatch, Uninstall would kill pods without a drain.
 func (c *Clusters) isRunning(ctx context.Context, cfg *config.Config) (bool, error) {
 	d, err := c.deployment(ctx)
 	if d == nil {

@@ -25,7 +25,8 @@ const (
 	tokenKey, caKey, certKey, keyKey = "token", "ca.crt", "tls.crt", "tls.key"
 )
 
-// readValues returns the configuration in the chart's values file. The file must match NOMAD_ADDR and NOMAD_REGION.
+// readValues returns the configuration in the chart's values file. It fails if the Nomad address or region in the file
+// differs from the environment variables NOMAD_ADDR and NOMAD_REGION.
 func (c *Clusters) readValues(path string) (*config.Config, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
