@@ -19,7 +19,7 @@ func New(w io.Writer, level, format string) hclog.Logger {
 	return l
 }
 
-// Named returns the logger of the process called name. klog writes to it, too.
+// Named returns a logger with the given name, and sends the output of klog to that logger.
 func Named(name string, w io.Writer, level, format string) hclog.Logger {
 	l := hclog.New(&hclog.LoggerOptions{
 		Name:       name,
