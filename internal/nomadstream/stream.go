@@ -155,8 +155,8 @@ func (f *Follower) once(ctx context.Context) error {
 		}
 		watchdog.Reset(timeout)
 		for _, e := range batch.Events {
-			// Skip events that the list already covers. The stream starts at the closest index that
-			// Nomad still has, which can be older than the list.
+			// Skip events that are not newer than the state that List has loaded. The stream starts at the closest
+			// index that Nomad still has, so it can begin with such old events.
 			if e.Index > index || batch.Index > index {
 				f.Handle(e)
 			}
