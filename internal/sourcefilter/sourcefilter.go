@@ -100,7 +100,8 @@ func program(address netip.Addr, mac net.HardwareAddr) []bpf.Instruction {
 		return code{load, bpf.JumpIf{Cond: test, Val: value, SkipTrue: 1}, bpf.RetConstant{Val: uint32(netlink.TC_ACT_SHOT)}}
 	}
 	requireBytes := func(offset int, want ...byte) code {
-		// Check the length first. If the program reads beyond the end of a frame, the kernel accepts the frame.
+		// Drop frames that are too short. If the BPF program read beyond the end of a frame, the kernel would abort
+		// the program and accept the frame.
 		c := require(bpf.LoadExtension{Num: bpf.ExtLen}, bpf.JumpGreaterOrEqual, uint32(offset+len(want)))
 		for i := 0; i < len(want); i += 2 {
 			load := bpf.LoadAbsolute{Off: uint32(offset + i), Size: 2}
