@@ -28,8 +28,8 @@ import (
 )
 
 const (
-	// checkInterval is the period of the agent's full check. The check finds changes that cause no event, such as
-	// changes by iptables-legacy.
+	// checkInterval is how often the agent checks the device, the routes and the firewall rules. This periodic check
+	// finds changes that cause no event, such as changes by iptables-legacy.
 	checkInterval = 10 * time.Second
 	// rulesInterval is the minimum time between two checks of the firewall rules. kube-proxy can write rules many times
 	// a second, and each check starts several processes.
@@ -47,7 +47,8 @@ type Agent struct {
 	// Nomad is optional. Without it, the agent does not release the addresses of pods that ended without a CNI DEL
 	// call.
 	Nomad *nomadapi.Client
-	// Kube reads the Node object or NetworkPolicies. It is nil unless node.name or networkPolicies is set.
+	// Kube reads this machine's Node object and the NetworkPolicies. It is set only if the configuration has node.name
+	// or networkPolicies.
 	Kube    kubernetes.Interface
 	Version string
 	Log     hclog.Logger
@@ -66,19 +67,19 @@ type Agent struct {
 
 	// The following channels wake a goroutine. The value is the reason, for the log.
 
-	// networkChanged: the overlay device or its routes have changed.
+	// networkChanged signals that the overlay device or its routes have changed.
 	networkChanged chan string
-	// rulesChanged: a program has written firewall rules.
+	// rulesChanged signals that any program on this machine has changed nftables rules.
 	rulesChanged chan string
-	// rulesDrifted: the agent's own rules are missing or wrong.
+	// rulesDrifted signals that the agent's own firewall rules are missing or wrong.
 	rulesDrifted chan string
-	// claimSoon: reserve the node's addresses in Consul again, without waiting for claimInterval.
+	// claimSoon makes the agent reserve the node's addresses in Consul again, without waiting for claimInterval.
 	claimSoon chan string
-	// addressAssigned: a pod got an address.
+	// addressAssigned signals that a pod got an address.
 	addressAssigned chan string
 
-	// idAssumed is true if id came from the peers file because Nomad did not answer. verifyNomadID then checks the
-	// ID.
+	// idAssumed is true if Nomad did not answer at the start, so that the agent uses the node ID that it saved in the
+	// peers file. verifyNomadID checks this ID later.
 	idAssumed bool
 	// nodeCIDRs are the pod ranges of the Node object. It is nil until the API server answers.
 	nodeCIDRs atomic.Pointer[[]netip.Prefix]
@@ -93,7 +94,8 @@ type Agent struct {
 	stopWatch context.CancelFunc
 	view      peers.View
 	list      *registry.List
-	// recheckAt is when to check the missing peers again; zero for never.
+	// recheckAt is when to check again whether the peers that vanished from Consul can be removed. Zero means that no
+	// check is due.
 	recheckAt    time.Time
 	rejected     map[fabric.ID]string
 	fenced       string
@@ -201,8 +203,8 @@ func (a *Agent) lock(ctx context.Context) (*os.File, error) {
 	return f, nil
 }
 
-// notify sends the reason to a channel with a buffer of one, and never blocks. If the channel is full, notify drops the
-// reason. This is safe, because the receiver is about to run and checks everything.
+// notify wakes the receiver of c, and never blocks. The channel must have a buffer of one. If the buffer is full, a
+// wake-up is already pending, so notify drops the reason.
 func notify(c chan string, reason string) {
 	select {
 	case c <- reason:
@@ -238,8 +240,9 @@ func (a *Agent) loop(ctx context.Context) {
 	}
 }
 
-// watchRules checks the rules periodically and when a program has written rules. It wakes the loop only if the agent's
-// own rules are wrong. The check runs outside the loop, because it is slow and would delay the setup of new peers.
+// watchRules checks the agent's firewall rules periodically, and whenever any program changes nftables. If the agent's
+// rules are wrong, watchRules wakes the main loop, which fixes them. The check has its own goroutine because it is
+// slow: in the main loop, it would delay the setup of new peers.
 func (a *Agent) watchRules(ctx context.Context) {
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
@@ -280,8 +283,8 @@ func (a *Agent) handleList(l registry.List) {
 	}
 }
 
-// handleClaim applies the result of reserving the node's addresses in Consul. On success, it updates the overlay
-// backend and DNS, and on a Nomad client also the bridge and the CNI configuration.
+// handleClaim handles the result of an attempt to reserve the node's addresses in Consul. After a success, it updates
+// the overlay backend and the DNS server. On a Nomad client, it also updates the bridge and the CNI configuration.
 func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 	switch {
 	case errors.Is(c.err, fabric.ErrOwned):
@@ -312,8 +315,8 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 	})
 	a.setProblem("cni", err)
 	if err == nil {
-		// Resume address assignment only after the new file is written: the old file may contain
-		// blocks that now belong to another node.
+		// Assign addresses to pods again only after the new CNI configuration is written. The old configuration may
+		// list address blocks that now belong to another node.
 		a.fence("")
 	}
 	a.readiness.set(err == nil && a.fenced == "")
@@ -323,8 +326,10 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 	}
 }
 
-// fence stops assigning pod addresses, or resumes if reason is empty. Call it when another node claims this node's
-// addresses. Running pods stay reachable, because the other nodes ignore the later claim.
+// fence stops this node from assigning addresses to new pods. An empty reason allows the assignment again.
+//
+// The agent fences the node if Consul lists another node as the owner of this node's addresses. Running pods stay
+// reachable, because the peers keep routing these addresses to the node that had them first.
 func (a *Agent) fence(reason string) {
 	if a.store != nil {
 		a.setProblem("fence", a.store.Fence(reason))
@@ -342,7 +347,7 @@ func (a *Agent) fence(reason string) {
 	a.metrics.fenced.Set(b2f(reason != ""))
 }
 
-// prepare finds out the node's ID and endpoint, and initializes the fields of a.
+// prepare determines the node's ID and its endpoint address, and initializes the agent's unexported fields.
 func (a *Agent) prepare(ctx context.Context) error {
 	var err error
 	c := a.Config

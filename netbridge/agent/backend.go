@@ -37,8 +37,8 @@ func (a *Agent) newBackend() (overlay.Backend, error) {
 	}, a.Log.Named("wireguard"))
 }
 
-// checkPort returns an error if another program uses the overlay's UDP port. The agent's rules would drop that
-// program's packets, for example those of the cluster's CNI.
+// checkPort returns an error if another program, such as the cluster's CNI plugin, uses the overlay's UDP port. If the
+// agent used the same port, its firewall rules would drop that program's packets.
 func checkPort(device string, port int) error {
 	if _, err := net.InterfaceByName(device); err == nil {
 		return nil // the agent's own device uses the port
@@ -52,9 +52,9 @@ func checkPort(device string, port int) error {
 
 func (a *Agent) key() (wgtypes.Key, error) { return wireguard.LoadKey(a.keyPath) }
 
-// keyPath returns the path of the node's WireGuard key. If the node's ID differs from the last ID, the node gets a new
-// key file. The old key is not usable: the record of the old ID may still exist in Consul, and nodes reject a second
-// record with the same key.
+// keyPath returns the path of the node's WireGuard key. If the node's ID has changed since the last run, keyPath
+// returns a new path, so that the node gets a new key. The node cannot reuse the old key: Consul may still have a
+// record with the old ID and that key, and the other nodes reject a second record with the same key.
 func keyPath(stateDir string, id, last fabric.ID) string {
 	name := id.Name()
 	own := filepath.Join(stateDir, "wireguard-"+name+".key")
@@ -64,7 +64,7 @@ func keyPath(stateDir string, id, last fabric.ID) string {
 	return filepath.Join(stateDir, keyFile)
 }
 
-// setBackendFields sets the MTU in q and, with WireGuard, the node's public key.
+// setBackendFields sets the MTU in the request q. With WireGuard, it also sets the node's public key.
 func (a *Agent) setBackendFields(q *registry.Request) error {
 	mtu, err := routes.UnderlayMTU(a.endpoint)
 	if err != nil {

@@ -24,8 +24,9 @@ const (
 	// retryInterval is the delay after a failure, and the minimum time between two attempts to reserve addresses in
 	// Consul.
 	retryInterval = 2 * time.Second
-	// republishDelay is how long the agent waits before it publishes its deleted record again. The delay lets the other
-	// nodes see the deletion. They accept a new WireGuard key only after they have forgotten the old record.
+	// republishDelay is how long the agent waits after its record was deleted from Consul, before it writes the record
+	// again. The other nodes need this time to see the deletion. While they still know the old record, they reject a
+	// record with a new WireGuard key.
 	republishDelay = time.Second
 	// claimTimeout limits one attempt to reserve addresses in Consul. It also limits some calls to Nomad and the
 	// API server.
@@ -34,8 +35,8 @@ const (
 	heartbeatInterval = 5 * time.Minute
 )
 
-// recordMissing is sent to Agent.claimSoon if this node's record is missing in Consul. The agent then publishes it
-// again.
+// recordMissing is the value on the channel Agent.claimSoon that means that this node's record is missing in Consul.
+// The agent then writes the record again.
 const recordMissing = "own record is missing"
 
 // claimResult is the result of one attempt to reserve the node's addresses in Consul.
@@ -43,7 +44,7 @@ type claimResult struct {
 	settings fabric.Settings
 	own      fabric.Node
 	err      error
-	// shortage is the error if the node got fewer blocks than it requested.
+	// shortage is not nil if the node got fewer address blocks than it requested.
 	shortage error
 }
 
@@ -112,22 +113,24 @@ func (a *Agent) claimOnce(ctx context.Context, own fabric.Node) (c claimResult) 
 	return c
 }
 
-// heartbeat records that this node is alive. It only logs errors, because the controller waits for a long time (a
-// day by default) before it removes a node whose heartbeats have stopped.
+// heartbeat records in Consul that this node is alive. A failure is only logged, because it is not urgent: the
+// controller removes a node only after a long time without heartbeats (a day by default).
 func (a *Agent) heartbeat(ctx context.Context) {
 	if err := a.registry.Heartbeat(ctx, a.id, heartbeatInterval); err != nil {
 		a.Log.Warn("writing the node's heartbeat failed (requires write on seen/)", "error", err)
 	}
 }
 
-// requestBlocks sets q.Held to the address blocks that pods use, and q.Blocks to the number of blocks to request.
-// It requests one more block if few addresses are free.
+// requestBlocks fills in the address blocks of the request q. It sets q.Held to the blocks that contain addresses of
+// pods. It sets q.Blocks to the total number of blocks that the node wants. If few addresses are free, the node wants
+// one more block than it has.
 func (a *Agent) requestBlocks(own fabric.Node, q *registry.Request) error {
 	entries, err := a.store.Entries()
 	if err != nil {
 		return err
 	}
-	// Derive the blocks from the addresses of the pods. The parameter own is empty if the peers file was lost.
+	// Compute the blocks from the addresses of the pods, not from the node's last known record (own). That record is
+	// empty if the peers file was lost.
 	held := map[netip.Prefix]bool{}
 	for _, e := range entries {
 		if b, err := e.Address.Prefix(q.Settings.BlockBits); err == nil && q.Settings.BurstCIDR.Contains(e.Address) {
@@ -148,7 +151,8 @@ func Endpoint(configured string) (netip.Addr, error) {
 	if configured != "" {
 		return netip.ParseAddr(configured)
 	}
-	// Any address outside the machine works (192.0.2.1 is reserved by RFC 5737). Nothing is sent.
+	// Ask the kernel for the route to an address outside the machine. The lookup sends no packet. 192.0.2.1 is only an
+	// example address (RFC 5737).
 	routes, err := netlink.RouteGet(net.IPv4(192, 0, 2, 1))
 	if err != nil || len(routes) == 0 || routes[0].Src == nil {
 		return netip.Addr{}, errors.New("this machine has no default route: set node.endpoint")

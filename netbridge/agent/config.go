@@ -23,7 +23,8 @@ type Config struct {
 	Node   Node                 `json:"node"`
 	Consul config.Consul        `json:"consul,omitempty"`
 	Nomad  config.OptionalNomad `json:"nomad,omitempty"`
-	// Kubernetes is the connection to the API server. The agent reads this machine's Node and NetworkPolicies.
+	// Kubernetes configures the connection to the API server. The agent needs it to read this machine's Node object
+	// and the NetworkPolicies.
 	Kubernetes config.Kubernetes `json:"kubernetes,omitempty"`
 	CNI        CNI               `json:"cni,omitempty"`
 	DNS        DNS               `json:"dns,omitempty"`
@@ -63,9 +64,9 @@ type Node struct {
 
 // Watch configures how the agent watches the records of other nodes.
 type Watch struct {
-	// Parts splits the node records into 1 or 16 groups. With 1, the agent watches all records with one blocking query
-	// in Consul. With 16, a change transfers only the records of one group. This needs 32 queries: 16 for each of the
-	// two kinds of node.
+	// Parts is the number of groups in which the agent watches the node records in Consul: 1 or 16. With 1, the agent
+	// needs only one blocking query, but each change transfers all records. With 16, a change transfers only one
+	// group, but the agent needs 32 queries: 16 for Nomad clients and 16 for Kubernetes nodes.
 	Parts int `json:"parts,omitempty"`
 }
 
@@ -177,7 +178,8 @@ func (c *Config) Validate() error {
 	if p := c.Watch.Parts; p != 1 && p != registry.Parts {
 		bad("watch.parts: %d is neither 1 nor %d", p, registry.Parts)
 	} else if id := c.Node.ID; p == registry.Parts && id != "" {
-		// Check the ID only if it is configured. An ID from Nomad or the API server is a UUID, and always passes.
+		// The first character of a node's ID selects its group, so it must be a hexadecimal digit. Only a configured
+		// ID needs this check: IDs from Nomad and the API server are UUIDs.
 		if err := registry.CheckParts(fabric.ID(c.Node.Kind + "/" + id)); err != nil {
 			bad("watch.parts: %v", err)
 		}

@@ -19,8 +19,10 @@ const (
 )
 
 // configureDNS starts the DNS server if it is configured. It also updates the server's zones from the pod network's
-// settings and the machine's name servers. An error does not affect the connections of pods, so configureDNS only
-// reports it. The agent retries each time it confirms its addresses in Consul.
+// settings and the machine's name servers.
+//
+// An error does not stop the agent, because pods can still connect by IP address. The agent calls configureDNS again
+// each time it renews its address reservation in Consul.
 func (a *Agent) configureDNS(ctx context.Context) {
 	address := a.Config.DNS.Address
 	if !address.IsValid() {

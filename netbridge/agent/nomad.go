@@ -16,16 +16,19 @@ import (
 // collectInterval is how often the agent releases the addresses of allocations that ended without a CNI DEL call.
 const collectInterval = time.Minute
 
-// idTimeout is the timeout for reading the client's ID, which delays the start of the agent.
+// idTimeout limits a request for the Nomad client's node ID. It is short, because the agent waits for this request
+// when it starts.
 const idTimeout = 3 * time.Second
 
 // errClientReplaced means that the Nomad client has a different ID than the one that the agent
 // started with.
 var errClientReplaced = errors.New("the node ID of the Nomad client has changed: restart the agent")
 
-// findNomadID reads the client's node ID from the Nomad agent. After a boot, Nomad may start later than this
-// agent, or wait for the network that this agent sets up. In that case, findNomadID returns the last known
-// ID, which verifyNomadID checks later. If no ID is known, findNomadID waits for Nomad.
+// findNomadID asks the local Nomad client for its node ID. If Nomad does not answer, findNomadID returns the last
+// known ID, and verifyNomadID checks that ID later. If no ID is known, findNomadID waits for Nomad.
+//
+// The last known ID is useful after a boot. Nomad may start later than netbridge, or may itself wait for the pod
+// network.
 func (a *Agent) findNomadID(ctx context.Context, last fabric.ID) (string, error) {
 	if a.Nomad == nil {
 		return "", errors.New("node.id: required with nomad.disabled, set it to the node ID of the Nomad client")
@@ -79,8 +82,8 @@ func (a *Agent) readNomadID(ctx context.Context) (string, error) {
 	return id, nil
 }
 
-// verifyNomadID waits until Nomad answers, and returns errClientReplaced if the last known ID was
-// wrong.
+// verifyNomadID checks the saved node ID that the agent uses if Nomad did not answer at the start. It waits until
+// Nomad answers, and returns errClientReplaced if Nomad reports a different ID.
 func (a *Agent) verifyNomadID(ctx context.Context) error {
 	if !a.idAssumed {
 		return nil

@@ -33,8 +33,8 @@ func (a *Agent) startPolicies(ctx context.Context) error {
 	return a.guard.Watch(ctx, func(what string) { notify(e.Changed, what) })
 }
 
-// reconcilePolicies returns an error if NetworkPolicies are turned on but not enforced. If they are turned off, it
-// deletes their nftables tables.
+// reconcilePolicies returns an error if the setting networkPolicies is on, but the agent does not enforce the policies
+// at the moment. If the setting is off, reconcilePolicies deletes the nftables tables for NetworkPolicies.
 func (a *Agent) reconcilePolicies() error {
 	if !a.Config.NetworkPolicies {
 		return policyrules.Remove()

@@ -16,14 +16,15 @@ const (
 	// MetaKey is a key in the Nomad client's metadata. The agent sets it to MetaReady when pods can join the pod
 	// network. Jobs that use the pod network have a constraint on this key.
 	//
-	// A constraint on the CNI network itself is not enough, for two reasons. First, Nomad cannot remove a network
-	// from a running client. Second, Nomad does not retry blocked jobs when a network appears: the node class
-	// includes metadata, but not networks (nomad/structs/node_class.go).
+	// It is not enough that jobs request the CNI network, for two reasons:
+	//   - A running client keeps offering a network, even if the network no longer works.
+	//   - Nomad retries blocked jobs when a client's metadata changes, but not when a network appears
+	//     (nomad/structs/node_class.go).
 	MetaKey   = "netbridge"
 	MetaReady = "ready"
 	// MetaPolicies is set to MetaReady if the client also enforces NetworkPolicies.
 	MetaPolicies = "netbridge_policies"
-	// nodeWait is the maximum duration of a blocking query for the node.
+	// nodeWait is the maximum duration of the blocking query that watches this client's node in Nomad.
 	nodeWait = 5 * time.Minute
 )
 
@@ -96,8 +97,8 @@ func (a *Agent) syncReadiness(ctx context.Context) {
 	}
 }
 
-// watchNomadNode waits until the Nomad node has changed since index, and returns the node. If a.readiness changes
-// first, it returns a nil node.
+// watchNomadNode waits until this client's node in Nomad changes after the given index. It returns the node and the
+// new index. A change of a.readiness also ends the wait. The returned node is then nil.
 func (a *Agent) watchNomadNode(ctx context.Context, index uint64) (*nomadapi.Node, uint64, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -129,8 +130,8 @@ func hasNetwork(n *nomadapi.Node) bool {
 	return n.NodeResources != nil && slices.ContainsFunc(n.NodeResources.Networks, ours)
 }
 
-// setReadyMeta sets keys in the metadata of the node to MetaReady, or deletes them. It reports whether it changed the
-// metadata.
+// setReadyMeta updates the metadata of a Nomad client, and reports whether it changed anything. Keys that are true in
+// the map want get the value MetaReady. Keys that are false are deleted.
 func setReadyMeta(
 	ctx context.Context, nomad *nomadapi.Client, node *nomadapi.Node, want map[string]bool,
 ) (bool, error) {

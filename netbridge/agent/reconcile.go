@@ -70,7 +70,7 @@ func (a *Agent) reconcile(ctx context.Context, verifyRules bool) {
 		a.Log.Info("updated the overlay", "peers", len(goal.Peers), "set", c.Set, "removed", c.Removed,
 			"device", c.Device, "duration", time.Since(start))
 	}
-	// Update the firewall rules after the routes, because the rules may take longer.
+	// Update the firewall rules last. This step can be slow, and the routes should not wait for it.
 	start = time.Now()
 	rules, err := a.guard.Ensure(ctx, a.ruleset(goal), verifyRules)
 	a.setProblem("rules", err)
@@ -179,7 +179,8 @@ func (a *Agent) setProblem(step string, err error) {
 	a.metrics.errors.WithLabelValues(step).Inc()
 }
 
-// health is the state of the connection to Consul. The watcher writes it, and status reads it.
+// health is the state of the connection to Consul. The watch of the node records updates it, and status requests read
+// it.
 type health struct {
 	// err is the current error; nil if Consul answers.
 	err atomic.Pointer[string]

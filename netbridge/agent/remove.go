@@ -60,9 +60,10 @@ func Remove(ctx context.Context, c *Config, nomad *nomadapi.Client) ([]string, e
 	return slices.Concat(done, devices, rules), errors.Join(metaErr, err, guardErr, policyrules.Remove())
 }
 
-// unsetReadyMeta deletes MetaKey and MetaPolicies from the client's metadata, and reports whether either was set.
-// Otherwise Nomad would still place pods here, and they would fail: Nomad keeps metadata across restarts, and remembers
-// the CNI network until the client restarts.
+// unsetReadyMeta deletes MetaKey and MetaPolicies from the Nomad client's metadata. It reports whether either was set.
+//
+// Nomad keeps these keys even across restarts, and a running client never forgets a CNI network. So if the keys
+// stayed, Nomad would still place pods on this client, and the pods would fail.
 func unsetReadyMeta(ctx context.Context, c *Config, nomad *nomadapi.Client) (bool, error) {
 	name := c.Node.ID
 	if name == "" {

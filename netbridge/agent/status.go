@@ -34,7 +34,7 @@ type Status struct {
 	Peers      map[fabric.ID]fabric.Node `json:"peers"`
 	// Held are peers that are missing from Consul. The agent keeps them for now, because Consul may have lost data.
 	Held []fabric.ID `json:"held,omitempty"`
-	// Refused are the reasons for rejected records, by node.
+	// Refused maps each node whose record the agent has rejected to the reason.
 	Refused map[fabric.ID]string `json:"refused,omitempty"`
 	// Fenced is the reason why this node has stopped assigning addresses to pods. It is normally empty.
 	Fenced string `json:"fenced,omitempty"`
@@ -48,7 +48,7 @@ type Status struct {
 	Addresses int `json:"addresses"`
 }
 
-// ConsulProblem describes since when and why Consul is unreachable. It requires that Consul is not empty.
+// ConsulProblem describes since when Consul has been unreachable, and why. Call it only if s.Consul has an error.
 func (s Status) ConsulProblem() string {
 	if s.ConsulSeen.IsZero() {
 		return "unreachable since the agent started: " + s.Consul
