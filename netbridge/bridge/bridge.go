@@ -45,8 +45,8 @@ func Ensure(c Config) (bool, error) {
 		return false, fmt.Errorf("device %s is a %s of another program: remove or rename it", c.Name, link.Type())
 	}
 	if !bytes.Equal(link.Attrs().HardwareAddr, c.MAC) {
-		// With arp_notify, the kernel announces the new hardware address to the pods
-		// (ip-sysctl.rst). If this fails, the pods find it by their own ARP requests.
+		// Turn on arp_notify, so that the kernel announces the new MAC address to the pods (ip-sysctl.rst). Ignore an
+		// error: the pods then learn the address from their own ARP requests.
 		_ = os.WriteFile("/proc/sys/net/ipv4/conf/"+c.Name+"/arp_notify", []byte("1"), 0)
 		if err := netlink.LinkSetHardwareAddr(link, c.MAC); err != nil {
 			return changed, fmt.Errorf("set hardware address of bridge %s to %s: %w", c.Name, c.MAC, err)
@@ -71,8 +71,9 @@ func Ensure(c Config) (bool, error) {
 
 func create(c Config) (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
-	// Do not set the MTU here: Ensure sets it afterwards. If the bridge were created with an MTU, it would follow
-	// the MTU of its ports, and be 1500 without ports (net/bridge/br_if.c, br_mtu_auto_adjust).
+	// Do not set the MTU here: Ensure sets it afterwards. The kernel keeps only an MTU that is set after the bridge is
+	// created. It replaces an initial MTU with the MTU of the ports, or with 1500 if the bridge has no ports
+	// (net/bridge/br_if.c, br_mtu_auto_adjust).
 	attrs.Name, attrs.HardwareAddr = c.Name, c.MAC
 	if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs}); err != nil {
 		return nil, fmt.Errorf("create bridge %s: %w", c.Name, err)
