@@ -23,7 +23,8 @@ const Network = "netbridge"
 type Config struct {
 	// Bridge is the name of the bridge device.
 	Bridge string
-	// MAC is the hardware address that netbridge-ipam sets if the bridge plugin creates the bridge.
+	// MAC is the hardware address of the bridge. If the CNI bridge plugin creates the bridge before the agent does,
+	// the CNI plugin netbridge-ipam sets this address.
 	MAC net.HardwareAddr
 	// MTU is the MTU of the pods, in bytes.
 	MTU int
@@ -101,8 +102,9 @@ func Write(file string, c Config) (bool, error) {
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return false, fmt.Errorf("write the CNI network: %w", err)
 	}
-	// A power failure must not leave the file empty. The Nomad client would not start (client/fingerprint/cni.go), and
-	// the netbridge agent could not fix the file, because it runs as a Nomad job.
+	// Write atomically, so that a power failure cannot leave the file empty. With an empty file, the Nomad client does
+	// not start (client/fingerprint/cni.go). The netbridge agent is a Nomad job, so it could then not run to fix the
+	// file.
 	if err := atomicwriter.WriteFile(file, data, 0o644); err != nil {
 		return false, fmt.Errorf("write the CNI network: %w", err)
 	}

@@ -1,8 +1,8 @@
-// Package cniconf writes the CNI configuration of the network that Nomad allocations join with
-// network { mode = "cni/netbridge" }. It consists of the standard bridge plugin and netbridge-ipam.
+// Package cniconf writes the CNI configuration file of the pod network. Nomad allocations join this network with
+// network { mode = "cni/netbridge" }. The network uses the standard bridge plugin and the plugin netbridge-ipam.
 //
-// Nomad reads the file for each allocation. But it detects a new network only when it starts or
-// receives SIGHUP, and it does not forget a network until it restarts. So the agent writes the file
-// as soon as the node has a block, and does not remove it. If the node must not assign addresses,
-// the agent calls Store.Fence of package ipam instead.
+// Nomad reads the file again for each allocation. But Nomad detects a new network only when it starts or receives
+// SIGHUP, and it forgets a network only when it restarts. So the agent writes the file as soon as the node has an
+// address block, and leaves the file in place. To stop new pods from getting addresses, the agent calls Store.Fence of
+// package ipam.
 package cniconf
