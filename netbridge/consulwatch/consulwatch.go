@@ -19,8 +19,8 @@ const (
 	// waitMargin is added to waitTime to get the timeout of a query. It allows for network delay, and for the
 	// jitter that Consul adds (at most 1/16 of waitTime, agent/consul/rpc.go).
 	waitMargin = waitTime/16 + 5*time.Second
-	// minInterval is the shortest average time between two queries. A burst of queries can be
-	// faster.
+	// minInterval and burst limit the rate of queries: one query per minInterval on average, and up to burst queries
+	// without a delay.
 	minInterval = 100 * time.Millisecond
 	burst       = 5
 	maxBackoff  = 5 * time.Second
@@ -57,8 +57,8 @@ func Run[T any](ctx context.Context, query func(*api.QueryOptions) (T, *api.Quer
 			backoff = min(2*backoff, maxBackoff)
 			continue
 		case newIndex < index:
-			// The index went backwards, so start again without an index. Consul may never reach the old index
-			// again: it was restored from a snapshot or emptied, or it deleted old tombstones.
+			// The index went backwards. This happens if Consul was restored from a snapshot, was emptied, or deleted
+			// old tombstones. Consul may never reach the old index again, so start without an index.
 			index = 0
 			continue
 		}
