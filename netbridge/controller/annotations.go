@@ -14,8 +14,8 @@ import (
 const (
 	// AnnotationExport is "true" or "false". On a Namespace, it is the default for its Services.
 	AnnotationExport = "nomad-kubelet.io/consul-export"
-	// AnnotationService is the name of an exported Service in Consul. The default is NAME if [Export.Names] allows that
-	// name, and NAME--NAMESPACE otherwise.
+	// AnnotationService sets the name that an exported Service has in Consul. Without the annotation, the name is the
+	// Service's own name if [Export.Names] allows it. Otherwise, the name is NAME--NAMESPACE.
 	AnnotationService = "nomad-kubelet.io/consul-service"
 	// AnnotationPort selects the port to export or import, by name or number. A Service with several ports needs it.
 	AnnotationPort = "nomad-kubelet.io/consul-port"
@@ -29,7 +29,8 @@ const (
 // ImportAll is the value of [AnnotationImport] on a Namespace that imports all services.
 const ImportAll = "*"
 
-// LabelCreated marks a Service that the controller created for a Namespace. Its value is [Manager].
+// LabelCreated marks a Service that the controller created because a Namespace imports it from Consul. The label's
+// value is [Manager].
 const LabelCreated = "nomad-kubelet.io/consul-import-made"
 
 // Manager marks the controller's EndpointSlices. It is the value of their label

@@ -21,9 +21,9 @@ import (
 // collector deletes the records of removed nodes, and releases their blocks and overlay addresses.
 //
 // A node counts as removed if its agent has sent no heartbeat for a long time, and Nomad or Kubernetes confirms the
-// removal. In Nomad, the client must be down or unknown, and have no running allocations. In Kubernetes, the Node with
-// that UID must be gone. If data may have been lost, the collector delays the release. See replacedNodes for one case
-// that needs no heartbeat timeout.
+// removal (see removedClients and removedNodes). The collector does not wait that long if a new Kubernetes Node has
+// taken over the node's pod range (see replacedNodes). If Consul, Nomad or Kubernetes may have lost data, the
+// collector delays the release.
 type collector struct {
 	registry *registry.Registry
 	// nomad may be nil. In that case, the collector never deletes the records of Nomad clients.
@@ -115,8 +115,10 @@ func (c *collector) pass(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// removedClients takes Nomad clients whose heartbeats have stopped, and returns the removed ones. A client is
-// removed if it is down or unknown to Nomad, and none of its allocations can still be running.
+// removedClients takes the Nomad clients whose agents no longer send heartbeats, and returns those that count as
+// removed. A client counts as removed if both conditions hold:
+//   - Nomad lists the client as down, or does not list it at all.
+//   - None of the client's allocations can still be running.
 func (c *collector) removedClients(ctx context.Context, silent []fabric.ID) ([]fabric.ID, error) {
 	if c.nomad == nil || len(silent) == 0 {
 		return nil, nil
@@ -149,9 +151,11 @@ func (c *collector) removedClients(ctx context.Context, silent []fabric.ID) ([]f
 
 var errNomadLeader = errors.New("nomad has no leader")
 
-// hasRunningAllocs reports whether an allocation may still run on the Nomad node. The token must be able to read the
-// jobs of all namespaces (deploy/nomad/netbridge-controller.hcl). Nomad silently omits the allocations of unreadable
-// namespaces. It returns an error only if the token can read no namespace.
+// hasRunningAllocs reports whether an allocation may still run on the Nomad node.
+//
+// The Nomad token must be able to read the jobs of all namespaces (deploy/nomad/netbridge-controller.hcl). If the
+// token can read only some namespaces, Nomad omits the other allocations without an error, and the result can be
+// wrong.
 func (c *collector) hasRunningAllocs(ctx context.Context, node string) (bool, error) {
 	q := (&nomadapi.QueryOptions{Namespace: nomadapi.AllNamespacesNamespace,
 		Filter: fmt.Sprintf("NodeID == %q", node)}).WithContext(ctx)
@@ -199,10 +203,12 @@ func (c *collector) nodeUIDs() (map[string]bool, error) {
 	return uids, nil
 }
 
-// replacedNodes returns the Kubernetes nodes whose Node object is gone, and whose pod range now belongs to an existing
-// Node with a newer heartbeat. This happens when a Node is created again, or when kube-controller-manager reuses the
-// range of a deleted Node. The collector releases these nodes without waiting for the heartbeat timeout, because all
-// agents reject the new record while the old record exists.
+// replacedNodes returns the deleted Kubernetes Nodes whose pod range now belongs to another Node. The other Node must
+// exist, and have a newer heartbeat. This happens when a Node is created again, or when kube-controller-manager reuses
+// the range of a deleted Node.
+//
+// While Consul has the old Node's record, all agents reject the new Node's record. So the collector deletes the old
+// record without waiting for the heartbeat timeout.
 func (c *collector) replacedNodes(records map[fabric.ID]registry.Record) ([]fabric.ID, error) {
 	successors := map[fabric.ID][]fabric.ID{}
 	for id, rec := range records {

@@ -25,8 +25,9 @@ type Config struct {
 	Collect        Collect               `json:"collect,omitempty"`
 	Export         Export                `json:"export,omitempty"`
 	Import         Import                `json:"import,omitempty"`
-	// Hold is how long missing nodes and services are kept if many vanish together, or if Consul or
-	// the API server may have lost data.
+	// Hold is how long the controller delays the cleanup after nodes or services have vanished. The delay applies only
+	// if the controller suspects that Consul or the API server has lost data, for example because many vanish
+	// together.
 	Hold metav1.Duration `json:"hold,omitempty"`
 	// Address is the listen address for /metrics, /healthz and /readyz.
 	Address   string `json:"address,omitempty"`
@@ -37,7 +38,7 @@ type Config struct {
 // Collect configures the release of the addresses of removed nodes.
 type Collect struct {
 	Disabled bool `json:"disabled,omitempty"`
-	// After is how long a removed node must have sent no heartbeat before its addresses are released.
+	// After is the time between the last heartbeat of a removed node and the earliest release of its addresses.
 	After metav1.Duration `json:"after,omitempty"`
 	// Interval is the time between two checks.
 	Interval metav1.Duration `json:"interval,omitempty"`
@@ -81,8 +82,8 @@ func (c *Config) Validate() error {
 	if strings.ContainsAny(c.Fabric, "/ ") {
 		invalid("fabric: %q must not contain slashes or spaces", c.Fabric)
 	}
-	// Require at least 4 seconds. Package election uses fractions of the lease duration as the renew deadline and
-	// the retry period. A shorter duration leaves too little time for them.
+	// Package election sets the renew deadline and the retry period to fractions of the lease duration. With a lease
+	// of less than 4 seconds, they would be too short.
 	if d := c.LeaderElection.LeaseDuration.Duration; d < 4*time.Second {
 		invalid("leaderElection.leaseDuration: %s must be at least 4s", d)
 	}

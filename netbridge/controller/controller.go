@@ -35,7 +35,8 @@ type Controller struct {
 	Log     hclog.Logger
 
 	metrics *metrics
-	// ready is true if another process is the leader, or if this process is the leader and its caches are synced.
+	// ready is the result of /readyz. The leader is ready when its caches are synced. Any other process is ready when
+	// it has seen a leader.
 	ready atomic.Bool
 }
 

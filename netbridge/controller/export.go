@@ -24,24 +24,26 @@ import (
 // consulTimeout limits each write to Consul.
 const consulTimeout = 5 * time.Second
 
-// exporter registers the cluster's Services in Consul: one instance for each ready endpoint. The instances are on a
-// node in Consul's catalog that has no agent.
+// exporter registers the cluster's Services in Consul: one instance for each ready endpoint. All instances belong to
+// one node in Consul's catalog. No Consul agent runs for this node.
 //
-// The metadata of each instance names its fabric, cluster and Service. The exporter deregisters only instances of
-// its own fabric and cluster. If the Service exists, the exporter deregisters obsolete instances at once. If the
-// Service is missing, a [removal.Guard] decides when to deregister them.
+// The metadata of each instance names its pod network (fabric), cluster and Service. The exporter never deregisters
+// instances of other pod networks or clusters. If an endpoint goes away, the exporter deregisters its instance at
+// once. If a whole Service vanishes, a [removal.Guard] decides when to deregister its instances.
 type exporter struct {
 	serviceSync
 	// node is the node in Consul's catalog on which the exporter registers instances.
 	node  string
 	guard removal.Guard[string]
-	// allowed is [Export.Names].
+	// allowed lists the Consul service names that each namespace may export. See [Export.Names].
 	allowed map[string][]string
-	// foreign has a key for each service on the other nodes of Consul's catalog. It is nil until Consul answers.
+	// foreign has the names of the Consul services that are registered on nodes other than the exporter's node. Only
+	// the keys of the map matter. It is nil until Consul answers.
 	foreign atomic.Pointer[map[string][]string]
 
 	mu sync.Mutex // protects registered
-	// registered are all instances on the Consul node, by ID. It is nil if they are not known.
+	// registered maps instance IDs to the instances that Consul has on the exporter's node. It is nil until Consul
+	// answers, and after a failed read.
 	registered map[string]*api.AgentService
 	// held are the Services that are missing in Kubernetes, but stay in Consul for now. The exporter logs a message
 	// only when this list changes.
@@ -57,7 +59,7 @@ func (e *exporter) run(ctx context.Context) {
 	runLoop(ctx, e.trigger, e.pass)
 }
 
-// setRegistered saves the instances that Consul returned in e.registered, and triggers a reconcile pass.
+// setRegistered handles an answer from Consul. It stores the instances in e.registered, and triggers a reconcile pass.
 func (e *exporter) setRegistered(list *api.CatalogNodeServiceList, err error) {
 	var registered map[string]*api.AgentService
 	if err != nil {
@@ -124,8 +126,8 @@ func (e *exporter) sync(ctx context.Context, registered map[string]*api.AgentSer
 	if err != nil {
 		return time.Time{}, err
 	}
-	// Deregister old instances even if a registration fails, for example because the token lacks a
-	// permission. Another pod may have the address of an old instance by now.
+	// Deregister old instances even if a registration fails, for example because the token lacks a permission. An old
+	// instance would send traffic to an address that another pod may have by now.
 	registerErr := e.register(ctx, wanted, registered)
 	next, deregisterErr := e.deregister(ctx, wanted, registered, existing)
 	return next, errors.Join(registerErr, deregisterErr)
@@ -148,7 +150,7 @@ func (e *exporter) wanted(cluster string, owners nameOwners) (map[string]*api.Ag
 		return nil, nil, err
 	}
 	wanted, existing := map[string]*api.AgentService{}, map[string]bool{}
-	// Sort the Services. If two namespaces want the same unused name, the same namespace then wins every time.
+	// Sort by namespace, so that the same namespace always wins if two namespaces want the same free name in Consul.
 	slices.SortFunc(services, func(a, b *corev1.Service) int { return strings.Compare(a.Namespace, b.Namespace) })
 	problems := e.problems.begin()
 	for _, svc := range services {
@@ -208,8 +210,7 @@ func (e *exporter) register(ctx context.Context, wanted, registered map[string]*
 // deregister removes the instances that are not wanted. It returns when to check again.
 func (e *exporter) deregister(ctx context.Context, wanted, registered map[string]*api.AgentService,
 	existing map[string]bool) (time.Time, error) {
-	// Collect two sets: all Services that have instances in Consul, and those of them that no longer exist in
-	// Kubernetes.
+	// Find the Services that have instances in Consul. Mark a Service as missing if Kubernetes no longer has it.
 	services, missing := map[string]bool{}, map[string]bool{}
 	for id, s := range registered {
 		svc := serviceOf(s.Meta)

@@ -15,11 +15,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/consulwatch"
 )
 
-// namespaceSeparator has two dashes. With one dash, the Services c/a-b and b-c/a would both get the name a-b-c.
+// namespaceSeparator joins a Service's name and its namespace to a Consul name: NAME--NAMESPACE. One dash would be
+// ambiguous: "a-b-c" could be the Service "a-b" in namespace "c", or the Service "a" in namespace "b-c".
 const namespaceSeparator = "--"
 
-// consulName returns the name of an exported Service in Consul. It fails unless the name has the form NAME--NAMESPACE
-// or matches a pattern in allowed.
+// consulName returns the name that an exported Service has in Consul. The name must have the form NAME--NAMESPACE, or
+// match one of the allowed patterns. Otherwise, consulName returns an error.
 func consulName(svc *corev1.Service, allowed []string) (string, error) {
 	isAllowed := func(name string) bool {
 		if _, namespace, ok := strings.Cut(name, namespaceSeparator); ok {
@@ -45,8 +46,8 @@ func consulName(svc *corev1.Service, allowed []string) (string, error) {
 
 // watchForeignNames watches the names of the services on all other nodes of Consul's catalog, until ctx ends.
 func (e *exporter) watchForeignNames(ctx context.Context) {
-	// Use Run, which accepts answers that ACLs have filtered. A hidden name cannot cause a conflict, because the token
-	// cannot register a name that it cannot read.
+	// Use Run instead of RunComplete, because the list may omit names that the ACL token cannot read. The token cannot
+	// register such names either, so they cause no conflicts.
 	consulwatch.Run(ctx, func(q *api.QueryOptions) (map[string][]string, *api.QueryMeta, error) {
 		q.Filter = fmt.Sprintf("Node != %q", e.node)
 		return e.consul.Catalog().Services(q)

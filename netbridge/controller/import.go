@@ -16,16 +16,17 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/removal"
 )
 
-// intactRetryInterval is the time between two calls of importer.checkIntact while Consul may have lost data.
+// intactRetryInterval is the delay before the importer checks Consul again, after importer.checkIntact has reported
+// that Consul may have lost data.
 const intactRetryInterval = 2 * time.Second
 
 // importer makes Consul services available in Kubernetes. If a Kubernetes Service imports a Consul service, the
 // healthy instances become its endpoints. If a Namespace imports Consul services, the importer also creates the
 // Kubernetes Services.
 //
-// If Consul knows the service, the endpoints follow its instances at once, even if none is healthy. If the service
-// is missing in Consul, a [removal.Guard] decides when to remove the endpoints. While Consul is unreachable, empty
-// or not completely readable, the importer removes nothing.
+// The importer removes the endpoint of an unhealthy instance at once, even the last endpoint. But if the whole service
+// vanishes from Consul, a [removal.Guard] decides when to remove the endpoints. The importer removes nothing while
+// Consul is unreachable, empty or only partly readable.
 type importer struct {
 	serviceSync
 	kube kubernetes.Interface
@@ -63,9 +64,9 @@ type importPass struct {
 	wanted []wantedService
 	// unwanted are Services that the controller created, but that their Namespace no longer imports.
 	unwanted []*corev1.Service
-	// used has the imports that have endpoints or a controller-created Service in Kubernetes.
-	// missing is the subset of used that has no instances in Consul.
-	// The keys come from consulQuery.String.
+	// The set "used" has each import that has endpoints or a controller-created Service in Kubernetes. If Consul no
+	// longer has instances for such an import, the set "missing" also has it. The keys of both sets come from
+	// consulQuery.String.
 	used, missing map[string]bool
 	endpoints     int
 	errs          []error
@@ -77,7 +78,7 @@ func (p *importPass) failed(err error) {
 	}
 }
 
-// serviceImport is a Service with a valid import.
+// serviceImport is a Service whose annotation [AnnotationImport] is valid.
 type serviceImport struct {
 	svc   *corev1.Service
 	query consulQuery
@@ -157,8 +158,8 @@ func (i *importer) sync(ctx context.Context, p *importPass) time.Time {
 	return next
 }
 
-// checkMissing decides which imports to remove because their services are missing in Consul. It returns their keys
-// in p.missing, and the time of the next check.
+// checkMissing decides which of the imports in p.missing can be removed now. It returns the keys of these imports, and
+// the time of the next check.
 func (i *importer) checkMissing(ctx context.Context, p *importPass) ([]string, time.Time) {
 	now := time.Now()
 	if t := i.watches.lastFailure(); !t.IsZero() {

@@ -20,8 +20,9 @@ import (
 // maxEndpointsPerSlice is the default of kube-controller-manager (--max-endpoints-per-slice).
 const maxEndpointsPerSlice = 100
 
-// syncEndpoints writes the EndpointSlices of a Service. It changes nothing if Consul has not
-// answered yet, or has no instances.
+// syncEndpoints writes the EndpointSlices of a Service that imports a Consul service. It leaves them unchanged if
+// Consul has not answered yet. If Consul has no instances of the service, syncEndpoints only marks the import in
+// p.missing.
 func (i *importer) syncEndpoints(ctx context.Context, p *importPass, s serviceImport) {
 	n := 0
 	for _, slice := range s.slices {
@@ -141,8 +142,8 @@ func healthyAddresses(entries []*api.ServiceEntry) (map[int32][]netip.Addr, erro
 
 var errNoPort = errors.New("spec.ports: an imported Service needs a port, whose traffic goes to the port of each instance")
 
-// endpointSlices returns the EndpointSlices of a Service by name. An EndpointSlice has one port for
-// all its endpoints, so each port of the instances needs its own EndpointSlice.
+// endpointSlices returns the EndpointSlices that a Service must have, keyed by their names. All endpoints of an
+// EndpointSlice share the same port number. So instances with different ports go into different EndpointSlices.
 func endpointSlices(svc *corev1.Service, byPort map[int32][]netip.Addr) (map[string]*discoveryv1.EndpointSlice, error) {
 	port, err := consulPort(svc)
 	if err != nil {

@@ -15,13 +15,13 @@ import (
 // defaultPort is the port of a controller-created Service if the Consul instances have no common port.
 const defaultPort = 80
 
-// wantedService is a Service that a Namespace imports.
+// wantedService is a Service that must exist because the [AnnotationImport] of its Namespace asks for it.
 type wantedService struct {
 	ns   *corev1.Namespace
 	name string
 	// existing is the Service with this name; nil if there is none.
 	existing *corev1.Service
-	// unlisted means that Consul's list of all services does not have the name.
+	// unlisted is true if the Namespace imports all services, but Consul no longer lists this one for import.
 	unlisted bool
 }
 
@@ -71,8 +71,9 @@ func (i *importer) findNamespaceImports(p *importPass) error {
 	return nil
 }
 
-// findAll adds a Service to p.wanted for each service in Consul. It is for a Namespace with [ImportAll]. It skips the
-// service "consul", the services that this controller exports, and the services in named.
+// findAll handles a Namespace that imports all services ([ImportAll]). It adds an entry to p.wanted for each service
+// in Consul. It skips the service "consul" and the services that this controller exports. It also skips the services
+// that the annotation lists by name (the parameter named), because the caller adds those.
 func (i *importer) findAll(p *importPass, ns *corev1.Namespace, named []string, services map[string]*corev1.Service) {
 	names, ok := i.watches.serviceNames()
 	exported, known := i.exported()
@@ -110,8 +111,9 @@ func (p *importPass) want(w wantedService) {
 	}
 }
 
-// syncServices creates the Services in p.wanted that have instances in Consul, and deletes the Services in p.unwanted.
-// If a controller-created Service no longer exists in Consul, syncServices adds it to p.missing.
+// syncServices creates and deletes the Services that Namespaces import. It creates a Service of p.wanted once Consul
+// has instances for it. It deletes all Services of p.unwanted. If the controller created a Service whose Consul
+// service is now gone, syncServices only marks it in p.missing.
 func (i *importer) syncServices(ctx context.Context, p *importPass) {
 	for _, svc := range p.unwanted {
 		p.failed(i.deleteService(ctx, svc, "its Namespace no longer imports it"))

@@ -51,7 +51,8 @@ func (w *watch[T]) get() (answer T, ok bool) {
 	return w.answer, w.answered
 }
 
-// set starts the missing watches, and stops those that are no longer needed.
+// set makes sure that exactly one watch runs for each of the queries, and stops the watches of all other queries. If
+// allNames is true, it also watches the list of all service names.
 func (c *consulWatches) set(ctx context.Context, queries map[consulQuery]bool, allNames bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -108,7 +109,8 @@ func (c *consulWatches) entries(q consulQuery) ([]*api.ServiceEntry, bool) {
 	return c.instances[q].get()
 }
 
-// serviceNames returns the names of all services as keys, and false if there is no answer yet.
+// serviceNames returns a map whose keys are the names of all services in Consul. It returns false if Consul has not
+// answered yet.
 func (c *consulWatches) serviceNames() (map[string][]string, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

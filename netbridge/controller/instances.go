@@ -31,7 +31,8 @@ func isExportedBy(fabric string, meta map[string]string) bool {
 // serviceOf returns the namespace/name of an exported instance's Service.
 func serviceOf(meta map[string]string) string { return meta[MetaNamespace] + "/" + meta[MetaService] }
 
-// instancesOf returns the instances of a Service in Consul by ID: one for each ready endpoint.
+// instancesOf returns the instances that Consul must have for a Service: one for each ready endpoint. The keys of the
+// map are the instance IDs.
 func instancesOf(fabric, cluster, name string, svc *corev1.Service,
 	slices []*discoveryv1.EndpointSlice) (map[string]*api.AgentService, error) {
 	port, err := consulPort(svc)
@@ -67,8 +68,9 @@ func instancesOf(fabric, cluster, name string, svc *corev1.Service,
 	return instances, nil
 }
 
-// endpointPort returns the port number that the slice has for the Service's port. It returns false if the slice lacks
-// this port. It returns 0 and true if port is nil, as for a headless Service without ports.
+// endpointPort looks up a port of the Service in the EndpointSlice, and returns the port number of the endpoints. It
+// returns false if the EndpointSlice lacks the port. For a Service without ports, port is nil, and the result is 0 and
+// true.
 func endpointPort(slice *discoveryv1.EndpointSlice, port *corev1.ServicePort) (int32, bool) {
 	if port == nil {
 		return 0, true

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// passInterval is the shortest average time between two reconcile passes of runLoop. A burst of passes can be
-	// faster.
+	// passInterval and passBurst limit the rate of reconcile passes: one pass per passInterval on average, and up to
+	// passBurst passes without a delay.
 	passInterval = 200 * time.Millisecond
 	passBurst    = 3
 	// retryInterval is the time between a failed pass and the next one.
@@ -48,9 +48,12 @@ func (t trigger) watch(informers ...cache.SharedInformer) error {
 	return nil
 }
 
-// runLoop calls the function pass until ctx ends. It makes a call when t fires, when the time next from the previous
-// call arrives, and retryInterval after an error. Each call must check everything, because several triggers can result
-// in only one call.
+// runLoop calls the function pass repeatedly, until ctx ends. It calls pass:
+//   - when the trigger t fires,
+//   - at the time that the previous call requested in its result "next" (zero requests no call),
+//   - retryInterval after a call that failed.
+//
+// Each call must check everything, because runLoop can merge several triggers into one call.
 func runLoop(ctx context.Context, t trigger, pass func(context.Context) (next time.Time, err error)) {
 	limiter := rate.NewLimiter(rate.Every(passInterval), passBurst)
 	var timer <-chan time.Time
