@@ -29,7 +29,8 @@ type cluster struct {
 	err   error
 	// flannel has the variables in flannel's subnet.env.
 	flannel map[string]string
-	// pools are the ranges of Calico's IPPools. It is nil if this machine has no ipset calicoPools.
+	// pools are the ranges of Calico's IPPools, read from an ipset (see calicoPools). It is nil if this machine does
+	// not have that ipset.
 	pools []netip.Prefix
 }
 
@@ -122,9 +123,10 @@ func checkCluster(c cluster, s *fabric.Settings, podCIDRs []netip.Prefix, h host
 	return []report.Check{check}
 }
 
-// checkPodAddresses finds pods whose addresses are outside the ranges that the node publishes. It reads the
-// addresses from the /32 routes to veth devices, which Calico and other plugins create. With Cilium, it checks the
-// address of the device cilium_host, which is in the same range as the node's pods.
+// checkPodAddresses finds pods whose addresses are outside the ranges that the node publishes in Consul.
+//
+// Calico and other plugins create a /32 route to a veth device for each pod, so these routes give the addresses. With
+// Cilium, the function checks the address of the device cilium_host, which is in the same range as the pods.
 func checkPodAddresses(podCIDRs []netip.Prefix, h host) []report.Check {
 	var pods, outside []netip.Addr
 	for _, r := range h.routes {

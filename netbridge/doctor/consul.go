@@ -29,7 +29,7 @@ type consul struct {
 	// hosts maps each overlay address to the node that owns it.
 	hosts     map[netip.Addr]fabric.ID
 	ownersErr error
-	// deniedWrites are keys that the agent must write, but that the token has no permission to write.
+	// deniedWrites are the Consul keys for which the agent needs write permission, but the token lacks it.
 	deniedWrites []string
 	writeErr     error
 	// clients are the service IDs of the Nomad clients that use this Consul agent.
@@ -99,7 +99,7 @@ func checkConsul(c consul, n node) []report.Check {
 		r.OK(atConsul, "settings", fmt.Sprintf("fabric %q: burstCIDR %s, hostCIDR %s, clusterCIDRs %s, backend %s",
 			c.fabric, c.settings.BurstCIDR, c.settings.HostCIDR, some(c.settings.ClusterCIDRs), c.settings.Backend))
 	case denied(c.settingsErr):
-		// checkRights reports this error.
+		// Add nothing here: checkRights reports the missing permission.
 	default:
 		r.Add(report.Check{
 			Where: atConsul, What: "settings", Result: report.Fail, Found: c.settingsErr.Error(),

@@ -3,8 +3,8 @@
 // # Contract
 //
 // The results use the types of package report. The checks leave no changes behind. They create one test device and
-// delete it immediately. They test the permissions of tokens with writes that cannot succeed.
+// delete it immediately. To test a token's permissions, they send writes that cannot change any data.
 //
-// Functions named inspect collect facts. Functions named check are pure, and turn the facts into checks.
-// If a fact cannot be seen from this machine, there is no check for it.
+// Functions whose names start with "inspect" collect facts. Functions whose names start with "check" are pure, and turn
+// the facts into results. The package checks only what is visible from this machine.
 package doctor

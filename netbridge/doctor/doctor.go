@@ -160,7 +160,8 @@ func (d *Doctor) identify(nm nomad, object nodeObject) (fabric.ID, *peers.State)
 	return id, last
 }
 
-// peers returns the peers in Consul or, if there are none, in the saved state.
+// peers returns the other nodes of the pod network, as Consul lists them. If Consul returned no nodes, it uses the
+// agent's saved state instead.
 func (d *Doctor) peers(c consul, n node) map[fabric.ID]fabric.Node {
 	out := map[fabric.ID]fabric.Node{}
 	if n.last != nil {

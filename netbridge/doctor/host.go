@@ -74,7 +74,7 @@ func inspectHost() (host, error) {
 		case *netlink.Vxlan:
 			found.vni, found.port = v.VxlanId, v.Port
 		case *netlink.Tuntap:
-			// A tun device that has a WireGuard socket is a userspace WireGuard device.
+			// Userspace WireGuard appears as a tun device. Recognize it by its control socket.
 			if _, err := os.Stat("/var/run/wireguard/" + a.Name + ".sock"); err == nil {
 				found.kind = fabric.BackendWireGuard
 			}

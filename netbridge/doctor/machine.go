@@ -34,14 +34,17 @@ type machine struct {
 	iptablesDrops bool
 	// vxlanErr is the error from creating a VXLAN device as a test.
 	vxlanErr error
-	// vxlanTested is false if the test was skipped: the backend is not VXLAN, or nftables was not readable.
+	// vxlanTested reports whether doctor tried to create a VXLAN device. It does not try if the pod network uses
+	// another backend, or if it cannot read nftables.
 	vxlanTested bool
-	// forwarding has the sysctls net.ipv4.ip_forward and, if the overlay device exists,
-	// net.ipv4.conf.DEVICE.forwarding.
+	// forwarding has the value of the sysctl net.ipv4.ip_forward. If the overlay device exists, the second element is
+	// the value of net.ipv4.conf.DEVICE.forwarding.
 	forwarding []string
-	// strictDevice is the device with this node's endpoint address, if its rp_filter is strict. Otherwise it is empty.
+	// strictDevice is the name of the device that has this node's endpoint address. It is set only if the device uses
+	// strict reverse path filtering (rp_filter=1).
 	strictDevice string
-	// otherRoute are the peer endpoints whose routes do not use strictDevice.
+	// otherRoute lists the endpoint addresses of the peers that this machine reaches through a device other than
+	// strictDevice.
 	otherRoute []netip.Addr
 	// kubeProxy reports whether kube-proxy's rules exist.
 	kubeProxy bool
@@ -128,8 +131,9 @@ func testVXLAN() error {
 	return netlink.LinkDel(l)
 }
 
-// inspectReversePath finds peers whose packets a strict rp_filter drops. The kernel uses the higher
-// of the device's value and the value in conf/all (Documentation/networking/ip-sysctl.rst).
+// inspectReversePath finds the peers whose packets the kernel drops because of strict reverse path filtering
+// (rp_filter=1). The effective rp_filter of a device is the maximum of its own setting and net.ipv4.conf.all.rp_filter
+// (Documentation/networking/ip-sysctl.rst).
 func (m *machine) inspectReversePath(n node) {
 	addrs, err := netlink.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil || !n.endpoint.IsValid() {
@@ -242,7 +246,7 @@ func checkForward(m machine) []report.Check {
 		r.OK(atMachine, what, "no chain drops them by default")
 	}
 	for _, c := range m.dropChains {
-		// Warn about each chain. A packet must pass all chains, so an accept rule in the agent's table does not help.
+		// The agent cannot fix this with an accept rule in its own table, because every chain must accept a packet.
 		r.Add(report.Check{
 			Where: atMachine, What: what, Result: report.Warn,
 			Found:  "the nftables chain " + c + " drops them by default",
@@ -298,8 +302,9 @@ func checkReversePath(m machine) report.Check {
 	return c
 }
 
-// checkBridgeNF checks that br_netfilter is enabled. A response between two pods on the same bridge is not
-// routed. Without br_netfilter, the response bypasses the connection tracking that kube-proxy's rules need.
+// checkBridgeNF checks that br_netfilter is enabled. A pod may call a Service whose backend pod is on the same bridge.
+// The response then crosses only the bridge. Without br_netfilter, it bypasses connection tracking, so the kernel does
+// not undo kube-proxy's address translation.
 func checkBridgeNF(value string) report.Check {
 	c := report.Check{Where: atMachine, What: "br_netfilter", Result: report.OK, Found: "on, as kube-proxy requires"}
 	if value != "1" {
@@ -310,7 +315,8 @@ func checkBridgeNF(value string) report.Check {
 	return c
 }
 
-// some joins the first five values with commas. If there are more, it appends their number, such as "3 more".
+// some formats at most five items as a comma-separated list. A longer list ends with the number of omitted items, such
+// as "3 more".
 func some[T fmt.Stringer](items []T) string {
 	const limit = 5
 	var out []string
@@ -323,8 +329,8 @@ func some[T fmt.Stringer](items []T) string {
 	return strings.Join(out, ", ")
 }
 
-// checkDNSServers finds DNS servers that pods cannot reach. A server with the address of a Service is unreachable if this
-// machine has no kube-proxy.
+// checkDNSServers finds DNS servers that pods cannot reach. If this machine has no kube-proxy, pods cannot reach a
+// server at the cluster IP of a Service.
 func checkDNSServers(s fabric.Settings, kubeProxy bool) []report.Check {
 	const what = "dns.servers"
 	var services []netip.Addr

@@ -10,7 +10,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 )
 
-// nodeObject has the facts about the Node object. The zero value means that the agent needs no Node.
+// nodeObject is what the doctor found out about this machine's Kubernetes Node. It is the zero value if the agent does
+// not use a Node.
 type nodeObject struct {
 	read   bool
 	uid    string
@@ -37,8 +38,8 @@ func (d *Doctor) inspectNode(ctx context.Context) nodeObject {
 	return o
 }
 
-// checkNodeObject checks that the Node is readable and has a pod range. If the agent ran before, a
-// read error is only a warning, because the agent continues with its last ID.
+// checkNodeObject checks that the Node is readable and has a pod range. If the agent ran before, a read error is only a
+// warning, because the agent can use the node ID that it saved.
 func checkNodeObject(o nodeObject, c *agent.Config, n node) []report.Check {
 	if !o.read {
 		return nil

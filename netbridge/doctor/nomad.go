@@ -17,7 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
 )
 
-// nomad has the facts about the Nomad client. The zero value means that there is none.
+// nomad is what the doctor found out about this machine's Nomad client. It is the zero value if there is no client.
 type nomad struct {
 	read      bool
 	address   string
@@ -33,7 +33,7 @@ type nomad struct {
 	hasNetwork bool
 	// meta is the node metadata "netbridge".
 	meta string
-	// metaErr is the error of an empty metadata update, which tests the token's permissions.
+	// metaErr is the result of testing whether the Nomad token may write node metadata. The test is an empty update.
 	metaErr error
 	// conflist reports whether the agent has written the CNI configuration file.
 	conflist bool
@@ -84,7 +84,7 @@ func hasNetwork(n *nomadapi.Node) bool {
 	})
 }
 
-// requiredPlugins returns the CNI plugins that the configuration from package cniconf uses.
+// requiredPlugins returns the CNI plugins that netbridge's CNI configuration uses (see package cniconf).
 func requiredPlugins(hostPorts bool) []string {
 	out := []string{"bridge", "loopback", ipam.Plugin}
 	if hostPorts {
@@ -108,7 +108,7 @@ func missingPlugins(paths, names []string) (out []string) {
 const nomadTokenRemedy = "nomad acl policy apply netbridge-agent deploy/nomad/netbridge-agent.hcl\n" +
 	"then write a token with this policy to nomad.tokenFile"
 
-// noPods is the report text that describes what fails if the client is not ready for the pod network.
+// noPods is the consequence that the report shows if the client is not ready for the pod network.
 const noPods = "Nomad places no pods on this client"
 
 func checkNomad(n nomad, c *agent.Config, running bool) []report.Check {
