@@ -132,7 +132,8 @@ func validateKey(text string) error {
 	return nil
 }
 
-// ValidateCIDR returns an error if the node must not announce the range.
+// ValidateCIDR returns an error if c is not a valid pod range for the node. A Nomad client needs a block of BurstCIDR.
+// A Kubernetes node needs a range within ClusterCIDRs.
 func (s Settings) ValidateCIDR(id ID, c netip.Prefix) error {
 	if !c.IsValid() || c != c.Masked() {
 		return fmt.Errorf("range %v is not a valid CIDR", c)
@@ -181,8 +182,8 @@ func (s Settings) Accept(records, known map[ID]Node) (accepted map[ID]Node, reje
 	return accepted, rejected
 }
 
-// pinKeys keeps the known record of each node whose WireGuard key has changed. It returns the
-// resulting records, and an error for each such node.
+// pinKeys prevents changes of WireGuard keys. It returns a copy of records, in which each node with a changed key has
+// its previous record (from the map known). It also returns an error for each such node.
 func (s Settings) pinKeys(records, known map[ID]Node) (map[ID]Node, map[ID]error) {
 	out, rejected := maps.Clone(records), map[ID]error{}
 	if s.Backend != BackendWireGuard {
@@ -216,9 +217,11 @@ type claim struct {
 	n  Node
 }
 
-// conflict returns an error if n has the same overlay address, key or pod range as an accepted record. It allows the
-// same endpoint, because a reinstalled machine has a new ID while its old record still exists. This is safe: the
-// machine drops packets to the MAC address of its old ID.
+// conflict returns an error if n has the same overlay address, key or pod range as an accepted record.
+//
+// Two records may have the same endpoint. This happens when a machine is reinstalled: it gets a new ID, and its old
+// record still exists. Packets for the old record do no harm. They go to the MAC address of the old ID, so the machine
+// drops them.
 func conflict(claims []claim, n Node) error {
 	for _, other := range claims {
 		if other.n.Host == n.Host {

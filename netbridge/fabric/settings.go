@@ -47,8 +47,8 @@ type Settings struct {
 type DNS struct {
 	// Domain is the cluster's domain, without a final dot.
 	Domain string `json:"domain,omitempty"`
-	// Servers are the cluster's DNS servers, in order of preference, on port 53. Pod addresses are always reachable.
-	// The address of a Service is reachable only if the Nomad clients run kube-proxy.
+	// Servers are the cluster's DNS servers, in order of preference, on port 53. The addresses of DNS pods always work
+	// here. The address of a DNS Service works only if the Nomad clients run kube-proxy.
 	Servers []netip.Addr `json:"servers,omitempty"`
 }
 
