@@ -20,12 +20,13 @@ func deleteMasqueraded(r Rules) (uint, error) {
 	return n, nil
 }
 
-// masqueraded matches connections within the pod network whose source address was changed. The chain nomasq normally
-// prevents this change.
+// masqueraded is a conntrack filter. It matches connections within the pod network whose source address was changed.
+// Such connections can start while our source NAT rules (the chain nomasq) are missing.
 type masqueraded struct{ r Rules }
 
 func (m masqueraded) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {
-	// The rules match the destination after DNAT. In a conntrack entry, this is the source of the reply.
+	// Use the destination after DNAT, as the source NAT rules do. A conntrack entry stores it as the source of the
+	// reply.
 	src, dst := address(f.Forward.SrcIP), address(f.Reverse.SrcIP)
 	if address(f.Reverse.DstIP) == src || dst == src {
 		return false

@@ -24,8 +24,8 @@ type Guard struct {
 	nft knftables.Interface
 	log hclog.Logger
 
-	// file is the path where lastWrite is saved. After a restart, the agent uses it to recognize and keep a correct
-	// table.
+	// file is the path of the file that stores the field lastWrite. After a restart, Ensure uses this data to see
+	// whether the table is still correct.
 	file string
 	lastWrite
 	// last is the state after the last Ensure. It is nil before the first one.
@@ -44,7 +44,7 @@ type lastWrite struct {
 	// Applied is the output of "nft list" after the write, without the elements of the peer set. If
 	// the current output differs, another program has changed the table.
 	Applied string `json:"applied"`
-	// Input is the transaction that was written.
+	// Input is the text of the nftables transaction that wrote the table.
 	Input string `json:"from"`
 }
 
@@ -78,8 +78,9 @@ type Changes struct {
 
 // Ensure updates the rules. It does not write a table that is already correct.
 //
-// If verify is false, Ensure assumes that nobody has changed the table since the last call. This is faster: a
-// change of peers needs one netlink transaction, but verification starts several processes.
+// If verify is true, Ensure reads the table from the kernel to find changes by other programs. This is slow, because it
+// starts several processes. If verify is false, Ensure assumes that there are no such changes. A change of peers then
+// needs only one netlink transaction.
 func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, error) {
 	var c Changes
 	tx := r.transaction(g.nft)
@@ -175,7 +176,8 @@ func (g *Guard) Drift(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Ensure may have changed the set during the read. So accept the peers from both before and after the read.
+	// A concurrent Ensure may have changed the set while we read it. So the set is correct if it has either the old or
+	// the new peers.
 	if !maps.Equal(have, before) && !maps.Equal(have, g.last.Load().rules.peers()) {
 		out = append(out, "write set "+peerSet+" of nftables table "+Table+": another program changed it")
 	}
@@ -252,7 +254,7 @@ func missingForward(r Rules) (ipt *iptables.IPTables, missing [][]string, err er
 	return ipt, missing, nil
 }
 
-// drops reports whether the chain may drop or reject packets.
+// drops reports whether iptables' FORWARD chain, with the given rules, may drop or reject packets.
 func drops(rules []string) bool {
 	for _, r := range rules {
 		if strings.HasPrefix(r, "-P FORWARD") && !strings.HasSuffix(r, "ACCEPT") {

@@ -12,7 +12,7 @@ import (
 // Table is the name of the nftables table. Its family is ip.
 const Table = "netbridge"
 
-// Rules are the parameters of the table.
+// Rules has the devices, addresses and port from which the rules of the nftables table are generated.
 type Rules struct {
 	// Device is the name of the overlay device.
 	Device string
@@ -53,8 +53,8 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 	tx.Delete(&knftables.Table{})
 	tx.Add(&knftables.Table{})
 	tx.Add(&knftables.Set{Name: peerSet, Type: "ipv4_addr"})
-	// Put rules that apply to few packets in chains without a hook. Most packets then need only one check, in the rule
-	// that jumps to the chain.
+	// For speed, rules that apply to few packets are in separate chains. Other packets then cost only one check: the
+	// condition of the jump to that chain.
 	add := func(c *knftables.Chain, rules []string) {
 		tx.Add(c)
 		for _, rule := range rules {
@@ -80,8 +80,8 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 			fmt.Sprintf(`iifname != { %s, %q, "lo" } ip saddr %s drop`, r.device(), r.Bridge, braces(r.overlay())))
 	}
 	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw", arriving...)
-	// Block tunnel packets that a pod forges. They could reach the tunnel's port as a broadcast, through a Service, or
-	// masqueraded with the address of the pod's machine.
+	// A pod could forge tunnel packets, and get them to the tunnel's UDP port in three ways: as a broadcast, through a
+	// Service, or masqueraded with the address of the pod's machine. The chain "indirect" drops them.
 	chain("indirect", "ct status dnat drop", "ip saddr != @"+peerSet+" drop")
 	hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
 	hook("leaving", knftables.FilterType, knftables.OutputHook, "raw",
@@ -94,17 +94,20 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 // serviceMark matches packets that kube-proxy marked for masquerading (its masqueradeBit is 14).
 const serviceMark = "meta mark & 0x4000 == 0x4000"
 
-// nomasq returns the rules for source addresses:
-//   - Packets within the fabric keep their source address, unless a pod reaches itself through a Service.
-//   - Packets from local pods to addresses outside the fabric get the machine's address.
-//   - Packets from the machine itself into the fabric get its overlay address. Otherwise a call to a Service
-//     would have the machine's real address, which peers reject: the kernel chooses the source before DNAT.
+// nomasq returns the source NAT rules:
+//   - Packets within the pod network keep their source address, unless a pod reaches itself through a Service.
+//   - Packets from local pods that leave the pod network get the machine's address.
+//   - Packets from the machine itself into the pod network get the machine's overlay address.
+//
+// The last rule is for calls to a Service. The kernel chooses their source address before DNAT reveals that the
+// destination is a pod. So it chooses the machine's real address, which peers reject.
 func (r Rules) nomasq() []string {
 	bursts, overlay := braces([]netip.Prefix{r.Burst, r.Host}), braces(r.overlay())
 	rules := []string{serviceMark + " return"}
 	if len(r.Local) > 0 {
-		// Masquerade the packets of a pod that reaches itself through a Service. kube-proxy 1.37 no longer marks them.
-		// Its own masquerade rule runs after our snat rule, and covers the pods of only one virtual node.
+		// Masquerade the packets of a pod that reaches itself through a Service (hairpin). We cannot leave this to
+		// kube-proxy. Version 1.37 no longer marks these packets. The masquerade rule of kube-proxy runs too late,
+		// after our snat rule, and covers the pods of only one virtual node.
 		rules = append(rules, "ct status dnat ip saddr . ip daddr "+selfPairs(r.Local)+" masquerade")
 	}
 	rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", bursts, overlay))
@@ -130,9 +133,9 @@ func selfPairs(ranges []netip.Prefix) string {
 	return "{ " + strings.Join(pairs, ", ") + " }"
 }
 
-// tunnel returns the rules for overlay packets to this machine. Only peers may send them, because VXLAN has no
-// authentication. The rules turn off connection tracking for these packets. Otherwise each flow between pods would need
-// a second conntrack entry and a second lookup.
+// tunnel returns the rules for incoming tunnel packets. They drop packets from machines that are not peers, because
+// VXLAN has no authentication. They also turn off connection tracking, which saves a second conntrack entry and lookup
+// for each flow between pods.
 func (r Rules) tunnel() []string {
 	return []string{"ip saddr != @" + peerSet + " drop", "notrack"}
 }
