@@ -7,10 +7,11 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// setBridgeMAC gives the bridge the hardware address that the agent would set. It does nothing if the bridge does not
-// exist or mac is empty. It is needed if the bridge plugin creates the bridge before the agent starts. The CNI result
-// contains the bridge's address, so the address must not change later. Otherwise the CNI CHECK fails when Nomad
-// restarts, and Nomad recreates the network of the running pod (client/allocrunner, network_hook.go).
+// setBridgeMAC sets the MAC address of the bridge. It does nothing if the bridge does not exist or mac is empty.
+//
+// The agent sets the same address, but a pod can start before the agent does. The pod's CNI result records the bridge's
+// MAC address. If the agent changed the address later, the CNI CHECK would fail at Nomad's next restart. Nomad would
+// then recreate the network of the running pod (client/allocrunner, network_hook.go).
 func setBridgeMAC(bridge, mac string) error {
 	want, err := net.ParseMAC(mac)
 	if mac == "" || bridge == "" {

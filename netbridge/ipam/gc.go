@@ -28,9 +28,9 @@ func netnsExists(netns string) bool {
 	return err == nil
 }
 
-// Collect releases the addresses of containers that no longer exist, and returns these addresses. The map live must
-// contain the IDs of all live containers. Collect also keeps the address of a container whose network namespace exists,
-// because Nomad forgets the allocations of a purged job before they have stopped.
+// Collect releases the addresses of containers that no longer exist, and returns these addresses. A container exists if
+// its ID is in the parameter live, or if its network namespace exists. The second test is needed because Nomad stops
+// listing the allocations of a purged job while they still run.
 func (c *Collector) Collect(live map[string]bool) (released []netip.Addr, err error) {
 	err = c.Store.locked(func() error {
 		entries, err := c.Store.entries()
