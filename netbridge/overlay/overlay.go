@@ -41,8 +41,8 @@ type Changes struct {
 	Device  bool
 	Set     int
 	Removed int
-	// Repeat asks the caller to call Ensure again after it has allowed the new peers in the
-	// firewall. Until then, the firewall drops the responses of these peers.
+	// Repeat is true if the caller must allow the new peers in the firewall, and then call Ensure again. The second
+	// call starts the WireGuard handshakes. Before that, the firewall would drop the peers' responses.
 	Repeat bool
 }
 
