@@ -17,8 +17,8 @@ import (
 // same range.
 const unreachableMetric = 4278198272
 
-// Dump reads the main routing table. A netbridge route on a device other than link gets the MTU -1, so that [Plan] sees
-// it as wrong and replaces it.
+// Dump reads the main routing table. If a route of netbridge uses the wrong device (not the given link), Dump reports
+// its MTU as -1. No desired route has this MTU, so [Plan] replaces the route.
 func Dump(link netlink.Link) (Table, error) {
 	t := NewTable()
 	filter := &netlink.Route{Table: unix.RT_TABLE_MAIN}

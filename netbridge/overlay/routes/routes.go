@@ -30,15 +30,16 @@ type Key struct {
 // Table is the current or the desired content of the main table.
 type Table struct {
 	Routes map[Key]Route
-	// Foreign describes the routes of other programs that have metric 0, like ours. Apply must not overwrite them.
+	// Foreign describes the routes of other programs that Apply must not overwrite. It has only routes with metric 0,
+	// because only they can collide with our routes to peers.
 	Foreign map[netip.Prefix]string
 }
 
 // NewTable returns an empty table.
 func NewTable() Table { return Table{map[Key]Route{}, map[netip.Prefix]string{}} }
 
-// Desired returns the routes that g requires: one to the address of each peer, and one to each of its ranges via
-// that address. mtu is the MTU of the device, in bytes.
+// Desired returns the routes that g requires. Each peer needs a route to its overlay address, and a route to each of
+// its pod ranges via this address. mtu is the MTU of the device, in bytes.
 func Desired(g overlay.Goal, mtu int) Table {
 	t := NewTable()
 	for _, p := range g.Peers {

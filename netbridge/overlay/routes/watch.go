@@ -22,13 +22,13 @@ const (
 	resubscribeDelay = 200 * time.Millisecond
 )
 
-// Source subscribes to one kind of kernel event, until done is closed. The returned function read calls changed for
-// each relevant event, and returns when the subscription ends.
+// Source subscribes to one kind of kernel event, until the channel done is closed. It returns a function that reads the
+// events, and passes each relevant one to the callback. That function blocks until the subscription ends.
 type Source func(done <-chan struct{}, changed func(what string)) (read func(), err error)
 
-// Watch subscribes to the sources and returns. It calls the callback for their events until ctx ends. If the buffer
-// is full, the kernel drops events and the subscription fails. Watch then subscribes again, and calls the callback
-// to report the loss.
+// Watch subscribes to the sources and returns. In the background, it passes their events to the callback until ctx
+// ends. If the netlink receive buffer overflows, the kernel drops events and the subscription fails. Watch then
+// subscribes again, and reports the loss to the callback.
 func Watch(ctx context.Context, log hclog.Logger, changed func(string), sources ...Source) error {
 	ended, err := subscribe(ctx, changed, sources)
 	if err != nil {
