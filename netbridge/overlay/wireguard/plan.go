@@ -16,12 +16,14 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 )
 
-// firstKeepalive is the keepalive interval of a peer until its first handshake. Setting a keepalive starts the
-// handshake immediately. A recreated device needs this: the peer still uses the old session, so the device cannot
-// decrypt the peer's packets until the handshake.
+// firstKeepalive is the keepalive interval of a peer until its first handshake. Its purpose is to start that handshake:
+// WireGuard starts one as soon as a keepalive is set.
 //
-// A new peer gets the keepalive only in the second call of Ensure, when the firewall allows the peer's response.
-// WireGuard would wait five seconds before it retries after a dropped response.
+// This matters after the device was recreated. The peer still encrypts with the old session, which the new device does
+// not have. So the device drops the peer's packets until the handshake.
+//
+// The first call of Ensure adds a new peer without a keepalive, because the firewall would still drop the peer's
+// response. WireGuard would then retry only after five seconds. The second call sets the keepalive.
 const firstKeepalive = 25 * time.Second
 
 // peer is the current or the desired state of a peer.
@@ -77,7 +79,8 @@ func current(d *wgtypes.Device) map[wgtypes.Key]peer {
 // change is a change of one peer.
 type change struct {
 	cfg wgtypes.PeerConfig
-	// text describes the change. It is empty if only the keepalive changes. Ensure and Drift do not report that change.
+	// text describes the change for messages. It is empty if only the keepalive changes, because Ensure and Drift do
+	// not report keepalive changes.
 	text string
 }
 
@@ -106,8 +109,8 @@ func plan(want, have map[wgtypes.Key]peer, names map[wgtypes.Key]string, prune b
 
 func byKey(a, b wgtypes.Key) int { return bytes.Compare(a[:], b[:]) }
 
-// diff returns the change from a peer's current state h to its desired state w, and whether there is one. The
-// change has only the fields that differ, so that the peer keeps its session.
+// diff compares the current state of a peer (h) with its desired state (w). It returns the necessary change, and
+// reports whether there is one. The change sets only the fields that differ, so that the peer keeps its session.
 func diff(k wgtypes.Key, w, h peer, exists, prune bool) (change, bool) {
 	c := change{cfg: wgtypes.PeerConfig{PublicKey: k}}
 	if !exists {
@@ -142,8 +145,7 @@ func diff(k wgtypes.Key, w, h peer, exists, prune bool) (change, bool) {
 	if keepaliveDiffers {
 		c.cfg.PersistentKeepaliveInterval = &keepalive
 	}
-	// If only the keepalive changes, set UpdateOnly. Otherwise the change could recreate a peer that was just
-	// removed.
+	// A keepalive change must not recreate a peer that was just removed. UpdateOnly prevents this.
 	c.cfg.UpdateOnly = c.text == ""
 	return c, keepaliveDiffers || c.text != ""
 }

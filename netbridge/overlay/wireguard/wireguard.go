@@ -61,15 +61,15 @@ func (b *Backend) Watch(ctx context.Context, changed func(string)) error {
 	return routes.Watch(ctx, b.log, changed, routes.DeviceEvents(b.cfg.Name, differs), routes.RouteEvents)
 }
 
-// Ensure implements [overlay.Backend]. It sets Changes.Device if it gave the device a new private key, because the
-// device then has no sessions.
+// Ensure implements [overlay.Backend]. If it sets a new private key, it reports the device as replaced
+// (Changes.Device), because a new key ends all sessions.
 func (b *Backend) Ensure(g overlay.Goal) (overlay.Changes, error) {
 	var c overlay.Changes
 	if err := b.ensureDevice(); err != nil {
 		return c, err
 	}
-	// Open the device before changing it. With userspace WireGuard, this call waits until that process has finished
-	// setting up the device.
+	// Call openDevice before any change to the device. With userspace WireGuard, a separate process sets up the device,
+	// and this call waits until the setup is complete.
 	client, dev, err := b.openDevice()
 	if err != nil {
 		return c, err
