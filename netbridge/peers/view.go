@@ -20,8 +20,8 @@ type View struct {
 
 	peers map[fabric.ID]fabric.Node
 	guard removal.Guard[fabric.ID]
-	// doubt is true if the last list was incomplete, so Consul may have lost its data. Apply then delays removals after
-	// the next complete list, because some nodes may not have published their records again yet.
+	// doubt is true if the last list of nodes was incomplete. Consul may have lost its data, and the nodes need time to
+	// publish their records again. So Apply delays the removal of nodes that are missing from the next complete list.
 	doubt bool
 }
 
