@@ -1,8 +1,10 @@
 // Package policy enforces NetworkPolicies on a Nomad client.
 //
 // The policy engine, kube-network-policies of SIG Network, accepts or drops each new connection. This package selects
-// which connections go to the engine. The engine's own rules for this are not usable here. They support only one node
-// name, ignore a pod until its status has an address, and stop enforcing when the process stops.
+// which connections go to the engine. The engine has its own nftables rules for this selection, but they do not fit:
+//   - They support only one node name.
+//   - They ignore a pod until its status has an address.
+//   - They stop enforcing when the process stops.
 package policy
 
 import (
@@ -40,7 +42,8 @@ import (
 
 const (
 	byUID, byAddress = "uid", "address"
-	// passInterval is the shortest average time between two reconciles. A container takes much longer to start.
+	// passInterval limits the rate of reconciles to one per interval, on average. This delay is small compared to the
+	// start of a container.
 	passInterval = 50 * time.Millisecond
 	// recheckInterval is the time between two reconciles if there is no event.
 	recheckInterval = 5 * time.Second
@@ -52,7 +55,8 @@ type Enforcer struct {
 	Nomad  *nomadapi.Client
 	Store  *ipam.Store
 	Bridge string
-	// Changed triggers a reconcile. Send to it when nftables rules have changed. It needs a buffer of one.
+	// Changed is a channel that triggers a reconcile. It must have a buffer of size 1. The caller sends to it when
+	// nftables rules have changed.
 	Changed chan string
 	// Report gets the result of each reconcile: nil if policies are enforced.
 	Report func(error)
@@ -123,7 +127,7 @@ func (e *Enforcer) startEngine(ctx context.Context) (ended chan error, err error
 	wake := cache.ResourceEventHandlerFuncs{
 		AddFunc: func(any) { e.wake() }, UpdateFunc: func(any, any) { e.wake() }, DeleteFunc: func(any) { e.wake() },
 	}
-	// These calls fail only after the informers have started.
+	// Ignore the errors. These calls can fail only on a running informer, and the informers have not started yet.
 	_, _ = policies.Informer().AddEventHandler(wake)
 	_, _ = pods.Informer().AddEventHandler(cache.FilteringResourceEventHandler{FilterFunc: e.mayBeLocal, Handler: wake})
 	_ = pods.Informer().SetTransform(trim)
@@ -173,8 +177,8 @@ func trim(x any) (any, error) {
 // podJob matches the ID of a pod's Nomad job (translate.JobID), and captures the pod's UID.
 var podJob = regexp.MustCompile(`^k8s-[a-z0-9]+-([0-9a-f-]{36})$`)
 
-// reconcile sets the [policyrules.Mode] of each local address. An address keeps its current mode until Nomad and the
-// API server have answered.
+// reconcile sets the [policyrules.Mode] of each pod address on this client. To choose the mode, it needs the job ID
+// from Nomad, and the pods and policies from the API server. Until it has them, the address keeps its current mode.
 func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
 	entries, err := e.Store.Entries()
 	if err != nil {
@@ -198,8 +202,8 @@ func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
 			e.jobs.Delete(id)
 		}
 	}
-	// Skip the write if nothing has changed. Also, do not create the table before the caches are synced: it would block
-	// the running pods, because their policies are not known yet.
+	// Skip the write if nothing has changed. Also, do not create the table before the informers have synced. The
+	// policies are not known yet, so a new table would block all running pods.
 	if have == nil && !synced || have != nil && maps.Equal(have, want) {
 		return nil
 	}
