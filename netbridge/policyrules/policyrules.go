@@ -18,8 +18,9 @@ import (
 const (
 	// Table is the name of the table, in the family ip.
 	Table = "netbridge-policies"
-	// EngineTable is the table that kube-network-policies creates, in the family inet. Its rules match no packets,
-	// because [Table] selects the packets for the engine.
+	// EngineTable is the nftables table (family inet) of the policy engine, kube-network-policies. The engine creates
+	// it, but netbridge configures the engine so that these rules match no packets. [Table] sends packets to the engine
+	// instead.
 	EngineTable = "netbridge-policy-engine"
 	// Queue is the number of the netfilter queue.
 	Queue = 8473
@@ -28,7 +29,8 @@ const (
 // Mode is how the table treats new connections from and to an address.
 type Mode string
 
-// The modes. Except for Isolated, each is also the name of a set in the table.
+// The values of Mode. The table has one nftables set of addresses for Open, and one for Checked. An address that is in
+// neither set is Isolated.
 const (
 	Isolated Mode = ""        // dropped
 	Open     Mode = "open"    // accepted
@@ -51,7 +53,8 @@ func chain(t *nftables.Table) *nftables.Chain {
 	}
 }
 
-// Read returns the modes in the kernel, or nil if the table is missing or damaged.
+// Read returns the mode of each address in the kernel's nftables table. It returns nil if the table is missing or
+// damaged.
 func Read() Modes {
 	c := &nftables.Conn{}
 	if found, err := c.GetRules(table, chain(table)); err != nil || len(found) != len(rules("", nil)) {
@@ -90,8 +93,9 @@ func Write(bridge string, modes Modes) error {
 	})
 }
 
-// Isolate makes the table drop the connections of a new pod, even if the agent is down. The address may still have the
-// mode of a previous pod, so Isolate removes it from all sets. It creates the table if needed, as after a reboot.
+// Isolate blocks the connections of a new pod, even if the agent is down. A previous pod may have left the address in
+// the nftables set "open" or "checked". Isolate removes the address from both sets, and the table drops connections of
+// addresses that are in neither. Isolate creates the table if it is missing, for example after a reboot.
 func Isolate(bridge string, address netip.Addr) error {
 	if modes := Read(); modes != nil && modes[address] == Isolated {
 		return nil
@@ -106,7 +110,7 @@ func Isolate(bridge string, address netip.Addr) error {
 	})
 }
 
-// Try returns an error if the kernel rejects the rules. It changes nothing.
+// Try tests whether the kernel supports the rules of this package, and returns an error if not. It changes nothing.
 func Try() error {
 	trial := &nftables.Table{Family: table.Family, Name: Table + "-trial"}
 	return commit(trial, "none", func(c *nftables.Conn) error { c.DelTable(trial); return nil })
@@ -124,8 +128,9 @@ func Remove() error {
 	return cmp.Or(err, c.Flush())
 }
 
-// commit writes the rules and the changes from the function more in one transaction. It empties the chain instead of
-// deleting it, because the kernel drops all queued packets when a chain is deleted.
+// commit writes the table t and its rules in one transaction. The callback more can add other changes to this
+// transaction. To replace the old rules, commit flushes the chain. Deleting the chain would make the kernel drop all
+// packets that wait for the policy engine.
 func commit(t *nftables.Table, bridge string, more func(*nftables.Conn) error) (err error) {
 	// Try both ways to queue a packet: some kernels have only iptables' NFQUEUE, and others only nftables' queue.
 	number := xt.Unknown(binary.NativeEndian.AppendUint16(nil, Queue))
@@ -175,8 +180,8 @@ func rules(bridge string, queue expr.Any) [][]expr.Any {
 		append(isolated(expr.MetaKeyOIFNAME, destination), drop),
 		slices.Concat(checked(source), state(expr.CtStateBitNEW), rule{queue}),
 		slices.Concat(checked(destination), state(expr.CtStateBitNEW), rule{queue}),
-		// Drop the remaining packets, which are invalid. Do not queue them: a truncated TCP header crashes the engine
-		// (v0.8.0, parsePacket).
+		// Packets of a Checked address that get here are invalid: their connection is neither new nor established. Drop
+		// them, because a truncated TCP header would crash the policy engine (v0.8.0, parsePacket).
 		append(checked(source), drop),
 		append(checked(destination), drop),
 	}
