@@ -16,7 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// States of an address reservation in Consul. For an overlay address in use, the state is empty.
+// States of a reservation in Consul. Only blocks use Active. A reserved overlay address has an empty state.
 const (
 	// Active is the state of a reserved block.
 	Active = "active"
@@ -191,9 +191,12 @@ func (r *Registry) node(ctx context.Context, id fabric.ID) (n *fabric.Node, inde
 	return n, pair.ModifyIndex, nil
 }
 
-// pickBlocks returns the node's blocks, sorted, and the Consul writes that reserve the new blocks. The node keeps the
-// blocks that it owns in Consul, and reserves the blocks that its pods use (q.Held). If it wants more, it gets
-// never-used blocks first, and then released blocks, oldest first.
+// pickBlocks chooses the node's address blocks. It returns them sorted, and the Consul writes that reserve the new
+// ones. It takes blocks in this order:
+//  1. All blocks that the node already owns in Consul.
+//  2. All blocks that the node's pods use (q.Held).
+//  3. Never-used blocks, until the node has q.Blocks.
+//  4. Released blocks, oldest first, until the node has q.Blocks.
 func (r *Registry) pickBlocks(q Request, blocks map[netip.Prefix]owner) ([]netip.Prefix, api.KVTxnOps, error) {
 	var own []netip.Prefix
 	var ops api.KVTxnOps
@@ -286,7 +289,8 @@ func (r *Registry) pickHost(q Request, hosts map[netip.Addr]owner) (netip.Addr, 
 	return take(slices.MinFunc(released, func(a, b netip.Addr) int { return hosts[a].Since.Compare(hosts[b].Since) }))
 }
 
-// setOwner returns an operation that writes the owner. The operation fails if the key has changed since index.
+// setOwner returns a check-and-set operation that writes the owner. The operation fails if the key's ModifyIndex is no
+// longer the given index.
 func (r *Registry) setOwner(key string, o owner, index uint64) *api.KVTxnOp {
 	value, _ := json.Marshal(o) // cannot fail: only strings and a time
 	return &api.KVTxnOp{Verb: api.KVCAS, Key: r.prefix + key, Value: value, Index: index}

@@ -12,7 +12,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// List reads the published node records once. If the node self has no record, List.Incomplete wraps [ErrNoRecord].
+// List reads the published node records once. The parameter self is the ID of this node. If its record is missing,
+// List.Incomplete wraps [ErrNoRecord].
 func (r *Registry) List(ctx context.Context, self fabric.ID) (List, error) {
 	q, cancel := queryOptions(ctx)
 	defer cancel()
@@ -44,11 +45,11 @@ func (r *Registry) Owners(ctx context.Context) (map[netip.Prefix]fabric.ID, map[
 	return b, h, nil
 }
 
-// DeniedWrites returns the keys that the node's agent must write, but that the token has no permission to write. It
-// changes nothing: it sends check-and-set writes with an impossible index. Consul checks the permissions before the
-// index (agent/consul/txn_endpoint.go, preCheck).
+// DeniedWrites tests whether the Consul token may write the keys that the node's agent needs. It returns the denied
+// keys. The test changes nothing: it sends check-and-set writes with an index that never matches. Consul checks the
+// permissions before the index (agent/consul/txn_endpoint.go, preCheck).
 func (r *Registry) DeniedWrites(ctx context.Context, id fabric.ID, nodeTokens bool) (denied []string, err error) {
-	// "-" is a sample key. It tests the permission for all blocks or all addresses.
+	// The key name "-" is a placeholder for any block or any overlay address.
 	keys := []string{nodesDir + string(id), blocksDir + "-", hostsDir + "-", seenDir + string(id)}
 	if nodeTokens {
 		keys = []string{nodesDir + string(id), seenDir + string(id)}

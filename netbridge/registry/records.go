@@ -35,8 +35,8 @@ type Record struct {
 // record: if somebody deleted the record, the node's addresses are still reserved. It fails if the list may be
 // incomplete.
 func (r *Registry) Records(ctx context.Context) (map[fabric.ID]Record, error) {
-	// Read the heartbeats (seen/) first. If a node joins between the two reads, the result has no heartbeat for it.
-	// This is safe, because Release rejects a node without a heartbeat.
+	// Read the heartbeats before the records. A node that joins between the two reads then has a record but no
+	// heartbeat in the result. This is safe, because Release never removes a node without a heartbeat.
 	seen, err := r.list(ctx, seenDir)
 	if err != nil {
 		return nil, err

@@ -109,7 +109,8 @@ func (r *Registry) DeleteAll(ctx context.Context) error {
 	return err
 }
 
-// checkChange returns an error if the new settings would cut off nodes.
+// checkChange returns an error if the new settings would make existing nodes unreachable. [Registry.SetSettings] lists
+// the cases.
 func (r *Registry) checkChange(ctx context.Context, old, s fabric.Settings) error {
 	if old.BurstCIDR != s.BurstCIDR || old.HostCIDR != s.HostCIDR || old.BlockBits != s.BlockBits ||
 		old.Backend != s.Backend {
@@ -199,9 +200,9 @@ var (
 	ErrConflict = errors.New("another process made a change at the same time")
 )
 
-// txn runs a Consul transaction. If a check fails, it returns false. If a permission is missing, it returns [ErrDenied]
-// (agent/consul/txn_endpoint.go). In both cases, Consul has written nothing. After any other error, the writes may have
-// happened.
+// txn runs a Consul transaction, and reports whether it succeeded. If a check-and-set fails, txn returns false and no
+// error. If a permission is missing, it returns [ErrDenied] (agent/consul/txn_endpoint.go). In both cases, Consul has
+// written nothing. After any other error, the writes may have happened.
 func (r *Registry) txn(ctx context.Context, ops api.KVTxnOps) (bool, error) {
 	q, cancel := queryOptions(ctx)
 	defer cancel()

@@ -18,8 +18,8 @@ const (
 	// pingInterval is how often the watcher checks that Consul is reachable. A blocking query alone would take a minute
 	// to notice a lost connection.
 	pingInterval = 5 * time.Second
-	// recheckInterval is how soon an incomplete list of nodes is checked again. It applies only if Watcher.Parts is
-	// above 1.
+	// recheckInterval is how long the watcher waits before it checks an incomplete list of nodes again. It does this
+	// only if it watches the records in groups (Watcher.Parts > 1).
 	recheckInterval = 5 * time.Second
 )
 
@@ -43,12 +43,13 @@ var ErrNoRecord = errors.New("is missing")
 // Watcher watches the records that the nodes of a fabric publish.
 type Watcher struct {
 	Registry *Registry
-	// Self is this node. A complete list must contain it.
+	// Self is the ID of this node. If its record is missing in Consul, the watcher marks the [List] as incomplete.
 	Self fabric.ID
-	// Parts is the number of groups of records to watch: 1 or [Parts]. With [Parts], Consul sends only one group for
-	// each change, but the watcher needs 2*Parts blocking queries instead of one.
+	// Parts is the number of groups into which the watcher divides the records: 1 or the constant [Parts]. With 1,
+	// Consul sends all records after each change. With groups, it sends only the changed group. But the watcher then
+	// needs 2*Parts blocking queries: one for each group and node kind.
 	Parts int
-	// Handle gets each list, always from the same goroutine.
+	// Handle is called with each new list of nodes, always from the same goroutine.
 	Handle func(List)
 	// Health gets the result of each query to Consul: nil or an error. It must be safe for
 	// concurrent use.
@@ -116,8 +117,9 @@ func (w *Watcher) watch(ctx context.Context, prefix string, reconnected <-chan s
 			last = answer{}
 			return
 		}
-		// Compare the records, because the index is unreliable for a key prefix. It does not change when a parent tree
-		// is deleted. For a prefix without keys, it changes with every key (agent/consul/state/kvs.go, kvsListTxn).
+		// Detect changes by comparing the records, because Consul's index for a key prefix is unreliable. The index
+		// stays the same when a parent tree is deleted. And if the prefix has no keys, the index changes whenever any
+		// other key changes (agent/consul/state/kvs.go, kvsListTxn).
 		if !a.same(last) {
 			handle(a)
 		}
@@ -125,8 +127,9 @@ func (w *Watcher) watch(ctx context.Context, prefix string, reconnected <-chan s
 	})
 }
 
-// ping pings Consul in the background until ctx ends. It returns n channels, one for each blocking query. It sends to
-// them when Consul is reachable again after an outage. The queries then restart, because their connections may be dead.
+// ping pings Consul in the background until ctx ends. It returns n channels, one for each blocking query. Each channel
+// gets a value when Consul is reachable again after an outage. The query must then restart, because its connection may
+// be dead.
 func (w *Watcher) ping(ctx context.Context, n int) []chan struct{} {
 	reconnected := make([]chan struct{}, n)
 	for i := range reconnected {
@@ -171,9 +174,8 @@ func (w *Watcher) query(q *api.QueryOptions, prefix string,
 		}
 	}()
 	q = q.WithContext(ctx)
-	// Let any Consul server answer a query that has an index, because the server waits until it has newer data.
-	// Only the leader may answer a query without an index: a server that has just started or lags behind could
-	// leave out new nodes.
+	// A query with a WaitIndex can go to any Consul server, because the server waits until it has newer data. A query
+	// without one must go to the leader. Another server may have just started or lag behind, and could omit new nodes.
 	q.AllowStale = q.WaitIndex > 0
 	pairs, meta, err := w.Registry.client.KV().List(w.Registry.prefix+prefix, q)
 	if err != nil && context.Cause(ctx) == consulwatch.ErrRestart {
@@ -212,8 +214,8 @@ func (w *Watcher) parse(a answer) part {
 	return p
 }
 
-// single returns the list of nodes when one query has read all records. It also checks whether the list is
-// complete.
+// single returns the list of nodes from the answer p, which must cover all records (Watcher.Parts is 1). It also checks
+// whether the list is complete.
 func (w *Watcher) single(p part) List {
 	l := p.List
 	if l.Incomplete == nil && !p.sentinel {
