@@ -19,15 +19,15 @@ type Guard[K cmp.Ordered] struct {
 	// [DefaultHold].
 	Hold time.Duration
 
-	// missingSince has the entries whose removal was delayed, with the time when each was first missing. An entry
-	// stays in the map after its delay ends, until it is no longer reported as missing or Forget is called.
+	// missingSince maps each entry whose removal was delayed to the time when the entry went missing. The end of the
+	// delay does not clear this time. Forget clears it, and so does a call of Check that no longer lists the entry.
 	missingSince map[K]time.Time
 	doubtUntil   time.Time
 }
 
-// Doubt makes Check delay every removal, even of a single entry, for entries that go missing until the given time. Call
-// Doubt after an incomplete or unreadable list. The store may have lost its data, and its entries may return one by
-// one.
+// Doubt marks the list as unreliable until the given time. During this period, Check delays every removal, even of a
+// single entry. Call Doubt after the list was incomplete or unreadable: the store may have lost its data, and the
+// entries may return one by one.
 func (g *Guard[K]) Doubt(until time.Time) {
 	if until.After(g.doubtUntil) {
 		g.doubtUntil = until
@@ -40,8 +40,8 @@ func (g *Guard[K]) Doubt(until time.Time) {
 //
 // If an entry comes back and vanishes again, its delay starts again.
 func (g *Guard[K]) Check(now time.Time, missing []K, total int) (remove, hold []K, recheckAt time.Time) {
-	// Delay removals if the store may have lost data: after a call of Doubt, or if several entries are missing and
-	// they are more than half of all entries.
+	// Two things suggest that the store has lost data. Either Doubt was called, or more than half of the entries are
+	// missing. A single missing entry is not enough.
 	suspicious := !now.After(g.doubtUntil) || len(missing) > 1 && 2*len(missing) > total
 	missingSince := map[K]time.Time{}
 	for _, k := range slices.Sorted(slices.Values(missing)) {
@@ -53,7 +53,8 @@ func (g *Guard[K]) Check(now time.Time, missing []K, total int) (remove, hold []
 			}
 			since = now
 		}
-		// Keep the time even if the delay is over. If the removal fails, the next call must not start a new delay.
+		// Remember the start of the delay even after its end. Otherwise, if the caller fails to remove the entry, the
+		// next Check would start a new delay.
 		missingSince[k] = since
 		due := since.Add(cmp.Or(g.Hold, DefaultHold))
 		if !due.After(now) {
@@ -69,8 +70,8 @@ func (g *Guard[K]) Check(now time.Time, missing []K, total int) (remove, hold []
 	return remove, hold, recheckAt
 }
 
-// Forget clears the timers of entries that were removed. If such an entry returns and vanishes again, its timer
-// starts at zero.
+// Forget clears the delays of the given entries. Call it after removing them. If such an entry returns and vanishes
+// again, Check treats it as newly missing.
 func (g *Guard[K]) Forget(removed []K) {
 	for _, k := range removed {
 		delete(g.missingSince, k)
