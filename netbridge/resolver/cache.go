@@ -30,9 +30,8 @@ type question struct {
 	name   string
 	qtype  uint16
 	qclass uint16
-	// The query's DNSSEC flags are part of the cache key, because they change a server's answer.
-	// dnssec is the DO flag.
-	// checkingDisabled is the CD flag.
+	// dnssec and checkingDisabled are the query's DNSSEC flags, DO and CD. They are part of the cache key, because they
+	// change a server's answer.
 	dnssec, checkingDisabled bool
 }
 
@@ -68,14 +67,13 @@ func (c *cache) delayRetry(q question) {
 	}
 }
 
-// ttl returns how long to cache an answer: the lowest TTL of its records. For a negative answer, the zone's SOA record
-// also counts (RFC 2308, section 5). A negative answer without any of these records gets 0.
+// ttl returns how long to cache an answer: the lowest TTL of its records. For a negative answer, these records include
+// the zone's SOA record (RFC 2308, section 5). If a negative answer has no records, ttl returns 0.
 func ttl(q question, m *dns.Msg) time.Duration {
 	limit, records := maxTTL, m.Answer
 	if isNegative(q, m) {
 		limit = maxNegativeTTL
-		// Include the TTLs of the answer section. A negative answer can contain a CNAME record whose target does
-		// not exist.
+		// Even a negative answer can have records in its answer section: a CNAME whose target does not exist.
 		records = slices.Clone(m.Answer)
 		for _, rr := range m.Ns {
 			if soa, ok := rr.(*dns.SOA); ok {

@@ -45,8 +45,8 @@ type Resolver struct {
 	queries singleflight.Group
 }
 
-// New returns a resolver without zones: call SetZones before it can answer. For metrics, the resolver passes the
-// zone and the source of each answer, such as [FromCache], to the callback.
+// New returns a resolver without zones. It cannot answer until you call SetZones. The callback count is for metrics: it
+// gets the zone and the source of each answer, such as [FromCache].
 func New(log hclog.Logger, count func(zone, source string)) *Resolver {
 	r := &Resolver{count: count, log: log, cache: newCache()}
 	r.SetZones(nil)
@@ -159,8 +159,9 @@ func (r *Resolver) resolve(req *dns.Msg, zone *Zone) (*dns.Msg, string) {
 		r.cache.put(q, m)
 		return m, nil
 	})
-	// Return an expired answer after staleDelay, but only if it is positive. For a negative answer, wait for the
-	// server: the name may exist by now, and a distant server can need longer than staleDelay.
+	// If the server does not answer within staleDelay, return the expired answer from the cache. But if that answer is
+	// negative ("no such name"), keep waiting. The name may exist by now, and a distant server can need longer than
+	// staleDelay.
 	var timeout <-chan time.Time
 	if cached != nil && !isNegative(q, cached) {
 		timer := time.NewTimer(staleDelay)

@@ -14,14 +14,14 @@ type Zone struct {
 	Name string
 	// Domains are the domains of the zone, each with a final dot. Their subdomains are included.
 	Domains []string
-	// Ranges are the addresses whose reverse names belong to the zone.
+	// Ranges are the IP ranges for which the zone answers reverse lookups (in-addr.arpa).
 	Ranges []netip.Prefix
 	// Servers are the zone's servers as host:port, in order of preference.
 	Servers []string
 }
 
-// contains reports whether the canonical name is in the zone. addr is the address of a reverse
-// name, or else invalid.
+// contains reports whether a DNS name is in the zone. The name must be lower case, with a final dot. For a reverse
+// lookup, addr is the IP address in the name. For other lookups, addr is the zero value.
 func (z *Zone) contains(name string, addr netip.Addr) bool {
 	if addr.IsValid() && slices.ContainsFunc(z.Ranges, func(p netip.Prefix) bool { return p.Contains(addr) }) {
 		return true
@@ -40,8 +40,8 @@ func findZone(zones []Zone, name string) *Zone {
 	return nil
 }
 
-// reverseAddr returns the IPv4 address of a reverse name (RFC 1035, 3.5). It is invalid for other
-// names.
+// reverseAddr returns the IPv4 address in the name of a reverse lookup, such as 4.3.2.1.in-addr.arpa. (RFC 1035, 3.5).
+// For other names, it returns the zero value.
 func reverseAddr(name string) netip.Addr {
 	host, ok := strings.CutSuffix(name, ".in-addr.arpa.")
 	if !ok {
