@@ -17,7 +17,8 @@ import (
 	"k8s.io/component-base/metrics/legacyregistry"
 )
 
-// serveHealth serves /readyz and /metrics until l is closed. Callers are not authenticated, so they get no details.
+// serveHealth serves /readyz and /metrics until the listener is closed. Callers are not authenticated, so the
+// responses contain no error details.
 func (p *Provider) serveHealth(l net.Listener) {
 	// Any pod can call this endpoint, so limit the requests that it causes in Nomad and Kubernetes.
 	limit := rate.Sometimes{Interval: time.Second}
@@ -55,8 +56,9 @@ func cachedMetrics() prometheus.GathererFunc {
 	}
 }
 
-// ready returns nil if Nomad accepts the token and the virtual nodes are registered. A standby replica checks only
-// Nomad. Otherwise, a rollout that adds a virtual node would never end, because the old leader does not register it.
+// ready returns nil if Nomad accepts the token and the virtual nodes are registered in Kubernetes. A standby replica
+// skips the check of the nodes, because that check could block a rollout: if the new configuration adds a virtual
+// node, the old leader never registers that node.
 func (p *Provider) ready(ctx context.Context) error {
 	standby := p.sawOtherLeader.Load() && !p.leading.Load()
 	for _, vn := range p.Config.VirtualNodes {

@@ -185,8 +185,8 @@ func (p *Provider) runBurst(ctx context.Context, nodes []*node.Node, recorder re
 	burst.Run(ctx, o)
 }
 
-// region returns the configured region, or else asks Nomad for its region. If that fails, it returns "". Nomad then
-// uses the region of the Nomad agent that gets each request.
+// region returns the configured Nomad region. If none is configured, it asks Nomad. If that fails, it returns "". A
+// request with an empty region goes to the region of the Nomad agent that receives the request.
 func (p *Provider) region(clients *node.Clients) string {
 	if p.Config.Nomad.Region != "" {
 		return p.Config.Nomad.Region
@@ -198,7 +198,8 @@ func (p *Provider) region(clients *node.Clients) string {
 	return region
 }
 
-// needsKVMTest reports whether a node's clients need the KVM test: it has a qemu runtime with no configured accelerator.
+// needsKVMTest reports whether nomad-kubelet must test if KVM works on the clients of a virtual node (see package
+// accelerator). The test is needed if the node has a qemu runtime without a configured accelerator.
 func needsKVMTest(vn config.VirtualNode) bool {
 	for _, r := range vn.Runtimes {
 		if _, given := r.Config["accelerator"]; r.Driver == translate.DriverQemu && !given {
