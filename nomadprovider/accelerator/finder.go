@@ -24,7 +24,7 @@ type Finder struct {
 	Log   hclog.Logger
 }
 
-// Pool is the Nomad clients of a virtual node.
+// Pool describes the Nomad clients that belong to one virtual node.
 type Pool struct {
 	// Namespace is the Nomad namespace of the test jobs.
 	Namespace string
@@ -61,8 +61,9 @@ func (f *Finder) Run(ctx context.Context) {
 	}
 }
 
-// namespace returns the Nomad namespace for the test of a client. ok is false if the client's accelerator is already
-// known, or if the client has no qemu, is in no pool, or is not amd64. The test guest needs a PC BIOS.
+// namespace returns the Nomad namespace for the test job of a client. ok reports whether to test the client. A client
+// is tested only if its accelerator is unknown, it has qemu, and it is in a pool. It must also be amd64, because the
+// test guest needs a PC BIOS.
 func (f *Finder) namespace(c node.ClientInfo) (name string, ok bool) {
 	if !c.QEMU || c.Accelerator != "" || c.Arch != "amd64" {
 		return "", false
