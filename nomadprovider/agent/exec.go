@@ -24,7 +24,8 @@ const (
 	startTries = 200
 	// shellTimeout is how long a shell may keep running after its client has disconnected. The agent then kills it.
 	shellTimeout = time.Second
-	// detachKeys makes Docker detach a client. Nobody types this sequence. The default would intercept Ctrl-P.
+	// detachKeys is the key sequence that detaches a client from a Docker container. We choose one that nobody types,
+	// because with the default sequence, Docker would intercept Ctrl-P.
 	detachKeys = "ctrl-^,ctrl-^,ctrl-^,ctrl-^,ctrl-^,ctrl-^,ctrl-^,ctrl-^"
 )
 

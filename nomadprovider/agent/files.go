@@ -63,8 +63,8 @@ func (w *writer) write(ctx context.Context, list io.Reader) error {
 	}
 }
 
-// open prepares the volume, disk or VM that e describes. The caller adds the files of the following entries to the
-// returned vm.Files. The result is nil if e cannot contain files, for example if e is a VM.
+// open prepares the volume, disk or VM that the entry describes. The caller then adds the files of that volume or disk
+// to the returned vm.Files. The result is nil for an entry that cannot contain files, such as a VM.
 func (w *writer) open(ctx context.Context, e agentapi.Entry) (vm.Files, error) {
 	switch {
 	case e.VM != nil:
@@ -106,7 +106,8 @@ const (
 	tempPattern  = "..*"
 )
 
-// volume builds a new version of a volume.
+// volume writes a new version of a volume's files into a separate directory. Commit makes that version the current
+// one.
 type volume struct {
 	dir, next string // the directories of the volume and of the new version
 	gid       int
@@ -186,7 +187,7 @@ func (v *volume) Commit() error {
 }
 
 func countFiles(dir string) (n int) {
-	// Ignore errors. If the count is too low, Commit writes the files again, which is harmless.
+	// Ignore errors. At worst, the count is too low, and Commit replaces a volume that has not changed.
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err == nil && !d.IsDir() {
 			n++
@@ -196,7 +197,8 @@ func countFiles(dir string) (n int) {
 	return n
 }
 
-// updateLinks creates the visible links. It removes the directories of old versions and the links to deleted files.
+// updateLinks creates a symbolic link NAME -> ..data/NAME for each top-level file or directory of the volume. It also
+// removes the directories of old versions, and the links to deleted files.
 func (v *volume) updateLinks() error {
 	for name := range v.names {
 		link := filepath.Join(v.dir, name)

@@ -73,8 +73,9 @@ func (a *Agent) read(ctx context.Context, path, container string, o *corev1.PodL
 	o.Follow = o.Follow && container != ""
 	engine, err := filepath.EvalSymlinks(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		// Docker has deleted the log file, so the container has exited. The runtime may have just replaced the
-		// symbolic link by a hard link. Resolve the path again, and do not follow the log.
+		// The path was a symbolic link to Docker's log file. Docker has deleted that file, so the container has exited
+		// and there is nothing to follow. To keep the log, the runtime replaces the symbolic link by a hard link. It
+		// may have done that just now, so resolve the path again.
 		o.Follow = false
 		engine, err = filepath.EvalSymlinks(path)
 	}
@@ -103,8 +104,9 @@ type containers struct {
 	agent *Agent
 }
 
-// ContainerStatus implements [internalapi.RuntimeService]. id is a Docker container ID or the name of a VM's log. No
-// log lines are lost, because Docker reports an exit only after it has written the complete log.
+// ContainerStatus implements [internalapi.RuntimeService]. id is a Docker container ID or the name of a VM's log.
+// [logs.ReadLogs] stops following a log when this method reports an exit. That loses no lines, because Docker reports
+// an exit only after it has written the complete log.
 func (c containers) ContainerStatus(
 	ctx context.Context, id string, _ bool,
 ) (*runtimeapi.ContainerStatusResponse, error) {

@@ -27,8 +27,8 @@ import (
 // validAllocation matches the IDs of Nomad allocations.
 var validAllocation = regexp.MustCompile(`^[a-f0-9-]{36}$`)
 
-// writeVolumes updates the files of a pod's volumes and a VM's disks. Containers that need the files do not start
-// until the first request has written all of them.
+// writeVolumes handles a request to write the files of a pod's volumes and a VM's disks. Containers that need these
+// files wait until one such request has succeeded.
 func (a *Agent) writeVolumes(w http.ResponseWriter, r *http.Request) {
 	p, err := podOf(r)
 	if err != nil {

@@ -33,7 +33,7 @@ func vmUsage(ctx context.Context, m *podVM, target agentapi.UsageTarget) (u agen
 	return u, err
 }
 
-// processUsage returns the usage of a process, without Memory and WorkingSet.
+// processUsage returns the resource usage of a process. It does not set the fields Memory and WorkingSet.
 func processUsage(pid int) (u agentapi.Usage, err error) {
 	p, err := procfs.NewProc(pid)
 	if err != nil {

@@ -33,7 +33,8 @@ type runs struct {
 	Dir    podruns.Dir
 	Docker client.APIClient
 	Log    hclog.Logger
-	// Allocations is the directory of this client's allocations. The agent ignores other clients' records in Dir.
+	// Allocations is the directory of this Nomad client's allocations. Dir can also contain record files of other
+	// Nomad clients on the same machine. The agent ignores those files.
 	Allocations string
 
 	// Lifecycle runs the hooks and probes of containers, and stops containers.
@@ -44,7 +45,8 @@ type runs struct {
 	reading    sync.Mutex
 	mu         sync.Mutex
 	containers map[string]*podContainer // by name
-	// changed is closed and replaced at each change of containers.
+	// changed wakes the goroutines that wait for a change of any container. Each change closes and replaces the
+	// channel.
 	changed chan struct{}
 	// subscribers are the channels that receive container events and probe attempts.
 	subscribers map[chan agentapi.Change]bool
@@ -110,8 +112,9 @@ func (r *runs) follow(ctx context.Context, watcher *fsnotify.Watcher) {
 	}
 }
 
-// readAll reads the record files of all containers. It returns the time from which Docker must replay its events. That
-// is the earliest start of a container whose exit code is still unknown, or now if there is no such container.
+// readAll reads the record files of all containers. Some exit codes may still be unknown, so the caller must get them
+// from Docker's past events. readAll returns the time at which to begin: the earliest start of a container without an
+// exit code. If no exit code is missing, it returns the current time.
 func (r *runs) readAll() (since time.Time) {
 	since = time.Now()
 	names, err := r.Dir.Names()
@@ -130,8 +133,8 @@ func (r *runs) readAll() (since time.Time) {
 	return since
 }
 
-// read reads the record file of a container after a change. If containers were waiting for this change, read lets them
-// start.
+// read loads a container's record file and updates the container's state. It then lets waiting containers of the same
+// allocation start, if their wait is over.
 func (r *runs) read(ctx context.Context, name string) {
 	r.reading.Lock()
 	defer r.reading.Unlock()
@@ -256,8 +259,9 @@ func (r *runs) allowStarts(ctx context.Context, allocation string) {
 	}
 }
 
-// stopPlaceholder stops a placeholder: a container that sleeps while the real container waits. Nomad then starts the
-// real container. stopPlaceholder repeats SIGTERM, because a process that has just started ignores the signal.
+// stopPlaceholder stops a placeholder: the sleeping process that the runtime runs while a container waits to start.
+// Nomad sees the exit and starts the container again, this time with its real program. stopPlaceholder sends SIGTERM
+// repeatedly, because a process that has just started ignores the signal.
 func (r *runs) stopPlaceholder(ctx context.Context, id string) {
 	for {
 		if _, err := r.Docker.ContainerKill(ctx, id, client.ContainerKillOptions{Signal: "SIGTERM"}); err != nil {
@@ -269,8 +273,9 @@ func (r *runs) stopPlaceholder(ctx context.Context, id string) {
 	}
 }
 
-// mayStartLocked reports whether a container may start. The first start requires that the containers in Rule.After are
-// done. A restart requires that the last exit code is not in Rule.Final, or is still unknown after exitCodeTimeout.
+// mayStartLocked reports whether a container may start. Before its first start, a container waits for the containers
+// that Rule.After lists. Before a restart, it waits up to exitCodeTimeout for its last exit code. It must not restart
+// if Rule.Final lists that code.
 func (r *runs) mayStartLocked(c *podContainer, allocation string) bool {
 	if !c.Started.IsZero() {
 		last := c.Last()
@@ -365,8 +370,9 @@ func (r *runs) serveRuns(w http.ResponseWriter, q *http.Request) {
 	}
 }
 
-// since returns a Change for each container that has changed or was removed after the last call. sent has the last
-// version returned for each container, and this method updates it. The returned channel is closed at the next change.
+// since returns a Change for each container that has changed or was removed since the previous call. The caller passes
+// the same map to each call. In that map, the method records which version of each container it has returned. The
+// returned channel is closed at the next change.
 func (r *runs) since(sent map[string]int) (out []agentapi.Change, changed <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -37,9 +37,11 @@ const (
 // session handles one streaming request of the kubelet API.
 type session struct {
 	*Agent
-	// ctx ends when the client disconnects. PortForward uses it, because the library passes a different context.
+	// ctx ends when the caller disconnects. PortForward uses this field, because the streaming library does not pass
+	// the request's context to it.
 	ctx context.Context
-	// stdin is true if the client sends input. The flag is needed because a websocket always has an input stream.
+	// stdin is true if the caller has asked to send input. A websocket always has an input stream, so the stream alone
+	// does not show this.
 	stdin   bool
 	network *netdial.Namespace
 }

@@ -27,7 +27,8 @@ import (
 )
 
 const (
-	// imageCache is the directory of disk images, next to the directory of allocations.
+	// imageCache is the name of the directory that caches disk images. It has the same parent as Nomad's directory of
+	// allocations.
 	imageCache = "nomad-kubelet-images"
 	// persistentDisk is the file name of a VM's disk in a PersistentVolume.
 	persistentDisk = "disk.img"
@@ -54,8 +55,10 @@ type podVM struct {
 func (m *podVM) path(name string) string { return filepath.Join(m.dir, name) }
 
 // disk returns the path at which to create a disk. For an in-memory or persistent disk, it also creates a symbolic
-// link to the disk in the VM's task directory. An in-memory disk is created in dir, which the caller may rename later.
-// The argument memory is the final path of dir, and the link uses that path.
+// link to the disk in the VM's task directory.
+//
+// The arguments "dir" and "memory" apply only to in-memory disks. The disk is created in the directory "dir". The
+// caller may later rename that directory to "memory", so the link points into "memory".
 func (m *podVM) disk(e agentapi.Entry, dir, memory string) (string, error) {
 	switch {
 	case filepath.IsAbs(e.Disk):
@@ -185,7 +188,8 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 	return m, nil
 }
 
-// serveGuest assigns the pod's address to the guest, and runs a DHCP server for the guest until vmCtx ends.
+// serveGuest connects the VM's guest OS to the pod's network. It also starts a DHCP server that gives the pod's IP
+// address to the guest. The server runs until vmCtx ends.
 func (a *Agent) serveGuest(ctx, vmCtx context.Context, p pod, g *agentapi.Guest) error {
 	mac, err := net.ParseMAC(g.MAC)
 	if err != nil {
@@ -249,7 +253,7 @@ func (a *Agent) vmOf(name string) *podVM {
 	return nil
 }
 
-// vmByLog returns the VM with the given log, or nil if there is none.
+// vmByLog returns the VM whose log has the given name ([agentapi.VM.Log]), or nil if there is none.
 func (a *Agent) vmByLog(name string) *podVM {
 	a.vms.mu.Lock()
 	defer a.vms.mu.Unlock()

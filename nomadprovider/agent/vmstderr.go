@@ -31,7 +31,8 @@ func (a *Agent) serveErrors(w http.ResponseWriter, r *http.Request) {
 // waitingMessage matches the line that qemu prints while it waits for the agent to connect to the socket vmspec.Start.
 var waitingMessage = regexp.MustCompile(`(?m)^.*QEMU waiting for connection on: .*\n`)
 
-// latestLog returns the latest of Nomad's numbered log files.
+// latestLog returns the path of a task's newest log file. Nomad names these files with the given prefix and an
+// increasing number.
 func latestLog(prefix string) string {
 	files, _ := filepath.Glob(prefix + "*") // task names contain no glob characters
 	if len(files) == 0 {
