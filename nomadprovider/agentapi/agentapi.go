@@ -30,7 +30,7 @@ const (
 // its standard input and output to the agent's socket.
 var Command = []string{"/bin/sh", "-c", `exec "$NOMAD_TASK_DIR/` + Program + `" pipe`}
 
-// Program is the name of the symbolic link to the agent's program, in the directory of its task.
+// Program is the name of a symbolic link to the agent's executable. The link is in the directory of the agent's task.
 const Program = "agent"
 
 // Socket returns the path of the Unix socket on which the agent of the current Nomad task listens.
@@ -93,11 +93,11 @@ type Version struct {
 
 // LogRequest asks for the log of a container. Each start of the container has a separate log.
 type LogRequest struct {
-	// Name is the container's runtimespec.LogName.
+	// Name is the name of the container's log, from runtimespec.LogName.
 	Name string `json:"name"`
 	// Previous selects the log from before the container's latest restart.
 	Previous bool `json:"previous,omitempty"`
-	// Options select the part of the log and its format. The agent ignores Container and Previous in them.
+	// Options selects the part of the log and its format. The agent ignores Options.Container and Options.Previous.
 	Options corev1.PodLogOptions `json:"options"`
 }
 

@@ -12,7 +12,8 @@ import (
 // UsageTarget is a container or a VM whose resource usage is requested.
 type UsageTarget struct {
 	Container string `json:"container"` // its [ContainerName]
-	// Network requests the network traffic, too. All containers of a pod have the same traffic.
+	// Network is true if the response must include the network traffic. All containers of a pod report the same
+	// traffic.
 	Network bool `json:"network,omitempty"`
 }
 
@@ -24,7 +25,7 @@ type Usages struct {
 }
 
 // Usage is the resource usage of a container or a VM. The counters come from the kernel. The memory values are
-// calculated as in the kubelet. For a VM, Memory is what the guest reports, or the RSS of qemu without a report.
+// calculated as in the kubelet. For a VM, the guest reports the value of Memory. If it does not, Memory is qemu's RSS.
 type Usage struct {
 	// ID changes each time the container or VM starts.
 	ID string    `json:"id"`
@@ -52,7 +53,7 @@ type Usage struct {
 
 // Machine is the resource usage of a client's machine.
 type Machine struct {
-	// Boot changes each time the machine boots.
+	// Boot is an ID that changes each time the machine boots.
 	Boot string    `json:"boot"`
 	At   time.Time `json:"at"` // when it was measured, by the Nomad client's clock
 	// CPU is the CPU time used since the boot on all CPUs, in nanoseconds.
@@ -100,11 +101,11 @@ type Run struct {
 	Image string `json:"image,omitempty"`
 }
 
-// Change is one message in the response of [RunsPath]. It has the new state of a container (Run), an Event, or probe
-// Attempts. If it has none of them, Nomad has removed the container's allocation.
+// Change is one message in the response of [RunsPath]. It sets at most one of the fields Run (the container's new
+// state), Event and Attempts (probe results). If it sets none, Nomad has removed the container's allocation.
 type Change struct {
 	Container string `json:"container"` // its [ContainerName]
-	// Log is the container's runtimespec.LogName.
+	// Log is the name of the container's log, from runtimespec.LogName. The name contains the pod's UID.
 	Log      string           `json:"log,omitempty"`
 	Run      *Run             `json:"run,omitempty"`
 	Event    *lifecycle.Event `json:"event,omitempty"`

@@ -2,14 +2,15 @@ package agentapi
 
 import "encoding/json"
 
-// Entry is one line in the list of a pod's files. Exactly one of VM, Volume, Disk, File and End is set. A VM entry
-// must be the first. A File entry belongs to the last Volume or Disk entry before it.
+// Entry is one line in the body of a [VolumesPath] request, which lists a pod's volumes, disks and files. Each entry
+// sets exactly one of the fields VM, Volume, Disk, File and End. A VM entry must come first. A File entry belongs to
+// the last Volume or Disk entry before it.
 type Entry struct {
 	VM *VM `json:"vm,omitempty"`
 	// Volume is the name of the directory of a volume. The agent updates all its files atomically.
 	Volume string `json:"volume,omitempty"`
-	// Disk is the path of a VM's disk. It is absolute for a disk in a Nomad host volume, and otherwise
-	// relative to the directory of the VM's task. The agent rewrites an existing disk only if Archive is set.
+	// Disk is the path of a VM's disk, relative to the directory of the VM's task. For a disk in a Nomad host volume,
+	// the path is absolute. The agent rewrites an existing disk only if Archive is true.
 	Disk string `json:"disk,omitempty"`
 	// Persistent is the name of the PersistentVolume that contains the disk.
 	Persistent string `json:"persistent,omitempty"`
@@ -27,7 +28,8 @@ type Entry struct {
 	ReadOnly bool `json:"readOnly,omitempty"`
 	// Label is the label of the disk's ISO 9660 file system. It is empty for other kinds of disks.
 	Label string `json:"label,omitempty"`
-	// Archive is true if the disk is a tar archive. The archive contains the disk's files and the data in Process.
+	// Archive is true if the disk is a tar archive. The archive contains the File entries that follow, and the
+	// environment and command from the field Process.
 	Archive bool     `json:"archive,omitempty"`
 	Process *Process `json:"process,omitempty"`
 	// File is the path of a file, relative to its volume or disk.
@@ -44,7 +46,7 @@ type Entry struct {
 type VM struct {
 	// Task is the name of the VM's Nomad task.
 	Task string `json:"task"`
-	// Log is the container's runtimespec.LogName.
+	// Log is the name of the VM's log, from runtimespec.LogName.
 	Log string `json:"log"`
 	// Lifecycle has the hooks and probes: a podspec.Container as JSON.
 	Lifecycle json.RawMessage `json:"lifecycle,omitempty"`
@@ -52,7 +54,7 @@ type VM struct {
 	Address string `json:"address,omitempty"`
 	// Command is true if the guest runs the command of the container. The VM ends when that command ends.
 	Command bool `json:"command,omitempty"`
-	// Guest is set if the guest OS uses the pod's IP address.
+	// Guest has the network settings of a guest OS that uses the pod's IP address. It is nil for other VMs.
 	Guest *Guest `json:"guest,omitempty"`
 	// Image is the disk image to fetch, nil for none.
 	Image *Image `json:"image,omitempty"`
@@ -71,9 +73,10 @@ type Guest struct {
 type Image struct {
 	// Source is an http or https URL, or the name of a container image.
 	Source string `json:"source"`
-	// Checksum is the expected checksum of an image at a URL, such as sha256:..., empty for no check.
+	// Checksum is the expected checksum of an image at a URL, such as "sha256:...". If it is empty, the agent skips
+	// the check.
 	Checksum string `json:"checksum,omitempty"`
-	// Path is the path of the disk in a container image, empty for the only file below /disk.
+	// Path is the path of the disk in a container image. If it is empty, the agent uses the only file below /disk.
 	Path string `json:"path,omitempty"`
 	// Policy is the container's imagePullPolicy.
 	Policy string `json:"policy,omitempty"`
@@ -81,11 +84,12 @@ type Image struct {
 	Username string `json:"username,omitempty"`
 	// Password is the password for the image registry.
 	Password string `json:"password,omitempty"`
-	// PrivateHosts are the hosts from which the agent may download even if their addresses are not public.
+	// PrivateHosts lists the download hosts that may have a private IP address. All others must have a public one.
 	PrivateHosts []string `json:"privateHosts,omitempty"`
 }
 
-// Process has the environment variables of a VM's container, and its command and arguments (Words), if any.
+// Process describes the container of a VM's pod: its environment variables and its optional command. Words is the
+// command followed by its arguments.
 type Process struct {
 	Env   []Variable `json:"env,omitempty"`
 	Words [][]byte   `json:"words,omitempty"`
