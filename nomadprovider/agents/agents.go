@@ -36,8 +36,9 @@ const (
 	connectTimeout = 10 * time.Second
 )
 
-// Agents has one connection to the agent of each Nomad client. It also writes the agent's protocol version into the
-// client's metadata ([translate.AgentMeta]). The jobs of pods have a constraint on that version.
+// Agents keeps one connection to the agent of each Nomad client. It also writes the agent's protocol version into the
+// client's metadata ([translate.AgentMeta]). A job constraint on that metadata keeps pods off clients whose agent is
+// missing or too old.
 type Agents struct {
 	// Connected, if set, is called with the client's ID after each new connection.
 	Connected func(client string)
@@ -267,9 +268,10 @@ func (a *Agents) connection(client string) (c *connection, changed <-chan struct
 // metaRetryPause is the time between two attempts to write the metadata of a client.
 const metaRetryPause = 10 * time.Second
 
-// updateMeta writes the protocol version of each agent into its client's metadata, and removes it from clients without
-// an agent. assigned has the clients that should have an agent. They keep the version while their agent restarts.
-// updateMeta returns false if a write has failed and needs a retry.
+// updateMeta writes the protocol version of each agent into the metadata of its Nomad client. It removes the version
+// from clients without an agent. The map "assigned" has the IDs of the clients on which an agent should run. These
+// clients keep the version while their agent restarts. updateMeta returns false if the caller must retry a failed
+// write.
 func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) (ok bool) {
 	ok = true
 	for _, client := range a.clients.List() {
@@ -287,7 +289,8 @@ func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) (ok b
 		_, err := a.nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{
 			NodeID: client.ID, Meta: map[string]*string{translate.AgentMeta: version},
 		}, (&api.QueryOptions{}).WithContext(ctx))
-		// A client without a connection may be down for a long time. Its next change starts another attempt.
+		// Ask for a retry only if the client's agent is connected. Otherwise the client may be down for a long time.
+		// Run calls updateMeta again anyway when the client changes.
 		ok = ok && (err == nil || c == nil)
 		switch {
 		case err == nil || ctx.Err() != nil:

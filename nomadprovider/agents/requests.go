@@ -40,7 +40,7 @@ func (a *Agents) Log(ctx context.Context, client string, r agentapi.LogRequest) 
 	return a.do(ctx, client, http.MethodPost, agentapi.LogsPath, nil, bytes.NewReader(body))
 }
 
-// Pod is a pod on a client.
+// Pod identifies a pod by the IDs of its Nomad client and its allocation.
 type Pod struct {
 	Client, Allocation string
 	// HostNetwork is true for a pod in the client's network.
@@ -93,8 +93,8 @@ func (a *Agents) Usage(
 	return usages, err
 }
 
-// Errors returns the last part of the standard error of a VM's qemu. Errors, Done, Stop and SetDeadline do not wait
-// for a connection to the agent. Without one they fail at once, and the caller retries later.
+// Errors returns the last part of qemu's standard error for a VM. It fails at once if the agent is not connected, and
+// the caller must retry later. The methods Done, Stop and SetDeadline fail in the same way.
 func (a *Agents) Errors(ctx context.Context, client, vm string) (string, error) {
 	if err := a.connected(client); err != nil {
 		return "", err

@@ -65,7 +65,8 @@ func (a *Agents) followRuns(ctx context.Context, client string, c *connection) e
 	return nil
 }
 
-// readChange reads one line. For an empty line, it returns a Change without a container.
+// readChange reads one line of the agent's response and decodes it. An empty line marks the end of the initial list of
+// containers. For that line, readChange returns the zero Change.
 func readChange(lines *bufio.Reader) (c agentapi.Change, err error) {
 	line, err := lines.ReadBytes('\n')
 	if errors.Is(err, io.EOF) {
@@ -80,7 +81,8 @@ func readChange(lines *bufio.Reader) (c agentapi.Change, err error) {
 	return c, err
 }
 
-// handle calls the callback for a change. If a container's state has changed, handle stores the state first.
+// handle passes a change to the matching callback: a.Event, a.Probed or a.Changed. Before it calls a.Changed, it
+// stores the container's new state.
 func (a *Agents) handle(client string, c agentapi.Change) {
 	pod, container := runtimespec.ParseLogName(c.Log)
 	switch uid := types.UID(pod); {
