@@ -50,12 +50,14 @@ type Cache struct {
 	notify  func(types.UID)
 
 	mu sync.RWMutex
-	// jobs is indexed by pod UID, and then by the name of the ephemeral container. The pod's own job has the name "".
+	// jobs has the entries by pod UID, and then by the name of the ephemeral container. For the pod's own job, the
+	// second key is "".
 	jobs       map[types.UID]map[string]*Entry
 	namespaces []*namespaceSync
 }
 
-// jobKey is the content of a job ID: the pod's UID and the name of the ephemeral container, if any.
+// jobKey identifies a job by the UID of its pod. For the job of an ephemeral container, it also has the container's
+// name.
 type jobKey struct {
 	uid       types.UID
 	ephemeral string
@@ -183,8 +185,8 @@ func (c *Cache) UIDs() []types.UID {
 	return slices.Collect(maps.Keys(c.jobs))
 }
 
-// Registered adds a job that the caller has just registered. This prevents a second registration before Nomad's event
-// arrives.
+// Registered adds a job that the caller has just registered in Nomad. Without this call, the cache would lack the job
+// until Nomad's event arrives, and the caller could register the job again.
 func (c *Cache) Registered(uid types.UID, j Job) {
 	_, ephemeral, _ := translate.Owner(c.cluster, j.ID)
 	c.update(jobKey{uid, ephemeral}, func(e *Entry) bool {
@@ -195,8 +197,9 @@ func (c *Cache) Registered(uid types.UID, j Job) {
 	})
 }
 
-// deregistered removes a job from the cache after a deregistration event with the given Raft index. It keeps the job
-// if its ModifyIndex is that index or later: then the job was only stopped, or is a new job with the same ID.
+// deregistered handles a deregistration event with the given Raft index. It removes the job from the cache only if the
+// job's ModifyIndex is lower than that index. An equal ModifyIndex means that Nomad has only stopped the job. A higher
+// one means that the job has changed or was registered again after the event.
 func (c *Cache) deregistered(k jobKey, index uint64) {
 	c.mu.Lock()
 	e := c.entry(k)
@@ -210,8 +213,9 @@ func (c *Cache) deregistered(k jobKey, index uint64) {
 	}
 }
 
-// updateExisting is like update, but does nothing if the job has no entry. Such a job has been deleted. It cannot be
-// new, because Nomad sends the event for a job before the events for its allocations.
+// updateExisting is like update, but does nothing if the job has no entry. A missing entry means that the job was
+// deleted. A new job would already have an entry, because Nomad sends a job's event before the events of its
+// allocations.
 func (c *Cache) updateExisting(k jobKey, change func(*Entry) bool) {
 	c.change(k, false, change)
 }
@@ -287,8 +291,8 @@ func (c *Cache) handle(ev nomadstream.Event) {
 	}
 }
 
-// relevant reports whether an allocation or evaluation event might belong to this cluster. It checks the job ID in the
-// event's filter keys, which avoids decoding the events of other jobs.
+// relevant reports whether an allocation or evaluation event might belong to a job of this Kubernetes cluster. It
+// looks for the job ID in ev.FilterKeys, so that the caller does not need to decode the events of other jobs.
 func (c *Cache) relevant(ev nomadstream.Event) bool {
 	if len(ev.FilterKeys) == 0 {
 		return true
@@ -320,9 +324,12 @@ func (c *Cache) handleAlloc(ev nomadstream.Event) error {
 	return nil
 }
 
-// Nomad uses these event types both when it stops a job and when it deletes one (nomad/structs/event.go). The cache
-// detects a deletion from the evaluation event, because only some Nomad versions also send a job event. If the job was
-// only stopped, a job event with the same index arrives first, so [Cache.deregistered] keeps the job.
+// Nomad sends events of these types both when it stops a job and when it deletes one (nomad/structs/event.go).
+//
+// For a deleted job, only some Nomad versions send a job event. So the cache relies on the evaluation event.
+//
+// For a stopped job, Nomad first sends a job event, and then an evaluation event with the same Raft index.
+// [Cache.deregistered] sees that the indexes are equal, and keeps the job.
 const (
 	typeDeregistered      = "JobDeregistered"
 	typeBatchDeregistered = "JobBatchDeregistered"
@@ -352,8 +359,8 @@ func (c *Cache) handleEval(ev nomadstream.Event) error {
 	return nil
 }
 
-// setUnplaced stores the reason why Nomad cannot place the job, unless the job has an allocation that has not ended. It
-// reports whether the entry has changed.
+// setUnplaced stores the reason why Nomad cannot place the job, and reports whether the entry has changed. It does
+// nothing while the job has an active allocation.
 func (e *Entry) setUnplaced(reason string) bool {
 	for _, a := range e.Allocs {
 		if !a.ClientTerminalStatus() {

@@ -60,7 +60,7 @@ func (c *Cache) dropMissing(s *namespaceSync, jobs map[jobKey]Job, index uint64)
 			if _, ok := jobs[k]; ok || e.Job.Namespace != s.namespace {
 				continue
 			}
-			// Keep a job with a later index, because it was registered after the jobs were listed.
+			// Remove only jobs that are not newer than the list. A newer job was registered after Nomad made the list.
 			if e.Job.ModifyIndex <= index {
 				gone = append(gone, k)
 			}
@@ -75,7 +75,8 @@ func (c *Cache) dropMissing(s *namespaceSync, jobs map[jobKey]Job, index uint64)
 	}
 }
 
-// listJobs returns the jobs of all pods, and the Raft index of Nomad's first response.
+// listJobs returns the jobs of all pods in one Nomad namespace. Listing them can take several requests. The returned
+// Raft index is from the first response.
 func (c *Cache) listJobs(ctx context.Context, s *namespaceSync) (map[jobKey]Job, uint64, error) {
 	out := map[jobKey]Job{}
 	var index uint64
@@ -129,8 +130,8 @@ func (c *Cache) listAllocs(ctx context.Context, s *namespaceSync) (map[jobKey][]
 	}
 }
 
-// fill converts Nomad's list entries (stubs) to allocations. A stub has no network status. So fill reads each running
-// allocation from Nomad, unless the cache already has its network status.
+// fill converts the entries of Nomad's allocation list (stubs) to allocations. A stub lacks the network status, so
+// fill requests each running allocation from Nomad. It skips that request if the cache already has the network status.
 func (c *Cache) fill(ctx context.Context, s *namespaceSync, stubs []*api.AllocationListStub) (
 	[]*api.Allocation, error) {
 	out := make([]*api.Allocation, len(stubs))

@@ -9,8 +9,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// dropRefused removes the starts that the runtime has refused from each task's events and restart count. If a Nomad
-// client restarts at the wrong moment, it tries to start a container that must not run again. The runtime refuses.
+// dropRefused hides container starts that the runtime has refused. After a Nomad client restarts, it may try to start
+// a finished container that must not run again. The runtime refuses that start, but Nomad still records it.
+// dropRefused removes such starts from each task's events and restart count.
 func dropRefused(a *api.Allocation) {
 	for _, ts := range a.TaskStates {
 		var refused uint64
