@@ -22,14 +22,16 @@ import (
 )
 
 // retryInterval is the delay before the controller retries a refused dry run or eviction. The controller must poll,
-// because no event reports when a retry would succeed. For example, our Nomad token cannot see other users' jobs end.
+// because no event reports when a retry would succeed. For example, capacity becomes free when another user's Nomad
+// job ends, but our Nomad token cannot see that job.
 const retryInterval = 10 * time.Second
 
 // refusal is the reason why a pod cannot burst (run on a virtual node because the regular nodes are full).
 type refusal struct {
 	// result is the value of the metric label "result". message is the text of the event.
 	result, message string
-	// retry is true if the check must be repeated on a timer, because no watch reports when the cause is gone.
+	// retry is true if the controller must repeat the check after retryInterval. This is needed for causes that it
+	// cannot watch, such as a lack of capacity in Nomad.
 	retry bool
 }
 
@@ -104,8 +106,9 @@ func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) er
 	return nil
 }
 
-// allow patches the pod in the API server: it writes pod.Spec.Tolerations, and sets the burst label to "allowed". The
-// patch replaces all tolerations, so it includes the resource version to detect concurrent changes.
+// allow saves the pod's tolerations in the API server, and sets the burst label to "allowed". The caller has already
+// added the virtual node's toleration to the pod. The patch replaces all tolerations, so it includes the resource
+// version to detect concurrent changes.
 func (c *controller) allow(ctx context.Context, pod *corev1.Pod, n *Node, waited time.Duration) error {
 	patch, err := json.Marshal(map[string]any{
 		"metadata": map[string]any{"resourceVersion": pod.ResourceVersion, "labels": map[string]string{label: allowed}},
@@ -195,8 +198,9 @@ func (c *controller) checkPolicies(pod *corev1.Pod, n *Node) *refusal {
 	return nil
 }
 
-// evictUnplaced evicts a pod that Nomad has not placed within the placement timeout. This happens if other jobs take
-// the capacity after the dry run. The replacement pod can then run on whichever node has capacity first.
+// evictUnplaced evicts a pod that Nomad has not placed within the placement timeout. Nomad cannot place a pod if other
+// jobs have taken the capacity since the dry run. After the eviction, the replacement pod can run on any node that has
+// capacity.
 func (c *controller) evictUnplaced(ctx context.Context, key string, pod *corev1.Pod) error {
 	settings, placed := c.settingsOf(pod), condition(pod, translate.ConditionPlaced)
 	if settings == nil || placed.Status != corev1.ConditionFalse || !evictable(pod) {

@@ -2,7 +2,9 @@
 //
 // The controller never binds a pod. It adds a toleration to an unschedulable pod, and kube-scheduler picks the node
 // (allow.go). To move a pod back, it reserves capacity with a placeholder pod, and then evicts the pod (moveback.go).
-// "Home" means the regular nodes. The pods store the progress, so a new leader can continue at any step.
+// In names and settings, "home" means the regular nodes.
+//
+// The controller reads its progress from the Pod objects, so a new leader can continue at any step.
 package burst
 
 import (
@@ -37,7 +39,7 @@ const (
 	allowed = "allowed"
 )
 
-// Node is a virtual node with a valid configuration.
+// Node is a virtual node. The caller must have validated its configuration.
 type Node struct {
 	config.VirtualNode
 	// Profile returns the node's current properties, which [translate.Job] needs.
@@ -68,7 +70,8 @@ type controller struct {
 	// podQueue has keys of the form NAMESPACE/NAME. workloadQueue has the IDs from workloadOf.
 	podQueue, workloadQueue workqueue.TypedRateLimitingInterface[string]
 
-	// refusals has the last reported refusal for each refusalKey.
+	// refusals stores why each pod was last refused on each virtual node, so that the same event is not recorded
+	// again. Its keys have the type refusalKey.
 	refusals sync.Map
 	// planning is locked during a dry run in Nomad, so that only one runs at a time.
 	planning sync.Mutex
@@ -76,14 +79,15 @@ type controller struct {
 	plans *utilcache.Expiring
 	// justAllowed has the UIDs of the pods that got a toleration within the last retryInterval.
 	justAllowed *utilcache.Expiring
-	// moves has the eviction history of each workload, by workload ID. Only the one worker of workloadQueue uses it.
+	// moves has the eviction history of each workload, by workload ID. It needs no lock, because only one goroutine
+	// uses it: the worker of workloadQueue.
 	moves map[string]*moveState
 }
 
 const (
 	podWorkers  = 4
 	passTimeout = 30 * time.Second
-	// byWorkload is the name of an index of pods.
+	// byWorkload is the name of the informer index that finds pods by their workload ID.
 	byWorkload = "workload"
 )
 
@@ -94,7 +98,8 @@ func Run(ctx context.Context, o Options) {
 		Options: o, podQueue: newQueue("burst"), workloadQueue: newQueue("home"),
 		plans: utilcache.NewExpiring(), justAllowed: utilcache.NewExpiring(), moves: map[string]*moveState{},
 	}
-	// Try the node with the shortest wait first.
+	// Keep only the nodes that allow bursting. Sort them so that the node with the shortest burst.after is tried
+	// first.
 	c.Nodes = slices.DeleteFunc(slices.Clone(o.Nodes), func(n Node) bool { return n.Burst == nil })
 	slices.SortStableFunc(c.Nodes, func(a, b Node) int {
 		return cmp.Compare(a.Burst.After.Duration, b.Burst.After.Duration)

@@ -20,7 +20,8 @@ import (
 // The label of all virtual nodes.
 const typeLabel, virtualType = "type", "virtual-kubelet"
 
-// watchPods returns an informer of all pods. If all is false, the informer watches only the placeholder pods.
+// watchPods returns a pod informer. If the argument "all" is true, the informer watches every pod in the cluster.
+// Otherwise it watches only the placeholder pods.
 func (c *controller) watchPods(all bool) cache.SharedIndexInformer {
 	namespace := PlaceholderNamespace
 	if all {

@@ -17,24 +17,27 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// A burst pod is a pod that has burst to a virtual node. Each workload with burst pods gets one placeholder: an idle
-// pod that reserves capacity on a regular node. When the placeholder has been there for burst.home.settle, the
-// controller evicts one burst pod. The replacement pod has no toleration, so it runs on a regular node.
+// This file moves burst pods back to regular nodes. A burst pod is a pod that runs on a virtual node because the
+// regular nodes were full.
 //
-// The placeholder stays after the eviction, so that no other placeholder takes the capacity. If the replacement needs
-// the capacity, it preempts the placeholder. Otherwise, the next pod can move without another settle time.
+//  1. The controller creates one placeholder for the workload: an idle pod that reserves capacity on a regular node.
+//  2. It waits until the placeholder has been on a node long enough (the setting burst.home.settle).
+//  3. It evicts one burst pod. The replacement pod does not tolerate the virtual node, so it runs on a regular node.
+//
+// The placeholder stays after the eviction, so that another workload's placeholder cannot take the capacity. If the
+// replacement needs that capacity, it preempts the placeholder. If not, the next pod can move without the wait.
 
 const (
-	// renewAfter limits how long a placeholder pod stays pending before it is recreated. kube-prometheus alerts after
-	// 15 minutes (KubePodNotReady).
+	// renewAfter is the age at which the controller recreates a placeholder pod that is still pending. It is below 15
+	// minutes, after which kube-prometheus raises the alert KubePodNotReady.
 	renewAfter = 10 * time.Minute
-	// refusedLimit is how long a workload keeps its placeholder pod while evictions are refused. After that, the
-	// controller deletes the placeholder for the same length of time, so that other workloads can use the capacity.
+	// refusedLimit is how long the controller retries a refused eviction. It then deletes the workload's placeholder
+	// pod, so that other workloads can use the capacity. It waits for refusedLimit again before it creates a new one.
 	refusedLimit = time.Minute
 	// unreadyLimit is how long a workload keeps its placeholder pod while some of its pods are not ready.
 	unreadyLimit = 10 * time.Minute
-	// flapWindow is the time after an eviction (plus burst.after) in which the workload should not burst again. If it
-	// does, the eviction was useless, and the controller pauses the workload's evictions.
+	// flapWindow helps to detect useless evictions. An eviction was useless if the workload bursts again within
+	// flapWindow plus the setting burst.after. The controller then pauses the workload's evictions.
 	flapWindow = 10 * time.Minute
 	// firstPause is how long a workload's evictions are paused the first time. Each further pause is twice as long.
 	firstPause = time.Hour
@@ -42,30 +45,33 @@ const (
 	maxPause = 24 * time.Hour
 )
 
-// moveState is the eviction history of a workload. It is lost in a restart, which can cause one needless eviction.
+// moveState is the eviction history of a workload. The history is only in memory, so a restart of nomad-kubelet can
+// cause one needless eviction.
 type moveState struct {
-	// evicted is the last evicted pod. The cache can still show it as active.
+	// evicted is the last evicted pod. The informer's cache may not show the eviction yet.
 	evicted types.UID
-	// newest is the creation time of the newest burst pod, as of the last eviction. If an even newer burst pod appears
-	// before flapUntil, the eviction was useless, and evictions are paused.
+	// newest is the creation time of the workload's newest burst pod. Each eviction updates it. If a newer burst pod
+	// appears before the time flapUntil, the workload has burst again, and the controller pauses its evictions.
 	newest, flapUntil time.Time
 	pause             time.Duration
 	pausedUntil       time.Time
-	// blockedSince is when the controller first had reserved capacity but could not evict a pod.
+	// blockedSince is the time of the first failed attempt to move the next pod. It is zero if no attempt has failed.
 	blockedSince time.Time
 }
 
 // workload has the active pods of a ReplicaSet or StatefulSet.
 type workload struct {
 	id string
-	// movable are the burst pods that can move, in the order of eviction. others are the remaining pods.
+	// movable are the pods that can move from a virtual node back to a regular node, in the order of eviction. The
+	// field "others" has the workload's remaining pods.
 	movable, others []*corev1.Pod
 	placeholders    []*corev1.Pod
 	// newest is the creation time of the newest movable pod.
 	newest time.Time
 }
 
-// workloadOf returns an ID for a pod's ReplicaSet or StatefulSet, or "". A placeholder pod has the ID in a label.
+// workloadOf returns an ID for the ReplicaSet or StatefulSet that owns a pod, or "" if the pod has no such owner. For
+// a placeholder pod, it returns the ID of the workload for which the placeholder reserves capacity.
 func workloadOf(pod *corev1.Pod) string {
 	if pod.Namespace == PlaceholderNamespace {
 		return pod.Labels[workloadLabel]
@@ -161,15 +167,16 @@ func (s *moveState) flapped(newest, now time.Time) bool {
 	return true
 }
 
-// move evicts the workload's next pod from its virtual node, if that is safe. Call it only after the workload's
-// placeholder pod has been on a regular node for burst.home.settle.
+// move evicts the workload's next pod from its virtual node, if that is safe. The caller must first wait until the
+// workload's placeholder pod has been on a regular node long enough (the setting burst.home.settle).
 func (c *controller) move(ctx context.Context, w *workload, state *moveState) error {
 	pod := w.movable[0]
 	if slices.ContainsFunc(w.movable, func(p *corev1.Pod) bool { return p.UID == state.evicted }) {
 		return nil // the watch event of the eviction requeues the workload
 	}
-	// The placeholder pod lacks some spread and anti-affinity rules, so the replacement of a pod with such rules might
-	// not fit on a regular node. Evict such a pod only if its replacement could burst again.
+	// A placeholder pod does not copy all spread and anti-affinity rules. So if the pod has such rules, its
+	// replacement might not fit on a regular node. In that case, evict the pod only if the replacement may use the
+	// virtual node.
 	n := c.node(pod.Spec.NodeName)
 	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
 		c.blocked(w, state, refusedLimit)
@@ -198,8 +205,8 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 	return nil
 }
 
-// blocked schedules a retry after a pod could not be moved. If moves have failed for longer than limit, it pauses the
-// workload's evictions instead.
+// blocked handles a failed attempt to move a pod. It schedules a retry. If the attempts have failed for longer than
+// the given limit, it pauses the workload's evictions instead.
 func (c *controller) blocked(w *workload, state *moveState, limit time.Duration) {
 	state.blockedSince = cmp.Or(state.blockedSince, time.Now())
 	if time.Since(state.blockedSince) < limit {
@@ -210,8 +217,9 @@ func (c *controller) blocked(w *workload, state *moveState, limit time.Duration)
 	c.workloadQueue.Add(w.id)
 }
 
-// complete reports whether the workload has all its replicas, and whether those in w.others are ready. It reads the
-// desired number from the API server, because the replacement of the last evicted pod may not exist yet.
+// complete reports whether the workload has all its replicas, and all pods except the movable ones are ready. It reads
+// the desired number of replicas from the API server. Counting pods is not enough, because the replacement of the last
+// evicted pod may not exist yet.
 func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 	if slices.ContainsFunc(w.others, unready) {
 		return false, nil
@@ -231,7 +239,8 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	// Move no pods during a rollout. In a rollout, the ReplicaSet has only a part of the Deployment's replicas.
+	// Move no pods during a rollout. In a rollout, this ReplicaSet has only some of the Deployment's replicas, so its
+	// size differs from the Deployment's desired number.
 	desired, ok := set.Annotations["deployment.kubernetes.io/desired-replicas"]
 	rollout := ok && desired != strconv.Itoa(w.size())
 	return !rollout && w.size() > 1 && int(*set.Spec.Replicas) == w.size(), nil

@@ -34,8 +34,8 @@ const (
 	ownerLabel = translate.Domain + "/installation"
 )
 
-// reservable reports whether a placeholder pod can reserve capacity for pod. This requires that pod can preempt the
-// placeholder. It also requires that pod has no host ports, because Pod Security forbids them for placeholders.
+// reservable reports whether a placeholder pod can reserve capacity for the given pod. The given pod must be able to
+// preempt the placeholder. It must also have no host ports, because Pod Security forbids host ports in placeholders.
 func reservable(pod *corev1.Pod) bool {
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		if slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 }) {
@@ -59,8 +59,9 @@ func (c *controller) usable(ctx context.Context, placeholder *corev1.Pod) (bool,
 	return err == nil && checkFit(placeholder, node) == nil, err
 }
 
-// reserve creates or renews the placeholder pod, which reserves capacity for the next pod that moves back to a regular
-// node. It reports whether the placeholder has been on a node for burst.home.settle.
+// reserve creates or renews the workload's placeholder pod. The placeholder reserves capacity for the next pod that
+// moves back to a regular node. reserve reports whether the placeholder has been on a node long enough (the setting
+// burst.home.settle).
 func (c *controller) reserve(ctx context.Context, w *workload) (settled bool, err error) {
 	pod := w.movable[0]
 	want := c.placeholder(pod)
@@ -81,8 +82,8 @@ func (c *controller) reserve(ctx context.Context, w *workload) (settled bool, er
 		return false, nil
 	}
 	p := w.placeholders[0]
-	// If a kubelet has rejected or evicted the placeholder pod, keep it until it is renewAfter old. Recreating it at
-	// once could cause a loop.
+	// If a kubelet has rejected or evicted the placeholder pod, do not replace it until its age reaches renewAfter.
+	// The kubelet might reject each new placeholder too, which would cause a loop.
 	holds := p.Spec.NodeName != "" && active(p) && condition(p, corev1.DisruptionTarget).Status != corev1.ConditionTrue
 	left := renewAfter - time.Since(p.CreationTimestamp.Time)
 	if holds {
@@ -144,7 +145,8 @@ func (c *controller) placeholder(pod *corev1.Pod) *corev1.Pod {
 	}}
 }
 
-// homeAffinity returns the affinity for a pod's placeholder: the pod's required terms, on regular nodes only.
+// homeAffinity returns the affinity for a pod's placeholder. It copies the pod's required affinity terms, and adds a
+// requirement that excludes virtual nodes.
 func homeAffinity(pod *corev1.Pod) *corev1.Affinity {
 	from := cmp.Or(pod.Spec.Affinity.DeepCopy(), &corev1.Affinity{})
 	nodes := cmp.Or(cmp.Or(from.NodeAffinity, &corev1.NodeAffinity{}).RequiredDuringSchedulingIgnoredDuringExecution,

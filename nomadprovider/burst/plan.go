@@ -56,8 +56,9 @@ func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *
 
 var errForeignClaim = errors.New("the claim cannot be mounted on Nomad: use the StorageClass nomad-host-volume")
 
-// claim reads a claim, and its volume if it is bound. It fails if Nomad cannot mount the claim. kube-scheduler does
-// not check that for unbound claims (pkg/scheduler/framework/plugins/volumebinding/binder.go).
+// claim reads a PersistentVolumeClaim and, if the claim is bound, its PersistentVolume. It returns an error if Nomad
+// cannot mount the claim. This check is needed because kube-scheduler does not do it for unbound claims
+// (pkg/scheduler/framework/plugins/volumebinding/binder.go).
 func (c *controller) claim(ctx context.Context, namespace, name string) (claim translate.Claim, err error) {
 	pvc, err := c.Kube.CoreV1().PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
@@ -89,7 +90,8 @@ func (c *controller) claim(ctx context.Context, namespace, name string) (claim t
 	return claim, nil
 }
 
-// cachedPlan is like plan, but jobs with the same requirements share one dry run. An example is a Deployment's pods.
+// cachedPlan calls plan and caches the result. So jobs with the same requirements, such as the pods of one Deployment,
+// share one dry run.
 func (c *controller) cachedPlan(ctx context.Context, n *Node, job *api.Job) *refusal {
 	group := job.TaskGroups[0]
 	needs := []any{
@@ -121,7 +123,8 @@ func (c *controller) plan(ctx context.Context, job *api.Job) *refusal {
 	metrics.BurstPlans.Inc()
 	plan, _, err := c.Nomad.Jobs().Plan(job, false, (&api.WriteOptions{Namespace: *job.Namespace}).WithContext(ctx))
 	if err != nil {
-		// Keep the error out of the event: it can contain parts of the job, and other pods share this result.
+		// Only log the error, because it can contain parts of this pod's job. The returned message is cached, so it
+		// can appear in the Kubernetes events of other pods.
 		c.Log.Warn("dry run failed, retrying", "pod", *job.Name, "error", err)
 		return refuseForNow("plan_failed", "the dry run in Nomad failed: see the log of nomad-kubelet")
 	}
