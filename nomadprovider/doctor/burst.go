@@ -39,8 +39,9 @@ func (d *Doctor) burst(ctx context.Context, r *report.Report) {
 	}
 }
 
-// topologySpread warns about workloads whose spread constraints count virtual nodes. kube-scheduler treats a virtual
-// node as an empty topology domain, even if the pods do not tolerate the node's taint (kubernetes/kubernetes#107464).
+// topologySpread warns about workloads whose topology spread constraints include virtual nodes. kube-scheduler counts
+// a virtual node as a topology domain with zero pods, even if the pods do not tolerate the node's taint
+// (kubernetes/kubernetes#107464). That empty domain can keep the pods off regular nodes that have capacity.
 func (d *Doctor) topologySpread(ctx context.Context, r *report.Report) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

@@ -135,7 +135,8 @@ func podAgent(r *report.Report, where, version string) {
 // (Nomad's client/allocrunner/networking_bridge_linux.go).
 var bridgePlugins = []string{"bridge", "firewall", "host-local", "loopback", "portmap"}
 
-// customPlugins are the CNI plugins that netbridge needs. doctor requires them for every custom CNI network.
+// customPlugins are the CNI plugins that doctor requires for any custom CNI network. They are the plugins that
+// netbridge needs.
 var customPlugins = []string{"bridge", "loopback"}
 
 func (d *Doctor) cni(r *report.Report, where string, c poolClient) {
@@ -194,7 +195,8 @@ func (d *Doctor) accelerator(r *report.Report, where string, c poolClient) {
 			translate.AcceleratorMeta + ` = "kvm" } }`})
 }
 
-// compute checks that 1 MHz in Nomad is 1 millicore.
+// compute checks that the client reports 1000 MHz for each CPU core. Then 1 MHz in Nomad equals 1 millicore in
+// Kubernetes.
 func (d *Doctor) compute(r *report.Report, where string, n *api.Node) {
 	if n.NodeResources == nil || n.NodeResources.Cpu.TotalCpuCores == 0 {
 		r.Add(report.Check{Where: where, What: "CPU scale", Result: report.Unknown,
@@ -219,7 +221,8 @@ func (d *Doctor) compute(r *report.Report, where string, n *api.Node) {
 var dockerCaps = []string{"audit_write", "chown", "dac_override", "fowner", "fsetid", "kill", "mknod",
 	"net_bind_service", "net_raw", "setfcap", "setgid", "setpcap", "setuid", "sys_chroot"}
 
-// capabilities checks that the client allows Docker's default capabilities and the capabilities in hostAccess.
+// capabilities checks that the client's allow_caps has Docker's default Linux capabilities. It must also have those
+// that the virtual node allows in its setting hostAccess.
 func capabilities(r *report.Report, where string, agent *agentSelf, hostAccess []string) {
 	have := agent.plugin("docker").list("allow_caps")
 	if slices.Contains(have, "all") {

@@ -64,8 +64,8 @@ func (d *Doctor) namespace(ctx context.Context, r *report.Report, where, ns stri
 	}
 }
 
-// pool checks whether the node pool exists. Reading a pool requires a separate permission. If the pool has clients, the
-// check passes without that permission.
+// pool checks whether the node pool exists. The token may lack the permission to read node pools. The check then still
+// passes if the pool has clients, because they prove that it exists.
 func (d *Doctor) pool(ctx context.Context, r *report.Report, where string, vn config.VirtualNode, clients int) {
 	q, stop := query(ctx, "")
 	defer stop()

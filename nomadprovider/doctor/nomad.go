@@ -22,8 +22,8 @@ const (
 	aclsDisabled = "ACLs disabled token"
 )
 
-// nomad reports whether Nomad is reachable and has a leader, which all other Nomad checks require. If so, it also
-// checks the region.
+// nomad reports whether Nomad is reachable and has a leader. All other Nomad checks depend on that. If Nomad has a
+// leader, this method also checks the region.
 func (d *Doctor) nomad(ctx context.Context, r *report.Report) bool {
 	const (
 		breaks = "no pod starts"
@@ -149,8 +149,9 @@ func (d *Doctor) tokenValid(ctx context.Context, r *report.Report) bool {
 	return true
 }
 
-// policies searches the token's policies for the capability alloc-lifecycle. accessChecks cannot test it, because the
-// test would need a running pod. Nomad lets a token read its own policies.
+// policies checks that the token has the capability alloc-lifecycle. It searches the text of the token's policies,
+// which every token may read. Other capabilities are tested with a request (accessChecks), but a request for this one
+// would need a running pod.
 func (d *Doctor) policies(q *api.QueryOptions, r *report.Report, tok *api.ACLToken) {
 	var rules strings.Builder
 	for _, name := range tok.Policies {

@@ -11,8 +11,8 @@ import (
 // with the fix.
 type vulnerability struct{ id, fixed string }
 
-// vulnerabilities lists the fixed versions of Nomad's community edition, from the CVE records. Nomad Enterprise has
-// the fixes in other versions, too, so securityFixes skips Enterprise clients.
+// vulnerabilities lists the CVEs, each with the version of Nomad's community edition that fixes it. The source is the
+// CVE records. These versions do not apply to Nomad Enterprise, so securityFixes skips Enterprise clients.
 var vulnerabilities = []vulnerability{
 	{"CVE-2024-1329", "1.7.4"}, {"CVE-2026-6959", "2.0.1"}, {"CVE-2026-107347", "2.1.1"},
 }
