@@ -54,7 +54,7 @@ const (
 	// maxRetryDelay is the longest delay after repeated failures.
 	maxRetryDelay = time.Minute
 
-	// labelProvidedBy is the label of all virtual nodes, including those of other processes.
+	// labelProvidedBy is a label that every virtual node has, whichever nomad-kubelet runs the node.
 	labelProvidedBy = translate.Domain + "/provided-by"
 
 	annSelectedNode = "volume.kubernetes.io/selected-node"
@@ -82,8 +82,9 @@ var (
 	_ controller.Qualifier   = (*provisioner)(nil)
 )
 
-// ShouldProvision implements [controller.Qualifier]. It returns false if the claim's selected node is a virtual node
-// of another nomad-kubelet. It returns true for a regular node, so that Provision fails and an event explains why.
+// ShouldProvision implements [controller.Qualifier]. It returns false if kube-scheduler has selected a virtual node of
+// another nomad-kubelet for the claim. If the selected node is a regular node, it returns true. Provision then fails,
+// and the user sees the reason in an event.
 func (p *provisioner) ShouldProvision(ctx context.Context, claim *corev1.PersistentVolumeClaim) bool {
 	name := claim.Annotations[annSelectedNode]
 	if name == "" || p.node(name) != nil {
@@ -140,7 +141,8 @@ func (p *provisioner) choose(ctx context.Context, node *Node, claim *corev1.Pers
 		}
 		count[client]++
 		if r := pv.Spec.ClaimRef; r != nil && r.Namespace == claim.Namespace && r.Name != claim.Name && together[r.Name] {
-			// Use this client even if it is not ready. The pod cannot run on another client.
+			// The pod already has a volume on this client, so it can run only there. Use the client even if it is not
+			// ready.
 			return Client{ID: client, Name: client}, nil
 		}
 	}

@@ -6,9 +6,9 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 )
 
-// The provisioner library adds the core types to client-go's global scheme each time it creates a controller. Every
-// API request reads that scheme without a lock, so this write can crash the process. The scheme already has these
-// types, so init replaces AddToScheme with a function that skips the write.
+// init prevents a data race that can crash the process. The provisioner library calls corev1.AddToScheme on
+// client-go's global scheme each time it creates a controller. Meanwhile, API requests read that scheme without a
+// lock. So init replaces AddToScheme with a function that skips the global scheme, which already has the core types.
 func init() {
 	add := corev1.AddToScheme
 	corev1.AddToScheme = func(s *runtime.Scheme) error {
