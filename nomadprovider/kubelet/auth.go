@@ -42,9 +42,9 @@ type clientCA interface {
 	Run(ctx context.Context, workers int)
 }
 
-// newClientCA returns the CA in the given file. If file is empty, it returns the client CA that the API server
-// publishes in a ConfigMap. In nearly every cluster, that CA also signs the API server's client certificate for
-// kubelets.
+// newClientCA returns the CA that verifies client certificates. It reads the CA from the given file or, if the name is
+// empty, from the ConfigMap that the API server publishes. In nearly every cluster, the CA in that ConfigMap has also
+// signed the certificate with which the API server calls kubelets.
 func newClientCA(kube kubernetes.Interface, file string) (clientCA, error) {
 	if file != "" {
 		return dynamiccertificates.NewDynamicCAContentFromFile("kubelet-client-ca", file)
@@ -91,8 +91,9 @@ func newAuth(kube kubernetes.Interface, node, clientCAFile string, log hclog.Log
 func (a *auth) wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
-		// Limit only requests with a token, because each costs a TokenReview. The API server uses a certificate, so it
-		// is never limited, even if other callers from its IP address send invalid tokens.
+		// Apply the rate limit only to requests with a token, because each of them costs a TokenReview. The API server
+		// authenticates with a certificate. So other callers at its IP address cannot block it by sending invalid
+		// tokens.
 		token := r.Header.Get("Authorization") != ""
 		if token && a.failures.limiter(r).Tokens() < 1 {
 			http.Error(w, "too many requests from this address were not authenticated", http.StatusTooManyRequests)

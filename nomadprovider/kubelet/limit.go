@@ -9,8 +9,8 @@ import (
 	"k8s.io/utils/lru"
 )
 
-// Each request with an invalid token costs the API server a TokenReview. One IP address may send failuresBurst such
-// requests at once. After that, it may send failuresPerSecond each second.
+// These constants limit the requests with an invalid token, because each one costs the API server a TokenReview. The
+// limit applies to each IP address. failuresPerSecond is its rate, and failuresBurst is its burst size.
 const (
 	failuresPerSecond = 5
 	failuresBurst     = 50

@@ -94,8 +94,8 @@ func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o co
 	}
 	log, err := s.o.Agents.Log(r.Context(), t.client, agentapi.LogRequest{
 		Name: runtimespec.LogName(t.pod.Namespace, t.pod.Name, string(t.pod.UID), t.container),
-		// While a container waits for a restart, "kubectl logs --previous" means its latest log, so do not ask the
-		// agent for the previous log (validateContainerLogStatus in pkg/kubelet/kubelet_pods.go).
+		// While a container waits for a restart, "kubectl logs --previous" shows the run that has just ended. For the
+		// agent, that is still the current log (validateContainerLogStatus in pkg/kubelet/kubelet_pods.go).
 		Previous: o.Previous && (t.status == nil || t.status.State.Waiting == nil),
 		Options:  o,
 	})
@@ -123,7 +123,7 @@ func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o co
 	}
 }
 
-// logsAvailable returns an error if the container has no logs, with the kubelet's messages
+// logsAvailable returns an error if the container has no logs. The error messages are the same as the kubelet's
 // (validateContainerLogStatus in pkg/kubelet/kubelet_pods.go).
 func (s *Server) logsAvailable(t *target, o *corev1.PodLogOptions) error {
 	name, pod := t.container, t.pod.Name

@@ -109,7 +109,8 @@ func newTarget(pod *corev1.Pod, alloc *api.Allocation) *target {
 	return t
 }
 
-// find returns the container in the path of a request, or an HTTP status code and an error with the kubelet's message.
+// find looks up the container that the request's URL names. If that fails, it returns the same HTTP status code and
+// error message as the kubelet.
 func (s *Server) find(r *http.Request) (*target, int, error) {
 	t, code, err := s.findPod(r)
 	if err != nil {
@@ -121,7 +122,8 @@ func (s *Server) find(r *http.Request) (*target, int, error) {
 	return t, 0, nil
 }
 
-// findPod returns the pod in the path of a request, or an HTTP status code and an error with the kubelet's message.
+// findPod looks up the pod that the request's URL names. If that fails, it returns the same HTTP status code and error
+// message as the kubelet.
 func (s *Server) findPod(r *http.Request) (*target, int, error) {
 	ns, name := r.PathValue("namespace"), r.PathValue("pod")
 	pod, alloc, err := s.o.Pods.Find(ns, name)
@@ -135,8 +137,8 @@ func (s *Server) findPod(r *http.Request) (*target, int, error) {
 	return newTarget(pod, alloc), 0, nil
 }
 
-// locate reports whether the pod has a container named t.container. It also sets t.status. For an ephemeral container,
-// it replaces t.allocID and clears t.tasks.
+// locate reports whether the pod has a container named t.container, and stores that container's status in t.status. An
+// ephemeral container has its own allocation, so locate then sets t.allocID to that allocation and clears t.tasks.
 func (t *target) locate() bool {
 	found, ephemeral := false, false
 	for _, list := range [][]corev1.Container{t.pod.Spec.Containers, t.pod.Spec.InitContainers} {

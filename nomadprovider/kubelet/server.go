@@ -75,13 +75,13 @@ type Options struct {
 	AsNode kubernetes.Interface
 	Agents Agents
 	Pods   Pods
-	// List returns all pods of the node. Without it, /pods fails.
+	// List returns all pods of the node. If List is nil, requests for /pods fail.
 	List func() []*corev1.Pod
 	// HostNetwork reports whether all pods use the network of their client.
 	HostNetwork bool
 	// Stats is optional. Without it, /stats/summary does not exist.
 	Stats Stats
-	// Metrics is optional. The server has no route for a source that is nil.
+	// Metrics is optional. For each of its fields that is nil, the server omits the matching /metrics/... path.
 	Metrics Metrics
 	Log     hclog.Logger
 }
