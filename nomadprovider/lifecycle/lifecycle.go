@@ -67,7 +67,8 @@ type State struct {
 	Starting bool `json:"starting,omitempty"`
 	// Passed is true if the startup probe has succeeded, or if there is none.
 	Passed bool `json:"passed,omitempty"`
-	// Ready is true if Passed is true and the readiness probe, if any, reports success.
+	// Ready is true if the startup probe has passed and the readiness probe reports success. A probe that the container
+	// does not have counts as successful.
 	Ready bool `json:"ready,omitempty"`
 }
 
@@ -98,7 +99,7 @@ type container struct {
 	started  time.Time
 	ctx      context.Context // canceled when the container exits
 	cancel   context.CancelFunc
-	// active is canceled earlier than ctx: when Nomad or the Manager begins to stop the container.
+	// active is a context that is canceled as soon as Nomad or the Manager begins to stop the container.
 	active    context.Context
 	beginStop context.CancelFunc
 
@@ -121,7 +122,8 @@ type checkpoint struct {
 	Results map[probes.Kind]bool `json:"results,omitempty"`
 }
 
-// Update starts a container's hooks and probes if its record shows a start, and stops them if it shows an exit.
+// Update takes the latest record of a container. If the container has started, Update starts its hooks and probes. If
+// the container has exited, Update stops them.
 func (m *Manager) Update(name string, run podruns.Run) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -157,7 +159,8 @@ func (m *Manager) Update(name string, run podruns.Run) {
 	m.group.Go(func() { c.run(resumed) })
 }
 
-// State returns the state of a container. For an unknown container, only Passed and Ready are true.
+// State returns the state of a container. An unknown container is treated like one without hooks and probes: Passed and
+// Ready are true.
 func (m *Manager) State(name string) State {
 	m.mu.Lock()
 	c := m.containers[name]

@@ -14,7 +14,8 @@ import (
 )
 
 // runProbes runs the probes as pkg/kubelet/prober does. Liveness and readiness probes start after the startup probe has
-// succeeded. While a container is being stopped, only its readiness probe runs. resumed is as for run.
+// succeeded. While a container is being stopped, only its readiness probe runs. The argument resumed is true if the
+// agent has restarted and found a checkpoint for the running container.
 func (c *container) runProbes(resumed bool) {
 	started := func() bool { return c.Startup == nil || ptr.Deref(c.result(probes.Startup), false) }
 	if !started() {
@@ -31,7 +32,8 @@ func (c *container) runProbes(resumed bool) {
 	c.runProbe(c.active, probes.Liveness, c.Liveness, alive)
 }
 
-// runProbe repeats p, unless it is nil. known is its result from before a restart of the agent, or nil.
+// runProbe runs the probe p periodically. It does nothing if p is nil. The argument known is the probe's result from
+// before the agent restarted, or nil.
 func (c *container) runProbe(ctx context.Context, kind probes.Kind, p *corev1.Probe, known *bool) {
 	if p != nil {
 		probe := probes.Probe{Probe: *p, Container: c.Name, Kind: kind, StartedAt: c.started, Known: known}
@@ -49,7 +51,7 @@ func (c *container) result(kind probes.Kind) *bool {
 	return nil
 }
 
-// attempt is the [probes.Prober] of the container.
+// attempt runs a probe once in the container. It is a [probes.Prober].
 func (c *container) attempt(ctx context.Context, p probes.Probe) (probes.Outcome, string, error) {
 	if p.Exec == nil {
 		network, err := c.network()
@@ -83,7 +85,8 @@ func (c *container) network() (n probes.Network, err error) {
 	return probes.Network{UserAgent: c.Agent, Dial: c.dial, Host: c.address, Ports: c.Ports}, err
 }
 
-// reported handles the report of an attempt.
+// reported handles the outcome of one probe attempt. It records events and saves the probe's result. It stops the
+// container if a liveness or startup probe has failed.
 func (c *container) reported(r probes.Report) {
 	c.Probed(c.name, r.Attempt)
 	if c.ctx.Err() != nil {

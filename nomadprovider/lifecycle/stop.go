@@ -11,7 +11,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
-// grace returns the termination grace period of the container. p is the probe that has failed, nil for none.
+// grace returns the termination grace period of the container. If a failed probe causes the stop, pass it as p, because
+// a probe can set its own grace period. Otherwise, pass nil.
 func (c *container) grace(p *corev1.Probe) time.Duration {
 	s := c.Grace
 	if p != nil && p.TerminationGracePeriodSeconds != nil {
@@ -23,7 +24,8 @@ func (c *container) grace(p *corev1.Probe) time.Duration {
 // maxGrace is the longest grace period in seconds. It avoids an overflow of [time.Duration].
 const maxGrace = 100 * 365 * 24 * 3600
 
-// Stopping tells the Manager that Nomad stops a container.
+// Stopping tells the Manager that Nomad has begun to stop a container. The Manager then ends the container's startup
+// and liveness probes.
 func (m *Manager) Stopping(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -67,8 +69,8 @@ func (m *Manager) stopOrder(allocation string) (groups [][]*container) {
 	return groups
 }
 
-// end stops the container by a deadline, in the background. It returns false if the container is already being stopped;
-// then it only moves the deadline to an earlier time.
+// end stops the container by a deadline, in the background. It reports whether this is the first call. A later call can
+// only make the deadline earlier.
 func (c *container) end(deadline time.Time) (first bool) {
 	c.mu.Lock()
 	first = c.deadline.IsZero()
@@ -122,8 +124,8 @@ func (c *container) signal(signal string) {
 	}
 }
 
-// expired returns a channel that is closed when the container exits, or when both c.deadline and the given time have
-// passed.
+// expired returns a channel that is closed at c.deadline, but not before the time earliest. If the container exits, the
+// channel is closed at once.
 func (c *container) expired(earliest time.Time) <-chan struct{} {
 	done := make(chan struct{})
 	c.group.Go(func() {
