@@ -81,7 +81,8 @@ func (s Scrape) SetBool(gauge *prometheus.Desc, value bool) {
 	}
 }
 
-// RegisterGauges calls collect for each scrape, until unregister is called. Each call must report the same gauges.
+// RegisterGauges makes each Prometheus scrape call collect, until unregister is called. The collect function must
+// report the same set of gauges each time.
 func RegisterGauges(collect func(Scrape)) (unregister func()) {
 	c := prometheus.CollectorFunc(func(to chan<- prometheus.Metric) { collect(to) })
 	legacyregistry.RawMustRegister(c)
