@@ -15,6 +15,6 @@
 // unreachable, but Kubernetes evicts the pods of a NotReady node.
 //
 // The Node's capacity is the sum of the ready and eligible clients of the pool. Nomad measures CPU in MHz. The package
-// converts MHz to cores with the highest MHz per core among the clients. The CPU requests of pods use the same rate,
-// from [Node.Profile]. So the requests that Kubernetes accepts never exceed the MHz of the clients.
+// converts MHz to cores at one rate: the highest MHz per core among the clients. The CPU requests of pods are converted
+// back to MHz at the same rate, from [Node.Profile]. So Kubernetes never schedules more CPU than the clients have.
 package node

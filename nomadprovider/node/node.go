@@ -54,8 +54,8 @@ type Options struct {
 	Config  config.VirtualNode
 	Clients ClientSource
 	Kube    kubernetes.Interface
-	// AsNode is a client that authenticates as this node's kubelet. It renews the Lease. Kube writes the Node, because
-	// a kubelet is not allowed to set taints and some labels.
+	// AsNode is a Kubernetes client that authenticates as this node's kubelet. It renews the Lease. The Node itself is
+	// written with the Kube client, because a kubelet is not allowed to set taints and some labels.
 	AsNode kubernetes.Interface
 	// Region is the Nomad region, from [Clients.Region].
 	Region string
@@ -87,8 +87,8 @@ type Node struct {
 	readiness     readiness
 	// reportedFault is the reason in the Node's last warning event. It is empty after the problem has ended.
 	reportedFault string
-	// adopted is the status that the Node had when this process started, or nil. The Node keeps the capacity from this
-	// status until the Nomad clients are listed.
+	// adopted is the status that the Node had when this process started, or nil. The Node keeps reporting this old
+	// capacity until Nomad has returned its list of clients.
 	adopted *corev1.NodeStatus
 
 	polledServers, polledPool time.Time
@@ -115,8 +115,8 @@ func New(o Options) *Node {
 	n := &Node{
 		o:         o,
 		readiness: readiness{after: o.Config.UnreachableAfter.Duration},
-		// The kubelet also uses the name as the UID of its node events. So kubectl
-		// describe finds them after the Node was recreated.
+		// Use the Node's name as the UID in events, as the kubelet does. Then kubectl describe still finds the events
+		// after the Node is recreated with a new UID.
 		ref:    &corev1.ObjectReference{Kind: "Node", Name: o.Config.Name, UID: types.UID(o.Config.Name)},
 		update: make(chan *corev1.Node, 1),
 		sum:    poolSummary{mhzPerCore: defaultMHzPerCore},
@@ -180,8 +180,8 @@ func (n *Node) NotifyNodeStatus(ctx context.Context, cb func(*corev1.Node)) {
 	}()
 }
 
-// enqueue queues a Node update for Virtual Kubelet, and drops any older update that is still queued. It never blocks,
-// because the mutex prevents other writers from filling the channel.
+// enqueue queues a Node update for Virtual Kubelet. It replaces any older update that is still queued, so it never
+// blocks. The mutex keeps other callers from refilling the channel between the receive and the send.
 func (n *Node) enqueue(node *corev1.Node) {
 	n.updateMu.Lock()
 	defer n.updateMu.Unlock()

@@ -35,7 +35,8 @@ func managed(n *corev1.Node) bool {
 	return n.Labels[labelType] == labelTypeValue || n.Annotations[AnnotationProvider] != ""
 }
 
-// labels returns the labels of the Node. Configured labels override the default labels, except type and hostname.
+// labels returns the labels of the Node. Configured labels override the default labels, except for "type" and
+// "kubernetes.io/hostname".
 func labels(
 	name, pool, region string, network translate.NetworkMode, sum poolSummary, configured map[string]string,
 ) map[string]string {
@@ -63,8 +64,9 @@ func labels(
 	return l
 }
 
-// mergeTaints returns the configured taints, plus the present taints that nomad-kubelet did not add, such as
-// Kubernetes' not-ready taint. The argument applied is the value of the annotation annotationTaints.
+// mergeTaints returns the taints that the Node must have: the configured taints, plus those that others have added,
+// such as Kubernetes' not-ready taint. The argument present has the Node's current taints. The argument applied lists
+// the taints that nomad-kubelet added earlier; see annotationTaints.
 func mergeTaints(present, configured []corev1.Taint, applied string) []corev1.Taint {
 	own := map[string]bool{}
 	var names []string

@@ -41,7 +41,7 @@ type readyCondition struct {
 	recheck time.Duration
 }
 
-// update returns the condition for the current fault.
+// update records the current fault, if any, and returns the resulting Ready condition.
 func (r *readiness) update(now time.Time, f fault) readyCondition {
 	if f.reason == "" {
 		r.faultSince, r.ready = time.Time{}, true

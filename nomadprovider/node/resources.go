@@ -20,7 +20,8 @@ type poolSummary struct {
 	allocatable corev1.ResourceList
 	// nomad is the lowest Nomad version among the ready clients.
 	nomad string
-	// qemu counts the ready clients that have qemu and a known accelerator. kvm counts those that use KVM.
+	// qemu is the number of ready clients that have the qemu driver and whose VM accelerator is known. kvm is the
+	// number of those clients whose accelerator is KVM.
 	qemu, kvm int
 	// sample is the first ready client, or the first client if none is ready. The Node reports this client's values
 	// for fields that cannot be summed, such as the kernel version.

@@ -135,8 +135,9 @@ func (n *Node) loop(ctx context.Context, stop context.CancelCauseFunc, registere
 	}
 }
 
-// publish builds the Node and queues it for Virtual Kubelet if it differs from the last queued Node or from the Node
-// in the API server. It returns the delay until publish must be called again, or 0 if no further call is needed.
+// publish builds the Node and queues it for Virtual Kubelet. It queues nothing if both the last queued Node and the
+// Node in the API server are up to date. It returns the delay until publish must be called again, or 0 if no further
+// call is needed.
 func (n *Node) publish(lister corelisters.NodeLister) time.Duration {
 	node, recheck := n.build()
 	present, err := lister.Get(n.Name())
@@ -147,7 +148,7 @@ func (n *Node) publish(lister corelisters.NodeLister) time.Duration {
 	return recheck
 }
 
-// sameNode reports whether the Node have already contains the labels and status of want. It ignores timestamps.
+// sameNode reports whether the first Node already has all labels and the status of the second. It ignores timestamps.
 func sameNode(have, want *corev1.Node) bool {
 	for k, v := range want.Labels {
 		if have.Labels[k] != v {

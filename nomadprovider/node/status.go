@@ -32,8 +32,8 @@ type statusInput struct {
 	network     translate.NetworkMode
 }
 
-// nodeStatus returns the complete status, because Virtual Kubelet replaces the
-// previous one.
+// nodeStatus builds the status of the Node. The result must be complete, because Virtual Kubelet replaces the whole
+// previous status with it.
 func nodeStatus(in statusInput) corev1.NodeStatus {
 	s := corev1.NodeStatus{
 		Capacity:    in.sum.capacity.DeepCopy(),
