@@ -39,13 +39,14 @@ const Owner = ".allocation"
 // Dir returns the directory of an allocation's volumes. It exists only after the agent has written all the volumes.
 func Dir(allocation string) string { return filepath.Join(Root, allocation) }
 
-// Persistent returns the directory of a PersistentVolume. The first argument is the directory in which Nomad keeps all
-// allocations.
+// Persistent returns the directory of a PersistentVolume. The volumes are stored next to Nomad's alloc_dir, whose path
+// is the first argument.
 func Persistent(allocations, volume string) string {
 	return filepath.Join(filepath.Dir(allocations), "nomad-kubelet-volumes", volume)
 }
 
-// Await waits until the volumes of an allocation are complete. It fails if ctx ends or the agent has never started.
+// Await waits until the agent has written all volumes of an allocation. It fails when ctx ends. It fails at once if
+// [Root] does not exist, which means that the agent has not started.
 func Await(ctx context.Context, allocation string) error {
 	watcher, err := fsnotify.NewWatcher()
 	if err != nil {
