@@ -23,17 +23,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Dir is a directory with one entry for each pod.
+// Dir is the root directory of pod logs. It has one entry for each pod.
 type Dir string
 
-// System is the directory that kubelets use.
+// System is the standard directory of pod logs. A kubelet uses the same path.
 const System Dir = "/var/log/pods"
 
 // storeName is the name of the directory in Docker's data-root that contains the log directories of pods.
 const storeName = "nomad-kubelet-logs"
 
-// owner is a symbolic link in the log directory of a container. It points to the directory of the container's
-// allocation. After Nomad has removed the allocation, Clean deletes the logs.
+// owner is the name of a symbolic link in a container's log directory. The link points to the directory of the
+// container's allocation. When Nomad has removed that directory, [Dir.Clean] deletes the logs.
 const owner = ".allocation"
 
 // started is the name of a file in a container's log directory. It exists if the container has ever started.
@@ -42,15 +42,16 @@ const started = ".started"
 // maxRuns is how many logs are kept for a container: the current log, and the one from before the last restart.
 const maxRuns = 2
 
-// validName matches the names that runtimespec.LogName returns. The name comes from the Nomad job, so the pattern must
-// exclude paths outside the log directory.
+// validName matches the names that runtimespec.LogName returns. A name comes from the Nomad job and becomes part of a
+// path. So the pattern must reject names that lead outside the log directory.
 var validName = regexp.MustCompile(`^[a-z0-9-]+_[a-z0-9.-]+_[a-zA-Z0-9-]+/[a-z0-9-]+$`)
 
 // Source identifies the container or VM that writes a log.
 type Source struct {
 	// DataRoot is the data-root of the Docker engine. It is empty for a VM.
 	DataRoot string
-	// ID is the ID of the container in the engine. If it is empty, Begin creates an empty file for the caller to fill.
+	// ID is the container's Docker ID. If it is empty, [Dir.Begin] creates an empty log file, and the caller writes the
+	// log itself.
 	ID string
 	// Allocation is the directory of the Nomad allocation.
 	Allocation string
@@ -102,10 +103,11 @@ func (d Dir) Begin(name string, from Source) (path string, err error) {
 	return path, os.Symlink(filepath.Join(from.DataRoot, "containers", from.ID, from.ID+engineSuffix), path)
 }
 
-// engineSuffix follows the container's ID in the name of the engine's log file.
+// engineSuffix is the suffix of Docker's log files, which are named CONTAINER_ID-json.log.
 const engineSuffix = "-json.log"
 
-// End replaces the symbolic link of a log by a hard link, so that the log stays when the engine deletes its file.
+// End preserves the log of an exited container. It replaces the symbolic link at path with a hard link to Docker's log
+// file. The log then stays when Docker deletes its own file.
 func End(path string) error {
 	engine, err := os.Readlink(path)
 	if err != nil {
@@ -117,7 +119,7 @@ func End(path string) error {
 	return os.Rename(path+".new", path)
 }
 
-// Start records that the container of a log has been started.
+// Start records that a container has started; see [Dir.Started]. The argument path is the container's log file.
 func Start(path string) error {
 	return os.WriteFile(filepath.Join(filepath.Dir(path), started), nil, 0o600)
 }
