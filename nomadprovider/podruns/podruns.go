@@ -20,7 +20,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// Dir is a directory with a record file for each container. The file has the container's Docker name
+// Dir is a directory with a record file for each container. Each file is named after its container's Docker name
 // (agentapi.ContainerName).
 type Dir string
 
@@ -31,7 +31,7 @@ const System Dir = "/run/nomad-kubelet/runs"
 type Run struct {
 	// Allocation is the directory of the container's Nomad allocation.
 	Allocation string `json:"allocation"`
-	// Log is the container's runtimespec.LogName.
+	// Log is the name of the container's log, from runtimespec.LogName.
 	Log  string           `json:"log"`
 	Rule runtimespec.Rule `json:"rule"`
 	// Lifecycle has the hooks and probes: a podspec.Container as JSON.
@@ -53,8 +53,8 @@ type Run struct {
 	Next time.Time `json:"next,omitzero"`
 	// WaitingID is the container's Docker ID while it waits for the agent to allow its start. Otherwise it is empty.
 	WaitingID string `json:"waits,omitempty"`
-	// Placeholder is the Docker ID of a container that sleeps in place of the real container while that must wait. It
-	// is empty if there is none. For a VM, Placeholder identifies the qemu process that waits for the agent.
+	// Placeholder is the Docker ID of the placeholder container, or empty if there is none. A placeholder only sleeps
+	// until the real container may start. For a VM, the field identifies the qemu process that waits for the agent.
 	Placeholder string `json:"standIn,omitempty"`
 }
 
@@ -65,8 +65,8 @@ type End struct {
 	Ended   time.Time `json:"ended"`
 	// Code is the exit code, nil if it is unknown. The agent adds it.
 	Code *int32 `json:"code,omitempty"`
-	// Message is the termination message, at most [messageBytes] long. For a VM it is the guest's report about the
-	// container's command; see translate.ParseVMExit.
+	// Message is the termination message, at most [messageBytes] long. For a VM, it has the exit code and the
+	// termination message of the command in the guest; see translate.ParseVMExit.
 	Message string `json:"message,omitempty"`
 }
 
@@ -84,8 +84,8 @@ func (r *Run) Start(id string, restarts int, now time.Time) {
 	r.WaitingID, r.Placeholder = "", ""
 }
 
-// End records that the container has exited, and calculates its restart back-off. It does nothing unless the container
-// is recorded as running.
+// End records the exit of a running container, and calculates its restart back-off. If the container is not running,
+// End does nothing.
 func (r *Run) End(message string, now time.Time) {
 	if r.Started.IsZero() || !r.Ended.IsZero() {
 		return
@@ -111,8 +111,8 @@ func (r *Run) Last() *End {
 // Running reports whether the container is running.
 func (r *Run) Running() bool { return !r.Started.IsZero() && r.Ended.IsZero() }
 
-// Message returns the first [messageBytes] bytes of a file. If last is true, it returns the last bytes instead. It
-// returns an empty message if the file does not exist.
+// Message reads a termination message from a file. It returns the first [messageBytes] bytes, or the last ones if the
+// argument last is true. It returns "" if the file does not exist.
 func Message(path string, last bool) (string, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -197,7 +197,8 @@ func (d Dir) WriteExitCodes(name string, codes map[string]int32) error {
 	return write(d.path(name)+exitCodesExt, codes)
 }
 
-// ReadCheckpoint reads what [Dir.WriteCheckpoint] has saved for a container. It does nothing if there is no such file.
+// ReadCheckpoint reads a container's hook and probe results, which [Dir.WriteCheckpoint] has saved. If none are saved,
+// it does nothing.
 func (d Dir) ReadCheckpoint(name string, into any) error {
 	return read(d.path(name)+checkpointExt, into)
 }
@@ -254,13 +255,13 @@ func (d Dir) Deadline(allocation string) (deadline Deadline, err error) {
 	return deadline, err
 }
 
-// DeleteAllocation undoes BlockStarts and WriteDeadline.
+// DeleteAllocation deletes the files that [Dir.BlockStarts] and [Dir.WriteDeadline] have written for an allocation.
 func (d Dir) DeleteAllocation(allocation string) error {
 	return errors.Join(os.RemoveAll(d.path(allocation)+blockedExt), os.RemoveAll(d.path(allocation)+deadlineExt))
 }
 
-// StartsBlocked reports whether a container must not start any more. That is the case after [Dir.BlockStarts] for its
-// allocation, and after the allocation's deadline.
+// StartsBlocked reports whether a container must not start any more. Starts are blocked after a call of
+// [Dir.BlockStarts], and after the pod's activeDeadlineSeconds has expired.
 func (d Dir) StartsBlocked(name string) bool {
 	if _, err := os.Stat(d.path(Allocation(name)) + blockedExt); err == nil {
 		return true
