@@ -34,8 +34,9 @@ func (c *call) writeMetadata(m metadata) error {
 	return os.WriteFile(filepath.Join(c.bundle, metadataFile), data, 0o600)
 }
 
-// readMetadata returns the metadata that the create call has saved. Later calls have no --bundle flag, so it finds the
-// bundle as the directory of the log file. Containers that do not belong to a pod have no metadata.
+// readMetadata returns the metadata that the create command has saved in the bundle directory. Later commands have no
+// --bundle flag, so readMetadata looks next to the log file, which is also in the bundle. The metadata is empty for a
+// container that does not belong to a pod.
 func (c *call) readMetadata() (m metadata, err error) {
 	data, err := os.ReadFile(filepath.Join(filepath.Dir(c.log), metadataFile))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -19,7 +19,7 @@ import (
 // call is one call of runc by containerd's shim.
 type call struct {
 	args []string
-	// command is the command of runc, such as create, and id the container's ID.
+	// command is the runc command, such as "create". id is the container's ID.
 	command, id string
 	// log is the path of the log file. The shim reads errors from it.
 	log string
@@ -135,9 +135,9 @@ func (c *call) write(level string, message error) error {
 	return errors.Join(err, f.Close())
 }
 
-// rewordedErrors replaces phrases in error messages so that Nomad retries the start, as a kubelet does. Docker looks
-// for the original phrases and reports an invalid request (daemon/errors.go, translateContainerdStartErr). Nomad does
-// not retry such an error, and stops the other containers of the pod.
+// rewordedErrors hides some phrases in error messages from Docker. If Docker finds such a phrase, it reports an invalid
+// request (daemon/errors.go, translateContainerdStartErr). Nomad then gives up, and stops the other containers of the
+// pod. With the new wording, Nomad retries the start, as a kubelet does.
 var rewordedErrors = strings.NewReplacer(
 	"executable file not found in $PATH", "there is no such program in $PATH",
 	"no such file or directory", "the file does not exist",

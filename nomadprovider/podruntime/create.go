@@ -95,8 +95,8 @@ func (c *call) create() error {
 		return nil
 	}
 	if want.Once && podlogs.System.Started(want.Log) {
-		// Refuse a second start. Nomad can start a finished container again when the Nomad client restarts. Before
-		// 1.7.7, an update of the client's node record can have the same effect.
+		// This container must run only once, so refuse a second start. Nomad can start a finished container again when
+		// the Nomad client restarts. Nomad before 1.7.7 can also do so when the client's node record is updated.
 		return errors.New(runtimespec.HasRun)
 	}
 	meta := metadata{}
@@ -223,15 +223,16 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 		}
 	}
 	maps.Copy(at, own)
-	// A mount hides earlier mounts below it, so parent directories come first.
+	// Mount parent directories first. A parent that is mounted later would hide the mounts in its subdirectories.
 	return slices.SortedFunc(maps.Values(at), func(a, b mount) int {
 		return cmp.Or(strings.Count(a.Destination, "/")-strings.Count(b.Destination, "/"),
 			strings.Compare(a.Destination, b.Destination))
 	}), nil
 }
 
-// cloneShared clones the mounts that propagate changes back to the client. Call it before [unshareMounts], which stops
-// that propagation. After unshareMounts, call the returned function to attach the clones.
+// cloneShared keeps mounts with shared propagation working: mounts that the container makes in them must also appear on
+// the client. [unshareMounts] would stop this propagation. So call cloneShared first, which clones these mounts. Then
+// call unshareMounts, and then attachAll, which mounts the clones.
 func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
 	trees := map[int]int{}
 	for i, m := range mounts {

@@ -10,10 +10,13 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// replaceFailed replaces the process of a container that runc cannot create, for example because its program does not
-// exist. After a failed create, Nomad would stop the other containers of the pod, or retry forever. The new process
-// exits at once with containerd's exit code for a failed start (internal/cri/server/container_start.go). The argument
-// reason becomes the termination message, and message is the path of that file in the container.
+// replaceFailed turns a failed create into a container that starts and exits at once. runc can fail to create a
+// container, for example because its program does not exist. Nomad would then stop the other containers of the pod, or
+// retry forever.
+//
+// The new process exits with containerd's exit code for a failed start (internal/cri/server/container_start.go). The
+// argument reason becomes the termination message. The argument message is the path of the termination message file in
+// the container.
 func (c *call) replaceFailed(spec, process object, mounts []mount, message string, reason error) error {
 	i := slices.IndexFunc(mounts, func(m mount) bool { return m.Destination == message })
 	if i < 0 {

@@ -19,7 +19,7 @@ type pod struct {
 	// uses the client's network.
 	proc    string
 	address string
-	// ipc is true if the container uses the pod's IPC namespace and not the client's.
+	// ipc is true if the container shares the IPC namespace of the pod's sandbox container.
 	ipc bool
 }
 
@@ -29,7 +29,8 @@ type namespace struct {
 	Path string `json:"path,omitempty"`
 }
 
-// findPod finds the pod by the network namespace in the container's specification.
+// findPod finds the pod's sandbox container. In spec, the path of the network namespace is /proc/PID/ns/net, with the
+// PID of the sandbox. If there is no sandbox, findPod returns an empty pod.
 func findPod(spec object) (*pod, error) {
 	linux := object{}
 	var namespaces []namespace
@@ -80,9 +81,10 @@ func (p *pod) share(spec object) error {
 
 const devShm = "/dev/shm"
 
-// mount makes a directory of the pod's sandbox container available at the given path on the client. The callback find
-// runs in the sandbox's mount namespace and must return a file descriptor of the directory. The mount is cloned,
-// because only a detached clone can leave a mount namespace.
+// mount takes a directory from inside the pod's sandbox container, and mounts it at the path "at" on the client. The
+// callback find runs in the sandbox's mount namespace, and returns a file descriptor of the directory.
+//
+// A mount cannot move directly to another mount namespace. So the method makes a detached clone, and attaches that.
 func (p *pod) mount(at string, find func() (dir int, err error)) error {
 	dir, err := os.Getwd() // entering a mount namespace changes the working directory
 	if err != nil {

@@ -36,8 +36,9 @@ func (c *call) exec() error {
 	return process.write(c.process)
 }
 
-// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container. For a container outside of a pod, hasGPU looks
-// for GPU IDs in NVIDIA_VISIBLE_DEVICES. It ignores the value "all", because many images set that value themselves.
+// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container. If the container does not belong to a pod, want
+// is nil, and hasGPU looks for GPU IDs in NVIDIA_VISIBLE_DEVICES. The value "all" does not count, because many images
+// set it themselves.
 func hasGPU(process object, want *runtimespec.Container) bool {
 	if want != nil {
 		return want.GPU
@@ -70,8 +71,8 @@ func wanted(process object) (*runtimespec.Container, error) {
 }
 
 // edit sets the environment and the group of a process as the pod spec requires. The argument first is true for the
-// main process of a container. For that process, edit also checks the user and inserts the pod's address into the
-// arguments.
+// main process of a container. For that process, edit also enforces runAsNonRoot, and replaces [runtimespec.PodAddress]
+// in the command line with the pod's IP address.
 func edit(process object, want *runtimespec.Container, address string, first bool) error {
 	var env, args []string
 	user := object{}
@@ -91,7 +92,7 @@ func edit(process object, want *runtimespec.Container, address string, first boo
 		if err := errors.Join(user.get("gid", &old), user.get("additionalGids", &others)); err != nil {
 			return err
 		}
-		// Remove the image's group from the additional groups, to which Docker has added it.
+		// Docker also lists the image's primary group as an additional group. Remove it there, too.
 		others = slices.DeleteFunc(others, func(gid int64) bool { return gid == old })
 		if err := errors.Join(
 			user.set("gid", *want.Group), user.set("additionalGids", others), process.set("user", user),
@@ -110,8 +111,9 @@ func edit(process object, want *runtimespec.Container, address string, first boo
 	return process.set("env", environment(env, address, want.GPU))
 }
 
-// environment removes the variables of Nomad and of this runtime, and decodes the names of the pod's variables. The
-// pod's variables override those of the image. If gpu is true, the pod cannot override NVIDIA_VISIBLE_DEVICES.
+// environment returns the environment that the container sees. It removes the variables of Nomad and of this runtime.
+// It restores the variable names that [runtimespec.EncodeName] has encoded. The pod's variables override those of the
+// image. If gpu is true, the pod cannot override NVIDIA_VISIBLE_DEVICES.
 func environment(env []string, address string, gpu bool) []string {
 	fromPod := map[string]bool{}
 	var out []string

@@ -14,9 +14,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// subPaths changes the source of each mount with a subPath to that path in the volume. A pod could try to escape from
-// the volume by creating symbolic links at any time. To prevent this, the kernel resolves the path inside the volume,
-// and bindSubPath mounts the resulting file descriptor.
+// subPaths applies the subPath of volume mounts: it changes the source of each such mount from the whole volume to the
+// path inside it.
+//
+// A pod could create a symbolic link at any time to escape from the volume. So bindSubPath opens the path in a way that
+// cannot leave the volume, and mounts the open file descriptor instead of the path.
 func (c *call) subPaths(mounts []mount, wanted map[string]runtimespec.SubPath, address string) error {
 	for i := range mounts {
 		sub, ok := wanted[mounts[i].Destination]
@@ -34,7 +36,7 @@ func (c *call) subPaths(mounts []mount, wanted map[string]runtimespec.SubPath, a
 	return nil
 }
 
-// bindSubPath bind-mounts the file or directory sub of a volume on the path given by at. It creates missing
+// bindSubPath bind-mounts sub.Path, a file or directory inside the volume, on the mount point "at". It creates missing
 // directories with the mode and owner of the volume.
 func bindSubPath(volume string, sub runtimespec.SubPath, at string) error {
 	root, err := unix.Open(volume, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
@@ -75,7 +77,7 @@ func below(dir int, name string) (int, error) {
 	})
 }
 
-// makeBelow creates the missing directories of a path and opens it.
+// makeBelow opens the path name inside the directory root. It first creates any missing directories of that path.
 func makeBelow(root int, name string) (int, error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(root, &st); err != nil {

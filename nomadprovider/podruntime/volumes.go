@@ -21,8 +21,8 @@ import (
 // pod's network namespace. The volumes exist as long as the sandbox exists.
 const memoryDir = "/.k8s-memory"
 
-// filesTimeout is how long the runtime waits for the files of a container's volumes. nomad-kubelet sends them when
-// Nomad has placed the pod, long before its first container is created.
+// filesTimeout is how long the runtime waits for the agent to write the files of a container's volumes. Normally the
+// files are already there, because nomad-kubelet sends them as soon as Nomad has placed the pod.
 const filesTimeout = time.Minute
 
 // validVolume and validAllocation match names that are safe in paths. The check is needed because anyone who can
@@ -63,8 +63,8 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 			}
 		case runtimespec.VolumeMemory:
 			if pod.proc == "" {
-				// Give the container its own tmpfs. A pod in the client's network has no sandbox container in which a
-				// shared volume could be created.
+				// The pod uses the client's network, so it has no sandbox container that could hold a shared volume.
+				// Give this container its own tmpfs instead.
 				options := []string{"nosuid", "nodev", memoryOptions(v)}
 				if v.ReadOnly {
 					options = append(options, "ro")
@@ -121,7 +121,8 @@ func emptyDir(allocation string, v runtimespec.Volume) (string, error) {
 	return at, err
 }
 
-// shareWithGroups changes the group of mounted directories. groups has the group IDs by mount path.
+// shareWithGroups calls shareWithGroup for each mount that has an entry in the map groups. The map's keys are mount
+// paths in the container, and its values are group IDs.
 func shareWithGroups(mounts []mount, groups map[string]int64) error {
 	for _, m := range mounts {
 		if gid, ok := groups[m.Destination]; ok {
@@ -143,8 +144,9 @@ func shareWithGroup(path string, gid int64) error {
 	return errors.Join(os.Lchown(path, -1, int(gid)), os.Chmod(path, info.Mode().Perm()|0o070|fs.ModeSetgid))
 }
 
-// message creates an empty file for the termination message, and adds a mount of it at target. The runtime reads the
-// file after the container has exited. The argument task is the directory of the Nomad task.
+// message creates an empty file for the container's termination message, and adds a mount for that file. The argument
+// target is the file's path in the container, and task is the directory of the Nomad task. The runtime reads the file
+// after the container has exited.
 func message(mounts []mount, target, task string) ([]mount, error) {
 	if target == "" || task == "" {
 		return mounts, nil
@@ -159,9 +161,10 @@ func message(mounts []mount, target, task string) ([]mount, error) {
 	return append(mounts, bind(at, target, false)), os.Chmod(at, 0o666)
 }
 
-// memoryVolume opens an in-memory volume in the sandbox container. It creates the volume if it does not exist. It does
-// not follow symbolic links and accepts only tmpfs, because containers that share the pod's process namespace can
-// change the sandbox's files.
+// memoryVolume opens an in-memory volume in the sandbox container. It creates the volume if it does not exist.
+//
+// The sandbox's files are not trusted: containers that share the pod's process namespace can change them. So
+// memoryVolume follows no symbolic links, and checks that the volume is a tmpfs.
 func memoryVolume(m runtimespec.Volume) (int, error) {
 	if err := os.Mkdir(memoryDir, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
 		return -1, err

@@ -14,22 +14,23 @@ import (
 )
 
 const (
-	// maxWait is the longest time that the runtime blocks a create call. During the call, Docker cannot remove images.
+	// maxWait is the longest time that the runtime blocks runc's create command. The limit is short, because Docker
+	// cannot remove images while the command runs.
 	maxWait = 5 * time.Second
-	// restartTime is how long Nomad needs to start a container again, plus a margin. A placeholder container exits
-	// this long before the restart back-off ends.
+	// restartTime is how long Nomad needs to restart a container, plus a margin. A placeholder container exits this
+	// much earlier than the restart back-off ends, so that the real container starts on time.
 	restartTime = 1500 * time.Millisecond
 )
 
 // permission is the decision whether a container may start.
 type permission struct {
 	start bool
-	// at is the end of the restart back-off. It is set only if the container must wait because of the back-off.
+	// at is the time when the restart back-off ends. It is set only if the back-off is the reason for the wait.
 	at time.Time
 }
 
-// await waits until the container may start, but at most for [maxWait]. allocation is the directory of the Nomad
-// allocation.
+// await waits until the container may start, for at most [maxWait]. If the container still must not start, p.start is
+// false. The argument allocation is the directory of the Nomad allocation.
 func (c *call) await(name, allocation string, want *runtimespec.Container) (p permission, err error) {
 	run, err := podruns.System.Read(name)
 	if err != nil {
