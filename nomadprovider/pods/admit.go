@@ -9,16 +9,17 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// A pod that sets spec.nodeName bypasses kube-scheduler. So this package rejects a pod whose host port is in use, like
-// the kubelet (pkg/kubelet/lifecycle/predicate.go). Nomad's own check is not enough: on a client with two addresses,
-// Nomad can assign the same port twice (nomad/structs/network.go, AssignPorts). A pod that lacks other resources is
-// not rejected. It waits until Nomad can place it.
+// Like the kubelet (pkg/kubelet/lifecycle/predicate.go), this package rejects a pod whose host port is in use. The
+// check is needed because a pod that sets spec.nodeName bypasses kube-scheduler. Nomad's own check is not enough: on a
+// client with two addresses, Nomad can assign the same port twice (nomad/structs/network.go, AssignPorts).
+//
+// A lack of other resources, such as memory, does not cause a rejection. The pod waits until Nomad can place it.
 
 const (
-	// byHostPort is the name of an index of pods.
+	// byHostPort is the name of the informer index that finds pods by host port.
 	byHostPort = "hostPort"
 
-	// The kubelet's reason and message.
+	// The reason and the message with which the kubelet rejects a pod whose host port is in use.
 	reasonNodePorts = "NodePorts"
 	messagePorts    = "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports"
 )

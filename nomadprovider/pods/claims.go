@@ -12,10 +12,13 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// A VM uses a PersistentVolumeClaim as a disk. It can share the claim with other pods only if all of them only read.
-// Two VMs would corrupt the file system. A container could replace the disk with another file, which qemu would open
-// as root on the client. Access modes do not prevent this: ReadWriteOnce allows several pods on a node, and Nomad's
-// access modes ignore a terminating pod. So a pod waits until the claim is free. qemu also locks the disk file.
+// A VM uses a PersistentVolumeClaim as a disk. It can share the claim with other pods only if none of them writes.
+// Otherwise, a pod must wait until the claim is free. There are two dangers:
+//   - Two VMs would corrupt the file system. As a second protection, qemu locks the disk file.
+//   - A container could replace the disk with another file, which qemu would open as root on the client.
+//
+// Access modes are not enough. ReadWriteOnce allows several pods on one node, and Nomad's access modes ignore a
+// terminating pod.
 
 // claimUse is how a pod uses its claims.
 type claimUse struct {
@@ -41,8 +44,9 @@ func (c *Controller) claimUseOf(pod *corev1.Pod) claimUse {
 	return u
 }
 
-// useClaims reserves the pod's claims until [Controller.releaseClaims] is called. If a claim is a VM's disk and cannot
-// be shared with another pod that uses it, useClaims reserves nothing. It then returns why the pod must wait.
+// useClaims reserves the pod's claims until [Controller.releaseClaims] is called, and returns "". If there is a
+// conflict, it reserves nothing and returns why the pod must wait. Two pods conflict if they use the same claim, at
+// least one is a VM, and at least one writes.
 func (c *Controller) useClaims(pod *corev1.Pod) (reason string) {
 	own := c.claimUseOf(pod)
 	if len(own.readOnly) == 0 {
@@ -101,7 +105,8 @@ func (c *Controller) releaseClaims(uid types.UID) {
 	}
 }
 
-// waitForClients makes the next [Controller.RequeueWaiting] requeue the pod.
+// waitForClients marks the pod as waiting for a suitable Nomad client. The next call of [Controller.RequeueWaiting]
+// requeues the pod.
 func (c *Controller) waitForClients(uid types.UID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -40,8 +40,8 @@ func (c *Controller) activeDeadline(p *pass, s *corev1.PodStatus) (left time.Dur
 	return max(left, 0), left <= 0
 }
 
-// untilDeadline calls step, or fails the pod if its activeDeadlineSeconds has expired. Use it only for a pod that has
-// no running container.
+// untilDeadline fails the pod if its activeDeadlineSeconds has expired. Otherwise, it calls step. It does not stop
+// containers, so use it only for a pod that has no running container.
 func (c *Controller) untilDeadline(
 	ctx context.Context, p *pass, step func(context.Context, *pass) (time.Duration, error),
 ) (time.Duration, error) {

@@ -43,8 +43,8 @@ func (c *Controller) terminate(ctx context.Context, p *pass) (time.Duration, err
 	return requeueAfter, c.patchStatus(ctx, p, status)
 }
 
-// terminateUnplaced removes a pod that has no allocation in the cache. It first confirms with Nomad that there is
-// none, because the event for a new allocation may not have arrived yet.
+// terminateUnplaced removes a terminating pod that Nomad has not placed. The cache can lag behind Nomad. So
+// terminateUnplaced first asks Nomad directly, and keeps the pod if its job has an allocation.
 func (c *Controller) terminateUnplaced(ctx context.Context, p *pass) (time.Duration, error) {
 	job := p.entry.Job
 	q := (&api.QueryOptions{Namespace: job.Namespace}).WithContext(ctx)
@@ -78,8 +78,10 @@ func (c *Controller) removePod(ctx context.Context, p *pass, last corev1.PodStat
 	return nil
 }
 
-// stopJob stops a job, unless it is already stopped. It does not purge the job, so the logs stay. Call it even if the
-// allocation has ended: otherwise, Nomad before 1.7.7 reruns the job when its client changes (hashicorp/nomad#19564).
+// stopJob stops a job, unless it is already stopped. It does not purge the job, so the logs stay.
+//
+// Call stopJob even if the allocation has ended. Nomad before 1.7.7 reruns a job that is not stopped when the client's
+// node record is updated (hashicorp/nomad#19564).
 func (c *Controller) stopJob(ctx context.Context, job allocs.Job) error {
 	if job.Stopped {
 		return nil
@@ -148,8 +150,8 @@ func (c *Controller) cleanUp(
 		return 0, nil // Nomad's event for the last purged job requeues the pod
 	}
 	if s.hadEphemeral {
-		// Delete the remaining Variables of ephemeral containers. A Variable can exist without a job, because the
-		// Variable is written first.
+		// Delete the remaining Variables of ephemeral containers. The controller writes a Variable before it registers
+		// the job, so a Variable can exist without a job.
 		if err := c.deleteVariablesOf(ctx, entry.Job.Namespace, prefix, anyJob); err != nil {
 			return 0, err
 		}
@@ -198,8 +200,8 @@ func (c *Controller) deleteVariables(ctx context.Context, job allocs.Job) error 
 
 func anyJob(string) bool { return true }
 
-// deleteVariablesOf deletes the Variables of each job whose ID starts with prefix, if match returns true for the ID. A
-// prefix alone cannot select a single job, because one job ID can be a prefix of another.
+// deleteVariablesOf deletes the Variables of the jobs whose ID starts with prefix and is accepted by match. The match
+// function lets a caller select exactly one job, even if its ID is a prefix of other job IDs.
 func (c *Controller) deleteVariablesOf(
 	ctx context.Context, namespace, prefix string, match func(jobID string) bool,
 ) error {
@@ -225,8 +227,8 @@ func jobOf(path string) string {
 	return strings.TrimPrefix(path, translate.VariablePath(""))
 }
 
-// findLeftoverVariables finds Variables whose pod and job were both deleted while nomad-kubelet was down. It enqueues the
-// UIDs of these pods, so that cleanUp deletes the Variables.
+// findLeftoverVariables finds Variables whose pod and job were both deleted while nomad-kubelet was down. It enqueues
+// the UIDs of these pods, so that cleanUp deletes the Variables.
 func (c *Controller) findLeftoverVariables(ctx context.Context) error {
 	for _, namespace := range c.namespaces {
 		for _, prefix := range translate.JobIDPrefixes(c.Cluster) {

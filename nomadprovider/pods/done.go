@@ -10,8 +10,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// reportDone tells the agent that the next container can stop waiting for an earlier one. This is needed only if the
-// agent missed the exit of an init container, or if Nomad could not start a container.
+// reportDone unblocks containers that wait for an earlier container of the pod: it tells the agent that the earlier
+// container is done. The agent normally sees this itself. It needs the report in two cases: it has missed the exit of
+// an init container, or Nomad could not start the earlier container.
 func (c *Controller) reportDone(ctx context.Context, p *pass) error {
 	if p.alloc == nil || p.alloc.ClientTerminalStatus() || p.driver != translate.DriverDocker {
 		return nil

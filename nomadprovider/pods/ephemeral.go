@@ -15,10 +15,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// Each ephemeral container has its own job. The controller registers the job when a container of the pod has started
-// and the target container, if any, is running. An ephemeral container never runs twice. If it fails to start, the
-// controller waits for the kubelet's back-off and then replaces the job. The controller stops the job when the pod
-// ends. It purges the job only when the pod is deleted, because a purge deletes the logs.
+// Each ephemeral container has its own job, and never runs twice. The controller handles the job as follows:
+//   - It registers the job after any container of the pod has started. If the ephemeral container has a
+//     targetContainerName, that container must be running.
+//   - If the ephemeral container fails to start, it replaces the job after a back-off.
+//   - It stops the job when the pod ends.
+//   - It keeps the stopped job until the pod is deleted, because a purge deletes the logs.
 
 const (
 	reasonCreating = "ContainerCreating"
@@ -97,7 +99,7 @@ func neverStarted(alloc *api.Allocation, name string) bool {
 }
 
 // endEphemeral stops the job of an ephemeral container. If the pod is being deleted, endEphemeral also kills the
-// container when the pod's grace period ends. Nomad's own kill timeout can be longer.
+// container when the pod's grace period ends, because Nomad might kill it too late.
 func (c *Controller) endEphemeral(ctx context.Context, p *pass, job allocs.Entry) (time.Duration, error) {
 	if err := c.stopJob(ctx, job.Job); err != nil {
 		return 0, err
@@ -178,8 +180,9 @@ func anyStarted(pod *corev1.Pod, alloc *api.Allocation) bool {
 	return false
 }
 
-// ephemeralStartError converts an error from creating a job into a container state. The container waits if an object is
-// missing, and fails if it cannot run on Nomad. Other errors are returned, so that the pass is retried.
+// ephemeralStartError returns the state of an ephemeral container whose job could not be created. If a ConfigMap or
+// Secret is missing, the state is waiting. If the container cannot run on Nomad, the state is terminated. Any other
+// error is returned, so that the pass is retried.
 func (c *Controller) ephemeralStartError(pod *corev1.Pod, name string, err error) (corev1.ContainerState, error) {
 	var rejected *translate.RejectedError
 	var missing *translate.MissingError

@@ -82,8 +82,8 @@ func containerEvents(old, now *corev1.PodStatus) (out []event) {
 					was = lists[0][j].State
 				}
 			}
-			// The status can skip ErrImagePull, because Nomad retries the first pulls at once. In that case, record
-			// the pull error here, so that users still see the cause.
+			// Nomad retries the first image pulls at once, so the status can reach ImagePullBackOff without ever
+			// showing ErrImagePull. In that case, record the pull error here, so that users still see the cause.
 			if w := st.State.Waiting; w != nil && w.Reason == "ImagePullBackOff" &&
 				(was.Waiting == nil || !strings.Contains(was.Waiting.Reason, "ImagePull")) {
 				out = append(out, pullFailed(st))
@@ -102,7 +102,7 @@ func containerEvent(st *corev1.ContainerStatus, was corev1.ContainerState) (even
 			was.Running == nil || was.Running.StartedAt.Unix() != r.StartedAt.Unix()
 	}
 	if t := st.State.Terminated; t != nil && !t.StartedAt.IsZero() && was.Running == nil && was.Terminated == nil {
-		// Record the start now, because the container exited before it was reported as running.
+		// The container exited before any status showed it as running, so it has no Started event yet.
 		return event{corev1.EventTypeNormal, "Started", "Started container " + st.Name}, true
 	}
 	w := st.State.Waiting

@@ -21,7 +21,7 @@ import (
 
 // files tracks the transfer of a pod's files to the agent.
 type files struct {
-	// alloc is the ID of the allocation for which the files were sent. It is empty if they must be sent.
+	// alloc is the ID of the allocation that has received the files. It is empty if the files still need to be sent.
 	alloc  string
 	sum    [sha256.Size]byte // checksum of the list of files that was sent
 	tokens projection.Tokens
@@ -108,9 +108,9 @@ func (c *Controller) sendFiles(
 	return sooner(refreshAfter, c.sendVMFiles(p.pod, f.VM.Image != nil, send)), nil
 }
 
-// sendVMFiles calls send in the background, because the agent answers only after it has downloaded the disk image.
-// Each pod has one transfer at a time, and is requeued when the transfer ends. If the last transfer failed,
-// sendVMFiles returns the time until the next attempt.
+// sendVMFiles sends the files of a VM by calling send. The call runs in the background, because the agent answers only
+// after it has downloaded the disk image. A pod has at most one transfer at a time. When the transfer ends, the pod is
+// requeued. If the last transfer failed, sendVMFiles returns the time until the next attempt.
 func (c *Controller) sendVMFiles(
 	pod *corev1.Pod, download bool, send func(context.Context) time.Duration,
 ) (wait time.Duration) {
@@ -168,7 +168,7 @@ func (c *Controller) filesSent(pod *corev1.Pod, sent files, err error) (wait tim
 	return wait
 }
 
-// recordMountFailure records an event, unless the last one had the same message.
+// recordMountFailure records a FailedMount event, unless the pod's last such event had the same message.
 func (c *Controller) recordMountFailure(pod *corev1.Pod, message string) {
 	var known bool
 	c.withState(pod.UID, func(s *podState) { known, s.files.failure = s.files.failure == message, message })

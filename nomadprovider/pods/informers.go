@@ -11,7 +11,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// byUID is the name of an index of pods.
+// byUID is the name of the informer index that finds a pod by its UID.
 const byUID = "uid"
 
 // podInformer returns an informer of the pods on a node.
@@ -54,8 +54,9 @@ func (c *Controller) podUpdated(old, pod *corev1.Pod) {
 	c.enqueue(pod.UID)
 }
 
-// podDeleted requeues a deleted pod. It marks the pod as deleted only if the watch has reported the deletion. If the
-// pod is only missing after a relist, its job is treated as an orphan; see orphans.go.
+// podDeleted requeues a pod that has left the informer's cache. If the watch has reported a deletion, podDeleted marks
+// the pod as deleted. If the informer only found the pod missing when it listed all pods again, the pod's job counts as
+// an orphan; see orphans.go.
 func (c *Controller) podDeleted(x any) {
 	switch x := x.(type) {
 	case *corev1.Pod:

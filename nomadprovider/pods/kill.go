@@ -16,9 +16,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// endContainers stops all containers of a pod by a deadline. Usually it stops the job at once. Nomad then stops the
-// main containers first, and the sidecar last. If there are preStop hooks or several sidecars, endContainers asks the
-// agent to stop the containers in order. It stops the job after they have ended.
+// endContainers stops all containers of a pod by a deadline, in one of two ways:
+//   - Usually it stops the job at once. Nomad then stops the main containers first, and the sidecar last.
+//   - If the pod has preStop hooks or several sidecars, it asks the agent to stop the containers in order. A later call
+//     stops the job, after the containers have exited.
 func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.Time) (time.Duration, error) {
 	left := deadline.Sub(c.Clock.Now())
 	if p.entry.Job.Stopped || left <= 0 || !c.endedByAgent(p) {
@@ -51,8 +52,9 @@ func (c *Controller) vmWaits(p *pass) bool {
 	return reported && (!known || vm.Placeholder != "")
 }
 
-// endedByAgent reports whether the agent, instead of Nomad, must stop the running containers. This is the case with a
-// preStop hook, with several sidecars, or if the agent is already stopping them.
+// endedByAgent reports whether the agent, instead of Nomad, must stop the pod's containers. This is true in three
+// cases: a running container has a preStop hook, several sidecars are running, or the agent has already begun to stop
+// the containers.
 func (c *Controller) endedByAgent(p *pass) bool {
 	var begun bool
 	c.withState(p.pod.UID, func(s *podState) { begun = !s.stopBy.IsZero() || s.expired && s.deadline.alloc != "" })
@@ -72,10 +74,11 @@ func (c *Controller) endedByAgent(p *pass) bool {
 // killRetry is the delay before containers that have not ended are killed again.
 const killRetry = 2 * time.Second
 
-// killAt kills the running tasks if the deadline has passed. It returns when the caller must call it again. Nomad's
-// kill timeout cannot replace killAt, because Nomad sets it when the task starts
-// (client/allocrunner/taskrunner/driver_handle.go). Less time can be left: a deletion can set a shorter grace period,
-// and hooks and sidecars can use up part of the period.
+// killAt kills the running tasks if the deadline has passed. It returns the delay until the caller must call it again.
+//
+// Nomad's own kill timeout can end too late, because it is fixed when the task starts
+// (client/allocrunner/taskrunner/driver_handle.go). The pod may have less time: a deletion can set a shorter grace
+// period, and hooks and sidecars can use up part of that period.
 func (c *Controller) killAt(
 	ctx context.Context, driver string, alloc *api.Allocation, deadline time.Time,
 ) (time.Duration, error) {

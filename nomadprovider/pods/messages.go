@@ -16,15 +16,15 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// The kubelet's limits for a termination message from the log (pkg/kubelet/container/runtime.go,
-// MaxContainerTerminationMessageLog...).
+// Size limits for a termination message that is taken from the container's log. They are the kubelet's limits
+// (pkg/kubelet/container/runtime.go, MaxContainerTerminationMessageLog...).
 const (
 	messageLogBytes = 2048
 	messageLogLines = 80
 )
 
-// messageTimeout is how long the controller waits for the termination message of an ended container, and for the exit
-// code of a VM's command. It must wait, because it cannot add them to a terminated status later.
+// messageTimeout is how long the controller waits for a container's termination message, or for the exit code of a VM's
+// command. Meanwhile, it does not report the container as terminated, because it cannot add these values later.
 const messageTimeout = time.Minute
 
 // qemuFailed is the exit code of qemu after an error.
@@ -72,8 +72,8 @@ func (c *Controller) readMessage(ctx context.Context, p *pass, ct *corev1.Contai
 	return nil
 }
 
-// terminationMessage returns the termination message of the container that exited with the given event. For a VM, the
-// result also has the exit code of the command in the guest, if known.
+// terminationMessage returns the termination message for one exit of a container. The argument end is Nomad's event for
+// that exit. For a VM, the result also has the exit code of the command in the guest, if known.
 func (c *Controller) terminationMessage(
 	ctx context.Context, p *pass, ct *corev1.Container, alloc *api.Allocation, end *api.TaskEvent,
 ) (m translate.Message, err error) {
@@ -113,7 +113,8 @@ func (c *Controller) terminationMessage(
 	return m, nil
 }
 
-// logTail returns the last lines of a container's log. With previous, it reads the log from before the last restart.
+// logTail returns the last lines of a container's log. If previous is true, it reads the log from before the last
+// restart.
 func (c *Controller) logTail(
 	ctx context.Context, pod *corev1.Pod, container, client string, previous bool,
 ) (string, error) {

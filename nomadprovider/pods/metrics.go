@@ -55,8 +55,8 @@ func (c *Controller) Collect(s metrics.Scrape) {
 	}
 }
 
-// countChanges updates the counters after a status patch. It remembers what it has counted, because the informer may
-// still have the old status in the next pass.
+// countChanges counts container restarts and pod rejections after a status patch. The next pass may still see the old
+// status in the informer's cache. So countChanges remembers what it has counted, and counts nothing twice.
 func (c *Controller) countChanges(pod *corev1.Pod, status *corev1.PodStatus) {
 	c.withState(pod.UID, func(s *podState) {
 		if before, now := max(s.restarts, restarts(&pod.Status)), restarts(status); now > before {
@@ -77,7 +77,8 @@ func restarts(status *corev1.PodStatus) (n int32) {
 	return n
 }
 
-// rejection returns why a pod was rejected, or "". For a DaemonSet pod, the reason is in a waiting container's state.
+// rejection returns why a pod was rejected, or "". A rejected DaemonSet pod stays Pending, so its reason is in the
+// state of a waiting container.
 func rejection(status *corev1.PodStatus) string {
 	if slices.Contains(rejections, status.Reason) {
 		return status.Reason

@@ -19,7 +19,7 @@ import (
 // controller logs an error and waits for OrphanGuard. This gives an operator time to stop nomad-kubelet.
 
 // fewOrphans is the largest number of orphans (jobs whose pod is missing) that the controller deletes without a delay.
-// If no job has a pod, the limit is 1 instead.
+// Exception: if all jobs are orphans, the delay already applies to two of them.
 const fewOrphans = 3
 
 // orphanGuard records when the controller first saw too many jobs whose pod is missing.

@@ -26,7 +26,8 @@ type policies struct {
 	c      *Controller
 	lister networkinglisters.NetworkPolicyLister
 	queue  workqueue.TypedRateLimitingInterface[types.UID]
-	// recorded has, for each pod, the UIDs of the policies that already have an event. Only the worker uses this map.
+	// recorded maps a pod's UID to the UIDs of the NetworkPolicies that the pod was already warned about. It needs no
+	// lock, because only the worker goroutine uses it.
 	recorded      map[types.UID]map[types.UID]struct{}
 	warnForbidden sync.Once
 }
@@ -94,8 +95,8 @@ func (p *policies) run(ctx context.Context) {
 	}
 }
 
-// reconcile records the missing events of a pod. It skips pods that use the host network, have finished, or are being
-// deleted.
+// reconcile warns that the pod's node does not enforce NetworkPolicies. It records one event for each policy that
+// selects the pod. It skips pods that use the host network, have finished, or are being deleted.
 func (p *policies) reconcile(ctx context.Context, uid types.UID) error {
 	pod := p.c.pod(uid)
 	if pod == nil {
@@ -130,8 +131,9 @@ func (p *policies) reconcile(ctx context.Context, uid types.UID) error {
 	return errors.Join(errs...)
 }
 
-// createEvent creates the event for a pod and a policy. It sets a deterministic name, which an EventRecorder cannot
-// do. So a restart of nomad-kubelet creates no duplicate.
+// createEvent creates the warning event that a NetworkPolicy is not enforced for a pod. The event's name is always the
+// same for this pod and policy, so a restart of nomad-kubelet creates no duplicate. An EventRecorder cannot set the
+// name, so createEvent calls the API directly.
 func (p *policies) createEvent(ctx context.Context, pod *corev1.Pod, np *networkingv1.NetworkPolicy) error {
 	ctx, cancel := context.WithTimeout(ctx, passTimeout)
 	defer cancel()

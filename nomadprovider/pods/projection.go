@@ -11,9 +11,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// syncProjection updates the Nomad Variable and the volume files of a running pod. It does nothing unless a referenced
-// object (such as a Secret) has changed, a token must be replaced, this process has just started, or the agent on the
-// pod's Nomad client has just connected.
+// syncProjection updates the Nomad Variable and the volume files of a running pod. It does this only in these cases:
+//   - The pod's metadata, or an object that the pod refers to (such as a Secret), has changed.
+//   - A token must be replaced.
+//   - nomad-kubelet has just started.
+//   - The agent needs the files, for example because it has just connected.
 func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration, error) {
 	p = c.withAddresses(p)
 	target := filesTarget(p)
@@ -41,7 +43,7 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	}
 	var missing *translate.MissingError
 	var rejected *translate.RejectedError
-	// If an object is missing, the running pod keeps the object's last values, as on the kubelet. Still update the
+	// If a ConfigMap or Secret is missing, the running pod keeps its old values, as on a kubelet. Still update all
 	// other values and volumes, so that the pod's service account token does not expire.
 	mode := projection.Partial
 	var volumes *translate.Files
@@ -72,8 +74,8 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	return refreshAfter, nil
 }
 
-// withAddresses returns a copy of p in which the pod status has the IP addresses of the current allocation. The
-// original status might still have those of an earlier allocation.
+// withAddresses returns a copy of p whose pod status has the IP addresses of the current allocation. The status in p
+// may still have the addresses of an earlier allocation.
 func (c *Controller) withAddresses(p *pass) *pass {
 	out, pod := *p, *p.pod
 	out.pod = &pod
@@ -87,7 +89,8 @@ func (c *Controller) withAddresses(p *pass) *pass {
 	return &out
 }
 
-// projected records the content of the job's Variable, and after which time it must be refreshed.
+// projected records that the pod's Variable is up to date and contains items. The next refresh is due after
+// refreshAfter. A value of 0 schedules no refresh.
 func (c *Controller) projected(uid types.UID, items []translate.Item, refreshAfter time.Duration) {
 	c.withState(uid, func(s *podState) {
 		s.projected, s.items, s.refreshAt = true, items, time.Time{}

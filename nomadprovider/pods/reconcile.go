@@ -39,7 +39,8 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		c.reach(uid, podPlaced)
 	}
 	if len(pod.Spec.EphemeralContainers) > 0 {
-		// An error from an ephemeral container must not stop the pass for the pod.
+		// If an ephemeral container causes an error, still reconcile the rest of the pod, and return the error at the
+		// end.
 		wait, failed := c.syncEphemeral(ctx, p)
 		defer func() { requeueAfter, err = sooner(requeueAfter, wait), errors.Join(err, failed) }()
 	}
@@ -53,7 +54,8 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	case entry.Job.Stopped && len(entry.Allocs) == 0:
 		return 0, c.fail(ctx, p, reasonLost, "the pod's Nomad job was stopped before Nomad placed it")
 	case !reported && p.alloc.ClientStatus == api.AllocClientStatusUnknown:
-		// The client is disconnected, so its agent may never report. Mark the pod as not ready, to stop its traffic.
+		// The Nomad client is disconnected, so its agent may never report the containers' state. Mark the pod as not
+		// ready, so that Services send it no traffic.
 		return 0, c.patchStatus(ctx, p, translate.DisconnectedStatus(pod, c.Clock.Now()))
 	case !reported:
 		return 0, nil // wait for the agent's first report; AgentConnected then requeues the pod
@@ -114,8 +116,8 @@ func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
 	return requeueAfter, c.patchStatus(ctx, p, status)
 }
 
-// endBy returns when to kill the remaining containers of a finished or expired pod: one grace period after the first
-// call for that pod.
+// endBy returns when to kill the remaining containers of a pod that has finished or exceeded activeDeadlineSeconds. The
+// first call for a pod sets this time to now plus the grace period. Later calls return the same time.
 func (c *Controller) endBy(pod *corev1.Pod) (deadline time.Time) {
 	c.withState(pod.UID, func(s *podState) {
 		if s.endBy.IsZero() {
@@ -126,8 +128,8 @@ func (c *Controller) endBy(pod *corev1.Pod) (deadline time.Time) {
 	return deadline
 }
 
-// recordPlacement records an event for each new reason why Nomad cannot place the pod. It records another event if
-// Nomad places the pod after such a failure.
+// recordPlacement records a warning event if Nomad cannot place the pod, and again whenever the reason changes. If
+// Nomad places the pod later, recordPlacement records a normal event.
 func (c *Controller) recordPlacement(p *pass) {
 	reported := "" // the placement failure that the pod's status already shows
 	for _, cond := range p.pod.Status.Conditions {
@@ -155,8 +157,8 @@ func (p *pass) replacement() *api.Allocation {
 	return nil
 }
 
-// failReplaced fails a pod whose allocation Nomad has replaced. The pod cannot move to the new allocation, which has
-// another address. The pod's controller must create a new pod.
+// failReplaced fails a pod after Nomad has replaced its allocation. The pod cannot use the new allocation, because a
+// pod's IP address must not change. The pod's owner, such as a ReplicaSet, must create a new pod.
 func (c *Controller) failReplaced(ctx context.Context, p *pass, other *api.Allocation) error {
 	if err := c.stopJob(ctx, p.entry.Job); err != nil {
 		return err

@@ -12,9 +12,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// If a container fails to start, for example because its image cannot be pulled, the kubelet retries without limit.
-// Nomad stops retrying if it regards the failure as final, or if the pod has one container and restartPolicy Never. The
-// controller then replaces the job. This is safe as long as no container of the pod has ever started.
+// A container can fail to start, for example because its image cannot be pulled. A kubelet then retries without limit.
+// Nomad gives up in two cases: it regards the failure as final, or the pod has only one container and restartPolicy
+// Never. To keep retrying, the controller replaces the job. This is safe only if no container of the pod has ever
+// started.
 
 // retry is the back-off state for replacing a job that failed to start.
 type retry struct {
@@ -23,17 +24,19 @@ type retry struct {
 	at       time.Time // when to create the next job
 }
 
-// after returns the new back-off state after the given allocation has failed. Each allocation counts only once.
+// after returns the next back-off state for a failure of the allocation alloc. If that failure is already counted, it
+// returns r unchanged.
 func (r retry) after(alloc string, now time.Time) retry {
 	if r.alloc == alloc {
 		return r
 	}
-	// The kubelet's image pull back-off starts at 10 s. Backoff(2) is 10 s, so add 2.
+	// The first delay must be 10 s, as in the kubelet's image pull back-off. Backoff(2) is 10 s, so add 2.
 	delay := podruns.Backoff(r.failures + 2)
 	return retry{alloc: alloc, failures: r.failures + 1, at: now.Add(delay)}
 }
 
-// failedToStart reports whether Nomad has stopped retrying a failed start before any container of the pod has run.
+// failedToStart reports whether the allocation has ended after a failed start, and no container of the pod has ever
+// run.
 func failedToStart(pod *corev1.Pod, alloc *api.Allocation) bool {
 	failed := false
 	for _, ct := range containersOf(pod) {
@@ -49,8 +52,8 @@ func failedToStart(pod *corev1.Pod, alloc *api.Allocation) bool {
 	return failed
 }
 
-// recreateJob writes a failed start into the pod's status, and purges the job after the back-off. Nomad's event for
-// the purge requeues the pod, and the next pass registers a new job.
+// recreateJob replaces a job that failed to start. It reports the failure in the pod's status, waits for the back-off,
+// and purges the job. Nomad's event for the purge requeues the pod, and the next pass registers a new job.
 func (c *Controller) recreateJob(ctx context.Context, p *pass) (time.Duration, error) {
 	var r retry
 	c.withState(p.pod.UID, func(s *podState) {

@@ -7,12 +7,13 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// The controller delays the first status of a new pod. Most pods are running after the delay, so they need one patch
-// instead of two or three. The delay is longer when many pods start at once, because each start takes longer.
+// The controller delays the first status update of a new pod. Most pods are running by then, so they need only one
+// status patch instead of two or three. The delay is longer when many pods start at once, because each start then takes
+// longer.
 const (
 	firstReportDelay     = 2 * time.Second
 	firstReportDelayLong = 10 * time.Second
-	// manyStarts is the number of starting pods above which the longer delay applies.
+	// manyStarts is the threshold for firstReportDelayLong, which applies if more pods than this are starting.
 	manyStarts = 16
 )
 
@@ -60,8 +61,8 @@ func (c *Controller) imageDelay(p *pass) (left time.Duration) {
 // exitTimeout limits the wait for Nomad's report that a container has exited.
 const exitTimeout = 3 * time.Second
 
-// exitDelay returns how long to delay the status update while the agent has seen a container exit, but Nomad has not
-// reported it. Without the delay, an init container and the next container could both appear as running.
+// exitDelay returns how long to delay the status update until Nomad reports an exit that the agent has already seen.
+// Without the delay, an init container and the next container could both appear as running.
 func (c *Controller) exitDelay(p *pass) (left time.Duration) {
 	if p.alloc == nil {
 		return 0

@@ -68,8 +68,8 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	return refreshAfter, nil
 }
 
-// register registers a job. It returns false and no error if Nomad already has the job. That happens if the event for
-// an earlier registration has not reached the cache yet.
+// register registers a job in Nomad. If Nomad already has the job, register returns false and no error. This happens
+// if an earlier pass registered the job, but the controller's job cache does not show the job yet.
 func (c *Controller) register(
 	ctx context.Context, uid types.UID, namespace string, job *api.Job,
 ) (created bool, err error) {
@@ -213,7 +213,8 @@ func (c *Controller) failLost(ctx context.Context, p *pass, alloc string) error 
 	return c.fail(ctx, p, reasonLost, msg)
 }
 
-// confirmLost returns nil if Nomad does not have the job. It asks Nomad, because the cache can be out of date.
+// confirmLost checks that a job no longer exists, and returns an error if the job exists or the check fails. It asks
+// Nomad directly, because the controller's job cache can be out of date.
 func (c *Controller) confirmLost(ctx context.Context, namespace, id string) error {
 	_, _, err := c.Nomad.Jobs().Info(id, (&api.QueryOptions{Namespace: namespace}).WithContext(ctx))
 	switch {

@@ -9,8 +9,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// podState is what the controller remembers about a pod between reconcile passes. It is lost when nomad-kubelet
-// restarts. That only causes repeated work or a less precise message.
+// podState is what the controller remembers about a pod between reconcile passes. A restart of nomad-kubelet loses
+// this state. The loss is harmless: the controller repeats some work, or reports a less precise message.
 type podState struct {
 	// deleted is true after the watch has reported the deletion of the pod.
 	deleted bool
@@ -28,23 +28,25 @@ type podState struct {
 	// registeredAt is when this process began to register the job. It is zero if an earlier process registered it.
 	registeredAt time.Time
 	timeline     timeline
-	// restarts and rejected are what the metrics have already counted for this pod, so that nothing is counted twice.
+	// restarts is the pod's restart count when the restart metric was last increased. rejected is true after a metric
+	// has counted the pod's rejection. Both fields prevent double counting.
 	restarts int32
 	rejected bool
 	// recreation is the back-off for replacing a job that failed to start; see recreate.go.
 	recreation retry
-	// endBy is when to kill the remaining containers after the pod has finished or exceeded activeDeadlineSeconds.
+	// endBy is the time at which the pod's remaining containers are killed. It applies after the pod has finished or
+	// has exceeded activeDeadlineSeconds.
 	endBy time.Time
 	// stopBy is the deadline that was sent with the last [Agents.Stop] request, or zero if there was no request.
 	stopBy time.Time
-	// deadline is the expiry time of activeDeadlineSeconds that was sent to the agent.
+	// deadline is the time at which the pod's activeDeadlineSeconds expires, as last sent to the agent.
 	deadline sentDeadline
 	// expired is true if the pod was still active at its deadline.
 	expired bool
 
 	// startFailures counts the failed attempts to start each container, by task name.
 	startFailures map[string]uint64
-	// done has the names of the tasks that reportDone has sent to the agent.
+	// done is the set of tasks for which reportDone has told the agent that the next container can stop waiting.
 	done map[string]bool
 	// messages has the latest termination message of each container, by task name.
 	messages map[string]translate.Message

@@ -95,8 +95,9 @@ func (c *Controller) addresses(p *pass) translate.Addresses {
 	return a
 }
 
-// earlierStartFailures returns how often a container failed to start before this nomad-kubelet process began. That is
-// Nomad's restart count minus the count in the pod's status. It returns 0 if the task has restarted since that status.
+// earlierStartFailures returns how often a container failed to start before this nomad-kubelet process began. Nomad's
+// restart count includes these failures, but the restart count in the pod's status does not. So the result is the
+// difference. It is 0 if the task is not running, or has restarted since the pod's status was written.
 func earlierStartFailures(pod *corev1.Pod, task string, ts *api.TaskState) uint64 {
 	for _, list := range [][]corev1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses} {
 		for i := range list {

@@ -16,9 +16,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// While a container waits to start, a sleeping process (the placeholder) or a waiting qemu runs in its place. So Nomad
-// reports the task as running too early. The controller therefore takes container starts from the agent, which also
-// reports them sooner. It takes container exits from Nomad, because Nomad decides whether a task restarts.
+// While a container waits to start, a placeholder runs instead: a sleeping process, or a qemu that has not started its
+// VM. Nomad then already reports the task as running. So the controller learns of container starts from the agent,
+// which is also faster. The controller learns of container exits from Nomad, because Nomad decides whether a task
+// restarts.
 
 // withActualStates returns a copy of the entry in which Nomad's task states are corrected with the agent's reports.
 // known is false if the agent of an unfinished allocation has not reported yet.
@@ -49,9 +50,9 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 	return entry, known
 }
 
-// beforeFirstReport fills in the tasks and the IP address of a new allocation from the agent's report. The Nomad
-// client's own first report takes up to a second. Pods with init containers must wait for the Nomad client, because
-// their status needs Nomad's exit events.
+// beforeFirstReport returns a copy of a new allocation, with pending task states and the IP address that the agent has
+// reported. This saves time: the Nomad client needs up to a second to report these fields. The allocation of a pod
+// with init containers is returned unchanged, because the status of such a pod needs Nomad's exit events.
 func (c *Controller) beforeFirstReport(pod *corev1.Pod, a *api.Allocation) *api.Allocation {
 	if len(a.TaskStates) > 0 || a.ClientStatus != api.AllocClientStatusPending || len(pod.Spec.InitContainers) > 0 {
 		return a
@@ -98,8 +99,9 @@ func containerNames(alloc *api.Allocation) []string {
 	return names
 }
 
-// actualState uses the agent's record of a container to correct Nomad's task state. If the record is empty, actualState
-// only removes the events and restarts caused by placeholders (which sleep while the real container waits).
+// actualState returns a copy of Nomad's task state, corrected with run, which is the agent's record of the container.
+// It always removes the events and restarts that placeholders have caused. A placeholder is a sleeping process that
+// runs while the real container waits to start.
 func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	ts := *nomad
 	ts.Events = slices.Clone(ts.Events)
@@ -127,8 +129,8 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	}
 	ts.StartedAt = run.Started
 	ts.Restarts = uint64(run.Restarts)
-	// Count the restart that is due. Nomad counts a restart as soon as it decides to restart the task, but the agent
-	// counts it only when the container starts.
+	// If the container has exited and will restart, count that restart now, as Nomad does. The agent's count includes
+	// a restart only after the container has started again.
 	if ended && (ts.State == "pending" || ts.State == "dead" && translate.RestartDue(&ts)) {
 		ts.Restarts++
 	}

@@ -19,7 +19,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// milestone is a point in the start of a pod. The step startSteps[m] lasts from milestone m to milestone m+1.
+// milestone is a point that a pod passes while it starts. The time from milestone m to milestone m+1 is called a step.
+// Its name is startSteps[m].
 type milestone int
 
 const (
@@ -38,11 +39,12 @@ var (
 
 // timeline records when a starting pod reaches each milestone. These times are exported as metrics and as one trace.
 type timeline struct {
-	// pod is set only while this process measures the start. It stays nil if another process has registered the job.
+	// pod is the starting pod. It is nil after takeTimeline, and if an earlier nomad-kubelet process registered the
+	// job. A timeline without a pod is not exported.
 	pod *corev1.Pod
 	// seen is the time of the first reconcile pass.
 	seen time.Time
-	// at is zero for the milestones that the pod has not reached.
+	// at has the time at which the pod reached each milestone, or zero if the pod has not reached it.
 	at [podRunning + 1]time.Time
 }
 
@@ -51,8 +53,8 @@ func (c *Controller) beginTimeline(pod *corev1.Pod) {
 	c.withState(pod.UID, func(s *podState) {
 		if t := &s.timeline; t.seen.IsZero() {
 			t.pod, t.seen = pod, c.Clock.Now()
-			// Kubernetes truncates creationTimestamp to seconds. Use the latest time at which the pod can have been
-			// created. That is nearly exact for a pod that was scheduled at once.
+			// Kubernetes rounds creationTimestamp down to seconds. So add one second, but do not go past the time when
+			// the controller first saw the pod. This estimate is nearly exact if the pod was scheduled at once.
 			t.at[podCreated] = earlier(t.seen, pod.CreationTimestamp.Add(time.Second))
 		}
 	})
@@ -63,7 +65,8 @@ func (c *Controller) reach(uid types.UID, m milestone) {
 	c.withState(uid, func(s *podState) { s.timeline.at[m] = cmp.Or(s.timeline.at[m], c.Clock.Now()) })
 }
 
-// takeTimeline returns the timeline of a pod. Later calls return it with a nil pod, so it is exported only once.
+// takeTimeline returns the timeline of a pod, and sets the pod field of the stored timeline to nil. This prevents a
+// second export of the timeline.
 func (c *Controller) takeTimeline(uid types.UID) (t timeline) {
 	c.withState(uid, func(s *podState) { t, s.timeline.pod = s.timeline, nil })
 	return t
@@ -82,7 +85,8 @@ func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
 		c.trace(t, cmp.Or(status.Reason, string(status.Phase)))
 		return
 	}
-	// After failed image pulls, the pod gets a new job. Count the time of all earlier jobs as the step "image".
+	// If image pulls fail, the controller replaces the pod's job. The time that the replaced jobs took counts toward
+	// the step "image".
 	attempt := t.at[podPlaced]
 	c.withState(p.pod.UID, func(s *podState) {
 		if s.registeredAt.After(attempt) {
@@ -106,7 +110,8 @@ func hasRun(s corev1.ContainerStatus) bool {
 }
 
 // pullDuration estimates how long the image pulls took, or returns 0 if there were none. Nomad has no event for the
-// end of a pull, so it measures from the first pull to the next container start. Both times use the client's clock.
+// end of a pull. So the estimate lasts from the start of the first pull until the first container with a pulled image
+// starts. Both times come from the Nomad client's clock.
 func pullDuration(alloc *api.Allocation) time.Duration {
 	var begin, end time.Time
 	for _, task := range alloc.TaskStates {
