@@ -1,7 +1,8 @@
 // Package podstdin implements stdinOnce: a container gets a standard input that ends when the first client disconnects.
 // The Docker engine has an option for that, but Nomad cannot set it.
 //
-// The input is a pipe. A separate process keeps its write end open, because a restart of the agent would close it.
+// The standard input is a pipe, and a separate relay process holds the write end. If the agent held the write end, a
+// restart of the agent would end the input.
 package podstdin
 
 import (
@@ -16,10 +17,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// dir contains a socket for each container that waits for its first client.
+// dir contains the sockets on which clients attach to the standard input of containers. A socket exists until its
+// first client connects.
 const dir = "/run/nomad-kubelet/stdin"
 
-// Command is the first argument of the process that [Begin] starts. The program must then call [Relay].
+// Command is the subcommand with which [Begin] starts the current executable as the relay process. When the executable
+// gets this subcommand, it must call [Relay].
 const Command = "relay-stdin"
 
 // Dial connects to the input of the container with the given Docker ID. Dial fails if the container has no such input,
