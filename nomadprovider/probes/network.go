@@ -49,7 +49,7 @@ func Direct(ctx context.Context, network, address string) (net.Conn, error) {
 	return d.DialContext(ctx, network, address)
 }
 
-// Probe is a [Prober].
+// Probe makes one attempt of an HTTP, TCP or gRPC probe. It has the signature of a [Prober].
 func (n Network) Probe(ctx context.Context, p Probe) (Outcome, string, error) {
 	switch {
 	case p.HTTPGet != nil:

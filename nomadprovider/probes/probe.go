@@ -18,7 +18,8 @@ const (
 	Startup   Kind = "Startup"
 )
 
-// Probe is one probe of a running container. Its unset numbers get the API's defaults (pkg/apis/core/v1/defaults.go).
+// Probe is one probe of a running container. Numeric fields that are zero, such as PeriodSeconds, get the defaults of
+// Kubernetes (pkg/apis/core/v1/defaults.go).
 type Probe struct {
 	corev1.Probe
 	Container string
@@ -63,8 +64,8 @@ type Prober func(ctx context.Context, p Probe) (outcome Outcome, output string, 
 type Report struct {
 	Attempt
 	Output string // at most MaxOutput bytes
-	// Result is the new result of the probe, after applying its thresholds, or nil if this attempt did not change it.
-	// The initial results are: alive, not ready, not started.
+	// Result is set only if this attempt has changed the probe's result by reaching a threshold. True means success.
+	// Before the first change, a container counts as alive, not ready and not started.
 	Result *bool
 }
 

@@ -7,12 +7,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
-// maxTries is the number of tries for an attempt that fails with an error (pkg/kubelet/prober/prober.go,
-// maxProbeRetries).
+// maxTries is how often the [Prober] is called for one attempt if it keeps returning errors
+// (pkg/kubelet/prober/prober.go, maxProbeRetries).
 const maxTries = 3
 
-// Run repeats a probe, and reports each attempt. It returns when ctx ends or the result is final: a startup probe has a
-// result, or a liveness probe has failed.
+// Run repeats a probe, and reports each attempt. It returns when ctx ends or the result is final. Any result of a
+// startup probe is final, and so is the failure of a liveness probe.
 func Run(ctx context.Context, prober Prober, p Probe, report func(Report)) {
 	w := &worker{Probe: p, prober: prober, report: report}
 	due := w.first()
@@ -26,7 +26,7 @@ func Run(ctx context.Context, prober Prober, p Probe, report func(Report)) {
 	}
 }
 
-// worker is the state of one call of Run. It keeps the last reported result in Known.
+// worker is the state of one call of Run. The worker stores the probe's last reported result in the field Probe.Known.
 type worker struct {
 	Probe
 	prober Prober
@@ -36,16 +36,17 @@ type worker struct {
 	streak      int32 // the number of consecutive attempts with that outcome
 }
 
-// A kubelet sees the start of a container up to earlyTime late (pkg/kubelet/pleg). The agent sees it within
-// milliseconds, before a server listens. A failed first readiness probe would delay the pod by a whole period. So the
-// agent retries it during earlyTime, first after earlyPause.
+// The agent notices a container's start within milliseconds, while a kubelet needs up to a second (pkg/kubelet/pleg).
+// So the agent's first readiness probe can run before the container's server listens. That failure would delay the pod
+// by a whole probe period. To avoid the delay, the agent retries the probe until the container has run for earlyTime.
+// The pause between retries starts at earlyPause and doubles.
 const (
 	earlyTime  = time.Second
 	earlyPause = 20 * time.Millisecond
 )
 
-// readyEarly repeats the network readiness probe of a container that has just started, and reports whether it has
-// succeeded. Failures are not reported.
+// readyEarly retries an HTTP, TCP or gRPC readiness probe just after the container's start, for at most earlyTime. It
+// returns true if an attempt has succeeded. Failed attempts are ignored.
 func (w *worker) readyEarly(ctx context.Context) bool {
 	if w.Kind != Readiness || w.Exec != nil || w.Known != nil || w.InitialDelaySeconds > 0 {
 		return false
@@ -62,8 +63,9 @@ func (w *worker) readyEarly(ctx context.Context) bool {
 	return false
 }
 
-// first returns the time of the first attempt. It is after the initial delay, or now if that has passed. If the result
-// is known from before a restart of the agent, the schedule continues. This avoids probing all containers at once.
+// first returns the time of the first attempt: the end of the initial delay, or now if the delay is over. The
+// exception is a probe that already had a result before the agent restarted. Such a probe keeps its old schedule, so
+// that a restarted agent does not probe all containers at once.
 func (w *worker) first() time.Time {
 	now, due := time.Now(), w.StartedAt
 	if due.After(now) {
@@ -106,7 +108,8 @@ func (w *worker) try(ctx context.Context) Report {
 	return r
 }
 
-// record counts and reports an attempt. It returns true if the result of the probe cannot change any more.
+// record updates the probe's result with an attempt, and passes the attempt to w.report. It returns true if the result
+// cannot change any more.
 func (w *worker) record(r Report) (final bool) {
 	if r.Outcome != Unknown {
 		r.Result = w.count(r.Outcome != Failure)
@@ -115,7 +118,8 @@ func (w *worker) record(r Report) (final bool) {
 	return r.Result != nil && (w.Kind == Startup || w.Kind == Liveness && !*r.Result)
 }
 
-// count applies the thresholds. It returns the new result, or nil if the result has not changed.
+// count counts consecutive successes or failures, and compares the count with the probe's successThreshold or
+// failureThreshold. It returns the probe's new result, or nil if the result has not changed.
 func (w *worker) count(ok bool) *bool {
 	if ok != w.lastSuccess {
 		w.lastSuccess, w.streak = ok, 0
