@@ -65,7 +65,7 @@ type object struct {
 	synced bool
 	// data is the content of a ConfigMap or Secret. It is nil while the object does not exist.
 	data map[string][]byte
-	// binary are the keys of a ConfigMap's binaryData.
+	// binary lists the keys of a ConfigMap's binaryData.
 	binary []string
 	// claim is nil unless the object is an existing PersistentVolumeClaim.
 	claim *corev1.PersistentVolumeClaim
@@ -79,13 +79,15 @@ func NewObjects(kube kubernetes.Interface, asNode connect.NodeClients, notify fu
 	return &Objects{kube: kube, asNode: asNode, notify: notify, watched: map[ref]*object{}, pods: map[types.UID][]ref{}}
 }
 
-// Watch starts watches for all objects that a pod refers to. It returns false until all of them have been read once.
-// Each first read causes a notify call for the pod. The watches run until ctx ends or [Objects.Release] is called.
+// Watch starts watches for all objects that a pod refers to, and reports whether each object has been read at least
+// once. After the first read of an object, Objects calls the notify callback for the pod. The watches run until ctx
+// ends or [Objects.Release] is called.
 func (o *Objects) Watch(ctx context.Context, pod *corev1.Pod) (ready bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	// Compute the references on each call, because ephemeral containers can add some. Keep the PersistentVolumes from
-	// earlier calls in the list, so that Release finds them and stops their watches.
+	// Compute the references on each call, because a new ephemeral container can refer to more objects. The function
+	// references does not return PersistentVolumes, so copy them from the pod's previous list. Release needs them in
+	// the list to stop their watches.
 	refs := references(pod)
 	for _, r := range o.pods[pod.UID] {
 		if r.kind == volume {
@@ -129,7 +131,8 @@ func (o *Objects) Release(uid types.UID) {
 }
 
 // Keys returns the keys of the ConfigMaps and Secrets of a pod, by object name. Objects that do not exist have no
-// entry. The second result has the keys of binaryData, which are also in the first result.
+// entry. The result configMaps has the keys of both data and binaryData. The result binary has only the keys of
+// binaryData.
 func (o *Objects) Keys(uid types.UID) (configMaps, binary, secrets translate.Keys) {
 	configMaps, binary, secrets = translate.Keys{}, translate.Keys{}, translate.Keys{}
 	o.mu.Lock()
@@ -194,7 +197,8 @@ func (o *Objects) start(ctx context.Context, r ref) *object {
 func (o *Objects) set(obj *object, x any) {
 	data, binary := content(x)
 	o.update(obj, func() bool {
-		// The watch covers one object, so the first event completes the sync. WaitForCacheSync is up to 100 ms slower.
+		// The informer watches only this object, so it is synced after its first event. Set the flag here, because
+		// WaitForCacheSync notices the sync up to 100 ms later.
 		obj.synced = true
 		if obj.setStorage(x) {
 			return true
@@ -233,7 +237,7 @@ func (o *Objects) listWatch(r ref) (cache.ListerWatcher, runtime.Object) {
 	return listWatch(o.kube, asNode.Secrets(r.namespace), r.name), &corev1.Secret{}
 }
 
-// resource is the part of client-go's typed clients that all kinds of objects have.
+// resource has the List and Watch methods of a typed client-go client, such as the client for Secrets.
 type resource[L runtime.Object] interface {
 	List(ctx context.Context, opts metav1.ListOptions) (L, error)
 	Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error)
@@ -254,8 +258,9 @@ func listWatch[L runtime.Object](kube kubernetes.Interface, c resource[L], name 
 	}, kube)
 }
 
-// retryForbidden retries a forbidden request for about 300 ms. The API server's Node authorizer forbids access to a
-// new pod's objects until it has seen the pod. An informer's own first retry would take a second.
+// retryForbidden retries a request for about 300 ms while it fails with Forbidden or NotFound. This is needed for a
+// new pod: the API server's Node authorizer denies access to the pod's objects until the authorizer has seen the pod.
+// An informer would retry, too, but only after a second.
 func retryForbidden[T any](request func() (T, error)) (result T, err error) {
 	backoff := wait.Backoff{Duration: 5 * time.Millisecond, Factor: 2, Steps: 7}
 	unknownPod := func(err error) bool { return apierrors.IsForbidden(err) || apierrors.IsNotFound(err) }

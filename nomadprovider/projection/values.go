@@ -113,8 +113,9 @@ func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.
 	return out, next, nil
 }
 
-// missing reports whether a value comes from a ConfigMap or Secret that does not exist. Item.Optional does not show
-// whether the object is optional: if a pod requires a whole object, each of its keys is still marked as optional.
+// missing reports whether an item comes from a ConfigMap or Secret that does not exist. It ignores Item.Optional,
+// because that field describes only the key. For example, envFrom marks all keys as optional, even if the pod requires
+// the object.
 func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	switch {
 	case it.ConfigMap != nil:
@@ -125,9 +126,9 @@ func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	return false
 }
 
-// value reads one value from its source, such as a Secret key or a token. old is the previous value in base64, or "".
-// next is the time until a token must be refreshed. ok is false if an optional key does not exist, or if a required
-// key was deleted but has a previous value.
+// value reads one value from its source, such as a Secret key or a token. The argument old is the previous value in
+// base64, or "". The result next is the time until a token must be refreshed. ok is false if the key does not exist. A
+// missing key is an error only if it is required and has no previous value.
 func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, old string) (
 	data []byte, next time.Duration, ok bool, err error) {
 	fromObject := func(k kind, r *translate.KeyRef) ([]byte, time.Duration, bool, error) {
