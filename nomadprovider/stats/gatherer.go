@@ -106,8 +106,8 @@ type part struct{ counted uint64 }
 // total is the sum of several CPU counters. It never decreases, even if one of the counters disappears.
 type total struct{ nanoseconds uint64 }
 
-// add increases t by the growth of one CPU counter. now is the counter's current value. p holds its previous value,
-// and add updates p.
+// add adds to the total what one CPU counter has gained since the last call. The argument now is the counter's current
+// value in nanoseconds. p stores the counter's value between calls.
 func (t *total) add(p *part, now uint64) {
 	t.nanoseconds += now - p.counted
 	p.counted = now

@@ -3,11 +3,11 @@ package stats
 import "time"
 
 const (
-	// maxInitialAge matters for a container's first reading, when there is no earlier reading to compute a rate. If
-	// the container is younger than maxInitialAge, the meter uses the average rate since the container's start.
+	// maxInitialAge is the container age up to which a single reading is enough to compute a CPU rate. That rate is
+	// the average since the container's start. An older container has no rate until its second reading.
 	maxInitialAge = time.Minute
-	// minCPU is the minimum value of a counter, in nanoseconds. metrics-server treats zero as unknown
-	// (checkContainerMetrics in pkg/scraper/client/resource/decode.go).
+	// minCPU is the lowest CPU time that a meter reports, in nanoseconds. It is not zero, because metrics-server
+	// treats zero as unknown (checkContainerMetrics in pkg/scraper/client/resource/decode.go).
 	minCPU = uint64(time.Millisecond)
 )
 
@@ -26,8 +26,8 @@ type meter struct {
 	cores *float64
 }
 
-// add adds a reading if it is newer than the last one. start is the container's start time. If start is zero, the
-// total excludes the CPU time before the first reading.
+// add updates the meter's total and rate with a reading. It ignores a reading that is not newer than the last one.
+// start is the container's start time. If start is zero, the meter counts only the CPU time after its first reading.
 func (m *meter) add(r reading, start time.Time) {
 	first, previous := m.last.at.IsZero(), m.total
 	switch {

@@ -91,7 +91,7 @@ func (m metrics) send(at time.Time, d *prometheus.Desc, kind prometheus.ValueTyp
 	m.to <- prometheus.NewMetricWithTimestamp(at, prometheus.MustNewConstMetric(d, kind, v, labels...))
 }
 
-// failed sends 1 if err is not nil, or else 0.
+// failed sends the gauge d, with the value 1 for an error and 0 for no error.
 func (m metrics) failed(d *prometheus.Desc, err error) {
 	v := 0.0
 	if err != nil {
