@@ -22,8 +22,8 @@ import (
 // nomad-kubelet's agent updates the disk in place, because qemu keeps the disk open. A marker file next to the disk
 // shows that the running guest does not have the latest files yet; see outdatedMark.
 
-// The scripts that unpack and apply the archive in the guest. They need only a POSIX shell and common tools, which
-// busybox also has. guestBoot is cloud-init's vendor-data.
+// These scripts run in the guest, where they unpack and apply the archive. They need only a POSIX shell and common
+// tools, so busybox is enough. cloud-init gets the script guestBoot as its vendor-data.
 var (
 	//go:embed guest/boot.sh
 	guestBoot []byte
@@ -148,9 +148,9 @@ const (
 	applyTimeout = 30 * time.Second
 )
 
-// updateGuest sends the archive to the running guest if the guest may be outdated. A stopped VM reads the archive at
-// the next boot. The caller must hold the disk's lock. updateGuest returns errNoResponse if the guest does not respond
-// in time.
+// updateGuest sends the archive to the running guest if the marker file (outdatedMark) shows that the guest may have
+// old files. A stopped VM needs no update, because it reads the archive at the next boot. The caller must hold the
+// disk's lock. updateGuest returns errNoResponse if the guest does not respond in time.
 func updateGuest(ctx context.Context, disk, socket string) error {
 	if _, err := os.Stat(outdatedMark(disk)); err != nil {
 		return nil
@@ -198,9 +198,9 @@ func archiveLength(disk []byte) (int, error) {
 	}
 }
 
-// syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It tries an update at once, and
-// after each value on the channel changed. It retries while the guest is outdated. After a change, the pause between
-// retries starts at minRetry and doubles up to maxRetry. Before the first change, the pause is maxRetry.
+// syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It tries to update the guest once
+// at the start, and again whenever the channel changed receives a value. It retries a failed update every maxRetry.
+// After a change, the retries are faster: the pause starts at minRetry and doubles up to maxRetry.
 func syncGuest(ctx context.Context, changed <-chan struct{}, disk, socket string) {
 	pause := maxRetry
 	for {
@@ -223,8 +223,8 @@ const (
 	maxRetry = time.Minute
 )
 
-// retryAfter returns a channel that fires after pause. If the marker file is missing, the guest is up to date, and
-// retryAfter returns a nil channel, which blocks forever.
+// retryAfter returns a channel that fires after the pause, when the update of the guest must be retried. mark is the
+// path from outdatedMark. If that file is missing, no retry is needed, and the channel is nil.
 func retryAfter(mark string, pause time.Duration) <-chan time.Time {
 	if _, err := os.Stat(mark); err != nil {
 		return nil

@@ -26,7 +26,7 @@ const (
 	qcowBackingFormat = 0xe2792aca
 	// qcowDataFile is the feature bit for images with an external data file.
 	qcowDataFile = 1 << 2
-	// maxVersion is the latest version of the format.
+	// maxVersion is the highest qcow2 version that an image may have.
 	maxVersion = 3
 )
 

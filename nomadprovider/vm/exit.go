@@ -22,7 +22,7 @@ type Exit struct {
 	// Port is the socket of the serial port on which the guest reports the exit code.
 	// File is qemu's log of that port. Its first line is the exit code.
 	Port, File string
-	// Monitor is the socket of a qemu monitor (QMP) without other clients.
+	// Monitor is the socket of a qemu monitor (QMP). Nothing else may connect to this socket.
 	Monitor string
 	Log     hclog.Logger
 }
@@ -30,9 +30,9 @@ type Exit struct {
 // retryPause is the pause before the next try to connect to a VM.
 const retryPause = time.Second
 
-// forwardExitCode makes qemu exit with a nonzero code if the container's command fails in the VM. Otherwise qemu would
-// exit with 0 when the guest shuts down. forwardExitCode runs until ctx ends. It can set only odd exit codes
-// (hw/misc/debugexit.c), so callers must read the exact code from Exit.File.
+// forwardExitCode makes qemu exit with a nonzero code if the container's command fails in the VM. By default, qemu
+// exits with 0 whenever the guest shuts down. qemu can be made to exit only with odd codes (hw/misc/debugexit.c), so
+// its code can differ from the command's. The exact code is in Exit.File. forwardExitCode runs until ctx ends.
 func forwardExitCode(ctx context.Context, e Exit) {
 	for {
 		if conn, err := (&net.Dialer{}).DialContext(ctx, "unix", e.Port); err == nil {
@@ -87,8 +87,9 @@ func (e Exit) code() int {
 	return code
 }
 
-// end tells the guest to shut down, and then makes qemu exit with code|1, because only odd codes are possible. First,
-// it configures qemu to pause after the shutdown, because qemu would otherwise exit with 0.
+// end shuts the guest down and makes qemu exit with the given code. An even code is increased by 1, because qemu
+// supports only odd codes. By default, qemu exits with 0 as soon as the guest has shut down. So end first tells qemu
+// to pause at that point instead.
 func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 	m, err := dialQMP(ctx, e.Monitor)
 	if err != nil {
@@ -123,7 +124,7 @@ func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 type qmp struct {
 	net.Conn
 	dec *json.Decoder
-	// seen are the events that have arrived and that nobody has waited for yet.
+	// seen is the set of QMP events that qemu has sent and that no call of await has consumed yet.
 	seen map[string]bool
 }
 

@@ -101,7 +101,7 @@ func (s *execStatus) end(out, errOut io.Writer) (code int, err error) {
 	return 0, errors.New("the guest agent did not report the command's exit code")
 }
 
-// agent is a client of a VM's guest agent.
+// agent is a client of the qemu guest agent, which runs inside a VM.
 type agent struct{ socket string }
 
 const (

@@ -31,8 +31,8 @@ type position struct {
 	Offset int64  `json:"offset"` // in that file
 }
 
-// resume loads the copy position that was saved before the agent restarted. If none was saved, it creates the first log
-// file.
+// resume loads l.at, which shows how much console output the agent had copied before it restarted. If no position was
+// saved, resume creates the first log file.
 func (l *consoleLog) resume() error {
 	data, err := os.ReadFile(l.state)
 	if errors.Is(err, fs.ErrNotExist) {

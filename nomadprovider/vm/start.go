@@ -24,7 +24,7 @@ import (
 type Record struct {
 	Dir  podruns.Dir
 	Name string
-	// Log is the container's runtimespec.LogName.
+	// Log is the path of the container's logs, relative to the pod log directory; see runtimespec.LogName.
 	Log string
 	// Lifecycle is the container's podspec.Container as JSON.
 	Lifecycle json.RawMessage
@@ -134,8 +134,8 @@ func (v *VM) end(run *podruns.Run) error {
 	}
 	message, err := podruns.Message(v.path(vmspec.Exit), false)
 	run.End(message, time.Now())
-	// Only Nomad knows the exit code of qemu. If the guest reported an exit code, record 0 for success and 1 for
-	// failure.
+	// The agent cannot see qemu's exit code. So try qemu's codes for success (0) and failure (1), and record the one
+	// that agrees with the exit code that the guest has reported. Without such a report, record no code.
 	for _, code := range []int32{0, 1} {
 		if ended, _ := translate.ParseVMExit(code, message); ended != nil {
 			run.Last().Code = &code

@@ -50,8 +50,8 @@ func New(dir, memory string, record Record, beginLog func() (string, error), log
 
 func (v *VM) path(name string) string { return filepath.Join(v.dir, name) }
 
-// Run manages the VM until ctx ends. Set the argument command if the VM runs the container's command and shuts down
-// when that command exits.
+// Run manages the VM until ctx ends. Pass true for command if the guest runs the container's command and shuts down
+// when that command exits. Run then also forwards the command's exit code to Nomad.
 func (v *VM) Run(ctx context.Context, command bool) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -149,9 +149,10 @@ func (v *VM) exec(ctx context.Context, argv []string, in []byte, out, errOut io.
 
 // watch copies the console to the VM's log, and forwards power button requests from Nomad's qemu driver to qemu.
 //
-// The driver disconnects right after it writes its request, and qemu before 9.0 then ignores the request
-// (chardev/char-socket.c, tcp_chr_hup). So watch replaces the driver's monitor socket with its own socket. qemu
-// creates the monitor socket again at each start, so a new socket also shows that the VM has restarted.
+// The driver writes its request to a qemu monitor socket and disconnects at once. qemu before 9.0 ignores such a
+// request (chardev/char-socket.c, tcp_chr_hup). So watch replaces that socket with its own, and receives the request.
+//
+// qemu creates the socket again at each start. When watch sees a new socket, it begins a new log.
 func (v *VM) watch(ctx context.Context) error {
 	watcher, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -198,8 +199,8 @@ func (v *VM) watch(ctx context.Context) error {
 	}
 }
 
-// started reports whether qemu listens on the monitor socket. If not, the socket file is left over from before a
-// restart of the agent.
+// started reports whether qemu listens on the monitor socket. The socket file alone does not prove this, because the
+// agent may have created the file itself before the agent restarted.
 func (v *VM) started(ctx context.Context, monitor string) bool {
 	conn, err := dial(ctx, monitor)
 	if err == nil {
