@@ -56,9 +56,10 @@ type record struct {
 	Modified string `json:"modified,omitempty"`
 }
 
-// get opens a cached image with a shared lock. The argument name identifies the image's source, such as a URL. get
-// calls fetch with the source's record, or with nil if the image is not cached. To use the cached image, fetch returns
-// that record. Otherwise, fetch stores a new image and returns a new record. Only one fetch runs for a name at a time.
+// get opens the image of a source with a shared lock. The argument name identifies the source, such as a URL. The
+// callback fetch decides which image to use. It gets the record of the cached image, or nil if there is none. It
+// either returns that record, or stores a new image and returns a new record. Calls with the same name run one at a
+// time.
 func (c *Cache) get(ctx context.Context, name string, fetch func(*record) (*record, error)) (*os.File, error) {
 	sum := sha256.Sum256([]byte(name))
 	id := hex.EncodeToString(sum[:])

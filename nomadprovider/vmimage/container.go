@@ -18,9 +18,10 @@ const diskDir = "/disk"
 // it does not exist.
 type Files func(path string) (io.ReadCloser, error)
 
-// Copy returns the VM disk that a container image contains. The file has a shared lock, which prevents eviction until
-// the file is closed. id is the ID of the container image. path is the disk's path in the image. If path is empty, the
-// disk is the only file below /disk. Copy calls files only if the disk is not in the cache.
+// Copy extracts a VM disk from a container image into the cache, and opens the cached file. The file has a shared
+// lock, which prevents eviction until the file is closed. id is the ID of the container image. path is the disk's path
+// in that image, or "" for the only file below /disk. The callback files reads the container image. Copy does not call
+// it if the disk is already cached.
 func (c *Cache) Copy(ctx context.Context, id, path string, files Files) (*os.File, error) {
 	return c.get(ctx, "container\x00"+id+"\x00"+path, func(old *record) (*record, error) {
 		if old != nil {
@@ -48,8 +49,8 @@ func (c *Cache) Copy(ctx context.Context, id, path string, files Files) (*os.Fil
 var errNoDisk = errors.New("the container image has no file below /disk: " +
 	"name its disk in annotation nomad-kubelet.io/vm-image-path")
 
-// storeOnly stores the only file of an archive. It fails if there are several. The argument path is the disk's path
-// from the pod's annotation, or "".
+// storeOnly copies the single file in a tar archive into the cache. It fails if the archive has no file or several.
+// The argument path is the value of the pod's annotation nomad-kubelet.io/vm-image-path, or "".
 func (c *Cache) storeOnly(ctx context.Context, r *tar.Reader, path string) (image string, err error) {
 	count, name := 0, path
 	for {

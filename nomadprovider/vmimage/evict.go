@@ -15,13 +15,14 @@ import (
 )
 
 const (
-	// highThreshold is the usage of the file system, in percent, above which images are evicted. It is the default of the
-	// kubelet's imageGCHighThresholdPercent (pkg/kubelet/apis/config/v1beta1/defaults.go).
+	// highThreshold is the usage of the file system, in percent, above which images are evicted. It is the default of
+	// the kubelet's imageGCHighThresholdPercent (pkg/kubelet/apis/config/v1beta1/defaults.go).
 	highThreshold = 85
-	// minImageAge is how long an image is safe from eviction after its last request. This gives the caller time to lock
-	// the image.
+	// minImageAge is how long an image is safe from eviction after it was last requested. During this time, a user of
+	// the image, such as a restarted agent, can lock it.
 	minImageAge = time.Hour
-	// minPartialAge is how long an unlocked partial file is kept after its last write.
+	// minPartialAge is how long the file of an unfinished download is safe from deletion after the last write, even if
+	// the file is not locked.
 	minPartialAge = time.Minute
 	// step is the number of bytes for which roomMaker makes room at a time.
 	step = 64 << 20
@@ -43,9 +44,9 @@ func (u usage) fits(need int64) bool {
 	return need <= u.free && (u.total-u.free+need)/100 <= u.total/100*highThreshold/100
 }
 
-// makeRoom evicts unused images until the file system can store the given number of additional bytes without exceeding
-// highThreshold. It starts with the least recently requested image. It fails only if the bytes do not fit on the file
-// system at all.
+// makeRoom frees space for a new file of need bytes. It evicts unused images, the least recently requested first,
+// until the usage of the file system with the new file is at most highThreshold. Missing that goal is not an error, as
+// long as the file fits into the free space.
 func (c *Cache) makeRoom(ctx context.Context, need int64) error {
 	lock, err := filelock.Exclusive(ctx, filepath.Join(c.dir, locks, "evict"))
 	if err != nil {

@@ -26,8 +26,8 @@ const (
 // URL is an image on a web server.
 type URL struct {
 	Address string
-	// Checksum is the expected checksum: "md5:", "sha1:", "sha256:" or "sha512:", and the value in hexadecimal. If it is
-	// empty, all images are accepted.
+	// Checksum is the expected checksum: "md5:", "sha1:", "sha256:" or "sha512:", and the value in hexadecimal. If it
+	// is empty, all images are accepted.
 	Checksum string
 	// Policy is the container's imagePullPolicy. With Always, each fetch asks the server whether the image has changed,
 	// unless there is a checksum. With Never, only the cache is used.
@@ -42,7 +42,8 @@ func (c *Cache) Fetch(ctx context.Context, u URL) (*os.File, error) {
 	if _, err := parseChecksum(u.Checksum); err != nil {
 		return nil, err
 	}
-	// The checksum alone is not enough as the cache key: a user who knows it may have no access to the image.
+	// The cache key includes the URL. With only the checksum as the key, a user who knows the checksum could get a
+	// cached image without having access to its URL.
 	return c.get(ctx, "url\x00"+u.Address+"\x00"+u.Checksum, func(old *record) (*record, error) {
 		switch {
 		case old != nil && (u.Policy != PullAlways || u.Checksum != ""):
@@ -147,8 +148,8 @@ func client(private []string) *http.Client {
 	}}
 }
 
-// roots returns the CAs that the Nomad client's machine trusts. Go reads the system's CAs only once, so roots reads
-// the files again at each call to find new CAs.
+// roots returns the CA certificates that the Nomad client's machine trusts. Go loads the system's certificates only
+// once per process. So this function also reads /etc/ssl/certs on each call, to find certificates added later.
 func roots() *x509.CertPool {
 	pool, err := x509.SystemCertPool()
 	if err != nil {
