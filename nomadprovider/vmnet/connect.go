@@ -18,7 +18,8 @@ import (
 const (
 	bridgeName = "vmbr0"
 	tapName    = vmspec.Tap
-	// table is the routing table with the route to the guest. A rule at rulePriority selects it before the main one.
+	// table is the ID of the routing table that has the route to the guest. A routing rule with the priority
+	// rulePriority makes the kernel look at this table before the main table.
 	table        = 217
 	rulePriority = 100
 )
@@ -69,7 +70,7 @@ func bridgeMAC(guest net.HardwareAddr) net.HardwareAddr {
 	return mac
 }
 
-// makeBridge creates or updates the bridge, and gives it the IP address in the variable self.
+// makeBridge creates or updates the bridge, and gives it the link-local IP address [self].
 func makeBridge(mac net.HardwareAddr, mtu int) (netlink.Link, error) {
 	link, err := find(bridgeName)
 	if err == nil && link == nil {
@@ -124,9 +125,9 @@ func setUp(link netlink.Link, mtu int) error {
 	return errors.Join(netlink.LinkSetMTU(link, mtu), netlink.LinkSetUp(link))
 }
 
-// routeToGuest routes the pod's address to the guest. The address stays on CNI's device, but the kernel no longer
-// treats it as local. routeToGuest makes all other addresses unreachable from the namespace, because their replies
-// would go to the guest.
+// routeToGuest routes the pod's address to the guest. The address stays on the device that CNI has created, but the
+// kernel no longer treats the address as local. routeToGuest also blocks connections from the pod's network namespace
+// to other hosts, because those hosts would send their replies to the guest.
 func routeToGuest(up *uplink, bridge netlink.Link) error {
 	address := up.address.Addr()
 	for _, r := range []*netlink.Route{
@@ -153,9 +154,9 @@ func routeToGuest(up *uplink, bridge netlink.Link) error {
 	return nil
 }
 
-// addPort adds a device to the bridge and disables MAC learning, which a bridge with two ports does not need. In
-// hairpin mode, the Nomad client's bridge sends the guest's broadcasts back. With learning, the pod's bridge would
-// then expect the guest on the wrong port.
+// addPort adds a device to the pod's bridge and disables MAC learning on that port. A bridge with two ports does not
+// need learning, and here learning does harm. In hairpin mode, the Nomad client's bridge sends the guest's broadcasts
+// back to the pod. The pod's bridge would then learn the guest's MAC on the wrong port.
 func addPort(link, bridge netlink.Link) error {
 	if link.Attrs().MasterIndex != bridge.Attrs().Index {
 		if err := netlink.LinkSetMaster(link, bridge); err != nil {

@@ -61,8 +61,9 @@ func (s *Server) Serve(ctx context.Context) error {
 	return nil
 }
 
-// listen opens the server's socket on the bridge, and disables UDP checksums (RFC 768). The kernel expects the device
-// to compute checksums, but a tap device does not. So a DHCP client that reads raw frames could see a wrong checksum.
+// listen opens the DHCP server's socket on the bridge. The socket sends packets without UDP checksums, which RFC 768
+// allows. The kernel leaves the computation of checksums to the network device, but a tap device skips it. So with
+// checksums enabled, a DHCP client that reads raw frames could see a wrong checksum.
 func listen() (*net.UDPConn, error) {
 	conn, err := server4.NewIPv4UDPConn(bridgeName, &net.UDPAddr{Port: dhcpv4.ServerPort})
 	if err != nil {
@@ -138,7 +139,7 @@ func classlessRoutes(up *uplink) []*dhcpv4.Route {
 		return &dhcpv4.Route{Dest: &net.IPNet{IP: to.Addr().AsSlice(), Mask: net.CIDRMask(to.Bits(), 32)},
 			Router: gateway.AsSlice()}
 	}
-	// offLink reports whether the gateway needs its own route.
+	// A gateway outside the pod's subnet needs its own route.
 	offLink := up.gateway.IsValid() && !up.address.Masked().Contains(up.gateway)
 	if len(up.routes) == 0 && !offLink {
 		return nil

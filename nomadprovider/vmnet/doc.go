@@ -1,6 +1,6 @@
-// Package vmnet gives the address of a pod to the guest of its VM. In the pod's network namespace, [Connect] bridges
-// the pod's device and the VM's tap, a [Server] answers the guest's DHCP requests, and [DialAddress] returns the
-// address of the guest.
+// Package vmnet gives the IP address of a pod to the guest of its VM. It works in the pod's network namespace.
+// [Connect] joins the pod's network device and the VM's tap device with a bridge. A [Server] answers the guest's DHCP
+// requests. [DialAddress] returns the address of the guest.
 //
 // # The device that CNI creates
 //

@@ -58,7 +58,8 @@ func protocol(number uint16) match {
 		compare(expr.CmpOpEq, binary.BigEndian.AppendUint16(nil, number))}
 }
 
-// ip and arp compare an address in the network header.
+// ip matches IPv4 packets by comparing the address at the given header offset with a. The function arp does the same
+// for ARP packets.
 func ip(offset uint32, op expr.CmpOp, a netip.Addr) match {
 	return append(protocol(unix.ETH_P_IP), header(expr.PayloadBaseNetworkHeader, offset, op, a.AsSlice())...)
 }
@@ -107,7 +108,8 @@ func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) e
 			all(from(tapName), ether(etherSource, ne, guest), drop()),
 			all(from(tapName), arp(arpSender, ne, address), arp(arpSender, ne, none), drop()),
 			all(from(tapName), ip(ipSource, ne, address), ip(ipSource, ne, none), drop()),
-			// Redirect replies for the pod's network namespace to the bridge. The guest addresses them to its gateway.
+			// The guest sends its replies for the address self to its gateway. Redirect them to the bridge itself, so
+			// that they reach the pod's network namespace.
 			all(from(tapName), ip(ipDest, eq, self), toSelf(bridge)),
 		}},
 		{"input", nftables.ChainHookInput, nftables.ChainPriorityFilter, nftables.ChainPolicyAccept,
