@@ -13,9 +13,10 @@ import (
 )
 
 const (
-	// CSIDriverHostVolume is the CSI driver name of PersistentVolumes on Nomad clients. It is also the provisioner
-	// name of their StorageClasses. The volumeHandle is the name of the volume. If the volume has the attribute
-	// AttributeClient, the agent on that client created it. Otherwise, it is a Nomad host volume.
+	// CSIDriverHostVolume is the CSI driver name of PersistentVolumes that are stored on Nomad clients. Their
+	// StorageClasses use the same name as the provisioner. The volumeHandle is the name of the volume on the client.
+	// There are two kinds: a volume with the attribute [AttributeClient] was created by the agent on that client, and
+	// a volume without this attribute is a Nomad host volume.
 	CSIDriverHostVolume = "host-volume." + Domain
 	// AttributeClient is the volume attribute with the ID of the Nomad client that has the volume.
 	AttributeClient = Domain + "/client"
@@ -129,8 +130,8 @@ func readOnlyClaim(v *volume, c *Claim) bool {
 	return len(c.AccessModes) > 0 && !slices.ContainsFunc(c.AccessModes, writable)
 }
 
-// placeWithVolume constrains the pod to the client whose agent created the volume. It returns false if the volume is a
-// Nomad host volume, which no agent created.
+// placeWithVolume reports whether an agent created the volume. If so, it constrains the pod to the Nomad client of
+// that agent. It does nothing for a Nomad host volume.
 func (b *builder) placeWithVolume(v *volume, s *corev1.CSIPersistentVolumeSource) bool {
 	client := s.VolumeAttributes[AttributeClient]
 	switch {
@@ -148,9 +149,9 @@ func (b *builder) placeWithVolume(v *volume, s *corev1.CSIPersistentVolumeSource
 	return true
 }
 
-// hostVolume requests a Nomad host volume, so that Nomad places the pod on a client that has the volume. It sets an
-// access mode only if Nomad supports dynamic host volumes, because older versions reject access modes. Newer versions
-// ignore them for static volumes (scheduler/feasible/feasible.go).
+// hostVolume requests a Nomad host volume, so that Nomad places the pod on a client that has the volume. Nomad
+// versions without dynamic host volumes reject an access mode, so hostVolume sets one only for newer versions. This is
+// safe for static host volumes, because Nomad ignores their access mode (scheduler/feasible/feasible.go).
 func (b *builder) hostVolume(v *volume, c *Claim) {
 	r := &api.VolumeRequest{Type: api.CSIVolumeTypeHost, Source: c.Volume.CSI.VolumeHandle, ReadOnly: v.readOnly}
 	if b.in.Node.NomadHas(FeatureHostVolumes) {
@@ -203,9 +204,10 @@ func (b *builder) requestVolume(v *volume, r *api.VolumeRequest) {
 	b.group.Volumes[v.Name] = r
 }
 
-// clientPath returns the directory of a host volume on the client, for uses where Nomad cannot mount the volume. Nomad
-// has not chosen the client yet, so the path must be the same on all clients that have the volume. Only static volumes
-// can have different paths. The argument what names the use in error messages.
+// clientPath returns the directory of a host volume on the Nomad client. VM disks and ephemeral containers need this
+// path, because Nomad cannot mount the volume for them. The argument what names the feature in error messages, for
+// example "VM disks". Nomad may choose any client that has the volume, so clientPath rejects a volume whose path
+// differs between clients. That can happen only with static host volumes.
 func (b *builder) clientPath(v *volume, what string) (string, bool) {
 	paths := slices.Compact(slices.Sorted(slices.Values(v.paths)))
 	name := ClaimName(b.pod, v.Volume)

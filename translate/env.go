@@ -19,7 +19,8 @@ import (
 type environment struct {
 	values   map[string]text
 	services map[string]string
-	// names maps the names that Nomad does not accept to their encoded names.
+	// names has an entry for each variable whose name Nomad does not accept. The value is the encoded name that the
+	// job uses instead; see encodeName.
 	names map[string]string
 }
 
@@ -34,8 +35,9 @@ func (e *environment) lookup(name string) (text, bool) {
 	return nil, false
 }
 
-// reference resolves $(NAME) in command and args. If the value is not known yet, it returns a reference to the
-// environment variable. Nomad resolves the reference when the task starts.
+// reference resolves $(NAME) in a container's command and args. If the value of the variable NAME is known during
+// translation, it returns that value. Otherwise it returns a reference to the variable, which Nomad replaces when the
+// task starts.
 func (e *environment) reference(name string) (text, bool) {
 	v, ok := e.lookup(name)
 	if !ok {
@@ -76,8 +78,9 @@ func (b *builder) variables(c *container) {
 	}
 }
 
-// envItems returns the collection for environment values that are resolved later, such as Secret keys. These values go
-// into the job's Nomad Variable, or into the files of a VM.
+// envItems returns the list that collects references ([Item]) to environment values, such as Secret keys. Package
+// projection resolves the references later. The values for a VM go into its files. All others go into the job's Nomad
+// Variable.
 func (b *builder) envItems() *items {
 	if b.runtime.Driver == DriverQemu {
 		return &b.fileItems
@@ -126,8 +129,8 @@ func (b *builder) envValue(c *container, e *environment, v *corev1.EnvVar, field
 	return literal(""), true
 }
 
-// envFrom adds a variable for each key of a ConfigMap or Secret. If a name is invalid for the task, envFrom skips the
-// variable and adds a note, as older kubelets do.
+// envFrom adds a variable for each key of a ConfigMap or Secret. Like older kubelets, it skips a key that results in
+// an invalid variable name, and reports this to the user (as a [Note]).
 func (b *builder) envFrom(c *container, e *environment, from *corev1.EnvFromSource) {
 	var kind objectKind
 	var name string
@@ -165,8 +168,9 @@ var nomadVariableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_./]*$`)
 // kubernetesVariableName matches the names that Kubernetes accepts: printable ASCII without '=' (KEP-4369).
 var kubernetesVariableName = regexp.MustCompile(`^[ -<>-~]+$`)
 
-// encodeName gives a variable a name that Nomad accepts. The runtime restores the original name. encodeName returns
-// false if the name is invalid in Kubernetes or the driver is not docker.
+// encodeName records a substitute name for an environment variable whose name Nomad does not accept. The runtime
+// restores the original name in the container. encodeName reports whether a substitute is possible: the name must be
+// valid in Kubernetes, and the driver must be docker.
 func (b *builder) encodeName(c *container, name string) bool {
 	if !kubernetesVariableName.MatchString(name) || b.runtime.Driver != DriverDocker {
 		return false
@@ -175,7 +179,7 @@ func (b *builder) encodeName(c *container, name string) bool {
 	return true
 }
 
-// invalidName returns why a task cannot have a variable of that name, "" if it can.
+// invalidName returns the reason why a task cannot use the name for an environment variable, or "" if it can.
 func (b *builder) invalidName(name string) string {
 	if !kubernetesVariableName.MatchString(name) {
 		return "the name of a variable must consist of printable ASCII characters other than '='"
@@ -190,8 +194,9 @@ func (b *builder) invalidName(name string) string {
 	return ""
 }
 
-// deliverEnv adds the variables to the task. Most values go into the task's env block. Two kinds go into a template:
-// values from ConfigMaps and Secrets, which must stay out of the job, and values with "${", which env cannot escape.
+// deliverEnv adds the variables to the task. Most values go into the task's env block. Values from ConfigMaps and
+// Secrets go into a template instead, because they must stay out of the job. Values that contain "${" also go into the
+// template, because the env block cannot escape these characters.
 func (b *builder) deliverEnv(c *container, e *environment) {
 	plain := map[string]string{}
 	late := map[string]text{}

@@ -65,7 +65,8 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	b.finishTask(c)
 	b.join(c, ec.TargetContainerName, alloc.ID)
 	if mounts {
-		// If the client does not allow Docker volumes, this constraint makes Nomad report that as the reason.
+		// The mounts need a client that allows Docker volumes. If the pod's client does not, this constraint fails,
+		// and Nomad's placement message names the cause.
 		b.constrain(api.Constraint{LTarget: "${attr.driver.docker.volumes.enabled}", Operand: "is_set"})
 	}
 	b.group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new(minDiskMB), Migrate: new(false), Sticky: new(false)}
@@ -119,7 +120,8 @@ func (b *builder) joinVolumes(c *container) (mounts bool) {
 			continue // builder.mounts rejects a mount of an unknown volume
 		}
 		if v.requested {
-			// Nomad mounts this volume only in the pod's job. In this job, Docker mounts the volume's directory.
+			// The pod's job gets this volume through a Nomad volume block, but the ephemeral container's job has no
+			// such block. So Docker mounts the volume's directory on the client directly.
 			v.source, _ = layout.clientPath(v, "mounts in ephemeral containers")
 			v.requested, v.mustExist = false, true
 		}

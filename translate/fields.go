@@ -25,7 +25,7 @@ func (b *builder) fieldValue(path string) (text, error) {
 		}
 		return b.hostAddress(), nil
 	}
-	// A variable can have one label or annotation, but not all of them.
+	// An environment variable can refer to a single label or annotation, but not to the whole map.
 	if v, err := FieldValue(b.pod, path); err == nil && path != "metadata.labels" && path != "metadata.annotations" {
 		return literal(v), nil
 	}

@@ -10,7 +10,7 @@ import (
 // Files are the files that the agent on the pod's client writes before the containers start. It writes them again when
 // a source, such as a ConfigMap or Secret, changes.
 type Files struct {
-	// VM is nil unless the pod is a VM.
+	// VM describes the pod's virtual machine. It is nil for a pod of containers.
 	VM      *VM
 	Volumes []FileVolume
 	// Items refer to the values that go into the files, such as keys of ConfigMaps and Secrets.
@@ -44,15 +44,16 @@ type VM struct {
 	Address string
 	// Command is true for a VM that ends when its container's command ends.
 	Command bool
-	// Guest is set only if the guest has the pod's address (tap network).
+	// Guest configures the guest's tap network. It is nil if the guest uses qemu's user network.
 	Guest *Guest
 	// Image is the disk image to download, nil for none.
 	Image *Image
 	Disks []Disk
 }
 
-// Guest describes the network of a guest that has the pod's address. If Servers is empty, the guest gets the network's
-// name servers.
+// Guest is the network configuration of a VM's guest that uses a tap device, and so has the pod's IP address. If
+// Servers is empty, the guest gets the name servers of the allocation's network, or else those in the agent's
+// /etc/resolv.conf.
 type Guest struct {
 	MAC               string
 	Servers, Searches []string
@@ -67,24 +68,25 @@ type Image struct {
 	PrivateHosts []string
 }
 
-// Disk is a disk of a VM. The agent creates it once, before the VM starts. A disk is one of: an overlay on the image
-// Base, a disk that contains Files, or an empty disk.
+// Disk is a disk of a VM. The agent creates it once, before the VM starts. If Base is set, the disk is an overlay on
+// that image. If Files is set, the disk contains those files. Otherwise, the disk is empty.
 type Disk struct {
 	// Path is relative to the directory of the VM's task. It is absolute for a disk in a Nomad host volume.
 	Path string
-	// Persistent is the name of the PersistentVolume that contains the disk, if the agent created that volume.
+	// Persistent is the name of the PersistentVolume that contains the disk. It is set only for a volume that the
+	// agent created, not for a Nomad host volume.
 	Persistent string
 	// Memory is true for a disk that may contain secrets. The agent keeps such a disk in memory.
 	Memory bool
-	// Base is the path of a qcow2 or raw image: absolute, or relative to the disk's directory. The disk stores only the
-	// VM's changes to this image. Image is the image's name in messages.
+	// Base is the path of a read-only qcow2 or raw image. The disk stores only the VM's changes to that image. A
+	// relative path starts at the disk's directory. The field Image is the name that messages use for the image.
 	Base, Image string
 	// SizeMB is the size of the disk in MiB, or 0 to use the image's size.
 	SizeMB int64
 	// Raw is true for a disk in raw format instead of qcow2. Such a disk is kept when the pod is deleted.
 	// ReadOnly is true if the VM cannot write to the disk. Such a disk must already exist.
 	Raw, ReadOnly bool
-	// Label is the label of the ISO 9660 file system with Files.
+	// Label is the file system label of a disk that stores Files as an ISO 9660 image.
 	Label string
 	// Archive is true if the disk is a tar archive of Files and Program. The agent updates it when a file changes.
 	Archive bool
@@ -114,8 +116,8 @@ type Value []Part
 // Part is a piece of a [Value]. It is either literal text (Text), or a key to look up in Files.Items (Item).
 type Part struct{ Text, Item string }
 
-// files returns the files of the pod's volumes and the disks of a VM. They depend only on the pod and the keys of its
-// ConfigMaps and Secrets.
+// files returns what the agent must write: the files of the pod's volumes and the disks of a VM. The result refers to
+// keys of ConfigMaps and Secrets, but does not contain their values. It is nil if there is nothing to write.
 func (b *builder) files() *Files {
 	f := &Files{VM: b.machine, Items: b.fileItems.list}
 	gid := b.fsGroup()

@@ -48,8 +48,8 @@ func (b *builder) hosts(c *container) {
 	c.runtimeSpec.Hosts = head + runtimespec.PodAddress + tail
 }
 
-// hostAliases returns the pod's host aliases as name:address. They are the same for all containers, because Nomad
-// writes one file for the allocation.
+// hostAliases returns the pod's host aliases as name:address, for the docker driver's extra_hosts. All containers must
+// get the same list, because Nomad writes one /etc/hosts for the whole allocation.
 func hostAliases(pod *corev1.Pod) []string {
 	var out []string
 	for _, a := range pod.Spec.HostAliases {

@@ -43,8 +43,8 @@ func JobIDPrefixes(cluster string) []string {
 // uidLength is the length of the UIDs that the API server generates (RFC 4122).
 const uidLength = 36
 
-// Owner is the inverse of [JobID] and [EphemeralJobID]. ephemeral is the name of the ephemeral container, empty for the
-// pod's own job. ok is false for other jobs, including those of other clusters.
+// Owner returns the UID of the pod that a job belongs to. For the job of an ephemeral container, it also returns the
+// container's name. ok is false if jobID is not a [JobID] or an [EphemeralJobID] of this cluster.
 func Owner(cluster, jobID string) (uid types.UID, ephemeral string, ok bool) {
 	if uid, ok := PodUID(cluster, jobID); ok {
 		return uid, "", true

@@ -32,9 +32,10 @@ type builder struct {
 	pendingClaims []string
 
 	volumes map[string]*volume
-	// collecting is the volume whose source is being translated, or nil.
+	// collecting is the volume that collectVolumes is working on, or nil. addMissing marks this volume as incomplete.
 	collecting *volume
-	// client is the ID of the Nomad client that has the pod's PersistentVolumes. It is "" if no agent created them.
+	// client is the ID of the Nomad client whose agent created the pod's PersistentVolumes. The pod must run there. It
+	// is "" if the pod has no such volumes.
 	client  string
 	machine *VM // nil unless the pod is a VM
 	guest   guest
@@ -197,9 +198,9 @@ func (b *builder) newJob() {
 	}
 	again := func(c corev1.Container) bool { return RestartsAfter(b.pod, &c, false, 0) }
 	if slices.ContainsFunc(b.pod.Spec.Containers, again) || b.sidecarsEndInOrder() {
-		// Use a service job. Only service jobs restart tasks that have succeeded, and keep sidecars running after the
-		// last main task. The runtime blocks the start of containers that must not restart. With max_parallel = 0,
-		// Nomad creates no deployment.
+		// Use a service job, because a batch job neither restarts a task that has succeeded, nor keeps sidecars
+		// running after the last main task. If a container must not restart, the runtime blocks its start. MaxParallel
+		// 0 stops Nomad from creating a deployment.
 		b.job.Type = new(api.JobTypeService)
 		b.job.Update = &api.UpdateStrategy{MaxParallel: new(0)}
 		b.group.Update = &api.UpdateStrategy{MaxParallel: new(0)}
@@ -219,7 +220,8 @@ func (b *builder) sidecarsEndInOrder() bool {
 	return sidecars > 1 || hook
 }
 
-// description returns the text that Nomad's UI shows for the job. Unlike the job's meta, tasks cannot see it.
+// description returns the text that Nomad's UI shows for the job. Tasks cannot read this text, but they could read the
+// job's meta block.
 func (b *builder) description() string {
 	owner := ""
 	if ref := metav1.GetControllerOf(b.pod); ref != nil {
@@ -317,8 +319,8 @@ const (
 )
 
 // logs returns the task's log configuration. Nomad collects logs only for VMs: the serial console and qemu's standard
-// error. Other tasks get the smallest log sizes. Otherwise, Nomad would reserve 100 MB of disk for each task, although
-// it collects no logs.
+// error. For other tasks, logs sets the smallest sizes, because Nomad reserves disk space even for disabled logs (100
+// MB for each task by default).
 func (b *builder) logs() *api.LogConfig {
 	if b.runtime.Driver != DriverQemu {
 		return &api.LogConfig{MaxFiles: new(1), MaxFileSizeMB: new(1), Disabled: new(true)}

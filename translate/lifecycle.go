@@ -23,7 +23,7 @@ func (b *builder) lifecycle(c *container) {
 	b.noteProbes(c)
 }
 
-// hooks adds a note for each hook that will not run, and sets the stop signal. The agent runs the other hooks.
+// hooks sets the container's stop signal, and adds a note for the user about each hook that the agent will not run.
 func (b *builder) hooks(c *container) {
 	l := c.Lifecycle
 	for _, h := range []struct {
@@ -148,10 +148,12 @@ func (b *builder) probe(c *corev1.Container, p *corev1.Probe) *corev1.Probe {
 
 // restart sets the task's restart policy in Nomad, and tells the runtime when the container may restart.
 //
-// When a main or prestart task fails permanently, Nomad stops the other tasks of the group. Kubernetes never does that.
-// So the job allows unlimited restarts, unless the pod has only one container and it never restarts. The runtime blocks
-// the start of a container that must not run again, and applies the kubelet's back-off. After quickRestarts attempts,
-// Nomad adds its own delay, which is shorter than the back-off. Nomad's delay limits how often it retries image pulls.
+// When a main or prestart task runs out of restarts, Nomad stops the other tasks of the group. Kubernetes never does
+// that. So the job allows unlimited restarts. The runtime applies the kubelet's back-off, and blocks the start of a
+// container that must not run again. Only a pod with a single container that never restarts turns Nomad's restarts off.
+//
+// After quickRestarts attempts, Nomad adds its own delay. This delay is shorter than the back-off, and it limits how
+// often Nomad retries a failed image pull.
 func (b *builder) restart(c *container) {
 	for _, r := range c.RestartPolicyRules {
 		if r.Action != corev1.ContainerRestartRuleActionRestart {
@@ -175,14 +177,16 @@ func (b *builder) restart(c *container) {
 	}
 }
 
-// Nomad restarts a task without a delay up to quickRestarts times in each restartInterval. This is enough for a
-// container that crashes immediately: three crashes, plus one or two task starts that only wait for the back-off.
+// Nomad restarts a task without a delay up to quickRestarts times in each restartInterval. That allows five starts. A
+// container that always crashes at once needs no more: three starts crash, and one or two only run the runtime's
+// sleeping process during the back-off.
 const (
 	quickRestarts   = 4
 	restartInterval = 30 * time.Second
 )
 
-// finalCodes returns the exit codes after which Nomad restarts the container but a kubelet does not.
+// finalCodes returns the exit codes after which the container must not run again. It lists only the codes after which
+// Nomad restarts the task, because only then must the runtime block the start.
 func (b *builder) finalCodes(c *container) (codes []int32) {
 	onSuccess := *b.job.Type == api.JobTypeService && (!c.init || c.sidecar)
 	for code := range int32(256) {

@@ -82,7 +82,8 @@ func (b *builder) mountTarget(c *container, m *corev1.VolumeMount, field string)
 	return c.mountPoint(target), true
 }
 
-// mountByRuntime makes the runtime, and not Docker, mount the volume. The runtime creates it or finds it by name.
+// mountByRuntime tells the runtime to mount the volume, instead of Docker. The job passes no path on the client: the
+// runtime derives the directory from the volume's name and kind.
 func (b *builder) mountByRuntime(c *container, m *corev1.VolumeMount, v *volume, target, field string) {
 	mounted := *v.mounted
 	mounted.ReadOnly = m.ReadOnly || v.readOnly
@@ -109,7 +110,8 @@ func (b *builder) subPath(c *container, m *corev1.VolumeMount) (sub string, ok b
 			return "", false
 		}
 		if strings.Contains(strings.ReplaceAll(s, runtimespec.PodAddress, ""), "$(") {
-			// Let the pod wait instead of rejecting it, as the kubelet does. The pod's annotations may still change.
+			// The expression refers to a variable that has no value. Like the kubelet, let the pod wait and do not
+			// reject it. The pod's annotations may still change.
 			b.addMissing("failed to expand subPath for volumeMount %q: missing value in %s", m.Name, s)
 			return "", false
 		}

@@ -37,9 +37,9 @@ func (b *builder) network() {
 }
 
 // requireNetbridge constrains a pod on the pod network to clients whose netbridge agent is ready. Nomad's own check
-// for the network has two gaps. Nomad does not retry a waiting job when a client gets the network, and it does not
-// notice when a client runs out of addresses. The constraint covers both cases, because the netbridge agent changes
-// the client's metadata in both.
+// for the network is not enough. Nomad does not retry a waiting job when the network appears on a client. It also does
+// not notice when a client runs out of addresses. In both cases, the netbridge agent changes the client's metadata,
+// which Nomad does notice.
 func (b *builder) requireNetbridge() {
 	if b.in.Node.Network != NetworkNetbridge {
 		return

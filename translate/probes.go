@@ -30,8 +30,8 @@ var vmReadyCommands = map[string][]string{
 	"cloud-init": {"sh", "-c", "cloud-init status --wait; code=$?; [ $code -eq 0 ] || [ $code -eq 2 ]"},
 }
 
-// WithVMStartupProbe returns a copy of c with the startup probe that [AnnotationVMReady] requests. The probe retries until
-// it succeeds. WithVMStartupProbe returns c itself if the annotation does not apply or c already has a startup probe.
+// WithVMStartupProbe returns a copy of c with the startup probe that [AnnotationVMReady] requests. The probe retries
+// until it succeeds. If the annotation does not apply, or c already has a startup probe, the result is c itself.
 func WithVMStartupProbe(pod *corev1.Pod, c *corev1.Container) *corev1.Container {
 	command := vmReadyCommands[pod.Annotations[AnnotationVMReady]]
 	if command == nil || pod.Spec.RuntimeClassName == nil || c.StartupProbe != nil {

@@ -13,17 +13,17 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// The memory that qemu needs in addition to the guest's memory, in MiB. vmOverheadMB is part of the task's
-// reservation. vmTranslateMB only raises the task's hard limit. Without KVM, qemu emulates the CPU and needs up to 1
-// GiB for translated code (accel/tcg/translate-all.c, DEFAULT_CODE_GEN_BUFFER_SIZE).
+// The memory that qemu needs in addition to the guest's memory, in MiB. The task always reserves vmOverheadMB. Without
+// KVM, qemu emulates the CPU and needs up to vmTranslateMB more for translated code (accel/tcg/translate-all.c,
+// DEFAULT_CODE_GEN_BUFFER_SIZE). That amount is added to the task's hard limit, but is not reserved.
 const (
 	vmOverheadMB  = 128
 	vmTranslateMB = 1024
 )
 
-// The minimum and maximum memory of a guest, in MiB. A Linux kernel is loaded at 16 MiB (arch/x86/Kconfig,
-// PHYSICAL_START). With less memory qemu starts, but the guest does not boot. The maximum is the limit of Nomad's
-// driver (drivers/qemu/driver.go, StartTask) minus the overhead.
+// The minimum and maximum memory of a guest, in MiB. A guest with less than the minimum does not boot, because Linux
+// loads its kernel at the address 16 MiB (arch/x86/Kconfig, PHYSICAL_START). The maximum is the limit of Nomad's qemu
+// driver (drivers/qemu/driver.go, StartTask) minus qemu's own memory.
 const (
 	vmLeastMB = 17
 	vmMostMB  = 4000000 - vmOverheadMB
@@ -108,9 +108,9 @@ func (b *builder) vm(c *container) {
 	c.config["args"] = escapeAll(args)
 }
 
-// vmAccelerator chooses KVM or emulation (TCG), unless the runtime's configuration sets the accelerator. If no client
-// is known to have KVM, it chooses TCG. Otherwise, the job reads the accelerator from the client's metadata
-// ([AcceleratorMeta]). A constraint excludes clients without this metadata, because the task could not start there.
+// vmAccelerator chooses between KVM and emulation (TCG). If some client is known to have KVM, the job takes the choice
+// from the metadata of the client that runs it ([AcceleratorMeta]). A constraint then excludes clients without that
+// metadata. If no client is known to have KVM, the job uses TCG. A setting in virtualNodes[].runtimes overrides both.
 func (b *builder) vmAccelerator(c *container) {
 	c.config["accelerator"] = AcceleratorTCG
 	if _, given := b.runtime.Config["accelerator"]; given || !b.in.Node.KVM {

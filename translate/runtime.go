@@ -40,9 +40,9 @@ func (b *builder) constrain(k api.Constraint) {
 	}
 }
 
-// mountPoint returns the path at which the job mounts a volume. Usually this is target. If Docker or Nomad already
-// mounts something at target, it is a staging path, because Docker rejects two mounts at one path. The runtime later
-// moves the mount from the staging path to target.
+// mountPoint returns the path at which the job mounts a volume that the container expects at target. Usually the two
+// paths are the same. But Docker rejects two mounts at one path. So if Docker or Nomad already mounts something at
+// target, mountPoint returns a temporary path. The runtime later moves the mount from there to target.
 func (c *container) mountPoint(target string) string {
 	if !slices.Contains(reservedMounts, target) {
 		return target

@@ -66,7 +66,8 @@ func (b *builder) user(c *container) {
 	case user == nil:
 		b.reject(field+".runAsNonRoot", "the image's user cannot be checked with driver %s: set runAsUser", b.runtime.Driver)
 	case *user == 0:
-		// Let the pod wait instead of rejecting it, as the kubelet does (kuberuntime/security_context_others.go).
+		// runAsUser 0 contradicts runAsNonRoot. Like the kubelet, let the pod wait and do not reject it
+		// (kuberuntime/security_context_others.go).
 		b.addMissing("container's runAsUser breaks non-root policy (%s)", b.kubeletName(c))
 	}
 }
@@ -145,7 +146,8 @@ func (b *builder) capabilities(c *container, caps *corev1.Capabilities) {
 		case ok:
 			add = append(add, a)
 		case name == "SYS_PTRACE" && ephemeral(b.pod, c.Name) != nil:
-			// Do not reject SYS_PTRACE: kubectl debug adds it by default, and would wait forever for the container.
+			// kubectl debug requests SYS_PTRACE by default, and waits forever if its container is rejected. So run the
+			// container without this capability.
 			b.note(c.path+".securityContext.capabilities.add",
 				"the container runs without SYS_PTRACE: to allow it, add it to virtualNodes[].hostAccess.capabilities")
 		default:
@@ -225,8 +227,9 @@ var safeSysctls = []string{
 	"net.ipv4.tcp_wmem",
 }
 
-// sysctl returns the name of a kernel parameter with dots as separators. If the first separator in name is a slash,
-// sysctl swaps all dots and slashes (sysctl.d(5)).
+// sysctl returns the name of a kernel parameter with dots as separators. In a name with slashes as separators, it
+// swaps dots and slashes, as sysctl.d(5) defines: net/ipv4/conf/eth0.1/forwarding becomes
+// net.ipv4.conf.eth0/1.forwarding.
 func sysctl(name string) string {
 	if i := strings.IndexAny(name, "./"); i < 0 || name[i] == '.' {
 		return name

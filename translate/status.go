@@ -14,13 +14,13 @@ import (
 type Facts struct {
 	Now time.Time
 	Addresses
-	// StartFailures is the number of Nomad's restarts of each task before its first successful start, for example
-	// after failed image pulls. Status does not count them as restarts of the container.
+	// StartFailures counts, by task, the failed attempts before the first successful start, such as failed image
+	// pulls. Nomad counts these attempts as restarts, but Status does not.
 	StartFailures map[string]uint64
 	// Backoff is the current back-off of a task that waits for its next start.
 	Backoff map[string]time.Duration
-	// Starting are the running tasks whose postStart hook has not ended. Like the kubelet, Status reports them as
-	// waiting.
+	// Starting is the set of tasks that run, but whose postStart hook has not ended. Like the kubelet, Status reports
+	// their containers as waiting.
 	Starting map[string]bool
 	// Images are the image IDs of the running containers, by task. An unknown ID is empty or missing.
 	Images map[string]string
@@ -53,7 +53,7 @@ type Addresses struct {
 type Message struct {
 	End  int64 // time of Nomad's Terminated event, in nanoseconds
 	Text string
-	// Code is the exit code of a VM's command. If it is nil, the exit code of the event is used.
+	// Code is the exit code of a VM's command. If it is nil, Status uses the exit code of Nomad's Terminated event.
 	Code *int32
 }
 

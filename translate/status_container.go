@@ -77,8 +77,8 @@ func (v *view) container(c *corev1.Container, prev corev1.ContainerStatus, init 
 			st.State.Terminated.ContainerID = st.ContainerID
 		}
 		keepTermination(&st, prev, ts)
-		// Take the last termination state from Nomad's events. The container may have exited twice since the last
-		// report.
+		// The last termination state is the exit before the current one. Read it from Nomad's events, not from prev:
+		// the container may have exited twice since prev was reported.
 		if former := v.earlierTermination(c, ts, secondLastEnd(ts), st.ContainerID, prev); former != nil {
 			st.LastTerminationState = corev1.ContainerState{Terminated: former}
 		}
@@ -129,8 +129,8 @@ func (v *view) ends(task string, ts *api.TaskState) uint64 {
 	return ts.Restarts - min(ts.Restarts, v.facts.StartFailures[task])
 }
 
-// keepTermination keeps the terminated state of prev if it describes the same exit as st. The earlier state can be
-// more complete, because Nomad stores only the last ten events of a task.
+// keepTermination copies the terminated state from the previous status (prev) to the new one (st) if both describe the
+// same exit. prev can have more details, because Nomad stores only the last ten events of a task.
 func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts *api.TaskState) {
 	was, is := prev.State.Terminated, st.State.Terminated
 	sameRun := was != nil && prev.RestartCount == st.RestartCount && was.StartedAt.Equal(&is.StartedAt)
@@ -139,15 +139,16 @@ func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts
 	}
 }
 
-// sameCode reports whether two exit codes can belong to the same exit. Callers need this check because the status has
-// times in whole seconds, so two short runs can have the same times. The codes may differ in the lowest bit, which
-// qemu sets for a failed VM; see [ParseVMExit].
+// sameCode reports whether two terminated states have matching exit codes. Callers use it to tell two short runs
+// apart, whose times in whole seconds can be equal. The code N of a VM's failed command also matches N|1, because qemu
+// sets the lowest bit in its own exit code; see [ParseVMExit].
 func sameCode(was, is *corev1.ContainerStateTerminated) bool {
 	return was.ExitCode == is.ExitCode || was.ExitCode != 0 && was.ExitCode|1 == is.ExitCode
 }
 
-// earlierTermination is like terminationBy, for an exit that may be older. The Nomad client does not keep termination
-// messages for long. So if the message is missing, the function copies the message and the exit code from prev.
+// earlierTermination converts the Nomad exit event e into a terminated state. e can be an old exit, whose termination
+// message the Nomad client no longer has. In that case, the message and the exit code come from the same exit in prev,
+// the container's previous status.
 func (v *view) earlierTermination(
 	c *corev1.Container, ts *api.TaskState, e *api.TaskEvent, id string, prev corev1.ContainerStatus,
 ) *corev1.ContainerStateTerminated {

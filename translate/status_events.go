@@ -66,8 +66,8 @@ func lastEvent(ts *api.TaskState, kinds ...string) *api.TaskEvent {
 // LastEnd returns the event of the task's last exit, nil if Nomad has none.
 func LastEnd(ts *api.TaskState) *api.TaskEvent { return lastEvent(ts, api.TaskTerminated) }
 
-// endBeforeRun returns the task's latest exit event, or nil if there is none. While Nomad reports the task as running,
-// only exits before its latest start count.
+// endBeforeRun returns the exit event of the task's previous run, or nil if there is none. For a running task, this is
+// the last exit before its latest start. For any other task, it is the last exit.
 func endBeforeRun(ts *api.TaskState) *api.TaskEvent {
 	for _, e := range slices.Backward(ts.Events) {
 		if e.Type == api.TaskTerminated && (ts.State != taskRunning || e.Time < ts.StartedAt.UnixNano()) {
@@ -105,7 +105,8 @@ func (v *view) terminationBy(
 		FinishedAt:  metaTime(time.Unix(0, e.Time)),
 		ContainerID: id,
 	}
-	// Prefer ts.StartedAt, which the status showed while the container ran. The Started event has a different time.
+	// Prefer ts.StartedAt to the time of the Started event, which differs from it. The status showed ts.StartedAt
+	// while the container ran, and the start time should not change when the container exits.
 	if !ts.StartedAt.IsZero() && ts.StartedAt.UnixNano() <= e.Time {
 		t.StartedAt = metaTime(ts.StartedAt)
 	} else if start := startBefore(ts, e.Time); start != nil {
@@ -147,10 +148,11 @@ func ExitCode(e *api.TaskEvent) int32 {
 	return int32(e.ExitCode)
 }
 
-// ParseVMExit returns the exit code and the termination message of a VM's command. exit is qemu's exit code, and
-// content is the content of the file vmspec.Exit. code is nil unless the VM stopped because its command exited. To
-// check this, ParseVMExit compares the two exit codes. If the command succeeded, qemu exits with 0. If the command
-// failed, qemu exits with code|1, or with 1 if the guest crashed instead of shutting down.
+// ParseVMExit returns the exit code and the termination message of a VM's command. It reads both from content, the
+// content of the file vmspec.Exit. It returns a nil code if the VM stopped for another reason than the command's exit.
+//
+// ParseVMExit detects that case from exit, which is qemu's exit code. After a successful command, qemu exits with 0.
+// After a failed command, qemu exits with code|1, or with 1 if the guest then crashed instead of shutting down.
 func ParseVMExit(exit int32, content string) (code *int32, message string) {
 	line, message, whole := strings.Cut(content, "\n")
 	n, err := strconv.ParseUint(strings.TrimSpace(line), 10, 8)

@@ -149,8 +149,8 @@ func FinalStatus(pod *corev1.Pod, s corev1.PodStatus, f Facts) corev1.PodStatus 
 	return s
 }
 
-// terminate sets the status of a container whose pod has ended. reached is false if the pod ended before the container
-// was due to start. Such a container stays waiting.
+// terminate sets the status of a container whose pod has ended. The argument reached is true if the pod got far enough
+// to start this container. If it is false, the container stays in the state "waiting".
 func terminate(st *corev1.ContainerStatus, reached bool, f Facts) {
 	st.Started = new(bool)
 	// A successful init container stays ready, as on a kubelet.
@@ -228,7 +228,8 @@ func setConditions(s *corev1.PodStatus, pod *corev1.Pod, alloc *api.Allocation, 
 		message = fmt.Sprintf("containers with unready status: [%s]", strings.Join(unready, " "))
 	}
 	set(corev1.PodReadyToStartContainers, !over && (s.PodIP != "" || alloc != nil && anyStarted(s)), "", "")
-	// A pod that has succeeded always counts as initialized. A failed pod does not: it may have failed earlier.
+	// A pod that has succeeded always counts as initialized. A failed pod may have failed before its init containers
+	// were done, so initDone decides.
 	set(corev1.PodInitialized, initDone || s.Phase == corev1.PodSucceeded,
 		"ContainersNotInitialized", initMessage(s, initDone))
 	set(corev1.ContainersReady, !over && len(unready) == 0 && initDone, reason("ContainersNotReady"), message)

@@ -43,8 +43,8 @@ func (t text) projected() bool {
 	return slices.ContainsFunc(t, func(s segment) bool { return s.item != "" })
 }
 
-// plainEnv formats t for Nomad's env block. In that block, Nomad replaces ${name} for known names, and "${" cannot be
-// escaped. ok is false if a literal contains "${", or if t refers to an [Item] or to another variable.
+// plainEnv formats t for the task's env block, where Nomad replaces ${name} with a value. ok is false if the block
+// cannot express t. The block cannot refer to an [Item] or to another variable, and it cannot escape a literal "${".
 func (t text) plainEnv() (value string, ok bool) {
 	var b strings.Builder
 	for _, s := range t {
@@ -59,7 +59,8 @@ func (t text) plainEnv() (value string, ok bool) {
 			b.WriteString(s.lit)
 		}
 	}
-	// Joining the segments can create "${" from two literals, or "$${" from a literal and a reference. Refuse both.
+	// Check the joined text, too. A literal that ends in "$" can form "${" with the next literal, or "$${" with the
+	// next reference. Refuse both.
 	v := b.String()
 	references := 0
 	for _, s := range t {
@@ -123,9 +124,9 @@ func (t text) template() string {
 	return `printf "` + strings.Repeat("%s", len(parts)) + `" ` + strings.Join(parts, " ")
 }
 
-// itemExpr returns a template expression that reads a key from the job's Nomad Variable and decodes the value. A
-// missing key gives an empty string instead of an error, because an error in one template stops all later updates of
-// the task.
+// itemExpr returns a template expression that reads a key from the job's Nomad Variable and decodes the value. For a
+// missing key, the expression gives an empty string. It must not fail: after an error in one template, Nomad stops
+// updating the task's templates.
 func itemExpr(key string) string {
 	return `((index . "` + key + `").Value | base64Decode)`
 }

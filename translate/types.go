@@ -61,14 +61,15 @@ const (
 	NetbridgeReady = "ready"
 )
 
-// AgentMeta is the client metadata with the version of the agent (nomadprovider/agent). Docker pods and VMs need at
-// least version OldestAgent.
+// AgentMeta is the key of the Nomad client metadata that holds the version of the agent (nomadprovider/agent).
+// OldestAgent is the lowest version that Docker pods and VMs need.
 const (
 	AgentMeta   = "nomad_kubelet_agent"
 	OldestAgent = 2
 )
 
-// AcceleratorMeta is the client metadata with the accelerator of its VMs: AcceleratorKVM or AcceleratorTCG.
+// AcceleratorMeta is the key of the Nomad client metadata that tells how the client runs VMs. The value is
+// AcceleratorKVM or AcceleratorTCG (emulation).
 const (
 	AcceleratorMeta = "qemu_accelerator"
 	AcceleratorKVM  = "kvm"
@@ -130,8 +131,8 @@ type NodeProfile struct {
 	// MemoryOversubscription is true if memory_max is enabled in Nomad. Only then can a memory limit differ from the
 	// request.
 	MemoryOversubscription bool
-	// Nomad is the oldest version among the servers and the clients of the pool, empty if unknown. See
-	// [NodeProfile.NomadHas].
+	// Nomad is the oldest Nomad version that runs on a server or on a client of the node pool. It is empty if unknown.
+	// See [NodeProfile.NomadHas].
 	Nomad string
 	// KVM is true if at least one client of the pool runs VMs with KVM ([AcceleratorMeta]).
 	KVM bool
@@ -164,8 +165,8 @@ type Inputs struct {
 	Services []corev1.Service
 	// Claims are the pod's PersistentVolumeClaims by name. A claim that does not exist has no entry.
 	Claims map[string]Claim
-	// Offline is true in a dry run, which has no cluster. The translation then assumes that missing ConfigMaps and
-	// Secrets exist. It adds a note wherever the job depends on their keys.
+	// Offline is true in a dry run, which has no cluster. The translation then assumes that all ConfigMaps and Secrets
+	// of the pod exist. Their keys are unknown, so it adds a [Note] wherever the job depends on the keys.
 	Offline bool
 }
 
@@ -176,20 +177,21 @@ type Claim struct {
 	AccessModes []corev1.PersistentVolumeAccessMode
 	// Volume is the spec of the bound volume, nil for none.
 	Volume *corev1.PersistentVolumeSpec
-	// Paths lists the directory of the bound Nomad host volume on each client of the virtual node that has the volume.
+	// Paths are the directories of the claim's Nomad host volume: one for each client of the virtual node that has the
+	// volume.
 	Paths []string
 }
 
-// Item refers to a value that package projection resolves later, such as a Secret key or a token. Key identifies the
-// value. Exactly one of the source fields is set. The value goes into the job's Variable, in base64, or to the agent
-// ([Files]).
+// Item refers to a value that package projection looks up later, such as a Secret key or a token. Key identifies the
+// value. Exactly one of ConfigMap, Secret, Field, Token and Registry is set. The value of an item in [Result] goes
+// into the job's Nomad Variable, in base64. The value of an item in [Files] goes to the agent.
 type Item struct {
 	Key       string
 	ConfigMap *KeyRef
 	Secret    *KeyRef
-	// Field is a downward API field that may change while the pod runs, or that must not be in the job. It is
-	// status.podIP, status.hostIP, or a metadata or spec field in a volume, such as metadata.labels['x']. The
-	// addresses are empty until Nomad has placed the pod.
+	// Field is the path of a downward API field. Files in volumes use it for fields such as metadata.labels['x'],
+	// which can change while the pod runs. VMs also use it for status.podIP and status.hostIP, which are empty until
+	// Nomad has placed the pod.
 	Field string
 	Token *TokenRef
 	// Registry is the user name or the password for the registry of an image.
@@ -255,10 +257,11 @@ func (e *RejectedError) Error() string {
 // text is the kubelet's, such as "configmap \"x\" not found".
 type MissingError struct {
 	Messages []string
-	// Claims are the messages about volumes that cannot be mounted yet. The kubelet reports them in events.
+	// Claims are the messages about PersistentVolumeClaims that cannot be mounted yet. A kubelet reports such messages
+	// in events.
 	Claims []string
-	// Files has only the volumes whose required ConfigMaps, Secrets and keys all exist. A running pod still gets
-	// updates of these volumes. Files is nil for a VM.
+	// Files contains the volumes that need none of the missing objects or keys. So a running pod still gets updates of
+	// these volumes. Files is nil for a VM.
 	Files *Files
 }
 

@@ -40,8 +40,8 @@ func UnplacedReason(m *api.AllocationMetric) string {
 // UnplacedKinds lists the values that [UnplacedKind] can return.
 var UnplacedKinds = []string{"cpu", "memory", "disk", "network", "devices", "constraint", "no_clients", "other"}
 
-// UnplacedKind reduces an [UnplacedReason] to one word. If the reason names both a resource and a constraint, it
-// returns the resource, because Nomad checks resources only on clients that meet the constraints.
+// UnplacedKind reduces an [UnplacedReason] to one word. A missing resource takes precedence over a constraint: it
+// shows that some clients met all constraints, because Nomad checks resources only on such clients.
 func UnplacedKind(reason string) string {
 	for _, kind := range UnplacedKinds {
 		if strings.Contains(reason, "without enough "+kind) || strings.Contains(reason, "filtered by "+kind) {

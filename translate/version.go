@@ -6,8 +6,8 @@ import "k8s.io/apimachinery/pkg/util/version"
 // spite of max_client_disconnect.
 const OldestNomad = "1.6.3"
 
-// Feature is a Nomad feature that not all supported versions have. The job differs depending on the feature. The value
-// is the first Nomad version that has it.
+// Feature is a Nomad feature that older supported versions lack. The string is the first Nomad version with the
+// feature. A job uses the feature only if [NodeProfile.NomadHas] returns true.
 type Feature string
 
 // The features.

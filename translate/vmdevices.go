@@ -13,8 +13,8 @@ var pciAddress = regexp.MustCompile(`^[0-9a-f]{4}:[0-9a-f]{2}:[01][0-9a-f]\.[0-7
 // ValidPCIAddress reports whether s is the address of a PCI device's function.
 func ValidPCIAddress(s string) bool { return pciAddress.MatchString(s) }
 
-// vmHugePages returns qemu's options for using the client's huge pages. They make qemu allocate all the memory at the
-// start. Otherwise, SIGBUS would kill the VM later if the client runs out of huge pages.
+// vmHugePages returns qemu's options for using the client's huge pages. qemu allocates all of the guest's memory when
+// it starts. If it allocated pages on demand, it would die of SIGBUS when the client runs out of huge pages.
 func (b *builder) vmHugePages() []string {
 	asked, given := b.pod.Annotations[AnnotationVMHugePages]
 	field, dir := "metadata.annotations["+AnnotationVMHugePages+"]", b.in.Node.HostAccess.HugePages

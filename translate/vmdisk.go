@@ -13,8 +13,9 @@ import (
 const (
 	// vmRootDisk is the VM's root disk.
 	vmRootDisk = "local/root.qcow2"
-	// vmUnusedDisk is an empty dummy disk for the driver's image_path. The root disk cannot be the image_path: its
-	// device must name the drive, and the driver's name for that drive differs between Nomad versions.
+	// vmUnusedDisk is an empty dummy disk for the qemu driver's option image_path. The root disk cannot go there: its
+	// -device option must refer to the drive by ID, and the ID that the driver gives to the drive of image_path
+	// differs between Nomad versions.
 	vmUnusedDisk = "local/unused.qcow2"
 	// vmNoImage is the image name for an empty disk.
 	vmNoImage = "scratch"
@@ -41,7 +42,8 @@ func (b *builder) vmDisks(c *container) []string {
 	return append(args, b.guest.args...)
 }
 
-// vmRootSize returns the container's limit or request for ephemeral storage, in MiB, or 0 for the size of the image.
+// vmRootSize returns the size of the root disk in MiB: the container's ephemeral-storage limit, or else its request.
+// If neither is set, it returns 0, and the disk gets the size of the image.
 func (b *builder) vmRootSize(c *container) int64 {
 	for _, list := range []corev1.ResourceList{c.Resources.Limits, c.Resources.Requests} {
 		if q, ok := list[corev1.ResourceEphemeralStorage]; ok && !q.IsZero() {
@@ -66,7 +68,8 @@ func (b *builder) vmPath(field, file string) bool {
 	return false
 }
 
-// vmFirmware makes the VM boot with UEFI. UEFI variables are not kept, so the VM boots from \EFI\BOOT or from a kernel.
+// vmFirmware returns qemu's options for UEFI, if the pod sets [AnnotationVMFirmware]. The VM does not store UEFI
+// variables, such as boot entries. So it can boot only from the default path \EFI\BOOT or from a kernel file.
 func (b *builder) vmFirmware() []string {
 	file, given := b.pod.Annotations[AnnotationVMFirmware]
 	if !given || !b.vmPath("metadata.annotations["+AnnotationVMFirmware+"]", file) {

@@ -58,7 +58,8 @@ func (b *builder) vmVolume(v *volume) {
 	}
 }
 
-// vmEmptyDir adds a disk that is kept when the VM restarts, or a volume in the guest's memory.
+// vmEmptyDir adds an emptyDir volume to a VM. With medium Memory, the volume is in the guest's memory. Otherwise, it
+// is a disk that keeps its data when the VM restarts.
 func (b *builder) vmEmptyDir(v *volume) {
 	e := v.EmptyDir
 	var limit int64
@@ -88,7 +89,8 @@ func (b *builder) vmEmptyDir(v *volume) {
 	}
 }
 
-// vmSerial returns the serial number of a volume's disk. It is the volume's name, unless that is too long or reserved.
+// vmSerial returns the serial number of a volume's disk. Usually this is the volume's name. If the name is too long or
+// reserved, the serial number is the start of the name plus a hash.
 func vmSerial(name string) string {
 	if len(name) <= serialLength && !slices.Contains([]string{"root", "seed", vmPodSerial}, name) {
 		return name

@@ -23,8 +23,8 @@ const (
 	VMNetworkTap = "tap"
 )
 
-// vmTap reports whether the guest uses a tap device, and so has the pod's address. The entry in
-// virtualNodes[].runtimes must turn tap on. A pod can still choose qemu's user network with [AnnotationVMNetwork].
+// vmTap reports whether the guest uses a tap device, and so has the pod's address. Tap is the default if the operator
+// enables it in virtualNodes[].runtimes. A pod can opt out with [AnnotationVMNetwork].
 func (b *builder) vmTap() bool {
 	allowed := b.runtime.Config[ConfigNetwork] == VMNetworkTap
 	asked := b.pod.Annotations[AnnotationVMNetwork]
@@ -73,8 +73,9 @@ func (b *builder) vmForwards(c *container) (forwards string) {
 	return forwards
 }
 
-// vmMAC derives the guest's MAC address from the pod's UID. The address is locally administered. With a tap device, it
-// must be unique on the client's bridge, so it uses five bytes of the hash instead of three.
+// vmMAC returns a locally administered MAC address for the guest, made from a hash of the pod's UID. With qemu's user
+// network, three bytes of the address come from the hash. With a tap device, five bytes do, because the address must
+// then be unique on the client's bridge.
 func (b *builder) vmMAC() net.HardwareAddr {
 	sum := sha256.Sum256([]byte(b.pod.UID))
 	if b.machine.Guest != nil {

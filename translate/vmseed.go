@@ -40,15 +40,15 @@ const (
 	// AnnotationVMReady defines when a VM has started: when its guest agent responds (agent), or when cloud-init has
 	// finished (cloud-init).
 	AnnotationVMReady = annotationVM + "ready"
-	// AnnotationVMImagePath is the path of the disk in a container image. It is required unless the disk is the only
-	// file below /disk.
+	// AnnotationVMImagePath is the path of the VM's disk file in a container image. The default is the only file below
+	// /disk.
 	AnnotationVMImagePath = annotationVM + "image-path"
 	// AnnotationVMCPUTopology is the CPU topology of the VM: sockets,cores,threads.
 	AnnotationVMCPUTopology = annotationVM + "cpu-topology"
 	// AnnotationVMHugePages is "true" if the VM uses the client's huge pages ([HostAccess].HugePages).
 	AnnotationVMHugePages = annotationVM + "hugepages"
-	// AnnotationVMPCIDevices are the addresses of client devices for the VM, separated by commas
-	// ([HostAccess].PCIDevices).
+	// AnnotationVMPCIDevices lists the addresses of the client's PCI devices that the VM uses, separated by commas.
+	// [HostAccess].PCIDevices must allow each of them.
 	AnnotationVMPCIDevices = annotationVM + "pci-devices"
 )
 

@@ -34,12 +34,12 @@ type volume struct {
 	subdir string
 	// mustExist is true for host paths that must not be created.
 	mustExist bool
-	// mounted is set only if the runtime mounts the volume.
+	// mounted tells the runtime how to mount the volume. It is nil if the runtime does not mount it.
 	mounted *runtimespec.Volume
 }
 
-// file is a file in a ConfigMap, Secret, downward API or projected volume. Its content is the [Item] with the key
-// file.item. If file.item is empty, the content is file.data.
+// file is a file in a ConfigMap, Secret, downward API or projected volume. If the field item is set, it is the key of
+// the [Item] that provides the content. Otherwise, the field data is the content.
 type file struct {
 	path string
 	item string
@@ -138,8 +138,8 @@ func (b *builder) hostPath(v *volume, field string, h *corev1.HostPathVolumeSour
 	}
 	v.source = clean
 	if b.runtime.Driver == DriverDocker {
-		// Mount only the allowed directory. The runtime resolves the rest of the path and follows no symbolic links out
-		// of that directory, because a pod could have created such links.
+		// Docker mounts only the directory that hostAccess.hostPaths allows. The runtime then resolves the rest of the
+		// path. It follows no symbolic links out of that directory, because a pod could have created such links.
 		v.source = path.Clean(allowed[at])
 		v.subdir = strings.TrimPrefix(strings.TrimPrefix(clean, v.source), "/")
 	}
