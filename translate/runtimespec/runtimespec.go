@@ -1,6 +1,6 @@
 // Package runtimespec defines the instructions that a job gives to the runtime (nomadprovider/podruntime), which
-// starts the job's containers. For security, the instructions contain nothing about the client, such as its paths:
-// anyone who can submit Nomad jobs can write them, and the runtime runs as root on the client.
+// starts the job's containers. Anyone who can submit Nomad jobs can write instructions, and the runtime follows them
+// as root. So the instructions must not name anything on the Nomad client, such as a path.
 package runtimespec
 
 import (
@@ -44,17 +44,20 @@ const MessageFile = "local/.k8s/term"
 type Container struct {
 	// Log is the [LogName] of the container.
 	Log string `json:"log"`
-	// Once is true for a container that Nomad does not restart. The runtime rejects a second start with [HasRun].
+	// Once is true if the container must run only once, and the job turns off Nomad's restarts. If Nomad still starts
+	// the container again, the runtime fails with the error [HasRun].
 	Once bool `json:"once,omitempty"`
 	// Rule defines when the container may start. If it is nil, the container starts whenever Nomad starts it.
 	Rule *Rule `json:"rule,omitempty"`
-	// Lifecycle is a podspec.Container for the agent.
+	// Lifecycle is a podspec.Container as JSON. It tells the agent the container's hooks, probes and stop settings.
 	Lifecycle json.RawMessage `json:"lifecycle,omitempty"`
-	// StdinOnce is true for a container whose standard input is closed when the first client detaches.
+	// StdinOnce is true if the container's standard input closes when the first attach session ends.
 	StdinOnce bool `json:"stdinOnce,omitempty"`
-	// NonRoot is set if the container must not run as root. Its value names the container in the error message.
+	// NonRoot is not empty if the container must not run as root. It holds the names of the pod and the container,
+	// which the runtime puts into its error message.
 	NonRoot string `json:"nonRoot,omitempty"`
-	// Group is the primary group of the container's process. The user comes from the image.
+	// Group is the primary group of the container's process. It is set only if the pod has runAsGroup without
+	// runAsUser. The user then comes from the image.
 	Group *int64 `json:"group,omitempty"`
 	// GPU is true for a container that requests NVIDIA GPUs.
 	GPU bool `json:"gpu,omitempty"`
@@ -79,14 +82,16 @@ type Container struct {
 
 // Rule defines when a container of a pod may start. A restart must also wait for the back-off.
 type Rule struct {
-	// After lists the tasks that this container waits for before its first start. Each task's Rule.Done defines the
-	// event to wait for.
+	// After lists the tasks that this container waits for before its first start. Each of those tasks has its own
+	// Rule, whose field Done names the event to wait for.
 	After []string `json:"after,omitempty"`
-	// Done is the event that other containers wait for if they list this container in After.
+	// Done is the event that this container must reach. Then the containers that list it in After may start.
 	Done Done `json:"done,omitempty"`
-	// Once is true for a container that must never be restarted, although Nomad restarts its task.
+	// Once is true if the container must run only once. Nomad may still restart the task, but the runtime then blocks
+	// the start of the container.
 	Once bool `json:"once,omitempty"`
-	// Final lists the exit codes after which the container must not be restarted, although Nomad restarts its task.
+	// Final lists the exit codes after which the container must not run again. Nomad still restarts the task, but the
+	// runtime then blocks the start of the container.
 	Final []int32 `json:"final,omitempty"`
 }
 
@@ -105,8 +110,8 @@ const (
 	DoneHooked Done = "hooked"
 )
 
-// WaitCode is the exit code of the sleeping process that the runtime starts instead of a container that must wait. 191
-// (128 + 63) normally means that signal 63 killed the process, which is very unlikely.
+// WaitCode is the exit code of the sleeping process that the runtime starts instead of a container that must wait. A
+// real container is very unlikely to exit with this code, which normally means "killed by signal 63" (128 + 63).
 const WaitCode = 191
 
 // A container that cannot be started ends with the exit code StartErrorCode. Its termination message begins with
@@ -131,7 +136,8 @@ func ParseLogName(name string) (uid, container string) {
 	return pod[strings.LastIndex(pod, "_")+1:], container
 }
 
-// SubPath is a file or directory in a volume. The runtime creates missing directories unless Exists is true.
+// SubPath is a file or directory in a volume. If Exists is true, the path must already exist. Otherwise, the runtime
+// creates missing directories.
 type SubPath struct {
 	Path   string `json:"path"`
 	Exists bool   `json:"exists,omitempty"`
@@ -146,7 +152,8 @@ type Volume struct {
 	// Group is the group that owns the volume. nil means the group root.
 	Group    *int64 `json:"group,omitempty"`
 	ReadOnly bool   `json:"readOnly,omitempty"`
-	// Follow propagates new mounts below the volume from the client to the container (HostToContainer).
+	// Follow is true for the mount propagation HostToContainer: the container also sees what the client later mounts
+	// inside the volume.
 	Follow bool `json:"follow,omitempty"`
 }
 
@@ -171,8 +178,8 @@ func (c *Container) Encode() string {
 	return strings.ReplaceAll(string(data), "$", `\u0024`)
 }
 
-// EncodeName encodes the name of a variable that Nomad does not accept or that Nomad uses itself. The runtime
-// restores the original name.
+// EncodeName returns a substitute for an environment variable's name that is invalid in Nomad or is [Reserved]. The
+// job uses the substitute, and the runtime restores the original name.
 func EncodeName(name string) string { return namePrefix + hex.EncodeToString([]byte(name)) }
 
 // DecodeName returns the original name of a variable. ok is false if the name is not encoded.
@@ -185,8 +192,8 @@ func DecodeName(encoded string) (name string, ok bool) {
 	return string(original), err == nil
 }
 
-// Reserved reports whether the runtime or Nomad uses the name of a variable. A variable of the pod with such a
-// name must be encoded.
+// Reserved reports whether the runtime or Nomad uses name for one of its own environment variables. If a pod's
+// variable has such a name, the job must use [EncodeName].
 func Reserved(name string) bool {
 	switch name {
 	case Variable, PullUsername, PullPassword, VisibleDevices:
