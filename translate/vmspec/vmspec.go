@@ -5,14 +5,14 @@ package vmspec
 // Sockets of qemu. The names are short, because the path of a socket has at most 108 bytes. Each socket accepts
 // one client at a time.
 const (
-	// DriverMonitor is the monitor with which Nomad's qemu driver presses the power button. The driver chooses the name
-	// (drivers/qemu/driver.go).
+	// DriverMonitor is the socket through which Nomad's qemu driver presses the VM's power button. The driver chooses
+	// the name (drivers/qemu/driver.go).
 	DriverMonitor = "qm.sock"
 	// GuestAgent is the socket of the guest agent. Nomad's qemu driver chooses the name.
 	GuestAgent = "qa.sock"
 	// Start is the socket on which qemu waits for the agent before it starts the VM.
 	Start = "go.sock"
-	// Monitor is the agent's monitor for human-readable commands (HMP).
+	// Monitor is the socket on which the agent sends text commands to qemu's human monitor (HMP).
 	Monitor = "mon.sock"
 	// QMPMonitor is the socket through which the agent controls qemu with QMP, qemu's JSON protocol. It exists only if
 	// the VM's container specifies a command.
