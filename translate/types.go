@@ -177,8 +177,7 @@ type Claim struct {
 	AccessModes []corev1.PersistentVolumeAccessMode
 	// Volume is the spec of the bound volume, nil for none.
 	Volume *corev1.PersistentVolumeSpec
-	// Paths are the directories of the claim's Nomad host volume: one for each client of the virtual node that has the
-	// volume.
+	// Paths are the directories of the claim's Nomad host volume on the clients of the virtual node.
 	Paths []string
 }
 

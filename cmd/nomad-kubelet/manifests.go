@@ -28,9 +28,7 @@ import (
 // manifests has the Kubernetes objects that the translate command read from its input.
 type manifests struct {
 	pods []dryRunPod
-	// The next three fields map a namespace to the key names of its objects. They contain no values. configMaps has
-	// all keys of each ConfigMap, and secrets has all keys of each Secret. The field binary has only the binaryData
-	// keys of each ConfigMap.
+	// The names of the entries in ConfigMaps, in their binaryData, and in Secrets, by namespace.
 	configMaps, binary, secrets map[string]translate.Keys
 	services                    []corev1.Service
 	// skipped describes objects that the command does not use.

@@ -20,7 +20,7 @@ const (
 	// AnnotationPort selects the port to export or import, by name or number. A Service with several ports needs it.
 	AnnotationPort = "nomad-kubelet.io/consul-port"
 	// AnnotationImport names a service in Consul. Its instances become the endpoints of the annotated Service. On a
-	// Namespace, the value is a comma-separated list of services, or [ImportAll].
+	// Namespace, it lists services with commas, or is [ImportAll]. The controller then creates a Service for each.
 	AnnotationImport = "nomad-kubelet.io/consul-import"
 	// AnnotationTag limits an import to the instances with this tag.
 	AnnotationTag = "nomad-kubelet.io/consul-tag"

@@ -246,7 +246,7 @@ func checkForward(m machine) []report.Check {
 		r.OK(atMachine, what, "no chain drops them by default")
 	}
 	for _, c := range m.dropChains {
-		// The agent cannot fix this with an accept rule in its own table, because every chain must accept a packet.
+		// An accept rule in the agent's own table does not help: a packet passes only if no chain drops it.
 		r.Add(report.Check{
 			Where: atMachine, What: what, Result: report.Warn,
 			Found:  "the nftables chain " + c + " drops them by default",

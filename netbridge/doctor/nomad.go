@@ -27,7 +27,7 @@ type nomad struct {
 	// paths are the directories in which Nomad looks for CNI plugins.
 	// missing are the required plugins that are in none of these directories.
 	paths, missing []string
-	// nodeErr is the error of reading the node.
+	// nodeErr is the error of reading the client from Nomad's API.
 	nodeErr error
 	// hasNetwork reports whether the client has loaded the network cni/netbridge.
 	hasNetwork bool

@@ -73,9 +73,8 @@ func (a *Agent) read(ctx context.Context, path, container string, o *corev1.PodL
 	o.Follow = o.Follow && container != ""
 	engine, err := filepath.EvalSymlinks(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		// The path was a symbolic link to Docker's log file. Docker has deleted that file, so the container has exited
-		// and there is nothing to follow. To keep the log, the runtime replaces the symbolic link by a hard link. It
-		// may have done that just now, so resolve the path again.
+		// The container has just exited, and Docker has deleted its log file. Before that, the runtime has replaced
+		// our symbolic link with a hard link to the file. So resolve the path again.
 		o.Follow = false
 		engine, err = filepath.EvalSymlinks(path)
 	}

@@ -33,8 +33,8 @@ type runs struct {
 	Dir    podruns.Dir
 	Docker client.APIClient
 	Log    hclog.Logger
-	// Allocations is the directory of this Nomad client's allocations. Dir can also contain record files of other
-	// Nomad clients on the same machine. The agent ignores those files.
+	// Allocations is the directory of this Nomad client's allocations. The agent uses it to ignore the containers of
+	// other Nomad clients on the same machine.
 	Allocations string
 
 	// Lifecycle runs the hooks and probes of containers, and stops containers.

@@ -139,8 +139,8 @@ func (c *Cache) WaitForSync(ctx context.Context) error {
 	return nil
 }
 
-// Current returns nil if the cache is up to date. Otherwise it returns the error from Nomad's list or event stream.
-func (c *Cache) Current() error {
+// Err returns nil if the cache is up to date. Otherwise it returns the error from Nomad's list or event stream.
+func (c *Cache) Err() error {
 	for _, s := range c.namespaces {
 		s.mu.Lock()
 		err := s.err

@@ -57,7 +57,7 @@ func TestList(t *testing.T) {
 	if got := v.entry("u4").Unplaced; got != "" {
 		t.Errorf("unplaced %q", got)
 	}
-	if err := v.Current(); err != nil {
+	if err := v.Err(); err != nil {
 		t.Error(err)
 	}
 	// An entry is a copy.
@@ -266,14 +266,14 @@ func TestTroubleIsTold(t *testing.T) {
 	for _, path := range []string{"/v1/jobs", "/v1/allocations", "/v1/allocation/a"} {
 		n.change(func() { n.fail[path] = http.StatusInternalServerError })
 		n.reconnect()
-		v.eventually("the failure of "+path+" is not reported", func() bool { return v.Current() != nil })
+		v.eventually("the failure of "+path+" is not reported", func() bool { return v.Err() != nil })
 		v.entry("u") // the entry is kept
 		n.change(func() { n.fail = map[string]int{} })
-		v.eventually("the cache does not recover from the failure of "+path, func() bool { return v.Current() == nil })
+		v.eventually("the cache does not recover from the failure of "+path, func() bool { return v.Err() == nil })
 	}
 	n.change(func() { n.allocs = nil; n.fail["/v1/job/"+id("u")+"/evaluations"] = http.StatusForbidden })
 	n.reconnect()
-	v.eventually("the failure of evaluations is not reported", func() bool { return v.Current() != nil })
+	v.eventually("the failure of evaluations is not reported", func() bool { return v.Err() != nil })
 	v.notNotified()
 }
 

@@ -210,7 +210,7 @@ func watch(t *testing.T, n *nomad) *view {
 	wait, stop := context.WithTimeout(ctx, 3*time.Second)
 	defer stop()
 	if err := v.WaitForSync(wait); err != nil {
-		t.Fatalf("not synced: %v (%v)", err, v.Current())
+		t.Fatalf("not synced: %v (%v)", err, v.Err())
 	}
 	return v
 }

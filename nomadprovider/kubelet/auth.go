@@ -91,9 +91,8 @@ func newAuth(kube kubernetes.Interface, node, clientCAFile string, log hclog.Log
 func (a *auth) wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
-		// Apply the rate limit only to requests with a token, because each of them costs a TokenReview. The API server
-		// authenticates with a certificate. So other callers at its IP address cannot block it by sending invalid
-		// tokens.
+		// Limit failed requests for each IP address, but only those with a token, because each costs a TokenReview.
+		// The API server uses a certificate, so the limit never blocks it.
 		token := r.Header.Get("Authorization") != ""
 		if token && a.failures.limiter(r).Tokens() < 1 {
 			http.Error(w, "too many requests from this address were not authenticated", http.StatusTooManyRequests)

@@ -32,7 +32,7 @@ const (
 	refreshInterval = 10 * time.Second
 	// serverPollInterval limits how often the version and settings of Nomad's servers are read.
 	serverPollInterval = 5 * time.Minute
-	// poolPollInterval limits how often Nomad is asked whether an empty pool exists.
+	// poolPollInterval is the time between two checks that the node pool exists, while it has no clients.
 	poolPollInterval = 30 * time.Second
 )
 

@@ -136,8 +136,8 @@ func (d Dir) Started(name string) bool {
 	return err == nil
 }
 
-// Find returns the path of a container's latest log, or of the log before it if previous is true. id is the
-// container's Docker ID, or "" after the container was removed. The error is [fs.ErrNotExist] if there is no such log.
+// Find returns the path of a container's latest or previous log. It also returns the container's Docker ID, which is
+// empty after the container was removed. The error is [fs.ErrNotExist] if there is no such log.
 func (d Dir) Find(name string, previous bool) (path, id string, err error) {
 	if !validName.MatchString(name) {
 		return "", "", fmt.Errorf("%q does not name a container of a pod", name)

@@ -24,8 +24,8 @@ func initMetrics(node string) {
 	}
 }
 
-// FollowsNomad reports whether the controller receives the changes of jobs and allocations.
-func (c *Controller) FollowsNomad() bool { return c.jobs.Current() == nil }
+// FollowsNomad reports whether the cache of jobs and allocations is currently up to date.
+func (c *Controller) FollowsNomad() bool { return c.jobs.Err() == nil }
 
 // Collect reports the gauges of pods.
 func (c *Controller) Collect(s metrics.Scrape) {

@@ -46,7 +46,7 @@ type podState struct {
 
 	// startFailures counts the failed attempts to start each container, by task name.
 	startFailures map[string]uint64
-	// done is the set of tasks for which reportDone has told the agent that the next container can stop waiting.
+	// done has the tasks that reportDone has already reported to the agent.
 	done map[string]bool
 	// messages has the latest termination message of each container, by task name.
 	messages map[string]translate.Message

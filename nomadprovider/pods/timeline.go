@@ -65,8 +65,7 @@ func (c *Controller) reach(uid types.UID, m milestone) {
 	c.withState(uid, func(s *podState) { s.timeline.at[m] = cmp.Or(s.timeline.at[m], c.Clock.Now()) })
 }
 
-// takeTimeline returns the timeline of a pod, and sets the pod field of the stored timeline to nil. This prevents a
-// second export of the timeline.
+// takeTimeline returns the timeline of a pod, and marks it as exported. The mark is a nil timeline.pod.
 func (c *Controller) takeTimeline(uid types.UID) (t timeline) {
 	c.withState(uid, func(s *podState) { t, s.timeline.pod = s.timeline, nil })
 	return t

@@ -11,8 +11,8 @@ import (
 // (pkg/kubelet/prober/prober.go, maxProbeRetries).
 const maxTries = 3
 
-// Run repeats a probe, and reports each attempt. It returns when ctx ends or the result is final. Any result of a
-// startup probe is final, and so is the failure of a liveness probe.
+// Run repeats a probe, and reports each attempt. It returns when ctx ends. It also returns when a startup probe
+// reaches one of its thresholds, or a liveness probe reaches its failure threshold.
 func Run(ctx context.Context, prober Prober, p Probe, report func(Report)) {
 	w := &worker{Probe: p, prober: prober, report: report}
 	due := w.first()

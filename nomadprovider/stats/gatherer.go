@@ -106,11 +106,10 @@ type part struct{ counted uint64 }
 // total is the sum of several CPU counters. It never decreases, even if one of the counters disappears.
 type total struct{ nanoseconds uint64 }
 
-// add adds to the total what one CPU counter has gained since the last call. The argument now is the counter's current
-// value in nanoseconds. p stores the counter's value between calls.
-func (t *total) add(p *part, now uint64) {
-	t.nanoseconds += now - p.counted
-	p.counted = now
+// add increases the total by the growth of one CPU counter. The counter's current value is in nanoseconds.
+func (t *total) add(p *part, current uint64) {
+	t.nanoseconds += current - p.counted
+	p.counted = current
 }
 
 // New returns a Gatherer. It makes no calls until the first request.

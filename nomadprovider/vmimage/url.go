@@ -125,8 +125,8 @@ func withoutURL(err error) error {
 	return err
 }
 
-// client returns an HTTP client that connects only to public addresses, except for the given hosts. Otherwise the
-// author of a pod could reach services in the networks of the Nomad client.
+// client returns an HTTP client that refuses private IP addresses, so that the author of a pod cannot reach internal
+// services. The given hosts are allowed to have private addresses.
 func client(private []string) *http.Client {
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		d := &net.Dialer{Timeout: responseTimeout}

@@ -219,8 +219,7 @@ func (b *Backend) setKeyAndPort(client *wgctrl.Client, dev *wgtypes.Device) (boo
 	return newKey, nil
 }
 
-// configurePeers applies the changes and returns their number. It does not count changes that
-// affect only the keepalive.
+// configurePeers applies the changes. It returns the number of peers in which more than the keepalive has changed.
 func (b *Backend) configurePeers(client *wgctrl.Client, changes []change) (int, error) {
 	if len(changes) == 0 {
 		return 0, nil
