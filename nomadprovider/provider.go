@@ -24,6 +24,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/election"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/burst"
@@ -298,10 +299,7 @@ func ClusterID(ctx context.Context, kube kubernetes.Interface, log hclog.Logger)
 			return id, err
 		}
 		log.Warn("reading the cluster ID failed, retrying", "error", err)
-		select {
-		case <-ctx.Done():
-		case <-time.After(retryInterval):
-		}
+		timeutil.Sleep(ctx, retryInterval)
 	}
 }
 

@@ -101,7 +101,7 @@ func (c *Cluster) Start(ctx context.Context, name string) error {
 	}
 	return c.step(name, func() (string, error) {
 		var ch *child
-		if c.pid(name) == 0 {
+		if c.PID(name) == 0 {
 			cmd, err := comp.command()
 			if err != nil {
 				return "", err

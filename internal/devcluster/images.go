@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -156,19 +157,25 @@ func isStatic(path string) bool {
 	return true
 }
 
-// busyboxRootfs returns a tar archive of a root file system that contains busybox.
-func busyboxRootfs(pause bool) (io.Reader, error) {
+// busybox returns a statically linked busybox program, and the names of its commands.
+func busybox() (program []byte, applets []string, err error) {
 	path, err := StaticBusybox()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	program, err := os.ReadFile(path)
+	list, err := exec.Command(path, "--list").Output()
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s --list: %w", path, err)
+	}
+	program, err = os.ReadFile(path)
+	return program, slices.DeleteFunc(strings.Fields(string(list)), func(s string) bool { return s == "busybox" }), err
+}
+
+// busyboxRootfs returns a tar archive of a root file system that contains busybox.
+func busyboxRootfs(pause bool) (io.Reader, error) {
+	program, applets, err := busybox()
 	if err != nil {
 		return nil, err
-	}
-	applets, err := exec.Command(path, "--list").Output()
-	if err != nil {
-		return nil, fmt.Errorf("%s --list: %w", path, err)
 	}
 	var buf bytes.Buffer
 	w := tar.NewWriter(&buf)
@@ -191,10 +198,8 @@ func busyboxRootfs(pause bool) (io.Reader, error) {
 		"root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/home:/bin/false\n")
 	add(tar.Header{Name: "etc/group", Mode: 0o644}, "root:x:0:\nnogroup:x:65534:\n")
 	add(tar.Header{Name: "bin/busybox", Mode: 0o755}, string(program))
-	for _, name := range strings.Fields(string(applets)) {
-		if name != "busybox" {
-			add(tar.Header{Name: "bin/" + name, Typeflag: tar.TypeLink, Linkname: "bin/busybox", Mode: 0o755}, "")
-		}
+	for _, name := range applets {
+		add(tar.Header{Name: "bin/" + name, Typeflag: tar.TypeLink, Linkname: "bin/busybox", Mode: 0o755}, "")
 	}
 	if pause {
 		add(tar.Header{Name: "pause", Mode: 0o755}, pauseScript)

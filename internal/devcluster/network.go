@@ -34,9 +34,8 @@ func createBridge(ctx context.Context, name string, address netip.Prefix) error 
 		{"address", "add", address.String(), "dev", name},
 		{"link", "set", name, "up"},
 	} {
-		if out, err := exec.CommandContext(ctx, lookPath("ip"), args...).CombinedOutput(); err != nil {
-			return fmt.Errorf("create bridge %s: ip %s: %s",
-				name, strings.Join(args, " "), strings.TrimSpace(string(out)))
+		if err := ip(ctx, args...); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -95,9 +95,9 @@ func searchPath() string {
 	return os.Getenv("PATH") + ":/usr/local/sbin:/usr/sbin:/sbin:/usr/local/bin:/usr/bin:/bin"
 }
 
-// pid returns the process ID of a component, or 0 if it is not running. It ignores
+// PID returns the process ID of a component, or 0 if it is not running. It ignores
 // the PID file if another program now has the ID.
-func (c *Cluster) pid(name string) int {
+func (c *Cluster) PID(name string) int {
 	data, err := os.ReadFile(c.pidFile(name))
 	if err != nil {
 		return 0
@@ -126,11 +126,8 @@ func inCluster(pid int, dir string) bool {
 	return err == nil && bytes.Contains(append([]byte{0}, env...), []byte("\x00"+dirVariable+"="+dir+"\x00"))
 }
 
-// PID returns the process ID of a component, or 0 if it is not running.
-func (c *Cluster) PID(name string) int { return c.pid(name) }
-
 // Running reports whether a component is running.
-func (c *Cluster) Running(name string) bool { return c.pid(name) != 0 }
+func (c *Cluster) Running(name string) bool { return c.PID(name) != 0 }
 
 // Kill sends SIGKILL to a component, and waits until its process exits.
 func (c *Cluster) Kill(ctx context.Context, name string) error {
@@ -147,7 +144,7 @@ func (c *Cluster) Stop(ctx context.Context, name string) error {
 
 // Signal sends a signal to a component.
 func (c *Cluster) Signal(name string, sig syscall.Signal) error {
-	pid := c.pid(name)
+	pid := c.PID(name)
 	if pid == 0 {
 		return fmt.Errorf("%s is not running", name)
 	}
@@ -155,7 +152,7 @@ func (c *Cluster) Signal(name string, sig syscall.Signal) error {
 }
 
 func (c *Cluster) signal(ctx context.Context, name string, sig syscall.Signal, timeout time.Duration) error {
-	pid := c.pid(name)
+	pid := c.PID(name)
 	if pid == 0 {
 		os.Remove(c.pidFile(name))
 		return nil

@@ -38,7 +38,7 @@ func (c *Cluster) Status(ctx context.Context, w io.Writer) error {
 	bad := 0
 	for _, name := range c.started() {
 		status := "healthy"
-		pid := c.pid(name)
+		pid := c.PID(name)
 		if pid == 0 {
 			status = "not running"
 		} else if comp, err := c.component(name); err == nil {

@@ -113,17 +113,9 @@ fi
 // initramfs returns the VM's initial RAM disk, which contains the complete system. The parameter modules is the
 // directory of the kernel modules. The parameter agent is the path of qemu's guest agent, qemu-ga.
 func initramfs(modules, agent string) ([]byte, error) {
-	busybox, err := StaticBusybox()
+	program, applets, err := busybox()
 	if err != nil {
 		return nil, err
-	}
-	program, err := os.ReadFile(busybox)
-	if err != nil {
-		return nil, err
-	}
-	applets, err := exec.Command(busybox, "--list").Output()
-	if err != nil {
-		return nil, fmt.Errorf("%s --list: %w", busybox, err)
 	}
 	var a cpio
 	for _, dir := range []string{
@@ -133,10 +125,8 @@ func initramfs(modules, agent string) ([]byte, error) {
 		a.add(dir, 0o040755, nil)
 	}
 	a.add("bin/busybox", 0o100755, program)
-	for _, name := range strings.Fields(string(applets)) {
-		if name != "busybox" {
-			a.add("bin/"+name, 0o120777, []byte("busybox"))
-		}
+	for _, name := range applets {
+		a.add("bin/"+name, 0o120777, []byte("busybox"))
 	}
 	a.add("sbin", 0o120777, []byte("bin"))
 	for name, text := range vmFiles {

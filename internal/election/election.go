@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
 // retryDelay is how long to wait after an error or the loss of leadership before the next attempt.
@@ -49,10 +50,7 @@ func (e *Election) runWithoutLease(ctx context.Context, lead func(context.Contex
 			return err
 		}
 		e.Log.Warn("API server failed, retrying", "error", err)
-		select {
-		case <-ctx.Done():
-		case <-time.After(retryDelay):
-		}
+		timeutil.Sleep(ctx, retryDelay)
 	}
 }
 
@@ -125,10 +123,7 @@ func (e *Election) Run(ctx context.Context, lead func(context.Context) error) er
 				leadErr = errors.New("the lease was not renewed in time")
 			}
 			e.Log.Warn("lost leadership, retrying", "error", leadErr)
-			select {
-			case <-ctx.Done():
-			case <-time.After(retryDelay):
-			}
+			timeutil.Sleep(ctx, retryDelay)
 		}
 	}
 	return nil

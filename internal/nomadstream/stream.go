@@ -13,6 +13,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
 const (
@@ -119,10 +121,7 @@ func (f *Follower) Run(ctx context.Context) {
 			backoff = backoffMin
 		}
 		f.Log.Debug("event stream ended, listing again", "error", err, "after", backoff)
-		select {
-		case <-ctx.Done():
-		case <-time.After(backoff):
-		}
+		timeutil.Sleep(ctx, backoff)
 		backoff = min(2*backoff, backoffMax)
 	}
 }

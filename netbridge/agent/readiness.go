@@ -76,7 +76,7 @@ func (a *Agent) syncReadiness(ctx context.Context) {
 		if agentReady == nil {
 			continue
 		}
-		detected := hasNetwork(node)
+		detected := HasNetwork(node)
 		if *agentReady && !detected && !hinted {
 			hinted = true
 			a.Log.Warn("Nomad has not detected the CNI network yet: send SIGHUP to the Nomad agent, or restart it")
@@ -124,8 +124,8 @@ func (a *Agent) watchNomadNode(ctx context.Context, index uint64) (*nomadapi.Nod
 	return node, meta.LastIndex, nil
 }
 
-// hasNetwork reports whether Nomad has detected the CNI network on the node.
-func hasNetwork(n *nomadapi.Node) bool {
+// HasNetwork reports whether Nomad has detected the CNI network on the node.
+func HasNetwork(n *nomadapi.Node) bool {
 	ours := func(r *nomadapi.NetworkResource) bool { return r.Mode == "cni/"+cniconf.Network }
 	return n.NodeResources != nil && slices.ContainsFunc(n.NodeResources.Networks, ours)
 }

@@ -2,7 +2,6 @@ package bridge
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -11,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/routes"
 )
 
 // Config is the desired state of the bridge.
@@ -32,9 +32,8 @@ type Config struct {
 func Ensure(c Config) (bool, error) {
 	link, err := netlink.LinkByName(c.Name)
 	changed := false
-	var notFound netlink.LinkNotFoundError
 	switch {
-	case errors.As(err, &notFound):
+	case routes.DeviceNotFound(err):
 		if link, err = create(c); err != nil {
 			return false, err
 		}

@@ -1,18 +1,18 @@
 package bridge
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/vishvananda/netlink"
+
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/routes"
 )
 
 // Remove deletes the bridge, and reports whether it existed. It fails if pods are attached.
 func Remove(name string) (bool, error) {
 	link, err := netlink.LinkByName(name)
-	var notFound netlink.LinkNotFoundError
 	switch {
-	case errors.As(err, &notFound):
+	case routes.DeviceNotFound(err):
 		return false, nil
 	case err != nil:
 		return false, fmt.Errorf("find bridge %s: %w", name, err)

@@ -71,17 +71,11 @@ func (d *Doctor) inspectNomad(ctx context.Context) nomad {
 	if n.nodeErr = err; err != nil {
 		return n
 	}
-	n.hasNetwork, n.meta = hasNetwork(node), node.Meta[agent.MetaKey]
+	n.hasNetwork, n.meta = agent.HasNetwork(node), node.Meta[agent.MetaKey]
 	// Test whether the token can write metadata. The request has no metadata, so it changes nothing. Nomad checks
 	// the permissions first (client/meta_endpoint.go, Apply; nomad/structs, NodeMetaApplyRequest.Validate).
 	_, n.metaErr = d.Nomad.Nodes().Meta().Apply(&nomadapi.NodeMetaApplyRequest{NodeID: n.id}, q)
 	return n
-}
-
-func hasNetwork(n *nomadapi.Node) bool {
-	return n.NodeResources != nil && slices.ContainsFunc(n.NodeResources.Networks, func(r *nomadapi.NetworkResource) bool {
-		return r.Mode == "cni/"+cniconf.Network
-	})
 }
 
 // requiredPlugins returns the CNI plugins that netbridge's CNI configuration uses (see package cniconf).

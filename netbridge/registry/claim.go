@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
@@ -76,10 +77,8 @@ func (r *Registry) Claim(ctx context.Context, q Request) (fabric.Node, error) {
 		if err == nil {
 			backoff = minBackoff // another node wrote at the same time: retry soon
 		}
-		select {
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, backoff/2+rand.N(backoff)) {
 			return node, cmp.Or(err, ctx.Err())
-		case <-time.After(backoff/2 + rand.N(backoff)):
 		}
 		backoff = min(2*backoff, maxBackoff)
 	}

@@ -68,7 +68,6 @@ func (w *Watcher) merge(ctx context.Context, parts []part, known map[fabric.ID]f
 	for _, p := range parts {
 		maps.Copy(l.Nodes, p.Nodes)
 		maps.Copy(l.Broken, p.Broken)
-		l.Index = max(l.Index, p.Index)
 		if l.Incomplete == nil {
 			l.Incomplete = p.Incomplete
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/consulwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
@@ -33,8 +34,6 @@ type List struct {
 	// Unclaimed has the nodes that announce addresses that are not reserved for them. The watcher leaves it nil. The
 	// caller can set it to the result of [Registry.Unclaimed].
 	Unclaimed map[fabric.ID]error
-	// Index is Consul's index of the list.
-	Index uint64
 }
 
 // ErrNoRecord means that this node's own record is missing in Consul. List.Incomplete can wrap it.
@@ -151,10 +150,7 @@ func (w *Watcher) ping(ctx context.Context, n int) []chan struct{} {
 				}
 			}
 			unreachable = err != nil
-			select {
-			case <-ctx.Done():
-			case <-time.After(pingInterval):
-			}
+			timeutil.Sleep(ctx, pingInterval)
 		}
 	}()
 	return reconnected
@@ -191,7 +187,7 @@ type part struct {
 }
 
 func (w *Watcher) parse(a answer) part {
-	p := part{List: List{Nodes: map[fabric.ID]fabric.Node{}, Broken: map[string]error{}, Index: a.meta.LastIndex}}
+	p := part{List: List{Nodes: map[fabric.ID]fabric.Node{}, Broken: map[string]error{}}}
 	for _, pair := range a.pairs {
 		key := strings.TrimPrefix(pair.Key, w.Registry.prefix)
 		if key == sentinel {

@@ -109,19 +109,16 @@ type containers struct {
 func (c containers) ContainerStatus(
 	ctx context.Context, id string, _ bool,
 ) (*runtimeapi.ContainerStatusResponse, error) {
+	var running bool
 	if m := c.agent.vmByLog(id); m != nil {
-		state := runtimeapi.ContainerState_CONTAINER_EXITED
-		if m.Running() {
-			state = runtimeapi.ContainerState_CONTAINER_RUNNING
-		}
-		return &runtimeapi.ContainerStatusResponse{Status: &runtimeapi.ContainerStatus{Id: id, State: state}}, nil
-	}
-	found, err := c.agent.Docker.ContainerInspect(ctx, id, client.ContainerInspectOptions{})
-	if err != nil && !errdefs.IsNotFound(err) {
+		running = m.Running()
+	} else if found, err := c.agent.Docker.ContainerInspect(ctx, id, client.ContainerInspectOptions{}); err == nil {
+		running = found.Container.State != nil && found.Container.State.Running
+	} else if !errdefs.IsNotFound(err) {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
 	state := runtimeapi.ContainerState_CONTAINER_EXITED
-	if err == nil && found.Container.State != nil && found.Container.State.Running {
+	if running {
 		state = runtimeapi.ContainerState_CONTAINER_RUNNING
 	}
 	return &runtimeapi.ContainerStatusResponse{Status: &runtimeapi.ContainerStatus{Id: id, State: state}}, nil

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
 // hook runs a lifecycle hook.
@@ -22,12 +24,8 @@ func (c *container) hook(ctx context.Context, h *corev1.LifecycleHandler) error 
 		}
 		return err
 	case h.Sleep != nil:
-		select {
-		case <-time.After(time.Duration(h.Sleep.Seconds) * time.Second):
-			return nil
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+		timeutil.Sleep(ctx, time.Duration(h.Sleep.Seconds)*time.Second)
+		return ctx.Err()
 	case h.HTTPGet != nil:
 		return c.get(ctx, h.HTTPGet)
 	}

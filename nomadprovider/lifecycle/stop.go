@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
@@ -111,10 +112,7 @@ func (c *container) terminate() {
 	<-c.expired(time.Now().Add(minimumGrace))
 	for c.ctx.Err() == nil { // retries because the Docker engine may be unavailable
 		c.signal("SIGKILL")
-		select {
-		case <-time.After(minimumGrace):
-		case <-c.ctx.Done():
-		}
+		timeutil.Sleep(c.ctx, minimumGrace)
 	}
 }
 

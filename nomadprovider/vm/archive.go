@@ -103,18 +103,7 @@ func (a *archive) Commit() error {
 }
 
 // make creates the disk as a sparse file.
-func (a *archive) make() error {
-	f, err := os.CreateTemp(filepath.Dir(a.disk), tempPattern)
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name()) // has no effect after the rename
-	_, err = f.Write(a.buf.Bytes())
-	if err := errors.Join(err, f.Truncate(a.size), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), a.disk)
-}
+func (a *archive) make() error { return atomicFile(a.disk, a.buf.Bytes(), a.size) }
 
 // rewrite changes the disk in place, because a VM may have it open.
 func (a *archive) rewrite() error {

@@ -98,21 +98,21 @@ func makeDisk(e agentapi.Entry) error {
 	if err != nil {
 		return err
 	}
-	return atomicFile(e.Disk, data)
+	return atomicFile(e.Disk, data, int64(len(data)))
 }
 
 // tempPattern is the name pattern of temporary files; see [os.CreateTemp].
 const tempPattern = "..*"
 
-// atomicFile writes a file atomically.
-func atomicFile(path string, data []byte) error {
+// atomicFile writes a file atomically. It extends the file to size bytes with a hole.
+func atomicFile(path string, data []byte, size int64) error {
 	f, err := os.CreateTemp(filepath.Dir(path), tempPattern)
 	if err != nil {
 		return err
 	}
 	defer os.Remove(f.Name()) // has no effect after the rename
 	_, err = f.Write(data)
-	if err := errors.Join(err, f.Close()); err != nil {
+	if err := errors.Join(err, f.Truncate(size), f.Close()); err != nil {
 		return err
 	}
 	return os.Rename(f.Name(), path)

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
 // Exit holds the paths that [forwardExitCode] uses.
@@ -41,10 +43,8 @@ func forwardExitCode(ctx context.Context, e Exit) {
 			}
 			conn.Close()
 		}
-		select {
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, retryPause) {
 			return
-		case <-time.After(retryPause):
 		}
 	}
 }

@@ -68,7 +68,7 @@ func (l *consoleLog) save() error {
 	if err != nil {
 		return err
 	}
-	return atomicFile(l.state, data)
+	return atomicFile(l.state, data, int64(len(data)))
 }
 
 // copy appends new console output from Nomad's files to the container log, and saves the position.

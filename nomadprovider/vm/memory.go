@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
 const (
@@ -62,10 +64,8 @@ func inspectVM(ctx context.Context, socket string) (pid int, m *Memory, err erro
 			return pid, nil, nil
 		}
 		// Poll, because qemu sends no notification when the guest has responded.
-		select {
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, balloonTimeout/10) {
 			return pid, nil, ctx.Err()
-		case <-time.After(balloonTimeout / 10):
 		}
 	}
 }

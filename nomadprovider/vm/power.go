@@ -9,6 +9,8 @@ import (
 	"net"
 	"syscall"
 	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
 // prompt is the prompt of qemu's human monitor (HMP), which accepts text commands.
@@ -72,10 +74,8 @@ func dial(ctx context.Context, socket string) (net.Conn, error) {
 		if conn, err = (&net.Dialer{}).DialContext(ctx, "unix", socket); err == nil {
 			return conn, nil
 		}
-		select {
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, pause) {
 			return nil, ctx.Err()
-		case <-time.After(pause):
 		}
 	}
 	return nil, err

@@ -14,6 +14,7 @@ import (
 
 	"github.com/fsnotify/fsnotify"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -49,10 +50,7 @@ func (v *VM) manageStarts(ctx context.Context) error {
 		if id := v.socketID(); id != "" && id != last {
 			if err := v.run(ctx, id); err != nil && ctx.Err() == nil {
 				v.log.Warn("starting VM failed, retrying", "error", err)
-				select {
-				case <-time.After(retryPause):
-				case <-ctx.Done():
-				}
+				timeutil.Sleep(ctx, retryPause)
 				continue
 			}
 			last = id
@@ -94,9 +92,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 		if err := v.record.Ready(ctx); err != nil {
 			return fmt.Errorf("wait for the disks: %w", err)
 		}
-		select {
-		case <-time.After(time.Until(run.Next)):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, time.Until(run.Next)) {
 			return ctx.Err()
 		}
 		if v.record.Dir.StartsBlocked(v.record.Name) {

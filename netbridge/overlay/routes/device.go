@@ -31,10 +31,7 @@ func UnderlayMTU(endpoint netip.Addr) (int, error) {
 }
 
 // DeviceNotFound reports whether the error means that the device does not exist.
-func DeviceNotFound(err error) bool {
-	var notFound netlink.LinkNotFoundError
-	return errors.As(err, &notFound)
-}
+func DeviceNotFound(err error) bool { return errors.As(err, &netlink.LinkNotFoundError{}) }
 
 // Configure sets the device's MTU in bytes, sets the device up, and makes the given address its only IPv4 address.
 // This is safe while the device is in use. Configure also enables IP forwarding on this machine.

@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 )
 
@@ -45,10 +46,8 @@ func Watch(ctx context.Context, log hclog.Logger, changed func(string), sources 
 				if ended, err = subscribe(ctx, changed, sources); err == nil {
 					break
 				}
-				select {
-				case <-ctx.Done():
+				if !timeutil.Sleep(ctx, resubscribeDelay) {
 					return
-				case <-time.After(resubscribeDelay):
 				}
 			}
 			changed("events were lost")
