@@ -149,11 +149,11 @@ func (b *builder) placeWithVolume(v *volume, s *corev1.CSIPersistentVolumeSource
 	return true
 }
 
-// hostVolume requests a Nomad host volume, so that Nomad places the pod on a client that has the volume. Nomad
-// versions without dynamic host volumes reject an access mode, so hostVolume sets one only for newer versions. This is
-// safe for static host volumes, because Nomad ignores their access mode (scheduler/feasible/feasible.go).
+// hostVolume requests a Nomad host volume, so that Nomad places the pod on a client that has the volume.
 func (b *builder) hostVolume(v *volume, c *Claim) {
 	r := &api.VolumeRequest{Type: api.CSIVolumeTypeHost, Source: c.Volume.CSI.VolumeHandle, ReadOnly: v.readOnly}
+	// Older versions of Nomad reject these modes. Newer ones ignore them for static host volumes
+	// (scheduler/feasible/feasible.go).
 	if b.in.Node.NomadHas(FeatureHostVolumes) {
 		r.AttachmentMode = string(api.HostVolumeAttachmentModeFilesystem)
 		r.AccessMode = string(api.HostVolumeAccessModeSingleNodeWriter)

@@ -149,9 +149,12 @@ func (b *builder) vmCPUs(c *container) string {
 	return fmt.Sprintf("%d,sockets=%s,cores=%s,threads=%s", cpus, parts[0], parts[1], parts[2])
 }
 
-// vmConsole returns qemu's options for three sockets: start, console and the agent's monitor. qemu starts the VM when
-// the agent has connected to the start socket. The console accepts one connection at a time, and its output is the
-// task's log. The paths are relative to the task's directory, because a socket's path has at most 108 bytes.
+// vmConsole returns qemu's options for three sockets:
+//   - The start socket delays the VM until the agent connects.
+//   - The console accepts one connection at a time. Its output is the task's log.
+//   - The monitor lets the agent control the VM.
+//
+// The paths are relative to the task's directory, because a socket's path has at most 108 bytes.
 func (b *builder) vmConsole() []string {
 	return []string{
 		"-chardev", "socket,id=start,path=" + vmspec.Start + ",server=on,wait=on",

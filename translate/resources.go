@@ -20,8 +20,8 @@ const (
 	unlimitedMemory = 1 << 20
 )
 
-// resources sets what the task reserves and its limits. Nomad combines the resources of init containers and main
-// containers as Kubernetes does.
+// resources sets the reservations and limits of one task. Nomad computes the pod's total in the same way as
+// Kubernetes.
 func (b *builder) resources(c *container) {
 	r := &api.Resources{CPU: new(b.mhz(c)), Devices: b.devices(c)}
 	c.task.Resources = r

@@ -148,11 +148,11 @@ func ExitCode(e *api.TaskEvent) int32 {
 	return int32(e.ExitCode)
 }
 
-// ParseVMExit returns the exit code and the termination message of a VM's command. It reads both from content, the
-// content of the file vmspec.Exit. It returns a nil code if the VM stopped for another reason than the command's exit.
+// ParseVMExit parses the file in which a guest stores the exit code and the termination message of its command. It
+// returns a nil code if the file does not match qemu's exit code. Then something else has stopped the VM.
 //
-// ParseVMExit detects that case from exit, which is qemu's exit code. After a successful command, qemu exits with 0.
-// After a failed command, qemu exits with code|1, or with 1 if the guest then crashed instead of shutting down.
+// qemu exits with 0 after a successful command. After a failed command, qemu exits with the command's code, but always
+// sets the lowest bit. If the guest crashes after a failed command, qemu exits with 1.
 func ParseVMExit(exit int32, content string) (code *int32, message string) {
 	line, message, whole := strings.Cut(content, "\n")
 	n, err := strconv.ParseUint(strings.TrimSpace(line), 10, 8)

@@ -8,6 +8,7 @@ import (
 )
 
 // UnplacedReason returns why Nomad could not place an allocation, like the output of "nomad job status".
+// [UnplacedKind] depends on the wording.
 func UnplacedReason(m *api.AllocationMetric) string {
 	if m == nil {
 		return ""

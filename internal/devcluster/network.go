@@ -121,9 +121,8 @@ var sharedChains = []string{
 	"CNI-FORWARD", "NOMAD-ADMIN", "CNI-HOSTPORT-DNAT", "CNI-HOSTPORT-MASQ", "CNI-HOSTPORT-SETMARK", "CNI-ADMIN",
 }
 
-// obsoleteRules returns the iptables commands that delete the rules and chains of the pods in subnet. Each command is
-// a list of arguments. The parameter save is the output of iptables-save. The commands also delete [sharedChains] if
-// this is the only cluster on the machine (onlyCluster) and no other pods have rules in those chains.
+// obsoleteRules reads the output of iptables-save. It returns the arguments of the iptables commands that delete the
+// rules and chains of the pods in subnet. For the machine's only cluster, they also delete unused [sharedChains].
 func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string {
 	type rule struct {
 		chain string
@@ -204,8 +203,8 @@ func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string 
 	return append(commands, deleteChains...)
 }
 
-// sharedInUse reports whether pods outside this cluster have rules in [sharedChains]. The map counts the rules that
-// each chain has without this cluster's pods. CNI-FORWARD has one rule even without pods: the jump to NOMAD-ADMIN.
+// sharedInUse reports whether other pods have rules in [sharedChains]. It gets the number of rules that remain in each
+// chain after this cluster's are deleted. One rule in CNI-FORWARD always remains: the jump to NOMAD-ADMIN.
 func sharedInUse(remaining map[string]int) bool {
 	return remaining["CNI-FORWARD"] > 1 || remaining["NOMAD-ADMIN"] > 0 || remaining["CNI-HOSTPORT-DNAT"] > 0
 }

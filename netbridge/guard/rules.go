@@ -21,9 +21,8 @@ type Rules struct {
 	Bridge string
 	// Cluster are the address ranges of pods on Kubernetes nodes. The cluster's CNI handles packets within them.
 	Cluster []netip.Prefix
-	// Burst is the address range of pods on Nomad.
-	// Host is the range of the nodes' overlay addresses.
-	// Packets between Cluster, Burst and Host keep their source address.
+	// Burst is the address range of pods on Nomad. Host is the address range of the nodes in the overlay. Packets that
+	// stay in the pod network keep their source address.
 	Burst, Host netip.Prefix
 	// Local are the pod address ranges of this Nomad client. Packets from them that leave the pod network get the
 	// machine's address as their source, because nobody outside has a route back.

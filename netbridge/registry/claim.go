@@ -226,8 +226,8 @@ func (r *Registry) pickBlocks(q Request, blocks map[netip.Prefix]owner) ([]netip
 			take(p)
 		}
 	}
-	// Getting fewer blocks than requested is not an error: the node must still publish its record
-	// for its existing pods.
+	// Fail only without any block. With fewer blocks than requested, the node must still publish its record for its
+	// existing pods.
 	if len(own) == 0 {
 		return nil, nil, fmt.Errorf("burstCIDR %s has no free block: %d of %d are in use",
 			q.Settings.BurstCIDR, len(blocks), q.Settings.Blocks())

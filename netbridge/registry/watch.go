@@ -210,8 +210,7 @@ func (w *Watcher) parse(a answer) part {
 	return p
 }
 
-// single returns the list of nodes from the answer p, which must cover all records (Watcher.Parts is 1). It also checks
-// whether the list is complete.
+// single returns the list of nodes if one Consul query reads all records. It also checks whether the list is complete.
 func (w *Watcher) single(p part) List {
 	l := p.List
 	if l.Incomplete == nil && !p.sentinel {

@@ -123,8 +123,8 @@ func (a *archive) rewrite() error {
 // Abandon implements [Files].
 func (a *archive) Abandon() error { return nil }
 
-// outdatedMark returns the path of the marker file of a disk. The file exists while the guest may have older files than
-// the disk.
+// outdatedMark returns the path of a disk's marker. The marker exists until the guest has unpacked the disk's latest
+// archive.
 func outdatedMark(disk string) string { return disk + ".behind" }
 
 // liveScript runs in a running guest. It reads the archive from standard input, unpacks it and applies it.

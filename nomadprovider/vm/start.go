@@ -123,7 +123,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 }
 
 // end stores the VM's exit time and termination message in the given record. Call it before the VM starts again,
-// because qemu then truncates the file vmspec.Exit.
+// because qemu then empties the file that has the message.
 func (v *VM) end(run *podruns.Run) error {
 	if !run.Running() {
 		return nil

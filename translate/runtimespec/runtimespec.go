@@ -85,7 +85,7 @@ type Rule struct {
 	// After lists the tasks that this container waits for before its first start. Each of those tasks has its own
 	// Rule, whose field Done names the event to wait for.
 	After []string `json:"after,omitempty"`
-	// Done is the event that this container must reach. Then the containers that list it in After may start.
+	// Done is the event of this container that later containers wait for.
 	Done Done `json:"done,omitempty"`
 	// Once is true if the container must run only once. Nomad may still restart the task, but the runtime then blocks
 	// the start of the container.
