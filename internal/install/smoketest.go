@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -36,7 +37,7 @@ func (t Test) Run(ctx context.Context, k Kubectl) *report.Report {
 	}
 	for _, n := range nodes {
 		k.Namespace = Name + "-test-" + rand.String(5)
-		(&nodeTest{Test: t, kubectl: k, results: r, node: n.Name}).run(ctx, n.Labels[translate.Domain+"/network"])
+		(&nodeTest{Test: t, kubectl: k, results: r, node: n.Name}).run(ctx)
 	}
 	return r
 }
@@ -48,8 +49,8 @@ type nodeTest struct {
 	node    string
 }
 
-// run tests one virtual node. The parameter network is the value of the Node's label nomad-kubelet.io/network.
-func (t *nodeTest) run(ctx context.Context, network string) {
+// run tests one virtual node.
+func (t *nodeTest) run(ctx context.Context) {
 	ns := t.kubectl.Namespace
 	if !t.step(ctx, "create namespace", "", "create", "namespace", ns) {
 		return
@@ -63,7 +64,7 @@ func (t *nodeTest) run(ctx context.Context, network string) {
 	}
 	t.step(ctx, "logs", "hello", "logs", "on-nomad")
 	t.step(ctx, "exec", "hello", "exec", "on-nomad", "--", "cat", "/tmp/index.html")
-	if network == "cni-netbridge" && t.start(ctx, "in-cluster", "", web) {
+	if t.hasPodNetwork(ctx) && t.start(ctx, "in-cluster", "", web) {
 		t.call(ctx, "on-nomad", "in-cluster")
 		t.call(ctx, "in-cluster", "on-nomad")
 	}
@@ -72,6 +73,18 @@ func (t *nodeTest) run(ctx context.Context, network string) {
 			RuntimeClassName: new("nomad-vm"), Containers: []corev1.Container{{Name: "vm", Image: t.VMImage}},
 		})
 	}
+}
+
+// hasPodNetwork reports whether the node's pods use the pod network. Call it after a pod has run. Right after an
+// upgrade, the Node can still have the labels of the previous configuration.
+func (t *nodeTest) hasPodNetwork(ctx context.Context) bool {
+	nodes, err := t.kubectl.nodes(ctx)
+	if err != nil {
+		t.results.Add(check(Name, "Nodes", "", err, ""))
+	}
+	return slices.ContainsFunc(nodes, func(n corev1.Node) bool {
+		return n.Name == t.node && n.Labels[translate.Domain+"/network"] == "cni-netbridge"
+	})
 }
 
 // start runs a pod, and reports whether it has become ready. Without a node name, the pod runs on a regular node.
