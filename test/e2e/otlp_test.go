@@ -176,6 +176,7 @@ func (h *testCluster) testLogCollector(t *testing.T, s *otlpStore, ns string) {
 	shell(t, h.Cluster, `f=`+file(vm)+`; yes "2026-01-01T00:00:00.000000001Z stdout F $(printf %0959d 0)" |
 		head -n $(((10485760 - $(stat -c %s $f)) / 1000 - 10)) >>$f`)
 	write(vm, "/dev/ttyS0")
+	write(vm, "/dev/ttyS0")                                               // the agent rotates a full log only when more output arrives
 	shell(t, h.Cluster, "ls "+file(vm)+".1 $(readlink "+file(long)+").1") // both logs were rotated
 
 	// After a restart, the collector continues where it has stopped.
