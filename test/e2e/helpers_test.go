@@ -277,7 +277,8 @@ func execIn(t *testing.T, p *corev1.Pod, ctr string, stdin io.Reader, command ..
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	// In a VM, the command waits for earlier requests. TestVirtualMachineVolumes blocks those for 40 seconds.
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var out, errOut bytes.Buffer
 	err = ex.StreamWithContext(ctx, remotecommand.StreamOptions{Stdin: stdin, Stdout: &out, Stderr: &errOut})
