@@ -319,7 +319,7 @@ func (p *controlPlane) exports() {
 	}
 
 	// A namespace can use only its own names, and only while nobody else uses them.
-	for name, reason := range map[string]string{"vault": "may not export", "foreign": `"foreign" in Consul has`} {
+	for name, reason := range map[string]string{"vault": "may not export", "foreign": `uses the service name "foreign"`} {
 		p.annotate("service", "two", controller.AnnotationService, name)
 		p.waitEvent("default", "ConsulExport", reason)
 	}
