@@ -52,7 +52,7 @@ func newDevUpCommand(dir *string) *cobra.Command {
 	return cmd
 }
 
-// newDevDemoCommand returns the command that make demo runs.
+// newDevDemoCommand returns the command that `make demo` runs.
 func newDevDemoCommand(dir *string) *cobra.Command {
 	opts := devcluster.Options{}
 	examples := "examples"
