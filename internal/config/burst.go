@@ -21,7 +21,7 @@ type Burst struct {
 	NamespaceSelector *metav1.LabelSelector `json:"namespaceSelector,omitempty"`
 	// PodSelector selects the pods that can burst, within the selected namespaces. Default: all pods.
 	PodSelector metav1.LabelSelector `json:"podSelector,omitzero"`
-	// After is how long a pod must be unschedulable before it bursts.
+	// After is the delay before an unschedulable pod bursts.
 	After *metav1.Duration `json:"after,omitempty"`
 	// IgnoreNetworkPolicies lets pods burst even if a NetworkPolicy selects them and this node does not enforce it.
 	IgnoreNetworkPolicies bool `json:"ignoreNetworkPolicies,omitempty"`

@@ -17,7 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// Config is the configuration file of nomad-kubelet run.
+// Config is the configuration file of `nomad-kubelet run`.
 type Config struct {
 	// Cluster is a short ID of the Kubernetes cluster: 1 to 20 characters of a-z and 0-9. It is part of the IDs of
 	// Nomad jobs, so do not change it later. Default: the first 8 characters of the UID of the namespace kube-system.

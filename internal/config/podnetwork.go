@@ -16,7 +16,7 @@ type PodNetwork struct {
 	Fabric map[string]any `json:"fabric"`
 	// JobVariables are variables of deploy/nomad/netbridge.nomad.hcl.
 	JobVariables map[string]string `json:"jobVariables"`
-	// Agent has more settings for the netbridge agents on Kubernetes nodes (docs/networking.md).
+	// Agent has additional settings for the netbridge agents on Kubernetes nodes (docs/networking.md).
 	Agent map[string]any `json:"agent"`
 	// Controller has more settings for the netbridge controller (docs/consul-services.md).
 	Controller map[string]any `json:"controller"`

@@ -20,7 +20,7 @@ type File[T any] interface {
 	Validate() error
 }
 
-// Load reads a configuration file, sets the defaults, and validates the result. Errors name the wrong key.
+// Load reads a configuration file, sets the defaults, and validates the result. An error names the invalid key.
 func Load[T any, F File[T]](file string) (F, error) {
 	data, err := os.ReadFile(file)
 	if err != nil {
