@@ -119,8 +119,8 @@ func newNomad(n config.Nomad, reload bool) (*api.Client, error) {
 	return client, nil
 }
 
-// ignoreEmpty sets each path to "" if its file is empty. A Secret or a Nomad template can then always provide the TLS
-// files: empty files mean that TLS is off.
+// ignoreEmpty sets each path to "" if its file is empty. Our Secrets and Nomad templates always contain the TLS files.
+// If TLS is off, the files are empty.
 func ignoreEmpty(paths ...*string) {
 	for _, path := range paths {
 		if info, err := os.Stat(*path); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
@@ -143,7 +143,7 @@ func Denied(err error) bool {
 	return Status(err) == http.StatusForbidden || Status(err) == http.StatusUnauthorized
 }
 
-// NomadVersion returns the lowest version of the live Nomad servers in the region that client connects to.
+// NomadVersion returns the lowest version of the live Nomad servers in the current region.
 func NomadVersion(ctx context.Context, client *api.Client) (string, error) {
 	members, err := client.Agent().MembersOpts((&api.QueryOptions{}).WithContext(ctx))
 	if err != nil {
