@@ -97,8 +97,8 @@ func (c *Cluster) show(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// showConsole waits until the VM has booted, and prints the message on its console. The pod is
-// Running as soon as qemu starts, but the boot takes a few more seconds.
+// showConsole waits until the VM has booted, and prints its greeting from `kubectl logs`. The pod is Running as soon as
+// qemu starts, but the boot takes a few more seconds.
 func (c *Cluster) showConsole(ctx context.Context) error {
 	path, err := c.find("kubectl")
 	if err != nil {

@@ -186,7 +186,7 @@ func (c *Cluster) startDocker(ctx context.Context) error {
 	return c.removeContainers(ctx)
 }
 
-// runtimeProgram is cmd/nomad-kubelet-runtime.
+// runtimeProgram is the file name of our wrapper around runc.
 const runtimeProgram = "nomad-kubelet-runtime"
 
 func (c *Cluster) dockerdCommand() (command, error) {

@@ -81,8 +81,8 @@ func (c *Cluster) prepareImage(ctx context.Context, name string) (string, error)
 	return "registry unreachable, created a replacement with this machine's busybox", nil
 }
 
-// LoadImages loads the images of an archive from `docker save` into Nomad's Docker and,
-// if there is one, the real node's containerd.
+// LoadImages loads an archive from `docker save` into the Docker of the Nomad client. If the cluster has a regular
+// Kubernetes node, that node gets the images, too.
 func (c *Cluster) LoadImages(ctx context.Context, archive string) error {
 	if c.opts.OnPremNode {
 		if err := c.ctr(ctx, "images", "import", archive); err != nil {

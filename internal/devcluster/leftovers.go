@@ -135,8 +135,8 @@ func (c *Cluster) removeContainers(ctx context.Context) error {
 	return nil
 }
 
-// clearMounts unmounts everything in the cluster's directories, and the network
-// namespaces that Nomad created for the VMs of the cluster.
+// clearMounts unmounts everything in the cluster's directories. It also unmounts the network namespaces of the
+// cluster's VMs.
 func (c *Cluster) clearMounts() error {
 	data, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {

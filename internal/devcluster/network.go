@@ -122,7 +122,7 @@ var sharedChains = []string{
 }
 
 // obsoleteRules reads the output of iptables-save. It returns the arguments of the iptables commands that delete the
-// rules and chains of the pods in subnet. For the machine's only cluster, they also delete unused [sharedChains].
+// rules and chains of the pods in subnet. If onlyCluster is true, the commands also delete unused [sharedChains].
 func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string {
 	type rule struct {
 		chain string
@@ -203,8 +203,8 @@ func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string 
 	return append(commands, deleteChains...)
 }
 
-// sharedInUse reports whether other pods have rules in [sharedChains]. It gets the number of rules that remain in each
-// chain after this cluster's are deleted. One rule in CNI-FORWARD always remains: the jump to NOMAD-ADMIN.
+// sharedInUse reports whether pods of other clusters have rules in [sharedChains]. The argument counts the rules of
+// each chain, without this cluster's rules. CNI-FORWARD always has one rule: the jump to NOMAD-ADMIN.
 func sharedInUse(remaining map[string]int) bool {
 	return remaining["CNI-FORWARD"] > 1 || remaining["NOMAD-ADMIN"] > 0 || remaining["CNI-HOSTPORT-DNAT"] > 0
 }

@@ -325,9 +325,10 @@ func findCNI() string {
 	return ""
 }
 
-// agentReady returns the readiness check of a Nomad agent. Every agent must pass Nomad's health check. An agent
-// without a client must also pass keyringReady. A client must also pass clientReady, which needs a running server and
-// the management token. If one of these is missing, as on the first start, the check skips clientReady.
+// agentReady returns the readiness check of a Nomad agent. The check first calls Nomad's health endpoint. It then calls
+// keyringReady for a server, or clientReady for a client.
+//
+// clientReady requires a running server and the management token. The first start has neither, so it skips clientReady.
 func (c *Cluster) agentReady(a agent) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if err := c.nomadContains(ctx, a.http, "/v1/agent/health", ""); err != nil {

@@ -76,7 +76,7 @@ func (c *Cluster) coreDNSCommand() (command, error) {
 	if err := c.writeKubeconfig(kubeconfig, account, c.OnPremAPIServer()); err != nil {
 		return command{}, err
 	}
-	// This CoreDNS configuration is based on kubeadm's (Kubernetes' cmd/kubeadm/app/phases/addons/dns/manifests.go).
+	// This CoreDNS configuration follows the default of kubeadm (cmd/kubeadm/app/phases/addons/dns/manifests.go).
 	corefile := fmt.Sprintf(`.:53 {
     bind %s
     errors

@@ -97,8 +97,8 @@ func (c *Cluster) clearPodNetwork(ctx context.Context) error {
 	}
 	if c.opts.OnPremNode && hasDevice(c.underlayDevice()) {
 		for _, family := range []string{"ip", "ip6"} {
-			// Delete kube-proxy's nftables table. The table must be from this cluster's kube-proxy, because the
-			// cluster does not start on a machine that has another one (see checkNoPodNetwork).
+			// Delete kube-proxy's nftables table. This is safe: checkNoPodNetwork has made sure that the machine has no
+			// other kube-proxy.
 			_ = exec.CommandContext(ctx, lookPath("nft"), "delete", "table", family, "kube-proxy").Run()
 		}
 		errs = append(errs, ip(ctx, "link", "delete", c.underlayDevice()))

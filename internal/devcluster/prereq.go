@@ -19,8 +19,7 @@ type Prerequisite struct {
 	Present func() bool
 }
 
-// Program returns the prerequisite for a program in PATH or in a system directory. pkg is
-// its Debian package.
+// Program returns a prerequisite that is met if the named program is installed. pkg is the program's Debian package.
 func Program(name, pkg string) Prerequisite {
 	return Prerequisite{name, pkg, program(name)}
 }

@@ -12,7 +12,7 @@ import (
 // SetOutput sets [Options.Out].
 func (c *Cluster) SetOutput(w io.Writer) { c.opts.Out = w }
 
-// started returns the components that this cluster should run, according to its options.
+// started returns the components that the cluster's options enable.
 func (c *Cluster) started() []string {
 	var out []string
 	for _, name := range components {

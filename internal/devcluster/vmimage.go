@@ -185,7 +185,7 @@ func fetchAgent(ctx context.Context, work string) (program string, err error) {
 
 // unpack downloads a Debian package and unpacks it.
 func unpack(ctx context.Context, work, name string) (root string, err error) {
-	// Make apt download as root, because its sandbox user cannot write to this directory.
+	// Turn off the sandbox of apt, because the sandbox user cannot write to this directory.
 	if err := run(ctx, work, "apt-get", "-o", "APT::Sandbox::User=root", "download", name); err != nil {
 		return "", err
 	}

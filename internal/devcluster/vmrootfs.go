@@ -110,8 +110,8 @@ fi
 	"etc/group":              "root:x:0:\n",
 }
 
-// initramfs returns the VM's initial RAM disk, which contains the complete system. The parameter modules is the
-// directory of the kernel modules. The parameter agent is the path of qemu's guest agent, qemu-ga.
+// initramfs returns the VM's initial RAM disk, which contains the complete system. The parameter `modules` is the
+// directory of the kernel modules. The parameter `agent` is the path of qemu's guest agent, qemu-ga.
 func initramfs(modules, agent string) ([]byte, error) {
 	program, applets, err := busybox()
 	if err != nil {
@@ -171,7 +171,7 @@ func (a *cpio) add(name string, mode int, data []byte) {
 }
 
 // program adds the program at path to the archive, with its shared libraries. It copies the libraries from this
-// machine. They are installed here because qemu uses the same libraries.
+// machine, where the qemu package has installed them.
 func (a *cpio) program(name, path string) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
