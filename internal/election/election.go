@@ -41,7 +41,7 @@ func transient(err error) bool {
 		apierrors.IsServerTimeout(err) || apierrors.IsTimeout(err) || apierrors.IsTooManyRequests(err)
 }
 
-// runWithoutLease is [Election.Run] for a disabled election. It calls the function lead, and repeats the call after
+// runWithoutLease is [Election.Run] for a disabled election. It calls the function `lead`, and repeats the call after
 // each temporary error until ctx ends. It returns the result of the last call.
 func (e *Election) runWithoutLease(ctx context.Context, lead func(context.Context) error) error {
 	for {
@@ -54,13 +54,13 @@ func (e *Election) runWithoutLease(ctx context.Context, lead func(context.Contex
 	}
 }
 
-// Run calls the function lead each time this process becomes the leader. When the process loses the Lease, Run cancels
-// the function's context, and tries to become the leader again. If the function fails with a permanent error, Run
-// returns that error. When ctx ends, Run returns nil.
+// Run calls the function `lead` each time this process becomes the leader. When the process loses the Lease, Run
+// cancels the function's context, and tries to become the leader again. If the function fails with a permanent error,
+// Run returns that error. When ctx ends, Run returns nil.
 //
 // The renew deadline is 2/3 of the lease duration, and the retry period is 1/8. client-go's defaults have about the
-// same proportions. If the leader fails, another process takes over within the lease duration plus one retry period.
-// If the leader shuts down normally, another process takes over at the next retry.
+// same proportions. If the leader fails, another process takes over within the lease duration plus one retry period. If
+// the leader shuts down normally, another process takes over at the next retry.
 //
 // If the election is disabled, Run calls lead at once.
 func (e *Election) Run(ctx context.Context, lead func(context.Context) error) error {
