@@ -133,8 +133,8 @@ func (c Client) Remove() (p Plan, err error) {
 }
 
 func (c Client) leaveNetwork() error {
-	// Keep the CNI configuration file for now: if this cleanup fails, the next [Client.Remove] retries it only if the
-	// file still exists. "netbridge remove" would delete the file, so give it a directory that does not exist.
+	// Pass a CNI directory that does not exist, so that `netbridge remove` keeps the CNI configuration file. If this
+	// cleanup fails, the file shows the next [Client.Remove] that work is left.
 	remove := exec.Command(filepath.Join(c.Source, netbridge), "remove", "--config=/dev/stdin")
 	remove.Stdin = strings.NewReader("node: {kind: nomad}\nnomad: {disabled: true}\ncni: {configDir: /nonexistent}\n")
 	if out, err := remove.CombinedOutput(); err != nil {

@@ -112,9 +112,8 @@ func connectionFix(err error) string {
 // deployment returns the chart's Deployment, or nil if the chart is not installed. It fails if the chart is not in the
 // namespace that the user has selected.
 func (c *Clusters) deployment(ctx context.Context) (*appsv1.Deployment, error) {
-	// Find the chart's namespace in the ClusterRoleBinding. Searching all namespaces for the Deployment would be
-	// unsafe, because any user can create a fake one. The error below would then recommend that user's namespace, and
-	// the administrator would store a Nomad token there.
+	// Read the chart's namespace from the ClusterRoleBinding, which only an administrator can create. A search for the
+	// Deployment would be unsafe: any user could create a fake one to receive the Nomad token.
 	binding, err := c.kube.RbacV1().ClusterRoleBindings().Get(ctx, Name, metav1.GetOptions{})
 	if ok, err := exists(err); !ok || len(binding.Subjects) == 0 {
 		return nil, err

@@ -124,8 +124,8 @@ func (n *network) planCredentials(ctx context.Context, p *Plan, a account, rotat
 	return cmp.Or(err, listErr)
 }
 
-// addCertificates copies the administrator's TLS certificates and keys into the map files. The environment variables
-// of Consul and Nomad give their paths. If a variable is not set, the map keeps its old entry or gets an empty one.
+// addCertificates adds the administrator's TLS certificates and keys to an account's files. It finds them through the
+// environment variables of Consul and Nomad. If a variable is not set, that file stays unchanged, or is created empty.
 // The returned text lists the copied files for the user.
 func addCertificates(a account, files map[string][]byte) (reason string, err error) {
 	c, n := consulapi.DefaultConfig().TLSConfig, api.DefaultConfig().TLSConfig
@@ -147,7 +147,7 @@ func addCertificates(a account, files map[string][]byte) (reason string, err err
 	return reason, err
 }
 
-// createTokens creates the account's Consul and Nomad tokens, and stores them in the map files.
+// createTokens creates the account's Consul and Nomad tokens, and adds them to the account's files.
 func (n *network) createTokens(ctx context.Context, a account, files map[string][]byte) error {
 	name := n.policyName(a)
 	if n.consulACLs {

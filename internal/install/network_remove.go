@@ -95,10 +95,11 @@ func (n *network) planConsulAccessRemoval(p *Plan, name string) error {
 	return err
 }
 
-// cleanNodes removes the pod network from the Kubernetes nodes. It stops the netbridge agents, and creates a cleanup
-// pod on each Ready node. This pod is a copy of the agent's pod that runs "netbridge remove". The command fails while
-// the agent still runs, so the pod restarts until it succeeds. The DaemonSet owns the cleanup pods, so Kubernetes
-// deletes them together with it.
+// cleanNodes removes the pod network from the Kubernetes nodes. It stops the DaemonSet of the netbridge agents. It then
+// runs `netbridge remove` in a cleanup pod on each Ready node.
+//
+// That command fails while the agent still runs, so the cleanup pod restarts until it succeeds. Kubernetes deletes the
+// cleanup pods when the DaemonSet is deleted.
 func (n *network) cleanNodes(ctx context.Context, set *appsv1.DaemonSet) error {
 	nodes, err := n.regularNodes(ctx)
 	if err == nil {

@@ -1,8 +1,8 @@
 // Package install sets up and removes the parts of nomad-kubelet that the Helm chart cannot manage: the objects in
 // Nomad, and the files on Nomad clients. It also checks an installation (status.go, smoketest.go).
 //
-// Each operation first compares the current state with the goal, and returns a [Plan]. So an operation can be
-// repeated after a failure, and an empty plan proves that it is complete.
+// Each operation first compares the current state with the goal, and returns a [Plan]. So a failed operation can be
+// repeated. An empty plan proves that nothing is left to do.
 package install
 
 import (

@@ -32,7 +32,7 @@ const description = "Created by nomad-kubelet nomad-setup"
 type SetupOptions struct {
 	// Values is the path of the chart's values file.
 	Values string
-	// ProgramDir is the directory of the agent on the clients. Empty keeps the value in the agent's current job.
+	// ProgramDir is the directory of the agent on the clients. The default is the agent's current setting.
 	ProgramDir string
 	// DockerHost is the URL of Docker on the clients. Empty keeps the value in the agent's current job.
 	DockerHost string
@@ -102,9 +102,8 @@ func (c *Clusters) planNomadPolicy(ctx context.Context, p *Plan, policy *api.ACL
 // DefaultProgramDir is the default directory of the agent and the runtime.
 const DefaultProgramDir = "/usr/local/bin"
 
-// planAgent plans to register the agent's Nomad job. The job's metadata has the version and the options, so a change
-// of any of these values makes Nomad replace the running agents. If o.ProgramDir is empty, planAgent sets it to the
-// directory that the job uses.
+// planAgent adds a step that registers the agent's Nomad job. The job's metadata has the version and the options. If
+// they change, Nomad replaces the running agents. planAgent also fills in the default of o.ProgramDir.
 func (c *Clusters) planAgent(ctx context.Context, p *Plan, o *SetupOptions) error {
 	old, _, err := c.Nomad.Jobs().Info(agentapi.Job, query(ctx, agentapi.Namespace))
 	if ok, err := exists(err); err != nil {

@@ -75,8 +75,9 @@ func (t *nodeTest) run(ctx context.Context) {
 	}
 }
 
-// hasPodNetwork reports whether the node's pods use the pod network. Call it after a pod has run. Right after an
-// upgrade, the Node can still have the labels of the previous configuration.
+// hasPodNetwork reports whether the node's pods use the pod network, according to a Node label. Right after an upgrade,
+// the label can be outdated. So call hasPodNetwork after a pod has run, which gives nomad-kubelet time to update the
+// label.
 func (t *nodeTest) hasPodNetwork(ctx context.Context) bool {
 	nodes, err := t.kubectl.nodes(ctx)
 	if err != nil {

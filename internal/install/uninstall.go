@@ -20,11 +20,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// Uninstall plans to drain the virtual nodes, to stop nomad-kubelet, and to delete its objects in Kubernetes and
-// Nomad. It keeps PersistentVolumes, and everything that other Kubernetes clusters use. Helm deletes the rest of the
-// chart.
+// Uninstall returns the steps that drain the virtual nodes, stop nomad-kubelet, and delete its objects in Kubernetes
+// and Nomad. The steps keep PersistentVolumes, and everything that other Kubernetes clusters use. Helm deletes the rest
+// of the chart.
 //
-// A drain works only if nomad-kubelet is ready. Set force to delete the jobs of pods without a drain.
+// A drain works only if nomad-kubelet is ready. If force is true, the steps skip the drain and delete the jobs
+// directly.
 func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p Plan, err error) {
 	cfg, err := c.readValues(values)
 	if err != nil {
