@@ -28,7 +28,7 @@ var _ logr.LogSink = (*sink)(nil)
 
 func (s *sink) Init(logr.RuntimeInfo) {}
 
-// Enabled reports whether lines of the verbosity are logged.
+// Enabled reports whether messages with verbosity v are logged.
 func (s *sink) Enabled(v int) bool { return v <= maxVerbosity && level(v) >= s.l.GetLevel() }
 
 func (s *sink) Info(v int, msg string, kv ...any) { s.l.Log(level(v), msg, kv...) }
