@@ -48,7 +48,7 @@ func (n *Namespace) Do(f func() error) error {
 	return <-done
 }
 
-// Dial calls the function dial in the namespace. dial must create the socket in the calling goroutine. A [net.Dialer]
+// Dial calls the function `dial` in the namespace. dial must create the socket in the calling goroutine. A [net.Dialer]
 // that tries two addresses in parallel does not work, because it starts goroutines.
 func (n *Namespace) Dial(dial func() (net.Conn, error)) (conn net.Conn, err error) {
 	err = n.Do(func() (err error) {
