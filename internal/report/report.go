@@ -21,8 +21,8 @@ const (
 
 // Check is one check and its result.
 type Check struct {
-	// Where is what was checked, such as "kubernetes", "nomad", "node burst" or
-	// "client web-1". It is the heading in the text.
+	// Where names the checked component, such as "kubernetes", "node burst" or "client web-1". The printed report uses
+	// it as a heading.
 	Where string `json:"where"`
 	// What is the name of the check.
 	What   string `json:"what"`
