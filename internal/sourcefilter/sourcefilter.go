@@ -100,8 +100,8 @@ func program(address netip.Addr, mac net.HardwareAddr) []bpf.Instruction {
 		return code{load, bpf.JumpIf{Cond: test, Val: value, SkipTrue: 1}, bpf.RetConstant{Val: uint32(netlink.TC_ACT_SHOT)}}
 	}
 	requireBytes := func(offset int, want ...byte) code {
-		// Drop frames that are too short. If the BPF program read beyond the end of a frame, the kernel would abort
-		// the program and accept the frame.
+		// Drop frames that are too short. Otherwise, a read beyond the end of the frame would abort the BPF program,
+		// and the kernel would accept the frame.
 		c := require(bpf.LoadExtension{Num: bpf.ExtLen}, bpf.JumpGreaterOrEqual, uint32(offset+len(want)))
 		for i := 0; i < len(want); i += 2 {
 			load := bpf.LoadAbsolute{Off: uint32(offset + i), Size: 2}
