@@ -18,8 +18,8 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace"
 )
 
-// Start sets the global tracer provider, if the environment names an exporter or an endpoint. The returned function
-// stop sends the remaining spans, and waits for at most two seconds.
+// Start sets the global tracer provider, if the environment names an exporter or an endpoint. Call the returned
+// function at shutdown. It sends the remaining spans, with a timeout of two seconds.
 func Start(ctx context.Context, version string, log hclog.Logger) (stop func(), err error) {
 	exporter, err := newExporter(ctx)
 	if exporter == nil || err != nil {
