@@ -69,7 +69,7 @@ type Agent struct {
 
 	// networkChanged signals that the overlay device or its routes have changed.
 	networkChanged chan string
-	// rulesChanged signals that any program on this machine has changed nftables rules.
+	// rulesChanged signals that some program on this machine has changed nftables rules.
 	rulesChanged chan string
 	// rulesDrifted signals that the agent's own firewall rules are missing or wrong.
 	rulesDrifted chan string
@@ -315,8 +315,8 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 	})
 	a.setProblem("cni", err)
 	if err == nil {
-		// Assign addresses to pods again only after the new CNI configuration is written. The old configuration may
-		// list address blocks that now belong to another node.
+		// Lift the fence only now, after the new CNI configuration is written. The old configuration may list addresses
+		// that now belong to another node.
 		a.fence("")
 	}
 	a.readiness.set(err == nil && a.fenced == "")
@@ -326,10 +326,10 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 	}
 }
 
-// fence stops this node from assigning addresses to new pods. An empty reason allows the assignment again.
+// fence stops this node from assigning addresses to new pods, for the given reason. An empty reason lifts the fence.
 //
-// The agent fences the node if Consul lists another node as the owner of this node's addresses. Running pods stay
-// reachable, because the peers keep routing these addresses to the node that had them first.
+// The agent sets the fence if Consul has given this node's addresses to another node. Running pods stay reachable,
+// because the peers still route their addresses to this node.
 func (a *Agent) fence(reason string) {
 	if a.store != nil {
 		a.setProblem("fence", a.store.Fence(reason))

@@ -35,8 +35,8 @@ const (
 	heartbeatInterval = 5 * time.Minute
 )
 
-// recordMissing is the value on the channel Agent.claimSoon that means that this node's record is missing in Consul.
-// The agent then writes the record again.
+// recordMissing is sent on Agent.claimSoon if this node's record is missing in Consul. The agent then writes the record
+// again.
 const recordMissing = "own record is missing"
 
 // claimResult is the result of one attempt to reserve the node's addresses in Consul.
@@ -49,7 +49,7 @@ type claimResult struct {
 }
 
 // claim reserves the node's addresses and publishes its record in Consul, and repeats this until ctx ends. The
-// parameter own is the node's last known record.
+// parameter `own` is the node's last known record.
 func (a *Agent) claim(ctx context.Context, own fabric.Node) {
 	for ctx.Err() == nil {
 		c := a.claimOnce(ctx, own)

@@ -33,7 +33,7 @@ type Config struct {
 	NetworkPolicies bool `json:"networkPolicies,omitempty"`
 	// StateDir is the directory for the saved list of peers and the addresses of pods. It must survive a reboot.
 	StateDir string `json:"stateDir,omitempty"`
-	// Socket is the Unix socket for netbridge status.
+	// Socket is the Unix socket for the command `netbridge status`.
 	Socket string `json:"socket,omitempty"`
 	// MetricsAddress is the address that serves Prometheus metrics at /metrics, or "none".
 	MetricsAddress string `json:"metricsAddress,omitempty"`
@@ -75,7 +75,7 @@ type CNI struct {
 	// ConfigDir is the cni_config_dir of the Nomad client.
 	ConfigDir string `json:"configDir,omitempty"`
 	Bridge    string `json:"bridge,omitempty"`
-	// HostPorts also makes the ports of allocations available on the client's address.
+	// HostPorts publishes the ports of allocations on the client's address.
 	HostPorts bool `json:"hostPorts,omitempty"`
 }
 
@@ -178,8 +178,8 @@ func (c *Config) Validate() error {
 	if p := c.Watch.Parts; p != 1 && p != registry.Parts {
 		bad("watch.parts: %d is neither 1 nor %d", p, registry.Parts)
 	} else if id := c.Node.ID; p == registry.Parts && id != "" {
-		// The first character of a node's ID selects its group, so it must be a hexadecimal digit. Only a configured
-		// ID needs this check: IDs from Nomad and the API server are UUIDs.
+		// The agent watches nodes in parts, split by the first hexadecimal digit of their IDs. Only a configured ID
+		// needs this check: IDs from Nomad and the API server are UUIDs.
 		if err := registry.CheckParts(fabric.ID(c.Node.Kind + "/" + id)); err != nil {
 			bad("watch.parts: %v", err)
 		}

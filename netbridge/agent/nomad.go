@@ -82,8 +82,8 @@ func (a *Agent) readNomadID(ctx context.Context) (string, error) {
 	return id, nil
 }
 
-// verifyNomadID checks the saved node ID that the agent uses if Nomad did not answer at the start. It waits until
-// Nomad answers, and returns errClientReplaced if Nomad reports a different ID.
+// verifyNomadID checks the agent's node ID. If Nomad was down when the agent started, the agent uses a saved ID.
+// verifyNomadID then waits until Nomad answers, and returns errClientReplaced if Nomad reports a different ID.
 func (a *Agent) verifyNomadID(ctx context.Context) error {
 	if !a.idAssumed {
 		return nil

@@ -9,7 +9,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
 )
 
-// startPolicies enforces NetworkPolicies until ctx ends.
+// startPolicies starts a goroutine that enforces NetworkPolicies. The goroutine stops when ctx ends.
 func (a *Agent) startPolicies(ctx context.Context) error {
 	if !a.Config.NetworkPolicies {
 		a.readiness.setPolicies(false)

@@ -131,7 +131,7 @@ func HasNetwork(n *nomadapi.Node) bool {
 }
 
 // setReadyMeta updates the metadata of a Nomad client, and reports whether it changed anything. Keys that are true in
-// the map want get the value MetaReady. Keys that are false are deleted.
+// the map `want` get the value MetaReady. Keys that are false are deleted.
 func setReadyMeta(
 	ctx context.Context, nomad *nomadapi.Client, node *nomadapi.Node, want map[string]bool,
 ) (bool, error) {

@@ -146,7 +146,8 @@ func (a *Agent) savePeers(r peers.Result) {
 	a.state.Peers = r.Peers
 }
 
-// logRecords logs each newly rejected record. It also logs when many nodes vanish from Consul together.
+// logRecords logs the node records from Consul that the agent rejects, each only once. It also logs when many nodes
+// vanish from Consul together.
 func (a *Agent) logRecords(r peers.Result) {
 	rejected := map[fabric.ID]string{}
 	for id, err := range r.Refused {

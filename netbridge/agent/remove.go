@@ -22,10 +22,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
 )
 
-// Remove removes everything that an agent leaves on the machine when it stops: the device, routes
-// and rules, and on a Nomad client the CNI configuration, the bridge and the metadata. It keeps the
-// state directory and the claims in Consul, so that the machine can return with the same addresses.
-// It fails if an agent is running or if pods are attached to the bridge.
+// Remove cleans up the machine after the agent has stopped. It deletes the overlay device, routes and firewall rules.
+// On a Nomad client, it also deletes the CNI configuration, the bridge and the metadata.
+//
+// Remove keeps the state directory and the claims in Consul, so that the machine can return with the same addresses. It
+// fails if an agent is running or if pods are attached to the bridge.
 //
 // It returns what it removed, even if it also returns an error. nomad is optional.
 func Remove(ctx context.Context, c *Config, nomad *nomadapi.Client) ([]string, error) {

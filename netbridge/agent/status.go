@@ -34,7 +34,7 @@ type Status struct {
 	Peers      map[fabric.ID]fabric.Node `json:"peers"`
 	// Held are peers that are missing from Consul. The agent keeps them for now, because Consul may have lost data.
 	Held []fabric.ID `json:"held,omitempty"`
-	// Refused maps each node whose record the agent has rejected to the reason.
+	// Refused lists the nodes whose records the agent has rejected. Each value is the reason.
 	Refused map[fabric.ID]string `json:"refused,omitempty"`
 	// Fenced is the reason why this node has stopped assigning addresses to pods. It is normally empty.
 	Fenced string `json:"fenced,omitempty"`
@@ -128,7 +128,7 @@ func (a *Agent) status(ctx context.Context) Status {
 	return st
 }
 
-// serve starts the servers for netbridge status and for Prometheus. They stop when ctx ends.
+// serve starts the status server and the Prometheus metrics server. They stop when ctx ends.
 func (a *Agent) serve(ctx context.Context) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, r *http.Request) {
