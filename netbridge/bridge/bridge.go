@@ -70,8 +70,7 @@ func Ensure(c Config) (bool, error) {
 
 func create(c Config) (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
-	// Do not set the MTU here: Ensure sets it afterwards. The kernel keeps only an MTU that is set after the bridge is
-	// created. It replaces an initial MTU with the MTU of the ports, or with 1500 if the bridge has no ports
+	// Do not set the MTU here: Ensure sets it afterwards. The kernel would overwrite an initial MTU automatically
 	// (net/bridge/br_if.c, br_mtu_auto_adjust).
 	attrs.Name, attrs.HardwareAddr = c.Name, c.MAC
 	if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs}); err != nil {
