@@ -32,8 +32,8 @@ type Config struct {
 	Blocks []netip.Prefix
 	// DataDir is the directory of the address store.
 	DataDir string
-	// HostPorts also makes the ports of allocations available on the client's address. This slows down the
-	// start of pods: each pod needs iptables rules, and Nomad sets up only one pod's network at a time.
+	// HostPorts publishes the ports of allocations on the client's address. This slows down the start of pods: each pod
+	// needs iptables rules, and Nomad sets up only one pod's network at a time.
 	HostPorts bool
 	// NetworkPolicies is true if the agent enforces NetworkPolicies.
 	NetworkPolicies bool
@@ -102,9 +102,8 @@ func Write(file string, c Config) (bool, error) {
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return false, fmt.Errorf("write the CNI network: %w", err)
 	}
-	// Write atomically, so that a power failure cannot leave the file empty. With an empty file, the Nomad client does
-	// not start (client/fingerprint/cni.go). The netbridge agent is a Nomad job, so it could then not run to fix the
-	// file.
+	// Write atomically, so that a power failure cannot leave the file empty. An empty file stops the Nomad client from
+	// starting (client/fingerprint/cni.go). The netbridge agent could not fix that, because it is a Nomad job.
 	if err := atomicwriter.WriteFile(file, data, 0o644); err != nil {
 		return false, fmt.Errorf("write the CNI network: %w", err)
 	}
