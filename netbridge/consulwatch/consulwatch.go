@@ -35,8 +35,8 @@ var (
 	ErrRestart = errors.New("query restarted")
 )
 
-// Run repeats a blocking query until ctx ends. It passes each answer and each error to the function handle, always
-// from the same goroutine. The argument changed is false if the answer has the same index as the previous one.
+// Run repeats a blocking query until ctx ends. It passes each answer and each error to the function `handle`, always
+// from the same goroutine. The argument `changed` is false if the answer has the same index as the previous one.
 func Run[T any](ctx context.Context, query func(*api.QueryOptions) (T, *api.QueryMeta, error),
 	handle func(answer T, changed bool, err error)) {
 	var index uint64
@@ -78,8 +78,8 @@ func once[T any](ctx context.Context, index uint64,
 	return answer, meta.LastIndex, nil
 }
 
-// RunComplete is like [Run], but it skips unchanged answers. If an answer may be incomplete or outdated, the
-// callback gets [ErrPartial] or [ErrNoLeader].
+// RunComplete is like [Run], but it accepts only complete answers. If an answer may be incomplete or outdated, the
+// callback gets the error [ErrPartial] or [ErrNoLeader]. The callback is not called for unchanged answers.
 func RunComplete[T any](ctx context.Context, query func(*api.QueryOptions) (T, *api.QueryMeta, error),
 	handle func(T, error)) {
 	Run(ctx, func(q *api.QueryOptions) (T, *api.QueryMeta, error) {
