@@ -19,8 +19,10 @@ const (
 	AnnotationService = "nomad-kubelet.io/consul-service"
 	// AnnotationPort selects the port to export or import, by name or number. A Service with several ports needs it.
 	AnnotationPort = "nomad-kubelet.io/consul-port"
-	// AnnotationImport names a service in Consul. Its instances become the endpoints of the annotated Service. On a
-	// Namespace, it lists services with commas, or is [ImportAll]. The controller then creates a Service for each.
+	// AnnotationImport makes Consul services available in Kubernetes.
+	//   - On a Service, it names one Consul service. The instances become the Service's endpoints.
+	//   - On a Namespace, it is a comma-separated list of Consul services, or [ImportAll]. The controller creates a
+	//     Service for each of them.
 	AnnotationImport = "nomad-kubelet.io/consul-import"
 	// AnnotationTag limits an import to the instances with this tag.
 	AnnotationTag = "nomad-kubelet.io/consul-tag"
@@ -121,8 +123,8 @@ func importOf(svc *corev1.Service) (consulQuery, error) {
 	return consulQuery{name, svc.Annotations[AnnotationTag]}, nil
 }
 
-// namespaceImports returns the sorted names of the Consul services that the Namespace imports. The result all is true
-// if the Namespace imports every service.
+// namespaceImports returns the sorted names of the Consul services that the Namespace imports. The second result
+// reports whether the Namespace imports every service.
 func namespaceImports(ns *corev1.Namespace) (names []string, all bool) {
 	for name := range strings.SplitSeq(ns.Annotations[AnnotationImport], ",") {
 		switch name = strings.TrimSpace(name); name {

@@ -81,7 +81,7 @@ func (c *collector) pass(ctx context.Context) error {
 	}
 	silent := map[string][]fabric.ID{}
 	for id, rec := range records {
-		// Skip nodes that never sent a heartbeat. Their agents might only lack the permission to write heartbeats.
+		// Skip nodes that never sent a heartbeat. They may be alive, with a token that cannot write heartbeats.
 		if !rec.LastSeen.IsZero() && now.Sub(rec.LastSeen) > c.after {
 			silent[id.Kind()] = append(silent[id.Kind()], id)
 		}
@@ -175,7 +175,8 @@ func (c *collector) hasRunningAllocs(ctx context.Context, node string) (bool, er
 	}), nil
 }
 
-// removedNodes takes Kubernetes nodes whose heartbeats have stopped, and returns those that have no Node object.
+// removedNodes checks the IDs of Kubernetes machines whose heartbeats have stopped. It returns the IDs whose Node
+// object was deleted.
 func (c *collector) removedNodes(silent []fabric.ID) ([]fabric.ID, error) {
 	if len(silent) == 0 {
 		return nil, nil

@@ -35,7 +35,7 @@ type Config struct {
 	LogFormat string `json:"logFormat,omitempty"`
 }
 
-// Collect configures the release of the addresses of removed nodes.
+// Collect configures how the controller frees the addresses of removed nodes.
 type Collect struct {
 	Disabled bool `json:"disabled,omitempty"`
 	// After is the time between the last heartbeat of a removed node and the earliest release of its addresses.
@@ -82,8 +82,8 @@ func (c *Config) Validate() error {
 	if strings.ContainsAny(c.Fabric, "/ ") {
 		invalid("fabric: %q must not contain slashes or spaces", c.Fabric)
 	}
-	// Package election sets the renew deadline and the retry period to fractions of the lease duration. With a lease
-	// of less than 4 seconds, they would be too short.
+	// The leader election derives its timeouts from the lease duration. A lease under 4 seconds would make them too
+	// short.
 	if d := c.LeaderElection.LeaseDuration.Duration; d < 4*time.Second {
 		invalid("leaderElection.leaseDuration: %s must be at least 4s", d)
 	}

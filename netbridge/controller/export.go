@@ -37,8 +37,8 @@ type exporter struct {
 	guard removal.Guard[string]
 	// allowed lists the Consul service names that each namespace may export. See [Export.Names].
 	allowed map[string][]string
-	// foreign has the names of the Consul services that are registered on nodes other than the exporter's node. Only
-	// the keys of the map matter. It is nil until Consul answers.
+	// foreign has the names of the Consul services that somebody else has registered, on a different catalog node.
+	// Only the keys of the map matter. It is nil until Consul answers.
 	foreign atomic.Pointer[map[string][]string]
 
 	mu sync.Mutex // protects registered

@@ -15,7 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/consulwatch"
 )
 
-// namespaceSeparator joins a Service's name and its namespace to a Consul name: NAME--NAMESPACE. One dash would be
+// namespaceSeparator is the separator in the Consul name of an exported Service: NAME--NAMESPACE. One dash would be
 // ambiguous: "a-b-c" could be the Service "a-b" in namespace "c", or the Service "a" in namespace "b-c".
 const namespaceSeparator = "--"
 

@@ -20,9 +20,8 @@ import (
 // that Consul may have lost data.
 const intactRetryInterval = 2 * time.Second
 
-// importer makes Consul services available in Kubernetes. If a Kubernetes Service imports a Consul service, the
-// healthy instances become its endpoints. If a Namespace imports Consul services, the importer also creates the
-// Kubernetes Services.
+// importer makes Consul services available in Kubernetes. Users request this with [AnnotationImport] on a Service or a
+// Namespace.
 //
 // The importer removes the endpoint of an unhealthy instance at once, even the last endpoint. But if the whole service
 // vanishes from Consul, a [removal.Guard] decides when to remove the endpoints. The importer removes nothing while
@@ -60,13 +59,12 @@ type importPass struct {
 	problems *problems
 	// imports are the Services that import from Consul, including the Services that the controller created.
 	imports []serviceImport
-	// wanted are the Services that Namespaces import.
+	// wanted are the Services that the controller must create, because an annotation on their Namespace requests them.
 	wanted []wantedService
 	// unwanted are Services that the controller created, but that their Namespace no longer imports.
 	unwanted []*corev1.Service
-	// The set "used" has each import that has endpoints or a controller-created Service in Kubernetes. If Consul no
-	// longer has instances for such an import, the set "missing" also has it. The keys of both sets come from
-	// consulQuery.String.
+	// used contains the Consul queries that currently provide endpoints or Services. missing contains the used queries
+	// for which Consul no longer has instances. The keys come from consulQuery.String.
 	used, missing map[string]bool
 	endpoints     int
 	errs          []error
@@ -105,8 +103,8 @@ func (i *importer) pass(ctx context.Context) (time.Time, error) {
 	return next, err
 }
 
-// findImports adds the Services and Namespaces that import from Consul to p. If a Service no longer imports,
-// findImports deletes its imported EndpointSlices.
+// findImports finds the Services and Namespaces that have [AnnotationImport], and records them in p. If a Service has
+// lost the annotation, findImports deletes its imported EndpointSlices.
 func (i *importer) findImports(ctx context.Context, p *importPass) (err error) {
 	if p.services, err = i.services.List(labels.Everything()); err != nil {
 		return err
@@ -135,7 +133,7 @@ func (i *importer) findImports(ctx context.Context, p *importPass) (err error) {
 	return nil
 }
 
-// sync updates endpoints and Services. It returns when to check again.
+// sync updates endpoints and Services. It returns the time of the next check.
 func (i *importer) sync(ctx context.Context, p *importPass) time.Time {
 	for _, s := range p.imports {
 		i.syncEndpoints(ctx, p, s)
@@ -158,8 +156,7 @@ func (i *importer) sync(ctx context.Context, p *importPass) time.Time {
 	return next
 }
 
-// checkMissing decides which of the imports in p.missing can be removed now. It returns the keys of these imports, and
-// the time of the next check.
+// checkMissing returns the keys of p.missing that are safe to remove now. It also returns the time of the next check.
 func (i *importer) checkMissing(ctx context.Context, p *importPass) ([]string, time.Time) {
 	now := time.Now()
 	if t := i.watches.lastFailure(); !t.IsZero() {

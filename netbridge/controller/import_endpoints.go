@@ -21,8 +21,8 @@ import (
 const maxEndpointsPerSlice = 100
 
 // syncEndpoints writes the EndpointSlices of a Service that imports a Consul service. It leaves them unchanged if
-// Consul has not answered yet. If Consul has no instances of the service, syncEndpoints only marks the import in
-// p.missing.
+// Consul has not answered yet, or has no instances. In the second case, checkMissing decides later whether to delete
+// them.
 func (i *importer) syncEndpoints(ctx context.Context, p *importPass, s serviceImport) {
 	n := 0
 	for _, slice := range s.slices {

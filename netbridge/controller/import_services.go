@@ -31,8 +31,7 @@ func (w wantedService) query() consulQuery { return consulQuery{service: w.name}
 // It returns false if svc is nil.
 func isCreated(svc *corev1.Service) bool { return svc != nil && svc.Labels[LabelCreated] == Manager }
 
-// findNamespaceImports adds the Services that Namespaces import to p.wanted. It adds controller-created Services that
-// are no longer imported to p.unwanted.
+// findNamespaceImports reads [AnnotationImport] of each Namespace, and fills p.wanted and p.unwanted.
 func (i *importer) findNamespaceImports(p *importPass) error {
 	namespaces, err := i.namespaces.List(labels.Everything())
 	if err != nil {
@@ -71,9 +70,9 @@ func (i *importer) findNamespaceImports(p *importPass) error {
 	return nil
 }
 
-// findAll handles a Namespace that imports all services ([ImportAll]). It adds an entry to p.wanted for each service
-// in Consul. It skips the service "consul" and the services that this controller exports. It also skips the services
-// that the annotation lists by name (the parameter named), because the caller adds those.
+// findAll handles a Namespace that imports all services ([ImportAll]). It adds an entry to p.wanted for each service in
+// Consul. It skips the service "consul" and the services that this controller exports. It also skips the services that
+// the Namespace imports by name, because the caller adds those.
 func (i *importer) findAll(p *importPass, ns *corev1.Namespace, named []string, services map[string]*corev1.Service) {
 	names, ok := i.watches.serviceNames()
 	exported, known := i.exported()
@@ -111,9 +110,8 @@ func (p *importPass) want(w wantedService) {
 	}
 }
 
-// syncServices creates and deletes the Services that Namespaces import. It creates a Service of p.wanted once Consul
-// has instances for it. It deletes all Services of p.unwanted. If the controller created a Service whose Consul
-// service is now gone, syncServices only marks it in p.missing.
+// syncServices creates the wanted Services as soon as Consul has instances for them. It deletes the unwanted Services.
+// If a wanted Service has lost all its instances, checkMissing decides later whether to delete it.
 func (i *importer) syncServices(ctx context.Context, p *importPass) {
 	for _, svc := range p.unwanted {
 		p.failed(i.deleteService(ctx, svc, "its Namespace no longer imports it"))

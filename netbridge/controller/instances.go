@@ -49,7 +49,7 @@ func instancesOf(fabric, cluster, name string, svc *corev1.Service,
 			continue
 		}
 		for _, e := range slice.Endpoints {
-			// An endpoint without this condition is ready (discovery/v1, EndpointConditions).
+			// A nil Ready condition means "ready" (discovery/v1, EndpointConditions).
 			if len(e.Addresses) == 0 || e.Conditions.Ready != nil && !*e.Conditions.Ready {
 				continue
 			}

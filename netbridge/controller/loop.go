@@ -48,12 +48,12 @@ func (t trigger) watch(informers ...cache.SharedInformer) error {
 	return nil
 }
 
-// runLoop calls the function pass repeatedly, until ctx ends. It calls pass:
-//   - when the trigger t fires,
-//   - at the time that the previous call requested in its result "next" (zero requests no call),
-//   - retryInterval after a call that failed.
+// runLoop runs a reconcile function repeatedly, until ctx ends. These events start a run:
+//   - The trigger fires.
+//   - The time that the previous run returned has come. A zero time is ignored.
+//   - The previous run failed, and retryInterval has passed.
 //
-// Each call must check everything, because runLoop can merge several triggers into one call.
+// Each run must check everything, because runLoop can merge several triggers.
 func runLoop(ctx context.Context, t trigger, pass func(context.Context) (next time.Time, err error)) {
 	limiter := rate.NewLimiter(rate.Every(passInterval), passBurst)
 	var timer <-chan time.Time

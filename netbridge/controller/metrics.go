@@ -23,8 +23,8 @@ type metrics struct {
 	exported, imported, created prometheus.Gauge
 	// released counts the removed nodes whose addresses were released, by kind of node.
 	released *prometheus.CounterVec
-	// held counts the missing nodes or services whose removal is delayed, by task.
-	// invalid counts the objects with an invalid annotation, by task.
+	// held counts the missing nodes or services whose removal is delayed. invalid counts the objects with an invalid
+	// annotation. Their label is the controller's task: collect, export or import.
 	held, invalid *prometheus.GaugeVec
 	// errors counts the failed reconcile passes, by task.
 	errors *prometheus.CounterVec
