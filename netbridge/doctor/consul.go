@@ -29,7 +29,7 @@ type consul struct {
 	// hosts maps each overlay address to the node that owns it.
 	hosts     map[netip.Addr]fabric.ID
 	ownersErr error
-	// deniedWrites are the Consul keys for which the agent needs write permission, but the token lacks it.
+	// deniedWrites are the Consul keys that the agent must write, but that its token cannot write.
 	deniedWrites []string
 	writeErr     error
 	// clients are the service IDs of the Nomad clients that use this Consul agent.

@@ -136,8 +136,8 @@ func (d *Doctor) ownDevices() []string {
 	return []string{d.Config.Device}
 }
 
-// identify returns the ID of this machine's agent and its saved state. The ID comes from the configuration, from
-// Nomad or the API server, or from the saved state.
+// identify finds the ID of this machine's agent, and loads the agent's saved state. The ID comes from the
+// configuration, from Nomad or the API server, or from the saved state.
 func (d *Doctor) identify(nm nomad, object nodeObject) (fabric.ID, *peers.State) {
 	file := filepath.Join(d.Config.StateDir, peersFile)
 	id := fabric.ID(d.Config.Node.Kind + "/" + d.Config.Node.ID)

@@ -20,7 +20,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// machine has the facts about the kernel and the programs that the agent needs.
+// machine describes the kernel features and the programs that the agent depends on.
 type machine struct {
 	// nft is the output of nft --version. It is empty if nft is not installed.
 	nft string
@@ -43,8 +43,7 @@ type machine struct {
 	// strictDevice is the name of the device that has this node's endpoint address. It is set only if the device uses
 	// strict reverse path filtering (rp_filter=1).
 	strictDevice string
-	// otherRoute lists the endpoint addresses of the peers that this machine reaches through a device other than
-	// strictDevice.
+	// otherRoute lists the addresses of peers whose route does not use strictDevice.
 	otherRoute []netip.Addr
 	// kubeProxy reports whether kube-proxy's rules exist.
 	kubeProxy bool
@@ -174,13 +173,13 @@ func number(s string) int {
 
 var nftVersion = regexp.MustCompile(`v(\d+)\.(\d+)\.(\d+)`)
 
-// tooOld reports whether the version of nft is lower than 1.0.1, which the agent's rules require.
+// tooOld reports whether nft is too old for the agent's rules. They require version 1.0.1 or later.
 func tooOld(version string) bool {
 	v := nftVersion.FindStringSubmatch(version)
 	return v != nil && number(v[1])*1e6+number(v[2])*1e3+number(v[3]) < 1_000_001
 }
 
-// checkMachine returns the checks of the machine. The parameter configured is true if the agent has already set up
+// checkMachine returns the checks of the machine. The parameter `configured` is true if the agent has already set up
 // this machine.
 func checkMachine(m machine, configured bool, kind string) []report.Check {
 	var r report.Report

@@ -24,10 +24,10 @@ type nomad struct {
 	err       error
 	id        string
 	configDir string
-	// paths are the directories in which Nomad looks for CNI plugins.
-	// missing are the required plugins that are in none of these directories.
+	// paths are the directories in which Nomad looks for CNI plugins. missing lists the required plugins that were not
+	// found there.
 	paths, missing []string
-	// nodeErr is the error of reading the client from Nomad's API.
+	// nodeErr is set if Nomad's API did not return the client's node record.
 	nodeErr error
 	// hasNetwork reports whether the client has loaded the network cni/netbridge.
 	hasNetwork bool
@@ -72,8 +72,8 @@ func (d *Doctor) inspectNomad(ctx context.Context) nomad {
 		return n
 	}
 	n.hasNetwork, n.meta = agent.HasNetwork(node), node.Meta[agent.MetaKey]
-	// Test whether the token can write metadata. The request has no metadata, so it changes nothing. Nomad checks
-	// the permissions first (client/meta_endpoint.go, Apply; nomad/structs, NodeMetaApplyRequest.Validate).
+	// Test whether the token can write metadata, with an empty request. Nomad checks the permission before it rejects
+	// the empty request (client/meta_endpoint.go, Apply). So the error shows whether the token has the permission.
 	_, n.metaErr = d.Nomad.Nodes().Meta().Apply(&nomadapi.NodeMetaApplyRequest{NodeID: n.id}, q)
 	return n
 }
@@ -102,7 +102,7 @@ func missingPlugins(paths, names []string) (out []string) {
 const nomadTokenRemedy = "nomad acl policy apply netbridge-agent deploy/nomad/netbridge-agent.hcl\n" +
 	"then write a token with this policy to nomad.tokenFile"
 
-// noPods is the consequence that the report shows if the client is not ready for the pod network.
+// noPods describes the effect of a failed Nomad check.
 const noPods = "Nomad places no pods on this client"
 
 func checkNomad(n nomad, c *agent.Config, running bool) []report.Check {

@@ -28,8 +28,7 @@ const (
 	maxPeers = 20
 	// pingTimeout is how long to wait for the answer of one peer.
 	pingTimeout = 2 * time.Second
-	// closedPort is a port on which nothing normally listens (tcpmux). A refused connection shows that the peer is
-	// reachable.
+	// closedPort is a port that is normally closed. A refused connection shows that the peer is reachable.
 	closedPort = 1
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/wireguard"
 )
 
-// minMTU is the lowest MTU of the overlay that other machines accept (fabric, ValidateNode).
+// minMTU is the lowest MTU of the overlay that other machines accept (see [fabric.Settings.ValidateNode]).
 const minMTU = 1280
 
 func checkEndpoint(endpoint netip.Addr, err error, h host, overhead int) []report.Check {
@@ -52,13 +52,13 @@ func overhead(s *fabric.Settings) int {
 	return vxlan.Overhead
 }
 
-// fabricRange is an address range in the settings of the fabric.
+// fabricRange is an address range in the settings of the pod network.
 type fabricRange struct {
 	key    string
 	prefix netip.Prefix
 }
 
-// checkRanges finds addresses and routes of this machine that conflict with the ranges of the fabric. On a
+// checkRanges finds addresses and routes of this machine that conflict with the ranges of the pod network. On a
 // Kubernetes node, clusterCIDRs are not checked, because the cluster's own network has routes there.
 func checkRanges(s fabric.Settings, n node, own []string, h host) []report.Check {
 	ranges := []fabricRange{{"burstCIDR", s.BurstCIDR}, {"hostCIDR", s.HostCIDR}}

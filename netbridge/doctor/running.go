@@ -9,7 +9,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 )
 
-// checkAgent reports the problems in the agent's status. The parameter configured is true if the agent has already
+// checkAgent reports the problems in the agent's status. The parameter `configured` is true if the agent has already
 // set up this machine.
 func checkAgent(st agent.Status, running, configured bool) []report.Check {
 	var r report.Report
