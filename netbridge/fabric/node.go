@@ -51,7 +51,7 @@ func (id ID) MAC() net.HardwareAddr {
 	return append(net.HardwareAddr{0x02}, sum[:5]...)
 }
 
-// Slot returns a hash of the ID from 0 to n-1. The node starts its search for a free block or address at this index.
+// Slot hashes the ID to a number from 0 to n-1. The node starts its search for a free block or address at this index.
 func (id ID) Slot(n int) int {
 	sum := sha256.Sum256([]byte("slot " + id))
 	return int(binary.BigEndian.Uint32(sum[:]) % uint32(n))
@@ -151,14 +151,14 @@ func (s Settings) ValidateCIDR(id ID, c netip.Prefix) error {
 	return nil
 }
 
-// Accept returns the records that a node may use, and the reason for each record that it rejects. The parameter
-// known has the records that were accepted before.
+// Accept returns the node records that are safe to use, and an error for each rejected record. The second argument has
+// the records that were accepted earlier.
 //
-// If two nodes announce the same addresses, Accept prefers the known record. So a record that claims the range of
-// another node does not get the traffic of its pods.
+// If two nodes announce the same addresses, the earlier record wins. So a new node cannot take over the pod traffic of
+// an existing node.
 //
-// If the WireGuard key of a known node changes, Accept rejects the new record and keeps the known one. Otherwise
-// everybody who can write records could receive the traffic of other nodes.
+// If the WireGuard key of a node changes, Accept keeps the earlier record. Otherwise, everybody who can write records
+// could receive the traffic of other nodes.
 func (s Settings) Accept(records, known map[ID]Node) (accepted map[ID]Node, rejected map[ID]error) {
 	accepted = map[ID]Node{}
 	records, rejected = s.pinKeys(records, known)
@@ -182,8 +182,8 @@ func (s Settings) Accept(records, known map[ID]Node) (accepted map[ID]Node, reje
 	return accepted, rejected
 }
 
-// pinKeys prevents changes of WireGuard keys. It returns a copy of records, in which each node with a changed key has
-// its previous record (from the map known). It also returns an error for each such node.
+// pinKeys prevents changes of WireGuard keys. It returns a copy of the new records. If a node's WireGuard key has
+// changed, the copy has the node's earlier record instead, and the second result has an error for that node.
 func (s Settings) pinKeys(records, known map[ID]Node) (map[ID]Node, map[ID]error) {
 	out, rejected := maps.Clone(records), map[ID]error{}
 	if s.Backend != BackendWireGuard {
@@ -199,8 +199,8 @@ func (s Settings) pinKeys(records, known map[ID]Node) (map[ID]Node, map[ID]error
 	return out, rejected
 }
 
-// rank returns the priority of a record, lowest first: 0 for a known record that has not changed, 1
-// for a changed record of a known node, and 2 for a new node.
+// rank orders conflicting records. The lowest rank wins: 0 is an unchanged record, 1 is a changed record, and 2 is the
+// record of a new node.
 func rank(known, records map[ID]Node, id ID) int {
 	k, ok := known[id]
 	switch {

@@ -27,7 +27,7 @@ type Settings struct {
 	// BlockBits is the prefix length of a block. A block is a subnet of BurstCIDR that one Nomad client reserves
 	// for its pods.
 	BlockBits int `json:"blockBits"`
-	// HostCIDR is the range of the overlay devices: each node has one address.
+	// HostCIDR is the address range for the overlay devices. Each node gets one address from it.
 	HostCIDR netip.Prefix `json:"hostCIDR"`
 	// Backend is the type of the overlay, BackendVXLAN or BackendWireGuard.
 	Backend string `json:"backend"`
@@ -47,8 +47,8 @@ type Settings struct {
 type DNS struct {
 	// Domain is the cluster's domain, without a final dot.
 	Domain string `json:"domain,omitempty"`
-	// Servers are the cluster's DNS servers, in order of preference, on port 53. The addresses of DNS pods always work
-	// here. The address of a DNS Service works only if the Nomad clients run kube-proxy.
+	// Servers are the addresses of the cluster's DNS servers, in order of preference. They must listen on port 53. Use
+	// the addresses of the DNS pods. The address of the DNS Service works only if the Nomad clients run kube-proxy.
 	Servers []netip.Addr `json:"servers,omitempty"`
 }
 
