@@ -25,8 +25,8 @@ func deleteMasqueraded(r Rules) (uint, error) {
 type masqueraded struct{ r Rules }
 
 func (m masqueraded) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {
-	// Use the destination after DNAT, as the source NAT rules do. A conntrack entry stores it as the source of the
-	// reply.
+	// Use the destination after DNAT, as the source NAT rules do. In a conntrack entry, this address is the source of
+	// the reply.
 	src, dst := address(f.Forward.SrcIP), address(f.Reverse.SrcIP)
 	if address(f.Reverse.DstIP) == src || dst == src {
 		return false

@@ -1,7 +1,7 @@
 // Package guard protects the pod network from the machine's other firewall rules. Those rules could masquerade the
-// caller's address, or drop forwarded packets. The package also drops overlay packets from machines that are not peers.
-// It owns one nftables table. Outside this table, it only adds accept rules to the FORWARD chain of iptables, if that
-// chain drops packets.
+// source address of a pod, or drop forwarded packets. The package also drops overlay packets from machines that are not
+// peers. It owns one nftables table. Outside this table, it only adds accept rules to the FORWARD chain of iptables, if
+// that chain drops packets.
 //
 // To keep source addresses, the rule "snat to ip saddr" runs before all other source NAT. The rule translates the
 // source address to itself. The kernel translates a connection only once, so later rules cannot masquerade it. An

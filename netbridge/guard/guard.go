@@ -24,8 +24,7 @@ type Guard struct {
 	nft knftables.Interface
 	log hclog.Logger
 
-	// file is the path of the file that stores the field lastWrite. After a restart, Ensure uses this data to see
-	// whether the table is still correct.
+	// file is the path where Guard saves lastWrite. After a restart, Ensure compares the table with the saved copy.
 	file string
 	lastWrite
 	// last is the state after the last Ensure. It is nil before the first one.
@@ -79,8 +78,8 @@ type Changes struct {
 // Ensure updates the rules. It does not write a table that is already correct.
 //
 // If verify is true, Ensure reads the table from the kernel to find changes by other programs. This is slow, because it
-// starts several processes. If verify is false, Ensure assumes that there are no such changes. A change of peers then
-// needs only one netlink transaction.
+// starts several processes. If verify is false, Ensure skips this read. Adding or removing peers then takes only one
+// netlink transaction.
 func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, error) {
 	var c Changes
 	tx := r.transaction(g.nft)
@@ -207,8 +206,8 @@ func listTable(ctx context.Context) (string, error) {
 }
 
 // ensureForward adds accept rules to the FORWARD chain of iptables if the chain drops packets, as it does with Docker.
-// An accept rule in our own table is not enough, because every chain must accept a packet. Docker loads br_netfilter,
-// so even packets between pods on the same bridge go through FORWARD.
+// An accept rule in our own table is not enough, because a drop in any table discards the packet. Docker loads
+// br_netfilter, so even packets between pods on the same bridge go through FORWARD.
 func ensureForward(r Rules) (int, error) {
 	ipt, rules, err := missingForward(r)
 	for i, rule := range rules {

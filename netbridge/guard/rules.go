@@ -12,7 +12,7 @@ import (
 // Table is the name of the nftables table. Its family is ip.
 const Table = "netbridge"
 
-// Rules has the devices, addresses and port from which the rules of the nftables table are generated.
+// Rules is the input for generating the nftables table: devices, addresses and a port.
 type Rules struct {
 	// Device is the name of the overlay device.
 	Device string
@@ -52,8 +52,8 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 	tx.Delete(&knftables.Table{})
 	tx.Add(&knftables.Table{})
 	tx.Add(&knftables.Set{Name: peerSet, Type: "ipv4_addr"})
-	// For speed, rules that apply to few packets are in separate chains. Other packets then cost only one check: the
-	// condition of the jump to that chain.
+	// For speed, rules that apply to few packets are in separate chains. Most packets skip each such chain with one
+	// check.
 	add := func(c *knftables.Chain, rules []string) {
 		tx.Add(c)
 		for _, rule := range rules {
@@ -74,13 +74,14 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 	port := fmt.Sprintf("udp dport %d ", r.Port)
 	arriving := []string{"iifname " + r.device() + " jump inner", port + "fib daddr type local goto tunnel"}
 	if r.Bridge != "" {
-		// Prevent spoofing: drop packets from other devices that have a source address of the pod network.
+		// Prevent spoofing. A packet with a source address of the pod network must come from the overlay, the bridge or
+		// the loopback device.
 		arriving = append(arriving,
 			fmt.Sprintf(`iifname != { %s, %q, "lo" } ip saddr %s drop`, r.device(), r.Bridge, braces(r.overlay())))
 	}
 	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw", arriving...)
-	// A pod could forge tunnel packets, and get them to the tunnel's UDP port in three ways: as a broadcast, through a
-	// Service, or masqueraded with the address of the pod's machine. The chain "indirect" drops them.
+	// A pod could send forged packets to the tunnel's UDP port. The chain "indirect" drops packets that a Service has
+	// redirected there, and packets whose source is not a peer.
 	chain("indirect", "ct status dnat drop", "ip saddr != @"+peerSet+" drop")
 	hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
 	hook("leaving", knftables.FilterType, knftables.OutputHook, "raw",
@@ -98,15 +99,14 @@ const serviceMark = "meta mark & 0x4000 == 0x4000"
 //   - Packets from local pods that leave the pod network get the machine's address.
 //   - Packets from the machine itself into the pod network get the machine's overlay address.
 //
-// The last rule is for calls to a Service. The kernel chooses their source address before DNAT reveals that the
-// destination is a pod. So it chooses the machine's real address, which peers reject.
+// The last rule is needed when the machine itself connects to a Service. The kernel chooses the source address before
+// DNAT, so it chooses the machine's real address. Peers would reject that address.
 func (r Rules) nomasq() []string {
 	bursts, overlay := braces([]netip.Prefix{r.Burst, r.Host}), braces(r.overlay())
 	rules := []string{serviceMark + " return"}
 	if len(r.Local) > 0 {
-		// Masquerade the packets of a pod that reaches itself through a Service (hairpin). We cannot leave this to
-		// kube-proxy. Version 1.37 no longer marks these packets. The masquerade rule of kube-proxy runs too late,
-		// after our snat rule, and covers the pods of only one virtual node.
+		// Masquerade the packets of a pod that reaches itself through a Service (hairpin). kube-proxy 1.37 cannot do
+		// this for us, because its masquerade rule runs after our snat rule.
 		rules = append(rules, "ct status dnat ip saddr . ip daddr "+selfPairs(r.Local)+" masquerade")
 	}
 	rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", bursts, overlay))
