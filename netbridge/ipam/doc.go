@@ -1,10 +1,9 @@
-// Package ipam assigns addresses to the pods of one Nomad client. It has a store on disk, the CNI
-// IPAM plugin that the bridge plugin calls, and a garbage collector for addresses whose DEL call
-// was lost.
+// Package ipam assigns addresses to the pods of one Nomad client. It has a store on disk, the CNI IPAM plugin that the
+// bridge plugin calls, and a garbage collector for addresses whose DEL call was lost.
 //
-// Each assigned address is a file with the address as its name and the owner as its content, so you
-// can read the store with ls and cat. The owner is the container ID, which is the ID of the Nomad
-// allocation. So a pod keeps its address when Nomad's agent or the machine restarts. A machine has
-// one store for all its CNI networks: with a store for each network, two pods could get the same
-// address.
+// Each assigned address is a file with the address as its name and the owner as its content, so you can read the store
+// with ls and cat. The owner is the ID of the Nomad allocation, which CNI calls the container ID. This ID survives a
+// restart of Nomad or the machine, so the pod keeps its address.
+//
+// A machine has one store for all its CNI networks: with a store for each network, two pods could get the same address.
 package ipam

@@ -28,9 +28,9 @@ func netnsExists(netns string) bool {
 	return err == nil
 }
 
-// Collect releases the addresses of containers that no longer exist, and returns these addresses. It keeps the
-// containers in the given set. It also keeps a container whose network namespace exists, because Nomad does not list
-// the running containers of a purged job.
+// Collect releases the addresses of containers that no longer exist, and returns these addresses. A container exists if
+// it is in the given set, or if its network namespace exists. The second test is needed because Nomad does not list the
+// containers of a purged job.
 func (c *Collector) Collect(live map[string]bool) (released []netip.Addr, err error) {
 	err = c.Store.locked(func() error {
 		entries, err := c.Store.entries()
