@@ -27,9 +27,8 @@ type Peer struct {
 // Goal describes the peers and routes that a backend must set up in the kernel.
 type Goal struct {
 	Peers []Peer
-	// Unreachable are the ranges of the pod network that get a route of the type "unreachable". The kernel rejects
-	// packets to these ranges unless a more specific route exists. Otherwise packets to unknown pods would go to the
-	// default gateway.
+	// Unreachable are the ranges of the pod network that get a route of the type "unreachable". These routes keep
+	// packets to unknown pods from going to the default gateway. The more specific routes of the peers still win.
 	Unreachable []netip.Prefix
 	// Prune makes Ensure remove the peers and routes that this Goal does not list.
 	Prune bool
@@ -41,8 +40,8 @@ type Changes struct {
 	Device  bool
 	Set     int
 	Removed int
-	// Repeat is true if the caller must allow the new peers in the firewall, and then call Ensure again. The second
-	// call starts the WireGuard handshakes. Before that, the firewall would drop the peers' responses.
+	// Repeat asks the caller to allow the new peers in the firewall, and then to call Ensure again. The second call
+	// starts the WireGuard handshakes, which need the open firewall.
 	Repeat bool
 }
 
