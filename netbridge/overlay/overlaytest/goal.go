@@ -29,8 +29,8 @@ func Peer(n byte, cidrs ...string) overlay.Peer {
 	return p
 }
 
-// Goal returns a sample desired state. It has two peers and three pod ranges, which need five routes in total. It
-// also has one unreachable range.
+// Goal returns a sample desired state. It has two peers, three pod ranges and one unreachable range. Each peer and each
+// pod range needs a route.
 func Goal() overlay.Goal {
 	return overlay.Goal{
 		Prune:       true,
@@ -39,7 +39,7 @@ func Goal() overlay.Goal {
 	}
 }
 
-// Many returns a goal with count peers, at most 45,000. Each has one range.
+// Many returns a goal with the given number of peers, at most 45,000. Each peer has one range.
 func Many(count int) overlay.Goal {
 	g := overlay.Goal{Prune: true}
 	for i := range count {
