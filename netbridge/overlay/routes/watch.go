@@ -23,8 +23,8 @@ const (
 	resubscribeDelay = 200 * time.Millisecond
 )
 
-// Source subscribes to one kind of kernel event, until the channel done is closed. It returns a function that reads the
-// events, and passes each relevant one to the callback. That function blocks until the subscription ends.
+// Source subscribes to one kind of kernel event. The subscription ends when the channel is closed. The returned
+// function passes each relevant event to the callback, and blocks until the subscription ends.
 type Source func(done <-chan struct{}, changed func(what string)) (read func(), err error)
 
 // Watch subscribes to the sources and returns. In the background, it passes their events to the callback until ctx
