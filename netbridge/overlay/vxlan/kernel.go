@@ -11,7 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/routes"
 )
 
-// dump reads the neighbours and forwarding entries of the device, and the main table.
+// dump reads the neighbours, forwarding entries and routes of the device from the kernel.
 func dump(link netlink.Link) (table, error) {
 	t := newTable()
 	index := link.Attrs().Index

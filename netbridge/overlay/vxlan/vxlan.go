@@ -165,7 +165,8 @@ func (b *Backend) mismatch(link netlink.Link) string {
 	return ""
 }
 
-// configureDevice sets the MAC address, MTU and IP address, and sets the device up. The device can be in use.
+// configureDevice sets the MAC address, MTU and IP address, and enables the device. It is safe to call while the device
+// carries traffic.
 func (b *Backend) configureDevice(link netlink.Link) error {
 	if a := link.Attrs(); !bytes.Equal(a.HardwareAddr, b.cfg.MAC) {
 		if err := netlink.LinkSetHardwareAddr(link, b.cfg.MAC); err != nil {
