@@ -1,8 +1,6 @@
-// Package wireguard is the backend that encrypts. It has one WireGuard device. For each peer, it
-// sets the public key, the endpoint and the allowed IPs with wgctrl, and also the routes.
+// Package wireguard is the encrypted overlay backend. It manages one WireGuard device, with its peers and routes.
 //
-// It uses the kernel's WireGuard if there is one. Otherwise it uses the device of a separate process
-// ([userspace]), through its socket in /var/run/wireguard.
+// It prefers the kernel's WireGuard. If the kernel has none, a separate process provides the device (see [userspace]).
 //
 // It never changes a peer that is correct, so that sessions continue when the agent restarts.
 package wireguard

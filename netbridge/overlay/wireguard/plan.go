@@ -16,14 +16,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 )
 
-// firstKeepalive is the keepalive interval of a peer until its first handshake. Its purpose is to start that handshake:
-// WireGuard starts one as soon as a keepalive is set.
+// firstKeepalive is the keepalive interval of a peer until its first handshake. Setting a keepalive makes WireGuard
+// start the handshake at once. Without a handshake, a recreated device would drop the peer's packets.
 //
-// This matters after the device was recreated. The peer still encrypts with the old session, which the new device does
-// not have. So the device drops the peer's packets until the handshake.
-//
-// The first call of Ensure adds a new peer without a keepalive, because the firewall would still drop the peer's
-// response. WireGuard would then retry only after five seconds. The second call sets the keepalive.
+// Ensure sets the keepalive only in its second call, after the caller has opened the firewall for the new peer (see
+// [overlay.Changes]). An earlier handshake would fail, and WireGuard would retry only after five seconds.
 const firstKeepalive = 25 * time.Second
 
 // peer is the current or the desired state of a peer.
@@ -145,7 +142,7 @@ func diff(k wgtypes.Key, w, h peer, exists, prune bool) (change, bool) {
 	if keepaliveDiffers {
 		c.cfg.PersistentKeepaliveInterval = &keepalive
 	}
-	// A keepalive change must not recreate a peer that was just removed. UpdateOnly prevents this.
+	// An empty c.text means that at most the keepalive changes. Such a change must never create a peer.
 	c.cfg.UpdateOnly = c.text == ""
 	return c, keepaliveDiffers || c.text != ""
 }

@@ -219,7 +219,7 @@ func (b *Backend) setKeyAndPort(client *wgctrl.Client, dev *wgtypes.Device) (boo
 	return newKey, nil
 }
 
-// configurePeers applies the changes. It returns the number of peers in which more than the keepalive has changed.
+// configurePeers applies the changes, and returns the number of changed peers. Changes of the keepalive do not count.
 func (b *Backend) configurePeers(client *wgctrl.Client, changes []change) (int, error) {
 	if len(changes) == 0 {
 		return 0, nil
