@@ -18,9 +18,8 @@ import (
 const (
 	// Table is the name of the table, in the family ip.
 	Table = "netbridge-policies"
-	// EngineTable is the nftables table (family inet) of the policy engine, kube-network-policies. The engine creates
-	// it, but netbridge configures the engine so that these rules match no packets. [Table] sends packets to the engine
-	// instead.
+	// EngineTable is the nftables table (family inet) that the policy engine, kube-network-policies, creates. netbridge
+	// makes sure that this table matches no packets. Only our own [Table] sends packets to the engine.
 	EngineTable = "netbridge-policy-engine"
 	// Queue is the number of the netfilter queue.
 	Queue = 8473
@@ -128,9 +127,9 @@ func Remove() error {
 	return cmp.Or(err, c.Flush())
 }
 
-// commit writes the table t and its rules in one transaction. The callback more can add other changes to this
-// transaction. To replace the old rules, commit flushes the chain. Deleting the chain would make the kernel drop all
-// packets that wait for the policy engine.
+// commit writes the table t and its rules in one transaction. The callback can add other changes to this transaction.
+// To replace the old rules, commit flushes the chain. Deleting the chain would make the kernel drop all packets that
+// wait for the policy engine.
 func commit(t *nftables.Table, bridge string, more func(*nftables.Conn) error) (err error) {
 	// Try both ways to queue a packet: some kernels have only iptables' NFQUEUE, and others only nftables' queue.
 	number := xt.Unknown(binary.NativeEndian.AppendUint16(nil, Queue))
@@ -180,8 +179,8 @@ func rules(bridge string, queue expr.Any) [][]expr.Any {
 		append(isolated(expr.MetaKeyOIFNAME, destination), drop),
 		slices.Concat(checked(source), state(expr.CtStateBitNEW), rule{queue}),
 		slices.Concat(checked(destination), state(expr.CtStateBitNEW), rule{queue}),
-		// Packets of a Checked address that get here are invalid: their connection is neither new nor established. Drop
-		// them, because a truncated TCP header would crash the policy engine (v0.8.0, parsePacket).
+		// The remaining packets of checked pods are invalid, for example because their TCP header is truncated. Drop
+		// them, because they can crash the policy engine (v0.8.0, parsePacket).
 		append(checked(source), drop),
 		append(checked(destination), drop),
 	}
