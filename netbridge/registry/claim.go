@@ -17,7 +17,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// States of a reservation in Consul. Only blocks use Active. A reserved overlay address has an empty state.
+// A node reserves two things in Consul: address blocks for its pods, and one overlay address. These are the states of a
+// reservation. The state of an overlay address is empty until it is released.
 const (
 	// Active is the state of a reserved block.
 	Active = "active"
@@ -191,11 +192,10 @@ func (r *Registry) node(ctx context.Context, id fabric.ID) (n *fabric.Node, inde
 }
 
 // pickBlocks chooses the node's address blocks. It returns them sorted, and the Consul writes that reserve the new
-// ones. It takes blocks in this order:
-//  1. All blocks that the node already owns in Consul.
-//  2. All blocks that the node's pods use (q.Held).
-//  3. Never-used blocks, until the node has q.Blocks.
-//  4. Released blocks, oldest first, until the node has q.Blocks.
+// ones.
+//
+// The node keeps all blocks that it owns in Consul or that its pods use. If it needs more, it takes blocks that were
+// never used. After those, it takes released blocks, oldest first.
 func (r *Registry) pickBlocks(q Request, blocks map[netip.Prefix]owner) ([]netip.Prefix, api.KVTxnOps, error) {
 	var own []netip.Prefix
 	var ops api.KVTxnOps
@@ -226,8 +226,8 @@ func (r *Registry) pickBlocks(q Request, blocks map[netip.Prefix]owner) ([]netip
 			take(p)
 		}
 	}
-	// Fail only without any block. With fewer blocks than requested, the node must still publish its record for its
-	// existing pods.
+	// Fewer blocks than requested are not an error, because the node must still publish its record for its existing
+	// pods.
 	if len(own) == 0 {
 		return nil, nil, fmt.Errorf("burstCIDR %s has no free block: %d of %d are in use",
 			q.Settings.BurstCIDR, len(blocks), q.Settings.Blocks())

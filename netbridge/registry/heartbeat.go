@@ -10,8 +10,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// Heartbeat writes the current time to the node's key in seen/, unless the last heartbeat is newer than interval. The
-// heartbeat has its own key, because each change of a node's record wakes the watches of all nodes.
+// Heartbeat writes the current time to the node's heartbeat key in Consul. It writes at most once in each interval. The
+// heartbeat is not in the node's record, because each change of a record wakes the watches of all nodes.
 func (r *Registry) Heartbeat(ctx context.Context, id fabric.ID, interval time.Duration) error {
 	key := r.prefix + seenDir + string(id)
 	q, cancel := queryOptions(ctx)

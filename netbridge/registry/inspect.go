@@ -12,8 +12,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// List reads the published node records once. The parameter self is the ID of this node. If its record is missing,
-// List.Incomplete wraps [ErrNoRecord].
+// List reads the published node records once. If this node's own record is missing, the result's field Incomplete wraps
+// [ErrNoRecord].
 func (r *Registry) List(ctx context.Context, self fabric.ID) (List, error) {
 	q, cancel := queryOptions(ctx)
 	defer cancel()

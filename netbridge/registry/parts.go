@@ -19,8 +19,8 @@ const Parts = 16
 
 const hexDigits = "0123456789abcdef"
 
-// CheckParts returns an error if the node's ID fits into none of a [Watcher]'s groups (see [Parts]). The part of the ID
-// after the slash must start with a lower-case hexadecimal digit.
+// CheckParts returns an error if a [Watcher] cannot assign the node to a part. The first character of the ID's name
+// selects the part, so it must be a lower-case hexadecimal digit.
 func CheckParts(self fabric.ID) error {
 	name := self.Name()
 	if name == "" || !strings.Contains(hexDigits, name[:1]) {
@@ -60,9 +60,8 @@ func (a answer) same(b answer) bool {
 	})
 }
 
-// merge combines the last answers for all key prefixes into one list of nodes. The parameter known has the nodes of the
-// last complete list. If one of these nodes is missing now, Consul may have lost its data. To find out, merge reads the
-// marker key nodes/.keep, which none of the prefixes covers.
+// merge combines the last answers for all parts into one list of nodes. If a previously known node is missing, Consul
+// may have lost its data. merge then calls [Registry.CheckIntact] to find out.
 func (w *Watcher) merge(ctx context.Context, parts []part, known map[fabric.ID]fabric.Node) List {
 	l := List{Nodes: map[fabric.ID]fabric.Node{}, Broken: map[string]error{}}
 	for _, p := range parts {

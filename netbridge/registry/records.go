@@ -31,9 +31,10 @@ type Record struct {
 	nodeIndex, seenIndex uint64
 }
 
-// Records reads the records of all nodes, except invalid ones. It includes nodes that have a heartbeat but no
-// record: if somebody deleted the record, the node's addresses are still reserved. It fails if the list may be
-// incomplete.
+// Records reads the records of all nodes, and skips invalid records. It fails if the list may be incomplete.
+//
+// If somebody has deleted a node's record, the node's addresses are still reserved. So the result also has an entry for
+// each node that has only a heartbeat.
 func (r *Registry) Records(ctx context.Context) (map[fabric.ID]Record, error) {
 	// Read the heartbeats before the records. A node that joins between the two reads then has a record but no
 	// heartbeat in the result. This is safe, because Release never removes a node without a heartbeat.

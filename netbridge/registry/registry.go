@@ -71,10 +71,10 @@ func (r *Registry) settings(ctx context.Context) (s fabric.Settings, index uint6
 	return s, pair.ModifyIndex, nil
 }
 
-// SetSettings writes the settings, unless another process writes them at the same time. It rejects
-// changes that would cut off nodes:
-//   - burstCIDR, hostCIDR, blockBits and backend cannot change while Consul has address reservations. The
-//     reserved addresses are in the old ranges, and nodes with different backends cannot reach each other.
+// SetSettings writes the settings. It fails if another process writes them at the same time. It also rejects changes
+// that would cut off nodes:
+//   - burstCIDR, hostCIDR, blockBits and backend cannot change while Consul has address reservations. The reserved
+//     addresses are in the old ranges, and nodes with different backends cannot reach each other.
 //   - clusterCIDRs must contain the ranges that the nodes announce.
 func (r *Registry) SetSettings(ctx context.Context, s fabric.Settings) error {
 	if err := s.Validate(); err != nil {

@@ -31,8 +31,8 @@ type List struct {
 	Incomplete error
 	// Broken has the keys whose values are not valid records.
 	Broken map[string]error
-	// Unclaimed has the nodes that announce addresses that are not reserved for them. The watcher leaves it nil. The
-	// caller can set it to the result of [Registry.Unclaimed].
+	// Unclaimed lists the nodes that announce addresses without a reservation. The watcher leaves it nil. The caller
+	// can set it to the result of [Registry.Unclaimed].
 	Unclaimed map[fabric.ID]error
 }
 
@@ -44,9 +44,9 @@ type Watcher struct {
 	Registry *Registry
 	// Self is the ID of this node. If its record is missing in Consul, the watcher marks the [List] as incomplete.
 	Self fabric.ID
-	// Parts is the number of groups into which the watcher divides the records: 1 or the constant [Parts]. With 1,
-	// Consul sends all records after each change. With groups, it sends only the changed group. But the watcher then
-	// needs 2*Parts blocking queries: one for each group and node kind.
+	// Parts selects how the watcher reads the records. With 1, it runs one query, and Consul sends all records after
+	// each change. With 16, it splits the records by the first digit of the node ID, and Consul sends only the changed
+	// part. This takes 32 queries: 16 for Kubernetes nodes and 16 for Nomad clients.
 	Parts int
 	// Handle is called with each new list of nodes, always from the same goroutine.
 	Handle func(List)
@@ -210,7 +210,7 @@ func (w *Watcher) parse(a answer) part {
 	return p
 }
 
-// single returns the list of nodes if one Consul query reads all records. It also checks whether the list is complete.
+// single builds the list of nodes for a watcher that uses only one query. It also checks whether the list is complete.
 func (w *Watcher) single(p part) List {
 	l := p.List
 	if l.Incomplete == nil && !p.sentinel {
