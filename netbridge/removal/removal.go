@@ -19,8 +19,8 @@ type Guard[K cmp.Ordered] struct {
 	// [DefaultHold].
 	Hold time.Duration
 
-	// missingSince maps each entry whose removal was delayed to the time when the entry went missing. The end of the
-	// delay does not clear this time. Forget clears it, and so does a call of Check that no longer lists the entry.
+	// missingSince records when each delayed entry went missing. An entry stays in the map until it reappears in the
+	// store, or until Forget is called.
 	missingSince map[K]time.Time
 	doubtUntil   time.Time
 }
@@ -35,13 +35,13 @@ func (g *Guard[K]) Doubt(until time.Time) {
 }
 
 // Check divides the missing entries into those to remove now and those to keep for a while, both sorted. The
-// parameter total counts all entries, including the missing ones. recheckAt is when the first kept entry can be
+// parameter `total` counts all entries, including the missing ones. recheckAt is when the first kept entry can be
 // removed.
 //
 // If an entry comes back and vanishes again, its delay starts again.
 func (g *Guard[K]) Check(now time.Time, missing []K, total int) (remove, hold []K, recheckAt time.Time) {
-	// Two things suggest that the store has lost data. Either Doubt was called, or more than half of the entries are
-	// missing. A single missing entry is not enough.
+	// Suspect data loss if Doubt was called recently. Also suspect it if more than half of the entries, and at least
+	// two, are missing.
 	suspicious := !now.After(g.doubtUntil) || len(missing) > 1 && 2*len(missing) > total
 	missingSince := map[K]time.Time{}
 	for _, k := range slices.Sorted(slices.Values(missing)) {
@@ -53,8 +53,8 @@ func (g *Guard[K]) Check(now time.Time, missing []K, total int) (remove, hold []
 			}
 			since = now
 		}
-		// Remember the start of the delay even after its end. Otherwise, if the caller fails to remove the entry, the
-		// next Check would start a new delay.
+		// Keep the entry in the map even if its delay is over. If the caller fails to remove the entry, the next Check
+		// must not start a new delay.
 		missingSince[k] = since
 		due := since.Add(cmp.Or(g.Hold, DefaultHold))
 		if !due.After(now) {
