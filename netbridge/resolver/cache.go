@@ -14,8 +14,7 @@ const (
 	cacheSize = 10000
 	// maxTTL limits the TTL of an answer.
 	maxTTL = time.Hour
-	// maxNegativeTTL limits the TTL of a negative answer. It is shorter than RFC 2308, section 5 allows, because pods
-	// must find a new Service soon.
+	// maxNegativeTTL limits the TTL of a negative answer. RFC 2308 allows hours, but pods must find a new Service soon.
 	maxNegativeTTL = 30 * time.Second
 	// staleLimit is how long an answer stays in the cache after its TTL has expired (RFC 8767, section 5).
 	staleLimit = 24 * time.Hour

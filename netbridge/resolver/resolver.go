@@ -21,7 +21,7 @@ const (
 	// queryTimeout limits a query to one server. Three attempts fit in the 5 seconds that a pod waits (resolv.conf(5)).
 	queryTimeout = 1500 * time.Millisecond
 	// staleDelay is how long the resolver waits for a server before it returns an expired answer from the cache. RFC
-	// 8767, section 5 suggests 1.8 s.
+	// 8767 calls this the client response timer.
 	staleDelay = 500 * time.Millisecond
 	// udpSize is the largest UDP answer that needs no fragmentation (RFC 9715).
 	udpSize = 1232
@@ -45,8 +45,8 @@ type Resolver struct {
 	queries singleflight.Group
 }
 
-// New returns a resolver without zones. It cannot answer until you call SetZones. The callback count is for metrics: it
-// gets the zone and the source of each answer, such as [FromCache].
+// New returns a resolver without zones. It cannot answer until you call SetZones. The callback `count` is for metrics:
+// it gets the zone and the source of each answer, such as [FromCache].
 func New(log hclog.Logger, count func(zone, source string)) *Resolver {
 	r := &Resolver{count: count, log: log, cache: newCache()}
 	r.SetZones(nil)
