@@ -43,7 +43,8 @@ func (p *Provider) serveHealth(l net.Listener) {
 	_ = (&http.Server{Handler: mux, ReadTimeout: time.Minute, WriteTimeout: time.Minute}).Serve(l) // until l is closed
 }
 
-// cachedMetrics gathers the metrics at most twice a second. Callers are anonymous, and each gathering reads all pods.
+// cachedMetrics gathers the metrics at most twice a second. The limit is needed because the endpoint has no
+// authentication, and gathering reads all pods.
 func cachedMetrics() prometheus.GathererFunc {
 	limit := rate.Sometimes{Interval: 500 * time.Millisecond}
 	var latest atomic.Value

@@ -259,7 +259,7 @@ func (f finder) Find(namespace, name string) (*corev1.Pod, *api.Allocation, erro
 	return f.ctrl.Find(f.node, namespace, name)
 }
 
-// podsOf returns the pods of a virtual node that have not ended, with their running containers.
+// podsOf returns a virtual node's active pods, with their running containers.
 func podsOf(ctrl *pods.Controller, vn config.VirtualNode) []stats.Pod {
 	var out []stats.Pod
 	for _, pod := range ctrl.Pods(vn.Name) {
