@@ -26,7 +26,7 @@ type Finder struct {
 
 // Pool describes the Nomad clients that belong to one virtual node.
 type Pool struct {
-	// Namespace is the Nomad namespace of the test jobs.
+	// Namespace is the Nomad namespace for the jobs that test KVM.
 	Namespace string
 	// Contains reports whether a client is in the pool and ready.
 	Contains func(node.ClientInfo) bool
@@ -61,9 +61,9 @@ func (f *Finder) Run(ctx context.Context) {
 	}
 }
 
-// namespace returns the Nomad namespace for the test job of a client. ok reports whether to test the client. A client
-// is tested only if its accelerator is unknown, it has qemu, and it is in a pool. It must also be amd64, because the
-// test guest needs a PC BIOS.
+// namespace returns the Nomad namespace for a client's test job. It returns false if the client needs no test. A client
+// needs a test if it belongs to one of f.Pools, has qemu, and has no result yet. Only amd64 clients are tested, because
+// the test guest needs a PC BIOS.
 func (f *Finder) namespace(c node.ClientInfo) (name string, ok bool) {
 	if !c.QEMU || c.Accelerator != "" || c.Arch != "amd64" {
 		return "", false

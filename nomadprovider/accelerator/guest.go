@@ -26,10 +26,9 @@ const (
 
 var errNotStarted = errors.New("the guest was not started: the client has no capacity for it, or is gone")
 
-// bootSector returns a one-sector disk with a program that powers the machine off. The BIOS starts the program in real
-// mode. The program enters 64-bit mode and runs cmpxchg16b. Linux needs this instruction, and some nested hypervisors
-// do not support it. To power off, the program writes SLP_EN for state S5 to the ACPI register PM1a_CNT. SeaBIOS puts
-// this register at port 0x604 on qemu's machine "pc".
+// bootSector returns a one-sector disk with a test program. The program runs the 64-bit instruction cmpxchg16b, which
+// Linux needs and some nested hypervisors lack. If that works, the program powers the machine off through ACPI (port
+// 0x604 on qemu's machine "pc").
 func bootSector() []byte {
 	b := make([]byte, 512)
 	copy(b, []byte{ // at 0x7c00
