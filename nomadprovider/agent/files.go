@@ -106,8 +106,7 @@ const (
 	tempPattern  = "..*"
 )
 
-// volume writes a new version of a volume's files into a separate directory. Commit makes that version the current
-// one.
+// volume is an update of a volume in progress. The new files go into a separate directory, and Commit switches to it.
 type volume struct {
 	dir, next string // the directories of the volume and of the new version
 	gid       int

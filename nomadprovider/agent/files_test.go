@@ -201,6 +201,6 @@ func TestFailedWriteLeavesNothing(t *testing.T) {
 	left, _ := filepath.Glob(podfiles.Dir(p.allocation) + "*")
 	for _, path := range left {
 		t.Errorf("%s remains", path)
-		_ = os.RemoveAll(path)
+		_ = os.RemoveAll(path) // the test has already failed
 	}
 }

@@ -112,9 +112,9 @@ func (r *runs) follow(ctx context.Context, watcher *fsnotify.Watcher) {
 	}
 }
 
-// readAll reads the record files of all containers. Some exit codes may still be unknown, so the caller must get them
-// from Docker's past events. readAll returns the time at which to begin: the earliest start of a container without an
-// exit code. If no exit code is missing, it returns the current time.
+// readAll reads the record files of all containers. Some exit codes may still be unknown, so the caller must replay
+// Docker's past events. readAll returns the time from which to replay them. This is the earliest start of a container
+// without an exit code, or else the current time.
 func (r *runs) readAll() (since time.Time) {
 	since = time.Now()
 	names, err := r.Dir.Names()

@@ -27,9 +27,9 @@ import (
 const (
 	// streamIdle is how long a stream may be idle, as in the kubelet (pkg/kubelet/apis/config/v1beta1/defaults.go).
 	streamIdle = 4 * time.Hour
-	// streamCreation is how long a client may take to open its streams, as in the kubelet (cri/streaming).
+	// streamCreation is how long kubectl may take to open its streams, as in the kubelet (cri/streaming).
 	streamCreation = 30 * time.Second
-	// drainTimeout is how long a client can continue to send after the pod has closed a forwarded connection, as in
+	// drainTimeout is how long kubectl can continue to send after the pod has closed a forwarded connection, as in
 	// containerd (internal/cri/server/sandbox_portforward_linux.go).
 	drainTimeout = time.Second
 )
@@ -99,8 +99,8 @@ func (a *Agent) serveStreams(w http.ResponseWriter, r *http.Request,
 	serve(hangup.Writer(w, cancel), r.WithContext(ctx), &session{Agent: a, ctx: ctx, stdin: o.Stdin}, o)
 }
 
-// ExecInContainer implements [crirc.Executor]. It returns a non-zero exit code as an unwrapped CodeExitError, because
-// the streaming library does not look inside wrapped errors.
+// ExecInContainer implements [crirc.Executor]. It reports a non-zero exit code as a CodeExitError. Do not wrap this
+// error: the streaming library would not recognize it.
 func (s *session) ExecInContainer(ctx context.Context, _, _, container string, argv []string,
 	in io.Reader, out, errOut io.WriteCloser, tty bool, resize <-chan crirc.TerminalSize, _ time.Duration) error {
 	if !s.stdin {

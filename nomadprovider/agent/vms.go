@@ -54,12 +54,12 @@ type podVM struct {
 
 func (m *podVM) path(name string) string { return filepath.Join(m.dir, name) }
 
-// disk returns the path at which to create a disk. For an in-memory or persistent disk, it also creates a symbolic
-// link to the disk in the VM's task directory.
+// disk returns the path at which to create a disk. For an in-memory or persistent disk, it also creates a symbolic link
+// to the disk in the VM's task directory.
 //
-// The arguments "dir" and "memory" apply only to in-memory disks. The disk is created in the directory "dir". The
-// caller may later rename that directory to "memory", so the link points into "memory".
-func (m *podVM) disk(e agentapi.Entry, dir, memory string) (string, error) {
+// An in-memory disk is created in createDir. The caller may later rename createDir to finalDir, so the link points into
+// finalDir.
+func (m *podVM) disk(e agentapi.Entry, createDir, finalDir string) (string, error) {
 	switch {
 	case filepath.IsAbs(e.Disk):
 		return e.Disk, nil // in a host volume of Nomad
@@ -75,7 +75,7 @@ func (m *podVM) disk(e agentapi.Entry, dir, memory string) (string, error) {
 		return m.path(e.Disk), nil
 	}
 	name := filepath.Base(e.Disk)
-	return filepath.Join(dir, name), vmimage.Link(filepath.Join(memory, name), m.path(e.Disk))
+	return filepath.Join(createDir, name), vmimage.Link(filepath.Join(finalDir, name), m.path(e.Disk))
 }
 
 // vmConfigFile is a file in the directory of a VM's task. After a restart, the agent reads it to find the VM.
