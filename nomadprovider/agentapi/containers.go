@@ -101,8 +101,8 @@ type Run struct {
 	Image string `json:"image,omitempty"`
 }
 
-// Change is one message in the response of [RunsPath]. It sets at most one of the fields Run (the container's new
-// state), Event and Attempts (probe results). If it sets none, Nomad has removed the container's allocation.
+// Change is one message in the response of [RunsPath]. It carries a new state, an event or probe results of one
+// container. If it carries none of these, Nomad has removed the container's allocation.
 type Change struct {
 	Container string `json:"container"` // its [ContainerName]
 	// Log is the name of the container's log, from runtimespec.LogName. The name contains the pod's UID.

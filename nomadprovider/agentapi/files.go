@@ -88,7 +88,7 @@ type Image struct {
 	PrivateHosts []string `json:"privateHosts,omitempty"`
 }
 
-// Process describes the container of a VM's pod: its environment variables and its optional command. Words is the
+// Process holds the environment variables and the optional command that the pod spec gives to a VM. Words is the
 // command followed by its arguments.
 type Process struct {
 	Env   []Variable `json:"env,omitempty"`
