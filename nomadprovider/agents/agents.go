@@ -289,8 +289,8 @@ func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) (ok b
 		_, err := a.nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{
 			NodeID: client.ID, Meta: map[string]*string{translate.AgentMeta: version},
 		}, (&api.QueryOptions{}).WithContext(ctx))
-		// Ask for a retry only if the client's agent is connected. Otherwise the client may be down for a long time.
-		// Run calls updateMeta again anyway when the client changes.
+		// Retry a failed write only if the client's agent is connected. A disconnected client may stay down for a long
+		// time, and Run calls updateMeta anyway when the client changes.
 		ok = ok && (err == nil || c == nil)
 		switch {
 		case err == nil || ctx.Err() != nil:

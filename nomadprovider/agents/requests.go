@@ -108,7 +108,7 @@ func (a *Agents) Errors(ctx context.Context, client, vm string) (string, error) 
 	return string(text), err
 }
 
-// Done marks a container as done, so that other containers no longer wait for it.
+// Done records that a container has ended and will not restart. Other containers then no longer wait for it.
 func (a *Agents) Done(ctx context.Context, client, container string) error {
 	if err := a.connected(client); err != nil {
 		return err
