@@ -213,9 +213,8 @@ func (c *Cache) deregistered(k jobKey, index uint64) {
 	}
 }
 
-// updateExisting is like update, but does nothing if the job has no entry. A missing entry means that the job was
-// deleted. A new job would already have an entry, because Nomad sends a job's event before the events of its
-// allocations.
+// updateExisting is like update, but it ignores a job that is not in the cache. Such a job was deleted: Nomad always
+// reports a new job before it reports the job's allocations.
 func (c *Cache) updateExisting(k jobKey, change func(*Entry) bool) {
 	c.change(k, false, change)
 }
@@ -324,12 +323,11 @@ func (c *Cache) handleAlloc(ev nomadstream.Event) error {
 	return nil
 }
 
-// Nomad sends events of these types both when it stops a job and when it deletes one (nomad/structs/event.go).
+// These are the event types for a job that was stopped or deleted (nomad/structs/event.go). Nomad uses them in two
+// topics: jobs and evaluations.
 //
-// For a deleted job, only some Nomad versions send a job event. So the cache relies on the evaluation event.
-//
-// For a stopped job, Nomad first sends a job event, and then an evaluation event with the same Raft index.
-// [Cache.deregistered] sees that the indexes are equal, and keeps the job.
+// The cache detects a deletion from the evaluation event, because some Nomad versions send no job event for it. A
+// stopped job has both events, with the same Raft index. [Cache.deregistered] keeps such a job.
 const (
 	typeDeregistered      = "JobDeregistered"
 	typeBatchDeregistered = "JobBatchDeregistered"
