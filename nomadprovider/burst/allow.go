@@ -66,7 +66,8 @@ func (c *controller) reconcilePod(ctx context.Context, key string) error {
 	return c.evictUnplaced(ctx, key, pod)
 }
 
-// decide lets an unschedulable pod burst: it adds the toleration for the first virtual node that can run the pod.
+// decide checks whether an unschedulable pod may burst. If so, it adds the toleration for the first virtual node that
+// can run the pod.
 func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) error {
 	if _, ok := c.justAllowed.Get(pod.UID); ok { // let kube-scheduler try the last allowed node first
 		c.podQueue.AddAfter(key, retryInterval)
@@ -198,9 +199,9 @@ func (c *controller) checkPolicies(pod *corev1.Pod, n *Node) *refusal {
 	return nil
 }
 
-// evictUnplaced evicts a pod that Nomad has not placed within the placement timeout. Nomad cannot place a pod if other
-// jobs have taken the capacity since the dry run. After the eviction, the replacement pod can run on any node that has
-// capacity.
+// evictUnplaced evicts a pod that Nomad has not placed within the placement timeout. This happens if other jobs take
+// the capacity after the controller has checked it. After the eviction, the replacement pod can run on any node that
+// has capacity.
 func (c *controller) evictUnplaced(ctx context.Context, key string, pod *corev1.Pod) error {
 	settings, placed := c.settingsOf(pod), condition(pod, translate.ConditionPlaced)
 	if settings == nil || placed.Status != corev1.ConditionFalse || !evictable(pod) {

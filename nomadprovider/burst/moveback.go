@@ -20,19 +20,19 @@ import (
 // This file moves burst pods back to regular nodes. A burst pod is a pod that runs on a virtual node because the
 // regular nodes were full.
 //
-//  1. The controller creates one placeholder for the workload: an idle pod that reserves capacity on a regular node.
-//  2. It waits until the placeholder has been on a node long enough (the setting burst.home.settle).
-//  3. It evicts one burst pod. The replacement pod does not tolerate the virtual node, so it runs on a regular node.
+// First, the controller creates one placeholder pod for the workload. This idle pod reserves capacity on a regular
+// node. The controller then waits (the setting burst.home.settle), and evicts one burst pod. The replacement pod does
+// not tolerate the virtual node, so it runs on a regular node.
 //
-// The placeholder stays after the eviction, so that another workload's placeholder cannot take the capacity. If the
-// replacement needs that capacity, it preempts the placeholder. If not, the next pod can move without the wait.
+// The placeholder pod stays after the eviction, so that other workloads cannot take the capacity. The replacement pod
+// preempts it if necessary. If the placeholder pod survives, the next burst pod can move at once.
 
 const (
-	// renewAfter is the age at which the controller recreates a placeholder pod that is still pending. It is below 15
-	// minutes, after which kube-prometheus raises the alert KubePodNotReady.
+	// renewAfter is the age at which the controller recreates a placeholder pod that is still pending. This avoids the
+	// alert KubePodNotReady, which kube-prometheus raises after 15 minutes.
 	renewAfter = 10 * time.Minute
-	// refusedLimit is how long the controller retries a refused eviction. It then deletes the workload's placeholder
-	// pod, so that other workloads can use the capacity. It waits for refusedLimit again before it creates a new one.
+	// refusedLimit is how long the controller retries a refused eviction. After that, the workload loses its
+	// placeholder pod for the same length of time, so that other workloads can use the capacity.
 	refusedLimit = time.Minute
 	// unreadyLimit is how long a workload keeps its placeholder pod while some of its pods are not ready.
 	unreadyLimit = 10 * time.Minute
@@ -45,13 +45,13 @@ const (
 	maxPause = 24 * time.Hour
 )
 
-// moveState is the eviction history of a workload. The history is only in memory, so a restart of nomad-kubelet can
-// cause one needless eviction.
+// moveState is the eviction history of a workload. It is only in memory. So a restart of nomad-kubelet ends any pause
+// between evictions, which can cause one needless eviction.
 type moveState struct {
 	// evicted is the last evicted pod. The informer's cache may not show the eviction yet.
 	evicted types.UID
-	// newest is the creation time of the workload's newest burst pod. Each eviction updates it. If a newer burst pod
-	// appears before the time flapUntil, the workload has burst again, and the controller pauses its evictions.
+	// newest is the creation time of the newest burst pod, as seen at the last eviction. If another burst pod appears
+	// before flapUntil, the eviction was useless, and the controller pauses its evictions.
 	newest, flapUntil time.Time
 	pause             time.Duration
 	pausedUntil       time.Time
@@ -121,7 +121,8 @@ func (c *controller) workload(id string) *workload {
 			w.others = append(w.others, pod)
 		}
 	}
-	// Sort unready pods first, so that they move first. Then sort by name, so that every leader chooses the same pod.
+	// Sort unready pods first, so that they move first. Then sort by name, so that the choice is the same after a
+	// restart.
 	rank := map[bool]int{true: 0, false: 1}
 	slices.SortFunc(w.movable, func(a, b *corev1.Pod) int {
 		return cmp.Or(rank[unready(a)]-rank[unready(b)], cmp.Compare(a.Name, b.Name))
@@ -174,9 +175,8 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 	if slices.ContainsFunc(w.movable, func(p *corev1.Pod) bool { return p.UID == state.evicted }) {
 		return nil // the watch event of the eviction requeues the workload
 	}
-	// A placeholder pod does not copy all spread and anti-affinity rules. So if the pod has such rules, its
-	// replacement might not fit on a regular node. In that case, evict the pod only if the replacement may use the
-	// virtual node.
+	// If the pod has spread or anti-affinity rules, its replacement might not fit on the reserved node. So evict such a
+	// pod only if the replacement could burst again.
 	n := c.node(pod.Spec.NodeName)
 	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
 		c.blocked(w, state, refusedLimit)
@@ -231,7 +231,8 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		// If the pod is pending, accept missing replicas: the StatefulSet creates no further pods until this one runs.
+		// A StatefulSet creates no further pods while one is pending. So if the pod is pending, the workload counts as
+		// complete even with missing replicas.
 		replicas := int(*set.Spec.Replicas)
 		return replicas > 1 && (replicas == w.size() || pending(pod)), nil
 	}

@@ -35,7 +35,8 @@ const (
 )
 
 // reservable reports whether a placeholder pod can reserve capacity for the given pod. The given pod must be able to
-// preempt the placeholder. It must also have no host ports, because Pod Security forbids host ports in placeholders.
+// preempt the placeholder pod. It must not use host ports, because Pod Security does not let a placeholder pod reserve
+// them.
 func reservable(pod *corev1.Pod) bool {
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		if slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 }) {
@@ -46,8 +47,7 @@ func reservable(pod *corev1.Pod) bool {
 		ptr.Deref(pod.Spec.PreemptionPolicy, "") != corev1.PreemptNever
 }
 
-// spreads reports whether a pod has topology spread constraints or pod anti-affinity. Its placeholder pod might lack
-// these constraints.
+// spreads reports whether a pod has topology spread constraints or pod anti-affinity.
 func spreads(pod *corev1.Pod) bool {
 	return len(pod.Spec.TopologySpreadConstraints) > 0 ||
 		pod.Spec.Affinity != nil && pod.Spec.Affinity.PodAntiAffinity != nil

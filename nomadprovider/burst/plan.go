@@ -57,7 +57,7 @@ func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *
 var errForeignClaim = errors.New("the claim cannot be mounted on Nomad: use the StorageClass nomad-host-volume")
 
 // claim reads a PersistentVolumeClaim and, if the claim is bound, its PersistentVolume. It returns an error if Nomad
-// cannot mount the claim. This check is needed because kube-scheduler does not do it for unbound claims
+// cannot mount the claim. kube-scheduler would still choose the virtual node for some unbound claims of other drivers
 // (pkg/scheduler/framework/plugins/volumebinding/binder.go).
 func (c *controller) claim(ctx context.Context, namespace, name string) (claim translate.Claim, err error) {
 	pvc, err := c.Kube.CoreV1().PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
