@@ -221,8 +221,8 @@ func (d *Doctor) compute(r *report.Report, where string, n *api.Node) {
 var dockerCaps = []string{"audit_write", "chown", "dac_override", "fowner", "fsetid", "kill", "mknod",
 	"net_bind_service", "net_raw", "setfcap", "setgid", "setpcap", "setuid", "sys_chroot"}
 
-// capabilities checks that the client's allow_caps has Docker's default Linux capabilities. It must also have those
-// that the virtual node allows in its setting hostAccess.
+// capabilities checks the client's setting allow_caps. The setting must include Docker's default Linux capabilities,
+// and those that the virtual node allows in hostAccess.
 func capabilities(r *report.Report, where string, agent *agentSelf, hostAccess []string) {
 	have := agent.plugin("docker").list("allow_caps")
 	if slices.Contains(have, "all") {

@@ -137,7 +137,7 @@ func (d *Doctor) tokenValid(ctx context.Context, r *report.Report) bool {
 		d.policies(q, r, tok)
 	case connect.Denied(err),
 		errors.As(err, &u) && (u.StatusCode() == http.StatusNotFound || strings.Contains(u.Body(), "signed token")):
-		// Nomad treats a token that is not a UUID as a signed token, and responds with status 500.
+		// For a token that is not a UUID, Nomad returns an error about a "signed token".
 		r.Add(report.Check{Where: atNomad, What: "token", Result: report.Fail, Found: "missing or invalid",
 			Breaks: "no pod starts",
 			Remedy: applyPolicy + "\nNOMAD_TOKEN or nomad.tokenFile must have the Secret ID of the token"})
@@ -150,8 +150,8 @@ func (d *Doctor) tokenValid(ctx context.Context, r *report.Report) bool {
 }
 
 // policies checks that the token has the capability alloc-lifecycle. It searches the text of the token's policies,
-// which every token may read. Other capabilities are tested with a request (accessChecks), but a request for this one
-// would need a running pod.
+// because a token may always read its own policies. Other capabilities are tested with a request (accessChecks), but a
+// request for this one would need a running pod.
 func (d *Doctor) policies(q *api.QueryOptions, r *report.Report, tok *api.ACLToken) {
 	var rules strings.Builder
 	for _, name := range tok.Policies {

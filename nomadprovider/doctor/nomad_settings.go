@@ -225,8 +225,8 @@ var serverSettings = []setting{
 	connectionLimit,
 }
 
-// server checks the settings of the Nomad agent that nomad-kubelet connects to. It
-// does not check the other servers, because they can be behind a load balancer.
+// server checks the settings of the Nomad server at the configured address. It cannot check the other servers, because
+// they may be behind a load balancer.
 func (d *Doctor) server(ctx context.Context, r *report.Report) {
 	q, stop := query(ctx, "")
 	defer stop()

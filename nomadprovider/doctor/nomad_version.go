@@ -7,8 +7,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// vulnerability is a CVE of Nomad that a container can use to attack its client. The field "fixed" is the first version
-// with the fix.
+// vulnerability is a CVE of Nomad that lets a container attack the machine that runs it. It has the CVE's ID and the
+// first Nomad version with the fix.
 type vulnerability struct{ id, fixed string }
 
 // vulnerabilities lists the CVEs, each with the version of Nomad's community edition that fixes it. The source is the
