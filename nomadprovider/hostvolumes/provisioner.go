@@ -54,7 +54,7 @@ const (
 	// maxRetryDelay is the longest delay after repeated failures.
 	maxRetryDelay = time.Minute
 
-	// labelProvidedBy is a label that every virtual node has, whichever nomad-kubelet runs the node.
+	// labelProvidedBy is a label of all virtual nodes, including those of other installations.
 	labelProvidedBy = translate.Domain + "/provided-by"
 
 	annSelectedNode = "volume.kubernetes.io/selected-node"
