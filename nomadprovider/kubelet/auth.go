@@ -91,8 +91,8 @@ func newAuth(kube kubernetes.Interface, node, clientCAFile string, log hclog.Log
 func (a *auth) wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
-		// Limit failed requests for each IP address, but only those with a token, because each costs a TokenReview.
-		// The API server uses a certificate, so the limit never blocks it.
+		// Each token costs a TokenReview. So limit how many invalid tokens one IP address can send. The limit never
+		// blocks the API server, which uses a certificate.
 		token := r.Header.Get("Authorization") != ""
 		if token && a.failures.limiter(r).Tokens() < 1 {
 			http.Error(w, "too many requests from this address were not authenticated", http.StatusTooManyRequests)
