@@ -32,8 +32,8 @@ func (c *container) hook(ctx context.Context, h *corev1.LifecycleHandler) error 
 	return errors.New("unsupported hook: it must be exec, httpGet or sleep")
 }
 
-// maxHookBody is the maximum number of bytes that an httpGet hook reads from the response. The hook discards them. It
-// reads only so that the server can finish its response.
+// maxHookBody is the maximum number of bytes that an httpGet hook reads from the response. The hook reads and discards
+// them, so that the server can finish its response.
 const maxHookBody = 10 << 10
 
 // get sends the request of an httpGet hook. Like the kubelet (pkg/kubelet/lifecycle/handlers.go), it does not verify

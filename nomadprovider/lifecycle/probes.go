@@ -14,7 +14,7 @@ import (
 )
 
 // runProbes runs the probes as pkg/kubelet/prober does. Liveness and readiness probes start after the startup probe has
-// succeeded. While a container is being stopped, only its readiness probe runs. The argument resumed is true if the
+// succeeded. While a container is being stopped, only its readiness probe runs. The argument `resumed` is true if the
 // agent has restarted and found a checkpoint for the running container.
 func (c *container) runProbes(resumed bool) {
 	started := func() bool { return c.Startup == nil || ptr.Deref(c.result(probes.Startup), false) }
@@ -32,7 +32,7 @@ func (c *container) runProbes(resumed bool) {
 	c.runProbe(c.active, probes.Liveness, c.Liveness, alive)
 }
 
-// runProbe runs the probe p periodically. It does nothing if p is nil. The argument known is the probe's result from
+// runProbe runs the probe p periodically. It does nothing if p is nil. The argument `known` is the probe's result from
 // before the agent restarted, or nil.
 func (c *container) runProbe(ctx context.Context, kind probes.Kind, p *corev1.Probe, known *bool) {
 	if p != nil {

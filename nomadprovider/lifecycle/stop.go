@@ -122,8 +122,8 @@ func (c *container) signal(signal string) {
 	}
 }
 
-// expired returns a channel that is closed at c.deadline, but not before the time earliest. If the container exits, the
-// channel is closed at once.
+// expired returns a channel that is closed at c.deadline or at the given time, whichever is later. If the container
+// exits, the channel is closed at once.
 func (c *container) expired(earliest time.Time) <-chan struct{} {
 	done := make(chan struct{})
 	c.group.Go(func() {
