@@ -81,8 +81,8 @@ func (s Scrape) SetBool(gauge *prometheus.Desc, value bool) {
 	}
 }
 
-// RegisterGauges makes each Prometheus scrape call collect, until unregister is called. The collect function must
-// report the same set of gauges each time.
+// RegisterGauges registers a function that reports gauges for each Prometheus scrape. The function must report the same
+// set of gauges each time.
 func RegisterGauges(collect func(Scrape)) (unregister func()) {
 	c := prometheus.CollectorFunc(func(to chan<- prometheus.Metric) { collect(to) })
 	legacyregistry.RawMustRegister(c)
