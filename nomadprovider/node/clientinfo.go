@@ -87,8 +87,7 @@ func clientInfo(n *api.Node) ClientInfo {
 // isTrue parses a boolean attribute of a driver.
 func isTrue(attribute string) bool { return attribute == "1" || attribute == "true" }
 
-// goArch converts an architecture name from uname to the Go name, which Kubernetes uses. Nomad normally reports the Go
-// name.
+// goArch returns the Go name of an architecture, which Kubernetes uses. It accepts Go names and the names from uname.
 func goArch(arch string) string {
 	switch arch {
 	case "x86_64":

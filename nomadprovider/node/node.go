@@ -32,7 +32,7 @@ const (
 	refreshInterval = 10 * time.Second
 	// serverPollInterval limits how often the version and settings of Nomad's servers are read.
 	serverPollInterval = 5 * time.Minute
-	// poolPollInterval is the time between two checks that the node pool exists, while it has no clients.
+	// poolPollInterval is how often nomad-kubelet checks whether an empty node pool still exists.
 	poolPollInterval = 30 * time.Second
 )
 
@@ -87,8 +87,8 @@ type Node struct {
 	readiness     readiness
 	// reportedFault is the reason in the Node's last warning event. It is empty after the problem has ended.
 	reportedFault string
-	// adopted is the status that the Node had when this process started, or nil. The Node keeps reporting this old
-	// capacity until Nomad has returned its list of clients.
+	// adopted is the status that the Node had when this process started, or nil. The Node reports the capacity from
+	// this status until Nomad has returned its list of clients.
 	adopted *corev1.NodeStatus
 
 	polledServers, polledPool time.Time

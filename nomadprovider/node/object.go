@@ -64,9 +64,9 @@ func labels(
 	return l
 }
 
-// mergeTaints returns the taints that the Node must have: the configured taints, plus those that others have added,
-// such as Kubernetes' not-ready taint. The argument present has the Node's current taints. The argument applied lists
-// the taints that nomad-kubelet added earlier; see annotationTaints.
+// mergeTaints returns the taints that the Node must have. These are the configured taints, plus those that others have
+// added, such as Kubernetes' not-ready taint. The last argument is the value of annotationTaints: the taints that
+// nomad-kubelet added earlier.
 func mergeTaints(present, configured []corev1.Taint, applied string) []corev1.Taint {
 	own := map[string]bool{}
 	var names []string

@@ -10,7 +10,7 @@ import (
 // defaultMHzPerCore is used while no client is known.
 const defaultMHzPerCore = 1000
 
-// poolSummary combines the clients of a pool.
+// poolSummary has the totals for all clients of a pool.
 type poolSummary struct {
 	// members counts all clients. ready counts the clients that can run pods.
 	members, ready int
