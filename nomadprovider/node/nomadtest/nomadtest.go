@@ -31,7 +31,7 @@ type Agent struct {
 	cmd     *exec.Cmd
 }
 
-// Start runs "bin/nomad agent -dev" until the test ends, and waits until its client is ready. The argument extra is
+// Start runs "bin/nomad agent -dev" until the test ends, and waits until its client is ready. The argument `extra` is
 // additional HCL configuration. Start skips the test if bin/nomad does not exist.
 func Start(t testing.TB, extra string) *Agent {
 	t.Helper()
