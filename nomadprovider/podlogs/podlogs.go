@@ -119,7 +119,7 @@ func End(path string) error {
 	return os.Rename(path+".new", path)
 }
 
-// Start records that a container has started; see [Dir.Started]. The argument path is the container's log file.
+// Start records that a container has started; see [Dir.Started]. It takes the path of the container's log file.
 func Start(path string) error {
 	return os.WriteFile(filepath.Join(filepath.Dir(path), started), nil, 0o600)
 }
