@@ -53,8 +53,8 @@ type Run struct {
 	Next time.Time `json:"next,omitzero"`
 	// WaitingID is the container's Docker ID while it waits for the agent to allow its start. Otherwise it is empty.
 	WaitingID string `json:"waits,omitempty"`
-	// Placeholder is the Docker ID of the placeholder container, or empty if there is none. A placeholder only sleeps
-	// until the real container may start. For a VM, the field identifies the qemu process that waits for the agent.
+	// Placeholder is set while a placeholder process sleeps instead of the real program. For a container, it is the
+	// Docker ID. For a VM, it identifies the start of qemu that waits for the agent.
 	Placeholder string `json:"standIn,omitempty"`
 }
 
@@ -112,7 +112,7 @@ func (r *Run) Last() *End {
 func (r *Run) Running() bool { return !r.Started.IsZero() && r.Ended.IsZero() }
 
 // Message reads a termination message from a file. It returns the first [messageBytes] bytes, or the last ones if the
-// argument last is true. It returns "" if the file does not exist.
+// argument `last` is true. It returns "" if the file does not exist.
 func Message(path string, last bool) (string, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
