@@ -135,9 +135,9 @@ func (c *call) write(level string, message error) error {
 	return errors.Join(err, f.Close())
 }
 
-// rewordedErrors hides some phrases in error messages from Docker. If Docker finds such a phrase, it reports an invalid
-// request (daemon/errors.go, translateContainerdStartErr). Nomad then gives up, and stops the other containers of the
-// pod. With the new wording, Nomad retries the start, as a kubelet does.
+// rewordedErrors replaces some phrases in runc's error messages. If Docker sees one of these phrases, it reports an
+// invalid request (daemon/errors.go, translateContainerdStartErr). Nomad then gives up, and stops the other containers
+// of the pod. With the new wording, Nomad retries the start, as a kubelet does.
 var rewordedErrors = strings.NewReplacer(
 	"executable file not found in $PATH", "there is no such program in $PATH",
 	"no such file or directory", "the file does not exist",
@@ -145,8 +145,8 @@ var rewordedErrors = strings.NewReplacer(
 	"not a directory", "expected a directory",
 )
 
-// runNext runs the underlying runtime (c.next, usually runc) as a child process. If that succeeds, it calls onSuccess
-// and exits. Otherwise, it returns the runtime's error.
+// runNext runs runc, or the configured replacement, as a child process. On success, runNext calls onSuccess and ends
+// this process. On failure, it returns runc's error.
 func (c *call) runNext(onSuccess func()) error {
 	path, err := find(c.next)
 	if err != nil {

@@ -230,9 +230,10 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 	}), nil
 }
 
-// cloneShared keeps mounts with shared propagation working: mounts that the container makes in them must also appear on
-// the client. [unshareMounts] would stop this propagation. So call cloneShared first, which clones these mounts. Then
-// call unshareMounts, and then attachAll, which mounts the clones.
+// cloneShared protects volumes with shared propagation from [unshareMounts]. If the container mounts something in such
+// a volume, the client must see it too.
+//
+// Call cloneShared first, then unshareMounts, and then the returned function.
 func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
 	trees := map[int]int{}
 	for i, m := range mounts {

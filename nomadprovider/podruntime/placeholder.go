@@ -10,15 +10,14 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// replaceFailed turns a failed create into a container that starts and exits at once. runc can fail to create a
-// container, for example because its program does not exist. Nomad would then stop the other containers of the pod, or
-// retry forever.
+// replaceFailed is called if runc cannot create a container, for example because its program does not exist. It creates
+// a container that exits at once instead. Without this, Nomad would stop the other containers of the pod, or retry
+// forever.
 //
-// The new process exits with containerd's exit code for a failed start (internal/cri/server/container_start.go). The
-// argument reason becomes the termination message. The argument message is the path of the termination message file in
-// the container.
-func (c *call) replaceFailed(spec, process object, mounts []mount, message string, reason error) error {
-	i := slices.IndexFunc(mounts, func(m mount) bool { return m.Destination == message })
+// The exit code is containerd's code for a failed start (internal/cri/server/container_start.go). The error becomes the
+// termination message.
+func (c *call) replaceFailed(spec, process object, mounts []mount, messagePath string, reason error) error {
+	i := slices.IndexFunc(mounts, func(m mount) bool { return m.Destination == messagePath })
 	if i < 0 {
 		return errors.New("the container has no termination message")
 	}

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pod has the resources that the containers of a pod share. They belong to the sandbox: the container that Nomad
-// creates to own the allocation's network namespace. A pod in the client's network has no sandbox.
+// pod describes what the containers of a pod share, such as Linux namespaces. The sandbox owns these things: it is the
+// container that Nomad creates for the allocation's network namespace. A pod in the client's network has no sandbox.
 type pod struct {
 	// proc is the /proc/PID directory of the container that owns the pod's network namespace. It is empty if the pod
 	// uses the client's network.
@@ -82,7 +82,7 @@ func (p *pod) share(spec object) error {
 const devShm = "/dev/shm"
 
 // mount takes a directory from inside the pod's sandbox container, and mounts it at the path "at" on the client. The
-// callback find runs in the sandbox's mount namespace, and returns a file descriptor of the directory.
+// callback `find` runs in the sandbox's mount namespace, and returns a file descriptor of the directory.
 //
 // A mount cannot move directly to another mount namespace. So the method makes a detached clone, and attaches that.
 func (p *pod) mount(at string, find func() (dir int, err error)) error {
@@ -106,8 +106,8 @@ func (p *pod) mount(at string, find func() (dir int, err error)) error {
 	return errors.Join(attach(tree, at), os.Chdir(dir))
 }
 
-// within runs f in the Linux namespace at path, and then switches the thread back. The argument name is the namespace's
-// entry in /proc/self/ns, such as "net". The argument kind is the matching CLONE_NEW flag.
+// within runs f in the Linux namespace at path, and then switches the thread back. The argument `name` is the
+// namespace's entry in /proc/self/ns, such as "net". The argument `kind` is the matching CLONE_NEW flag.
 func within(path, name string, kind int, f func() error) error {
 	own, err := os.Open("/proc/thread-self/ns/" + name)
 	if err != nil {

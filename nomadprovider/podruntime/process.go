@@ -36,15 +36,15 @@ func (c *call) exec() error {
 	return process.write(c.process)
 }
 
-// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container. If the container does not belong to a pod, want
-// is nil, and hasGPU looks for GPU IDs in NVIDIA_VISIBLE_DEVICES. The value "all" does not count, because many images
+// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container. For a pod, the job gives the answer. For other
+// containers, hasGPU looks for GPU IDs in NVIDIA_VISIBLE_DEVICES. The value "all" does not count, because many images
 // set it themselves.
 func hasGPU(process object, want *runtimespec.Container) bool {
 	if want != nil {
 		return want.GPU
 	}
 	var env []string
-	_ = process.get("env", &env) // cannot fail: the function wanted has already decoded env
+	_ = process.get("env", &env) // cannot fail: this value was decoded before
 	return slices.ContainsFunc(env, func(v string) bool {
 		return strings.HasPrefix(v, runtimespec.VisibleDevices+"=GPU-")
 	})
@@ -70,9 +70,9 @@ func wanted(process object) (*runtimespec.Container, error) {
 	return nil, nil
 }
 
-// edit sets the environment and the group of a process as the pod spec requires. The argument first is true for the
-// main process of a container. For that process, edit also enforces runAsNonRoot, and replaces [runtimespec.PodAddress]
-// in the command line with the pod's IP address.
+// edit sets the environment and the group of a process as the pod spec requires. For the main process of a container,
+// edit also enforces runAsNonRoot. It also replaces [runtimespec.PodAddress] in the command line with the pod's IP
+// address.
 func edit(process object, want *runtimespec.Container, address string, first bool) error {
 	var env, args []string
 	user := object{}
@@ -92,7 +92,8 @@ func edit(process object, want *runtimespec.Container, address string, first boo
 		if err := errors.Join(user.get("gid", &old), user.get("additionalGids", &others)); err != nil {
 			return err
 		}
-		// Docker also lists the image's primary group as an additional group. Remove it there, too.
+		// The process must not keep the image's primary group. Docker also lists that group among the additional
+		// groups.
 		others = slices.DeleteFunc(others, func(gid int64) bool { return gid == old })
 		if err := errors.Join(
 			user.set("gid", *want.Group), user.set("additionalGids", others), process.set("user", user),

@@ -77,7 +77,7 @@ func below(dir int, name string) (int, error) {
 	})
 }
 
-// makeBelow opens the path name inside the directory root. It first creates any missing directories of that path.
+// makeBelow opens a path inside the given directory. It first creates any missing directories of that path.
 func makeBelow(root int, name string) (int, error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(root, &st); err != nil {

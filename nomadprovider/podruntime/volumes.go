@@ -121,8 +121,8 @@ func emptyDir(allocation string, v runtimespec.Volume) (string, error) {
 	return at, err
 }
 
-// shareWithGroups calls shareWithGroup for each mount that has an entry in the map groups. The map's keys are mount
-// paths in the container, and its values are group IDs.
+// shareWithGroups gives groups access to mounted volumes (see shareWithGroup). The map has a group ID for each mount
+// path in the container.
 func shareWithGroups(mounts []mount, groups map[string]int64) error {
 	for _, m := range mounts {
 		if gid, ok := groups[m.Destination]; ok {
@@ -145,7 +145,7 @@ func shareWithGroup(path string, gid int64) error {
 }
 
 // message creates an empty file for the container's termination message, and adds a mount for that file. The argument
-// target is the file's path in the container, and task is the directory of the Nomad task. The runtime reads the file
+// `target` is the file's path in the container, and task is the directory of the Nomad task. The runtime reads the file
 // after the container has exited.
 func message(mounts []mount, target, task string) ([]mount, error) {
 	if target == "" || task == "" {
@@ -161,7 +161,8 @@ func message(mounts []mount, target, task string) ([]mount, error) {
 	return append(mounts, bind(at, target, false)), os.Chmod(at, 0o666)
 }
 
-// memoryVolume opens an in-memory volume in the sandbox container. It creates the volume if it does not exist.
+// memoryVolume opens an in-memory volume. The volume is mounted in the sandbox, which is the pod's pause container.
+// memoryVolume creates the volume if it does not exist.
 //
 // The sandbox's files are not trusted: containers that share the pod's process namespace can change them. So
 // memoryVolume follows no symbolic links, and checks that the volume is a tmpfs.

@@ -17,8 +17,8 @@ const (
 	// maxWait is the longest time that the runtime blocks runc's create command. The limit is short, because Docker
 	// cannot remove images while the command runs.
 	maxWait = 5 * time.Second
-	// restartTime is how long Nomad needs to restart a container, plus a margin. A placeholder container exits this
-	// much earlier than the restart back-off ends, so that the real container starts on time.
+	// restartTime is how long Nomad needs to restart a container, plus a margin. The placeholder process subtracts it
+	// from the restart back-off, so that the real container starts on time.
 	restartTime = 1500 * time.Millisecond
 )
 
@@ -30,7 +30,7 @@ type permission struct {
 }
 
 // await waits until the container may start, for at most [maxWait]. If the container still must not start, p.start is
-// false. The argument allocation is the directory of the Nomad allocation.
+// false. The argument `allocation` is the directory of the Nomad allocation.
 func (c *call) await(name, allocation string, want *runtimespec.Container) (p permission, err error) {
 	run, err := podruns.System.Read(name)
 	if err != nil {
@@ -90,8 +90,8 @@ func taskDir(mounts []mount) string {
 // waitCommand is the argument that makes this program only sleep. See createPlaceholder.
 const waitCommand = "wait"
 
-// wait sleeps until a signal arrives or a deadline passes, and then exits the process. The argument until is the
-// deadline in Unix milliseconds, or empty for none.
+// wait sleeps until a signal arrives or a deadline passes, and then exits the process. The deadline is in Unix
+// milliseconds, or empty for none.
 func wait(until string) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGHUP, syscall.SIGUSR1,
