@@ -80,8 +80,8 @@ func (c *Controller) removePod(ctx context.Context, p *pass, last corev1.PodStat
 
 // stopJob stops a job, unless it is already stopped. It does not purge the job, so the logs stay.
 //
-// Call stopJob even if the allocation has ended. Nomad before 1.7.7 reruns a job that is not stopped when the client's
-// node record is updated (hashicorp/nomad#19564).
+// Call stopJob even if the allocation has ended. Otherwise, Nomad before 1.7.7 can run the job again after an update of
+// the client's node record (hashicorp/nomad#19564).
 func (c *Controller) stopJob(ctx context.Context, job allocs.Job) error {
 	if job.Stopped {
 		return nil

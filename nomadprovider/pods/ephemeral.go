@@ -18,7 +18,7 @@ import (
 // Each ephemeral container has its own job, and never runs twice. The controller handles the job as follows:
 //   - It registers the job after any container of the pod has started. If the ephemeral container has a
 //     targetContainerName, that container must be running.
-//   - If the ephemeral container fails to start, it replaces the job after a back-off.
+//   - If the ephemeral container fails to start, the controller replaces the job after a back-off.
 //   - It stops the job when the pod ends.
 //   - It keeps the stopped job until the pod is deleted, because a purge deletes the logs.
 

@@ -19,7 +19,7 @@ import (
 // controller logs an error and waits for OrphanGuard. This gives an operator time to stop nomad-kubelet.
 
 // fewOrphans is the largest number of orphans (jobs whose pod is missing) that the controller deletes without a delay.
-// Exception: if all jobs are orphans, the delay already applies to two of them.
+// There is one exception: the controller also waits if it has two or more jobs, and all of them are orphans.
 const fewOrphans = 3
 
 // orphanGuard records when the controller first saw too many jobs whose pod is missing.
@@ -51,7 +51,8 @@ func (c *Controller) checkOrphan(ctx context.Context, uid types.UID, entry alloc
 	return c.guardOrphans(), nil
 }
 
-// guardOrphans returns how much longer to keep the jobs that have no pod. It returns 0 if there are only a few.
+// guardOrphans returns how much longer to keep the jobs that have no pod. Many such jobs suggest that the API server
+// has lost data. For a small number (see fewOrphans), it returns 0.
 func (c *Controller) guardOrphans() time.Duration {
 	orphans, jobs := 0, 0
 	for _, uid := range c.jobs.UIDs() {

@@ -146,8 +146,8 @@ func (c *Controller) recordPlacement(p *pass) {
 	}
 }
 
-// replacement returns the allocation that Nomad has created to replace the pod's allocation, or nil. This happens when
-// a client is drained or somebody stops the allocation.
+// replacement returns a new allocation of the pod's job, or nil if there is none. Nomad creates one when a client is
+// drained, or when somebody stops the pod's allocation.
 func (p *pass) replacement() *api.Allocation {
 	for _, a := range p.entry.Allocs {
 		if a.ID != p.alloc.ID && !a.ClientTerminalStatus() && a.DesiredStatus == api.AllocDesiredStatusRun {

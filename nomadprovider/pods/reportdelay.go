@@ -61,8 +61,8 @@ func (c *Controller) imageDelay(p *pass) (left time.Duration) {
 // exitTimeout limits the wait for Nomad's report that a container has exited.
 const exitTimeout = 3 * time.Second
 
-// exitDelay returns how long to delay the status update until Nomad reports an exit that the agent has already seen.
-// Without the delay, an init container and the next container could both appear as running.
+// exitDelay returns the maximum time to delay a status update. The update waits if the agent has seen an exit that
+// Nomad has not reported yet. Without the delay, an init container and the next container could both appear as running.
 func (c *Controller) exitDelay(p *pass) (left time.Duration) {
 	if p.alloc == nil {
 		return 0

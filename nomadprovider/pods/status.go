@@ -95,9 +95,11 @@ func (c *Controller) addresses(p *pass) translate.Addresses {
 	return a
 }
 
-// earlierStartFailures returns how often a container failed to start before this nomad-kubelet process began. Nomad's
-// restart count includes these failures, but the restart count in the pod's status does not. So the result is the
-// difference. It is 0 if the task is not running, or has restarted since the pod's status was written.
+// earlierStartFailures returns how often a container failed to start before this nomad-kubelet process began. Nomad
+// counts failed starts as restarts, but the stored pod status does not. So the function subtracts the status's restart
+// count from Nomad's.
+//
+// It returns 0 if the task is not running, or has restarted since the status was written.
 func earlierStartFailures(pod *corev1.Pod, task string, ts *api.TaskState) uint64 {
 	for _, list := range [][]corev1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses} {
 		for i := range list {

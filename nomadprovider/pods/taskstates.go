@@ -50,9 +50,10 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 	return entry, known
 }
 
-// beforeFirstReport returns a copy of a new allocation, with pending task states and the IP address that the agent has
-// reported. This saves time: the Nomad client needs up to a second to report these fields. The allocation of a pod
-// with init containers is returned unchanged, because the status of such a pod needs Nomad's exit events.
+// beforeFirstReport fills in the task states and the IP address of a new allocation, in a copy. It takes the address
+// from the agent, because the Nomad client needs up to a second to report it.
+//
+// It skips pods with init containers. Their status depends on exits, which only Nomad's events provide.
 func (c *Controller) beforeFirstReport(pod *corev1.Pod, a *api.Allocation) *api.Allocation {
 	if len(a.TaskStates) > 0 || a.ClientStatus != api.AllocClientStatusPending || len(pod.Spec.InitContainers) > 0 {
 		return a
@@ -99,9 +100,9 @@ func containerNames(alloc *api.Allocation) []string {
 	return names
 }
 
-// actualState returns a copy of Nomad's task state, corrected with run, which is the agent's record of the container.
-// It always removes the events and restarts that placeholders have caused. A placeholder is a sleeping process that
-// runs while the real container waits to start.
+// actualState returns a copy of Nomad's task state, corrected with the agent's record of the container. It always
+// removes the events and restarts that placeholders have caused. A placeholder is a sleeping process that runs while
+// the real container waits to start.
 func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	ts := *nomad
 	ts.Events = slices.Clone(ts.Events)
@@ -117,14 +118,14 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 		ts.Events = append(ts.Events, endEvent(last)) // Nomad's client has missed this exit
 	}
 	ended := endedAfter(&ts, run.Started)
-	// If a container exits before Nomad has reported its start, keep it "running" until Nomad reports the exit.
-	// Otherwise, its status would go back to waiting.
+	// unreported is true if the agent has seen a start that Nomad has not reported yet.
 	unreported := nomad.StartedAt.IsZero() && nomad.Restarts == 0 ||
 		!slices.ContainsFunc(nomad.Events, func(e *api.TaskEvent) bool { return e.Time >= run.Started.UnixNano() })
 	switch {
 	case ts.State == "running" && (ended || run.Placeholder != ""):
 		ts.State = "pending"
 	case ts.State == "pending" && (run.Running() || unreported) && !ended:
+		// A short run counts as running until Nomad reports its exit. Otherwise, the status would go back to waiting.
 		ts.State = "running"
 	}
 	ts.StartedAt = run.Started

@@ -39,8 +39,8 @@ var (
 
 // timeline records when a starting pod reaches each milestone. These times are exported as metrics and as one trace.
 type timeline struct {
-	// pod is the starting pod. It is nil after takeTimeline, and if an earlier nomad-kubelet process registered the
-	// job. A timeline without a pod is not exported.
+	// pod is the starting pod. It is nil if an earlier nomad-kubelet process registered the job. takeTimeline also sets
+	// it to nil. A timeline without a pod is not exported.
 	pod *corev1.Pod
 	// seen is the time of the first reconcile pass.
 	seen time.Time
@@ -48,13 +48,13 @@ type timeline struct {
 	at [podRunning + 1]time.Time
 }
 
-// beginTimeline starts to measure the start of a pod. Only the first call has an effect.
+// beginTimeline begins measuring a pod's startup time. Only the first call has an effect.
 func (c *Controller) beginTimeline(pod *corev1.Pod) {
 	c.withState(pod.UID, func(s *podState) {
 		if t := &s.timeline; t.seen.IsZero() {
 			t.pod, t.seen = pod, c.Clock.Now()
-			// Kubernetes rounds creationTimestamp down to seconds. So add one second, but do not go past the time when
-			// the controller first saw the pod. This estimate is nearly exact if the pod was scheduled at once.
+			// Kubernetes rounds creationTimestamp down to seconds. Use the latest time at which the pod can have been
+			// created, so that the rounding does not make the startup look slower.
 			t.at[podCreated] = earlier(t.seen, pod.CreationTimestamp.Add(time.Second))
 		}
 	})
@@ -73,7 +73,7 @@ func (c *Controller) takeTimeline(uid types.UID) (t timeline) {
 
 // endTimeline exports the metrics and the trace of a pod's start, once the pod is no longer pending.
 func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
-	if status.Phase == corev1.PodPending || p.pod.DeletionTimestamp != nil { // forget traces deleted pods
+	if status.Phase == corev1.PodPending || p.pod.DeletionTimestamp != nil { // Controller.forget exports the trace of a deleted pod
 		return
 	}
 	t, now := c.takeTimeline(p.pod.UID), c.Clock.Now()
