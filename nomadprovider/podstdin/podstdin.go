@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// dir contains the sockets on which clients attach to the standard input of containers. A socket exists until its
-// first client connects.
+// dir contains the sockets for attaching to the standard input of containers. Each socket accepts one connection, and
+// is then deleted.
 const dir = "/run/nomad-kubelet/stdin"
 
 // Command is the subcommand with which [Begin] starts the current executable as the relay process. When the executable
@@ -59,8 +59,8 @@ func Begin(container string) (*os.File, error) {
 	return in, nil
 }
 
-// Relay copies data from the first client to the container. It returns when the client disconnects. If the container
-// ends, Relay calls [os.Exit].
+// Relay accepts one connection, and copies its data to the container's standard input. It returns when the connection
+// closes. If the container ends, Relay calls [os.Exit].
 func Relay() error {
 	l, err := net.FileListener(os.NewFile(3, "socket"))
 	if err != nil {
@@ -69,7 +69,8 @@ func Relay() error {
 	path, out := l.Addr().String(), os.NewFile(4, "input")
 	go func() {
 		for {
-			// Wait until the container has exited. Poll reports an error on the pipe when the pipe has no reader.
+			// Wait until the container has exited. The container is the pipe's only reader, so its exit makes Poll
+			// report an error.
 			if n, err := unix.Poll([]unix.PollFd{{Fd: 4}}, -1); n > 0 || err != nil && !errors.Is(err, unix.EINTR) {
 				_ = os.Remove(path) // already removed if a client has connected
 				os.Exit(0)
