@@ -23,7 +23,8 @@ import (
 type Network struct {
 	// UserAgent is sent with each probe, for example kube-probe/1.35.
 	UserAgent string
-	// Dial connects from the container's network. It should use [Direct].
+	// Dial opens a connection from inside the container's network namespace. Implement it with [Direct], which frees
+	// closed sockets quickly.
 	Dial Dial
 	// Host is the pod's address, for probes that name no host.
 	Host string

@@ -60,16 +60,16 @@ const (
 // attempt could not be made.
 type Prober func(ctx context.Context, p Probe) (outcome Outcome, output string, err error)
 
-// Report describes an attempt and its effect.
+// Report describes one attempt of a probe, and whether the attempt changed the probe's result.
 type Report struct {
 	Attempt
 	Output string // at most MaxOutput bytes
 	// Result is set only if this attempt has changed the probe's result by reaching a threshold. True means success.
-	// Before the first change, a container counts as alive, not ready and not started.
+	// Initially, a liveness probe counts as successful, and the other kinds do not.
 	Result *bool
 }
 
-// Attempt describes an attempt for metrics.
+// Attempt describes one execution of a probe. The probe metrics use it.
 type Attempt struct {
 	Container string        `json:"container"`
 	Kind      Kind          `json:"kind"`

@@ -7,8 +7,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
-// maxTries is how often the [Prober] is called for one attempt if it keeps returning errors
-// (pkg/kubelet/prober/prober.go, maxProbeRetries).
+// maxTries is the maximum number of calls to a [Prober] that keeps returning errors (pkg/kubelet/prober/prober.go,
+// maxProbeRetries).
 const maxTries = 3
 
 // Run repeats a probe, and reports each attempt. It returns when ctx ends. It also returns when a startup probe
@@ -26,7 +26,8 @@ func Run(ctx context.Context, prober Prober, p Probe, report func(Report)) {
 	}
 }
 
-// worker is the state of one call of Run. The worker stores the probe's last reported result in the field Probe.Known.
+// worker is the state of one call of Run. It has its own copy of the Probe, whose field Known is the last reported
+// result.
 type worker struct {
 	Probe
 	prober Prober
@@ -118,8 +119,8 @@ func (w *worker) record(r Report) (final bool) {
 	return r.Result != nil && (w.Kind == Startup || w.Kind == Liveness && !*r.Result)
 }
 
-// count counts consecutive successes or failures, and compares the count with the probe's successThreshold or
-// failureThreshold. It returns the probe's new result, or nil if the result has not changed.
+// count tracks consecutive successes or failures, and applies the probe's successThreshold or failureThreshold. It
+// returns the probe's new result, or nil if the result has not changed.
 func (w *worker) count(ok bool) *bool {
 	if ok != w.lastSuccess {
 		w.lastSuccess, w.streak = ok, 0
