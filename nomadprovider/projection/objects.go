@@ -85,9 +85,8 @@ func NewObjects(kube kubernetes.Interface, asNode connect.NodeClients, notify fu
 func (o *Objects) Watch(ctx context.Context, pod *corev1.Pod) (ready bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	// Compute the references on each call, because a new ephemeral container can refer to more objects. The function
-	// references does not return PersistentVolumes, so copy them from the pod's previous list. Release needs them in
-	// the list to stop their watches.
+	// Rebuild the list on each call, because a new ephemeral container can refer to more objects. Keep the
+	// PersistentVolumes from the old list, so that [Objects.Release] can stop their watches.
 	refs := references(pod)
 	for _, r := range o.pods[pod.UID] {
 		if r.kind == volume {
@@ -131,8 +130,7 @@ func (o *Objects) Release(uid types.UID) {
 }
 
 // Keys returns the keys of the ConfigMaps and Secrets of a pod, by object name. Objects that do not exist have no
-// entry. The result configMaps has the keys of both data and binaryData. The result binary has only the keys of
-// binaryData.
+// entry. The first result has all keys of each ConfigMap. The second has only the keys of binaryData.
 func (o *Objects) Keys(uid types.UID) (configMaps, binary, secrets translate.Keys) {
 	configMaps, binary, secrets = translate.Keys{}, translate.Keys{}, translate.Keys{}
 	o.mu.Lock()

@@ -113,9 +113,8 @@ func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.
 	return out, next, nil
 }
 
-// missing reports whether an item comes from a ConfigMap or Secret that does not exist. It ignores Item.Optional,
-// because that field describes only the key. For example, envFrom marks all keys as optional, even if the pod requires
-// the object.
+// missing reports whether an item's ConfigMap or Secret does not exist. It ignores Item.Optional, which only allows a
+// missing key in an existing ConfigMap or Secret.
 func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	switch {
 	case it.ConfigMap != nil:
@@ -126,9 +125,10 @@ func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	return false
 }
 
-// value reads one value from its source, such as a Secret key or a token. The argument old is the previous value in
-// base64, or "". The result next is the time until a token must be refreshed. ok is false if the key does not exist. A
-// missing key is an error only if it is required and has no previous value.
+// value reads one value, such as a Secret key or a token. It takes the previous value in base64, or "". For a token, it
+// also returns the time until the next refresh.
+//
+// ok is false if the key does not exist. A missing key is an error only if it is required and has no previous value.
 func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, old string) (
 	data []byte, next time.Duration, ok bool, err error) {
 	fromObject := func(k kind, r *translate.KeyRef) ([]byte, time.Duration, bool, error) {
@@ -157,8 +157,8 @@ func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, 
 	return nil, 0, false, fmt.Errorf("item %s has no source", it.Key)
 }
 
-// token returns a service account token and the time until its next refresh. It reuses the previous token (old, in
-// base64) unless a refresh is due. Otherwise it requests a new token that is bound to the pod.
+// token returns a service account token and the time until its next refresh. It takes the previous token in base64, and
+// reuses it while it is fresh. A new token is bound to the pod.
 func (w *Writer) token(ctx context.Context, pod *corev1.Pod, t *translate.TokenRef, old string) (
 	string, time.Duration, error) {
 	if raw, err := base64.StdEncoding.DecodeString(old); err == nil && len(raw) > 0 {
