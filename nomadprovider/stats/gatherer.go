@@ -52,7 +52,7 @@ type Options struct {
 	Node string // the name of the virtual node
 	// Pods returns the pods of the node.
 	Pods func() []Pod
-	// Clients returns the ready Nomad clients, including those of other nodes.
+	// Clients returns the ready Nomad clients, including those of other virtual nodes.
 	Clients func() []Client
 	Agents  Agents
 	Clock   clock.PassiveClock
@@ -106,7 +106,8 @@ type part struct{ counted uint64 }
 // total is the sum of several CPU counters. It never decreases, even if one of the counters disappears.
 type total struct{ nanoseconds uint64 }
 
-// add increases the total by the growth of one CPU counter. The counter's current value is in nanoseconds.
+// add takes a new reading of one CPU counter, in nanoseconds. It increases the total by the growth since the last
+// reading.
 func (t *total) add(p *part, current uint64) {
 	t.nanoseconds += current - p.counted
 	p.counted = current
@@ -163,7 +164,7 @@ func (g *Gatherer) get(ctx context.Context) *snapshot {
 	if g.last != nil && g.o.Clock.Since(g.last.at) < Interval {
 		return g.last
 	}
-	// Other callers wait for this result, so continue if this caller's context ends.
+	// Other callers wait for this result, so continue even if this caller's context ends.
 	ctx = context.WithoutCancel(ctx)
 	pods, clients := g.o.Pods(), g.o.Clients()
 	readings := g.read(ctx, pods, clients)

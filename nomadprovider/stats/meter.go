@@ -22,7 +22,7 @@ type reading struct {
 type meter struct {
 	total uint64 // nanoseconds
 	last  reading
-	// cores is the rate at the last reading, or nil if it is unknown.
+	// cores is the CPU usage at the last reading, in cores. It is nil if unknown.
 	cores *float64
 }
 
