@@ -19,8 +19,8 @@ import (
 )
 
 // An archive is a VM disk that contains a tar file with the pod's files. The guest unpacks the tar file at every boot.
-// nomad-kubelet's agent updates the disk in place, because qemu keeps the disk open. A marker file next to the disk
-// shows that the running guest does not have the latest files yet; see outdatedMark.
+// nomad-kubelet's agent updates the disk in place, because qemu keeps the disk open. While the running guest has
+// outdated files, a marker file exists next to the disk; see outdatedMark.
 
 // These scripts run in the guest, where they unpack and apply the archive. They need only a POSIX shell and common
 // tools, so busybox is enough. cloud-init gets the script guestBoot as its vendor-data.
@@ -33,7 +33,7 @@ var (
 	guestRun []byte
 )
 
-// archive builds a new version of the archive.
+// archive builds a new version of the tar file that carries the pod's files into the VM.
 type archive struct {
 	disk, agent string
 	size        int64
@@ -187,9 +187,9 @@ func archiveLength(disk []byte) (int, error) {
 	}
 }
 
-// syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It tries to update the guest once
-// at the start, and again whenever the channel changed receives a value. It retries a failed update every maxRetry.
-// After a change, the retries are faster: the pause starts at minRetry and doubles up to maxRetry.
+// syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It tries to update the guest once at
+// the start, and again after each signal on the channel. It retries a failed update every maxRetry. After a change, the
+// retries are faster: the pause starts at minRetry and doubles up to maxRetry.
 func syncGuest(ctx context.Context, changed <-chan struct{}, disk, socket string) {
 	pause := maxRetry
 	for {
@@ -212,8 +212,8 @@ const (
 	maxRetry = time.Minute
 )
 
-// retryAfter returns a channel that fires after the pause, when the update of the guest must be retried. mark is the
-// path from outdatedMark. If that file is missing, no retry is needed, and the channel is nil.
+// retryAfter returns a channel that fires after the pause. If the marker file (see outdatedMark) does not exist, the
+// guest needs no update, and retryAfter returns nil.
 func retryAfter(mark string, pause time.Duration) <-chan time.Time {
 	if _, err := os.Stat(mark); err != nil {
 		return nil

@@ -12,8 +12,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/filelock"
 )
 
-// Console connects clients to a VM's serial console. qemu accepts one client at a time, so a new client disconnects the
-// previous one.
+// Console connects `kubectl attach` sessions to a VM's serial console. qemu accepts one connection at a time, so a new
+// session disconnects the previous one.
 type Console struct {
 	// Socket is the path of qemu's socket.
 	Socket string
@@ -22,8 +22,8 @@ type Console struct {
 	end context.CancelFunc // disconnects the current client
 }
 
-// Join connects a client to the console, and disconnects the previous client. It copies in to the console, and new
-// console output to out. It returns when the input ends, the VM ends, or ctx ends.
+// Join connects a session to the console, and disconnects the previous session. It forwards the session's input and any
+// new console output. It returns when the input ends, the VM ends, or ctx ends.
 func (c *Console) Join(ctx context.Context, in io.Reader, out io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -54,7 +54,7 @@ type Files interface {
 }
 
 // MakeDisk creates or updates a disk of a VM. If the disk holds files (an archive or cloud-init's disk), the caller
-// must add them to the returned Files and call Commit. For other disks, the returned Files is nil. The argument agent
+// must add them to the returned Files and call Commit. For other disks, the returned Files is nil. The argument `agent`
 // is the path of the guest agent's socket.
 func MakeDisk(e agentapi.Entry, agent string) (Files, error) {
 	switch {

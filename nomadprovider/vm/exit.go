@@ -32,9 +32,11 @@ type Exit struct {
 // retryPause is the pause before the next try to connect to a VM.
 const retryPause = time.Second
 
-// forwardExitCode makes qemu exit with a nonzero code if the container's command fails in the VM. By default, qemu
-// exits with 0 whenever the guest shuts down. qemu can be made to exit only with odd codes (hw/misc/debugexit.c), so
-// its code can differ from the command's. The exact code is in Exit.File. forwardExitCode runs until ctx ends.
+// forwardExitCode makes qemu exit with a nonzero code if the container's command fails in the VM. Without this, qemu
+// would exit with 0 whenever the guest shuts down. forwardExitCode runs until ctx ends.
+//
+// qemu always sets the lowest bit of a nonzero code (hw/misc/debugexit.c), so 2 becomes 3. The exact code is in
+// Exit.File.
 func forwardExitCode(ctx context.Context, e Exit) {
 	for {
 		if conn, err := (&net.Dialer{}).DialContext(ctx, "unix", e.Port); err == nil {
@@ -87,9 +89,11 @@ func (e Exit) code() int {
 	return code
 }
 
-// end shuts the guest down and makes qemu exit with the given code. An even code is increased by 1, because qemu
-// supports only odd codes. By default, qemu exits with 0 as soon as the guest has shut down. So end first tells qemu
-// to pause at that point instead.
+// end shuts the guest down and makes qemu exit with the given nonzero code. qemu sets the lowest bit of the code, so 2
+// becomes 3.
+//
+// Normally, qemu exits with 0 as soon as the guest has shut down. To prevent this, the first command makes qemu pause
+// instead.
 func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 	m, err := dialQMP(ctx, e.Monitor)
 	if err != nil {

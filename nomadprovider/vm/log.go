@@ -31,8 +31,8 @@ type position struct {
 	Offset int64  `json:"offset"` // in that file
 }
 
-// resume loads l.at, which shows how much console output the agent had copied before it restarted. If no position was
-// saved, resume creates the first log file.
+// resume restores the position up to which the agent had copied the console output before it restarted. If no position
+// was saved, resume creates the first log file.
 func (l *consoleLog) resume() error {
 	data, err := os.ReadFile(l.state)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -112,7 +112,8 @@ func (l *consoleLog) later() int {
 // maxLog is the size in bytes at which a log is rotated (the kubelet's containerLogMaxSize).
 const maxLog = 10 << 20
 
-// copyFile copies the rest of the current file. It returns the number of copied bytes.
+// copyFile appends new console output from Nomad's current log file to the pod's log. It returns the number of copied
+// bytes.
 func (l *consoleLog) copyFile() (n int64, err error) {
 	from, err := os.Open(l.source + strconv.Itoa(l.at.File))
 	if err != nil {

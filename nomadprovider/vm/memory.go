@@ -21,16 +21,15 @@ const (
 	balloon = "/machine/peripheral/balloon"
 	// balloonInterval is the interval in seconds at which qemu polls the guest for memory statistics.
 	balloonInterval = 5
-	// balloonTimeout is how long inspectVM waits for statistics. qemu has none at the first call, because that call
-	// turns the polling on.
+	// balloonTimeout is how long inspectVM waits for the first memory statistics of a guest.
 	balloonTimeout = 2 * time.Second
 )
 
 // Memory is the memory of a guest in bytes: MemTotal and MemAvailable of its kernel.
 type Memory struct{ Total, Available uint64 }
 
-// inspectVM returns the process ID of a VM's qemu and the memory of the guest. socket is the path of qemu's human
-// monitor. m is nil if the guest has no driver for the balloon device.
+// inspectVM asks qemu's monitor socket for the process ID and the guest's memory usage. The guest reports its usage
+// through the virtio-balloon driver. If the guest lacks this driver, the usage is nil.
 func inspectVM(ctx context.Context, socket string) (pid int, m *Memory, err error) {
 	conn, err := dial(ctx, socket)
 	if err != nil {

@@ -47,7 +47,7 @@ func command(ctx context.Context, socket, line string) error {
 	return nil
 }
 
-// startCommand connects to a VM's human monitor and sends it a command.
+// startCommand connects to qemu's text-based monitor, and sends it a command.
 func startCommand(ctx context.Context, socket, line string) (net.Conn, error) {
 	conn, err := dial(ctx, socket)
 	if err != nil {

@@ -130,8 +130,8 @@ func (v *VM) end(run *podruns.Run) error {
 	}
 	message, err := podruns.Message(v.path(vmspec.Exit), false)
 	run.End(message, time.Now())
-	// The agent cannot see qemu's exit code. So try qemu's codes for success (0) and failure (1), and record the one
-	// that agrees with the exit code that the guest has reported. Without such a report, record no code.
+	// The agent cannot see qemu's exit code, so derive it from the guest's report: 0 for success, and 1 for failure.
+	// Without a report, record no code.
 	for _, code := range []int32{0, 1} {
 		if ended, _ := translate.ParseVMExit(code, message); ended != nil {
 			run.Last().Code = &code

@@ -31,9 +31,9 @@ type VM struct {
 	changed chan struct{}
 }
 
-// New returns a VM. Call Run to manage it. The argument dir is the directory of the Nomad task. The argument memory is
-// the directory for disks that are kept in RAM. The callback beginLog creates the log file for the VM's next start and
-// returns its path.
+// New returns a VM. Call Run to manage it. The argument `dir` is the directory of the Nomad task. The argument `memory`
+// is the directory for disks that are kept in RAM. The callback `beginLog` creates the log file for the VM's next start
+// and returns its path.
 func New(dir, memory string, record Record, beginLog func() (string, error), log hclog.Logger) (*VM, error) {
 	v := &VM{
 		Console: Console{Socket: filepath.Join(dir, vmspec.Console)},
@@ -50,8 +50,8 @@ func New(dir, memory string, record Record, beginLog func() (string, error), log
 
 func (v *VM) path(name string) string { return filepath.Join(v.dir, name) }
 
-// Run manages the VM until ctx ends. Pass true for command if the guest runs the container's command and shuts down
-// when that command exits. Run then also forwards the command's exit code to Nomad.
+// Run manages the VM until ctx ends. If the container has a command, Run also forwards the command's exit code to
+// Nomad.
 func (v *VM) Run(ctx context.Context, command bool) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -171,7 +171,7 @@ func (v *VM) watch(ctx context.Context) error {
 	}()
 	var own fs.FileInfo // identifies the socket that watch has created
 	for {
-		// Replace the socket only after qemu has created it. If it is missing, qemu may be about to create it.
+		// Wait until qemu has created the socket, and then replace it. If we created it first, qemu would overwrite it.
 		if file, err := os.Lstat(path); err == nil && (own == nil || !os.SameFile(file, own)) {
 			if button != nil {
 				_ = button.Close()
@@ -199,8 +199,8 @@ func (v *VM) watch(ctx context.Context) error {
 	}
 }
 
-// started reports whether qemu listens on the monitor socket. The socket file alone does not prove this, because the
-// agent may have created the file itself before the agent restarted.
+// started reports whether qemu listens on the monitor socket. The socket file alone does not prove this: it may be a
+// replacement that an earlier agent process has left (see replaceSocket).
 func (v *VM) started(ctx context.Context, monitor string) bool {
 	conn, err := dial(ctx, monitor)
 	if err == nil {
@@ -222,7 +222,7 @@ func replaceSocket(path string) (l *net.UnixListener, file fs.FileInfo, err erro
 	return l, file, err
 }
 
-// buttonTimeout is the timeout for reading the command of Nomad's driver.
+// buttonTimeout is how long serveButton waits for the shutdown request, after Nomad's qemu driver has connected.
 const buttonTimeout = 5 * time.Second
 
 // serveButton presses the VM's power button when Nomad's driver requests it.
