@@ -48,18 +48,19 @@ func Open(dir string, check Check) (*Cache, error) {
 	return &Cache{dir: dir, check: check, usage: statfs, now: time.Now}, nil
 }
 
-// record names the image that was last fetched from a URL or a container image. It also stores the HTTP headers that
-// are needed to ask the server whether the image has changed.
+// record remembers which cached image was last fetched from a source. A source is a URL or a container image. The HTTP
+// headers let us ask the server whether the image has changed.
 type record struct {
 	Image    string `json:"image"`
 	ETag     string `json:"etag,omitempty"`
 	Modified string `json:"modified,omitempty"`
 }
 
-// get opens the image of a source with a shared lock. The argument name identifies the source, such as a URL. The
-// callback fetch decides which image to use. It gets the record of the cached image, or nil if there is none. It
-// either returns that record, or stores a new image and returns a new record. Calls with the same name run one at a
+// get opens the cached image of a source, such as a URL, with a shared lock. Calls for the same source run one at a
 // time.
+//
+// The callback receives the source's current record, or nil. It returns the same record if the image is still valid.
+// Otherwise, it stores a new image and returns a new record.
 func (c *Cache) get(ctx context.Context, name string, fetch func(*record) (*record, error)) (*os.File, error) {
 	sum := sha256.Sum256([]byte(name))
 	id := hex.EncodeToString(sum[:])
@@ -134,7 +135,7 @@ func writeRecord(path string, r *record) error {
 // store copies an image from r into the cache and returns its name. size is in bytes, or -1 if it is unknown. store
 // keeps nothing if reading fails, if the checksum does not match, or if the image is invalid.
 func (c *Cache) store(ctx context.Context, r io.Reader, size int64, want checksum) (name string, err error) {
-	if err := c.makeRoom(ctx, max(size, 0)); err != nil {
+	if err := c.ensureSpace(ctx, max(size, 0)); err != nil {
 		return "", err
 	}
 	f, err := os.CreateTemp(filepath.Join(c.dir, partial), "")
@@ -150,7 +151,7 @@ func (c *Cache) store(ctx context.Context, r io.Reader, size int64, want checksu
 	out := &sparse{f: f}
 	w := io.MultiWriter(content, want.writer(), out)
 	if size < 0 {
-		w = io.MultiWriter(w, &roomMaker{c: c, ctx: ctx, out: out})
+		w = io.MultiWriter(w, &evictingWriter{c: c, ctx: ctx, out: out})
 	}
 	if err := copyAll(ctx, w, r); err != nil {
 		return "", explainFull(err)

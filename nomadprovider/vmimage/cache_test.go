@@ -33,7 +33,7 @@ func checkDisk(path string) error {
 	return err
 }
 
-// newCache returns a cache with room, even if the disk of this machine is full.
+// newCache returns a cache with free space, even if the disk of this machine is full.
 func newCache(t *testing.T) *Cache {
 	t.Helper()
 	c, err := Open(filepath.Join(t.TempDir(), "cache"), checkDisk)
@@ -317,23 +317,23 @@ func TestEvict(t *testing.T) {
 	}
 
 	c.setDisk(t, 10000, 1000)
-	if err := c.makeRoom(t.Context(), 1000); err != nil || gone(first) {
+	if err := c.ensureSpace(t.Context(), 1000); err != nil || gone(first) {
 		t.Errorf("eviction at 80 %%: %v", err)
 	}
-	if err := c.makeRoom(t.Context(), 3000); err != nil || !gone(first) || !gone(second) || gone(third) {
+	if err := c.ensureSpace(t.Context(), 3000); err != nil || !gone(first) || !gone(second) || gone(third) {
 		t.Errorf("at 100 %%: %v, gone are %t, %t, %t", err, gone(first), gone(second), gone(third))
 	}
 	// An image that exceeds the threshold is accepted if it fits.
-	if err := c.makeRoom(t.Context(), 6000); err != nil || !gone(third) {
+	if err := c.ensureSpace(t.Context(), 6000); err != nil || !gone(third) {
 		t.Errorf("%v, gone %t", err, gone(third))
 	}
-	err = c.makeRoom(t.Context(), 6001)
+	err = c.ensureSpace(t.Context(), 6001)
 	if err == nil || !strings.Contains(err.Error(), "no image to evict") || gone(held) || gone(open) || gone(young) {
 		t.Errorf("%v, gone are %t, %t, %t", err, gone(held), gone(open), gone(young))
 	}
 	hold.Close()
 	qemu.Close()
-	if err := c.makeRoom(t.Context(), 6001); err != nil || !gone(held) {
+	if err := c.ensureSpace(t.Context(), 6001); err != nil || !gone(held) {
 		t.Errorf("%v, gone %t", err, gone(held))
 	}
 }
@@ -377,7 +377,7 @@ func TestAfterEviction(t *testing.T) {
 	}
 	defer writes.Close()
 	c.setDisk(t, 10<<20, 9<<20)
-	if err := c.makeRoom(t.Context(), 0); err != nil || !gone(f.Name()) || !gone(left) || gone(writes.Name()) {
+	if err := c.ensureSpace(t.Context(), 0); err != nil || !gone(f.Name()) || !gone(left) || gone(writes.Name()) {
 		t.Errorf("%v; gone: %t, %t, %t", err, gone(f.Name()), gone(left), gone(writes.Name()))
 	}
 	for _, id := range c.files(t, names) {
@@ -386,7 +386,7 @@ func TestAfterEviction(t *testing.T) {
 		}
 	}
 	c.usage = statfs
-	if err := c.makeRoom(t.Context(), 0); err != nil || len(c.files(t, names)) != 0 {
+	if err := c.ensureSpace(t.Context(), 0); err != nil || len(c.files(t, names)) != 0 {
 		t.Errorf("%v; names %q", err, c.files(t, names))
 	}
 	f, err = c.Fetch(t.Context(), u)

@@ -14,14 +14,14 @@ import (
 // diskDir is the directory of the disk in a container image. KubeVirt's containerDisks use the same directory.
 const diskDir = "/disk"
 
-// Files returns the file or directory at a path of a container image as a tar archive. The error is [fs.ErrNotExist] if
-// it does not exist.
+// Files reads a file or directory from a container image, and returns it as a tar archive. The error is
+// [fs.ErrNotExist] if the path does not exist.
 type Files func(path string) (io.ReadCloser, error)
 
-// Copy extracts a VM disk from a container image into the cache, and opens the cached file. The file has a shared
-// lock, which prevents eviction until the file is closed. id is the ID of the container image. path is the disk's path
-// in that image, or "" for the only file below /disk. The callback files reads the container image. Copy does not call
-// it if the disk is already cached.
+// Copy extracts a VM disk from a container image into the cache, and opens the cached file. The file has a shared lock,
+// which prevents eviction until the file is closed. id is the ID of the container image. path is the disk's path in
+// that image, or "" for the only file below /disk. If the disk is already cached, Copy does not read the container
+// image.
 func (c *Cache) Copy(ctx context.Context, id, path string, files Files) (*os.File, error) {
 	return c.get(ctx, "container\x00"+id+"\x00"+path, func(old *record) (*record, error) {
 		if old != nil {
@@ -50,7 +50,7 @@ var errNoDisk = errors.New("the container image has no file below /disk: " +
 	"name its disk in annotation nomad-kubelet.io/vm-image-path")
 
 // storeOnly copies the single file in a tar archive into the cache. It fails if the archive has no file or several.
-// The argument path is the value of the pod's annotation nomad-kubelet.io/vm-image-path, or "".
+// The argument `path` is the value of the pod's annotation nomad-kubelet.io/vm-image-path, or "".
 func (c *Cache) storeOnly(ctx context.Context, r *tar.Reader, path string) (image string, err error) {
 	count, name := 0, path
 	for {

@@ -1,5 +1,5 @@
 // Package vmimage fetches the disk images of VMs from web servers and container images, and caches them on the Nomad
-// client.
+// client. The URL or container image is called the source.
 //
 // A [Cache] is a directory:
 //
@@ -10,6 +10,6 @@
 //	locks/evict          the lock for evictions
 //
 // All locks use flock, so the kernel releases them when their process exits. Each user of an image holds a shared lock
-// on it. An image can be evicted only if it is unlocked and its last request is at least an hour old. This hour gives
-// a restarted agent time to lock its images again.
+// on it. An image can be evicted only if it is unlocked and its last request is at least an hour old. This hour gives a
+// restarted agent time to lock its images again.
 package vmimage

@@ -24,7 +24,7 @@ const (
 	// minPartialAge is how long the file of an unfinished download is safe from deletion after the last write, even if
 	// the file is not locked.
 	minPartialAge = time.Minute
-	// step is the number of bytes for which roomMaker makes room at a time.
+	// step is the number of bytes that an evictingWriter frees in advance.
 	step = 64 << 20
 )
 
@@ -44,10 +44,10 @@ func (u usage) fits(need int64) bool {
 	return need <= u.free && (u.total-u.free+need)/100 <= u.total/100*highThreshold/100
 }
 
-// makeRoom frees space for a new file of need bytes. It evicts unused images, the least recently requested first,
-// until the usage of the file system with the new file is at most highThreshold. Missing that goal is not an error, as
-// long as the file fits into the free space.
-func (c *Cache) makeRoom(ctx context.Context, need int64) error {
+// ensureSpace frees disk space for a new file of the given size in bytes. It evicts unused images, the least recently
+// requested first, until the disk usage would be at most highThreshold. It fails only if the file does not fit on the
+// disk at all.
+func (c *Cache) ensureSpace(ctx context.Context, need int64) error {
 	lock, err := filelock.Exclusive(ctx, filepath.Join(c.dir, locks, "evict"))
 	if err != nil {
 		return err
@@ -132,19 +132,19 @@ func (c *Cache) cleanUp() {
 	}
 }
 
-// roomMaker evicts unused images to free disk space while a file of unknown size is written. Holes in the sparse file
-// do not count as used space.
-type roomMaker struct {
+// evictingWriter writes a sparse file of unknown size. As the file grows, it evicts unused images to free disk space.
+// Holes in the file do not count as used space.
+type evictingWriter struct {
 	c    *Cache
 	ctx  context.Context
 	out  *sparse
-	next int64 // make room again when out.data reaches this value
+	next int64 // free space again when out.data reaches this value
 }
 
-func (m *roomMaker) Write(p []byte) (int, error) {
+func (m *evictingWriter) Write(p []byte) (int, error) {
 	if m.out.data >= m.next {
 		m.next = m.out.data + step
-		if err := m.c.makeRoom(m.ctx, step); err != nil {
+		if err := m.c.ensureSpace(m.ctx, step); err != nil {
 			return 0, err
 		}
 	}

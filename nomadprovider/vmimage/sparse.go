@@ -38,7 +38,7 @@ func (s *sparse) Write(p []byte) (int, error) {
 func (s *sparse) end() error { return s.f.Truncate(s.offset) }
 
 // segment reports whether p starts with a hole or with data, and returns the length of that part in bytes. A hole
-// consists of blocks that contain only zeroes. The argument offset is the position of p in the file.
+// consists of blocks that contain only zeroes. The argument `offset` is the position of p in the file.
 func segment(p []byte, offset int64) (hole bool, n int) {
 	for n < len(p) {
 		end := min(n+blockSize-int((offset+int64(n))%blockSize), len(p))
