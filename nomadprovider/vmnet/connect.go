@@ -24,13 +24,13 @@ const (
 	rulePriority = 100
 )
 
-// self is the source address for connections from the pod's network namespace to the guest. It avoids the lower part
-// of 169.254/16, which resolvers, gateways and cloud metadata services use.
+// self is the source address for connections from the pod's network namespace to the guest. It is a link-local address
+// that common DNS caches, gateways and cloud metadata services do not use.
 var self = netip.MustParseAddr("169.254.217.1")
 
-// Connect connects a guest to the pod's network and routes the pod's address to it. The argument guest is the guest's
-// MAC address. Connect creates the tap, which the VM opens. Connect is idempotent. The caller must be in the pod's
-// network namespace, and needs CAP_NET_ADMIN, CAP_NET_RAW and /dev/net/tun.
+// Connect attaches the guest with the given MAC address to the pod's network, and routes the pod's address to it.
+// Connect creates the tap, which the VM opens. Connect is idempotent. The caller must be in the pod's network
+// namespace, and needs CAP_NET_ADMIN, CAP_NET_RAW and /dev/net/tun.
 func Connect(guest net.HardwareAddr) error {
 	up, err := findUplink()
 	if err != nil {
@@ -126,8 +126,10 @@ func setUp(link netlink.Link, mtu int) error {
 }
 
 // routeToGuest routes the pod's address to the guest. The address stays on the device that CNI has created, but the
-// kernel no longer treats the address as local. routeToGuest also blocks connections from the pod's network namespace
-// to other hosts, because those hosts would send their replies to the guest.
+// kernel no longer treats the address as local.
+//
+// After this, only the guest can connect to other hosts. Other processes in the pod's network namespace cannot, because
+// the replies would go to the guest.
 func routeToGuest(up *uplink, bridge netlink.Link) error {
 	address := up.address.Addr()
 	for _, r := range []*netlink.Route{
@@ -154,9 +156,8 @@ func routeToGuest(up *uplink, bridge netlink.Link) error {
 	return nil
 }
 
-// addPort adds a device to the pod's bridge and disables MAC learning on that port. A bridge with two ports does not
-// need learning, and here learning does harm. In hairpin mode, the Nomad client's bridge sends the guest's broadcasts
-// back to the pod. The pod's bridge would then learn the guest's MAC on the wrong port.
+// addPort adds a device to the pod's bridge and disables MAC learning on that port. Learning would do harm: the guest's
+// broadcasts can come back from outside the pod. The bridge would then learn the guest's MAC address on the wrong port.
 func addPort(link, bridge netlink.Link) error {
 	if link.Attrs().MasterIndex != bridge.Attrs().Index {
 		if err := netlink.LinkSetMaster(link, bridge); err != nil {

@@ -25,9 +25,9 @@ type Server struct {
 	conn   *net.UDPConn
 }
 
-// Listen returns a DHCP server that gives the pod's address to the guest. Call it after [Connect], in the pod's
-// network namespace. The arguments servers and searches are the name servers and search domains of the guest. The
-// server calls report for each reply that fails.
+// Listen returns a DHCP server that gives the pod's address to the guest. Call it after [Connect], in the pod's network
+// namespace. The guest also gets the given name servers and search domains. The callback receives the error of each
+// failed reply.
 func Listen(servers []net.IP, searches []string, report func(error)) (*Server, error) {
 	up, err := findUplink()
 	if err != nil {
@@ -61,9 +61,8 @@ func (s *Server) Serve(ctx context.Context) error {
 	return nil
 }
 
-// listen opens the DHCP server's socket on the bridge. The socket sends packets without UDP checksums, which RFC 768
-// allows. The kernel leaves the computation of checksums to the network device, but a tap device skips it. So with
-// checksums enabled, a DHCP client that reads raw frames could see a wrong checksum.
+// listen opens the DHCP server's socket on the bridge. It turns off UDP checksums, which RFC 768 allows. A tap device
+// does not compute checksums, so the guest's DHCP client would see wrong ones.
 func listen() (*net.UDPConn, error) {
 	conn, err := server4.NewIPv4UDPConn(bridgeName, &net.UDPAddr{Port: dhcpv4.ServerPort})
 	if err != nil {

@@ -10,8 +10,8 @@
 //     while the VM is running (client/allocrunner/networking_cni.go).
 //   - CNI uses the address on the device to remove the pod's masquerading (cmdDel in plugins/main/bridge).
 //
-// So the package does not change the device. It removes the address only from the namespace's table of local addresses.
-// A separate routing table overrides the main table. It routes the pod's address to the guest, and rejects all others.
+// So the package leaves the device as it is, and changes only the routing. It deletes the route that marks the pod's
+// address as local. It adds a routing table that sends packets for this address to the guest.
 //
 // The guest has its own MAC, which is stored in the Nomad job. So the MAC stays the same even if the client reboots and
 // recreates the namespace. This matters because the files that cloud-init has written refer to the MAC.
@@ -19,8 +19,7 @@
 // # Connections from the namespace to the guest
 //
 // The namespace connects from a link-local address on the bridge. The guest has no route for that address, so it sends
-// its replies to its gateway. nftables redirects these replies to the namespace. A route from DHCP could do the same,
-// but the guest would have to support it.
+// its replies to its gateway. nftables redirects these replies to the namespace.
 //
 // All VM pods use the same link-local address, so nftables does not let the bridge forward packets with that address.
 // nftables also drops packets from the guest if their source is not the pod's address.

@@ -58,8 +58,7 @@ func protocol(number uint16) match {
 		compare(expr.CmpOpEq, binary.BigEndian.AppendUint16(nil, number))}
 }
 
-// ip matches IPv4 packets by comparing the address at the given header offset with a. The function arp does the same
-// for ARP packets.
+// ip matches IPv4 packets by the address at the given header offset.
 func ip(offset uint32, op expr.CmpOp, a netip.Addr) match {
 	return append(protocol(unix.ETH_P_IP), header(expr.PayloadBaseNetworkHeader, offset, op, a.AsSlice())...)
 }
@@ -108,8 +107,8 @@ func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) e
 			all(from(tapName), ether(etherSource, ne, guest), drop()),
 			all(from(tapName), arp(arpSender, ne, address), arp(arpSender, ne, none), drop()),
 			all(from(tapName), ip(ipSource, ne, address), ip(ipSource, ne, none), drop()),
-			// The guest sends its replies for the address self to its gateway. Redirect them to the bridge itself, so
-			// that they reach the pod's network namespace.
+			// The guest has no route to our link-local address, so it sends its replies to its gateway. Redirect them
+			// to the bridge, so that they reach the pod's network namespace.
 			all(from(tapName), ip(ipDest, eq, self), toSelf(bridge)),
 		}},
 		{"input", nftables.ChainHookInput, nftables.ChainPriorityFilter, nftables.ChainPolicyAccept,
