@@ -13,20 +13,22 @@ import (
 )
 
 const (
-	// CSIDriverHostVolume is the CSI driver name of PersistentVolumes that are stored on Nomad clients. Their
-	// StorageClasses use the same name as the provisioner. The volumeHandle is the name of the volume on the client.
-	// There are two kinds: a volume with the attribute [AttributeClient] was created by the agent on that client, and
-	// a volume without this attribute is a Nomad host volume.
+	// CSIDriverHostVolume is the CSI driver name of PersistentVolumes that are stored on Nomad clients. It is also the
+	// provisioner in their StorageClasses. The volumeHandle is the name of the volume on the client.
+	//
+	// If the agent has created the volume, the volume has the attribute [AttributeClient]. Otherwise, it is a Nomad
+	// host volume.
 	CSIDriverHostVolume = "host-volume." + Domain
 	// AttributeClient is the volume attribute with the ID of the Nomad client that has the volume.
 	AttributeClient = Domain + "/client"
-	// CSIDriverNomad is the CSI driver of PersistentVolumes that are volumes of Nomad's CSI plugins. The
-	// volumeHandle is the ID of the volume in Nomad.
+	// CSIDriverNomad is the CSI driver name of PersistentVolumes that Nomad's own CSI plugins provide. The volumeHandle
+	// is the ID of the volume in Nomad.
 	CSIDriverNomad = "csi." + Domain
 
 	// claimDisk is the name of a VM's disk file inside a Nomad host volume.
 	claimDisk = "disk.img"
-	// offlineVolumes is the made-up parent directory of host volumes in a dry run.
+	// offlineVolumes stands in for the directory of host volumes if the translation runs without a cluster
+	// ([Inputs.Offline]).
 	offlineVolumes = "/host-volumes"
 )
 
@@ -42,7 +44,8 @@ func ClaimName(pod *corev1.Pod, v *corev1.Volume) string {
 	return ""
 }
 
-// HostVolumeName returns the name of a PersistentVolume's volume on the Nomad client. ok is false for other types.
+// HostVolumeName returns the name that a PersistentVolume has on the Nomad client. ok is false if its driver is not
+// [CSIDriverHostVolume].
 func HostVolumeName(pv *corev1.PersistentVolumeSpec) (name string, ok bool) {
 	if pv.CSI == nil || pv.CSI.Driver != CSIDriverHostVolume {
 		return "", false
@@ -130,8 +133,8 @@ func readOnlyClaim(v *volume, c *Claim) bool {
 	return len(c.AccessModes) > 0 && !slices.ContainsFunc(c.AccessModes, writable)
 }
 
-// placeWithVolume reports whether an agent created the volume. If so, it constrains the pod to the Nomad client of
-// that agent. It does nothing for a Nomad host volume.
+// placeWithVolume constrains the pod to the Nomad client in the volume's attribute [AttributeClient]. It returns false
+// if the volume has no such attribute.
 func (b *builder) placeWithVolume(v *volume, s *corev1.CSIPersistentVolumeSource) bool {
 	client := s.VolumeAttributes[AttributeClient]
 	switch {
@@ -152,8 +155,7 @@ func (b *builder) placeWithVolume(v *volume, s *corev1.CSIPersistentVolumeSource
 // hostVolume requests a Nomad host volume, so that Nomad places the pod on a client that has the volume.
 func (b *builder) hostVolume(v *volume, c *Claim) {
 	r := &api.VolumeRequest{Type: api.CSIVolumeTypeHost, Source: c.Volume.CSI.VolumeHandle, ReadOnly: v.readOnly}
-	// Older versions of Nomad reject these modes. Newer ones ignore them for static host volumes
-	// (scheduler/feasible/feasible.go).
+	// Set the attachment mode and the access mode only if Nomad knows them. Older Nomad versions reject these fields.
 	if b.in.Node.NomadHas(FeatureHostVolumes) {
 		r.AttachmentMode = string(api.HostVolumeAttachmentModeFilesystem)
 		r.AccessMode = string(api.HostVolumeAccessModeSingleNodeWriter)
@@ -205,9 +207,11 @@ func (b *builder) requestVolume(v *volume, r *api.VolumeRequest) {
 }
 
 // clientPath returns the directory of a host volume on the Nomad client. VM disks and ephemeral containers need this
-// path, because Nomad cannot mount the volume for them. The argument what names the feature in error messages, for
-// example "VM disks". Nomad may choose any client that has the volume, so clientPath rejects a volume whose path
-// differs between clients. That can happen only with static host volumes.
+// path, because Nomad cannot mount the volume for them. The string argument names the feature in error messages, for
+// example "VM disks".
+//
+// Nomad may choose any client that has the volume, so clientPath rejects a volume whose path differs between clients.
+// That can happen only with static host volumes.
 func (b *builder) clientPath(v *volume, what string) (string, bool) {
 	paths := slices.Compact(slices.Sorted(slices.Values(v.paths)))
 	name := ClaimName(b.pod, v.Volume)

@@ -1,11 +1,10 @@
 // Package translate translates a Kubernetes pod into a Nomad job, and the state of the job's allocation into a pod
 // status.
 //
-// The functions are pure. They get all inputs as arguments. They open no connections, read no clock and write no
-// logs. The package imports only its own subpackages from this project.
+// The functions are pure. They get all inputs as arguments. They open no connections, read no clock and write no logs.
 //
 // The package never sees the values of ConfigMaps and Secrets, so it cannot put a secret into a job by mistake. It sees
-// only their keys, and returns references ([Item]) that package projection resolves. Environment values and
+// only their keys, and returns references ([Item]). The caller resolves these references. Environment values and
 // registry credentials of containers go into a Nomad Variable. The files of volumes and all values for VMs go to the
 // agent ([Files]).
 //

@@ -73,9 +73,9 @@ func (b *builder) login(image string, config map[string]any) map[string]text {
 	return map[string]text{runtimespec.PullUsername: {{item: username}}, runtimespec.PullPassword: {{item: password}}}
 }
 
-// credentials adds two items to the list in the argument to. The items refer to the user name and the password for the
-// image's registry. credentials returns the [Item.Key] of each item, not the values. If none of the pod's
-// imagePullSecrets exists, it adds nothing and returns empty strings.
+// credentials adds references to the user name and the password of the image's registry to the given list. It returns
+// the [Item.Key] of each reference, not the values. If none of the pod's imagePullSecrets exists, it adds nothing and
+// returns empty strings.
 func (b *builder) credentials(to *items, image string) (username, password string) {
 	var have []string
 	for _, s := range b.pod.Spec.ImagePullSecrets {

@@ -13,10 +13,9 @@ import (
 // Users add ephemeral containers to running pods, but the job of a pod never changes. So each ephemeral container gets
 // its own job, on the same Nomad client as the pod.
 //
-// The ephemeral container joins the namespaces of the pod's containers. The docker driver names the pod's network
-// container nomad_init_<allocation> (drivers/docker/network.go) and a task's container <task>-<allocation>
-// (drivers/docker/driver.go). The runtime can find the pod's volumes, because the directories of the pod's allocation
-// and of the container's allocation are both in the client's alloc_dir.
+// The ephemeral container joins the Linux namespaces of the pod. It finds the pod's containers by their Docker names,
+// which contain the allocation ID (drivers/docker/network.go and driver.go). It finds the pod's volumes in the client's
+// alloc_dir.
 
 // Ephemeral returns an ephemeral container of the pod as a normal container, nil if the pod has none of that name.
 func Ephemeral(pod *corev1.Pod, name string) *corev1.Container {

@@ -51,9 +51,8 @@ type VM struct {
 	Disks []Disk
 }
 
-// Guest is the network configuration of a VM's guest that uses a tap device, and so has the pod's IP address. If
-// Servers is empty, the guest gets the name servers of the allocation's network, or else those in the agent's
-// /etc/resolv.conf.
+// Guest is the network configuration of a guest that has the pod's IP address. If Servers is empty, the guest gets the
+// name servers of the allocation's network. If the network has none, the agent's /etc/resolv.conf applies.
 type Guest struct {
 	MAC               string
 	Servers, Searches []string
@@ -79,14 +78,14 @@ type Disk struct {
 	// Memory is true for a disk that may contain secrets. The agent keeps such a disk in memory.
 	Memory bool
 	// Base is the path of a read-only qcow2 or raw image. The disk stores only the VM's changes to that image. A
-	// relative path starts at the disk's directory. The field Image is the name that messages use for the image.
+	// relative path starts at the disk's directory. Image is the display name of Base in messages.
 	Base, Image string
 	// SizeMB is the size of the disk in MiB, or 0 to use the image's size.
 	SizeMB int64
 	// Raw is true for a disk in raw format instead of qcow2. Such a disk is kept when the pod is deleted.
 	// ReadOnly is true if the VM cannot write to the disk. Such a disk must already exist.
 	Raw, ReadOnly bool
-	// Label is the file system label of a disk that stores Files as an ISO 9660 image.
+	// Label is set only for an ISO 9660 disk. It is the label of the file system.
 	Label string
 	// Archive is true if the disk is a tar archive of Files and Program. The agent updates it when a file changes.
 	Archive bool
@@ -94,8 +93,8 @@ type Disk struct {
 	Program *Program
 }
 
-// Program is the container's process inside a VM. Words are the command and its arguments. Words is empty if the
-// container has no command, and the VM only boots its image.
+// Program is the container's process inside a VM. Words are the command and its arguments. If Words is empty, the VM
+// only boots its image.
 type Program struct {
 	Env   []Variable
 	Words []Value

@@ -14,10 +14,10 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// HCL formats a job as a job file for "nomad job run". Nomad parses the output into the same job. HCL escapes "${" in a
-// string, unless the whole string is one reference, such as ${attr.cpu.arch}.
+// HCL formats a job as a job file for `nomad job run`. Nomad parses the output into the same job. The output escapes
+// "${" in a string, unless the whole string is one reference, such as ${attr.cpu.arch}.
 //
-// HCL follows the hcl tags of Nomad's API types. It returns an error if a field has an unknown type.
+// The function follows the hcl tags of Nomad's API types. It returns an error if a field has an unknown type.
 func HCL(job *api.Job) ([]byte, error) {
 	w := &hclWriter{}
 	file := hclwrite.NewEmptyFile()

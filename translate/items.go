@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// items collects references to values that are resolved later, such as Secret keys; see [Item]. It has at most one
-// reference to each source.
+// items collects references to values that are resolved later, such as Secret keys; see [Item]. It contains no
+// duplicates.
 type items struct {
 	list []Item
 	keys map[string]string
@@ -30,8 +30,7 @@ func (s *items) add(it Item) string {
 		}
 		return key
 	}
-	// The key depends only on the source. So it stays the same when the pod is translated again after other objects
-	// have changed.
+	// The key depends only on what the item refers to. So it stays the same when the pod is translated again.
 	sum := sha256.Sum256([]byte(id))
 	it.Key = fmt.Sprintf("%s_%s_%s", kind, sanitize(label), hex.EncodeToString(sum[:8]))
 	s.keys[id] = it.Key
@@ -39,7 +38,8 @@ func (s *items) add(it Item) string {
 	return it.Key
 }
 
-// identity returns the kind of the item, a string that is unique for its source, and a readable label.
+// identity returns the kind of the item, an ID and a readable label. Items that refer to the same value have the same
+// ID.
 func (it *Item) identity() (kind, id, label string) {
 	join := func(parts ...string) string { return strings.Join(parts, "\x00") }
 	switch {

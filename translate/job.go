@@ -21,8 +21,8 @@ type builder struct {
 	runtime Runtime
 	job     *api.Job
 	group   *api.TaskGroup
-	// items refers to the values for the job's Nomad Variable, such as Secret keys.
-	// fileItems refers to the values for [Files].
+	// items lists the references, such as Secret keys, whose values go into the job's Nomad Variable. fileItems lists
+	// those whose values go into [Files].
 	items, fileItems items
 
 	notes      []Note
@@ -198,9 +198,8 @@ func (b *builder) newJob() {
 	}
 	again := func(c corev1.Container) bool { return RestartsAfter(b.pod, &c, false, 0) }
 	if slices.ContainsFunc(b.pod.Spec.Containers, again) || b.sidecarsEndInOrder() {
-		// Use a service job, because a batch job neither restarts a task that has succeeded, nor keeps sidecars
-		// running after the last main task. If a container must not restart, the runtime blocks its start. MaxParallel
-		// 0 stops Nomad from creating a deployment.
+		// A batch job cannot restart a task that has succeeded. It also stops sidecars as soon as the last main task
+		// ends. So use a service job, but without a Nomad deployment (MaxParallel 0).
 		b.job.Type = new(api.JobTypeService)
 		b.job.Update = &api.UpdateStrategy{MaxParallel: new(0)}
 		b.group.Update = &api.UpdateStrategy{MaxParallel: new(0)}
@@ -220,8 +219,8 @@ func (b *builder) sidecarsEndInOrder() bool {
 	return sidecars > 1 || hook
 }
 
-// description returns the text that Nomad's UI shows for the job. Tasks cannot read this text, but they could read the
-// job's meta block.
+// description returns the text that Nomad's UI shows for the job. This text is not in the job's meta block, because the
+// pod's containers could read it there.
 func (b *builder) description() string {
 	owner := ""
 	if ref := metav1.GetControllerOf(b.pod); ref != nil {
@@ -319,8 +318,8 @@ const (
 )
 
 // logs returns the task's log configuration. Nomad collects logs only for VMs: the serial console and qemu's standard
-// error. For other tasks, logs sets the smallest sizes, because Nomad reserves disk space even for disabled logs (100
-// MB for each task by default).
+// error. Other tasks get the smallest sizes, because Nomad reserves disk space even for disabled logs (100 MB for each
+// task by default).
 func (b *builder) logs() *api.LogConfig {
 	if b.runtime.Driver != DriverQemu {
 		return &api.LogConfig{MaxFiles: new(1), MaxFileSizeMB: new(1), Disabled: new(true)}

@@ -23,7 +23,8 @@ func (b *builder) lifecycle(c *container) {
 	b.noteProbes(c)
 }
 
-// hooks sets the container's stop signal, and adds a note for the user about each hook that the agent will not run.
+// hooks translates the container's field "lifecycle". It warns the user about each hook that the agent will not run,
+// and sets the stop signal.
 func (b *builder) hooks(c *container) {
 	l := c.Lifecycle
 	for _, h := range []struct {
@@ -148,9 +149,11 @@ func (b *builder) probe(c *corev1.Container, p *corev1.Probe) *corev1.Probe {
 
 // restart sets the task's restart policy in Nomad, and tells the runtime when the container may restart.
 //
-// When a main or prestart task runs out of restarts, Nomad stops the other tasks of the group. Kubernetes never does
-// that. So the job allows unlimited restarts. The runtime applies the kubelet's back-off, and blocks the start of a
-// container that must not run again. Only a pod with a single container that never restarts turns Nomad's restarts off.
+// When a task runs out of restarts, Nomad stops the other tasks of the group. Kubernetes never does that. So the job
+// allows unlimited restarts. The runtime applies the kubelet's back-off, and blocks the start of a container that must
+// not run again.
+//
+// There is one exception. If the pod's only container must run once, the job turns off Nomad's restarts.
 //
 // After quickRestarts attempts, Nomad adds its own delay. This delay is shorter than the back-off, and it limits how
 // often Nomad retries a failed image pull.
@@ -177,16 +180,15 @@ func (b *builder) restart(c *container) {
 	}
 }
 
-// Nomad restarts a task without a delay up to quickRestarts times in each restartInterval. That allows five starts. A
-// container that always crashes at once needs no more: three starts crash, and one or two only run the runtime's
-// sleeping process during the back-off.
+// Nomad restarts a task without a delay up to quickRestarts times in each restartInterval. The kubelet's back-off never
+// needs more restarts in this time, even with the extra starts of the placeholder process.
 const (
 	quickRestarts   = 4
 	restartInterval = 30 * time.Second
 )
 
-// finalCodes returns the exit codes after which the container must not run again. It lists only the codes after which
-// Nomad restarts the task, because only then must the runtime block the start.
+// finalCodes returns the exit codes after which Nomad would restart the task, but Kubernetes would not. The runtime
+// blocks these restarts.
 func (b *builder) finalCodes(c *container) (codes []int32) {
 	onSuccess := *b.job.Type == api.JobTypeService && (!c.init || c.sidecar)
 	for code := range int32(256) {

@@ -99,7 +99,7 @@ func (b *builder) mountByRuntime(c *container, m *corev1.VolumeMount, v *volume,
 	c.runtimeSpec.Volumes[target] = mounted
 }
 
-// subPath returns the path in the volume that is mounted, "" for the whole volume.
+// subPath returns the part of the volume to mount, as a relative path. It returns "" for the whole volume.
 func (b *builder) subPath(c *container, m *corev1.VolumeMount) (sub string, ok bool) {
 	sub = m.SubPath
 	if m.SubPathExpr != "" {
@@ -110,8 +110,8 @@ func (b *builder) subPath(c *container, m *corev1.VolumeMount) (sub string, ok b
 			return "", false
 		}
 		if strings.Contains(strings.ReplaceAll(s, runtimespec.PodAddress, ""), "$(") {
-			// The expression refers to a variable that has no value. Like the kubelet, let the pod wait and do not
-			// reject it. The pod's annotations may still change.
+			// The expression refers to a variable that has no value. Like the kubelet, let the pod wait. The variable
+			// may come from an annotation that somebody adds later.
 			b.addMissing("failed to expand subPath for volumeMount %q: missing value in %s", m.Name, s)
 			return "", false
 		}

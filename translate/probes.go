@@ -74,7 +74,7 @@ func (c *container) probes() []namedProbe {
 	return slices.DeleteFunc(all, func(p namedProbe) bool { return p.Probe == nil || c.init && !c.sidecar })
 }
 
-// noteProbes adds notes on probes that are not run.
+// noteProbes warns the user about each probe that the driver cannot run.
 func (b *builder) noteProbes(c *container) {
 	for _, p := range c.probes() {
 		if !ProbeRuns(p.Probe, b.runtime.Driver) {

@@ -108,9 +108,11 @@ func (b *builder) vm(c *container) {
 	c.config["args"] = escapeAll(args)
 }
 
-// vmAccelerator chooses between KVM and emulation (TCG). If some client is known to have KVM, the job takes the choice
-// from the metadata of the client that runs it ([AcceleratorMeta]). A constraint then excludes clients without that
-// metadata. If no client is known to have KVM, the job uses TCG. A setting in virtualNodes[].runtimes overrides both.
+// vmAccelerator chooses between KVM and emulation (TCG). The first rule that applies wins:
+//   - A setting in virtualNodes[].runtimes is used as it is.
+//   - If no client is known to have KVM, the VM uses TCG.
+//   - Otherwise, the VM uses the value in its client's metadata ([AcceleratorMeta]), and runs only on clients that have
+//     this metadata.
 func (b *builder) vmAccelerator(c *container) {
 	c.config["accelerator"] = AcceleratorTCG
 	if _, given := b.runtime.Config["accelerator"]; given || !b.in.Node.KVM {
@@ -154,7 +156,7 @@ func (b *builder) vmCPUs(c *container) string {
 //   - The console accepts one connection at a time. Its output is the task's log.
 //   - The monitor lets the agent control the VM.
 //
-// The paths are relative to the task's directory, because a socket's path has at most 108 bytes.
+// The paths are relative to the task's directory, because a socket's path has at most 107 characters.
 func (b *builder) vmConsole() []string {
 	return []string{
 		"-chardev", "socket,id=start,path=" + vmspec.Start + ",server=on,wait=on",

@@ -20,8 +20,7 @@ const (
 	unlimitedMemory = 1 << 20
 )
 
-// resources sets the reservations and limits of one task. Nomad computes the pod's total in the same way as
-// Kubernetes.
+// resources sets the reservations and limits of one task.
 func (b *builder) resources(c *container) {
 	r := &api.Resources{CPU: new(b.mhz(c)), Devices: b.devices(c)}
 	c.task.Resources = r

@@ -124,13 +124,13 @@ func RestartDue(ts *api.TaskState) bool {
 	return false
 }
 
-// ends returns the number of the container's exits after which Nomad planned a restart.
+// ends counts the container's exits that led to a restart. Failed starts do not count.
 func (v *view) ends(task string, ts *api.TaskState) uint64 {
 	return ts.Restarts - min(ts.Restarts, v.facts.StartFailures[task])
 }
 
-// keepTermination copies the terminated state from the previous status (prev) to the new one (st) if both describe the
-// same exit. prev can have more details, because Nomad stores only the last ten events of a task.
+// keepTermination keeps the terminated state of the previous status, if both statuses describe the same exit. The
+// previous state can have more details: the new one is built from Nomad's events, and Nomad keeps only the last ten.
 func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts *api.TaskState) {
 	was, is := prev.State.Terminated, st.State.Terminated
 	sameRun := was != nil && prev.RestartCount == st.RestartCount && was.StartedAt.Equal(&is.StartedAt)
@@ -139,16 +139,17 @@ func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts
 	}
 }
 
-// sameCode reports whether two terminated states have matching exit codes. Callers use it to tell two short runs
-// apart, whose times in whole seconds can be equal. The code N of a VM's failed command also matches N|1, because qemu
-// sets the lowest bit in its own exit code; see [ParseVMExit].
+// sameCode reports whether two terminated states have matching exit codes. Timestamps have only whole seconds, so two
+// short runs may differ only in their codes.
+//
+// For a VM, qemu sets the lowest bit of a nonzero code. So 2 also matches 3; see [ParseVMExit].
 func sameCode(was, is *corev1.ContainerStateTerminated) bool {
 	return was.ExitCode == is.ExitCode || was.ExitCode != 0 && was.ExitCode|1 == is.ExitCode
 }
 
-// earlierTermination converts the Nomad exit event e into a terminated state. e can be an old exit, whose termination
-// message the Nomad client no longer has. In that case, the message and the exit code come from the same exit in prev,
-// the container's previous status.
+// earlierTermination converts one of Nomad's exit events into a terminated state. The Nomad client no longer has the
+// termination message of an old exit. So if the container's previous status describes that exit, its message and exit
+// code are copied.
 func (v *view) earlierTermination(
 	c *corev1.Container, ts *api.TaskState, e *api.TaskEvent, id string, prev corev1.ContainerStatus,
 ) *corev1.ContainerStateTerminated {

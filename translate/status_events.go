@@ -105,8 +105,8 @@ func (v *view) terminationBy(
 		FinishedAt:  metaTime(time.Unix(0, e.Time)),
 		ContainerID: id,
 	}
-	// Prefer ts.StartedAt to the time of the Started event, which differs from it. The status showed ts.StartedAt
-	// while the container ran, and the start time should not change when the container exits.
+	// Use ts.StartedAt if possible, because the status showed this time while the container ran. The Started event has
+	// a slightly different time.
 	if !ts.StartedAt.IsZero() && ts.StartedAt.UnixNano() <= e.Time {
 		t.StartedAt = metaTime(ts.StartedAt)
 	} else if start := startBefore(ts, e.Time); start != nil {
@@ -149,10 +149,13 @@ func ExitCode(e *api.TaskEvent) int32 {
 }
 
 // ParseVMExit parses the file in which a guest stores the exit code and the termination message of its command. It
-// returns a nil code if the file does not match qemu's exit code. Then something else has stopped the VM.
+// checks the file against qemu's exit code. If they do not match, something else has stopped the VM, and the returned
+// code is nil.
 //
-// qemu exits with 0 after a successful command. After a failed command, qemu exits with the command's code, but always
-// sets the lowest bit. If the guest crashes after a failed command, qemu exits with 1.
+// These cases match:
+//   - The command succeeded, and qemu exited with 0.
+//   - The command failed, and qemu exited with the same code, possibly with the lowest bit set.
+//   - The command failed, and qemu exited with 1 because the guest crashed afterwards.
 func ParseVMExit(exit int32, content string) (code *int32, message string) {
 	line, message, whole := strings.Cut(content, "\n")
 	n, err := strconv.ParseUint(strings.TrimSpace(line), 10, 8)

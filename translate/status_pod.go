@@ -149,8 +149,8 @@ func FinalStatus(pod *corev1.Pod, s corev1.PodStatus, f Facts) corev1.PodStatus 
 	return s
 }
 
-// terminate sets the status of a container whose pod has ended. The argument reached is true if the pod got far enough
-// to start this container. If it is false, the container stays in the state "waiting".
+// terminate sets the status of a container whose pod has ended. The argument `reached` is true if the pod got far
+// enough to start this container. If it is false, the container stays in the state "waiting".
 func terminate(st *corev1.ContainerStatus, reached bool, f Facts) {
 	st.Started = new(bool)
 	// A successful init container stays ready, as on a kubelet.

@@ -59,8 +59,8 @@ func (t text) plainEnv() (value string, ok bool) {
 			b.WriteString(s.lit)
 		}
 	}
-	// Check the joined text, too. A literal that ends in "$" can form "${" with the next literal, or "$${" with the
-	// next reference. Refuse both.
+	// Check the joined text, too. A dollar sign at the end of a literal can combine with the next part. Nomad would
+	// then see an extra reference, or an escaped one.
 	v := b.String()
 	references := 0
 	for _, s := range t {
@@ -84,7 +84,8 @@ func (t text) config() string {
 			continue
 		}
 		b.WriteString(escapeHCL(lit))
-		// Quote a trailing '$' or '%' as an expression. Otherwise it would escape the reference that follows.
+		// A trailing dollar or percent sign would escape the reference that follows. So write it as an HCL expression,
+		// such as ${"$"}.
 		if strings.HasSuffix(lit, "$") || strings.HasSuffix(lit, "%") {
 			v := b.String()
 			b.Reset()

@@ -50,8 +50,7 @@ const (
 	NetworkNetbridge NetworkMode = "cni/netbridge"
 )
 
-// CNI returns NAME for a mode "cni/NAME". The clients define this CNI network in their cni_config_dir. ok is false for
-// other modes.
+// CNI returns the name of the CNI network for a mode of the form "cni/NAME". ok is false for other modes.
 func (m NetworkMode) CNI() (name string, ok bool) { return strings.CutPrefix(string(m), "cni/") }
 
 // NetbridgeMeta is the client metadata that marks clients with a working pod network. The netbridge agent sets it to
@@ -131,8 +130,8 @@ type NodeProfile struct {
 	// MemoryOversubscription is true if memory_max is enabled in Nomad. Only then can a memory limit differ from the
 	// request.
 	MemoryOversubscription bool
-	// Nomad is the oldest Nomad version that runs on a server or on a client of the node pool. It is empty if unknown.
-	// See [NodeProfile.NomadHas].
+	// Nomad is the lowest version among the Nomad servers and the clients of the node pool. It is empty if unknown. See
+	// [NodeProfile.NomadHas].
 	Nomad string
 	// KVM is true if at least one client of the pool runs VMs with KVM ([AcceleratorMeta]).
 	KVM bool
@@ -150,7 +149,7 @@ type NodeProfile struct {
 // Keys maps the name of a ConfigMap or Secret to its keys. An object that does not exist has no entry.
 type Keys map[string][]string
 
-// Inputs are the inputs of the translation in addition to the pod.
+// Inputs is everything that the translation needs, except the pod itself.
 type Inputs struct {
 	// Cluster is the short, stable ID of the Kubernetes cluster, [a-z0-9]{1,20}.
 	Cluster string
@@ -177,7 +176,7 @@ type Claim struct {
 	AccessModes []corev1.PersistentVolumeAccessMode
 	// Volume is the spec of the bound volume, nil for none.
 	Volume *corev1.PersistentVolumeSpec
-	// Paths are the directories of the claim's Nomad host volume on the clients of the virtual node.
+	// Paths lists the directory of the Nomad host volume on each client that has the volume.
 	Paths []string
 }
 
@@ -208,8 +207,8 @@ type TokenRef struct {
 	ExpirationSeconds int64
 }
 
-// RegistryRef describes registry credentials in .dockerconfigjson or .dockercfg of Secrets. The first Secret with
-// credentials for the image is used. If no Secret has credentials, the value is empty.
+// RegistryRef refers to the user name or password for an image's registry. It comes from the first of the pull secrets
+// that has credentials for the image. If none has, the reference resolves to an empty string.
 type RegistryRef struct {
 	Secrets []string
 	Image   string

@@ -41,8 +41,8 @@ func UnplacedReason(m *api.AllocationMetric) string {
 // UnplacedKinds lists the values that [UnplacedKind] can return.
 var UnplacedKinds = []string{"cpu", "memory", "disk", "network", "devices", "constraint", "no_clients", "other"}
 
-// UnplacedKind reduces an [UnplacedReason] to one word. A missing resource takes precedence over a constraint: it
-// shows that some clients met all constraints, because Nomad checks resources only on such clients.
+// UnplacedKind reduces an [UnplacedReason] to one word. If the reason names both a missing resource and a constraint,
+// the resource wins. The pod would run on a suitable client if that client had more capacity.
 func UnplacedKind(reason string) string {
 	for _, kind := range UnplacedKinds {
 		if strings.Contains(reason, "without enough "+kind) || strings.Contains(reason, "filtered by "+kind) {

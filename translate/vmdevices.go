@@ -10,7 +10,7 @@ import (
 // pciAddress is domain:bus:device.function, as lspci -D prints it.
 var pciAddress = regexp.MustCompile(`^[0-9a-f]{4}:[0-9a-f]{2}:[01][0-9a-f]\.[0-7]$`)
 
-// ValidPCIAddress reports whether s is the address of a PCI device's function.
+// ValidPCIAddress reports whether s is a complete PCI address, such as 0000:01:00.0.
 func ValidPCIAddress(s string) bool { return pciAddress.MatchString(s) }
 
 // vmHugePages returns qemu's options for using the client's huge pages. qemu allocates all of the guest's memory when

@@ -13,9 +13,8 @@ import (
 const (
 	// vmRootDisk is the VM's root disk.
 	vmRootDisk = "local/root.qcow2"
-	// vmUnusedDisk is an empty dummy disk for the qemu driver's option image_path. The root disk cannot go there: its
-	// -device option must refer to the drive by ID, and the ID that the driver gives to the drive of image_path
-	// differs between Nomad versions.
+	// vmUnusedDisk is an empty disk for the qemu driver's required option image_path. The root disk cannot use this
+	// option, because we need a stable qemu drive ID for it. The ID of image_path differs between Nomad versions.
 	vmUnusedDisk = "local/unused.qcow2"
 	// vmNoImage is the image name for an empty disk.
 	vmNoImage = "scratch"
@@ -24,7 +23,8 @@ const (
 )
 
 // vmDisks sets the VM's disks and returns qemu's options for them. The root disk is in the allocation's directory, so
-// Nomad deletes it with the allocation. It stores only the VM's writes. qemu reads the rest from the shared image.
+// Nomad deletes it with the allocation. The disk stores only the VM's writes. qemu reads the rest from the shared
+// image.
 func (b *builder) vmDisks(c *container) []string {
 	root := Disk{Path: vmRootDisk, SizeMB: b.vmRootSize(c)}
 	b.vmImage(c, &root)
@@ -78,7 +78,8 @@ func (b *builder) vmFirmware() []string {
 	return []string{"-drive", "if=pflash,unit=0,format=raw,readonly=on,file=" + path.Clean(file)}
 }
 
-// vmKernel returns qemu's options for booting a kernel file on the client instead of the disk, if the pod asks for it.
+// vmKernel returns qemu's options for direct kernel boot, if the pod asks for it. The kernel is a file on the Nomad
+// client.
 func (b *builder) vmKernel(c *container) (args []string) {
 	kernel := b.pod.Annotations[AnnotationVMKernel]
 	for _, f := range []struct{ annotation, option string }{

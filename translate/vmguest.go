@@ -31,7 +31,8 @@ type guest struct {
 	args   []string
 }
 
-// vmVolume adds a volume to a VM. The volume becomes files in the archive (see vmPodDisk), a disk, or guest memory.
+// vmVolume adds a volume to a VM. Depending on its type, the volume becomes a disk, guest memory, or a set of files
+// that the guest unpacks (see vmPodDisk).
 func (b *builder) vmVolume(v *volume) {
 	v.source = v.Name
 	if len(b.mountsOf(v.Name)) == 0 {
@@ -175,8 +176,8 @@ func (b *builder) vmValue(t text) Value {
 	return v
 }
 
-// vmCommand returns qemu's options for a VM that ends with its command. The guest reports the exit code on a serial
-// port.
+// vmCommand returns qemu's options for a VM that shuts down when its command exits. The guest reports the exit code on
+// a serial port.
 func vmCommand() []string {
 	return []string{
 		"-chardev", "socket,id=exit,path=" + vmspec.ExitPort + ",server=on,wait=off,logfile=" + vmspec.Exit,

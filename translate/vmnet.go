@@ -43,8 +43,8 @@ func (b *builder) vmTap() bool {
 	return allowed && asked != VMNetworkUser && b.ownAddress()
 }
 
-// vmNetwork returns qemu's options for the network card. A tap device makes all ports of the guest reachable. With the
-// user network, qemu runs in the network namespace of the allocation and forwards the container's ports.
+// vmNetwork returns qemu's options for the network card. There are two modes. With a tap device, all ports of the guest
+// are reachable. With qemu's user-mode networking, qemu forwards only the container's ports.
 func (b *builder) vmNetwork(c *container) []string {
 	netdev := "tap,id=net0,ifname=" + vmspec.Tap + ",script=no,downscript=no"
 	if b.machine.Guest == nil {

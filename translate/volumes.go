@@ -161,7 +161,7 @@ func (b *builder) hostPath(v *volume, field string, h *corev1.HostPathVolumeSour
 	}
 }
 
-// under reports whether a clean path is in one of the directories, or is one of them.
+// under reports whether a path is one of the directories, or is inside one. The path must be a result of [path.Clean].
 func under(clean string, dirs []string) bool {
 	for _, d := range dirs {
 		if !path.IsAbs(d) {
