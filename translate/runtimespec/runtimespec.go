@@ -39,13 +39,13 @@ const namePrefix = "K8S_NAME_"
 // file, and reads it after the container has ended.
 const MessageFile = "local/.k8s/term"
 
-// Container describes what the runtime changes in a container before it starts it. Paths are paths in the
+// Container describes the changes that the runtime makes to a container before the start. All file paths are inside the
 // container.
 type Container struct {
 	// Log is the [LogName] of the container.
 	Log string `json:"log"`
-	// Once is true if the container must run only once, and the job turns off Nomad's restarts. If Nomad still starts
-	// the container again, the runtime fails with the error [HasRun].
+	// Once is true if the job has turned off Nomad's restarts, because the container must run only once. If Nomad still
+	// starts the container again, the runtime fails with the error [HasRun].
 	Once bool `json:"once,omitempty"`
 	// Rule defines when the container may start. If it is nil, the container starts whenever Nomad starts it.
 	Rule *Rule `json:"rule,omitempty"`
@@ -85,7 +85,7 @@ type Rule struct {
 	// After lists the tasks that this container waits for before its first start. Each of those tasks has its own
 	// Rule, whose field Done names the event to wait for.
 	After []string `json:"after,omitempty"`
-	// Done is the event of this container that later containers wait for.
+	// Done is the milestone that this container must reach before the next containers start.
 	Done Done `json:"done,omitempty"`
 	// Once is true if the container must run only once. Nomad may still restart the task, but the runtime then blocks
 	// the start of the container.
@@ -95,7 +95,7 @@ type Rule struct {
 	Final []int32 `json:"final,omitempty"`
 }
 
-// Done is an event in the life of a container. Containers that wait for this container may start after the event.
+// Done is a milestone in the life of a container. Other containers can wait for it.
 type Done string
 
 // The values of [Done].
@@ -110,8 +110,8 @@ const (
 	DoneHooked Done = "hooked"
 )
 
-// WaitCode is the exit code of the sleeping process that the runtime starts instead of a container that must wait. A
-// real container is very unlikely to exit with this code, which normally means "killed by signal 63" (128 + 63).
+// WaitCode is the exit code of the placeholder process, which sleeps while a container must wait. A real container is
+// very unlikely to exit with this code, which normally means "killed by signal 63" (128 + 63).
 const WaitCode = 191
 
 // A container that cannot be started ends with the exit code StartErrorCode. Its termination message begins with
@@ -130,7 +130,7 @@ func LogName(namespace, pod, uid, container string) string {
 	return namespace + "_" + pod + "_" + uid + "/" + container
 }
 
-// ParseLogName returns the UID of the pod and the name of the container in a [LogName].
+// ParseLogName extracts the pod's UID and the container's name from a [LogName].
 func ParseLogName(name string) (uid, container string) {
 	pod, container, _ := strings.Cut(name, "/")
 	return pod[strings.LastIndex(pod, "_")+1:], container
@@ -149,7 +149,7 @@ type Volume struct {
 	Kind VolumeKind `json:"kind,omitempty"`
 	// Bytes is the size limit of a volume in memory, 0 for half of the client's memory.
 	Bytes int64 `json:"bytes,omitempty"`
-	// Group is the group that owns the volume. nil means the group root.
+	// Group is the ID of the group that owns the volume. nil means 0 (root).
 	Group    *int64 `json:"group,omitempty"`
 	ReadOnly bool   `json:"readOnly,omitempty"`
 	// Follow is true for the mount propagation HostToContainer: the container also sees what the client later mounts
