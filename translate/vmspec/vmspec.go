@@ -23,7 +23,7 @@ const (
 	ExitPort = "exit.sock"
 )
 
-// Tap is the name of the tap device of a guest that has the pod's address.
+// Tap is the name of the tap device that connects a guest to the pod's network.
 const Tap = "vmtap0"
 
 // Paths of a VM's files, relative to the directory of its Nomad task.
