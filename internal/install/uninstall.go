@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -109,8 +110,9 @@ func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cfg *config.Conf
 	shared := slices.ContainsFunc(policies, func(p *api.ACLPolicyListStub) bool {
 		return p.Description == description && p.Name != c.aclName()
 	})
+	cluster := cmp.Or(cfg.Cluster, c.id)
 	ours := func(jobID string) bool {
-		_, _, ok := translate.Owner(cmp.Or(cfg.Cluster, c.id), jobID)
+		_, _, ok := translate.Owner(cluster, jobID)
 		return ok
 	}
 	used, hasAgent := map[string]bool{}, false // used marks namespaces with jobs or Variables that are not ours
@@ -121,6 +123,8 @@ func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cfg *config.Conf
 				"to delete all pods without a drain, add --force", j.Name)
 		case ours(j.ID):
 			p.add("delete the Nomad job of pod "+j.Name, "", func() error { return c.purge(ctx, j.Namespace, j.ID) })
+		case strings.HasPrefix(j.ID, accelerator.JobIDPrefix(cluster)):
+			p.add("delete Nomad job "+j.ID, "", func() error { return c.purge(ctx, j.Namespace, j.ID) })
 		case j.ID == agentapi.Job && j.Namespace == agentapi.Namespace:
 			hasAgent = true
 		default:
@@ -159,7 +163,7 @@ var podJob = regexp.MustCompile(`^k8s-[a-z0-9]+-[0-9a-f-]{36}$`)
 func (c *Clusters) purge(ctx context.Context, namespace, id string) error {
 	_, _, err := c.Nomad.Jobs().Info(id, query(ctx, namespace))
 	if ok, err := exists(err); !ok {
-		return err // the drain has deleted the job
+		return err // nomad-kubelet has deleted the job before it stopped
 	}
 	if _, _, err := c.Nomad.Jobs().Deregister(id, true, write(ctx, namespace)); err != nil {
 		return err

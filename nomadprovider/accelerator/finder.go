@@ -19,6 +19,8 @@ const retryInterval = 10 * time.Minute
 type Finder struct {
 	Nomad   *api.Client
 	Clients *node.Clients
+	// Cluster is the ID of the Kubernetes cluster.
+	Cluster string
 	// Pools are the clients to test.
 	Pools []Pool
 	Log   hclog.Logger
@@ -79,7 +81,7 @@ func (f *Finder) namespace(c node.ClientInfo) (name string, ok bool) {
 // test tests a client and stores the result. It returns false if the Nomad token lacks a permission, because all
 // further tests would fail, too.
 func (f *Finder) test(ctx context.Context, c node.ClientInfo, namespace string) bool {
-	works, err := Supports(ctx, f.Nomad, namespace, c.ID, c.Pool, translate.AcceleratorKVM)
+	works, err := Supports(ctx, f.Nomad, f.Cluster, namespace, c.ID, c.Pool, translate.AcceleratorKVM)
 	if err == nil {
 		err = store(ctx, f.Nomad, c.ID, works)
 	}

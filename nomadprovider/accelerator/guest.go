@@ -20,8 +20,8 @@ const (
 	// guestTimeout is how long the guest may run before it counts as hanging. A working guest needs less than a
 	// second.
 	guestTimeout = 20 * time.Second
-	// purgeTimeout is the timeout for removing the test job from Nomad.
-	purgeTimeout = 10 * time.Second
+	// writeTimeout is the timeout for registering or deleting the test job.
+	writeTimeout = 10 * time.Second
 )
 
 var errNotStarted = errors.New("the guest was not started: the client has no capacity for it, or is gone")
@@ -98,25 +98,33 @@ func job(id, namespace, client, pool, accelerator string) *api.Job {
 	}
 }
 
+// JobIDPrefix returns the prefix of the IDs of a Kubernetes cluster's test jobs. No other jobs have it.
+func JobIDPrefix(cluster string) string { return "nomad-kubelet-vm-test-" + cluster + "-" }
+
 // Supports runs a test VM on the given Nomad client with the given qemu accelerator, such as kvm. It reports whether
 // the VM ran successfully. An error means that the result is unknown.
-func Supports(ctx context.Context, nomad *api.Client, namespace, client, pool, accelerator string) (
+func Supports(ctx context.Context, nomad *api.Client, cluster, namespace, client, pool, accelerator string) (
 	works bool, err error) {
-	id := "nomad-kubelet-" + accelerator + "-" + client
-	write := (&api.WriteOptions{Namespace: namespace}).WithContext(ctx)
-	if _, _, err := nomad.Jobs().Register(job(id, namespace, client, pool, accelerator), write); err != nil {
+	id := JobIDPrefix(cluster) + accelerator + "-" + client
+	// Finish each write even if ctx ends. Nomad may accept a canceled registration, and nobody would delete that job.
+	write := func(request func(*api.WriteOptions) error) error {
+		ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), writeTimeout)
+		defer stop()
+		return request((&api.WriteOptions{Namespace: namespace}).WithContext(ctx))
+	}
+	if err := write(func(w *api.WriteOptions) error {
+		_, _, err := nomad.Jobs().Register(job(id, namespace, client, pool, accelerator), w)
+		return err
+	}); err != nil {
 		return false, fmt.Errorf("register job %s: %w", id, err)
 	}
-	defer func() {
-		// Remove the job even if ctx has ended.
-		ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), purgeTimeout)
-		defer stop()
-		_, _, purgeErr := nomad.Jobs().Deregister(id, true, (&api.WriteOptions{Namespace: namespace}).WithContext(ctx))
-		if purgeErr != nil {
-			err = errors.Join(err, fmt.Errorf("remove job %s: %w", id, purgeErr))
+	works, err = wait(ctx, nomad, namespace, id)
+	return works, errors.Join(err, write(func(w *api.WriteOptions) error {
+		if _, _, err := nomad.Jobs().Deregister(id, true, w); err != nil {
+			return fmt.Errorf("remove job %s: %w", id, err)
 		}
-	}()
-	return wait(ctx, nomad, namespace, id)
+		return nil
+	}))
 }
 
 // wait waits for the end of the test job and reports whether the guest ran.

@@ -1,7 +1,9 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
+	"net/http/httptrace"
 	"testing"
 	"time"
 
@@ -18,7 +20,7 @@ func TestAccelerator(t *testing.T) {
 	t.Parallel()
 	client := onlyClient(t)
 	supports := func(accel string) bool {
-		ok, err := accelerator.Supports(t.Context(), nomad, "default", client.ID, client.NodePool, accel)
+		ok, err := accelerator.Supports(t.Context(), nomad, "test", "default", client.ID, client.NodePool, accel)
 		if err != nil {
 			t.Fatal(accel, err)
 		}
@@ -29,6 +31,14 @@ func TestAccelerator(t *testing.T) {
 	}
 	if supports("none-such") {
 		t.Error("got support of an accelerator that does not exist")
+	}
+	// nomad-kubelet can shut down while it registers the job. The job must not stay: see the last check below.
+	ctx, shutDown := context.WithCancel(t.Context())
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) {
+		time.AfterFunc(time.Millisecond, shutDown)
+	}})
+	if _, err := accelerator.Supports(ctx, nomad, "canceled", "default", client.ID, client.NodePool, "tcg"); err == nil {
+		t.Error("got a result of a canceled test")
 	}
 	meta, label := translate.AcceleratorTCG, "false"
 	if supports(translate.AcceleratorKVM) {

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -216,9 +217,20 @@ func (s *site) testUninstall(t *testing.T) {
 	s.expect(t, "! nomad-kubelet uninstall", "job plain .* uses the pod network")
 	s.sh(t, "nomad job stop -detach -purge plain")
 	s.expect(t, "nomad-kubelet uninstall", "Nothing was changed")
-	// Another Kubernetes cluster still needs the agents.
+	// A nomad-kubelet that is killed during its test of KVM leaves the test's job. Only ours must be deleted.
 	nomad, err := s.NomadClient()
 	must(t, err)
+	cluster := s.sh(t, "nomad job status -namespace kubernetes | grep -oPm1 '^k8s-\\K[a-z0-9]+'")
+	for _, cluster := range []string{strings.TrimSpace(cluster), "other"} {
+		job := api.NewBatchJob(accelerator.JobIDPrefix(cluster)+"left", "left", "global", 50).AddDatacenter("*").
+			AddTaskGroup(api.NewTaskGroup("g", 1).AddTask(
+				api.NewTask("t", translate.DriverQemu).SetConfig("image_path", "none").Constrain(api.NewConstraint("a", "=", "b"))))
+		_, _, err = nomad.Jobs().Register(job, &api.WriteOptions{Namespace: "kubernetes"})
+		must(t, err)
+	}
+	s.expect(t, "nomad-kubelet uninstall | grep -c 'job .*-left'", "^1\n?$")
+	s.sh(t, "nomad job stop -detach -purge -namespace kubernetes "+accelerator.JobIDPrefix("other")+"left")
+	// Another Kubernetes cluster still needs the agents.
 	_, err = nomad.ACLPolicies().Upsert(&api.ACLPolicy{
 		Name: "other", Description: "Created by nomad-kubelet nomad-setup", Rules: `node { policy = "read" }`,
 	}, nil)
