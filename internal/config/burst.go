@@ -99,8 +99,8 @@ func (n *VirtualNode) validateBurst(at string, all []VirtualNode, bad func(strin
 	}
 }
 
-// Limits maps resource names to quantities. The value type is any instead of resource.Quantity, so that decoding never
-// fails on an invalid quantity. Validation parses the values later, and its error can name the key.
+// Limits maps resource names to quantities. The values are not parsed during decoding. Validation parses them later, so
+// that its error can name the key.
 type Limits map[corev1.ResourceName]any
 
 var limited = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourcePods}

@@ -97,8 +97,8 @@ type VirtualNode struct {
 	NetworkPolicies bool `json:"networkPolicies,omitempty"`
 	// Labels is a map of additional labels for the Node.
 	Labels map[string]string `json:"labels,omitempty"`
-	// Taints is the list of the taints of the Node. It can be empty. Default: nomad-kubelet.io/provider=nomad, once
-	// with the effect NoSchedule and once with PreferNoSchedule.
+	// Taints is the list of the taints of the Node. It can be empty. Default: two taints
+	// nomad-kubelet.io/provider=nomad, with the effects NoSchedule and PreferNoSchedule.
 	Taints *[]corev1.Taint `json:"taints,omitempty"`
 	// Limits caps the capacity of the Node, for example {cpu: 64, memory: 256Gi, pods: 200}. kube-scheduler compares
 	// this capacity with the requests of pods. Default: the capacity of the node pool.
@@ -113,7 +113,8 @@ type VirtualNode struct {
 	// MemoryOversubscription selects how much memory Nomad reserves for a container: its request if true, its limit if
 	// false. Default: the same as in Nomad's scheduler configuration, or false if the Nomad token cannot read that.
 	MemoryOversubscription *bool `json:"memoryOversubscription,omitempty"`
-	// DefaultMemoryMB is the memory in MiB that Nomad reserves for a container with no memory request or limit.
+	// DefaultMemoryMB is the memory in MiB that Nomad reserves for a container that has neither a memory request nor a
+	// memory limit.
 	DefaultMemoryMB int `json:"defaultMemoryMB,omitempty"`
 	// ClusterDNS lists the name servers of pods. Default: those of the Nomad client.
 	ClusterDNS []string `json:"clusterDNS,omitempty"`
@@ -140,7 +141,8 @@ const (
 	DefaultMemoryMB         = 128
 )
 
-// minLeaseDuration limits the load on the API server: each replica polls the Lease eight times per lease duration.
+// minLeaseDuration is the shortest allowed lease duration. Shorter leases make the replicas poll the API server too
+// often.
 const minLeaseDuration = time.Second
 
 // machineTypeKey is the qemu driver's setting for the machine type.
@@ -178,8 +180,8 @@ func (n *VirtualNode) complete() {
 	SetDefault(&n.DefaultMemoryMB, DefaultMemoryMB)
 	SetDefault(&n.ClusterDomain, "cluster.local")
 	if n.Taints == nil {
-		// NoSchedule keeps ordinary pods off the virtual node. A pod that tolerates only this taint can run there, but
-		// the PreferNoSchedule taint makes the scheduler try the regular nodes first.
+		// The first taint keeps ordinary pods off the virtual node. The second makes the scheduler prefer regular
+		// nodes, even for pods that tolerate the first.
 		n.Taints = &[]corev1.Taint{
 			{Key: TaintKey, Value: "nomad", Effect: corev1.TaintEffectNoSchedule},
 			{Key: TaintKey, Value: "nomad", Effect: corev1.TaintEffectPreferNoSchedule},
