@@ -135,7 +135,7 @@ func (c *Cluster) find(name string) (string, error) {
 // checkPrograms returns an error if a program is missing.
 func (c *Cluster) checkPrograms() error {
 	var errs []error
-	for _, name := range c.started() {
+	for _, name := range c.enabledComponents() {
 		if name != Docker && name != NomadClient && name != NomadKubelet {
 			_, err := c.find(cmp.Or(programs[name], name))
 			errs = append(errs, err)

@@ -41,8 +41,8 @@ func createBridge(ctx context.Context, name string, address netip.Prefix) error 
 	return nil
 }
 
-// createPodBridge creates the bridge of the pods on Nomad. Nomad itself would create it when the first pod starts.
-// That is too late, because the kubelet API of the virtual nodes listens on the bridge's address.
+// createPodBridge creates the network bridge that Nomad connects pods to. Nomad itself would create it when the first
+// pod starts. That is too late, because the kubelet API of the virtual nodes listens on the bridge's address.
 func (c *Cluster) createPodBridge(ctx context.Context) error {
 	subnet := netip.MustParsePrefix(c.podSubnet())
 	return createBridge(ctx, c.bridge(), netip.PrefixFrom(subnet.Addr().Next(), subnet.Bits()))
@@ -53,8 +53,8 @@ func (c *Cluster) createPodBridge(ctx context.Context) error {
 // address (Kubernetes' pkg/registry/core/node/strategy.go, isProxyableHostname).
 func (c *Cluster) nodeIP() string { return netip.MustParsePrefix(c.podSubnet()).Addr().Next().String() }
 
-// KubeletAddress returns the address of the first virtual node's kubelet API. The
-// cluster must have its own control plane.
+// KubeletAddress returns the address of the first virtual node's kubelet API. It is valid only if this package has
+// started the API server.
 func (c *Cluster) KubeletAddress() string {
 	return net.JoinHostPort(c.nodeIP(), strconv.Itoa(c.Ports.Kubelet))
 }
@@ -122,7 +122,8 @@ var sharedChains = []string{
 }
 
 // obsoleteRules reads the output of iptables-save. It returns the arguments of the iptables commands that delete the
-// rules and chains of the pods in subnet. If onlyCluster is true, the commands also delete unused [sharedChains].
+// rules and chains of the pods in subnet. If no other cluster runs on the machine, the commands also delete unused
+// [sharedChains].
 func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string {
 	type rule struct {
 		chain string
@@ -203,8 +204,8 @@ func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string 
 	return append(commands, deleteChains...)
 }
 
-// sharedInUse reports whether pods of other clusters have rules in [sharedChains]. The argument counts the rules of
-// each chain, without this cluster's rules. CNI-FORWARD always has one rule: the jump to NOMAD-ADMIN.
+// sharedInUse reports whether pods of other clusters have rules in [sharedChains]. The map has the number of rules in
+// each chain, without this cluster's rules. One rule in CNI-FORWARD does not count: the jump to NOMAD-ADMIN.
 func sharedInUse(remaining map[string]int) bool {
 	return remaining["CNI-FORWARD"] > 1 || remaining["NOMAD-ADMIN"] > 0 || remaining["CNI-HOSTPORT-DNAT"] > 0
 }

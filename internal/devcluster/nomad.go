@@ -187,8 +187,8 @@ func (c *Cluster) agentCommand(a agent) (command, error) {
 	}
 	var env []string
 	if c.dockerHost != "" {
-		// Pass Docker's address in the environment. In Nomad's configuration, the address would need a second plugin
-		// "docker" block, which would replace the block in client.hcl.
+		// Pass Docker's address in the environment. Setting it in a configuration file would replace all Docker
+		// settings from client.hcl.
 		env = append(env, "DOCKER_HOST="+c.dockerHost)
 	}
 	return command{path: path, args: args, env: env}, nil
@@ -328,7 +328,7 @@ func findCNI() string {
 // agentReady returns the readiness check of a Nomad agent. The check first calls Nomad's health endpoint. It then calls
 // keyringReady for a server, or clientReady for a client.
 //
-// clientReady requires a running server and the management token. The first start has neither, so it skips clientReady.
+// The check skips clientReady while the server is down or the management token does not exist yet.
 func (c *Cluster) agentReady(a agent) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if err := c.nomadContains(ctx, a.http, "/v1/agent/health", ""); err != nil {

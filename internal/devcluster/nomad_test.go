@@ -22,7 +22,7 @@ func TestSplitNomad(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		started := c.started()
+		started := c.enabledComponents()
 		if !slices.Contains(started, Nomad) || slices.Contains(started, NomadClient) != split {
 			t.Errorf("split %v: starts %v", split, started)
 		}

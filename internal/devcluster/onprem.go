@@ -189,7 +189,7 @@ func (c *Cluster) onPremKubelet() ([]byte, error) {
 		ContainerRuntimeEndpoint: "unix://" + c.containerdSocket(),
 		PodLogsDir:               c.onPremDir("logs"),
 		VolumePluginDir:          c.onPremDir("volume-plugins"),
-		// Do not evict pods when the disk of a development machine is nearly full.
+		// Use low eviction thresholds, because the disk of a development machine is often nearly full.
 		EvictionHard: map[string]string{
 			"memory.available": "100Mi", "nodefs.available": "1%", "imagefs.available": "1%",
 			"nodefs.inodesFree": "1%", "imagefs.inodesFree": "1%",

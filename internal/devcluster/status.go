@@ -12,8 +12,8 @@ import (
 // SetOutput sets [Options.Out].
 func (c *Cluster) SetOutput(w io.Writer) { c.opts.Out = w }
 
-// started returns the components that the cluster's options enable.
-func (c *Cluster) started() []string {
+// enabledComponents returns the components that the cluster's options enable.
+func (c *Cluster) enabledComponents() []string {
 	var out []string
 	for _, name := range components {
 		_, agent := c.agent(name)
@@ -36,7 +36,7 @@ func (c *Cluster) started() []string {
 // not healthy.
 func (c *Cluster) Status(ctx context.Context, w io.Writer) error {
 	bad := 0
-	for _, name := range c.started() {
+	for _, name := range c.enabledComponents() {
 		status := "healthy"
 		pid := c.PID(name)
 		if pid == 0 {
@@ -59,7 +59,7 @@ func (c *Cluster) Status(ctx context.Context, w io.Writer) error {
 		fmt.Fprintf(w, "%-24s %8s  %s\n", name, process, status)
 	}
 	if bad > 0 {
-		return fmt.Errorf("%d of %d components are not healthy", bad, len(c.started()))
+		return fmt.Errorf("%d of %d components are not healthy", bad, len(c.enabledComponents()))
 	}
 	fmt.Fprintf(w, "\n%s", c.Hints())
 	return nil

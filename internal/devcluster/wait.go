@@ -73,8 +73,7 @@ var loopback = &http.Client{
 // httpOK returns a check that the response of url has status 200.
 func httpOK(url string) func(context.Context) error { return httpContains(url, "") }
 
-// httpContains returns a check that the response of url has status 200 and contains
-// text.
+// httpContains returns a readiness check. The check passes if the URL responds with status 200 and the given text.
 func httpContains(url, text string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
