@@ -82,7 +82,8 @@ var (
 	dockerOptions = regexp.MustCompile(`(?m)^[^#/\n]*"docker\.[a-z_.]+"\s*[=:]`)
 )
 
-// checkNomadConfig looks for settings of the user that conflict with the plugin "docker" block in [settingsFile].
+// checkNomadConfig looks for existing Docker settings in Nomad's configuration. They can conflict with our
+// [settingsFile].
 func (c Client) checkNomadConfig() (warning string, err error) {
 	files, err := os.ReadDir(c.NomadConfigDir)
 	if err != nil {
@@ -134,7 +135,7 @@ func (c Client) Remove() (p Plan, err error) {
 
 func (c Client) leaveNetwork() error {
 	// Pass a CNI directory that does not exist, so that `netbridge remove` keeps the CNI configuration file. If this
-	// cleanup fails, the file shows the next [Client.Remove] that work is left.
+	// cleanup fails, the next [Client.Remove] finds the file and tries again.
 	remove := exec.Command(filepath.Join(c.Source, netbridge), "remove", "--config=/dev/stdin")
 	remove.Stdin = strings.NewReader("node: {kind: nomad}\nnomad: {disabled: true}\ncni: {configDir: /nonexistent}\n")
 	if out, err := remove.CombinedOutput(); err != nil {

@@ -92,7 +92,7 @@ func (c *Clusters) checkNomad(ctx context.Context) error {
 	return err
 }
 
-// connectionFix returns the likely fix for an error, or "" if the connection works.
+// connectionFix returns the likely fix for a connection error. It returns "" for other errors.
 func connectionFix(err error) string {
 	var response api.UnexpectedResponseError
 	var network *net.OpError

@@ -125,8 +125,8 @@ func (n *network) planCredentials(ctx context.Context, p *Plan, a account, rotat
 }
 
 // addCertificates adds the administrator's TLS certificates and keys to an account's files. It finds them through the
-// environment variables of Consul and Nomad. If a variable is not set, that file stays unchanged, or is created empty.
-// The returned text lists the copied files for the user.
+// environment variables of Consul and Nomad. An unset variable never overwrites an existing file. The returned text
+// lists the copied files for the user.
 func addCertificates(a account, files map[string][]byte) (reason string, err error) {
 	c, n := consulapi.DefaultConfig().TLSConfig, api.DefaultConfig().TLSConfig
 	paths := map[string]string{

@@ -32,9 +32,10 @@ const description = "Created by nomad-kubelet nomad-setup"
 type SetupOptions struct {
 	// Values is the path of the chart's values file.
 	Values string
-	// ProgramDir is the directory of the agent on the clients. The default is the agent's current setting.
+	// ProgramDir is the directory of the agent's executable on the clients. If it is empty, the directory stays
+	// unchanged.
 	ProgramDir string
-	// DockerHost is the URL of Docker on the clients. Empty keeps the value in the agent's current job.
+	// DockerHost is the URL of Docker on the clients. If it is empty, the URL stays unchanged.
 	DockerHost string
 	// Version is the version of the release. A new version restarts the agents.
 	Version string

@@ -22,8 +22,8 @@ import (
 )
 
 // Uninstall returns the steps that drain the virtual nodes, stop nomad-kubelet, and delete its objects in Kubernetes
-// and Nomad. The steps keep PersistentVolumes, and everything that other Kubernetes clusters use. Helm deletes the rest
-// of the chart.
+// and Nomad. The steps do not delete PersistentVolumes or anything that other Kubernetes clusters use. Helm deletes the
+// rest of the chart.
 //
 // A drain works only if nomad-kubelet is ready. If force is true, the steps skip the drain and delete the jobs
 // directly.
@@ -78,7 +78,7 @@ func (c *Clusters) planDelete(ctx context.Context, p *Plan, objects ...string) e
 // isRunning reports whether a replica of nomad-kubelet is ready. A drain needs such a replica.
 //
 // It returns an error if the installed nomad-kubelet has a different Kubernetes namespace, cluster ID or list of
-// virtual nodes than expected. With such a mismatch, Uninstall would kill pods without a drain.
+// virtual nodes than expected. Uninstall would then miss some nodes, and kill their pods without a drain.
 func (c *Clusters) isRunning(ctx context.Context, cfg *config.Config) (bool, error) {
 	d, err := c.deployment(ctx)
 	if d == nil {
