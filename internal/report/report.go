@@ -21,10 +21,10 @@ const (
 
 // Check is one check and its result.
 type Check struct {
-	// Where names the checked component, such as "kubernetes", "node burst" or "client web-1". The printed report uses
+	// Where names the checked component, such as "kubernetes", "node vm-1" or "client web-1". The printed report uses
 	// it as a heading.
 	Where string `json:"where"`
-	// What is the name of the check.
+	// What names the check.
 	What   string `json:"what"`
 	Result Result `json:"result"`
 	// Found is the state that the check found.
@@ -50,7 +50,7 @@ func (r *Report) OK(where, what, found string) {
 	r.Add(Check{Where: where, What: what, Result: OK, Found: found})
 }
 
-// Count returns the number of checks with the result.
+// Count returns the number of checks that have the given result.
 func (r *Report) Count(res Result) (n int) {
 	for _, c := range r.Checks {
 		if c.Result == res {
