@@ -90,8 +90,8 @@ func write(index int, address netip.Addr, mac net.HardwareAddr) error {
 	return nil
 }
 
-// program returns the filter's BPF program, which accepts only IPv4 and ARP from the given addresses. It drops IPv6
-// and frames with VLAN tags, because they would bypass NetworkPolicies.
+// program returns the BPF instructions of the filter. They accept only IPv4 and ARP packets with the given source IP
+// and MAC address. They drop IPv6 and frames with VLAN tags, which would bypass NetworkPolicies.
 func program(address netip.Addr, mac net.HardwareAddr) []bpf.Instruction {
 	// Offsets in an Ethernet frame.
 	const etherSource, etherType, arpSender, ipSource = 6, 12, 22, 26
