@@ -78,8 +78,8 @@ type Agent struct {
 	// addressAssigned signals that a pod got an address.
 	addressAssigned chan string
 
-	// idAssumed is true if Nomad did not answer at the start, so that the agent uses the node ID that it saved in the
-	// peers file. verifyNomadID checks this ID later.
+	// idAssumed is true if the agent's node ID comes from the peers file, because Nomad was down when the agent
+	// started. verifyNomadID checks this ID later.
 	idAssumed bool
 	// nodeCIDRs are the pod ranges of the Node object. It is nil until the API server answers.
 	nodeCIDRs atomic.Pointer[[]netip.Prefix]
@@ -315,7 +315,7 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 	})
 	a.setProblem("cni", err)
 	if err == nil {
-		// Lift the fence only now, after the new CNI configuration is written. The old configuration may list addresses
+		// Allow new pods only now, after the new CNI configuration is written. The old configuration may list addresses
 		// that now belong to another node.
 		a.fence("")
 	}
@@ -326,10 +326,11 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 	}
 }
 
-// fence stops this node from assigning addresses to new pods, for the given reason. An empty reason lifts the fence.
+// fence stops this node from assigning addresses to new pods, for the given reason. Call it with an empty reason to
+// resume.
 //
-// The agent sets the fence if Consul has given this node's addresses to another node. Running pods stay reachable,
-// because the peers still route their addresses to this node.
+// The agent uses it if Consul has given this node's addresses to another node. Running pods stay reachable, because
+// peers prefer the node that announced the addresses first.
 func (a *Agent) fence(reason string) {
 	if a.store != nil {
 		a.setProblem("fence", a.store.Fence(reason))

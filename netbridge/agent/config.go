@@ -50,8 +50,8 @@ type Node struct {
 	// ID is the ID of the Nomad client, or the UID of the Kubernetes Node. If it is empty, the
 	// agent reads it from Nomad or the API server.
 	ID string `json:"id,omitempty"`
-	// Name is the name of the Kubernetes Node. The agent reads its UID and ranges from the API
-	// server. The default is the environment variable NODE_NAME.
+	// Name is the name of the Kubernetes Node. The agent reads the Node's UID and pod CIDRs from the API server. The
+	// default is the environment variable NODE_NAME.
 	Name string `json:"name,omitempty"`
 	// Endpoint is this machine's real address, to which other nodes send tunnel packets. The default is the source
 	// address of the default route.
@@ -178,8 +178,8 @@ func (c *Config) Validate() error {
 	if p := c.Watch.Parts; p != 1 && p != registry.Parts {
 		bad("watch.parts: %d is neither 1 nor %d", p, registry.Parts)
 	} else if id := c.Node.ID; p == registry.Parts && id != "" {
-		// The agent watches nodes in parts, split by the first hexadecimal digit of their IDs. Only a configured ID
-		// needs this check: IDs from Nomad and the API server are UUIDs.
+		// With this setting, the node ID must start with a hexadecimal digit. IDs from Nomad and the API server are
+		// UUIDs, so only a configured ID can be wrong.
 		if err := registry.CheckParts(fabric.ID(c.Node.Kind + "/" + id)); err != nil {
 			bad("watch.parts: %v", err)
 		}

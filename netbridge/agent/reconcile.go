@@ -183,7 +183,7 @@ func (a *Agent) setProblem(step string, err error) {
 // health is the state of the connection to Consul. The watch of the node records updates it, and status requests read
 // it.
 type health struct {
-	// err is the current error; nil if Consul answers.
+	// err is the current error, or nil if Consul answers.
 	err atomic.Pointer[string]
 	// last is the time of the last answer, in Unix seconds.
 	last atomic.Int64

@@ -23,12 +23,12 @@ import (
 )
 
 // Remove cleans up the machine after the agent has stopped. It deletes the overlay device, routes and firewall rules.
-// On a Nomad client, it also deletes the CNI configuration, the bridge and the metadata.
+// On a Nomad client, it also deletes the CNI configuration, the bridge and our keys in the client's metadata.
 //
-// Remove keeps the state directory and the claims in Consul, so that the machine can return with the same addresses. It
-// fails if an agent is running or if pods are attached to the bridge.
+// Remove keeps the state directory and the address reservations in Consul, so that the machine can return with the same
+// addresses. It fails if an agent is running or if pods are attached to the bridge.
 //
-// It returns what it removed, even if it also returns an error. nomad is optional.
+// It returns what it removed, even if it also returns an error. The Nomad API client may be nil.
 func Remove(ctx context.Context, c *Config, nomad *nomadapi.Client) ([]string, error) {
 	if err := checkStopped(c.StateDir); err != nil {
 		return nil, err
@@ -63,8 +63,8 @@ func Remove(ctx context.Context, c *Config, nomad *nomadapi.Client) ([]string, e
 
 // unsetReadyMeta deletes MetaKey and MetaPolicies from the Nomad client's metadata. It reports whether either was set.
 //
-// Nomad keeps these keys even across restarts, and a running client never forgets a CNI network. So if the keys
-// stayed, Nomad would still place pods on this client, and the pods would fail.
+// Deleting the CNI configuration is not enough, because a running Nomad client does not notice it. While these keys are
+// set, Nomad would still place pods on the client, and the pods would fail.
 func unsetReadyMeta(ctx context.Context, c *Config, nomad *nomadapi.Client) (bool, error) {
 	name := c.Node.ID
 	if name == "" {

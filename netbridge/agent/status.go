@@ -48,7 +48,7 @@ type Status struct {
 	Addresses int `json:"addresses"`
 }
 
-// ConsulProblem describes since when Consul has been unreachable, and why. Call it only if s.Consul has an error.
+// ConsulProblem describes the Consul outage: when it began, and its cause. Call it only if s.Consul has an error.
 func (s Status) ConsulProblem() string {
 	if s.ConsulSeen.IsZero() {
 		return "unreachable since the agent started: " + s.Consul
