@@ -70,8 +70,7 @@ func isExported(svc *corev1.Service, ns *corev1.Namespace) (bool, error) {
 	return true, nil
 }
 
-// consulPort returns the port of the Service that is exported or imported. It is nil if the Service
-// has no ports.
+// consulPort chooses which of the Service's ports to export or import. It returns nil if the Service has no ports.
 func consulPort(svc *corev1.Service) (*corev1.ServicePort, error) {
 	ports := svc.Spec.Ports
 	value, ok := svc.Annotations[AnnotationPort]

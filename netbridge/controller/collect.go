@@ -30,7 +30,7 @@ type collector struct {
 	nomad *nomadapi.Client
 	// nodes lists the Kubernetes Nodes. Its cache must be synced before the collector runs.
 	nodes corelisters.NodeLister
-	// after is the time without a heartbeat before a node can count as removed.
+	// after is the heartbeat timeout. A node can count as removed only if it has been silent for this long.
 	after time.Duration
 	// interval is the time between two checks. The collector polls, because no event reports a missing heartbeat.
 	interval time.Duration
@@ -204,9 +204,9 @@ func (c *collector) nodeUIDs() (map[string]bool, error) {
 	return uids, nil
 }
 
-// replacedNodes returns the deleted Kubernetes Nodes whose pod range now belongs to another Node. The other Node must
-// exist, and have a newer heartbeat. This happens when a Node is created again, or when kube-controller-manager reuses
-// the range of a deleted Node.
+// replacedNodes returns the deleted Kubernetes Nodes whose pod range now belongs to another Node. A range gets a new
+// owner when a Node is created again, or when kube-controller-manager reuses the range. The new owner must exist, and
+// have a newer heartbeat.
 //
 // While Consul has the old Node's record, all agents reject the new Node's record. So the collector deletes the old
 // record without waiting for the heartbeat timeout.

@@ -38,7 +38,7 @@ type Config struct {
 // Collect configures how the controller frees the addresses of removed nodes.
 type Collect struct {
 	Disabled bool `json:"disabled,omitempty"`
-	// After is the time between the last heartbeat of a removed node and the earliest release of its addresses.
+	// After is the heartbeat timeout. A removed node keeps its addresses until it has been silent for this long.
 	After metav1.Duration `json:"after,omitempty"`
 	// Interval is the time between two checks.
 	Interval metav1.Duration `json:"interval,omitempty"`

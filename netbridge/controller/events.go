@@ -12,7 +12,7 @@ import (
 // not repeat the Event. It is not safe for concurrent use.
 type problemRecorder struct {
 	recorder record.EventRecorder
-	// reason is the reason of the Events.
+	// reason is the value for the field Reason of each Event.
 	reason string
 
 	last map[problem]bool
@@ -46,7 +46,8 @@ func (p *problems) add(obj interface {
 	}
 }
 
-// end saves the problems, so that the next reconcile pass does not repeat their Events. It returns their number.
+// end finishes a reconcile pass, and returns the number of problems. It saves the problems, so that the next pass does
+// not repeat their Events.
 func (p *problems) end() int {
 	p.recorder.last = p.current
 	return len(p.current)

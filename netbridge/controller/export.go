@@ -37,8 +37,8 @@ type exporter struct {
 	guard removal.Guard[string]
 	// allowed lists the Consul service names that each namespace may export. See [Export.Names].
 	allowed map[string][]string
-	// foreign has the names of the Consul services that somebody else has registered, on a different catalog node.
-	// Only the keys of the map matter. It is nil until Consul answers.
+	// foreign has the names of the Consul services that this controller has not registered itself. Only the keys of the
+	// map matter. It is nil until Consul answers.
 	foreign atomic.Pointer[map[string][]string]
 
 	mu sync.Mutex // protects registered
@@ -150,7 +150,7 @@ func (e *exporter) wanted(cluster string, owners nameOwners) (map[string]*api.Ag
 		return nil, nil, err
 	}
 	wanted, existing := map[string]*api.AgentService{}, map[string]bool{}
-	// Sort by namespace, so that the same namespace always wins if two namespaces want the same free name in Consul.
+	// Two namespaces can ask for the same unused name in Consul. Sort them, so that the winner is always the same.
 	slices.SortFunc(services, func(a, b *corev1.Service) int { return strings.Compare(a.Namespace, b.Namespace) })
 	problems := e.problems.begin()
 	for _, svc := range services {
@@ -207,7 +207,7 @@ func (e *exporter) register(ctx context.Context, wanted, registered map[string]*
 	return errors.Join(errs...)
 }
 
-// deregister removes the instances that are not wanted. It returns when to check again.
+// deregister removes the instances that are not wanted. It returns the time of the next check.
 func (e *exporter) deregister(ctx context.Context, wanted, registered map[string]*api.AgentService,
 	existing map[string]bool) (time.Time, error) {
 	// Find the Services that have instances in Consul. Mark a Service as missing if Kubernetes no longer has it.

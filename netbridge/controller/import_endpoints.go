@@ -17,12 +17,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// maxEndpointsPerSlice is the default of kube-controller-manager (--max-endpoints-per-slice).
+// maxEndpointsPerSlice limits the size of an EndpointSlice. kube-controller-manager has the same default
+// (--max-endpoints-per-slice).
 const maxEndpointsPerSlice = 100
 
-// syncEndpoints writes the EndpointSlices of a Service that imports a Consul service. It leaves them unchanged if
-// Consul has not answered yet, or has no instances. In the second case, checkMissing decides later whether to delete
-// them.
+// syncEndpoints writes the EndpointSlices of a Service that imports a Consul service. It does nothing until Consul has
+// answered. If the service has vanished from Consul, checkMissing decides later whether to delete the EndpointSlices.
 func (i *importer) syncEndpoints(ctx context.Context, p *importPass, s serviceImport) {
 	n := 0
 	for _, slice := range s.slices {

@@ -19,7 +19,8 @@ const defaultPort = 80
 type wantedService struct {
 	ns   *corev1.Namespace
 	name string
-	// existing is the Service with this name; nil if there is none.
+	// unlisted is true if this Service came from [ImportAll], but Consul's list of importable services no longer has
+	// its name.
 	existing *corev1.Service
 	// unlisted is true if the Namespace imports all services, but Consul no longer lists this one for import.
 	unlisted bool

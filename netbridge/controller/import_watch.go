@@ -117,7 +117,7 @@ func (c *consulWatches) serviceNames() (map[string][]string, bool) {
 	return c.names.get()
 }
 
-// lastFailure returns the time of the last failed query; zero if there was none.
+// lastFailure returns the time of the last failed query, or zero if there was none.
 func (c *consulWatches) lastFailure() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()

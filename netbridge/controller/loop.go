@@ -50,7 +50,7 @@ func (t trigger) watch(informers ...cache.SharedInformer) error {
 
 // runLoop runs a reconcile function repeatedly, until ctx ends. These events start a run:
 //   - The trigger fires.
-//   - The time that the previous run returned has come. A zero time is ignored.
+//   - The previous run asked for another run at a certain time, and that time has come.
 //   - The previous run failed, and retryInterval has passed.
 //
 // Each run must check everything, because runLoop can merge several triggers.

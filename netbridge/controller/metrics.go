@@ -17,9 +17,8 @@ type metrics struct {
 	registry *prometheus.Registry
 
 	leads prometheus.Gauge
-	// exported counts the instances that are registered in Consul.
-	// imported counts the endpoints that come from Consul.
-	// created counts the Services that the controller created for Namespaces.
+	// exported counts the instances that are registered in Consul. imported counts the endpoints that come from Consul.
+	// created counts the Services that the controller created because of [AnnotationImport] on a Namespace.
 	exported, imported, created prometheus.Gauge
 	// released counts the removed nodes whose addresses were released, by kind of node.
 	released *prometheus.CounterVec
