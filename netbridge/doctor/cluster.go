@@ -148,11 +148,11 @@ func checkPodAddresses(podCIDRs []netip.Prefix, h host) []report.Check {
 		return nil
 	}
 	check := report.Check{
-		Where: atCluster, What: "pods' addresses", Result: report.OK, Found: "in " + some(podCIDRs),
+		Where: atCluster, What: "pods' addresses", Result: report.OK, Found: "in " + shortList(podCIDRs),
 	}
 	if len(outside) > 0 {
 		check.Result = report.Fail
-		check.Found = some(outside) + " are not in this node's ranges " + some(podCIDRs)
+		check.Found = shortList(outside) + " are not in this node's ranges " + shortList(podCIDRs)
 		check.Breaks = "pods on Nomad cannot reach these pods"
 		check.Remedy = "Calico: IPAM host-local with \"subnet\": \"usePodCidr\"\n" +
 			"Cilium, only on a new cluster: " + helmCilium + " --set ipam.mode=kubernetes\n" +
@@ -177,7 +177,7 @@ func checkFlannel(c cluster, s *fabric.Settings, podCIDRs []netip.Prefix) []repo
 	} else {
 		r.Add(report.Check{
 			Where: atCluster, What: what, Result: report.Fail,
-			Found:  "not in clusterCIDRs " + some(s.ClusterCIDRs),
+			Found:  "not in clusterCIDRs " + shortList(s.ClusterCIDRs),
 			Breaks: "pods on Nomad cannot reach the cluster's pods, and see the addresses of their nodes",
 			Remedy: "set clusterCIDRs: [" + network.String() + "] (netbridge fabric set)",
 		})
@@ -187,7 +187,7 @@ func checkFlannel(c cluster, s *fabric.Settings, podCIDRs []netip.Prefix) []repo
 	if err == nil && len(podCIDRs) > 0 && !slices.Contains(podCIDRs, subnet.Masked()) {
 		r.Add(report.Check{
 			Where: atCluster, What: "flannel's subnet", Result: report.Fail,
-			Found:  subnet.Masked().String() + ", but this node's range is " + some(podCIDRs),
+			Found:  subnet.Masked().String() + ", but this node's range is " + shortList(podCIDRs),
 			Breaks: "pods on Nomad cannot reach the pods of this node",
 			Remedy: "set node.podCIDRs: [" + subnet.Masked().String() + "] in the agent's configuration",
 		})
@@ -247,7 +247,7 @@ func checkCalico(c cluster, s *fabric.Settings, ebpf bool) []report.Check {
 func checkCilium(s *fabric.Settings) []report.Check {
 	ranges := "burstCIDR and hostCIDR"
 	if s != nil {
-		ranges = some([]netip.Prefix{s.BurstCIDR, s.HostCIDR})
+		ranges = shortList([]netip.Prefix{s.BurstCIDR, s.HostCIDR})
 	}
 	// Do not suggest Cilium's VTEP feature. It supports only VNI 2 and one mask for all ranges, and it needs the IP and
 	// MAC address of each Nomad client in its settings.

@@ -97,7 +97,7 @@ func checkConsul(c consul, n node) []report.Check {
 	switch {
 	case c.settings != nil:
 		r.OK(atConsul, "settings", fmt.Sprintf("fabric %q: burstCIDR %s, hostCIDR %s, clusterCIDRs %s, backend %s",
-			c.fabric, c.settings.BurstCIDR, c.settings.HostCIDR, some(c.settings.ClusterCIDRs), c.settings.Backend))
+			c.fabric, c.settings.BurstCIDR, c.settings.HostCIDR, shortList(c.settings.ClusterCIDRs), c.settings.Backend))
 	case denied(c.settingsErr):
 		// Add nothing here: checkRights reports the missing permission.
 	default:

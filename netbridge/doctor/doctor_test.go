@@ -392,7 +392,7 @@ func TestNomad(t *testing.T) {
 }
 
 func TestPaths(t *testing.T) {
-	p := paths{total: 2, tested: []path{
+	p := paths{total: 2, tested: []pathResult{
 		{id: "nomad/a", node: record(1, "10.77.1.0/25")},
 		{id: "nomad/b", node: record(2, "10.77.2.0/25"), err: os.ErrDeadlineExceeded},
 	}}

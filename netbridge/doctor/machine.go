@@ -294,7 +294,7 @@ func checkReversePath(m machine) report.Check {
 		c.Found = "strict on " + m.strictDevice + ", which has the routes to all peers"
 	default:
 		c.Result = report.Fail
-		c.Found = fmt.Sprintf("strict on %s, but another device has the route to %s", m.strictDevice, some(m.otherRoute))
+		c.Found = fmt.Sprintf("strict on %s, but another device has the route to %s", m.strictDevice, shortList(m.otherRoute))
 		c.Breaks = "packets from these peers are dropped"
 		c.Remedy = "sysctl -w net.ipv4.conf.all.rp_filter=2, or route these peers through " + m.strictDevice
 	}
@@ -314,9 +314,9 @@ func checkBridgeNF(value string) report.Check {
 	return c
 }
 
-// some formats at most five items as a comma-separated list. A longer list ends with the number of omitted items, such
-// as "3 more".
-func some[T fmt.Stringer](items []T) string {
+// shortList formats at most five items as a comma-separated list. A longer list ends with the number of omitted items,
+// such as "3 more".
+func shortList[T fmt.Stringer](items []T) string {
 	const limit = 5
 	var out []string
 	for _, i := range items[:min(limit, len(items))] {
@@ -344,11 +344,11 @@ func checkDNSServers(s fabric.Settings, kubeProxy bool) []report.Check {
 	case len(services) > 0 && !kubeProxy:
 		return []report.Check{{
 			Where: atFabric, What: what, Result: report.Fail,
-			Found:  some(services) + " is the address of a Service, but this machine has no kube-proxy",
+			Found:  shortList(services) + " is the address of a Service, but this machine has no kube-proxy",
 			Breaks: "pods on this client cannot resolve the names of the cluster",
 			Remedy: "run nomad-kubelet nomad-setup, which starts kube-proxy, " +
 				"or set dns.servers to the addresses of CoreDNS pods (netbridge fabric set)",
 		}}
 	}
-	return []report.Check{{Where: atFabric, What: what, Result: report.OK, Found: some(s.DNS.Servers)}}
+	return []report.Check{{Where: atFabric, What: what, Result: report.OK, Found: shortList(s.DNS.Servers)}}
 }

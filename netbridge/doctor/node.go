@@ -46,7 +46,7 @@ func checkNodeObject(o nodeObject, c *agent.Config, n node) []report.Check {
 	}
 	check := report.Check{
 		Where: atCluster, What: "Node " + c.Node.Name, Result: report.OK,
-		Found: "UID " + o.uid + ", ranges " + some(o.ranges),
+		Found: "UID " + o.uid + ", ranges " + shortList(o.ranges),
 	}
 	switch {
 	case o.err != nil:

@@ -72,7 +72,7 @@ func (d *Doctor) inspectNomad(ctx context.Context) nomad {
 		return n
 	}
 	n.hasNetwork, n.meta = agent.HasNetwork(node), node.Meta[agent.MetaKey]
-	// Test whether the token can write metadata, with an empty request. Nomad checks the permission before it rejects
+	// Send an empty request to test whether the token can write metadata. Nomad checks the permission before it rejects
 	// the empty request (client/meta_endpoint.go, Apply). So the error shows whether the token has the permission.
 	_, n.metaErr = d.Nomad.Nodes().Meta().Apply(&nomadapi.NodeMetaApplyRequest{NodeID: n.id}, q)
 	return n

@@ -32,8 +32,8 @@ const (
 	closedPort = 1
 )
 
-// path is the result of a connection to a peer through the overlay.
-type path struct {
+// pathResult is the result of one test connection to a peer through the overlay.
+type pathResult struct {
 	id   fabric.ID
 	node fabric.Node
 	took time.Duration
@@ -42,7 +42,7 @@ type path struct {
 
 // paths has the results of pinging peers.
 type paths struct {
-	tested []path
+	tested []pathResult
 	// total is the number of all peers, including those that were not pinged.
 	total int
 }
@@ -53,13 +53,13 @@ func pingPeers(ctx context.Context, peers map[fabric.ID]fabric.Node) paths {
 	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
 	ids = ids[:min(maxPeers, len(ids))]
 	slices.Sort(ids)
-	out := paths{make([]path, len(ids)), len(peers)}
+	out := paths{make([]pathResult, len(ids)), len(peers)}
 	var wg sync.WaitGroup
 	for i, id := range ids {
 		wg.Go(func() {
 			began := time.Now()
 			err := ping(ctx, peers[id].Host)
-			out.tested[i] = path{id, peers[id], time.Since(began), err}
+			out.tested[i] = pathResult{id, peers[id], time.Since(began), err}
 		})
 	}
 	wg.Wait()

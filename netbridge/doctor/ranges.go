@@ -106,9 +106,9 @@ func checkRange(x fabricRange, own []string, h host) report.Check {
 	return c
 }
 
-// overlaps describes this machine's addresses and routes that overlap the range p. It returns two lists: what lies
-// inside p, and the larger ranges around p. It ignores the agent's own devices. It also ignores the addresses of the
-// device kube-ipvs0, which belong to Services.
+// overlaps describes this machine's addresses and routes that overlap the range p. It returns two lists: those that are
+// inside p, and those that contain p. It ignores the agent's own devices. It also ignores the addresses of the device
+// kube-ipvs0, which belong to Services.
 func overlaps(p netip.Prefix, own []string, h host) (inside, around []string) {
 	for _, l := range h.links {
 		if slices.Contains(own, l.name) || l.name == "kube-ipvs0" {

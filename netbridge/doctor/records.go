@@ -64,7 +64,7 @@ func checkList(c consul, n node) []report.Check {
 	return []report.Check{check}
 }
 
-// checkOwnAddresses compares the addresses in the agent's state with their owners in Consul.
+// checkOwnAddresses checks that Consul still lists this node as the owner of the addresses that it uses.
 func checkOwnAddresses(c consul, n node) report.Check {
 	check := report.Check{Where: atFabric, What: "own claims", Result: report.OK, Found: "none yet"}
 	keys := "netbridge/v1/" + c.fabric + "/"
@@ -87,7 +87,7 @@ func checkOwnAddresses(c consul, n node) report.Check {
 	if o := c.hosts[own.Host]; o != "" && o != n.id {
 		lost = append(lost, fmt.Sprintf("overlay address %s belongs to %s", own.Host, o))
 	}
-	check.Found = own.Host.String() + " and " + some(own.CIDRs)
+	check.Found = own.Host.String() + " and " + shortList(own.CIDRs)
 	if len(lost) > 0 {
 		check.Result, check.Found = report.Fail, strings.Join(lost, "; ")
 		check.Breaks = "new pods on this machine get no addresses; existing pods keep running"
