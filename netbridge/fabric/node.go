@@ -151,13 +151,13 @@ func (s Settings) ValidateCIDR(id ID, c netip.Prefix) error {
 	return nil
 }
 
-// Accept returns the node records that are safe to use, and an error for each rejected record. The second argument has
-// the records that were accepted earlier.
+// Accept returns the node records that are safe to use, and an error for each rejected record. The map `known` has the
+// records that the previous call accepted.
 //
-// If two nodes announce the same addresses, the earlier record wins. So a new node cannot take over the pod traffic of
-// an existing node.
+// If two nodes announce the same addresses, an already accepted record wins. So a new node cannot take over the pod
+// traffic of an existing node.
 //
-// If the WireGuard key of a node changes, Accept keeps the earlier record. Otherwise, everybody who can write records
+// If the WireGuard key of a node changes, Accept keeps the accepted record. Otherwise, everybody who can write records
 // could receive the traffic of other nodes.
 func (s Settings) Accept(records, known map[ID]Node) (accepted map[ID]Node, rejected map[ID]error) {
 	accepted = map[ID]Node{}
@@ -182,8 +182,8 @@ func (s Settings) Accept(records, known map[ID]Node) (accepted map[ID]Node, reje
 	return accepted, rejected
 }
 
-// pinKeys prevents changes of WireGuard keys. It returns a copy of the new records. If a node's WireGuard key has
-// changed, the copy has the node's earlier record instead, and the second result has an error for that node.
+// pinKeys rejects changes of WireGuard keys. It returns a copy of `records`. If a record has a different key than its
+// entry in `known`, the copy has that entry instead. The second result has an error for each such node.
 func (s Settings) pinKeys(records, known map[ID]Node) (map[ID]Node, map[ID]error) {
 	out, rejected := maps.Clone(records), map[ID]error{}
 	if s.Backend != BackendWireGuard {
@@ -220,8 +220,8 @@ type claim struct {
 // conflict returns an error if n has the same overlay address, key or pod range as an accepted record.
 //
 // Two records may have the same endpoint. This happens when a machine is reinstalled: it gets a new ID, and its old
-// record still exists. Packets for the old record do no harm. They go to the MAC address of the old ID, so the machine
-// drops them.
+// record still exists. This does no harm. The machine's MAC address has changed with its ID, so it drops packets for
+// its old pods.
 func conflict(claims []claim, n Node) error {
 	for _, other := range claims {
 		if other.n.Host == n.Host {
