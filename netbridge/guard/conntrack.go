@@ -21,7 +21,7 @@ func deleteMasqueraded(r Rules) (uint, error) {
 }
 
 // masqueraded is a conntrack filter. It matches connections within the pod network whose source address was changed.
-// Such connections can start while our source NAT rules (the chain nomasq) are missing.
+// Other programs' NAT rules can do this while our own rules are missing.
 type masqueraded struct{ r Rules }
 
 func (m masqueraded) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {

@@ -70,8 +70,8 @@ type Changes struct {
 	Peers int
 	// Forward is the number of rules that were added to iptables.
 	Forward int
-	// ConntrackDeleted is the number of connections with a wrong source address whose conntrack entries were
-	// deleted.
+	// ConntrackDeleted is the number of deleted conntrack entries. They belonged to connections that were masqueraded
+	// by mistake.
 	ConntrackDeleted uint
 }
 
@@ -99,8 +99,8 @@ func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, erro
 		return c, err
 	}
 	if now == "" || now != g.Applied || input != g.Input {
-		// Detect whether another program changed the table. A missing table at the first Ensure (last == nil) does
-		// not count, because a reboot also removes the table.
+		// Detect whether another program changed the table. At the first call, a missing table is normal, because the
+		// machine may have rebooted.
 		c.Foreign = g.Applied != "" && now != g.Applied && (now != "" || last != nil)
 		if err := g.write(ctx, tx, input, r.peers()); err != nil {
 			return c, err
@@ -206,8 +206,10 @@ func listTable(ctx context.Context) (string, error) {
 }
 
 // ensureForward adds accept rules to the FORWARD chain of iptables if the chain drops packets, as it does with Docker.
-// An accept rule in our own table is not enough, because a drop in any table discards the packet. Docker loads
-// br_netfilter, so even packets between pods on the same bridge go through FORWARD.
+// An accept rule in our own table is not enough, because a drop in any table discards the packet.
+//
+// The rules also cover packets between pods on the same bridge. With Docker, these go through FORWARD, too
+// (br_netfilter).
 func ensureForward(r Rules) (int, error) {
 	ipt, rules, err := missingForward(r)
 	for i, rule := range rules {

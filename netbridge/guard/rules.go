@@ -70,7 +70,7 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 	chain("clamp",
 		"oifname "+r.device()+" tcp option maxseg size set rt mtu",
 		"iifname "+r.device()+" tcp option maxseg size set rt mtu")
-	hook("nomasq", knftables.NATType, knftables.PostroutingHook, "srcnat-10", r.nomasq()...)
+	hook("nomasq", knftables.NATType, knftables.PostroutingHook, "srcnat-10", r.sourceNAT()...)
 	port := fmt.Sprintf("udp dport %d ", r.Port)
 	arriving := []string{"iifname " + r.device() + " jump inner", port + "fib daddr type local goto tunnel"}
 	if r.Bridge != "" {
@@ -94,14 +94,14 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 // serviceMark matches packets that kube-proxy marked for masquerading (its masqueradeBit is 14).
 const serviceMark = "meta mark & 0x4000 == 0x4000"
 
-// nomasq returns the source NAT rules:
+// sourceNAT returns the source NAT rules:
 //   - Packets within the pod network keep their source address, unless a pod reaches itself through a Service.
 //   - Packets from local pods that leave the pod network get the machine's address.
 //   - Packets from the machine itself into the pod network get the machine's overlay address.
 //
 // The last rule is needed when the machine itself connects to a Service. The kernel chooses the source address before
 // DNAT, so it chooses the machine's real address. Peers would reject that address.
-func (r Rules) nomasq() []string {
+func (r Rules) sourceNAT() []string {
 	bursts, overlay := braces([]netip.Prefix{r.Burst, r.Host}), braces(r.overlay())
 	rules := []string{serviceMark + " return"}
 	if len(r.Local) > 0 {
