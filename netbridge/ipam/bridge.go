@@ -9,8 +9,8 @@ import (
 
 // setBridgeMAC sets the MAC address of the bridge. It does nothing if the bridge does not exist or mac is empty.
 //
-// A pod can start before the agent has set this address. The pod's CNI result would then record a wrong address. At its
-// next restart, Nomad would notice the difference and recreate the pod's network (client/allocrunner, network_hook.go).
+// A pod can start before the agent has set the MAC address. The pod's CNI result would then record a wrong one. When
+// Nomad restarts, it would notice the difference and recreate the pod's network (client/allocrunner, network_hook.go).
 func setBridgeMAC(bridge, mac string) error {
 	want, err := net.ParseMAC(mac)
 	if mac == "" || bridge == "" {

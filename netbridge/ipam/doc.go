@@ -5,5 +5,5 @@
 // with ls and cat. The owner is the ID of the Nomad allocation, which CNI calls the container ID. This ID survives a
 // restart of Nomad or the machine, so the pod keeps its address.
 //
-// A machine has one store for all its CNI networks: with a store for each network, two pods could get the same address.
+// A machine has one store for all its CNI networks, so that two pods never get the same address.
 package ipam

@@ -18,8 +18,8 @@ type Collector struct {
 	unowned map[netip.Addr]time.Time
 }
 
-// netnsExists reports whether the network namespace still exists. It returns false for paths in /proc, because another
-// process may have the same PID by now.
+// netnsExists reports whether the network namespace at a path still exists. A path in /proc counts as missing, because
+// its PID may belong to another process by now.
 func netnsExists(netns string) bool {
 	if netns == "" || strings.HasPrefix(netns, "/proc/") {
 		return false
@@ -28,9 +28,9 @@ func netnsExists(netns string) bool {
 	return err == nil
 }
 
-// Collect releases the addresses of containers that no longer exist, and returns these addresses. A container exists if
-// it is in the given set, or if its network namespace exists. The second test is needed because Nomad does not list the
-// containers of a purged job.
+// Collect releases the addresses of containers that no longer exist, and returns these addresses. It takes the set of
+// containers that Nomad lists. Nomad omits the containers of a purged job, although they may still run. So Collect also
+// keeps each container whose network namespace exists.
 func (c *Collector) Collect(live map[string]bool) (released []netip.Addr, err error) {
 	err = c.Store.locked(func() error {
 		entries, err := c.Store.entries()

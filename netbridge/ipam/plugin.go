@@ -28,8 +28,7 @@ type Config struct {
 	DataDir string `json:"dataDir"`
 	// Blocks are the address ranges of this node.
 	Blocks []netip.Prefix `json:"blocks"`
-	// BridgeMAC is the hardware address of the bridge. If it is empty, the plugin does not change
-	// the address.
+	// BridgeMAC is the MAC address that the bridge must have (see setBridgeMAC). It is optional.
 	BridgeMAC string `json:"bridgeMAC,omitempty"`
 	// FilterSource drops packets from the pod that have a forged source address.
 	FilterSource bool `json:"filterSource,omitempty"`

@@ -94,8 +94,8 @@ func (s *Store) locked(f func() error) error {
 // ErrFenced means that the node must not assign addresses (see Store.Fence).
 var ErrFenced = errors.New("address allocation stopped")
 
-// Add returns the address of the owner and the block that contains it. If the owner has no address,
-// Add assigns one from the blocks.
+// Add returns the owner's address, and the block that contains this address. If the owner has no address, Add assigns
+// one from the blocks.
 func (s *Store) Add(o Owner, blocks []netip.Prefix) (addr netip.Addr, block netip.Prefix, err error) {
 	err = s.locked(func() error {
 		if reason, err := os.ReadFile(s.path(fenceFile)); err == nil {
