@@ -27,7 +27,7 @@ type Host struct {
 	t testing.TB
 }
 
-// NewHost creates a host. It skips the test unless it runs as root and the programs are installed.
+// NewHost creates a host. The test is skipped without root, or if one of the given programs is not installed.
 func NewHost(t testing.TB, programs ...string) *Host {
 	t.Helper()
 	netlab.RequireRoot(t, append(programs, "ip")...)
