@@ -53,8 +53,8 @@ func Configure(link netlink.Link, mtu int, host netip.Addr) error {
 	return enableForwarding()
 }
 
-// setAddress sets the address of the device with the prefix length 32. It removes other
-// addresses, because the kernel could choose them as source addresses.
+// setAddress gives the device a /32 address. It removes other addresses, because the kernel could choose them as source
+// addresses.
 func setAddress(link netlink.Link, host netip.Addr) error {
 	name := link.Attrs().Name
 	addrs, err := netlink.AddrList(link, netlink.FAMILY_V4)
