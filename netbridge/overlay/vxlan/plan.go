@@ -66,8 +66,8 @@ func (o op) String() string {
 	return o.r.String()
 }
 
-// plan returns the changes from have to want, in an order that loses no packets. It sets neighbours and forwarding
-// entries before the routes that use them, and removes them after these routes.
+// plan returns the changes that turn the current table into the desired one, in an order that loses no packets. It sets
+// neighbours and forwarding entries before the routes that use them, and removes them after these routes.
 func plan(want, have table, prune bool) []op {
 	var set, removeRoutes, removeEntries []op
 	for _, a := range slices.SortedFunc(maps.Keys(want.neighbours), netip.Addr.Compare) {
