@@ -17,10 +17,11 @@ import (
 )
 
 // firstKeepalive is the keepalive interval of a peer until its first handshake. Setting a keepalive makes WireGuard
-// start the handshake at once. Without a handshake, a recreated device would drop the peer's packets.
+// start the handshake at once. This matters after the device was recreated, because the peer's old session no longer
+// works.
 //
-// Ensure sets the keepalive only in its second call, after the caller has opened the firewall for the new peer (see
-// [overlay.Changes]). An earlier handshake would fail, and WireGuard would retry only after five seconds.
+// A new peer gets the keepalive only after the firewall is open for it (see Repeat in [overlay.Changes]). An earlier
+// handshake would fail, and WireGuard would retry only after five seconds.
 const firstKeepalive = 25 * time.Second
 
 // peer is the current or the desired state of a peer.
@@ -106,24 +107,24 @@ func plan(want, have map[wgtypes.Key]peer, names map[wgtypes.Key]string, prune b
 
 func byKey(a, b wgtypes.Key) int { return bytes.Compare(a[:], b[:]) }
 
-// diff compares the current state of a peer (h) with its desired state (w). It returns the necessary change, and
-// reports whether there is one. The change sets only the fields that differ, so that the peer keeps its session.
-func diff(k wgtypes.Key, w, h peer, exists, prune bool) (change, bool) {
+// diff compares the desired state of a peer with its current state. It returns the necessary change, and reports
+// whether there is one. The change sets only the fields that differ, so that the peer keeps its session.
+func diff(k wgtypes.Key, want, have peer, exists, prune bool) (change, bool) {
 	c := change{cfg: wgtypes.PeerConfig{PublicKey: k}}
 	if !exists {
 		c.text = "it is new"
 	}
-	if h.endpoint != w.endpoint {
-		c.cfg.Endpoint = net.UDPAddrFromAddrPort(w.endpoint)
+	if have.endpoint != want.endpoint {
+		c.cfg.Endpoint = net.UDPAddrFromAddrPort(want.endpoint)
 		if exists {
-			c.text = fmt.Sprintf("its endpoint is %s, not %s", h.endpoint, w.endpoint)
+			c.text = fmt.Sprintf("its endpoint is %s, not %s", have.endpoint, want.endpoint)
 		}
 	}
-	add, remove := difference(w.allowed, h.allowed), difference(h.allowed, w.allowed)
+	add, remove := difference(want.allowed, have.allowed), difference(have.allowed, want.allowed)
 	switch {
 	case prune && len(remove) > 0:
 		// WireGuard cannot remove single ranges, so replace all.
-		c.cfg.ReplaceAllowedIPs, add = true, difference(w.allowed, nil)
+		c.cfg.ReplaceAllowedIPs, add = true, difference(want.allowed, nil)
 		fallthrough
 	case len(add) > 0:
 		for _, p := range add {
@@ -131,18 +132,18 @@ func diff(k wgtypes.Key, w, h peer, exists, prune bool) (change, bool) {
 			c.cfg.AllowedIPs = append(c.cfg.AllowedIPs, ipNet)
 		}
 		if exists {
-			c.text = fmt.Sprintf("its ranges are %v, not %v", difference(h.allowed, nil), difference(w.allowed, nil))
+			c.text = fmt.Sprintf("its ranges are %v, not %v", difference(have.allowed, nil), difference(want.allowed, nil))
 		}
 	}
 	keepalive := firstKeepalive
-	if h.handshake || !exists {
+	if have.handshake || !exists {
 		keepalive = 0
 	}
-	keepaliveDiffers := h.keepalive != keepalive
+	keepaliveDiffers := have.keepalive != keepalive
 	if keepaliveDiffers {
 		c.cfg.PersistentKeepaliveInterval = &keepalive
 	}
-	// An empty c.text means that at most the keepalive changes. Such a change must never create a peer.
+	// If only the keepalive differs, c.text is empty. Such a change must never create a peer.
 	c.cfg.UpdateOnly = c.text == ""
 	return c, keepaliveDiffers || c.text != ""
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/routes"
 )
 
-// Overhead is the number of bytes that WireGuard over IPv4 adds to a packet: outer IPv4 20,
-// UDP 8, the header of a data message 16, its authentication tag 16.
+// Overhead is the number of bytes that WireGuard adds to a packet. It is the sum of the IPv4 header (20), the UDP
+// header (8), the WireGuard header (16) and the authentication tag (16).
 const Overhead = 60
 
 // Config has the settings of the device.
