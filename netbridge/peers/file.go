@@ -29,7 +29,7 @@ func (s *State) Equal(o State) bool { return reflect.DeepEqual(*s, o) }
 // ErrForeign means that the file belongs to another node or fabric.
 var ErrForeign = errors.New("belongs to another node or fabric")
 
-// LastID returns the ID of the node that wrote the file; empty if the file does not exist or is not
+// LastID returns the ID of the node that wrote the file, or empty if the file does not exist or is not
 // valid.
 func LastID(file string) fabric.ID {
 	s, err := read(file)
