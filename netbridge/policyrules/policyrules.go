@@ -18,8 +18,8 @@ import (
 const (
 	// Table is the name of the table, in the family ip.
 	Table = "netbridge-policies"
-	// EngineTable is the nftables table (family inet) that the policy engine, kube-network-policies, creates. netbridge
-	// makes sure that this table matches no packets. Only our own [Table] sends packets to the engine.
+	// EngineTable is the nftables table (family inet) that the policy engine, kube-network-policies, always creates. We
+	// do not need it, so netbridge configures it to match no packets.
 	EngineTable = "netbridge-policy-engine"
 	// Queue is the number of the netfilter queue.
 	Queue = 8473
@@ -92,9 +92,10 @@ func Write(bridge string, modes Modes) error {
 	})
 }
 
-// Isolate blocks the connections of a new pod, even if the agent is down. A previous pod may have left the address in
-// the nftables set "open" or "checked". Isolate removes the address from both sets, and the table drops connections of
-// addresses that are in neither. Isolate creates the table if it is missing, for example after a reboot.
+// Isolate blocks the connections of a new pod, even if the agent is down.
+//
+// The table lets an address pass only if it is in one of two sets (see [Mode]). A previous pod may have left this
+// address there, so Isolate removes it. Isolate also creates the table if it is missing, for example after a reboot.
 func Isolate(bridge string, address netip.Addr) error {
 	if modes := Read(); modes != nil && modes[address] == Isolated {
 		return nil
