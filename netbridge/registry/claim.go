@@ -97,7 +97,7 @@ func (r *Registry) claim(ctx context.Context, q Request) (fabric.Node, bool, err
 	if err != nil {
 		return fabric.Node{}, false, err
 	}
-	published, index, err := r.node(ctx, q.ID)
+	published, index, err := r.readNode(ctx, q.ID)
 	if err != nil {
 		return fabric.Node{}, false, err
 	}
@@ -171,9 +171,8 @@ func readOwners[K comparable](ctx context.Context, r *Registry, dir string,
 	return owners, nil
 }
 
-// node reads the record that the node has published. If there is none, or it is not valid, the
-// record is nil.
-func (r *Registry) node(ctx context.Context, id fabric.ID) (n *fabric.Node, index uint64, err error) {
+// readNode reads a node's published record. The record is nil if it is missing or invalid.
+func (r *Registry) readNode(ctx context.Context, id fabric.ID) (n *fabric.Node, index uint64, err error) {
 	q, cancel := queryOptions(ctx)
 	defer cancel()
 	key := r.prefix + nodesDir + string(id)
@@ -226,8 +225,8 @@ func (r *Registry) pickBlocks(q Request, blocks map[netip.Prefix]owner) ([]netip
 			take(p)
 		}
 	}
-	// Fewer blocks than requested are not an error, because the node must still publish its record for its existing
-	// pods.
+	// Fail only if the node has no block at all. With fewer blocks than requested, it must still publish its record for
+	// its existing pods.
 	if len(own) == 0 {
 		return nil, nil, fmt.Errorf("burstCIDR %s has no free block: %d of %d are in use",
 			q.Settings.BurstCIDR, len(blocks), q.Settings.Blocks())

@@ -22,7 +22,7 @@ func (r *Registry) List(ctx context.Context, self fabric.ID) (List, error) {
 		return List{}, fmt.Errorf("list %s%s: %w", r.prefix, nodesDir, err)
 	}
 	w := Watcher{Registry: r, Self: self}
-	return w.single(w.parse(answer{pairs, meta})), nil
+	return w.listFrom(w.parse(answer{pairs, meta})), nil
 }
 
 // Owners returns the owner of each block and each overlay address, without the released ones.
@@ -49,7 +49,7 @@ func (r *Registry) Owners(ctx context.Context) (map[netip.Prefix]fabric.ID, map[
 // keys. The test changes nothing: it sends check-and-set writes with an index that never matches. Consul checks the
 // permissions before the index (agent/consul/txn_endpoint.go, preCheck).
 func (r *Registry) DeniedWrites(ctx context.Context, id fabric.ID, nodeTokens bool) (denied []string, err error) {
-	// The key name "-" is a placeholder for any block or any overlay address.
+	// The dummy key "-" tests the permission for a whole prefix.
 	keys := []string{nodesDir + string(id), blocksDir + "-", hostsDir + "-", seenDir + string(id)}
 	if nodeTokens {
 		keys = []string{nodesDir + string(id), seenDir + string(id)}

@@ -12,15 +12,14 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// Parts is the number of groups into which a [Watcher] can divide the records of each node kind. Each group has its
-// own Consul query. The first hexadecimal digit of a node's UUID selects the group. Grouping does not change the
-// keys in Consul.
+// Parts is the number of queries over which a [Watcher] can spread the records of Kubernetes nodes. The same number
+// applies to Nomad clients. The first hexadecimal digit of a node's UUID selects the query.
 const Parts = 16
 
 const hexDigits = "0123456789abcdef"
 
-// CheckParts returns an error if a [Watcher] cannot assign the node to a part. The first character of the ID's name
-// selects the part, so it must be a lower-case hexadecimal digit.
+// CheckParts returns an error if the node ID does not work with [Parts]. After the slash, the ID must start with a
+// lower-case hexadecimal digit.
 func CheckParts(self fabric.ID) error {
 	name := self.Name()
 	if name == "" || !strings.Contains(hexDigits, name[:1]) {
@@ -60,8 +59,8 @@ func (a answer) same(b answer) bool {
 	})
 }
 
-// merge combines the last answers for all parts into one list of nodes. If a previously known node is missing, Consul
-// may have lost its data. merge then calls [Registry.CheckIntact] to find out.
+// merge combines the last answers of all the watcher's queries into one list of nodes. If a previously known node is
+// missing, Consul may have lost its data. merge then calls [Registry.CheckIntact] to find out.
 func (w *Watcher) merge(ctx context.Context, parts []part, known map[fabric.ID]fabric.Node) List {
 	l := List{Nodes: map[fabric.ID]fabric.Node{}, Broken: map[string]error{}}
 	for _, p := range parts {

@@ -21,7 +21,7 @@ const maxTxnOps = 64
 // Record is the state of a node at the time of [Registry.Records].
 type Record struct {
 	ID fabric.ID
-	// LastSeen is the time of the last heartbeat; zero if there was none.
+	// LastSeen is the time of the last heartbeat, or zero if there was none.
 	LastSeen time.Time
 	// CIDRs are the ranges that the node announces.
 	CIDRs []netip.Prefix
@@ -33,11 +33,11 @@ type Record struct {
 
 // Records reads the records of all nodes, and skips invalid records. It fails if the list may be incomplete.
 //
-// If somebody has deleted a node's record, the node's addresses are still reserved. So the result also has an entry for
-// each node that has only a heartbeat.
+// The result also has an entry for each node whose record was deleted, but whose heartbeat key remains. Such a node
+// still has reserved addresses, which the caller may have to release.
 func (r *Registry) Records(ctx context.Context) (map[fabric.ID]Record, error) {
-	// Read the heartbeats before the records. A node that joins between the two reads then has a record but no
-	// heartbeat in the result. This is safe, because Release never removes a node without a heartbeat.
+	// Read the heartbeats before the records. A node that joins between the two reads then seems to have never sent a
+	// heartbeat. This is safe, because Release never removes such a node.
 	seen, err := r.list(ctx, seenDir)
 	if err != nil {
 		return nil, err

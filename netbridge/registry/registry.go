@@ -196,7 +196,7 @@ func (r *Registry) list(ctx context.Context, dir string) (map[string]*api.KVPair
 var (
 	// ErrDenied means that the ACL token has no permission to write a key.
 	ErrDenied = errors.New("permission denied")
-	// ErrConflict means that another process has written the same keys, and nothing was written.
+	// ErrConflict means that our write was rejected, because another process has changed the same keys.
 	ErrConflict = errors.New("another process made a change at the same time")
 )
 

@@ -39,7 +39,7 @@ type List struct {
 // ErrNoRecord means that this node's own record is missing in Consul. List.Incomplete can wrap it.
 var ErrNoRecord = errors.New("is missing")
 
-// Watcher watches the records that the nodes of a fabric publish.
+// Watcher watches the records that the nodes of a pod network publish.
 type Watcher struct {
 	Registry *Registry
 	// Self is the ID of this node. If its record is missing in Consul, the watcher marks the [List] as incomplete.
@@ -89,15 +89,14 @@ func (w *Watcher) Run(ctx context.Context) {
 		switch {
 		case answered < len(prefixes):
 		case len(prefixes) == 1:
-			w.Handle(w.single(parts[0]))
+			w.Handle(w.listFrom(parts[0]))
 		default:
 			l := w.merge(ctx, parts, known)
 			recheck = nil
 			if l.Incomplete == nil {
 				known = l.Nodes
 			} else {
-				// Check again later. The list can become complete without waking any query, for example when the
-				// marker key nodes/.keep is restored.
+				// The list may lack nodes, so check again later. No query reports when Consul is intact again.
 				recheck = time.After(recheckInterval)
 			}
 			w.Handle(l)
@@ -156,8 +155,8 @@ func (w *Watcher) ping(ctx context.Context, n int) []chan struct{} {
 	return reconnected
 }
 
-// query sends one blocking query. It returns [consulwatch.ErrRestart] if Consul becomes reachable
-// again after an outage.
+// query sends one blocking query. When Consul becomes reachable after an outage, the query may hang on a dead
+// connection. So it is then aborted with [consulwatch.ErrRestart], and the caller repeats it.
 func (w *Watcher) query(q *api.QueryOptions, prefix string,
 	reconnected <-chan struct{}) (answer, *api.QueryMeta, error) {
 	ctx, cancel := context.WithCancelCause(q.Context())
@@ -210,8 +209,9 @@ func (w *Watcher) parse(a answer) part {
 	return p
 }
 
-// single builds the list of nodes for a watcher that uses only one query. It also checks whether the list is complete.
-func (w *Watcher) single(p part) List {
+// listFrom builds the list of nodes from one query that has read all records. It also checks whether the list is
+// complete.
+func (w *Watcher) listFrom(p part) List {
 	l := p.List
 	if l.Incomplete == nil && !p.sentinel {
 		l.Incomplete = w.Registry.errNoSentinel()
