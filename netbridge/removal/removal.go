@@ -19,8 +19,8 @@ type Guard[K cmp.Ordered] struct {
 	// [DefaultHold].
 	Hold time.Duration
 
-	// missingSince records when each delayed entry went missing. An entry stays in the map until it reappears in the
-	// store, or until Forget is called.
+	// missingSince records when an entry went missing, for each entry whose removal is delayed. An entry stays in the
+	// map until it reappears in the store, or until Forget is called.
 	missingSince map[K]time.Time
 	doubtUntil   time.Time
 }
@@ -40,8 +40,8 @@ func (g *Guard[K]) Doubt(until time.Time) {
 //
 // If an entry comes back and vanishes again, its delay starts again.
 func (g *Guard[K]) Check(now time.Time, missing []K, total int) (remove, hold []K, recheckAt time.Time) {
-	// Suspect data loss if Doubt was called recently. Also suspect it if more than half of the entries, and at least
-	// two, are missing.
+	// Suspect data loss if the caller has recently reported a doubt, or if most entries are missing. One missing entry
+	// does not count as "most".
 	suspicious := !now.After(g.doubtUntil) || len(missing) > 1 && 2*len(missing) > total
 	missingSince := map[K]time.Time{}
 	for _, k := range slices.Sorted(slices.Values(missing)) {
