@@ -97,7 +97,7 @@ func isNegative(q question, m *dns.Msg) bool {
 	})
 }
 
-// get returns a copy of the cached answer with current TTLs; nil if there is none. stale means that its TTL has
+// get returns a copy of the cached answer with current TTLs, or nil if there is none. stale means that its TTL has
 // expired. noRetry means that the last query failed a moment ago, so the caller must use the stale answer.
 func (c *cache) get(q question) (m *dns.Msg, stale, noRetry bool) {
 	v, ok := c.lru.Get(q)

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// queryTimeout limits a query to one server. Three attempts fit in the 5 seconds that a pod waits (resolv.conf(5)).
+	// queryTimeout is the timeout of one query. Three attempts fit in the 5 seconds that a pod waits (resolv.conf(5)).
 	queryTimeout = 1500 * time.Millisecond
 	// staleDelay is how long the resolver waits for a server before it returns an expired answer from the cache. RFC
 	// 8767 calls this the client response timer.

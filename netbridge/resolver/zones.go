@@ -29,7 +29,7 @@ func (z *Zone) contains(name string, addr netip.Addr) bool {
 	return slices.ContainsFunc(z.Domains, func(d string) bool { return dns.IsSubDomain(d, name) })
 }
 
-// findZone returns the first zone that contains the canonical name; nil if there is none.
+// findZone returns the first zone that contains the name, or nil. The name must be in lower case and end with a dot.
 func findZone(zones []Zone, name string) *Zone {
 	addr := reverseAddr(name)
 	for i := range zones {
