@@ -50,7 +50,7 @@ func (f *Finder) Run(ctx context.Context) {
 				continue
 			}
 			tested[c.ID] = time.Now()
-			if !f.test(ctx, c, namespace) {
+			if !f.testClient(ctx, c, namespace) {
 				return
 			}
 		}
@@ -78,9 +78,9 @@ func (f *Finder) namespace(c node.ClientInfo) (name string, ok bool) {
 	return "", false
 }
 
-// test tests a client and stores the result. It returns false if the Nomad token lacks a permission, because all
-// further tests would fail, too.
-func (f *Finder) test(ctx context.Context, c node.ClientInfo, namespace string) bool {
+// testClient tests KVM on a client and stores the result. It reports whether to continue with other clients: all tests
+// would fail if the Nomad token lacks a permission.
+func (f *Finder) testClient(ctx context.Context, c node.ClientInfo, namespace string) bool {
 	works, err := Supports(ctx, f.Nomad, f.Cluster, namespace, c.ID, c.Pool, translate.AcceleratorKVM)
 	if err == nil {
 		err = store(ctx, f.Nomad, c.ID, works)
