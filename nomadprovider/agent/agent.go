@@ -31,7 +31,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmimage"
 )
 
-// Agent serves nomad-kubelet on one Nomad client.
+// Agent runs on one Nomad client, and handles the requests of nomad-kubelet.
 type Agent struct {
 	Docker client.APIClient
 	Logs   podlogs.Dir

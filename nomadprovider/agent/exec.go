@@ -22,9 +22,9 @@ const (
 	startPause = 50 * time.Millisecond
 	// startTries is the maximum number of polls for the start of a command.
 	startTries = 200
-	// shellTimeout is how long a shell may keep running after its client has disconnected. The agent then kills it.
+	// shellTimeout is how long a shell may keep running after kubectl has disconnected. The agent then kills it.
 	shellTimeout = time.Second
-	// detachKeys is the key sequence that detaches a client from a Docker container. We choose one that nobody types,
+	// detachKeys is the key sequence that detaches a session from a Docker container. We choose one that nobody types,
 	// because with the default sequence, Docker would intercept Ctrl-P.
 	detachKeys = "ctrl-^,ctrl-^,ctrl-^,ctrl-^,ctrl-^,ctrl-^,ctrl-^,ctrl-^"
 )
@@ -66,7 +66,7 @@ func orDiscard(w io.Writer) io.Writer {
 	return w
 }
 
-// resize forwards size changes of the client's terminal until ctx ends. It retries, because the process might still be
+// resize forwards size changes of the user's terminal until ctx ends. It retries, because the process might still be
 // starting.
 func (s *streams) resize(ctx context.Context, set func(client.ContainerResizeOptions) error) {
 	for {
@@ -108,7 +108,7 @@ func (a *Agent) exec(
 	}
 	defer func() {
 		if err != nil {
-			go a.end(context.WithoutCancel(ctx), created.ID, signal, s.tty)
+			go a.terminate(context.WithoutCancel(ctx), created.ID, signal, s.tty)
 		}
 	}()
 	engine, err := a.Docker.ExecAttach(ctx, created.ID, client.ExecAttachOptions{TTY: s.tty})
@@ -129,9 +129,9 @@ func (a *Agent) exec(
 	return end.ExitCode, err
 }
 
-// end waits until a command has started, and sends it the signal. If tty is true, end also sends SIGKILL after
-// shellTimeout, because an interactive shell can ignore the first signal.
-func (a *Agent) end(ctx context.Context, command string, signal syscall.Signal, tty bool) {
+// terminate ends a command with the given signal. It first waits until the command has started. A command with a
+// terminal also gets SIGKILL after shellTimeout, because an interactive shell can ignore the first signal.
+func (a *Agent) terminate(ctx context.Context, command string, signal syscall.Signal, tty bool) {
 	pid := a.pid(ctx, command)
 	if pid == 0 {
 		return

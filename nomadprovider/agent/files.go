@@ -106,7 +106,8 @@ const (
 	tempPattern  = "..*"
 )
 
-// volume is an update of a volume in progress. The new files go into a separate directory, and Commit switches to it.
+// volume writes the new files of a pod's volume into a separate directory. Its method Commit then switches to that
+// directory.
 type volume struct {
 	dir, next string // the directories of the volume and of the new version
 	gid       int
@@ -155,7 +156,7 @@ func (v *volume) Add(e agentapi.Entry) error {
 	return nil
 }
 
-// sameFile reports whether a file of the current version has the same content and mode as the entry.
+// sameFile reports whether an existing file has the same content and mode as the entry.
 func sameFile(path string, e agentapi.Entry) bool {
 	info, err := os.Stat(path)
 	if err != nil || !info.Mode().IsRegular() || uint32(info.Mode().Perm()) != e.Mode&0o777 ||

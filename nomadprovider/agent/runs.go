@@ -26,9 +26,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// runs tracks the states of the containers of pods. It gets container starts and exits from the record files that the
-// runtime writes, and exit codes from Docker. It decides when waiting containers start, and reports all changes to
-// nomad-kubelet.
+// runs is the agent's view of all pod containers on this client. It gets container starts and exits from the record
+// files that the runtime writes, and exit codes from Docker. It decides when waiting containers start, and reports all
+// changes to nomad-kubelet.
 type runs struct {
 	Dir    podruns.Dir
 	Docker client.APIClient
@@ -273,9 +273,9 @@ func (r *runs) stopPlaceholder(ctx context.Context, id string) {
 	}
 }
 
-// mayStartLocked reports whether a container may start. Before its first start, a container waits for the containers
-// that Rule.After lists. Before a restart, it waits up to exitCodeTimeout for its last exit code. It must not restart
-// if Rule.Final lists that code.
+// mayStartLocked reports whether a container may start. The first start must wait for the containers in Rule.After. A
+// restart is forbidden if Rule.Final lists the last exit code. If Docker has not reported that code yet, the restart
+// waits for up to exitCodeTimeout.
 func (r *runs) mayStartLocked(c *podContainer, allocation string) bool {
 	if !c.Started.IsZero() {
 		last := c.Last()
@@ -346,7 +346,7 @@ func (r *runs) serveRuns(w http.ResponseWriter, q *http.Request) {
 	}()
 	sent := map[string]int{}
 	for first := true; ; first = false {
-		changes, changed := r.since(sent)
+		changes, changed := r.changesSince(sent)
 		for _, c := range changes {
 			if err := out.Encode(c); err != nil {
 				return // the client has disconnected
@@ -370,10 +370,10 @@ func (r *runs) serveRuns(w http.ResponseWriter, q *http.Request) {
 	}
 }
 
-// since returns a Change for each container that has changed or was removed since the previous call. The caller passes
-// the same map to each call. In that map, the method records which version of each container it has returned. The
-// returned channel is closed at the next change.
-func (r *runs) since(sent map[string]int) (out []agentapi.Change, changed <-chan struct{}) {
+// changesSince returns a Change for each container that has changed or was removed since the previous call. The map
+// remembers what was already returned, so pass the same map to each call. The returned channel is closed at the next
+// change.
+func (r *runs) changesSince(sent map[string]int) (out []agentapi.Change, changed <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for name, c := range r.containers {

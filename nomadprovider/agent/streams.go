@@ -106,7 +106,7 @@ func (s *session) ExecInContainer(ctx context.Context, _, _, container string, a
 	if !s.stdin {
 		in = nil
 	}
-	// Send SIGHUP to the command if the client disconnects. To keep running, a command can ignore SIGHUP (nohup).
+	// Send SIGHUP to the command if kubectl disconnects. To keep running, a command can ignore SIGHUP (nohup).
 	code, err := s.exec(ctx, container, argv, streams{in, out, errOut, tty, resize}, syscall.SIGHUP)
 	if err == nil && code != 0 {
 		return utilexec.CodeExitError{Err: fmt.Errorf("command terminated with exit code %d", code), Code: code}

@@ -54,8 +54,8 @@ type podVM struct {
 
 func (m *podVM) path(name string) string { return filepath.Join(m.dir, name) }
 
-// disk returns the path at which to create a disk. For an in-memory or persistent disk, it also creates a symbolic link
-// to the disk in the VM's task directory.
+// disk returns the path at which to create a disk. For an in-memory or persistent disk, the VM's task directory also
+// gets a symbolic link to the disk.
 //
 // An in-memory disk is created in createDir. The caller may later rename createDir to finalDir, so the link points into
 // finalDir.
@@ -78,7 +78,7 @@ func (m *podVM) disk(e agentapi.Entry, createDir, finalDir string) (string, erro
 	return filepath.Join(createDir, name), vmimage.Link(filepath.Join(finalDir, name), m.path(e.Disk))
 }
 
-// vmConfigFile is a file in the directory of a VM's task. After a restart, the agent reads it to find the VM.
+// vmConfigFile is a file in the directory of a VM's task. A restarted agent reads it to find the VM.
 const vmConfigFile = "local/.k8s/vm"
 
 type vmConfig struct {
