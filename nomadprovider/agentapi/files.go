@@ -7,7 +7,7 @@ import "encoding/json"
 // the last Volume or Disk entry before it.
 type Entry struct {
 	VM *VM `json:"vm,omitempty"`
-	// Volume is the name of the directory of a volume. The agent updates all its files atomically.
+	// Volume is the name of the directory of a volume. The agent updates all files of a volume atomically.
 	Volume string `json:"volume,omitempty"`
 	// Disk is the path of a VM's disk, relative to the directory of the VM's task. For a disk in a Nomad host volume,
 	// the path is absolute. The agent rewrites an existing disk only if Archive is true.
@@ -20,7 +20,7 @@ type Entry struct {
 	Base string `json:"base,omitempty"`
 	// Image is the name of the base image, for error messages.
 	Image string `json:"image,omitempty"`
-	// SizeMB is the disk's size in MiB, 0 for the size of the image.
+	// SizeMB is the disk's size in MiB. If it is 0, the disk is as large as the image.
 	SizeMB int64 `json:"sizeMB,omitempty"`
 	// Raw is true for an unformatted disk that is kept when its VM is deleted.
 	Raw bool `json:"raw,omitempty"`
@@ -28,8 +28,8 @@ type Entry struct {
 	ReadOnly bool `json:"readOnly,omitempty"`
 	// Label is the label of the disk's ISO 9660 file system. It is empty for other kinds of disks.
 	Label string `json:"label,omitempty"`
-	// Archive is true if the disk is a tar archive. The archive contains the File entries that follow, and the
-	// environment and command from the field Process.
+	// Archive is true if the disk is a tar archive. The next entries of the list are the archive's files. The archive
+	// also contains the field Process.
 	Archive bool     `json:"archive,omitempty"`
 	Process *Process `json:"process,omitempty"`
 	// File is the path of a file, relative to its volume or disk.
@@ -38,7 +38,7 @@ type Entry struct {
 	Data []byte `json:"data,omitempty"`
 	Mode uint32 `json:"mode,omitempty"` // permission bits, and 02000 for setgid
 	GID  int    `json:"gid,omitempty"`
-	// End is true in the last entry. Without it, the list is incomplete.
+	// End is true in the last entry. The agent uses it to detect a truncated list.
 	End bool `json:"end,omitempty"`
 }
 
@@ -56,7 +56,7 @@ type VM struct {
 	Command bool `json:"command,omitempty"`
 	// Guest has the network settings of a guest OS that uses the pod's IP address. It is nil for other VMs.
 	Guest *Guest `json:"guest,omitempty"`
-	// Image is the disk image to fetch, nil for none.
+	// Image is the disk image to fetch, or nil if there is none.
 	Image *Image `json:"image,omitempty"`
 }
 
