@@ -150,7 +150,7 @@ func (a *Agents) list(ctx context.Context, to chan<- []*api.AllocationListStub) 
 	}
 }
 
-// stayConnected connects to an agent, and reconnects when the connection ends, until ctx ends.
+// stayConnected keeps a connection to an agent open until ctx ends. It reconnects after each failure.
 func (a *Agents) stayConnected(ctx context.Context, alloc *api.AllocationListStub) {
 	log, reported := a.log.With("client", alloc.NodeName, "allocation", alloc.ID), ""
 	for ctx.Err() == nil {
@@ -257,8 +257,8 @@ func (a *Agents) change() <-chan struct{} {
 	return a.changed
 }
 
-// connection returns the connection to a client's agent, or nil if there is none. The returned channel is closed at the
-// next change of the connections.
+// connection returns the connection to a client's agent, or nil if there is none. The returned channel is closed when
+// any agent connects or disconnects.
 func (a *Agents) connection(client string) (c *connection, changed <-chan struct{}) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -269,9 +269,8 @@ func (a *Agents) connection(client string) (c *connection, changed <-chan struct
 const metaRetryPause = 10 * time.Second
 
 // updateMeta writes the protocol version of each agent into the metadata of its Nomad client. It removes the version
-// from clients without an agent. The map "assigned" has the IDs of the clients on which an agent should run. These
-// clients keep the version while their agent restarts. updateMeta returns false if the caller must retry a failed
-// write.
+// from clients that are not in `assigned`, the set of clients that should run an agent. So a client keeps the version
+// while its agent restarts. updateMeta returns false if the caller must retry a failed write.
 func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) (ok bool) {
 	ok = true
 	for _, client := range a.clients.List() {
