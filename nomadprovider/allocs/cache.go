@@ -197,9 +197,9 @@ func (c *Cache) Registered(uid types.UID, j Job) {
 	})
 }
 
-// deregistered handles a deregistration event with the given Raft index. It removes the job from the cache only if the
-// job's ModifyIndex is lower than that index. An equal ModifyIndex means that Nomad has only stopped the job. A higher
-// one means that the job has changed or was registered again after the event.
+// deregistered handles the event that Nomad sends when it stops or purges a job. It removes only a purged job from the
+// cache. A job was purged if its ModifyIndex is lower than the event's Raft index: a stop or a new registration would
+// have updated the ModifyIndex.
 func (c *Cache) deregistered(k jobKey, index uint64) {
 	c.mu.Lock()
 	e := c.entry(k)
@@ -323,11 +323,9 @@ func (c *Cache) handleAlloc(ev nomadstream.Event) error {
 	return nil
 }
 
-// These are the event types for a job that was stopped or deleted (nomad/structs/event.go). Nomad uses them in two
-// topics: jobs and evaluations.
-//
-// The cache detects a deletion from the evaluation event, because some Nomad versions send no job event for it. A
-// stopped job has both events, with the same Raft index. [Cache.deregistered] keeps such a job.
+// These are the event types for a job that was stopped or purged (nomad/structs/event.go). Some Nomad versions report a
+// purge only in the topic of evaluations, so the cache reads that topic. [Cache.deregistered] distinguishes a stop from
+// a purge.
 const (
 	typeDeregistered      = "JobDeregistered"
 	typeBatchDeregistered = "JobBatchDeregistered"
