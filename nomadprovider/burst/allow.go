@@ -21,12 +21,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// retryInterval is the delay before the controller retries a refused dry run or eviction. The controller must poll,
-// because no event reports when a retry would succeed. For example, capacity becomes free when another user's Nomad
-// job ends, but our Nomad token cannot see that job.
+// retryInterval is the delay before the controller retries a pod that Nomad had no capacity for, or a refused eviction.
+// The controller must poll, because no event reports when a retry would succeed. For example, capacity becomes free
+// when another user's Nomad job ends, but our Nomad token cannot see that job.
 const retryInterval = 10 * time.Second
 
-// refusal is the reason why a pod cannot burst (run on a virtual node because the regular nodes are full).
+// refusal is the reason why a pod must not burst to a virtual node.
 type refusal struct {
 	// result is the value of the metric label "result". message is the text of the event.
 	result, message string
@@ -107,8 +107,8 @@ func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) er
 	return nil
 }
 
-// allow saves the pod's tolerations in the API server, and sets the burst label to "allowed". The caller has already
-// added the virtual node's toleration to the pod. The patch replaces all tolerations, so it includes the resource
+// allow saves the pod's tolerations in the API server, and sets the burst label to "allowed". It takes a copy of the
+// pod that already has the virtual node's toleration. The patch replaces all tolerations, so it includes the resource
 // version to detect concurrent changes.
 func (c *controller) allow(ctx context.Context, pod *corev1.Pod, n *Node, waited time.Duration) error {
 	patch, err := json.Marshal(map[string]any{

@@ -73,7 +73,7 @@ type controller struct {
 	// refusals stores why each pod was last refused on each virtual node, so that the same event is not recorded
 	// again. Its keys have the type refusalKey.
 	refusals sync.Map
-	// planning is locked during a dry run in Nomad, so that only one runs at a time.
+	// planning is a lock that allows only one dry run in Nomad at a time.
 	planning sync.Mutex
 	// plans caches the results of recent dry runs.
 	plans *utilcache.Expiring

@@ -24,8 +24,9 @@ import (
 // node. The controller then waits (the setting burst.home.settle), and evicts one burst pod. The replacement pod does
 // not tolerate the virtual node, so it runs on a regular node.
 //
-// The placeholder pod stays after the eviction, so that other workloads cannot take the capacity. The replacement pod
-// preempts it if necessary. If the placeholder pod survives, the next burst pod can move at once.
+// The placeholder pod stays after the eviction, so that other workloads cannot take the capacity. If the regular nodes
+// have no other free capacity, the replacement pod preempts the placeholder pod. Otherwise, the placeholder pod is
+// ready for the next burst pod.
 
 const (
 	// renewAfter is the age at which the controller recreates a placeholder pod that is still pending. This avoids the
@@ -34,10 +35,11 @@ const (
 	// refusedLimit is how long the controller retries a refused eviction. After that, the workload loses its
 	// placeholder pod for the same length of time, so that other workloads can use the capacity.
 	refusedLimit = time.Minute
-	// unreadyLimit is how long a workload keeps its placeholder pod while some of its pods are not ready.
+	// unreadyLimit is how long a workload keeps its reserved capacity while it cannot move a pod, because some of its
+	// pods are not ready.
 	unreadyLimit = 10 * time.Minute
-	// flapWindow helps to detect useless evictions. An eviction was useless if the workload bursts again within
-	// flapWindow plus the setting burst.after. The controller then pauses the workload's evictions.
+	// flapWindow is how long after an eviction the controller watches for a new burst of the same workload. The setting
+	// burst.after extends this time. A new burst shows that the eviction was useless.
 	flapWindow = 10 * time.Minute
 	// firstPause is how long a workload's evictions are paused the first time. Each further pause is twice as long.
 	firstPause = time.Hour
@@ -45,13 +47,13 @@ const (
 	maxPause = 24 * time.Hour
 )
 
-// moveState is the eviction history of a workload. It is only in memory. So a restart of nomad-kubelet ends any pause
-// between evictions, which can cause one needless eviction.
+// moveState is the eviction history of a workload. It is lost when nomad-kubelet restarts. At worst, this causes one
+// needless eviction.
 type moveState struct {
 	// evicted is the last evicted pod. The informer's cache may not show the eviction yet.
 	evicted types.UID
-	// newest is the creation time of the newest burst pod, as seen at the last eviction. If another burst pod appears
-	// before flapUntil, the eviction was useless, and the controller pauses its evictions.
+	// newest is the creation time of the newest burst pod, as seen at the last eviction. flapUntil is the end of that
+	// eviction's flapWindow.
 	newest, flapUntil time.Time
 	pause             time.Duration
 	pausedUntil       time.Time
@@ -158,7 +160,8 @@ func (c *controller) reconcileWorkload(ctx context.Context, id string) error {
 	return c.move(ctx, w, state)
 }
 
-// flapped reports whether the workload has burst again soon after an eviction. If so, it pauses further evictions.
+// flapped pauses the workload's evictions if the workload has burst again soon after an eviction. It reports whether
+// this has happened.
 func (s *moveState) flapped(newest, now time.Time) bool {
 	if !newest.After(s.newest) || now.After(s.flapUntil) {
 		return false
@@ -175,8 +178,8 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 	if slices.ContainsFunc(w.movable, func(p *corev1.Pod) bool { return p.UID == state.evicted }) {
 		return nil // the watch event of the eviction requeues the workload
 	}
-	// If the pod has spread or anti-affinity rules, its replacement might not fit on the reserved node. So evict such a
-	// pod only if the replacement could burst again.
+	// A pod with spread or anti-affinity rules might not fit on the reserved node. Its replacement would then need the
+	// virtual node again. So keep the pod if that is no longer allowed.
 	n := c.node(pod.Spec.NodeName)
 	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
 		c.blocked(w, state, refusedLimit)
@@ -217,9 +220,11 @@ func (c *controller) blocked(w *workload, state *moveState, limit time.Duration)
 	c.workloadQueue.Add(w.id)
 }
 
-// complete reports whether the workload has all its replicas, and all pods except the movable ones are ready. It reads
-// the desired number of replicas from the API server. Counting pods is not enough, because the replacement of the last
-// evicted pod may not exist yet.
+// complete reports whether the workload can afford an eviction. It must have all its replicas. All pods must be ready,
+// except those that wait to move back.
+//
+// The desired number of replicas comes from the API server, because the replacement of the last evicted pod may not
+// exist yet.
 func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 	if slices.ContainsFunc(w.others, unready) {
 		return false, nil
@@ -231,8 +236,8 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		// A StatefulSet creates no further pods while one is pending. So if the pod is pending, the workload counts as
-		// complete even with missing replicas.
+		// Do not wait for missing replicas if the pod is pending. A StatefulSet creates no further pods until this one
+		// runs.
 		replicas := int(*set.Spec.Replicas)
 		return replicas > 1 && (replicas == w.size() || pending(pod)), nil
 	}

@@ -34,9 +34,9 @@ const (
 	ownerLabel = translate.Domain + "/installation"
 )
 
-// reservable reports whether a placeholder pod can reserve capacity for the given pod. The given pod must be able to
-// preempt the placeholder pod. It must not use host ports, because Pod Security does not let a placeholder pod reserve
-// them.
+// reservable reports whether the controller can reserve capacity for a pod on a regular node. The pod must be allowed
+// to preempt the pod that holds the reservation. Pods with host ports do not qualify, because Pod Security forbids
+// reserving these ports.
 func reservable(pod *corev1.Pod) bool {
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		if slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 }) {
@@ -82,8 +82,8 @@ func (c *controller) reserve(ctx context.Context, w *workload) (settled bool, er
 		return false, nil
 	}
 	p := w.placeholders[0]
-	// If a kubelet has rejected or evicted the placeholder pod, do not replace it until its age reaches renewAfter.
-	// The kubelet might reject each new placeholder too, which would cause a loop.
+	// A placeholder pod holds no capacity if it is pending, rejected or evicted. Replace such a pod only after
+	// renewAfter, because a kubelet might reject each new one, too.
 	holds := p.Spec.NodeName != "" && active(p) && condition(p, corev1.DisruptionTarget).Status != corev1.ConditionTrue
 	left := renewAfter - time.Since(p.CreationTimestamp.Time)
 	if holds {
@@ -145,8 +145,8 @@ func (c *controller) placeholder(pod *corev1.Pod) *corev1.Pod {
 	}}
 }
 
-// homeAffinity returns the affinity for a pod's placeholder. It copies the pod's required affinity terms, and adds a
-// requirement that excludes virtual nodes.
+// homeAffinity returns the affinity of the idle pod that reserves capacity for the given pod. It copies the pod's
+// required affinity terms, and adds a requirement that excludes virtual nodes.
 func homeAffinity(pod *corev1.Pod) *corev1.Affinity {
 	from := cmp.Or(pod.Spec.Affinity.DeepCopy(), &corev1.Affinity{})
 	nodes := cmp.Or(cmp.Or(from.NodeAffinity, &corev1.NodeAffinity{}).RequiredDuringSchedulingIgnoredDuringExecution,
@@ -174,7 +174,7 @@ func homeAffinity(pod *corev1.Pod) *corev1.Affinity {
 		}
 	}
 	if a := from.PodAntiAffinity; a != nil {
-		// Keep only the per-host terms. With a per-zone term, the placeholder would keep pods off the whole zone.
+		// Keep only the per-host terms. A per-zone term would block the whole zone for the workload's other pods.
 		terms := slices.DeleteFunc(a.RequiredDuringSchedulingIgnoredDuringExecution,
 			func(t corev1.PodAffinityTerm) bool { return t.TopologyKey != corev1.LabelHostname })
 		to.PodAntiAffinity = &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: adapt(terms)}

@@ -57,8 +57,8 @@ func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *
 var errForeignClaim = errors.New("the claim cannot be mounted on Nomad: use the StorageClass nomad-host-volume")
 
 // claim reads a PersistentVolumeClaim and, if the claim is bound, its PersistentVolume. It returns an error if Nomad
-// cannot mount the claim. kube-scheduler would still choose the virtual node for some unbound claims of other drivers
-// (pkg/scheduler/framework/plugins/volumebinding/binder.go).
+// cannot mount the claim. We cannot leave this check to kube-scheduler, which accepts some unbound claims of other
+// drivers (pkg/scheduler/framework/plugins/volumebinding/binder.go).
 func (c *controller) claim(ctx context.Context, namespace, name string) (claim translate.Claim, err error) {
 	pvc, err := c.Kube.CoreV1().PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
@@ -90,8 +90,7 @@ func (c *controller) claim(ctx context.Context, namespace, name string) (claim t
 	return claim, nil
 }
 
-// cachedPlan calls plan and caches the result. So jobs with the same requirements, such as the pods of one Deployment,
-// share one dry run.
+// cachedPlan calls plan and caches the result by the job's requirements. So all pods of a Deployment share one dry run.
 func (c *controller) cachedPlan(ctx context.Context, n *Node, job *api.Job) *refusal {
 	group := job.TaskGroups[0]
 	needs := []any{
