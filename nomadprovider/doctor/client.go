@@ -14,8 +14,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// client checks the attributes of a Nomad client. It also checks the client's configuration if the token can read it.
-func (d *Doctor) client(ctx context.Context, r *report.Report, c poolClient) {
+// checkClient checks the attributes of a Nomad client. It also checks the client's configuration if the token can read
+// it.
+func (d *Doctor) checkClient(ctx context.Context, r *report.Report, c poolClient) {
 	where := "client " + c.node.Name
 	version(r, where, c.node.Attributes["nomad.version"])
 	securityFixes(r, where, c.node.Attributes["nomad.version"])

@@ -41,7 +41,7 @@ func (d *Doctor) settings(ctx context.Context, r *report.Report) {
 	clients := d.virtualNodes(ctx, r)
 	d.server(ctx, r)
 	for _, c := range clients {
-		d.client(ctx, r, c)
+		d.checkClient(ctx, r, c)
 	}
 }
 

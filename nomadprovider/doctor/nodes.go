@@ -131,8 +131,8 @@ func (d *Doctor) clients(ctx context.Context, vn config.VirtualNode) ([]*api.Nod
 	return out, nil
 }
 
-// readyClients checks that at least one client can run pods. It also checks that each driver of the virtual node's
-// runtimes is healthy on at least one ready client.
+// readyClients checks that at least one client can run pods. It also checks that each configured Nomad driver is
+// healthy on at least one ready client.
 func (d *Doctor) readyClients(r *report.Report, where string, vn config.VirtualNode, clients []*api.Node) {
 	ready := 0
 	healthy := map[string]int{}

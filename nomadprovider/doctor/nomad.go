@@ -149,9 +149,8 @@ func (d *Doctor) tokenValid(ctx context.Context, r *report.Report) bool {
 	return true
 }
 
-// policies checks that the token has the capability alloc-lifecycle. It searches the text of the token's policies,
-// because a token may always read its own policies. Other capabilities are tested with a request (accessChecks), but a
-// request for this one would need a running pod.
+// policies checks that the token has the capability alloc-lifecycle. A test request would need a running pod, so this
+// check searches the text of the token's policies instead.
 func (d *Doctor) policies(q *api.QueryOptions, r *report.Report, tok *api.ACLToken) {
 	var rules strings.Builder
 	for _, name := range tok.Policies {

@@ -225,8 +225,8 @@ var serverSettings = []setting{
 	connectionLimit,
 }
 
-// server checks the settings of the Nomad server at the configured address. It cannot check the other servers, because
-// they may be behind a load balancer.
+// server checks the settings of the Nomad server at the configured address. It skips the other servers, because their
+// addresses may be unreachable from here.
 func (d *Doctor) server(ctx context.Context, r *report.Report) {
 	q, stop := query(ctx, "")
 	defer stop()
