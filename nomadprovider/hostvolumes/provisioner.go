@@ -208,7 +208,7 @@ func (p *provisioner) persistentVolume(o controller.ProvisionOptions, client Cli
 	return pv
 }
 
-// nodesWith returns the names of the virtual nodes that contain a client.
+// nodesWith returns the names of the virtual nodes that contain the given client.
 func (p *provisioner) nodesWith(client Client) (names []string) {
 	for _, n := range p.Nodes {
 		if slices.ContainsFunc(n.Clients(), func(c Client) bool { return c.ID == client.ID }) {
