@@ -94,8 +94,8 @@ func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o co
 	}
 	log, err := s.o.Agents.Log(r.Context(), t.client, agentapi.LogRequest{
 		Name: runtimespec.LogName(t.pod.Namespace, t.pod.Name, string(t.pod.UID), t.container),
-		// While a container waits for a restart, "kubectl logs --previous" shows the run that has just ended. For the
-		// agent, that is still the current log (validateContainerLogStatus in pkg/kubelet/kubelet_pods.go).
+		// While a container waits for a restart, `kubectl logs --previous` shows the run that has just ended, as on a
+		// kubelet. The agent calls that run's log the current one.
 		Previous: o.Previous && (t.status == nil || t.status.State.Waiting == nil),
 		Options:  o,
 	})

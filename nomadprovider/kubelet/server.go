@@ -132,8 +132,8 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		TLSConfig: &tls.Config{
 			MinVersion:     tls.VersionTLS12,
 			GetCertificate: s.cert,
-			// The client certificate is optional, because clients may use a token. The handler from auth.wrap verifies
-			// it.
+			// Request a client certificate, but do not require one, because callers may use a token. auth.wrap verifies
+			// the certificate.
 			ClientAuth: tls.RequestClientCert,
 		},
 	}
