@@ -82,7 +82,7 @@ type Manager struct {
 	containers map[string]*container // by name
 }
 
-// New returns a Manager without containers. It works until ctx ends.
+// New returns a Manager without containers. The Manager works until ctx ends.
 func New(ctx context.Context, o Options) *Manager {
 	return &Manager{Options: o, managerCtx: ctx, containers: map[string]*container{}}
 }
