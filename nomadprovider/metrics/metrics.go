@@ -64,7 +64,7 @@ func gauge(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc(prefix+name, help, labels, nil)
 }
 
-// Scrape receives the values of gauges.
+// Scrape is one Prometheus scrape in progress. Call Set to add gauges to it.
 type Scrape chan<- prometheus.Metric
 
 // Set reports the value of a gauge for the given label values.
