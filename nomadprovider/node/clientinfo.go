@@ -22,7 +22,7 @@ type ClientInfo struct {
 	Status string
 	// Eligible is true if the client is eligible for scheduling and not draining.
 	Eligible bool
-	// MHz is the total of all cores. ReservedMHz is the part that the client's configuration reserves.
+	// MHz is the summed clock speed of all cores. ReservedMHz is the part that the client's configuration reserves.
 	MHz, ReservedMHz int64
 	Cores            int64
 	// MemoryMB is the total memory. ReservedMemoryMB is the part that the client's configuration reserves.

@@ -78,8 +78,8 @@ func inPool(c ClientInfo, pool string, datacenters []string) bool {
 }
 
 // InPool reports whether a Nomad client is in the given pool and in one of the given datacenters. The first two
-// arguments are the client's own pool and datacenter. The list can contain patterns, as in a Nomad job ("dc*"). An
-// empty list matches every datacenter.
+// arguments are the client's own pool and datacenter. The allowed datacenters can be patterns, as in a Nomad job
+// ("dc*"). An empty list matches every datacenter.
 func InPool(clientPool, datacenter, pool string, datacenters []string) bool {
 	if pool != api.NodePoolAll && clientPool != pool {
 		return false

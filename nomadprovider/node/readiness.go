@@ -37,7 +37,7 @@ type fault struct {
 type readyCondition struct {
 	ready           bool
 	reason, message string
-	// recheck is the time left until Ready becomes False if the fault continues. It is zero if no change is due.
+	// recheck is set while Nomad has a problem. It is the time left until Ready becomes False.
 	recheck time.Duration
 }
 

@@ -77,7 +77,7 @@ func summarize(clients []ClientInfo, pool string, datacenters []string, podsPerC
 	return s
 }
 
-// kvmLabel returns the value of the label nomad-kubelet.io/kvm, empty if unknown.
+// kvmLabel returns the value of the label nomad-kubelet.io/kvm, or empty if unknown.
 func (s *poolSummary) kvmLabel() string {
 	switch {
 	case s.qemu == 0:
