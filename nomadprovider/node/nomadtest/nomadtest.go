@@ -206,8 +206,8 @@ func binary(t testing.TB) string {
 	return ""
 }
 
-// environment returns the environment without variables that affect the Nomad
-// agent: the settings of Nomad's CLI, and the CA bundle of its AWS library.
+// environment returns the environment for Nomad's process, without the NOMAD_ and AWS_ variables. They could change how
+// Nomad behaves.
 func environment() []string {
 	var out []string
 	for _, v := range os.Environ() {
