@@ -39,10 +39,9 @@ const Owner = ".allocation"
 // Dir returns the directory of an allocation's volumes. It exists only after the agent has written all the volumes.
 func Dir(allocation string) string { return filepath.Join(Root, allocation) }
 
-// Persistent returns the directory of a PersistentVolume. The volumes are stored next to Nomad's alloc_dir, whose path
-// is the first argument.
-func Persistent(allocations, volume string) string {
-	return filepath.Join(filepath.Dir(allocations), "nomad-kubelet-volumes", volume)
+// Persistent returns the directory of a PersistentVolume. The volumes are stored next to Nomad's alloc_dir.
+func Persistent(allocDir, volume string) string {
+	return filepath.Join(filepath.Dir(allocDir), "nomad-kubelet-volumes", volume)
 }
 
 // Await waits until the agent has written all volumes of an allocation. It fails when ctx ends. It fails at once if
