@@ -162,7 +162,7 @@ func (d Dir) Find(name string, previous bool) (path, id string, err error) {
 	return path, strings.TrimSuffix(filepath.Base(engine), engineSuffix), err
 }
 
-// Clean deletes the logs of all allocations that Nomad has removed, and symbolic links to missing directories.
+// Clean deletes the logs of all allocations that Nomad has removed. It also deletes dangling symbolic links.
 func (d Dir) Clean() error {
 	unlock, err := d.lock()
 	if err != nil {
