@@ -53,8 +53,8 @@ type Run struct {
 	Next time.Time `json:"next,omitzero"`
 	// WaitingID is the container's Docker ID while it waits for the agent to allow its start. Otherwise it is empty.
 	WaitingID string `json:"waits,omitempty"`
-	// Placeholder is set while a placeholder process sleeps instead of the real program. For a container, it is the
-	// Docker ID. For a VM, it identifies the start of qemu that waits for the agent.
+	// Placeholder is the Docker ID of the container whose process only sleeps until the real program may start. It is
+	// empty if there is none. A VM sets it, too, while qemu waits for the agent.
 	Placeholder string `json:"standIn,omitempty"`
 }
 
@@ -63,7 +63,7 @@ type End struct {
 	ID      string    `json:"id"`
 	Started time.Time `json:"started"`
 	Ended   time.Time `json:"ended"`
-	// Code is the exit code, nil if it is unknown. The agent adds it.
+	// Code is the exit code, or nil if it is unknown. The agent adds it.
 	Code *int32 `json:"code,omitempty"`
 	// Message is the termination message, at most [messageBytes] long. For a VM, it has the exit code and the
 	// termination message of the command in the guest; see translate.ParseVMExit.
