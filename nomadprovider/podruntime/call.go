@@ -116,7 +116,8 @@ func find(program string) (string, error) {
 	return "", errors.New(program + " is not installed")
 }
 
-// report writes an error to the log. The shim returns the last error in the log to Docker.
+// report writes an error to the log. containerd's shim, which calls this program, returns the last error in the log to
+// Docker.
 func (c *call) report(err error) error {
 	err = errors.New(rewordedErrors.Replace(err.Error()))
 	return errors.Join(err, c.write("error", err))

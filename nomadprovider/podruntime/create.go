@@ -175,7 +175,7 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 	if err := errors.Join(unshareMounts(), attachShared()); err != nil {
 		return nil, err
 	}
-	if err := shareWithGroups(docker, want.Groups); err != nil {
+	if err := shareVolumes(docker, want.Groups); err != nil {
 		return nil, err
 	}
 	var all []mount
@@ -230,10 +230,10 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 	}), nil
 }
 
-// cloneShared protects volumes with shared propagation from [unshareMounts]. If the container mounts something in such
-// a volume, the client must see it too.
+// cloneShared supports volumes with mountPropagation Bidirectional. [unshareMounts] would stop their mounts from
+// reaching the client, so cloneShared saves a copy of each such mount.
 //
-// Call cloneShared first, then unshareMounts, and then the returned function.
+// Call cloneShared first, then unshareMounts, and then the returned function, which attaches the copies.
 func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
 	trees := map[int]int{}
 	for i, m := range mounts {

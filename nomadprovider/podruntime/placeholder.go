@@ -10,9 +10,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// replaceFailed is called if runc cannot create a container, for example because its program does not exist. It creates
-// a container that exits at once instead. Without this, Nomad would stop the other containers of the pod, or retry
-// forever.
+// replaceFailed is called if runc cannot create a container, for example because its program does not exist. It
+// substitutes a container that exits immediately. Without this, Nomad would stop the other containers of the pod, or
+// retry forever.
 //
 // The exit code is containerd's code for a failed start (internal/cri/server/container_start.go). The error becomes the
 // termination message.
@@ -45,7 +45,7 @@ func (c *call) replace(spec, process object, mounts []mount, args ...string) err
 }
 
 // createPlaceholder prepares a placeholder: a container that only sleeps, in place of a container that must not start
-// yet. When the placeholder exits, Nomad restarts the task with its current image and variables.
+// yet. When the placeholder exits, Nomad restarts the task, and the real container gets another chance.
 func (c *call) createPlaceholder(name string, spec, process object, mounts []mount, p permission) error {
 	mounts = slices.DeleteFunc(mounts, func(m mount) bool { return m.Type == "bind" })
 	until := ""
@@ -57,5 +57,6 @@ func (c *call) createPlaceholder(name string, spec, process object, mounts []mou
 		c.writeMetadata(metadata{Name: name, Placeholder: true}))
 }
 
-// endCommand is the argument that makes this program exit at once; see replaceFailed.
+// endCommand is the argument that makes this program exit at once. It runs in place of a container that could not be
+// created.
 const endCommand = "end"

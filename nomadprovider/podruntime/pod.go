@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pod describes what the containers of a pod share, such as Linux namespaces. The sandbox owns these things: it is the
-// container that Nomad creates for the allocation's network namespace. A pod in the client's network has no sandbox.
+// pod describes the Linux namespaces that the containers of a pod share. They belong to the pod's pause container, also
+// called the sandbox. A pod in the client's network has no sandbox.
 type pod struct {
 	// proc is the /proc/PID directory of the container that owns the pod's network namespace. It is empty if the pod
 	// uses the client's network.

@@ -29,8 +29,8 @@ func (c *call) logSource(spec object, mounts []mount) (s podlogs.Source) {
 	return s
 }
 
-// beginLog creates the log of a new container and returns its path. An error causes only a warning, so the container
-// still starts without a log.
+// beginLog creates the log of a new container and returns its path. After an error, it logs a warning and returns "",
+// so that the container can start anyway.
 func (c *call) beginLog(name string, from podlogs.Source) string {
 	if name == "" || from.DataRoot == "" || from.Allocation == "" {
 		return ""

@@ -121,9 +121,9 @@ func emptyDir(allocation string, v runtimespec.Volume) (string, error) {
 	return at, err
 }
 
-// shareWithGroups gives groups access to mounted volumes (see shareWithGroup). The map has a group ID for each mount
-// path in the container.
-func shareWithGroups(mounts []mount, groups map[string]int64) error {
+// shareVolumes gives a group access to each of the listed volumes. The map has a group ID for each mount path in the
+// container.
+func shareVolumes(mounts []mount, groups map[string]int64) error {
 	for _, m := range mounts {
 		if gid, ok := groups[m.Destination]; ok {
 			if err := shareWithGroup(m.Source, gid); err != nil {
@@ -144,9 +144,9 @@ func shareWithGroup(path string, gid int64) error {
 	return errors.Join(os.Lchown(path, -1, int(gid)), os.Chmod(path, info.Mode().Perm()|0o070|fs.ModeSetgid))
 }
 
-// message creates an empty file for the container's termination message, and adds a mount for that file. The argument
-// `target` is the file's path in the container, and task is the directory of the Nomad task. The runtime reads the file
-// after the container has exited.
+// message creates an empty file for the container's termination message, and adds a mount for that file. The file is in
+// the directory of the Nomad task, and is mounted at `target`. The runtime reads the file after the container has
+// exited.
 func message(mounts []mount, target, task string) ([]mount, error) {
 	if target == "" || task == "" {
 		return mounts, nil
@@ -161,8 +161,8 @@ func message(mounts []mount, target, task string) ([]mount, error) {
 	return append(mounts, bind(at, target, false)), os.Chmod(at, 0o666)
 }
 
-// memoryVolume opens an in-memory volume. The volume is mounted in the sandbox, which is the pod's pause container.
-// memoryVolume creates the volume if it does not exist.
+// memoryVolume opens an in-memory volume in the pod's pause container (the sandbox). It first mounts a new tmpfs there,
+// if the volume does not exist yet.
 //
 // The sandbox's files are not trusted: containers that share the pod's process namespace can change them. So
 // memoryVolume follows no symbolic links, and checks that the volume is a tmpfs.

@@ -29,8 +29,8 @@ type permission struct {
 	at time.Time
 }
 
-// await waits until the container may start, for at most [maxWait]. If the container still must not start, p.start is
-// false. The argument `allocation` is the directory of the Nomad allocation.
+// await waits until the container may start, for at most [maxWait]. If that time is not enough, p.start is false. The
+// argument `allocation` is the directory of the Nomad allocation.
 func (c *call) await(name, allocation string, want *runtimespec.Container) (p permission, err error) {
 	run, err := podruns.System.Read(name)
 	if err != nil {
