@@ -12,13 +12,13 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// A VM uses a PersistentVolumeClaim as a disk. It can share the claim with other pods only if none of them writes.
-// Otherwise, a pod must wait until the claim is free. There are two dangers:
+// A VM uses a PersistentVolumeClaim as a disk. It can share the claim with other pods only if all of them only read. In
+// all other cases, the later pod waits until the claim is free. There are two dangers:
 //   - Two VMs would corrupt the file system. As a second protection, qemu locks the disk file.
 //   - A container could replace the disk with another file, which qemu would open as root on the client.
 //
-// Access modes are not enough. ReadWriteOnce allows several pods on one node, and Nomad's access modes ignore a
-// terminating pod.
+// Access modes are not enough. ReadWriteOnce allows several pods on one node, and Nomad counts a volume as free while
+// its pod is still terminating.
 
 // claimUse is how a pod uses its claims.
 type claimUse struct {
@@ -82,7 +82,7 @@ func (c *Controller) useClaims(pod *corev1.Pod) (reason string) {
 	return ""
 }
 
-// recordClaims records the claims of a pod that already runs.
+// recordClaims marks the claims of a running pod as in use, so that conflicting pods must wait.
 func (c *Controller) recordClaims(pod *corev1.Pod) {
 	u := c.claimUseOf(pod)
 	if len(u.readOnly) == 0 {

@@ -36,7 +36,7 @@ type Node interface {
 	Name() string
 	// Profile returns the node's current properties, which [translate.Job] needs.
 	Profile() translate.NodeProfile
-	// HostIP returns the address of a Nomad client, empty if it is not known.
+	// HostIP returns the address of a Nomad client, or empty if it is not known.
 	HostIP(nomadNodeID string) string
 	// HostVolume returns the paths of a host volume on the node's Nomad clients. Call [Controller.RequeueWaiting] when
 	// the paths change.

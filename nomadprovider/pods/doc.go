@@ -5,6 +5,6 @@
 // the queue. The handlers watch pods, the objects that pods refer to, and allocations. After a restart, nomad-kubelet
 // reconciles every pod once.
 //
-// Only this package writes the status of pods and their Nomad jobs. It registers a job only if the job does not
-// exist, and never updates one.
+// No other package writes pod status or the jobs of pods. This package registers a job only if the job does not exist,
+// and never updates one.
 package pods

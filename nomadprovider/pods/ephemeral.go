@@ -208,8 +208,8 @@ func (c *Controller) failEphemeral(pod *corev1.Pod, name, reason, message string
 	return c.terminated(reason, message)
 }
 
-// recreateEphemeral purges the job of a container that failed to start, after the kubelet's image pull back-off.
-// Nomad's event for the purge requeues the pod, and the next pass registers a new job.
+// recreateEphemeral retries an ephemeral container that failed to start. It waits for a back-off, and then purges the
+// job. The purge requeues the pod, and the next pass registers a new job.
 func (c *Controller) recreateEphemeral(
 	ctx context.Context, p *pass, name string, job allocs.Entry,
 ) (failures uint64, requeueAfter time.Duration, err error) {
@@ -218,7 +218,7 @@ func (c *Controller) recreateEphemeral(
 		if s.ephemeralRetry == nil {
 			s.ephemeralRetry = map[string]retry{}
 		}
-		r = s.ephemeralRetry[name].after(job.Allocs[0].ID, c.Clock.Now())
+		r = s.ephemeralRetry[name].withFailure(job.Allocs[0].ID, c.Clock.Now())
 		s.ephemeralRetry[name] = r
 	})
 	if left := r.at.Sub(c.Clock.Now()); left > 0 {

@@ -15,9 +15,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// The controller sends the files of a pod's volumes, and the disks of a VM, to the agent on the pod's Nomad client. So
-// the size limits of Nomad's jobs and Variables do not apply. The runtime starts a container only after the agent has
-// written its volumes. The agent starts a VM only after its disks are complete.
+// The controller sends the files of a pod's volumes, and the disks of a VM, to the agent on the pod's Nomad client. The
+// files are not part of the job, so Nomad's size limits do not apply. The runtime starts a container only after the
+// agent has written its volumes. The agent starts a VM only after its disks are complete.
 
 // files tracks the transfer of a pod's files to the agent.
 type files struct {

@@ -18,8 +18,8 @@ import (
 
 // endContainers stops all containers of a pod by a deadline, in one of two ways:
 //   - Usually it stops the job at once. Nomad then stops the main containers first, and the sidecar last.
-//   - If the pod has preStop hooks or several sidecars, it asks the agent to stop the containers in order. A later call
-//     stops the job, after the containers have exited.
+//   - If the pod has preStop hooks or several sidecars, it asks the agent to stop the containers in order. A later
+//     reconcile pass stops the job, after the containers have exited.
 func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.Time) (time.Duration, error) {
 	left := deadline.Sub(c.Clock.Now())
 	if p.entry.Job.Stopped || left <= 0 || !c.endedByAgent(p) {

@@ -99,7 +99,7 @@ func (c *Controller) terminationMessage(
 	fromLog := ct.TerminationMessagePolicy == corev1.TerminationMessageFallbackToLogsOnError
 	var stderr string
 	if vm && (fromLog || m.Code == nil && exit == qemuFailed) {
-		// Read qemu's standard error. There qemu reports why it cannot run the VM, for example an unknown machine type.
+		// Read qemu's standard error, which explains why the VM cannot run. An example is an unknown machine type.
 		if stderr, err = c.Agents.Errors(ctx, alloc.NodeID, agentapi.ContainerName(alloc.ID, task)); err != nil {
 			return m, err
 		}

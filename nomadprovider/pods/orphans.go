@@ -16,7 +16,8 @@ import (
 // An orphan is a job whose pod is missing, although the controller saw no deletion. Either the pod was deleted while
 // nomad-kubelet was down, or the API server is new or restored from an old backup. If there are few orphans, the
 // controller deletes each one after the API server confirms that the pod does not exist. If there are many, the
-// controller logs an error and waits for OrphanGuard. This gives an operator time to stop nomad-kubelet.
+// controller logs an error and delays the deletion (the setting orphanGuard). This gives an operator time to stop
+// nomad-kubelet.
 
 // fewOrphans is the largest number of orphans (jobs whose pod is missing) that the controller deletes without a delay.
 // There is one exception: the controller also waits if it has two or more jobs, and all of them are orphans.
@@ -25,7 +26,7 @@ const fewOrphans = 3
 // orphanGuard records when the controller first saw too many jobs whose pod is missing.
 type orphanGuard struct{ since time.Time }
 
-// checkOrphan returns how long a job without a pod must be kept, 0 if it can be deleted now.
+// checkOrphan returns how long a job without a pod must be kept, or 0 if it can be deleted now.
 func (c *Controller) checkOrphan(ctx context.Context, uid types.UID, entry allocs.Entry) (time.Duration, error) {
 	job := entry.Job
 	for _, e := range entry.Ephemeral {

@@ -18,7 +18,7 @@ type pass struct {
 	entry allocs.Entry
 	// registered is true if Nomad has the pod's job.
 	registered bool
-	// alloc is the pod's allocation, nil if there is none.
+	// alloc is the pod's allocation, or nil if there is none.
 	alloc *api.Allocation
 	// profile describes the pod's virtual node.
 	profile translate.NodeProfile

@@ -70,7 +70,7 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 		return retry(err)
 	}
 	refreshAfter = sooner(refreshAfter, next)
-	c.projected(p.pod.UID, items, refreshAfter)
+	c.markProjected(p.pod.UID, items, refreshAfter)
 	return refreshAfter, nil
 }
 
@@ -89,9 +89,9 @@ func (c *Controller) withAddresses(p *pass) *pass {
 	return &out
 }
 
-// projected records that the pod's Variable is up to date and contains items. The next refresh is due after
-// refreshAfter. A value of 0 schedules no refresh.
-func (c *Controller) projected(uid types.UID, items []translate.Item, refreshAfter time.Duration) {
+// markProjected records that the pod's Variable now has the current values of the given items. The next refresh is due
+// after refreshAfter. A value of 0 schedules no refresh.
+func (c *Controller) markProjected(uid types.UID, items []translate.Item, refreshAfter time.Duration) {
 	c.withState(uid, func(s *podState) {
 		s.projected, s.items, s.refreshAt = true, items, time.Time{}
 		if refreshAfter > 0 {

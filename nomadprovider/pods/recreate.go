@@ -13,9 +13,8 @@ import (
 )
 
 // A container can fail to start, for example because its image cannot be pulled. A kubelet then retries without limit.
-// Nomad gives up in two cases: it regards the failure as final, or the pod has only one container and restartPolicy
-// Never. To keep retrying, the controller replaces the job. This is safe only if no container of the pod has ever
-// started.
+// Nomad does not retry errors that it considers permanent. It also does not retry if the job turns restarts off. To
+// keep retrying, the controller replaces the job. This is safe only if no container of the pod has ever started.
 
 // retry is the back-off state for replacing a job that failed to start.
 type retry struct {
@@ -24,13 +23,13 @@ type retry struct {
 	at       time.Time // when to create the next job
 }
 
-// after returns the next back-off state for a failure of the allocation alloc. If that failure is already counted, it
+// withFailure returns the back-off state after the given allocation has failed. If that failure is already counted, it
 // returns r unchanged.
-func (r retry) after(alloc string, now time.Time) retry {
+func (r retry) withFailure(alloc string, now time.Time) retry {
 	if r.alloc == alloc {
 		return r
 	}
-	// The first delay must be 10 s, as in the kubelet's image pull back-off. Backoff(2) is 10 s, so add 2.
+	// Start at Backoff(2), which is 10 s. This is the first delay of the kubelet's image pull back-off.
 	delay := podruns.Backoff(r.failures + 2)
 	return retry{alloc: alloc, failures: r.failures + 1, at: now.Add(delay)}
 }
@@ -58,7 +57,7 @@ func (c *Controller) recreateJob(ctx context.Context, p *pass) (time.Duration, e
 	var r retry
 	c.withState(p.pod.UID, func(s *podState) {
 		delete(c.starting, p.pod.UID)
-		s.recreation = s.recreation.after(p.alloc.ID, c.Clock.Now())
+		s.recreation = s.recreation.withFailure(p.alloc.ID, c.Clock.Now())
 		r = s.recreation
 	})
 	left := r.at.Sub(c.Clock.Now())

@@ -7,7 +7,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// The controller delays the first status update of a new pod. Most pods are running by then, so they need only one
+// The controller delays the first status update of a new pod. Most pods start within this delay, so they need only one
 // status patch instead of two or three. The delay is longer when many pods start at once, because each start then takes
 // longer.
 const (

@@ -9,9 +9,9 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// visibleServices returns the Services for which the pod gets environment variables, sorted by name: default/kubernetes
-// and, unless enableServiceLinks is false, those of the pod's namespace (pkg/kubelet/kubelet_pods.go,
-// getServiceEnvVarMap).
+// visibleServices returns the Services for which the pod gets environment variables, sorted by name. These are
+// default/kubernetes and the Services in the pod's namespace. enableServiceLinks can turn off the latter
+// (pkg/kubelet/kubelet_pods.go, getServiceEnvVarMap).
 func (c *Controller) visibleServices(pod *corev1.Pod) ([]corev1.Service, error) {
 	list, err := c.services.Services(metav1.NamespaceAll).List(labels.Everything())
 	if err != nil {

@@ -55,7 +55,7 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	switch {
 	case created:
 		c.reach(p.pod.UID, podRegistered)
-		c.projected(p.pod.UID, result.Items, refreshAfter)
+		c.markProjected(p.pod.UID, result.Items, refreshAfter)
 	case jobRejected(err):
 		c.withState(p.pod.UID, func(*podState) { delete(c.starting, p.pod.UID) })
 		msg := fmt.Sprintf("Nomad rejected the pod's job: %v", err)

@@ -28,8 +28,8 @@ type podState struct {
 	// registeredAt is when this process began to register the job. It is zero if an earlier process registered it.
 	registeredAt time.Time
 	timeline     timeline
-	// restarts is the pod's restart count when the restart metric was last increased. rejected is true after a metric
-	// has counted the pod's rejection. Both fields prevent double counting.
+	// restarts is the number of the pod's restarts that the metrics have already counted. rejected is true if they have
+	// counted the pod's rejection.
 	restarts int32
 	rejected bool
 	// recreation is the back-off for replacing a job that failed to start; see recreate.go.

@@ -95,9 +95,9 @@ func (c *Controller) addresses(p *pass) translate.Addresses {
 	return a
 }
 
-// earlierStartFailures returns how often a container failed to start before this nomad-kubelet process began. Nomad
-// counts failed starts as restarts, but the stored pod status does not. So the function subtracts the status's restart
-// count from Nomad's.
+// earlierStartFailures returns how many times a container failed to start before this nomad-kubelet process began.
+// Nomad counts failed starts as restarts, but the stored pod status does not. So the function subtracts the status's
+// restart count from Nomad's.
 //
 // It returns 0 if the task is not running, or has restarted since the status was written.
 func earlierStartFailures(pod *corev1.Pod, task string, ts *api.TaskState) uint64 {

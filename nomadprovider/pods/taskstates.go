@@ -50,7 +50,7 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 	return entry, known
 }
 
-// beforeFirstReport fills in the task states and the IP address of a new allocation, in a copy. It takes the address
+// beforeFirstReport returns a copy of a new allocation, with task states and IP address filled in. It takes the address
 // from the agent, because the Nomad client needs up to a second to report it.
 //
 // It skips pods with init containers. Their status depends on exits, which only Nomad's events provide.
@@ -125,7 +125,8 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	case ts.State == "running" && (ended || run.Placeholder != ""):
 		ts.State = "pending"
 	case ts.State == "pending" && (run.Running() || unreported) && !ended:
-		// A short run counts as running until Nomad reports its exit. Otherwise, the status would go back to waiting.
+		// The container may have exited before Nomad has reported anything. Keep it "running" until Nomad reports the
+		// exit, so that its status does not go back to waiting.
 		ts.State = "running"
 	}
 	ts.StartedAt = run.Started

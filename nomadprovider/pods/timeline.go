@@ -65,7 +65,8 @@ func (c *Controller) reach(uid types.UID, m milestone) {
 	c.withState(uid, func(s *podState) { s.timeline.at[m] = cmp.Or(s.timeline.at[m], c.Clock.Now()) })
 }
 
-// takeTimeline returns the timeline of a pod, and marks it as exported. The mark is a nil timeline.pod.
+// takeTimeline returns the timeline of a pod. It clears the stored timeline's field "pod", so that nobody exports it
+// twice.
 func (c *Controller) takeTimeline(uid types.UID) (t timeline) {
 	c.withState(uid, func(s *podState) { t, s.timeline.pod = s.timeline, nil })
 	return t
@@ -108,9 +109,9 @@ func hasRun(s corev1.ContainerStatus) bool {
 	return s.State.Running != nil || ended != nil && ended.StartedAt.Unix() > 0
 }
 
-// pullDuration estimates how long the image pulls took, or returns 0 if there were none. Nomad has no event for the
-// end of a pull. So the estimate lasts from the start of the first pull until the first container with a pulled image
-// starts. Both times come from the Nomad client's clock.
+// pullDuration estimates how long the image pulls took, or returns 0 if there were none. Nomad has no event for the end
+// of a pull. So this function uses the first start of a container as the end. Both times come from the Nomad client's
+// clock.
 func pullDuration(alloc *api.Allocation) time.Duration {
 	var begin, end time.Time
 	for _, task := range alloc.TaskStates {
