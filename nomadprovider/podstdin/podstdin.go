@@ -21,12 +21,12 @@ import (
 // is then deleted.
 const dir = "/run/nomad-kubelet/stdin"
 
-// Command is the subcommand with which [Begin] starts the current executable as the relay process. When the executable
-// gets this subcommand, it must call [Relay].
+// Command is the subcommand that runs [Relay]. [Begin] starts the current executable with it, so the main function must
+// handle it.
 const Command = "relay-stdin"
 
 // Dial connects to the input of the container with the given Docker ID. Dial fails if the container has no such input,
-// or if another client has already connected.
+// or if somebody else has already connected.
 func Dial(container string) (net.Conn, error) { return net.Dial("unix", filepath.Join(dir, container)) }
 
 // Begin starts the process that relays the input, and returns the file that becomes the container's standard input.
