@@ -17,7 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// check calls the server's health service. The messages are those of pkg/probe/grpc/grpc.go.
+// check calls the server's health service. The result texts are the same as the kubelet's (pkg/probe/grpc/grpc.go).
 func (n Network) check(ctx context.Context, g *corev1.GRPCAction, timeout time.Duration) (Outcome, string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -23,8 +23,8 @@ import (
 type Network struct {
 	// UserAgent is sent with each probe, for example kube-probe/1.35.
 	UserAgent string
-	// Dial opens a connection from inside the container's network namespace. Implement it with [Direct], which frees
-	// closed sockets quickly.
+	// Dial opens a connection from inside the container's network namespace. It should enter that namespace, and then
+	// call [Direct].
 	Dial Dial
 	// Host is the pod's address, for probes that name no host.
 	Host string
@@ -35,8 +35,8 @@ type Network struct {
 // Dial opens a connection, like [net.Dialer.DialContext].
 type Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
-// Direct connects to an address from the current network namespace. Closed connections stay in the TIME-WAIT state
-// for at most a second (pkg/probe/dialer_others.go).
+// Direct connects to an address from the current network namespace. Closed connections stay in the TIME-WAIT state for
+// at most a second, as in the kubelet (pkg/probe/dialer_others.go).
 func Direct(ctx context.Context, network, address string) (net.Conn, error) {
 	d := &net.Dialer{
 		FallbackDelay: -1, // no parallel dials: other goroutines would not run in this network namespace
@@ -76,7 +76,7 @@ func (n Network) address(host string, port intstr.IntOrString) (string, error) {
 }
 
 // get succeeds if the status is between 200 and 399. It follows redirects to the same host. A redirect to another host
-// is a warning (pkg/probe/http/http.go).
+// counts as a success with a warning, as in the kubelet (pkg/probe/http/http.go).
 func (n Network) get(ctx context.Context, g *corev1.HTTPGetAction, timeout time.Duration) (Outcome, string, error) {
 	req, err := n.Request(ctx, g)
 	if err != nil {

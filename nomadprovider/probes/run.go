@@ -93,7 +93,7 @@ func (w *worker) next(due time.Time) time.Time {
 	return due
 }
 
-// try makes one attempt.
+// try runs the probe once. If the probe cannot be run at all, it retries up to maxTries times in total.
 func (w *worker) try(ctx context.Context) Report {
 	r, begin := Report{Attempt: Attempt{Container: w.Container, Kind: w.Kind}}, time.Now()
 	var err error
