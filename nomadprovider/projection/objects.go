@@ -112,7 +112,7 @@ func (o *Objects) Watch(ctx context.Context, pod *corev1.Pod) (ready bool) {
 	return ready
 }
 
-// Release removes a pod from the users of its objects, and stops watching the objects that no other pod uses.
+// Release stops watching a pod's ConfigMaps, Secrets and claims, unless other pods use them.
 func (o *Objects) Release(uid types.UID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

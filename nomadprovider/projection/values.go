@@ -20,7 +20,7 @@ import (
 // maxVariableBytes is Nomad's limit for the keys and values of a Variable (nomad/structs/variables.go).
 const maxVariableBytes = 64 << 10
 
-// TooLargeError is the error for a pod whose values exceed [maxVariableBytes].
+// TooLargeError is the error for a pod whose environment values exceed [maxVariableBytes].
 type TooLargeError struct{ Bytes int }
 
 func (e *TooLargeError) Error() string {
@@ -113,8 +113,8 @@ func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.
 	return out, next, nil
 }
 
-// missing reports whether an item's ConfigMap or Secret does not exist. It ignores Item.Optional, which only allows a
-// missing key in an existing ConfigMap or Secret.
+// missing reports whether the ConfigMap or Secret that an item refers to does not exist. Item.Optional has no effect
+// here, because it describes only the key.
 func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	switch {
 	case it.ConfigMap != nil:
@@ -128,7 +128,8 @@ func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 // value reads one value, such as a Secret key or a token. It takes the previous value in base64, or "". For a token, it
 // also returns the time until the next refresh.
 //
-// ok is false if the key does not exist. A missing key is an error only if it is required and has no previous value.
+// ok is false if the key does not exist. If the key is required and the pod has never had a value for it, the function
+// also returns an error.
 func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, old string) (
 	data []byte, next time.Duration, ok bool, err error) {
 	fromObject := func(k kind, r *translate.KeyRef) ([]byte, time.Duration, bool, error) {
