@@ -102,8 +102,8 @@ func (c cadvisorMetrics) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// machine sends the total cores and memory of all Nomad clients. The labels boot_id, machine_id and system_uuid all
-// contain the node's name, like the same fields in the Node's status.
+// machine emits the metrics for the total cores and memory of all Nomad clients. The labels boot_id, machine_id and
+// system_uuid all contain the node's name, like the same fields in the Node's status.
 func (c cadvisorMetrics) machine(m metrics, s *snapshot) {
 	if len(s.node.machines) == 0 {
 		return

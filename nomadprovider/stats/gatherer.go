@@ -59,7 +59,7 @@ type Options struct {
 	Log     hclog.Logger
 }
 
-// Gatherer collects the usage of a virtual node. It is safe for concurrent use.
+// Gatherer collects the resource usage of a virtual node. It is safe for concurrent use.
 type Gatherer struct {
 	o       Options
 	started time.Time
@@ -85,7 +85,7 @@ func (c Container) run() run { return run{c.AllocID, c.Name, c.StartedAt.UnixNan
 type record struct {
 	meter meter
 	last  agentapi.Usage
-	read  time.Time // when last was read, by the clock of this process
+	read  time.Time // the time of the last reading, by the clock of this process
 	part  part
 }
 

@@ -3,8 +3,8 @@ package stats
 import "time"
 
 const (
-	// maxInitialAge is the container age up to which a single reading is enough to compute a CPU rate. That rate is
-	// the average since the container's start. An older container has no rate until its second reading.
+	// maxInitialAge separates new containers from old ones. For a new container, the first reading gives a CPU rate:
+	// the average since its start. An old container has no rate until its second reading.
 	maxInitialAge = time.Minute
 	// minCPU is the lowest CPU time that a meter reports, in nanoseconds. It is not zero, because metrics-server
 	// treats zero as unknown (checkContainerMetrics in pkg/scraper/client/resource/decode.go).

@@ -9,7 +9,7 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 )
 
-// The kubelet's own metrics (pkg/kubelet/metrics/collectors/resource_metrics.go).
+// These metrics have the same names as on a kubelet (pkg/kubelet/metrics/collectors/resource_metrics.go).
 var (
 	podLabels       = []string{"pod", "namespace"}
 	containerLabels = []string{"container", "pod", "namespace"}
