@@ -137,9 +137,11 @@ const (
 	applyTimeout = 30 * time.Second
 )
 
-// updateGuest sends the archive to the running guest if the marker file (outdatedMark) shows that the guest may have
-// old files. A stopped VM needs no update, because it reads the archive at the next boot. The caller must hold the
-// disk's lock. updateGuest returns errNoResponse if the guest does not respond in time.
+// updateGuest sends the pod's files to the running guest, if the guest's copy may be outdated (see outdatedMark). A
+// stopped VM needs no update, because it reads the files at the next boot.
+//
+// The caller must hold the lock of the archive disk. updateGuest returns errNoResponse if the guest does not respond in
+// time.
 func updateGuest(ctx context.Context, disk, socket string) error {
 	if _, err := os.Stat(outdatedMark(disk)); err != nil {
 		return nil
@@ -188,8 +190,9 @@ func archiveLength(disk []byte) (int, error) {
 }
 
 // syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It tries to update the guest once at
-// the start, and again after each signal on the channel. It retries a failed update every maxRetry. After a change, the
-// retries are faster: the pause starts at minRetry and doubles up to maxRetry.
+// the start, and again after each signal on the channel. It retries a failed update after a pause. Each signal resets
+// the pause to minRetry, and each failure doubles it, up to maxRetry. After a change, the retries are faster: the pause
+// starts at minRetry and doubles up to maxRetry.
 func syncGuest(ctx context.Context, changed <-chan struct{}, disk, socket string) {
 	pause := maxRetry
 	for {
@@ -212,8 +215,8 @@ const (
 	maxRetry = time.Minute
 )
 
-// retryAfter returns a channel that fires after the pause. If the marker file (see outdatedMark) does not exist, the
-// guest needs no update, and retryAfter returns nil.
+// retryAfter returns the timer for the next attempt to update the guest's files. It returns nil if they are already up
+// to date (see outdatedMark).
 func retryAfter(mark string, pause time.Duration) <-chan time.Time {
 	if _, err := os.Stat(mark); err != nil {
 		return nil

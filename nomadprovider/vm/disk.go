@@ -104,7 +104,7 @@ func makeDisk(e agentapi.Entry) error {
 // tempPattern is the name pattern of temporary files; see [os.CreateTemp].
 const tempPattern = "..*"
 
-// atomicFile writes a file atomically. It extends the file to size bytes with a hole.
+// atomicFile writes a file atomically. It pads the file with zeroes to the given size.
 func atomicFile(path string, data []byte, size int64) error {
 	f, err := os.CreateTemp(filepath.Dir(path), tempPattern)
 	if err != nil {

@@ -21,8 +21,8 @@ import (
 
 // Exit holds the paths that [forwardExitCode] uses.
 type Exit struct {
-	// Port is the socket of the serial port on which the guest reports the exit code.
-	// File is qemu's log of that port. Its first line is the exit code.
+	// The guest reports its exit code on a serial port. Port is the path of qemu's socket for that port. File is the
+	// path of the port's log, which starts with the exit code.
 	Port, File string
 	// Monitor is the socket of a qemu monitor (QMP). Nothing else may connect to this socket.
 	Monitor string
@@ -35,8 +35,8 @@ const retryPause = time.Second
 // forwardExitCode makes qemu exit with a nonzero code if the container's command fails in the VM. Without this, qemu
 // would exit with 0 whenever the guest shuts down. forwardExitCode runs until ctx ends.
 //
-// qemu always sets the lowest bit of a nonzero code (hw/misc/debugexit.c), so 2 becomes 3. The exact code is in
-// Exit.File.
+// qemu always sets the lowest bit of a nonzero code (hw/misc/debugexit.c), so 2 becomes 3. The port's log file has the
+// exact code.
 func forwardExitCode(ctx context.Context, e Exit) {
 	for {
 		if conn, err := (&net.Dialer{}).DialContext(ctx, "unix", e.Port); err == nil {
@@ -92,8 +92,8 @@ func (e Exit) code() int {
 // end shuts the guest down and makes qemu exit with the given nonzero code. qemu sets the lowest bit of the code, so 2
 // becomes 3.
 //
-// Normally, qemu exits with 0 as soon as the guest has shut down. To prevent this, the first command makes qemu pause
-// instead.
+// Normally, qemu exits with 0 as soon as the guest has shut down. So this function first configures qemu to pause at
+// shutdown.
 func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 	m, err := dialQMP(ctx, e.Monitor)
 	if err != nil {

@@ -31,8 +31,8 @@ type position struct {
 	Offset int64  `json:"offset"` // in that file
 }
 
-// resume restores the position up to which the agent had copied the console output before it restarted. If no position
-// was saved, resume creates the first log file.
+// resume loads the saved position in the console output, so that a restarted agent continues there. If no position was
+// saved, resume creates the first log file.
 func (l *consoleLog) resume() error {
 	data, err := os.ReadFile(l.state)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -74,11 +74,10 @@ func (l *consoleLog) save() error {
 // copy appends new console output from Nomad's files to the container log, and saves the position.
 func (l *consoleLog) copy() error {
 	for {
-		// Look for a newer file before copying. If one exists, Nomad has finished writing the current file. The
-		// current file may be missing, because Nomad deletes old files.
+		// Look for a newer file before copying. If one exists, Nomad has finished writing the current file.
 		later := l.later()
 		n, err := l.copyFile()
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // Nomad deletes old files
 			return err
 		}
 		l.at.Offset += n

@@ -18,8 +18,8 @@ var prompt = []byte("(qemu) ")
 
 const (
 	powerButton = "system_powerdown"
-	// exitKilled writes to the I/O port of the isa-debug-exit device. qemu then exits with code 2*0x44+1 = 137, like a
-	// killed process.
+	// exitKilled is a monitor command that makes qemu exit with code 137, like a killed process. The isa-debug-exit
+	// device turns the written value 0x44 into 2*0x44+1.
 	exitKilled = "o /b 0x501 0x44"
 )
 
@@ -31,8 +31,8 @@ func PressPowerButton(ctx context.Context, socket string) error {
 // Kill ends the VM at once. qemu exits with code 137, like a killed process.
 func Kill(ctx context.Context, socket string) error { return command(ctx, socket, exitKilled) }
 
-// command runs a command on qemu's monitor. It stays connected until the next prompt or until qemu exits. If it
-// disconnected earlier, qemu might ignore the command.
+// command runs a command on qemu's monitor. It stays connected until the next prompt or until qemu exits. qemu can
+// ignore a command whose connection is already closed.
 func command(ctx context.Context, socket, line string) error {
 	conn, err := startCommand(ctx, socket, line)
 	if err != nil {

@@ -50,8 +50,8 @@ func New(dir, memory string, record Record, beginLog func() (string, error), log
 
 func (v *VM) path(name string) string { return filepath.Join(v.dir, name) }
 
-// Run manages the VM until ctx ends. If the container has a command, Run also forwards the command's exit code to
-// Nomad.
+// Run manages the VM until ctx ends. If the pod spec gives the VM a command, Run also forwards the command's exit code
+// to Nomad.
 func (v *VM) Run(ctx context.Context, command bool) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -107,7 +107,8 @@ func (v *VM) Kill(ctx context.Context) error {
 	return Kill(ctx, v.path(vmspec.Monitor))
 }
 
-// Inspect returns the process ID of the VM's qemu and the guest's memory. m is nil if the guest does not report it.
+// Inspect returns qemu's process ID and the guest's memory statistics. The statistics are nil if the guest reports
+// none.
 func (v *VM) Inspect(ctx context.Context) (pid int, m *Memory, err error) {
 	return inspectVM(ctx, v.path(vmspec.Monitor))
 }
@@ -150,9 +151,10 @@ func (v *VM) exec(ctx context.Context, argv []string, in []byte, out, errOut io.
 // watch copies the console to the VM's log, and forwards power button requests from Nomad's qemu driver to qemu.
 //
 // The driver writes its request to a qemu monitor socket and disconnects at once. qemu before 9.0 ignores such a
-// request (chardev/char-socket.c, tcp_chr_hup). So watch replaces that socket with its own, and receives the request.
+// request (chardev/char-socket.c, tcp_chr_hup). So the agent replaces that socket with its own, and repeats the request
+// on another monitor socket.
 //
-// qemu creates the socket again at each start. When watch sees a new socket, it begins a new log.
+// qemu creates the socket again at each start. Each new socket begins a new log.
 func (v *VM) watch(ctx context.Context) error {
 	watcher, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -199,8 +201,8 @@ func (v *VM) watch(ctx context.Context) error {
 	}
 }
 
-// started reports whether qemu listens on the monitor socket. The socket file alone does not prove this: it may be a
-// replacement that an earlier agent process has left (see replaceSocket).
+// started reports whether qemu listens on the monitor socket. The socket file alone does not prove this, because it may
+// be stale.
 func (v *VM) started(ctx context.Context, monitor string) bool {
 	conn, err := dial(ctx, monitor)
 	if err == nil {
