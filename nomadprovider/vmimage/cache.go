@@ -38,7 +38,7 @@ const (
 	locks   = "locks"
 )
 
-// Open returns the cache in a directory, and creates it if it does not exist. check is called for each new image.
+// Open opens the cache in a directory. It creates the directory if necessary. The given Check validates each new image.
 func Open(dir string, check Check) (*Cache, error) {
 	for _, sub := range []string{images, names, partial, locks} {
 		if err := os.MkdirAll(filepath.Join(dir, sub), 0o755); err != nil {
@@ -48,8 +48,8 @@ func Open(dir string, check Check) (*Cache, error) {
 	return &Cache{dir: dir, check: check, usage: statfs, now: time.Now}, nil
 }
 
-// record remembers which cached image was last fetched from a source. A source is a URL or a container image. The HTTP
-// headers let us ask the server whether the image has changed.
+// record remembers which cached image was last fetched from a source. A source is a URL or a container image. ETag and
+// Modified let us ask the server whether the image has changed.
 type record struct {
 	Image    string `json:"image"`
 	ETag     string `json:"etag,omitempty"`

@@ -21,7 +21,7 @@ type checksum struct {
 	sum        hash.Hash
 }
 
-// parseChecksum parses a value such as "sha256:<hex>". Without a value, all images are accepted.
+// parseChecksum parses a value such as "sha256:<hex>". An empty string gives a checksum that matches every image.
 func parseChecksum(s string) (checksum, error) {
 	if s == "" {
 		return checksum{}, nil

@@ -24,11 +24,11 @@ const (
 	// minPartialAge is how long the file of an unfinished download is safe from deletion after the last write, even if
 	// the file is not locked.
 	minPartialAge = time.Minute
-	// step is the number of bytes that an evictingWriter frees in advance.
+	// step is how much disk space an evictingWriter frees at a time, in bytes.
 	step = 64 << 20
 )
 
-// usage is the size of a file system and its free space for this process, in bytes.
+// usage is the total size and the available space of a file system, in bytes.
 type usage struct{ total, free int64 }
 
 func statfs(dir string) (usage, error) {
