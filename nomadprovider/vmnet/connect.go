@@ -63,7 +63,7 @@ func Connect(guest net.HardwareAddr) error {
 	return nil
 }
 
-// bridgeMAC returns the MAC of the bridge: the guest's with one bit changed.
+// bridgeMAC derives the bridge's MAC address from the guest's MAC address, by changing one bit.
 func bridgeMAC(guest net.HardwareAddr) net.HardwareAddr {
 	mac := slices.Clone(guest)
 	mac[0] ^= 0x04
@@ -167,8 +167,8 @@ func addPort(link, bridge netlink.Link) error {
 	return netlink.LinkSetLearning(link, false)
 }
 
-// announce tells the network that the pod's address now has the guest's MAC. It sends an ARP announcement (RFC 5227,
-// 3): an ARP request from the guest for the guest's own address.
+// announce tells the network that the pod's address now has the guest's MAC. It sends an ARP announcement, as defined
+// in RFC 5227.
 func announce(index int, address netip.Addr, guest net.HardwareAddr) error {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

@@ -14,7 +14,7 @@ func DialAddress(address string) string {
 	if err != nil || !loopback(host) {
 		return address
 	}
-	// Most pods have no bridge, and this check is cheaper than findUplink.
+	// Only VM pods have this bridge. Check for it first, which is cheaper than findUplink.
 	if _, err := net.InterfaceByName(bridgeName); err != nil {
 		return address
 	}

@@ -18,11 +18,11 @@
 //
 // # Connections from the namespace to the guest
 //
-// The namespace connects from a link-local address on the bridge. The guest has no route for that address, so it sends
-// its replies to its gateway. nftables redirects these replies to the namespace.
+// Probes and port forwarding connect from a link-local address on the bridge. The guest has no route for that address,
+// so it sends its replies to its gateway. nftables redirects these replies to the namespace.
 //
-// All VM pods use the same link-local address, so nftables does not let the bridge forward packets with that address.
-// nftables also drops packets from the guest if their source is not the pod's address.
+// All VM pods use the same link-local address, so packets with that address must not leave the pod. nftables drops
+// them. nftables also drops packets from the guest if their source is not the pod's address.
 //
 // All state is in the kernel, so it survives restarts of the agent and of the VM.
 package vmnet

@@ -107,8 +107,8 @@ func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) e
 			all(from(tapName), ether(etherSource, ne, guest), drop()),
 			all(from(tapName), arp(arpSender, ne, address), arp(arpSender, ne, none), drop()),
 			all(from(tapName), ip(ipSource, ne, address), ip(ipSource, ne, none), drop()),
-			// The guest has no route to our link-local address, so it sends its replies to its gateway. Redirect them
-			// to the bridge, so that they reach the pod's network namespace.
+			// The agent connects to the guest from a link-local address. The guest has no route for it, and sends the
+			// replies to its gateway. Redirect them to the pod's network namespace.
 			all(from(tapName), ip(ipDest, eq, self), toSelf(bridge)),
 		}},
 		{"input", nftables.ChainHookInput, nftables.ChainPriorityFilter, nftables.ChainPolicyAccept,
