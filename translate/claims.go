@@ -207,8 +207,7 @@ func (b *builder) requestVolume(v *volume, r *api.VolumeRequest) {
 }
 
 // clientPath returns the directory of a host volume on the Nomad client. VM disks and ephemeral containers need this
-// path, because Nomad cannot mount the volume for them. The string argument names the feature in error messages, for
-// example "VM disks".
+// path, because Nomad cannot mount the volume for them. Error messages start with `what`, for example "VM disks".
 //
 // Nomad may choose any client that has the volume, so clientPath rejects a volume whose path differs between clients.
 // That can happen only with static host volumes.
@@ -286,8 +285,8 @@ func (b *builder) vmClaim(v *volume) {
 		disk.Path = dir + "/" + claimDisk
 	}
 	b.guest.disks = append(b.guest.disks, disk)
-	// file.driver=file makes qemu reject anything that is not a regular file, such as devices. qemu requires a comma in
-	// a value to be written twice.
+	// With file.driver=file, qemu accepts only a regular file, and no device. Commas in the path are doubled to escape
+	// them.
 	drive := "driver=raw,file.driver=file,file.filename=" + strings.ReplaceAll(disk.Path, ",", ",,") +
 		",if=none,id=" + id + ",discard=unmap"
 	if v.readOnly {

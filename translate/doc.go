@@ -16,12 +16,12 @@
 //
 // An ephemeral container has a job of its own ([EphemeralJob]).
 //
-// # The Nomad Variable of a job with the ID J
+// # The Nomad Variable of a job
 //
-//	nomad/jobs/J   environment values and registry credentials: one item for each, in base64
+//	nomad/jobs/ID   environment values and registry credentials: one item for each, in base64
 //
 // # Unsupported fields
 //
-// builder.reject rejects a field. docs/pod-fields.md lists the support for each field of PodSpec. A test fails if the
-// page lacks a field.
+// A pod with an unsupported field gets an error that names the field. docs/pod-fields.md lists the support for each
+// field of PodSpec. A test fails if the page lacks a field.
 package translate

@@ -78,9 +78,8 @@ func (b *builder) variables(c *container) {
 	}
 }
 
-// envItems returns the list that collects references ([Item]) to environment values, such as Secret keys. Package
-// projection resolves the references later. The values for a VM go into its files. All others go into the job's Nomad
-// Variable.
+// envItems returns the list for the references ([Item]) in the pod's environment. VMs and containers use different
+// lists: a VM gets the values as files, and a container gets them from the job's Nomad Variable.
 func (b *builder) envItems() *items {
 	if b.runtime.Driver == DriverQemu {
 		return &b.fileItems

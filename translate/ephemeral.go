@@ -17,7 +17,7 @@ import (
 // which contain the allocation ID (drivers/docker/network.go and driver.go). It finds the pod's volumes in the client's
 // alloc_dir.
 
-// Ephemeral returns an ephemeral container of the pod as a normal container, nil if the pod has none of that name.
+// Ephemeral returns an ephemeral container of the pod as a normal container, or nil if the pod has none of that name.
 func Ephemeral(pod *corev1.Pod, name string) *corev1.Container {
 	if ec := ephemeral(pod, name); ec != nil {
 		return (*corev1.Container)(&ec.EphemeralContainerCommon)
@@ -106,8 +106,8 @@ func (b *builder) join(c *container, target, allocID string) {
 	}
 }
 
-// joinVolumes finds the volumes of the pod that the container mounts. It reports whether Docker, and not the runtime,
-// mounts any of them. In that case, the client must allow Docker volumes.
+// joinVolumes finds the volumes of the pod that the container mounts. It reports whether Docker mounts any of them,
+// which the client must allow.
 func (b *builder) joinVolumes(c *container) (mounts bool) {
 	layout := newBuilder(b.pod, b.in)
 	layout.findRuntime()
@@ -120,7 +120,7 @@ func (b *builder) joinVolumes(c *container) (mounts bool) {
 		}
 		if v.requested {
 			// The pod's job gets this volume through a Nomad volume block, but the ephemeral container's job has no
-			// such block. So Docker mounts the volume's directory on the client directly.
+			// such block. So give Docker the volume's host path instead.
 			v.source, _ = layout.clientPath(v, "mounts in ephemeral containers")
 			v.requested, v.mustExist = false, true
 		}

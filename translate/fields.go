@@ -51,8 +51,8 @@ func volumeField(path string) bool {
 	return ok && (base == "metadata.labels" || base == "metadata.annotations")
 }
 
-// resourceValue returns a request or limit in units of the divisor, rounded up, as ExtractContainerResourceValue in
-// k8s.io/kubernetes/pkg/api/v1/resource does. For a limit that is not set, it returns what Nomad reserves for the
+// resourceValue returns a request or limit in units of the divisor, rounded up. This follows
+// ExtractContainerResourceValue in Kubernetes. For a limit that is not set, it returns what Nomad reserves for the
 // container. (The kubelet returns the node's allocatable resources.)
 func (b *builder) resourceValue(c *container, ref *corev1.ResourceFieldSelector, field string) (string, error) {
 	if ref.ContainerName != "" && ref.ContainerName != c.Name {

@@ -46,7 +46,7 @@ type VM struct {
 	Command bool
 	// Guest configures the guest's tap network. It is nil if the guest uses qemu's user network.
 	Guest *Guest
-	// Image is the disk image to download, nil for none.
+	// Image is the disk image to download, or nil if there is none.
 	Image *Image
 	Disks []Disk
 }
@@ -75,15 +75,15 @@ type Disk struct {
 	// Persistent is the name of the PersistentVolume that contains the disk. It is set only for a volume that the
 	// agent created, not for a Nomad host volume.
 	Persistent string
-	// Memory is true for a disk that may contain secrets. The agent keeps such a disk in memory.
+	// Memory makes the agent keep the disk in memory, because it may contain secrets.
 	Memory bool
 	// Base is the path of a read-only qcow2 or raw image. The disk stores only the VM's changes to that image. A
 	// relative path starts at the disk's directory. Image is the display name of Base in messages.
 	Base, Image string
 	// SizeMB is the size of the disk in MiB, or 0 to use the image's size.
 	SizeMB int64
-	// Raw is true for a disk in raw format instead of qcow2. Such a disk is kept when the pod is deleted.
-	// ReadOnly is true if the VM cannot write to the disk. Such a disk must already exist.
+	// Raw is true for the disk of a claim. It has the raw format, and is kept when the pod is deleted. ReadOnly is true
+	// if the VM cannot write to the disk. A read-only disk must already exist.
 	Raw, ReadOnly bool
 	// Label is set only for an ISO 9660 disk. It is the label of the file system.
 	Label string

@@ -13,7 +13,7 @@ const (
 	resolvConf = "/etc/resolv.conf"
 )
 
-// domainName returns the pod's name in the cluster's DNS, "" if it has none.
+// domainName returns the pod's name in the cluster's DNS, or "" if it has none.
 func (b *builder) domainName() string {
 	override := b.pod.Spec.HostnameOverride
 	if b.pod.Spec.Subdomain == "" || b.in.Node.ClusterDomain == "" || override != nil && *override != "" {

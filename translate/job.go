@@ -21,8 +21,8 @@ type builder struct {
 	runtime Runtime
 	job     *api.Job
 	group   *api.TaskGroup
-	// items lists the references, such as Secret keys, whose values go into the job's Nomad Variable. fileItems lists
-	// those whose values go into [Files].
+	// Both lists hold references to values, such as Secret keys. The values of the first list go into the job's Nomad
+	// Variable. The values of the second go into [Files].
 	items, fileItems items
 
 	notes      []Note
@@ -32,7 +32,8 @@ type builder struct {
 	pendingClaims []string
 
 	volumes map[string]*volume
-	// collecting is the volume that collectVolumes is working on, or nil. addMissing marks this volume as incomplete.
+	// collecting is the volume that collectVolumes is working on, or nil. If a ConfigMap or Secret is missing, this
+	// volume is marked as incomplete.
 	collecting *volume
 	// client is the ID of the Nomad client whose agent created the pod's PersistentVolumes. The pod must run there. It
 	// is "" if the pod has no such volumes.
@@ -220,7 +221,7 @@ func (b *builder) sidecarsEndInOrder() bool {
 }
 
 // description returns the text that Nomad's UI shows for the job. This text is not in the job's meta block, because the
-// pod's containers could read it there.
+// pod's containers must not see it.
 func (b *builder) description() string {
 	owner := ""
 	if ref := metav1.GetControllerOf(b.pod); ref != nil {
@@ -280,7 +281,7 @@ func (b *builder) newTask(c *container) {
 	b.group.Tasks = append(b.group.Tasks, c.task)
 }
 
-// finishTask adds the settings that depend on the rest of the task.
+// finishTask is the last step for a task. It adds the runtime's instructions and the operator's driver settings.
 func (b *builder) finishTask(c *container) {
 	if b.runtime.Driver == DriverDocker {
 		b.setRuntime(c)

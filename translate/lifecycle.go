@@ -11,8 +11,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// lifecycle makes an init container a Nomad prestart task, which starts before the main tasks. It also checks hooks
-// and probes. Nomad starts all prestart tasks at the same time, so [builder.rule] defines their order.
+// lifecycle turns an init container into a Nomad prestart task, which starts before the main tasks. It also checks
+// hooks and probes. Nomad starts all prestart tasks at the same time, so [builder.rule] defines their order.
 func (b *builder) lifecycle(c *container) {
 	if c.init {
 		c.task.Lifecycle = &api.TaskLifecycle{Hook: api.TaskLifecycleHookPrestart, Sidecar: c.sidecar}
@@ -135,7 +135,7 @@ func (b *builder) forAgent(c *container) json.RawMessage {
 	return data
 }
 
-// probe returns a probe for the agent, nil if it is not run.
+// probe prepares a probe for the agent. It returns nil if the driver cannot run the probe.
 func (b *builder) probe(c *corev1.Container, p *corev1.Probe) *corev1.Probe {
 	if !ProbeRuns(p, b.runtime.Driver) {
 		return nil
@@ -153,10 +153,11 @@ func (b *builder) probe(c *corev1.Container, p *corev1.Probe) *corev1.Probe {
 // allows unlimited restarts. The runtime applies the kubelet's back-off, and blocks the start of a container that must
 // not run again.
 //
-// There is one exception. If the pod's only container must run once, the job turns off Nomad's restarts.
+// There is one exception. If the pod has a single container, and that container must never restart, the job turns off
+// Nomad's restarts.
 //
-// After quickRestarts attempts, Nomad adds its own delay. This delay is shorter than the back-off, and it limits how
-// often Nomad retries a failed image pull.
+// After several fast restarts (see quickRestarts), Nomad adds its own delay. This delay is shorter than the back-off,
+// and it limits how often Nomad retries a failed image pull.
 func (b *builder) restart(c *container) {
 	for _, r := range c.RestartPolicyRules {
 		if r.Action != corev1.ContainerRestartRuleActionRestart {
@@ -180,8 +181,8 @@ func (b *builder) restart(c *container) {
 	}
 }
 
-// Nomad restarts a task without a delay up to quickRestarts times in each restartInterval. The kubelet's back-off never
-// needs more restarts in this time, even with the extra starts of the placeholder process.
+// Nomad restarts a task without a delay up to quickRestarts times in each restartInterval. This is enough for a
+// crashing container, because the runtime's back-off slows it down.
 const (
 	quickRestarts   = 4
 	restartInterval = 30 * time.Second

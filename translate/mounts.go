@@ -82,7 +82,7 @@ func (b *builder) mountTarget(c *container, m *corev1.VolumeMount, field string)
 	return c.mountPoint(target), true
 }
 
-// mountByRuntime tells the runtime to mount the volume, instead of Docker. The job passes no path on the client: the
+// mountByRuntime lets the runtime mount the volume. Docker does not see this mount. The job contains no host path: the
 // runtime derives the directory from the volume's name and kind.
 func (b *builder) mountByRuntime(c *container, m *corev1.VolumeMount, v *volume, target, field string) {
 	mounted := *v.mounted
@@ -111,7 +111,7 @@ func (b *builder) subPath(c *container, m *corev1.VolumeMount) (sub string, ok b
 		}
 		if strings.Contains(strings.ReplaceAll(s, runtimespec.PodAddress, ""), "$(") {
 			// The expression refers to a variable that has no value. Like the kubelet, let the pod wait. The variable
-			// may come from an annotation that somebody adds later.
+			// may get a value later, through the downward API.
 			b.addMissing("failed to expand subPath for volumeMount %q: missing value in %s", m.Name, s)
 			return "", false
 		}
@@ -127,7 +127,7 @@ func (b *builder) subPath(c *container, m *corev1.VolumeMount) (sub string, ok b
 	return path.Clean(sub), true
 }
 
-// propagation returns Docker's name of the mount propagation, "" for none.
+// propagation returns Docker's name of the mount propagation, or "" if there is none.
 func (b *builder) propagation(c *container, m *corev1.VolumeMount, field string) string {
 	if m.MountPropagation == nil {
 		return ""
@@ -167,7 +167,7 @@ func bindMount(source, target string, readOnly bool, propagation string) map[str
 	return m
 }
 
-// fsGroup returns the group that owns the pod's volumes, nil for none.
+// fsGroup returns the group that owns the pod's volumes, or nil if there is none.
 func (b *builder) fsGroup() *int64 {
 	if s := b.pod.Spec.SecurityContext; s != nil && s.FSGroup != nil && *s.FSGroup >= 0 && *s.FSGroup <= maxID {
 		return s.FSGroup

@@ -50,7 +50,7 @@ func (b *builder) requireNetbridge() {
 	}
 }
 
-// dropEmptyNetwork removes the group's network if it sets nothing.
+// dropEmptyNetwork removes the group's network block if the block has only default values.
 func (b *builder) dropEmptyNetwork() {
 	if n := b.group.Networks[0]; n.Mode == "host" && len(n.ReservedPorts) == 0 && n.DNS == nil {
 		b.group.Networks = nil

@@ -100,8 +100,9 @@ func (b *builder) vm(c *container) {
 	args = append(args, b.vmKernel(c)...)
 	args = append(args, b.vmNetwork(c)...)
 	b.vmAccelerator(c)
-	// To stop the VM, the driver presses the power button and then sends the kill signal. The default signal would end
-	// qemu at once. SIGCONT has no effect, so the guest gets the whole grace period to shut down.
+	// To stop the VM, Nomad's driver requests a shutdown, which our agent forwards. The driver then sends the kill
+	// signal, which would end qemu at once. So choose SIGCONT, which has no effect. The guest then gets the whole grace
+	// period.
 	c.config["graceful_shutdown"] = true
 	c.task.KillSignal = "SIGCONT"
 	c.config["guest_agent"] = true
@@ -109,7 +110,7 @@ func (b *builder) vm(c *container) {
 }
 
 // vmAccelerator chooses between KVM and emulation (TCG). The first rule that applies wins:
-//   - A setting in virtualNodes[].runtimes is used as it is.
+//   - If virtualNodes[].runtimes sets an accelerator, the VM uses it.
 //   - If no client is known to have KVM, the VM uses TCG.
 //   - Otherwise, the VM uses the value in its client's metadata ([AcceleratorMeta]), and runs only on clients that have
 //     this metadata.

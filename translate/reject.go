@@ -17,7 +17,7 @@ func (b *builder) reject(field, format string, args ...any) {
 	}
 }
 
-// checkPod checks the fields of the pod as a whole.
+// checkPod checks the pod-level fields.
 func (b *builder) checkPod() {
 	spec, host := &b.pod.Spec, &b.in.Node.HostAccess
 	for _, f := range []struct {

@@ -15,8 +15,8 @@ const (
 	minCPU = 2
 	// minMemoryMB is the smallest memory reservation that Nomad accepts (api.MinResources).
 	minMemoryMB = 10
-	// unlimitedMemory is the memory_max, in MiB, of containers without a limit: 1 TiB, more than clients have. Nomad
-	// has a value for "no limit" only since 1.11.2.
+	// unlimitedMemory is the memory_max, in MiB, of containers without a limit. We use 1 TiB, because Nomad before
+	// 1.11.2 has no value for "no limit".
 	unlimitedMemory = 1 << 20
 )
 
@@ -52,7 +52,7 @@ func (b *builder) resources(c *container) {
 	}
 }
 
-// overheadFor reports whether c reserves the pod's spec.overhead. Only the first main container does.
+// overheadFor reports whether c reserves the pod's spec.overhead. Only the first entry of spec.containers does.
 func (b *builder) overheadFor(c *container) bool {
 	return c.index == len(b.pod.Spec.InitContainers) && len(b.pod.Spec.Overhead) > 0
 }

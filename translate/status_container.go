@@ -142,14 +142,15 @@ func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts
 // sameCode reports whether two terminated states have matching exit codes. Timestamps have only whole seconds, so two
 // short runs may differ only in their codes.
 //
-// For a VM, qemu sets the lowest bit of a nonzero code. So 2 also matches 3; see [ParseVMExit].
+// For a VM, the new state may have qemu's exit code instead of the guest's. qemu turns 2 into 3, for example, so these
+// codes match too; see [ParseVMExit].
 func sameCode(was, is *corev1.ContainerStateTerminated) bool {
 	return was.ExitCode == is.ExitCode || was.ExitCode != 0 && was.ExitCode|1 == is.ExitCode
 }
 
-// earlierTermination converts one of Nomad's exit events into a terminated state. The Nomad client no longer has the
-// termination message of an old exit. So if the container's previous status describes that exit, its message and exit
-// code are copied.
+// earlierTermination converts one of Nomad's exit events into a terminated state. The details of an old exit are no
+// longer on the Nomad client. So it copies the message and the exit code from the container's previous status, if
+// possible.
 func (v *view) earlierTermination(
 	c *corev1.Container, ts *api.TaskState, e *api.TaskEvent, id string, prev corev1.ContainerStatus,
 ) *corev1.ContainerStateTerminated {
@@ -207,7 +208,7 @@ func (v *view) state(c *corev1.Container, ts *api.TaskState, id string, init boo
 	return corev1.ContainerState{Waiting: v.notStarted(init)}
 }
 
-// ended returns the termination of a task that Nomad will not restart.
+// ended returns the terminated state of a task that Nomad will not restart.
 func (v *view) ended(c *corev1.Container, ts *api.TaskState, id string) *corev1.ContainerStateTerminated {
 	if t := v.termination(c, ts, id); t != nil {
 		return t
@@ -225,7 +226,7 @@ func (v *view) ended(c *corev1.Container, ts *api.TaskState, id string) *corev1.
 	return t
 }
 
-// RestartsAfter reports whether the kubelet restarts the container after it has exited with code
+// RestartsAfter reports whether the kubelet restarts the container after it has exited with the given code
 // (pkg/api/v1/pod/util.go, ContainerShouldRestart; KEP-5307).
 func RestartsAfter(pod *corev1.Pod, c *corev1.Container, init bool, code int32) bool {
 	for _, r := range c.RestartPolicyRules {

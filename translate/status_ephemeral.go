@@ -10,9 +10,9 @@ import (
 
 // EphemeralFacts is the information about the job of an ephemeral container.
 type EphemeralFacts struct {
-	// Alloc is the job's allocation, nil for none.
+	// Alloc is the job's allocation, or nil if there is none.
 	Alloc *api.Allocation
-	// FailedStarts is the number of jobs that could not start the container.
+	// FailedStarts counts the failed attempts to start the container. Each attempt uses a new job.
 	FailedStarts uint64
 	// State is the container's state while it has no allocation. It says why the container waits or cannot run. It is
 	// empty if the container is about to be created.
@@ -30,7 +30,7 @@ func EphemeralStatuses(pod *corev1.Pod, f Facts) []corev1.ContainerStatus {
 	return out
 }
 
-// EphemeralStatus returns the last reported status of an ephemeral container, empty if there is none.
+// EphemeralStatus returns the last reported status of an ephemeral container, or empty if there is none.
 func EphemeralStatus(pod *corev1.Pod, name string) corev1.ContainerStatus {
 	for _, st := range pod.Status.EphemeralContainerStatuses {
 		if st.Name == name {

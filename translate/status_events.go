@@ -63,7 +63,7 @@ func lastEvent(ts *api.TaskState, kinds ...string) *api.TaskEvent {
 	return nil
 }
 
-// LastEnd returns the event of the task's last exit, nil if Nomad has none.
+// LastEnd returns the event of the task's last exit, or nil if Nomad has none.
 func LastEnd(ts *api.TaskState) *api.TaskEvent { return lastEvent(ts, api.TaskTerminated) }
 
 // endBeforeRun returns the exit event of the task's previous run, or nil if there is none. For a running task, this is
@@ -77,7 +77,7 @@ func endBeforeRun(ts *api.TaskState) *api.TaskEvent {
 	return nil
 }
 
-// secondLastEnd returns the event of the exit before the last one, nil for none.
+// secondLastEnd returns the event of the exit before the last one, or nil if there is none.
 func secondLastEnd(ts *api.TaskState) *api.TaskEvent {
 	last := LastEnd(ts)
 	for _, e := range slices.Backward(ts.Events) {
@@ -105,8 +105,8 @@ func (v *view) terminationBy(
 		FinishedAt:  metaTime(time.Unix(0, e.Time)),
 		ContainerID: id,
 	}
-	// Use ts.StartedAt if possible, because the status showed this time while the container ran. The Started event has
-	// a slightly different time.
+	// Prefer ts.StartedAt, so that the start time in the status does not change when the container exits. The Started
+	// event has a slightly different time.
 	if !ts.StartedAt.IsZero() && ts.StartedAt.UnixNano() <= e.Time {
 		t.StartedAt = metaTime(ts.StartedAt)
 	} else if start := startBefore(ts, e.Time); start != nil {

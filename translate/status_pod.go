@@ -123,9 +123,9 @@ func allocFailure(alloc *api.Allocation) string {
 	return alloc.ClientDescription
 }
 
-// FinalStatus returns the final status of a pod whose allocation has ended. A container with no recorded exit gets exit
-// code 137 and reason ContainerStatusUnknown, as on a kubelet. Containers that never started stay waiting
-// (pkg/kubelet/status/status_manager.go, TerminatePod).
+// FinalStatus returns the final status of a pod whose allocation has ended. A container that has started but has no
+// recorded exit gets exit code 137 and reason ContainerStatusUnknown, as on a kubelet. Containers that never started
+// stay waiting (pkg/kubelet/status/status_manager.go, TerminatePod).
 func FinalStatus(pod *corev1.Pod, s corev1.PodStatus, f Facts) corev1.PodStatus {
 	s = *s.DeepCopy()
 	reached := initialized(pod, &s)

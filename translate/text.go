@@ -7,7 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// A segment is a part of a value. At most one of its fields is set. If none is set, it is the empty string.
+// A segment is a part of an environment value or of a command-line argument. At most one of its fields is set. The zero
+// value is the empty string.
 type segment struct {
 	lit string
 	// item is the Item.Key of a value that is resolved later, such as a Secret key.
@@ -59,8 +60,8 @@ func (t text) plainEnv() (value string, ok bool) {
 			b.WriteString(s.lit)
 		}
 	}
-	// Check the joined text, too. A dollar sign at the end of a literal can combine with the next part. Nomad would
-	// then see an extra reference, or an escaped one.
+	// Check the joined text, too. For example, the literals "$" and "{x}" together form "${x}", which Nomad would
+	// interpolate.
 	v := b.String()
 	references := 0
 	for _, s := range t {

@@ -61,7 +61,7 @@ const (
 )
 
 // AgentMeta is the key of the Nomad client metadata that holds the version of the agent (nomadprovider/agent).
-// OldestAgent is the lowest version that Docker pods and VMs need.
+// OldestAgent is the lowest version that nomad-kubelet accepts.
 const (
 	AgentMeta   = "nomad_kubelet_agent"
 	OldestAgent = 2
@@ -174,7 +174,7 @@ type Claim struct {
 	// Pending is the reason why the claim cannot be used yet, in the kubelet's words.
 	Pending     string
 	AccessModes []corev1.PersistentVolumeAccessMode
-	// Volume is the spec of the bound volume, nil for none.
+	// Volume is the spec of the bound volume, or nil if there is none.
 	Volume *corev1.PersistentVolumeSpec
 	// Paths lists the directory of the Nomad host volume on each client that has the volume.
 	Paths []string
@@ -229,10 +229,10 @@ type Note struct {
 // Result is a translated pod.
 type Result struct {
 	Job *api.Job
-	// Items refer to the values that must be stored in the job's Nomad Variable ([VariablePath]). Items is empty if the
-	// job needs no Variable.
+	// Items lists the references whose values must be stored in the job's Nomad Variable ([VariablePath]). It is empty
+	// if the job needs no Variable.
 	Items []Item
-	// Files are the files that the agent writes on the client, nil for none.
+	// Files are the files that the agent writes on the client, or nil if there is none.
 	Files *Files
 	Notes []Note
 }
@@ -258,8 +258,8 @@ type MissingError struct {
 	// Claims are the messages about PersistentVolumeClaims that cannot be mounted yet. A kubelet reports such messages
 	// in events.
 	Claims []string
-	// Files contains the volumes that need none of the missing objects or keys. So a running pod still gets updates of
-	// these volumes. Files is nil for a VM.
+	// Files contains the volumes that are complete despite the error, so that a running pod still gets their updates.
+	// Files is nil for a VM.
 	Files *Files
 }
 

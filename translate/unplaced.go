@@ -42,7 +42,7 @@ func UnplacedReason(m *api.AllocationMetric) string {
 var UnplacedKinds = []string{"cpu", "memory", "disk", "network", "devices", "constraint", "no_clients", "other"}
 
 // UnplacedKind reduces an [UnplacedReason] to one word. If the reason names both a missing resource and a constraint,
-// the resource wins. The pod would run on a suitable client if that client had more capacity.
+// the resource wins, because more capacity would fix the problem.
 func UnplacedKind(reason string) string {
 	for _, kind := range UnplacedKinds {
 		if strings.Contains(reason, "without enough "+kind) || strings.Contains(reason, "filtered by "+kind) {

@@ -13,8 +13,8 @@ import (
 const (
 	// vmRootDisk is the VM's root disk.
 	vmRootDisk = "local/root.qcow2"
-	// vmUnusedDisk is an empty disk for the qemu driver's required option image_path. The root disk cannot use this
-	// option, because we need a stable qemu drive ID for it. The ID of image_path differs between Nomad versions.
+	// vmUnusedDisk is an empty disk. It only satisfies the qemu driver's required option image_path. We attach the root
+	// disk ourselves, because the driver's ID for that disk would differ between Nomad versions.
 	vmUnusedDisk = "local/unused.qcow2"
 	// vmNoImage is the image name for an empty disk.
 	vmNoImage = "scratch"

@@ -31,8 +31,8 @@ type guest struct {
 	args   []string
 }
 
-// vmVolume adds a volume to a VM. Depending on its type, the volume becomes a disk, guest memory, or a set of files
-// that the guest unpacks (see vmPodDisk).
+// vmVolume adds a volume to a VM. Depending on its type, the volume becomes a disk, a tmpfs in the guest, or a set of
+// files that the guest unpacks (see vmPodDisk).
 func (b *builder) vmVolume(v *volume) {
 	v.source = v.Name
 	if len(b.mountsOf(v.Name)) == 0 {

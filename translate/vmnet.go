@@ -17,7 +17,7 @@ const ConfigNetwork = "network"
 
 // The networks of a guest, for ConfigNetwork and [AnnotationVMNetwork].
 const (
-	// VMNetworkUser is qemu's user network. The ports of the container are forwarded from the pod's address.
+	// VMNetworkUser is qemu's user network. qemu forwards the container's ports to the guest.
 	VMNetworkUser = "user"
 	// VMNetworkTap gives the guest the pod's address.
 	VMNetworkTap = "tap"

@@ -28,7 +28,7 @@ const (
 	AnnotationVMNetwork = annotationVM + "network"
 	// AnnotationVMSSHKeys are the public keys for the image's default user, one per line.
 	AnnotationVMSSHKeys = annotationVM + "ssh-keys"
-	// AnnotationVMKernel is a kernel file on the Nomad client. The VM boots it instead of its disk.
+	// AnnotationVMKernel is the path of a kernel file on the Nomad client. qemu boots this kernel directly.
 	AnnotationVMKernel = annotationVM + "kernel"
 	// AnnotationVMInitrd is the file on the Nomad client with the initial RAM disk for AnnotationVMKernel.
 	AnnotationVMInitrd = annotationVM + "initrd"
@@ -139,8 +139,8 @@ func (b *builder) vmMetaData() string {
 	return asJSON(m)
 }
 
-// vmNetworkConfig returns cloud-init's network-config. The guest uses DHCP, because its address may change when the
-// client reboots, and cloud-init reads this file only once. The file lists the pod's name servers, because DHCP in
+// vmNetworkConfig returns cloud-init's network-config. cloud-init reads this file only once, but the guest's address
+// may change when the client reboots. So the guest uses DHCP. The file lists the pod's name servers, because DHCP in
 // qemu's user network would announce those of the client.
 func (b *builder) vmNetworkConfig() string {
 	card := map[string]any{"match": map[string]any{"macaddress": b.vmMAC().String()}, "set-name": "eth0", "dhcp4": true}

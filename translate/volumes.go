@@ -38,8 +38,8 @@ type volume struct {
 	mounted *runtimespec.Volume
 }
 
-// file is a file in a ConfigMap, Secret, downward API or projected volume. If the field item is set, it is the key of
-// the [Item] that provides the content. Otherwise, the field data is the content.
+// file is a file in a ConfigMap, Secret, downward API or projected volume. Its content is either a reference (the key
+// of an [Item]) or literal data.
 type file struct {
 	path string
 	item string
@@ -123,7 +123,7 @@ func (b *builder) mountsOf(name string) (out []corev1.VolumeMount) {
 	return out
 }
 
-// hostPath makes a path on the client the source of v. It rejects paths that the virtual node does not allow.
+// hostPath translates a hostPath volume. It rejects paths that the virtual node does not allow.
 func (b *builder) hostPath(v *volume, field string, h *corev1.HostPathVolumeSource) {
 	clean := path.Clean(h.Path)
 	if !path.IsAbs(h.Path) || slices.Contains(strings.Split(h.Path, "/"), "..") {
