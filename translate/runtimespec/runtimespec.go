@@ -61,20 +61,19 @@ type Container struct {
 	Group *int64 `json:"group,omitempty"`
 	// GPU is true for a container that requests NVIDIA GPUs.
 	GPU bool `json:"gpu,omitempty"`
-	// Moved maps the paths of mounts below [StagingDir] to their final paths. A moved mount replaces what Docker or
-	// Nomad mounts at the final path.
+	// Moved lists the mounts that the runtime must move. Each key is a temporary path in [StagingDir], and its value is
+	// the final path. A moved mount replaces what Docker or Nomad mounts at the final path.
 	Moved map[string]string `json:"moved,omitempty"`
 	// SubPaths maps a mount path to a file or directory in the volume. The runtime mounts this sub-path instead of the
 	// whole volume. Symbolic links in a sub-path cannot leave the volume.
 	SubPaths map[string]SubPath `json:"subPaths,omitempty"`
 	// Volumes are the pod's volumes that the runtime mounts, by mount path.
 	Volumes map[string]Volume `json:"volumes,omitempty"`
-	// Allocation is the ID of the allocation that has the pod's volumes. If it is empty, the runtime uses the
-	// container's own allocation.
+	// Allocation is set only for an ephemeral container. It is the ID of the pod's allocation, which has the volumes.
 	Allocation string `json:"allocation,omitempty"`
 	// Groups maps mount paths of directories to the group that must own them.
 	Groups map[string]int64 `json:"groups,omitempty"`
-	// Message is the path of the container's termination message, empty for none.
+	// Message is the path of the container's termination message, or empty if there is none.
 	Message string `json:"message,omitempty"`
 	// Hosts is the content of /etc/hosts. If it is empty, the container gets Nomad's file.
 	Hosts string `json:"hosts,omitempty"`
@@ -83,7 +82,7 @@ type Container struct {
 // Rule defines when a container of a pod may start. A restart must also wait for the back-off.
 type Rule struct {
 	// After lists the tasks that this container waits for before its first start. Each of those tasks has its own
-	// Rule, whose field Done names the event to wait for.
+	// Rule, whose field Done names the milestone to wait for.
 	After []string `json:"after,omitempty"`
 	// Done is the milestone that this container must reach before the next containers start.
 	Done Done `json:"done,omitempty"`
@@ -110,8 +109,8 @@ const (
 	DoneHooked Done = "hooked"
 )
 
-// WaitCode is the exit code of the placeholder process, which sleeps while a container must wait. A real container is
-// very unlikely to exit with this code, which normally means "killed by signal 63" (128 + 63).
+// WaitCode is the exit code of the placeholder process, which sleeps while a container must wait. It means "killed by
+// signal 63" (128 + 63), which real programs almost never use.
 const WaitCode = 191
 
 // A container that cannot be started ends with the exit code StartErrorCode. Its termination message begins with
