@@ -10,7 +10,7 @@ const (
 	DriverMonitor = "qm.sock"
 	// GuestAgent is the socket of the guest agent. Nomad's qemu driver chooses the name.
 	GuestAgent = "qa.sock"
-	// Start is the socket on which qemu waits for the agent before it starts the VM.
+	// Start is the socket on which qemu waits for nomad-kubelet's agent before it starts the VM.
 	Start = "go.sock"
 	// Monitor is the socket on which the agent sends text commands to qemu's human monitor (HMP).
 	Monitor = "mon.sock"
