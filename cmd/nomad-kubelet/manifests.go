@@ -28,8 +28,7 @@ import (
 // manifests has the Kubernetes objects that the translate command read from its input.
 type manifests struct {
 	pods []dryRunPod
-	// These maps list the keys of each ConfigMap and Secret, by namespace. The second map has only the keys of
-	// binaryData.
+	// These maps list the keys of each ConfigMap and Secret, by namespace. `binary` has only the keys of binaryData.
 	configMaps, binary, secrets map[string]translate.Keys
 	services                    []corev1.Service
 	// skipped describes objects that the command does not use.
