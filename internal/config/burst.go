@@ -23,7 +23,7 @@ type Burst struct {
 	PodSelector metav1.LabelSelector `json:"podSelector,omitzero"`
 	// After is the delay before an unschedulable pod bursts.
 	After *metav1.Duration `json:"after,omitempty"`
-	// IgnoreNetworkPolicies lets pods burst even if a NetworkPolicy selects them and this node does not enforce it.
+	// IgnoreNetworkPolicies lets pods burst even if they would lose the protection of a NetworkPolicy.
 	IgnoreNetworkPolicies bool `json:"ignoreNetworkPolicies,omitempty"`
 	// PlacementTimeout is how long a burst pod waits for a Nomad client. Then nomad-kubelet evicts the pod.
 	PlacementTimeout *metav1.Duration `json:"placementTimeout,omitempty"`

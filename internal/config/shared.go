@@ -95,8 +95,7 @@ type Consul struct {
 
 // OptionalNomad has the settings of the connection to Nomad, for programs that also work without Nomad.
 type OptionalNomad struct {
-	// Disabled means that the program does not use Nomad. A netbridge agent then cannot release the IP addresses of
-	// pods that ended without a CNI DEL call.
+	// Disabled means that the program does not use Nomad. A netbridge agent then cannot clean up leaked pod addresses.
 	Disabled bool `json:"disabled,omitempty"`
 	Nomad
 }
