@@ -75,8 +75,7 @@ func AsNodes(c *rest.Config, nodes []config.VirtualNode) (clients NodeClients, e
 func Nomad(n config.Nomad) (*api.Client, error) { return newNomad(n, true) }
 
 // NomadForExec returns a client for Nomad's exec API. Unlike [Nomad], it reads the token and the certificates only
-// once, so create a new client for each exec. Reloading them would need a custom transport, but exec in Nomad's
-// library works only with a plain [http.Transport].
+// once, so create a new client for each exec. Nomad's library does not support our reloading transport for exec.
 func NomadForExec(n config.Nomad) (*api.Client, error) { return newNomad(n, false) }
 
 func newNomad(n config.Nomad, reload bool) (*api.Client, error) {

@@ -73,8 +73,7 @@ func (r *reloader) RoundTrip(req *http.Request) (*http.Response, error) {
 	return transport.RoundTrip(req)
 }
 
-// readToken returns the token in the file at path, or "" if path is empty. key is the name of the setting that has the
-// path, for error messages.
+// readToken returns the token in the file at path, or "" if path is empty. An error names the given setting.
 func readToken(key, path string) (string, error) {
 	if path == "" {
 		return "", nil
