@@ -1,3 +1,3 @@
-// Package consultest runs a real Consul server for tests, in a network namespace of the
-// test. Its Unix socket is reachable from all namespaces.
+// Package consultest runs a real Consul server for tests. The server can run in any network namespace, because tests
+// reach it through a Unix socket.
 package consultest
