@@ -59,7 +59,7 @@ Everything is running after %.0f s. To stop it, run make demo-down. To continue:
 	return nil
 }
 
-// showPodNetwork applies examples/pod-network. A pod on the real node and a pod on Nomad
+// showPodNetwork applies examples/pod-network. A pod on the regular node and a pod on Nomad
 // then call each other by the names of their Services.
 func (c *Cluster) showPodNetwork(ctx context.Context, examples string) error {
 	for _, args := range [][]string{

@@ -74,8 +74,7 @@ func (e *engine) pull(ctx context.Context, name string) error {
 	return e.create(ctx, q, nil)
 }
 
-// importImage creates an image from a tar archive. changes are Dockerfile
-// instructions.
+// importImage creates an image from a tar archive, and applies the given Dockerfile instructions.
 func (e *engine) importImage(ctx context.Context, name string, tar io.Reader, changes ...string) error {
 	repo, tag := splitImage(name)
 	q := url.Values{"fromSrc": {"-"}, "repo": {repo}, "tag": {tag}, "changes": changes}

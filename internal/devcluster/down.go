@@ -226,7 +226,7 @@ func (c *Cluster) clearFiles() error {
 				c.printf("  removed %s", file)
 			}
 		}
-		// os.Remove deletes only empty directories, so other images stay.
+		// Delete the directories only if they are empty, so that other images stay.
 		os.Remove(VMImageDir)
 		os.Remove(filepath.Dir(VMImageDir))
 	}

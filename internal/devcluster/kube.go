@@ -29,7 +29,7 @@ func (c *Cluster) apiServerURL() string {
 	return fmt.Sprintf("https://127.0.0.1:%d", c.Ports.APIServer)
 }
 
-// OnPremAPIServer returns the URL at which the real node reaches the API server.
+// OnPremAPIServer returns the URL at which the regular node reaches the API server.
 func (c *Cluster) OnPremAPIServer() string {
 	if !c.opts.PodNetwork {
 		return c.apiServerURL()

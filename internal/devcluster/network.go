@@ -53,8 +53,8 @@ func (c *Cluster) createPodBridge(ctx context.Context) error {
 // address (Kubernetes' pkg/registry/core/node/strategy.go, isProxyableHostname).
 func (c *Cluster) nodeIP() string { return netip.MustParsePrefix(c.podSubnet()).Addr().Next().String() }
 
-// KubeletAddress returns the address of the first virtual node's kubelet API. It is valid only if this package has
-// started the API server.
+// KubeletAddress returns the address of the first virtual node's kubelet API. Do not use it with an external
+// Kubernetes.
 func (c *Cluster) KubeletAddress() string {
 	return net.JoinHostPort(c.nodeIP(), strconv.Itoa(c.Ports.Kubelet))
 }
@@ -204,8 +204,8 @@ func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string 
 	return append(commands, deleteChains...)
 }
 
-// sharedInUse reports whether pods of other clusters have rules in [sharedChains]. The map has the number of rules in
-// each chain, without this cluster's rules. One rule in CNI-FORWARD does not count: the jump to NOMAD-ADMIN.
+// sharedInUse reports whether pods of other clusters have rules in [sharedChains]. `remaining` is the number of rules
+// in each chain, without this cluster's rules. One rule in CNI-FORWARD does not count: the jump to NOMAD-ADMIN.
 func sharedInUse(remaining map[string]int) bool {
 	return remaining["CNI-FORWARD"] > 1 || remaining["NOMAD-ADMIN"] > 0 || remaining["CNI-HOSTPORT-DNAT"] > 0
 }

@@ -17,7 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// OnPremNode is the name of the real node; see [Options.OnPremNode].
+// OnPremNode is the name of the regular node; see [Options.OnPremNode].
 const OnPremNode = "on-prem"
 
 // onPremDir returns a path in the directory of containerd and the kubelet. The path is short,
@@ -26,10 +26,10 @@ func (c *Cluster) onPremDir(elem ...string) string {
 	return filepath.Join(append([]string{c.opts.shortDir(), "on-prem"}, elem...)...)
 }
 
-// onPremBridge returns the name of the bridge of the real node's pods.
+// onPremBridge returns the name of the pod bridge on the regular Kubernetes node.
 func (c *Cluster) onPremBridge() string { return fmt.Sprintf("nknode%d", c.opts.PortBase) }
 
-// onPremSubnet returns the subnet of the real node. The node needs a subnet because a kubelet rejects a loopback
+// onPremSubnet returns the subnet of the regular node. The node needs a subnet because a kubelet rejects a loopback
 // address as its node IP. Without [Options.PodNetwork], the node has the first address, and its pods have the others.
 // With that option, this machine has the first address, the node has the second, and the pods use onPremPodCIDR.
 func (c *Cluster) onPremSubnet() netip.Prefix {
@@ -116,7 +116,7 @@ state   = %[2]q
 	return c.inNode(command{path: path, args: []string{"--config=" + file}}), os.WriteFile(file, []byte(config), 0o644)
 }
 
-// onPremNetwork returns the CNI configuration of the real node.
+// onPremNetwork returns the CNI configuration of the regular node.
 func (c *Cluster) onPremNetwork() ([]byte, error) {
 	subnet := c.onPremSubnet().String()
 	if c.opts.PodNetwork {
@@ -224,7 +224,7 @@ func (c *Cluster) kubeletCommand() (command, error) {
 	}}), os.WriteFile(file, config, 0o644)
 }
 
-// kubeletReady checks that the real node is Ready.
+// kubeletReady checks that the regular node is Ready.
 func (c *Cluster) kubeletReady(ctx context.Context) error {
 	client, err := c.kubernetes()
 	if err != nil {

@@ -57,7 +57,7 @@ type Options struct {
 	// CoreDNS) connects this node with the Nomad client. The API server then listens on all addresses. A machine can
 	// have only one pod network.
 	PodNetwork bool `json:"podNetwork,omitempty"`
-	// Burst configures bursting as in docs/bursting.md, with short delays. It also limits the real node to 2
+	// Burst configures bursting as in docs/bursting.md, with short delays. It also limits the regular node to 2
 	// allocatable CPUs, whatever the size of the machine. Burst requires PodNetwork.
 	Burst bool `json:"burst,omitempty"`
 

@@ -31,7 +31,7 @@ const netbridgeIPAM = "netbridge-ipam"
 // podNetworkComponents are the components that [Options.PodNetwork] adds.
 var podNetworkComponents = []string{Consul, Netbridge, OnPremNetbridge, KubeProxy, OnPremKubeProxy, CoreDNS}
 
-// startConsul creates the network link to the real node, starts Consul, and writes the pod network's settings to
+// startConsul creates the network link to the regular node, starts Consul, and writes the pod network's settings to
 // Consul.
 func (c *Cluster) startConsul(ctx context.Context) error {
 	if err := c.createUnderlay(ctx); err != nil {
@@ -46,7 +46,7 @@ func (c *Cluster) startConsul(ctx context.Context) error {
 	return c.setFabric(ctx)
 }
 
-// joinOnPremNode adds the real node to the pod network. Its kubelet must be running.
+// joinOnPremNode adds the regular node to the pod network. Its kubelet must be running.
 func (c *Cluster) joinOnPremNode(ctx context.Context) error {
 	dns := strings.NewReplacer("CLUSTERIP", clusterDNS, "ADDRESS", c.onPremAddress().String()).Replace(coreDNSManifests)
 	if err := c.apply(ctx, "coredns.yaml", dns); err != nil {
@@ -111,7 +111,7 @@ func (c *Cluster) inPodNetwork(ctx context.Context) error {
 	return errors.New("no Nomad client is in the pod network yet")
 }
 
-// shareImages copies the demo's images to the real node, because its containerd might be unable to reach the registry.
+// shareImages copies the demo's images to the regular node, because its containerd might be unable to reach the registry.
 func (c *Cluster) shareImages(ctx context.Context) error {
 	return c.step("images for "+OnPremNode, func() (string, error) {
 		file := filepath.Join(c.opts.Dir, "run", "images.tar")

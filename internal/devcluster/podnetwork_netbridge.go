@@ -102,7 +102,7 @@ func (c *Cluster) netbridgeCommand() (command, error) {
 	})
 }
 
-// onPremNetbridgeCommand returns the command of the real node's netbridge agent.
+// onPremNetbridgeCommand returns the command of the regular node's netbridge agent.
 func (c *Cluster) onPremNetbridgeCommand() (command, error) {
 	client, err := c.kubernetes()
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 //go:embed coredns.yaml
 var coreDNSManifests string
 
-// kubeProxyCommand returns the command of kube-proxy for the virtual or the real node.
+// kubeProxyCommand returns the command of kube-proxy for the virtual or the regular node.
 func (c *Cluster) kubeProxyCommand(node string) (command, error) {
 	path, err := c.find("kube-proxy")
 	if err != nil {
@@ -61,7 +61,7 @@ func (c *Cluster) kubeProxyReady(node string) func(context.Context) error {
 	}
 }
 
-// coreDNSCommand returns the command of CoreDNS, which runs on the real node.
+// coreDNSCommand returns the command of CoreDNS, which runs on the regular node.
 func (c *Cluster) coreDNSCommand() (command, error) {
 	path, err := c.find("coredns")
 	if err != nil {

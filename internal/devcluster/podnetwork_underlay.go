@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// onPremNetns returns the network namespace of the real node, or "" without a pod network. Only one veth pair
+// onPremNetns returns the network namespace of the regular node, or "" without a pod network. Only one veth pair
 // connects the namespace to this machine.
 func (c *Cluster) onPremNetns() string {
 	if !c.opts.PodNetwork {
@@ -19,10 +19,10 @@ func (c *Cluster) onPremNetns() string {
 	return c.onPremBridge()
 }
 
-// underlay returns the subnet that connects this machine (first address) with the real node (second address).
+// underlay returns the subnet that connects this machine (first address) with the regular node (second address).
 func (c *Cluster) underlay() netip.Prefix { return netip.PrefixFrom(c.onPremSubnet().Addr(), 30) }
 
-// underlayAddress returns this machine's address on the veth pair that leads to the real node.
+// underlayAddress returns this machine's address on the veth pair that leads to the regular node.
 func (c *Cluster) underlayAddress() netip.Addr { return c.underlay().Addr().Next() }
 
 func (c *Cluster) underlayDevice() string { return fmt.Sprintf("nkwire%d", c.opts.PortBase) }
@@ -35,7 +35,7 @@ func ip(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// createUnderlay creates the real node's namespace and the veth pair to it, unless they
+// createUnderlay creates the regular node's namespace and the veth pair to it, unless they
 // exist.
 func (c *Cluster) createUnderlay(ctx context.Context) error {
 	if hasDevice(c.underlayDevice()) {
@@ -109,7 +109,7 @@ func (c *Cluster) clearPodNetwork(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// inNode returns a command that runs cmd in the network namespace of the real node.
+// inNode returns a command that runs cmd in the network namespace of the regular node.
 func (c *Cluster) inNode(cmd command) command {
 	if ns := c.onPremNetns(); ns != "" {
 		cmd.args = append([]string{"--net=/run/netns/" + ns, cmd.path}, cmd.args...)
@@ -118,7 +118,7 @@ func (c *Cluster) inNode(cmd command) command {
 	return cmd
 }
 
-// OnPremCommand returns a command that runs in the network of the real node. It requires [Options.PodNetwork].
+// OnPremCommand returns a command that runs in the network of the regular node. It requires [Options.PodNetwork].
 func (c *Cluster) OnPremCommand(ctx context.Context, path string, args ...string) *exec.Cmd {
 	cmd := c.inNode(command{path: path, args: args})
 	return exec.CommandContext(ctx, cmd.path, cmd.args...)

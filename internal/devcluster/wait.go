@@ -70,7 +70,7 @@ var loopback = &http.Client{
 	Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true},
 }
 
-// httpOK returns a check that the response of url has status 200.
+// httpOK returns a readiness check that passes if the URL responds with status 200.
 func httpOK(url string) func(context.Context) error { return httpContains(url, "") }
 
 // httpContains returns a readiness check. The check passes if the URL responds with status 200 and the given text.
