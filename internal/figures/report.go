@@ -67,7 +67,7 @@ func (r *Report) add(x Row) {
 	r.Rows = append(r.Rows, x)
 }
 
-// Detail adds raw values to the JSON file.
+// Detail stores additional data under a name. It appears only in the JSON form of the report.
 func (r *Report) Detail(name string, v any) { r.Details[name] = v }
 
 // Write records the end time. It prints the table to standard output, and writes the JSON file at path. It creates
