@@ -27,9 +27,8 @@ const (
 
 var clientPrograms = []string{agentProgram, runtimeProgram, netbridge, "netbridge-ipam"}
 
-// dummyCNIConfig is a placeholder for the CNI configuration of the pod network. Nomad detects CNI networks only when
-// it starts. With the placeholder, Nomad already knows the network, and needs no restart when the user installs the
-// pod network later. The netbridge agent then replaces the placeholder.
+// dummyCNIConfig is a CNI configuration that only reserves the name of the pod network. Nomad detects CNI networks only
+// when it starts. With this file, Nomad needs no restart when the user installs the pod network later.
 const dummyCNIConfig = `{"cniVersion": "1.0.0", "name": "netbridge", "plugins": [{"type": "netbridge-is-not-running"}]}`
 
 // Client installs and removes nomad-kubelet's files on a Nomad client.

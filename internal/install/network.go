@@ -27,8 +27,8 @@ import (
 )
 
 const (
-	// netbridge is the name of the pod network's program. The network's Nomad namespace, its Nomad job and its key in
-	// the metadata of Nomad clients have the same name.
+	// netbridge is the name of the pod network's program. We also use it as a Nomad namespace, a job ID and a metadata
+	// key.
 	netbridge = "netbridge"
 	kubeProxy = "kube-proxy"
 	// localDNS is the name server on each client. It must match deploy/kubernetes/templates/config.yaml.
@@ -41,7 +41,7 @@ type network struct {
 	values   config.PodNetwork
 	consul   *consulapi.Client
 	registry *registry.Registry
-	// excluded are the virtual nodes that do not use the pod network, according to the values file.
+	// excluded lists the virtual nodes that do not use the pod network, according to the values file.
 	excluded []string
 	// consulACLs reports whether Consul has ACLs enabled.
 	consulACLs bool

@@ -66,7 +66,7 @@ func (c *Clusters) planNetworkRemoval(ctx context.Context, p *Plan, cluster, val
 	return err
 }
 
-// checkUnused returns an error if any Nomad job other than this cluster's pods uses the pod network.
+// checkUnused returns an error if a foreign Nomad job uses the pod network.
 func (n *network) checkUnused(ctx context.Context, cluster string) error {
 	q := query(ctx, "*")
 	q.Params = map[string]string{"resources": "true"}

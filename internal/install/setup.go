@@ -32,10 +32,9 @@ const description = "Created by nomad-kubelet nomad-setup"
 type SetupOptions struct {
 	// Values is the path of the chart's values file.
 	Values string
-	// ProgramDir is the directory of the agent's executable on the clients. If it is empty, the directory stays
-	// unchanged.
+	// ProgramDir is the directory of the agent's executable on the clients. It defaults to the value of the last setup.
 	ProgramDir string
-	// DockerHost is the URL of Docker on the clients. If it is empty, the URL stays unchanged.
+	// DockerHost is the URL of Docker on the clients. It defaults to the value of the last setup.
 	DockerHost string
 	// Version is the version of the release. A new version restarts the agents.
 	Version string
@@ -138,7 +137,7 @@ func (c *Clusters) planAgent(ctx context.Context, p *Plan, o *SetupOptions) erro
 	return nil
 }
 
-// planSecret plans a new token if the Secret has none or rotate is true.
+// planSecret adds a step that creates a Nomad token. It keeps an existing token, unless the user asks for a rotation.
 func (c *Clusters) planSecret(ctx context.Context, p *Plan, rotate bool) error {
 	secret, err := c.kube.CoreV1().Secrets(c.kubectl.Namespace).Get(ctx, secretName, metav1.GetOptions{})
 	if _, err := exists(err); err != nil {
