@@ -43,7 +43,7 @@ func New(t testing.TB, name string) *NS { return start(t, name, unix.CLONE_NEWNE
 // Current returns the namespace of this process.
 func Current(t testing.TB, name string) *NS { return start(t, name, 0) }
 
-// start starts the OS thread of an NS. The thread creates a new namespace if flags has CLONE_NEWNET.
+// start creates an NS, with the OS thread that runs its functions. CLONE_NEWNET gives the thread a new namespace.
 func start(t testing.TB, name string, flags int) *NS {
 	t.Helper()
 	n := &NS{Name: name, t: t, work: make(chan func())}
@@ -143,7 +143,7 @@ func (n *NS) Dial(ctx context.Context, network, address string) (c net.Conn, err
 	return c, err
 }
 
-// Join connects two namespaces with a veth pair, and sets both ends up.
+// Join connects two namespaces with a veth pair, and enables both ends.
 func Join(a *NS, aName string, b *NS, bName string) {
 	a.t.Helper()
 	a.Must(func() error {
