@@ -79,8 +79,7 @@ func (r *Report) WriteJSON(w io.Writer) error {
 	return e.Encode(r)
 }
 
-// WriteText writes one line for each check. Below a check that is not ok it writes
-// the effect and the remedy.
+// WriteText writes one line for each check. For a problem, it also writes the effect and the remedy.
 func (r *Report) WriteText(w io.Writer) error {
 	var b strings.Builder
 	where, width := "", map[string]int{}
