@@ -330,7 +330,7 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 // resume.
 //
 // The agent uses it if Consul has given this node's addresses to another node. Running pods stay reachable, because
-// peers prefer the node that announced the addresses first.
+// this node has announced their addresses first.
 func (a *Agent) fence(reason string) {
 	if a.store != nil {
 		a.setProblem("fence", a.store.Fence(reason))

@@ -129,8 +129,7 @@ func (a *Agent) requestBlocks(own fabric.Node, q *registry.Request) error {
 	if err != nil {
 		return err
 	}
-	// Compute the blocks from the addresses of the pods, not from the node's last known record (own). That record is
-	// empty if the peers file was lost.
+	// Compute the blocks from the addresses of the pods. The agent's saved state also lists them, but it can be lost.
 	held := map[netip.Prefix]bool{}
 	for _, e := range entries {
 		if b, err := e.Address.Prefix(q.Settings.BlockBits); err == nil && q.Settings.BurstCIDR.Contains(e.Address) {

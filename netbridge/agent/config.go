@@ -50,8 +50,7 @@ type Node struct {
 	// ID is the ID of the Nomad client, or the UID of the Kubernetes Node. If it is empty, the
 	// agent reads it from Nomad or the API server.
 	ID string `json:"id,omitempty"`
-	// Name is the name of the Kubernetes Node. The agent reads the Node's UID and pod CIDRs from the API server. The
-	// default is the environment variable NODE_NAME.
+	// Name is the name of this machine's Node object. The default is the environment variable NODE_NAME.
 	Name string `json:"name,omitempty"`
 	// Endpoint is this machine's real address, to which other nodes send tunnel packets. The default is the source
 	// address of the default route.
