@@ -23,8 +23,7 @@ const Network = "netbridge"
 type Config struct {
 	// Bridge is the name of the bridge device.
 	Bridge string
-	// MAC is the hardware address of the bridge. If the CNI bridge plugin creates the bridge before the agent does,
-	// the CNI plugin netbridge-ipam sets this address.
+	// MAC is the hardware address that the bridge must have.
 	MAC net.HardwareAddr
 	// MTU is the MTU of the pods, in bytes.
 	MTU int
