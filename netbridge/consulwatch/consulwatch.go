@@ -57,8 +57,8 @@ func Run[T any](ctx context.Context, query func(*api.QueryOptions) (T, *api.Quer
 			backoff = min(2*backoff, maxBackoff)
 			continue
 		case newIndex < index:
-			// The index went backwards. This happens if Consul was restored from a snapshot, was emptied, or deleted
-			// old tombstones. Consul may never reach the old index again, so start without an index.
+			// The index went backwards. This happens, for example, after a restore from a snapshot. Consul may never
+			// reach the old index again, so start without an index.
 			index = 0
 			continue
 		}
