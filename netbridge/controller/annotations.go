@@ -12,7 +12,7 @@ import (
 
 // Annotations of Services. Some are also valid on Namespaces.
 const (
-	// AnnotationExport is "true" or "false". On a Namespace, it is the default for its Services.
+	// AnnotationExport registers a Service in Consul if it is "true". A Namespace can set the default for its Services.
 	AnnotationExport = "nomad-kubelet.io/consul-export"
 	// AnnotationService sets the name that an exported Service has in Consul. Without the annotation, the name is the
 	// Service's own name if [Export.Names] allows it. Otherwise, the name is NAME--NAMESPACE.
@@ -28,7 +28,7 @@ const (
 	AnnotationTag = "nomad-kubelet.io/consul-tag"
 )
 
-// ImportAll is the value of [AnnotationImport] on a Namespace that imports all services.
+// ImportAll is the value of [AnnotationImport] that makes a Namespace import all services.
 const ImportAll = "*"
 
 // LabelCreated marks a Service that the controller created because a Namespace imports it from Consul. The label's

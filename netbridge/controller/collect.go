@@ -20,10 +20,9 @@ import (
 
 // collector deletes the records of removed nodes, and releases their blocks and overlay addresses.
 //
-// A node counts as removed if its agent has sent no heartbeat for a long time, and Nomad or Kubernetes confirms the
-// removal (see removedClients and removedNodes). The collector does not wait that long if a new Kubernetes Node has
-// taken over the node's pod range (see replacedNodes). If Consul, Nomad or Kubernetes may have lost data, the
-// collector delays the release.
+// A node counts as removed if its agent has sent no heartbeat for the configured timeout, and Nomad or Kubernetes
+// confirms the removal (see removedClients and removedNodes). See replacedNodes for an exception. If Consul, Nomad or
+// Kubernetes may have lost data, the collector delays the release.
 type collector struct {
 	registry *registry.Registry
 	// nomad may be nil. In that case, the collector never deletes the records of Nomad clients.
@@ -175,8 +174,7 @@ func (c *collector) hasRunningAllocs(ctx context.Context, node string) (bool, er
 	}), nil
 }
 
-// removedNodes checks the IDs of Kubernetes machines whose heartbeats have stopped. It returns the IDs whose Node
-// object was deleted.
+// removedNodes filters a list of silent Kubernetes machines. It returns those whose Node object was deleted.
 func (c *collector) removedNodes(silent []fabric.ID) ([]fabric.ID, error) {
 	if len(silent) == 0 {
 		return nil, nil
@@ -205,8 +203,8 @@ func (c *collector) nodeUIDs() (map[string]bool, error) {
 }
 
 // replacedNodes returns the deleted Kubernetes Nodes whose pod range now belongs to another Node. A range gets a new
-// owner when a Node is created again, or when kube-controller-manager reuses the range. The new owner must exist, and
-// have a newer heartbeat.
+// owner when a Node is created again, or when kube-controller-manager reuses the range. The Node with the latest
+// heartbeat counts as the owner.
 //
 // While Consul has the old Node's record, all agents reject the new Node's record. So the collector deletes the old
 // record without waiting for the heartbeat timeout.

@@ -21,7 +21,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/removal"
 )
 
-// consulTimeout limits each write to Consul.
+// consulTimeout is the timeout of each write to Consul.
 const consulTimeout = 5 * time.Second
 
 // exporter registers the cluster's Services in Consul: one instance for each ready endpoint. All instances belong to
@@ -150,7 +150,7 @@ func (e *exporter) wanted(cluster string, owners nameOwners) (map[string]*api.Ag
 		return nil, nil, err
 	}
 	wanted, existing := map[string]*api.AgentService{}, map[string]bool{}
-	// Two namespaces can ask for the same unused name in Consul. Sort them, so that the winner is always the same.
+	// Sort the Services, so that a conflict over a name in Consul always has the same winner.
 	slices.SortFunc(services, func(a, b *corev1.Service) int { return strings.Compare(a.Namespace, b.Namespace) })
 	problems := e.problems.begin()
 	for _, svc := range services {

@@ -46,8 +46,8 @@ func consulName(svc *corev1.Service, allowed []string) (string, error) {
 
 // watchForeignNames watches the names of the services on all other nodes of Consul's catalog, until ctx ends.
 func (e *exporter) watchForeignNames(ctx context.Context) {
-	// Use Run instead of RunComplete, because the list may omit names that the ACL token cannot read. The token cannot
-	// register such names either, so they cause no conflicts.
+	// An incomplete list is fine here, so use Run and not RunComplete. Consul hides only the names that the token
+	// cannot read, and the token cannot register those either.
 	consulwatch.Run(ctx, func(q *api.QueryOptions) (map[string][]string, *api.QueryMeta, error) {
 		q.Filter = fmt.Sprintf("Node != %q", e.node)
 		return e.consul.Catalog().Services(q)

@@ -117,8 +117,8 @@ func healthyAddresses(entries []*api.ServiceEntry) (map[int32][]netip.Addr, erro
 		if address == "" {
 			address = e.Node.Address
 		}
-		// Skip instances without a port or a global unicast IPv4 address. The API server rejects special addresses
-		// such as loopback (validation.ValidateEndpointIP), and the pod network supports only IPv4.
+		// Skip instances that have no port, or no usable address. The API server rejects special addresses such as
+		// loopback (validation.ValidateEndpointIP), and the pod network supports only IPv4.
 		addr, err := netip.ParseAddr(address)
 		if err != nil || !addr.Is4() || !addr.IsGlobalUnicast() || e.Service.Port == 0 {
 			skipped = append(skipped, fmt.Sprintf("%s:%d", address, e.Service.Port))

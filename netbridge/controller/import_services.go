@@ -19,10 +19,9 @@ const defaultPort = 80
 type wantedService struct {
 	ns   *corev1.Namespace
 	name string
-	// unlisted is true if this Service came from [ImportAll], but Consul's list of importable services no longer has
-	// its name.
+	// existing is the Service with this name, or nil if there is none.
 	existing *corev1.Service
-	// unlisted is true if the Namespace imports all services, but Consul no longer lists this one for import.
+	// unlisted is true if [ImportAll] no longer covers the service: it has left Consul, or we now export it ourselves.
 	unlisted bool
 }
 
@@ -111,8 +110,8 @@ func (p *importPass) want(w wantedService) {
 	}
 }
 
-// syncServices creates the wanted Services as soon as Consul has instances for them. It deletes the unwanted Services.
-// If a wanted Service has lost all its instances, checkMissing decides later whether to delete it.
+// syncServices creates a Service for each Consul service that a Namespace imports, as soon as it has instances. It
+// deletes a Service when the Namespace stops importing it. checkMissing handles services that vanish from Consul.
 func (i *importer) syncServices(ctx context.Context, p *importPass) {
 	for _, svc := range p.unwanted {
 		p.failed(i.deleteService(ctx, svc, "its Namespace no longer imports it"))

@@ -21,12 +21,12 @@ func (q consulQuery) String() string {
 	return q.service + " with tag " + q.tag
 }
 
-// consulWatches runs one Consul watch for each query. Services with the same query share the watch. If a Namespace
-// imports all services, consulWatches also watches the list of service names.
+// consulWatches runs one Consul watch for each distinct query. For [ImportAll], it also watches the list of all service
+// names in Consul.
 type consulWatches struct {
 	consul *api.Client
 	log    hclog.Logger
-	// trigger fires for each new answer.
+	// trigger fires whenever Consul returns new data.
 	trigger trigger
 
 	mu        sync.Mutex // protects the fields below, and the watches

@@ -23,7 +23,7 @@ type metrics struct {
 	// released counts the removed nodes whose addresses were released, by kind of node.
 	released *prometheus.CounterVec
 	// held counts the missing nodes or services whose removal is delayed. invalid counts the objects with an invalid
-	// annotation. Their label is the controller's task: collect, export or import.
+	// annotation. Both metrics have the label "task".
 	held, invalid *prometheus.GaugeVec
 	// errors counts the failed reconcile passes, by task.
 	errors *prometheus.CounterVec
