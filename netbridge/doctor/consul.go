@@ -56,7 +56,8 @@ func (d *Doctor) inspectConsul(ctx context.Context, reg *registry.Registry, n no
 	if n.id != "" {
 		c.deniedWrites, c.writeErr = reg.DeniedWrites(ctx, n.id, s.NodeTokens)
 	}
-	// Find the Nomad clients. If the token has no permission to read services, the list is empty.
+	// Nomad clients register themselves as Consul services. If the token has no permission to read services, the list
+	// is empty.
 	if services, err := d.Consul.Agent().ServicesWithFilterOpts("", q); err == nil {
 		for id := range services {
 			if strings.HasPrefix(id, nomadClient) {

@@ -24,7 +24,7 @@ import (
 type machine struct {
 	// nft is the output of nft --version. It is empty if nft is not installed.
 	nft string
-	// nftablesErr is the error from reading nftables. The read needs the same permissions as the agent.
+	// nftablesErr is set if doctor cannot read nftables, for example because it does not run as root.
 	nftablesErr error
 	// dropChains are the nftables chains that drop forwarded packets by default, except the FORWARD chain of iptables.
 	dropChains []string
@@ -34,8 +34,8 @@ type machine struct {
 	iptablesDrops bool
 	// vxlanErr is the error from creating a VXLAN device as a test.
 	vxlanErr error
-	// vxlanTested reports whether doctor tried to create a VXLAN device. It does not try if the pod network uses
-	// another backend, or if it cannot read nftables.
+	// vxlanTested reports whether doctor tried to create a VXLAN device. It skips the test for other backends, or
+	// without root permissions.
 	vxlanTested bool
 	// forwarding has the value of the sysctl net.ipv4.ip_forward. If the overlay device exists, the second element is
 	// the value of net.ipv4.conf.DEVICE.forwarding.

@@ -27,7 +27,7 @@ type nomad struct {
 	// paths are the directories in which Nomad looks for CNI plugins. missing lists the required plugins that were not
 	// found there.
 	paths, missing []string
-	// nodeErr is set if Nomad's API did not return the client's node record.
+	// nodeErr is set if the request for the client's details failed.
 	nodeErr error
 	// hasNetwork reports whether the client has loaded the network cni/netbridge.
 	hasNetwork bool

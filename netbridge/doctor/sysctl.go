@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// sysctl returns a value below /proc/sys, or an empty string if it does not exist.
+// sysctl reads a kernel setting from /proc/sys. It returns "" if the setting does not exist.
 func sysctl(path ...string) string {
 	data, err := os.ReadFile(filepath.Join(append([]string{"/proc/sys"}, path...)...))
 	if err != nil {
