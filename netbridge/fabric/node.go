@@ -44,8 +44,8 @@ func (id ID) Validate() error {
 	return nil
 }
 
-// MAC returns the hardware address of the node's overlay device, which is a hash of the ID. So a node cannot announce
-// the MAC address of another node, and a recreated device keeps its address.
+// MAC returns the hardware address of the node's overlay device. Every node computes it from the ID, so it cannot be
+// forged, and it survives a recreation of the device.
 func (id ID) MAC() net.HardwareAddr {
 	sum := sha256.Sum256([]byte(id))
 	return append(net.HardwareAddr{0x02}, sum[:5]...)
@@ -157,8 +157,8 @@ func (s Settings) ValidateCIDR(id ID, c netip.Prefix) error {
 // If two nodes announce the same addresses, an already accepted record wins. So a new node cannot take over the pod
 // traffic of an existing node.
 //
-// If the WireGuard key of a node changes, Accept keeps the accepted record. Otherwise, everybody who can write records
-// could receive the traffic of other nodes.
+// If the WireGuard key of a node changes, Accept keeps the old record. So write access to Consul is not enough to
+// receive the traffic of other nodes.
 func (s Settings) Accept(records, known map[ID]Node) (accepted map[ID]Node, rejected map[ID]error) {
 	accepted = map[ID]Node{}
 	records, rejected = s.pinKeys(records, known)
@@ -182,8 +182,8 @@ func (s Settings) Accept(records, known map[ID]Node) (accepted map[ID]Node, reje
 	return accepted, rejected
 }
 
-// pinKeys rejects changes of WireGuard keys. It returns a copy of `records`. If a record has a different key than its
-// entry in `known`, the copy has that entry instead. The second result has an error for each such node.
+// pinKeys undoes changes of WireGuard keys. It returns a copy of `records`, in which each node with a changed WireGuard
+// key has its old record again. It also returns an error for each such node.
 func (s Settings) pinKeys(records, known map[ID]Node) (map[ID]Node, map[ID]error) {
 	out, rejected := maps.Clone(records), map[ID]error{}
 	if s.Backend != BackendWireGuard {
@@ -219,9 +219,7 @@ type claim struct {
 
 // conflict returns an error if n has the same overlay address, key or pod range as an accepted record.
 //
-// Two records may have the same endpoint. This happens when a machine is reinstalled: it gets a new ID, and its old
-// record still exists. This does no harm. The machine's MAC address has changed with its ID, so it drops packets for
-// its old pods.
+// Equal endpoints are not a conflict. A reinstalled machine has two records with the same endpoint for a while.
 func conflict(claims []claim, n Node) error {
 	for _, other := range claims {
 		if other.n.Host == n.Host {

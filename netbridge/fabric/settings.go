@@ -123,7 +123,7 @@ func (s Settings) Block(i int) netip.Prefix {
 // Hosts returns the number of node addresses in HostCIDR, without the first and the last address.
 func (s Settings) Hosts() int { return 1<<(32-s.HostCIDR.Bits()) - 2 }
 
-// Host returns the node address in HostCIDR with index i. The first index is 0.
+// Host returns an overlay address by its index in HostCIDR. The first index is 0.
 func (s Settings) Host(i int) netip.Addr { return addOffset(s.HostCIDR.Addr(), uint32(i)+1) }
 
 func addOffset(a netip.Addr, offset uint32) netip.Addr {
