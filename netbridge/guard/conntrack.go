@@ -10,8 +10,7 @@ import (
 )
 
 // deleteMasqueraded deletes the conntrack entries of connections that were wrongly masqueraded while our rules were
-// missing. Otherwise these connections would keep the wrong source address until they end. The next packet creates a
-// correct entry.
+// missing. The next packet of each connection then creates a correct entry.
 func deleteMasqueraded(r Rules) (uint, error) {
 	n, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, masqueraded{r})
 	if err != nil {
@@ -21,7 +20,7 @@ func deleteMasqueraded(r Rules) (uint, error) {
 }
 
 // masqueraded is a conntrack filter. It matches connections within the pod network whose source address was changed.
-// Other programs' NAT rules can do this while our own rules are missing.
+// Other programs' NAT rules can change it while our own rules are missing.
 type masqueraded struct{ r Rules }
 
 func (m masqueraded) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {

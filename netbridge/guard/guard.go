@@ -75,7 +75,7 @@ type Changes struct {
 	ConntrackDeleted uint
 }
 
-// Ensure updates the rules. It does not write a table that is already correct.
+// Ensure updates our nftables table, if it differs from the given rules.
 //
 // If verify is true, Ensure reads the table from the kernel to find changes by other programs. This is slow, because it
 // starts several processes. If verify is false, Ensure skips this read. Adding or removing peers then takes only one

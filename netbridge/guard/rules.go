@@ -19,10 +19,9 @@ type Rules struct {
 	// Bridge is the name of the bridge for pods on a Nomad client. It is empty on a Kubernetes
 	// node, where the cluster's CNI connects the pods.
 	Bridge string
-	// Cluster are the address ranges of pods on Kubernetes nodes. The cluster's CNI handles packets within them.
+	// Cluster lists the address ranges of pods on Kubernetes nodes.
 	Cluster []netip.Prefix
-	// Burst is the address range of pods on Nomad. Host is the address range of the nodes in the overlay. Packets that
-	// stay in the pod network keep their source address.
+	// Burst is the address range of pods on Nomad. Host is the address range of the nodes in the overlay.
 	Burst, Host netip.Prefix
 	// Local are the pod address ranges of this Nomad client. Packets from them that leave the pod network get the
 	// machine's address as their source, because nobody outside has a route back.
@@ -80,8 +79,8 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 			fmt.Sprintf(`iifname != { %s, %q, "lo" } ip saddr %s drop`, r.device(), r.Bridge, braces(r.overlay())))
 	}
 	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw", arriving...)
-	// A pod could send forged packets to the tunnel's UDP port. The chain "indirect" drops packets that a Service has
-	// redirected there, and packets whose source is not a peer.
+	// A pod could send forged packets to the tunnel's UDP port. The chain "indirect" drops them: it matches packets
+	// that came through a Service, and packets whose source is not a peer.
 	chain("indirect", "ct status dnat drop", "ip saddr != @"+peerSet+" drop")
 	hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
 	hook("leaving", knftables.FilterType, knftables.OutputHook, "raw",
@@ -105,8 +104,8 @@ func (r Rules) sourceNAT() []string {
 	bursts, overlay := braces([]netip.Prefix{r.Burst, r.Host}), braces(r.overlay())
 	rules := []string{serviceMark + " return"}
 	if len(r.Local) > 0 {
-		// Masquerade the packets of a pod that reaches itself through a Service (hairpin). kube-proxy 1.37 cannot do
-		// this for us, because its masquerade rule runs after our snat rule.
+		// Masquerade the packets of a pod that reaches itself through a Service (hairpin). We cannot leave this to
+		// kube-proxy: only the first matching NAT rule applies, and ours come first.
 		rules = append(rules, "ct status dnat ip saddr . ip daddr "+selfPairs(r.Local)+" masquerade")
 	}
 	rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", bursts, overlay))
