@@ -9,8 +9,8 @@ import (
 
 // setBridgeMAC sets the MAC address of the bridge. It does nothing if the bridge does not exist or mac is empty.
 //
-// A pod can start before the agent has set the MAC address. The pod's CNI result would then record a wrong one. When
-// Nomad restarts, it would notice the difference and recreate the pod's network (client/allocrunner, network_hook.go).
+// The CNI plugin does this because a pod can start before the agent. The pod's CNI result must have the final MAC
+// address. Otherwise, a restart of Nomad would recreate the pod's network (client/allocrunner, network_hook.go).
 func setBridgeMAC(bridge, mac string) error {
 	want, err := net.ParseMAC(mac)
 	if mac == "" || bridge == "" {

@@ -18,8 +18,8 @@ type Collector struct {
 	unowned map[netip.Addr]time.Time
 }
 
-// netnsExists reports whether the network namespace at a path still exists. A path in /proc counts as missing, because
-// its PID may belong to another process by now.
+// netnsExists reports whether the network namespace at a path still exists. It cannot verify /proc/PID/ns/net and
+// returns false, because the PID may belong to another process by now.
 func netnsExists(netns string) bool {
 	if netns == "" || strings.HasPrefix(netns, "/proc/") {
 		return false

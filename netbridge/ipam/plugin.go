@@ -88,8 +88,8 @@ func add(args *skel.CmdArgs) error {
 	}, n.CNIVersion)
 }
 
-// restrict applies the options NetworkPolicies and FilterSource to a new pod. The agent would be too late for this: the
-// pod could already send packets before the agent notices it.
+// restrict applies the options NetworkPolicies and FilterSource to a new pod. The CNI plugin must do this, because the
+// pod can send packets before the agent notices it.
 func restrict(args *skel.CmdArgs, n network, addr netip.Addr) error {
 	if n.IPAM.NetworkPolicies {
 		if err := policyrules.Isolate(n.Bridge, addr); err != nil {
