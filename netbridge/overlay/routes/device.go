@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// UnderlayMTU returns the MTU of the device that has the address, in bytes.
+// UnderlayMTU returns the MTU, in bytes, of the device that has the given address.
 func UnderlayMTU(endpoint netip.Addr) (int, error) {
 	addrs, err := netlink.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil {
@@ -33,8 +33,8 @@ func UnderlayMTU(endpoint netip.Addr) (int, error) {
 // DeviceNotFound reports whether the error means that the device does not exist.
 func DeviceNotFound(err error) bool { return errors.As(err, &netlink.LinkNotFoundError{}) }
 
-// Configure sets the device's MTU in bytes, sets the device up, and makes the given address its only IPv4 address.
-// This is safe while the device is in use. Configure also enables IP forwarding on this machine.
+// Configure sets the device's MTU in bytes, enables the device, and makes the given address its only IPv4 address. This
+// is safe while the device is in use. Configure also enables IP forwarding on this machine.
 func Configure(link netlink.Link, mtu int, host netip.Addr) error {
 	a := link.Attrs()
 	if a.MTU != mtu {

@@ -59,7 +59,7 @@ func Desired(g overlay.Goal, mtu int) Table {
 	return t
 }
 
-// Op is one change of the table.
+// Op is one change of the routing table.
 type Op struct {
 	Del   bool
 	Route Route

@@ -16,15 +16,15 @@ import (
 )
 
 const (
-	// ReceiveBufferSize is the buffer size of a netlink subscription, in bytes. It is large enough for the bursts of
-	// events that other programs cause.
+	// ReceiveBufferSize is the buffer size of a netlink subscription, in bytes. It is large enough for other programs
+	// that make many changes at once.
 	ReceiveBufferSize = 1 << 20
 	// resubscribeDelay is the time between attempts to subscribe.
 	resubscribeDelay = 200 * time.Millisecond
 )
 
-// Source subscribes to one kind of kernel event. The subscription ends when the channel is closed. The returned
-// function passes each relevant event to the callback, and blocks until the subscription ends.
+// Source subscribes to one kind of kernel event, until `done` is closed. The caller must run `read`, which blocks and
+// calls `changed` for each relevant event.
 type Source func(done <-chan struct{}, changed func(what string)) (read func(), err error)
 
 // Watch subscribes to the sources and returns. In the background, it passes their events to the callback until ctx
