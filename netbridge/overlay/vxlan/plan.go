@@ -35,7 +35,7 @@ func desired(g overlay.Goal, mtu int) table {
 	return t
 }
 
-// op sets or removes one neighbour, forwarding entry or route.
+// op sets or removes one kernel entry: a neighbour, a bridge FDB entry or a route.
 type op struct {
 	del  bool
 	kind kind
