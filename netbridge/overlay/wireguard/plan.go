@@ -17,11 +17,10 @@ import (
 )
 
 // firstKeepalive is the keepalive interval of a peer until its first handshake. Setting a keepalive makes WireGuard
-// start the handshake at once. This matters after the device was recreated, because the peer's old session no longer
-// works.
+// start the handshake at once. A recreated device drops a peer's packets until that handshake.
 //
-// A new peer gets the keepalive only after the firewall is open for it (see Repeat in [overlay.Changes]). An earlier
-// handshake would fail, and WireGuard would retry only after five seconds.
+// A new peer gets the keepalive only after the firewall is open for it (see Repeat in [overlay.Changes]). With a closed
+// firewall, the handshake would fail, and WireGuard would retry only after five seconds.
 const firstKeepalive = 25 * time.Second
 
 // peer is the current or the desired state of a peer.
@@ -143,7 +142,7 @@ func diff(k wgtypes.Key, want, have peer, exists, prune bool) (change, bool) {
 	if keepaliveDiffers {
 		c.cfg.PersistentKeepaliveInterval = &keepalive
 	}
-	// If only the keepalive differs, c.text is empty. Such a change must never create a peer.
+	// If only the keepalive differs, update the peer only if it still exists.
 	c.cfg.UpdateOnly = c.text == ""
 	return c, keepaliveDiffers || c.text != ""
 }

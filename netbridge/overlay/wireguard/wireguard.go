@@ -93,7 +93,7 @@ func (b *Backend) Ensure(g overlay.Goal) (overlay.Changes, error) {
 	errs := []error{err}
 	setPeers, removePeers := plan(peers, current(dev), names, g.Prune)
 	setRoutes, removeRoutes := routes.Plan(routes.Desired(g, b.mtu), have, g.Prune)
-	// Set peers before their routes, and remove peers after their routes.
+	// Add peers first, then change the routes, and remove peers last.
 	n, err := b.configurePeers(client, setPeers)
 	c.Set += n
 	c.Repeat = n > 0
@@ -179,8 +179,8 @@ func (b *Backend) createDevice() error {
 	return nil
 }
 
-// openDevice reads the device. It creates a new client each time, because a client that was created
-// before the kernel module was loaded does not find the kernel's devices.
+// openDevice reads the device. It opens a new wgctrl connection each time, because an old one would miss a kernel
+// module that was loaded later.
 func (b *Backend) openDevice() (*wgctrl.Client, *wgtypes.Device, error) {
 	client, err := wgctrl.New()
 	if err != nil {
