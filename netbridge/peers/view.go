@@ -20,8 +20,8 @@ type View struct {
 
 	peers map[fabric.ID]fabric.Node
 	guard removal.Guard[fabric.ID]
-	// doubt is true if the last list of nodes was incomplete. Consul may have lost its data, and the nodes need time to
-	// publish their records again. So Apply delays the removal of nodes that are missing from the next complete list.
+	// doubt is true if Consul's last answer suggested data loss. The nodes then need time to publish their records
+	// again, so Apply delays the next removals.
 	doubt bool
 }
 
