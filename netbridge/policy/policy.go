@@ -1,8 +1,8 @@
 // Package policy enforces NetworkPolicies on a Nomad client.
 //
 // The policy engine, kube-network-policies of SIG Network, accepts or drops each new connection. This package selects
-// which connections go to the engine. The engine has its own nftables rules for this selection, but they do not fit:
-//   - They support only one node name.
+// which connections go to the engine. The engine has its own nftables rules for this selection, but we cannot use them:
+//   - They support only one Kubernetes node, but a client can run pods of several.
 //   - They ignore a pod until its status has an address.
 //   - They stop enforcing when the process stops.
 package policy
@@ -42,8 +42,8 @@ import (
 
 const (
 	byUID, byAddress = "uid", "address"
-	// passInterval limits the rate of reconciles to one per interval, on average. This delay is small compared to the
-	// start of a container.
+	// passInterval is the minimum average time between two reconciles. It is short compared to the start of a
+	// container.
 	passInterval = 50 * time.Millisecond
 	// recheckInterval is the time between two reconciles if there is no event.
 	recheckInterval = 5 * time.Second
