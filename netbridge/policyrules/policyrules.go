@@ -1,6 +1,6 @@
 // Package policyrules writes the nftables table that sends new connections of pods to the policy engine (package
-// policy). The table fails closed: it drops the connections of unknown addresses, and the kernel drops queued packets
-// while no engine runs. Established connections always pass.
+// policy). The table fails closed: it drops the connections of unknown addresses, and all new connections that need a
+// decision while the engine is down. Established connections always pass.
 package policyrules
 
 import (
@@ -94,8 +94,9 @@ func Write(bridge string, modes Modes) error {
 
 // Isolate blocks the connections of a new pod, even if the agent is down.
 //
-// The table lets an address pass only if it is in one of two sets (see [Mode]). A previous pod may have left this
-// address there, so Isolate removes it. Isolate also creates the table if it is missing, for example after a reboot.
+// A previous pod with the same address may have been allowed to connect. So Isolate removes the address from the
+// table's lists of known pods (see [Mode]). Isolate also creates the table if it is missing, for example after a
+// reboot.
 func Isolate(bridge string, address netip.Addr) error {
 	if modes := Read(); modes != nil && modes[address] == Isolated {
 		return nil
@@ -180,8 +181,8 @@ func rules(bridge string, queue expr.Any) [][]expr.Any {
 		append(isolated(expr.MetaKeyOIFNAME, destination), drop),
 		slices.Concat(checked(source), state(expr.CtStateBitNEW), rule{queue}),
 		slices.Concat(checked(destination), state(expr.CtStateBitNEW), rule{queue}),
-		// The remaining packets of checked pods are invalid, for example because their TCP header is truncated. Drop
-		// them, because they can crash the policy engine (v0.8.0, parsePacket).
+		// Established and new connections were handled above, so these packets are invalid. Drop them, because a
+		// truncated TCP header can crash the policy engine (v0.8.0, parsePacket).
 		append(checked(source), drop),
 		append(checked(destination), drop),
 	}
