@@ -17,8 +17,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// A node reserves two things in Consul: address blocks for its pods, and one overlay address. These are the states of a
-// reservation. The state of an overlay address is empty until it is released.
+// These are the states of a reservation in Consul. A node reserves address blocks for its pods, and one overlay
+// address. An overlay address that is in use has the state "".
 const (
 	// Active is the state of a reserved block.
 	Active = "active"
@@ -190,7 +190,7 @@ func (r *Registry) readNode(ctx context.Context, id fabric.ID) (n *fabric.Node, 
 	return n, pair.ModifyIndex, nil
 }
 
-// pickBlocks chooses the node's address blocks. It returns them sorted, and the Consul writes that reserve the new
+// pickBlocks chooses the node's address blocks. It returns the sorted blocks, and a transaction that reserves the new
 // ones.
 //
 // The node keeps all blocks that it owns in Consul or that its pods use. If it needs more, it takes blocks that were

@@ -53,8 +53,8 @@ func (r *Registry) Enroll(ctx context.Context, id fabric.ID, blocks int, podCIDR
 	return token.SecretID, nil
 }
 
-// reserve reserves the addresses of a node, but publishes no record. It also writes a first heartbeat, so that the
-// controller can release the addresses if the node never joins.
+// reserve reserves the addresses of a node, but publishes no record. It also starts the node's heartbeat timeout, so
+// that the controller can release the addresses if the node never joins.
 func (r *Registry) reserve(ctx context.Context, q Request) (err error) {
 	if q.Settings, err = r.Settings(ctx); err != nil {
 		return err

@@ -36,8 +36,8 @@ type Record struct {
 // The result also has an entry for each node whose record was deleted, but whose heartbeat key remains. Such a node
 // still has reserved addresses, which the caller may have to release.
 func (r *Registry) Records(ctx context.Context) (map[fabric.ID]Record, error) {
-	// Read the heartbeats before the records. A node that joins between the two reads then seems to have never sent a
-	// heartbeat. This is safe, because Release never removes such a node.
+	// Read the heartbeats first. In the other order, a node that joins between the two reads would seem to have lost
+	// its record.
 	seen, err := r.list(ctx, seenDir)
 	if err != nil {
 		return nil, err

@@ -19,8 +19,7 @@ const (
 	// pingInterval is how often the watcher checks that Consul is reachable. A blocking query alone would take a minute
 	// to notice a lost connection.
 	pingInterval = 5 * time.Second
-	// recheckInterval is how long the watcher waits before it checks an incomplete list of nodes again. It does this
-	// only if it watches the records in groups (Watcher.Parts > 1).
+	// recheckInterval is how long a watcher with several queries waits before it checks an incomplete list again.
 	recheckInterval = 5 * time.Second
 )
 
@@ -96,7 +95,7 @@ func (w *Watcher) Run(ctx context.Context) {
 			if l.Incomplete == nil {
 				known = l.Nodes
 			} else {
-				// The list may lack nodes, so check again later. No query reports when Consul is intact again.
+				// The list may lack nodes. Poll, because Consul sends no event when its data is restored.
 				recheck = time.After(recheckInterval)
 			}
 			w.Handle(l)
@@ -116,8 +115,8 @@ func (w *Watcher) watch(ctx context.Context, prefix string, reconnected <-chan s
 			return
 		}
 		// Detect changes by comparing the records, because Consul's index for a key prefix is unreliable. The index
-		// stays the same when a parent tree is deleted. And if the prefix has no keys, the index changes whenever any
-		// other key changes (agent/consul/state/kvs.go, kvsListTxn).
+		// stays the same after a recursive delete of a shorter prefix. And if the prefix has no keys, the index changes
+		// whenever any other key changes (agent/consul/state/kvs.go, kvsListTxn).
 		if !a.same(last) {
 			handle(a)
 		}
@@ -155,8 +154,8 @@ func (w *Watcher) ping(ctx context.Context, n int) []chan struct{} {
 	return reconnected
 }
 
-// query sends one blocking query. When Consul becomes reachable after an outage, the query may hang on a dead
-// connection. So it is then aborted with [consulwatch.ErrRestart], and the caller repeats it.
+// query sends one blocking query. After an outage of Consul, the query may hang on a dead connection. So a signal on
+// `reconnected` aborts it with [consulwatch.ErrRestart].
 func (w *Watcher) query(q *api.QueryOptions, prefix string,
 	reconnected <-chan struct{}) (answer, *api.QueryMeta, error) {
 	ctx, cancel := context.WithCancelCause(q.Context())
@@ -170,7 +169,7 @@ func (w *Watcher) query(q *api.QueryOptions, prefix string,
 	}()
 	q = q.WithContext(ctx)
 	// A query with a WaitIndex can go to any Consul server, because the server waits until it has newer data. A query
-	// without one must go to the leader. Another server may have just started or lag behind, and could omit new nodes.
+	// without one must go to the leader. A follower could return an outdated list.
 	q.AllowStale = q.WaitIndex > 0
 	pairs, meta, err := w.Registry.client.KV().List(w.Registry.prefix+prefix, q)
 	if err != nil && context.Cause(ctx) == consulwatch.ErrRestart {
