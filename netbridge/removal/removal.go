@@ -1,6 +1,7 @@
 // Package removal decides when to remove entries that are missing from a list, such as a list in Consul. If few entries
-// are missing, the caller can remove them at once. If many vanish together, or if the list may be incomplete, the store
-// may have lost its data. In that case, the caller must wait until the entries have been missing for a while.
+// are missing, the caller can remove them at once. If many vanish together, or if the list may be incomplete, the
+// source of the list may have lost its data. In that case, the caller must wait until the entries have been missing for
+// a while.
 package removal
 
 import (
@@ -12,8 +13,8 @@ import (
 // DefaultHold is the default of [Guard.Hold].
 const DefaultHold = 5 * time.Minute
 
-// Guard delays the removal of entries that vanish from a list, if the list's source may have lost data. It is not
-// safe for concurrent use.
+// Guard decides when the caller may delete its copy of an entry that has vanished from a list. It is not safe for
+// concurrent use.
 type Guard[K cmp.Ordered] struct {
 	// Hold is how long Check delays the removal of a missing entry when it suspects data loss. 0 means
 	// [DefaultHold].
@@ -40,8 +41,8 @@ func (g *Guard[K]) Doubt(until time.Time) {
 //
 // If an entry comes back and vanishes again, its delay starts again.
 func (g *Guard[K]) Check(now time.Time, missing []K, total int) (remove, hold []K, recheckAt time.Time) {
-	// Suspect data loss if the caller has recently reported a doubt, or if most entries are missing. One missing entry
-	// does not count as "most".
+	// Suspect data loss if [Guard.Doubt] was called recently, or if most entries are missing. One missing entry does
+	// not count as "most".
 	suspicious := !now.After(g.doubtUntil) || len(missing) > 1 && 2*len(missing) > total
 	missingSince := map[K]time.Time{}
 	for _, k := range slices.Sorted(slices.Values(missing)) {
