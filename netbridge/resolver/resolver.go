@@ -148,7 +148,7 @@ func (r *Resolver) resolve(req *dns.Msg, zone *Zone) (*dns.Msg, string) {
 	case cached != nil && !stale:
 		return cached, FromCache
 	}
-	// Run the query in the background. It continues after this call has returned, because other clients and the cache
+	// Run the query in the background. It continues after this call has returned, because other callers and the cache
 	// also need the answer.
 	result := r.queries.DoChan(fmt.Sprint(zone.Servers, q), func() (any, error) {
 		m, err := query(zone.Servers, q)

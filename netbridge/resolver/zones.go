@@ -8,7 +8,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Zone is a group of names with its own servers.
+// Zone is a set of DNS domains, and the DNS servers that answer for them.
 type Zone struct {
 	// Name is the value of the label "zone" in metrics.
 	Name string
@@ -40,8 +40,8 @@ func findZone(zones []Zone, name string) *Zone {
 	return nil
 }
 
-// reverseAddr returns the IPv4 address in the name of a reverse lookup, such as 4.3.2.1.in-addr.arpa. (RFC 1035, 3.5).
-// For other names, it returns the zero value.
+// reverseAddr parses a reverse DNS name, such as "4.3.2.1.in-addr.arpa.", into an IPv4 address. For other names, it
+// returns the zero value.
 func reverseAddr(name string) netip.Addr {
 	host, ok := strings.CutSuffix(name, ".in-addr.arpa.")
 	if !ok {
