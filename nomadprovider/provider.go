@@ -186,8 +186,8 @@ func (p *Provider) runBurst(ctx context.Context, nodes []*node.Node, recorder re
 	burst.Run(ctx, o)
 }
 
-// region returns the configured Nomad region. If none is configured, it asks Nomad. If that fails, it returns "". A
-// request with an empty region goes to the region of the Nomad agent that receives the request.
+// region returns the configured Nomad region. If none is configured, it asks Nomad. If that fails, it returns "", which
+// selects Nomad's default region.
 func (p *Provider) region(clients *node.Clients) string {
 	if p.Config.Nomad.Region != "" {
 		return p.Config.Nomad.Region
