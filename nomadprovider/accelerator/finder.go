@@ -78,8 +78,8 @@ func (f *Finder) namespace(c node.ClientInfo) (name string, ok bool) {
 	return "", false
 }
 
-// testClient tests KVM on a client and stores the result. It reports whether to continue with other clients: all tests
-// would fail if the Nomad token lacks a permission.
+// testClient tests KVM on a client and stores the result. It returns false if the Nomad token lacks a permission, so
+// that the caller stops testing.
 func (f *Finder) testClient(ctx context.Context, c node.ClientInfo, namespace string) bool {
 	works, err := Supports(ctx, f.Nomad, f.Cluster, namespace, c.ID, c.Pool, translate.AcceleratorKVM)
 	if err == nil {

@@ -98,7 +98,7 @@ func job(id, namespace, client, pool, accelerator string) *api.Job {
 	}
 }
 
-// JobIDPrefix returns the prefix of the IDs of a Kubernetes cluster's test jobs. No other jobs have it.
+// JobIDPrefix returns the ID prefix of the Nomad jobs that test KVM. Each Kubernetes cluster has a different prefix.
 func JobIDPrefix(cluster string) string { return "nomad-kubelet-vm-test-" + cluster + "-" }
 
 // Supports runs a test VM on the given Nomad client with the given qemu accelerator, such as kvm. It reports whether
