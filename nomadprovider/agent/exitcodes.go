@@ -52,8 +52,8 @@ func (r *runs) readEvents(ctx context.Context, stream client.EventsResult, since
 	}
 }
 
-// ended adds Docker's exit code to an exit that the runtime has recorded. The runtime cannot see the code itself. Other
-// exits are ignored: those of placeholders, and of containers that belong to no pod.
+// ended stores the exit code that Docker reports for a container, because the runtime cannot see it. It ignores
+// placeholders, and containers that belong to no pod.
 func (r *runs) ended(ctx context.Context, name, id string, code int32) {
 	run, err := r.Dir.Read(name)
 	if err != nil || !slices.ContainsFunc(run.Ends, func(e podruns.End) bool { return e.ID == id }) {

@@ -187,7 +187,7 @@ func (v *volume) Commit() error {
 }
 
 func countFiles(dir string) (n int) {
-	// Ignore errors. At worst, the count is too low, and Commit replaces a volume that has not changed.
+	// Ignore errors. At worst, they cause a needless update of the volume.
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err == nil && !d.IsDir() {
 			n++

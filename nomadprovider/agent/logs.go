@@ -73,8 +73,7 @@ func (a *Agent) read(ctx context.Context, path, container string, o *corev1.PodL
 	o.Follow = o.Follow && container != ""
 	engine, err := filepath.EvalSymlinks(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		// The container has just exited, and Docker has deleted its log file. Before that, the runtime has replaced
-		// our symbolic link with a hard link to the file. So resolve the path again.
+		// The container has just exited, and the runtime has moved its log. So resolve the path again.
 		o.Follow = false
 		engine, err = filepath.EvalSymlinks(path)
 	}

@@ -128,8 +128,8 @@ func (a *Agent) networkOf(r *http.Request) (*netdial.Namespace, error) {
 	return a.network(r.Context(), p)
 }
 
-// namespaces is the directory in which Nomad creates network namespaces (client/lib/nsutil). Nomad uses it only for
-// allocations without Docker containers.
+// namespaces is the directory in which Nomad creates network namespaces (see Nomad's package nsutil). Nomad uses it
+// only for allocations without Docker containers.
 const namespaces = "/var/run/netns"
 
 // network returns the network namespace of a pod, or nil for a pod in the client's network. Probes and port forwarding

@@ -112,9 +112,8 @@ func (r *runs) follow(ctx context.Context, watcher *fsnotify.Watcher) {
 	}
 }
 
-// readAll reads the record files of all containers. Some exit codes may still be unknown, so the caller must replay
-// Docker's past events. readAll returns the time from which to replay them. This is the earliest start of a container
-// without an exit code, or else the current time.
+// readAll reads the record files of all containers. Exit codes are missing for containers that ended while the agent
+// was down. The caller gets them from Docker's past events, starting at the returned time.
 func (r *runs) readAll() (since time.Time) {
 	since = time.Now()
 	names, err := r.Dir.Names()
@@ -370,7 +369,7 @@ func (r *runs) serveRuns(w http.ResponseWriter, q *http.Request) {
 	}
 }
 
-// changesSince returns a Change for each container that has changed or was removed since the previous call. The map
+// changesSince returns a Change for each container that has changed or was removed since the previous call. `sent`
 // remembers what was already returned, so pass the same map to each call. The returned channel is closed at the next
 // change.
 func (r *runs) changesSince(sent map[string]int) (out []agentapi.Change, changed <-chan struct{}) {
