@@ -22,14 +22,14 @@ type Entry struct {
 	Image string `json:"image,omitempty"`
 	// SizeMB is the disk's size in MiB. If it is 0, the disk is as large as the image.
 	SizeMB int64 `json:"sizeMB,omitempty"`
-	// Raw is true for an unformatted disk that is kept when its VM is deleted.
+	// Raw is true for the disk of a claim. It has qemu's raw format, and outlives the VM.
 	Raw bool `json:"raw,omitempty"`
 	// ReadOnly is true for a read-only disk. A raw disk that is read-only must already exist.
 	ReadOnly bool `json:"readOnly,omitempty"`
 	// Label is the label of the disk's ISO 9660 file system. It is empty for other kinds of disks.
 	Label string `json:"label,omitempty"`
-	// Archive is true if the disk is a tar archive. The next entries of the list are the archive's files. The archive
-	// also contains the field Process.
+	// Archive is true if the disk is a tar archive. The next entries of the list are the archive's files. The agent
+	// adds the command and environment from Process.
 	Archive bool     `json:"archive,omitempty"`
 	Process *Process `json:"process,omitempty"`
 	// File is the path of a file, relative to its volume or disk.
