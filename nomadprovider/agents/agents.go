@@ -268,9 +268,9 @@ func (a *Agents) connection(client string) (c *connection, changed <-chan struct
 // metaRetryPause is the time between two attempts to write the metadata of a client.
 const metaRetryPause = 10 * time.Second
 
-// updateMeta writes the protocol version of each agent into the metadata of its Nomad client. It removes the version
-// from clients that are not in `assigned`, the set of clients that should run an agent. So a client keeps the version
-// while its agent restarts. updateMeta returns false if the caller must retry a failed write.
+// updateMeta writes the protocol version of each agent into the metadata of its Nomad client. The version stays while
+// the agent restarts. It is removed only if the client is no longer in `assigned`, the set of clients that should run
+// an agent. updateMeta returns false if the caller must retry a failed write.
 func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) (ok bool) {
 	ok = true
 	for _, client := range a.clients.List() {
@@ -288,8 +288,8 @@ func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) (ok b
 		_, err := a.nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{
 			NodeID: client.ID, Meta: map[string]*string{translate.AgentMeta: version},
 		}, (&api.QueryOptions{}).WithContext(ctx))
-		// Retry a failed write only if the client's agent is connected. A disconnected client may stay down for a long
-		// time, and Run calls updateMeta anyway when the client changes.
+		// Retry a failed write only if the agent is connected. Without an agent, the machine may be down for a long
+		// time.
 		ok = ok && (err == nil || c == nil)
 		switch {
 		case err == nil || ctx.Err() != nil:
