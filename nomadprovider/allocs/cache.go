@@ -198,8 +198,10 @@ func (c *Cache) Registered(uid types.UID, j Job) {
 }
 
 // deregistered handles the event that Nomad sends when it stops or purges a job. It removes only a purged job from the
-// cache. A job was purged if its ModifyIndex is lower than the event's Raft index: a stop or a new registration would
-// have updated the ModifyIndex.
+// cache.
+//
+// For a stopped job, an update with the same Raft index arrives first. So if the cached job is older than this event,
+// the job was purged.
 func (c *Cache) deregistered(k jobKey, index uint64) {
 	c.mu.Lock()
 	e := c.entry(k)
@@ -324,8 +326,8 @@ func (c *Cache) handleAlloc(ev nomadstream.Event) error {
 }
 
 // These are the event types for a job that was stopped or purged (nomad/structs/event.go). Some Nomad versions report a
-// purge only in the topic of evaluations, so the cache reads that topic. [Cache.deregistered] distinguishes a stop from
-// a purge.
+// purge only as an evaluation event, so the cache subscribes to those events, too. [Cache.deregistered] distinguishes a
+// stop from a purge.
 const (
 	typeDeregistered      = "JobDeregistered"
 	typeBatchDeregistered = "JobBatchDeregistered"

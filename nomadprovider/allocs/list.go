@@ -60,7 +60,7 @@ func (c *Cache) dropMissing(s *namespaceSync, jobs map[jobKey]Job, index uint64)
 			if _, ok := jobs[k]; ok || e.Job.Namespace != s.namespace {
 				continue
 			}
-			// Remove only jobs that are not newer than the list. A newer job was registered after Nomad made the list.
+			// Keep a job that was registered after Nomad answered the list request.
 			if e.Job.ModifyIndex <= index {
 				gone = append(gone, k)
 			}

@@ -9,9 +9,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// dropRefused hides container starts that the runtime has refused. After a Nomad client restarts, it may try to start
-// a finished container that must not run again. The runtime refuses that start, but Nomad still records it.
-// dropRefused removes such starts from each task's events and restart count.
+// dropRefused removes refused start attempts from each task's events and restart count. After a Nomad client restarts,
+// it may try to run a finished container again. The runtime refuses this, but Nomad still records the attempt.
 func dropRefused(a *api.Allocation) {
 	for _, ts := range a.TaskStates {
 		var refused uint64
