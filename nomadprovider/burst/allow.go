@@ -21,9 +21,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// retryInterval is the delay before the controller retries a pod that Nomad had no capacity for, or a refused eviction.
-// The controller must poll, because no event reports when a retry would succeed. For example, capacity becomes free
-// when another user's Nomad job ends, but our Nomad token cannot see that job.
+// retryInterval is the delay before the controller tries again to burst or evict a pod. The controller must poll,
+// because no event reports when a retry would succeed. For example, capacity becomes free when another user's Nomad job
+// ends, but our Nomad token cannot see that job.
 const retryInterval = 10 * time.Second
 
 // refusal is the reason why a pod must not burst to a virtual node.
@@ -107,9 +107,9 @@ func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) er
 	return nil
 }
 
-// allow saves the pod's tolerations in the API server, and sets the burst label to "allowed". It takes a copy of the
-// pod that already has the virtual node's toleration. The patch replaces all tolerations, so it includes the resource
-// version to detect concurrent changes.
+// allow saves the pod's tolerations in the API server, and sets the burst label to "allowed". The caller must add the
+// new toleration first. The patch replaces all tolerations, so it includes the resource version to detect concurrent
+// changes.
 func (c *controller) allow(ctx context.Context, pod *corev1.Pod, n *Node, waited time.Duration) error {
 	patch, err := json.Marshal(map[string]any{
 		"metadata": map[string]any{"resourceVersion": pod.ResourceVersion, "labels": map[string]string{label: allowed}},

@@ -35,8 +35,8 @@ const (
 	// refusedLimit is how long the controller retries a refused eviction. After that, the workload loses its
 	// placeholder pod for the same length of time, so that other workloads can use the capacity.
 	refusedLimit = time.Minute
-	// unreadyLimit is how long a workload keeps its reserved capacity while it cannot move a pod, because some of its
-	// pods are not ready.
+	// unreadyLimit is how long the controller waits for a workload's pods to become ready. It then frees the reserved
+	// capacity.
 	unreadyLimit = 10 * time.Minute
 	// flapWindow is how long after an eviction the controller watches for a new burst of the same workload. The setting
 	// burst.after extends this time. A new burst shows that the eviction was useless.
@@ -52,8 +52,7 @@ const (
 type moveState struct {
 	// evicted is the last evicted pod. The informer's cache may not show the eviction yet.
 	evicted types.UID
-	// newest is the creation time of the newest burst pod, as seen at the last eviction. flapUntil is the end of that
-	// eviction's flapWindow.
+	// These fields detect a useless eviction: a burst pod that is created after `newest` and before flapUntil.
 	newest, flapUntil time.Time
 	pause             time.Duration
 	pausedUntil       time.Time
@@ -61,7 +60,7 @@ type moveState struct {
 	blockedSince time.Time
 }
 
-// workload has the active pods of a ReplicaSet or StatefulSet.
+// A workload groups the active pods of a ReplicaSet or StatefulSet.
 type workload struct {
 	id string
 	// movable are the pods that can move from a virtual node back to a regular node, in the order of eviction. The
@@ -179,7 +178,7 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 		return nil // the watch event of the eviction requeues the workload
 	}
 	// A pod with spread or anti-affinity rules might not fit on the reserved node. Its replacement would then need the
-	// virtual node again. So keep the pod if that is no longer allowed.
+	// virtual node again. So evict such a pod only if the workload may still burst.
 	n := c.node(pod.Spec.NodeName)
 	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
 		c.blocked(w, state, refusedLimit)
@@ -220,8 +219,8 @@ func (c *controller) blocked(w *workload, state *moveState, limit time.Duration)
 	c.workloadQueue.Add(w.id)
 }
 
-// complete reports whether the workload can afford an eviction. It must have all its replicas. All pods must be ready,
-// except those that wait to move back.
+// complete reports whether a pod of the workload can be evicted safely. The workload must have all its replicas. All
+// pods must be ready, except those that wait to move back.
 //
 // The desired number of replicas comes from the API server, because the replacement of the last evicted pod may not
 // exist yet.
@@ -236,7 +235,7 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		// Do not wait for missing replicas if the pod is pending. A StatefulSet creates no further pods until this one
+		// A pending pod can be evicted even if replicas are missing. The StatefulSet creates them only after this pod
 		// runs.
 		replicas := int(*set.Spec.Replicas)
 		return replicas > 1 && (replicas == w.size() || pending(pod)), nil
@@ -245,8 +244,8 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	// Move no pods during a rollout. In a rollout, this ReplicaSet has only some of the Deployment's replicas, so its
-	// size differs from the Deployment's desired number.
+	// Do not move pods during a rollout. In a rollout, this ReplicaSet has only some of the Deployment's replicas, so
+	// its size differs from the Deployment's desired number.
 	desired, ok := set.Annotations["deployment.kubernetes.io/desired-replicas"]
 	rollout := ok && desired != strconv.Itoa(w.size())
 	return !rollout && w.size() > 1 && int(*set.Spec.Replicas) == w.size(), nil

@@ -34,9 +34,8 @@ const (
 	ownerLabel = translate.Domain + "/installation"
 )
 
-// reservable reports whether the controller can reserve capacity for a pod on a regular node. The pod must be allowed
-// to preempt the pod that holds the reservation. Pods with host ports do not qualify, because Pod Security forbids
-// reserving these ports.
+// reservable reports whether a placeholder pod can stand in for the given pod. The given pod needs a priority that can
+// preempt the placeholder pod. Host ports are not supported, because placeholder pods may not use them.
 func reservable(pod *corev1.Pod) bool {
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		if slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 }) {
