@@ -82,9 +82,8 @@ var (
 	_ controller.Qualifier   = (*provisioner)(nil)
 )
 
-// ShouldProvision implements [controller.Qualifier]. It returns false if kube-scheduler has selected a virtual node of
-// another nomad-kubelet for the claim. If the selected node is a regular node, it returns true. Provision then fails,
-// and the user sees the reason in an event.
+// ShouldProvision implements [controller.Qualifier]. It skips only the claims that belong to another nomad-kubelet. It
+// accepts a claim on a regular node, so that the user gets an event that explains the error.
 func (p *provisioner) ShouldProvision(ctx context.Context, claim *corev1.PersistentVolumeClaim) bool {
 	name := claim.Annotations[annSelectedNode]
 	if name == "" || p.node(name) != nil {
@@ -103,8 +102,8 @@ func (p *provisioner) node(name string) *Node {
 	return nil
 }
 
-// Provision implements [controller.Provisioner]. It creates a volume on a Nomad client of the claim's virtual node. The
-// volume has the name of the PersistentVolume.
+// Provision implements [controller.Provisioner]. It creates a directory for the claim on a Nomad client of the claim's
+// virtual node.
 func (p *provisioner) Provision(ctx context.Context, o controller.ProvisionOptions) (
 	*corev1.PersistentVolume, controller.ProvisioningState, error) {
 	node, err := p.nodeOf(o)
@@ -155,7 +154,7 @@ func (p *provisioner) choose(ctx context.Context, node *Node, claim *corev1.Pers
 	}), nil
 }
 
-// mountedWith finds the pods that use the given claim, and returns the names of all their claims.
+// mountedWith returns the names of all claims that share a pod with the given claim.
 func (p *provisioner) mountedWith(ctx context.Context, claim *corev1.PersistentVolumeClaim) (map[string]bool, error) {
 	pods, err := p.Kube.CoreV1().Pods(claim.Namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
