@@ -95,7 +95,7 @@ func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o co
 	log, err := s.o.Agents.Log(r.Context(), t.client, agentapi.LogRequest{
 		Name: runtimespec.LogName(t.pod.Namespace, t.pod.Name, string(t.pod.UID), t.container),
 		// While a container waits for a restart, `kubectl logs --previous` shows the run that has just ended, as on a
-		// kubelet. The agent calls that run's log the current one.
+		// kubelet. For the agent, this is still the current log, not the previous one.
 		Previous: o.Previous && (t.status == nil || t.status.State.Waiting == nil),
 		Options:  o,
 	})

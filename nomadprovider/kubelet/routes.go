@@ -109,8 +109,8 @@ func newTarget(pod *corev1.Pod, alloc *api.Allocation) *target {
 	return t
 }
 
-// find looks up the container that the request's URL names. If that fails, it returns the same HTTP status code and
-// error message as the kubelet.
+// find looks up the container in the request's URL. If that fails, it returns the same HTTP status code and error
+// message as the kubelet.
 func (s *Server) find(r *http.Request) (*target, int, error) {
 	t, code, err := s.findPod(r)
 	if err != nil {
@@ -122,8 +122,8 @@ func (s *Server) find(r *http.Request) (*target, int, error) {
 	return t, 0, nil
 }
 
-// findPod looks up the pod that the request's URL names. If that fails, it returns the same HTTP status code and error
-// message as the kubelet.
+// findPod looks up the pod in the request's URL. If that fails, it returns the same HTTP status code and error message
+// as the kubelet.
 func (s *Server) findPod(r *http.Request) (*target, int, error) {
 	ns, name := r.PathValue("namespace"), r.PathValue("pod")
 	pod, alloc, err := s.o.Pods.Find(ns, name)
