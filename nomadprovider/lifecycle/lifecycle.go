@@ -122,8 +122,8 @@ type checkpoint struct {
 	Results map[probes.Kind]bool `json:"results,omitempty"`
 }
 
-// Update takes the latest record of a container. If the container has started, Update starts its hooks and probes. If
-// the container has exited, Update stops them.
+// Update receives the latest record of a container. If the container has started, Update starts its hooks and probes.
+// If the container has exited, Update stops them.
 func (m *Manager) Update(name string, run podruns.Run) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
