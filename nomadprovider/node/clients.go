@@ -52,8 +52,7 @@ type Clients struct {
 	subs map[chan struct{}]struct{}
 }
 
-// NewClients returns an empty list. Nomad is reported as unhealthy until
-// [Clients.Run] has reached it.
+// NewClients returns an empty cache of Nomad clients. It reports Nomad as unhealthy until [Clients.Run] has connected.
 func NewClients(nomad *api.Client, log hclog.Logger, clk clock.WithTicker) *Clients {
 	return &Clients{
 		nomad: nomad, log: log, clock: clk,

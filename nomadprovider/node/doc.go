@@ -1,18 +1,15 @@
-// Package node maintains the Kubernetes Node of each virtual node, based on the
-// Nomad clients of a node pool.
+// Package node maintains the Kubernetes Node of each virtual node, based on the Nomad clients of a node pool.
 //
-// [Clients] keeps a list of the Nomad clients, updated by Nomad's event stream.
-// It also reports whether Nomad is healthy. The stream can stay open on a server
-// that has lost its leader, so Clients polls for the leader, too.
+// [Clients] keeps a list of the Nomad clients, updated by Nomad's event stream. It also reports whether Nomad is
+// healthy. The stream can stay open on a server that has lost its leader, so Clients polls for the leader, too.
 //
-// [Node] registers one Node, renews its lease, and updates its capacity, labels,
-// taints and conditions. It recreates the Node if somebody deletes it. It never
-// takes over the Node of another kubelet, and it does not change taints and
+// [Node] registers one Node, renews its lease, and updates its capacity, labels, taints and conditions. It recreates
+// the Node if somebody deletes it. It never takes over the Node of another kubelet, and it does not change taints and
 // conditions that others set.
 //
 // The condition nomad-kubelet.io/NomadReachable changes as soon as Nomad's health changes. Ready becomes False only
 // after the configured delay UnreachableAfter. The delay protects the pods: they keep running while Nomad's servers are
-// unreachable, but Kubernetes evicts the pods of a NotReady node.
+// unreachable, but Kubernetes would evict them from a NotReady node.
 //
 // The Node's capacity is the sum of the ready and eligible clients of the pool. Nomad measures CPU in MHz. The package
 // converts MHz to cores at one rate: the highest MHz per core among the clients. The CPU requests of pods are converted

@@ -37,7 +37,7 @@ type fault struct {
 type readyCondition struct {
 	ready           bool
 	reason, message string
-	// recheck is set while Nomad has a problem. It is the time left until Ready becomes False.
+	// recheck is the time left until Ready becomes False, or zero if no such change is pending.
 	recheck time.Duration
 }
 

@@ -110,7 +110,7 @@ func (s *poolSummary) addResources(ready []ClientInfo, podsPerClient int) {
 }
 
 // resourceList returns the amounts as Kubernetes resources. It converts MHz to cores with mhzPerCore. The CPU requests
-// of pods use the same rate.
+// of pods use the same factor.
 func (s *poolSummary) resourceList(mhz, memMB, diskMB, pods int64, devs map[string]int64) corev1.ResourceList {
 	const mib = 1 << 20
 	l := corev1.ResourceList{
