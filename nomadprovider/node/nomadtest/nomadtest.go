@@ -157,7 +157,7 @@ func (a *Agent) Run(t testing.TB, job *api.Job) *api.AllocationListStub {
 		}
 		return len(stub.TaskStates) > 0
 	})
-	// The agent leaves its tasks running when it stops, so stop the job first.
+	// Nomad leaves its tasks running when it stops, so stop the job first.
 	t.Cleanup(func() {
 		if _, _, err := a.Client.Jobs().Deregister(*job.ID, false, nil); err != nil {
 			return // the test has stopped the agent
