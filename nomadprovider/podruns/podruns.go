@@ -53,8 +53,8 @@ type Run struct {
 	Next time.Time `json:"next,omitzero"`
 	// WaitingID is the container's Docker ID while it waits for the agent to allow its start. Otherwise it is empty.
 	WaitingID string `json:"waits,omitempty"`
-	// Placeholder is the Docker ID of the container whose process only sleeps until the real program may start. It is
-	// empty if there is none. A VM sets it, too, while qemu waits for the agent.
+	// Placeholder is the Docker ID of the placeholder process, or empty if none runs. For a VM, it is not empty while
+	// qemu waits for the agent.
 	Placeholder string `json:"standIn,omitempty"`
 }
 
@@ -276,7 +276,7 @@ func Allocation(name string) string { return name[max(0, len(name)-allocationLen
 // allocationLength is the length of a Nomad allocation ID.
 const allocationLength = 36
 
-// Await waits until the agent calls [Dir.Allow] for a container. It returns false if limit passes first.
+// Await waits until the agent calls [Dir.Allow] for a container. It returns false after the given timeout.
 func (d Dir) Await(name, id string, limit time.Duration) (bool, error) {
 	watcher, err := fsnotify.NewWatcher()
 	if err != nil {
