@@ -230,10 +230,8 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 	}), nil
 }
 
-// cloneShared supports volumes with mountPropagation Bidirectional. [unshareMounts] would stop their mounts from
-// reaching the client, so cloneShared saves a copy of each such mount.
-//
-// Call cloneShared first, then unshareMounts, and then the returned function, which attaches the copies.
+// cloneShared keeps mountPropagation Bidirectional working, which [unshareMounts] would break. It clones the mounts of
+// such volumes. Call unshareMounts next, and then the returned function, which attaches the clones.
 func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
 	trees := map[int]int{}
 	for i, m := range mounts {

@@ -57,6 +57,5 @@ func (c *call) createPlaceholder(name string, spec, process object, mounts []mou
 		c.writeMetadata(metadata{Name: name, Placeholder: true}))
 }
 
-// endCommand is the argument that makes this program exit at once. It runs in place of a container that could not be
-// created.
+// endCommand is a subcommand that exits at once. It replaces the program of a container that could not be created.
 const endCommand = "end"

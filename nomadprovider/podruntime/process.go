@@ -36,9 +36,9 @@ func (c *call) exec() error {
 	return process.write(c.process)
 }
 
-// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container. For a pod, this is a field of the runtime's
-// instructions. For other containers, hasGPU looks for GPU IDs in NVIDIA_VISIBLE_DEVICES. The value "all" does not
-// count, because many images set it themselves.
+// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container. A pod's job states this explicitly. For other
+// jobs, hasGPU looks for GPU IDs in NVIDIA_VISIBLE_DEVICES. The value "all" does not count, because many images set it
+// themselves.
 func hasGPU(process object, want *runtimespec.Container) bool {
 	if want != nil {
 		return want.GPU
@@ -92,7 +92,7 @@ func edit(process object, want *runtimespec.Container, address string, first boo
 		if err := errors.Join(user.get("gid", &old), user.get("additionalGids", &others)); err != nil {
 			return err
 		}
-		// Remove the image's primary group from the additional groups, where Docker has added it.
+		// Docker has copied the image's primary group to the additional groups. Remove this copy.
 		others = slices.DeleteFunc(others, func(gid int64) bool { return gid == old })
 		if err := errors.Join(
 			user.set("gid", *want.Group), user.set("additionalGids", others), process.set("user", user),

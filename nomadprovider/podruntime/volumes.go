@@ -121,8 +121,7 @@ func emptyDir(allocation string, v runtimespec.Volume) (string, error) {
 	return at, err
 }
 
-// shareVolumes gives a group access to each of the listed volumes. The map has a group ID for each mount path in the
-// container.
+// shareVolumes applies fsGroup to mounted volumes. The map has a group ID for each mount path in the container.
 func shareVolumes(mounts []mount, groups map[string]int64) error {
 	for _, m := range mounts {
 		if gid, ok := groups[m.Destination]; ok {

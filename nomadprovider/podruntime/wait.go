@@ -17,8 +17,8 @@ const (
 	// maxWait is the longest time that the runtime blocks runc's create command. The limit is short, because Docker
 	// cannot remove images while the command runs.
 	maxWait = 5 * time.Second
-	// restartTime is how long Nomad needs to restart a container, plus a margin. The placeholder process subtracts it
-	// from the restart back-off, so that the real container starts on time.
+	// restartTime is how long Nomad needs to restart a container, plus a margin. The placeholder process exits early by
+	// this amount, so that the real container starts on time.
 	restartTime = 1500 * time.Millisecond
 )
 
