@@ -12,7 +12,7 @@ import (
 )
 
 // The agent stops a pod when activeDeadlineSeconds expires, even while nomad-kubelet is down. The job does not contain
-// the deadline, because users can shorten the deadline while the pod runs.
+// the deadline, because users can change the deadline, and we never update a job.
 
 // deadlineOf returns when the pod's activeDeadlineSeconds expires, or zero if the pod has no deadline yet.
 func deadlineOf(pod *corev1.Pod, s *corev1.PodStatus) time.Time {
@@ -40,8 +40,8 @@ func (c *Controller) activeDeadline(p *pass, s *corev1.PodStatus) (left time.Dur
 	return max(left, 0), left <= 0
 }
 
-// untilDeadline fails the pod if its activeDeadlineSeconds has expired. Otherwise, it calls step. It does not stop
-// containers, so use it only for a pod that has no running container.
+// untilDeadline runs a reconcile step, unless the pod's activeDeadlineSeconds has expired. In that case, it fails the
+// pod without stopping containers. So use it only for a pod that has no running container.
 func (c *Controller) untilDeadline(
 	ctx context.Context, p *pass, step func(context.Context, *pass) (time.Duration, error),
 ) (time.Duration, error) {
@@ -88,7 +88,7 @@ func (c *Controller) sendDeadline(ctx context.Context, p *pass, s *corev1.PodSta
 	return 0
 }
 
-// sentDeadline is the expiry time of activeDeadlineSeconds that was sent to the agent for an allocation.
+// sentDeadline records which deadline the agent has received for an allocation.
 type sentDeadline struct {
 	alloc string
 	at    time.Time

@@ -18,7 +18,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// terminate stops the containers of a pod that is being deleted. When they have exited, it reports the last status and
+// terminate stops the containers of a pod that is being deleted. When they have exited, it reports the final status and
 // removes the pod.
 func (c *Controller) terminate(ctx context.Context, p *pass) (time.Duration, error) {
 	if !p.registered {
@@ -80,8 +80,8 @@ func (c *Controller) removePod(ctx context.Context, p *pass, last corev1.PodStat
 
 // stopJob stops a job, unless it is already stopped. It does not purge the job, so the logs stay.
 //
-// Call stopJob even if the allocation has ended. Otherwise, Nomad before 1.7.7 can run the job again after an update of
-// the client's node record (hashicorp/nomad#19564).
+// Call stopJob even if the allocation has ended. Nomad 1.7.6 and older could otherwise run the job again
+// (hashicorp/nomad#19564).
 func (c *Controller) stopJob(ctx context.Context, job allocs.Job) error {
 	if job.Stopped {
 		return nil

@@ -71,7 +71,7 @@ func (c *Controller) endedByAgent(p *pass) bool {
 	return needed || sidecars > 1
 }
 
-// killRetry is the delay before containers that have not ended are killed again.
+// killRetry is the delay between two attempts to kill a container.
 const killRetry = 2 * time.Second
 
 // killAt kills the running tasks if the deadline has passed. It returns the delay until the caller must call it again.

@@ -72,8 +72,8 @@ func (c *Controller) readMessage(ctx context.Context, p *pass, ct *corev1.Contai
 	return nil
 }
 
-// terminationMessage returns the termination message for one exit of a container. It takes Nomad's event for that exit.
-// For a VM, the result also has the exit code of the command in the guest, if known.
+// terminationMessage returns the termination message for one exit of a container. For a VM, the result also has the
+// exit code of the command in the guest, if known.
 func (c *Controller) terminationMessage(
 	ctx context.Context, p *pass, ct *corev1.Container, alloc *api.Allocation, end *api.TaskEvent,
 ) (m translate.Message, err error) {

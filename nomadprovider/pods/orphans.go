@@ -19,8 +19,8 @@ import (
 // controller logs an error and delays the deletion (the setting orphanGuard). This gives an operator time to stop
 // nomad-kubelet.
 
-// fewOrphans is the largest number of orphans (jobs whose pod is missing) that the controller deletes without a delay.
-// There is one exception: the controller also waits if it has two or more jobs, and all of them are orphans.
+// fewOrphans is the largest number of orphans that the controller deletes without a delay. The limit drops to 1 if all
+// jobs are orphans.
 const fewOrphans = 3
 
 // orphanGuard records when the controller first saw too many jobs whose pod is missing.

@@ -29,7 +29,7 @@ func (r retry) withFailure(alloc string, now time.Time) retry {
 	if r.alloc == alloc {
 		return r
 	}
-	// Start at Backoff(2), which is 10 s. This is the first delay of the kubelet's image pull back-off.
+	// The kubelet's image pull back-off starts at 10 s. Backoff reaches this value in its second step.
 	delay := podruns.Backoff(r.failures + 2)
 	return retry{alloc: alloc, failures: r.failures + 1, at: now.Add(delay)}
 }

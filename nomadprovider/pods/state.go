@@ -28,8 +28,8 @@ type podState struct {
 	// registeredAt is when this process began to register the job. It is zero if an earlier process registered it.
 	registeredAt time.Time
 	timeline     timeline
-	// restarts is the number of the pod's restarts that the metrics have already counted. rejected is true if they have
-	// counted the pod's rejection.
+	// restarts is the number of the pod's restarts that the metrics have already counted. rejected is true if the
+	// metrics have counted the pod's rejection.
 	restarts int32
 	rejected bool
 	// recreation is the back-off for replacing a job that failed to start; see recreate.go.
@@ -41,7 +41,7 @@ type podState struct {
 	stopBy time.Time
 	// deadline is the time at which the pod's activeDeadlineSeconds expires, as last sent to the agent.
 	deadline sentDeadline
-	// expired is true if the pod was still active at its deadline.
+	// expired is true if the pod did not finish before its deadline.
 	expired bool
 
 	// startFailures counts the failed attempts to start each container, by task name.

@@ -95,9 +95,8 @@ func (c *Controller) addresses(p *pass) translate.Addresses {
 	return a
 }
 
-// earlierStartFailures returns how many times a container failed to start before this nomad-kubelet process began.
-// Nomad counts failed starts as restarts, but the stored pod status does not. So the function subtracts the status's
-// restart count from Nomad's.
+// earlierStartFailures recovers a container's number of failed starts after a restart of nomad-kubelet. Nomad counts
+// failed starts as restarts, but the pod's status does not. So the difference of the two counts is the result.
 //
 // It returns 0 if the task is not running, or has restarted since the status was written.
 func earlierStartFailures(pod *corev1.Pod, task string, ts *api.TaskState) uint64 {

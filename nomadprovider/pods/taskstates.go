@@ -50,10 +50,10 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 	return entry, known
 }
 
-// beforeFirstReport returns a copy of a new allocation, with task states and IP address filled in. It takes the address
-// from the agent, because the Nomad client needs up to a second to report it.
+// beforeFirstReport completes an allocation that the Nomad client has not reported on yet. This saves up to a second.
+// It returns a copy with pending task states and the IP address from the agent.
 //
-// It skips pods with init containers. Their status depends on exits, which only Nomad's events provide.
+// For a pod with init containers, it returns the allocation unchanged, because the status needs Nomad's exit events.
 func (c *Controller) beforeFirstReport(pod *corev1.Pod, a *api.Allocation) *api.Allocation {
 	if len(a.TaskStates) > 0 || a.ClientStatus != api.AllocClientStatusPending || len(pod.Spec.InitContainers) > 0 {
 		return a

@@ -20,7 +20,7 @@ import (
 )
 
 // milestone is a point that a pod passes while it starts. The time from milestone m to milestone m+1 is called a step.
-// Its name is startSteps[m].
+// startSteps has the names of the steps.
 type milestone int
 
 const (
