@@ -35,8 +35,8 @@ type Network struct {
 // Dial opens a connection, like [net.Dialer.DialContext].
 type Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
-// Direct connects to an address from the current network namespace. Closed connections stay in the TIME-WAIT state for
-// at most a second, as in the kubelet (pkg/probe/dialer_others.go).
+// Direct opens a connection in the calling thread's network namespace. Closed connections stay in the TIME-WAIT state
+// for at most a second, as in the kubelet (pkg/probe/dialer_others.go).
 func Direct(ctx context.Context, network, address string) (net.Conn, error) {
 	d := &net.Dialer{
 		FallbackDelay: -1, // no parallel dials: other goroutines would not run in this network namespace

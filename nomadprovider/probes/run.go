@@ -26,8 +26,7 @@ func Run(ctx context.Context, prober Prober, p Probe, report func(Report)) {
 	}
 }
 
-// worker is the state of one call of Run. It has its own copy of the Probe, whose field Known is the last reported
-// result.
+// worker is the state of one call of Run. It keeps the last reported result in its field Known.
 type worker struct {
 	Probe
 	prober Prober
