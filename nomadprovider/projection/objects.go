@@ -85,8 +85,8 @@ func NewObjects(kube kubernetes.Interface, asNode connect.NodeClients, notify fu
 func (o *Objects) Watch(ctx context.Context, pod *corev1.Pod) (ready bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	// Rebuild the list on each call, because a new ephemeral container can refer to more objects. Keep the
-	// PersistentVolumes from the old list, so that [Objects.Release] can stop their watches.
+	// Find the pod's objects again on each call, because a new ephemeral container can add some. The pod spec does not
+	// name PersistentVolumes, so keep those from the previous call.
 	refs := references(pod)
 	for _, r := range o.pods[pod.UID] {
 		if r.kind == volume {
@@ -130,7 +130,7 @@ func (o *Objects) Release(uid types.UID) {
 }
 
 // Keys returns the keys of the ConfigMaps and Secrets of a pod, by object name. Objects that do not exist have no
-// entry. The first result has all keys of each ConfigMap. The second has only the keys of binaryData.
+// entry. `binary` is the subset of the ConfigMap keys that are in binaryData.
 func (o *Objects) Keys(uid types.UID) (configMaps, binary, secrets translate.Keys) {
 	configMaps, binary, secrets = translate.Keys{}, translate.Keys{}, translate.Keys{}
 	o.mu.Lock()
@@ -222,7 +222,8 @@ func (o *Objects) update(obj *object, change func() bool) {
 }
 
 func (o *Objects) listWatch(r ref) (cache.ListerWatcher, runtime.Object) {
-	// Kubelets have no permission to watch claims and volumes, so use nomad-kubelet's own service account for them.
+	// Most watches use the virtual node's identity. That identity cannot watch claims and volumes, so they use
+	// nomad-kubelet's service account.
 	core, asNode := o.kube.CoreV1(), o.asNode[r.node].CoreV1()
 	switch r.kind {
 	case configMap:

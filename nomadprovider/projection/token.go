@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// tokenRefresh is the fraction of its lifetime after which a token is replaced, as on the kubelet
+// tokenRefresh makes nomad-kubelet replace a token after 80 % of its lifetime, like the kubelet
 // (pkg/kubelet/token/token_manager.go).
 const tokenRefresh = 0.8
 
-// minTokenRefresh is the minimum time until a new token is replaced.
+// minTokenRefresh is the minimum time between two requests for the same token.
 const minTokenRefresh = 10 * time.Second
 
 // refreshIn returns the time until a token must be replaced: after 80 % of its lifetime, but at most 24 hours after it

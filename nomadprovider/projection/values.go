@@ -39,7 +39,7 @@ func NewWriter(objects *Objects, c clock.Clock) *Writer {
 	return &Writer{objects: objects, clock: c}
 }
 
-// Mode tells [Writer.Sync] whether the job is new, and whether the pod's required objects exist.
+// Mode selects how [Writer.Sync] treats the job's Variable.
 type Mode int
 
 const (
@@ -113,8 +113,7 @@ func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.
 	return out, next, nil
 }
 
-// missing reports whether the ConfigMap or Secret that an item refers to does not exist. Item.Optional has no effect
-// here, because it describes only the key.
+// missing reports whether an item refers to a ConfigMap or Secret that does not exist, even if the item is optional.
 func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	switch {
 	case it.ConfigMap != nil:
@@ -125,11 +124,10 @@ func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	return false
 }
 
-// value reads one value, such as a Secret key or a token. It takes the previous value in base64, or "". For a token, it
+// value reads one value, such as a Secret key or a token. `old` is the previous value in base64, or "". For a token, it
 // also returns the time until the next refresh.
 //
-// ok is false if the key does not exist. If the key is required and the pod has never had a value for it, the function
-// also returns an error.
+// ok is false if the key does not exist. A missing key is also an error if it is required and `old` is empty.
 func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, old string) (
 	data []byte, next time.Duration, ok bool, err error) {
 	fromObject := func(k kind, r *translate.KeyRef) ([]byte, time.Duration, bool, error) {
@@ -158,8 +156,8 @@ func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, 
 	return nil, 0, false, fmt.Errorf("item %s has no source", it.Key)
 }
 
-// token returns a service account token and the time until its next refresh. It takes the previous token in base64, and
-// reuses it while it is fresh. A new token is bound to the pod.
+// token returns a service account token and the time until its next refresh. The previous token (`old`, in base64) is
+// reused until it needs a refresh. A new token is bound to the pod.
 func (w *Writer) token(ctx context.Context, pod *corev1.Pod, t *translate.TokenRef, old string) (
 	string, time.Duration, error) {
 	if raw, err := base64.StdEncoding.DecodeString(old); err == nil && len(raw) > 0 {
