@@ -93,7 +93,7 @@ func (cadvisorMetrics) Describe(to chan<- *prometheus.Desc) {
 func (c cadvisorMetrics) Collect(to chan<- prometheus.Metric) {
 	s := c.g.get(context.Background())
 	metrics{to}.failed(cadError, s.err)
-	c.machine(metrics{to}, s)
+	c.machineTotals(metrics{to}, s)
 	for i := range s.pods {
 		p := &s.pods[i]
 		for j := range p.containers {
@@ -102,9 +102,9 @@ func (c cadvisorMetrics) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// machine emits the metrics for the total cores and memory of all Nomad clients. The labels boot_id, machine_id and
-// system_uuid all contain the node's name, like the same fields in the Node's status.
-func (c cadvisorMetrics) machine(m metrics, s *snapshot) {
+// machineTotals emits the total cores and memory of the virtual node. The labels boot_id, machine_id and system_uuid
+// all contain the virtual node's name, like the same fields in the Node's status.
+func (c cadvisorMetrics) machineTotals(m metrics, s *snapshot) {
 	if len(s.node.machines) == 0 {
 		return
 	}

@@ -40,7 +40,7 @@ type Container struct {
 	StartedAt time.Time
 }
 
-// Client is a Nomad client.
+// Client is a machine that runs Nomad jobs.
 type Client struct {
 	ID string
 	// InCapacity reports whether the node's capacity includes the client.
@@ -212,7 +212,7 @@ func (g *Gatherer) update(pods []Pod, clients []Client, r *readings) *snapshot {
 	return s
 }
 
-// updateHosts adds new readings to the counters of the clients' machines, and returns the usage of the node.
+// updateHosts records new CPU and memory readings of the Nomad clients. It returns their sum for the virtual node.
 func (g *Gatherer) updateHosts(now time.Time, clients []Client, r *readings) (u nodeUsage) {
 	hosts := make(map[string]*hostRecord, len(clients))
 	var cores sumOf[float64]
@@ -248,7 +248,8 @@ func (m *meter) usage() cpuUsage {
 	return cpuUsage{at: m.last.at, nanoseconds: m.total, cores: m.cores}
 }
 
-// usage returns the CPU usage of a pod. It sums the rates of the containers, and uses the time of the latest reading.
+// usage returns the CPU usage of a pod. It sums the cores that the containers use, and uses the time of the latest
+// reading.
 func (t *total) usage(containers []containerUsage) cpuUsage {
 	u := cpuUsage{nanoseconds: t.nanoseconds}
 	var cores sumOf[float64]

@@ -26,8 +26,8 @@ type meter struct {
 	cores *float64
 }
 
-// add updates the meter's total and rate with a reading. It ignores a reading that is not newer than the last one.
-// start is the container's start time. If start is zero, the meter counts only the CPU time after its first reading.
+// add updates the meter's total and rate with a reading. It ignores a reading that is not newer than the last one. If
+// the container's start time is unknown (zero), the total begins at zero with the first reading.
 func (m *meter) add(r reading, start time.Time) {
 	first, previous := m.last.at.IsZero(), m.total
 	switch {
