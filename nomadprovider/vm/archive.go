@@ -33,7 +33,7 @@ var (
 	guestRun []byte
 )
 
-// archive builds a new version of the tar file that carries the pod's files into the VM.
+// An archive collects the pod's files in a tar file, which carries them into the VM.
 type archive struct {
 	disk, agent string
 	size        int64
@@ -191,8 +191,7 @@ func archiveLength(disk []byte) (int, error) {
 
 // syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It tries to update the guest once at
 // the start, and again after each signal on the channel. It retries a failed update after a pause. Each signal resets
-// the pause to minRetry, and each failure doubles it, up to maxRetry. After a change, the retries are faster: the pause
-// starts at minRetry and doubles up to maxRetry.
+// the pause to minRetry, and each failure doubles it, up to maxRetry.
 func syncGuest(ctx context.Context, changed <-chan struct{}, disk, socket string) {
 	pause := maxRetry
 	for {

@@ -189,7 +189,7 @@ func inspectRaw(f *os.File, head []byte) (string, uint64, error) {
 	return "raw", uint64(size), nil
 }
 
-// overlay returns the content of a new qcow2 disk with the given size in bytes and backing image. The content is, in
+// overlay returns the content of a new qcow2 disk on top of a backing image. The size is in bytes. The content is, in
 // this order: the header, one cluster for the refcount table, one cluster for the only refcount block, and an empty L1
 // table.
 func overlay(size uint64, backing, format string) ([]byte, error) {
@@ -197,7 +197,7 @@ func overlay(size uint64, backing, format string) ([]byte, error) {
 	clusters := func(n, by uint64) uint64 { return (n + by - 1) / by }
 	l1 := clusters(clusters(size, clusterSize), perL2)
 	used := 3 + clusters(l1*8, clusterSize)
-	// Up to this size, the metadata fits in the 32768 clusters that one refcount block covers.
+	// We write only one qcow2 refcount block. It is enough for disks up to this size.
 	const maxSize = 1 << 50
 	if size == 0 || size > maxSize {
 		return nil, fmt.Errorf("invalid disk size of %d bytes: it must be between 1 byte and %d TiB",

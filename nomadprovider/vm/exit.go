@@ -35,8 +35,7 @@ const retryPause = time.Second
 // forwardExitCode makes qemu exit with a nonzero code if the container's command fails in the VM. Without this, qemu
 // would exit with 0 whenever the guest shuts down. forwardExitCode runs until ctx ends.
 //
-// qemu always sets the lowest bit of a nonzero code (hw/misc/debugexit.c), so 2 becomes 3. The port's log file has the
-// exact code.
+// qemu rounds an even code up to the next odd number (hw/misc/debugexit.c). The exact code is saved in a file.
 func forwardExitCode(ctx context.Context, e Exit) {
 	for {
 		if conn, err := (&net.Dialer{}).DialContext(ctx, "unix", e.Port); err == nil {
@@ -89,8 +88,7 @@ func (e Exit) code() int {
 	return code
 }
 
-// end shuts the guest down and makes qemu exit with the given nonzero code. qemu sets the lowest bit of the code, so 2
-// becomes 3.
+// end shuts the guest down and makes qemu exit with the given nonzero code. An even code is rounded up to an odd one.
 //
 // Normally, qemu exits with 0 as soon as the guest has shut down. So this function first configures qemu to pause at
 // shutdown.

@@ -31,8 +31,8 @@ func PressPowerButton(ctx context.Context, socket string) error {
 // Kill ends the VM at once. qemu exits with code 137, like a killed process.
 func Kill(ctx context.Context, socket string) error { return command(ctx, socket, exitKilled) }
 
-// command runs a command on qemu's monitor. It stays connected until the next prompt or until qemu exits. qemu can
-// ignore a command whose connection is already closed.
+// command sends a command to qemu's monitor. It then waits for the next prompt or for qemu's exit, because qemu may
+// ignore the command if we disconnect early.
 func command(ctx context.Context, socket, line string) error {
 	conn, err := startCommand(ctx, socket, line)
 	if err != nil {

@@ -77,8 +77,8 @@ func envQuote(s string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, "`", "\\`", `$`, `\$`).Replace(s) + `"`
 }
 
-// environ reads the container's environment from the archive on a disk, and adds defaultEnv. It returns nil if the
-// disk is missing or has no variables.
+// environ returns the environment for commands in the guest: the container's variables plus defaultEnv. It reads the
+// variables from the disk with the pod's files. If there are none, it returns nil.
 func environ(disk string) ([]string, error) {
 	f, err := os.Open(disk)
 	if errors.Is(err, fs.ErrNotExist) {

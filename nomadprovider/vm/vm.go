@@ -91,7 +91,7 @@ func (v *VM) Changed() {
 	}
 }
 
-// PressPowerButton presses the VM's power button. It kills a VM that has not started yet.
+// PressPowerButton presses the VM's power button. If the VM has not started yet, it kills qemu instead.
 func (v *VM) PressPowerButton(ctx context.Context) error {
 	if killed, err := v.killWaiting(ctx); killed || err != nil {
 		return err
@@ -154,7 +154,7 @@ func (v *VM) exec(ctx context.Context, argv []string, in []byte, out, errOut io.
 // request (chardev/char-socket.c, tcp_chr_hup). So the agent replaces that socket with its own, and repeats the request
 // on another monitor socket.
 //
-// qemu creates the socket again at each start. Each new socket begins a new log.
+// Each start of qemu recreates the driver's socket. This is how the agent notices a restart, and begins a new log.
 func (v *VM) watch(ctx context.Context) error {
 	watcher, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -173,7 +173,8 @@ func (v *VM) watch(ctx context.Context) error {
 	}()
 	var own fs.FileInfo // identifies the socket that watch has created
 	for {
-		// Wait until qemu has created the socket, and then replace it. If we created it first, qemu would overwrite it.
+		// Replace the driver's socket with ours, but only after qemu has created it. qemu would overwrite an earlier
+		// one.
 		if file, err := os.Lstat(path); err == nil && (own == nil || !os.SameFile(file, own)) {
 			if button != nil {
 				_ = button.Close()
