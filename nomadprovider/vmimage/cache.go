@@ -59,8 +59,8 @@ type record struct {
 // get opens the cached image of a source, such as a URL, with a shared lock. Calls for the same source run one at a
 // time.
 //
-// The callback receives the source's current record, or nil. It returns the same record if the image is still valid.
-// Otherwise, it stores a new image and returns a new record.
+// The callback receives the metadata of the cached image, or nil. It returns the same metadata if the image is still
+// valid. Otherwise, it stores a new image and returns new metadata.
 func (c *Cache) get(ctx context.Context, name string, fetch func(*record) (*record, error)) (*os.File, error) {
 	sum := sha256.Sum256([]byte(name))
 	id := hex.EncodeToString(sum[:])
@@ -91,8 +91,8 @@ func (c *Cache) get(ctx context.Context, name string, fetch func(*record) (*reco
 	return image, nil
 }
 
-// openImage opens an image with a shared lock. It sets the modification time to now, because eviction uses that time
-// as the time of the last request.
+// openImage opens an image with a shared lock. It also updates the file's modification time, which marks the image as
+// recently used.
 func (c *Cache) openImage(image string) (*os.File, error) {
 	path := filepath.Join(c.dir, images, filepath.Base(image))
 	f, err := OpenLocked(path)

@@ -18,8 +18,8 @@ const (
 	// highThreshold is the usage of the file system, in percent, above which images are evicted. It is the default of
 	// the kubelet's imageGCHighThresholdPercent (pkg/kubelet/apis/config/v1beta1/defaults.go).
 	highThreshold = 85
-	// minImageAge is how long an image is safe from eviction after it was last requested. During this time, a user of
-	// the image, such as a restarted agent, can lock it.
+	// minImageAge is how long an unlocked image stays in the cache after its last use. This gives a restarted agent
+	// time to lock the images of its VMs again.
 	minImageAge = time.Hour
 	// minPartialAge is how long the file of an unfinished download is safe from deletion after the last write, even if
 	// the file is not locked.
@@ -45,8 +45,8 @@ func (u usage) fits(need int64) bool {
 }
 
 // ensureSpace frees disk space for a new file of the given size in bytes. It evicts unused images, the least recently
-// requested first, until the disk usage would be at most highThreshold. It fails only if the file does not fit on the
-// disk at all.
+// requested first, until the new file fits below highThreshold. It fails only if the file does not fit on the disk at
+// all.
 func (c *Cache) ensureSpace(ctx context.Context, need int64) error {
 	lock, err := filelock.Exclusive(ctx, filepath.Join(c.dir, locks, "evict"))
 	if err != nil {
@@ -116,7 +116,7 @@ func (c *Cache) byAge(dir string) []string {
 	return paths
 }
 
-// cleanUp deletes the partial files of processes that were killed, and the records of evicted images.
+// cleanUp deletes the partial files of processes that were killed, and the metadata of evicted images.
 func (c *Cache) cleanUp() {
 	for _, path := range c.byAge(partial) {
 		c.evict(path, minPartialAge)

@@ -5,7 +5,7 @@ import (
 	"os"
 )
 
-// blockSize is the minimum that file systems allocate, in bytes.
+// blockSize is the smallest unit of disk space that file systems allocate, in bytes.
 const blockSize = 4096
 
 var zeroes [blockSize]byte
