@@ -125,8 +125,7 @@ func setUp(link netlink.Link, mtu int) error {
 	return errors.Join(netlink.LinkSetMTU(link, mtu), netlink.LinkSetUp(link))
 }
 
-// routeToGuest routes the pod's address to the guest. The address stays on the device that CNI has created, but the
-// kernel no longer treats the address as local.
+// routeToGuest routes the pod's address to the guest, instead of delivering its packets locally.
 //
 // After this, only the guest can connect to other hosts. Other processes in the pod's network namespace cannot, because
 // the replies would go to the guest.

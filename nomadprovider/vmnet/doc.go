@@ -4,10 +4,10 @@
 //
 // # The device that CNI creates
 //
-// This device must keep its name, MAC, address and routes, although the namespace no longer uses them:
+// This device must keep its name, MAC, address and routes, even though only the guest uses the address:
 //
-//   - When a Nomad client restarts, Nomad lets CNI check them. If something is missing, Nomad recreates the namespace
-//     while the VM is running (client/allocrunner/networking_cni.go).
+//   - When a Nomad client restarts, Nomad asks CNI to check them. If something is missing, Nomad recreates the
+//     namespace while the VM is running (client/allocrunner/networking_cni.go).
 //   - CNI uses the address on the device to remove the pod's masquerading (cmdDel in plugins/main/bridge).
 //
 // So the package leaves the device as it is, and changes only the routing. It deletes the route that marks the pod's
