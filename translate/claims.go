@@ -16,8 +16,8 @@ const (
 	// CSIDriverHostVolume is the CSI driver name of PersistentVolumes that are stored on Nomad clients. It is also the
 	// provisioner in their StorageClasses. The volumeHandle is the name of the volume on the client.
 	//
-	// If the agent has created the volume, the volume has the attribute [AttributeClient]. Otherwise, it is a Nomad
-	// host volume.
+	// There are two kinds. A volume with the attribute [AttributeClient] was created by our agent. Any other volume is
+	// one of Nomad's own host volumes.
 	CSIDriverHostVolume = "host-volume." + Domain
 	// AttributeClient is the volume attribute with the ID of the Nomad client that has the volume.
 	AttributeClient = Domain + "/client"

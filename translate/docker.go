@@ -73,7 +73,7 @@ func (b *builder) login(image string, config map[string]any) map[string]text {
 	return map[string]text{runtimespec.PullUsername: {{item: username}}, runtimespec.PullPassword: {{item: password}}}
 }
 
-// credentials adds references to the user name and the password of the image's registry to the given list. It returns
+// credentials appends two references to a list: one for the registry's user name, and one for its password. It returns
 // the [Item.Key] of each reference, not the values. If none of the pod's imagePullSecrets exists, it adds nothing and
 // returns empty strings.
 func (b *builder) credentials(to *items, image string) (username, password string) {

@@ -78,8 +78,8 @@ func (b *builder) variables(c *container) {
 	}
 }
 
-// envItems returns the list for the references ([Item]) in the pod's environment. VMs and containers use different
-// lists: a VM gets the values as files, and a container gets them from the job's Nomad Variable.
+// envItems returns the list that collects the environment's references to Secrets and ConfigMaps. VMs and containers
+// use different lists: a VM gets the values as files, and a container gets them from the job's Nomad Variable.
 func (b *builder) envItems() *items {
 	if b.runtime.Driver == DriverQemu {
 		return &b.fileItems
@@ -228,7 +228,7 @@ func (b *builder) deliverEnv(c *container, e *environment) {
 	}
 }
 
-// envTemplate returns a template that sets variables whose values are not in the job.
+// envTemplate returns a template that sets environment variables from the job's Nomad Variable.
 func (b *builder) envTemplate(env map[string]text) *api.Template {
 	var lines []string
 	var values []text

@@ -106,8 +106,8 @@ func (b *builder) join(c *container, target, allocID string) {
 	}
 }
 
-// joinVolumes finds the volumes of the pod that the container mounts. It reports whether Docker mounts any of them,
-// which the client must allow.
+// joinVolumes gives an ephemeral container access to the pod's volumes. It reports whether this requires Docker volumes
+// to be enabled on the client.
 func (b *builder) joinVolumes(c *container) (mounts bool) {
 	layout := newBuilder(b.pod, b.in)
 	layout.findRuntime()

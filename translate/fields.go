@@ -53,7 +53,7 @@ func volumeField(path string) bool {
 
 // resourceValue returns a request or limit in units of the divisor, rounded up. This follows
 // ExtractContainerResourceValue in Kubernetes. For a limit that is not set, it returns what Nomad reserves for the
-// container. (The kubelet returns the node's allocatable resources.)
+// container. A kubelet would return the node's allocatable resources instead.
 func (b *builder) resourceValue(c *container, ref *corev1.ResourceFieldSelector, field string) (string, error) {
 	if ref.ContainerName != "" && ref.ContainerName != c.Name {
 		c = b.containerNamed(ref.ContainerName)

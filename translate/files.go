@@ -13,7 +13,7 @@ type Files struct {
 	// VM describes the pod's virtual machine. It is nil for a pod of containers.
 	VM      *VM
 	Volumes []FileVolume
-	// Items refer to the values that go into the files, such as keys of ConfigMaps and Secrets.
+	// Items lists the references that provide the content of the files.
 	Items []Item
 }
 
@@ -38,11 +38,11 @@ type VM struct {
 	Task string
 	// Log is the container's [runtimespec.LogName].
 	Log string
-	// Lifecycle is a podspec.Container as JSON.
+	// Lifecycle has the container's hooks, probes and stop settings: a podspec.Container as JSON.
 	Lifecycle json.RawMessage
 	// Address is the pod's IP address. It is empty if the pod uses the client's network.
 	Address string
-	// Command is true for a VM that ends when its container's command ends.
+	// Command is true if the pod spec gives the VM a command. The VM shuts down when the command exits.
 	Command bool
 	// Guest configures the guest's tap network. It is nil if the guest uses qemu's user network.
 	Guest *Guest
@@ -87,7 +87,7 @@ type Disk struct {
 	Raw, ReadOnly bool
 	// Label is set only for an ISO 9660 disk. It is the label of the file system.
 	Label string
-	// Archive is true if the disk is a tar archive of Files and Program. The agent updates it when a file changes.
+	// Archive is true if the disk is a tar archive with the pod's files and command. The agent keeps it up to date.
 	Archive bool
 	Files   []VolumeFile
 	Program *Program

@@ -190,7 +190,7 @@ func indirect(v reflect.Value) reflect.Value {
 	return v
 }
 
-// tokens returns a value as an expression.
+// tokens converts a Go value to an HCL expression.
 func (w *hclWriter) tokens(v reflect.Value) hclwrite.Tokens {
 	v = indirect(v)
 	switch {

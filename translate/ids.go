@@ -27,7 +27,7 @@ func EphemeralJobID(cluster string, uid types.UID, name string) string {
 	return EphemeralJobPrefix(cluster, uid) + name
 }
 
-// EphemeralJobPrefix returns the prefix that [EphemeralJobID] uses for the given pod. No other jobs have it.
+// EphemeralJobPrefix returns the prefix that identifies the jobs of a pod's ephemeral containers.
 func EphemeralJobPrefix(cluster string, uid types.UID) string {
 	return ephemeralJobPrefix(cluster) + string(uid) + "-"
 }

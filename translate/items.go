@@ -15,8 +15,7 @@ type items struct {
 	keys map[string]string
 }
 
-// add adds a reference to the collection, unless one with the same source exists. It returns the key under which the
-// value will be stored.
+// add appends an item, unless it is a duplicate. It returns the key under which the value will be stored.
 func (s *items) add(it Item) string {
 	kind, id, label := it.identity()
 	if key, ok := s.keys[id]; ok {

@@ -170,7 +170,7 @@ func (b *builder) newJob() {
 			LostAfter: new(forever), Replace: new(false), Reconcile: new(api.ReconcileOptionKeepOriginal),
 		}
 	} else {
-		//lint:ignore SA1019 older versions have no disconnect block
+		//lint:ignore SA1019 older Nomad versions have no disconnect block
 		b.group.MaxClientDisconnect = new(forever)
 	}
 	b.job = &api.Job{
@@ -199,8 +199,8 @@ func (b *builder) newJob() {
 	}
 	again := func(c corev1.Container) bool { return RestartsAfter(b.pod, &c, false, 0) }
 	if slices.ContainsFunc(b.pod.Spec.Containers, again) || b.sidecarsEndInOrder() {
-		// A batch job cannot restart a task that has succeeded. It also stops sidecars as soon as the last main task
-		// ends. So use a service job, but without a Nomad deployment (MaxParallel 0).
+		// Use a service job, because a batch job would not restart a successful task, and would stop sidecars too
+		// early. MaxParallel 0 turns off Nomad's deployments, which a pod does not need.
 		b.job.Type = new(api.JobTypeService)
 		b.job.Update = &api.UpdateStrategy{MaxParallel: new(0)}
 		b.group.Update = &api.UpdateStrategy{MaxParallel: new(0)}
@@ -220,8 +220,8 @@ func (b *builder) sidecarsEndInOrder() bool {
 	return sidecars > 1 || hook
 }
 
-// description returns the text that Nomad's UI shows for the job. This text is not in the job's meta block, because the
-// pod's containers must not see it.
+// description returns the text that Nomad's UI shows for the job. We do not use the job's meta block for it, because
+// Nomad passes that block to the containers.
 func (b *builder) description() string {
 	owner := ""
 	if ref := metav1.GetControllerOf(b.pod); ref != nil {

@@ -156,8 +156,8 @@ func (b *builder) probe(c *corev1.Container, p *corev1.Probe) *corev1.Probe {
 // There is one exception. If the pod has a single container, and that container must never restart, the job turns off
 // Nomad's restarts.
 //
-// After several fast restarts (see quickRestarts), Nomad adds its own delay. This delay is shorter than the back-off,
-// and it limits how often Nomad retries a failed image pull.
+// The runtime's back-off does not cover failed image pulls. For those, Nomad's own restart delay applies (see
+// quickRestarts).
 func (b *builder) restart(c *container) {
 	for _, r := range c.RestartPolicyRules {
 		if r.Action != corev1.ContainerRestartRuleActionRestart {
@@ -181,8 +181,8 @@ func (b *builder) restart(c *container) {
 	}
 }
 
-// Nomad restarts a task without a delay up to quickRestarts times in each restartInterval. This is enough for a
-// crashing container, because the runtime's back-off slows it down.
+// Nomad restarts a task without a delay up to quickRestarts times in each restartInterval. After that, it waits for the
+// end of the interval.
 const (
 	quickRestarts   = 4
 	restartInterval = 30 * time.Second

@@ -18,8 +18,8 @@ const (
 	systemPriority = 2_000_000_000
 )
 
-// priority maps a Kubernetes priority to Nomad's range 1..100. 0 becomes 50, and system classes become 100. Other
-// priorities use a logarithmic scale, so close values can get the same Nomad priority.
+// priority maps a Kubernetes priority to Nomad's range from 1 to 100. The default priority becomes 50, and system
+// classes become 100. Other priorities use a logarithmic scale, so close values can get the same Nomad priority.
 func priority(p *int32) int {
 	switch {
 	case p == nil || *p == 0:

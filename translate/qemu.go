@@ -100,9 +100,8 @@ func (b *builder) vm(c *container) {
 	args = append(args, b.vmKernel(c)...)
 	args = append(args, b.vmNetwork(c)...)
 	b.vmAccelerator(c)
-	// To stop the VM, Nomad's driver requests a shutdown, which our agent forwards. The driver then sends the kill
-	// signal, which would end qemu at once. So choose SIGCONT, which has no effect. The guest then gets the whole grace
-	// period.
+	// To stop a VM, Nomad's driver requests a shutdown and then sends the kill signal. The default signal would end
+	// qemu at once. So choose SIGCONT, which has no effect. The guest then gets the whole grace period.
 	c.config["graceful_shutdown"] = true
 	c.task.KillSignal = "SIGCONT"
 	c.config["guest_agent"] = true

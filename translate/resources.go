@@ -88,7 +88,7 @@ func (b *builder) mhz(c *container) int {
 	return clampInt(max(minCPU, int64(math.Ceil(float64(milli)*float64(perCore)/1000))))
 }
 
-// memoryPlan is the memory of a container in MiB. If limit equals reserve, the task needs no memory_max.
+// memoryPlan has the memory reservation and limit of a container, in MiB. It can also have a warning about a field.
 type memoryPlan struct {
 	reserve, limit int
 	field, note    string

@@ -37,7 +37,7 @@ type Facts struct {
 	// Unplaced is Nomad's reason why no client can run the pod. It is empty if Nomad has placed the pod or has not
 	// tried yet.
 	Unplaced string
-	// Waiting, if set, is the state of the containers that have not started, such as CreateContainerConfigError.
+	// Waiting, if set, is the state of all containers that have not started. An example is CreateContainerConfigError.
 	Waiting *corev1.ContainerStateWaiting
 }
 

@@ -142,15 +142,13 @@ func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts
 // sameCode reports whether two terminated states have matching exit codes. Timestamps have only whole seconds, so two
 // short runs may differ only in their codes.
 //
-// For a VM, the new state may have qemu's exit code instead of the guest's. qemu turns 2 into 3, for example, so these
-// codes match too; see [ParseVMExit].
+// qemu rounds a VM's even exit code up to the next odd number, so these two codes match too; see [ParseVMExit].
 func sameCode(was, is *corev1.ContainerStateTerminated) bool {
 	return was.ExitCode == is.ExitCode || was.ExitCode != 0 && was.ExitCode|1 == is.ExitCode
 }
 
 // earlierTermination converts one of Nomad's exit events into a terminated state. The details of an old exit are no
-// longer on the Nomad client. So it copies the message and the exit code from the container's previous status, if
-// possible.
+// longer on the Nomad client. So the message and the exit code come from the container's previous status, if possible.
 func (v *view) earlierTermination(
 	c *corev1.Container, ts *api.TaskState, e *api.TaskEvent, id string, prev corev1.ContainerStatus,
 ) *corev1.ContainerStateTerminated {

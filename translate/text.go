@@ -11,7 +11,7 @@ import (
 // value is the empty string.
 type segment struct {
 	lit string
-	// item is the Item.Key of a value that is resolved later, such as a Secret key.
+	// item identifies an [Item] whose value is filled in later.
 	item string
 	// attribute is the name of an attribute of the Nomad client.
 	attribute string
@@ -44,8 +44,9 @@ func (t text) projected() bool {
 	return slices.ContainsFunc(t, func(s segment) bool { return s.item != "" })
 }
 
-// plainEnv formats t for the task's env block, where Nomad replaces ${name} with a value. ok is false if the block
-// cannot express t. The block cannot refer to an [Item] or to another variable, and it cannot escape a literal "${".
+// plainEnv formats t for the task's env block, where Nomad fills in client attributes, such as ${attr.cpu.arch}. ok is
+// false if the block cannot express t. The block cannot refer to an [Item] or to another variable, and it cannot escape
+// a literal "${".
 func (t text) plainEnv() (value string, ok bool) {
 	var b strings.Builder
 	for _, s := range t {
@@ -127,8 +128,7 @@ func (t text) template() string {
 }
 
 // itemExpr returns a template expression that reads a key from the job's Nomad Variable and decodes the value. For a
-// missing key, the expression gives an empty string. It must not fail: after an error in one template, Nomad stops
-// updating the task's templates.
+// missing key, the expression gives an empty string. An error would make Nomad stop updating all templates of the task.
 func itemExpr(key string) string {
 	return `((index . "` + key + `").Value | base64Decode)`
 }

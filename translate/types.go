@@ -53,8 +53,7 @@ const (
 // CNI returns the name of the CNI network for a mode of the form "cni/NAME". ok is false for other modes.
 func (m NetworkMode) CNI() (name string, ok bool) { return strings.CutPrefix(string(m), "cni/") }
 
-// NetbridgeMeta is the client metadata that marks clients with a working pod network. The netbridge agent sets it to
-// NetbridgeReady.
+// NetbridgeMeta is a key in the metadata of Nomad clients. Its value is NetbridgeReady if the pod network works there.
 const (
 	NetbridgeMeta  = "netbridge"
 	NetbridgeReady = "ready"
@@ -97,7 +96,7 @@ type HostAccess struct {
 	Unconfined bool `json:"unconfined,omitempty"`
 	// ImagePaths are the directories on clients that may contain disk images, kernels and firmware of VMs.
 	ImagePaths []string `json:"imagePaths,omitempty"`
-	// HugePages is the directory where clients mount their huge pages (hugetlbfs). If it is empty, VMs cannot use
+	// HugePages is the directory where clients mount their huge pages (hugetlbfs). Without this setting, VMs cannot use
 	// them.
 	HugePages string `json:"hugePages,omitempty"`
 	// PCIDevices are the addresses, such as 0000:3b:00.0, of client devices that VMs may use directly. They must be
@@ -180,9 +179,8 @@ type Claim struct {
 	Paths []string
 }
 
-// Item refers to a value that package projection looks up later, such as a Secret key or a token. Key identifies the
-// value. Exactly one of ConfigMap, Secret, Field, Token and Registry is set. The value of an item in [Result] goes
-// into the job's Nomad Variable, in base64. The value of an item in [Files] goes to the agent.
+// Item is a reference to a value that is looked up later, such as an entry of a Secret, or a token. Key is the item's
+// unique name. Exactly one of the fields ConfigMap, Secret, Field, Token and Registry is set.
 type Item struct {
 	Key       string
 	ConfigMap *KeyRef

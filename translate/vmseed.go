@@ -37,8 +37,8 @@ const (
 	// AnnotationVMFirmware is a file on the Nomad client with the UEFI firmware (OVMF). By default, the VM boots with
 	// BIOS.
 	AnnotationVMFirmware = annotationVM + "firmware"
-	// AnnotationVMReady defines when a VM has started: when its guest agent responds (agent), or when cloud-init has
-	// finished (cloud-init).
+	// AnnotationVMReady defines when a VM counts as started. The value "agent" waits for the guest agent. The value
+	// "cloud-init" waits until cloud-init has finished.
 	AnnotationVMReady = annotationVM + "ready"
 	// AnnotationVMImagePath is the path of the VM's disk file in a container image. The default is the only file below
 	// /disk.

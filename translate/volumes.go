@@ -17,8 +17,8 @@ type volume struct {
 	// incomplete is true if a required ConfigMap, Secret or key of the volume does not exist.
 	incomplete bool
 	field      string
-	// source is the directory on the client that Docker mounts. It is empty for rejected volumes, and for volumes that
-	// the runtime or Nomad mounts. For a VM, it is the volume's name.
+	// source is the host directory for Docker's bind mount. It is empty if the volume needs no such mount. For a VM, it
+	// is the volume's name.
 	source string
 	// files are the files of a volume from ConfigMaps, Secrets, tokens or the downward API.
 	files []file
