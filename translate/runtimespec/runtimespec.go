@@ -29,7 +29,7 @@ const VisibleDevices = "NVIDIA_VISIBLE_DEVICES"
 // PodAddress is a marker in variables, arguments and [Container.Hosts]. The runtime replaces it with the pod's IP.
 const PodAddress = "$(K8S_POD_ADDRESS)"
 
-// StagingDir contains the mounts that the runtime moves to another path; see [Container.Moved].
+// StagingDir is where Docker first mounts the volumes that the runtime then moves; see [Container.Moved].
 const StagingDir = "/.k8s/"
 
 // namePrefix is the prefix of the names that [EncodeName] returns.
@@ -39,8 +39,7 @@ const namePrefix = "K8S_NAME_"
 // file, and reads it after the container has ended.
 const MessageFile = "local/.k8s/term"
 
-// Container describes the changes that the runtime makes to a container before the start. All file paths are inside the
-// container.
+// Container describes the changes that the runtime makes to a container before the start.
 type Container struct {
 	// Log is the [LogName] of the container.
 	Log string `json:"log"`
@@ -69,11 +68,12 @@ type Container struct {
 	SubPaths map[string]SubPath `json:"subPaths,omitempty"`
 	// Volumes are the pod's volumes that the runtime mounts, by mount path.
 	Volumes map[string]Volume `json:"volumes,omitempty"`
-	// Allocation is set only for an ephemeral container. It is the ID of the pod's allocation, which has the volumes.
+	// Allocation is set only for an ephemeral container, which has a separate job. It is the ID of the pod's
+	// allocation.
 	Allocation string `json:"allocation,omitempty"`
 	// Groups maps mount paths of directories to the group that must own them.
 	Groups map[string]int64 `json:"groups,omitempty"`
-	// Message is the path of the container's termination message, or empty if there is none.
+	// Message is the path of the termination message file, or empty if there is none.
 	Message string `json:"message,omitempty"`
 	// Hosts is the content of /etc/hosts. If it is empty, the container gets Nomad's file.
 	Hosts string `json:"hosts,omitempty"`
@@ -177,8 +177,8 @@ func (c *Container) Encode() string {
 	return strings.ReplaceAll(string(data), "$", `\u0024`)
 }
 
-// EncodeName returns a substitute for an environment variable's name that is invalid in Nomad or is [Reserved]. The
-// job uses the substitute, and the runtime restores the original name.
+// EncodeName encodes the name of an environment variable that Nomad would reject or overwrite (see [Reserved]). The job
+// uses the encoded name, and the runtime restores the original.
 func EncodeName(name string) string { return namePrefix + hex.EncodeToString([]byte(name)) }
 
 // DecodeName returns the original name of a variable. ok is false if the name is not encoded.
