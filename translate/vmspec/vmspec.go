@@ -2,15 +2,15 @@
 // of the VM's task, where qemu runs. The job of the VM passes their names to qemu.
 package vmspec
 
-// Sockets of qemu. The names are short, because the path of a socket has at most 108 bytes. Each socket accepts
-// one client at a time.
+// Sockets of qemu. The names are short, because the path of a socket has at most 107 characters. Each socket accepts
+// one connection at a time.
 const (
 	// DriverMonitor is the socket through which Nomad's qemu driver presses the VM's power button. The driver chooses
 	// the name (drivers/qemu/driver.go).
 	DriverMonitor = "qm.sock"
 	// GuestAgent is the socket of the guest agent. Nomad's qemu driver chooses the name.
 	GuestAgent = "qa.sock"
-	// Start is the socket on which qemu waits for nomad-kubelet's agent before it starts the VM.
+	// Start is the socket that delays the VM. qemu boots the guest only after nomad-kubelet's agent has connected.
 	Start = "go.sock"
 	// Monitor is the socket on which the agent sends text commands to qemu's human monitor (HMP).
 	Monitor = "mon.sock"
