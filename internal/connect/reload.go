@@ -73,7 +73,7 @@ func (r *reloader) RoundTrip(req *http.Request) (*http.Response, error) {
 	return transport.RoundTrip(req)
 }
 
-// readToken returns the token in the file at path, or "" if path is empty. An error names the given setting.
+// readToken returns the token in the file at path, or "" if path is empty. Error messages start with `key`.
 func readToken(key, path string) (string, error) {
 	if path == "" {
 		return "", nil
