@@ -121,9 +121,8 @@ var sharedChains = []string{
 	"CNI-FORWARD", "NOMAD-ADMIN", "CNI-HOSTPORT-DNAT", "CNI-HOSTPORT-MASQ", "CNI-HOSTPORT-SETMARK", "CNI-ADMIN",
 }
 
-// obsoleteRules reads the output of iptables-save. It returns the arguments of the iptables commands that delete the
-// rules and chains of the pods in subnet. If no other cluster runs on the machine, the commands also delete unused
-// [sharedChains].
+// obsoleteRules finds the rules and chains of a pod subnet in the output of iptables-save. It returns the iptables
+// arguments that delete them. With `onlyCluster`, it also deletes unused [sharedChains].
 func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string {
 	type rule struct {
 		chain string
@@ -156,7 +155,7 @@ func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string 
 	}
 	isShared := func(chain string) bool { return slices.Contains(sharedChains, chain) }
 
-	// Find the chains that belong to single pods. Such a chain has a rule with the pod's address.
+	// Find the per-pod chains. Such a chain has a rule with the pod's address.
 	podChains := map[string]bool{}
 	for _, r := range rules {
 		if strings.HasPrefix(r.chain, "CNI-") && !isShared(r.chain) && ofPods(r) {
@@ -205,7 +204,7 @@ func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string 
 }
 
 // sharedInUse reports whether pods of other clusters have rules in [sharedChains]. `remaining` is the number of rules
-// in each chain, without this cluster's rules. One rule in CNI-FORWARD does not count: the jump to NOMAD-ADMIN.
+// in each chain, without this cluster's rules. The function ignores one permanent rule in CNI-FORWARD.
 func sharedInUse(remaining map[string]int) bool {
 	return remaining["CNI-FORWARD"] > 1 || remaining["NOMAD-ADMIN"] > 0 || remaining["CNI-HOSTPORT-DNAT"] > 0
 }

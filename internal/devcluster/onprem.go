@@ -157,8 +157,7 @@ func (c *Cluster) containerdReady(ctx context.Context) error {
 	return c.ctr(ctx, "images", "list", "--quiet")
 }
 
-// onPremKubelet returns the configuration of the real kubelet. It keeps the kubelet from changing this machine's
-// settings where possible.
+// onPremKubelet returns the configuration of the real kubelet. It changes as few settings of this machine as possible.
 func (c *Cluster) onPremKubelet() ([]byte, error) {
 	dns, domain := []string(nil), ""
 	if c.opts.PodNetwork {

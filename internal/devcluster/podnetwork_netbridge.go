@@ -20,8 +20,7 @@ func (c *Cluster) consulAddress() string {
 	return netip.AddrPortFrom(c.underlayAddress(), consulHTTP).String()
 }
 
-// consulCommand returns the command of a Consul server. Only this machine and the real
-// node can reach it.
+// consulCommand returns the command of a Consul server. Only this machine and the regular node can reach it.
 func (c *Cluster) consulCommand() (command, error) {
 	path, err := c.find("consul")
 	if err != nil {

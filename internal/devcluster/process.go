@@ -89,14 +89,13 @@ func cleanEnv() []string {
 	return append(env, "PATH="+searchPath())
 }
 
-// searchPath returns PATH with the system directories, which are not always in a
-// user's PATH.
+// searchPath appends the system directories to PATH, because a user's PATH may lack them.
 func searchPath() string {
 	return os.Getenv("PATH") + ":/usr/local/sbin:/usr/sbin:/sbin:/usr/local/bin:/usr/bin:/bin"
 }
 
-// PID returns the process ID of a component, or 0 if it is not running. It ignores
-// the PID file if another program now has the ID.
+// PID returns the process ID of a component, or 0 if it is not running. It detects a PID that another program has
+// reused.
 func (c *Cluster) PID(name string) int {
 	data, err := os.ReadFile(c.pidFile(name))
 	if err != nil {

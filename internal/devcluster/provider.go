@@ -97,8 +97,8 @@ func (c *Cluster) providerCommand() (command, error) {
 	return command{path: path, args: []string{"run", "--config", c.ConfigFile()}}, nil
 }
 
-// providerReady checks that all virtual nodes are Ready, and that nomad-kubelet has
-// connected to its agent.
+// providerReady checks that all virtual nodes are Ready, and that nomad-kubelet has connected to the agent on the Nomad
+// client.
 func (c *Cluster) providerReady(ctx context.Context) error {
 	cfg, err := config.Load[config.Config](c.ConfigFile())
 	if err != nil {

@@ -37,7 +37,7 @@ const (
 	sectorSize     = 512
 )
 
-// vmCache returns the directory of the VM's files in a cache.
+// vmCache returns the subdirectory of the cache that holds the demo VM.
 func vmCache(dir string) string { return filepath.Join(dir, "vm-"+vmVersion()) }
 
 // BuildVMImage builds the VM's files, unless they are in the cache. It downloads Debian

@@ -33,8 +33,8 @@ func vmVersion() string {
 	return fmt.Sprintf("%x", h.Sum(nil))[:12]
 }
 
-// vmFiles are the files of the VM's system, except busybox, qemu-ga and the modules.
-// Any change to their text, even to a shell comment, invalidates all cached VM images.
+// vmFiles are the text files in the demo VM's root file system. Any change to their text, even to a shell comment,
+// invalidates all cached VM images.
 var vmFiles = map[string]string{
 	"init": "#!/bin/sh\nexec /bin/busybox init\n",
 
@@ -70,7 +70,7 @@ echo "demo-vm is up: Linux $(uname -r), http on port 8080` +
 		`, address $(ip -4 -o addr show scope global | awk '{print $4}')"
 `,
 
-	// This script starts qemu's guest agent on the agent's virtio serial port.
+	// This script finds the virtio serial port for qemu's guest agent, and starts the guest agent.
 	"etc/agent": `#!/bin/sh
 for port in /sys/class/virtio-ports/*; do
   [ "$(cat $port/name)" = org.qemu.guest_agent.0 ] && exec qemu-ga -m virtio-serial -p /dev/${port##*/}` +
