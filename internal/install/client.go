@@ -133,8 +133,8 @@ func (c Client) Remove() (p Plan, err error) {
 }
 
 func (c Client) leaveNetwork() error {
-	// Pass a CNI directory that does not exist, so that `netbridge remove` keeps the CNI configuration file. If this
-	// cleanup fails, the next [Client.Remove] finds the file and tries again.
+	// The CNI configuration file must stay for now: it makes the next [Client.Remove] retry a failed cleanup. So give
+	// `netbridge remove` a CNI directory that does not exist.
 	remove := exec.Command(filepath.Join(c.Source, netbridge), "remove", "--config=/dev/stdin")
 	remove.Stdin = strings.NewReader("node: {kind: nomad}\nnomad: {disabled: true}\ncni: {configDir: /nonexistent}\n")
 	if out, err := remove.CombinedOutput(); err != nil {

@@ -26,7 +26,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// Clusters is an administrator's access to Kubernetes and Nomad.
+// Clusters holds an administrator's API clients for Kubernetes and Nomad.
 type Clusters struct {
 	// APIServer is the address of Kubernetes.
 	APIServer string

@@ -125,7 +125,7 @@ func (n *network) planCredentials(ctx context.Context, p *Plan, a account, rotat
 }
 
 // addCertificates adds the administrator's TLS certificates and keys to an account's files. It finds them through the
-// environment variables of Consul and Nomad. An unset variable never overwrites an existing file. The returned text
+// environment variables of Consul and Nomad. If a variable is not set, the existing file is kept. The returned text
 // lists the copied files for the user.
 func addCertificates(a account, files map[string][]byte) (reason string, err error) {
 	c, n := consulapi.DefaultConfig().TLSConfig, api.DefaultConfig().TLSConfig
@@ -178,8 +178,8 @@ func (n *network) writeVariable(ctx context.Context, job string, files map[strin
 	return err
 }
 
-// serviceAccount is a Kubernetes service account for a Nomad job. The Helm chart cannot create the account, because
-// the job needs its token before the chart is installed. The token comes from a Secret of the type
+// serviceAccount is a Kubernetes service account for a Nomad job. The Helm chart cannot create the account, because the
+// job needs the account's token before the chart is installed. The token comes from a Secret of the type
 // service-account-token, because all other tokens expire.
 type serviceAccount struct {
 	name, role string

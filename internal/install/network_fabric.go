@@ -57,8 +57,7 @@ func (n *network) regularNodes(ctx context.Context) ([]corev1.Node, error) {
 	return list.Items, err
 }
 
-// detect fills in the pod range, the Service range and the DNS server from Kubernetes. checkRanges reports what is
-// still missing.
+// detect fills in the pod range, the Service range and the DNS server from Kubernetes.
 func (n *network) detect(ctx context.Context, s *fabric.Settings, nodes []corev1.Node) {
 	for _, node := range nodes {
 		// Guess the cluster's pod range, because Kubernetes does not publish it. Most installers use a /16.

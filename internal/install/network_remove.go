@@ -66,7 +66,7 @@ func (c *Clusters) planNetworkRemoval(ctx context.Context, p *Plan, cluster, val
 	return err
 }
 
-// checkUnused returns an error if a foreign Nomad job uses the pod network.
+// checkUnused returns an error if the pod network is used by a Nomad job that is not one of our pods.
 func (n *network) checkUnused(ctx context.Context, cluster string) error {
 	q := query(ctx, "*")
 	q.Params = map[string]string{"resources": "true"}
@@ -95,11 +95,11 @@ func (n *network) planConsulAccessRemoval(p *Plan, name string) error {
 	return err
 }
 
-// cleanNodes removes the pod network from the Kubernetes nodes. It stops the DaemonSet of the netbridge agents. It then
-// runs `netbridge remove` in a cleanup pod on each Ready node.
+// cleanNodes removes the pod network from the Kubernetes nodes. It scales the netbridge agents to zero. It then runs
+// `netbridge remove` in a cleanup pod on each Ready node.
 //
-// That command fails while the agent still runs, so the cleanup pod restarts until it succeeds. Kubernetes deletes the
-// cleanup pods when the DaemonSet is deleted.
+// That command fails while the agent still runs, so the cleanup pod restarts until it succeeds. The agents' DaemonSet
+// owns the cleanup pods, so they are deleted with it.
 func (n *network) cleanNodes(ctx context.Context, set *appsv1.DaemonSet) error {
 	nodes, err := n.regularNodes(ctx)
 	if err == nil {

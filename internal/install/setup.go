@@ -32,9 +32,9 @@ const description = "Created by nomad-kubelet nomad-setup"
 type SetupOptions struct {
 	// Values is the path of the chart's values file.
 	Values string
-	// ProgramDir is the directory of the agent's executable on the clients. It defaults to the value of the last setup.
+	// ProgramDir is the directory of the agent on the clients. If it is empty, the previous setting is kept.
 	ProgramDir string
-	// DockerHost is the URL of Docker on the clients. It defaults to the value of the last setup.
+	// DockerHost is the URL of Docker on the clients. If it is empty, the previous setting is kept.
 	DockerHost string
 	// Version is the version of the release. A new version restarts the agents.
 	Version string

@@ -22,7 +22,7 @@ import (
 type Test struct {
 	// Image is an image with busybox.
 	Image string
-	// VMImage is a disk image. If it is empty, no VM is started.
+	// VMImage is the image of a test VM, as written in a pod spec. If it is empty, no VM is started.
 	VMImage string
 	// Timeout limits each step.
 	Timeout time.Duration

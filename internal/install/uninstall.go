@@ -60,7 +60,7 @@ func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, d
 	for _, name := range nodes {
 		objects = append(objects, "node/"+name)
 	}
-	// Delete the Deployment first, because its pods would register the Nodes again.
+	// The Deployment must be first in the list, because its pods would register the Nodes again.
 	return c.planDelete(ctx, p, objects...)
 }
 
