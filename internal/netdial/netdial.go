@@ -48,8 +48,8 @@ func (n *Namespace) Do(f func() error) error {
 	return <-done
 }
 
-// Dial calls the function `dial` in the namespace. dial must create the socket in the calling goroutine. A [net.Dialer]
-// that tries two addresses in parallel does not work, because it starts goroutines.
+// Dial runs the given function in the namespace. The function must create its socket in the calling goroutine. So it
+// must not use a [net.Dialer] that tries two addresses in parallel.
 func (n *Namespace) Dial(dial func() (net.Conn, error)) (conn net.Conn, err error) {
 	err = n.Do(func() (err error) {
 		conn, err = dial()
