@@ -7,7 +7,7 @@
 //   - ok
 //   - warn: a feature that some pods need will not work.
 //   - fail: pods are at risk, or will not start.
-//   - unknown: the check could not run. The remedy is a command to check by hand.
+//   - unknown: the check could not run. The report shows a command for a manual check.
 //
 // Each result except ok names the effect and the command or setting that fixes it.
 package report
