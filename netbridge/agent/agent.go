@@ -175,8 +175,8 @@ func (a *Agent) Run(ctx context.Context) error {
 	return nil
 }
 
-// lock waits until no other agent uses this state directory. During an upgrade, the previous agent
-// may still be stopping.
+// lock locks the state directory, and waits if another agent holds the lock. During an upgrade, the previous agent may
+// still be stopping.
 func (a *Agent) lock(ctx context.Context) (*os.File, error) {
 	if err := os.MkdirAll(a.Config.StateDir, 0o755); err != nil {
 		return nil, fmt.Errorf("stateDir: %w", err)
@@ -330,7 +330,7 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 // resume.
 //
 // The agent uses it if Consul has given this node's addresses to another node. Running pods stay reachable, because
-// this node has announced their addresses first.
+// peers keep their existing routes.
 func (a *Agent) fence(reason string) {
 	if a.store != nil {
 		a.setProblem("fence", a.store.Fence(reason))

@@ -177,7 +177,7 @@ func (c *Config) Validate() error {
 	if p := c.Watch.Parts; p != 1 && p != registry.Parts {
 		bad("watch.parts: %d is neither 1 nor %d", p, registry.Parts)
 	} else if id := c.Node.ID; p == registry.Parts && id != "" {
-		// With this setting, the node ID must start with a hexadecimal digit. IDs from Nomad and the API server are
+		// With watch.parts 16, the node ID must start with a hexadecimal digit. IDs from Nomad and the API server are
 		// UUIDs, so only a configured ID can be wrong.
 		if err := registry.CheckParts(fabric.ID(c.Node.Kind + "/" + id)); err != nil {
 			bad("watch.parts: %v", err)

@@ -33,8 +33,8 @@ func (a *Agent) startPolicies(ctx context.Context) error {
 	return a.guard.Watch(ctx, func(what string) { notify(e.Changed, what) })
 }
 
-// reconcilePolicies returns an error if the setting networkPolicies is on, but the agent does not enforce the policies
-// at the moment. If the setting is off, reconcilePolicies deletes the nftables tables for NetworkPolicies.
+// reconcilePolicies checks that the agent currently enforces NetworkPolicies. If the setting networkPolicies is off, it
+// deletes their nftables tables instead.
 func (a *Agent) reconcilePolicies() error {
 	if !a.Config.NetworkPolicies {
 		return policyrules.Remove()

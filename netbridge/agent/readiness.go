@@ -22,7 +22,7 @@ const (
 	//     (nomad/structs/node_class.go).
 	MetaKey   = "netbridge"
 	MetaReady = "ready"
-	// MetaPolicies is set to MetaReady if the client also enforces NetworkPolicies.
+	// MetaPolicies is a second metadata key. It marks a client that also enforces NetworkPolicies.
 	MetaPolicies = "netbridge_policies"
 	// nodeWait is the maximum duration of the blocking query that watches this client's node in Nomad.
 	nodeWait = 5 * time.Minute

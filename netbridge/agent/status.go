@@ -20,7 +20,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/peers"
 )
 
-// Status is the output of netbridge status.
+// Status is the output of `netbridge status`.
 type Status struct {
 	Version string      `json:"version"`
 	Fabric  string      `json:"fabric"`
