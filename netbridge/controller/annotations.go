@@ -12,10 +12,11 @@ import (
 
 // Annotations of Services. Some are also valid on Namespaces.
 const (
-	// AnnotationExport registers a Service in Consul if it is "true". A Namespace can set the default for its Services.
+	// AnnotationExport with the value "true" registers a Service in Consul. A Namespace can set the default for its
+	// Services.
 	AnnotationExport = "nomad-kubelet.io/consul-export"
-	// AnnotationService sets the name that an exported Service has in Consul. Without the annotation, the name is the
-	// Service's own name if [Export.Names] allows it. Otherwise, the name is NAME--NAMESPACE.
+	// AnnotationService sets the name that an exported Service has in Consul. The default is NAME--NAMESPACE, or only
+	// NAME if [Export.Names] allows that.
 	AnnotationService = "nomad-kubelet.io/consul-service"
 	// AnnotationPort selects the port to export or import, by name or number. A Service with several ports needs it.
 	AnnotationPort = "nomad-kubelet.io/consul-port"

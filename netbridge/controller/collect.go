@@ -174,7 +174,7 @@ func (c *collector) hasRunningAllocs(ctx context.Context, node string) (bool, er
 	}), nil
 }
 
-// removedNodes filters a list of silent Kubernetes machines. It returns those whose Node object was deleted.
+// removedNodes returns those of the given Kubernetes machines whose Node object was deleted.
 func (c *collector) removedNodes(silent []fabric.ID) ([]fabric.ID, error) {
 	if len(silent) == 0 {
 		return nil, nil
@@ -202,8 +202,8 @@ func (c *collector) nodeUIDs() (map[string]bool, error) {
 	return uids, nil
 }
 
-// replacedNodes returns the deleted Kubernetes Nodes whose pod range now belongs to another Node. A range gets a new
-// owner when a Node is created again, or when kube-controller-manager reuses the range. The Node with the latest
+// replacedNodes finds the records of deleted Kubernetes Nodes whose pod range now belongs to another Node. A range gets
+// a new owner when a Node is created again, or when kube-controller-manager reuses the range. The Node with the latest
 // heartbeat counts as the owner.
 //
 // While Consul has the old Node's record, all agents reject the new Node's record. So the collector deletes the old

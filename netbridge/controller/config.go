@@ -38,7 +38,8 @@ type Config struct {
 // Collect configures how the controller frees the addresses of removed nodes.
 type Collect struct {
 	Disabled bool `json:"disabled,omitempty"`
-	// After is the heartbeat timeout. A removed node keeps its addresses until it has been silent for this long.
+	// After is the heartbeat timeout. The addresses of a deleted Node or Nomad client stay reserved for this long after
+	// its last heartbeat.
 	After metav1.Duration `json:"after,omitempty"`
 	// Interval is the time between two checks.
 	Interval metav1.Duration `json:"interval,omitempty"`

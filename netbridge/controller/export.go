@@ -35,14 +35,14 @@ type exporter struct {
 	// node is the node in Consul's catalog on which the exporter registers instances.
 	node  string
 	guard removal.Guard[string]
-	// allowed lists the Consul service names that each namespace may export. See [Export.Names].
+	// allowed lists the names that each namespace may use in Consul. See [Export.Names].
 	allowed map[string][]string
 	// foreign has the names of the Consul services that this controller has not registered itself. Only the keys of the
 	// map matter. It is nil until Consul answers.
 	foreign atomic.Pointer[map[string][]string]
 
 	mu sync.Mutex // protects registered
-	// registered maps instance IDs to the instances that Consul has on the exporter's node. It is nil until Consul
+	// registered maps instance IDs to the instances that the exporter has registered in Consul. It is nil until Consul
 	// answers, and after a failed read.
 	registered map[string]*api.AgentService
 	// held are the Services that are missing in Kubernetes, but stay in Consul for now. The exporter logs a message

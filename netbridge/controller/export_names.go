@@ -44,10 +44,10 @@ func consulName(svc *corev1.Service, allowed []string) (string, error) {
 	return name, nil
 }
 
-// watchForeignNames watches the names of the services on all other nodes of Consul's catalog, until ctx ends.
+// watchForeignNames watches the names of the services that others have registered in Consul, until ctx ends.
 func (e *exporter) watchForeignNames(ctx context.Context) {
-	// An incomplete list is fine here, so use Run and not RunComplete. Consul hides only the names that the token
-	// cannot read, and the token cannot register those either.
+	// An incomplete list is fine here. Consul hides only names that our token may not use anyway, so they cannot cause
+	// a conflict.
 	consulwatch.Run(ctx, func(q *api.QueryOptions) (map[string][]string, *api.QueryMeta, error) {
 		q.Filter = fmt.Sprintf("Node != %q", e.node)
 		return e.consul.Catalog().Services(q)

@@ -63,8 +63,8 @@ type importPass struct {
 	wanted []wantedService
 	// unwanted are Services that the controller created, but that their Namespace no longer imports.
 	unwanted []*corev1.Service
-	// Both sets contain Consul queries (see consulQuery.String). A query is "used" if its results were imported
-	// earlier. A used query is also "missing" if Consul now returns no instances for it.
+	// `used` has the Consul queries whose results exist in Kubernetes. `missing` has those of them that now return no
+	// instances. The keys come from consulQuery.String.
 	used, missing map[string]bool
 	endpoints     int
 	errs          []error

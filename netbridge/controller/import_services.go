@@ -15,13 +15,13 @@ import (
 // defaultPort is the port of a controller-created Service if the Consul instances have no common port.
 const defaultPort = 80
 
-// wantedService is a Service that must exist because the [AnnotationImport] of its Namespace asks for it.
+// wantedService is a Service that the [AnnotationImport] of its Namespace asks for.
 type wantedService struct {
 	ns   *corev1.Namespace
 	name string
 	// existing is the Service with this name, or nil if there is none.
 	existing *corev1.Service
-	// unlisted is true if [ImportAll] no longer covers the service: it has left Consul, or we now export it ourselves.
+	// unlisted is true for a Service from [ImportAll] whose Consul service is gone, or is now one of our exports.
 	unlisted bool
 }
 
