@@ -167,8 +167,8 @@ func checkRights(c consul, n node) []report.Check {
 	return r.Checks
 }
 
-// unknownToken reports whether err means that the token does not exist. It checks the text, because Consul also returns
-// status 403 for missing permissions.
+// unknownToken reports whether err means that the token does not exist. It checks the error text, because Consul also
+// returns status 403 for missing permissions.
 func unknownToken(err error) bool {
 	var s api.StatusError
 	return errors.As(err, &s) && s.Code == 403 && strings.Contains(s.Body, "ACL not found")
