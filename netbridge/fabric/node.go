@@ -44,8 +44,8 @@ func (id ID) Validate() error {
 	return nil
 }
 
-// MAC returns the hardware address of the node's overlay device. Every node computes it from the ID, so it cannot be
-// forged, and it survives a recreation of the device.
+// MAC returns the hardware address of the node's overlay device. It is a hash of the ID. So records need no MAC
+// address, and a recreated device keeps its address.
 func (id ID) MAC() net.HardwareAddr {
 	sum := sha256.Sum256([]byte(id))
 	return append(net.HardwareAddr{0x02}, sum[:5]...)
@@ -199,8 +199,8 @@ func (s Settings) pinKeys(records, known map[ID]Node) (map[ID]Node, map[ID]error
 	return out, rejected
 }
 
-// rank orders conflicting records. The lowest rank wins: 0 is an unchanged record, 1 is a changed record, and 2 is the
-// record of a new node.
+// rank orders records that claim the same addresses. The lowest rank wins: 0 if the record is the same as in `known`, 1
+// if it has changed, and 2 if the node is new.
 func rank(known, records map[ID]Node, id ID) int {
 	k, ok := known[id]
 	switch {

@@ -132,5 +132,5 @@ func addOffset(a netip.Addr, offset uint32) netip.Addr {
 	return netip.AddrFrom4(b)
 }
 
-// Gateway returns the first address of the block. It is an address of the node's bridge.
+// Gateway returns the first usable address of the block. It is an address of the node's bridge.
 func Gateway(block netip.Prefix) netip.Addr { return block.Masked().Addr().Next() }
