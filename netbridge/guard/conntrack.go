@@ -20,12 +20,11 @@ func deleteMasqueraded(r Rules) (uint, error) {
 }
 
 // masqueraded is a conntrack filter. It matches connections within the pod network whose source address was changed.
-// Other programs' NAT rules can change it while our own rules are missing.
+// Other programs' NAT rules can cause such connections while our own rules are missing.
 type masqueraded struct{ r Rules }
 
 func (m masqueraded) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {
-	// Use the destination after DNAT, as the source NAT rules do. In a conntrack entry, this address is the source of
-	// the reply.
+	// The real destination, after DNAT, is the source of the reply.
 	src, dst := address(f.Forward.SrcIP), address(f.Reverse.SrcIP)
 	if address(f.Reverse.DstIP) == src || dst == src {
 		return false

@@ -3,9 +3,7 @@
 // peers. It owns one nftables table. Outside this table, it only adds accept rules to the FORWARD chain of iptables, if
 // that chain drops packets.
 //
-// To keep source addresses, the rule "snat to ip saddr" runs before all other source NAT. The rule translates the
-// source address to itself. The kernel translates a connection only once, so later rules cannot masquerade it. An
-// accept rule is not enough, because the chains of other tables would still run. The translation lasts as long as the
-// connection, even if all rules are flushed. If a connection was masqueraded while the rules were missing, the package
-// deletes its conntrack entry.
+// The kernel applies source NAT to a connection only once. So our first NAT rule translates a pod's address to the same
+// address ("snat to ip saddr"). After that, no other rule can masquerade the connection. A simple accept rule would not
+// stop the rules of other tables.
 package guard

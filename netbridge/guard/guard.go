@@ -24,7 +24,8 @@ type Guard struct {
 	nft knftables.Interface
 	log hclog.Logger
 
-	// file is the path where Guard saves lastWrite. After a restart, Ensure compares the table with the saved copy.
+	// file is where Guard saves the table that it wrote last. After a restart, Ensure compares the kernel's table with
+	// it.
 	file string
 	lastWrite
 	// last is the state after the last Ensure. It is nil before the first one.
@@ -99,8 +100,8 @@ func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, erro
 		return c, err
 	}
 	if now == "" || now != g.Applied || input != g.Input {
-		// Detect whether another program changed the table. At the first call, a missing table is normal, because the
-		// machine may have rebooted.
+		// The table has changed, so another program did it. The exception is a missing table right after our start,
+		// which a reboot explains.
 		c.Foreign = g.Applied != "" && now != g.Applied && (now != "" || last != nil)
 		if err := g.write(ctx, tx, input, r.peers()); err != nil {
 			return c, err

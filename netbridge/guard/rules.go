@@ -51,8 +51,7 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 	tx.Delete(&knftables.Table{})
 	tx.Add(&knftables.Table{})
 	tx.Add(&knftables.Set{Name: peerSet, Type: "ipv4_addr"})
-	// For speed, rules that apply to few packets are in separate chains. Most packets skip each such chain with one
-	// check.
+	// For speed, rules that apply to few packets are in separate chains, which most packets never enter.
 	add := func(c *knftables.Chain, rules []string) {
 		tx.Add(c)
 		for _, rule := range rules {
@@ -79,8 +78,8 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 			fmt.Sprintf(`iifname != { %s, %q, "lo" } ip saddr %s drop`, r.device(), r.Bridge, braces(r.overlay())))
 	}
 	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw", arriving...)
-	// A pod could send forged packets to the tunnel's UDP port. The chain "indirect" drops them: it matches packets
-	// that came through a Service, and packets whose source is not a peer.
+	// A pod could send forged tunnel packets to this machine's UDP port. Real ones come directly from a peer, so the
+	// chain "indirect" drops all others.
 	chain("indirect", "ct status dnat drop", "ip saddr != @"+peerSet+" drop")
 	hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
 	hook("leaving", knftables.FilterType, knftables.OutputHook, "raw",
