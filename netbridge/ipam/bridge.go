@@ -9,8 +9,9 @@ import (
 
 // setBridgeMAC sets the MAC address of the bridge. It does nothing if the bridge does not exist or mac is empty.
 //
-// The CNI plugin does this because a pod can start before the agent. The pod's CNI result must have the final MAC
-// address. Otherwise, a restart of Nomad would recreate the pod's network (client/allocrunner, network_hook.go).
+// The CNI plugin does this because a pod can start before the agent. The bridge's MAC address must not change
+// afterwards. Nomad would notice that at its next restart, and recreate the pod's network (client/allocrunner,
+// network_hook.go).
 func setBridgeMAC(bridge, mac string) error {
 	want, err := net.ParseMAC(mac)
 	if mac == "" || bridge == "" {

@@ -14,11 +14,11 @@ const Grace = 2 * time.Minute
 // Collector releases the addresses of pods that ended without a DEL call.
 type Collector struct {
 	Store *Store
-	// unowned has, for each address, the time when Collect first found that its container was missing.
+	// unowned records since when the container of each address has been missing.
 	unowned map[netip.Addr]time.Time
 }
 
-// netnsExists reports whether the network namespace at a path still exists. It cannot verify /proc/PID/ns/net and
+// netnsExists reports whether the network namespace at a path still exists. For a path such as /proc/PID/ns/net, it
 // returns false, because the PID may belong to another process by now.
 func netnsExists(netns string) bool {
 	if netns == "" || strings.HasPrefix(netns, "/proc/") {

@@ -283,8 +283,8 @@ func (s *Store) entries() ([]Entry, error) {
 		if info, err := f.Info(); err == nil {
 			e.Since = info.ModTime()
 		}
-		// Ignore the error. A power failure can leave an empty file. Its address has no owner, and stays in use
-		// until the garbage collector releases it.
+		// Ignore the error. A power failure can leave an empty file. That address then stays reserved until the garbage
+		// collector releases it.
 		_ = json.Unmarshal(data, &e.Owner)
 		entries = append(entries, e)
 	}
