@@ -13,7 +13,7 @@ import (
 // Route is a route of netbridge in the main table.
 type Route struct {
 	Dst netip.Prefix
-	// Via is the next hop in the overlay. It is the zero value in the route to a peer's overlay address.
+	// Via is the next hop in the overlay. A direct route to a peer has none.
 	Via netip.Addr
 	// MTU is 0 if the route has the device's MTU.
 	MTU         int

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// ReceiveBufferSize is the buffer size of a netlink subscription, in bytes. It is large enough for other programs
-	// that make many changes at once.
+	// ReceiveBufferSize is the buffer size of a netlink subscription, in bytes. It is large enough for the many events
+	// that other programs can cause at once.
 	ReceiveBufferSize = 1 << 20
 	// resubscribeDelay is the time between attempts to subscribe.
 	resubscribeDelay = 200 * time.Millisecond
