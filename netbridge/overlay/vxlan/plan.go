@@ -10,8 +10,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/routes"
 )
 
-// table has the neighbours, forwarding entries and routes of the VXLAN device, either the current or the desired
-// ones.
+// table is a current or desired state of the VXLAN device: its neighbours, forwarding entries and routes.
 type table struct {
 	neighbours map[netip.Addr]string // overlay address to MAC address
 	forwarding map[string]netip.Addr // MAC address to endpoint
@@ -66,8 +65,8 @@ func (o op) String() string {
 	return o.r.String()
 }
 
-// plan returns the changes that turn the current table into the desired one, in an order that loses no packets. It sets
-// neighbours and forwarding entries before the routes that use them, and removes them after these routes.
+// plan returns the changes that turn the current table into the desired one, in an order that loses no packets. It adds
+// routes last, and removes them first.
 func plan(want, have table, prune bool) []op {
 	var set, removeRoutes, removeEntries []op
 	for _, a := range slices.SortedFunc(maps.Keys(want.neighbours), netip.Addr.Compare) {
