@@ -17,7 +17,7 @@ import (
 )
 
 // firstKeepalive is the keepalive interval of a peer until its first handshake. Setting a keepalive makes WireGuard
-// start the handshake at once. A recreated device drops a peer's packets until that handshake.
+// start the handshake at once. This restores the traffic quickly if our device was recreated.
 //
 // A new peer gets the keepalive only after the firewall is open for it (see Repeat in [overlay.Changes]). With a closed
 // firewall, the handshake would fail, and WireGuard would retry only after five seconds.
@@ -142,7 +142,7 @@ func diff(k wgtypes.Key, want, have peer, exists, prune bool) (change, bool) {
 	if keepaliveDiffers {
 		c.cfg.PersistentKeepaliveInterval = &keepalive
 	}
-	// If only the keepalive differs, update the peer only if it still exists.
+	// A mere keepalive change must not bring back a peer that somebody has removed meanwhile.
 	c.cfg.UpdateOnly = c.text == ""
 	return c, keepaliveDiffers || c.text != ""
 }
