@@ -44,8 +44,8 @@ func (v *View) Start(known map[fabric.ID]fabric.Node) {
 	delete(v.peers, v.Self)
 }
 
-// Apply updates the peers from a list. Call it for each new list, and with the last list again at
-// Result.RecheckAt.
+// Apply updates the peers from a list of node records. Call it for each new list. If Result.RecheckAt is set, repeat
+// the call at that time.
 func (v *View) Apply(now time.Time, l registry.List) Result {
 	records := maps.Clone(l.Nodes)
 	if records == nil {
