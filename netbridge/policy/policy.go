@@ -2,7 +2,7 @@
 //
 // The policy engine, kube-network-policies of SIG Network, accepts or drops each new connection. This package selects
 // which connections go to the engine. The engine has its own nftables rules for this selection, but we cannot use them:
-//   - They support only one Kubernetes node, but a client can run pods of several.
+//   - They support only one Kubernetes node, but a client can run the pods of several virtual nodes.
 //   - They ignore a pod until its status has an address.
 //   - They stop enforcing when the process stops.
 package policy
@@ -42,7 +42,7 @@ import (
 
 const (
 	byUID, byAddress = "uid", "address"
-	// passInterval is the minimum average time between two reconciles. It is short compared to the start of a
+	// passInterval limits how often the enforcer reconciles. The delay is too short to slow down the start of a
 	// container.
 	passInterval = 50 * time.Millisecond
 	// recheckInterval is the time between two reconciles if there is no event.
