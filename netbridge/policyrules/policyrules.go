@@ -18,10 +18,10 @@ import (
 const (
 	// Table is the name of the table, in the family ip.
 	Table = "netbridge-policies"
-	// EngineTable is the nftables table (family inet) that the policy engine, kube-network-policies, always creates. We
-	// do not need it, so netbridge configures it to match no packets.
+	// EngineTable is the name of an unused nftables table (family inet). The policy engine, kube-network-policies,
+	// always creates it. netbridge configures this table to match no packets.
 	EngineTable = "netbridge-policy-engine"
-	// Queue is the number of the netfilter queue.
+	// Queue is the number of the netfilter queue that carries packets to the policy engine.
 	Queue = 8473
 )
 
@@ -52,7 +52,7 @@ func chain(t *nftables.Table) *nftables.Chain {
 	}
 }
 
-// Read returns the mode of each address in the kernel's nftables table. It returns nil if the table is missing or
+// Read returns the [Mode] of each address in the kernel's nftables table. It returns nil if the table is missing or
 // damaged.
 func Read() Modes {
 	c := &nftables.Conn{}
@@ -94,9 +94,8 @@ func Write(bridge string, modes Modes) error {
 
 // Isolate blocks the connections of a new pod, even if the agent is down.
 //
-// A previous pod with the same address may have been allowed to connect. So Isolate removes the address from the
-// table's lists of known pods (see [Mode]). Isolate also creates the table if it is missing, for example after a
-// reboot.
+// The table drops the traffic of unknown addresses. So Isolate only has to remove the entry that a previous pod may
+// have left for this address. Isolate also creates the table if it is missing, for example after a reboot.
 func Isolate(bridge string, address netip.Addr) error {
 	if modes := Read(); modes != nil && modes[address] == Isolated {
 		return nil
@@ -182,7 +181,7 @@ func rules(bridge string, queue expr.Any) [][]expr.Any {
 		slices.Concat(checked(source), state(expr.CtStateBitNEW), rule{queue}),
 		slices.Concat(checked(destination), state(expr.CtStateBitNEW), rule{queue}),
 		// Established and new connections were handled above, so these packets are invalid. Drop them, because a
-		// truncated TCP header can crash the policy engine (v0.8.0, parsePacket).
+		// truncated TCP header can crash kube-network-policies v0.8.0 (parsePacket).
 		append(checked(source), drop),
 		append(checked(destination), drop),
 	}
