@@ -17,8 +17,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// These are the states of a reservation in Consul. A node reserves address blocks for its pods, and one overlay
-// address. An overlay address that is in use has the state "".
+// These are the states of an address reservation in Consul. Reservations of single overlay addresses use "" instead of
+// Active.
 const (
 	// Active is the state of a reserved block.
 	Active = "active"
@@ -43,9 +43,9 @@ type Request struct {
 	// Blocks is the number of blocks that a Nomad client wants. If there are too few free blocks,
 	// it gets fewer, but at least one.
 	Blocks int
-	// Held are the address blocks that the node's existing pods use. Claim fails if another node owns one of them.
+	// Held lists the address blocks that the node's existing pods use. Claim fails if another node owns one of them.
 	Held []netip.Prefix
-	// PodCIDRs are the ranges of a Kubernetes node.
+	// PodCIDRs lists the node's pod ranges. Only Kubernetes nodes set it.
 	PodCIDRs []netip.Prefix
 	// HeldHost is the overlay address that the node already uses. It is the zero value if the node has none.
 	HeldHost netip.Addr

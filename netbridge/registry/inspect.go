@@ -25,7 +25,7 @@ func (r *Registry) List(ctx context.Context, self fabric.ID) (List, error) {
 	return w.listFrom(w.parse(answer{pairs, meta})), nil
 }
 
-// Owners returns the owner of each block and each overlay address, without the released ones.
+// Owners returns the current owners of all reserved address blocks and overlay addresses.
 func (r *Registry) Owners(ctx context.Context) (map[netip.Prefix]fabric.ID, map[netip.Addr]fabric.ID, error) {
 	blocks, hosts, err := r.claims(ctx)
 	if err != nil {
@@ -49,7 +49,7 @@ func (r *Registry) Owners(ctx context.Context) (map[netip.Prefix]fabric.ID, map[
 // keys. The test changes nothing: it sends check-and-set writes with an index that never matches. Consul checks the
 // permissions before the index (agent/consul/txn_endpoint.go, preCheck).
 func (r *Registry) DeniedWrites(ctx context.Context, id fabric.ID, nodeTokens bool) (denied []string, err error) {
-	// The dummy key "-" tests the permission for a whole prefix.
+	// The agent needs access to all blocks and hosts. Test this with the made-up name "-".
 	keys := []string{nodesDir + string(id), blocksDir + "-", hostsDir + "-", seenDir + string(id)}
 	if nodeTokens {
 		keys = []string{nodesDir + string(id), seenDir + string(id)}

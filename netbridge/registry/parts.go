@@ -18,8 +18,8 @@ const Parts = 16
 
 const hexDigits = "0123456789abcdef"
 
-// CheckParts returns an error if the node ID does not work with [Parts]. After the slash, the ID must start with a
-// lower-case hexadecimal digit.
+// CheckParts returns an error if the node ID does not work with [Parts]. An ID has the form KIND/NAME, and NAME must
+// start with a lower-case hexadecimal digit.
 func CheckParts(self fabric.ID) error {
 	name := self.Name()
 	if name == "" || !strings.Contains(hexDigits, name[:1]) {

@@ -147,8 +147,8 @@ func (r *Registry) Ping(ctx context.Context) error {
 	return err
 }
 
-// CheckIntact returns an error if Consul may have lost records: it has no leader, or the marker key nodes/.keep is
-// missing.
+// CheckIntact returns an error if Consul's data cannot be trusted now. This is the case if Consul has no leader, or if
+// the marker key nodes/.keep is missing.
 func (r *Registry) CheckIntact(ctx context.Context) error {
 	pair, err := r.readSentinel(ctx)
 	switch {

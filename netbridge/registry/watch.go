@@ -115,8 +115,8 @@ func (w *Watcher) watch(ctx context.Context, prefix string, reconnected <-chan s
 			return
 		}
 		// Detect changes by comparing the records, because Consul's index for a key prefix is unreliable. The index
-		// stays the same after a recursive delete of a shorter prefix. And if the prefix has no keys, the index changes
-		// whenever any other key changes (agent/consul/state/kvs.go, kvsListTxn).
+		// stays the same if somebody deletes a parent prefix recursively. And if the prefix has no keys, the index
+		// changes whenever any other key changes (agent/consul/state/kvs.go, kvsListTxn).
 		if !a.same(last) {
 			handle(a)
 		}
@@ -168,8 +168,8 @@ func (w *Watcher) query(q *api.QueryOptions, prefix string,
 		}
 	}()
 	q = q.WithContext(ctx)
-	// A query with a WaitIndex can go to any Consul server, because the server waits until it has newer data. A query
-	// without one must go to the leader. A follower could return an outdated list.
+	// A query with a WaitIndex can go to any Consul server, because it never returns data older than that index. Other
+	// queries must go to the leader.
 	q.AllowStale = q.WaitIndex > 0
 	pairs, meta, err := w.Registry.client.KV().List(w.Registry.prefix+prefix, q)
 	if err != nil && context.Cause(ctx) == consulwatch.ErrRestart {
