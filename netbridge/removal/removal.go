@@ -54,8 +54,8 @@ func (g *Guard[K]) Check(now time.Time, missing []K, total int) (remove, hold []
 			}
 			since = now
 		}
-		// Keep the entry in the map even if its delay is over. If the caller fails to remove the entry, the next Check
-		// must not start a new delay.
+		// Remember the start time even if the delay is over. If the caller's removal fails, the next Check must not
+		// start a new delay.
 		missingSince[k] = since
 		due := since.Add(cmp.Or(g.Hold, DefaultHold))
 		if !due.After(now) {
