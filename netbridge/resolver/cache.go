@@ -66,8 +66,8 @@ func (c *cache) delayRetry(q question) {
 	}
 }
 
-// ttl returns how long to cache an answer: the lowest TTL of its records. For a negative answer, these records include
-// the zone's SOA record (RFC 2308, section 5). If a negative answer has no records, ttl returns 0.
+// ttl returns how long to cache an answer: the lowest TTL of its records. A negative answer is cached only if it has a
+// record, normally the zone's SOA record (RFC 2308, section 5).
 func ttl(q question, m *dns.Msg) time.Duration {
 	limit, records := maxTTL, m.Answer
 	if isNegative(q, m) {
@@ -97,8 +97,8 @@ func isNegative(q question, m *dns.Msg) bool {
 	})
 }
 
-// get returns a copy of the cached answer with current TTLs, or nil if there is none. stale means that its TTL has
-// expired. noRetry means that the last query failed a moment ago, so the caller must use the stale answer.
+// get returns a copy of the cached answer with current TTLs, or nil if there is none. `stale` means that the answer has
+// expired. `noRetry` means that the last query failed a moment ago, so the caller must use the stale answer.
 func (c *cache) get(q question) (m *dns.Msg, stale, noRetry bool) {
 	v, ok := c.lru.Get(q)
 	if !ok {
