@@ -52,8 +52,8 @@ func (r *runs) readEvents(ctx context.Context, stream client.EventsResult, since
 	}
 }
 
-// ended stores the exit code that Docker reports for a container, because the runtime cannot see it. It ignores
-// placeholders, and containers that belong to no pod.
+// ended stores the exit code that Docker reports for a container. Only Docker knows this code. Placeholders and
+// containers that belong to no pod are ignored.
 func (r *runs) ended(ctx context.Context, name, id string, code int32) {
 	run, err := r.Dir.Read(name)
 	if err != nil || !slices.ContainsFunc(run.Ends, func(e podruns.End) bool { return e.ID == id }) {

@@ -113,7 +113,7 @@ func (r *runs) follow(ctx context.Context, watcher *fsnotify.Watcher) {
 }
 
 // readAll reads the record files of all containers. Exit codes are missing for containers that ended while the agent
-// was down. The caller gets them from Docker's past events, starting at the returned time.
+// was down. readAll returns the time from which the caller must read Docker's past events to get these codes.
 func (r *runs) readAll() (since time.Time) {
 	since = time.Now()
 	names, err := r.Dir.Names()
@@ -272,9 +272,9 @@ func (r *runs) stopPlaceholder(ctx context.Context, id string) {
 	}
 }
 
-// mayStartLocked reports whether a container may start. The first start must wait for the containers in Rule.After. A
-// restart is forbidden if Rule.Final lists the last exit code. If Docker has not reported that code yet, the restart
-// waits for up to exitCodeTimeout.
+// mayStartLocked reports whether a container may start. The first start must wait for the containers in Rule.After. The
+// exit codes in Rule.Final forbid a restart. If the exit code is still unknown after exitCodeTimeout, the container
+// restarts.
 func (r *runs) mayStartLocked(c *podContainer, allocation string) bool {
 	if !c.Started.IsZero() {
 		last := c.Last()

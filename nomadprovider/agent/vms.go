@@ -57,8 +57,8 @@ func (m *podVM) path(name string) string { return filepath.Join(m.dir, name) }
 // disk returns the path at which to create a disk. For an in-memory or persistent disk, the VM's task directory also
 // gets a symbolic link to the disk.
 //
-// An in-memory disk is created in createDir. The caller may later rename createDir to finalDir, so the link points into
-// finalDir.
+// An in-memory disk is created in createDir, and its link points into finalDir. If the two differ, the caller renames
+// the directory afterwards.
 func (m *podVM) disk(e agentapi.Entry, createDir, finalDir string) (string, error) {
 	switch {
 	case filepath.IsAbs(e.Disk):
@@ -86,8 +86,8 @@ type vmConfig struct {
 	Host bool `json:"host,omitempty"` // the pod is in the client's network
 }
 
-// beginVM prepares a VM for its start: it saves the configuration, calls runVM, and fetches the disk image. It skips
-// the steps that an earlier call has done.
+// beginVM prepares a VM for its start: it saves the configuration, starts to manage the VM, and fetches the disk image.
+// It skips the steps that an earlier call has done.
 func (a *Agent) beginVM(ctx context.Context, p pod, v *agentapi.VM) (*podVM, error) {
 	if v.Task == "" || filepath.Base(v.Task) != v.Task || !filepath.IsLocal(v.Task) {
 		return nil, fmt.Errorf("invalid task name %q", v.Task)
