@@ -28,8 +28,8 @@ type Entry struct {
 	ReadOnly bool `json:"readOnly,omitempty"`
 	// Label is the label of the disk's ISO 9660 file system. It is empty for other kinds of disks.
 	Label string `json:"label,omitempty"`
-	// Archive is true if the disk is a tar archive. The next entries of the list are the archive's files. The agent
-	// adds the command and environment from Process.
+	// Archive is true if the disk is a tar archive. It contains the files of the following Entry values, and the data
+	// of Process.
 	Archive bool     `json:"archive,omitempty"`
 	Process *Process `json:"process,omitempty"`
 	// File is the path of a file, relative to its volume or disk.
@@ -88,7 +88,7 @@ type Image struct {
 	PrivateHosts []string `json:"privateHosts,omitempty"`
 }
 
-// Process holds the environment variables and the optional command that the pod spec gives to a VM. Words is the
+// Process holds the environment variables and the optional command that the pod spec gives to a VM. `Words` is the
 // command followed by its arguments.
 type Process struct {
 	Env   []Variable `json:"env,omitempty"`
