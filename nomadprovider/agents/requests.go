@@ -108,7 +108,8 @@ func (a *Agents) Errors(ctx context.Context, client, vm string) (string, error) 
 	return string(text), err
 }
 
-// Done records that a container has ended and will not restart. Other containers then no longer wait for it.
+// Done records that a container has ended and will not restart. This unblocks the containers that come after it in the
+// start order.
 func (a *Agents) Done(ctx context.Context, client, container string) error {
 	if err := a.connected(client); err != nil {
 		return err
