@@ -200,8 +200,8 @@ func (c *Cache) Registered(uid types.UID, j Job) {
 // deregistered handles the event that Nomad sends when it stops or purges a job. It removes only a purged job from the
 // cache.
 //
-// For a stopped job, an update with the same Raft index arrives first. So if the cached job is older than this event,
-// the job was purged.
+// A stop also updates the job, and that update reaches the cache first. A purge does not. So a cached job that is older
+// than this event was purged.
 func (c *Cache) deregistered(k jobKey, index uint64) {
 	c.mu.Lock()
 	e := c.entry(k)
@@ -326,7 +326,7 @@ func (c *Cache) handleAlloc(ev nomadstream.Event) error {
 }
 
 // These are the event types for a job that was stopped or purged (nomad/structs/event.go). Some Nomad versions report a
-// purge only as an evaluation event, so the cache subscribes to those events, too. [Cache.deregistered] distinguishes a
+// purge only as an evaluation event, so the cache also subscribes to evaluations. [Cache.deregistered] distinguishes a
 // stop from a purge.
 const (
 	typeDeregistered      = "JobDeregistered"

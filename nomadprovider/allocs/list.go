@@ -60,7 +60,7 @@ func (c *Cache) dropMissing(s *namespaceSync, jobs map[jobKey]Job, index uint64)
 			if _, ok := jobs[k]; ok || e.Job.Namespace != s.namespace {
 				continue
 			}
-			// Keep a job that was registered after Nomad answered the list request.
+			// Remove only jobs that existed when Nomad answered the list request.
 			if e.Job.ModifyIndex <= index {
 				gone = append(gone, k)
 			}
