@@ -73,11 +73,11 @@ type controller struct {
 	// refusals stores why each pod was last refused on each virtual node, so that the same event is not recorded
 	// again. Its keys have the type refusalKey.
 	refusals sync.Map
-	// planning is a lock that allows only one dry run in Nomad at a time.
+	// planning is a lock that allows only one request to Nomad's plan API at a time.
 	planning sync.Mutex
 	// plans caches the results of recent dry runs.
 	plans *utilcache.Expiring
-	// justAllowed has the UIDs of the pods that got a toleration within the last retryInterval.
+	// justAllowed has the UIDs of the pods that were allowed to burst within the last retryInterval.
 	justAllowed *utilcache.Expiring
 	// moves has the eviction history of each workload, by workload ID. It needs no lock, because only one goroutine
 	// uses it: the worker of workloadQueue.

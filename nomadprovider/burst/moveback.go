@@ -32,14 +32,14 @@ const (
 	// renewAfter is the age at which the controller recreates a placeholder pod that is still pending. This avoids the
 	// alert KubePodNotReady, which kube-prometheus raises after 15 minutes.
 	renewAfter = 10 * time.Minute
-	// refusedLimit is how long the controller retries a refused eviction. After that, the workload loses its
-	// placeholder pod for the same length of time, so that other workloads can use the capacity.
+	// refusedLimit is how long the controller retries a refused eviction. It then frees the reserved capacity for other
+	// workloads, and waits for another refusedLimit.
 	refusedLimit = time.Minute
 	// unreadyLimit is how long the controller waits for a workload's pods to become ready. It then frees the reserved
 	// capacity.
 	unreadyLimit = 10 * time.Minute
-	// flapWindow is how long after an eviction the controller watches for a new burst of the same workload. The setting
-	// burst.after extends this time. A new burst shows that the eviction was useless.
+	// flapWindow is the time limit for detecting a useless eviction. An eviction was useless if the workload bursts
+	// again within this time, not counting the setting burst.after.
 	flapWindow = 10 * time.Minute
 	// firstPause is how long a workload's evictions are paused the first time. Each further pause is twice as long.
 	firstPause = time.Hour
@@ -52,7 +52,8 @@ const (
 type moveState struct {
 	// evicted is the last evicted pod. The informer's cache may not show the eviction yet.
 	evicted types.UID
-	// These fields detect a useless eviction: a burst pod that is created after `newest` and before flapUntil.
+	// newest is the creation time of the workload's newest burst pod at the last eviction. flapUntil is the end of
+	// flapWindow for that eviction.
 	newest, flapUntil time.Time
 	pause             time.Duration
 	pausedUntil       time.Time
@@ -159,8 +160,7 @@ func (c *controller) reconcileWorkload(ctx context.Context, id string) error {
 	return c.move(ctx, w, state)
 }
 
-// flapped pauses the workload's evictions if the workload has burst again soon after an eviction. It reports whether
-// this has happened.
+// flapped reports whether the workload has burst again soon after an eviction. In that case, it also starts a pause.
 func (s *moveState) flapped(newest, now time.Time) bool {
 	if !newest.After(s.newest) || now.After(s.flapUntil) {
 		return false
@@ -170,15 +170,15 @@ func (s *moveState) flapped(newest, now time.Time) bool {
 	return true
 }
 
-// move evicts the workload's next pod from its virtual node, if that is safe. The caller must first wait until the
-// workload's placeholder pod has been on a regular node long enough (the setting burst.home.settle).
+// move evicts one of the workload's burst pods, if that is safe. The caller must first wait until the workload's
+// placeholder pod has been on a regular node long enough (the setting burst.home.settle).
 func (c *controller) move(ctx context.Context, w *workload, state *moveState) error {
 	pod := w.movable[0]
 	if slices.ContainsFunc(w.movable, func(p *corev1.Pod) bool { return p.UID == state.evicted }) {
 		return nil // the watch event of the eviction requeues the workload
 	}
-	// A pod with spread or anti-affinity rules might not fit on the reserved node. Its replacement would then need the
-	// virtual node again. So evict such a pod only if the workload may still burst.
+	// A pod with spread or anti-affinity rules might not fit on the node of the placeholder pod. So evict it only if
+	// its replacement is allowed to return to the virtual node.
 	n := c.node(pod.Spec.NodeName)
 	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
 		c.blocked(w, state, refusedLimit)
@@ -222,8 +222,7 @@ func (c *controller) blocked(w *workload, state *moveState, limit time.Duration)
 // complete reports whether a pod of the workload can be evicted safely. The workload must have all its replicas. All
 // pods must be ready, except those that wait to move back.
 //
-// The desired number of replicas comes from the API server, because the replacement of the last evicted pod may not
-// exist yet.
+// Ready pods alone prove nothing, because the replacement of the last evicted pod may not exist yet.
 func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 	if slices.ContainsFunc(w.others, unready) {
 		return false, nil
@@ -235,8 +234,8 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		// A pending pod can be evicted even if replicas are missing. The StatefulSet creates them only after this pod
-		// runs.
+		// A StatefulSet creates no more pods while one is pending. So waiting for the missing replicas would block
+		// forever.
 		replicas := int(*set.Spec.Replicas)
 		return replicas > 1 && (replicas == w.size() || pending(pod)), nil
 	}

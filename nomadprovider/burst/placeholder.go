@@ -30,12 +30,12 @@ const (
 
 	// workloadLabel is the label of a placeholder pod that identifies its workload.
 	workloadLabel = translate.Domain + "/workload"
-	// ownerLabel is the label of a placeholder pod that identifies the nomad-kubelet installation.
+	// ownerLabel is a label of placeholder pods. Its value identifies the nomad-kubelet installation.
 	ownerLabel = translate.Domain + "/installation"
 )
 
-// reservable reports whether a placeholder pod can stand in for the given pod. The given pod needs a priority that can
-// preempt the placeholder pod. Host ports are not supported, because placeholder pods may not use them.
+// reservable reports whether the controller can create a placeholder pod for the given pod. The given pod must be able
+// to preempt it. Pods with host ports are not supported, because Pod Security forbids them in a placeholder pod.
 func reservable(pod *corev1.Pod) bool {
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		if slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 }) {
@@ -59,8 +59,8 @@ func (c *controller) usable(ctx context.Context, placeholder *corev1.Pod) (bool,
 }
 
 // reserve creates or renews the workload's placeholder pod. The placeholder reserves capacity for the next pod that
-// moves back to a regular node. reserve reports whether the placeholder has been on a node long enough (the setting
-// burst.home.settle).
+// moves back to a regular node. The result reports whether the pod may move now: the placeholder pod must have a node
+// for the time burst.home.settle.
 func (c *controller) reserve(ctx context.Context, w *workload) (settled bool, err error) {
 	pod := w.movable[0]
 	want := c.placeholder(pod)
@@ -144,8 +144,8 @@ func (c *controller) placeholder(pod *corev1.Pod) *corev1.Pod {
 	}}
 }
 
-// homeAffinity returns the affinity of the idle pod that reserves capacity for the given pod. It copies the pod's
-// required affinity terms, and adds a requirement that excludes virtual nodes.
+// homeAffinity returns the affinity for the placeholder pod of the given pod. It copies the pod's required affinity
+// terms, and adds a requirement that excludes virtual nodes.
 func homeAffinity(pod *corev1.Pod) *corev1.Affinity {
 	from := cmp.Or(pod.Spec.Affinity.DeepCopy(), &corev1.Affinity{})
 	nodes := cmp.Or(cmp.Or(from.NodeAffinity, &corev1.NodeAffinity{}).RequiredDuringSchedulingIgnoredDuringExecution,

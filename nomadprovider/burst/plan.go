@@ -57,8 +57,8 @@ func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *
 var errForeignClaim = errors.New("the claim cannot be mounted on Nomad: use the StorageClass nomad-host-volume")
 
 // claim reads a PersistentVolumeClaim and, if the claim is bound, its PersistentVolume. It returns an error if Nomad
-// cannot mount the claim. We cannot leave this check to kube-scheduler, which accepts some unbound claims of other
-// drivers (pkg/scheduler/framework/plugins/volumebinding/binder.go).
+// cannot mount the claim. We cannot leave this check to kube-scheduler, which accepts some unbound claims of
+// unsupported CSI drivers (pkg/scheduler/framework/plugins/volumebinding/binder.go).
 func (c *controller) claim(ctx context.Context, namespace, name string) (claim translate.Claim, err error) {
 	pvc, err := c.Kube.CoreV1().PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
