@@ -136,8 +136,8 @@ func podAgent(r *report.Report, where, version string) {
 // (Nomad's client/allocrunner/networking_bridge_linux.go).
 var bridgePlugins = []string{"bridge", "firewall", "host-local", "loopback", "portmap"}
 
-// customPlugins are the CNI plugins that doctor requires for any custom CNI network. They are the plugins that
-// netbridge needs.
+// customPlugins are the CNI plugins that doctor requires for a custom CNI network. doctor assumes that this network is
+// netbridge.
 var customPlugins = []string{"bridge", "loopback"}
 
 func (d *Doctor) cni(r *report.Report, where string, c poolClient) {
