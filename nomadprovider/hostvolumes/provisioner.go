@@ -82,8 +82,8 @@ var (
 	_ controller.Qualifier   = (*provisioner)(nil)
 )
 
-// ShouldProvision implements [controller.Qualifier]. It skips only the claims that belong to another nomad-kubelet. It
-// accepts a claim on a regular node, so that the user gets an event that explains the error.
+// ShouldProvision implements [controller.Qualifier]. It skips only the claims that belong to another nomad-kubelet. A
+// claim on a regular node cannot be provisioned, but it is not skipped, so that the user gets an error event.
 func (p *provisioner) ShouldProvision(ctx context.Context, claim *corev1.PersistentVolumeClaim) bool {
 	name := claim.Annotations[annSelectedNode]
 	if name == "" || p.node(name) != nil {
