@@ -53,7 +53,7 @@ func newClientCA(kube kubernetes.Interface, file string) (clientCA, error) {
 		"kube-system", "extension-apiserver-authentication", "client-ca-file", kube)
 }
 
-// newAuth returns an auth that accepts tokens and client certificates, and asks the API server for permissions.
+// newAuth returns an auth that accepts tokens and client certificates, and lets the API server authorize each caller.
 func newAuth(kube kubernetes.Interface, node, clientCAFile string, log hclog.Logger) (*auth, error) {
 	if kube == nil {
 		return nil, errors.New("authentication requires an API server")

@@ -42,7 +42,7 @@ func (s *Server) routes() *routeMux {
 		mux.HandleFunc("POST /portForward/{namespace}/{pod}"+uid, s.portForward)
 	}
 	s.metricsRoutes(mux)
-	// Profiles cover the whole process, which all virtual nodes share. The paths are the same as in
+	// Go's pprof profiles cover the whole process, which all virtual nodes share. The paths are the same as in
 	// InstallProfilingHandler of the kubelet (pkg/kubelet/server/server.go).
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
