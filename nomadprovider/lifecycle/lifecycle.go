@@ -20,8 +20,8 @@ type Node interface {
 	// Exec runs a command in a container. It returns the exit code and the output, cut to the given limit in bytes.
 	// When ctx ends, it kills the command.
 	Exec(ctx context.Context, container string, argv []string, limit int) (code int, output []byte, err error)
-	// Network returns a function that connects from the network of a container. The function is valid until ctx ends.
-	// host is true for a container in the client's network.
+	// Network returns a function that opens connections inside a container's network namespace. The function is valid
+	// until ctx ends. `host` is true for a container in the client's network.
 	Network(ctx context.Context, container string, host bool) (probes.Dial, error)
 	// Signal sends a signal to the main process of a container. It returns no error if the container is not running.
 	Signal(ctx context.Context, container, signal string) error

@@ -70,8 +70,8 @@ func (m *Manager) stopOrder(allocation string) (groups [][]*container) {
 	return groups
 }
 
-// end stops the container by a deadline, in the background. It reports whether this is the first call. A later call can
-// only make the deadline earlier.
+// end stops the container in the background, and kills it at the deadline. It reports whether this is the first call. A
+// later call can only make the deadline earlier.
 func (c *container) end(deadline time.Time) (first bool) {
 	c.mu.Lock()
 	first = c.deadline.IsZero()
