@@ -142,8 +142,8 @@ func (c *Clients) notifyLocked() {
 	}
 }
 
-// list lists all clients and returns the Raft index. It also reads the details of each new or changed client, because
-// Nomad omits attributes from lists.
+// list reads all clients and returns the Raft index. It also reads the details of each new or changed client, because
+// Nomad's list API omits attributes.
 func (c *Clients) list(ctx context.Context) (uint64, error) {
 	stubs, meta, err := c.nomad.Nodes().List((&api.QueryOptions{}).WithContext(ctx))
 	if err != nil {

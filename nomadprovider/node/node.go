@@ -181,7 +181,7 @@ func (n *Node) NotifyNodeStatus(ctx context.Context, cb func(*corev1.Node)) {
 }
 
 // enqueue queues a Node update for Virtual Kubelet. It replaces any older update that is still queued, so it never
-// blocks. The mutex keeps other callers from refilling the channel between the receive and the send.
+// blocks. The mutex makes this replacement atomic.
 func (n *Node) enqueue(node *corev1.Node) {
 	n.updateMu.Lock()
 	defer n.updateMu.Unlock()

@@ -65,8 +65,8 @@ func labels(
 }
 
 // mergeTaints returns the taints that the Node must have. These are the configured taints, plus those that others have
-// added, such as Kubernetes' not-ready taint. `applied` lists the taints that nomad-kubelet added earlier
-// (annotationTaints). They are removed if they are no longer configured.
+// added, such as Kubernetes' not-ready taint. A taint in `applied` is one that nomad-kubelet added earlier. It is
+// dropped if it is no longer configured.
 func mergeTaints(present, configured []corev1.Taint, applied string) []corev1.Taint {
 	own := map[string]bool{}
 	var names []string

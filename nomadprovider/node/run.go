@@ -148,7 +148,7 @@ func (n *Node) publish(lister corelisters.NodeLister) time.Duration {
 	return recheck
 }
 
-// sameNode reports whether the first Node already has all labels and the status of the second. It ignores timestamps.
+// sameNode reports whether the existing Node already has the desired labels and status. It ignores timestamps.
 func sameNode(have, want *corev1.Node) bool {
 	for k, v := range want.Labels {
 		if have.Labels[k] != v {
