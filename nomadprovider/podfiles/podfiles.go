@@ -17,7 +17,7 @@ import (
 // Root is the parent directory of the in-memory volumes. The path of a volume is Root/ALLOCATION/VOLUME.
 const Root = "/run/nomad-kubelet/volumes"
 
-// Prepare creates [Root] and mounts a tmpfs there, unless /run is already in memory. The agent calls it at its start.
+// Prepare creates [Root]. It mounts a tmpfs there if /run is not in memory. The agent calls it at its start.
 func Prepare() error {
 	if err := os.MkdirAll(Root, 0o700); err != nil {
 		return err
