@@ -53,8 +53,8 @@ type Run struct {
 	Next time.Time `json:"next,omitzero"`
 	// WaitingID is the container's Docker ID while it waits for the agent to allow its start. Otherwise it is empty.
 	WaitingID string `json:"waits,omitempty"`
-	// Placeholder is the Docker ID of the placeholder process, or empty if none runs. For a VM, it is not empty while
-	// qemu waits for the agent.
+	// Placeholder identifies the running placeholder, or is empty. It is a Docker ID for a container, and a generated
+	// ID for a VM.
 	Placeholder string `json:"standIn,omitempty"`
 }
 
@@ -260,7 +260,7 @@ func (d Dir) DeleteAllocation(allocation string) error {
 	return errors.Join(os.RemoveAll(d.path(allocation)+blockedExt), os.RemoveAll(d.path(allocation)+deadlineExt))
 }
 
-// StartsBlocked reports whether a container must not start any more. Starts are blocked after a call of
+// StartsBlocked reports whether a container must never start again. Starts are blocked after a call of
 // [Dir.BlockStarts], and after the pod's activeDeadlineSeconds has expired.
 func (d Dir) StartsBlocked(name string) bool {
 	if _, err := os.Stat(d.path(Allocation(name)) + blockedExt); err == nil {
