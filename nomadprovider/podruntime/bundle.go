@@ -35,7 +35,7 @@ func (c *call) writeMetadata(m metadata) error {
 }
 
 // readMetadata returns the metadata that the create command has saved in the bundle directory. Later commands have no
-// --bundle flag, so readMetadata looks next to the log file, which is also in the bundle. The metadata is empty for a
+// --bundle flag, so readMetadata uses the directory of runc's log file, which is the same. The metadata is empty for a
 // container that does not belong to a pod.
 func (c *call) readMetadata() (m metadata, err error) {
 	data, err := os.ReadFile(filepath.Join(filepath.Dir(c.log), metadataFile))

@@ -21,7 +21,7 @@ type call struct {
 	args []string
 	// command is the runc command, such as "create". id is the container's ID.
 	command, id string
-	// log is the path of the log file. The shim reads errors from it.
+	// log is the path of runc's log file. containerd reads errors from it.
 	log string
 	// bundle is the container's directory. It is set only for create.
 	// process is the path of the process specification. It is set only for exec.

@@ -96,7 +96,7 @@ func (c *call) create() error {
 	}
 	if want.Once && podlogs.System.Started(want.Log) {
 		// This container must run only once, so refuse a second start. Nomad can start a finished container again when
-		// the Nomad client restarts. Nomad before 1.7.7 can also do so when the client's node record is updated.
+		// the Nomad client restarts. Nomad before 1.7.7 can also do so when the client registers again.
 		return errors.New(runtimespec.HasRun)
 	}
 	meta := metadata{}
@@ -230,8 +230,8 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 	}), nil
 }
 
-// cloneShared keeps mountPropagation Bidirectional working, which [unshareMounts] would break. It clones the mounts of
-// such volumes. Call unshareMounts next, and then the returned function, which attaches the clones.
+// cloneShared clones the mounts of volumes with mountPropagation Bidirectional, so that [unshareMounts] does not affect
+// them. Call unshareMounts next, and then the returned function, which attaches the clones.
 func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
 	trees := map[int]int{}
 	for i, m := range mounts {
@@ -254,7 +254,7 @@ func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
 	}, nil
 }
 
-// attach mounts a detached mount tree at a new directory. It closes the tree's file descriptor.
+// attach mounts a clone from open_tree(2) at a new directory. It closes the clone's file descriptor.
 func attach(tree int, at string) error {
 	defer unix.Close(tree)
 	if err := os.Mkdir(at, 0o700); err != nil {

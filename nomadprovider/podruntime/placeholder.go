@@ -14,7 +14,7 @@ import (
 // substitutes a container that exits immediately. Without this, Nomad would stop the other containers of the pod, or
 // retry forever.
 //
-// The exit code is containerd's code for a failed start (internal/cri/server/container_start.go). The error becomes the
+// It exits with 128, like a failed start in containerd (internal/cri/server/container_start.go). The error becomes the
 // termination message.
 func (c *call) replaceFailed(spec, process object, mounts []mount, messagePath string, reason error) error {
 	i := slices.IndexFunc(mounts, func(m mount) bool { return m.Destination == messagePath })
@@ -57,5 +57,5 @@ func (c *call) createPlaceholder(name string, spec, process object, mounts []mou
 		c.writeMetadata(metadata{Name: name, Placeholder: true}))
 }
 
-// endCommand is a subcommand that exits at once. It replaces the program of a container that could not be created.
+// endCommand is a subcommand that exits at once. replaceFailed runs it instead of a program that cannot start.
 const endCommand = "end"

@@ -15,8 +15,7 @@ import (
 // pod describes the Linux namespaces that the containers of a pod share. They belong to the pod's pause container, also
 // called the sandbox. A pod in the client's network has no sandbox.
 type pod struct {
-	// proc is the /proc/PID directory of the container that owns the pod's network namespace. It is empty if the pod
-	// uses the client's network.
+	// proc is the /proc/PID directory of the sandbox. It is empty if the pod uses the client's network.
 	proc    string
 	address string
 	// ipc is true if the container shares the IPC namespace of the pod's sandbox container.
@@ -81,10 +80,10 @@ func (p *pod) share(spec object) error {
 
 const devShm = "/dev/shm"
 
-// mount takes a directory from inside the pod's sandbox container, and mounts it at the path "at" on the client. The
-// callback `find` runs in the sandbox's mount namespace, and returns a file descriptor of the directory.
+// mount makes a directory of the pod's sandbox visible at a path on the client. The callback `find` runs in the
+// sandbox's mount namespace, and opens the directory.
 //
-// A mount cannot move directly to another mount namespace. So the method makes a detached clone, and attaches that.
+// A mount cannot move directly to another mount namespace, so the method clones the directory's mount.
 func (p *pod) mount(at string, find func() (dir int, err error)) error {
 	dir, err := os.Getwd() // entering a mount namespace changes the working directory
 	if err != nil {

@@ -36,9 +36,9 @@ func (c *call) exec() error {
 	return process.write(c.process)
 }
 
-// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container. A pod's job states this explicitly. For other
-// jobs, hasGPU looks for GPU IDs in NVIDIA_VISIBLE_DEVICES. The value "all" does not count, because many images set it
-// themselves.
+// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container. For a pod, the answer is want.GPU. For a plain
+// Nomad job, hasGPU looks for GPU IDs in NVIDIA_VISIBLE_DEVICES. The value "all" does not count, because many images
+// set it themselves.
 func hasGPU(process object, want *runtimespec.Container) bool {
 	if want != nil {
 		return want.GPU
