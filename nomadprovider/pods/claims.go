@@ -12,8 +12,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// A VM uses a PersistentVolumeClaim as a disk. It can share the claim with other pods only if nobody writes to it.
-// Otherwise, the later pod waits until the claim is free. There are two dangers:
+// A VM uses a PersistentVolumeClaim as a disk. Other pods can use the same claim only if all access is read-only.
+// Otherwise, a new pod waits until the claim is free. There are two dangers:
 //   - Two VMs would corrupt the file system. As a second protection, qemu locks the disk file.
 //   - A container could replace the disk with another file, which qemu would open as root on the client.
 //

@@ -38,8 +38,8 @@ type Node interface {
 	Profile() translate.NodeProfile
 	// HostIP returns the address of a Nomad client, or empty if it is not known.
 	HostIP(nomadNodeID string) string
-	// HostVolume returns the paths of a host volume on the node's Nomad clients. Call [Controller.RequeueWaiting] when
-	// the paths change.
+	// HostVolume returns the paths of a host volume on the node's Nomad clients. The implementation must call
+	// [Controller.RequeueWaiting] when the paths change.
 	HostVolume(name string) (paths []string)
 }
 

@@ -40,8 +40,8 @@ func (c *Controller) activeDeadline(p *pass, s *corev1.PodStatus) (left time.Dur
 	return max(left, 0), left <= 0
 }
 
-// untilDeadline runs a reconcile step, unless the pod's activeDeadlineSeconds has expired. In that case, it fails the
-// pod without stopping containers. So use it only for a pod that has no running container.
+// untilDeadline runs a reconcile step for a pod that has no running container. If the pod's activeDeadlineSeconds has
+// expired, it fails the pod instead.
 func (c *Controller) untilDeadline(
 	ctx context.Context, p *pass, step func(context.Context, *pass) (time.Duration, error),
 ) (time.Duration, error) {

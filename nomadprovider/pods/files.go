@@ -108,9 +108,9 @@ func (c *Controller) sendFiles(
 	return sooner(refreshAfter, c.sendVMFiles(p.pod, f.VM.Image != nil, send)), nil
 }
 
-// sendVMFiles sends the files of a VM by calling send. The call runs in the background, because the agent answers only
-// after it has downloaded the disk image. A pod has at most one transfer at a time. When the transfer ends, the pod is
-// requeued. If the last transfer failed, sendVMFiles returns the time until the next attempt.
+// sendVMFiles sends the files of a VM with the given function. That function runs in the background, because the agent
+// answers only after it has downloaded the disk image. A pod has at most one transfer at a time. When the transfer
+// ends, the pod is requeued. If the last transfer failed, sendVMFiles returns the time until the next attempt.
 func (c *Controller) sendVMFiles(
 	pod *corev1.Pod, download bool, send func(context.Context) time.Duration,
 ) (wait time.Duration) {

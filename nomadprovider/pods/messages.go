@@ -23,8 +23,8 @@ const (
 	messageLogLines = 80
 )
 
-// messageTimeout is how long the controller waits for a container's termination message, or for the exit code of a
-// VM's command. Meanwhile, it does not report the container as terminated, because that status is final.
+// messageTimeout is how long the controller waits for a container's termination message, or for the exit code of a VM's
+// command. Meanwhile, it delays the terminated status, which cannot be changed later.
 const messageTimeout = time.Minute
 
 // qemuFailed is the exit code of qemu after an error.

@@ -19,8 +19,8 @@ import (
 // controller logs an error and delays the deletion (the setting orphanGuard). This gives an operator time to stop
 // nomad-kubelet.
 
-// fewOrphans is the largest number of orphans that the controller deletes without a delay. The limit drops to 1 if all
-// jobs are orphans.
+// fewOrphans is the largest number of orphans that the controller deletes without a delay. If every job is an orphan,
+// two are already too many.
 const fewOrphans = 3
 
 // orphanGuard records when the controller first saw too many jobs whose pod is missing.

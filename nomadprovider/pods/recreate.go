@@ -29,7 +29,7 @@ func (r retry) withFailure(alloc string, now time.Time) retry {
 	if r.alloc == alloc {
 		return r
 	}
-	// The kubelet's image pull back-off starts at 10 s. Backoff reaches this value in its second step.
+	// Add 2 so that the first delay is 10 s, as in the kubelet's image pull back-off.
 	delay := podruns.Backoff(r.failures + 2)
 	return retry{alloc: alloc, failures: r.failures + 1, at: now.Add(delay)}
 }

@@ -13,7 +13,7 @@ import (
 const (
 	firstReportDelay     = 2 * time.Second
 	firstReportDelayLong = 10 * time.Second
-	// manyStarts is the threshold for firstReportDelayLong, which applies if more pods than this are starting.
+	// manyStarts is the number of starting pods above which firstReportDelayLong applies.
 	manyStarts = 16
 )
 

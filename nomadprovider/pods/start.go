@@ -19,7 +19,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// start registers the job of a pod that has none.
+// start creates and registers a pod's job.
 func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) {
 	namespace := p.profile.Namespace
 	if alloc := translate.AllocID(&p.pod.Status); alloc != "" {

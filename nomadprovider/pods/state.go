@@ -34,14 +34,14 @@ type podState struct {
 	rejected bool
 	// recreation is the back-off for replacing a job that failed to start; see recreate.go.
 	recreation retry
-	// endBy is the time at which the pod's remaining containers are killed. It applies after the pod has finished or
-	// has exceeded activeDeadlineSeconds.
+	// endBy is the time at which the pod's remaining containers, such as sidecars, are killed. It is set when the pod
+	// has finished or has exceeded activeDeadlineSeconds.
 	endBy time.Time
 	// stopBy is the deadline that was sent with the last [Agents.Stop] request, or zero if there was no request.
 	stopBy time.Time
 	// deadline is the time at which the pod's activeDeadlineSeconds expires, as last sent to the agent.
 	deadline sentDeadline
-	// expired is true if the pod did not finish before its deadline.
+	// expired is true if the pod has exceeded activeDeadlineSeconds.
 	expired bool
 
 	// startFailures counts the failed attempts to start each container, by task name.

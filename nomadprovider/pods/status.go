@@ -95,8 +95,9 @@ func (c *Controller) addresses(p *pass) translate.Addresses {
 	return a
 }
 
-// earlierStartFailures recovers a container's number of failed starts after a restart of nomad-kubelet. Nomad counts
-// failed starts as restarts, but the pod's status does not. So the difference of the two counts is the result.
+// earlierStartFailures recovers a container's number of failed starts after a restart of nomad-kubelet. Nomad's restart
+// count includes failed starts, and the restart count in the pod's status does not. The function returns the
+// difference.
 //
 // It returns 0 if the task is not running, or has restarted since the status was written.
 func earlierStartFailures(pod *corev1.Pod, task string, ts *api.TaskState) uint64 {

@@ -17,9 +17,8 @@ import (
 )
 
 // While a container waits to start, a placeholder runs instead: a sleeping process, or a qemu that has not started its
-// VM. Nomad then already reports the task as running. So the controller learns of container starts from the agent,
-// which is also faster. The controller learns of container exits from Nomad, because Nomad decides whether a task
-// restarts.
+// VM. During this time, Nomad reports the task as running. So the controller asks the agent when a container really
+// starts. For exits, it relies on Nomad, because Nomad decides whether a task restarts.
 
 // withActualStates returns a copy of the entry in which Nomad's task states are corrected with the agent's reports.
 // known is false if the agent of an unfinished allocation has not reported yet.
@@ -50,8 +49,8 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 	return entry, known
 }
 
-// beforeFirstReport completes an allocation that the Nomad client has not reported on yet. This saves up to a second.
-// It returns a copy with pending task states and the IP address from the agent.
+// beforeFirstReport lets a pod become Running up to a second before the Nomad client reports on its allocation. It
+// returns a copy of the allocation with pending task states and the IP address from the agent.
 //
 // For a pod with init containers, it returns the allocation unchanged, because the status needs Nomad's exit events.
 func (c *Controller) beforeFirstReport(pod *corev1.Pod, a *api.Allocation) *api.Allocation {
@@ -125,8 +124,8 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	case ts.State == "running" && (ended || run.Placeholder != ""):
 		ts.State = "pending"
 	case ts.State == "pending" && (run.Running() || unreported) && !ended:
-		// The container may have exited before Nomad has reported anything. Keep it "running" until Nomad reports the
-		// exit, so that its status does not go back to waiting.
+		// Only Nomad reports exits. Until it does, a started container stays "running", so that its status does not go
+		// back to waiting.
 		ts.State = "running"
 	}
 	ts.StartedAt = run.Started
