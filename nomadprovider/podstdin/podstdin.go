@@ -1,5 +1,5 @@
-// Package podstdin implements stdinOnce: a container gets a standard input that ends when the first client disconnects.
-// The Docker engine has an option for that, but Nomad cannot set it.
+// Package podstdin implements stdinOnce: a container gets a standard input that ends when the first attached session
+// disconnects. The Docker engine has an option for that, but Nomad cannot set it.
 //
 // The standard input is a pipe, and a separate relay process holds the write end. If the agent held the write end, a
 // restart of the agent would end the input.
