@@ -91,7 +91,7 @@ func (n Network) get(ctx context.Context, g *corev1.HTTPGetAction, timeout time.
 		req.Header.Del("Accept")
 	}
 	client := &http.Client{Timeout: timeout, CheckRedirect: sameHost, Transport: &http.Transport{
-		// As in the kubelet, probes do not verify certificates, use no proxy, and open a new connection each time.
+		// As in the kubelet, probes skip certificate checks and proxies. Each probe opens a new connection.
 		TLSClientConfig:     &tls.Config{InsecureSkipVerify: true},
 		TLSHandshakeTimeout: 10 * time.Second,
 		DisableKeepAlives:   true,

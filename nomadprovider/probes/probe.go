@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Kind is the kind of a probe. The kubelet uses the same words in events.
+// Kind is the kind of a probe, as it appears in the kubelet's events.
 type Kind string
 
 // The kinds of probes.

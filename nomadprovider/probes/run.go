@@ -26,7 +26,7 @@ func Run(ctx context.Context, prober Prober, p Probe, report func(Report)) {
 	}
 }
 
-// worker is the state of one call of Run. It keeps the last reported result in its field Known.
+// worker is the state of one call of Run. It updates the embedded Probe.Known with each reported result.
 type worker struct {
 	Probe
 	prober Prober
