@@ -28,8 +28,8 @@ func (obj *object) setStorage(x any) (changed bool) {
 	return changed
 }
 
-// Claims returns the existing claims of a pod's volumes by name, with their PersistentVolumes. The caller must fill in
-// the Paths field of each claim.
+// Claims returns a pod's existing claims, with their PersistentVolumes. The key is the claim's name. The caller must
+// fill in the Paths field of each claim.
 func (o *Objects) Claims(pod *corev1.Pod) map[string]translate.Claim {
 	out := map[string]translate.Claim{}
 	o.mu.Lock()

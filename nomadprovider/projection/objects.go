@@ -222,8 +222,7 @@ func (o *Objects) update(obj *object, change func() bool) {
 }
 
 func (o *Objects) listWatch(r ref) (cache.ListerWatcher, runtime.Object) {
-	// Most watches use the virtual node's identity. That identity cannot watch claims and volumes, so they use
-	// nomad-kubelet's service account.
+	// Most watches use the virtual node's identity. Only claims and volumes need nomad-kubelet's service account.
 	core, asNode := o.kube.CoreV1(), o.asNode[r.node].CoreV1()
 	switch r.kind {
 	case configMap:

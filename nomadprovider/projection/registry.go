@@ -92,7 +92,8 @@ func match(auths map[string]dockerAuth, image string) (dockerAuth, bool) {
 	return best, length >= 0
 }
 
-// contains reports whether an image is under prefix, which is a registry with an optional path. The ports must match.
+// contains reports whether an image is under prefix, which is a registry with an optional path. A registry with a
+// different port is a different registry.
 func contains(prefix, image string) bool {
 	rest, ok := strings.CutPrefix(image, prefix)
 	if !ok {

@@ -45,7 +45,7 @@ type Mode int
 const (
 	// Fresh means that the job is new and has no Variable yet.
 	Fresh Mode = iota
-	// Complete means that all objects and keys that the pod requires exist.
+	// Complete means that no required object or key is missing.
 	Complete
 	// Partial means that an object or key that the pod requires was deleted. As on the kubelet, a running pod keeps the
 	// last value.
@@ -127,7 +127,8 @@ func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 // value reads one value, such as a Secret key or a token. `old` is the previous value in base64, or "". For a token, it
 // also returns the time until the next refresh.
 //
-// ok is false if the key does not exist. A missing key is also an error if it is required and `old` is empty.
+// ok is false if the key does not exist. For a required key, the function also returns an error, unless the pod can
+// keep its previous value.
 func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, old string) (
 	data []byte, next time.Duration, ok bool, err error) {
 	fromObject := func(k kind, r *translate.KeyRef) ([]byte, time.Duration, bool, error) {
