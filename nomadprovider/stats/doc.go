@@ -5,10 +5,10 @@
 //
 // # Counters
 //
-// The CPU counter of a container starts at zero each time the container starts. The counter of a pod keeps growing
-// when its containers restart, like the counter of a pod's cgroup. The usage of the node is the sum of its Nomad
+// The CPU counter of a container starts at zero each time the container starts. The counter of a pod keeps growing when
+// its containers restart, like the counter of a pod's cgroup. The usage of the node is the total usage of its Nomad
 // clients, including processes outside of pods. The node's counter starts at zero when nomad-kubelet starts. The
 // counters never decrease otherwise, even if clients join or leave.
 //
-// If a read fails, the package reports the last value with its original timestamp, for at most the duration [Keep].
+// If a read fails, the package reports the last value with its original timestamp. [Keep] limits how long it does this.
 package stats

@@ -43,7 +43,7 @@ type Container struct {
 // Client is a machine that runs Nomad jobs.
 type Client struct {
 	ID string
-	// InCapacity reports whether the node's capacity includes the client.
+	// InCapacity reports whether the client's resources count toward the node's capacity.
 	InCapacity bool
 }
 
@@ -66,7 +66,7 @@ type Gatherer struct {
 
 	mu   sync.Mutex
 	last *snapshot
-	// The following fields keep the CPU counters between two readings of the usage.
+	// The following fields remember the CPU counters of the previous reading.
 	runs  map[run]*record
 	pods  map[types.UID]*total
 	hosts map[string]*hostRecord // by client
@@ -143,7 +143,7 @@ type containerUsage struct {
 	cpu cpuUsage
 }
 
-// nodeUsage is the usage of the node's machines.
+// nodeUsage is the usage of the virtual node's Nomad clients.
 type nodeUsage struct {
 	cpu      cpuUsage
 	machines []agentapi.Machine
@@ -248,8 +248,7 @@ func (m *meter) usage() cpuUsage {
 	return cpuUsage{at: m.last.at, nanoseconds: m.total, cores: m.cores}
 }
 
-// usage returns the CPU usage of a pod. It sums the cores that the containers use, and uses the time of the latest
-// reading.
+// usage returns the CPU usage of a pod: the sum of its containers. The timestamp is that of the latest reading.
 func (t *total) usage(containers []containerUsage) cpuUsage {
 	u := cpuUsage{nanoseconds: t.nanoseconds}
 	var cores sumOf[float64]

@@ -3,8 +3,8 @@ package stats
 import "time"
 
 const (
-	// maxInitialAge separates new containers from old ones. For a new container, the first reading gives a CPU rate:
-	// the average since its start. An old container has no rate until its second reading.
+	// maxInitialAge is the maximum age of a container that counts as new. For a new container, the first reading gives
+	// a CPU rate: the average since its start. An old container has no rate until its second reading.
 	maxInitialAge = time.Minute
 	// minCPU is the lowest CPU time that a meter reports, in nanoseconds. It is not zero, because metrics-server
 	// treats zero as unknown (checkContainerMetrics in pkg/scraper/client/resource/decode.go).
@@ -26,8 +26,8 @@ type meter struct {
 	cores *float64
 }
 
-// add updates the meter's total and rate with a reading. It ignores a reading that is not newer than the last one. If
-// the container's start time is unknown (zero), the total begins at zero with the first reading.
+// add updates the meter's total and rate with a reading. It ignores a reading that is not newer than the last one.
+// Without a start time, the CPU time before the first reading is not counted.
 func (m *meter) add(r reading, start time.Time) {
 	first, previous := m.last.at.IsZero(), m.total
 	switch {
