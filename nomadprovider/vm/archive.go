@@ -140,8 +140,7 @@ const (
 // updateGuest sends the pod's files to the running guest, if the guest's copy may be outdated (see outdatedMark). A
 // stopped VM needs no update, because it reads the files at the next boot.
 //
-// The caller must hold the lock of the archive disk. updateGuest returns errNoResponse if the guest does not respond in
-// time.
+// The caller must hold the lock of `disk`. updateGuest returns errNoResponse if the guest does not respond in time.
 func updateGuest(ctx context.Context, disk, socket string) error {
 	if _, err := os.Stat(outdatedMark(disk)); err != nil {
 		return nil
@@ -189,9 +188,8 @@ func archiveLength(disk []byte) (int, error) {
 	}
 }
 
-// syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It tries to update the guest once at
-// the start, and again after each signal on the channel. It retries a failed update after a pause. Each signal resets
-// the pause to minRetry, and each failure doubles it, up to maxRetry.
+// syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It sends them at the start, and
+// after each change. It retries a failure with a back-off from minRetry to maxRetry.
 func syncGuest(ctx context.Context, changed <-chan struct{}, disk, socket string) {
 	pause := maxRetry
 	for {
@@ -223,7 +221,7 @@ func retryAfter(mark string, pause time.Duration) <-chan time.Time {
 	return time.After(pause)
 }
 
-// trySync tries once to update the guest, and reports whether the guest is up to date.
+// trySync tries once to update the pod's files in the guest. It reports whether they are up to date.
 func trySync(ctx context.Context, disk, socket string) bool {
 	lock, err := exclusive(ctx, disk)
 	if err != nil {

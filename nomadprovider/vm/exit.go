@@ -35,7 +35,8 @@ const retryPause = time.Second
 // forwardExitCode makes qemu exit with a nonzero code if the container's command fails in the VM. Without this, qemu
 // would exit with 0 whenever the guest shuts down. forwardExitCode runs until ctx ends.
 //
-// qemu rounds an even code up to the next odd number (hw/misc/debugexit.c). The exact code is saved in a file.
+// qemu supports only odd exit codes (hw/misc/debugexit.c). So the pod's status gets the exact code from a separate
+// file; see [Exit].
 func forwardExitCode(ctx context.Context, e Exit) {
 	for {
 		if conn, err := (&net.Dialer{}).DialContext(ctx, "unix", e.Port); err == nil {
@@ -58,7 +59,7 @@ func (e Exit) follow(ctx context.Context, port net.Conn) error {
 	buf := make([]byte, 512)
 	var deadline time.Time // none
 	for {
-		// Check the file before waiting. The guest may have reported the exit code while the agent was restarting.
+		// Read the port's log before waiting. The guest may have reported the exit code while the agent was restarting.
 		if code := e.code(); code > 0 {
 			return e.end(ctx, port, code)
 		}
@@ -88,10 +89,10 @@ func (e Exit) code() int {
 	return code
 }
 
-// end shuts the guest down and makes qemu exit with the given nonzero code. An even code is rounded up to an odd one.
+// end shuts the guest down and makes qemu exit with the given nonzero code, rounded up to an odd number.
 //
-// Normally, qemu exits with 0 as soon as the guest has shut down. So this function first configures qemu to pause at
-// shutdown.
+// Normally, qemu exits with 0 as soon as the guest has shut down. So this function pauses qemu at that point, and then
+// sends it an exit command.
 func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 	m, err := dialQMP(ctx, e.Monitor)
 	if err != nil {

@@ -105,8 +105,7 @@ func (s *execStatus) end(out, errOut io.Writer) (code int, err error) {
 type agent struct{ socket string }
 
 const (
-	// responseTimeout is the timeout of a request to the guest agent. agent.call adds the time needed to send the
-	// request at minRate.
+	// responseTimeout is the base timeout of a request to the guest agent. Large requests get extra time; see minRate.
 	responseTimeout = 10 * time.Second
 	// minRate is the slowest expected transfer rate to the guest agent, in bytes per second.
 	minRate = 256 << 10

@@ -25,7 +25,7 @@ const (
 	balloonTimeout = 2 * time.Second
 )
 
-// Memory is the memory of a guest in bytes: MemTotal and MemAvailable of its kernel.
+// Memory has MemTotal and MemAvailable from the guest's /proc/meminfo, in bytes.
 type Memory struct{ Total, Available uint64 }
 
 // inspectVM asks qemu's monitor socket for the process ID and the guest's memory usage. The guest reports its usage

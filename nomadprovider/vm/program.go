@@ -78,7 +78,8 @@ func envQuote(s string) string {
 }
 
 // environ returns the environment for commands in the guest: the container's variables plus defaultEnv. It reads the
-// variables from the disk with the pod's files. If there are none, it returns nil.
+// variables from the disk with the pod's files. It returns nil if the container sets no variables, so that the guest's
+// defaults apply.
 func environ(disk string) ([]string, error) {
 	f, err := os.Open(disk)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -108,8 +109,8 @@ func environ(disk string) ([]string, error) {
 	}
 }
 
-// defaultEnv are the variables that every process in a container has. The guest agent does not set them for a command
-// that has its own environment, so withDefaults adds them.
+// defaultEnv lists the variables that a container runtime would add to a process. qemu's guest agent does not add them,
+// so withDefaults does.
 var defaultEnv = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root"}
 
 func withDefaults(env []string) []string {

@@ -173,8 +173,7 @@ func (v *VM) watch(ctx context.Context) error {
 	}()
 	var own fs.FileInfo // identifies the socket that watch has created
 	for {
-		// Replace the driver's socket with ours, but only after qemu has created it. qemu would overwrite an earlier
-		// one.
+		// Replace the monitor socket only after qemu has created it, because qemu would overwrite ours.
 		if file, err := os.Lstat(path); err == nil && (own == nil || !os.SameFile(file, own)) {
 			if button != nil {
 				_ = button.Close()
