@@ -49,8 +49,8 @@ func (c *Cache) Copy(ctx context.Context, id, path string, files Files) (*os.Fil
 var errNoDisk = errors.New("the container image has no file below /disk: " +
 	"name its disk in annotation nomad-kubelet.io/vm-image-path")
 
-// storeOnly expects a tar archive with exactly one file, and stores that file in the cache. An empty `path` means that
-// the archive is the directory /disk.
+// storeOnly expects a tar archive with exactly one file, and stores that file in the cache. `path` is the file's path
+// in the container image, or empty for the default directory /disk.
 func (c *Cache) storeOnly(ctx context.Context, r *tar.Reader, path string) (image string, err error) {
 	count, name := 0, path
 	for {

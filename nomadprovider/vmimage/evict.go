@@ -45,8 +45,8 @@ func (u usage) fits(need int64) bool {
 }
 
 // ensureSpace frees disk space for a new file of the given size in bytes. It evicts unused images, the least recently
-// requested first, until the new file fits below highThreshold. It fails only if the file does not fit on the disk at
-// all.
+// requested first, until the disk usage, including the new file, is at most highThreshold. It fails only if the file
+// does not fit on the disk at all.
 func (c *Cache) ensureSpace(ctx context.Context, need int64) error {
 	lock, err := filelock.Exclusive(ctx, filepath.Join(c.dir, locks, "evict"))
 	if err != nil {
@@ -132,8 +132,8 @@ func (c *Cache) cleanUp() {
 	}
 }
 
-// evictingWriter writes a sparse file of unknown size. As the file grows, it evicts unused images to free disk space.
-// Holes in the file do not count as used space.
+// evictingWriter writes a sparse file of unknown size. As the file grows, the writer evicts unused images to free disk
+// space. Holes in the file do not count as used space.
 type evictingWriter struct {
 	c    *Cache
 	ctx  context.Context

@@ -34,7 +34,7 @@ func (s *sparse) Write(p []byte) (int, error) {
 	return done, nil
 }
 
-// end sets the length of the file, which may end with a hole.
+// end sets the file's final length. This is needed if the last bytes were zeroes, which are not written.
 func (s *sparse) end() error { return s.f.Truncate(s.offset) }
 
 // segment reports whether p starts with a hole or with data, and returns the length of that part in bytes. A hole

@@ -26,8 +26,8 @@ const (
 // URL is an image on a web server.
 type URL struct {
 	Address string
-	// Checksum is the expected checksum: "md5:", "sha1:", "sha256:" or "sha512:", and the value in hexadecimal. If it
-	// is empty, all images are accepted.
+	// Checksum is the expected checksum, in the form ALGORITHM:HEX. The algorithm is md5, sha1, sha256 or sha512. If
+	// Checksum is empty, the download is not verified.
 	Checksum string
 	// Policy is the container's imagePullPolicy. With Always, each fetch asks the server whether the image has changed,
 	// unless there is a checksum. With Never, only the cache is used.
