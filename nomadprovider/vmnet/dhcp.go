@@ -61,8 +61,8 @@ func (s *Server) Serve(ctx context.Context) error {
 	return nil
 }
 
-// listen opens the DHCP server's socket on the bridge. It turns off UDP checksums, which RFC 768 allows. A tap device
-// does not compute checksums, so the guest's DHCP client would see wrong ones.
+// listen opens the DHCP server's socket on the bridge. It turns off the optional UDP checksums. A tap device does not
+// compute checksums, so the guest's DHCP client would see wrong ones.
 func listen() (*net.UDPConn, error) {
 	conn, err := server4.NewIPv4UDPConn(bridgeName, &net.UDPAddr{Port: dhcpv4.ServerPort})
 	if err != nil {

@@ -108,7 +108,7 @@ func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) e
 			all(from(tapName), arp(arpSender, ne, address), arp(arpSender, ne, none), drop()),
 			all(from(tapName), ip(ipSource, ne, address), ip(ipSource, ne, none), drop()),
 			// The agent connects to the guest from a link-local address. The guest has no route for it, and sends the
-			// replies to its gateway. Redirect them to the pod's network namespace.
+			// replies to its gateway. Deliver them locally instead of forwarding them.
 			all(from(tapName), ip(ipDest, eq, self), toSelf(bridge)),
 		}},
 		{"input", nftables.ChainHookInput, nftables.ChainPriorityFilter, nftables.ChainPolicyAccept,
