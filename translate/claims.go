@@ -133,8 +133,8 @@ func readOnlyClaim(v *volume, c *Claim) bool {
 	return len(c.AccessModes) > 0 && !slices.ContainsFunc(c.AccessModes, writable)
 }
 
-// placeWithVolume constrains the pod to the Nomad client in the volume's attribute [AttributeClient]. It returns false
-// if the volume has no such attribute.
+// placeWithVolume constrains the pod to the Nomad client that is named in the volume's attribute [AttributeClient]. It
+// returns false if the volume has no such attribute.
 func (b *builder) placeWithVolume(v *volume, s *corev1.CSIPersistentVolumeSource) bool {
 	client := s.VolumeAttributes[AttributeClient]
 	switch {

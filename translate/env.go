@@ -168,8 +168,8 @@ var nomadVariableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_./]*$`)
 var kubernetesVariableName = regexp.MustCompile(`^[ -<>-~]+$`)
 
 // encodeName records a substitute name for an environment variable whose name Nomad does not accept. The runtime
-// restores the original name in the container. encodeName reports whether a substitute is possible: the name must be
-// valid in Kubernetes, and the driver must be docker.
+// restores the original name in the container. encodeName reports whether a substitute is possible: this requires the
+// docker driver, and a variable that Kubernetes accepts.
 func (b *builder) encodeName(c *container, name string) bool {
 	if !kubernetesVariableName.MatchString(name) || b.runtime.Driver != DriverDocker {
 		return false

@@ -14,8 +14,8 @@ import (
 // its own job, on the same Nomad client as the pod.
 //
 // The ephemeral container joins the Linux namespaces of the pod. It finds the pod's containers by their Docker names,
-// which contain the allocation ID (drivers/docker/network.go and driver.go). It finds the pod's volumes in the client's
-// alloc_dir.
+// which contain the allocation ID (Nomad's drivers/docker/network.go and driver.go). It finds the pod's volumes in the
+// client's alloc_dir.
 
 // Ephemeral returns an ephemeral container of the pod as a normal container, or nil if the pod has none of that name.
 func Ephemeral(pod *corev1.Pod, name string) *corev1.Container {
@@ -64,8 +64,8 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	b.finishTask(c)
 	b.join(c, ec.TargetContainerName, alloc.ID)
 	if mounts {
-		// The mounts need a client that allows Docker volumes. If the pod's client does not, this constraint fails,
-		// and Nomad's placement message names the cause.
+		// The mounts require the driver option volumes.enabled. Without it, this constraint fails, and Nomad's
+		// placement message names the cause.
 		b.constrain(api.Constraint{LTarget: "${attr.driver.docker.volumes.enabled}", Operand: "is_set"})
 	}
 	b.group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new(minDiskMB), Migrate: new(false), Sticky: new(false)}
@@ -106,8 +106,8 @@ func (b *builder) join(c *container, target, allocID string) {
 	}
 }
 
-// joinVolumes gives an ephemeral container access to the pod's volumes. It reports whether this requires Docker volumes
-// to be enabled on the client.
+// joinVolumes gives an ephemeral container access to the pod's volumes. It reports whether this requires the docker
+// driver's option volumes.enabled.
 func (b *builder) joinVolumes(c *container) (mounts bool) {
 	layout := newBuilder(b.pod, b.in)
 	layout.findRuntime()

@@ -13,7 +13,7 @@ type Files struct {
 	// VM describes the pod's virtual machine. It is nil for a pod of containers.
 	VM      *VM
 	Volumes []FileVolume
-	// Items lists the references that provide the content of the files.
+	// Items lists the Secrets, ConfigMaps and other sources that provide the content of the files.
 	Items []Item
 }
 
@@ -44,7 +44,7 @@ type VM struct {
 	Address string
 	// Command is true if the pod spec gives the VM a command. The VM shuts down when the command exits.
 	Command bool
-	// Guest configures the guest's tap network. It is nil if the guest uses qemu's user network.
+	// Guest is set if the guest gets the pod's IP address. It is nil if qemu forwards ports to the guest instead.
 	Guest *Guest
 	// Image is the disk image to download, or nil if there is none.
 	Image *Image
@@ -82,8 +82,8 @@ type Disk struct {
 	Base, Image string
 	// SizeMB is the size of the disk in MiB, or 0 to use the image's size.
 	SizeMB int64
-	// Raw is true for the disk of a claim. It has the raw format, and is kept when the pod is deleted. ReadOnly is true
-	// if the VM cannot write to the disk. A read-only disk must already exist.
+	// Raw is true for the disk of a PersistentVolumeClaim. Such a disk has qemu's raw format, and is kept when the pod
+	// is deleted. ReadOnly is true if the VM cannot write to the disk. A read-only disk must already exist.
 	Raw, ReadOnly bool
 	// Label is set only for an ISO 9660 disk. It is the label of the file system.
 	Label string

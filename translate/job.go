@@ -21,8 +21,7 @@ type builder struct {
 	runtime Runtime
 	job     *api.Job
 	group   *api.TaskGroup
-	// Both lists hold references to values, such as Secret keys. The values of the first list go into the job's Nomad
-	// Variable. The values of the second go into [Files].
+	// `items` has the references whose values go into the job's Nomad Variable. `fileItems` has those for [Files].
 	items, fileItems items
 
 	notes      []Note
@@ -156,7 +155,7 @@ const (
 // newJob creates the parts of the job that do not depend on the containers.
 //
 // Nomad must never run a second copy of a pod. So the job has no rescheduling, no replacement of disconnected
-// allocations and no deployment.
+// allocations and no rolling updates.
 func (b *builder) newJob() {
 	id := JobID(b.in.Cluster, b.pod.UID)
 	b.group = &api.TaskGroup{
@@ -319,8 +318,8 @@ const (
 )
 
 // logs returns the task's log configuration. Nomad collects logs only for VMs: the serial console and qemu's standard
-// error. Other tasks get the smallest sizes, because Nomad reserves disk space even for disabled logs (100 MB for each
-// task by default).
+// error. Other tasks get the smallest log limits, because Nomad reserves disk space even for disabled logs (100 MB for
+// each task by default).
 func (b *builder) logs() *api.LogConfig {
 	if b.runtime.Driver != DriverQemu {
 		return &api.LogConfig{MaxFiles: new(1), MaxFileSizeMB: new(1), Disabled: new(true)}

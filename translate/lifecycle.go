@@ -12,7 +12,8 @@ import (
 )
 
 // lifecycle turns an init container into a Nomad prestart task, which starts before the main tasks. It also checks
-// hooks and probes. Nomad starts all prestart tasks at the same time, so [builder.rule] defines their order.
+// hooks and probes. Nomad starts all prestart tasks at the same time, so the runtime must delay each one; see
+// [builder.rule].
 func (b *builder) lifecycle(c *container) {
 	if c.init {
 		c.task.Lifecycle = &api.TaskLifecycle{Hook: api.TaskLifecycleHookPrestart, Sidecar: c.sidecar}
@@ -47,8 +48,8 @@ func (b *builder) hooks(c *container) {
 	}
 }
 
-// HookRuns reports whether the hook is passed to the agent, which runs it. tcpSocket hooks never run, and the mock
-// driver runs no hooks. It returns false if h is nil.
+// HookRuns reports whether the agent will run the hook. The result is false for a nil hook, a tcpSocket hook, and all
+// hooks of the mock driver.
 func HookRuns(h *corev1.LifecycleHandler, driver string) bool {
 	return h != nil && h.TCPSocket == nil && driver != DriverMock
 }

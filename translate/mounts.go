@@ -82,8 +82,8 @@ func (b *builder) mountTarget(c *container, m *corev1.VolumeMount, field string)
 	return c.mountPoint(target), true
 }
 
-// mountByRuntime lets the runtime mount the volume. Docker does not see this mount. The job contains no host path: the
-// runtime derives the directory from the volume's name and kind.
+// mountByRuntime instructs the runtime to mount the volume. Docker does not see this mount. The job contains no host
+// path: the runtime derives the directory from the volume's name and kind.
 func (b *builder) mountByRuntime(c *container, m *corev1.VolumeMount, v *volume, target, field string) {
 	mounted := *v.mounted
 	mounted.ReadOnly = m.ReadOnly || v.readOnly

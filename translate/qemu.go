@@ -21,9 +21,9 @@ const (
 	vmTranslateMB = 1024
 )
 
-// The minimum and maximum memory of a guest, in MiB. A guest with less than the minimum does not boot, because Linux
-// loads its kernel at the address 16 MiB (arch/x86/Kconfig, PHYSICAL_START). The maximum is the limit of Nomad's qemu
-// driver (drivers/qemu/driver.go, StartTask) minus qemu's own memory.
+// The minimum and maximum memory of a guest, in MiB. Linux needs more than 16 MiB to boot (arch/x86/Kconfig,
+// PHYSICAL_START). The maximum is the limit of Nomad's qemu driver (drivers/qemu/driver.go, StartTask) minus qemu's own
+// memory.
 const (
 	vmLeastMB = 17
 	vmMostMB  = 4000000 - vmOverheadMB
@@ -45,7 +45,7 @@ func (b *builder) vmGuestMemory(c *container) int {
 	return guest
 }
 
-// vmMemory sets the memory that a VM's task reserves, and its limit.
+// vmMemory sets the memory reservation and the memory limit of a VM's task.
 func (b *builder) vmMemory(r *api.Resources, guest int) {
 	r.MemoryMB = new(guest + vmOverheadMB)
 	if b.runtime.Config["accelerator"] == AcceleratorKVM {
@@ -101,7 +101,7 @@ func (b *builder) vm(c *container) {
 	args = append(args, b.vmNetwork(c)...)
 	b.vmAccelerator(c)
 	// To stop a VM, Nomad's driver requests a shutdown and then sends the kill signal. The default signal would end
-	// qemu at once. So choose SIGCONT, which has no effect. The guest then gets the whole grace period.
+	// qemu at once. So choose SIGCONT, which has no effect. Nomad then waits for the grace period before it kills qemu.
 	c.config["graceful_shutdown"] = true
 	c.task.KillSignal = "SIGCONT"
 	c.config["guest_agent"] = true

@@ -52,7 +52,8 @@ func (b *builder) resources(c *container) {
 	}
 }
 
-// overheadFor reports whether c reserves the pod's spec.overhead. Only the first entry of spec.containers does.
+// overheadFor reports whether the pod's spec.overhead is added to this container. It is added to the first entry of
+// spec.containers.
 func (b *builder) overheadFor(c *container) bool {
 	return c.index == len(b.pod.Spec.InitContainers) && len(b.pod.Spec.Overhead) > 0
 }

@@ -45,7 +45,7 @@ type Facts struct {
 type Addresses struct {
 	// HostIP is the address of the Nomad client that runs the allocation.
 	HostIP string
-	// HostNetwork is true if all pods of the virtual node use their client's network.
+	// HostNetwork is true if the virtual node has the setting "network: host".
 	HostNetwork bool
 }
 

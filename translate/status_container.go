@@ -139,10 +139,8 @@ func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts
 	}
 }
 
-// sameCode reports whether two terminated states have matching exit codes. Timestamps have only whole seconds, so two
-// short runs may differ only in their codes.
-//
-// qemu rounds a VM's even exit code up to the next odd number, so these two codes match too; see [ParseVMExit].
+// sameCode reports whether two terminated states have matching exit codes. An even code also matches the next odd code,
+// because qemu reports a VM's exit code in this way; see [ParseVMExit].
 func sameCode(was, is *corev1.ContainerStateTerminated) bool {
 	return was.ExitCode == is.ExitCode || was.ExitCode != 0 && was.ExitCode|1 == is.ExitCode
 }
@@ -191,7 +189,8 @@ func (v *view) state(c *corev1.Container, ts *api.TaskState, id string, init boo
 	case taskDead:
 		return corev1.ContainerState{Terminated: v.ended(c, ts, id)}
 	}
-	// Nomad's state is pending: the container has not started, waits for a restart, or must not run again.
+	// Nomad reports "pending" in three cases: before the first start, before a restart, and if the runtime blocks a
+	// restart.
 	failure := lastEvent(ts, append([]string{api.TaskTerminated}, startFailures...)...)
 	if t := v.termination(c, ts, id); t != nil && failure.Type == api.TaskTerminated {
 		if v.pod.DeletionTimestamp != nil || !RestartsAfter(v.pod, c, init, t.ExitCode) || v.ends(TaskName(c.Name), ts) <= 1 {

@@ -66,8 +66,8 @@ func lastEvent(ts *api.TaskState, kinds ...string) *api.TaskEvent {
 // LastEnd returns the event of the task's last exit, or nil if Nomad has none.
 func LastEnd(ts *api.TaskState) *api.TaskEvent { return lastEvent(ts, api.TaskTerminated) }
 
-// endBeforeRun returns the exit event of the task's previous run, or nil if there is none. For a running task, this is
-// the last exit before its latest start. For any other task, it is the last exit.
+// endBeforeRun returns the exit event of the task's previous run, or nil if there is none. If the task is running, this
+// is the last exit before its latest start. Otherwise, it is the last exit.
 func endBeforeRun(ts *api.TaskState) *api.TaskEvent {
 	for _, e := range slices.Backward(ts.Events) {
 		if e.Type == api.TaskTerminated && (ts.State != taskRunning || e.Time < ts.StartedAt.UnixNano()) {
@@ -154,7 +154,7 @@ func ExitCode(e *api.TaskEvent) int32 {
 //
 // These cases match:
 //   - The command succeeded, and qemu exited with 0.
-//   - The command failed, and qemu exited with the same code, possibly with the lowest bit set.
+//   - The command failed, and qemu exited with that code, rounded up to an odd number (qemu supports no others).
 //   - The command failed, and qemu exited with 1 because the guest crashed afterwards.
 func ParseVMExit(exit int32, content string) (code *int32, message string) {
 	line, message, whole := strings.Cut(content, "\n")

@@ -94,8 +94,8 @@ func phase(pod *corev1.Pod, s *corev1.PodStatus) corev1.PodPhase {
 	}
 }
 
-// stoppedByNomad reports whether Nomad has failed the allocation and stopped containers of the pod for that reason.
-// Such a pod has failed, even if its containers ended with exit code 0.
+// stoppedByNomad reports whether Nomad has stopped containers of the pod because the allocation failed. Such a pod has
+// failed, even if its containers ended with exit code 0.
 func stoppedByNomad(pod *corev1.Pod, alloc *api.Allocation) bool {
 	if alloc == nil || alloc.ClientStatus != api.AllocClientStatusFailed {
 		return false
@@ -149,8 +149,8 @@ func FinalStatus(pod *corev1.Pod, s corev1.PodStatus, f Facts) corev1.PodStatus 
 	return s
 }
 
-// terminate sets the status of a container whose pod has ended. The argument `reached` is true if the pod got far
-// enough to start this container. If it is false, the container stays in the state "waiting".
+// terminate sets the status of a container whose pod has ended. If it was never this container's turn to start
+// (`reached` is false), the container stays in the state "waiting".
 func terminate(st *corev1.ContainerStatus, reached bool, f Facts) {
 	st.Started = new(bool)
 	// A successful init container stays ready, as on a kubelet.
@@ -228,8 +228,7 @@ func setConditions(s *corev1.PodStatus, pod *corev1.Pod, alloc *api.Allocation, 
 		message = fmt.Sprintf("containers with unready status: [%s]", strings.Join(unready, " "))
 	}
 	set(corev1.PodReadyToStartContainers, !over && (s.PodIP != "" || alloc != nil && anyStarted(s)), "", "")
-	// A pod that has succeeded always counts as initialized. A failed pod may have failed before its init containers
-	// were done, so initDone decides.
+	// A pod that has succeeded always counts as initialized.
 	set(corev1.PodInitialized, initDone || s.Phase == corev1.PodSucceeded,
 		"ContainersNotInitialized", initMessage(s, initDone))
 	set(corev1.ContainersReady, !over && len(unready) == 0 && initDone, reason("ContainersNotReady"), message)
@@ -325,7 +324,7 @@ func initMessage(s *corev1.PodStatus, done bool) string {
 	return fmt.Sprintf("containers with incomplete status: [%s]", unready)
 }
 
-// gates checks the pod's readiness gates. message names the gates that are not true.
+// gates reports whether all readiness gates of the pod are true. The returned message names the others.
 func gates(pod *corev1.Pod, s *corev1.PodStatus) (ok bool, message string) {
 	var missing []string
 	for _, g := range pod.Spec.ReadinessGates {

@@ -86,7 +86,7 @@ func (t text) config() string {
 			continue
 		}
 		b.WriteString(escapeHCL(lit))
-		// A trailing dollar or percent sign would escape the reference that follows. So write it as an HCL expression,
+		// A dollar or percent sign directly before a reference would escape it. So write the sign as an HCL expression,
 		// such as ${"$"}.
 		if strings.HasSuffix(lit, "$") || strings.HasSuffix(lit, "%") {
 			v := b.String()
@@ -128,7 +128,8 @@ func (t text) template() string {
 }
 
 // itemExpr returns a template expression that reads a key from the job's Nomad Variable and decodes the value. For a
-// missing key, the expression gives an empty string. An error would make Nomad stop updating all templates of the task.
+// missing key, the expression gives an empty string. It must not be an error, which would make Nomad stop updating all
+// templates of the task.
 func itemExpr(key string) string {
 	return `((index . "` + key + `").Value | base64Decode)`
 }

@@ -53,7 +53,7 @@ const (
 // CNI returns the name of the CNI network for a mode of the form "cni/NAME". ok is false for other modes.
 func (m NetworkMode) CNI() (name string, ok bool) { return strings.CutPrefix(string(m), "cni/") }
 
-// NetbridgeMeta is a key in the metadata of Nomad clients. Its value is NetbridgeReady if the pod network works there.
+// NetbridgeMeta is a key in the metadata of Nomad clients. A client with a working pod network has the value "ready".
 const (
 	NetbridgeMeta  = "netbridge"
 	NetbridgeReady = "ready"
@@ -92,7 +92,8 @@ type HostAccess struct {
 	HostPorts bool `json:"hostPorts,omitempty"`
 	// Sysctls are the kernel parameters that pods may set in addition to Kubernetes' safe set.
 	Sysctls []string `json:"sysctls,omitempty"`
-	// Unconfined allows seccomp and AppArmor profiles of type Unconfined and Localhost, and SELinux options.
+	// Unconfined allows SELinux options. It also allows the profile types Unconfined and Localhost for seccomp and
+	// AppArmor.
 	Unconfined bool `json:"unconfined,omitempty"`
 	// ImagePaths are the directories on clients that may contain disk images, kernels and firmware of VMs.
 	ImagePaths []string `json:"imagePaths,omitempty"`
@@ -126,7 +127,7 @@ type NodeProfile struct {
 	// MHzPerCore converts CPU cores to MHz, which is Nomad's unit for CPU. It is 1000 if the clients set
 	// cpu_total_compute = 1000 * cores.
 	MHzPerCore int
-	// MemoryOversubscription is true if memory_max is enabled in Nomad. Only then can a memory limit differ from the
+	// MemoryOversubscription is true if memory_max is enabled in Nomad. Without it, a memory limit must equal the
 	// request.
 	MemoryOversubscription bool
 	// Nomad is the lowest version among the Nomad servers and the clients of the node pool. It is empty if unknown. See
@@ -153,7 +154,7 @@ type Inputs struct {
 	// Cluster is the short, stable ID of the Kubernetes cluster, [a-z0-9]{1,20}.
 	Cluster string
 	Node    NodeProfile
-	// ConfigMaps and Secrets hold the keys of the objects that the pod refers to, including imagePullSecrets.
+	// ConfigMaps and Secrets list the data keys of the objects that the pod refers to, including imagePullSecrets.
 	ConfigMaps, Secrets Keys
 	// BinaryKeys are the keys in binaryData of ConfigMaps. These keys become files in volumes, but not environment
 	// variables.
@@ -190,7 +191,7 @@ type Item struct {
 	// Nomad has placed the pod.
 	Field string
 	Token *TokenRef
-	// Registry is the user name or the password for the registry of an image.
+	// Registry refers to a credential for the registry of an image.
 	Registry *RegistryRef
 	// Optional is true if a missing source gives an empty value instead of an error.
 	Optional bool
@@ -205,8 +206,8 @@ type TokenRef struct {
 	ExpirationSeconds int64
 }
 
-// RegistryRef refers to the user name or password for an image's registry. It comes from the first of the pull secrets
-// that has credentials for the image. If none has, the reference resolves to an empty string.
+// RegistryRef refers to the user name or password for an image's registry. The first matching pull secret provides the
+// value. Without a match, the value is empty.
 type RegistryRef struct {
 	Secrets []string
 	Image   string
@@ -253,8 +254,7 @@ func (e *RejectedError) Error() string {
 // text is the kubelet's, such as "configmap \"x\" not found".
 type MissingError struct {
 	Messages []string
-	// Claims are the messages about PersistentVolumeClaims that cannot be mounted yet. A kubelet reports such messages
-	// in events.
+	// Claims explains which PersistentVolumeClaims cannot be mounted yet. These messages become events.
 	Claims []string
 	// Files contains the volumes that are complete despite the error, so that a running pod still gets their updates.
 	// Files is nil for a VM.

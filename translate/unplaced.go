@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// UnplacedReason returns why Nomad could not place an allocation, like the output of "nomad job status".
-// [UnplacedKind] depends on the wording.
+// UnplacedReason returns why Nomad could not place an allocation, like the output of "nomad job status". [UnplacedKind]
+// parses the result.
 func UnplacedReason(m *api.AllocationMetric) string {
 	if m == nil {
 		return ""

@@ -65,7 +65,7 @@ func (b *builder) vmChecksum(c *container) string {
 	return sum
 }
 
-// vmContainerDisk describes a disk that the agent must extract from a container image.
+// vmContainerDisk sets a container image as the source of a disk.
 func (b *builder) vmContainerDisk(c *container, d *Disk, disk string) {
 	_, err := name.ParseReference(c.Image, name.WeakValidation)
 	if err != nil || strings.Contains(c.Image, "://") || strings.HasPrefix(c.Image, ".") {
