@@ -43,8 +43,8 @@ const MessageFile = "local/.k8s/term"
 type Container struct {
 	// Log is the [LogName] of the container.
 	Log string `json:"log"`
-	// Once is true if the job has turned off Nomad's restarts, because the container must run only once. If Nomad still
-	// starts the container again, the runtime fails with the error [HasRun].
+	// Once is true if the job has turned off Nomad's restarts, because the container must run only once. A restarted
+	// Nomad client may ignore this. The runtime then refuses the start with the error [HasRun].
 	Once bool `json:"once,omitempty"`
 	// Rule defines when the container may start. If it is nil, the container starts whenever Nomad starts it.
 	Rule *Rule `json:"rule,omitempty"`
