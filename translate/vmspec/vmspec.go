@@ -2,8 +2,8 @@
 // of the VM's task, where qemu runs. The job of the VM passes their names to qemu.
 package vmspec
 
-// Sockets of qemu. The names are short, because the path of a socket has at most 107 characters. Each socket accepts
-// one connection at a time.
+// Sockets of qemu. The names are short, because Linux limits a socket's path to 107 characters. Each socket accepts one
+// connection at a time.
 const (
 	// DriverMonitor is the socket through which Nomad's qemu driver presses the VM's power button. The driver chooses
 	// the name (drivers/qemu/driver.go).
@@ -14,8 +14,8 @@ const (
 	Start = "go.sock"
 	// Monitor is the socket on which the agent sends text commands to qemu's human monitor (HMP).
 	Monitor = "mon.sock"
-	// QMPMonitor is the socket through which the agent controls qemu with QMP, qemu's JSON protocol. It exists only if
-	// the VM's container specifies a command.
+	// QMPMonitor is the socket through which the agent controls qemu with QMP, qemu's JSON protocol. It is needed only
+	// to forward the exit code of a command.
 	QMPMonitor = "end.sock"
 	// Console is the serial console of the guest.
 	Console = "con.sock"
