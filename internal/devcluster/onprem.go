@@ -30,8 +30,7 @@ func (c *Cluster) onPremDir(elem ...string) string {
 func (c *Cluster) onPremBridge() string { return fmt.Sprintf("nknode%d", c.opts.PortBase) }
 
 // onPremSubnet returns the subnet of the regular node. The node needs a subnet because a kubelet rejects a loopback
-// address as its node IP. Without [Options.PodNetwork], the node has the first address, and its pods have the others.
-// With that option, this machine has the first address, the node has the second, and the pods use onPremPodCIDR.
+// address as its node IP. Without [Options.PodNetwork], the node's pods use this subnet, too.
 func (c *Cluster) onPremSubnet() netip.Prefix {
 	return netip.MustParsePrefix(fmt.Sprintf("172.29.%d.0/22", c.slot()*4))
 }
