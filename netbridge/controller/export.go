@@ -45,8 +45,8 @@ type exporter struct {
 	// registered maps instance IDs to the instances that the exporter has registered in Consul. It is nil until Consul
 	// answers, and after a failed read.
 	registered map[string]*api.AgentService
-	// held are the Services that are missing in Kubernetes, but stay in Consul for now. The exporter logs a message
-	// only when this list changes.
+	// held lists the Services whose removal from Consul is delayed, because Kubernetes may have lost data. The exporter
+	// logs a message only when this list changes.
 	held []string
 }
 

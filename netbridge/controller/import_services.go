@@ -21,7 +21,7 @@ type wantedService struct {
 	name string
 	// existing is the Service with this name, or nil if there is none.
 	existing *corev1.Service
-	// unlisted is true for a Service from [ImportAll] whose Consul service is gone, or is now one of our exports.
+	// unlisted is true if the Namespace imports all services, but this one has left Consul or is now exported by us.
 	unlisted bool
 }
 
