@@ -13,7 +13,7 @@ import (
 // Route is a route of netbridge in the main table.
 type Route struct {
 	Dst netip.Prefix
-	// Via is the next hop in the overlay. A direct route to a peer has none.
+	// Via is the next hop: the overlay address of a peer. It is not set if Dst is that address itself.
 	Via netip.Addr
 	// MTU is 0 if the route has the device's MTU.
 	MTU         int
