@@ -26,7 +26,7 @@ const (
 	Released = "released"
 )
 
-// owner is the value of a key below blocks/ and hosts/.
+// owner records in Consul which node has reserved an address block or an overlay address.
 type owner struct {
 	Node  fabric.ID `json:"node"`
 	State string    `json:"state,omitempty"`

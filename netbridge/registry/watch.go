@@ -19,7 +19,7 @@ const (
 	// pingInterval is how often the watcher checks that Consul is reachable. A blocking query alone would take a minute
 	// to notice a lost connection.
 	pingInterval = 5 * time.Second
-	// recheckInterval is how long a watcher with several queries waits before it checks an incomplete list again.
+	// recheckInterval is how long the watcher waits before it checks an incomplete list of nodes again.
 	recheckInterval = 5 * time.Second
 )
 
@@ -43,9 +43,8 @@ type Watcher struct {
 	Registry *Registry
 	// Self is the ID of this node. If its record is missing in Consul, the watcher marks the [List] as incomplete.
 	Self fabric.ID
-	// Parts selects how the watcher reads the records. With 1, it runs one query, and Consul sends all records after
-	// each change. With 16, it splits the records by the first digit of the node ID, and Consul sends only the changed
-	// part. This takes 32 queries: 16 for Kubernetes nodes and 16 for Nomad clients.
+	// Parts is 1 or 16. With 1, Consul sends all records after each change. With 16, it sends only a sixteenth of them,
+	// but the watcher needs more connections; see the constant [Parts].
 	Parts int
 	// Handle is called with each new list of nodes, always from the same goroutine.
 	Handle func(List)
