@@ -51,10 +51,10 @@ type Run struct {
 	Crashes int `json:"crashes,omitempty"`
 	// Next is the earliest time at which the container may start again.
 	Next time.Time `json:"next,omitzero"`
-	// WaitingID is the container's Docker ID while it waits for the agent to allow its start. Otherwise it is empty.
+	// WaitingID is the Docker ID of a container that waits for the agent's permission to start, or empty.
 	WaitingID string `json:"waits,omitempty"`
-	// Placeholder identifies the running placeholder, or is empty. It is a Docker ID for a container, and a generated
-	// ID for a VM.
+	// Placeholder is the ID of the process that runs while the container waits to start, or empty. For a container,
+	// this is the placeholder process. For a VM, it is a qemu that has not started its guest.
 	Placeholder string `json:"standIn,omitempty"`
 }
 
