@@ -12,7 +12,7 @@ import (
 // metadata is what the create command saves for later runc commands on the same container. It is stored in the
 // container's OCI bundle directory.
 type metadata struct {
-	// Address is the pod's address.
+	// Address is the pod's IP address.
 	Address string `json:"address,omitempty"`
 	// Name identifies the container's record of starts and exits (package podruns). It is empty if there is no record.
 	Name string `json:"name,omitempty"`
@@ -35,8 +35,8 @@ func (c *call) writeMetadata(m metadata) error {
 }
 
 // readMetadata returns the metadata that the create command has saved in the bundle directory. Later commands have no
-// --bundle flag, so readMetadata uses the directory of runc's log file, which is the same. The metadata is empty for a
-// container that does not belong to a pod.
+// --bundle flag, but the path of runc's log file is inside that directory. The metadata is empty for a container that
+// does not belong to a pod.
 func (c *call) readMetadata() (m metadata, err error) {
 	data, err := os.ReadFile(filepath.Join(filepath.Dir(c.log), metadataFile))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -22,7 +22,7 @@ type pod struct {
 	ipc bool
 }
 
-// namespace is a Linux namespace in the container's specification.
+// namespace is a Linux namespace in the container's OCI runtime specification.
 type namespace struct {
 	Type string `json:"type"`
 	Path string `json:"path,omitempty"`

@@ -10,7 +10,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// exec edits the specification of an additional process in a container.
+// exec handles `runc exec`. It gives the new process the same environment and group as the container.
 func (c *call) exec() error {
 	if c.process == "" {
 		return nil // somebody runs the runtime by hand; the shim always passes --process
