@@ -17,7 +17,7 @@ import (
 )
 
 // endContainers stops all containers of a pod by a deadline, in one of two ways:
-//   - Usually it stops the job at once. Nomad then stops the main containers first, and the sidecar last.
+//   - Usually it stops the job at once. Nomad then stops the main containers first, and a single sidecar last.
 //   - If the pod has preStop hooks or several sidecars, it asks the agent to stop the containers in order. A later
 //     reconcile pass stops the job, after the containers have exited.
 func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.Time) (time.Duration, error) {

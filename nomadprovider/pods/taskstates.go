@@ -124,8 +124,7 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	case ts.State == "running" && (ended || run.Placeholder != ""):
 		ts.State = "pending"
 	case ts.State == "pending" && (run.Running() || unreported) && !ended:
-		// Only Nomad reports exits. Until it does, a started container stays "running", so that its status does not go
-		// back to waiting.
+		// The agent has seen the start. Report "running" until Nomad reports the exit, even for a very short run.
 		ts.State = "running"
 	}
 	ts.StartedAt = run.Started
