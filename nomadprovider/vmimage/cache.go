@@ -56,11 +56,11 @@ type record struct {
 	Modified string `json:"modified,omitempty"`
 }
 
-// get opens the cached image of a source, such as a URL, with a shared lock. Calls for the same source run one at a
-// time.
+// get opens the cached image of a source, such as a URL. The returned file is locked against eviction. Calls for the
+// same source run one at a time.
 //
-// The callback receives the metadata of the cached image, or nil. It returns the same metadata if the image is still
-// valid. Otherwise, it stores a new image and returns new metadata.
+// `fetch` receives the metadata of the cached image, or nil. It returns the same metadata if the image is still valid.
+// Otherwise, it stores a new image and returns new metadata.
 func (c *Cache) get(ctx context.Context, name string, fetch func(*record) (*record, error)) (*os.File, error) {
 	sum := sha256.Sum256([]byte(name))
 	id := hex.EncodeToString(sum[:])
