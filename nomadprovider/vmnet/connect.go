@@ -25,7 +25,7 @@ const (
 )
 
 // self is the source address for connections from the pod's network namespace to the guest. It is a link-local address
-// that common DNS caches, gateways and cloud metadata services do not use.
+// that does not conflict with well-known ones, such as 169.254.169.254.
 var self = netip.MustParseAddr("169.254.217.1")
 
 // Connect attaches the guest with the given MAC address to the pod's network, and routes the pod's address to it.
