@@ -64,8 +64,8 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	b.finishTask(c)
 	b.join(c, ec.TargetContainerName, alloc.ID)
 	if mounts {
-		// The mounts require the driver option volumes.enabled. Without it, this constraint fails, and Nomad's
-		// placement message names the cause.
+		// The mounts require the driver option volumes.enabled. This constraint gives the user a clear error if the
+		// option is off.
 		b.constrain(api.Constraint{LTarget: "${attr.driver.docker.volumes.enabled}", Operand: "is_set"})
 	}
 	b.group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new(minDiskMB), Migrate: new(false), Sticky: new(false)}

@@ -153,7 +153,7 @@ func FinalStatus(pod *corev1.Pod, s corev1.PodStatus, f Facts) corev1.PodStatus 
 // (`reached` is false), the container stays in the state "waiting".
 func terminate(st *corev1.ContainerStatus, reached bool, f Facts) {
 	st.Started = new(bool)
-	// A successful init container stays ready, as on a kubelet.
+	// Only a successful init container is both terminated and ready. It stays ready, as on a kubelet.
 	st.Ready = st.Ready && st.State.Terminated != nil
 	if st.State.Terminated != nil || !reached {
 		return
