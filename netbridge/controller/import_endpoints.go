@@ -36,13 +36,13 @@ func (i *importer) syncEndpoints(ctx context.Context, p *importPass, s serviceIm
 	if !ok {
 		return
 	}
-	if len(entries) == 0 {
+	if entries = withoutExported(i.fabric, entries); len(entries) == 0 {
 		if n > 0 {
 			p.missing[s.query.String()] = true
 		}
 		return
 	}
-	byPort, err := healthyAddresses(withoutExported(i.fabric, entries))
+	byPort, err := healthyAddresses(entries)
 	p.problems.add(s.svc, err)
 	wanted, err := endpointSlices(s.svc, byPort)
 	if err != nil {

@@ -613,6 +613,12 @@ func (p *controlPlane) consulRightsReduced() {
 func (p *controlPlane) consulEmptied() {
 	t := p.t
 	before := p.endpoints("default", "db")
+	// After the loss, Consul has only our exported instances of "web". The imported instance must stay, too.
+	plain := &consulapi.AgentService{ID: "web-plain", Service: "web", Port: 8000}
+	p.register("plain", "192.0.2.10", plain, consulapi.HealthPassing)
+	p.service("mixed", map[string]string{controller.AnnotationImport: "web"},
+		corev1.ServiceSpec{Ports: []corev1.ServicePort{port("http", 80, 0)}})
+	p.waitImported("default", "mixed", "192.0.2.10:8000")
 	p.consul.Wipe()
 	for name := range p.policies {
 		p.grant(name)
@@ -627,10 +633,12 @@ func (p *controlPlane) consulEmptied() {
 	if err := p.registry.SetSettings(t.Context(), p.settings); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "hold", 20*time.Second, func() bool { return p.metric(`netbridge_controller_held{task="import"}`) == 1 })
+	eventually(t, "hold", 20*time.Second, func() bool { return p.metric(`netbridge_controller_held{task="import"}`) == 2 })
 	if got := p.endpoints("default", "db"); !slices.Equal(got, before) {
 		t.Errorf("endpoints during the hold: got %v, want %v", got, before)
 	}
+	p.waitImported("default", "mixed", "192.0.2.10:8000")
+	p.kubectl("delete", "service", "mixed")
 	for _, n := range []int{1, 2, 3} {
 		p.db(n, consulapi.HealthPassing)
 	}
