@@ -3,7 +3,7 @@ package consul
 
 import _ "embed"
 
-// The policies that the command nomad-setup writes to Consul.
+// These are the Consul ACL policies of netbridge. `nomad-kubelet nomad-setup` installs them.
 var (
 	//go:embed netbridge-agent.hcl
 	Agent string
