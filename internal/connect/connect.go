@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// The limit on requests to the API server is high on purpose. It only has to slow down a runaway loop in this
+	// The limit on requests to the API server is high on purpose. It only guards against an endless loop in this
 	// program. The API server protects itself from overload with API Priority and Fairness.
 	kubeQPS   = 1000 // requests per second
 	kubeBurst = 2000
@@ -75,7 +75,7 @@ func AsNodes(c *rest.Config, nodes []config.VirtualNode) (clients NodeClients, e
 func Nomad(n config.Nomad) (*api.Client, error) { return newNomad(n, true) }
 
 // NomadForExec returns a client for Nomad's exec API. Unlike [Nomad], it reads the token and the certificates only
-// once, so create a new client for each exec. Nomad's library does not support our reloading transport for exec.
+// once, so create a new client for each exec. This is a limit of Nomad's library.
 func NomadForExec(n config.Nomad) (*api.Client, error) { return newNomad(n, false) }
 
 func newNomad(n config.Nomad, reload bool) (*api.Client, error) {

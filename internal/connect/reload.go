@@ -73,7 +73,8 @@ func (r *reloader) RoundTrip(req *http.Request) (*http.Response, error) {
 	return transport.RoundTrip(req)
 }
 
-// readToken returns the token in the file at path, or "" if path is empty. Error messages start with `key`.
+// readToken returns the token in the file at path, or "" if path is empty. `key` is the setting's name, for error
+// messages.
 func readToken(key, path string) (string, error) {
 	if path == "" {
 		return "", nil
