@@ -122,7 +122,7 @@ var sharedChains = []string{
 }
 
 // obsoleteRules finds the rules and chains of a pod subnet in the output of iptables-save. It returns the iptables
-// arguments that delete them. With `onlyCluster`, it also deletes unused [sharedChains].
+// arguments that delete them. If this is the machine's last cluster, unused [sharedChains] are included.
 func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string {
 	type rule struct {
 		chain string

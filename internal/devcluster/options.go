@@ -102,7 +102,7 @@ type Options struct {
 type Ports struct {
 	Etcd, EtcdPeer, APIServer, ControllerManager, Scheduler int
 	NomadHTTP, NomadRPC, NomadSerf                          int
-	// NomadClientHTTP is the port of the client agent; see [Options.SplitNomad].
+	// NomadClientHTTP is the port of the separate Nomad client; see [Options.SplitNomad].
 	NomadClientHTTP int
 	// Kubelet is the port of the first virtual node. The next seven ports are
 	// reserved for more virtual nodes.

@@ -89,7 +89,7 @@ func cleanEnv() []string {
 	return append(env, "PATH="+searchPath())
 }
 
-// searchPath appends the system directories to PATH, because a user's PATH may lack them.
+// searchPath returns PATH plus the system directories, which a user's PATH may lack.
 func searchPath() string {
 	return os.Getenv("PATH") + ":/usr/local/sbin:/usr/sbin:/sbin:/usr/local/bin:/usr/bin:/bin"
 }
