@@ -133,8 +133,8 @@ func (c Client) Remove() (p Plan, err error) {
 }
 
 func (c Client) leaveNetwork() error {
-	// The CNI configuration file must stay for now: it makes the next [Client.Remove] retry a failed cleanup. So give
-	// `netbridge remove` a CNI directory that does not exist.
+	// `netbridge remove` would delete the CNI configuration file. We keep that file until the end, so that a failed
+	// cleanup is retried. So pass a CNI directory that does not exist.
 	remove := exec.Command(filepath.Join(c.Source, netbridge), "remove", "--config=/dev/stdin")
 	remove.Stdin = strings.NewReader("node: {kind: nomad}\nnomad: {disabled: true}\ncni: {configDir: /nonexistent}\n")
 	if out, err := remove.CombinedOutput(); err != nil {

@@ -101,7 +101,7 @@ func (c *Clusters) connectNetwork(ctx context.Context, path string) (*network, e
 	return n, nil
 }
 
-// planNetwork adds steps to p that install the parts of the pod network that the Helm chart does not contain.
+// planNetwork adds the steps that install the pod network. The Helm chart installs the remaining parts.
 func (c *Clusters) planNetwork(ctx context.Context, p *Plan, cfg *config.Config, o SetupOptions) error {
 	n, err := c.connectNetwork(ctx, o.Values)
 	if n == nil {

@@ -80,8 +80,8 @@ func (n *network) consulPolicy(name string) (*consulapi.ACLPolicy, error) {
 	return policy, err
 }
 
-// planCredentials adds a step to p that creates tokens for the account. The step stores them together with copies of
-// the administrator's certificates. Existing credentials are replaced only if rotate is true.
+// planCredentials adds a step to p that creates tokens for the account. The step stores the tokens and the TLS files in
+// a Secret or a Nomad Variable. Existing credentials are replaced only if rotate is true.
 func (n *network) planCredentials(ctx context.Context, p *Plan, a account, rotate bool) error {
 	store, files := "Secret "+a.name, map[string][]byte{}
 	secret, err := n.kube.CoreV1().Secrets(n.kubectl.Namespace).Get(ctx, a.name, metav1.GetOptions{})
@@ -178,9 +178,8 @@ func (n *network) writeVariable(ctx context.Context, job string, files map[strin
 	return err
 }
 
-// serviceAccount is a Kubernetes service account for a Nomad job. The Helm chart cannot create the account, because the
-// job needs the account's token before the chart is installed. The token comes from a Secret of the type
-// service-account-token, because all other tokens expire.
+// serviceAccount is a Kubernetes service account for one of the pod network's Nomad jobs. nomad-setup creates it,
+// because the job starts before the Helm chart is installed. Its token comes from a Secret, so that it does not expire.
 type serviceAccount struct {
 	name, role string
 	// variable is the path of the Nomad Variable that stores the account's token, relative to nomad/jobs.

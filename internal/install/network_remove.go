@@ -99,7 +99,7 @@ func (n *network) planConsulAccessRemoval(p *Plan, name string) error {
 // `netbridge remove` in a cleanup pod on each Ready node.
 //
 // That command fails while the agent still runs, so the cleanup pod restarts until it succeeds. The agents' DaemonSet
-// owns the cleanup pods, so they are deleted with it.
+// owns the cleanup pods, so Kubernetes deletes them later.
 func (n *network) cleanNodes(ctx context.Context, set *appsv1.DaemonSet) error {
 	nodes, err := n.regularNodes(ctx)
 	if err == nil {

@@ -36,7 +36,7 @@ type SetupOptions struct {
 	ProgramDir string
 	// DockerHost is the URL of Docker on the clients. If it is empty, the previous setting is kept.
 	DockerHost string
-	// Version is the version of the release. A new version restarts the agents.
+	// Version is the version of nomad-kubelet. A new version restarts the agents.
 	Version string
 	// Rotate replaces the token and the certificates in the Secret.
 	Rotate bool

@@ -78,7 +78,8 @@ func (c *Clusters) planDelete(ctx context.Context, p *Plan, objects ...string) e
 // isRunning reports whether a replica of nomad-kubelet is ready. A drain needs such a replica.
 //
 // It returns an error if the installed nomad-kubelet has a different Kubernetes namespace, cluster ID or list of
-// virtual nodes than expected. Uninstall would then miss some nodes, and kill their pods without a drain.
+// virtual nodes than expected. Without this check, Uninstall could miss some nodes, and kill their pods without a
+// drain.
 func (c *Clusters) isRunning(ctx context.Context, cfg *config.Config) (bool, error) {
 	d, err := c.deployment(ctx)
 	if d == nil {
