@@ -12,7 +12,7 @@ func newLogr(l hclog.Logger) logr.Logger { return logr.New(&sink{l: l}) }
 // the bodies of requests, which contain the values of Secrets.
 const maxVerbosity = 5
 
-// verbosity returns the highest klog verbosity that the level includes.
+// verbosity returns the highest klog verbosity that is still logged at the given level.
 func verbosity(l hclog.Level) int {
 	for v := maxVerbosity; v > 0; v-- {
 		if level(v) >= l {
