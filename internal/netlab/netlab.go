@@ -128,7 +128,7 @@ func (n *NS) Run(line string) string {
 	return out
 }
 
-// Start starts a process that the kernel kills when the test or the test process ends.
+// Start starts a process. The kernel kills it when the test ends, even after a crash.
 func (n *NS) Start(cmd *exec.Cmd) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return n.Do(cmd.Start)
