@@ -27,8 +27,8 @@ const (
 	handle = 0x6e62
 )
 
-// Add creates the filter for a pod's device. The filter is on the host's end of the veth pair, so call Add from the
-// host's network namespace.
+// Add blocks forged source addresses on a pod's device. The filter is on the host's end of the veth pair, so call Add
+// from the host's network namespace.
 func Add(pod *netdial.Namespace, device string, address netip.Addr) error {
 	var link netlink.Link
 	err := pod.Do(func() (err error) { link, err = netlink.LinkByName(device); return err })
