@@ -63,9 +63,8 @@ type Node struct {
 
 // Watch configures how the agent watches the records of other nodes.
 type Watch struct {
-	// Parts is the number of groups in which the agent watches the node records in Consul: 1 or 16. With 1, the agent
-	// needs only one blocking query, but each change transfers all records. With 16, a change transfers only one
-	// group, but the agent needs 32 queries: 16 for Nomad clients and 16 for Kubernetes nodes.
+	// Parts is 1 or 16. With 1, each change makes Consul send all node records to the agent. With 16, Consul sends only
+	// the changed part of the list, but the agent needs 32 connections.
 	Parts int `json:"parts,omitempty"`
 }
 

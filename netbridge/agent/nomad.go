@@ -46,7 +46,7 @@ func (a *Agent) findNomadID(ctx context.Context, last fabric.ID) (string, error)
 	return a.waitForNomadID(ctx)
 }
 
-// waitForNomadID retries until it has the ID. It returns an error only if ctx ends.
+// waitForNomadID asks Nomad for this client's node ID until it gets an answer. It returns an error only if ctx ends.
 func (a *Agent) waitForNomadID(ctx context.Context) (string, error) {
 	logged := ""
 	for {

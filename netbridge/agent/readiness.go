@@ -97,7 +97,7 @@ func (a *Agent) syncReadiness(ctx context.Context) {
 	}
 }
 
-// watchNomadNode waits until this client's node in Nomad changes after the given index. It returns the node and the
+// watchNomadNode waits until Nomad reports a change of this client after the given index. It returns the node and the
 // new index. A change of a.readiness also ends the wait. The returned node is then nil.
 func (a *Agent) watchNomadNode(ctx context.Context, index uint64) (*nomadapi.Node, uint64, error) {
 	ctx, cancel := context.WithCancel(ctx)

@@ -36,7 +36,7 @@ func Remove(ctx context.Context, c *Config, nomad *nomadapi.Client) ([]string, e
 	var done []string
 	var metaErr error
 	if c.Node.Kind == fabric.KindNomad {
-		// Start with the metadata and the CNI configuration, so that no new pods are placed here.
+		// Delete the metadata and the CNI configuration first, so that no new pods are placed here.
 		var unset bool
 		if unset, metaErr = unsetReadyMeta(ctx, c, nomad); unset {
 			done = append(done, "meta."+MetaKey+" of the Nomad client")
