@@ -70,8 +70,8 @@ func Ensure(c Config) (bool, error) {
 
 func create(c Config) (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
-	// Do not set the MTU here. The kernel would adjust it to the bridge's ports. Ensure sets the MTU afterwards, which
-	// turns this adjustment off (net/bridge/br_if.c, br_mtu_auto_adjust).
+	// Do not set the MTU here. The kernel treats an MTU as fixed only if it is set after the creation, as Ensure does
+	// (net/bridge/br_if.c, br_mtu_auto_adjust).
 	attrs.Name, attrs.HardwareAddr = c.Name, c.MAC
 	if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs}); err != nil {
 		return nil, fmt.Errorf("create bridge %s: %w", c.Name, err)
