@@ -29,7 +29,7 @@ type Config struct {
 	MTU int
 	// Blocks are the address ranges of this node.
 	Blocks []netip.Prefix
-	// DataDir is the directory of the address store.
+	// DataDir is the directory in which netbridge-ipam stores the assigned addresses.
 	DataDir string
 	// HostPorts publishes the ports of allocations on the client's address. This slows down the start of pods: each pod
 	// needs iptables rules, and Nomad sets up only one pod's network at a time.
