@@ -21,15 +21,16 @@ import (
 // collector deletes the records of removed nodes, and releases their blocks and overlay addresses.
 //
 // A node counts as removed if its agent has sent no heartbeat for the configured timeout, and Nomad or Kubernetes
-// confirms the removal (see removedClients and removedNodes). See replacedNodes for an exception. If Consul, Nomad or
-// Kubernetes may have lost data, the collector delays the release.
+// confirms the removal (see removedClients and removedNodes). If Consul, Nomad or Kubernetes may have lost data, the
+// collector waits.
 type collector struct {
 	registry *registry.Registry
 	// nomad may be nil. In that case, the collector never deletes the records of Nomad clients.
 	nomad *nomadapi.Client
 	// nodes lists the Kubernetes Nodes. Its cache must be synced before the collector runs.
 	nodes corelisters.NodeLister
-	// after is the heartbeat timeout. A node can count as removed only if it has been silent for this long.
+	// after is the heartbeat timeout. The collector never deletes the record of a node that has sent a heartbeat within
+	// this time, unless the node was replaced.
 	after time.Duration
 	// interval is the time between two checks. The collector polls, because no event reports a missing heartbeat.
 	interval time.Duration
@@ -114,7 +115,7 @@ func (c *collector) pass(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// removedClients takes the Nomad clients whose agents no longer send heartbeats, and returns those that count as
+// removedClients checks the Nomad clients whose agents no longer send heartbeats. It returns those that count as
 // removed. A client counts as removed if both conditions hold:
 //   - Nomad lists the client as down, or does not list it at all.
 //   - None of the client's allocations can still be running.
@@ -174,7 +175,8 @@ func (c *collector) hasRunningAllocs(ctx context.Context, node string) (bool, er
 	}), nil
 }
 
-// removedNodes returns those of the given Kubernetes machines whose Node object was deleted.
+// removedNodes checks the Kubernetes machines whose agents no longer send heartbeats. It returns those that have no
+// Node object.
 func (c *collector) removedNodes(silent []fabric.ID) ([]fabric.ID, error) {
 	if len(silent) == 0 {
 		return nil, nil

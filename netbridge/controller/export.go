@@ -110,8 +110,8 @@ func (e *exporter) pass(ctx context.Context) (time.Time, error) {
 	return next, err
 }
 
-// sync registers missing instances, and deregisters those that are no longer wanted. It returns
-// when to check again.
+// sync registers missing instances, and deregisters those that are no longer wanted. It returns the time of the next
+// check.
 func (e *exporter) sync(ctx context.Context, registered map[string]*api.AgentService) (time.Time, error) {
 	cluster, err := e.clusterID()
 	if err != nil {

@@ -19,8 +19,8 @@ import (
 // ambiguous: "a-b-c" could be the Service "a-b" in namespace "c", or the Service "a" in namespace "b-c".
 const namespaceSeparator = "--"
 
-// consulName returns the name that an exported Service has in Consul. The name must have the form NAME--NAMESPACE, or
-// match one of the allowed patterns. Otherwise, consulName returns an error.
+// consulName returns the name that an exported Service has in Consul. It fails if the Service's annotation asks for a
+// name that the namespace may not use.
 func consulName(svc *corev1.Service, allowed []string) (string, error) {
 	isAllowed := func(name string) bool {
 		if _, namespace, ok := strings.Cut(name, namespaceSeparator); ok {

@@ -57,14 +57,14 @@ type importPass struct {
 	// allNames is true if a Namespace imports all services, so that Consul's list of service names must be watched.
 	allNames bool
 	problems *problems
-	// imports are the Services that import from Consul, including the Services that the controller created.
+	// imports lists the Services whose endpoints come from Consul, including those that the controller created.
 	imports []serviceImport
 	// wanted are the Services that the controller must create, because an annotation on their Namespace requests them.
 	wanted []wantedService
 	// unwanted are Services that the controller created, but that their Namespace no longer imports.
 	unwanted []*corev1.Service
-	// `used` has the Consul queries whose results exist in Kubernetes. `missing` has those of them that now return no
-	// instances. The keys come from consulQuery.String.
+	// `used` has the Consul queries that were already imported. `missing` is the subset that now returns no instances.
+	// The keys come from consulQuery.String.
 	used, missing map[string]bool
 	endpoints     int
 	errs          []error

@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// defaultPort is the port of a controller-created Service if the Consul instances have no common port.
+// defaultPort is the port of a generated Service whose Consul instances use different ports.
 const defaultPort = 80
 
 // wantedService is a Service that the [AnnotationImport] of its Namespace asks for.
@@ -21,7 +21,7 @@ type wantedService struct {
 	name string
 	// existing is the Service with this name, or nil if there is none.
 	existing *corev1.Service
-	// unlisted is true if the Namespace imports all services, but this one has left Consul or is now exported by us.
+	// unlisted is true if [ImportAll] created the Service earlier, but no longer selects it.
 	unlisted bool
 }
 
@@ -71,8 +71,8 @@ func (i *importer) findNamespaceImports(p *importPass) error {
 }
 
 // findAll handles a Namespace that imports all services ([ImportAll]). It adds an entry to p.wanted for each service in
-// Consul. It skips the service "consul" and the services that this controller exports. It also skips the services that
-// the Namespace imports by name, because the caller adds those.
+// Consul. It skips the service "consul" and the services that this controller exports. The annotation can also name
+// services explicitly. The caller handles those.
 func (i *importer) findAll(p *importPass, ns *corev1.Namespace, named []string, services map[string]*corev1.Service) {
 	names, ok := i.watches.serviceNames()
 	exported, known := i.exported()
@@ -110,8 +110,8 @@ func (p *importPass) want(w wantedService) {
 	}
 }
 
-// syncServices creates a Service for each Consul service that a Namespace imports, as soon as it has instances. It
-// deletes a Service when the Namespace stops importing it. checkMissing handles services that vanish from Consul.
+// syncServices creates and deletes the Services that Namespaces ask for. It creates a Service only after Consul has
+// instances for it. checkMissing handles services that vanish from Consul.
 func (i *importer) syncServices(ctx context.Context, p *importPass) {
 	for _, svc := range p.unwanted {
 		p.failed(i.deleteService(ctx, svc, "its Namespace no longer imports it"))

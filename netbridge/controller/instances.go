@@ -12,10 +12,11 @@ import (
 
 // Metadata of exported instances in Consul.
 const (
-	// MetaSource is always [SourceKubernetes]. Consul's UI shows it.
+	// MetaSource is a key that Consul's UI shows. Its value is [SourceKubernetes].
 	MetaSource = "external-source"
 	MetaFabric = "netbridge-fabric"
-	// MetaCluster is the UID of the namespace kube-system. It distinguishes clusters that share a pod network.
+	// MetaCluster is the key for the UID of the namespace kube-system. The UID distinguishes clusters that share a pod
+	// network.
 	MetaCluster   = "kubernetes-cluster"
 	MetaNamespace = "kubernetes-namespace"
 	MetaService   = "kubernetes-service"
