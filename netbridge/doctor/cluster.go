@@ -20,7 +20,7 @@ import (
 // (felix/rules/rule_defs.go, IPSetIDNATOutgoingAllPools).
 const calicoPools = "cali40all-ipam-pools"
 
-// cluster has the facts about the cluster's own pod network on a Kubernetes node.
+// cluster describes the CNI setup of a Kubernetes node, such as flannel.
 type cluster struct {
 	// file is the path of the CNI configuration that the container runtime uses.
 	file string
@@ -182,7 +182,7 @@ func checkFlannel(c cluster, s *fabric.Settings, podCIDRs []netip.Prefix) []repo
 			Remedy: "set clusterCIDRs: [" + network.String() + "] (netbridge fabric set)",
 		})
 	}
-	// FLANNEL_SUBNET is the address of the bridge with the prefix length of the subnet, such as 10.244.1.1/24.
+	// FLANNEL_SUBNET is the bridge's address in CIDR form, such as 10.244.1.1/24.
 	subnet, err := netip.ParsePrefix(c.flannel["FLANNEL_SUBNET"])
 	if err == nil && len(podCIDRs) > 0 && !slices.Contains(podCIDRs, subnet.Masked()) {
 		r.Add(report.Check{

@@ -23,8 +23,8 @@ type link struct {
 	vni, port int
 }
 
-// route is a route in the main table. Default routes, routes of netbridge and routes of the machine's own
-// addresses are not included.
+// route is a route in the main table. doctor ignores default routes, routes of netbridge, and routes of the machine's
+// own addresses.
 type route struct {
 	dst netip.Prefix
 	dev string
