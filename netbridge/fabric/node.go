@@ -182,8 +182,8 @@ func (s Settings) Accept(records, known map[ID]Node) (accepted map[ID]Node, reje
 	return accepted, rejected
 }
 
-// pinKeys undoes changes of WireGuard keys. It returns a copy of `records`, in which each node with a changed WireGuard
-// key has its old record again. It also returns an error for each such node.
+// pinKeys protects against replaced WireGuard keys. It returns a copy of `records`. For a node whose key has changed,
+// the copy has the record from `known`. It also returns an error for each such node.
 func (s Settings) pinKeys(records, known map[ID]Node) (map[ID]Node, map[ID]error) {
 	out, rejected := maps.Clone(records), map[ID]error{}
 	if s.Backend != BackendWireGuard {

@@ -107,7 +107,8 @@ func (s Settings) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Overlay lists the address ranges of the pod network. Packets between them keep their source address.
+// Overlay lists all address ranges of the pod network: those of pods and those of machines. Packets between them keep
+// their source address.
 func (s Settings) Overlay() []netip.Prefix {
 	return append([]netip.Prefix{s.BurstCIDR, s.HostCIDR}, s.ClusterCIDRs...)
 }
