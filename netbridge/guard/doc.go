@@ -3,7 +3,7 @@
 // peers. It owns one nftables table. Outside this table, it only adds accept rules to the FORWARD chain of iptables, if
 // that chain drops packets.
 //
-// The kernel applies source NAT to a connection only once. So our first NAT rule translates a pod's address to the same
-// address ("snat to ip saddr"). After that, no other rule can masquerade the connection. A simple accept rule would not
-// stop the rules of other tables.
+// The kernel applies source NAT to a connection only once. So our first NAT rule is a translation that changes nothing
+// ("snat to ip saddr"). After that, no other rule can masquerade the connection. A simple accept rule would not stop
+// the rules of other tables.
 package guard

@@ -100,8 +100,8 @@ func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, erro
 		return c, err
 	}
 	if now == "" || now != g.Applied || input != g.Input {
-		// The table has changed, so another program did it. The exception is a missing table right after our start,
-		// which a reboot explains.
+		// If the table differs from our last write, another program has changed it. The exception is a missing table
+		// right after our start, which a reboot explains.
 		c.Foreign = g.Applied != "" && now != g.Applied && (now != "" || last != nil)
 		if err := g.write(ctx, tx, input, r.peers()); err != nil {
 			return c, err

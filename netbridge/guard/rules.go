@@ -23,7 +23,7 @@ type Rules struct {
 	Cluster []netip.Prefix
 	// Burst is the address range of pods on Nomad. Host is the address range of the nodes in the overlay.
 	Burst, Host netip.Prefix
-	// Local are the pod address ranges of this Nomad client. Packets from them that leave the pod network get the
+	// Local are the pod address ranges of this Nomad client. When their packets leave the pod network, they get the
 	// machine's address as their source, because nobody outside has a route back.
 	Local []netip.Prefix
 	// Port is the UDP port of the overlay.
@@ -78,8 +78,8 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 			fmt.Sprintf(`iifname != { %s, %q, "lo" } ip saddr %s drop`, r.device(), r.Bridge, braces(r.overlay())))
 	}
 	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw", arriving...)
-	// A pod could send forged tunnel packets to this machine's UDP port. Real ones come directly from a peer, so the
-	// chain "indirect" drops all others.
+	// A pod could send forged tunnel packets to this machine's UDP port. So drop packets that were redirected by DNAT,
+	// or whose source is not a peer.
 	chain("indirect", "ct status dnat drop", "ip saddr != @"+peerSet+" drop")
 	hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
 	hook("leaving", knftables.FilterType, knftables.OutputHook, "raw",
@@ -103,8 +103,8 @@ func (r Rules) sourceNAT() []string {
 	bursts, overlay := braces([]netip.Prefix{r.Burst, r.Host}), braces(r.overlay())
 	rules := []string{serviceMark + " return"}
 	if len(r.Local) > 0 {
-		// Masquerade the packets of a pod that reaches itself through a Service (hairpin). We cannot leave this to
-		// kube-proxy: only the first matching NAT rule applies, and ours come first.
+		// Masquerade the packets of a pod that reaches itself through a Service (hairpin). kube-proxy's own hairpin
+		// rule has no effect here, because our next rule would match first.
 		rules = append(rules, "ct status dnat ip saddr . ip daddr "+selfPairs(r.Local)+" masquerade")
 	}
 	rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", bursts, overlay))
@@ -131,8 +131,8 @@ func selfPairs(ranges []netip.Prefix) string {
 }
 
 // tunnel returns the rules for incoming tunnel packets. They drop packets from machines that are not peers, because
-// VXLAN has no authentication. They also turn off connection tracking, which saves a second conntrack entry and lookup
-// for each flow between pods.
+// VXLAN has no authentication. They also turn off connection tracking, which avoids an extra conntrack entry for each
+// flow between pods.
 func (r Rules) tunnel() []string {
 	return []string{"ip saddr != @" + peerSet + " drop", "notrack"}
 }
