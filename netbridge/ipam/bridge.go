@@ -9,9 +9,8 @@ import (
 
 // setBridgeMAC sets the MAC address of the bridge. It does nothing if the bridge does not exist or mac is empty.
 //
-// The CNI plugin does this because a pod can start before the agent. The bridge's MAC address must not change
-// afterwards. Nomad would notice that at its next restart, and recreate the pod's network (client/allocrunner,
-// network_hook.go).
+// The agent sets the same address, but a pod can start before the agent. A later change of the address would make Nomad
+// recreate that pod's network (client/allocrunner, network_hook.go).
 func setBridgeMAC(bridge, mac string) error {
 	want, err := net.ParseMAC(mac)
 	if mac == "" || bridge == "" {

@@ -11,10 +11,10 @@ import (
 // pods: Nomad sets up the network of an allocation before the Nomad servers list the allocation.
 const Grace = 2 * time.Minute
 
-// Collector releases the addresses of pods that ended without a DEL call.
+// Collector releases the addresses of pods that ended without a CNI DEL call.
 type Collector struct {
 	Store *Store
-	// unowned records since when the container of each address has been missing.
+	// unowned maps each address whose container is missing to the time when this was first seen.
 	unowned map[netip.Addr]time.Time
 }
 
@@ -28,7 +28,7 @@ func netnsExists(netns string) bool {
 	return err == nil
 }
 
-// Collect releases the addresses of containers that no longer exist, and returns these addresses. It takes the set of
+// Collect releases the addresses of containers that no longer exist, and returns these addresses. `live` has the
 // containers that Nomad lists. Nomad omits the containers of a purged job, although they may still run. So Collect also
 // keeps each container whose network namespace exists.
 func (c *Collector) Collect(live map[string]bool) (released []netip.Addr, err error) {

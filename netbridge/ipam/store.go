@@ -179,8 +179,8 @@ func (s *Store) nextFree(entries []Entry, blocks []netip.Prefix) (netip.Addr, er
 	return netip.Addr{}, fmt.Errorf("all %d addresses of this node's blocks %v are in use", len(all), blocks)
 }
 
-// addresses lists the addresses for pods: all except the first two (the network's address and the
-// gateway) and the last (the broadcast address) of each block.
+// addresses lists the pod addresses of the blocks. It omits each block's network address, gateway and broadcast
+// address.
 func addresses(blocks []netip.Prefix) []netip.Addr {
 	var all []netip.Addr
 	for _, b := range blocks {
@@ -283,8 +283,8 @@ func (s *Store) entries() ([]Entry, error) {
 		if info, err := f.Info(); err == nil {
 			e.Since = info.ModTime()
 		}
-		// Ignore the error. A power failure can leave an empty file. That address then stays reserved until the garbage
-		// collector releases it.
+		// Ignore the error. A power failure can leave an empty file. The file's address stays reserved until the
+		// [Collector] releases it.
 		_ = json.Unmarshal(data, &e.Owner)
 		entries = append(entries, e)
 	}
