@@ -13,12 +13,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 )
 
-// unreachableMetric is the metric of unreachable routes. It is very high, so the kernel prefers any other route to the
-// same range.
+// unreachableMetric is the metric of routes of the type "unreachable". It is very high, so the kernel prefers any other
+// route to the same range.
 const unreachableMetric = 4278198272
 
-// Dump reads the main routing table. If a route of netbridge uses the wrong device (not the given link), Dump reports
-// its MTU as -1. No desired route has this MTU, so [Plan] replaces the route.
+// Dump reads the main routing table. A route of netbridge that uses the wrong device gets the invalid MTU -1, so that
+// [Plan] replaces it.
 func Dump(link netlink.Link) (Table, error) {
 	t := NewTable()
 	filter := &netlink.Route{Table: unix.RT_TABLE_MAIN}

@@ -23,8 +23,8 @@ const (
 	resubscribeDelay = 200 * time.Millisecond
 )
 
-// Source subscribes to one kind of kernel event, until `done` is closed. The caller must run `read`, which blocks and
-// calls `changed` for each relevant event.
+// Source subscribes to one kind of kernel event, until `done` is closed. It returns a blocking function that reads the
+// events and calls `changed` for each relevant one.
 type Source func(done <-chan struct{}, changed func(what string)) (read func(), err error)
 
 // Watch subscribes to the sources and returns. In the background, it passes their events to the callback until ctx
@@ -111,7 +111,7 @@ func DeviceEvents(name string, differs func(*netlink.LinkAttrs) bool) Source {
 	}
 }
 
-// RouteEvents is a [Source] that reports removed routes of netbridge.
+// RouteEvents is a [Source] that reports when somebody deletes one of our routes.
 func RouteEvents(done <-chan struct{}, changed func(string)) (func(), error) {
 	routes := make(chan netlink.RouteUpdate)
 	options := netlink.RouteSubscribeOptions{ReceiveBufferSize: ReceiveBufferSize}
