@@ -142,7 +142,7 @@ func diff(k wgtypes.Key, want, have peer, exists, prune bool) (change, bool) {
 	if keepaliveDiffers {
 		c.cfg.PersistentKeepaliveInterval = &keepalive
 	}
-	// A mere keepalive change must not bring back a peer that somebody has removed meanwhile.
+	// UpdateOnly prevents a change of only the keepalive from recreating a deleted peer.
 	c.cfg.UpdateOnly = c.text == ""
 	return c, keepaliveDiffers || c.text != ""
 }
