@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// Table is the name of the table, in the family ip.
+	// Table is the name of netbridge's nftables table for NetworkPolicies (family ip).
 	Table = "netbridge-policies"
-	// EngineTable is the name of an unused nftables table (family inet). The policy engine, kube-network-policies,
-	// always creates it. netbridge configures this table to match no packets.
+	// EngineTable is the name of the policy engine's own nftables table (family inet). netbridge configures the engine
+	// so that this table matches no packets.
 	EngineTable = "netbridge-policy-engine"
 	// Queue is the number of the netfilter queue that carries packets to the policy engine.
 	Queue = 8473
@@ -94,8 +94,8 @@ func Write(bridge string, modes Modes) error {
 
 // Isolate blocks the connections of a new pod, even if the agent is down.
 //
-// The table drops the traffic of unknown addresses. So Isolate only has to remove the entry that a previous pod may
-// have left for this address. Isolate also creates the table if it is missing, for example after a reboot.
+// Our nftables table lets only listed addresses pass. So Isolate removes the address from the lists, where a previous
+// pod may have left it. Isolate also creates the table if it is missing, for example after a reboot.
 func Isolate(bridge string, address netip.Addr) error {
 	if modes := Read(); modes != nil && modes[address] == Isolated {
 		return nil
@@ -103,7 +103,7 @@ func Isolate(bridge string, address netip.Addr) error {
 	element := []nftables.SetElement{{Key: address.AsSlice()}}
 	return commit(table, bridge, func(c *nftables.Conn) (err error) {
 		for _, m := range []Mode{Open, Checked} {
-			// Deleting a missing element fails, so add it first.
+			// Deleting a missing element fails. Adding it first makes the deletion always succeed.
 			err = cmp.Or(err, c.SetAddElements(set(table, m), element), c.SetDeleteElements(set(table, m), element))
 		}
 		return err
