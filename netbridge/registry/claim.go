@@ -17,8 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// These are the states of an address reservation in Consul. Reservations of single overlay addresses use "" instead of
-// Active.
+// These are the states of an address reservation in Consul. The state of an overlay address in use is the empty string.
 const (
 	// Active is the state of a reserved block.
 	Active = "active"
@@ -252,8 +251,8 @@ func freeBlocks(q Request, blocks map[netip.Prefix]owner) []netip.Prefix {
 	return append(unused, released...)
 }
 
-// pickHost returns the node's overlay address and, for a new address, the Consul write that reserves it. It uses the
-// same order of preference as pickBlocks.
+// pickHost chooses the node's overlay address. For a new address, it also returns the Consul operation that reserves
+// it. It uses the same order of preference as pickBlocks.
 func (r *Registry) pickHost(q Request, hosts map[netip.Addr]owner) (netip.Addr, *api.KVTxnOp, error) {
 	for a, o := range hosts {
 		if o.Node == q.ID && o.State != Released && (!q.HeldHost.IsValid() || a == q.HeldHost) {

@@ -49,7 +49,7 @@ func (r *Registry) Owners(ctx context.Context) (map[netip.Prefix]fabric.ID, map[
 // keys. The test changes nothing: it sends check-and-set writes with an index that never matches. Consul checks the
 // permissions before the index (agent/consul/txn_endpoint.go, preCheck).
 func (r *Registry) DeniedWrites(ctx context.Context, id fabric.ID, nodeTokens bool) (denied []string, err error) {
-	// The agent needs access to all blocks and hosts. Test this with the made-up name "-".
+	// The agent must be able to reserve any block or overlay address. Test this with the invented name "-".
 	keys := []string{nodesDir + string(id), blocksDir + "-", hostsDir + "-", seenDir + string(id)}
 	if nodeTokens {
 		keys = []string{nodesDir + string(id), seenDir + string(id)}

@@ -12,8 +12,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// Parts is the number of groups into which a [Watcher] can split the nodes of one kind. It runs one query for each
-// group. The first hexadecimal digit of a node's UUID selects the group.
+// Parts is the number of groups into which a [Watcher] can split the Kubernetes nodes, and likewise the Nomad clients.
+// It runs one query for each group. The first hexadecimal digit of a node's UUID selects the group.
 const Parts = 16
 
 const hexDigits = "0123456789abcdef"

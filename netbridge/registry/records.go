@@ -26,8 +26,8 @@ type Record struct {
 	// CIDRs are the ranges that the node announces.
 	CIDRs []netip.Prefix
 
-	// nodeIndex is Consul's ModifyIndex of the node's record, or 0 if there is no record.
-	// seenIndex is the same for the node's heartbeat.
+	// nodeIndex and seenIndex are Consul's ModifyIndex of the node's record and of its heartbeat. They are 0 for a
+	// missing key.
 	nodeIndex, seenIndex uint64
 }
 

@@ -30,8 +30,8 @@ type List struct {
 	Incomplete error
 	// Broken has the keys whose values are not valid records.
 	Broken map[string]error
-	// Unclaimed lists the nodes that announce addresses without a reservation. The watcher leaves it nil. The caller
-	// can set it to the result of [Registry.Unclaimed].
+	// Unclaimed lists the nodes whose records contain addresses that they have not reserved. The watcher leaves it nil.
+	// The caller can set it to the result of [Registry.Unclaimed].
 	Unclaimed map[fabric.ID]error
 }
 
@@ -43,8 +43,8 @@ type Watcher struct {
 	Registry *Registry
 	// Self is the ID of this node. If its record is missing in Consul, the watcher marks the [List] as incomplete.
 	Self fabric.ID
-	// Parts is 1 or 16. With 1, Consul sends all records after each change. With 16, it sends only a sixteenth of them,
-	// but the watcher needs more connections; see the constant [Parts].
+	// Parts is 1 or 16. With 1, each change makes Consul send all records. With 16, Consul sends only the changed part
+	// of the list, but the watcher needs 32 connections.
 	Parts int
 	// Handle is called with each new list of nodes, always from the same goroutine.
 	Handle func(List)
@@ -94,7 +94,8 @@ func (w *Watcher) Run(ctx context.Context) {
 			if l.Incomplete == nil {
 				known = l.Nodes
 			} else {
-				// The list may lack nodes. Poll, because Consul sends no event when its data is restored.
+				// The list may lack nodes. Check again later, because it can become complete without any change of the
+				// records.
 				recheck = time.After(recheckInterval)
 			}
 			w.Handle(l)
@@ -153,8 +154,8 @@ func (w *Watcher) ping(ctx context.Context, n int) []chan struct{} {
 	return reconnected
 }
 
-// query sends one blocking query. After an outage of Consul, the query may hang on a dead connection. So a signal on
-// `reconnected` aborts it with [consulwatch.ErrRestart].
+// query sends one blocking query. After an outage of Consul, the query may hang on a dead connection. So when Consul is
+// reachable again, the query is aborted with [consulwatch.ErrRestart].
 func (w *Watcher) query(q *api.QueryOptions, prefix string,
 	reconnected <-chan struct{}) (answer, *api.QueryMeta, error) {
 	ctx, cancel := context.WithCancelCause(q.Context())
