@@ -35,8 +35,8 @@ func (g *Guard[K]) Doubt(until time.Time) {
 	}
 }
 
-// Check divides the missing entries into those to remove now and those to keep for a while, both sorted. The
-// parameter `total` counts all entries, including the missing ones. recheckAt is when the first kept entry can be
+// Check divides the missing entries into those to remove now and those to keep for a while, both sorted. The parameter
+// `total` counts all entries, including the missing ones. recheckAt is the earliest time at which a kept entry can be
 // removed.
 //
 // If an entry comes back and vanishes again, its delay starts again.
@@ -54,8 +54,8 @@ func (g *Guard[K]) Check(now time.Time, missing []K, total int) (remove, hold []
 			}
 			since = now
 		}
-		// Remember the start time even if the delay is over. If the caller's removal fails, the next Check must not
-		// start a new delay.
+		// Remember when the entry went missing, even if its delay is over. If the caller's removal fails, the next
+		// Check must not start a new delay.
 		missingSince[k] = since
 		due := since.Add(cmp.Or(g.Hold, DefaultHold))
 		if !due.After(now) {
