@@ -39,7 +39,7 @@ type cacheEntry struct {
 	msg     *dns.Msg
 	stored  time.Time
 	expires time.Time
-	// retryAt is when to query the servers again after a failure, in nanoseconds since 1970.
+	// retryAt is the time of the next query after a failure, in Unix nanoseconds.
 	retryAt atomic.Int64
 }
 

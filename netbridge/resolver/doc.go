@@ -1,7 +1,6 @@
-// Package resolver is the DNS server for the pods of a Nomad client. It forwards queries for the
-// cluster's names to the cluster's DNS, for Consul's names to Consul, and for all other names to
-// the machine's name servers.
+// Package resolver is the DNS server for the pods of a Nomad client. It forwards queries for the cluster's names to the
+// cluster's DNS, for Consul's names to Consul, and for all other names to the machine's name servers.
 //
-// It caches answers for their TTL, and keeps them for one more day. If no server answers, or not soon enough,
-// it returns the old answer (RFC 8767). If many pods ask the same question at once, it sends only one query.
+// It caches answers for their TTL, and keeps them for one more day. If no server answers in time, it returns the old
+// answer (RFC 8767). If many pods ask the same question at once, it sends only one query.
 package resolver
