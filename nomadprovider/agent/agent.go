@@ -91,7 +91,7 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 	return g.Wait()
 }
 
-// linkProgram creates a symbolic link at path to this executable. [agentapi.Command] runs that link.
+// linkProgram creates a symbolic link that points to this executable. [agentapi.Command] runs that link.
 func linkProgram(path string) error {
 	self, err := os.Executable()
 	if err != nil {

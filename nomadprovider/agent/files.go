@@ -64,7 +64,7 @@ func (w *writer) write(ctx context.Context, list io.Reader) error {
 }
 
 // open prepares the volume, disk or VM that the entry describes. The caller then adds the files of that volume or disk
-// to the returned vm.Files. The result is nil for an entry that cannot contain files, such as a VM.
+// to the returned vm.Files. For a VM, the result is nil.
 func (w *writer) open(ctx context.Context, e agentapi.Entry) (vm.Files, error) {
 	switch {
 	case e.VM != nil:
@@ -106,8 +106,8 @@ const (
 	tempPattern  = "..*"
 )
 
-// volume writes the new files of a pod's volume into a separate directory. Its method Commit then switches to that
-// directory.
+// A volume value represents one update of a pod's volume. It writes the new files into a separate directory. Its method
+// Commit then switches to that directory.
 type volume struct {
 	dir, next string // the directories of the volume and of the new version
 	gid       int

@@ -17,7 +17,7 @@ import (
 func vmUsage(ctx context.Context, m *podVM, target agentapi.UsageTarget) (u agentapi.Usage, err error) {
 	pid, guest, err := m.Inspect(ctx)
 	if pid == 0 {
-		return u, err // with a pid, an error only means that the guest's memory usage is unknown
+		return u, err // other errors only mean that the guest's memory usage is unknown
 	}
 	if u, err = processUsage(pid); err != nil {
 		return u, err

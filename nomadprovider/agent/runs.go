@@ -113,7 +113,7 @@ func (r *runs) follow(ctx context.Context, watcher *fsnotify.Watcher) {
 }
 
 // readAll reads the record files of all containers. Exit codes are missing for containers that ended while the agent
-// was down. readAll returns the time from which the caller must read Docker's past events to get these codes.
+// was down. The caller finds them in Docker's event history. readAll returns the oldest time that matters there.
 func (r *runs) readAll() (since time.Time) {
 	since = time.Now()
 	names, err := r.Dir.Names()
@@ -272,9 +272,9 @@ func (r *runs) stopPlaceholder(ctx context.Context, id string) {
 	}
 }
 
-// mayStartLocked reports whether a container may start. The first start must wait for the containers in Rule.After. The
-// exit codes in Rule.Final forbid a restart. If the exit code is still unknown after exitCodeTimeout, the container
-// restarts.
+// mayStartLocked reports whether a container may start. The first start must wait for the containers in Rule.After. A
+// restart is forbidden if the previous run ended with a code in Rule.Final. If that code is still unknown after
+// exitCodeTimeout, the container restarts.
 func (r *runs) mayStartLocked(c *podContainer, allocation string) bool {
 	if !c.Started.IsZero() {
 		last := c.Last()

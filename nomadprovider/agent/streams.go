@@ -38,7 +38,7 @@ const (
 type session struct {
 	*Agent
 	// ctx ends when the caller disconnects. PortForward uses this field, because the streaming library does not pass
-	// the request's context to it.
+	// the request's context to PortForward.
 	ctx context.Context
 	// stdin is true if the caller has asked to send input. A websocket always has an input stream, so the stream alone
 	// does not show this.

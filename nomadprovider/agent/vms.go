@@ -57,8 +57,8 @@ func (m *podVM) path(name string) string { return filepath.Join(m.dir, name) }
 // disk returns the path at which to create a disk. For an in-memory or persistent disk, the VM's task directory also
 // gets a symbolic link to the disk.
 //
-// An in-memory disk is created in createDir, and its link points into finalDir. If the two differ, the caller renames
-// the directory afterwards.
+// An in-memory disk is created in createDir, but its link points into finalDir. If these differ, the caller must rename
+// createDir to finalDir.
 func (m *podVM) disk(e agentapi.Entry, createDir, finalDir string) (string, error) {
 	switch {
 	case filepath.IsAbs(e.Disk):
