@@ -25,7 +25,7 @@ type Usages struct {
 }
 
 // Usage is the resource usage of a container or a VM. The counters come from the kernel. The memory values are
-// calculated as in the kubelet. For a VM, the guest reports the value of Memory. If it does not, Memory is qemu's RSS.
+// calculated as in the kubelet. For a VM, Memory comes from the guest if possible, and is qemu's RSS otherwise.
 type Usage struct {
 	// ID changes each time the container or VM starts.
 	ID string    `json:"id"`
@@ -101,8 +101,8 @@ type Run struct {
 	Image string `json:"image,omitempty"`
 }
 
-// Change is one message in the response of [RunsPath]. It carries a new state, an event or probe results of one
-// container. If it carries none of these, Nomad has removed the container's allocation.
+// Change is one message in the response of [RunsPath]. It describes one container. If Run, Event and Attempts are all
+// empty, Nomad has removed the container's allocation.
 type Change struct {
 	Container string `json:"container"` // its [ContainerName]
 	// Log is the name of the container's log, from runtimespec.LogName. The name contains the pod's UID.

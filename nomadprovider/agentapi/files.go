@@ -28,8 +28,7 @@ type Entry struct {
 	ReadOnly bool `json:"readOnly,omitempty"`
 	// Label is the label of the disk's ISO 9660 file system. It is empty for other kinds of disks.
 	Label string `json:"label,omitempty"`
-	// Archive is true if the disk is a tar archive. It contains the files of the following Entry values, and the data
-	// of Process.
+	// Archive is true if the disk is a tar archive. Its files are the next entries in the request.
 	Archive bool     `json:"archive,omitempty"`
 	Process *Process `json:"process,omitempty"`
 	// File is the path of a file, relative to its volume or disk.
