@@ -32,7 +32,7 @@ import (
 const (
 	// retryPause is the pause before the next try to connect to an agent.
 	retryPause = time.Second
-	// connectTimeout is how long a request waits for a connection, because the agent may be restarting.
+	// connectTimeout is how long a request waits for a restarting agent.
 	connectTimeout = 10 * time.Second
 )
 
@@ -288,8 +288,7 @@ func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) (ok b
 		_, err := a.nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{
 			NodeID: client.ID, Meta: map[string]*string{translate.AgentMeta: version},
 		}, (&api.QueryOptions{}).WithContext(ctx))
-		// Retry a failed write only if the agent is connected. Without an agent, the machine may be down for a long
-		// time.
+		// Retry a failed write only if the agent is connected. A missing agent suggests that the machine is down.
 		ok = ok && (err == nil || c == nil)
 		switch {
 		case err == nil || ctx.Err() != nil:

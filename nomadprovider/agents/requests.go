@@ -93,8 +93,8 @@ func (a *Agents) Usage(
 	return usages, err
 }
 
-// Errors returns the last part of qemu's standard error for a VM. It fails at once if the agent is not connected, and
-// the caller must retry later. The methods Done, Stop and SetDeadline fail in the same way.
+// Errors returns the last part of qemu's standard error for a VM. The call fails at once if the agent is not connected.
+// The same applies to Done, Stop and SetDeadline.
 func (a *Agents) Errors(ctx context.Context, client, vm string) (string, error) {
 	if err := a.connected(client); err != nil {
 		return "", err
