@@ -29,8 +29,8 @@ type Job struct {
 	ModifyIndex uint64
 }
 
-// Entry is what Nomad runs for one pod. Callers get a copy of the Entry, but must not change its allocations, which
-// are shared with the cache.
+// Entry holds the cached jobs and allocations of one pod. Callers get a copy of the Entry, but must not change its
+// allocations, which are shared with the cache.
 type Entry struct {
 	// Job is the job of the pod. Its ID is empty if only jobs of ephemeral containers are left.
 	Job Job
@@ -178,7 +178,7 @@ func (e *Entry) copy() Entry {
 	return out
 }
 
-// UIDs returns the pods for which Nomad has a job, including jobs of ephemeral containers.
+// UIDs returns the pods that have a job in Nomad. The job of an ephemeral container counts, too.
 func (c *Cache) UIDs() []types.UID {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -200,8 +200,8 @@ func (c *Cache) Registered(uid types.UID, j Job) {
 // deregistered handles the event that Nomad sends when it stops or purges a job. It removes only a purged job from the
 // cache.
 //
-// A stop also updates the job, and that update reaches the cache first. A purge does not. So a cached job that is older
-// than this event was purged.
+// Only a stop also sends a job update, which arrives first. So if the cached job has an older index than the event, it
+// was purged.
 func (c *Cache) deregistered(k jobKey, index uint64) {
 	c.mu.Lock()
 	e := c.entry(k)
@@ -215,8 +215,8 @@ func (c *Cache) deregistered(k jobKey, index uint64) {
 	}
 }
 
-// updateExisting is like update, but it ignores a job that is not in the cache. Such a job was deleted: Nomad always
-// reports a new job before it reports the job's allocations.
+// updateExisting is like update, but it ignores a job that is not in the cache. This is for late allocation events of a
+// deleted job.
 func (c *Cache) updateExisting(k jobKey, change func(*Entry) bool) {
 	c.change(k, false, change)
 }

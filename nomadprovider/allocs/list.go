@@ -60,7 +60,7 @@ func (c *Cache) dropMissing(s *namespaceSync, jobs map[jobKey]Job, index uint64)
 			if _, ok := jobs[k]; ok || e.Job.Namespace != s.namespace {
 				continue
 			}
-			// Remove only jobs that existed when Nomad answered the list request.
+			// The job is not in Nomad's list. Remove it, unless it is newer than the list.
 			if e.Job.ModifyIndex <= index {
 				gone = append(gone, k)
 			}
