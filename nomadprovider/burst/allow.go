@@ -107,8 +107,8 @@ func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) er
 	return nil
 }
 
-// allow saves a pod with its added toleration in the API server, and sets the burst label to "allowed". The patch
-// replaces all tolerations, so it includes the resource version to detect concurrent changes.
+// allow writes the given pod's tolerations to the API server, and sets the burst label to "allowed". The patch replaces
+// all tolerations, so it includes the resource version to detect concurrent changes.
 func (c *controller) allow(ctx context.Context, pod *corev1.Pod, n *Node, waited time.Duration) error {
 	patch, err := json.Marshal(map[string]any{
 		"metadata": map[string]any{"resourceVersion": pod.ResourceVersion, "labels": map[string]string{label: allowed}},

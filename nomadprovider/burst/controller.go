@@ -2,7 +2,7 @@
 //
 // The controller never binds a pod. It adds a toleration to an unschedulable pod, and kube-scheduler picks the node
 // (allow.go). To move a pod back, it reserves capacity with a placeholder pod, and then evicts the pod (moveback.go).
-// In names and settings, "home" means the regular nodes.
+// In identifiers and settings, "home" means the regular nodes.
 //
 // The controller reads its progress from the Pod objects, so a new leader can continue at any step.
 package burst
@@ -70,8 +70,8 @@ type controller struct {
 	// podQueue has keys of the form NAMESPACE/NAME. workloadQueue has the IDs from workloadOf.
 	podQueue, workloadQueue workqueue.TypedRateLimitingInterface[string]
 
-	// refusals stores why each pod was last refused on each virtual node, so that the same event is not recorded
-	// again. Its keys have the type refusalKey.
+	// refusals stores the last reason why each pod could not burst to each virtual node, so that the same event is not
+	// recorded again. Its keys have the type refusalKey.
 	refusals sync.Map
 	// planning is a lock that allows only one request to Nomad's plan API at a time.
 	planning sync.Mutex

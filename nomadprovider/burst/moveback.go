@@ -33,15 +33,16 @@ const (
 	// alert KubePodNotReady, which kube-prometheus raises after 15 minutes.
 	renewAfter = 10 * time.Minute
 	// refusedLimit is how long the controller retries a refused eviction. It then frees the reserved capacity for other
-	// workloads, and waits for another refusedLimit.
+	// workloads, and pauses for the same time.
 	refusedLimit = time.Minute
 	// unreadyLimit is how long the controller waits for a workload's pods to become ready. It then frees the reserved
 	// capacity.
 	unreadyLimit = 10 * time.Minute
 	// flapWindow is the time limit for detecting a useless eviction. An eviction was useless if the workload bursts
-	// again within this time, not counting the setting burst.after.
+	// again within burst.after plus flapWindow.
 	flapWindow = 10 * time.Minute
-	// firstPause is how long a workload's evictions are paused the first time. Each further pause is twice as long.
+	// firstPause is how long the controller stops evicting a workload's pods after a useless eviction. Each further
+	// pause is twice as long.
 	firstPause = time.Hour
 	// maxPause is the longest time for which a workload's evictions are paused.
 	maxPause = 24 * time.Hour
@@ -52,8 +53,7 @@ const (
 type moveState struct {
 	// evicted is the last evicted pod. The informer's cache may not show the eviction yet.
 	evicted types.UID
-	// newest is the creation time of the workload's newest burst pod at the last eviction. flapUntil is the end of
-	// flapWindow for that eviction.
+	// If a burst pod is created after `newest` and before `flapUntil`, the last eviction was useless.
 	newest, flapUntil time.Time
 	pause             time.Duration
 	pausedUntil       time.Time
@@ -177,8 +177,8 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 	if slices.ContainsFunc(w.movable, func(p *corev1.Pod) bool { return p.UID == state.evicted }) {
 		return nil // the watch event of the eviction requeues the workload
 	}
-	// A pod with spread or anti-affinity rules might not fit on the node of the placeholder pod. So evict it only if
-	// its replacement is allowed to return to the virtual node.
+	// A pod with spread or anti-affinity rules might not fit on the reserved capacity. So evict such a pod only if its
+	// replacement could burst again as a fallback.
 	n := c.node(pod.Spec.NodeName)
 	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
 		c.blocked(w, state, refusedLimit)
@@ -207,8 +207,8 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 	return nil
 }
 
-// blocked handles a failed attempt to move a pod. It schedules a retry. If the attempts have failed for longer than
-// the given limit, it pauses the workload's evictions instead.
+// blocked handles a failed attempt to move a pod. It schedules a retry. If the attempts have failed for longer than the
+// given limit, it stops moving the workload's pods for a while.
 func (c *controller) blocked(w *workload, state *moveState, limit time.Duration) {
 	state.blockedSince = cmp.Or(state.blockedSince, time.Now())
 	if time.Since(state.blockedSince) < limit {
@@ -234,8 +234,8 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		// A StatefulSet creates no more pods while one is pending. So waiting for the missing replicas would block
-		// forever.
+		// A pending pod may move even if replicas are missing, because a StatefulSet creates no more pods while one is
+		// pending.
 		replicas := int(*set.Spec.Replicas)
 		return replicas > 1 && (replicas == w.size() || pending(pod)), nil
 	}

@@ -35,7 +35,7 @@ const (
 )
 
 // reservable reports whether the controller can create a placeholder pod for the given pod. The given pod must be able
-// to preempt it. Pods with host ports are not supported, because Pod Security forbids them in a placeholder pod.
+// to preempt the placeholder pod. It must have no host ports, which Pod Security forbids.
 func reservable(pod *corev1.Pod) bool {
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		if slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 }) {
@@ -59,8 +59,8 @@ func (c *controller) usable(ctx context.Context, placeholder *corev1.Pod) (bool,
 }
 
 // reserve creates or renews the workload's placeholder pod. The placeholder reserves capacity for the next pod that
-// moves back to a regular node. The result reports whether the pod may move now: the placeholder pod must have a node
-// for the time burst.home.settle.
+// moves back to a regular node. The result is true once the placeholder pod has been scheduled for at least
+// burst.home.settle.
 func (c *controller) reserve(ctx context.Context, w *workload) (settled bool, err error) {
 	pod := w.movable[0]
 	want := c.placeholder(pod)
