@@ -57,7 +57,8 @@ func avoidPatch(spec *corev1.PodSpec) string {
 		})
 	}
 	data, _ := json.Marshal(corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: required}) // cannot fail
-	// An administrator pastes the patch into a shell in single quotes, so escape single quotes in the user's values.
+	// The patch is printed as a quoted shell argument. So escape any single quotes, which a user could put into the
+	// values.
 	escaped := strings.ReplaceAll(string(data), "'", `\u0027`)
 	return `{"spec":{"template":{"spec":{"affinity":{"nodeAffinity":` + escaped + `}}}}}`
 }

@@ -29,7 +29,7 @@ type Doctor struct {
 func (d *Doctor) Run(ctx context.Context) *report.Report {
 	r := &report.Report{}
 	d.kubernetes(ctx, r)
-	if !d.nomad(ctx, r) {
+	if !d.checkNomad(ctx, r) {
 		return r
 	}
 	d.token(ctx, r)
@@ -52,8 +52,7 @@ const (
 	checkNamespace   = "namespace"
 )
 
-// MissingSettings returns the problems of Nomad's servers and clients. It omits the problems that installing
-// nomad-kubelet will fix.
+// MissingSettings returns the problems of Nomad's servers and clients. It omits those that the installation fixes.
 func (d *Doctor) MissingSettings(ctx context.Context) *report.Report {
 	r := &report.Report{}
 	d.settings(ctx, r)

@@ -22,9 +22,9 @@ const (
 	aclsDisabled = "ACLs disabled token"
 )
 
-// nomad reports whether Nomad is reachable and has a leader. All other Nomad checks depend on that. If Nomad has a
+// checkNomad reports whether Nomad is reachable and has a leader. All other Nomad checks depend on that. If Nomad has a
 // leader, this method also checks the region.
-func (d *Doctor) nomad(ctx context.Context, r *report.Report) bool {
+func (d *Doctor) checkNomad(ctx context.Context, r *report.Report) bool {
 	const (
 		breaks = "no pod starts"
 		remedy = "set NOMAD_ADDR (and NOMAD_CACERT, NOMAD_TOKEN), or nomad.address in the configuration; " +

@@ -123,8 +123,8 @@ func (s setting) check(r *report.Report, where string, a *agentSelf) {
 		SideEffect: s.sideEffect})
 }
 
-// maxConnections reads limits.http_max_conns_per_client of a client or server. 0 means
-// no limit.
+// maxConnections returns limits.http_max_conns_per_client of a client or server, and reports whether it is high enough.
+// 0 means no limit.
 func maxConnections(a *agentSelf) (string, bool) {
 	n, ok := a.Config.sub("Limits").number("HTTPMaxConnsPerClient")
 	if !ok {
