@@ -82,8 +82,8 @@ var (
 	_ controller.Qualifier   = (*provisioner)(nil)
 )
 
-// ShouldProvision implements [controller.Qualifier]. It skips only the claims that belong to another nomad-kubelet. A
-// claim on a regular node cannot be provisioned, but it is not skipped, so that the user gets an error event.
+// ShouldProvision implements [controller.Qualifier]. It skips only the claims that belong to another nomad-kubelet. If
+// the scheduler has selected a regular node, Provision runs and fails, so that the user gets an event.
 func (p *provisioner) ShouldProvision(ctx context.Context, claim *corev1.PersistentVolumeClaim) bool {
 	name := claim.Annotations[annSelectedNode]
 	if name == "" || p.node(name) != nil {
@@ -154,7 +154,7 @@ func (p *provisioner) choose(ctx context.Context, node *Node, claim *corev1.Pers
 	}), nil
 }
 
-// mountedWith returns the names of all claims that share a pod with the given claim.
+// mountedWith returns the names of all claims that are mounted by the same pods as the given claim.
 func (p *provisioner) mountedWith(ctx context.Context, claim *corev1.PersistentVolumeClaim) (map[string]bool, error) {
 	pods, err := p.Kube.CoreV1().Pods(claim.Namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
