@@ -43,8 +43,8 @@ type clientCA interface {
 }
 
 // newClientCA returns the CA that verifies client certificates. It reads the CA from the given file or, if the name is
-// empty, from the ConfigMap that the API server publishes. In nearly every cluster, the CA in that ConfigMap has also
-// signed the certificate with which the API server calls kubelets.
+// empty, from the ConfigMap that the API server publishes. In nearly every cluster, this default accepts the API
+// server's certificate.
 func newClientCA(kube kubernetes.Interface, file string) (clientCA, error) {
 	if file != "" {
 		return dynamiccertificates.NewDynamicCAContentFromFile("kubelet-client-ca", file)

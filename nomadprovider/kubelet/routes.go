@@ -42,7 +42,7 @@ func (s *Server) routes() *routeMux {
 		mux.HandleFunc("POST /portForward/{namespace}/{pod}"+uid, s.portForward)
 	}
 	s.metricsRoutes(mux)
-	// Go's pprof profiles cover the whole process, which all virtual nodes share. The paths are the same as in
+	// All virtual nodes serve the same pprof profiles, because they share one process. The paths are the same as in
 	// InstallProfilingHandler of the kubelet (pkg/kubelet/server/server.go).
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
@@ -122,8 +122,8 @@ func (s *Server) find(r *http.Request) (*target, int, error) {
 	return t, 0, nil
 }
 
-// findPod looks up the pod in the request's URL. If that fails, it returns the same HTTP status code and error message
-// as the kubelet.
+// findPod returns the requested pod. If that fails, it returns the same HTTP status code and error message as the
+// kubelet.
 func (s *Server) findPod(r *http.Request) (*target, int, error) {
 	ns, name := r.PathValue("namespace"), r.PathValue("pod")
 	pod, alloc, err := s.o.Pods.Find(ns, name)

@@ -71,7 +71,7 @@ type Options struct {
 	Port int
 	// Kube is used for TokenReviews and SubjectAccessReviews.
 	Kube kubernetes.Interface
-	// AsNode is a client that authenticates as this node's kubelet. It requests the serving certificate.
+	// AsNode is a Kubernetes API client that authenticates as this node's kubelet. It requests the serving certificate.
 	AsNode kubernetes.Interface
 	Agents Agents
 	Pods   Pods
