@@ -15,8 +15,7 @@ import (
 )
 
 const (
-	// labelType identifies virtual nodes, by a convention of Virtual Kubelet.
-	// The Node of a kubelet does not have it.
+	// labelType identifies virtual nodes, by a convention of Virtual Kubelet. Regular nodes do not have this label.
 	labelType      = "type"
 	labelTypeValue = "virtual-kubelet"
 
@@ -65,8 +64,8 @@ func labels(
 }
 
 // mergeTaints returns the taints that the Node must have. These are the configured taints, plus those that others have
-// added, such as Kubernetes' not-ready taint. A taint in `applied` is one that nomad-kubelet added earlier. It is
-// dropped if it is no longer configured.
+// added, such as Kubernetes' not-ready taint. It drops taints that nomad-kubelet added earlier, but that are no longer
+// configured.
 func mergeTaints(present, configured []corev1.Taint, applied string) []corev1.Taint {
 	own := map[string]bool{}
 	var names []string

@@ -30,7 +30,7 @@ type poolSummary struct {
 	arch string
 }
 
-// summarize combines the clients of a pool.
+// summarize adds up the resources and features of a pool's clients.
 func summarize(clients []ClientInfo, pool string, datacenters []string, podsPerClient int) poolSummary {
 	s := poolSummary{mhzPerCore: defaultMHzPerCore}
 	var ready []ClientInfo
