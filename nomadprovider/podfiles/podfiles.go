@@ -32,8 +32,8 @@ func Prepare() error {
 	return nil
 }
 
-// Owner is the name of a symbolic link in the volume directory of an allocation. It points to Nomad's directory of the
-// allocation.
+// Owner is the name of a symbolic link next to a pod's volumes. It points to the allocation's directory in Nomad's
+// alloc_dir.
 const Owner = ".allocation"
 
 // Dir returns the directory of an allocation's volumes. It exists only after the agent has written all the volumes.
