@@ -3,8 +3,10 @@
 //
 // RUN is the container's restart count. While the container runs, RUN.log is a symbolic link to Docker's log file.
 // Docker deletes that file when Nomad removes the exited container. To keep the log, [End] first replaces the symbolic
-// link by a hard link. Hard links cannot cross file systems, so a pod's directory is in Docker's data-root, and
-// /var/log/pods has a symbolic link to that directory. For a VM, the pod's directory is directly in /var/log/pods.
+// link by a hard link.
+//
+// Hard links cannot cross file systems. So the log directory of a container pod is really in Docker's data-root, and
+// /var/log/pods only links to it.
 //
 // The runtime (package podruntime) creates the logs, except those of VMs. The agent reads and deletes all logs.
 package podlogs
