@@ -51,10 +51,10 @@ type Run struct {
 	Crashes int `json:"crashes,omitempty"`
 	// Next is the earliest time at which the container may start again.
 	Next time.Time `json:"next,omitzero"`
-	// WaitingID is the Docker ID of a container that waits for the agent's permission to start, or empty.
+	// WaitingID is the Docker ID of a container whose start the runtime currently blocks, or empty.
 	WaitingID string `json:"waits,omitempty"`
-	// Placeholder is the ID of the process that runs while the container waits to start, or empty. For a container,
-	// this is the placeholder process. For a VM, it is a qemu that has not started its guest.
+	// Placeholder is set during a longer wait. It is the Docker ID of the placeholder process. For a VM, it is a
+	// generated ID of the waiting qemu.
 	Placeholder string `json:"standIn,omitempty"`
 }
 
