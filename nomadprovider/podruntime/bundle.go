@@ -35,8 +35,8 @@ func (c *call) writeMetadata(m metadata) error {
 }
 
 // readMetadata returns the metadata that the create command has saved in the bundle directory. Later commands have no
-// --bundle flag, but the path of runc's log file is inside that directory. The metadata is empty for a container that
-// does not belong to a pod.
+// --bundle flag, so the directory is derived from the path of runc's log file. The metadata is empty for a container
+// that does not belong to a pod.
 func (c *call) readMetadata() (m metadata, err error) {
 	data, err := os.ReadFile(filepath.Join(filepath.Dir(c.log), metadataFile))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -65,8 +65,8 @@ func parse(args []string) *call {
 	return c
 }
 
-// Run is the main function of the runtime. args are the arguments for runc. Run returns only if there is an error.
-// Before it returns, Run writes the error to the log, as runc does.
+// Run is the main function of the runtime. args are the arguments for runc. On success, the process exits or becomes
+// runc. So Run returns only errors. Before it returns, Run writes the error to the log, as runc does.
 func Run(args []string) error {
 	switch {
 	case slices.Equal(args, []string{endCommand}):

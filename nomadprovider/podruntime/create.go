@@ -254,7 +254,7 @@ func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
 	}, nil
 }
 
-// attach mounts a clone from open_tree(2) at a new directory. It closes the clone's file descriptor.
+// attach attaches a cloned mount (see open_tree(2)) to a new directory. It closes the clone's file descriptor.
 func attach(tree int, at string) error {
 	defer unix.Close(tree)
 	if err := os.Mkdir(at, 0o700); err != nil {

@@ -14,8 +14,8 @@ import (
 // substitutes a container that exits immediately. Without this, Nomad would stop the other containers of the pod, or
 // retry forever.
 //
-// It exits with 128, like a failed start in containerd (internal/cri/server/container_start.go). The error becomes the
-// termination message.
+// The substitute exits with 128, like a failed start in containerd (internal/cri/server/container_start.go). The error
+// becomes the termination message.
 func (c *call) replaceFailed(spec, process object, mounts []mount, messagePath string, reason error) error {
 	i := slices.IndexFunc(mounts, func(m mount) bool { return m.Destination == messagePath })
 	if i < 0 {

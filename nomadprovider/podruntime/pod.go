@@ -28,8 +28,8 @@ type namespace struct {
 	Path string `json:"path,omitempty"`
 }
 
-// findPod finds the pod's sandbox container. In spec, the path of the network namespace is /proc/PID/ns/net, with the
-// PID of the sandbox. If there is no sandbox, findPod returns an empty pod.
+// findPod finds the pod's sandbox container. In the container's OCI specification, the path of the network namespace is
+// /proc/PID/ns/net, with the PID of the sandbox. If there is no sandbox, findPod returns an empty pod.
 func findPod(spec object) (*pod, error) {
 	linux := object{}
 	var namespaces []namespace

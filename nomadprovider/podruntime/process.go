@@ -36,9 +36,9 @@ func (c *call) exec() error {
 	return process.write(c.process)
 }
 
-// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container. For a pod, the answer is want.GPU. For a plain
-// Nomad job, hasGPU looks for GPU IDs in NVIDIA_VISIBLE_DEVICES. The value "all" does not count, because many images
-// set it themselves.
+// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container. `want` is nil if the container is not part of a
+// pod. In that case, hasGPU looks for GPU IDs in NVIDIA_VISIBLE_DEVICES. The value "all" does not count, because many
+// images set it themselves.
 func hasGPU(process object, want *runtimespec.Container) bool {
 	if want != nil {
 		return want.GPU
@@ -71,8 +71,7 @@ func wanted(process object) (*runtimespec.Container, error) {
 }
 
 // edit sets the environment and the group of a process as the pod spec requires. For the main process of a container,
-// edit also enforces runAsNonRoot. It also replaces [runtimespec.PodAddress] in the command line with the pod's IP
-// address.
+// edit also enforces runAsNonRoot and replaces [runtimespec.PodAddress] in the command line with the pod's IP address.
 func edit(process object, want *runtimespec.Container, address string, first bool) error {
 	var env, args []string
 	user := object{}
