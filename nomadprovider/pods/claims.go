@@ -13,7 +13,7 @@ import (
 )
 
 // A VM uses a PersistentVolumeClaim as a disk. Other pods can use the same claim only if all access is read-only.
-// Otherwise, a new pod waits until the claim is free. There are two dangers:
+// Otherwise, a new pod waits until the claim is free. Shared write access would have two dangers:
 //   - Two VMs would corrupt the file system. As a second protection, qemu locks the disk file.
 //   - A container could replace the disk with another file, which qemu would open as root on the client.
 //

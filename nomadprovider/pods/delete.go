@@ -200,8 +200,8 @@ func (c *Controller) deleteVariables(ctx context.Context, job allocs.Job) error 
 
 func anyJob(string) bool { return true }
 
-// deleteVariablesOf deletes the Variables of the jobs whose ID starts with prefix and is accepted by match. The match
-// function lets a caller select exactly one job, even if its ID is a prefix of other job IDs.
+// deleteVariablesOf deletes the Variables of all jobs with the given ID prefix. The callback can narrow the selection,
+// for example to exactly one job.
 func (c *Controller) deleteVariablesOf(
 	ctx context.Context, namespace, prefix string, match func(jobID string) bool,
 ) error {

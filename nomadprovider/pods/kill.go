@@ -17,7 +17,7 @@ import (
 )
 
 // endContainers stops all containers of a pod by a deadline, in one of two ways:
-//   - Usually it stops the job at once. Nomad then stops the main containers first, and a single sidecar last.
+//   - Usually it stops the job at once. Nomad then stops the main containers first, and the sidecar, if any, last.
 //   - If the pod has preStop hooks or several sidecars, it asks the agent to stop the containers in order. A later
 //     reconcile pass stops the job, after the containers have exited.
 func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.Time) (time.Duration, error) {
@@ -42,7 +42,7 @@ func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.T
 }
 
 // vmWaits reports whether the pod's qemu is waiting for the agent to start the VM, for example because the disk image
-// is missing. A waiting qemu ignores a graceful shutdown, so the caller must kill it.
+// is still being downloaded. A waiting qemu ignores a graceful shutdown, so the caller must kill it.
 func (c *Controller) vmWaits(p *pass) bool {
 	if p.driver != translate.DriverQemu {
 		return false

@@ -19,8 +19,8 @@ import (
 // controller logs an error and delays the deletion (the setting orphanGuard). This gives an operator time to stop
 // nomad-kubelet.
 
-// fewOrphans is the largest number of orphans that the controller deletes without a delay. If every job is an orphan,
-// two are already too many.
+// fewOrphans is the largest number of orphans that the controller deletes without a delay. See guardOrphans for a
+// second rule that applies if all jobs are orphans.
 const fewOrphans = 3
 
 // orphanGuard records when the controller first saw too many jobs whose pod is missing.
@@ -53,7 +53,7 @@ func (c *Controller) checkOrphan(ctx context.Context, uid types.UID, entry alloc
 }
 
 // guardOrphans returns how much longer to keep the jobs that have no pod. Many such jobs suggest that the API server
-// has lost data. For a small number (see fewOrphans), it returns 0.
+// has lost data. "Many" means more than fewOrphans, or all of at least two jobs.
 func (c *Controller) guardOrphans() time.Duration {
 	orphans, jobs := 0, 0
 	for _, uid := range c.jobs.UIDs() {

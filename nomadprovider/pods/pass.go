@@ -66,7 +66,7 @@ func podAlloc(pod *corev1.Pod, entry allocs.Entry) *api.Allocation {
 	return nil
 }
 
-// live returns the allocations of the pod's own job that have not ended.
+// live returns the active allocations of a pod, without those of its ephemeral containers.
 func live(entry allocs.Entry) []*api.Allocation {
 	var out []*api.Allocation
 	for _, a := range entry.Allocs {

@@ -29,7 +29,7 @@ func (r retry) withFailure(alloc string, now time.Time) retry {
 	if r.alloc == alloc {
 		return r
 	}
-	// Add 2 so that the first delay is 10 s, as in the kubelet's image pull back-off.
+	// Backoff(2) is the first delay of 10 s. The kubelet's image pull back-off starts with the same delay.
 	delay := podruns.Backoff(r.failures + 2)
 	return retry{alloc: alloc, failures: r.failures + 1, at: now.Add(delay)}
 }

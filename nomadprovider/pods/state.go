@@ -46,7 +46,7 @@ type podState struct {
 
 	// startFailures counts the failed attempts to start each container, by task name.
 	startFailures map[string]uint64
-	// done has the tasks that reportDone has already reported to the agent.
+	// done has the tasks whose final exit was already reported to the agent; see reportDone.
 	done map[string]bool
 	// messages has the latest termination message of each container, by task name.
 	messages map[string]translate.Message

@@ -95,7 +95,7 @@ func (c *Controller) addresses(p *pass) translate.Addresses {
 	return a
 }
 
-// earlierStartFailures recovers a container's number of failed starts after a restart of nomad-kubelet. Nomad's restart
+// earlierStartFailures counts a container's failed starts that this nomad-kubelet process has not seen. Nomad's restart
 // count includes failed starts, and the restart count in the pod's status does not. The function returns the
 // difference.
 //

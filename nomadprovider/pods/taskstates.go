@@ -21,7 +21,7 @@ import (
 // starts. For exits, it relies on Nomad, because Nomad decides whether a task restarts.
 
 // withActualStates returns a copy of the entry in which Nomad's task states are corrected with the agent's reports.
-// known is false if the agent of an unfinished allocation has not reported yet.
+// `known` is false while the agent's report for an active allocation is missing.
 func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ allocs.Entry, known bool) {
 	driver := c.driver(pod)
 	if driver != translate.DriverDocker && driver != translate.DriverQemu {
@@ -49,8 +49,8 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 	return entry, known
 }
 
-// beforeFirstReport lets a pod become Running up to a second before the Nomad client reports on its allocation. It
-// returns a copy of the allocation with pending task states and the IP address from the agent.
+// beforeFirstReport fills in what the Nomad client has not reported yet, which can take a second. It returns a copy of
+// the allocation with initial task states, and with the IP address from the agent.
 //
 // For a pod with init containers, it returns the allocation unchanged, because the status needs Nomad's exit events.
 func (c *Controller) beforeFirstReport(pod *corev1.Pod, a *api.Allocation) *api.Allocation {
@@ -124,7 +124,8 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	case ts.State == "running" && (ended || run.Placeholder != ""):
 		ts.State = "pending"
 	case ts.State == "pending" && (run.Running() || unreported) && !ended:
-		// The agent has seen the start. Report "running" until Nomad reports the exit, even for a very short run.
+		// The agent has seen the start. The container may have exited already, but it counts as running until Nomad
+		// reports that.
 		ts.State = "running"
 	}
 	ts.StartedAt = run.Started

@@ -65,7 +65,7 @@ func (c *Controller) reach(uid types.UID, m milestone) {
 	c.withState(uid, func(s *podState) { s.timeline.at[m] = cmp.Or(s.timeline.at[m], c.Clock.Now()) })
 }
 
-// takeTimeline returns the timeline of a pod, and marks the stored copy as exported.
+// takeTimeline returns the timeline of a pod, and makes sure that it is not reported again.
 func (c *Controller) takeTimeline(uid types.UID) (t timeline) {
 	c.withState(uid, func(s *podState) { t, s.timeline.pod = s.timeline, nil })
 	return t
