@@ -21,8 +21,7 @@ import (
 // is then deleted.
 const dir = "/run/nomad-kubelet/stdin"
 
-// Command is the subcommand that runs [Relay]. [Begin] starts the current executable with it, so the main function must
-// handle it.
+// Command is the subcommand that runs [Relay]. [Begin] starts the current executable with this subcommand.
 const Command = "relay-stdin"
 
 // Dial connects to the input of the container with the given Docker ID. Dial fails if the container has no such input,
