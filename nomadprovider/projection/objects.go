@@ -183,7 +183,7 @@ func (o *Objects) start(ctx context.Context, r ref) *object {
 	})
 	go informer.RunWithContext(ctx)
 	go func() {
-		// Wait for the handler. The informer can be synced before the handler has called o.set.
+		// Wait for the handler. The informer may report that it is synced before the handler has called o.set.
 		if cache.WaitForCacheSync(ctx.Done(), handler.HasSynced) {
 			o.update(obj, func() (changed bool) { changed, obj.synced = !obj.synced, true; return changed })
 		}

@@ -45,7 +45,8 @@ type Mode int
 const (
 	// Fresh means that the job is new and has no Variable yet.
 	Fresh Mode = iota
-	// Complete means that no required object or key is missing.
+	// Partial means that a required object or key was deleted. A running pod keeps its old value, as it would on a
+	// kubelet.
 	Complete
 	// Partial means that an object or key that the pod requires was deleted. As on the kubelet, a running pod keeps the
 	// last value.
@@ -124,8 +125,8 @@ func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	return false
 }
 
-// value reads one value, such as a Secret key or a token. `old` is the previous value in base64, or "". For a token, it
-// also returns the time until the next refresh.
+// value reads one value, such as a Secret key or a token. `old` is the previous value in base64, or "". For a token,
+// the function also returns the time until the next refresh.
 //
 // ok is false if the key does not exist. For a required key, the function also returns an error, unless the pod can
 // keep its previous value.
