@@ -100,7 +100,7 @@ type hostRecord struct {
 // stale reports whether a value is too old to report.
 func stale(read, now time.Time) bool { return read.IsZero() || now.Sub(read) > Keep }
 
-// part remembers how much of one CPU counter has already been added to a total.
+// A part is one CPU counter's share of a sum. It remembers how much was already added.
 type part struct{ counted uint64 }
 
 // total is the sum of several CPU counters. It never decreases, even if one of the counters disappears.

@@ -26,8 +26,8 @@ type meter struct {
 	cores *float64
 }
 
-// add updates the meter's total and rate with a reading. It ignores a reading that is not newer than the last one.
-// Without a start time, the CPU time before the first reading is not counted.
+// add updates the meter's total and rate with a reading. It ignores a reading that is not newer than the last one. If
+// the container's start time is zero, the CPU time before the first reading is not counted.
 func (m *meter) add(r reading, start time.Time) {
 	first, previous := m.last.at.IsZero(), m.total
 	switch {

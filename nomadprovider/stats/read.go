@@ -45,7 +45,7 @@ func (g *Gatherer) read(ctx context.Context, pods []Pod, clients []Client) *read
 	return f
 }
 
-// request is a container whose usage is read.
+// request asks for the usage of one container.
 type request struct {
 	Container
 	network bool // whether to read the pod's traffic; true only for the pod's first container
