@@ -123,8 +123,8 @@ func (a *archive) rewrite() error {
 // Abandon implements [Files].
 func (a *archive) Abandon() error { return nil }
 
-// outdatedMark returns the path of a disk's marker. The marker exists until the guest has unpacked the disk's latest
-// archive.
+// outdatedMark returns the path of a marker file. While this file exists, the guest has outdated copies of the pod's
+// files.
 func outdatedMark(disk string) string { return disk + ".behind" }
 
 // liveScript runs in a running guest. It reads the archive from standard input, unpacks it and applies it.
@@ -189,7 +189,7 @@ func archiveLength(disk []byte) (int, error) {
 }
 
 // syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It sends them at the start, and
-// after each change. It retries a failure with a back-off from minRetry to maxRetry.
+// after each change. It retries failures: quickly right after a change, and slowly later.
 func syncGuest(ctx context.Context, changed <-chan struct{}, disk, socket string) {
 	pause := maxRetry
 	for {
@@ -212,8 +212,8 @@ const (
 	maxRetry = time.Minute
 )
 
-// retryAfter returns the timer for the next attempt to update the guest's files. It returns nil if they are already up
-// to date (see outdatedMark).
+// retryAfter returns the timer for the next attempt to update the guest's files. It returns nil if the file `mark` is
+// missing, which means that they are up to date.
 func retryAfter(mark string, pause time.Duration) <-chan time.Time {
 	if _, err := os.Stat(mark); err != nil {
 		return nil

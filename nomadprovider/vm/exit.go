@@ -59,7 +59,8 @@ func (e Exit) follow(ctx context.Context, port net.Conn) error {
 	buf := make([]byte, 512)
 	var deadline time.Time // none
 	for {
-		// Read the port's log before waiting. The guest may have reported the exit code while the agent was restarting.
+		// Look for a saved exit code before waiting. The guest may have reported the exit code while the agent was
+		// restarting.
 		if code := e.code(); code > 0 {
 			return e.end(ctx, port, code)
 		}
@@ -91,8 +92,8 @@ func (e Exit) code() int {
 
 // end shuts the guest down and makes qemu exit with the given nonzero code, rounded up to an odd number.
 //
-// Normally, qemu exits with 0 as soon as the guest has shut down. So this function pauses qemu at that point, and then
-// sends it an exit command.
+// Normally, qemu exits with 0 as soon as the guest has shut down. So this function tells qemu to pause instead, and
+// then sends it an exit command.
 func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 	m, err := dialQMP(ctx, e.Monitor)
 	if err != nil {

@@ -78,7 +78,7 @@ func envQuote(s string) string {
 }
 
 // environ returns the environment for commands in the guest: the container's variables plus defaultEnv. It reads the
-// variables from the disk with the pod's files. It returns nil if the container sets no variables, so that the guest's
+// variables from the archive on the given disk. It returns nil if the container sets no variables, so that the guest's
 // defaults apply.
 func environ(disk string) ([]string, error) {
 	f, err := os.Open(disk)

@@ -130,7 +130,7 @@ func (v *VM) end(run *podruns.Run) error {
 	}
 	message, err := podruns.Message(v.path(vmspec.Exit), false)
 	run.End(message, time.Now())
-	// The agent cannot see qemu's exit code, so derive it from the guest's report: 0 for success, and 1 for failure.
+	// The agent cannot see qemu's exit code. Find out whether 0 (success) or 1 (failure) fits the guest's report.
 	// Without a report, record no code.
 	for _, code := range []int32{0, 1} {
 		if ended, _ := translate.ParseVMExit(code, message); ended != nil {

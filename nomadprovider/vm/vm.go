@@ -151,8 +151,8 @@ func (v *VM) exec(ctx context.Context, argv []string, in []byte, out, errOut io.
 // watch copies the console to the VM's log, and forwards power button requests from Nomad's qemu driver to qemu.
 //
 // The driver writes its request to a qemu monitor socket and disconnects at once. qemu before 9.0 ignores such a
-// request (chardev/char-socket.c, tcp_chr_hup). So the agent replaces that socket with its own, and repeats the request
-// on another monitor socket.
+// request (chardev/char-socket.c, tcp_chr_hup). So the agent listens on that socket itself, and forwards the request to
+// qemu.
 //
 // Each start of qemu recreates the driver's socket. This is how the agent notices a restart, and begins a new log.
 func (v *VM) watch(ctx context.Context) error {
@@ -227,7 +227,7 @@ func replaceSocket(path string) (l *net.UnixListener, file fs.FileInfo, err erro
 // buttonTimeout is how long serveButton waits for the shutdown request, after Nomad's qemu driver has connected.
 const buttonTimeout = 5 * time.Second
 
-// serveButton presses the VM's power button when Nomad's driver requests it.
+// serveButton accepts the shutdown requests of Nomad's qemu driver. For each one, it presses the VM's power button.
 func (v *VM) serveButton(ctx context.Context, l net.Listener) {
 	for {
 		conn, err := l.Accept()
