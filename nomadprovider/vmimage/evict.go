@@ -83,8 +83,8 @@ func explainFull(err error) error {
 	return fmt.Errorf("the disk that holds Nomad's allocations is full: %w", err)
 }
 
-// evict deletes a file if it has no lock and was not modified within minAge. It reports whether it has deleted the
-// file.
+// evict deletes a file if nobody has locked it and it was not modified within minAge. It reports whether it has deleted
+// the file.
 func (c *Cache) evict(path string, minAge time.Duration) bool {
 	f := lockUnused(path)
 	if f == nil {
