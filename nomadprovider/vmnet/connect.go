@@ -28,9 +28,9 @@ const (
 // that does not conflict with well-known ones, such as 169.254.169.254.
 var self = netip.MustParseAddr("169.254.217.1")
 
-// Connect attaches the guest with the given MAC address to the pod's network, and routes the pod's address to it.
-// Connect creates the tap, which the VM opens. Connect is idempotent. The caller must be in the pod's network
-// namespace, and needs CAP_NET_ADMIN, CAP_NET_RAW and /dev/net/tun.
+// Connect attaches the guest with the given MAC address to the pod's network, and routes the pod's address to it. It
+// creates the tap device for qemu, and is idempotent. The caller must be in the pod's network namespace, and needs
+// CAP_NET_ADMIN, CAP_NET_RAW and /dev/net/tun.
 func Connect(guest net.HardwareAddr) error {
 	up, err := findUplink()
 	if err != nil {

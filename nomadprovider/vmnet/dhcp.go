@@ -52,7 +52,7 @@ func Listen(servers []net.IP, searches []string, report func(error)) (*Server, e
 	return &Server{server, conn}, nil
 }
 
-// Serve answers requests until ctx ends. The caller can be in any network namespace.
+// Serve answers requests until ctx ends. Unlike [Listen], it does not need the pod's network namespace.
 func (s *Server) Serve(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { _ = s.server.Close() })()
 	if err := s.server.Serve(); ctx.Err() == nil {

@@ -10,8 +10,8 @@
 //     namespace while the VM is running (client/allocrunner/networking_cni.go).
 //   - CNI uses the address on the device to remove the pod's masquerading (cmdDel in plugins/main/bridge).
 //
-// So the package leaves all of these in place. It only overrides them: it removes the address from the kernel's table
-// of local addresses, and adds a routing table that sends the packets to the guest.
+// So the package does not touch the device or its routes. Instead, it adds a routing table that sends the packets to
+// the guest, and stops the kernel from treating the address as local.
 //
 // The guest has its own MAC, which is stored in the Nomad job. So the MAC stays the same even if the client reboots and
 // recreates the namespace. This matters because the files that cloud-init has written refer to the MAC.

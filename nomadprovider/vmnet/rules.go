@@ -27,7 +27,7 @@ const (
 
 const (
 	dhcpServer, dhcpClient = 67, 68
-	// packetHost is the type of frames for this machine (PACKET_HOST in linux/if_packet.h).
+	// packetHost is the type of frames that are addressed to this machine (PACKET_HOST in linux/if_packet.h).
 	packetHost = 0
 )
 
@@ -107,8 +107,8 @@ func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) e
 			all(from(tapName), ether(etherSource, ne, guest), drop()),
 			all(from(tapName), arp(arpSender, ne, address), arp(arpSender, ne, none), drop()),
 			all(from(tapName), ip(ipSource, ne, address), ip(ipSource, ne, none), drop()),
-			// The agent connects to the guest from a link-local address. The guest has no route for it, and sends the
-			// replies to its gateway. Deliver them locally instead of forwarding them.
+			// The guest sends its replies to the agent's link-local address through its gateway. Intercept these
+			// replies, and deliver them to the agent.
 			all(from(tapName), ip(ipDest, eq, self), toSelf(bridge)),
 		}},
 		{"input", nftables.ChainHookInput, nftables.ChainPriorityFilter, nftables.ChainPolicyAccept,
