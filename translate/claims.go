@@ -27,7 +27,7 @@ const (
 
 	// claimDisk is the name of a VM's disk file inside a Nomad host volume.
 	claimDisk = "disk.img"
-	// offlineVolumes stands in for the directory of host volumes if the translation runs without a cluster
+	// offlineVolumes is a dummy directory of host volumes. It is used if the translation runs without a cluster
 	// ([Inputs.Offline]).
 	offlineVolumes = "/host-volumes"
 )

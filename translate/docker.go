@@ -60,8 +60,8 @@ func (b *builder) pull(c *container) {
 	}
 }
 
-// login makes the docker driver log in to the image's registry if the pod has imagePullSecrets. It returns the
-// environment variables from which the driver reads the user name and the password.
+// login passes registry credentials to the docker driver if the pod has imagePullSecrets. It returns the environment
+// variables from which the driver reads the user name and the password.
 func (b *builder) login(image string, config map[string]any) map[string]text {
 	username, password := b.credentials(&b.items, image)
 	if username == "" {
@@ -73,9 +73,8 @@ func (b *builder) login(image string, config map[string]any) map[string]text {
 	return map[string]text{runtimespec.PullUsername: {{item: username}}, runtimespec.PullPassword: {{item: password}}}
 }
 
-// credentials appends two references to a list: one for the registry's user name, and one for its password. It returns
-// the [Item.Key] of each reference, not the values. If none of the pod's imagePullSecrets exists, it adds nothing and
-// returns empty strings.
+// credentials adds two items to a list: the registry's user name and its password. It returns their keys, not their
+// values. If none of the pod's imagePullSecrets exists, it adds nothing and returns empty strings.
 func (b *builder) credentials(to *items, image string) (username, password string) {
 	var have []string
 	for _, s := range b.pod.Spec.ImagePullSecrets {

@@ -169,7 +169,7 @@ var kubernetesVariableName = regexp.MustCompile(`^[ -<>-~]+$`)
 
 // encodeName records a substitute name for an environment variable whose name Nomad does not accept. The runtime
 // restores the original name in the container. encodeName reports whether a substitute is possible: this requires the
-// docker driver, and a variable that Kubernetes accepts.
+// docker driver, and an original name that is valid in Kubernetes.
 func (b *builder) encodeName(c *container, name string) bool {
 	if !kubernetesVariableName.MatchString(name) || b.runtime.Driver != DriverDocker {
 		return false

@@ -10,8 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// fieldValue returns the value of a downward API field for an environment variable. The value does not change after the
-// start of the container (kubelet: podFieldSelectorRuntimeValue).
+// fieldValue returns the value of a downward API field for an environment variable. As on a kubelet, the variable is
+// not updated while the container runs (podFieldSelectorRuntimeValue).
 func (b *builder) fieldValue(path string) (text, error) {
 	switch path {
 	case "spec.nodeName":

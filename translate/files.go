@@ -51,8 +51,8 @@ type VM struct {
 	Disks []Disk
 }
 
-// Guest is the network configuration that the guest receives by DHCP. If Servers is empty, the guest gets the name
-// servers of the Nomad client.
+// Guest is the network configuration that the guest receives by DHCP. If Servers is empty, the name servers come from
+// the allocation's network, or else from the Nomad client.
 type Guest struct {
 	MAC               string
 	Servers, Searches []string
@@ -78,7 +78,7 @@ type Disk struct {
 	// Memory makes the agent keep the disk in memory, because it may contain secrets.
 	Memory bool
 	// Base is the path of a read-only qcow2 or raw image. The disk stores only the VM's changes to that image. A
-	// relative path starts at the disk's directory. The second field is only a name for messages.
+	// relative path starts at the disk's directory. `Image` is only a name for messages.
 	Base, Image string
 	// SizeMB is the size of the disk in MiB, or 0 to use the image's size.
 	SizeMB int64

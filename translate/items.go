@@ -29,7 +29,7 @@ func (s *items) add(it Item) string {
 		}
 		return key
 	}
-	// The key depends only on what the item refers to. So it stays the same when the pod is translated again.
+	// The key depends only on what the item refers to. So the key stays the same when the pod is translated again.
 	sum := sha256.Sum256([]byte(id))
 	it.Key = fmt.Sprintf("%s_%s_%s", kind, sanitize(label), hex.EncodeToString(sum[:8]))
 	s.keys[id] = it.Key

@@ -21,7 +21,8 @@ type builder struct {
 	runtime Runtime
 	job     *api.Job
 	group   *api.TaskGroup
-	// `items` has the references whose values go into the job's Nomad Variable. `fileItems` has those for [Files].
+	// These lists refer to Secrets, ConfigMaps and tokens. `items` is for the job's Nomad Variable, and `fileItems` is
+	// for [Files].
 	items, fileItems items
 
 	notes      []Note
@@ -219,8 +220,8 @@ func (b *builder) sidecarsEndInOrder() bool {
 	return sidecars > 1 || hook
 }
 
-// description returns the text that Nomad's UI shows for the job. We do not use the job's meta block for it, because
-// Nomad passes that block to the containers.
+// description returns the text that Nomad's UI shows for the job. Unlike the job's meta block, it is hidden from the
+// containers.
 func (b *builder) description() string {
 	owner := ""
 	if ref := metav1.GetControllerOf(b.pod); ref != nil {

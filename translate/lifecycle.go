@@ -55,8 +55,8 @@ func HookRuns(h *corev1.LifecycleHandler, driver string) bool {
 }
 
 // rule returns the conditions for the container's start. Nomad starts all init containers at the same time. It starts
-// the main containers when the ordinary init containers have ended and the sidecars run. The rule adds the stricter
-// order of the kubelet (pkg/kubelet/kuberuntime, computePodActions and startContainer):
+// the main containers when the init containers have ended, except for sidecars. The result adds the stricter order of
+// the kubelet (pkg/kubelet/kuberuntime, computePodActions and startContainer):
 //   - Init containers start one after the other.
 //   - The container after a sidecar waits for the sidecar's startup probe.
 //   - The next container waits for the postStart hook of the previous one.

@@ -36,10 +36,9 @@ func (b *builder) network() {
 	b.group.Networks = []*api.NetworkResource{n}
 }
 
-// requireNetbridge constrains a pod on the pod network to clients whose netbridge agent is ready. Nomad's own check
-// for the network is not enough. Nomad does not retry a waiting job when the network appears on a client. It also does
-// not notice when a client runs out of addresses. In both cases, the netbridge agent changes the client's metadata,
-// which Nomad does notice.
+// requireNetbridge constrains a pod on the pod network to clients whose netbridge agent is ready. Nomad's own check for
+// the network is not enough. It misses that a client has gained the network, or has run out of addresses. The netbridge
+// agent reports both in the client's metadata.
 func (b *builder) requireNetbridge() {
 	if b.in.Node.Network != NetworkNetbridge {
 		return

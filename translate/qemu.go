@@ -82,7 +82,7 @@ func (b *builder) vm(c *container) {
 		"-smp", b.vmCPUs(c),
 		// If the guest crashes, qemu ends with an exit code other than 0.
 		"-device", "pvpanic", "-action", "panic=exit-failure",
-		// The agent kills the VM through this device, so that qemu exits with code 137.
+		// This device lets the agent end qemu with a chosen exit code, such as 137.
 		"-device", "isa-debug-exit",
 		// The guest reports its memory usage through this device.
 		"-device", "virtio-balloon-pci,id=balloon",
@@ -100,8 +100,9 @@ func (b *builder) vm(c *container) {
 	args = append(args, b.vmKernel(c)...)
 	args = append(args, b.vmNetwork(c)...)
 	b.vmAccelerator(c)
-	// To stop a VM, Nomad's driver requests a shutdown and then sends the kill signal. The default signal would end
-	// qemu at once. So choose SIGCONT, which has no effect. Nomad then waits for the grace period before it kills qemu.
+	// To stop a VM, Nomad's driver requests a shutdown and then sends the task's kill_signal. The default signal would
+	// end qemu at once. So choose SIGCONT, which has no effect. Nomad then waits for the grace period before it kills
+	// qemu.
 	c.config["graceful_shutdown"] = true
 	c.task.KillSignal = "SIGCONT"
 	c.config["guest_agent"] = true
@@ -125,8 +126,8 @@ func (b *builder) vmAccelerator(c *container) {
 	})
 }
 
-// vmCPUs returns the CPUs for qemu's -smp: the CPU request, rounded up. The CPUs are cores of one socket, unless
-// [AnnotationVMCPUTopology] sets another topology.
+// vmCPUs returns the value of qemu's option -smp. The number of CPUs is the CPU request, rounded up. The CPUs are cores
+// of one socket, unless [AnnotationVMCPUTopology] sets another topology.
 func (b *builder) vmCPUs(c *container) string {
 	cpus := max(1, min(int64(math.Ceil(float64(milliCPU(c.Container))/1000)), 255))
 	asked, given := b.pod.Annotations[AnnotationVMCPUTopology]

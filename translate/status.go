@@ -22,7 +22,7 @@ type Facts struct {
 	// Starting is the set of tasks that run, but whose postStart hook has not ended. Like the kubelet, Status reports
 	// their containers as waiting.
 	Starting map[string]bool
-	// Images are the image IDs of the running containers, by task. An unknown ID is empty or missing.
+	// Images has the image IDs of the running containers, by task, as far as they are known.
 	Images map[string]string
 	// Messages are the termination messages, by task.
 	Messages map[string]Message
@@ -30,7 +30,7 @@ type Facts struct {
 	Probes map[string]ProbeState
 	// Ephemeral is the information about ephemeral containers, by name.
 	Ephemeral map[string]EphemeralFacts
-	// Retrying is true if the job failed before any container started, and nomad-kubelet will replace the job.
+	// Retrying is true if nomad-kubelet will replace the job, because it failed before any container started.
 	Retrying bool
 	// FailedStarts is the number of the pod's jobs that failed before any container started.
 	FailedStarts uint64

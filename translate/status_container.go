@@ -104,7 +104,7 @@ func (v *view) container(c *corev1.Container, prev corev1.ContainerStatus, init 
 // restarts returns the container's restart count, as the kubelet counts it. Nomad's count is higher: it includes a
 // restart that is only planned, and the failed attempts before the first start.
 func (v *view) restarts(task string, ts *api.TaskState) uint64 {
-	n := v.ends(task, ts)
+	n := v.restartedExits(task, ts)
 	if n > 0 && (ts.State == taskPending || ts.State == taskDead && RestartDue(ts)) {
 		n--
 	}
@@ -124,8 +124,8 @@ func RestartDue(ts *api.TaskState) bool {
 	return false
 }
 
-// ends counts the container's exits that led to a restart. Failed starts do not count.
-func (v *view) ends(task string, ts *api.TaskState) uint64 {
+// restartedExits counts the container's exits that led to a restart. Failed starts do not count.
+func (v *view) restartedExits(task string, ts *api.TaskState) uint64 {
 	return ts.Restarts - min(ts.Restarts, v.facts.StartFailures[task])
 }
 
@@ -139,8 +139,8 @@ func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts
 	}
 }
 
-// sameCode reports whether two terminated states have matching exit codes. An even code also matches the next odd code,
-// because qemu reports a VM's exit code in this way; see [ParseVMExit].
+// sameCode reports whether two terminated states have matching exit codes. qemu rounds a VM's nonzero exit code up to
+// an odd number, so the rounded code matches too.
 func sameCode(was, is *corev1.ContainerStateTerminated) bool {
 	return was.ExitCode == is.ExitCode || was.ExitCode != 0 && was.ExitCode|1 == is.ExitCode
 }
@@ -193,7 +193,7 @@ func (v *view) state(c *corev1.Container, ts *api.TaskState, id string, init boo
 	// restart.
 	failure := lastEvent(ts, append([]string{api.TaskTerminated}, startFailures...)...)
 	if t := v.termination(c, ts, id); t != nil && failure.Type == api.TaskTerminated {
-		if v.pod.DeletionTimestamp != nil || !RestartsAfter(v.pod, c, init, t.ExitCode) || v.ends(TaskName(c.Name), ts) <= 1 {
+		if v.pod.DeletionTimestamp != nil || !RestartsAfter(v.pod, c, init, t.ExitCode) || v.restartedExits(TaskName(c.Name), ts) <= 1 {
 			return corev1.ContainerState{Terminated: t}
 		}
 		return waiting(reasonCrashLoop, fmt.Sprintf("back-off %s restarting failed container=%s pod=%s_%s(%s)",

@@ -78,7 +78,7 @@ func ephemeralStatus(
 	return st
 }
 
-// ephemeralRuns reports whether an ephemeral container runs.
+// ephemeralRuns reports whether any ephemeral container runs.
 func ephemeralRuns(s *corev1.PodStatus) bool {
 	running := func(c corev1.ContainerStatus) bool { return c.State.Running != nil }
 	return slices.ContainsFunc(s.EphemeralContainerStatuses, running)

@@ -17,7 +17,7 @@ import (
 // nonRootRule is the start of the runtime's error for an image that would run as root.
 const nonRootRule = "container has runAsNonRoot"
 
-// startFailure returns the kubelet's state for a container that could not be started.
+// startFailure returns the waiting state that a kubelet would report for a container that could not be started.
 func startFailure(c *corev1.Container, e *api.TaskEvent, tries uint64) *corev1.ContainerStateWaiting {
 	msg := eventMessage(e)
 	lower := strings.ToLower(msg)
@@ -66,8 +66,8 @@ func lastEvent(ts *api.TaskState, kinds ...string) *api.TaskEvent {
 // LastEnd returns the event of the task's last exit, or nil if Nomad has none.
 func LastEnd(ts *api.TaskState) *api.TaskEvent { return lastEvent(ts, api.TaskTerminated) }
 
-// endBeforeRun returns the exit event of the task's previous run, or nil if there is none. If the task is running, this
-// is the last exit before its latest start. Otherwise, it is the last exit.
+// endBeforeRun returns the task's latest exit event, or nil if there is none. If the task is running, only exits before
+// its current start count.
 func endBeforeRun(ts *api.TaskState) *api.TaskEvent {
 	for _, e := range slices.Backward(ts.Events) {
 		if e.Type == api.TaskTerminated && (ts.State != taskRunning || e.Time < ts.StartedAt.UnixNano()) {
@@ -154,7 +154,7 @@ func ExitCode(e *api.TaskEvent) int32 {
 //
 // These cases match:
 //   - The command succeeded, and qemu exited with 0.
-//   - The command failed, and qemu exited with that code, rounded up to an odd number (qemu supports no others).
+//   - The command failed, and qemu exited with the command's code, rounded up to an odd number.
 //   - The command failed, and qemu exited with 1 because the guest crashed afterwards.
 func ParseVMExit(exit int32, content string) (code *int32, message string) {
 	line, message, whole := strings.Cut(content, "\n")

@@ -153,7 +153,8 @@ func FinalStatus(pod *corev1.Pod, s corev1.PodStatus, f Facts) corev1.PodStatus 
 // (`reached` is false), the container stays in the state "waiting".
 func terminate(st *corev1.ContainerStatus, reached bool, f Facts) {
 	st.Started = new(bool)
-	// Only a successful init container is both terminated and ready. It stays ready, as on a kubelet.
+	// A container that is killed now is no longer ready. An init container that has succeeded stays ready, as on a
+	// kubelet.
 	st.Ready = st.Ready && st.State.Terminated != nil
 	if st.State.Terminated != nil || !reached {
 		return
@@ -324,7 +325,7 @@ func initMessage(s *corev1.PodStatus, done bool) string {
 	return fmt.Sprintf("containers with incomplete status: [%s]", unready)
 }
 
-// gates reports whether all readiness gates of the pod are true. The returned message names the others.
+// gates reports whether all readiness gates of the pod are true. The returned message names the gates that are not.
 func gates(pod *corev1.Pod, s *corev1.PodStatus) (ok bool, message string) {
 	var missing []string
 	for _, g := range pod.Spec.ReadinessGates {

@@ -11,7 +11,7 @@ import (
 // value is the empty string.
 type segment struct {
 	lit string
-	// item identifies an [Item] whose value is filled in later.
+	// item is the key of an [Item], such as a Secret's entry. Its value is never in the job.
 	item string
 	// attribute is the name of an attribute of the Nomad client.
 	attribute string
@@ -86,8 +86,8 @@ func (t text) config() string {
 			continue
 		}
 		b.WriteString(escapeHCL(lit))
-		// A dollar or percent sign directly before a reference would escape it. So write the sign as an HCL expression,
-		// such as ${"$"}.
+		// A dollar or percent sign directly before "${" would turn off the interpolation. So write the sign as an HCL
+		// expression, such as ${"$"}.
 		if strings.HasSuffix(lit, "$") || strings.HasSuffix(lit, "%") {
 			v := b.String()
 			b.Reset()

@@ -103,7 +103,7 @@ type HostAccess struct {
 	// PCIDevices are the addresses, such as 0000:3b:00.0, of client devices that VMs may use directly. They must be
 	// bound to vfio-pci on the client. The guest has full control over the device.
 	PCIDevices []string `json:"pciDevices,omitempty"`
-	// ImageHosts are the hosts that VM disk images may be downloaded from even if their address is not public.
+	// ImageHosts lists private hosts from which VMs may download disk images. Public hosts are always allowed.
 	ImageHosts []string `json:"imageHosts,omitempty"`
 }
 
@@ -124,8 +124,7 @@ type NodeProfile struct {
 	// Datacenters are the Nomad datacenters for the jobs. Empty means all ("*").
 	Datacenters []string
 	Network     NetworkMode
-	// MHzPerCore converts CPU cores to MHz, which is Nomad's unit for CPU. It is 1000 if the clients set
-	// cpu_total_compute = 1000 * cores.
+	// MHzPerCore converts CPU cores to MHz, which is Nomad's unit for CPU.
 	MHzPerCore int
 	// MemoryOversubscription is true if memory_max is enabled in Nomad. Without it, a memory limit must equal the
 	// request.
@@ -142,7 +141,7 @@ type NodeProfile struct {
 	ClusterDNS      []string
 	ClusterDomain   string
 	HostAccess      HostAccess
-	// Runtimes are the runtimes by the name of their RuntimeClass. "" is for pods without a RuntimeClass.
+	// Runtimes maps each RuntimeClass name to its Nomad driver and settings. "" is for pods without a RuntimeClass.
 	Runtimes map[string]Runtime
 }
 
@@ -171,12 +170,12 @@ type Inputs struct {
 
 // Claim is a PersistentVolumeClaim and its volume.
 type Claim struct {
-	// Pending is the reason why the claim cannot be used yet, in the kubelet's words.
+	// Pending is the reason why the claim cannot be used yet. It has the kubelet's wording.
 	Pending     string
 	AccessModes []corev1.PersistentVolumeAccessMode
 	// Volume is the spec of the bound volume, or nil if there is none.
 	Volume *corev1.PersistentVolumeSpec
-	// Paths lists the directory of the Nomad host volume on each client that has the volume.
+	// Paths has the path of the Nomad host volume for each client that has the volume.
 	Paths []string
 }
 
@@ -220,8 +219,8 @@ type Note struct {
 	// Field is the path of the field in the pod, such as spec.containers[web].resources.limits.cpu.
 	Field   string
 	Message string
-	// Common is true if the note applies to all pods of the virtual node or of the RuntimeClass. Such notes are shown
-	// in a dry run and cause no events.
+	// Common is true if the note applies to all pods of the virtual node or of the RuntimeClass. Such notes cause no
+	// events. Only an offline translation prints them.
 	Common bool
 }
 
@@ -231,7 +230,7 @@ type Result struct {
 	// Items lists the references whose values must be stored in the job's Nomad Variable ([VariablePath]). It is empty
 	// if the job needs no Variable.
 	Items []Item
-	// Files are the files that the agent writes on the client, or nil if there is none.
+	// Files describes what the agent writes on the client. It is nil if the pod needs no files.
 	Files *Files
 	Notes []Note
 }

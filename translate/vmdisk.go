@@ -23,8 +23,7 @@ const (
 )
 
 // vmDisks sets the VM's disks and returns qemu's options for them. The root disk is in the allocation's directory, so
-// Nomad deletes it with the allocation. The disk stores only the VM's writes. qemu reads the rest from the shared
-// image.
+// Nomad deletes it with the allocation. The disk is a copy-on-write layer on top of the VM's image.
 func (b *builder) vmDisks(c *container) []string {
 	root := Disk{Path: vmRootDisk, SizeMB: b.vmRootSize(c)}
 	b.vmImage(c, &root)

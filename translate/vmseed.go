@@ -18,8 +18,8 @@ const (
 	// AnnotationVMUserData is the user-data for cloud-init.
 	AnnotationVMUserData = annotationVM + "user-data"
 	// AnnotationVMUserDataFrom names the pod's Secret or ConfigMap volume that contains the user-data: VOLUME or
-	// VOLUME/KEY. The default key is user-data. The annotation cannot name the object directly, because a node may
-	// read only the objects that the pod's spec refers to.
+	// VOLUME/KEY. The default key is user-data. The annotation cannot name a Secret or ConfigMap directly, because a
+	// node may read only the objects that the pod's spec refers to.
 	AnnotationVMUserDataFrom = annotationVM + "user-data-from"
 	// AnnotationVMNetworkConfig is the network-config for cloud-init. By default, it is generated from the pod's DNS
 	// settings.
@@ -139,9 +139,8 @@ func (b *builder) vmMetaData() string {
 	return asJSON(m)
 }
 
-// vmNetworkConfig returns cloud-init's network-config. cloud-init reads this file only once, but the guest's address
-// may change when the client reboots. So the guest uses DHCP. The file lists the pod's name servers, because DHCP in
-// qemu's user network would announce those of the client.
+// vmNetworkConfig returns cloud-init's network-config. The guest gets its address by DHCP, because the address can
+// change. The name servers are static, because qemu's own DHCP server does not know those of the pod.
 func (b *builder) vmNetworkConfig() string {
 	card := map[string]any{"match": map[string]any{"macaddress": b.vmMAC().String()}, "set-name": "eth0", "dhcp4": true}
 	if d := b.group.Networks[0].DNS; d != nil && len(d.Servers) > 0 {

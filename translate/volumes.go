@@ -175,7 +175,7 @@ func under(clean string, dirs []string) bool {
 	return false
 }
 
-// projectedFiles sets the files of a volume from ConfigMaps, Secrets, tokens or the downward API.
+// projectedFiles lists the files of a ConfigMap, Secret, downward API or projected volume.
 func (b *builder) projectedFiles(v *volume) {
 	switch s := &v.VolumeSource; {
 	case s.ConfigMap != nil:
