@@ -44,9 +44,9 @@ type Container struct {
 	// Log is the [LogName] of the container.
 	Log string `json:"log"`
 	// Once is true if the job has turned off Nomad's restarts, because the container must run only once. A restarted
-	// Nomad client may ignore this. The runtime then refuses the start with the error [HasRun].
+	// Nomad client can still try a second start. The runtime refuses it with the error [HasRun].
 	Once bool `json:"once,omitempty"`
-	// Rule defines when the container may start. If it is nil, the container starts whenever Nomad starts it.
+	// Rule defines when the container may start. If it is nil, the runtime never delays the start.
 	Rule *Rule `json:"rule,omitempty"`
 	// Lifecycle is a podspec.Container as JSON. It tells the agent the container's hooks, probes and stop settings.
 	Lifecycle json.RawMessage `json:"lifecycle,omitempty"`
@@ -71,7 +71,7 @@ type Container struct {
 	// Allocation is set only for an ephemeral container, which has a separate job. It is the ID of the pod's
 	// allocation.
 	Allocation string `json:"allocation,omitempty"`
-	// Groups maps mount paths of directories to the group that must own them.
+	// Groups has the owning group of mounted directories, by mount path.
 	Groups map[string]int64 `json:"groups,omitempty"`
 	// Message is the path of the termination message file, or empty if there is none.
 	Message string `json:"message,omitempty"`
@@ -81,8 +81,8 @@ type Container struct {
 
 // Rule defines when a container of a pod may start. A restart must also wait for the back-off.
 type Rule struct {
-	// After lists the tasks that this container waits for before its first start. Each of those tasks has its own
-	// Rule, whose field Done names the milestone to wait for.
+	// After lists the tasks that must be done before this container's first start. Each of them defines "done" in its
+	// own Rule.
 	After []string `json:"after,omitempty"`
 	// Done is the milestone that this container must reach before the next containers start.
 	Done Done `json:"done,omitempty"`
@@ -103,7 +103,8 @@ const (
 	DoneEnded Done = ""
 	// DoneStarted means that the container has started.
 	DoneStarted Done = "started"
-	// DoneReady means that the container's postStart hook and startup probe have succeeded.
+	// DoneReady means that the container's postStart hook and startup probe have succeeded. Readiness probes do not
+	// matter.
 	DoneReady Done = "ready"
 	// DoneHooked means that the container's postStart hook has ended, or that the container has exited.
 	DoneHooked Done = "hooked"
