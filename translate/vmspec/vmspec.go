@@ -5,17 +5,18 @@ package vmspec
 // Sockets of qemu. The names are short, because Linux limits a socket's path to 107 characters. Each socket accepts one
 // connection at a time.
 const (
-	// DriverMonitor is the socket through which Nomad's qemu driver presses the VM's power button. The driver chooses
-	// the name (drivers/qemu/driver.go).
+	// DriverMonitor is the socket on which Nomad's qemu driver requests a shutdown. The driver chooses the name
+	// (drivers/qemu/driver.go).
 	DriverMonitor = "qm.sock"
 	// GuestAgent is the socket of the guest agent. Nomad's qemu driver chooses the name.
 	GuestAgent = "qa.sock"
-	// Start is the socket that delays the VM. qemu boots the guest only after nomad-kubelet's agent has connected.
+	// Start is the socket for the start signal. qemu boots the guest only after nomad-kubelet's agent has connected to
+	// it.
 	Start = "go.sock"
 	// Monitor is the socket on which the agent sends text commands to qemu's human monitor (HMP).
 	Monitor = "mon.sock"
-	// QMPMonitor is the socket through which the agent controls qemu with QMP, qemu's JSON protocol. It is needed only
-	// to forward the exit code of a command.
+	// QMPMonitor is the socket through which the agent controls qemu with QMP, qemu's JSON protocol. The agent uses it
+	// to make qemu exit with the code of the guest's command.
 	QMPMonitor = "end.sock"
 	// Console is the serial console of the guest.
 	Console = "con.sock"
