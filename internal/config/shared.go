@@ -73,7 +73,8 @@ type Nomad struct {
 
 // LeaderElection has the settings of the Lease that the leader holds.
 type LeaderElection struct {
-	// Disabled turns the election off. This is safe only with a single replica.
+	// Disabled turns the election off. This is safe only if two replicas never run at once, not even during a rolling
+	// update.
 	Disabled bool `json:"disabled,omitempty"`
 	// Namespace is the namespace of the Lease.
 	Namespace string `json:"namespace,omitempty"`
