@@ -203,8 +203,8 @@ func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string 
 	return append(commands, deleteChains...)
 }
 
-// sharedInUse reports whether pods of other clusters have rules in [sharedChains]. `remaining` is the number of rules
-// in each chain, without this cluster's rules. The function ignores one permanent rule in CNI-FORWARD.
+// sharedInUse reports whether other pods on this machine have rules in [sharedChains]. `remaining` is the number of
+// rules in each chain, without this cluster's rules. The function ignores one permanent rule in CNI-FORWARD.
 func sharedInUse(remaining map[string]int) bool {
 	return remaining["CNI-FORWARD"] > 1 || remaining["NOMAD-ADMIN"] > 0 || remaining["CNI-HOSTPORT-DNAT"] > 0
 }
