@@ -37,13 +37,13 @@ type exporter struct {
 	guard removal.Guard[string]
 	// allowed lists the names that each namespace may use in Consul. See [Export.Names].
 	allowed map[string][]string
-	// foreign has the names of the Consul services that this controller has not registered itself. Only the keys of the
-	// map matter. It is nil until Consul answers.
+	// foreign has the names of the Consul services on all other nodes of Consul's catalog. Only the keys of the map
+	// matter. It is nil until Consul answers.
 	foreign atomic.Pointer[map[string][]string]
 
 	mu sync.Mutex // protects registered
-	// registered maps instance IDs to the instances that the exporter has registered in Consul. It is nil until Consul
-	// answers, and after a failed read.
+	// registered maps instance IDs to all instances on our node in Consul's catalog, including those of other clusters.
+	// It is nil until Consul answers, and after a failed read.
 	registered map[string]*api.AgentService
 	// held lists the Services whose removal from Consul is delayed, because Kubernetes may have lost data. The exporter
 	// logs a message only when this list changes.

@@ -59,7 +59,7 @@ type importPass struct {
 	problems *problems
 	// imports lists the Services whose endpoints come from Consul, including those that the controller created.
 	imports []serviceImport
-	// wanted are the Services that the controller must create, because an annotation on their Namespace requests them.
+	// wanted lists the Services that Namespaces ask for, whether or not they exist yet.
 	wanted []wantedService
 	// unwanted are Services that the controller created, but that their Namespace no longer imports.
 	unwanted []*corev1.Service
