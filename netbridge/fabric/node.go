@@ -44,8 +44,8 @@ func (id ID) Validate() error {
 	return nil
 }
 
-// MAC returns the hardware address of the node's overlay device. It is a hash of the ID. So records need no MAC
-// address, and a recreated device keeps its address.
+// MAC returns the hardware address of the node's overlay device. It is a hash of the ID. So a node cannot claim the MAC
+// address of another node, and a recreated device keeps its address.
 func (id ID) MAC() net.HardwareAddr {
 	sum := sha256.Sum256([]byte(id))
 	return append(net.HardwareAddr{0x02}, sum[:5]...)
@@ -157,8 +157,8 @@ func (s Settings) ValidateCIDR(id ID, c netip.Prefix) error {
 // If two nodes announce the same addresses, an already accepted record wins. So a new node cannot take over the pod
 // traffic of an existing node.
 //
-// If the WireGuard key of a node changes, Accept keeps the old record. So write access to Consul is not enough to
-// receive the traffic of other nodes.
+// If the WireGuard key of a known node changes, Accept keeps the old record. So overwriting a record does not redirect
+// that node's traffic.
 func (s Settings) Accept(records, known map[ID]Node) (accepted map[ID]Node, rejected map[ID]error) {
 	accepted = map[ID]Node{}
 	records, rejected = s.pinKeys(records, known)

@@ -47,8 +47,8 @@ type Settings struct {
 type DNS struct {
 	// Domain is the cluster's domain, without a final dot.
 	Domain string `json:"domain,omitempty"`
-	// Servers are the addresses of the cluster's DNS servers, in order of preference. They must listen on port 53. Use
-	// the addresses of the DNS pods. The address of the DNS Service works only if the Nomad clients run kube-proxy.
+	// Servers are the addresses of the cluster's DNS servers, in order of preference. They must listen on port 53.
+	// Addresses of DNS pods always work. The address of the DNS Service works only if the Nomad clients run kube-proxy.
 	Servers []netip.Addr `json:"servers,omitempty"`
 }
 
