@@ -79,8 +79,8 @@ type Changes struct {
 // Ensure updates our nftables table, if it differs from the given rules.
 //
 // If verify is true, Ensure reads the table from the kernel to find changes by other programs. This is slow, because it
-// starts several processes. If verify is false, Ensure skips this read. Adding or removing peers then takes only one
-// netlink transaction.
+// starts several processes. If verify is false and only the peers have changed, Ensure skips this read and needs only
+// one netlink transaction.
 func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, error) {
 	var c Changes
 	tx := r.transaction(g.nft)

@@ -78,8 +78,8 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 			fmt.Sprintf(`iifname != { %s, %q, "lo" } ip saddr %s drop`, r.device(), r.Bridge, braces(r.overlay())))
 	}
 	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw", arriving...)
-	// A pod could send forged tunnel packets to this machine's UDP port. So drop packets that were redirected by DNAT,
-	// or whose source is not a peer.
+	// A pod could send forged tunnel packets to this machine or to a peer. It could use a broadcast, a Service, or
+	// masquerading. The chain "indirect" drops such packets.
 	chain("indirect", "ct status dnat drop", "ip saddr != @"+peerSet+" drop")
 	hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
 	hook("leaving", knftables.FilterType, knftables.OutputHook, "raw",
