@@ -65,8 +65,8 @@ func (o op) String() string {
 	return o.r.String()
 }
 
-// plan returns the changes that turn the current table into the desired one, in an order that loses no packets. It adds
-// routes last, and removes them first.
+// plan returns the changes that turn the current table into the desired one, in an order that loses no packets. A route
+// never exists without its neighbour and forwarding entry.
 func plan(want, have table, prune bool) []op {
 	var set, removeRoutes, removeEntries []op
 	for _, a := range slices.SortedFunc(maps.Keys(want.neighbours), netip.Addr.Compare) {
