@@ -34,7 +34,7 @@ type Result struct {
 	Refused map[fabric.ID]error
 	// Held are the peers that are missing from the list. They stay in Peers for now, because Consul may have lost data.
 	Held []fabric.ID
-	// RecheckAt is when to apply the same list again, or zero if this is not necessary.
+	// RecheckAt is when to call Apply again, or zero if this is not necessary.
 	RecheckAt time.Time
 }
 
