@@ -238,7 +238,7 @@ func (e *Enforcer) modeOf(uid string, address netip.Addr) policyrules.Mode {
 		return policyrules.Isolated
 	}
 	pod := found[0].(*corev1.Pod)
-	// Block all of the pod's traffic while another pod's status has the same address. Otherwise, the policy engine
+	// Block the pod's new connections while another pod's status has the same address. Otherwise, the policy engine
 	// could apply the other pod's policies.
 	owners, _ := e.pods.ByIndex(byAddress, address.String())
 	if slices.ContainsFunc(owners, func(x any) bool { return x.(*corev1.Pod).UID != pod.UID }) {
