@@ -41,10 +41,11 @@ var ErrNoRecord = errors.New("is missing")
 // Watcher watches the records that the nodes of a pod network publish.
 type Watcher struct {
 	Registry *Registry
-	// Self is the ID of this node. If its record is missing in Consul, the watcher marks the [List] as incomplete.
+	// Self is the ID of this node. If even its own record is missing, Consul may have lost data, so the [List] is
+	// marked as incomplete.
 	Self fabric.ID
 	// Parts is 1 or 16. With 1, each change makes Consul send all records. With 16, Consul sends only the changed part
-	// of the list, but the watcher needs 32 connections.
+	// of the list. That takes 16 connections for Kubernetes nodes, and 16 for Nomad clients.
 	Parts int
 	// Handle is called with each new list of nodes, always from the same goroutine.
 	Handle func(List)
@@ -168,8 +169,8 @@ func (w *Watcher) query(q *api.QueryOptions, prefix string,
 		}
 	}()
 	q = q.WithContext(ctx)
-	// A query with a WaitIndex can go to any Consul server, because it never returns data older than that index. Other
-	// queries must go to the leader.
+	// A query with a WaitIndex can go to any Consul server, because that server waits for data newer than the index.
+	// Other queries must go to the leader: a follower could omit new nodes.
 	q.AllowStale = q.WaitIndex > 0
 	pairs, meta, err := w.Registry.client.KV().List(w.Registry.prefix+prefix, q)
 	if err != nil && context.Cause(ctx) == consulwatch.ErrRestart {
