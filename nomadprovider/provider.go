@@ -186,8 +186,8 @@ func (p *Provider) runBurst(ctx context.Context, nodes []*node.Node, recorder re
 	burst.Run(ctx, o)
 }
 
-// region returns the configured Nomad region. If none is configured, it asks Nomad. If that fails, it returns "", which
-// selects Nomad's default region.
+// region returns the configured Nomad region. If none is configured, it asks Nomad. If that fails, it returns "".
+// Requests then go to the region at the configured address.
 func (p *Provider) region(clients *node.Clients) string {
 	if p.Config.Nomad.Region != "" {
 		return p.Config.Nomad.Region
