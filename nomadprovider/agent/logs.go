@@ -73,7 +73,8 @@ func (a *Agent) read(ctx context.Context, path, container string, o *corev1.PodL
 	o.Follow = o.Follow && container != ""
 	engine, err := filepath.EvalSymlinks(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		// The container has just exited, and the runtime has moved its log. So resolve the path again.
+		// The container has just exited, and the runtime has replaced the symbolic link with a hard link. So resolve
+		// the path again.
 		o.Follow = false
 		engine, err = filepath.EvalSymlinks(path)
 	}
