@@ -108,8 +108,7 @@ func (a *Agents) Errors(ctx context.Context, client, vm string) (string, error) 
 	return string(text), err
 }
 
-// Done records that a container has ended and will not restart. This unblocks the containers that come after it in the
-// start order.
+// Done tells the agent to stop waiting for a container. The next containers in the start order can then start.
 func (a *Agents) Done(ctx context.Context, client, container string) error {
 	if err := a.connected(client); err != nil {
 		return err
