@@ -200,8 +200,8 @@ func (c *Cache) Registered(uid types.UID, j Job) {
 // deregistered handles the event that Nomad sends when it stops or purges a job. It removes only a purged job from the
 // cache.
 //
-// Only a stop also sends a job update, which arrives first. So if the cached job has an older index than the event, it
-// was purged.
+// For a stop, Nomad first sends the updated job with the same Raft index. So a cached job with a lower index was
+// purged.
 func (c *Cache) deregistered(k jobKey, index uint64) {
 	c.mu.Lock()
 	e := c.entry(k)
