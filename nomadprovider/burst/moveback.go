@@ -35,8 +35,8 @@ const (
 	// refusedLimit is how long the controller retries a refused eviction. It then frees the reserved capacity for other
 	// workloads, and pauses for the same time.
 	refusedLimit = time.Minute
-	// unreadyLimit is how long the controller waits for a workload's pods to become ready. It then frees the reserved
-	// capacity.
+	// unreadyLimit is how long the controller waits for a workload's pods to become ready. If they take longer, it
+	// frees the reserved capacity.
 	unreadyLimit = 10 * time.Minute
 	// flapWindow is the time limit for detecting a useless eviction. An eviction was useless if the workload bursts
 	// again within burst.after plus flapWindow.
@@ -160,7 +160,8 @@ func (c *controller) reconcileWorkload(ctx context.Context, id string) error {
 	return c.move(ctx, w, state)
 }
 
-// flapped reports whether the workload has burst again soon after an eviction. In that case, it also starts a pause.
+// flapped reports whether the workload has burst again soon after an eviction. In that case, the method also pauses
+// evictions.
 func (s *moveState) flapped(newest, now time.Time) bool {
 	if !newest.After(s.newest) || now.After(s.flapUntil) {
 		return false
