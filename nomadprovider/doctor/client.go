@@ -223,7 +223,7 @@ var dockerCaps = []string{"audit_write", "chown", "dac_override", "fowner", "fse
 	"net_bind_service", "net_raw", "setfcap", "setgid", "setpcap", "setuid", "sys_chroot"}
 
 // capabilities checks the client's setting allow_caps. The setting must include Docker's default Linux capabilities,
-// and those that the virtual node allows in hostAccess.
+// and all capabilities that the virtual node allows in hostAccess.
 func capabilities(r *report.Report, where string, agent *agentSelf, hostAccess []string) {
 	have := agent.plugin("docker").list("allow_caps")
 	if slices.Contains(have, "all") {

@@ -225,8 +225,8 @@ var serverSettings = []setting{
 	connectionLimit,
 }
 
-// server checks the settings of the Nomad server at the configured address. It skips the other servers, because their
-// addresses may be unreachable from here.
+// server checks the settings of the Nomad process at the configured address. It skips the other servers, because a load
+// balancer may hide them.
 func (d *Doctor) server(ctx context.Context, r *report.Report) {
 	q, stop := query(ctx, "")
 	defer stop()
