@@ -51,7 +51,7 @@ type Run struct {
 	Crashes int `json:"crashes,omitempty"`
 	// Next is the earliest time at which the container may start again.
 	Next time.Time `json:"next,omitzero"`
-	// WaitingID is the Docker ID of a container whose start the runtime currently blocks, or empty.
+	// WaitingID is the Docker ID of a container that waits for the agent's permission to start, or empty.
 	WaitingID string `json:"waits,omitempty"`
 	// Placeholder is set during a longer wait. It is the Docker ID of the placeholder process. For a VM, it is a
 	// generated ID of the waiting qemu.
@@ -65,8 +65,8 @@ type End struct {
 	Ended   time.Time `json:"ended"`
 	// Code is the exit code, or nil if it is unknown. The agent adds it.
 	Code *int32 `json:"code,omitempty"`
-	// Message is the termination message, at most [messageBytes] long. For a VM, it has the exit code and the
-	// termination message of the command in the guest; see translate.ParseVMExit.
+	// Message is the termination message, at most [messageBytes] long. For a VM, it is the guest's raw exit report; see
+	// translate.ParseVMExit.
 	Message string `json:"message,omitempty"`
 }
 
