@@ -146,8 +146,8 @@ var rewordedErrors = strings.NewReplacer(
 	"not a directory", "expected a directory",
 )
 
-// runNext runs runc, or the configured replacement, as a child process. On success, runNext calls onSuccess and ends
-// this process. On failure, it returns runc's error.
+// runNext runs runc, or NVIDIA's wrapper of runc, as a child process. On success, runNext calls onSuccess and ends this
+// process. On failure, it returns runc's error.
 func (c *call) runNext(onSuccess func()) error {
 	path, err := find(c.next)
 	if err != nil {

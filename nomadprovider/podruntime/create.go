@@ -96,7 +96,7 @@ func (c *call) create() error {
 	}
 	if want.Once && podlogs.System.Started(want.Log) {
 		// This container must run only once, so refuse a second start. Nomad can start a finished container again when
-		// the Nomad client restarts. Nomad before 1.7.7 can also do so when the client registers again.
+		// the Nomad client restarts. Nomad before 1.7.7 can also do so when it updates its data about the client.
 		return errors.New(runtimespec.HasRun)
 	}
 	meta := metadata{}

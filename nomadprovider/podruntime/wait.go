@@ -29,7 +29,7 @@ type permission struct {
 	at time.Time
 }
 
-// await waits until the container may start, for at most [maxWait]. If that time is not enough, p.start is false. The
+// await waits up to [maxWait] for the permission to start a container. p.start is false if there is no permission. The
 // argument `allocation` is the directory of the Nomad allocation.
 func (c *call) await(name, allocation string, want *runtimespec.Container) (p permission, err error) {
 	run, err := podruns.System.Read(name)
