@@ -70,8 +70,8 @@ func lastEnd(pod *corev1.Pod, s *corev1.PodStatus) (end time.Time) {
 	return end
 }
 
-// sendDeadline sends the expiry time of the pod's activeDeadlineSeconds to the agent, once. It returns the retry delay
-// after a failure, or else 0.
+// sendDeadline sends the expiry time of the pod's activeDeadlineSeconds to the agent, unless the agent already has it.
+// It returns the retry delay after a failure, or else 0.
 func (c *Controller) sendDeadline(ctx context.Context, p *pass, s *corev1.PodStatus) (retryAfter time.Duration) {
 	deadline := sentDeadline{filesTarget(p), deadlineOf(p.pod, s).UTC()}
 	var sent sentDeadline

@@ -46,7 +46,7 @@ type podState struct {
 
 	// startFailures counts the failed attempts to start each container, by task name.
 	startFailures map[string]uint64
-	// done has the tasks whose final exit was already reported to the agent; see reportDone.
+	// done has the tasks for which reportDone has already called the agent.
 	done map[string]bool
 	// messages has the latest termination message of each container, by task name.
 	messages map[string]translate.Message

@@ -109,8 +109,8 @@ func hasRun(s corev1.ContainerStatus) bool {
 }
 
 // pullDuration estimates how long the image pulls took, or returns 0 if there were none. Nomad has no event for the end
-// of a pull. So this function uses the first start of a container as the end. Both times come from the Nomad client's
-// clock.
+// of a pull. So this function uses the first start of a container with a pulled image instead. Both times come from the
+// Nomad client's clock.
 func pullDuration(alloc *api.Allocation) time.Duration {
 	var begin, end time.Time
 	for _, task := range alloc.TaskStates {
