@@ -52,7 +52,7 @@ const (
 	// Warning is a success with a message for the user.
 	Warning Outcome = "warning"
 	Failure Outcome = "failure"
-	// Unknown means that the attempt could not be made. It does not change the result.
+	// Unknown means that the attempt could not be made. It counts as neither a success nor a failure.
 	Unknown Outcome = "unknown"
 )
 
