@@ -45,11 +45,9 @@ type Mode int
 const (
 	// Fresh means that the job is new and has no Variable yet.
 	Fresh Mode = iota
-	// Partial means that a required object or key was deleted. A running pod keeps its old value, as it would on a
-	// kubelet.
+	// Complete means that no required object or key is missing.
 	Complete
-	// Partial means that an object or key that the pod requires was deleted. As on the kubelet, a running pod keeps the
-	// last value.
+	// Partial means that a required object or key was deleted. A running pod keeps its old value, as on a kubelet.
 	Partial
 )
 
@@ -114,7 +112,8 @@ func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.
 	return out, next, nil
 }
 
-// missing reports whether an item refers to a ConfigMap or Secret that does not exist, even if the item is optional.
+// missing reports whether an item refers to a ConfigMap or Secret that does not exist. It must ignore Item.Optional:
+// envFrom marks all keys as optional, even if the pod requires the object.
 func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	switch {
 	case it.ConfigMap != nil:
