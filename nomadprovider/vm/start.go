@@ -64,8 +64,8 @@ func (v *VM) manageStarts(ctx context.Context) error {
 	}
 }
 
-// socketID returns an ID of the current qemu process, or "" if the socket vmspec.Start is missing. The ID is the
-// socket's modification time, because each qemu process creates the socket again.
+// socketID returns an ID of the current qemu process, or "" if qemu's start socket is missing. The ID is the socket's
+// modification time, because each qemu process creates the socket again.
 func (v *VM) socketID() string {
 	info, err := os.Lstat(v.path(vmspec.Start))
 	if err != nil {
