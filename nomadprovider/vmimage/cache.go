@@ -151,7 +151,7 @@ func (c *Cache) store(ctx context.Context, r io.Reader, size int64, want checksu
 	out := &sparse{f: f}
 	w := io.MultiWriter(content, want.writer(), out)
 	if size < 0 {
-		w = io.MultiWriter(w, &evictingWriter{c: c, ctx: ctx, out: out})
+		w = io.MultiWriter(w, &evictor{c: c, ctx: ctx, out: out})
 	}
 	if err := copyAll(ctx, w, r); err != nil {
 		return "", explainFull(err)

@@ -18,13 +18,13 @@ const (
 	// highThreshold is the usage of the file system, in percent, above which images are evicted. It is the default of
 	// the kubelet's imageGCHighThresholdPercent (pkg/kubelet/apis/config/v1beta1/defaults.go).
 	highThreshold = 85
-	// minImageAge is how long an unlocked image stays in the cache after its last use. This gives a restarted agent
-	// time to lock the images of its VMs again.
+	// minImageAge is how long an unlocked image stays in the cache after it was last requested. This gives a restarted
+	// agent time to lock the images of its VMs again.
 	minImageAge = time.Hour
 	// minPartialAge is how long the file of an unfinished download is safe from deletion after the last write, even if
 	// the file is not locked.
 	minPartialAge = time.Minute
-	// step is how much disk space an evictingWriter frees at a time, in bytes.
+	// step is how much disk space an evictor frees at a time, in bytes.
 	step = 64 << 20
 )
 
@@ -132,16 +132,16 @@ func (c *Cache) cleanUp() {
 	}
 }
 
-// evictingWriter writes a sparse file of unknown size. As the file grows, the writer evicts unused images to free disk
-// space. Holes in the file do not count as used space.
-type evictingWriter struct {
+// evictor frees disk space while a file of unknown size is written. It is an io.Writer that only watches the progress
+// of `out`. Holes in the file do not count as used space.
+type evictor struct {
 	c    *Cache
 	ctx  context.Context
 	out  *sparse
 	next int64 // free space again when out.data reaches this value
 }
 
-func (m *evictingWriter) Write(p []byte) (int, error) {
+func (m *evictor) Write(p []byte) (int, error) {
 	if m.out.data >= m.next {
 		m.next = m.out.data + step
 		if err := m.c.ensureSpace(m.ctx, step); err != nil {
