@@ -228,7 +228,7 @@ func (b *builder) deliverEnv(c *container, e *environment) {
 	}
 }
 
-// envTemplate returns a template that sets environment variables from the job's Nomad Variable.
+// envTemplate returns a template for the variables that the task's env block cannot express, such as Secret values.
 func (b *builder) envTemplate(env map[string]text) *api.Template {
 	var lines []string
 	var values []text

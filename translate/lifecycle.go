@@ -55,8 +55,8 @@ func HookRuns(h *corev1.LifecycleHandler, driver string) bool {
 }
 
 // rule returns the conditions for the container's start. Nomad starts all init containers at the same time. It starts
-// the main containers when the init containers have ended, except for sidecars. The result adds the stricter order of
-// the kubelet (pkg/kubelet/kuberuntime, computePodActions and startContainer):
+// the main containers after them. This function adds the stricter order of the kubelet (pkg/kubelet/kuberuntime,
+// computePodActions and startContainer):
 //   - Init containers start one after the other.
 //   - The container after a sidecar waits for the sidecar's startup probe.
 //   - The next container waits for the postStart hook of the previous one.
@@ -183,7 +183,7 @@ func (b *builder) restart(c *container) {
 }
 
 // Nomad restarts a task without a delay up to quickRestarts times in each restartInterval. After that, it waits for the
-// end of the interval.
+// end of the interval. A container that always crashes needs four: placeholder processes count as starts, too.
 const (
 	quickRestarts   = 4
 	restartInterval = 30 * time.Second

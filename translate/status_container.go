@@ -189,7 +189,7 @@ func (v *view) state(c *corev1.Container, ts *api.TaskState, id string, init boo
 	case taskDead:
 		return corev1.ContainerState{Terminated: v.ended(c, ts, id)}
 	}
-	// Nomad reports "pending" in three cases: before the first start, before a restart, and if the runtime blocks a
+	// The task is "pending" in three cases: before the first start, before a restart, and if the runtime blocks a
 	// restart.
 	failure := lastEvent(ts, append([]string{api.TaskTerminated}, startFailures...)...)
 	if t := v.termination(c, ts, id); t != nil && failure.Type == api.TaskTerminated {

@@ -126,8 +126,8 @@ type NodeProfile struct {
 	Network     NetworkMode
 	// MHzPerCore converts CPU cores to MHz, which is Nomad's unit for CPU.
 	MHzPerCore int
-	// MemoryOversubscription is true if memory_max is enabled in Nomad. Without it, a memory limit must equal the
-	// request.
+	// MemoryOversubscription is true if memory_max is enabled in Nomad. Without it, Nomad reserves a container's whole
+	// memory limit.
 	MemoryOversubscription bool
 	// Nomad is the lowest version among the Nomad servers and the clients of the node pool. It is empty if unknown. See
 	// [NodeProfile.NomadHas].
@@ -227,8 +227,8 @@ type Note struct {
 // Result is a translated pod.
 type Result struct {
 	Job *api.Job
-	// Items lists the references whose values must be stored in the job's Nomad Variable ([VariablePath]). It is empty
-	// if the job needs no Variable.
+	// Items lists the Secret and ConfigMap values that must be stored in the job's Nomad Variable ([VariablePath]). It
+	// is empty if the job needs no Variable.
 	Items []Item
 	// Files describes what the agent writes on the client. It is nil if the pod needs no files.
 	Files *Files

@@ -14,7 +14,7 @@ const (
 	// vmRootDisk is the VM's root disk.
 	vmRootDisk = "local/root.qcow2"
 	// vmUnusedDisk is an empty disk. It only satisfies the qemu driver's required option image_path. We attach the root
-	// disk ourselves, because the driver attaches its disk differently in each Nomad version.
+	// disk ourselves, because the ID of the driver's drive differs between Nomad versions.
 	vmUnusedDisk = "local/unused.qcow2"
 	// vmNoImage is the image name for an empty disk.
 	vmNoImage = "scratch"

@@ -28,7 +28,7 @@ type volume struct {
 	requested bool
 	// csi is true if the volume belongs to a CSI plugin of Nomad.
 	csi bool
-	// paths are the known directories of a Nomad host volume on the clients.
+	// paths has the directory of a Nomad host volume on each client.
 	paths []string
 	// subdir is the path of the volume relative to source, or empty.
 	subdir string
