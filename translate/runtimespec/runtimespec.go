@@ -136,8 +136,8 @@ func ParseLogName(name string) (uid, container string) {
 	return pod[strings.LastIndex(pod, "_")+1:], container
 }
 
-// SubPath is a file or directory in a volume. If Exists is true, the path must already exist. Otherwise, the runtime
-// creates missing directories.
+// SubPath is a file or directory in a volume. If Exists is true, the path must already exist. If Exists is false, the
+// runtime creates missing directories.
 type SubPath struct {
 	Path   string `json:"path"`
 	Exists bool   `json:"exists,omitempty"`
