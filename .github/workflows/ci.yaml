@@ -12,7 +12,7 @@ jobs:
     timeout-minutes: 150
     strategy:
       matrix:
-        command: [.ci/run, make test-long]
+        command: [.ci/run, make test-long, make release VERSION=v0.0.0-ci]
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6

@@ -34,7 +34,7 @@ for arch in $ARCHS; do
 	programs+=("$arch=$dir")
 done
 
-go -C tools/release run . -layout "$work/image" -name "$IMAGE:$VERSION" ${PUSH:+-push} "${programs[@]}"
+go -C tools/release run . -layout "$work/image" -name "$IMAGE:$VERSION" -push="${PUSH:-0}" "${programs[@]}"
 archive -f "$out/nomad-kubelet_${VERSION}_image.tar" -C "$work/image" blobs index.json oci-layout
 
 (cd "$out" && sha256sum nomad-kubelet* | tee SHA256SUMS)
