@@ -145,7 +145,7 @@ PersistentVolumes and their data. Run helm uninstall afterwards.`,
 			if len(plan) > 0 {
 				return fmt.Errorf("%d steps are left, such as %q: run the command again", len(plan), plan[0].Action)
 			}
-			fmt.Fprintln(cmd.OutOrStdout(), "Checked: no Node, Nomad job, Variable or token of this cluster is left.")
+			fmt.Fprintln(cmd.OutOrStdout(), "Checked: no Node, Nomad job, Variable or token of this installation is left.")
 			return nil
 		},
 	}

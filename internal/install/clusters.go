@@ -100,7 +100,7 @@ func connectionFix(err error) string {
 	case err == nil, errors.As(err, &response) && response.StatusCode() != http.StatusBadRequest:
 		return ""
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return "set NOMAD_CACERT to the CA of Nomad"
+		return fmt.Sprintf("set NOMAD_CACERT to the CA of Nomad (it is %q)", os.Getenv("NOMAD_CACERT"))
 	case errors.As(err, new(x509.HostnameError)):
 		return "set NOMAD_TLS_SERVER_NAME, for example to server.global.nomad"
 	case errors.As(err, &network) && network.Op != "dial":

@@ -31,6 +31,8 @@ const (
 	// key.
 	netbridge = "netbridge"
 	kubeProxy = "kube-proxy"
+	// fabricName is the name of the pod network in Consul.
+	fabricName = "default"
 	// localDNS is the name server on each client. It must match deploy/kubernetes/templates/config.yaml.
 	localDNS = "169.254.20.53"
 )
@@ -97,7 +99,7 @@ func (c *Clusters) connectNetwork(ctx context.Context, path string) (*network, e
 		return nil, fmt.Errorf("consul at %s: %w: check podNetwork.consulAddress and CONSUL_CACERT, "+
 			"and set CONSUL_HTTP_TOKEN to a management token", address, err)
 	}
-	n.consulACLs, n.registry = err == nil, registry.New(n.consul, "default")
+	n.consulACLs, n.registry = err == nil, registry.New(n.consul, fabricName)
 	return n, nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/controller"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -30,10 +32,16 @@ func (c *Clusters) planNetworkRemoval(ctx context.Context, p *Plan, cluster, val
 	}
 	set, err := c.kube.AppsV1().DaemonSets(c.kubectl.Namespace).Get(ctx, "netbridge-agent", metav1.GetOptions{})
 	found, err := exists(err)
-	if found && !force {
+	if found {
 		p.add("delete the devices and rules of the pod network from the Kubernetes nodes",
-			"Nodes that are not Ready keep them until they restart. --force skips this step.",
-			func() error { return n.cleanNodes(ctx, set) })
+			"Nodes that are not Ready keep them until they restart.", func() error {
+				err := n.cleanNodes(ctx, set)
+				if err != nil && force {
+					fmt.Fprintf(os.Stderr, "WARNING: some nodes keep the devices and rules until they restart: %v\n", err)
+					return nil
+				}
+				return err
+			})
 	}
 	err = cmp.Or(err, c.planDelete(ctx, p, agentSet, "deployment/netbridge-controller", "lease/netbridge-controller",
 		"secret/netbridge-agent", "secret/netbridge-controller", "clusterrole/"+policyAccount.role))
@@ -57,13 +65,38 @@ func (c *Clusters) planNetworkRemoval(ctx context.Context, p *Plan, cluster, val
 	for _, a := range accounts {
 		err = cmp.Or(err, c.planAccessRemoval(ctx, p, n.policyName(a)), n.planConsulAccessRemoval(p, n.policyName(a)))
 	}
-	p.add("delete the records of the pod network and the exported services from Consul", "", func() error {
-		_, err := n.consul.Catalog().Deregister(&consulapi.CatalogDeregistration{Node: "k8s-default"}, nil)
-		return cmp.Or(err, n.registry.DeleteAll(ctx))
-	})
+	p.add("delete the records of the pod network and the exported services from Consul", "",
+		func() error { return cmp.Or(n.deleteExports(), n.registry.DeleteAll(ctx)) })
 	p.add("delete Nomad namespace "+netbridge, "",
 		func() error { return errorOf(c.Nomad.Namespaces().Delete(netbridge, write(ctx, ""))) })
 	return err
+}
+
+// deleteExports deletes the instances that the netbridge controller has registered in Consul. It also deletes their
+// catalog node, unless somebody else uses it.
+func (n *network) deleteExports() error {
+	export, _ := n.values.Controller["export"].(map[string]any)
+	name, _ := export["node"].(string)
+	node, _, err := n.consul.Catalog().Node(cmp.Or(name, "k8s-"+fabricName), nil)
+	if node == nil {
+		return err
+	}
+	deregister := func(service string) error {
+		return errorOf(n.consul.Catalog().Deregister(
+			&consulapi.CatalogDeregistration{Node: node.Node.Node, ServiceID: service}, nil))
+	}
+	shared := false
+	for id, s := range node.Services {
+		if s.Meta[controller.MetaFabric] == fabricName {
+			err = cmp.Or(err, deregister(id))
+		} else {
+			shared = true
+		}
+	}
+	if shared || err != nil {
+		return err
+	}
+	return deregister("") // the whole node
 }
 
 // checkUnused returns an error if the pod network is used by a Nomad job that is not one of our pods.

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -16,7 +17,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-const virtualNodes = "--selector=" + translate.Domain + "/provided-by"
+const (
+	virtualNodeLabel = translate.Domain + "/provided-by"
+	virtualNodes     = "--selector=" + virtualNodeLabel
+)
 
 // get decodes the result of kubectl get.
 func (k Kubectl) get(ctx context.Context, into any, args ...string) error {
@@ -87,9 +91,12 @@ func nodeReady(n *corev1.Node) error {
 	return errors.New("not Ready: " + message)
 }
 
+// envValue matches the value of an environment variable in kubectl's JSON output.
+var envValue = regexp.MustCompile(`("name": "[^"]*",\s+"value": )"(?:[^"\\]|\\.)*"`)
+
 // Bundle writes a zip archive with the status, the configuration and the logs of the installation. It reads no
-// Secrets. It omits the specs of users' pods, because they can contain passwords. If a command fails, its file has the
-// error.
+// Secrets. It omits the specs of users' pods and the values of environment variables, because they can contain
+// passwords. If a command fails, its file has the error.
 func (k Kubectl) Bundle(ctx context.Context, to io.Writer) error {
 	archive := zip.NewWriter(to)
 	w, err := archive.Create("status.txt")
@@ -99,8 +106,10 @@ func (k Kubectl) Bundle(ctx context.Context, to io.Writer) error {
 	commands := map[string][]string{
 		"version.txt":  {"version"},
 		"nodes.txt":    {"describe", "nodes", virtualNodes},
-		"objects.yaml": {"get", "deployments,configmaps,pods", "--selector=" + Selector, "-o=yaml"},
-		"logs.txt":     {"logs", "--selector=" + Selector, "--prefix", "--ignore-errors", "--tail=10000"},
+		"objects.json": {"get", "deployments,configmaps,pods", "--selector=" + Selector, "-o=json"},
+		"netbridge.txt": {"logs", "--selector=app.kubernetes.io/name=" + netbridge, "--prefix", "--ignore-errors",
+			"--tail=1000"},
+		"logs.txt": {"logs", "--selector=" + Selector, "--prefix", "--ignore-errors", "--tail=10000"},
 	}
 	for file, args := range commands {
 		if err == nil {
@@ -108,7 +117,7 @@ func (k Kubectl) Bundle(ctx context.Context, to io.Writer) error {
 		}
 		if err == nil {
 			out, _ := k.Command(ctx, args...).CombinedOutput()
-			_, err = w.Write(out)
+			_, err = w.Write(envValue.ReplaceAll(out, []byte(`$1"hidden"`)))
 		}
 	}
 	return errors.Join(err, archive.Close())

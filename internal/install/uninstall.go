@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"regexp"
 	"slices"
@@ -17,7 +18,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -33,23 +33,27 @@ func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p 
 		return nil, err
 	}
 	running, err := c.isRunning(ctx, cfg)
-	err = cmp.Or(err, c.planDrain(ctx, &p, cfg, running && !force), c.planAccessRemoval(ctx, &p, c.aclName()),
-		c.planJobRemoval(ctx, &p, cfg, running || force),
-		c.planNetworkRemoval(ctx, &p, cmp.Or(cfg.Cluster, c.id), values, force))
+	cluster := cmp.Or(cfg.Cluster, c.id)
+	err = cmp.Or(err, c.planDrain(ctx, &p, cfg, running, force), c.planAccessRemoval(ctx, &p, c.aclName()),
+		c.planJobRemoval(ctx, &p, cluster, running || force), c.planNetworkRemoval(ctx, &p, cluster, values, force))
 	return p, err
 }
 
-func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, drain bool) error {
+func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, running, force bool) error {
+	all, err := c.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{LabelSelector: virtualNodeLabel})
+	if err != nil {
+		return err
+	}
 	var nodes []string
-	for _, vn := range cfg.VirtualNodes {
-		n, err := c.kube.CoreV1().Nodes().Get(ctx, vn.Name, metav1.GetOptions{})
-		if ok, err := exists(err); err != nil {
-			return err
-		} else if ok && n.Annotations[node.AnnotationProvider] != "" {
+	for _, n := range all.Items {
+		if slices.ContainsFunc(cfg.VirtualNodes, func(vn config.VirtualNode) bool { return vn.Name == n.Name }) {
 			nodes = append(nodes, n.Name)
+		} else if nodeReady(&n) != nil && !force { // a Ready node belongs to another nomad-kubelet
+			return fmt.Errorf("virtual node %s is not in the values file, and cannot be drained: "+
+				"if it is no longer needed, run kubectl delete node %[1]s", n.Name)
 		}
 	}
-	if drain && len(nodes) > 0 {
+	if running && !force && len(nodes) > 0 {
 		args := append([]string{"drain", "--ignore-daemonsets", "--delete-emptydir-data", "--force"}, nodes...)
 		cmd := c.kubectl.Command(ctx, args...)
 		cmd.Stderr = os.Stderr // shows why the drain waits
@@ -99,57 +103,87 @@ func (c *Clusters) isRunning(ctx context.Context, cfg *config.Config) (bool, err
 	return d.Status.ReadyReplicas > 0, err
 }
 
-// planJobRemoval plans to delete this cluster's Nomad jobs and Variables. Unless other Kubernetes clusters need them,
-// the plan also deletes the agents and the Nomad namespaces.
-func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cfg *config.Config, mayDeletePods bool) error {
+// remainder describes what stays in Nomad after this cluster's jobs and Variables are deleted.
+type remainder struct {
+	// namespaces has the Nomad namespaces that are not empty.
+	namespaces map[string]bool
+	// hasAgent is true if the agent's job exists. otherPods is true if another Kubernetes cluster has pods.
+	hasAgent, otherPods bool
+}
+
+// planOwnJobRemoval adds the steps that delete this cluster's Nomad jobs and Variables.
+func (c *Clusters) planOwnJobRemoval(ctx context.Context, p *Plan, cluster string, mayDeletePods bool) (
+	remainder, error) {
+	rest := remainder{namespaces: map[string]bool{}}
 	jobs, _, jobsErr := c.Nomad.Jobs().List(query(ctx, "*"))
 	variables, _, variablesErr := c.Nomad.Variables().List(query(ctx, "*"))
-	policies, _, policiesErr := c.Nomad.ACLPolicies().List(query(ctx, ""))
-	if err := cmp.Or(jobsErr, variablesErr, policiesErr); err != nil {
-		return err
-	}
-	shared := slices.ContainsFunc(policies, func(p *api.ACLPolicyListStub) bool {
-		return p.Description == description && p.Name != c.aclName()
-	})
-	cluster := cmp.Or(cfg.Cluster, c.id)
 	ours := func(jobID string) bool {
 		_, _, ok := translate.Owner(cluster, jobID)
 		return ok
 	}
-	used, hasAgent := map[string]bool{}, false // used marks namespaces with jobs or Variables that are not ours
 	for _, j := range jobs {
 		switch {
 		case ours(j.ID) && !mayDeletePods:
-			return fmt.Errorf("pod %s has a Nomad job, but no ready nomad-kubelet can drain it: "+
+			return rest, fmt.Errorf("pod %s has a Nomad job, but no ready nomad-kubelet can drain it: "+
 				"to delete all pods without a drain, add --force", j.Name)
 		case ours(j.ID):
 			p.add("delete the Nomad job of pod "+j.Name, "", func() error { return c.purge(ctx, j.Namespace, j.ID) })
 		case strings.HasPrefix(j.ID, accelerator.JobIDPrefix(cluster)):
 			p.add("delete Nomad job "+j.ID, "", func() error { return c.purge(ctx, j.Namespace, j.ID) })
 		case j.ID == agentapi.Job && j.Namespace == agentapi.Namespace:
-			hasAgent = true
+			rest.hasAgent = true
 		default:
-			used[j.Namespace], shared = true, shared || podJob.MatchString(j.ID)
+			rest.namespaces[j.Namespace], rest.otherPods = true, rest.otherPods || podJob.MatchString(j.ID)
 		}
 	}
 	for _, v := range variables {
 		if !ours(strings.TrimPrefix(v.Path, translate.VariablePath(""))) {
-			used[v.Namespace] = true
+			rest.namespaces[v.Namespace] = true
 			continue
 		}
 		p.add("delete Nomad Variable "+v.Path, "",
 			func() error { return errorOf(c.Nomad.Variables().Delete(v.Path, write(ctx, v.Namespace))) })
 	}
-	if shared {
+	return rest, cmp.Or(jobsErr, variablesErr)
+}
+
+// planJobRemoval adds the steps that delete this cluster's Nomad jobs and Variables. Unless other Kubernetes clusters
+// need them, the steps also delete the agents and the empty Nomad namespaces.
+func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cluster string, mayDeletePods bool) error {
+	rest, err := c.planOwnJobRemoval(ctx, p, cluster, mayDeletePods)
+	policies, _, policiesErr := c.Nomad.ACLPolicies().List(query(ctx, ""))
+	volumes, _, volumesErr := c.Nomad.CSIVolumes().List(query(ctx, "*"))
+	if err := cmp.Or(err, policiesErr, volumesErr); err != nil {
+		return err
+	}
+	if mayDeletePods && len(*p) > 0 {
+		// A pod that tolerates all taints can replace a drained pod. Its job does not exist yet, so list the jobs again.
+		p.add("delete the Nomad jobs of pods that have started meanwhile", "", func() error {
+			var late Plan
+			_, err := c.planOwnJobRemoval(ctx, &late, cluster, true)
+			return cmp.Or(err, late.Run(io.Discard, true))
+		})
+	}
+	if rest.otherPods || slices.ContainsFunc(policies, func(p *api.ACLPolicyListStub) bool {
+		return p.Description == description && p.Name != c.aclName()
+	}) {
 		return nil
 	}
-	if hasAgent {
+	// Nomad refuses to delete a namespace that has volumes.
+	for _, v := range volumes {
+		rest.namespaces[v.Namespace] = true
+	}
+	hostVolumes, _, _ := c.Nomad.HostVolumes().List(nil, query(ctx, "*")) // may fail before Nomad 1.10, which has none
+	for _, v := range hostVolumes {
+		rest.namespaces[v.Namespace] = true
+	}
+	if rest.hasAgent {
 		p.add("delete Nomad job "+agentapi.Job, "No other Kubernetes cluster uses it.",
 			func() error { return c.removeAgents(ctx, agentapi.Namespace, agentapi.Job, translate.AgentMeta) })
 	}
 	namespaces, _, err := c.Nomad.Namespaces().List(query(ctx, ""))
 	for _, ns := range namespaces {
-		if ns.Description == description && !used[ns.Name] {
+		if ns.Description == description && !rest.namespaces[ns.Name] {
 			p.add("delete Nomad namespace "+ns.Name, "",
 				func() error { return errorOf(c.Nomad.Namespaces().Delete(ns.Name, write(ctx, ""))) })
 		}

@@ -114,7 +114,7 @@ func (s *Server) Run(ctx context.Context) error {
 	addr := net.JoinHostPort(s.o.Config.Address, strconv.Itoa(s.o.Port))
 	ln, err := (&net.ListenConfig{}).Listen(ctx, "tcp", addr)
 	if err != nil {
-		return fmt.Errorf("kubelet API of node %q: listen on %s: %w", s.o.Node, addr, err)
+		return fmt.Errorf("kubelet API of node %q: listen on %s: %w: change kubelet.port", s.o.Node, addr, err)
 	}
 	return s.Serve(ctx, ln)
 }

@@ -223,7 +223,7 @@ func (n *Node) build() (node *corev1.Node, recheck time.Duration) {
 		ObjectMeta: metav1.ObjectMeta{
 			Name:        c.Name,
 			Labels:      labels(c.Name, c.NodePool, n.o.Region, c.Network, sum, c.Labels),
-			Annotations: map[string]string{AnnotationProvider: "nomad"},
+			Annotations: map[string]string{annotationProvider: "nomad"},
 		},
 		Status: status,
 	}, ready.recheck

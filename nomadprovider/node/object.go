@@ -22,8 +22,8 @@ const (
 	// labelKVM shows how many Nomad clients run VMs with KVM: "true" (all), "some" or "false" (none).
 	labelKVM = translate.Domain + "/kvm"
 
-	// AnnotationProvider identifies a Node that this program registered.
-	AnnotationProvider = translate.Domain + "/provider"
+	// annotationProvider identifies a Node that this program registered.
+	annotationProvider = translate.Domain + "/provider"
 	// annotationTaints lists the taints that nomad-kubelet added to the Node. nomad-kubelet removes a listed taint when
 	// the taint is no longer in the configuration.
 	annotationTaints = translate.Domain + "/applied-taints"
@@ -31,7 +31,7 @@ const (
 
 // managed reports whether the Node is a virtual node. nomad-kubelet must not change other Nodes.
 func managed(n *corev1.Node) bool {
-	return n.Labels[labelType] == labelTypeValue || n.Annotations[AnnotationProvider] != ""
+	return n.Labels[labelType] == labelTypeValue || n.Annotations[annotationProvider] != ""
 }
 
 // labels returns the labels of the Node. Configured labels override the default labels, except for "type" and

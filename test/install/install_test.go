@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	consulapi "github.com/hashicorp/consul/api"
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
@@ -59,6 +60,11 @@ func TestInstall(t *testing.T) {
 		s.testUninstall(t)
 		s.expect(t, state, before)
 	})
+	step("install again, and uninstall without a drain", func(t *testing.T) {
+		s.follow(t, "Install")
+		s.testForcedUninstall(t)
+		s.expect(t, state, before)
+	})
 }
 
 var from = flag.String("from", "", "Git revision for TestUpgradeFrom")
@@ -97,6 +103,7 @@ func (s *site) testBadInput(t *testing.T) {
 		"NOMAD_TOKEN=":                                     "NOMAD_TOKEN",
 		"NOMAD_TOKEN=11111111-2222-3333-4444-555555555555": "NOMAD_TOKEN",
 		"NOMAD_CACERT=":                                    "set NOMAD_CACERT",
+		"NOMAD_CACERT=$NOMAD_CLIENT_CERT":                  "set NOMAD_CACERT.*global-cli-nomad.pem",
 		"NOMAD_TLS_SERVER_NAME=":                           "NOMAD_TLS_SERVER_NAME",
 		"NOMAD_CLIENT_CERT= NOMAD_CLIENT_KEY=":             "NOMAD_CLIENT_CERT",
 		"KUBECONFIG=/none":                                 "KUBECONFIG",
@@ -115,7 +122,8 @@ func (s *site) testBadInput(t *testing.T) {
 func (s *site) testInstall(t *testing.T) {
 	begin := time.Now()
 	s.follow(t, "Install")
-	if n, took := len(s.commands(t, "Install")), time.Since(begin); n > 6 || took > 5*time.Minute {
+	n := len(strings.Split(strings.Join(s.commands(t, "Install"), "&&"), "&&"))
+	if took := time.Since(begin); n > 6 || took > 5*time.Minute {
 		t.Errorf("%d commands took %s, want at most 6 commands and 5 minutes", n, took)
 	}
 	s.expect(t, "nomad-kubelet client-setup", "Nothing to change")
@@ -127,6 +135,7 @@ func (s *site) testInstall(t *testing.T) {
 	s.expect(t, "kubectl nomad status", "(?s)ok +template function_denylist.* 0 unknown")
 	s.expect(t, "kubectl nomad status -o json", `(?s)^\{.*"ok".*\}$`)
 	s.expect(t, "! NOMAD_TOKEN=$("+readToken+") nomad job status -namespace default", "Permission denied")
+	s.expect(t, "! NOMAD_TOKEN=$("+readToken+") nomad-kubelet nomad-setup --apply", "^.*too few permissions.*$")
 }
 
 const readToken = "kubectl -n nomad-kubelet get secret nomad-kubelet-nomad -o jsonpath='{.data.token}' | base64 -d"
@@ -134,6 +143,9 @@ const readToken = "kubectl -n nomad-kubelet get secret nomad-kubelet-nomad -o js
 func (s *site) testDaemonSets(t *testing.T) {
 	const pods = "kubectl get pods -l app=everywhere "
 	s.expect(t, pods+"--field-selector spec.nodeName=nomad,status.phase=Pending", "UnsupportedByNomad")
+	// The DaemonSet has created one pod for each of the two nodes, and no replacements.
+	s.expect(t, "kubectl get events -o name --field-selector reason=SuccessfulCreate,involvedObject.name=everywhere | wc -l",
+		"^2$")
 	patches := regexp.MustCompile(`kubectl .* patch daemonset .*`).FindAllString(s.sh(t, "kubectl nomad status"), -1)
 	if len(patches) != 1 || !strings.Contains(patches[0], "special") {
 		t.Fatalf("got %q, want one patch that keeps the affinity", patches)
@@ -152,6 +164,7 @@ func (s *site) testRotate(t *testing.T) {
 	must(t, s.Start(t.Context(), devcluster.Nomad))
 	s.sh(t, ownPods("wait pods --for=condition=Ready=false --timeout=2m"))
 	s.expect(t, "! nomad-kubelet uninstall", "add --force")
+	s.expect(t, "! kubectl nomad test --timeout=5s -o json 2>/dev/null", `(?s)^\{.*"nomad".*"fail".*NOMAD_CACERT.*\}$`)
 	out := s.follow(t, "Rotate the token and the certificates")
 	deletions := regexp.MustCompile(`(nomad|consul) acl token delete .+`).FindAllString(out, -1)
 	s.expect(t, strings.Join(deletions, "\n")+"\n", `^(.*deleted.*\n?){6}$`)
@@ -173,6 +186,7 @@ func (s *site) testChange(t *testing.T) {
     taints: [{key: nomad-kubelet.io/provider, value: second, effect: NoSchedule}]
     limits: {cpu: 2, memory: 4Gi, pods: 10}
     burst: {namespaceSelector: {}, after: 1m}
+env: [{name: OTEL_EXPORTER_OTLP_HEADERS, value: 'key="a",password=hunter2'}]
 END`)
 	s.follow(t, "Change the configuration")
 	s.expect(t, "kubectl nomad status", `(?s)ok +Node second.*ok +permissions for bursting`)
@@ -202,6 +216,7 @@ func (s *site) testBundle(t *testing.T) {
 	}
 	for text, want := range map[string]bool{
 		"became leader": true, "virtualNodes": true, "counter-": true, "CNI plugins": true,
+		"OTEL_EXPORTER_OTLP_HEADERS": true, "netbridge-controller": true,
 		"hunter2": false, "PRIVATE KEY": false, s.sh(t, readToken): false,
 	} {
 		if strings.Contains(all, text) != want {
@@ -216,7 +231,16 @@ func (s *site) testUninstall(t *testing.T) {
 	s.sh(t, "nomad job run -detach "+s.root+"/test/install/testdata/plain.nomad.hcl")
 	s.expect(t, "! nomad-kubelet uninstall", "job plain .* uses the pod network")
 	s.sh(t, "nomad job stop -detach -purge plain")
+	s.sh(t, `echo '{"apiVersion": "v1", "kind": "Node",
+		"metadata": {"name": "former", "labels": {"nomad-kubelet.io/provided-by": "nomad"}}}' | kubectl create -f -`)
+	s.expect(t, "! nomad-kubelet uninstall --apply", "kubectl delete node former")
+	s.sh(t, "kubectl delete node former")
 	s.expect(t, "nomad-kubelet uninstall", "Nothing was changed")
+	// This pod gets a replacement on the same node during the drain.
+	s.sh(t, `kubectl create deployment stubborn --image=busybox:1.36 --replicas=0 -- sleep 1000
+		kubectl patch deployment stubborn -p '{"spec": {"replicas": 1, "template": {"spec": {"nodeName": "nomad",
+			"terminationGracePeriodSeconds": 5}}}}'
+		kubectl rollout status deployment/stubborn --timeout=2m`)
 	// A nomad-kubelet that is killed during its test of KVM leaves the test's job. Only ours must be deleted.
 	nomad, err := s.NomadClient()
 	must(t, err)
@@ -249,4 +273,24 @@ func (s *site) testUninstall(t *testing.T) {
 	s.follow(t, "Uninstall")
 	s.expect(t, "! "+leftovers, "^$")
 	s.expect(t, fmt.Sprintf("ip link show master nkdev%d", portBase), "^$")
+}
+
+// testForcedUninstall uninstalls while pods run. It must clean the Kubernetes nodes, and keep foreign Consul services.
+func (s *site) testForcedUninstall(t *testing.T) {
+	s.sh(t, "kubectl rollout status deployment/counter --timeout=3m")
+	s.expect(t, "consul catalog services", "counter--default")
+	consul, err := consulapi.NewClient(consulapi.DefaultConfig())
+	must(t, err)
+	_, err = consul.Catalog().Register(&consulapi.CatalogRegistration{
+		Node: "k8s-default", SkipNodeUpdate: true, Service: &consulapi.AgentService{Service: "foreign"},
+	}, nil)
+	must(t, err)
+	if out := s.sh(t, "nomad-kubelet uninstall --apply --force"); strings.Contains(out, "drain Node") ||
+		strings.Contains(out, "WARNING") {
+		t.Errorf("got a drain or a warning:\n%s", out)
+	}
+	s.expect(t, "consul catalog services", "^consul\nforeign$")
+	_, err = consul.Catalog().Deregister(&consulapi.CatalogDeregistration{Node: "k8s-default"}, nil)
+	must(t, err)
+	s.follow(t, "Uninstall")
 }

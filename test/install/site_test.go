@@ -21,7 +21,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/hashicorp/nomad/api"
 	"github.com/vishvananda/netns"
 
@@ -97,6 +99,12 @@ func (s *site) release(t *testing.T, source, version string) {
 	command = strings.NewReplacer("registry.example.com", s.registry, "v0.1.0", version).Replace(command)
 	s.sh(t, fmt.Sprintf("%s -C %s ARCHS=%s RELEASE_FLAGS= DIST=%s", command, source, runtime.GOARCH, dist))
 	s.sh(t, "tar --strip-components=1 -xf "+dist+"/*.tar.gz; cd "+dist+"; sha256sum --check SHA256SUMS")
+	// The archive must have the image that was pushed.
+	tag, err := name.NewTag(s.registry + "/nomad-kubelet:" + version)
+	must(t, err)
+	pushed, err := remote.Head(tag)
+	must(t, err)
+	s.sh(t, "tar -xOf "+dist+"/*_image.tar index.json | grep -q "+pushed.Digest.String())
 	s.sh(t, "grep -q k8s.io/client-go sbom/nomad-kubelet.cdx.json")
 }
 
