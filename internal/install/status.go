@@ -91,8 +91,9 @@ func nodeReady(n *corev1.Node) error {
 	return errors.New("not Ready: " + message)
 }
 
-// envValue matches the value of an environment variable in kubectl's JSON output.
-var envValue = regexp.MustCompile(`("name": "[^"]*",\s+"value": )"(?:[^"\\]|\\.)*"`)
+// envValue matches the value of an environment variable in kubectl's JSON output. It also matches the annotation in
+// which kubectl apply stores a copy of the object.
+var envValue = regexp.MustCompile(`("name": "[^"]*",\s+"value": |/last-applied-configuration": )"(?:[^"\\]|\\.)*"`)
 
 // Bundle writes a zip archive with the status, the configuration and the logs of the installation. It reads no
 // Secrets. It omits the specs of users' pods and the values of environment variables, because they can contain

@@ -34,26 +34,25 @@ func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p 
 	}
 	running, err := c.isRunning(ctx, cfg)
 	cluster := cmp.Or(cfg.Cluster, c.id)
-	err = cmp.Or(err, c.planDrain(ctx, &p, cfg, running, force), c.planAccessRemoval(ctx, &p, c.aclName()),
+	err = cmp.Or(err, c.planDrain(ctx, &p, cfg, running && !force), c.planAccessRemoval(ctx, &p, c.aclName()),
 		c.planJobRemoval(ctx, &p, cluster, running || force), c.planNetworkRemoval(ctx, &p, cluster, values, force))
 	return p, err
 }
 
-func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, running, force bool) error {
+func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, drain bool) error {
 	all, err := c.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{LabelSelector: virtualNodeLabel})
 	if err != nil {
 		return err
 	}
 	var nodes []string
 	for _, n := range all.Items {
-		if slices.ContainsFunc(cfg.VirtualNodes, func(vn config.VirtualNode) bool { return vn.Name == n.Name }) {
-			nodes = append(nodes, n.Name)
-		} else if nodeReady(&n) != nil && !force { // a Ready node belongs to another nomad-kubelet
+		if !slices.ContainsFunc(cfg.VirtualNodes, func(vn config.VirtualNode) bool { return vn.Name == n.Name }) {
 			return fmt.Errorf("virtual node %s is not in the values file, and cannot be drained: "+
 				"if it is no longer needed, run kubectl delete node %[1]s", n.Name)
 		}
+		nodes = append(nodes, n.Name)
 	}
-	if running && !force && len(nodes) > 0 {
+	if drain && len(nodes) > 0 {
 		args := append([]string{"drain", "--ignore-daemonsets", "--delete-emptydir-data", "--force"}, nodes...)
 		cmd := c.kubectl.Command(ctx, args...)
 		cmd.Stderr = os.Stderr // shows why the drain waits
@@ -73,7 +72,11 @@ func (c *Clusters) planDelete(ctx context.Context, p *Plan, objects ...string) e
 	found, err := c.kubectl.Output(ctx, append([]string{"get", "--ignore-not-found", "-o=name"}, objects...)...)
 	for object := range strings.FieldsSeq(string(found)) {
 		p.add("delete "+object, "", func() error {
-			return errorOf(c.kubectl.Output(ctx, "delete", "--cascade=foreground", "--ignore-not-found", object))
+			_, err := c.kubectl.Output(ctx, "delete", "--cascade=foreground", "--ignore-not-found", "--timeout=5m", object)
+			if err != nil {
+				return fmt.Errorf("%w: if a pod on an unreachable node is Terminating, delete it with --force", err)
+			}
+			return nil
 		})
 	}
 	return err

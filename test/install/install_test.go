@@ -204,6 +204,8 @@ func (s *site) testUpgrade(t *testing.T) {
 }
 
 func (s *site) testBundle(t *testing.T) {
+	s.sh(t, "kubectl -n nomad-kubelet annotate deployment nomad-kubelet "+
+		`kubectl.kubernetes.io/last-applied-configuration='{"env": "hunter2"}'`)
 	s.follow(t, "Report a problem")
 	archive, err := zip.OpenReader(s.dir + "/support.zip")
 	must(t, err)
