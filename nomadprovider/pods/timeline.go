@@ -73,7 +73,8 @@ func (c *Controller) takeTimeline(uid types.UID) (t timeline) {
 
 // endTimeline exports the metrics and the trace of a pod's start, once the pod is no longer pending.
 func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
-	if status.Phase == corev1.PodPending || p.pod.DeletionTimestamp != nil { // Controller.forget exports the trace of a deleted pod
+	// Controller.forget exports the trace of a deleted pod.
+	if status.Phase == corev1.PodPending || p.pod.DeletionTimestamp != nil {
 		return
 	}
 	t, now := c.takeTimeline(p.pod.UID), c.Clock.Now()
