@@ -111,7 +111,7 @@ func (c *Cluster) inPodNetwork(ctx context.Context) error {
 	return errors.New("no Nomad client is in the pod network yet")
 }
 
-// shareImages copies the demo's images to the regular node, because its containerd might be unable to reach the registry.
+// shareImages copies the demo's images to the regular node, whose containerd might not reach the registry.
 func (c *Cluster) shareImages(ctx context.Context) error {
 	return c.step("images for "+OnPremNode, func() (string, error) {
 		file := filepath.Join(c.opts.Dir, "run", "images.tar")

@@ -74,7 +74,7 @@ func (c *Clusters) planDelete(ctx context.Context, p *Plan, objects ...string) e
 		p.add("delete "+object, "", func() error {
 			_, err := c.kubectl.Output(ctx, "delete", "--cascade=foreground", "--ignore-not-found", "--timeout=5m", object)
 			if err != nil {
-				return fmt.Errorf("%w: if a pod on an unreachable node is Terminating, delete it with --force", err)
+				return fmt.Errorf("%w: if a pod stays Terminating, run kubectl delete pod --force", err)
 			}
 			return nil
 		})
