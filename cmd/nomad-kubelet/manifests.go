@@ -254,8 +254,7 @@ func addKeys(to map[string]translate.Keys, meta metav1.ObjectMeta, keys []string
 	to[ns][meta.Name] = slices.Compact(keys)
 }
 
-// inputs returns a copy of the given Inputs for a pod in the namespace. It sets the ConfigMaps and Secrets of that
-// namespace, and the Services of all namespaces.
+// inputs returns a copy of `in` with the ConfigMaps and Secrets of one namespace, and the Services of all namespaces.
 func (m *manifests) inputs(in translate.Inputs, namespace string) translate.Inputs {
 	in.ConfigMaps, in.BinaryKeys, in.Secrets = m.configMaps[namespace], m.binary[namespace], m.secrets[namespace]
 	in.Services = slices.Clone(m.services)
