@@ -40,8 +40,8 @@ type Config struct {
 	LogFormat string `json:"logFormat,omitempty"`
 	// Volumes configures PersistentVolumes.
 	Volumes Volumes `json:"volumes,omitempty"`
-	// OrphanGuard is how long nomad-kubelet waits before it deletes Nomad jobs, if the pods of many jobs vanish at
-	// once. The delay protects the jobs when the API server has lost its data or was restored from a backup.
+	// OrphanGuard is a safety delay. If many pods vanish at once, the API server may have lost data. nomad-kubelet then
+	// waits this long before it deletes their Nomad jobs, so that you can restore the data.
 	OrphanGuard metav1.Duration `json:"orphanGuard,omitempty"`
 }
 
@@ -92,7 +92,7 @@ type VirtualNode struct {
 	// Network is the Nomad network mode: bridge, host, or cni/NAME. The pod network (docs/networking.md) is
 	// cni/netbridge.
 	Network translate.NetworkMode `json:"network,omitempty"`
-	// NetworkPolicies restricts pods to the Nomad clients that enforce Kubernetes NetworkPolicies. It requires the
+	// NetworkPolicies makes Nomad place pods only on clients that enforce Kubernetes NetworkPolicies. It requires the
 	// network cni/netbridge. The Helm chart sets it.
 	NetworkPolicies bool `json:"networkPolicies,omitempty"`
 	// Labels is a map of additional labels for the Node.
@@ -103,7 +103,8 @@ type VirtualNode struct {
 	// Limits caps the capacity of the Node, for example {cpu: 64, memory: 256Gi, pods: 200}. kube-scheduler compares
 	// this capacity with the requests of pods. Default: the capacity of the node pool.
 	Limits Limits `json:"limits,omitempty"`
-	// Burst lets pods run on this node when the regular nodes are full. It requires limits for cpu, memory and pods.
+	// Burst lets pods run on this node when the regular nodes are full. You must also set this node's limits.cpu,
+	// limits.memory and limits.pods.
 	Burst *Burst `json:"burst,omitempty"`
 	// PodsPerClient is the number of pods that each Nomad client adds to the Node's capacity.
 	PodsPerClient int `json:"podsPerClient,omitempty"`
