@@ -198,8 +198,8 @@ func (c *Cluster) allocations() []string {
 	return ids
 }
 
-// deleteNode deletes the virtual node and the RuntimeClasses from an existing Kubernetes
-// cluster.
+// deleteNode deletes the virtual node and our RuntimeClasses from Kubernetes. It does nothing if this package started
+// Kubernetes itself.
 func (c *Cluster) deleteNode(ctx context.Context) error {
 	if c.ownKubernetes() || !exists(c.KubeconfigFile()) {
 		return nil

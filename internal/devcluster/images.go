@@ -103,18 +103,17 @@ func (c *Cluster) LoadImages(ctx context.Context, archive string) error {
 	return nil
 }
 
-// ImportImage creates an image in Nomad's Docker from a tar archive of its root file system.
+// ImportImage creates an image in the cluster's Docker engine. `files` is a tar archive of the root file system.
 func (c *Cluster) ImportImage(ctx context.Context, name string, files io.Reader) error {
 	return c.engine().importImage(ctx, name, files)
 }
 
-// RemoveImage removes an image from Nomad's Docker.
+// RemoveImage removes an image from the cluster's Docker engine.
 func (c *Cluster) RemoveImage(ctx context.Context, name string) error {
 	return c.engine().do(ctx, http.MethodDelete, "/images/"+name+"?force=1", nil, &[]any{})
 }
 
-// ImageLabel returns a label of an image in Nomad's Docker, or "" if the image does not
-// exist.
+// ImageLabel returns a label of an image in the cluster's Docker engine, or "" if the image does not exist.
 func (c *Cluster) ImageLabel(ctx context.Context, image, label string) string {
 	var out struct {
 		Config struct{ Labels map[string]string }

@@ -48,9 +48,11 @@ func (c *Cluster) createPodBridge(ctx context.Context) error {
 	return createBridge(ctx, c.bridge(), netip.PrefixFrom(subnet.Addr().Next(), subnet.Bits()))
 }
 
-// nodeIP returns the address of the virtual nodes, which is the address of the pods' bridge. Only pods and this
-// machine can reach it. Loopback would not work, because the API server refuses to connect to a kubelet on a loopback
-// address (Kubernetes' pkg/registry/core/node/strategy.go, isProxyableHostname).
+// nodeIP returns the IP address that all virtual nodes share. It is this machine's address in the pod subnet, so only
+// pods and this machine can reach it.
+//
+// The API server refuses to connect to a kubelet on a loopback address, so 127.0.0.1 would not work
+// (pkg/registry/core/node/strategy.go, isProxyableHostname).
 func (c *Cluster) nodeIP() string { return netip.MustParsePrefix(c.podSubnet()).Addr().Next().String() }
 
 // KubeletAddress returns the address of the first virtual node's kubelet API. Do not use it with an external
@@ -121,8 +123,8 @@ var sharedChains = []string{
 	"CNI-FORWARD", "NOMAD-ADMIN", "CNI-HOSTPORT-DNAT", "CNI-HOSTPORT-MASQ", "CNI-HOSTPORT-SETMARK", "CNI-ADMIN",
 }
 
-// obsoleteRules finds the rules and chains of a pod subnet in the output of iptables-save. It returns the iptables
-// arguments that delete them. If this is the machine's last cluster, unused [sharedChains] are included.
+// obsoleteRules returns the iptables arguments that delete the rules and chains of a pod subnet. `save` is the output
+// of iptables-save.
 func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string {
 	type rule struct {
 		chain string
@@ -186,6 +188,7 @@ func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string 
 		commands = append(commands, []string{"-F", chain})
 		deleteChains = append(deleteChains, []string{"-X", chain})
 	}
+	// Keep the shared chains if another dev cluster runs on this machine, or if other pods still use them.
 	if !onlyCluster || sharedInUse(remaining) {
 		return append(commands, deleteChains...)
 	}
@@ -203,8 +206,9 @@ func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string 
 	return append(commands, deleteChains...)
 }
 
-// sharedInUse reports whether other pods on this machine have rules in [sharedChains]. `remaining` is the number of
-// rules in each chain, without this cluster's rules. The function ignores one permanent rule in CNI-FORWARD.
+// sharedInUse reports whether pods outside this cluster use [sharedChains]. `remaining` has the number of rules that
+// stay in each chain after this cluster's rules are deleted.
 func sharedInUse(remaining map[string]int) bool {
+	// Even without pods, CNI-FORWARD has one rule: the firewall plugin's jump to NOMAD-ADMIN or CNI-ADMIN.
 	return remaining["CNI-FORWARD"] > 1 || remaining["NOMAD-ADMIN"] > 0 || remaining["CNI-HOSTPORT-DNAT"] > 0
 }

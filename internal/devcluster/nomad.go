@@ -62,8 +62,9 @@ func (c *Cluster) nomadURL(port int) string {
 	return fmt.Sprintf("http://127.0.0.1:%d", port)
 }
 
-// nomadContains checks that the response of a Nomad agent contains text. It sends no token.
-func (c *Cluster) nomadContains(ctx context.Context, port int, path, text string) error {
+// nomadContains sends a GET request to Nomad, without a token. It returns an error unless the response contains the
+// string `want`.
+func (c *Cluster) nomadContains(ctx context.Context, port int, path, want string) error {
 	ctx, cancel := context.WithTimeout(ctx, loopback.Timeout)
 	defer cancel()
 	client, err := api.NewClient(&api.Config{Address: c.nomadURL(port), TLSConfig: c.opts.NomadTLS})
@@ -73,7 +74,7 @@ func (c *Cluster) nomadContains(ctx context.Context, port int, path, text string
 	defer client.Close()
 	var body json.RawMessage
 	_, err = client.Raw().Query(path, &body, (&api.QueryOptions{}).WithContext(ctx))
-	if err == nil && !strings.Contains(string(body), text) {
+	if err == nil && !strings.Contains(string(body), want) {
 		err = fmt.Errorf("%s: %s", path, body)
 	}
 	return err

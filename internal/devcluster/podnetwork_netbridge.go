@@ -20,7 +20,8 @@ func (c *Cluster) consulAddress() string {
 	return netip.AddrPortFrom(c.underlayAddress(), consulHTTP).String()
 }
 
-// consulCommand returns the command of a Consul server. Only this machine and the regular node can reach it.
+// consulCommand returns the command that starts a Consul server. Only this machine and the regular node can reach the
+// server.
 func (c *Cluster) consulCommand() (command, error) {
 	path, err := c.find("consul")
 	if err != nil {

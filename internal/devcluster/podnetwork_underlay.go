@@ -35,8 +35,8 @@ func ip(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// createUnderlay creates the regular node's namespace and the veth pair to it, unless they
-// exist.
+// createUnderlay creates a Linux network namespace for the regular node. A veth pair connects the namespace to this
+// machine. If the pair already exists, createUnderlay does nothing.
 func (c *Cluster) createUnderlay(ctx context.Context) error {
 	if hasDevice(c.underlayDevice()) {
 		return nil

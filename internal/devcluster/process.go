@@ -65,8 +65,8 @@ func (c *Cluster) spawn(name string, cmd command) (*child, error) {
 	c.mu.Lock()
 	c.children[name] = ch
 	c.mu.Unlock()
-	// Wait until /proc shows the environment of the new process. Cluster.pid recognizes the cluster's processes by
-	// their environment, so until then it would report that the component is not running.
+	// Wait until /proc shows the environment of the new process. [Cluster.PID] checks that environment. Without the
+	// wait, the component could appear as not running.
 	for begin := time.Now(); !inCluster(ch.pid, c.opts.Dir) && alive(ch.pid) && time.Since(begin) < time.Second; {
 		time.Sleep(time.Millisecond)
 	}
@@ -94,14 +94,14 @@ func searchPath() string {
 	return os.Getenv("PATH") + ":/usr/local/sbin:/usr/sbin:/sbin:/usr/local/bin:/usr/bin:/bin"
 }
 
-// PID returns the process ID of a component, or 0 if it is not running. It detects a PID that another program has
-// reused.
+// PID returns the process ID of a component, or 0 if the component is not running.
 func (c *Cluster) PID(name string) int {
 	data, err := os.ReadFile(c.pidFile(name))
 	if err != nil {
 		return 0
 	}
 	pid, _ := strconv.Atoi(strings.TrimSpace(string(data)))
+	// The component may have exited, and a program outside the cluster may now have the same PID.
 	if pid == 0 || !alive(pid) || !inCluster(pid, c.opts.Dir) {
 		return 0
 	}

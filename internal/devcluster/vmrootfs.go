@@ -14,14 +14,18 @@ import (
 	"strings"
 )
 
-// vmModules are the kernel modules of the demo VM in the order of their dependencies:
-// network, disks, cloud-init's ISO, guest agent, power button, balloon, crash reports
-// (pvpanic), and the file system of volumes.
+// vmModules are the kernel modules of the demo VM. The VM loads them in this order, so list each module after its
+// dependencies.
 var vmModules = []string{
 	"virtio_ring", "virtio", "virtio_pci_legacy_dev", "virtio_pci_modern_dev", "virtio_pci",
-	"failover", "net_failover", "virtio_net", "virtio_blk", "cdrom", "isofs", "virtio_console",
-	"button", "evdev", "virtio_balloon", "pvpanic", "pvpanic-mmio",
-	"crc16", "crc32c_generic", "libcrc32c", "mbcache", "jbd2", "ext4",
+	"failover", "net_failover", "virtio_net", // network
+	"virtio_blk",     // disks
+	"cdrom", "isofs", // cloud-init's ISO
+	"virtio_console",  // guest agent
+	"button", "evdev", // power button
+	"virtio_balloon",          // memory balloon
+	"pvpanic", "pvpanic-mmio", // crash reports
+	"crc16", "crc32c_generic", "libcrc32c", "mbcache", "jbd2", "ext4", // file system of volumes
 }
 
 // vmVersion returns a hash of vmFiles. The VM is built again when the hash changes.
