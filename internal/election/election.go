@@ -20,7 +20,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
-// retryDelay is how long to wait after an error or the loss of leadership before the next attempt.
+// retryDelay is the pause after an error or after the loss of leadership.
 const retryDelay = time.Second
 
 // Election runs a function while this process is the leader. Set the fields, then call
