@@ -133,8 +133,9 @@ func (c Client) Remove() (p Plan, err error) {
 }
 
 func (c Client) leaveNetwork() error {
-	// `netbridge remove` would delete the CNI configuration file. We keep that file until the end, so that a failed
-	// cleanup is retried. So pass a CNI directory that does not exist.
+	// Pass a CNI directory that does not exist, so that `netbridge remove` does not delete the CNI configuration file.
+	// If the cleanup fails, the user runs [Client.Remove] again. That run repeats the cleanup only if the file still
+	// exists.
 	remove := exec.Command(filepath.Join(c.Source, netbridge), "remove", "--config=/dev/stdin")
 	remove.Stdin = strings.NewReader("node: {kind: nomad}\nnomad: {disabled: true}\ncni: {configDir: /nonexistent}\n")
 	if out, err := remove.CombinedOutput(); err != nil {

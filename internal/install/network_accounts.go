@@ -124,10 +124,10 @@ func (n *network) planCredentials(ctx context.Context, p *Plan, a account, rotat
 	return cmp.Or(err, listErr)
 }
 
-// addCertificates adds the administrator's TLS certificates and keys to an account's files. It finds them through the
-// environment variables of Consul and Nomad. If a variable is not set, the existing file is kept. The returned text
-// lists the copied files for the user.
-func addCertificates(a account, files map[string][]byte) (reason string, err error) {
+// addCertificates reads the administrator's TLS certificates and keys into the map `files`. The paths come from
+// environment variables such as CONSUL_CACERT and NOMAD_CACERT. If a variable is not set, its map entry keeps the old
+// value. The returned message tells the user which files are copied.
+func addCertificates(a account, files map[string][]byte) (message string, err error) {
 	c, n := consulapi.DefaultConfig().TLSConfig, api.DefaultConfig().TLSConfig
 	paths := map[string]string{
 		"consul_token": "", "consul_ca": c.CAFile, "consul_cert": c.CertFile, "consul_key": c.KeyFile,
@@ -141,10 +141,10 @@ func addCertificates(a account, files map[string][]byte) (reason string, err err
 		}
 		if paths[key] != "" && err == nil {
 			files[key], err = os.ReadFile(paths[key])
-			reason += "It also gets a copy of " + paths[key] + "\n"
+			message += "It also gets a copy of " + paths[key] + "\n"
 		}
 	}
-	return reason, err
+	return message, err
 }
 
 // createTokens creates the account's Consul and Nomad tokens, and adds them to the account's files.

@@ -128,24 +128,24 @@ func (n *network) planConsulAccessRemoval(p *Plan, name string) error {
 	return err
 }
 
-// cleanNodes removes the pod network from the Kubernetes nodes. It scales the netbridge agents to zero. It then runs
-// `netbridge remove` in a cleanup pod on each Ready node.
-//
-// That command fails while the agent still runs, so the cleanup pod restarts until it succeeds. The agents' DaemonSet
-// owns the cleanup pods, so Kubernetes deletes them later.
+// cleanNodes removes the pod network from the Kubernetes nodes. It stops the netbridge agents, and then runs `netbridge
+// remove` in a cleanup pod on each Ready node.
 func (n *network) cleanNodes(ctx context.Context, set *appsv1.DaemonSet) error {
 	nodes, err := n.regularNodes(ctx)
 	if err == nil {
+		// Stop the agents: give their DaemonSet a node selector that matches no node.
 		const noNodes = `{"spec": {"template": {"spec": {"nodeSelector": {"nomad-kubelet.io/uninstalled": "true"}}}}}`
 		_, err = n.kubectl.Output(ctx, "patch", agentSet, "--patch="+noNodes)
 	}
 	if err != nil {
 		return err
 	}
+	// The DaemonSet owns the cleanup pods. When a later step deletes the DaemonSet, Kubernetes deletes them too.
 	pod := &corev1.Pod{Spec: set.Spec.Template.Spec, ObjectMeta: metav1.ObjectMeta{
 		GenerateName:    "netbridge-remove-",
 		OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "DaemonSet", Name: set.Name, UID: set.UID}},
 	}}
+	// `netbridge remove` fails while the node's agent still runs, so restart the cleanup pod until it succeeds.
 	pod.Spec.NodeSelector, pod.Spec.RestartPolicy = nil, corev1.RestartPolicyOnFailure
 	pod.Spec.Containers[0].Args[0] = "remove"
 	command := []string{"wait", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=5m"}

@@ -75,7 +75,8 @@ func (c *Clusters) planNamespace(ctx context.Context, p *Plan, name, users strin
 	return nil
 }
 
-// podRules matches the block of deploy/nomad/policy.hcl that planPolicy repeats for each Nomad namespace with pods.
+// podRules matches the block `namespace "default"` in deploy/nomad/policy.hcl. planPolicy copies this block once for
+// each Nomad namespace that runs pods.
 var podRules = regexp.MustCompile(`(?ms)^namespace "default" \{.*?^\}\n`)
 
 func (c *Clusters) planPolicy(ctx context.Context, p *Plan, namespaces []string) error {

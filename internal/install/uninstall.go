@@ -59,11 +59,12 @@ func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, d
 		p.add("drain Node "+strings.Join(nodes, ", "),
 			"This deletes all pods on Nomad. It waits for PodDisruptionBudgets.", cmd.Run)
 	}
+	// Delete the Deployment first. Otherwise, nomad-kubelet would still run, and would register the deleted Nodes
+	// again.
 	objects := []string{"deployment/" + Name, "lease/" + cfg.LeaderElection.Name, "secret/" + secretName}
 	for _, name := range nodes {
 		objects = append(objects, "node/"+name)
 	}
-	// The Deployment must be first in the list, because its pods would register the Nodes again.
 	return c.planDelete(ctx, p, objects...)
 }
 
@@ -110,8 +111,10 @@ func (c *Clusters) isRunning(ctx context.Context, cfg *config.Config) (bool, err
 type remainder struct {
 	// namespaces has the Nomad namespaces that are not empty.
 	namespaces map[string]bool
-	// hasAgent is true if the agent's job exists. otherPods is true if another Kubernetes cluster has pods.
-	hasAgent, otherPods bool
+	// hasAgent is true if the agent's job exists.
+	hasAgent bool
+	// otherPods is true if another Kubernetes cluster has pods on this Nomad cluster.
+	otherPods bool
 }
 
 // planOwnJobRemoval adds the steps that delete this cluster's Nomad jobs and Variables.
@@ -150,8 +153,8 @@ func (c *Clusters) planOwnJobRemoval(ctx context.Context, p *Plan, cluster strin
 	return rest, cmp.Or(jobsErr, variablesErr)
 }
 
-// planJobRemoval adds the steps that delete this cluster's Nomad jobs and Variables. Unless other Kubernetes clusters
-// need them, the steps also delete the agents and the empty Nomad namespaces.
+// planJobRemoval adds the steps that delete this cluster's Nomad jobs and Variables. If no other Kubernetes cluster
+// uses Nomad, the steps also delete the agent's job and our empty Nomad namespaces.
 func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cluster string, mayDeletePods bool) error {
 	rest, err := c.planOwnJobRemoval(ctx, p, cluster, mayDeletePods)
 	policies, _, policiesErr := c.Nomad.ACLPolicies().List(query(ctx, ""))
@@ -160,7 +163,8 @@ func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cluster string, 
 		return err
 	}
 	if mayDeletePods && len(*p) > 0 {
-		// A pod that tolerates all taints can replace a drained pod. Its job does not exist yet, so list the jobs again.
+		// New pods can start while the plan runs, because the drain does not block pods that tolerate all taints. The
+		// plan does not include their jobs, so this step lists the jobs again.
 		p.add("delete the Nomad jobs of pods that have started meanwhile", "", func() error {
 			var late Plan
 			_, err := c.planOwnJobRemoval(ctx, &late, cluster, true)
@@ -201,7 +205,7 @@ var podJob = regexp.MustCompile(`^k8s-[a-z0-9]+-[0-9a-f-]{36}$`)
 func (c *Clusters) purge(ctx context.Context, namespace, id string) error {
 	_, _, err := c.Nomad.Jobs().Info(id, query(ctx, namespace))
 	if ok, err := exists(err); !ok {
-		return err // nomad-kubelet has deleted the job before it stopped
+		return err // nil if the job is already gone, for example after the drain
 	}
 	if _, _, err := c.Nomad.Jobs().Deregister(id, true, write(ctx, namespace)); err != nil {
 		return err
