@@ -17,9 +17,10 @@ const fallbackKubernetes = "v1.37.0"
 
 var notInBuildMetadata = regexp.MustCompile(`[^0-9A-Za-z.-]+`)
 
-// Kubelet returns the kubelet version that the Node reports, for example v1.37.2+nomad-kubelet.0.1.0. The part after
-// "+" has this program's version. The part before "+" is the older of two Kubernetes releases: that of this program's
-// libraries, and that of the API server. The reason is that a kubelet must not be newer than the API server.
+// Kubelet returns the kubelet version that the Node reports, for example v1.37.2+nomad-kubelet.0.1.0. Here, v1.37.2 is
+// the Kubernetes release of our libraries, and 0.1.0 is this program's version.
+//
+// A kubelet must not be newer than the API server. So if the API server is older, its release replaces ours.
 func Kubelet(own, apiServer string) string {
 	own = strings.Trim(notInBuildMetadata.ReplaceAllString(strings.TrimPrefix(own, "v"), "-"), "-.")
 	if own == "" {
