@@ -92,8 +92,8 @@ func (n *NS) Path() string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), n
 // FD returns the file descriptor of the namespace.
 func (n *NS) FD() int { return int(n.file.Fd()) }
 
-// Do runs f on the thread of the namespace. Sockets that f opens and processes that f
-// starts stay in the namespace.
+// Do runs f inside the network namespace, on a dedicated OS thread. If f opens sockets or starts processes, they stay
+// in the namespace.
 func (n *NS) Do(f func() error) error {
 	done := make(chan error, 1)
 	n.work <- func() { done <- f() }
