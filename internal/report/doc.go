@@ -9,5 +9,6 @@
 //   - fail: pods are at risk, or will not start.
 //   - unknown: the check could not run. The report shows a command for a manual check.
 //
-// Each result except ok names the effect and the command or setting that fixes it.
+// If a check is not ok, the report describes the effect of the problem. It also shows a command or setting that fixes
+// the problem.
 package report
