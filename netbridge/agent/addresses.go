@@ -46,7 +46,7 @@ func (a *Agent) watchStore(ctx context.Context) error {
 	return nil
 }
 
-// nearlyFull reports whether a tenth or less of the blocks' addresses is free.
+// nearlyFull reports whether at most 10% (rounded up) of the addresses in the blocks are free.
 func nearlyFull(used int, blocks []netip.Prefix) bool {
 	size := ipam.Capacity(blocks)
 	return size > 0 && size-used <= (size+9)/10

@@ -81,10 +81,11 @@ type Agent struct {
 	// idAssumed is true if the agent's node ID comes from the peers file, because Nomad was down when the agent
 	// started. verifyNomadID checks this ID later.
 	idAssumed bool
-	// nodeCIDRs are the pod ranges of the Node object. It is nil until the API server answers.
+	// nodeCIDRs holds the IPv4 ranges from the Node's spec.podCIDRs. The pointer is nil until the API server answers.
 	nodeCIDRs atomic.Pointer[[]netip.Prefix]
 	readiness readiness
-	// policyErr is the result of the last reconcile of NetworkPolicies. It is nil before the first reconcile.
+	// policyErr points to the result of the last reconcile of NetworkPolicies. A nil pointer means that no reconcile
+	// has finished yet.
 	policyErr atomic.Pointer[error]
 
 	// Only the goroutine that runs Agent.loop uses the following fields.
@@ -203,12 +204,11 @@ func (a *Agent) lock(ctx context.Context) (*os.File, error) {
 	return f, nil
 }
 
-// notify wakes the receiver of c, and never blocks. The channel must have a buffer of one. If the buffer is full, a
-// wake-up is already pending, so notify drops the reason.
+// notify wakes the receiver of c, and never blocks. The channel must have a buffer of one.
 func notify(c chan string, reason string) {
 	select {
 	case c <- reason:
-	default:
+	default: // a wake-up is already pending
 	}
 }
 

@@ -48,8 +48,8 @@ type claimResult struct {
 	shortage error
 }
 
-// claim reserves the node's addresses and publishes its record in Consul, and repeats this until ctx ends. The
-// parameter `own` is the node's last known record.
+// claim reserves the node's addresses and publishes the node record in Consul. It runs until ctx ends. It repeats the
+// work even after a success, because another node may overwrite the reservation. `own` is the last known node record.
 func (a *Agent) claim(ctx context.Context, own fabric.Node) {
 	for ctx.Err() == nil {
 		c := a.claimOnce(ctx, own)
@@ -129,7 +129,8 @@ func (a *Agent) requestBlocks(own fabric.Node, q *registry.Request) error {
 	if err != nil {
 		return err
 	}
-	// Compute the blocks from the addresses of the pods. The agent's saved state also lists them, but it can be lost.
+	// Compute the blocks from the addresses of the pods. Do not rely on the agent's saved list of blocks, because that
+	// list can be lost.
 	held := map[netip.Prefix]bool{}
 	for _, e := range entries {
 		if b, err := e.Address.Prefix(q.Settings.BlockBits); err == nil && q.Settings.BurstCIDR.Contains(e.Address) {

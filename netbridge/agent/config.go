@@ -57,14 +57,15 @@ type Node struct {
 	Endpoint string `json:"endpoint,omitempty"`
 	// PodCIDRs are the pod ranges of a Kubernetes node. The default is spec.podCIDRs of the Node.
 	PodCIDRs []netip.Prefix `json:"podCIDRs,omitempty"`
-	// Blocks is the number of pod address ranges that a Nomad client reserves when the agent starts.
+	// Blocks is the number of address blocks that a Nomad client reserves when the agent starts.
 	Blocks int `json:"blocks,omitempty"`
 }
 
 // Watch configures how the agent watches the records of other nodes.
 type Watch struct {
-	// Parts is 1 or 16. With 1, each change makes Consul send all node records to the agent. With 16, Consul sends only
-	// the changed part of the list, but the agent needs 32 connections.
+	// Parts splits the node records into groups that the agent watches separately. It is 1 or 16. With 1, Consul sends
+	// all records after each change. With 16, Consul sends only the changed group, but the agent needs 32 connections:
+	// 16 for Nomad clients and 16 for Kubernetes nodes.
 	Parts int `json:"parts,omitempty"`
 }
 
@@ -176,8 +177,8 @@ func (c *Config) Validate() error {
 	if p := c.Watch.Parts; p != 1 && p != registry.Parts {
 		bad("watch.parts: %d is neither 1 nor %d", p, registry.Parts)
 	} else if id := c.Node.ID; p == registry.Parts && id != "" {
-		// With watch.parts 16, the node ID must start with a hexadecimal digit. IDs from Nomad and the API server are
-		// UUIDs, so only a configured ID can be wrong.
+		// The first character of a node's ID selects one of the 16 parts, so it must be a hexadecimal digit. Only a
+		// configured ID needs this check, because Nomad and the API server generate UUIDs.
 		if err := registry.CheckParts(fabric.ID(c.Node.Kind + "/" + id)); err != nil {
 			bad("watch.parts: %v", err)
 		}

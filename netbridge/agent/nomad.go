@@ -16,8 +16,8 @@ import (
 // collectInterval is how often the agent releases the addresses of allocations that ended without a CNI DEL call.
 const collectInterval = time.Minute
 
-// idTimeout limits a request for the Nomad client's node ID. It is short, because the agent waits for this request
-// when it starts.
+// idTimeout limits a request for the Nomad client's node ID. Keep the timeout short: Nomad may accept the connection
+// and never answer, which delays the start of the netbridge agent.
 const idTimeout = 3 * time.Second
 
 // errClientReplaced means that the Nomad client has a different ID than the one that the agent
@@ -65,8 +65,7 @@ func (a *Agent) waitForNomadID(ctx context.Context) (string, error) {
 	}
 }
 
-// readNomadID asks the Nomad agent for its node ID. The timeout is short, because Nomad may accept the connection
-// and never answer.
+// readNomadID returns the node ID of the local Nomad client. It waits at most [idTimeout].
 func (a *Agent) readNomadID(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, idTimeout)
 	defer cancel()

@@ -16,10 +16,10 @@ const (
 	// MetaKey is a key in the Nomad client's metadata. The agent sets it to MetaReady when pods can join the pod
 	// network. Jobs that use the pod network have a constraint on this key.
 	//
-	// It is not enough that jobs request the CNI network, for two reasons:
-	//   - A running client keeps offering a network, even if the network no longer works.
-	//   - Nomad retries blocked jobs when a client's metadata changes, but not when a network appears
-	//     (nomad/structs/node_class.go).
+	// The jobs also request the network mode cni/netbridge, but that is not enough:
+	//   - A running client still reports this mode as available after the pod network has failed.
+	//   - Nomad does not retry blocked jobs when a client starts to support this mode. It does retry them when the
+	//     client's metadata changes (nomad/structs/node_class.go).
 	MetaKey   = "netbridge"
 	MetaReady = "ready"
 	// MetaPolicies is a second metadata key. It marks a client that also enforces NetworkPolicies.
@@ -97,8 +97,8 @@ func (a *Agent) syncReadiness(ctx context.Context) {
 	}
 }
 
-// watchNomadNode waits until Nomad reports a change of this client after the given index. It returns the node and the
-// new index. A change of a.readiness also ends the wait. The returned node is then nil.
+// watchNomadNode watches this Nomad client with a blocking query. It returns the client's node and the index for the
+// next call. If [Agent.readiness] changes during the wait, watchNomadNode returns a nil node at once.
 func (a *Agent) watchNomadNode(ctx context.Context, index uint64) (*nomadapi.Node, uint64, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
