@@ -18,8 +18,8 @@ type Config struct {
 	Name string
 	// MTU is the MTU of the overlay, in bytes.
 	MTU int
-	// MAC is the fixed hardware address of the bridge. By default, a bridge uses the MAC of one of its ports, which
-	// changes when pods start or end. Ensure sets MAC even if the CNI plugin created the bridge.
+	// MAC is the hardware address of the bridge. Without it, the bridge would use the address of one of its ports,
+	// which changes when pods start or end. [Ensure] sets the address even if the CNI plugin created the bridge.
 	MAC net.HardwareAddr
 	// Blocks are the address ranges of the client.
 	Blocks []netip.Prefix
@@ -70,8 +70,8 @@ func Ensure(c Config) (bool, error) {
 
 func create(c Config) (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
-	// Do not set the MTU here. The kernel treats an MTU as fixed only if it is set after the creation, as Ensure does
-	// (net/bridge/br_if.c, br_mtu_auto_adjust).
+	// Do not set the MTU here: the kernel would overwrite it when ports are added or removed. The kernel keeps an MTU
+	// only if it is set on an existing bridge, so [Ensure] sets it afterwards (net/bridge/br_if.c, br_mtu_auto_adjust).
 	attrs.Name, attrs.HardwareAddr = c.Name, c.MAC
 	if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs}); err != nil {
 		return nil, fmt.Errorf("create bridge %s: %w", c.Name, err)
