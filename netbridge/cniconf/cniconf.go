@@ -101,8 +101,8 @@ func Write(file string, c Config) (bool, error) {
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return false, fmt.Errorf("write the CNI network: %w", err)
 	}
-	// Write atomically, so that a power failure cannot leave the file empty. An empty file stops the Nomad client from
-	// starting (client/fingerprint/cni.go). The netbridge agent could not fix that, because it is a Nomad job.
+	// Write atomically, so that a power failure cannot leave the file empty. With an empty file, the Nomad client does
+	// not start (client/fingerprint/cni.go). The netbridge agent is a Nomad job, so it could not repair the file.
 	if err := atomicwriter.WriteFile(file, data, 0o644); err != nil {
 		return false, fmt.Errorf("write the CNI network: %w", err)
 	}

@@ -1,7 +1,8 @@
 // Package cniconf writes the CNI configuration file of the pod network. Nomad allocations join this network with
 // network { mode = "cni/netbridge" }. The network uses the standard bridge plugin and the plugin netbridge-ipam.
 //
-// Nomad reads the file for each allocation. But it detects a new network only at its start or on SIGHUP. It offers a
-// deleted network until it restarts. So the agent writes the file early, and never deletes it. To stop new pods from
-// getting addresses, the agent uses Store.Fence of package ipam instead.
+// Nomad reads the file for each allocation, but rarely updates its list of networks:
+//   - Nomad adds a network only at startup or on SIGHUP. So the netbridge agent writes the file early.
+//   - Nomad removes a network only at a restart. So deleting the file would not keep new pods away. The netbridge agent
+//     leaves the file in place, and calls Store.Fence of package ipam to stop assigning addresses.
 package cniconf
