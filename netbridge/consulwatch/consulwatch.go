@@ -19,11 +19,11 @@ const (
 	// waitMargin is added to waitTime to get the timeout of a query. It allows for network delay, and for the
 	// jitter that Consul adds (at most 1/16 of waitTime, agent/consul/rpc.go).
 	waitMargin = waitTime/16 + 5*time.Second
-	// minInterval and burst limit the rate of queries: one query per minInterval on average, and up to burst queries
-	// without a delay.
+	// minInterval is the minimum time between two queries, on average.
 	minInterval = 100 * time.Millisecond
-	burst       = 5
-	maxBackoff  = 5 * time.Second
+	// queryBurst is how many queries in a row may run without waiting for minInterval.
+	queryBurst = 5
+	maxBackoff = 5 * time.Second
 )
 
 var (
@@ -41,7 +41,7 @@ func Run[T any](ctx context.Context, query func(*api.QueryOptions) (T, *api.Quer
 	handle func(answer T, changed bool, err error)) {
 	var index uint64
 	backoff := minInterval
-	limiter := rate.NewLimiter(rate.Every(minInterval), burst)
+	limiter := rate.NewLimiter(rate.Every(minInterval), queryBurst)
 	for limiter.Wait(ctx) == nil {
 		answer, newIndex, err := once(ctx, index, query)
 		switch {
@@ -78,8 +78,10 @@ func once[T any](ctx context.Context, index uint64,
 	return answer, meta.LastIndex, nil
 }
 
-// RunComplete is like [Run], but it accepts only complete answers. If an answer may be incomplete or outdated, the
-// callback gets the error [ErrPartial] or [ErrNoLeader]. The callback is not called for unchanged answers.
+// RunComplete is like [Run], with two differences:
+//   - It reports an unreliable answer as an error: [ErrNoLeader] if Consul has no leader, or [ErrPartial] if Consul
+//     hid results from the ACL token.
+//   - It skips unchanged answers.
 func RunComplete[T any](ctx context.Context, query func(*api.QueryOptions) (T, *api.QueryMeta, error),
 	handle func(T, error)) {
 	Run(ctx, func(q *api.QueryOptions) (T, *api.QueryMeta, error) {
