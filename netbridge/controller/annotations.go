@@ -15,8 +15,8 @@ const (
 	// AnnotationExport with the value "true" registers a Service in Consul. A Namespace can set the default for its
 	// Services.
 	AnnotationExport = "nomad-kubelet.io/consul-export"
-	// AnnotationService sets the name that an exported Service has in Consul. The default is NAME--NAMESPACE, or only
-	// NAME if [Export.Names] allows that.
+	// AnnotationService sets the name that an exported Service has in Consul. By default, the Service "web" in the
+	// namespace "shop" becomes "web--shop". If [Export.Names] lists "web" for that namespace, the default is "web".
 	AnnotationService = "nomad-kubelet.io/consul-service"
 	// AnnotationPort selects the port to export or import, by name or number. A Service with several ports needs it.
 	AnnotationPort = "nomad-kubelet.io/consul-port"

@@ -29,8 +29,8 @@ type collector struct {
 	nomad *nomadapi.Client
 	// nodes lists the Kubernetes Nodes. Its cache must be synced before the collector runs.
 	nodes corelisters.NodeLister
-	// after is the heartbeat timeout. The collector never deletes the record of a node that has sent a heartbeat within
-	// this time, unless the node was replaced.
+	// after is the heartbeat timeout. The collector keeps a node's record for at least this long after the last
+	// heartbeat. Exception: another Kubernetes Node has taken over the node's pod range (see replacedNodes).
 	after time.Duration
 	// interval is the time between two checks. The collector polls, because no event reports a missing heartbeat.
 	interval time.Duration
@@ -115,8 +115,8 @@ func (c *collector) pass(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// removedClients checks the Nomad clients whose agents no longer send heartbeats. It returns those that count as
-// removed. A client counts as removed if both conditions hold:
+// removedClients returns the Nomad clients that count as removed. A client must meet all of these conditions:
+//   - Its heartbeats have stopped. The caller passes such clients in `silent`.
 //   - Nomad lists the client as down, or does not list it at all.
 //   - None of the client's allocations can still be running.
 func (c *collector) removedClients(ctx context.Context, silent []fabric.ID) ([]fabric.ID, error) {
@@ -151,18 +151,17 @@ func (c *collector) removedClients(ctx context.Context, silent []fabric.ID) ([]f
 
 var errNomadLeader = errors.New("nomad has no leader")
 
-// hasRunningAllocs reports whether an allocation may still run on the Nomad node.
+// hasRunningAllocs reports whether an allocation might still be running on the Nomad client.
 //
-// The Nomad token must be able to read the jobs of all namespaces (deploy/nomad/netbridge-controller.hcl). If the
-// token can read only some namespaces, Nomad omits the other allocations without an error, and the result can be
-// wrong.
-func (c *collector) hasRunningAllocs(ctx context.Context, node string) (bool, error) {
+// The Nomad token must be able to read the jobs of all namespaces (deploy/nomad/netbridge-controller.hcl). Otherwise,
+// Nomad silently omits some allocations, and the result can be wrong.
+func (c *collector) hasRunningAllocs(ctx context.Context, clientID string) (bool, error) {
 	q := (&nomadapi.QueryOptions{Namespace: nomadapi.AllNamespacesNamespace,
-		Filter: fmt.Sprintf("NodeID == %q", node)}).WithContext(ctx)
+		Filter: fmt.Sprintf("NodeID == %q", clientID)}).WithContext(ctx)
 	allocs, meta, err := c.nomad.Allocations().List(q)
 	switch {
 	case err != nil:
-		return false, fmt.Errorf("list the allocations of Nomad's node %s: %w", node, err)
+		return false, fmt.Errorf("list the allocations of Nomad's node %s: %w", clientID, err)
 	case !meta.KnownLeader:
 		return false, errNomadLeader
 	}
@@ -204,9 +203,9 @@ func (c *collector) nodeUIDs() (map[string]bool, error) {
 	return uids, nil
 }
 
-// replacedNodes finds the records of deleted Kubernetes Nodes whose pod range now belongs to another Node. A range gets
-// a new owner when a Node is created again, or when kube-controller-manager reuses the range. The Node with the latest
-// heartbeat counts as the owner.
+// replacedNodes returns the deleted Kubernetes Nodes whose pod range now belongs to another Node. This happens when
+// kube-controller-manager reuses the range, or when a Node is recreated and so gets a new UID. The Node with the latest
+// heartbeat counts as the owner of the range.
 //
 // While Consul has the old Node's record, all agents reject the new Node's record. So the collector deletes the old
 // record without waiting for the heartbeat timeout.

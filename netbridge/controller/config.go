@@ -25,9 +25,8 @@ type Config struct {
 	Collect        Collect               `json:"collect,omitempty"`
 	Export         Export                `json:"export,omitempty"`
 	Import         Import                `json:"import,omitempty"`
-	// Hold is how long the controller delays the cleanup after nodes or services have vanished. The delay applies only
-	// if the controller suspects that Consul or the API server has lost data, for example because many vanish
-	// together.
+	// Hold is how long the controller delays the cleanup of vanished nodes and services. The delay applies only if
+	// Consul or the API server may have lost data, for example if most nodes vanish at once.
 	Hold metav1.Duration `json:"hold,omitempty"`
 	// Address is the listen address for /metrics, /healthz and /readyz.
 	Address   string `json:"address,omitempty"`
@@ -51,8 +50,8 @@ type Export struct {
 	// Node is the node in Consul's catalog on which the controller registers the exported instances. The default is
 	// "k8s-" followed by [Config.Fabric].
 	Node string `json:"node,omitempty"`
-	// Names lists, for each namespace, the Consul service names that the namespace may export. "*" is a wildcard. Names
-	// of the form NAME--NAMESPACE need no entry.
+	// Names maps a namespace to the service names that it may use in Consul. "*" is a wildcard. A namespace needs no
+	// entry for names with its own suffix: the namespace "shop" may always use "web--shop".
 	Names map[string][]string `json:"names,omitempty"`
 }
 

@@ -114,7 +114,7 @@ type serviceSync struct {
 	trigger trigger
 }
 
-// tasks returns the run functions of the enabled tasks.
+// tasks returns the main loops of the collector, the exporter and the importer. It omits the disabled ones.
 func (c *Controller) tasks(factory informers.SharedInformerFactory,
 	recorder record.EventRecorder) ([]func(context.Context), error) {
 	var tasks []func(context.Context)

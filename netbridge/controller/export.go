@@ -37,13 +37,13 @@ type exporter struct {
 	guard removal.Guard[string]
 	// allowed lists the names that each namespace may use in Consul. See [Export.Names].
 	allowed map[string][]string
-	// foreign has the names of the Consul services on all other nodes of Consul's catalog. Only the keys of the map
-	// matter. It is nil until Consul answers.
+	// foreign has the service names that others use in Consul, outside exporter.node. Only the keys of the map matter.
+	// It is nil until Consul answers.
 	foreign atomic.Pointer[map[string][]string]
 
 	mu sync.Mutex // protects registered
-	// registered maps instance IDs to all instances on our node in Consul's catalog, including those of other clusters.
-	// It is nil until Consul answers, and after a failed read.
+	// registered has the instances that Consul lists under exporter.node, by instance ID. Other clusters can register
+	// instances there, too. The map is nil until Consul answers, and after a failed read.
 	registered map[string]*api.AgentService
 	// held lists the Services whose removal from Consul is delayed, because Kubernetes may have lost data. The exporter
 	// logs a message only when this list changes.
@@ -207,7 +207,8 @@ func (e *exporter) register(ctx context.Context, wanted, registered map[string]*
 	return errors.Join(errs...)
 }
 
-// deregister removes the instances that are not wanted. It returns the time of the next check.
+// deregister removes unwanted instances from Consul. If many Services vanish at once, it keeps their instances for a
+// while. It returns the time when the first such delay ends, or zero if there is no delay.
 func (e *exporter) deregister(ctx context.Context, wanted, registered map[string]*api.AgentService,
 	existing map[string]bool) (time.Time, error) {
 	// Find the Services that have instances in Consul. Mark a Service as missing if Kubernetes no longer has it.

@@ -46,8 +46,8 @@ func consulName(svc *corev1.Service, allowed []string) (string, error) {
 
 // watchForeignNames watches the names of the services that others have registered in Consul, until ctx ends.
 func (e *exporter) watchForeignNames(ctx context.Context) {
-	// An incomplete list is fine here. Consul hides only names that our token may not use anyway, so they cannot cause
-	// a conflict.
+	// Consul omits the services that our token has no permission to read. That is harmless: the token cannot register
+	// those names either, so no conflict is possible.
 	consulwatch.Run(ctx, func(q *api.QueryOptions) (map[string][]string, *api.QueryMeta, error) {
 		q.Filter = fmt.Sprintf("Node != %q", e.node)
 		return e.consul.Catalog().Services(q)

@@ -57,17 +57,19 @@ type importPass struct {
 	// allNames is true if a Namespace imports all services, so that Consul's list of service names must be watched.
 	allNames bool
 	problems *problems
-	// imports lists the Services whose endpoints come from Consul, including those that the controller created.
+	// imports are the Services that get their endpoints from Consul. Users or the controller created them.
 	imports []serviceImport
-	// wanted lists the Services that Namespaces ask for, whether or not they exist yet.
+	// wanted are the Services that must exist because of [AnnotationImport] on a Namespace. Some may not exist yet.
 	wanted []wantedService
-	// unwanted are Services that the controller created, but that their Namespace no longer imports.
+	// unwanted are the Services to delete. The controller created them, but the Namespace no longer imports them.
 	unwanted []*corev1.Service
-	// `used` has the Consul queries that were already imported. `missing` is the subset that now returns no instances.
-	// The keys come from consulQuery.String.
-	used, missing map[string]bool
-	endpoints     int
-	errs          []error
+	// used is the set of Consul services for which the cluster has imported endpoints or a generated Service. The keys
+	// come from consulQuery.String.
+	used map[string]bool
+	// missing is the subset of p.used that has vanished from Consul.
+	missing   map[string]bool
+	endpoints int
+	errs      []error
 }
 
 func (p *importPass) failed(err error) {
@@ -156,7 +158,8 @@ func (i *importer) sync(ctx context.Context, p *importPass) time.Time {
 	return next
 }
 
-// checkMissing returns the keys of p.missing that are safe to remove now. It also returns the time of the next check.
+// checkMissing decides what to do about imported services that have vanished from Consul (p.missing). It returns the
+// services that the caller can delete from Kubernetes now. If the others must wait, it also returns when to try again.
 func (i *importer) checkMissing(ctx context.Context, p *importPass) ([]string, time.Time) {
 	now := time.Now()
 	if t := i.watches.lastFailure(); !t.IsZero() {

@@ -15,13 +15,14 @@ import (
 // defaultPort is the port of a generated Service whose Consul instances use different ports.
 const defaultPort = 80
 
-// wantedService is a Service that the [AnnotationImport] of its Namespace asks for.
+// wantedService is a Service that must exist because its Namespace has [AnnotationImport].
 type wantedService struct {
 	ns   *corev1.Namespace
 	name string
 	// existing is the Service with this name, or nil if there is none.
 	existing *corev1.Service
-	// unlisted is true if [ImportAll] created the Service earlier, but no longer selects it.
+	// unlisted marks a leftover Service in a Namespace that imports all services. Either Consul no longer lists the
+	// name, or the name now belongs to an exported Service.
 	unlisted bool
 }
 
@@ -70,23 +71,25 @@ func (i *importer) findNamespaceImports(p *importPass) error {
 	return nil
 }
 
-// findAll handles a Namespace that imports all services ([ImportAll]). It adds an entry to p.wanted for each service in
-// Consul. It skips the service "consul" and the services that this controller exports. The annotation can also name
-// services explicitly. The caller handles those.
-func (i *importer) findAll(p *importPass, ns *corev1.Namespace, named []string, services map[string]*corev1.Service) {
+// findAll adds the services in Consul to p.wanted, for a Namespace that imports all services ([ImportAll]). It skips:
+//   - the service "consul"
+//   - the services that this controller exports
+//   - explicitNames, which the caller has already added: "db" if the Namespace imports "*,db"
+func (i *importer) findAll(p *importPass, ns *corev1.Namespace, explicitNames []string,
+	services map[string]*corev1.Service) {
 	names, ok := i.watches.serviceNames()
 	exported, known := i.exported()
 	if !ok || !known {
 		// Consul has not answered yet. Keep the Services that the controller created earlier.
 		for name, svc := range services {
-			if isCreated(svc) && !slices.Contains(named, name) {
+			if isCreated(svc) && !slices.Contains(explicitNames, name) {
 				p.want(wantedService{ns: ns, name: name, existing: svc})
 			}
 		}
 		return
 	}
 	for name := range names {
-		if name == "consul" || exported[name] || slices.Contains(named, name) {
+		if name == "consul" || exported[name] || slices.Contains(explicitNames, name) {
 			continue
 		}
 		if err := validateServiceName(name); err != nil {
@@ -97,7 +100,7 @@ func (i *importer) findAll(p *importPass, ns *corev1.Namespace, named []string, 
 	}
 	for name, svc := range services {
 		_, listed := names[name]
-		if isCreated(svc) && !slices.Contains(named, name) && (!listed || exported[name]) {
+		if isCreated(svc) && !slices.Contains(explicitNames, name) && (!listed || exported[name]) {
 			p.want(wantedService{ns: ns, name: name, existing: svc, unlisted: true})
 		}
 	}
@@ -110,8 +113,8 @@ func (p *importPass) want(w wantedService) {
 	}
 }
 
-// syncServices creates and deletes the Services that Namespaces ask for. It creates a Service only after Consul has
-// instances for it. checkMissing handles services that vanish from Consul.
+// syncServices creates the Services in p.wanted, and deletes those in p.unwanted. It creates a Service only after
+// Consul has instances for it.
 func (i *importer) syncServices(ctx context.Context, p *importPass) {
 	for _, svc := range p.unwanted {
 		p.failed(i.deleteService(ctx, svc, "its Namespace no longer imports it"))
@@ -125,7 +128,7 @@ func (i *importer) syncServices(ctx context.Context, p *importPass) {
 			created++
 			p.used[w.query().String()] = true
 			if w.unlisted || ok && len(entries) == 0 {
-				p.missing[w.query().String()] = true
+				p.missing[w.query().String()] = true // checkMissing decides when to delete the Service
 			}
 		case w.existing != nil:
 			if w.existing.Annotations[AnnotationImport] == "" {

@@ -35,7 +35,7 @@ type consulWatches struct {
 	failedAt  time.Time
 }
 
-// watch has the last complete answer to a query.
+// A watch is a Consul query that repeats in the background. It keeps the last successful answer.
 type watch[T any] struct {
 	stop      context.CancelFunc
 	answer    T

@@ -12,11 +12,12 @@ import (
 
 // Metadata of exported instances in Consul.
 const (
-	// MetaSource is a key that Consul's UI shows. Its value is [SourceKubernetes].
+	// MetaSource is the metadata key that names the system an instance comes from. Consul's UI shows the value. We set
+	// it to [SourceKubernetes].
 	MetaSource = "external-source"
 	MetaFabric = "netbridge-fabric"
-	// MetaCluster is the key for the UID of the namespace kube-system. The UID distinguishes clusters that share a pod
-	// network.
+	// MetaCluster is the metadata key that identifies the cluster, because several clusters can share a pod network.
+	// The value is the UID of the namespace kube-system.
 	MetaCluster   = "kubernetes-cluster"
 	MetaNamespace = "kubernetes-namespace"
 	MetaService   = "kubernetes-service"

@@ -17,15 +17,19 @@ type metrics struct {
 	registry *prometheus.Registry
 
 	leads prometheus.Gauge
-	// exported counts the instances that are registered in Consul. imported counts the endpoints that come from Consul.
-	// created counts the Services that the controller created because of [AnnotationImport] on a Namespace.
-	exported, imported, created prometheus.Gauge
+	// exported is the number of instances that the controller has registered in Consul.
+	exported prometheus.Gauge
+	// imported is the number of endpoints that come from Consul.
+	imported prometheus.Gauge
+	// created is the number of Services that the controller created because of [AnnotationImport] on a Namespace.
+	created prometheus.Gauge
 	// released counts the removed nodes whose addresses were released, by kind of node.
 	released *prometheus.CounterVec
-	// held counts the missing nodes or services whose removal is delayed. invalid counts the objects with an invalid
-	// annotation. Both metrics have the label "task".
-	held, invalid *prometheus.GaugeVec
-	// errors counts the failed reconcile passes, by task.
+	// held is the number of vanished nodes or services whose removal is delayed.
+	held *prometheus.GaugeVec
+	// invalid is the number of objects with an invalid annotation.
+	invalid *prometheus.GaugeVec
+	// errors counts the failed reconcile passes, separately for the collector, the exporter and the importer.
 	errors *prometheus.CounterVec
 }
 
