@@ -249,8 +249,9 @@ func checkCilium(s *fabric.Settings) []report.Check {
 	if s != nil {
 		ranges = shortList([]netip.Prefix{s.BurstCIDR, s.HostCIDR})
 	}
-	// Do not suggest Cilium's VTEP feature. It supports only VNI 2 and one mask for all ranges, and it needs the IP and
-	// MAC address of each Nomad client in its settings.
+	// The remedy omits Cilium's own way to reach external VXLAN machines ("VTEP integration") on purpose. That feature
+	// supports only the VXLAN network ID 2, and only one netmask for all ranges. It also needs the IP and MAC address
+	// of each Nomad client in Cilium's settings.
 	return []report.Check{{
 		Where: atCluster, What: "plugin", Result: report.Warn,
 		Found: "Cilium, which is not tested with netbridge",

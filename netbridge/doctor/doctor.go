@@ -23,7 +23,7 @@ const (
 	peersFile   = "peers.json" // in the agent's stateDir
 )
 
-// The headings of the report (report.Check.Where).
+// Values for the field Where of [report.Check]. The report prints them as headings.
 const (
 	atMachine = "machine"
 	atConsul  = "consul"

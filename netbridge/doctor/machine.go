@@ -37,8 +37,9 @@ type machine struct {
 	// vxlanTested reports whether doctor tried to create a VXLAN device. It skips the test for other backends, or
 	// without root permissions.
 	vxlanTested bool
-	// forwarding has the value of the sysctl net.ipv4.ip_forward. If the overlay device exists, the second element is
-	// the value of net.ipv4.conf.DEVICE.forwarding.
+	// forwarding has the values of up to two sysctls, in this order:
+	//   - net.ipv4.ip_forward
+	//   - net.ipv4.conf.DEVICE.forwarding, if the overlay device exists
 	forwarding []string
 	// strictDevice is the name of the device that has this node's endpoint address. It is set only if the device uses
 	// strict reverse path filtering (rp_filter=1).
@@ -245,7 +246,8 @@ func checkForward(m machine) []report.Check {
 		r.OK(atMachine, what, "no chain drops them by default")
 	}
 	for _, c := range m.dropChains {
-		// An accept rule in the agent's own table does not help: a packet passes only if no chain drops it.
+		// Warn, because the user must change this chain. The netbridge agent cannot override it from its own table: in
+		// nftables, a drop in any chain is final.
 		r.Add(report.Check{
 			Where: atMachine, What: what, Result: report.Warn,
 			Found:  "the nftables chain " + c + " drops them by default",

@@ -198,8 +198,8 @@ func checkNode(n nomad, running bool) []report.Check {
 	return r.Checks
 }
 
-// checkMeta checks the node metadata that jobs in the pod network require. The agent sets this metadata only after
-// Nomad has loaded the CNI network.
+// checkMeta checks that the Nomad client's metadata marks the pod network as ready. Without this mark, Nomad places no
+// jobs here that use the pod network. The netbridge agent sets the mark only after Nomad has loaded the CNI network.
 func checkMeta(n nomad, running bool) report.Check {
 	check := report.Check{Where: atNomad, What: "meta." + agent.MetaKey, Result: report.OK, Found: n.meta}
 	if n.meta == agent.MetaReady {

@@ -91,7 +91,7 @@ func checkRange(x fabricRange, own []string, h host) report.Check {
 	c := report.Check{
 		Where: atFabric, What: x.key + " " + x.prefix.String(), Result: report.OK, Found: "no conflict on this machine",
 	}
-	inside, around := overlaps(x.prefix, own, h)
+	inside, around := describeOverlaps(x.prefix, own, h)
 	switch {
 	case len(inside) > 0:
 		c.Result, c.Found = report.Fail, strings.Join(inside, "; ")
@@ -106,11 +106,12 @@ func checkRange(x fabricRange, own []string, h host) report.Check {
 	return c
 }
 
-// overlaps describes this machine's addresses and routes that overlap the range p. It returns two lists: those that are
-// inside p, and those that contain p. It ignores the agent's own devices. It also ignores the addresses of the device
-// kube-ipvs0, which belong to Services.
-func overlaps(p netip.Prefix, own []string, h host) (inside, around []string) {
+// describeOverlaps returns a text for each address or route of this machine that overlaps the range p. An overlap is
+// either inside p, or around p (a larger subnet contains p). The devices in `own` belong to the netbridge agent, and
+// are ignored.
+func describeOverlaps(p netip.Prefix, own []string, h host) (inside, around []string) {
 	for _, l := range h.links {
+		// The addresses of kube-ipvs0 belong to Services, so they are no conflict.
 		if slices.Contains(own, l.name) || l.name == "kube-ipvs0" {
 			continue
 		}
