@@ -81,8 +81,8 @@ func (n Node) Equal(o Node) bool {
 		n.Endpoint == o.Endpoint && n.MTU == o.MTU && n.WG == o.WG
 }
 
-// minMTU is the smallest MTU that works in practice, and the minimum of IPv6 (RFC 8200). With a smaller MTU, DNS
-// answers and TLS handshakes fail.
+// minMTU is the smallest MTU that works in practice. With a smaller MTU, DNS answers and TLS handshakes fail. IPv6
+// requires the same minimum (RFC 8200).
 const minMTU = 1280
 
 // ValidateNode returns an error if the node's record is invalid. It checks only this record. [Settings.Accept] finds
@@ -182,8 +182,9 @@ func (s Settings) Accept(records, known map[ID]Node) (accepted map[ID]Node, reje
 	return accepted, rejected
 }
 
-// pinKeys protects against replaced WireGuard keys. It returns a copy of `records`. For a node whose key has changed,
-// the copy has the record from `known`. It also returns an error for each such node.
+// pinKeys rejects changes of WireGuard keys. `known` has the records that were accepted earlier. The first result is a
+// copy of `records`, in which a node with a changed key keeps its earlier record. The second result has an error for
+// each such node.
 func (s Settings) pinKeys(records, known map[ID]Node) (map[ID]Node, map[ID]error) {
 	out, rejected := maps.Clone(records), map[ID]error{}
 	if s.Backend != BackendWireGuard {
@@ -199,17 +200,17 @@ func (s Settings) pinKeys(records, known map[ID]Node) (map[ID]Node, map[ID]error
 	return out, rejected
 }
 
-// rank orders records that claim the same addresses. The lowest rank wins: 0 if the record is the same as in `known`, 1
-// if it has changed, and 2 if the node is new.
+// rank decides which node wins if two records claim the same addresses. The lowest rank wins. `known` has the records
+// that were accepted earlier.
 func rank(known, records map[ID]Node, id ID) int {
 	k, ok := known[id]
 	switch {
 	case ok && k.Equal(records[id]):
-		return 0
+		return 0 // unchanged record
 	case ok:
-		return 1
+		return 1 // changed record
 	}
-	return 2
+	return 2 // new node
 }
 
 type claim struct {
