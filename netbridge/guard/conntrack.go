@@ -24,7 +24,7 @@ func deleteMasqueraded(r Rules) (uint, error) {
 type masqueraded struct{ r Rules }
 
 func (m masqueraded) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {
-	// The real destination, after DNAT, is the source of the reply.
+	// Take dst from the sender of the replies. The original destination can be a Service's address, before DNAT.
 	src, dst := address(f.Forward.SrcIP), address(f.Reverse.SrcIP)
 	if address(f.Reverse.DstIP) == src || dst == src {
 		return false

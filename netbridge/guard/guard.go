@@ -18,8 +18,8 @@ import (
 	"sigs.k8s.io/knftables"
 )
 
-// Guard is the only writer of its nftables table. Ensure must not run concurrently with itself.
-// Watch and Drift are safe to call at any time.
+// Guard is the only writer of its nftables table. Only one goroutine at a time may call [Guard.Ensure].
+// [Guard.Watch] and [Guard.Drift] are safe to call at any time.
 type Guard struct {
 	nft knftables.Interface
 	log hclog.Logger
@@ -100,8 +100,8 @@ func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, erro
 		return c, err
 	}
 	if now == "" || now != g.Applied || input != g.Input {
-		// If the table differs from our last write, another program has changed it. The exception is a missing table
-		// right after our start, which a reboot explains.
+		// If the table differs from our last write, another program has changed it. But a reboot deletes the table.
+		// So a missing table does not count in the first call after our start.
 		c.Foreign = g.Applied != "" && now != g.Applied && (now != "" || last != nil)
 		if err := g.write(ctx, tx, input, r.peers()); err != nil {
 			return c, err
@@ -206,10 +206,11 @@ func listTable(ctx context.Context) (string, error) {
 	return "", fmt.Errorf("list nftables table %s: %w", Table, err)
 }
 
-// ensureForward adds accept rules to the FORWARD chain of iptables if the chain drops packets, as it does with Docker.
-// An accept rule in our own table is not enough, because a drop in any table discards the packet.
+// ensureForward adds accept rules for the pod network to the FORWARD chain of iptables. They are needed only if that
+// chain drops packets, for example on a machine with Docker. An accept rule in our own table is not enough, because a
+// drop in any table discards the packet.
 //
-// The rules also cover packets between pods on the same bridge. With Docker, these go through FORWARD, too
+// The rules also cover packets between pods on the same bridge. With Docker, such packets go through FORWARD, too
 // (br_netfilter).
 func ensureForward(r Rules) (int, error) {
 	ipt, rules, err := missingForward(r)

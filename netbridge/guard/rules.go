@@ -21,10 +21,12 @@ type Rules struct {
 	Bridge string
 	// Cluster lists the address ranges of pods on Kubernetes nodes.
 	Cluster []netip.Prefix
-	// Burst is the address range of pods on Nomad. Host is the address range of the nodes in the overlay.
-	Burst, Host netip.Prefix
-	// Local are the pod address ranges of this Nomad client. When their packets leave the pod network, they get the
-	// machine's address as their source, because nobody outside has a route back.
+	// Burst is the address range of pods on Nomad.
+	Burst netip.Prefix
+	// Host is the range of the overlay addresses. Each Nomad client and each Kubernetes node has one such address.
+	Host netip.Prefix
+	// Local are the pod address ranges of this Nomad client. Machines outside the pod network have no route to these
+	// ranges. So packets from a local pod to such a machine are masqueraded.
 	Local []netip.Prefix
 	// Port is the UDP port of the overlay.
 	Port int
@@ -78,8 +80,11 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 			fmt.Sprintf(`iifname != { %s, %q, "lo" } ip saddr %s drop`, r.device(), r.Bridge, braces(r.overlay())))
 	}
 	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw", arriving...)
-	// A pod could send forged tunnel packets to this machine or to a peer. It could use a broadcast, a Service, or
-	// masquerading. The chain "indirect" drops such packets.
+	// A pod can forge a tunnel packet and send it to the tunnel's UDP port. The chain "tunnel" sees only packets that
+	// are addressed directly to this machine. The chain "indirect" blocks the other ways:
+	//   - The pod sends to a Service, and DNAT redirects the packet to the port (first rule).
+	//   - The pod sends a broadcast (second rule).
+	//   - The pod sends to a peer. After masquerading, the packet would seem to come from this machine (second rule).
 	chain("indirect", "ct status dnat drop", "ip saddr != @"+peerSet+" drop")
 	hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
 	hook("leaving", knftables.FilterType, knftables.OutputHook, "raw",
@@ -103,8 +108,8 @@ func (r Rules) sourceNAT() []string {
 	bursts, overlay := braces([]netip.Prefix{r.Burst, r.Host}), braces(r.overlay())
 	rules := []string{serviceMark + " return"}
 	if len(r.Local) > 0 {
-		// Masquerade the packets of a pod that reaches itself through a Service (hairpin). kube-proxy's own hairpin
-		// rule has no effect here, because our next rule would match first.
+		// Masquerade the packets of a pod that reaches itself through a Service (hairpin). We cannot leave this to
+		// kube-proxy. Our "snat" rule below runs before kube-proxy's rules, and source NAT applies only once.
 		rules = append(rules, "ct status dnat ip saddr . ip daddr "+selfPairs(r.Local)+" masquerade")
 	}
 	rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", bursts, overlay))
