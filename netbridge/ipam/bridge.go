@@ -9,8 +9,8 @@ import (
 
 // setBridgeMAC sets the MAC address of the bridge. It does nothing if the bridge does not exist or mac is empty.
 //
-// The agent sets the same address, but a pod can start before the agent. A later change of the address would make Nomad
-// recreate that pod's network (client/allocrunner, network_hook.go).
+// The netbridge agent also sets this MAC, but a pod can start before the agent. If the bridge's MAC changed after the
+// pod's start, Nomad would recreate the pod's network (client/allocrunner, network_hook.go).
 func setBridgeMAC(bridge, mac string) error {
 	want, err := net.ParseMAC(mac)
 	if mac == "" || bridge == "" {

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Grace is how long a container must be missing before the Collector releases its address. The delay protects new
-// pods: Nomad sets up the network of an allocation before the Nomad servers list the allocation.
+// Grace is how long the Collector waits before it releases the address of a pod that seems to be gone. The delay
+// protects new pods: a pod gets its address before the Nomad servers list the pod's allocation.
 const Grace = 2 * time.Minute
 
 // Collector releases the addresses of pods that ended without a CNI DEL call.
@@ -28,9 +28,8 @@ func netnsExists(netns string) bool {
 	return err == nil
 }
 
-// Collect releases the addresses of containers that no longer exist, and returns these addresses. `live` has the
-// containers that Nomad lists. Nomad omits the containers of a purged job, although they may still run. So Collect also
-// keeps each container whose network namespace exists.
+// Collect releases the addresses of containers that no longer exist, and returns these addresses. The argument has the
+// IDs of the containers that Nomad lists as active.
 func (c *Collector) Collect(live map[string]bool) (released []netip.Addr, err error) {
 	err = c.Store.locked(func() error {
 		entries, err := c.Store.entries()
@@ -40,6 +39,8 @@ func (c *Collector) Collect(live map[string]bool) (released []netip.Addr, err er
 		now := c.Store.now()
 		since := map[netip.Addr]time.Time{}
 		for _, e := range entries {
+			// Also check the network namespace. Nomad does not list the containers of a purged job, but they may
+			// still run.
 			if live[e.Owner.Container] || netnsExists(e.Owner.Netns) {
 				continue
 			}

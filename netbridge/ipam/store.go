@@ -283,8 +283,8 @@ func (s *Store) entries() ([]Entry, error) {
 		if info, err := f.Info(); err == nil {
 			e.Since = info.ModTime()
 		}
-		// Ignore the error. A power failure can leave an empty file. The file's address stays reserved until the
-		// [Collector] releases it.
+		// Ignore invalid JSON, because a power failure can leave the file empty. The IP address then has no owner, but
+		// stays reserved until the [Collector] releases it.
 		_ = json.Unmarshal(data, &e.Owner)
 		entries = append(entries, e)
 	}
