@@ -11,8 +11,8 @@ import (
 // Key returns the public key of peer n.
 func Key(n byte) [32]byte { return [32]byte{31: n} }
 
-// Peer returns sample peer number n with the given pod ranges. For example, peer 1 has the name nomad/b, the overlay
-// address 10.78.0.1, the endpoint 192.0.2.1, the MAC address 02:00:00:00:00:01, and Key(1).
+// Peer returns sample peer number n with the given pod ranges. The peers 0, 1, 2 are named nomad/a, nomad/b, nomad/c,
+// and so on. The addresses and the key of a peer end in n.
 func Peer(n byte, cidrs ...string) overlay.Peer {
 	key := Key(n)
 	p := overlay.Peer{
