@@ -27,7 +27,7 @@ type Key struct {
 	Unreachable bool
 }
 
-// Table is the current or the desired content of the main table.
+// Table is the current or the desired content of the kernel's main routing table.
 type Table struct {
 	Routes map[Key]Route
 	// Foreign describes the routes of other programs that Apply must not overwrite. It has only routes with metric 0,
