@@ -1,4 +1,5 @@
-// Package vxlan is the backend that uses the kernel's VXLAN. It has one device. For each peer, it
-// has an ARP entry, a forwarding entry, and a route to each of the peer's ranges. All of them are
-// static, so the network keeps working while the agent is stopped.
+// Package vxlan connects the machines of the pod network through one VXLAN device on each machine.
+//
+// For each peer, the package adds an ARP entry, a forwarding entry, and routes to the peer's pod ranges. The entries
+// and routes are static, so the network keeps working while netbridge is stopped.
 package vxlan

@@ -25,8 +25,8 @@ type Config struct {
 	VNI  int
 	// Port is the UDP port, the same on all machines.
 	Port int
-	// Endpoint is this machine's real address, which tunnel packets use. The MTU depends on the device that has
-	// this address.
+	// Endpoint is this machine's IP address outside the overlay. The other machines send encapsulated packets to it.
+	// The overlay's MTU depends on the network interface with this address.
 	Endpoint netip.Addr
 	// Host is this machine's address in the overlay.
 	Host netip.Addr

@@ -38,7 +38,8 @@ func (b *Backend) neighbourEvents(done <-chan struct{}, changed func(string)) (f
 	}, nil
 }
 
-// isOwnDevice reports whether index is the overlay device. It also returns true if the device no longer exists.
+// isOwnDevice reports whether the interface index belongs to the overlay device. If the lookup fails, it returns true,
+// because the overlay device may just have been deleted.
 func (b *Backend) isOwnDevice(index int) bool {
 	l, err := netlink.LinkByIndex(index)
 	return err != nil || l.Attrs().Name == b.cfg.Name
