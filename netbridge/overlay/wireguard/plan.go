@@ -16,11 +16,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 )
 
-// firstKeepalive is the keepalive interval of a peer until its first handshake. Setting a keepalive makes WireGuard
-// start the handshake at once. This restores the traffic quickly if our device was recreated.
-//
-// A new peer gets the keepalive only after the firewall is open for it (see Repeat in [overlay.Changes]). With a closed
-// firewall, the handshake would fail, and WireGuard would retry only after five seconds.
+// firstKeepalive is the keepalive interval for peers that have had no handshake yet. Setting a keepalive makes
+// WireGuard start the handshake at once. So traffic resumes quickly after the WireGuard device is recreated.
 const firstKeepalive = 25 * time.Second
 
 // peer is the current or the desired state of a peer.
@@ -76,8 +73,8 @@ func current(d *wgtypes.Device) map[wgtypes.Key]peer {
 // change is a change of one peer.
 type change struct {
 	cfg wgtypes.PeerConfig
-	// text describes the change for messages. It is empty if only the keepalive changes, because Ensure and Drift do
-	// not report keepalive changes.
+	// text is a readable description of the change. It is empty if only the keepalive changes. Ensure and Drift do not
+	// report such a change.
 	text string
 }
 
@@ -134,6 +131,8 @@ func diff(k wgtypes.Key, want, have peer, exists, prune bool) (change, bool) {
 			c.text = fmt.Sprintf("its ranges are %v, not %v", difference(have.allowed, nil), difference(want.allowed, nil))
 		}
 	}
+	// A new peer gets its keepalive in the next call of Ensure, because our firewall still blocks the peer now. The
+	// keepalive would start a handshake that fails, and WireGuard would wait five seconds before it retries.
 	keepalive := firstKeepalive
 	if have.handshake || !exists {
 		keepalive = 0
@@ -142,7 +141,8 @@ func diff(k wgtypes.Key, want, have peer, exists, prune bool) (change, bool) {
 	if keepaliveDiffers {
 		c.cfg.PersistentKeepaliveInterval = &keepalive
 	}
-	// UpdateOnly prevents a change of only the keepalive from recreating a deleted peer.
+	// If only the keepalive changes, set UpdateOnly. Somebody may have deleted the peer in the meantime, and WireGuard
+	// would otherwise recreate it without any addresses.
 	c.cfg.UpdateOnly = c.text == ""
 	return c, keepaliveDiffers || c.text != ""
 }

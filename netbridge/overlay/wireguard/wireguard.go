@@ -28,8 +28,8 @@ type Config struct {
 	Key wgtypes.Key
 	// Port is the UDP port, the same on all machines.
 	Port int
-	// Endpoint is this machine's real address, which tunnel packets use. The MTU depends on the device that has
-	// this address.
+	// Endpoint is this machine's IP address outside the overlay. The other machines send encapsulated packets to it.
+	// The overlay's MTU depends on the network interface with this address.
 	Endpoint netip.Addr
 	// Host is this machine's address in the overlay.
 	Host netip.Addr
@@ -61,8 +61,7 @@ func (b *Backend) Watch(ctx context.Context, changed func(string)) error {
 	return routes.Watch(ctx, b.log, changed, routes.DeviceEvents(b.cfg.Name, differs), routes.RouteEvents)
 }
 
-// Ensure implements [overlay.Backend]. If it sets a new private key, it reports the device as replaced
-// (Changes.Device), because a new key ends all sessions.
+// Ensure implements [overlay.Backend].
 func (b *Backend) Ensure(g overlay.Goal) (overlay.Changes, error) {
 	var c overlay.Changes
 	if err := b.ensureDevice(); err != nil {
@@ -82,6 +81,7 @@ func (b *Backend) Ensure(g overlay.Goal) (overlay.Changes, error) {
 	if err := routes.Configure(link, b.mtu, b.cfg.Host); err != nil {
 		return c, err
 	}
+	// Report a new private key like a new device. In both cases, all sessions with peers must start again.
 	if c.Device, err = b.setKeyAndPort(client, dev); err != nil {
 		return c, err
 	}
@@ -93,7 +93,7 @@ func (b *Backend) Ensure(g overlay.Goal) (overlay.Changes, error) {
 	errs := []error{err}
 	setPeers, removePeers := plan(peers, current(dev), names, g.Prune)
 	setRoutes, removeRoutes := routes.Plan(routes.Desired(g, b.mtu), have, g.Prune)
-	// Add peers first, then change the routes, and remove peers last.
+	// Add peers before their routes, and remove peers after their routes. A route without its peer would drop packets.
 	n, err := b.configurePeers(client, setPeers)
 	c.Set += n
 	c.Repeat = n > 0
@@ -179,8 +179,10 @@ func (b *Backend) createDevice() error {
 	return nil
 }
 
-// openDevice reads the device. It opens a new wgctrl connection each time, because an old one would miss a kernel
-// module that was loaded later.
+// openDevice connects to WireGuard and returns the device's current state. The caller must close the client.
+//
+// Each call creates a new client, because wgctrl looks for the WireGuard kernel module only in wgctrl.New. The module
+// may have been loaded since the last call.
 func (b *Backend) openDevice() (*wgctrl.Client, *wgtypes.Device, error) {
 	client, err := wgctrl.New()
 	if err != nil {
@@ -219,7 +221,8 @@ func (b *Backend) setKeyAndPort(client *wgctrl.Client, dev *wgtypes.Device) (boo
 	return newKey, nil
 }
 
-// configurePeers applies the changes, and returns the number of changed peers. Changes of the keepalive do not count.
+// configurePeers applies all changes, and returns the number of changed peers. The number omits peers where only the
+// keepalive changed.
 func (b *Backend) configurePeers(client *wgctrl.Client, changes []change) (int, error) {
 	if len(changes) == 0 {
 		return 0, nil
