@@ -42,8 +42,8 @@ import (
 
 const (
 	byUID, byAddress = "uid", "address"
-	// passInterval limits how often the enforcer reconciles. The delay is too short to slow down the start of a
-	// container.
+	// passInterval limits how often the enforcer reconciles. Keep it short: a new pod's connections are blocked until
+	// a reconcile allows them.
 	passInterval = 50 * time.Millisecond
 	// recheckInterval is the time between two reconciles if there is no event.
 	recheckInterval = 5 * time.Second
