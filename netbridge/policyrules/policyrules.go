@@ -18,8 +18,8 @@ import (
 const (
 	// Table is the name of netbridge's nftables table for NetworkPolicies (family ip).
 	Table = "netbridge-policies"
-	// EngineTable is the name of the policy engine's own nftables table (family inet). netbridge configures the engine
-	// so that this table matches no packets.
+	// EngineTable is the name of the nftables table that the library kube-network-policies creates (family inet). We
+	// use [Table] instead (package policy explains why). So we configure the library's table to match no packets.
 	EngineTable = "netbridge-policy-engine"
 	// Queue is the number of the netfilter queue that carries packets to the policy engine.
 	Queue = 8473
@@ -28,12 +28,11 @@ const (
 // Mode is how the table treats new connections from and to an address.
 type Mode string
 
-// The values of Mode. The table has one nftables set of addresses for Open, and one for Checked. An address that is in
-// neither set is Isolated.
+// The values of Mode. Open and Checked each have an nftables set of addresses. All other addresses are Isolated.
 const (
 	Isolated Mode = ""        // dropped
 	Open     Mode = "open"    // accepted
-	Checked  Mode = "checked" // sent to the engine
+	Checked  Mode = "checked" // accepted if the NetworkPolicies allow them
 )
 
 // Modes maps addresses to their modes. An address that is not in the map is [Isolated].
@@ -129,8 +128,6 @@ func Remove() error {
 }
 
 // commit writes the table t and its rules in one transaction. The callback can add other changes to this transaction.
-// To replace the old rules, commit flushes the chain. Deleting the chain would make the kernel drop all packets that
-// wait for the policy engine.
 func commit(t *nftables.Table, bridge string, more func(*nftables.Conn) error) (err error) {
 	// Try both ways to queue a packet: some kernels have only iptables' NFQUEUE, and others only nftables' queue.
 	number := xt.Unknown(binary.NativeEndian.AppendUint16(nil, Queue))
@@ -138,6 +135,8 @@ func commit(t *nftables.Table, bridge string, more func(*nftables.Conn) error) (
 		c := &nftables.Conn{}
 		c.AddTable(t)
 		err = cmp.Or(c.AddSet(set(t, Open), nil), c.AddSet(set(t, Checked), nil))
+		// Flush the chain instead of deleting it. A deletion would make the kernel drop all packets that are queued for
+		// a NetworkPolicy check.
 		c.FlushChain(c.AddChain(chain(t)))
 		for _, r := range rules(bridge, queue) {
 			c.AddRule(&nftables.Rule{Table: t, Chain: chain(t), Exprs: r})
