@@ -17,11 +17,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// These are the states of an address reservation in Consul. The state of an overlay address in use is the empty string.
+// States of a reservation in Consul. A node reserves address blocks and one overlay address.
 const (
-	// Active is the state of a reserved block.
+	// Active marks a reserved address block. It is only for blocks: a reserved overlay address has an empty state.
 	Active = "active"
-	// Released is the state of a block or address whose node was removed. Any node can reserve it.
+	// Released marks a block or overlay address whose node was removed. Any node can reserve it.
 	Released = "released"
 )
 

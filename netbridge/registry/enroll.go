@@ -15,9 +15,11 @@ import (
 // NodeTokenPrefix returns the name prefix of the Consul policies and tokens that [Registry.Enroll] creates.
 func (r *Registry) NodeTokenPrefix() string { return "netbridge-node-" + r.name + "-" }
 
-// Enroll reserves addresses for a node, and returns a Consul token that can write only the node's record and heartbeat.
-// A Nomad client gets the given number of blocks, and a Kubernetes node gets podCIDRs. An already enrolled node keeps
-// its addresses and its token. Enroll requires a Consul management token.
+// Enroll reserves addresses for a node, and returns a Consul token for the node. The token can write only the node's
+// record and heartbeat. An already enrolled node keeps its addresses and its token.
+//
+// For a Nomad client, pass the number of address blocks to reserve. For a Kubernetes node, pass its podCIDRs.
+// Enroll requires a Consul management token.
 func (r *Registry) Enroll(ctx context.Context, id fabric.ID, blocks int, podCIDRs []netip.Prefix) (string, error) {
 	if err := id.Validate(); err != nil {
 		return "", err

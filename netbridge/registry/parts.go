@@ -12,14 +12,14 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// Parts is the number of groups into which a [Watcher] can split the Kubernetes nodes, and likewise the Nomad clients.
-// It runs one query for each group. The first hexadecimal digit of a node's UUID selects the group.
+// Parts is the number of queries per node kind if a [Watcher] splits the list of nodes: 16 for Kubernetes nodes, and
+// another 16 for Nomad clients. Each query watches the nodes whose UUID starts with one hexadecimal digit.
 const Parts = 16
 
 const hexDigits = "0123456789abcdef"
 
-// CheckParts returns an error if the node ID does not work with [Parts]. An ID has the form KIND/NAME, and NAME must
-// start with a lower-case hexadecimal digit.
+// CheckParts checks that the name in a node ID starts with 0-9 or a-f, as in "nomad/0b7d3c52". A [Watcher] can split
+// the list of nodes into one query for each of these 16 characters. It would then miss a node with any other name.
 func CheckParts(self fabric.ID) error {
 	name := self.Name()
 	if name == "" || !strings.Contains(hexDigits, name[:1]) {
@@ -48,7 +48,8 @@ type answer struct {
 	meta  *api.QueryMeta
 }
 
-// same reports whether a and b have the same records, leader state and ACL filtering. b can be the zero value.
+// same reports whether a and b have the same records and the same flags KnownLeader and ResultsFilteredByACLs.
+// b can be the zero value.
 func (a answer) same(b answer) bool {
 	if b.meta == nil || a.meta.KnownLeader != b.meta.KnownLeader ||
 		a.meta.ResultsFilteredByACLs != b.meta.ResultsFilteredByACLs {

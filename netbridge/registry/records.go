@@ -14,8 +14,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// maxTxnOps is the number of writes that every version of Consul accepts in one transaction
-// (agent/txn_endpoint.go, maxTxnOps: 64, later 128).
+// maxTxnOps is the maximum number of operations in one Consul transaction. Old versions of Consul allow 64, and newer
+// versions 128 (agent/txn_endpoint.go, maxTxnOps).
 const maxTxnOps = 64
 
 // Record is the state of a node at the time of [Registry.Records].
@@ -36,8 +36,8 @@ type Record struct {
 // The result also has an entry for each node whose record was deleted, but whose heartbeat key remains. Such a node
 // still has reserved addresses, which the caller may have to release.
 func (r *Registry) Records(ctx context.Context) (map[fabric.ID]Record, error) {
-	// Read the heartbeats first. In the other order, a node that joins between the two reads would seem to have lost
-	// its record.
+	// Read the heartbeats before the records, because a node can join between the two reads. In the other order, we
+	// would see its heartbeat but no record, and conclude that the record was deleted.
 	seen, err := r.list(ctx, seenDir)
 	if err != nil {
 		return nil, err

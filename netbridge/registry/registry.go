@@ -218,7 +218,7 @@ func (r *Registry) txn(ctx context.Context, ops api.KVTxnOps) (bool, error) {
 	return false, nil
 }
 
-// mustTxn is like txn, but a failed check is an [ErrConflict].
+// mustTxn is like txn, but returns [ErrConflict] instead of false if a check-and-set fails.
 func (r *Registry) mustTxn(ctx context.Context, ops api.KVTxnOps) error {
 	ok, err := r.txn(ctx, ops)
 	if err == nil && !ok {

@@ -23,7 +23,7 @@ const (
 	recheckInterval = 5 * time.Second
 )
 
-// List has the records that the nodes publish.
+// A List is a snapshot of the node records in Consul.
 type List struct {
 	Nodes map[fabric.ID]fabric.Node
 	// Incomplete is the reason why existing nodes might be missing from the list. It is nil if the list is complete.
@@ -41,11 +41,13 @@ var ErrNoRecord = errors.New("is missing")
 // Watcher watches the records that the nodes of a pod network publish.
 type Watcher struct {
 	Registry *Registry
-	// Self is the ID of this node. If even its own record is missing, Consul may have lost data, so the [List] is
-	// marked as incomplete.
+	// Self is the ID of this node. If Consul has no record for this ID, Consul may have lost data. The watcher then
+	// marks the [List] as incomplete.
 	Self fabric.ID
-	// Parts is 1 or 16. With 1, each change makes Consul send all records. With 16, Consul sends only the changed part
-	// of the list. That takes 16 connections for Kubernetes nodes, and 16 for Nomad clients.
+	// Parts is the number of parts into which the watcher splits the list of nodes:
+	//   - 1: Consul sends all records after each change.
+	//   - 16: Consul sends only the changed part. Kubernetes nodes and Nomad clients are split separately, so the
+	//     watcher needs 32 connections.
 	Parts int
 	// Handle is called with each new list of nodes, always from the same goroutine.
 	Handle func(List)
@@ -95,8 +97,8 @@ func (w *Watcher) Run(ctx context.Context) {
 			if l.Incomplete == nil {
 				known = l.Nodes
 			} else {
-				// The list may lack nodes. Check again later, because it can become complete without any change of the
-				// records.
+				// The cause may be a temporary failure of CheckIntact in merge. No query reports the end of such a
+				// failure, so check again after a delay.
 				recheck = time.After(recheckInterval)
 			}
 			w.Handle(l)
@@ -169,8 +171,8 @@ func (w *Watcher) query(q *api.QueryOptions, prefix string,
 		}
 	}()
 	q = q.WithContext(ctx)
-	// A query with a WaitIndex can go to any Consul server, because that server waits for data newer than the index.
-	// Other queries must go to the leader: a follower could omit new nodes.
+	// Only Consul's leader may answer the first query, because a follower could omit new nodes. Later queries have a
+	// WaitIndex: they ask for data newer than the last answer. So a follower may answer them.
 	q.AllowStale = q.WaitIndex > 0
 	pairs, meta, err := w.Registry.client.KV().List(w.Registry.prefix+prefix, q)
 	if err != nil && context.Cause(ctx) == consulwatch.ErrRestart {
