@@ -50,7 +50,7 @@ type cache struct {
 
 func newCache() *cache { return &cache{lru.New(cacheSize), time.Now} }
 
-// put caches an answer, unless it is truncated or reports an error other than NXDOMAIN.
+// put caches a successful answer or an NXDOMAIN answer. It ignores truncated answers.
 func (c *cache) put(q question, m *dns.Msg) {
 	if m.Truncated || m.Rcode != dns.RcodeSuccess && m.Rcode != dns.RcodeNameError {
 		return
@@ -97,8 +97,9 @@ func isNegative(q question, m *dns.Msg) bool {
 	})
 }
 
-// get returns a copy of the cached answer with current TTLs, or nil if there is none. `stale` means that the answer has
-// expired. `noRetry` means that the last query failed a moment ago, so the caller must use the stale answer.
+// get returns a copy of the cached answer, or nil if there is none. It subtracts the time in the cache from the TTLs.
+//   - stale reports whether the answer has expired. Its TTLs are then staleTTL.
+//   - noRetry reports whether the last query failed a moment ago. The caller must then use the expired answer.
 func (c *cache) get(q question) (m *dns.Msg, stale, noRetry bool) {
 	v, ok := c.lru.Get(q)
 	if !ok {

@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// queryTimeout is the timeout of one query. Three attempts fit in the 5 seconds that a pod waits (resolv.conf(5)).
+	// queryTimeout is the timeout of one query. A pod waits 5 seconds for a DNS answer (resolv.conf(5)), which leaves
+	// time for three attempts.
 	queryTimeout = 1500 * time.Millisecond
 	// staleDelay is how long the resolver waits for a server before it returns an expired answer from the cache. RFC
 	// 8767 calls this the client response timer.
@@ -182,8 +183,8 @@ func (r *Resolver) resolve(req *dns.Msg, zone *Zone) (*dns.Msg, string) {
 	return nil, Failed
 }
 
-// query sends the question to the servers in order, until one answers. After the last server it starts again with
-// the first, because a packet may have been lost. It makes at most three attempts, and at most two for each server.
+// query asks up to three DNS servers in order, and returns the first answer. With fewer than three servers, it asks the
+// first server a second time, because a packet may have been lost.
 func query(servers []string, q question) (*dns.Msg, error) {
 	m := &dns.Msg{Question: []dns.Question{{Name: q.name, Qtype: q.qtype, Qclass: q.qclass}}}
 	m.RecursionDesired, m.CheckingDisabled = true, q.checkingDisabled
