@@ -76,8 +76,8 @@ func (p *Provider) Run(ctx context.Context) error {
 	return e.Run(ctx, p.lead)
 }
 
-// lead runs the virtual nodes until ctx ends or a component fails. It creates all caches and controllers again on each
-// call, because those from an earlier time as leader may be out of date.
+// lead runs the virtual nodes until ctx ends or a component fails. It is called each time this process becomes the
+// leader. Each call creates new caches and controllers, because the old ones may be out of date.
 func (p *Provider) lead(ctx context.Context) error {
 	p.leading.Store(true)
 	defer p.leading.Store(false)
@@ -186,8 +186,8 @@ func (p *Provider) runBurst(ctx context.Context, nodes []*node.Node, recorder re
 	burst.Run(ctx, o)
 }
 
-// region returns the configured Nomad region. If none is configured, it asks Nomad. If that fails, it returns "".
-// Requests then go to the region at the configured address.
+// region returns the Nomad region from the configuration, or else asks Nomad. It returns "" if the region is unknown.
+// An empty region still works: Nomad then uses the region of the server that gets the request.
 func (p *Provider) region(clients *node.Clients) string {
 	if p.Config.Nomad.Region != "" {
 		return p.Config.Nomad.Region
