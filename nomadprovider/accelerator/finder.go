@@ -15,7 +15,7 @@ import (
 // retryInterval is the minimum time before a client is tested again, if its last test gave no result.
 const retryInterval = 10 * time.Minute
 
-// Finder tests whether KVM works on Nomad clients, one client at a time.
+// Finder finds the Nomad clients on which KVM works. It tests one client at a time.
 type Finder struct {
 	Nomad   *api.Client
 	Clients *node.Clients

@@ -106,8 +106,8 @@ func JobIDPrefix(cluster string) string { return "nomad-kubelet-vm-test-" + clus
 func Supports(ctx context.Context, nomad *api.Client, cluster, namespace, client, pool, accelerator string) (
 	works bool, err error) {
 	id := JobIDPrefix(cluster) + accelerator + "-" + client
-	// Let requests that change the job finish, even if ctx ends. If we aborted the registration, Nomad might still
-	// create the job, and nobody would delete it.
+	// Do not cancel write requests when ctx ends. After a canceled registration, Nomad might still create the job, and
+	// nobody would delete it.
 	write := func(request func(*api.WriteOptions) error) error {
 		ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), writeTimeout)
 		defer stop()
