@@ -46,8 +46,8 @@ func (a *Agent) clean(ctx context.Context) error {
 	}
 }
 
-// cleanFiles deletes the files of allocations whose removal the agent has missed, for example while it was down. It
-// skips the allocations of other Nomad clients on this machine, which also use podfiles.Root.
+// cleanFiles deletes the leftover files of allocations that no longer exist. Files are left over if the agent misses a
+// removal event, for example while it is down.
 func (a *Agent) cleanFiles() {
 	entries, err := os.ReadDir(podfiles.Root)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -55,6 +55,7 @@ func (a *Agent) cleanFiles() {
 	}
 	for _, e := range entries {
 		owner, err := os.Readlink(filepath.Join(podfiles.Dir(e.Name()), podfiles.Owner))
+		// Skip the allocations of other Nomad clients on this machine. All clients share podfiles.Root.
 		if err != nil || filepath.Dir(owner) != a.Allocations {
 			continue
 		}

@@ -73,7 +73,7 @@ func (w *writer) open(ctx context.Context, e agentapi.Entry) (vm.Files, error) {
 		if !filepath.IsLocal(e.Volume) {
 			return nil, fmt.Errorf("invalid volume name %q", e.Volume)
 		}
-		return newVolume(filepath.Join(w.root, e.Volume), e.GID)
+		return newVolumeUpdate(filepath.Join(w.root, e.Volume), e.GID)
 	case e.Disk != "":
 		path, err := w.disk(e)
 		if err != nil {
@@ -106,9 +106,9 @@ const (
 	tempPattern  = "..*"
 )
 
-// A volume value represents one update of a pod's volume. It writes the new files into a separate directory. Its method
-// Commit then switches to that directory.
-type volume struct {
+// volumeUpdate replaces the files of a pod's volume atomically. Add writes each file into a new directory. Commit then
+// switches the volume to that directory.
+type volumeUpdate struct {
 	dir, next string // the directories of the volume and of the new version
 	gid       int
 	names     map[string]bool // the visible top-level names
@@ -116,7 +116,7 @@ type volume struct {
 	files     int
 }
 
-func newVolume(dir string, gid int) (vm.Files, error) {
+func newVolumeUpdate(dir string, gid int) (vm.Files, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
@@ -127,12 +127,12 @@ func newVolume(dir string, gid int) (vm.Files, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := &volume{dir: dir, next: next, gid: gid, names: map[string]bool{}, same: true}
+	v := &volumeUpdate{dir: dir, next: next, gid: gid, names: map[string]bool{}, same: true}
 	return v, setOwner(next, 0o755, gid)
 }
 
 // Add implements [vm.Files].
-func (v *volume) Add(e agentapi.Entry) error {
+func (v *volumeUpdate) Add(e agentapi.Entry) error {
 	if !filepath.IsLocal(e.File) {
 		return fmt.Errorf("the path of file %q is outside of the volume", e.File)
 	}
@@ -168,7 +168,7 @@ func sameFile(path string, e agentapi.Entry) bool {
 }
 
 // Commit implements [vm.Files]. It replaces the current version with the new one.
-func (v *volume) Commit() error {
+func (v *volumeUpdate) Commit() error {
 	current, err := os.Readlink(filepath.Join(v.dir, dataLink))
 	if err == nil && v.same && countFiles(filepath.Join(v.dir, current)) == v.files {
 		return v.Abandon()
@@ -199,7 +199,7 @@ func countFiles(dir string) (n int) {
 
 // updateLinks creates a symbolic link NAME -> ..data/NAME for each top-level file or directory of the volume. It also
 // removes the directories of old versions, and the links to deleted files.
-func (v *volume) updateLinks() error {
+func (v *volumeUpdate) updateLinks() error {
 	for name := range v.names {
 		link := filepath.Join(v.dir, name)
 		want := filepath.Join(dataLink, name)
@@ -235,4 +235,4 @@ func (v *volume) updateLinks() error {
 }
 
 // Abandon implements [vm.Files].
-func (v *volume) Abandon() error { return os.RemoveAll(v.next) }
+func (v *volumeUpdate) Abandon() error { return os.RemoveAll(v.next) }

@@ -56,10 +56,11 @@ type runs struct {
 	loaded chan struct{}
 }
 
-// podContainer is the state of a container.
+// podContainer is what the agent knows about one container of a pod.
 type podContainer struct {
 	agentapi.Run
-	// markedDone is true after nomad-kubelet has reported that other containers no longer need to wait for this one.
+	// markedDone is true if this container must no longer delay the start of later containers. nomad-kubelet requests
+	// this if the agent missed the exit of an init container, or if Nomad could not start the container.
 	markedDone bool
 	version    int // incremented at each change
 }
@@ -112,8 +113,10 @@ func (r *runs) follow(ctx context.Context, watcher *fsnotify.Watcher) {
 	}
 }
 
-// readAll reads the record files of all containers. Exit codes are missing for containers that ended while the agent
-// was down. The caller finds them in Docker's event history. readAll returns the oldest time that matters there.
+// readAll reads the record files of all containers.
+//
+// The agent misses exit codes while it is down. To get them, the caller must replay Docker's events from the returned
+// time.
 func (r *runs) readAll() (since time.Time) {
 	since = time.Now()
 	names, err := r.Dir.Names()
@@ -272,10 +275,10 @@ func (r *runs) stopPlaceholder(ctx context.Context, id string) {
 	}
 }
 
-// mayStartLocked reports whether a container may start. The first start must wait for the containers in Rule.After. A
-// restart is forbidden if the previous run ended with a code in Rule.Final. If that code is still unknown after
-// exitCodeTimeout, the container restarts.
+// mayStartLocked reports whether a waiting container may start or restart now.
 func (r *runs) mayStartLocked(c *podContainer, allocation string) bool {
+	// For a restart, the last exit code decides: the codes in Rule.Final forbid the restart. If the code is still
+	// unknown after exitCodeTimeout, allow the restart.
 	if !c.Started.IsZero() {
 		last := c.Last()
 		if last == nil || last.Code == nil {
@@ -283,6 +286,8 @@ func (r *runs) mayStartLocked(c *podContainer, allocation string) bool {
 		}
 		return !slices.Contains(c.Rule.Final, *last.Code)
 	}
+	// For the first start, each container in Rule.After must have reached its milestone (Rule.Done). For example, an
+	// init container must have exited with code 0.
 	return !slices.ContainsFunc(c.Rule.After, func(task string) bool {
 		other := r.containers[agentapi.ContainerName(allocation, task)]
 		return other == nil || !other.done()
@@ -330,7 +335,8 @@ func (r *runs) delete(name string) {
 	}
 }
 
-// serveRuns sends the states of all containers, an empty line, and then each change.
+// serveRuns streams container states to nomad-kubelet, one JSON object per line. It first lists all containers, and
+// marks the end of the list with an empty line. After that, it sends each change.
 func (r *runs) serveRuns(w http.ResponseWriter, q *http.Request) {
 	control := http.NewResponseController(w)
 	out := json.NewEncoder(w)

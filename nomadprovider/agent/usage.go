@@ -15,7 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
-// usageConcurrency is the number of containers and VMs that one request reads in parallel.
+// usageConcurrency limits how many containers and VMs the agent measures in parallel for one usage request.
 const usageConcurrency = 16
 
 // serveUsage returns the usage of the machine and of the requested containers and VMs that are running.

@@ -54,11 +54,11 @@ type podVM struct {
 
 func (m *podVM) path(name string) string { return filepath.Join(m.dir, name) }
 
-// disk returns the path at which to create a disk. For an in-memory or persistent disk, the VM's task directory also
-// gets a symbolic link to the disk.
+// disk prepares the location of a VM's disk, and returns the path at which to create the disk. In-memory and persistent
+// disks are outside the VM's task directory, so they get a symbolic link there.
 //
-// An in-memory disk is created in createDir, but its link points into finalDir. If these differ, the caller must rename
-// createDir to finalDir.
+// finalDir is the pod's in-memory directory. createDir is the same path, or a temporary directory that the caller must
+// later rename to finalDir.
 func (m *podVM) disk(e agentapi.Entry, createDir, finalDir string) (string, error) {
 	switch {
 	case filepath.IsAbs(e.Disk):
@@ -75,6 +75,7 @@ func (m *podVM) disk(e agentapi.Entry, createDir, finalDir string) (string, erro
 		return m.path(e.Disk), nil
 	}
 	name := filepath.Base(e.Disk)
+	// Link to the final path, so that the link is valid after the caller renames createDir.
 	return filepath.Join(createDir, name), vmimage.Link(filepath.Join(finalDir, name), m.path(e.Disk))
 }
 
