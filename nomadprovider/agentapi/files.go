@@ -7,10 +7,11 @@ import "encoding/json"
 // the last Volume or Disk entry before it.
 type Entry struct {
 	VM *VM `json:"vm,omitempty"`
-	// Volume is the name of the directory of a volume. The agent updates all files of a volume atomically.
+	// Volume is the name of a volume's subdirectory in the pod's directory on the client. The File entries that follow
+	// replace the volume's content atomically.
 	Volume string `json:"volume,omitempty"`
-	// Disk is the path of a VM's disk, relative to the directory of the VM's task. For a disk in a Nomad host volume,
-	// the path is absolute. The agent rewrites an existing disk only if Archive is true.
+	// Disk is the path of a VM's disk, relative to the VM's task directory. For a disk in a Nomad host volume, the path
+	// is absolute.
 	Disk string `json:"disk,omitempty"`
 	// Persistent is the name of the PersistentVolume that contains the disk.
 	Persistent string `json:"persistent,omitempty"`
@@ -24,11 +25,13 @@ type Entry struct {
 	SizeMB int64 `json:"sizeMB,omitempty"`
 	// Raw is true for the disk of a claim. It has qemu's raw format, and outlives the VM.
 	Raw bool `json:"raw,omitempty"`
-	// ReadOnly is true for a read-only disk. A raw disk that is read-only must already exist.
+	// ReadOnly is true for a read-only disk. The agent normally creates a missing disk, but fails instead if both Raw
+	// and ReadOnly are true.
 	ReadOnly bool `json:"readOnly,omitempty"`
 	// Label is the label of the disk's ISO 9660 file system. It is empty for other kinds of disks.
 	Label string `json:"label,omitempty"`
-	// Archive is true if the disk is a tar archive. Its files are the next entries in the request.
+	// Archive is true if the disk is a tar archive. Its files are the next entries in the request. The agent updates an
+	// existing archive, but never rewrites other kinds of disks.
 	Archive bool     `json:"archive,omitempty"`
 	Process *Process `json:"process,omitempty"`
 	// File is the path of a file, relative to its volume or disk.
@@ -87,12 +90,12 @@ type Image struct {
 	PrivateHosts []string `json:"privateHosts,omitempty"`
 }
 
-// Process holds the environment variables and the optional command that the pod spec gives to a VM. `Words` is the
-// command followed by its arguments.
+// Process holds a container's environment variables and command, for use inside a VM.
 type Process struct {
-	Env   []Variable `json:"env,omitempty"`
-	Words [][]byte   `json:"words,omitempty"`
-	Dir   string     `json:"dir,omitempty"`
+	Env []Variable `json:"env,omitempty"`
+	// Words is the command, followed by its arguments. It is empty if there is no command.
+	Words [][]byte `json:"words,omitempty"`
+	Dir   string   `json:"dir,omitempty"`
 	// Message is the path of the file with the command's termination message.
 	Message string `json:"message,omitempty"`
 }
