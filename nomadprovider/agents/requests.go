@@ -76,7 +76,8 @@ func (a *Agents) discard(body io.ReadCloser, err error) error {
 	return body.Close()
 }
 
-// Usage returns the resource usage of a client's machine and of running containers and VMs.
+// Usage returns the resource usage of the given containers and VMs, and of the whole client. It omits targets that are
+// not running.
 func (a *Agents) Usage(
 	ctx context.Context, client string, targets []agentapi.UsageTarget,
 ) (usages agentapi.Usages, err error) {
@@ -93,8 +94,7 @@ func (a *Agents) Usage(
 	return usages, err
 }
 
-// Errors returns the last part of qemu's standard error for a VM. The call fails at once if the agent is not connected.
-// The same applies to Done, Stop and SetDeadline.
+// Errors returns the last part of qemu's standard error for a VM. It fails at once if the agent is not connected.
 func (a *Agents) Errors(ctx context.Context, client, vm string) (string, error) {
 	if err := a.connected(client); err != nil {
 		return "", err
@@ -108,7 +108,8 @@ func (a *Agents) Errors(ctx context.Context, client, vm string) (string, error) 
 	return string(text), err
 }
 
-// Done tells the agent to stop waiting for a container. The next containers in the start order can then start.
+// Done tells the agent that the given container must no longer delay the start of the pod's later containers. The call
+// fails at once if the agent is not connected.
 func (a *Agents) Done(ctx context.Context, client, container string) error {
 	if err := a.connected(client); err != nil {
 		return err
@@ -117,7 +118,7 @@ func (a *Agents) Done(ctx context.Context, client, container string) error {
 }
 
 // Stop asks the agent to stop the containers of a pod in order, and to kill those that still run at the deadline. The
-// containers do not start again. Stop does not wait for them to exit.
+// containers do not start again. Stop does not wait for them to exit. It fails at once if the agent is not connected.
 func (a *Agents) Stop(ctx context.Context, p Pod, deadline time.Time) error {
 	if err := a.connected(p.Client); err != nil {
 		return err
@@ -128,7 +129,8 @@ func (a *Agents) Stop(ctx context.Context, p Pod, deadline time.Time) error {
 }
 
 // SetDeadline makes the agent stop the containers of a pod at a deadline. Agents before protocol 3 cannot do that. For
-// them, SetDeadline does nothing, and only nomad-kubelet enforces the deadline.
+// them, SetDeadline does nothing, and only nomad-kubelet enforces the deadline. The call fails at once if the agent is
+// not connected.
 func (a *Agents) SetDeadline(ctx context.Context, p Pod, deadline podruns.Deadline) error {
 	c, _ := a.connection(p.Client)
 	if c == nil {
