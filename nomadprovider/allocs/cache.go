@@ -78,7 +78,7 @@ func (c *Cache) forget(k jobKey) {
 	}
 }
 
-// namespaceSync is the connection to one Nomad namespace.
+// namespaceSync tracks whether the cache is up to date for one Nomad namespace.
 type namespaceSync struct {
 	client    *api.Client
 	namespace string
@@ -197,14 +197,13 @@ func (c *Cache) Registered(uid types.UID, j Job) {
 	})
 }
 
-// deregistered handles the event that Nomad sends when it stops or purges a job. It removes only a purged job from the
-// cache.
-//
-// For a stop, Nomad first sends the updated job with the same Raft index. So a cached job with a lower index was
-// purged.
+// deregistered removes a job from the cache if Nomad has purged it. A job that is only stopped stays in the cache.
+// Nomad reports both cases with the same event type. The index argument is that event's Raft index.
 func (c *Cache) deregistered(k jobKey, index uint64) {
 	c.mu.Lock()
 	e := c.entry(k)
+	// For a stop, Nomad sends the updated job first, so the cached job already has the event's index. For a purge, the
+	// cached job keeps an older index.
 	deleted := e != nil && e.Job.ModifyIndex < index
 	if deleted {
 		c.forget(k)
@@ -325,9 +324,8 @@ func (c *Cache) handleAlloc(ev nomadstream.Event) error {
 	return nil
 }
 
-// These are the event types for a job that was stopped or purged (nomad/structs/event.go). Some Nomad versions report a
-// purge only as an evaluation event, so the cache also subscribes to evaluations. [Cache.deregistered] distinguishes a
-// stop from a purge.
+// These event types mean that a job was stopped or purged (nomad/structs/event.go). The cache looks for them in
+// evaluation events, because some Nomad versions send no job event for a purge.
 const (
 	typeDeregistered      = "JobDeregistered"
 	typeBatchDeregistered = "JobBatchDeregistered"
