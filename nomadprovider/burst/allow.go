@@ -66,8 +66,8 @@ func (c *controller) reconcilePod(ctx context.Context, key string) error {
 	return c.evictUnplaced(ctx, key, pod)
 }
 
-// decide checks whether an unschedulable pod may burst. If so, it adds the toleration for the first virtual node that
-// can run the pod.
+// decide lets an unschedulable pod burst, if a virtual node can run it. Each call adds the toleration for at most one
+// node. It tries the nodes in order, and skips those that the pod already tolerates.
 func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) error {
 	if _, ok := c.justAllowed.Get(pod.UID); ok { // let kube-scheduler try the last allowed node first
 		c.podQueue.AddAfter(key, retryInterval)

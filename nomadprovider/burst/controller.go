@@ -75,7 +75,7 @@ type controller struct {
 	refusals sync.Map
 	// planning is a lock that allows only one request to Nomad's plan API at a time.
 	planning sync.Mutex
-	// plans caches the results of recent dry runs.
+	// plans caches Nomad's recent answers to whether a job fits on a client; see [controller.cachedPlan].
 	plans *utilcache.Expiring
 	// justAllowed has the UIDs of the pods that were allowed to burst within the last retryInterval.
 	justAllowed *utilcache.Expiring

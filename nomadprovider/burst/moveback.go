@@ -17,29 +17,29 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// This file moves burst pods back to regular nodes. A burst pod is a pod that runs on a virtual node because the
-// regular nodes were full.
+// This file moves burst pods from virtual nodes back to regular nodes. For each workload, the controller does this:
 //
-// First, the controller creates one placeholder pod for the workload. This idle pod reserves capacity on a regular
-// node. The controller then waits (the setting burst.home.settle), and evicts one burst pod. The replacement pod does
-// not tolerate the virtual node, so it runs on a regular node.
+//  1. It creates one placeholder pod. This idle pod reserves capacity on a regular node.
+//  2. It waits for the duration in the setting burst.home.settle.
+//  3. It evicts one burst pod. The replacement pod does not tolerate the virtual node, so it runs on a regular node.
 //
 // The placeholder pod stays after the eviction, so that other workloads cannot take the capacity. If the regular nodes
-// have no other free capacity, the replacement pod preempts the placeholder pod. Otherwise, the placeholder pod is
-// ready for the next burst pod.
+// are full, the replacement pod preempts the placeholder pod. If they have room, the placeholder pod keeps its capacity
+// for the next move.
 
 const (
 	// renewAfter is the age at which the controller recreates a placeholder pod that is still pending. This avoids the
 	// alert KubePodNotReady, which kube-prometheus raises after 15 minutes.
 	renewAfter = 10 * time.Minute
-	// refusedLimit is how long the controller retries a refused eviction. It then frees the reserved capacity for other
-	// workloads, and pauses for the same time.
+	// refusedLimit is how long the controller retries a refused eviction. After that, it deletes the placeholder pod to
+	// free the capacity for other workloads. It tries this workload again after another refusedLimit.
 	refusedLimit = time.Minute
-	// unreadyLimit is how long the controller waits for a workload's pods to become ready. If they take longer, it
-	// frees the reserved capacity.
+	// unreadyLimit is how long an eviction waits for the workload's other pods to become ready. After that, the
+	// controller deletes the placeholder pod, so that other workloads can use the capacity.
 	unreadyLimit = 10 * time.Minute
-	// flapWindow is the time limit for detecting a useless eviction. An eviction was useless if the workload bursts
-	// again within burst.after plus flapWindow.
+	// flapWindow is how long the controller watches for a new burst pod after an eviction. Such a pod shows that the
+	// eviction was useless. No pod can burst until the delay in the setting `burst.after` is over, so the controller
+	// adds that delay.
 	flapWindow = 10 * time.Minute
 	// firstPause is how long the controller stops evicting a workload's pods after a useless eviction. Each further
 	// pause is twice as long.
@@ -48,15 +48,17 @@ const (
 	maxPause = 24 * time.Hour
 )
 
-// moveState is the eviction history of a workload. It is lost when nomad-kubelet restarts. At worst, this causes one
-// needless eviction.
+// moveState is the eviction history of a workload. A restart of nomad-kubelet loses the history, which costs at most
+// one needless eviction.
 type moveState struct {
 	// evicted is the last evicted pod. The informer's cache may not show the eviction yet.
 	evicted types.UID
-	// If a burst pod is created after `newest` and before `flapUntil`, the last eviction was useless.
-	newest, flapUntil time.Time
-	pause             time.Duration
-	pausedUntil       time.Time
+	// newest is the creation time of the workload's newest burst pod, as of the last eviction.
+	newest time.Time
+	// flapUntil is the time until which a new burst pod counts as a sign that the last eviction was useless.
+	flapUntil   time.Time
+	pause       time.Duration
+	pausedUntil time.Time
 	// blockedSince is the time of the first failed attempt to move the next pod. It is zero if no attempt has failed.
 	blockedSince time.Time
 }
@@ -178,8 +180,8 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 	if slices.ContainsFunc(w.movable, func(p *corev1.Pod) bool { return p.UID == state.evicted }) {
 		return nil // the watch event of the eviction requeues the workload
 	}
-	// A pod with spread or anti-affinity rules might not fit on the reserved capacity. So evict such a pod only if its
-	// replacement could burst again as a fallback.
+	// Spread or anti-affinity rules can keep the replacement pod off the placeholder pod's node. The replacement might
+	// then have to burst again. So evict a pod with such rules only if bursting is still allowed.
 	n := c.node(pod.Spec.NodeName)
 	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
 		c.blocked(w, state, refusedLimit)
@@ -220,10 +222,11 @@ func (c *controller) blocked(w *workload, state *moveState, limit time.Duration)
 	c.workloadQueue.Add(w.id)
 }
 
-// complete reports whether a pod of the workload can be evicted safely. The workload must have all its replicas. All
-// pods must be ready, except those that wait to move back.
+// complete reports whether the workload is healthy enough for an eviction. All pods must be ready, except the movable
+// burst pods.
 //
-// Ready pods alone prove nothing, because the replacement of the last evicted pod may not exist yet.
+// The workload must also have all its replicas. A missing replica can mean that the last evicted pod has no replacement
+// yet.
 func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 	if slices.ContainsFunc(w.others, unready) {
 		return false, nil
@@ -235,8 +238,8 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		// A pending pod may move even if replicas are missing, because a StatefulSet creates no more pods while one is
-		// pending.
+		// Normally, all replicas must exist before a pod moves. A pending pod is an exception: the StatefulSet creates
+		// no more pods while one is pending, so the missing replicas would never appear.
 		replicas := int(*set.Spec.Replicas)
 		return replicas > 1 && (replicas == w.size() || pending(pod)), nil
 	}
@@ -244,8 +247,8 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	// Do not move pods during a rollout. In a rollout, this ReplicaSet has only some of the Deployment's replicas, so
-	// its size differs from the Deployment's desired number.
+	// Do not move pods during a rollout. The annotation holds the Deployment's replica count. During a rollout, this
+	// ReplicaSet has only some of those replicas.
 	desired, ok := set.Annotations["deployment.kubernetes.io/desired-replicas"]
 	rollout := ok && desired != strconv.Itoa(w.size())
 	return !rollout && w.size() > 1 && int(*set.Spec.Replicas) == w.size(), nil

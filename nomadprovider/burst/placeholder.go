@@ -34,14 +34,15 @@ const (
 	ownerLabel = translate.Domain + "/installation"
 )
 
-// reservable reports whether the controller can create a placeholder pod for the given pod. The given pod must be able
-// to preempt the placeholder pod. It must have no host ports, which Pod Security forbids.
+// reservable reports whether a placeholder pod can reserve capacity for the given pod.
 func reservable(pod *corev1.Pod) bool {
+	// A placeholder pod cannot reserve host ports, because Pod Security forbids them in PlaceholderNamespace.
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		if slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 }) {
 			return false
 		}
 	}
+	// To take the reserved capacity, the pod must be able to preempt the placeholder pod.
 	return ptr.Deref(pod.Spec.Priority, 0) > placeholderPriority &&
 		ptr.Deref(pod.Spec.PreemptionPolicy, "") != corev1.PreemptNever
 }
@@ -58,9 +59,8 @@ func (c *controller) usable(ctx context.Context, placeholder *corev1.Pod) (bool,
 	return err == nil && checkFit(placeholder, node) == nil, err
 }
 
-// reserve creates or renews the workload's placeholder pod. The placeholder reserves capacity for the next pod that
-// moves back to a regular node. The result is true once the placeholder pod has been scheduled for at least
-// burst.home.settle.
+// reserve creates or renews the workload's placeholder pod. It returns true once the placeholder pod has been on a
+// regular node long enough. The setting burst.home.settle gives that duration.
 func (c *controller) reserve(ctx context.Context, w *workload) (settled bool, err error) {
 	pod := w.movable[0]
 	want := c.placeholder(pod)
@@ -81,8 +81,8 @@ func (c *controller) reserve(ctx context.Context, w *workload) (settled bool, er
 		return false, nil
 	}
 	p := w.placeholders[0]
-	// A placeholder pod holds no capacity if it is pending, rejected or evicted. Replace such a pod only after
-	// renewAfter, because a kubelet might reject each new one, too.
+	// A pending, rejected or evicted placeholder pod holds no capacity. Replace it, but only at the age of renewAfter.
+	// Without this delay, the controller would create pods in a fast loop if a kubelet rejects each one.
 	holds := p.Spec.NodeName != "" && active(p) && condition(p, corev1.DisruptionTarget).Status != corev1.ConditionTrue
 	left := renewAfter - time.Since(p.CreationTimestamp.Time)
 	if holds {
@@ -108,8 +108,8 @@ func (c *controller) deletePlaceholders(ctx context.Context, list ...*corev1.Pod
 	return nil
 }
 
-// placeholder returns an idle pod that fits on the same regular nodes as the given pod. Pods of one workload with the
-// same requests and scheduling rules get the same placeholder name.
+// placeholder builds a placeholder pod that fits on the same regular nodes as the given pod. The placeholder's name
+// depends only on the workload, the resource requests and the scheduling rules.
 func (c *controller) placeholder(pod *corev1.Pod) *corev1.Pod {
 	requests := resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{})
 	// Extended resources and huge pages require a limit.
@@ -173,7 +173,8 @@ func homeAffinity(pod *corev1.Pod) *corev1.Affinity {
 		}
 	}
 	if a := from.PodAntiAffinity; a != nil {
-		// Keep only the per-host terms. A per-zone term would block the whole zone for the workload's other pods.
+		// Keep only the per-host terms. With a per-zone term, the placeholder pod would keep the workload's pods out of
+		// its whole zone.
 		terms := slices.DeleteFunc(a.RequiredDuringSchedulingIgnoredDuringExecution,
 			func(t corev1.PodAffinityTerm) bool { return t.TopologyKey != corev1.LabelHostname })
 		to.PodAntiAffinity = &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: adapt(terms)}

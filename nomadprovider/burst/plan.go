@@ -122,8 +122,8 @@ func (c *controller) plan(ctx context.Context, job *api.Job) *refusal {
 	metrics.BurstPlans.Inc()
 	plan, _, err := c.Nomad.Jobs().Plan(job, false, (&api.WriteOptions{Namespace: *job.Namespace}).WithContext(ctx))
 	if err != nil {
-		// Do not return the error, because it can contain parts of this pod's job. The result is cached, and appears in
-		// the events of other pods.
+		// Keep err out of the refusal, because err can quote this pod's job. Other pods share the cached refusal, so
+		// their events would leak that text.
 		c.Log.Warn("dry run failed, retrying", "pod", *job.Name, "error", err)
 		return refuseForNow("plan_failed", "the dry run in Nomad failed: see the log of nomad-kubelet")
 	}
