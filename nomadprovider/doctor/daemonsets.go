@@ -15,7 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
 )
 
-// daemonSets warns about each DaemonSet that gets a pod on a virtual node only because it tolerates all taints.
+// daemonSets warns about DaemonSets that tolerate all taints and therefore get pods on virtual nodes.
 func (d *Doctor) daemonSets(ctx context.Context, r *report.Report) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

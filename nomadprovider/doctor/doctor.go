@@ -52,7 +52,8 @@ const (
 	checkNamespace   = "namespace"
 )
 
-// MissingSettings returns the problems of Nomad's servers and clients. It omits those that the installation fixes.
+// MissingSettings checks Nomad's servers and clients before nomad-kubelet is installed, and returns the problems. It
+// omits checks that can pass only after the installation, such as the check for our agent.
 func (d *Doctor) MissingSettings(ctx context.Context) *report.Report {
 	r := &report.Report{}
 	d.settings(ctx, r)

@@ -71,8 +71,8 @@ func (a *agentSelf) plugin(name string) values {
 	return nil
 }
 
-// readClientAgent reads the configuration of the Nomad agent on a client. It connects to the client's address, because
-// Nomad's servers do not forward this request.
+// readClientAgent reads Nomad's own configuration from a client. It connects directly to the client, because Nomad's
+// servers do not forward this request.
 func (d *Doctor) readClientAgent(ctx context.Context, n *api.Node) (*agentSelf, error) {
 	cfg := d.Config.Nomad
 	cfg.Address = "http://" + n.HTTPAddr
