@@ -82,14 +82,14 @@ var (
 	_ controller.Qualifier   = (*provisioner)(nil)
 )
 
-// ShouldProvision implements [controller.Qualifier]. It skips only the claims that belong to another nomad-kubelet. If
-// the scheduler has selected a regular node, Provision runs and fails, so that the user gets an event.
+// ShouldProvision implements [controller.Qualifier]. It skips claims for the virtual nodes of another nomad-kubelet.
 func (p *provisioner) ShouldProvision(ctx context.Context, claim *corev1.PersistentVolumeClaim) bool {
 	name := claim.Annotations[annSelectedNode]
 	if name == "" || p.node(name) != nil {
 		return true
 	}
 	node, err := p.Kube.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
+	// Accept a claim for a regular node on purpose. Provision then fails, and the user sees the reason in an event.
 	return err == nil && node.Labels[labelProvidedBy] == ""
 }
 
