@@ -33,7 +33,7 @@ type auth struct {
 	authn    authenticator.Request
 	authz    authorizer.Authorizer
 	ca       clientCA
-	failures *failures
+	failures *failureLimiter
 }
 
 // clientCA provides the CA of client certificates, and reloads it when it changes.
@@ -42,9 +42,8 @@ type clientCA interface {
 	Run(ctx context.Context, workers int)
 }
 
-// newClientCA returns the CA that verifies client certificates. It reads the CA from the given file or, if the name is
-// empty, from the ConfigMap that the API server publishes. In nearly every cluster, this default accepts the API
-// server's certificate.
+// newClientCA returns the CA that verifies client certificates. If no file is given, it uses the CA that the API server
+// publishes in a ConfigMap. In nearly every cluster, that CA accepts the API server's certificate.
 func newClientCA(kube kubernetes.Interface, file string) (clientCA, error) {
 	if file != "" {
 		return dynamiccertificates.NewDynamicCAContentFromFile("kubelet-client-ca", file)
@@ -58,7 +57,7 @@ func newAuth(kube kubernetes.Interface, node, clientCAFile string, log hclog.Log
 	if kube == nil {
 		return nil, errors.New("authentication requires an API server")
 	}
-	a := &auth{node: node, log: log, failures: newFailures()}
+	a := &auth{node: node, log: log, failures: newFailureLimiter()}
 	nc := authenticatorfactory.DelegatingAuthenticatorConfig{
 		TokenAccessReviewClient: kube.AuthenticationV1(),
 		WebhookRetryBackoff:     options.DefaultAuthWebhookRetryBackoff(),
@@ -91,8 +90,8 @@ func newAuth(kube kubernetes.Interface, node, clientCAFile string, log hclog.Log
 func (a *auth) wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
-		// Each token costs a TokenReview. So limit how many invalid tokens one IP address can send. The limit never
-		// blocks the API server, which uses a certificate.
+		// Checking a bearer token costs the API server a TokenReview. So limit how many invalid ones each IP address
+		// can send. The API server's own requests use a certificate, so the limit never blocks them.
 		token := r.Header.Get("Authorization") != ""
 		if token && a.failures.limiter(r).Tokens() < 1 {
 			http.Error(w, "too many requests from this address were not authenticated", http.StatusTooManyRequests)

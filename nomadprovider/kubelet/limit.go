@@ -9,25 +9,26 @@ import (
 	"k8s.io/utils/lru"
 )
 
-// These constants limit the requests with an invalid token, because each one costs the API server a TokenReview. The
-// limit applies to each IP address. failuresPerSecond is its rate, and failuresBurst is its burst size.
+// Each invalid bearer token costs the API server a TokenReview, so we limit how many each IP address can send.
 const (
+	// failuresPerSecond is the rate of invalid tokens that one IP address may send.
 	failuresPerSecond = 5
-	failuresBurst     = 50
+	// failuresBurst is how many invalid tokens one IP address may send at once.
+	failuresBurst = 50
 	// maxAddresses is the maximum number of tracked IP addresses. The cache drops the least recently used address.
 	maxAddresses = 4096
 )
 
-// failures limits the requests that fail authentication, by client address.
-type failures struct {
+// A failureLimiter limits the rate of failed authentications for each IP address.
+type failureLimiter struct {
 	mu       sync.Mutex
 	limiters *lru.Cache // by address
 }
 
-func newFailures() *failures { return &failures{limiters: lru.New(maxAddresses)} }
+func newFailureLimiter() *failureLimiter { return &failureLimiter{limiters: lru.New(maxAddresses)} }
 
 // limiter returns the limiter for the address of a request.
-func (f *failures) limiter(r *http.Request) *rate.Limiter {
+func (f *failureLimiter) limiter(r *http.Request) *rate.Limiter {
 	host, _, err := net.SplitHostPort(r.RemoteAddr)
 	if err != nil {
 		host = r.RemoteAddr

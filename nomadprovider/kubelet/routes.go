@@ -137,8 +137,8 @@ func (s *Server) findPod(r *http.Request) (*target, int, error) {
 	return newTarget(pod, alloc), 0, nil
 }
 
-// locate reports whether the pod has a container named t.container, and stores that container's status in t.status. An
-// ephemeral container has a separate allocation, so t then points to that allocation.
+// locate reports whether the pod has a container named t.container, and sets t.status to that container's status. For
+// an ephemeral container, it also sets t.allocID to the container's own allocation.
 func (t *target) locate() bool {
 	found, ephemeral := false, false
 	for _, list := range [][]corev1.Container{t.pod.Spec.Containers, t.pod.Spec.InitContainers} {
