@@ -13,9 +13,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
 )
 
-// runProbes runs the probes as pkg/kubelet/prober does. Liveness and readiness probes start after the startup probe has
-// succeeded. While a container is being stopped, only its readiness probe runs. The argument `resumed` is true if the
-// agent has restarted and found a checkpoint for the running container.
+// runProbes runs the container's probes, as pkg/kubelet/prober does. The startup probe must succeed before the other
+// probes start. While the container is being stopped, only the readiness probe runs.
+//
+// The argument `resumed` is true if the agent has restarted and found saved hook or probe results for this container.
 func (c *container) runProbes(resumed bool) {
 	started := func() bool { return c.Startup == nil || ptr.Deref(c.result(probes.Startup), false) }
 	if !started() {
