@@ -34,7 +34,8 @@ func (c *Clients) MemoryOversubscription(ctx context.Context, pool string) (bool
 	return MemoryOversubscription(ctx, c.nomad, pool)
 }
 
-// MemoryOversubscription is like [Clients.MemoryOversubscription], but needs only a Nomad API client.
+// MemoryOversubscription reports whether Nomad's scheduler uses memory_max in a pool. The pool's setting overrides the
+// cluster's setting.
 func MemoryOversubscription(ctx context.Context, nomad *api.Client, pool string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -77,10 +78,9 @@ func inPool(c ClientInfo, pool string, datacenters []string) bool {
 	return InPool(c.Pool, c.Datacenter, pool, datacenters)
 }
 
-// InPool reports whether a Nomad client is in the given pool and in one of the given datacenters. The first two
-// arguments are the client's own pool and datacenter. The allowed datacenters can be patterns, as in a Nomad job
-// ("dc*"). An empty list matches every datacenter.
-func InPool(clientPool, datacenter, pool string, datacenters []string) bool {
+// InPool reports whether clientPool matches pool, and clientDatacenter matches an entry of datacenters. An entry can be
+// a pattern such as "dc*", as in a Nomad job. An empty list matches every datacenter.
+func InPool(clientPool, clientDatacenter, pool string, datacenters []string) bool {
 	if pool != api.NodePoolAll && clientPool != pool {
 		return false
 	}
@@ -88,7 +88,7 @@ func InPool(clientPool, datacenter, pool string, datacenters []string) bool {
 		return true
 	}
 	for _, dc := range datacenters {
-		if ok, err := path.Match(dc, datacenter); err == nil && ok {
+		if ok, err := path.Match(dc, clientDatacenter); err == nil && ok {
 			return true
 		}
 	}
