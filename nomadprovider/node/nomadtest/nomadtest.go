@@ -129,8 +129,7 @@ func (a *Agent) Stop() {
 	}
 }
 
-// Pause stops the agent's process with SIGSTOP. The agent stays connected but does
-// not answer.
+// Pause suspends the Nomad process with SIGSTOP. Connections stay open, but Nomad does not answer.
 func (a *Agent) Pause() { _ = a.cmd.Process.Signal(syscall.SIGSTOP) }
 
 // Resume continues a paused agent.
