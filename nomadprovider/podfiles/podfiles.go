@@ -1,5 +1,7 @@
-// Package podfiles defines the paths of pod volumes on a Nomad client. The agent creates them, and the runtime mounts
-// them. The files of ConfigMaps, Secrets, tokens and the downward API are in memory. PersistentVolumes are on disk.
+// Package podfiles defines where the volumes of pods are stored on a Nomad client. The agent creates the volumes, and
+// the runtime mounts them.
+//
+// ConfigMap, Secret, token and downward API volumes are in memory. PersistentVolumes are on disk.
 package podfiles
 
 import (
