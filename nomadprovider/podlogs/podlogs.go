@@ -1,14 +1,13 @@
-// Package podlogs keeps the logs of containers on a Nomad client at the paths that a kubelet uses:
-// /var/log/pods/NAMESPACE_NAME_UID/CONTAINER/RUN.log.
+// Package podlogs stores container logs on a Nomad client. It uses the same paths as a kubelet:
+// /var/log/pods/NAMESPACE_NAME_UID/CONTAINER/RUN.log, where RUN is the container's restart count.
 //
-// RUN is the container's restart count. While the container runs, RUN.log is a symbolic link to Docker's log file.
-// Docker deletes that file when Nomad removes the exited container. To keep the log, [End] first replaces the symbolic
-// link by a hard link.
+// The runtime creates the logs of containers, but not of VMs. The agent reads and deletes both kinds.
 //
-// Hard links cannot cross file systems. So the log directory of a container pod is really in Docker's data-root, and
-// /var/log/pods only links to it.
+// While a container runs, RUN.log is a symbolic link to Docker's log file. Docker deletes that file together with the
+// container. To keep the log, [End] first replaces the symbolic link with a hard link.
 //
-// The runtime (package podruntime) creates the logs, except those of VMs. The agent reads and deletes all logs.
+// Hard links cannot cross file systems. So a Docker pod has its log directory in Docker's data-root, and /var/log/pods
+// only links to that directory.
 package podlogs
 
 import (
