@@ -47,14 +47,16 @@ type Run struct {
 	Ended time.Time `json:"ended,omitzero"`
 	// Ends has the container's most recent exits, oldest first.
 	Ends []End `json:"ends,omitempty"`
-	// Crashes counts the container's exits, with any exit code, since the restart back-off was last reset.
+	// Crashes is the number of exits since the restart back-off was last reset. As in CrashLoopBackOff, a successful
+	// exit counts too.
 	Crashes int `json:"crashes,omitempty"`
 	// Next is the earliest time at which the container may start again.
 	Next time.Time `json:"next,omitzero"`
 	// WaitingID is the Docker ID of a container that waits for the agent's permission to start, or empty.
 	WaitingID string `json:"waits,omitempty"`
-	// Placeholder is set during a longer wait. It is the Docker ID of the placeholder process. For a VM, it is a
-	// generated ID of the waiting qemu.
+	// Placeholder is the container's Docker ID while the container runs the placeholder process. Otherwise it is empty.
+	// A VM has no placeholder process: qemu itself waits until the VM may start. During that wait, the field identifies
+	// the qemu process.
 	Placeholder string `json:"standIn,omitempty"`
 }
 
@@ -249,7 +251,7 @@ func (d Dir) WriteDeadline(allocation string, deadline Deadline) error {
 	return write(d.path(allocation)+deadlineExt, deadline)
 }
 
-// Deadline returns the deadline of an allocation.
+// Deadline returns when to stop an allocation because of activeDeadlineSeconds. The result is zero if none is stored.
 func (d Dir) Deadline(allocation string) (deadline Deadline, err error) {
 	err = read(d.path(allocation)+deadlineExt, &deadline)
 	return deadline, err
