@@ -16,7 +16,7 @@ type metadata struct {
 	Address string `json:"address,omitempty"`
 	// Name identifies the container's record of starts and exits (package podruns). It is empty if there is no record.
 	Name string `json:"name,omitempty"`
-	// Placeholder is true if this container only waits, because the real container must not start yet.
+	// Placeholder is true if the container runs the placeholder process instead of its real program.
 	Placeholder bool `json:"standIn,omitempty"`
 	// Log is the path of the container's log.
 	Log string `json:"log,omitempty"`

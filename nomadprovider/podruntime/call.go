@@ -16,7 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// call is one call of runc by containerd's shim.
+// call is one invocation of the runtime. Docker invokes the runtime through containerd's shim, with runc's arguments.
 type call struct {
 	args []string
 	// command is the runc command, such as "create". id is the container's ID.
@@ -65,8 +65,10 @@ func parse(args []string) *call {
 	return c
 }
 
-// Run is the main function of the runtime. args are the arguments for runc. On success, the process exits or becomes
-// runc. So Run returns only errors. Before it returns, Run writes the error to the log, as runc does.
+// Run is the main function of the runtime. It takes the command-line arguments of runc.
+//
+// Run never returns on success: it exits, or replaces this process with runc. On failure, it writes the error to runc's
+// log file and returns the error.
 func Run(args []string) error {
 	switch {
 	case slices.Equal(args, []string{endCommand}):

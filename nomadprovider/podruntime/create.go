@@ -95,8 +95,8 @@ func (c *call) create() error {
 		return nil
 	}
 	if want.Once && podlogs.System.Started(want.Log) {
-		// This container must run only once, so refuse a second start. Nomad can start a finished container again when
-		// the Nomad client restarts. Nomad before 1.7.7 can also do so when it updates its data about the client.
+		// This container must run only once, so refuse a second start. Nomad can start a finished container again after
+		// a restart of the Nomad client, or because of a bug before Nomad 1.7.7 (hashicorp/nomad#19564).
 		return errors.New(runtimespec.HasRun)
 	}
 	meta := metadata{}
@@ -230,8 +230,10 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 	}), nil
 }
 
-// cloneShared clones the mounts of volumes with mountPropagation Bidirectional, so that [unshareMounts] does not affect
-// them. Call unshareMounts next, and then the returned function, which attaches the clones.
+// cloneShared keeps mountPropagation Bidirectional working. [unshareMounts] stops mount propagation to the client, but
+// does not affect mounts that were cloned earlier. So cloneShared clones the mount of each Bidirectional volume.
+//
+// Call cloneShared, unshareMounts and attachAll in this order. attachAll replaces the mounts' sources with the clones.
 func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
 	trees := map[int]int{}
 	for i, m := range mounts {

@@ -10,12 +10,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// replaceFailed is called if runc cannot create a container, for example because its program does not exist. It
-// substitutes a container that exits immediately. Without this, Nomad would stop the other containers of the pod, or
-// retry forever.
+// replaceFailed turns an error of "runc create", such as a missing program, into an ordinary exit of the container. If
+// Nomad saw the error, it would stop the pod's other containers, or retry forever.
 //
-// The substitute exits with 128, like a failed start in containerd (internal/cri/server/container_start.go). The error
-// becomes the termination message.
+// The container's new command exits at once with code 128, like a failed start in containerd
+// (internal/cri/server/container_start.go). The error becomes the termination message.
 func (c *call) replaceFailed(spec, process object, mounts []mount, messagePath string, reason error) error {
 	i := slices.IndexFunc(mounts, func(m mount) bool { return m.Destination == messagePath })
 	if i < 0 {
@@ -44,8 +43,8 @@ func (c *call) replace(spec, process object, mounts []mount, args ...string) err
 	return spec.write(filepath.Join(c.bundle, "config.json"))
 }
 
-// createPlaceholder prepares a placeholder: a container that only sleeps, in place of a container that must not start
-// yet. When the placeholder exits, Nomad restarts the task, and the real container gets another chance.
+// createPlaceholder makes the container run the placeholder process instead of its real program. When the placeholder
+// exits, Nomad restarts the container. The runtime then checks again whether the real program may start.
 func (c *call) createPlaceholder(name string, spec, process object, mounts []mount, p permission) error {
 	mounts = slices.DeleteFunc(mounts, func(m mount) bool { return m.Type == "bind" })
 	until := ""
@@ -57,5 +56,6 @@ func (c *call) createPlaceholder(name string, spec, process object, mounts []mou
 		c.writeMetadata(metadata{Name: name, Placeholder: true}))
 }
 
-// endCommand is a subcommand that exits at once. replaceFailed runs it instead of a program that cannot start.
+// endCommand is the argument that makes this program exit at once, with the exit code of a failed start. See
+// [call.replaceFailed].
 const endCommand = "end"

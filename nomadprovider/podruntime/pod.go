@@ -28,8 +28,8 @@ type namespace struct {
 	Path string `json:"path,omitempty"`
 }
 
-// findPod finds the pod's sandbox container. In the container's OCI specification, the path of the network namespace is
-// /proc/PID/ns/net, with the PID of the sandbox. If there is no sandbox, findPod returns an empty pod.
+// findPod finds the pod's sandbox in a container's OCI specification. If there is no sandbox, all fields of the result
+// are zero.
 func findPod(spec object) (*pod, error) {
 	linux := object{}
 	var namespaces []namespace
@@ -41,6 +41,7 @@ func findPod(spec object) (*pod, error) {
 	}
 	ipc := slices.ContainsFunc(namespaces, func(n namespace) bool { return n.Type == "ipc" })
 	for _, n := range namespaces {
+		// The container joins the sandbox's network namespace, so the path is /proc/SANDBOX_PID/ns/net.
 		proc, ok := strings.CutSuffix(n.Path, "/ns/net")
 		if n.Type != "network" || !ok || !strings.HasPrefix(proc, "/proc/") {
 			continue
@@ -54,10 +55,10 @@ func findPod(spec object) (*pod, error) {
 	return &pod{}, nil
 }
 
-// share adds the container to the pod's IPC namespace, unless the container uses the host's IPC namespace.
+// share makes the container join the IPC namespace of the pod's sandbox.
 func (p *pod) share(spec object) error {
 	if !p.ipc {
-		return nil
+		return nil // the pod uses hostIPC, or has no sandbox
 	}
 	linux := object{}
 	var namespaces []namespace
@@ -80,10 +81,8 @@ func (p *pod) share(spec object) error {
 
 const devShm = "/dev/shm"
 
-// mount makes a directory of the pod's sandbox visible at a path on the client. The callback `find` runs in the
-// sandbox's mount namespace, and opens the directory.
-//
-// A mount cannot move directly to another mount namespace, so the method clones the directory's mount.
+// mount makes a directory from the pod's sandbox visible at the path `at`. The callback `find` must open that
+// directory. It runs in the sandbox's mount namespace.
 func (p *pod) mount(at string, find func() (dir int, err error)) error {
 	dir, err := os.Getwd() // entering a mount namespace changes the working directory
 	if err != nil {
@@ -96,6 +95,8 @@ func (p *pod) mount(at string, find func() (dir int, err error)) error {
 			return err
 		}
 		defer unix.Close(found)
+		// A bind mount cannot cross mount namespaces. A clone from open_tree(2) belongs to no namespace, so we can
+		// attach it after we leave the sandbox.
 		tree, err = unix.OpenTree(found, "", unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE|unix.AT_EMPTY_PATH)
 		return err
 	})

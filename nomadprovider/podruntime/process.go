@@ -36,13 +36,13 @@ func (c *call) exec() error {
 	return process.write(c.process)
 }
 
-// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container. `want` is nil if the container is not part of a
-// pod. In that case, hasGPU looks for GPU IDs in NVIDIA_VISIBLE_DEVICES. The value "all" does not count, because many
-// images set it themselves.
+// hasGPU reports whether Nomad assigned NVIDIA GPUs to the container.
 func hasGPU(process object, want *runtimespec.Container) bool {
 	if want != nil {
 		return want.GPU
 	}
+	// The container has no K8S_RUNTIME variable, so it is not part of a pod. Look for GPU IDs in
+	// NVIDIA_VISIBLE_DEVICES. Ignore the value "all", because many images set it themselves.
 	var env []string
 	_ = process.get("env", &env) // cannot fail: this value was decoded before
 	return slices.ContainsFunc(env, func(v string) bool {

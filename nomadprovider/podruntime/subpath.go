@@ -44,7 +44,7 @@ func bindSubPath(volume string, sub runtimespec.SubPath, at string) error {
 		return err
 	}
 	defer unix.Close(root)
-	fd, err := below(root, sub.Path)
+	fd, err := openBelow(root, sub.Path)
 	if errors.Is(err, unix.ENOENT) && !sub.Exists {
 		fd, err = makeBelow(root, sub.Path)
 	}
@@ -70,8 +70,8 @@ func bindSubPath(volume string, sub runtimespec.SubPath, at string) error {
 	return unix.Mount("/proc/self/fd/"+strconv.Itoa(fd), at, "", unix.MS_BIND|unix.MS_REC, "")
 }
 
-// below opens a path below a directory. It returns EXDEV if a symbolic link points outside of the directory.
-func below(dir int, name string) (int, error) {
+// openBelow opens a path inside dir. It returns EXDEV if a symbolic link points outside of dir.
+func openBelow(dir int, name string) (int, error) {
 	return unix.Openat2(dir, name, &unix.OpenHow{
 		Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS,
 	})
@@ -85,11 +85,11 @@ func makeBelow(root int, name string) (int, error) {
 	}
 	parts := strings.Split(path.Clean(name), "/")
 	for i, part := range parts {
-		if fd, err := below(root, path.Join(parts[:i+1]...)); err == nil {
+		if fd, err := openBelow(root, path.Join(parts[:i+1]...)); err == nil {
 			_ = unix.Close(fd) // the directory exists
 			continue
 		}
-		parent, err := below(root, path.Join(append([]string{"."}, parts[:i]...)...))
+		parent, err := openBelow(root, path.Join(append([]string{"."}, parts[:i]...)...))
 		if err != nil {
 			return -1, err
 		}
@@ -102,7 +102,7 @@ func makeBelow(root int, name string) (int, error) {
 			return -1, err
 		}
 	}
-	return below(root, name)
+	return openBelow(root, name)
 }
 
 // setOwner sets the owner and mode of a new directory to those of the volume.

@@ -17,8 +17,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// memoryDir is the directory of the in-memory emptyDir volumes. It is inside the sandbox, the container that owns the
-// pod's network namespace. The volumes exist as long as the sandbox exists.
+// memoryDir holds the in-memory emptyDir volumes. It is a path in the file system of the pod's sandbox container, so
+// the volumes last as long as the sandbox.
 const memoryDir = "/.k8s-memory"
 
 // filesTimeout is how long the runtime waits for the agent to write the files of a container's volumes. Normally the
@@ -32,13 +32,13 @@ var (
 	validAllocation = regexp.MustCompile(`^[a-f0-9-]+$`)
 )
 
-// volumes adds the mounts of the pod's volumes. allocation is the directory of the container's allocation.
-func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, allocation string) ([]mount, error) {
+// volumes prepares each volume that the container uses, and appends a mount for it.
+func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, allocationDir string) ([]mount, error) {
 	if want.Allocation != "" {
 		if !validAllocation.MatchString(want.Allocation) {
 			return nil, fmt.Errorf("invalid allocation ID %q", want.Allocation)
 		}
-		allocation = filepath.Join(filepath.Dir(allocation), want.Allocation)
+		allocationDir = filepath.Join(filepath.Dir(allocationDir), want.Allocation)
 	}
 	for target, v := range want.Volumes {
 		if !validVolume.MatchString(v.Name) {
@@ -48,14 +48,14 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 		var err error
 		switch v.Kind {
 		case runtimespec.VolumeDisk:
-			at, err = emptyDir(allocation, v)
+			at, err = emptyDir(allocationDir, v)
 		case runtimespec.VolumeFiles:
-			id := filepath.Base(allocation)
+			id := filepath.Base(allocationDir)
 			ctx, cancel := context.WithTimeout(context.Background(), filesTimeout)
 			at, err = filepath.Join(podfiles.Dir(id), v.Name), podfiles.Await(ctx, id)
 			cancel()
 		case runtimespec.VolumePersistent:
-			at = podfiles.Persistent(filepath.Dir(allocation), v.Name)
+			at = podfiles.Persistent(filepath.Dir(allocationDir), v.Name)
 			if _, err = os.Stat(at); errors.Is(err, fs.ErrNotExist) {
 				err = errors.New("it does not exist on this Nomad client")
 			} else if err == nil && v.Group != nil {

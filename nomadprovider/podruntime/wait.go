@@ -29,14 +29,14 @@ type permission struct {
 	at time.Time
 }
 
-// await waits up to [maxWait] for the permission to start a container. p.start is false if there is no permission. The
-// argument `allocation` is the directory of the Nomad allocation.
-func (c *call) await(name, allocation string, want *runtimespec.Container) (p permission, err error) {
+// await waits until the container may start, but at most for [maxWait]. The result tells the caller whether to start
+// the real program now.
+func (c *call) await(name, allocationDir string, want *runtimespec.Container) (p permission, err error) {
 	run, err := podruns.System.Read(name)
 	if err != nil {
 		return p, err
 	}
-	run.Allocation = allocation
+	run.Allocation = allocationDir
 	first := run.Started.IsZero()
 	if want.Rule.Once && podlogs.System.Started(want.Log) {
 		if first { // the record was lost because the machine rebooted
@@ -70,8 +70,8 @@ func (c *call) await(name, allocation string, want *runtimespec.Container) (p pe
 	return permission{start: !podruns.System.StartsBlocked(name)}, nil
 }
 
-// writeRecord updates the record of a container before its start. The agent reads the record. waitingID is the
-// container's ID if the container waits for the agent, and empty otherwise.
+// writeRecord saves a container's record for the agent, before the container starts. If the start needs the agent's
+// permission, pass the container's Docker ID as waitingID. Otherwise pass "".
 func writeRecord(name string, run podruns.Run, want *runtimespec.Container, waitingID string) error {
 	run.Log, run.Rule, run.Lifecycle, run.WaitingID, run.Placeholder = want.Log, *want.Rule, want.Lifecycle, waitingID, ""
 	return podruns.System.Write(name, run)
