@@ -12,13 +12,13 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// A VM uses a PersistentVolumeClaim as a disk. Other pods can use the same claim only if all access is read-only.
-// Otherwise, a new pod waits until the claim is free. Shared write access would have two dangers:
+// A VM uses a PersistentVolumeClaim as a disk. A VM and another pod can share a claim only if both use it read-only.
+// Otherwise, the later pod waits until the claim is free. Write access would have two dangers:
 //   - Two VMs would corrupt the file system. As a second protection, qemu locks the disk file.
 //   - A container could replace the disk with another file, which qemu would open as root on the client.
 //
-// Access modes are not enough. ReadWriteOnce allows several pods on one node, and Nomad counts a volume as free while
-// its pod is still terminating.
+// The controller must enforce this rule itself. In Kubernetes, ReadWriteOnce allows several pods on one node. Nomad's
+// access modes do not help either: Nomad already treats a volume as free while its pod is terminating.
 
 // claimUse is how a pod uses its claims.
 type claimUse struct {

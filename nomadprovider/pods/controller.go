@@ -89,7 +89,8 @@ type Controller struct {
 	nodes      map[string]Node
 	// synced is true after the caches are complete.
 	synced atomic.Bool
-	// runCtx is the context of Run. Watches and transfers of VM files use it, because they outlast a reconcile pass.
+	// runCtx is the context of Run. It is for work that outlasts a reconcile pass: watching a pod's ConfigMaps, Secrets
+	// and claims, and sending the files of a VM.
 	runCtx context.Context
 	// transfers are the running transfers of VM files.
 	transfers sync.WaitGroup

@@ -40,9 +40,9 @@ func (c *Controller) activeDeadline(p *pass, s *corev1.PodStatus) (left time.Dur
 	return max(left, 0), left <= 0
 }
 
-// untilDeadline runs a reconcile step for a pod that has no running container. If the pod's activeDeadlineSeconds has
-// expired, it fails the pod instead.
-func (c *Controller) untilDeadline(
+// unlessExpired calls the function `step`, or fails the pod if activeDeadlineSeconds has expired. Use it only for a pod
+// that has no running container.
+func (c *Controller) unlessExpired(
 	ctx context.Context, p *pass, step func(context.Context, *pass) (time.Duration, error),
 ) (time.Duration, error) {
 	left, expired := c.activeDeadline(p, &p.pod.Status)

@@ -15,12 +15,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// Each ephemeral container has its own job, and never runs twice. The controller handles the job as follows:
-//   - It registers the job after any container of the pod has started. If the ephemeral container has a
-//     targetContainerName, that container must be running.
-//   - If the ephemeral container fails to start, the controller replaces the job after a back-off.
+// Each ephemeral container has its own job. The controller handles the job as follows:
+//   - It registers the job when at least one container of the pod has started. If targetContainerName is set, the
+//     target container must be running.
+//   - It replaces the job after a back-off if the container fails to start. A container that has run never runs again.
 //   - It stops the job when the pod ends.
-//   - It keeps the stopped job until the pod is deleted, because a purge deletes the logs.
+//   - It keeps the stopped job until the pod is deleted, because purging a job deletes its logs.
 
 const (
 	reasonCreating = "ContainerCreating"
@@ -42,7 +42,7 @@ func (c *Controller) syncEphemeral(ctx context.Context, p *pass) (requeueAfter t
 	}
 	c.withState(p.pod.UID, func(s *podState) { s.ephemeral = facts })
 	if finished(p.pod) {
-		// Patch the statuses of the ephemeral containers here, because reconcile patches no status for a finished pod.
+		// The rest of the pass does not update the status of a finished pod. So report the ephemeral containers here.
 		status := *p.pod.Status.DeepCopy()
 		status.EphemeralContainerStatuses = translate.EphemeralStatuses(p.pod, c.facts(p))
 		errs = append(errs, c.patchStatus(ctx, p, status))

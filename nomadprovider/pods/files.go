@@ -108,11 +108,10 @@ func (c *Controller) sendFiles(
 	return sooner(refreshAfter, c.sendVMFiles(p.pod, f.VM.Image != nil, send)), nil
 }
 
-// sendVMFiles sends the files of a VM with the given function. That function runs in the background, because the agent
-// answers only after it has downloaded the disk image. A pod has at most one transfer at a time. When the transfer
-// ends, the pod is requeued. If the last transfer failed, sendVMFiles returns the time until the next attempt.
+// sendVMFiles starts sending a VM's files in the background, unless a transfer is already running. After a failed
+// transfer, it starts nothing until the retry is due, and returns the remaining time.
 func (c *Controller) sendVMFiles(
-	pod *corev1.Pod, download bool, send func(context.Context) time.Duration,
+	pod *corev1.Pod, hasImage bool, send func(context.Context) time.Duration,
 ) (wait time.Duration) {
 	begin := false
 	c.withState(pod.UID, func(s *podState) {
@@ -120,12 +119,13 @@ func (c *Controller) sendVMFiles(
 		wait = max(0, s.files.retryAt.Sub(c.Clock.Now()))
 		if begin = wait == 0 && !s.files.sending; begin {
 			s.files.sending = true
-			if download && s.files.image.waiting == nil {
+			if hasImage && s.files.image.waiting == nil {
 				s.files.image.waiting = translate.ImageFetching()
 			}
 		}
 	})
 	if begin {
+		// This can take long, because the agent answers only after it has downloaded the disk image.
 		c.transfers.Go(func() {
 			send(c.runCtx)
 			c.enqueue(pod.UID)

@@ -16,13 +16,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// endContainers stops all containers of a pod by a deadline, in one of two ways:
-//   - Usually it stops the job at once. Nomad then stops the main containers first, and the sidecar, if any, last.
-//   - If the pod has preStop hooks or several sidecars, it asks the agent to stop the containers in order. A later
-//     reconcile pass stops the job, after the containers have exited.
+// endContainers stops all containers of a pod. Containers that still run at the deadline are killed.
 func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.Time) (time.Duration, error) {
 	left := deadline.Sub(c.Clock.Now())
 	if p.entry.Job.Stopped || left <= 0 || !c.endedByAgent(p) {
+		// The usual case: Nomad stops the main containers first, and then the sidecar, if any.
 		if err := c.stopJob(ctx, p.entry.Job); err != nil {
 			return 0, err
 		}
@@ -31,6 +29,8 @@ func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.T
 		}
 		return c.killAt(ctx, p.driver, p.alloc, deadline)
 	}
+	// The pod has preStop hooks or several sidecars, so the agent must stop the containers in order. After they have
+	// exited, a later reconcile pass stops the job.
 	var requested time.Time
 	if c.withState(p.pod.UID, func(s *podState) { requested = s.stopBy }); !requested.Equal(deadline) {
 		if err := c.Agents.Stop(ctx, p.agentPod(), deadline); err != nil {

@@ -23,8 +23,8 @@ const (
 	messageLogLines = 80
 )
 
-// messageTimeout is how long the controller waits for a container's termination message, or for the exit code of a VM's
-// command. Meanwhile, it delays the terminated status, which cannot be changed later.
+// messageTimeout limits the wait for a container's termination message, or for the exit code of a VM's command. The
+// controller waits because it cannot add these values after it has reported the container as terminated.
 const messageTimeout = time.Minute
 
 // qemuFailed is the exit code of qemu after an error.

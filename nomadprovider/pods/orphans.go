@@ -13,11 +13,13 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 )
 
-// An orphan is a job whose pod is missing, although the controller saw no deletion. Either the pod was deleted while
-// nomad-kubelet was down, or the API server is new or restored from an old backup. If there are few orphans, the
-// controller deletes each one after the API server confirms that the pod does not exist. If there are many, the
-// controller logs an error and delays the deletion (the setting orphanGuard). This gives an operator time to stop
-// nomad-kubelet.
+// An orphan is a job whose pod is missing, although the controller saw no deletion. There are two causes:
+//   - The pod was deleted while nomad-kubelet was down.
+//   - The API server has lost data: it is new, or was restored from an old backup.
+//
+// The controller deletes an orphan after the API server confirms that the pod does not exist. If there are many
+// orphans, the controller first logs an error and waits (setting orphanGuard). An administrator can then save the jobs
+// by stopping nomad-kubelet and restoring the data.
 
 // fewOrphans is the largest number of orphans that the controller deletes without a delay. See guardOrphans for a
 // second rule that applies if all jobs are orphans.
@@ -52,8 +54,10 @@ func (c *Controller) checkOrphan(ctx context.Context, uid types.UID, entry alloc
 	return c.guardOrphans(), nil
 }
 
-// guardOrphans returns how much longer to keep the jobs that have no pod. Many such jobs suggest that the API server
-// has lost data. "Many" means more than fewOrphans, or all of at least two jobs.
+// guardOrphans returns how much longer to keep the jobs that have no pod (orphans). It returns 0 unless the API server
+// seems to have lost data. There are two signs of such a loss:
+//   - There are more than [fewOrphans] orphans.
+//   - All jobs are orphans, and there are at least two.
 func (c *Controller) guardOrphans() time.Duration {
 	orphans, jobs := 0, 0
 	for _, uid := range c.jobs.UIDs() {

@@ -52,7 +52,8 @@ func (c *Controller) driver(pod *corev1.Pod) string {
 	return c.profile(pod).Runtimes[ptr.Deref(pod.Spec.RuntimeClassName, "")].Driver
 }
 
-// podAlloc returns the allocation that runs the pod: the one that the pod's status names, otherwise the oldest.
+// podAlloc returns the allocation that runs the pod. It looks for the allocation ID from the pod's status, and falls
+// back to the oldest allocation.
 func podAlloc(pod *corev1.Pod, entry allocs.Entry) *api.Allocation {
 	id := translate.AllocID(&pod.Status)
 	for _, a := range entry.Allocs {

@@ -131,9 +131,10 @@ func (p *policies) reconcile(ctx context.Context, uid types.UID) error {
 	return errors.Join(errs...)
 }
 
-// createEvent creates the warning event that a NetworkPolicy is not enforced for a pod. The event's name is always the
-// same for this pod and policy, so a restart of nomad-kubelet creates no duplicate. An EventRecorder cannot set the
-// name, so createEvent calls the API directly.
+// createEvent warns that a NetworkPolicy is not enforced for a pod.
+//
+// The event has a fixed name for each pod and policy, so a restart of nomad-kubelet creates no duplicate. An
+// EventRecorder cannot set the name, so createEvent calls the API directly.
 func (p *policies) createEvent(ctx context.Context, pod *corev1.Pod, np *networkingv1.NetworkPolicy) error {
 	ctx, cancel := context.WithTimeout(ctx, passTimeout)
 	defer cancel()

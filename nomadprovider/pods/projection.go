@@ -43,8 +43,8 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	}
 	var missing *translate.MissingError
 	var rejected *translate.RejectedError
-	// If a ConfigMap or Secret is missing, the running pod keeps the old values of that object, as on a kubelet. All
-	// other values and volumes are updated, so that the pod's service account token does not expire.
+	// If a ConfigMap or Secret is missing, the running pod keeps its old values, as on a kubelet. Still update
+	// everything else. Otherwise the service account token, which is also in a volume, would expire.
 	mode := projection.Partial
 	var volumes *translate.Files
 	switch {

@@ -50,7 +50,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	case finished(pod):
 		return 0, c.stopFinished(ctx, p)
 	case !registered:
-		return c.untilDeadline(ctx, p, c.start)
+		return c.unlessExpired(ctx, p, c.start)
 	case entry.Job.Stopped && len(entry.Allocs) == 0:
 		return 0, c.fail(ctx, p, reasonLost, "the pod's Nomad job was stopped before Nomad placed it")
 	case !reported && p.alloc.ClientStatus == api.AllocClientStatusUnknown:
@@ -75,7 +75,7 @@ func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
 		return 0, c.failReplaced(ctx, p, other)
 	}
 	if p.alloc != nil && failedToStart(p.pod, p.alloc) {
-		return c.untilDeadline(ctx, p, c.recreateJob)
+		return c.unlessExpired(ctx, p, c.recreateJob)
 	}
 	requeueAfter, err := c.syncProjection(ctx, p)
 	if err != nil {
@@ -95,7 +95,8 @@ func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
 	left, expired := c.activeDeadline(p, &status)
 	requeueAfter = sooner(requeueAfter, c.sendDeadline(ctx, p, &status))
 	if (expired || translate.Finished(p.pod, &status)) && !p.entry.Job.Stopped && len(live(p.entry)) > 0 {
-		// Stop the remaining sidecars and waiting containers. If the deadline has expired, stop all containers.
+		// Either the main containers have ended, or activeDeadlineSeconds has expired. Stop all remaining containers,
+		// including sidecars and containers that wait to start.
 		wait, err := c.endContainers(ctx, p, c.endBy(p.pod))
 		if err != nil {
 			return 0, err
@@ -146,8 +147,8 @@ func (c *Controller) recordPlacement(p *pass) {
 	}
 }
 
-// replacement returns a new allocation of the pod's job, or nil if there is none. Nomad creates one when a client is
-// drained, or when somebody stops the pod's allocation.
+// replacement returns the allocation that Nomad has created to replace p.alloc, or nil. Even with rescheduling off,
+// Nomad replaces an allocation if somebody stops it or drains its client.
 func (p *pass) replacement() *api.Allocation {
 	for _, a := range p.entry.Allocs {
 		if a.ID != p.alloc.ID && !a.ClientTerminalStatus() && a.DesiredStatus == api.AllocDesiredStatusRun {

@@ -29,7 +29,8 @@ func (r retry) withFailure(alloc string, now time.Time) retry {
 	if r.alloc == alloc {
 		return r
 	}
-	// Backoff(2) is the first delay of 10 s. The kubelet's image pull back-off starts with the same delay.
+	// Wait 10 s after the first failure, like the kubelet after a failed image pull. Add 2 because r.failures does not
+	// include this failure yet, and because Backoff(1) means no delay.
 	delay := podruns.Backoff(r.failures + 2)
 	return retry{alloc: alloc, failures: r.failures + 1, at: now.Add(delay)}
 }

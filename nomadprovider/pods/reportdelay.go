@@ -17,8 +17,8 @@ const (
 	manyStarts = 16
 )
 
-// reportDelay returns how long to delay the status update of a pod whose job has just been registered. It returns 0 if
-// there is something to report, such as a start or a failure.
+// reportDelay returns how long to delay the first status update of a new pod. The delay saves API calls, because most
+// pods start in the meantime. It ends early when a container starts or fails, or when Nomad cannot place the pod.
 func (c *Controller) reportDelay(p *pass) time.Duration {
 	news := p.entry.Unplaced != "" || p.pod.Status.StartTime != nil
 	if p.alloc != nil {
@@ -44,8 +44,8 @@ func (c *Controller) reportDelay(p *pass) time.Duration {
 // imageTimeout limits the wait for the image ID of a new container.
 const imageTimeout = time.Second
 
-// imageDelay returns how long to delay the status update while the agent has not reported the image ID of a running
-// container. The kubelet never reports a running container without its image ID.
+// imageDelay returns how long the status update should wait for the agent to report a container's image ID. The reason
+// is that a kubelet always reports a running container with its image ID.
 func (c *Controller) imageDelay(p *pass) (left time.Duration) {
 	if p.alloc == nil || p.driver != translate.DriverDocker {
 		return 0

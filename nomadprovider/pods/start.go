@@ -102,11 +102,11 @@ func jobRejected(err error) bool {
 		(strings.Contains(r.Body(), "error occurred:") || strings.Contains(r.Body(), "errors occurred:"))
 }
 
-// recordApproximations records one event that lists the pod fields that Nomad can only approximate. It omits fields
-// that nearly every pod has.
+// recordApproximations records one event with a list of the pod fields that Nomad can only approximate.
 func (c *Controller) recordApproximations(pod *corev1.Pod, id string, notes []translate.Note) {
 	var parts []string
 	for _, n := range notes {
+		// A common note applies to all pods of a virtual node or RuntimeClass. It would cause an event for each pod.
 		if !n.Common {
 			parts = append(parts, n.Field+": "+n.Message)
 		}

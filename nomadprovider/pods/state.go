@@ -34,8 +34,8 @@ type podState struct {
 	rejected bool
 	// recreation is the back-off for replacing a job that failed to start; see recreate.go.
 	recreation retry
-	// endBy is the time at which the pod's remaining containers, such as sidecars, are killed. It is set when the pod
-	// has finished or has exceeded activeDeadlineSeconds.
+	// endBy is when to kill the containers that still run, such as sidecars. It is zero until the main containers have
+	// ended or activeDeadlineSeconds has expired.
 	endBy time.Time
 	// stopBy is the deadline that was sent with the last [Agents.Stop] request, or zero if there was no request.
 	stopBy time.Time

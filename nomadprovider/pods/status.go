@@ -95,11 +95,10 @@ func (c *Controller) addresses(p *pass) translate.Addresses {
 	return a
 }
 
-// earlierStartFailures counts a container's failed starts that this nomad-kubelet process has not seen. Nomad's restart
-// count includes failed starts, and the restart count in the pod's status does not. The function returns the
-// difference.
+// earlierStartFailures recovers a container's number of failed starts after a restart of nomad-kubelet.
 //
-// It returns 0 if the task is not running, or has restarted since the status was written.
+// Nomad counts a failed start as a restart, but the pod's status does not. So 5 restarts in Nomad and 2 in the status
+// mean 3 failed starts. The result is 0 if the task is not running, or has restarted since the status was written.
 func earlierStartFailures(pod *corev1.Pod, task string, ts *api.TaskState) uint64 {
 	for _, list := range [][]corev1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses} {
 		for i := range list {
@@ -123,6 +122,7 @@ func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.Pod
 	if equality.Semantic.DeepEqual(pod.Status, status) {
 		return nil
 	}
+	// Send the annotations together with the status, to avoid a second request.
 	patch, err := statusPatch(pod, status, c.nomadAnnotations(p, &status))
 	if err != nil {
 		return fmt.Errorf("create a status patch for pod %s/%s: %w", pod.Namespace, pod.Name, err)
@@ -141,8 +141,8 @@ func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.Pod
 	return nil
 }
 
-// nomadAnnotations returns annotations that show where the pod runs in Nomad, or nil if the pod already has them. The
-// status patch includes the annotations, which saves a request.
+// nomadAnnotations returns annotations that show where the pod runs in Nomad. It returns nil if the pod already has
+// them.
 func (c *Controller) nomadAnnotations(p *pass, status *corev1.PodStatus) map[string]string {
 	id := translate.AllocID(status)
 	if id == "" || p.pod.Annotations[translate.AnnotationAllocation] == id {

@@ -49,10 +49,10 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 	return entry, known
 }
 
-// beforeFirstReport fills in what the Nomad client has not reported yet, which can take a second. It returns a copy of
-// the allocation with initial task states, and with the IP address from the agent.
+// beforeFirstReport completes a new allocation, because the Nomad client can take a second to send its first report.
+// It returns a copy with pending task states and with the IP address from the agent.
 //
-// For a pod with init containers, it returns the allocation unchanged, because the status needs Nomad's exit events.
+// If the pod has init containers, the allocation stays unchanged: the status of such a pod needs Nomad's exit events.
 func (c *Controller) beforeFirstReport(pod *corev1.Pod, a *api.Allocation) *api.Allocation {
 	if len(a.TaskStates) > 0 || a.ClientStatus != api.AllocClientStatusPending || len(pod.Spec.InitContainers) > 0 {
 		return a
@@ -124,14 +124,14 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	case ts.State == "running" && (ended || run.Placeholder != ""):
 		ts.State = "pending"
 	case ts.State == "pending" && (run.Running() || unreported) && !ended:
-		// The agent has seen the start. The container may have exited already, but it counts as running until Nomad
-		// reports that.
+		// The agent has seen the container start. Show the container as running until Nomad reports an exit, even if
+		// the container has already exited.
 		ts.State = "running"
 	}
 	ts.StartedAt = run.Started
 	ts.Restarts = uint64(run.Restarts)
-	// If the container has exited and will restart, count that restart now, as Nomad does. The agent's count includes
-	// a restart only after the container has started again.
+	// The agent and Nomad count restarts differently. The agent counts a restart when the container starts again.
+	// Nomad counts it earlier, after the exit. To match Nomad, add 1 while the container waits for its restart.
 	if ended && (ts.State == "pending" || ts.State == "dead" && translate.RestartDue(&ts)) {
 		ts.Restarts++
 	}

@@ -39,8 +39,8 @@ var (
 
 // timeline records when a starting pod reaches each milestone. These times are exported as metrics and as one trace.
 type timeline struct {
-	// pod is the starting pod. It is nil if an earlier nomad-kubelet process registered the job. takeTimeline also sets
-	// it to nil. A timeline without a pod is not exported.
+	// pod is the starting pod, or nil if the timeline must not be exported. There are two such cases: the timeline was
+	// already exported, or an earlier nomad-kubelet process registered the job.
 	pod *corev1.Pod
 	// seen is the time of the first reconcile pass.
 	seen time.Time
@@ -53,8 +53,8 @@ func (c *Controller) beginTimeline(pod *corev1.Pod) {
 	c.withState(pod.UID, func(s *podState) {
 		if t := &s.timeline; t.seen.IsZero() {
 			t.pod, t.seen = pod, c.Clock.Now()
-			// Kubernetes rounds creationTimestamp down to seconds. Use the latest time at which the pod can have been
-			// created, so that the rounding does not make the startup look slower.
+			// Kubernetes rounds creationTimestamp down to seconds, which would make the startup look slower. So add one
+			// second, but do not go past the current time.
 			t.at[podCreated] = earlier(t.seen, pod.CreationTimestamp.Add(time.Second))
 		}
 	})
@@ -73,7 +73,7 @@ func (c *Controller) takeTimeline(uid types.UID) (t timeline) {
 
 // endTimeline exports the metrics and the trace of a pod's start, once the pod is no longer pending.
 func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
-	// Controller.forget exports the trace of a deleted pod.
+	// Skip a pod that is being deleted, because Controller.forget exports its trace later.
 	if status.Phase == corev1.PodPending || p.pod.DeletionTimestamp != nil {
 		return
 	}
@@ -85,8 +85,8 @@ func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
 		c.trace(t, cmp.Or(status.Reason, string(status.Phase)))
 		return
 	}
-	// If image pulls fail, the controller replaces the pod's job. The time that the replaced jobs took counts toward
-	// the step "image".
+	// The step "image" includes failed image pulls. After such failures, the controller replaces the pod's job. So add
+	// the duration of the successful pull to the start of the last attempt.
 	attempt := t.at[podPlaced]
 	c.withState(p.pod.UID, func(s *podState) {
 		if s.registeredAt.After(attempt) {
@@ -109,9 +109,10 @@ func hasRun(s corev1.ContainerStatus) bool {
 	return s.State.Running != nil || ended != nil && ended.StartedAt.Unix() > 0
 }
 
-// pullDuration estimates how long the image pulls took, or returns 0 if there were none. Nomad has no event for the end
-// of a pull. So this function uses the first start of a container with a pulled image instead. Both times come from the
-// Nomad client's clock.
+// pullDuration estimates how long the image pulls took. It returns 0 if there were none.
+//
+// Nomad reports when a pull begins, but not when it ends. So the estimate runs from the first pull to the first start
+// of a container that needed a pull. The Nomad client's clock provides both timestamps.
 func pullDuration(alloc *api.Allocation) time.Duration {
 	var begin, end time.Time
 	for _, task := range alloc.TaskStates {
