@@ -24,8 +24,8 @@ const dir = "/run/nomad-kubelet/stdin"
 // Command is the subcommand that runs [Relay]. [Begin] starts the current executable with this subcommand.
 const Command = "relay-stdin"
 
-// Dial connects to the input of the container with the given Docker ID. Dial fails if the container has no such input,
-// or if somebody else has already connected.
+// Dial connects to the standard input of the container with the given Docker ID. It fails if the container does not use
+// stdinOnce, or if another session has already connected.
 func Dial(container string) (net.Conn, error) { return net.Dial("unix", filepath.Join(dir, container)) }
 
 // Begin starts the process that relays the input, and returns the file that becomes the container's standard input.
