@@ -25,7 +25,8 @@ type Probe struct {
 	Container string
 	Kind      Kind
 	StartedAt time.Time // of the container
-	// Known is the probe's result from before a restart of the agent, or nil.
+	// Known is the probe's last known result: true for success, false for failure, nil for no result yet. A restarted
+	// agent sets this field to continue with the old result.
 	Known *bool
 }
 
@@ -64,8 +65,9 @@ type Prober func(ctx context.Context, p Probe) (outcome Outcome, output string, 
 type Report struct {
 	Attempt
 	Output string // at most MaxOutput bytes
-	// Result is set only if this attempt has changed the probe's result by reaching a threshold. True means success.
-	// Initially, a liveness probe counts as successful, and the other kinds do not.
+	// Result is the probe's new state (true means success), or nil if the state has not changed. A change needs
+	// successThreshold successes or failureThreshold failures in a row. A liveness probe starts as successful, a
+	// readiness probe as failed, and a startup probe as undecided.
 	Result *bool
 }
 
@@ -77,6 +79,6 @@ type Attempt struct {
 	Took      time.Duration `json:"took"`
 }
 
-// MaxOutput is the maximum output of an attempt in bytes (pkg/probe/exec and pkg/probe/http, maxReadLength). The rest
-// is dropped.
+// MaxOutput is the size limit, in bytes, for the output of one probe attempt. Longer output is truncated. The kubelet
+// has the same limit (maxReadLength in pkg/probe/exec and pkg/probe/http).
 const MaxOutput = 10 << 10

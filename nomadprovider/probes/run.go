@@ -26,7 +26,7 @@ func Run(ctx context.Context, prober Prober, p Probe, report func(Report)) {
 	}
 }
 
-// worker is the state of one call of Run. It updates the embedded Probe.Known with each reported result.
+// worker holds the state of one call of Run. It keeps the probe's current result in the field Probe.Known.
 type worker struct {
 	Probe
 	prober Prober
@@ -45,8 +45,8 @@ const (
 	earlyPause = 20 * time.Millisecond
 )
 
-// readyEarly retries an HTTP, TCP or gRPC readiness probe just after the container's start, for at most earlyTime. It
-// returns true if an attempt has succeeded. Failed attempts are ignored.
+// readyEarly lets a new container become ready without waiting for a whole probe period. It repeats an HTTP, TCP or
+// gRPC readiness probe for at most earlyTime, and ignores failures. It reports whether an attempt has succeeded.
 func (w *worker) readyEarly(ctx context.Context) bool {
 	if w.Kind != Readiness || w.Exec != nil || w.Known != nil || w.InitialDelaySeconds > 0 {
 		return false
@@ -108,8 +108,8 @@ func (w *worker) try(ctx context.Context) Report {
 	return r
 }
 
-// record updates the probe's result with an attempt, and passes the attempt to w.report. It returns true if the result
-// cannot change any more.
+// record counts a finished attempt toward the probe's thresholds, and calls w.report. It reports whether the probe's
+// result is final.
 func (w *worker) record(r Report) (final bool) {
 	if r.Outcome != Unknown {
 		r.Result = w.count(r.Outcome != Failure)
