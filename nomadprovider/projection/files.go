@@ -14,7 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// Tokens has the service account tokens in a pod's files. The map key is [translate.Item.Key].
+// Tokens maps a [translate.Item.Key] to a service account token. It holds the tokens that one pod gets as files.
 type Tokens map[string]string
 
 // Files encodes a pod's files for the agent, as a list of [agentapi.Entry] in JSON. The argument `old` has the service

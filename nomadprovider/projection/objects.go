@@ -79,15 +79,15 @@ func NewObjects(kube kubernetes.Interface, asNode connect.NodeClients, notify fu
 	return &Objects{kube: kube, asNode: asNode, notify: notify, watched: map[ref]*object{}, pods: map[types.UID][]ref{}}
 }
 
-// Watch starts watches for all objects that a pod refers to, and reports whether each object has been read at least
-// once. After the first read of an object, Objects calls the notify callback for the pod. The watches run until ctx
-// ends or [Objects.Release] is called.
+// Watch starts to watch all objects that a pod refers to. It reports whether each object has been read at least once.
+// The first read of each object triggers the notify callback for the pod. The watches run until ctx ends or
+// [Objects.Release] is called.
 func (o *Objects) Watch(ctx context.Context, pod *corev1.Pod) (ready bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	// Find the pod's objects again on each call, because a new ephemeral container can add some. The pod spec does not
-	// name PersistentVolumes, so keep those from the previous call.
+	// Read the pod spec on each call, because a new ephemeral container can refer to more objects.
 	refs := references(pod)
+	// Keep the PersistentVolumes that earlier calls found through the pod's claims. The pod spec does not name them.
 	for _, r := range o.pods[pod.UID] {
 		if r.kind == volume {
 			refs = append(refs, r)

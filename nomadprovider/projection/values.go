@@ -39,15 +39,16 @@ func NewWriter(objects *Objects, c clock.Clock) *Writer {
 	return &Writer{objects: objects, clock: c}
 }
 
-// Mode selects how [Writer.Sync] treats the job's Variable.
+// Mode tells [Writer.Sync] the state of the job's Variable, and of the pod's ConfigMaps and Secrets.
 type Mode int
 
 const (
-	// Fresh means that the job is new and has no Variable yet.
+	// Fresh means that the job is new, so there are no old values to read. A missing required key is an error.
 	Fresh Mode = iota
 	// Complete means that no required object or key is missing.
 	Complete
-	// Partial means that a required object or key was deleted. A running pod keeps its old value, as on a kubelet.
+	// Partial means that a required object or key was deleted. The running pod keeps the deleted values, as on a
+	// kubelet.
 	Partial
 )
 
@@ -112,8 +113,10 @@ func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.
 	return out, next, nil
 }
 
-// missing reports whether an item refers to a ConfigMap or Secret that does not exist. It must ignore Item.Optional:
-// envFrom marks all keys as optional, even if the pod requires the object.
+// missing reports whether an item refers to a ConfigMap or Secret that does not exist.
+//
+// Do not check Item.Optional here. Package translate sets that field for every key from envFrom, even if the pod
+// requires the ConfigMap or Secret.
 func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	switch {
 	case it.ConfigMap != nil:
@@ -124,15 +127,13 @@ func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	return false
 }
 
-// value reads one value, such as a Secret key or a token. `old` is the previous value in base64, or "". For a token,
-// the function also returns the time until the next refresh.
-//
-// ok is false if the key does not exist. For a required key, the function also returns an error, unless the pod can
-// keep its previous value.
+// value returns the current data of an item, such as a Secret key or a token. The argument `old` is the previous data
+// in base64, or "". For a token, `next` is the time until its refresh. `ok` is false if the key does not exist.
 func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, old string) (
 	data []byte, next time.Duration, ok bool, err error) {
 	fromObject := func(k kind, r *translate.KeyRef) ([]byte, time.Duration, bool, error) {
 		v, ok := w.objects.value(refOf(pod, k, r.Name), r.Key)
+		// A missing required key is an error only if the pod has no old value to keep.
 		if !ok && !it.Optional && old == "" {
 			message := fmt.Sprintf("couldn't find key %s in %s %s/%s", r.Key, k, pod.Namespace, r.Name)
 			return nil, 0, false, &translate.MissingError{Messages: []string{message}}
