@@ -102,8 +102,7 @@ func (c cadvisorMetrics) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// machineTotals emits the total cores and memory of the virtual node. The labels boot_id, machine_id and system_uuid
-// all contain the virtual node's name, like the same fields in the Node's status.
+// machineTotals emits the total cores and memory of the virtual node.
 func (c cadvisorMetrics) machineTotals(m metrics, s *snapshot) {
 	if len(s.node.machines) == 0 {
 		return
@@ -114,6 +113,7 @@ func (c cadvisorMetrics) machineTotals(m metrics, s *snapshot) {
 		cpus += h.CPUs
 		memory += h.Memory
 	}
+	// The labels boot_id, machine_id and system_uuid. The Node's status also uses the node's name for these three IDs.
 	ids := []string{c.g.o.Node, c.g.o.Node, c.g.o.Node}
 	m.to <- prometheus.MustNewConstMetric(machineCores, prometheus.GaugeValue, float64(cpus), ids...)
 	m.to <- prometheus.MustNewConstMetric(machineMemory, prometheus.GaugeValue, float64(memory), ids...)

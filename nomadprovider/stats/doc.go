@@ -5,10 +5,13 @@
 //
 // # Counters
 //
-// The CPU counter of a container starts at zero each time the container starts. The counter of a pod keeps growing when
-// its containers restart, like the counter of a pod's cgroup. The usage of the node is the total usage of its Nomad
-// clients, including processes outside of pods. The node's counter starts at zero when nomad-kubelet starts. The
-// counters never decrease otherwise, even if clients join or leave.
+// There are three kinds of CPU counters:
+//
+//   - A container's CPU counter starts at zero each time the container starts.
+//   - A pod's CPU counter keeps growing when its containers restart, like the counter of a pod's cgroup.
+//   - The node's CPU counter starts at zero when nomad-kubelet starts. It does not decrease when clients join or leave.
+//
+// The node's usage is the total usage of its Nomad clients, including processes outside of pods.
 //
 // If a read fails, the package reports the last value with its original timestamp. [Keep] limits how long it does this.
 package stats

@@ -100,14 +100,15 @@ type hostRecord struct {
 // stale reports whether a value is too old to report.
 func stale(read, now time.Time) bool { return read.IsZero() || now.Sub(read) > Keep }
 
-// A part is one CPU counter's share of a sum. It remembers how much was already added.
+// A part remembers how many CPU nanoseconds one container has already added to its pod's [total]. For a Nomad client,
+// it does the same with the node's total.
 type part struct{ counted uint64 }
 
 // total is the sum of several CPU counters. It never decreases, even if one of the counters disappears.
 type total struct{ nanoseconds uint64 }
 
-// add takes a new reading of one CPU counter, in nanoseconds. It increases the total by the growth since the last
-// reading.
+// add increases the total by the growth of one CPU counter since the previous call. The argument `current` is the
+// counter's new value, in nanoseconds.
 func (t *total) add(p *part, current uint64) {
 	t.nanoseconds += current - p.counted
 	p.counted = current
@@ -248,7 +249,7 @@ func (m *meter) usage() cpuUsage {
 	return cpuUsage{at: m.last.at, nanoseconds: m.total, cores: m.cores}
 }
 
-// usage returns the CPU usage of a pod: the sum of its containers. The timestamp is that of the latest reading.
+// usage returns the combined CPU usage of a pod's containers. The result has the newest timestamp among the containers.
 func (t *total) usage(containers []containerUsage) cpuUsage {
 	u := cpuUsage{nanoseconds: t.nanoseconds}
 	var cores sumOf[float64]

@@ -18,7 +18,7 @@ type reading struct {
 	ns      uint64
 }
 
-// meter turns the readings of a counter that can reset into a total that never decreases.
+// meter adds up the CPU time of a container or machine. Its total never decreases, even if the measured counter resets.
 type meter struct {
 	total uint64 // nanoseconds
 	last  reading
