@@ -19,8 +19,10 @@ import (
 )
 
 // An archive is a VM disk that contains a tar file with the pod's files. The guest unpacks the tar file at every boot.
-// nomad-kubelet's agent updates the disk in place, because qemu keeps the disk open. While the running guest has
-// outdated files, a marker file exists next to the disk; see outdatedMark.
+//
+// When the files change, nomad-kubelet's agent overwrites the disk in place, because qemu keeps the disk open. A
+// running guest does not unpack the disk again, so updateGuest also sends it the new files. Until that succeeds, a
+// marker file exists next to the disk; see outdatedMark.
 
 // These scripts run in the guest, where they unpack and apply the archive. They need only a POSIX shell and common
 // tools, so busybox is enough. cloud-init gets the script guestBoot as its vendor-data.
@@ -115,7 +117,7 @@ func (a *archive) rewrite() error {
 		return err
 	}
 	_, err = f.WriteAt(a.buf.Bytes(), 0)
-	// The two calls of Truncate fill the rest of the disk with zeros.
+	// Erase the rest of the old archive: cut the file after the new data, then extend the file again with zeros.
 	err = errors.Join(err, f.Truncate(int64(a.buf.Len())), f.Truncate(a.size), f.Close())
 	return err
 }
@@ -127,7 +129,8 @@ func (a *archive) Abandon() error { return nil }
 // files.
 func outdatedMark(disk string) string { return disk + ".behind" }
 
-// liveScript runs in a running guest. It reads the archive from standard input, unpacks it and applies it.
+// liveScript updates the pod's files in a guest without a reboot. It unpacks the archive from standard input, and then
+// runs guest/apply.sh to replace the old files.
 const liveScript = `set -e; at=/run/nomad-kubelet/live.$$; trap 'rm -rf "$at"' EXIT; ` +
 	`(umask 077; mkdir -p "$at"); tar -xmf - -C "$at"; sh "$at/apply" "$at" live`
 
@@ -188,8 +191,9 @@ func archiveLength(disk []byte) (int, error) {
 	}
 }
 
-// syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It sends them at the start, and
-// after each change. It retries failures: quickly right after a change, and slowly later.
+// syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It tries an update at the start and
+// after each change. It retries a failed update. After a change, the pause between retries grows from minRetry to
+// maxRetry.
 func syncGuest(ctx context.Context, changed <-chan struct{}, disk, socket string) {
 	pause := maxRetry
 	for {
@@ -212,8 +216,8 @@ const (
 	maxRetry = time.Minute
 )
 
-// retryAfter returns the timer for the next attempt to update the guest's files. It returns nil if the file `mark` is
-// missing, which means that they are up to date.
+// retryAfter returns a channel that fires when the next update of the guest is due. If the marker file does not exist,
+// the guest needs no update, and the channel is nil.
 func retryAfter(mark string, pause time.Duration) <-chan time.Time {
 	if _, err := os.Stat(mark); err != nil {
 		return nil

@@ -90,8 +90,8 @@ func drain(conn io.ReadCloser, out io.Writer) error {
 	}
 }
 
-// exclusive takes the lock for a socket or a disk, so that only one caller uses it at a time. It waits for the lock
-// until ctx ends. Closing the file releases the lock.
-func exclusive(ctx context.Context, socket string) (*os.File, error) {
-	return filelock.Exclusive(ctx, socket+".lock")
+// exclusive locks a socket or a disk, so that only one caller uses it at a time. It waits until the lock is free or ctx
+// ends. To unlock, close the returned file.
+func exclusive(ctx context.Context, path string) (*os.File, error) {
+	return filelock.Exclusive(ctx, path+".lock")
 }

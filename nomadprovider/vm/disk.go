@@ -53,9 +53,10 @@ type Files interface {
 	Abandon() error
 }
 
-// MakeDisk creates or updates a disk of a VM. If the disk holds files (an archive or cloud-init's disk), the caller
-// must add them to the returned Files and call Commit. For other disks, the returned Files is nil. The argument `agent`
-// is the path of the guest agent's socket.
+// MakeDisk creates or updates a disk of a VM. The argument `agent` is the path of the guest agent's socket.
+//
+// Two kinds of disks need files from the caller: the disk with the pod's files, and the cloud-init disk. For these
+// disks, the caller must call Add and then Commit on the returned [Files]. For other disks, MakeDisk returns nil.
 func MakeDisk(e agentapi.Entry, agent string) (Files, error) {
 	switch {
 	case e.Archive:
@@ -197,7 +198,7 @@ func overlay(size uint64, backing, format string) ([]byte, error) {
 	clusters := func(n, by uint64) uint64 { return (n + by - 1) / by }
 	l1 := clusters(clusters(size, clusterSize), perL2)
 	used := 3 + clusters(l1*8, clusterSize)
-	// We write only one qcow2 refcount block. It is enough for disks up to this size.
+	// We write only one qcow2 refcount block. One block is enough for a disk of maxSize bytes (1 PiB).
 	const maxSize = 1 << 50
 	if size == 0 || size > maxSize {
 		return nil, fmt.Errorf("invalid disk size of %d bytes: it must be between 1 byte and %d TiB",

@@ -19,11 +19,13 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
-// Exit holds the paths that [forwardExitCode] uses.
+// Exit holds the paths that [forwardExitCode] needs to pass an exit code from the guest to qemu. The guest writes the
+// exit code of the container's command to a serial port.
 type Exit struct {
-	// The guest reports its exit code on a serial port. Port is the path of qemu's socket for that port. File is the
-	// path of the port's log, which starts with the exit code.
-	Port, File string
+	// Port is the path of the Unix socket that qemu connects to the guest's serial port.
+	Port string
+	// File is the path where qemu saves all output of the serial port. The first line is the exit code.
+	File string
 	// Monitor is the socket of a qemu monitor (QMP). Nothing else may connect to this socket.
 	Monitor string
 	Log     hclog.Logger
@@ -32,11 +34,11 @@ type Exit struct {
 // retryPause is the pause before the next try to connect to a VM.
 const retryPause = time.Second
 
-// forwardExitCode makes qemu exit with a nonzero code if the container's command fails in the VM. Without this, qemu
-// would exit with 0 whenever the guest shuts down. forwardExitCode runs until ctx ends.
+// forwardExitCode makes qemu exit with a nonzero code if the container's command fails in the VM. By default, qemu
+// exits with 0 whenever the guest shuts down. forwardExitCode runs until ctx ends.
 //
-// qemu supports only odd exit codes (hw/misc/debugexit.c). So the pod's status gets the exact code from a separate
-// file; see [Exit].
+// qemu's code can differ from the command's: 2 becomes 3, for example (see [Exit.end]). So the pod's status takes the
+// exact code from [Exit.File].
 func forwardExitCode(ctx context.Context, e Exit) {
 	for {
 		if conn, err := (&net.Dialer{}).DialContext(ctx, "unix", e.Port); err == nil {
@@ -51,8 +53,8 @@ func forwardExitCode(ctx context.Context, e Exit) {
 	}
 }
 
-// follow waits until the guest reports a nonzero exit code, and then makes qemu exit with a failure. It also returns
-// when qemu exits by itself.
+// follow waits for a nonzero exit code from the guest, and then makes qemu exit with a failure. If qemu exits first,
+// follow returns nil.
 func (e Exit) follow(ctx context.Context, port net.Conn) error {
 	unblock := context.AfterFunc(ctx, func() { port.Close() })
 	defer unblock()
@@ -90,10 +92,7 @@ func (e Exit) code() int {
 	return code
 }
 
-// end shuts the guest down and makes qemu exit with the given nonzero code, rounded up to an odd number.
-//
-// Normally, qemu exits with 0 as soon as the guest has shut down. So this function tells qemu to pause instead, and
-// then sends it an exit command.
+// end shuts the guest down and makes qemu exit with a nonzero code. An even code is increased by 1: 2 becomes 3.
 func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 	m, err := dialQMP(ctx, e.Monitor)
 	if err != nil {
@@ -102,6 +101,7 @@ func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 	defer m.Close()
 	unblock := context.AfterFunc(ctx, func() { m.Close() })
 	defer unblock()
+	// By default, qemu exits with 0 after the guest's shutdown. Keep qemu alive, so that we can set the code below.
 	if err := m.run("set-action", map[string]any{"shutdown": "pause"}, nil); err != nil {
 		return err
 	}
@@ -117,6 +117,8 @@ func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 			return err
 		}
 	}
+	// Writing n to the isa-debug-exit device makes qemu exit with 2*n+1 (hw/misc/debugexit.c). So an even exit code is
+	// not possible.
 	err = m.run("human-monitor-command", map[string]any{"command-line": fmt.Sprintf("o /b 0x501 %#x", code/2)}, nil)
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
 		return nil // qemu has exited

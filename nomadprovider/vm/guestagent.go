@@ -34,7 +34,7 @@ func guestCommand(
 			return 0, err
 		}
 		if s.Exited {
-			return s.end(out, errOut)
+			return s.writeResult(out, errOut)
 		}
 		// Poll, because the guest agent sends no notification when a command exits.
 		select {
@@ -80,9 +80,9 @@ type execStatus struct {
 	ErrTruncated bool   `json:"err-truncated"`
 }
 
-// end writes the output of a command and returns its exit code. If a signal ended the command, the code is 128 plus the
-// signal number, as in a shell.
-func (s *execStatus) end(out, errOut io.Writer) (code int, err error) {
+// writeResult writes the output of a finished command, and returns the exit code. If a signal killed the command, the
+// code is 128 plus the signal number, as in a shell.
+func (s *execStatus) writeResult(out, errOut io.Writer) (code int, err error) {
 	if _, err := out.Write(s.Out); err != nil {
 		return 0, err
 	}
@@ -158,8 +158,8 @@ func (a agent) call(ctx context.Context, command string, arguments, result any) 
 	return receive(r, result)
 }
 
-// resync discards leftover responses from earlier connections. It sends guest-sync-delimited and reads until that
-// command's response. Only this response starts with the delimiter byte (qga/qapi-schema.json).
+// resync discards leftover responses from earlier connections. It sends the command guest-sync-delimited, and skips all
+// data before the response. Only the response to this command starts with the delimiter byte (qga/qapi-schema.json).
 func resync(w io.Writer, r *bufio.Reader) error {
 	const delimiter = 0xff
 	id := rand.Int64N(1 << 53)

@@ -23,7 +23,7 @@ type consoleLog struct {
 	at     position
 }
 
-// position is how far the console output has been copied.
+// position records the progress of copying the console output from Nomad's files to the container log.
 type position struct {
 	Log    string `json:"log"`    // the path of the log that is being written
 	Runs   bool   `json:"runs"`   // whether the VM has started since that log was created

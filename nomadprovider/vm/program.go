@@ -28,8 +28,8 @@ const (
 // shellName matches the variable names that shells support.
 var shellName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
-// readOnlyVariables are read-only in bash, and some distributions use bash as sh. A script exits if it assigns to one
-// of these variables.
+// readOnlyVariables are the variables that our shell scripts must not assign. The guest's sh can be bash, where they
+// are read-only. An assignment would end the script.
 var readOnlyVariables = []string{"UID", "EUID", "PPID", "BASHOPTS", "SHELLOPTS", "BASH_VERSINFO"}
 
 // programFiles returns the files that a guest needs to run the container's command.
@@ -77,9 +77,9 @@ func envQuote(s string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, "`", "\\`", `$`, `\$`).Replace(s) + `"`
 }
 
-// environ returns the environment for commands in the guest: the container's variables plus defaultEnv. It reads the
-// variables from the archive on the given disk. It returns nil if the container sets no variables, so that the guest's
-// defaults apply.
+// environ returns the environment for `kubectl exec` and other commands in the guest. It reads the pod spec's variables
+// from the tar archive at the given path, and adds defaultEnv. If the archive has no variables, environ returns nil, so
+// that the guest's defaults apply.
 func environ(disk string) ([]string, error) {
 	f, err := os.Open(disk)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -55,7 +55,7 @@ func (s *seed) Commit() (err error) {
 		return nil
 	}
 	defer func() { err = errors.Join(err, s.Abandon()) }()
-	// The temporary file is outside s.work, because every file in s.work goes onto the disk.
+	// Create the ISO image outside s.work, because all files in s.work are copied into the image.
 	temp := s.work + ".iso"
 	defer os.Remove(temp) // has no effect after the rename
 	f, err := os.OpenFile(temp, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)

@@ -31,12 +31,13 @@ type Record struct {
 	Lifecycle json.RawMessage
 	// Address is the pod's IP address.
 	Address string
-	// Ready waits until the VM's disks are complete.
+	// Ready waits until the agent has written all disk files of the VM.
 	Ready func(context.Context) error
 }
 
-// manageStarts starts the VM each time Nomad has started qemu. qemu waits for a connection to the socket vmspec.Start
-// before it opens its disks. The agent connects when the disks are complete and the restart back-off has passed.
+// manageStarts decides when the VM boots. Nomad launches qemu, but qemu does not open its disks or boot until the agent
+// connects to the socket vmspec.Start. The agent connects after the disk files are written and the restart back-off has
+// passed.
 func (v *VM) manageStarts(ctx context.Context) error {
 	watcher, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -122,16 +123,16 @@ func (v *VM) run(ctx context.Context, id string) error {
 	return errors.Join(v.end(&run), v.record.Dir.Write(v.record.Name, run))
 }
 
-// end stores the VM's exit time and termination message in the given record. Call it before the VM starts again,
-// because qemu then empties the file that has the message.
+// end stores the VM's exit time and termination message in the given record. Call it before the next boot, because each
+// boot empties the message file (vmspec.Exit).
 func (v *VM) end(run *podruns.Run) error {
 	if !run.Running() {
 		return nil
 	}
 	message, err := podruns.Message(v.path(vmspec.Exit), false)
 	run.End(message, time.Now())
-	// The agent cannot see qemu's exit code. Find out whether 0 (success) or 1 (failure) fits the guest's report.
-	// Without a report, record no code.
+	// The agent cannot see qemu's exit code, so derive it from the first line of `message`. There the guest writes the
+	// exit code of its command. Record 0 if the command succeeded, 1 if it failed, and no code if the line is missing.
 	for _, code := range []int32{0, 1} {
 		if ended, _ := translate.ParseVMExit(code, message); ended != nil {
 			run.Last().Code = &code

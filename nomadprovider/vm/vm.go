@@ -50,9 +50,9 @@ func New(dir, memory string, record Record, beginLog func() (string, error), log
 
 func (v *VM) path(name string) string { return filepath.Join(v.dir, name) }
 
-// Run manages the VM until ctx ends. If the pod spec gives the VM a command, Run also forwards the command's exit code
-// to Nomad.
-func (v *VM) Run(ctx context.Context, command bool) {
+// Run manages the VM until ctx ends. Set hasCommand if the pod spec gives the VM a command. Run then also forwards the
+// command's exit code to Nomad.
+func (v *VM) Run(ctx context.Context, hasCommand bool) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	all.Go(func() {
@@ -61,7 +61,7 @@ func (v *VM) Run(ctx context.Context, command bool) {
 		}
 	})
 	all.Go(func() { syncGuest(ctx, v.changed, v.archive, v.path(vmspec.GuestAgent)) })
-	if command {
+	if hasCommand {
 		all.Go(func() {
 			forwardExitCode(ctx, Exit{
 				Port: v.path(vmspec.ExitPort), File: v.path(vmspec.Exit), Monitor: v.path(vmspec.QMPMonitor), Log: v.log,
@@ -148,13 +148,11 @@ func (v *VM) exec(ctx context.Context, argv []string, in []byte, out, errOut io.
 	return guestCommand(ctx, v.path(vmspec.GuestAgent), argv, env, in, out, errOut)
 }
 
-// watch copies the console to the VM's log, and forwards power button requests from Nomad's qemu driver to qemu.
+// watch copies the console to the VM's log, and forwards Nomad's shutdown requests to qemu.
 //
-// The driver writes its request to a qemu monitor socket and disconnects at once. qemu before 9.0 ignores such a
-// request (chardev/char-socket.c, tcp_chr_hup). So the agent listens on that socket itself, and forwards the request to
-// qemu.
-//
-// Each start of qemu recreates the driver's socket. This is how the agent notices a restart, and begins a new log.
+// Nomad writes a shutdown request to qemu's socket vmspec.DriverMonitor and disconnects at once. qemu before 9.0
+// ignores such a request (chardev/char-socket.c, tcp_chr_hup). So the agent replaces qemu's socket with its own, and
+// receives the request instead.
 func (v *VM) watch(ctx context.Context) error {
 	watcher, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -173,7 +171,8 @@ func (v *VM) watch(ctx context.Context) error {
 	}()
 	var own fs.FileInfo // identifies the socket that watch has created
 	for {
-		// Replace the monitor socket only after qemu has created it, because qemu would overwrite ours.
+		// Each new qemu process creates its socket at this path, and overwrites any socket of the agent. So wait until
+		// qemu's socket appears. Then begin a new log, and put the agent's socket in its place.
 		if file, err := os.Lstat(path); err == nil && (own == nil || !os.SameFile(file, own)) {
 			if button != nil {
 				_ = button.Close()
