@@ -21,11 +21,11 @@ const (
 	// minImageAge is how long an unlocked image stays in the cache after it was last requested. This gives a restarted
 	// agent time to lock the images of its VMs again.
 	minImageAge = time.Hour
-	// minPartialAge is how long the file of an unfinished download is safe from deletion after the last write, even if
-	// the file is not locked.
+	// minPartialAge protects unfinished downloads. cleanUp keeps a file that has changed within this time, even if the
+	// file is not locked.
 	minPartialAge = time.Minute
-	// step is how much disk space an evictor frees at a time, in bytes.
-	step = 64 << 20
+	// evictStep is for downloads of unknown size. The cache makes room for this many bytes at a time.
+	evictStep = 64 << 20
 )
 
 // usage is the total size and the available space of a file system, in bytes.
@@ -39,7 +39,7 @@ func statfs(dir string) (usage, error) {
 	return usage{total: int64(s.Blocks) * s.Bsize, free: int64(s.Bavail) * s.Bsize}, nil
 }
 
-// fits reports whether the file system can store the given number of additional bytes without exceeding highThreshold.
+// fits reports whether the file system is at most highThreshold percent full after adding `need` bytes.
 func (u usage) fits(need int64) bool {
 	return need <= u.free && (u.total-u.free+need)/100 <= u.total/100*highThreshold/100
 }
@@ -132,19 +132,19 @@ func (c *Cache) cleanUp() {
 	}
 }
 
-// evictor frees disk space while a file of unknown size is written. It is an io.Writer that only watches the progress
-// of `out`. Holes in the file do not count as used space.
+// evictor frees disk space while a file of unknown size grows. Use it in an io.MultiWriter, after the file's writer.
+// Its Write method discards the bytes, and makes more room each time the file has grown by evictStep.
 type evictor struct {
 	c    *Cache
 	ctx  context.Context
-	out  *sparse
-	next int64 // free space again when out.data reaches this value
+	out  *sparse // the file; its holes do not count as growth
+	next int64   // free space again when out.data reaches this value
 }
 
 func (m *evictor) Write(p []byte) (int, error) {
 	if m.out.data >= m.next {
-		m.next = m.out.data + step
-		if err := m.c.ensureSpace(m.ctx, step); err != nil {
+		m.next = m.out.data + evictStep
+		if err := m.c.ensureSpace(m.ctx, evictStep); err != nil {
 			return 0, err
 		}
 	}

@@ -32,7 +32,7 @@ type URL struct {
 	// Policy is the container's imagePullPolicy. With Always, each fetch asks the server whether the image has changed,
 	// unless there is a checksum. With Never, only the cache is used.
 	Policy string
-	// PrivateHosts are the hosts that may have a private address. All other hosts must have a public address.
+	// PrivateHosts are the hosts that are allowed to have a private IP address. All other hosts need a public one.
 	PrivateHosts []string
 }
 
@@ -116,7 +116,7 @@ func setIf(h http.Header, key, value string) {
 	}
 }
 
-// withoutURL removes the URL from an error, because the caller adds the image name.
+// withoutURL removes the URL from an HTTP client's error. The pod's "Failed to pull image" event already shows the URL.
 func withoutURL(err error) error {
 	var u *url.Error
 	if errors.As(err, &u) {
