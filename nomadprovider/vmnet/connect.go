@@ -112,7 +112,7 @@ func makeTap(mtu int) (netlink.Link, error) {
 	return link, setUp(link, mtu)
 }
 
-// find returns nil if the device does not exist.
+// find returns the network device with the given name. It returns nil, nil if the device does not exist.
 func find(name string) (netlink.Link, error) {
 	link, err := netlink.LinkByName(name)
 	if none := (netlink.LinkNotFoundError{}); errors.As(err, &none) {

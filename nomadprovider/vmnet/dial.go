@@ -30,8 +30,8 @@ func loopback(host string) bool {
 	return host == "localhost" || err == nil && a.IsLoopback()
 }
 
-// DialLocal connects to a port on the loopback of the pod, first by IPv4, then by IPv6, like containerd. In the pod of
-// a VM, it connects to the guest.
+// DialLocal connects to a port on the pod's localhost. Like containerd, it tries IPv6 if IPv4 fails. If the pod is a
+// VM, DialLocal connects to the guest.
 func DialLocal(ctx context.Context, port int) (net.Conn, error) {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "tcp4", DialAddress(net.JoinHostPort("127.0.0.1", strconv.Itoa(port))))

@@ -8,18 +8,20 @@
 //
 //   - When a Nomad client restarts, Nomad asks CNI to check them. If something is missing, Nomad recreates the
 //     namespace while the VM is running (client/allocrunner/networking_cni.go).
-//   - CNI uses the address on the device to remove the pod's masquerading (cmdDel in plugins/main/bridge).
+//   - When the pod ends, CNI reads the device's address to delete the pod's NAT rules (cmdDel in plugins/main/bridge).
 //
-// So the package does not touch the device or its routes. Instead, it adds a routing table that sends the packets to
-// the guest, and stops the kernel from treating the address as local.
+// So the device and the guest have the same address. Normally, the kernel would deliver packets for that address
+// locally, and not to the guest. To prevent this, Connect deletes the address from the kernel's "local" routing table,
+// and adds a separate table with a route to the guest.
 //
 // The guest has its own MAC, which is stored in the Nomad job. So the MAC stays the same even if the client reboots and
 // recreates the namespace. This matters because the files that cloud-init has written refer to the MAC.
 //
-// # Connections from the namespace to the guest
+// # Connections from the agent to the guest
 //
-// Probes and port forwarding connect from a link-local address on the bridge. The guest has no route for that address,
-// so it sends its replies to its gateway. nftables redirects these replies to the namespace.
+// For probes and port forwarding, the agent connects from a link-local address on the bridge. The guest has no route
+// for that address, so it sends the replies to the default gateway, outside the pod. nftables intercepts the replies
+// and delivers them to the agent.
 //
 // All VM pods use the same link-local address, so packets with that address must not leave the pod. nftables drops
 // them. nftables also drops packets from the guest if their source is not the pod's address.

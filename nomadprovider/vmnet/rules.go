@@ -13,9 +13,8 @@ import (
 
 const tableName = "nomad-kubelet-vm"
 
-// match is a list of nftables expressions: a condition, an action, or a whole rule. A rule's action runs only if all
-// its conditions match.
-type match []expr.Any
+// exprs is an nftables rule or a part of one. A rule consists of conditions, followed by an action.
+type exprs []expr.Any
 
 // Byte offsets in the headers of Ethernet, IPv4, ARP (RFC 826, with Ethernet and IPv4 addresses) and UDP.
 const (
@@ -35,50 +34,50 @@ func compare(op expr.CmpOp, value []byte) expr.Any {
 	return &expr.Cmp{Op: op, Register: 1, Data: value}
 }
 
-func device(key expr.MetaKey, op expr.CmpOp, name string) match {
+func device(key expr.MetaKey, op expr.CmpOp, name string) exprs {
 	value := make([]byte, unix.IFNAMSIZ)
 	copy(value, name)
-	return match{&expr.Meta{Key: key, Register: 1}, compare(op, value)}
+	return exprs{&expr.Meta{Key: key, Register: 1}, compare(op, value)}
 }
 
-func from(name string) match    { return device(expr.MetaKeyIIFNAME, expr.CmpOpEq, name) }
-func notFrom(name string) match { return device(expr.MetaKeyIIFNAME, expr.CmpOpNeq, name) }
-func notTo(name string) match   { return device(expr.MetaKeyOIFNAME, expr.CmpOpNeq, name) }
+func from(name string) exprs    { return device(expr.MetaKeyIIFNAME, expr.CmpOpEq, name) }
+func notFrom(name string) exprs { return device(expr.MetaKeyIIFNAME, expr.CmpOpNeq, name) }
+func notTo(name string) exprs   { return device(expr.MetaKeyOIFNAME, expr.CmpOpNeq, name) }
 
-func header(base expr.PayloadBase, offset uint32, op expr.CmpOp, value []byte) match {
-	return match{&expr.Payload{DestRegister: 1, Base: base, Offset: offset, Len: uint32(len(value))}, compare(op, value)}
+func header(base expr.PayloadBase, offset uint32, op expr.CmpOp, value []byte) exprs {
+	return exprs{&expr.Payload{DestRegister: 1, Base: base, Offset: offset, Len: uint32(len(value))}, compare(op, value)}
 }
 
-func ether(offset uint32, op expr.CmpOp, mac net.HardwareAddr) match {
+func ether(offset uint32, op expr.CmpOp, mac net.HardwareAddr) exprs {
 	return header(expr.PayloadBaseLLHeader, offset, op, mac)
 }
 
-func protocol(number uint16) match {
-	return match{&expr.Meta{Key: expr.MetaKeyPROTOCOL, Register: 1},
+func protocol(number uint16) exprs {
+	return exprs{&expr.Meta{Key: expr.MetaKeyPROTOCOL, Register: 1},
 		compare(expr.CmpOpEq, binary.BigEndian.AppendUint16(nil, number))}
 }
 
 // ip matches IPv4 packets by the address at the given header offset.
-func ip(offset uint32, op expr.CmpOp, a netip.Addr) match {
+func ip(offset uint32, op expr.CmpOp, a netip.Addr) exprs {
 	return append(protocol(unix.ETH_P_IP), header(expr.PayloadBaseNetworkHeader, offset, op, a.AsSlice())...)
 }
 
-func arp(offset uint32, op expr.CmpOp, a netip.Addr) match {
+func arp(offset uint32, op expr.CmpOp, a netip.Addr) exprs {
 	return append(protocol(unix.ETH_P_ARP), header(expr.PayloadBaseNetworkHeader, offset, op, a.AsSlice())...)
 }
 
-func udpTo(port uint16) match {
+func udpTo(port uint16) exprs {
 	return slices.Concat(protocol(unix.ETH_P_IP),
 		header(expr.PayloadBaseNetworkHeader, ipProtocol, expr.CmpOpEq, []byte{unix.IPPROTO_UDP}),
 		header(expr.PayloadBaseTransportHeader, udpDest, expr.CmpOpEq, binary.BigEndian.AppendUint16(nil, port)))
 }
 
-func drop() match   { return match{&expr.Verdict{Kind: expr.VerdictDrop}} }
-func accept() match { return match{&expr.Verdict{Kind: expr.VerdictAccept}} }
+func drop() exprs   { return exprs{&expr.Verdict{Kind: expr.VerdictDrop}} }
+func accept() exprs { return exprs{&expr.Verdict{Kind: expr.VerdictAccept}} }
 
 // toSelf redirects a frame to the bridge itself. mac is the bridge's MAC.
-func toSelf(mac net.HardwareAddr) match {
-	return match{
+func toSelf(mac net.HardwareAddr) exprs {
+	return exprs{
 		&expr.Immediate{Register: 1, Data: mac},
 		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseLLHeader,
 			Offset: etherDestination, Len: uint32(len(mac))},
@@ -91,29 +90,29 @@ func toSelf(mac net.HardwareAddr) match {
 func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) error {
 	const eq, ne = expr.CmpOpEq, expr.CmpOpNeq
 	none := netip.IPv4Unspecified() // the guest's source address before it gets one from DHCP
-	all := slices.Concat[match]
+	all := slices.Concat[exprs]
 	chains := []struct {
 		name     string
 		hook     *nftables.ChainHook
 		priority *nftables.ChainPriority
 		policy   nftables.ChainPolicy
-		rules    []match
+		rules    []exprs
 	}{
 		// This chain runs before the bridge chooses the port for a frame.
-		{"prerouting", nftables.ChainHookPrerouting, nftables.ChainPriorityRaw, nftables.ChainPolicyAccept, []match{
-			// Drop the guest's own frames when the client's bridge sends them back (hairpin mode).
+		{"prerouting", nftables.ChainHookPrerouting, nftables.ChainPriorityRaw, nftables.ChainPolicyAccept, []exprs{
+			// The network outside the pod can send the guest's own frames back (hairpin mode). Drop them.
 			all(from(up), ether(etherSource, eq, guest), drop()),
 			// The guest must use its own MAC and the pod's address.
 			all(from(tapName), ether(etherSource, ne, guest), drop()),
 			all(from(tapName), arp(arpSender, ne, address), arp(arpSender, ne, none), drop()),
 			all(from(tapName), ip(ipSource, ne, address), ip(ipSource, ne, none), drop()),
-			// The guest sends its replies to the agent's link-local address through its gateway. Intercept these
-			// replies, and deliver them to the agent.
+			// The agent connects to the guest from the address `self`. The guest has no route for that address, so it
+			// sends the replies to the default gateway. Redirect them to the agent.
 			all(from(tapName), ip(ipDest, eq, self), toSelf(bridge)),
 		}},
 		{"input", nftables.ChainHookInput, nftables.ChainPriorityFilter, nftables.ChainPolicyAccept,
-			[]match{all(notFrom(tapName), drop())}},
-		{"forward", nftables.ChainHookForward, nftables.ChainPriorityFilter, nftables.ChainPolicyDrop, []match{
+			[]exprs{all(notFrom(tapName), drop())}},
+		{"forward", nftables.ChainHookForward, nftables.ChainPriorityFilter, nftables.ChainPolicyDrop, []exprs{
 			all(arp(arpTarget, eq, self), drop()),
 			all(arp(arpSender, eq, self), drop()),
 			all(ip(ipDest, eq, self), drop()),
@@ -125,7 +124,7 @@ func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) e
 			all(protocol(unix.ETH_P_IP), accept()),
 		}},
 		{"output", nftables.ChainHookOutput, nftables.ChainPriorityFilter, nftables.ChainPolicyAccept,
-			[]match{all(notTo(tapName), drop())}},
+			[]exprs{all(notTo(tapName), drop())}},
 	}
 	conn, err := nftables.New()
 	if err != nil {
