@@ -27,8 +27,8 @@ const (
 
 	// claimDisk is the name of a VM's disk file inside a Nomad host volume.
 	claimDisk = "disk.img"
-	// offlineVolumes is a dummy directory of host volumes. It is used if the translation runs without a cluster
-	// ([Inputs.Offline]).
+	// offlineVolumes is a fake parent directory for host volumes. A dry run ([Inputs.Offline]) uses it, because the
+	// real paths are unknown.
 	offlineVolumes = "/host-volumes"
 )
 

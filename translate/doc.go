@@ -18,7 +18,8 @@
 //
 // # The Nomad Variable of a job
 //
-//	nomad/jobs/ID   environment values and registry credentials: one item for each, in base64
+// The Variable's path is nomad/jobs/ID, where ID is the job's ID. Each environment value or registry credential is one
+// entry, encoded in base64.
 //
 // # Unsupported fields
 //

@@ -73,9 +73,9 @@ func (b *builder) login(image string, config map[string]any) map[string]text {
 	return map[string]text{runtimespec.PullUsername: {{item: username}}, runtimespec.PullPassword: {{item: password}}}
 }
 
-// credentials adds two items to a list: the registry's user name and its password. It returns their keys, not their
-// values. If none of the pod's imagePullSecrets exists, it adds nothing and returns empty strings.
-func (b *builder) credentials(to *items, image string) (username, password string) {
+// credentials adds two [Item] references to the list `to`: the user name and the password for the image's registry. It
+// returns the Item.Key of each. If none of the pod's imagePullSecrets exists, it adds nothing and returns empty keys.
+func (b *builder) credentials(to *items, image string) (usernameKey, passwordKey string) {
 	var have []string
 	for _, s := range b.pod.Spec.ImagePullSecrets {
 		_, ok := b.in.Secrets[s.Name]

@@ -335,7 +335,7 @@ func (b *builder) hasKey(kind objectKind, name, key string, optional bool) bool 
 
 func isTrue(p *bool) bool { return p != nil && *p }
 
-// templateWait returns how long Nomad waits before it renders a template again. Nomad's default is longer: 5 s.
+// templateWait returns a template setting that shortens Nomad's delay before rendering again. The default is 5 s.
 func templateWait() *api.WaitConfig {
 	return &api.WaitConfig{Min: new(100 * time.Millisecond), Max: new(time.Second)}
 }

@@ -44,17 +44,19 @@ type VM struct {
 	Address string
 	// Command is true if the pod spec gives the VM a command. The VM shuts down when the command exits.
 	Command bool
-	// Guest is set if the guest gets the pod's IP address. It is nil if qemu forwards ports to the guest instead.
+	// Guest holds the DHCP settings for a VM that takes over the pod's IP address. It is nil if qemu forwards ports to
+	// the VM instead.
 	Guest *Guest
 	// Image is the disk image to download, or nil if there is none.
 	Image *Image
 	Disks []Disk
 }
 
-// Guest is the network configuration that the guest receives by DHCP. If Servers is empty, the name servers come from
-// the allocation's network, or else from the Nomad client.
+// Guest is the network configuration that the guest receives by DHCP.
 type Guest struct {
-	MAC               string
+	MAC string
+	// Servers and Searches are the DNS servers and search domains. If Servers is empty, both come from the allocation's
+	// network status. If that status has no servers either, both come from the client's /etc/resolv.conf.
 	Servers, Searches []string
 }
 
@@ -72,14 +74,16 @@ type Image struct {
 type Disk struct {
 	// Path is relative to the directory of the VM's task. It is absolute for a disk in a Nomad host volume.
 	Path string
-	// Persistent is the name of the PersistentVolume that contains the disk. It is set only for a volume that the
-	// agent created, not for a Nomad host volume.
+	// Persistent names the PersistentVolume that contains the disk, if the agent created that volume. If the volume is
+	// a Nomad host volume, Persistent is empty and Path locates the disk.
 	Persistent string
 	// Memory makes the agent keep the disk in memory, because it may contain secrets.
 	Memory bool
 	// Base is the path of a read-only qcow2 or raw image. The disk stores only the VM's changes to that image. A
-	// relative path starts at the disk's directory. `Image` is only a name for messages.
-	Base, Image string
+	// relative path starts at the disk's directory.
+	Base string
+	// Image is the container's image, as written in the pod spec. It is used only in error messages.
+	Image string
 	// SizeMB is the size of the disk in MiB, or 0 to use the image's size.
 	SizeMB int64
 	// Raw is true for the disk of a PersistentVolumeClaim. Such a disk has qemu's raw format, and is kept when the pod
@@ -87,7 +91,8 @@ type Disk struct {
 	Raw, ReadOnly bool
 	// Label is set only for an ISO 9660 disk. It is the label of the file system.
 	Label string
-	// Archive is true if the disk is a tar archive with the pod's files and command. The agent keeps it up to date.
+	// Archive is true if the disk is a tar archive. The archive holds the files of the pod's volumes, the environment,
+	// and a script that runs the command. The agent updates the archive when its content changes.
 	Archive bool
 	Files   []VolumeFile
 	Program *Program

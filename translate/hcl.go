@@ -14,8 +14,7 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// HCL formats a job as a job file for `nomad job run`. Nomad parses the output into the same job. The output escapes
-// "${" in a string, unless the whole string is one reference, such as ${attr.cpu.arch}.
+// HCL formats a job as a job file for `nomad job run`. Nomad parses the output into the same job.
 //
 // The function follows the hcl tags of Nomad's API types. It returns an error if a field has an unknown type.
 func HCL(job *api.Job) ([]byte, error) {
@@ -234,6 +233,8 @@ func (w *hclWriter) tokens(v reflect.Value) hclwrite.Tokens {
 // so it needs no escaping.
 var wholeReference = regexp.MustCompile(`^\$\{[A-Za-z_][A-Za-z0-9_.-]*\}$`)
 
+// stringTokens quotes a string. It escapes "${", which HCL would read as the start of an expression. A string such as
+// "${attr.cpu.arch}" stays as it is; see wholeReference.
 func stringTokens(s string) hclwrite.Tokens {
 	if !wholeReference.MatchString(s) {
 		return hclwrite.TokensForValue(cty.StringVal(s))

@@ -32,8 +32,8 @@ type builder struct {
 	pendingClaims []string
 
 	volumes map[string]*volume
-	// collecting is the volume that collectVolumes is working on, or nil. If a ConfigMap or Secret is missing, this
-	// volume is marked as incomplete.
+	// collecting tells addMissing which volume to mark as incomplete. It is the current volume of collectVolumes, and
+	// nil outside that function.
 	collecting *volume
 	// client is the ID of the Nomad client whose agent created the pod's PersistentVolumes. The pod must run there. It
 	// is "" if the pod has no such volumes.
@@ -54,7 +54,7 @@ type container struct {
 	// config is the configuration of the task driver.
 	config map[string]any
 	env    *environment
-	// runtimeSpec holds the instructions for the runtime, for the docker driver only.
+	// runtimeSpec holds the instructions for the runtime. Only tasks of the docker driver receive them.
 	runtimeSpec runtimespec.Container
 }
 
@@ -199,16 +199,17 @@ func (b *builder) newJob() {
 	}
 	again := func(c corev1.Container) bool { return RestartsAfter(b.pod, &c, false, 0) }
 	if slices.ContainsFunc(b.pod.Spec.Containers, again) || b.sidecarsEndInOrder() {
-		// Use a service job, because a batch job would not restart a successful task, and would stop sidecars too
-		// early. MaxParallel 0 turns off Nomad's deployments, which a pod does not need.
+		// Use a service job. A batch job would not restart a task that exits with 0, or would kill all sidecars at
+		// once.
 		b.job.Type = new(api.JobTypeService)
+		// MaxParallel 0 turns off Nomad's deployments, which a pod does not need.
 		b.job.Update = &api.UpdateStrategy{MaxParallel: new(0)}
 		b.group.Update = &api.UpdateStrategy{MaxParallel: new(0)}
 	}
 }
 
-// sidecarsEndInOrder reports whether the pod has several sidecars, or a sidecar with a preStop hook. Such sidecars
-// need an ordered shutdown. In a batch job, Nomad would kill them all when the last main task ends.
+// sidecarsEndInOrder reports whether the sidecars need an ordered shutdown: there are several, or one has a preStop
+// hook. Such a pod needs a service job. A batch job kills all sidecars at once when the last main task ends.
 func (b *builder) sidecarsEndInOrder() bool {
 	sidecars, hook := 0, false
 	for i := range b.pod.Spec.InitContainers {
@@ -220,8 +221,8 @@ func (b *builder) sidecarsEndInOrder() bool {
 	return sidecars > 1 || hook
 }
 
-// description returns the text that Nomad's UI shows for the job. Unlike the job's meta block, it is hidden from the
-// containers.
+// description returns the text that Nomad's UI shows for the job. The job's meta block is the wrong place for this
+// text, because Nomad passes meta values to the tasks as environment variables.
 func (b *builder) description() string {
 	owner := ""
 	if ref := metav1.GetControllerOf(b.pod); ref != nil {
@@ -331,12 +332,12 @@ func (b *builder) logs() *api.LogConfig {
 // minDiskMB is the smallest ephemeral disk that Nomad accepts (nomad/structs, EphemeralDisk.Validate).
 const minDiskMB = 10
 
-// disk sets the size of the group's ephemeral disk: the size of all logs plus the containers' ephemeral-storage
-// requests. Nomad reserves the space but does not limit its use.
+// disk reserves the group's ephemeral disk: room for the logs, plus the containers' ephemeral-storage requests. Nomad
+// does not limit how much space the pod really uses.
 func (b *builder) disk() {
 	mb := int64(0)
 	for _, t := range b.group.Tasks {
-		mb += int64(2 * *t.LogConfig.MaxFiles * *t.LogConfig.MaxFileSizeMB)
+		mb += int64(2 * *t.LogConfig.MaxFiles * *t.LogConfig.MaxFileSizeMB) // 2 streams: stdout and stderr
 	}
 	var main, initMax int64
 	for _, c := range b.containers() {

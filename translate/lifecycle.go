@@ -54,12 +54,12 @@ func HookRuns(h *corev1.LifecycleHandler, driver string) bool {
 	return h != nil && h.TCPSocket == nil && driver != DriverMock
 }
 
-// rule returns the conditions for the container's start. Nomad starts all init containers at the same time. It starts
-// the main containers after them. This function adds the stricter order of the kubelet (pkg/kubelet/kuberuntime,
-// computePodActions and startContainer):
+// rule returns the conditions for the container's start. Nomad starts all init containers together, and then all main
+// containers. The conditions add the kubelet's stricter order (pkg/kubelet/kuberuntime, computePodActions and
+// startContainer):
 //   - Init containers start one after the other.
-//   - The container after a sidecar waits for the sidecar's startup probe.
-//   - The next container waits for the postStart hook of the previous one.
+//   - A sidecar's startup probe delays all later containers.
+//   - The postStart hook of any container delays all later containers.
 func (b *builder) rule(c *container) *runtimespec.Rule {
 	r := &runtimespec.Rule{}
 	inits := b.pod.Spec.InitContainers
@@ -183,7 +183,10 @@ func (b *builder) restart(c *container) {
 }
 
 // Nomad restarts a task without a delay up to quickRestarts times in each restartInterval. After that, it waits for the
-// end of the interval. A container that always crashes needs four: placeholder processes count as starts, too.
+// end of the interval.
+//
+// The limit is enough for a container that always crashes. In its first 30 s, Nomad restarts it four times: twice with
+// the real program, and twice with a placeholder process that waits for the back-off.
 const (
 	quickRestarts   = 4
 	restartInterval = 30 * time.Second

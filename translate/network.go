@@ -36,9 +36,10 @@ func (b *builder) network() {
 	b.group.Networks = []*api.NetworkResource{n}
 }
 
-// requireNetbridge constrains a pod on the pod network to clients whose netbridge agent is ready. Nomad's own check for
-// the network is not enough. It misses that a client has gained the network, or has run out of addresses. The netbridge
-// agent reports both in the client's metadata.
+// requireNetbridge restricts a pod on the pod network to clients whose netbridge agent is ready. The netbridge agent
+// reports its readiness in the client's metadata. Without this constraint, Nomad would:
+//   - place pods on a client that has no free pod addresses;
+//   - not retry a waiting job when a client joins the pod network.
 func (b *builder) requireNetbridge() {
 	if b.in.Node.Network != NetworkNetbridge {
 		return
@@ -56,8 +57,7 @@ func (b *builder) dropEmptyNetwork() {
 	}
 }
 
-// hostPorts reserves the client's ports that containers use. A container port without a hostPort is reached at the
-// pod's address and needs no reservation.
+// hostPorts reserves each hostPort of the pod's containers on the Nomad client.
 func (b *builder) hostPorts(n *api.NetworkResource) {
 	taken := map[int32]int32{}
 	for _, c := range b.containers() {

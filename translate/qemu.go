@@ -100,9 +100,9 @@ func (b *builder) vm(c *container) {
 	args = append(args, b.vmKernel(c)...)
 	args = append(args, b.vmNetwork(c)...)
 	b.vmAccelerator(c)
-	// To stop a VM, Nomad's driver requests a shutdown and then sends the task's kill_signal. The default signal would
-	// end qemu at once. So choose SIGCONT, which has no effect. Nomad then waits for the grace period before it kills
-	// qemu.
+	// To stop a VM, Nomad sends a shutdown request, which the agent forwards to qemu. Nomad then sends the task's
+	// kill_signal. The default signal would end qemu before the guest has shut down, so use the harmless SIGCONT. Nomad
+	// still kills qemu after the grace period.
 	c.config["graceful_shutdown"] = true
 	c.task.KillSignal = "SIGCONT"
 	c.config["guest_agent"] = true

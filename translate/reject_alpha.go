@@ -47,7 +47,7 @@ func (b *builder) rejectAlphaContainer(field string, c *corev1.Container) {
 	probe(".readinessProbe", c.ReadinessProbe)
 }
 
-// setsFileOwner reports whether a volume has the field defaultUser or user.
+// setsFileOwner reports whether a volume sets an owner for its files, in the field `defaultUser` or `user`.
 func setsFileOwner(v corev1.VolumeSource) bool {
 	key := func(k corev1.KeyToPath) bool { return k.User != nil }
 	file := func(f corev1.DownwardAPIVolumeFile) bool { return f.User != nil }

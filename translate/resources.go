@@ -89,10 +89,12 @@ func (b *builder) mhz(c *container) int {
 	return clampInt(max(minCPU, int64(math.Ceil(float64(milli)*float64(perCore)/1000))))
 }
 
-// memoryPlan has the memory reservation and limit of a container, in MiB. It can also have a warning about a field.
+// memoryPlan is the memory reservation and limit of a container, in MiB.
 type memoryPlan struct {
 	reserve, limit int
-	field, note    string
+	// note is an optional warning for the user. `field` names the part of the container's resources that the warning
+	// is about, such as "limits.memory".
+	field, note string
 }
 
 // memory returns the container's memory reservation and limit. They can differ only if Nomad's memory oversubscription

@@ -227,9 +227,9 @@ var safeSysctls = []string{
 	"net.ipv4.tcp_wmem",
 }
 
-// sysctl returns the name of a kernel parameter with dots as separators. In a name with slashes as separators, it
-// swaps dots and slashes, as sysctl.d(5) defines: net/ipv4/conf/eth0.1/forwarding becomes
-// net.ipv4.conf.eth0/1.forwarding.
+// sysctl converts the name of a kernel parameter to the dotted form: "net/ipv4/ip_forward" becomes
+// "net.ipv4.ip_forward". A dot inside a part becomes a slash, as sysctl.d(5) defines: "conf/eth0.1" becomes
+// "conf.eth0/1". A name in the dotted form does not change.
 func sysctl(name string) string {
 	if i := strings.IndexAny(name, "./"); i < 0 || name[i] == '.' {
 		return name

@@ -19,8 +19,8 @@ type Facts struct {
 	StartFailures map[string]uint64
 	// Backoff is the current back-off of a task that waits for its next start.
 	Backoff map[string]time.Duration
-	// Starting is the set of tasks that run, but whose postStart hook has not ended. Like the kubelet, Status reports
-	// their containers as waiting.
+	// Starting is the set of running tasks whose postStart hook has not ended. Their containers are reported as
+	// waiting, as on a kubelet.
 	Starting map[string]bool
 	// Images has the image IDs of the running containers, by task, as far as they are known.
 	Images map[string]string
@@ -30,7 +30,7 @@ type Facts struct {
 	Probes map[string]ProbeState
 	// Ephemeral is the information about ephemeral containers, by name.
 	Ephemeral map[string]EphemeralFacts
-	// Retrying is true if nomad-kubelet will replace the job, because it failed before any container started.
+	// Retrying is true if the job failed before any container started, and nomad-kubelet will replace the job.
 	Retrying bool
 	// FailedStarts is the number of the pod's jobs that failed before any container started.
 	FailedStarts uint64
@@ -109,9 +109,11 @@ func ContainerAlloc(containerID string) string {
 	return ""
 }
 
-// Status returns the pod's status as a kubelet would report it. alloc is nil if the pod has no allocation. Status
-// starts from pod.Status, and keeps what Nomad does not store: the start time, last states and restart counts. It also
-// keeps the conditions of other controllers. It does not change pod.
+// Status computes what a kubelet would report for the pod. It does not modify the pod. alloc is nil if the pod has no
+// allocation.
+//
+// Nomad does not store the pod's start time, last states and restart counts. The result keeps these values from
+// pod.Status, and also the conditions of other controllers.
 func Status(pod *corev1.Pod, alloc *api.Allocation, f Facts) corev1.PodStatus {
 	s := *pod.Status.DeepCopy()
 	if s.StartTime == nil {

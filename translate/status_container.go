@@ -77,8 +77,8 @@ func (v *view) container(c *corev1.Container, prev corev1.ContainerStatus, init 
 			st.State.Terminated.ContainerID = st.ContainerID
 		}
 		keepTermination(&st, prev, ts)
-		// The last termination state is the exit before the current one. Read it from Nomad's events, not from prev:
-		// the container may have exited twice since prev was reported.
+		// The container is terminated, so LastTerminationState must show its second-to-last exit. Read that exit from
+		// Nomad's events. prev may be outdated: the container may have exited twice since then.
 		if former := v.earlierTermination(c, ts, secondLastEnd(ts), st.ContainerID, prev); former != nil {
 			st.LastTerminationState = corev1.ContainerState{Terminated: former}
 		}
@@ -129,8 +129,8 @@ func (v *view) restartedExits(task string, ts *api.TaskState) uint64 {
 	return ts.Restarts - min(ts.Restarts, v.facts.StartFailures[task])
 }
 
-// keepTermination keeps the terminated state of the previous status, if both statuses describe the same exit. The
-// previous state can have more details: the new one is built from Nomad's events, and Nomad keeps only the last ten.
+// keepTermination copies State.Terminated from prev to st, if both describe the same exit. st is built from Nomad's
+// events, and Nomad keeps only the last ten events. So prev can have details that st lacks.
 func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts *api.TaskState) {
 	was, is := prev.State.Terminated, st.State.Terminated
 	sameRun := was != nil && prev.RestartCount == st.RestartCount && was.StartedAt.Equal(&is.StartedAt)
@@ -145,8 +145,7 @@ func sameCode(was, is *corev1.ContainerStateTerminated) bool {
 	return was.ExitCode == is.ExitCode || was.ExitCode != 0 && was.ExitCode|1 == is.ExitCode
 }
 
-// earlierTermination converts one of Nomad's exit events into a terminated state. The details of an old exit are no
-// longer on the Nomad client. So the message and the exit code come from the container's previous status, if possible.
+// earlierTermination is like terminationBy, but it fills in missing details from the previous status.
 func (v *view) earlierTermination(
 	c *corev1.Container, ts *api.TaskState, e *api.TaskEvent, id string, prev corev1.ContainerStatus,
 ) *corev1.ContainerStateTerminated {
@@ -154,6 +153,8 @@ func (v *view) earlierTermination(
 	if t == nil || ts.State != taskRunning && v.facts.Messages[TaskName(c.Name)].End == e.Time {
 		return t // no exit, or the latest exit, whose message is known
 	}
+	// Nomad's event lacks the termination message and a VM's exact exit code. For an old exit, the Nomad client no
+	// longer has them either. So copy both from the previous status, if that status describes the same exit.
 	for _, was := range []*corev1.ContainerStateTerminated{prev.State.Terminated, prev.LastTerminationState.Terminated} {
 		sameExit := was != nil && was.FinishedAt.Equal(&t.FinishedAt) && was.ContainerID == id && sameCode(was, t)
 		if sameExit && t.Message == "" {

@@ -19,8 +19,8 @@ type EphemeralFacts struct {
 	State corev1.ContainerState
 }
 
-// EphemeralStatuses returns the statuses of the pod's ephemeral containers. As on a kubelet, they are never restarted
-// and never ready. A reported termination does not change.
+// EphemeralStatuses returns the statuses of the pod's ephemeral containers. As on a kubelet, these containers never
+// restart and are never ready. Once a container is reported as terminated, its status stays the same.
 func EphemeralStatuses(pod *corev1.Pod, f Facts) []corev1.ContainerStatus {
 	var out []corev1.ContainerStatus
 	for i := range pod.Spec.EphemeralContainers {

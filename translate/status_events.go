@@ -66,8 +66,8 @@ func lastEvent(ts *api.TaskState, kinds ...string) *api.TaskEvent {
 // LastEnd returns the event of the task's last exit, or nil if Nomad has none.
 func LastEnd(ts *api.TaskState) *api.TaskEvent { return lastEvent(ts, api.TaskTerminated) }
 
-// endBeforeRun returns the task's latest exit event, or nil if there is none. If the task is running, only exits before
-// its current start count.
+// endBeforeRun returns the task's latest exit event, or nil if there is none. For a running task, the event must be
+// older than ts.StartedAt.
 func endBeforeRun(ts *api.TaskState) *api.TaskEvent {
 	for _, e := range slices.Backward(ts.Events) {
 		if e.Type == api.TaskTerminated && (ts.State != taskRunning || e.Time < ts.StartedAt.UnixNano()) {
@@ -148,14 +148,16 @@ func ExitCode(e *api.TaskEvent) int32 {
 	return int32(e.ExitCode)
 }
 
-// ParseVMExit parses the file in which a guest stores the exit code and the termination message of its command. It
-// checks the file against qemu's exit code. If they do not match, something else has stopped the VM, and the returned
-// code is nil.
+// ParseVMExit returns the exit code and the termination message of a VM's command. It reads them from content, the
+// file that the guest has written. The argument exit is the exit code of qemu.
 //
-// These cases match:
+// The two exit codes must match in one of these ways:
 //   - The command succeeded, and qemu exited with 0.
-//   - The command failed, and qemu exited with the command's code, rounded up to an odd number.
+//   - The command failed, and qemu exited with the same code. An even code is rounded up (2 becomes 3), because qemu's
+//     isa-debug-exit device can produce only odd codes.
 //   - The command failed, and qemu exited with 1 because the guest crashed afterwards.
+//
+// Otherwise, something else has stopped the VM, and the returned code is nil.
 func ParseVMExit(exit int32, content string) (code *int32, message string) {
 	line, message, whole := strings.Cut(content, "\n")
 	n, err := strconv.ParseUint(strings.TrimSpace(line), 10, 8)

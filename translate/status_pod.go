@@ -149,12 +149,11 @@ func FinalStatus(pod *corev1.Pod, s corev1.PodStatus, f Facts) corev1.PodStatus 
 	return s
 }
 
-// terminate sets the status of a container whose pod has ended. If it was never this container's turn to start
-// (`reached` is false), the container stays in the state "waiting".
+// terminate marks a container as terminated, because its pod has ended. The argument reached is false if the pod ended
+// before the container was allowed to start. Such a container keeps the state "waiting".
 func terminate(st *corev1.ContainerStatus, reached bool, f Facts) {
 	st.Started = new(bool)
-	// A container that is killed now is no longer ready. An init container that has succeeded stays ready, as on a
-	// kubelet.
+	// Only a container that has already ended can stay ready. As on a kubelet, this is a successful init container.
 	st.Ready = st.Ready && st.State.Terminated != nil
 	if st.State.Terminated != nil || !reached {
 		return
@@ -169,13 +168,13 @@ func terminate(st *corev1.ContainerStatus, reached bool, f Facts) {
 	st.State = corev1.ContainerState{Terminated: t}
 }
 
-// FailedStatus returns the final status of a pod that cannot run, or that has failed for a reason other than its
-// containers. alloc is nil if the pod has no allocation.
+// FailedStatus returns a final status with the phase Failed. Use it if the pod fails as a whole, for example because
+// it is rejected or exceeds its deadline. alloc is nil if the pod has no allocation.
 func FailedStatus(pod *corev1.Pod, alloc *api.Allocation, reason, message string, f Facts) corev1.PodStatus {
 	s := Status(pod, alloc, f)
 	s.Phase, s.Reason, s.Message = corev1.PodFailed, reason, message
 	if alloc == nil && AllocID(&pod.Status) == "" {
-		// Like the kubelet for a rejected pod, report no containers.
+		// The pod has never run. Report no containers, as the kubelet does when it rejects a pod.
 		s.InitContainerStatuses, s.ContainerStatuses = nil, nil
 	}
 	return FinalStatus(pod, s, f)

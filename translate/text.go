@@ -15,7 +15,8 @@ type segment struct {
 	item string
 	// attribute is the name of an attribute of the Nomad client.
 	attribute string
-	// env is the name of another variable of the same container. Its value is used when the task starts.
+	// env is the name of an environment variable of the container. Nomad inserts the variable's value when the task
+	// starts.
 	env string
 }
 
@@ -44,9 +45,13 @@ func (t text) projected() bool {
 	return slices.ContainsFunc(t, func(s segment) bool { return s.item != "" })
 }
 
-// plainEnv formats t for the task's env block, where Nomad fills in client attributes, such as ${attr.cpu.arch}. ok is
-// false if the block cannot express t. The block cannot refer to an [Item] or to another variable, and it cannot escape
-// a literal "${".
+// plainEnv formats t as a value for the task's env block. A client attribute becomes a reference that Nomad fills in,
+// such as ${attr.cpu.arch}.
+//
+// ok is false if t contains something that an env block cannot express:
+//   - a reference to a Secret or ConfigMap value (an [Item])
+//   - a reference to an environment variable
+//   - a literal "${", which cannot be escaped there
 func (t text) plainEnv() (value string, ok bool) {
 	var b strings.Builder
 	for _, s := range t {
@@ -127,9 +132,10 @@ func (t text) template() string {
 	return `printf "` + strings.Repeat("%s", len(parts)) + `" ` + strings.Join(parts, " ")
 }
 
-// itemExpr returns a template expression that reads a key from the job's Nomad Variable and decodes the value. For a
-// missing key, the expression gives an empty string. It must not be an error, which would make Nomad stop updating all
-// templates of the task.
+// itemExpr returns a template expression that reads and decodes one value of the job's Nomad Variable.
+//
+// A missing key must give an empty string, not an error. After a template error, Nomad stops updating all templates of
+// the task.
 func itemExpr(key string) string {
 	return `((index . "` + key + `").Value | base64Decode)`
 }

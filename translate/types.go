@@ -53,7 +53,7 @@ const (
 // CNI returns the name of the CNI network for a mode of the form "cni/NAME". ok is false for other modes.
 func (m NetworkMode) CNI() (name string, ok bool) { return strings.CutPrefix(string(m), "cni/") }
 
-// NetbridgeMeta is a key in the metadata of Nomad clients. A client with a working pod network has the value "ready".
+// NetbridgeMeta is a key in the metadata of Nomad clients. Its value is "ready" if the client's pod network works.
 const (
 	NetbridgeMeta  = "netbridge"
 	NetbridgeReady = "ready"
@@ -100,8 +100,8 @@ type HostAccess struct {
 	// HugePages is the directory where clients mount their huge pages (hugetlbfs). Without this setting, VMs cannot use
 	// them.
 	HugePages string `json:"hugePages,omitempty"`
-	// PCIDevices are the addresses, such as 0000:3b:00.0, of client devices that VMs may use directly. They must be
-	// bound to vfio-pci on the client. The guest has full control over the device.
+	// PCIDevices lists the PCI addresses that VMs may use directly, such as 0000:3b:00.0. Each device must be bound to
+	// the vfio-pci driver on the Nomad client. The guest has full control over the device.
 	PCIDevices []string `json:"pciDevices,omitempty"`
 	// ImageHosts lists private hosts from which VMs may download disk images. Public hosts are always allowed.
 	ImageHosts []string `json:"imageHosts,omitempty"`
@@ -175,7 +175,8 @@ type Claim struct {
 	AccessModes []corev1.PersistentVolumeAccessMode
 	// Volume is the spec of the bound volume, or nil if there is none.
 	Volume *corev1.PersistentVolumeSpec
-	// Paths has the path of the Nomad host volume for each client that has the volume.
+	// Paths lists the directories of the Nomad host volume. Each client with the volume adds one entry. The list does
+	// not record which client that is.
 	Paths []string
 }
 
@@ -220,7 +221,7 @@ type Note struct {
 	Field   string
 	Message string
 	// Common is true if the note applies to all pods of the virtual node or of the RuntimeClass. Such notes cause no
-	// events. Only an offline translation prints them.
+	// events. Only the command `nomad-kubelet translate` prints them.
 	Common bool
 }
 
@@ -255,8 +256,8 @@ type MissingError struct {
 	Messages []string
 	// Claims explains which PersistentVolumeClaims cannot be mounted yet. These messages become events.
 	Claims []string
-	// Files contains the volumes that are complete despite the error, so that a running pod still gets their updates.
-	// Files is nil for a VM.
+	// Files contains the volumes whose required ConfigMaps, Secrets and keys all exist. A running pod still gets
+	// updates for these volumes. Files is nil for a VM.
 	Files *Files
 }
 

@@ -2,11 +2,11 @@ package translate
 
 import "k8s.io/apimachinery/pkg/util/version"
 
-// OldestNomad is the oldest supported version of Nomad. In older versions, Nomad could run a second copy of a pod in
-// spite of max_client_disconnect.
+// OldestNomad is the oldest supported version of Nomad. Older versions could run a second copy of a pod when its client
+// disconnects. The job setting max_client_disconnect should prevent that, but is not reliable in those versions.
 const OldestNomad = "1.6.3"
 
-// Feature is a Nomad feature that older supported versions lack. The string is the first Nomad version with the
+// Feature is a Nomad feature that was added after [OldestNomad]. The string is the first Nomad version with the
 // feature. A job uses the feature only if [NodeProfile.NomadHas] returns true.
 type Feature string
 

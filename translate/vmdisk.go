@@ -13,8 +13,8 @@ import (
 const (
 	// vmRootDisk is the VM's root disk.
 	vmRootDisk = "local/root.qcow2"
-	// vmUnusedDisk is an empty disk. It only satisfies the qemu driver's required option image_path. We attach the root
-	// disk ourselves, because the ID of the driver's drive differs between Nomad versions.
+	// vmUnusedDisk is an empty disk for the option image_path, which Nomad's qemu driver requires. The root disk cannot
+	// go there: our -device option needs the disk's ID, and Nomad versions choose different IDs.
 	vmUnusedDisk = "local/unused.qcow2"
 	// vmNoImage is the image name for an empty disk.
 	vmNoImage = "scratch"

@@ -11,8 +11,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// ConfigNetwork is the key in Runtime.Config that selects the network of VM guests. nomad-kubelet reads this key
-// itself, and does not pass it to the qemu driver.
+// ConfigNetwork is the key in the setting virtualNodes[].runtimes.NAME.config that selects the network mode of VMs.
+// nomad-kubelet reads this key itself, and does not pass it to the qemu driver.
 const ConfigNetwork = "network"
 
 // The networks of a guest, for ConfigNetwork and [AnnotationVMNetwork].

@@ -24,7 +24,7 @@ const (
 	// AnnotationVMNetworkConfig is the network-config for cloud-init. By default, it is generated from the pod's DNS
 	// settings.
 	AnnotationVMNetworkConfig = annotationVM + "network-config"
-	// AnnotationVMNetwork is the network of the guest: user or tap.
+	// AnnotationVMNetwork selects qemu's network mode: "user" ([VMNetworkUser]) or "tap" ([VMNetworkTap]).
 	AnnotationVMNetwork = annotationVM + "network"
 	// AnnotationVMSSHKeys are the public keys for the image's default user, one per line.
 	AnnotationVMSSHKeys = annotationVM + "ssh-keys"
@@ -140,10 +140,11 @@ func (b *builder) vmMetaData() string {
 }
 
 // vmNetworkConfig returns cloud-init's network-config. The guest gets its address by DHCP, because the address can
-// change. The name servers are static, because qemu's own DHCP server does not know those of the pod.
+// change.
 func (b *builder) vmNetworkConfig() string {
 	card := map[string]any{"match": map[string]any{"macaddress": b.vmMAC().String()}, "set-name": "eth0", "dhcp4": true}
 	if d := b.group.Networks[0].DNS; d != nil && len(d.Servers) > 0 {
+		// Set the pod's name servers here, because qemu's built-in DHCP server does not know them.
 		card["dhcp4-overrides"] = map[string]any{"use-dns": false}
 		card["nameservers"] = map[string]any{"addresses": d.Servers, "search": append([]string{}, d.Searches...)}
 	}

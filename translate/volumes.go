@@ -28,7 +28,7 @@ type volume struct {
 	requested bool
 	// csi is true if the volume belongs to a CSI plugin of Nomad.
 	csi bool
-	// paths has the directory of a Nomad host volume on each client.
+	// paths lists the directories of a Nomad host volume. It is a copy of [Claim.Paths].
 	paths []string
 	// subdir is the path of the volume relative to source, or empty.
 	subdir string
@@ -175,7 +175,7 @@ func under(clean string, dirs []string) bool {
 	return false
 }
 
-// projectedFiles lists the files of a ConfigMap, Secret, downward API or projected volume.
+// projectedFiles fills v.files for a ConfigMap, Secret, downward API or projected volume.
 func (b *builder) projectedFiles(v *volume) {
 	switch s := &v.VolumeSource; {
 	case s.ConfigMap != nil:
