@@ -1,6 +1,8 @@
-// Package runtimespec defines the instructions that a job gives to the runtime (nomadprovider/podruntime), which
-// starts the job's containers. Anyone who can submit Nomad jobs can write instructions, and the runtime follows them
-// as root. So the instructions must not name anything on the Nomad client, such as a path.
+// Package runtimespec defines the instructions that a job gives to the runtime (nomadprovider/podruntime).
+//
+// The runtime follows the instructions as root, and anyone who can submit Nomad jobs can write them. So an instruction
+// must never refer to a path or another resource of the Nomad client. Otherwise, a job could get root access to that
+// resource.
 package runtimespec
 
 import (
@@ -16,8 +18,8 @@ const Runtime = "nomad-kubelet"
 // without this variable does not belong to a pod, and the runtime starts it unchanged.
 const Variable = "K8S_RUNTIME"
 
-// PullUsername and PullPassword are the variables with which the docker driver logs in to the registry of the
-// image. The runtime removes them.
+// PullUsername and PullPassword are the environment variables with the login for the image's registry. Nomad's docker
+// driver uses them. The runtime removes them from the container's environment.
 const (
 	PullUsername = "K8S_PULL_USERNAME"
 	PullPassword = "K8S_PULL_PASSWORD"
@@ -29,7 +31,8 @@ const VisibleDevices = "NVIDIA_VISIBLE_DEVICES"
 // PodAddress is a marker in variables, arguments and [Container.Hosts]. The runtime replaces it with the pod's IP.
 const PodAddress = "$(K8S_POD_ADDRESS)"
 
-// StagingDir is where Docker first mounts the volumes that the runtime then moves; see [Container.Moved].
+// StagingDir is a directory in the container for temporary mount points. A volume is mounted here first if Docker or
+// Nomad already uses its final path. See [Container.Moved].
 const StagingDir = "/.k8s/"
 
 // namePrefix is the prefix of the names that [EncodeName] returns.
@@ -43,8 +46,8 @@ const MessageFile = "local/.k8s/term"
 type Container struct {
 	// Log is the [LogName] of the container.
 	Log string `json:"log"`
-	// Once is true if the job has turned off Nomad's restarts, because the container must run only once. A restarted
-	// Nomad client can still try a second start. The runtime refuses it with the error [HasRun].
+	// Once is true if the container must run only once, and the job tells Nomad not to restart it. If the Nomad client
+	// itself restarts, it can still try to run the container again. The runtime then fails with the error [HasRun].
 	Once bool `json:"once,omitempty"`
 	// Rule defines when the container may start. If it is nil, the runtime never delays the start.
 	Rule *Rule `json:"rule,omitempty"`
@@ -60,8 +63,9 @@ type Container struct {
 	Group *int64 `json:"group,omitempty"`
 	// GPU is true for a container that requests NVIDIA GPUs.
 	GPU bool `json:"gpu,omitempty"`
-	// Moved lists the mounts that the runtime must move. Each key is a temporary path in [StagingDir], and its value is
-	// the final path. A moved mount replaces what Docker or Nomad mounts at the final path.
+	// Moved maps temporary mount paths in [StagingDir] to their final paths. Docker rejects two mounts at one path. So
+	// if Docker or Nomad already uses a volume's path, the job mounts the volume at a temporary path. The runtime then
+	// moves the volume to the final path, and drops the other mount.
 	Moved map[string]string `json:"moved,omitempty"`
 	// SubPaths maps a mount path to a file or directory in the volume. The runtime mounts this sub-path instead of the
 	// whole volume. Symbolic links in a sub-path cannot leave the volume.
@@ -81,10 +85,10 @@ type Container struct {
 
 // Rule defines when a container of a pod may start. A restart must also wait for the back-off.
 type Rule struct {
-	// After lists the tasks that must be done before this container's first start. Each of them defines "done" in its
-	// own Rule.
+	// After lists the task names of the containers that this container waits for before its first start. Each of
+	// those containers must meet the condition in its own Rule.Done.
 	After []string `json:"after,omitempty"`
-	// Done is the milestone that this container must reach before the next containers start.
+	// Done is the condition that this container must meet before the next containers start.
 	Done Done `json:"done,omitempty"`
 	// Once is true if the container must run only once. Nomad may still restart the task, but the runtime then blocks
 	// the start of the container.
@@ -94,7 +98,7 @@ type Rule struct {
 	Final []int32 `json:"final,omitempty"`
 }
 
-// Done is a milestone in the life of a container. Other containers can wait for it.
+// Done is a condition that a container must meet before the next containers start, such as "has started".
 type Done string
 
 // The values of [Done].
@@ -103,15 +107,15 @@ const (
 	DoneEnded Done = ""
 	// DoneStarted means that the container has started.
 	DoneStarted Done = "started"
-	// DoneReady means that the container's postStart hook and startup probe have succeeded. Readiness probes do not
-	// matter.
+	// DoneReady means that the container's postStart hook and startup probe have succeeded. Despite the name, the next
+	// containers do not wait for the readiness probe.
 	DoneReady Done = "ready"
 	// DoneHooked means that the container's postStart hook has ended, or that the container has exited.
 	DoneHooked Done = "hooked"
 )
 
-// WaitCode is the exit code of the placeholder process, which sleeps while a container must wait. It means "killed by
-// signal 63" (128 + 63), which real programs almost never use.
+// WaitCode is the code with which the placeholder process exits. Real programs almost never exit with 191, because by
+// convention it means "killed by signal 63" (128 + 63).
 const WaitCode = 191
 
 // A container that cannot be started ends with the exit code StartErrorCode. Its termination message begins with
@@ -147,7 +151,7 @@ type SubPath struct {
 type Volume struct {
 	Name string     `json:"name"`
 	Kind VolumeKind `json:"kind,omitempty"`
-	// Bytes is the size limit of a volume in memory, 0 for half of the client's memory.
+	// Bytes is the size limit if Kind is [VolumeMemory]. If Bytes is 0, the limit is half of the client's memory.
 	Bytes int64 `json:"bytes,omitempty"`
 	// Group is the ID of the group that owns the volume. nil means 0 (root).
 	Group    *int64 `json:"group,omitempty"`
@@ -192,8 +196,8 @@ func DecodeName(encoded string) (name string, ok bool) {
 	return string(original), err == nil
 }
 
-// Reserved reports whether the runtime or Nomad uses name for one of its own environment variables. If a pod's
-// variable has such a name, the job must use [EncodeName].
+// Reserved reports whether the name of an environment variable is reserved for the runtime or Nomad. If a pod uses such
+// a name, the job must encode it with [EncodeName].
 func Reserved(name string) bool {
 	switch name {
 	case Variable, PullUsername, PullPassword, VisibleDevices:
