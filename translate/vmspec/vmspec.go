@@ -15,8 +15,8 @@ const (
 	Start = "go.sock"
 	// Monitor is the socket on which the agent sends text commands to qemu's human monitor (HMP).
 	Monitor = "mon.sock"
-	// QMPMonitor is the socket through which the agent controls qemu with QMP, qemu's JSON protocol. The agent uses it
-	// to make qemu exit with the code of the guest's command.
+	// QMPMonitor is the socket for QMP, qemu's JSON control protocol. The agent uses it to pass on the exit code of the
+	// guest's command as qemu's exit code.
 	QMPMonitor = "end.sock"
 	// Console is the serial console of the guest.
 	Console = "con.sock"
@@ -29,12 +29,13 @@ const Tap = "vmtap0"
 
 // Paths of a VM's files, relative to the directory of its Nomad task.
 const (
-	// Exit contains what the guest has written to ExitPort: the exit code of the container's command in the first
-	// line, and then the termination message.
+	// Exit is the file in which qemu stores what the guest writes to ExitPort. The first line is the exit code of the
+	// guest's command. The rest is the termination message.
 	Exit = "local/.k8s/exit"
 	// Image is a link to the disk image that the agent has downloaded.
 	Image = "local/image"
-	// PodDisk is a tar archive with the pod's data for the guest.
+	// PodDisk is a tar archive with the pod's command, environment, volume files and mount script. qemu attaches the
+	// archive as a raw disk, and the guest unpacks it.
 	PodDisk = "local/pod.tar"
 	// SeedDisk is the disk for cloud-init.
 	SeedDisk = "local/seed.iso"
