@@ -25,7 +25,8 @@ type Burst struct {
 	After *metav1.Duration `json:"after,omitempty"`
 	// IgnoreNetworkPolicies lets pods burst even if they would lose the protection of a NetworkPolicy.
 	IgnoreNetworkPolicies bool `json:"ignoreNetworkPolicies,omitempty"`
-	// PlacementTimeout is how long a burst pod waits for a Nomad client. Then nomad-kubelet evicts the pod.
+	// PlacementTimeout is how long Nomad may take to place a burst pod. If Nomad takes longer, nomad-kubelet evicts the
+	// pod.
 	PlacementTimeout *metav1.Duration `json:"placementTimeout,omitempty"`
 	// Home enables moving burst pods back to the regular nodes. Set it to {} to use the default settings. Default:
 	// burst pods stay on Nomad until they end.

@@ -89,7 +89,7 @@ type VirtualNode struct {
 	Datacenters []string `json:"datacenters,omitempty"`
 	// Namespace is the Nomad namespace of the pods' jobs.
 	Namespace string `json:"namespace,omitempty"`
-	// Network is the Nomad network mode: bridge, host, or cni/NAME. The pod network (docs/networking.md) is
+	// Network is the Nomad network mode: bridge, host, or cni/NAME. To use the pod network (docs/networking.md), choose
 	// cni/netbridge.
 	Network translate.NetworkMode `json:"network,omitempty"`
 	// NetworkPolicies makes Nomad place pods only on clients that enforce Kubernetes NetworkPolicies. It requires the
@@ -97,8 +97,8 @@ type VirtualNode struct {
 	NetworkPolicies bool `json:"networkPolicies,omitempty"`
 	// Labels is a map of additional labels for the Node.
 	Labels map[string]string `json:"labels,omitempty"`
-	// Taints is the list of the taints of the Node. It can be empty. Default: two taints
-	// nomad-kubelet.io/provider=nomad, with the effects NoSchedule and PreferNoSchedule.
+	// Taints lists the Node's taints. The list can be empty. Default: nomad-kubelet.io/provider=nomad:NoSchedule and
+	// nomad-kubelet.io/provider=nomad:PreferNoSchedule.
 	Taints *[]corev1.Taint `json:"taints,omitempty"`
 	// Limits caps the capacity of the Node, for example {cpu: 64, memory: 256Gi, pods: 200}. kube-scheduler compares
 	// this capacity with the requests of pods. Default: the capacity of the node pool.

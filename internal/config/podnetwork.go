@@ -2,12 +2,12 @@ package config
 
 // PodNetwork is the section podNetwork in the Helm chart's values. The chart and nomad-setup read it.
 type PodNetwork struct {
-	// ConsulAddress is the URL of Consul. Setting it enables the pod network. All machines must be able to reach it.
+	// ConsulAddress is the URL at which all machines reach Consul. Set this field to enable the pod network.
 	ConsulAddress string `json:"consulAddress"`
 	// APIServer is the URL at which Nomad clients reach Kubernetes. Default: the server in your kubeconfig.
 	APIServer string `json:"apiServer"`
-	// KubeProxyImage is the image of kube-proxy on Nomad clients. The netbridge agents on Kubernetes nodes also use
-	// this image, for its programs nft and iptables. Default: the official image for the version of the API server.
+	// KubeProxyImage is the image of kube-proxy on Nomad clients. The netbridge agents on Kubernetes nodes use nft and
+	// iptables from the same image. Default: the official image for the API server's version.
 	KubeProxyImage string `json:"kubeProxyImage"`
 	// IgnoreNetworkPolicies turns off the enforcement of NetworkPolicies on Nomad clients.
 	IgnoreNetworkPolicies bool `json:"ignoreNetworkPolicies"`

@@ -73,8 +73,8 @@ type Nomad struct {
 
 // LeaderElection has the settings of the Lease that the leader holds.
 type LeaderElection struct {
-	// Disabled turns the election off. This is safe only if two replicas never run at once, not even during a rolling
-	// update.
+	// Disabled turns the election off. You must then make sure that only one replica runs at a time, even during a
+	// rolling update.
 	Disabled bool `json:"disabled,omitempty"`
 	// Namespace is the namespace of the Lease.
 	Namespace string `json:"namespace,omitempty"`
