@@ -11,10 +11,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
 
-// Consul returns a client for Consul. Consul's environment variables provide the settings that c leaves empty. The
-// client reads the token and the certificates again when their files change.
+// Consul returns a client for Consul. Empty settings in c come from Consul's environment variables. The client reloads
+// the token and the certificates when their files change.
 //
-// Create only one client in each process, because Consul allows 200 connections from one address.
+// Share one client in each process. Every client keeps its own pool of connections, and Consul accepts at most 200
+// connections from one IP address.
 func Consul(c config.Consul) (*api.Client, error) {
 	cfg := api.DefaultConfig()
 	cfg.Address = cmp.Or(c.Address, cfg.Address)
