@@ -164,8 +164,8 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 	if err := c.Start(ctx, NomadKubelet); err != nil || !opts.PodNetwork {
 		return c, err
 	}
-	// Start the virtual node's kube-proxy only after nomad-kubelet has registered the Node. A running kube-proxy exits
-	// when it sees that its Node appears or gets a new address.
+	// Start kube-proxy last, when nomad-kubelet has already registered the virtual node. kube-proxy exits if its Node
+	// is created later, or if the Node's address changes.
 	return c, c.Start(ctx, KubeProxy)
 }
 

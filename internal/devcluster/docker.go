@@ -180,8 +180,8 @@ func (c *Cluster) startDocker(ctx context.Context) error {
 	if exists(filepath.Join(c.nomadDir(), "client")) {
 		return nil
 	}
-	// Nomad has never run in this cluster, so any container is left over from an earlier cluster that was killed. Such
-	// containers survive because Docker stores its data in the cache directory.
+	// Nomad has not started yet, so all containers are left over from an earlier cluster that was killed. They still
+	// exist because Docker keeps its data in the cache directory.
 	return c.removeContainers(ctx)
 }
 

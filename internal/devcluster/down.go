@@ -198,8 +198,8 @@ func (c *Cluster) allocations() []string {
 	return ids
 }
 
-// deleteNode deletes the virtual node and our RuntimeClasses from Kubernetes. It does nothing if this package started
-// Kubernetes itself.
+// deleteNode deletes the virtual node and our RuntimeClasses from an external Kubernetes cluster
+// ([Options.Kubeconfig]). Our own control plane needs no such cleanup, because [Cluster.Down] removes it completely.
 func (c *Cluster) deleteNode(ctx context.Context) error {
 	if c.ownKubernetes() || !exists(c.KubeconfigFile()) {
 		return nil

@@ -17,8 +17,8 @@ import (
 //go:embed metricsserver.yaml
 var metricsServerManifests string
 
-// StartMetricsServer starts metrics-server, and waits until it has metrics of the
-// virtual node. The cluster must have its own control plane and Nomad.
+// StartMetricsServer starts metrics-server, and waits until it has metrics of the virtual node. Do not use this method
+// with an external Kubernetes or an external Nomad.
 func (c *Cluster) StartMetricsServer(ctx context.Context) error {
 	// Use the address of the pods' bridge, because Kubernetes rejects loopback addresses in endpoints. Only this
 	// machine and its pods can reach that address.

@@ -188,7 +188,8 @@ func obsoleteRules(save string, subnet *net.IPNet, onlyCluster bool) [][]string 
 		commands = append(commands, []string{"-F", chain})
 		deleteChains = append(deleteChains, []string{"-X", chain})
 	}
-	// Keep the shared chains if another dev cluster runs on this machine, or if other pods still use them.
+	// All pods on this machine use [sharedChains]. Keep those chains if another dev cluster is running, or if pods
+	// outside this cluster still have rules there.
 	if !onlyCluster || sharedInUse(remaining) {
 		return append(commands, deleteChains...)
 	}

@@ -326,10 +326,7 @@ func findCNI() string {
 	return ""
 }
 
-// agentReady returns the readiness check of a Nomad agent. The check first calls Nomad's health endpoint. It then calls
-// keyringReady for a server, or clientReady for a client.
-//
-// The check skips clientReady while the server is down or the management token does not exist yet.
+// agentReady returns the readiness check for a Nomad server or client.
 func (c *Cluster) agentReady(a agent) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if err := c.nomadContains(ctx, a.http, "/v1/agent/health", ""); err != nil {
@@ -339,7 +336,7 @@ func (c *Cluster) agentReady(a agent) func(context.Context) error {
 		case !a.client:
 			return c.keyringReady(ctx)
 		case !exists(c.ManagementTokenFile()), !c.Running(Nomad):
-			return nil
+			return nil // skip clientReady: it needs the management token and a running Nomad server
 		}
 		return c.clientReady(ctx)
 	}

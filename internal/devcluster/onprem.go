@@ -156,7 +156,8 @@ func (c *Cluster) containerdReady(ctx context.Context) error {
 	return c.ctr(ctx, "images", "list", "--quiet")
 }
 
-// onPremKubelet returns the configuration of the real kubelet. It changes as few settings of this machine as possible.
+// onPremKubelet returns the configuration of the real kubelet. The values make the kubelet change as little as possible
+// on this machine.
 func (c *Cluster) onPremKubelet() ([]byte, error) {
 	dns, domain := []string(nil), ""
 	if c.opts.PodNetwork {

@@ -74,7 +74,8 @@ func Prerequisites(ctx context.Context, opts Options, install bool, out io.Write
 // is running.
 const installLock = "/run/lock/nomad-kubelet-install"
 
-// Require is like [Prerequisites], but checks the given list instead of the programs that a cluster needs.
+// Require checks that the listed programs are installed. If install is true, Require tries to install the missing ones,
+// which needs root and apt-get.
 func Require(ctx context.Context, list []Prerequisite, install bool, out io.Writer) error {
 	err := missingError(list)
 	if err == nil || !install || os.Geteuid() != 0 || lookPath("apt-get") == "" {

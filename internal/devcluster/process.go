@@ -73,12 +73,13 @@ func (c *Cluster) spawn(name string, cmd command) (*child, error) {
 	return ch, nil
 }
 
-// cleanEnv returns the environment without variables that change the configuration of components, for example the
-// NOMAD_TOKEN of the user's real cluster. It also removes AWS_CA_BUNDLE, which makes Nomad's fingerprinter fail.
+// cleanEnv returns the environment for the cluster's components. It omits variables that would change their
+// configuration, such as the NOMAD_TOKEN of the user's real cluster.
 func cleanEnv() []string {
 	var env []string
 	for _, kv := range os.Environ() {
 		name, _, _ := strings.Cut(kv, "=")
+		// AWS_CA_BUNDLE causes an error when Nomad detects the machine's properties (fingerprinting).
 		switch {
 		case strings.HasPrefix(name, "NOMAD_"), strings.HasPrefix(name, "ETCD_"), strings.HasPrefix(name, "DOCKER_"),
 			name == "AWS_CA_BUNDLE", name == "KUBECONFIG", name == "PATH":
