@@ -133,9 +133,8 @@ func (c Client) Remove() (p Plan, err error) {
 }
 
 func (c Client) leaveNetwork() error {
-	// Pass a CNI directory that does not exist, so that `netbridge remove` does not delete the CNI configuration file.
-	// If the cleanup fails, the user runs [Client.Remove] again. That run repeats the cleanup only if the file still
-	// exists.
+	// Keep the CNI configuration file for now: if this cleanup fails, the file tells the next [Client.Remove] to try
+	// again. `netbridge remove` would delete the file, so give the command a directory that does not exist.
 	remove := exec.Command(filepath.Join(c.Source, netbridge), "remove", "--config=/dev/stdin")
 	remove.Stdin = strings.NewReader("node: {kind: nomad}\nnomad: {disabled: true}\ncni: {configDir: /nonexistent}\n")
 	if out, err := remove.CombinedOutput(); err != nil {

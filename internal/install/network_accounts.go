@@ -178,8 +178,8 @@ func (n *network) writeVariable(ctx context.Context, job string, files map[strin
 	return err
 }
 
-// serviceAccount is a Kubernetes service account for one of the pod network's Nomad jobs. nomad-setup creates it,
-// because the job starts before the Helm chart is installed. Its token comes from a Secret, so that it does not expire.
+// serviceAccount is a Kubernetes service account for a Nomad job of the pod network. The Helm chart cannot create the
+// account, because the job starts before the chart is installed.
 type serviceAccount struct {
 	name, role string
 	// variable is the path of the Nomad Variable that stores the account's token, relative to nomad/jobs.
@@ -207,6 +207,7 @@ rules:
 `}
 )
 
+// serviceAccountObjects is the manifest of a [serviceAccount]. It includes a Secret to get a token that never expires.
 const serviceAccountObjects = `
 apiVersion: v1
 kind: ServiceAccount

@@ -18,8 +18,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
 )
 
-// planFabric plans to write the pod network's settings to Consul. Each setting comes from the first source that has
-// it: the values file, the current settings in Consul, or detection in Kubernetes.
+// planFabric adds a step to p that writes the pod network's settings to Consul. The values file has the highest
+// priority, then the current settings in Consul, then the values detected in Kubernetes.
 func (n *network) planFabric(ctx context.Context, p *Plan) error {
 	s, err := n.registry.Settings(ctx)
 	switch {
