@@ -18,15 +18,14 @@ const fallbackKubernetes = "v1.37.0"
 var notInBuildMetadata = regexp.MustCompile(`[^0-9A-Za-z.-]+`)
 
 // Kubelet returns the kubelet version that the Node reports, for example v1.37.2+nomad-kubelet.0.1.0. Here, v1.37.2 is
-// the Kubernetes release of our libraries, and 0.1.0 is this program's version.
-//
-// A kubelet must not be newer than the API server. So if the API server is older, its release replaces ours.
+// the Kubernetes version, and 0.1.0 is this program's version.
 func Kubelet(own, apiServer string) string {
 	own = strings.Trim(notInBuildMetadata.ReplaceAllString(strings.TrimPrefix(own, "v"), "-"), "-.")
 	if own == "" {
 		own = "dev"
 	}
 	kubernetes := release()
+	// A kubelet must not be newer than the API server, so report the lower of the two versions.
 	if v, err := utilversion.ParseGeneric(apiServer); err == nil && v.LessThan(utilversion.MustParse(kubernetes)) {
 		kubernetes = "v" + v.String()
 	}
