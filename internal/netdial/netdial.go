@@ -30,8 +30,8 @@ func (n *Namespace) Close() error {
 	return n.handle.Close()
 }
 
-// Do calls f in the namespace. Sockets that f creates stay there. Goroutines that f starts do not run
-// in the namespace.
+// Do calls f in the namespace. Sockets that f creates belong to the namespace, even after Do returns. Goroutines that f
+// starts run outside the namespace.
 func (n *Namespace) Do(f func() error) error {
 	if n == nil {
 		return f()
