@@ -43,7 +43,8 @@ func New(t testing.TB, name string) *NS { return start(t, name, unix.CLONE_NEWNE
 // Current returns the namespace of this process.
 func Current(t testing.TB, name string) *NS { return start(t, name, 0) }
 
-// start creates an NS, with the OS thread that runs its functions. CLONE_NEWNET gives the thread a new namespace.
+// start creates an NS and starts its OS thread. Set flags to CLONE_NEWNET for a new namespace, or to 0 for the current
+// one.
 func start(t testing.TB, name string, flags int) *NS {
 	t.Helper()
 	n := &NS{Name: name, t: t, work: make(chan func())}
