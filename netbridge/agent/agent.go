@@ -315,8 +315,8 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 	})
 	a.setProblem("cni", err)
 	if err == nil {
-		// Allow new pods only now, after the new CNI configuration is written. The old configuration may list addresses
-		// that now belong to another node.
+		// Resume assigning addresses to pods (an empty reason ends the fence). This must happen after the write: the
+		// old file may list addresses that now belong to another node.
 		a.fence("")
 	}
 	a.readiness.set(err == nil && a.fenced == "")

@@ -24,9 +24,9 @@ const (
 	// retryInterval is the delay after a failure, and the minimum time between two attempts to reserve addresses in
 	// Consul.
 	retryInterval = 2 * time.Second
-	// republishDelay is how long the agent waits after its record was deleted from Consul, before it writes the record
-	// again. The other nodes need this time to see the deletion. While they still know the old record, they reject a
-	// record with a new WireGuard key.
+	// republishDelay is how long the agent waits before it recreates its deleted record in Consul. To change a node's
+	// WireGuard key, the user deletes the record. The other nodes accept the new key only if they have seen the
+	// deletion.
 	republishDelay = time.Second
 	// claimTimeout limits one attempt to reserve addresses in Consul. It also limits some calls to Nomad and the
 	// API server.

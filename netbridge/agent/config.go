@@ -177,8 +177,8 @@ func (c *Config) Validate() error {
 	if p := c.Watch.Parts; p != 1 && p != registry.Parts {
 		bad("watch.parts: %d is neither 1 nor %d", p, registry.Parts)
 	} else if id := c.Node.ID; p == registry.Parts && id != "" {
-		// The first character of a node's ID selects one of the 16 parts, so it must be a hexadecimal digit. Only a
-		// configured ID needs this check, because Nomad and the API server generate UUIDs.
+		// The agent splits the node records into 16 groups by the first character of the ID. So the ID must start with
+		// a hexadecimal digit. IDs from Nomad and the API server always do, because they are UUIDs.
 		if err := registry.CheckParts(fabric.ID(c.Node.Kind + "/" + id)); err != nil {
 			bad("watch.parts: %v", err)
 		}

@@ -33,8 +33,8 @@ func (a *Agent) startPolicies(ctx context.Context) error {
 	return a.guard.Watch(ctx, func(what string) { notify(e.Changed, what) })
 }
 
-// reconcilePolicies returns an error while NetworkPolicies are not enforced. If the setting networkPolicies is off, it
-// only deletes leftover nftables tables.
+// reconcilePolicies returns an error if NetworkPolicies are enabled but not enforced. If they are disabled, it deletes
+// their leftover nftables tables.
 func (a *Agent) reconcilePolicies() error {
 	if !a.Config.NetworkPolicies {
 		return policyrules.Remove()

@@ -26,7 +26,7 @@ type Status struct {
 	Fabric  string      `json:"fabric"`
 	ID      fabric.ID   `json:"id"`
 	Own     fabric.Node `json:"own"`
-	// Consul is the error of the connection to Consul. It is empty if Consul answers.
+	// Consul holds an error message while the Consul server is unreachable. Otherwise the field is empty.
 	Consul     string    `json:"consul,omitempty"`
 	ConsulSeen time.Time `json:"consulSeen,omitzero"`
 	// Incomplete is the reason why the list of nodes is incomplete. While it is not empty, the agent removes no peers.
