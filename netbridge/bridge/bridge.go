@@ -18,8 +18,8 @@ type Config struct {
 	Name string
 	// MTU is the MTU of the overlay, in bytes.
 	MTU int
-	// MAC is the hardware address of the bridge. Without it, the bridge would use the address of one of its ports,
-	// which changes when pods start or end. [Ensure] sets the address even if the CNI plugin created the bridge.
+	// MAC is the fixed hardware address of the bridge. By default, a bridge takes the address of an attached device, so
+	// the address would change as pods start and end. [Ensure] sets MAC even if the CNI plugin created the bridge.
 	MAC net.HardwareAddr
 	// Blocks are the address ranges of the client.
 	Blocks []netip.Prefix
