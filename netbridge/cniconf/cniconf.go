@@ -63,8 +63,8 @@ type portmap struct {
 	SNAT         bool            `json:"snat"`
 }
 
-// Render returns the content of the file. The file has no addresses for the bridge device: the package
-// netbridge/bridge sets them.
+// Render returns the content of the CNI configuration file. The file assigns no IP addresses to the bridge, because the
+// package netbridge/bridge does that.
 func Render(c Config) ([]byte, error) {
 	if len(c.Blocks) == 0 {
 		return nil, errors.New("render CNI configuration: the node has no address blocks")

@@ -1,8 +1,8 @@
 // Package cniconf writes the CNI configuration file of the pod network. Nomad allocations join this network with
 // network { mode = "cni/netbridge" }. The network uses the standard bridge plugin and the plugin netbridge-ipam.
 //
-// Nomad reads the file for each allocation, but rarely updates its list of networks:
-//   - Nomad adds a network only at startup or on SIGHUP. So the netbridge agent writes the file early.
-//   - Nomad removes a network only at a restart. So deleting the file would not keep new pods away. The netbridge agent
-//     leaves the file in place, and calls Store.Fence of package ipam to stop assigning addresses.
+// Nomad detects a new file only at startup or on SIGHUP. After that, Nomad reads the file again for each allocation.
+//
+// Do not delete the file to block new pods: Nomad would still place pods on the client until Nomad restarts. Call
+// Store.Fence of package ipam instead.
 package cniconf
