@@ -19,7 +19,7 @@ const (
 	// waitMargin is added to waitTime to get the timeout of a query. It allows for network delay, and for the
 	// jitter that Consul adds (at most 1/16 of waitTime, agent/consul/rpc.go).
 	waitMargin = waitTime/16 + 5*time.Second
-	// minInterval is the minimum time between two queries, on average.
+	// minInterval sets the rate limit: one query per interval.
 	minInterval = 100 * time.Millisecond
 	// queryBurst is how many queries in a row may run without waiting for minInterval.
 	queryBurst = 5
