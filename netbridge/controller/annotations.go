@@ -15,8 +15,8 @@ const (
 	// AnnotationExport with the value "true" registers a Service in Consul. A Namespace can set the default for its
 	// Services.
 	AnnotationExport = "nomad-kubelet.io/consul-export"
-	// AnnotationService sets the name that an exported Service has in Consul. By default, the Service "web" in the
-	// namespace "shop" becomes "web--shop". If [Export.Names] lists "web" for that namespace, the default is "web".
+	// AnnotationService sets the name of an exported Service in Consul. Default: NAME--NAMESPACE, or just NAME if the
+	// controller's setting export.names allows that name.
 	AnnotationService = "nomad-kubelet.io/consul-service"
 	// AnnotationPort selects the port to export or import, by name or number. A Service with several ports needs it.
 	AnnotationPort = "nomad-kubelet.io/consul-port"
@@ -36,8 +36,7 @@ const ImportAll = "*"
 // value is [Manager].
 const LabelCreated = "nomad-kubelet.io/consul-import-made"
 
-// Manager marks the controller's EndpointSlices. It is the value of their label
-// endpointslice.kubernetes.io/managed-by.
+// Manager is the value of the label endpointslice.kubernetes.io/managed-by on the controller's EndpointSlices.
 const Manager = "netbridge.nomad-kubelet.io"
 
 // annotationPath returns the path of an annotation, for error messages.

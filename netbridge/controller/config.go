@@ -37,8 +37,7 @@ type Config struct {
 // Collect configures how the controller frees the addresses of removed nodes.
 type Collect struct {
 	Disabled bool `json:"disabled,omitempty"`
-	// After is the heartbeat timeout. The addresses of a deleted Node or Nomad client stay reserved for this long after
-	// its last heartbeat.
+	// After sets how long a deleted Node or Nomad client keeps its addresses, counted from its last heartbeat.
 	After metav1.Duration `json:"after,omitempty"`
 	// Interval is the time between two checks.
 	Interval metav1.Duration `json:"interval,omitempty"`
@@ -50,8 +49,8 @@ type Export struct {
 	// Node is the node in Consul's catalog on which the controller registers the exported instances. The default is
 	// "k8s-" followed by [Config.Fabric].
 	Node string `json:"node,omitempty"`
-	// Names maps a namespace to the service names that it may use in Consul. "*" is a wildcard. A namespace needs no
-	// entry for names with its own suffix: the namespace "shop" may always use "web--shop".
+	// Names lists, for each namespace, additional service names that the namespace may use in Consul. "*" is a
+	// wildcard. Names of the form NAME--NAMESPACE are always allowed, such as "web--shop" for the namespace "shop".
 	Names map[string][]string `json:"names,omitempty"`
 }
 

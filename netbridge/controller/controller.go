@@ -88,7 +88,7 @@ func (c *Controller) lead(ctx context.Context) error {
 	return g.Wait()
 }
 
-// removeUnused saves memory in the informers' caches. It clears large fields that no task reads.
+// removeUnused clears large fields that the controller never reads. This saves memory in the informers' caches.
 func removeUnused(obj any) (any, error) {
 	if o, ok := obj.(metav1.Object); ok {
 		o.SetManagedFields(nil)

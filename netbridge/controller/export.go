@@ -37,13 +37,13 @@ type exporter struct {
 	guard removal.Guard[string]
 	// allowed lists the names that each namespace may use in Consul. See [Export.Names].
 	allowed map[string][]string
-	// foreign has the service names that others use in Consul, outside exporter.node. Only the keys of the map matter.
+	// foreign has the names of the services on all other nodes in Consul's catalog. Only the map's keys are used.
 	// It is nil until Consul answers.
 	foreign atomic.Pointer[map[string][]string]
 
 	mu sync.Mutex // protects registered
-	// registered has the instances that Consul lists under exporter.node, by instance ID. Other clusters can register
-	// instances there, too. The map is nil until Consul answers, and after a failed read.
+	// registered caches the service instances on our node in Consul's catalog, by ID. Some may belong to other
+	// clusters. The map is nil until Consul answers, and after a failed read.
 	registered map[string]*api.AgentService
 	// held lists the Services whose removal from Consul is delayed, because Kubernetes may have lost data. The exporter
 	// logs a message only when this list changes.
@@ -126,8 +126,8 @@ func (e *exporter) sync(ctx context.Context, registered map[string]*api.AgentSer
 	if err != nil {
 		return time.Time{}, err
 	}
-	// Deregister old instances even if a registration fails, for example because the token lacks a permission. An old
-	// instance would send traffic to an address that another pod may have by now.
+	// Deregister old instances even if a registration fails. Otherwise Consul would keep listing their addresses, which
+	// may now belong to other pods.
 	registerErr := e.register(ctx, wanted, registered)
 	next, deregisterErr := e.deregister(ctx, wanted, registered, existing)
 	return next, errors.Join(registerErr, deregisterErr)

@@ -19,8 +19,8 @@ import (
 // ambiguous: "a-b-c" could be the Service "a-b" in namespace "c", or the Service "a" in namespace "b-c".
 const namespaceSeparator = "--"
 
-// consulName returns the name that an exported Service has in Consul. It fails if the Service's annotation asks for a
-// name that the namespace may not use.
+// consulName returns the name of an exported Service in Consul. It fails if the name is invalid, or not allowed in the
+// Service's namespace.
 func consulName(svc *corev1.Service, allowed []string) (string, error) {
 	isAllowed := func(name string) bool {
 		if _, namespace, ok := strings.Cut(name, namespaceSeparator); ok {
@@ -46,8 +46,8 @@ func consulName(svc *corev1.Service, allowed []string) (string, error) {
 
 // watchForeignNames watches the names of the services that others have registered in Consul, until ctx ends.
 func (e *exporter) watchForeignNames(ctx context.Context) {
-	// Consul omits the services that our token has no permission to read. That is harmless: the token cannot register
-	// those names either, so no conflict is possible.
+	// Consul hides the services that our token cannot read. An export cannot take such a name by mistake, because the
+	// token cannot register it either.
 	consulwatch.Run(ctx, func(q *api.QueryOptions) (map[string][]string, *api.QueryMeta, error) {
 		q.Filter = fmt.Sprintf("Node != %q", e.node)
 		return e.consul.Catalog().Services(q)

@@ -54,19 +54,19 @@ type importPass struct {
 	services []*corev1.Service
 	// queries select the Consul services to watch.
 	queries map[consulQuery]bool
-	// allNames is true if a Namespace imports all services, so that Consul's list of service names must be watched.
+	// allNames is true if a Namespace imports all services. The importer then watches Consul's list of service names.
 	allNames bool
 	problems *problems
-	// imports are the Services that get their endpoints from Consul. Users or the controller created them.
+	// imports are all Services that get their endpoints from Consul, including Services that the controller created.
 	imports []serviceImport
 	// wanted are the Services that must exist because of [AnnotationImport] on a Namespace. Some may not exist yet.
 	wanted []wantedService
 	// unwanted are the Services to delete. The controller created them, but the Namespace no longer imports them.
 	unwanted []*corev1.Service
-	// used is the set of Consul services for which the cluster has imported endpoints or a generated Service. The keys
-	// come from consulQuery.String.
+	// used is the set of Consul services that are currently imported. A service counts if we created endpoints or a
+	// Service for it. The keys come from consulQuery.String.
 	used map[string]bool
-	// missing is the subset of p.used that has vanished from Consul.
+	// missing is the set of imported services that have vanished from Consul. It is a subset of importPass.used.
 	missing   map[string]bool
 	endpoints int
 	errs      []error

@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// defaultPort is the port of a generated Service whose Consul instances use different ports.
+// defaultPort is the port of a generated Service if its instances in Consul have no common port.
 const defaultPort = 80
 
 // wantedService is a Service that must exist because its Namespace has [AnnotationImport].
@@ -21,9 +21,9 @@ type wantedService struct {
 	name string
 	// existing is the Service with this name, or nil if there is none.
 	existing *corev1.Service
-	// unlisted marks a leftover Service in a Namespace that imports all services. Either Consul no longer lists the
-	// name, or the name now belongs to an exported Service.
-	unlisted bool
+	// obsolete is true if [ImportAll] no longer covers a Service that the controller created earlier. Either the
+	// service has vanished from Consul, or we now export a Service with that name.
+	obsolete bool
 }
 
 func (w wantedService) query() consulQuery { return consulQuery{service: w.name} }
@@ -74,7 +74,7 @@ func (i *importer) findNamespaceImports(p *importPass) error {
 // findAll adds the services in Consul to p.wanted, for a Namespace that imports all services ([ImportAll]). It skips:
 //   - the service "consul"
 //   - the services that this controller exports
-//   - explicitNames, which the caller has already added: "db" if the Namespace imports "*,db"
+//   - the services in explicitNames (for example, "db" in the annotation "*,db"), because the caller has added them
 func (i *importer) findAll(p *importPass, ns *corev1.Namespace, explicitNames []string,
 	services map[string]*corev1.Service) {
 	names, ok := i.watches.serviceNames()
@@ -101,14 +101,14 @@ func (i *importer) findAll(p *importPass, ns *corev1.Namespace, explicitNames []
 	for name, svc := range services {
 		_, listed := names[name]
 		if isCreated(svc) && !slices.Contains(explicitNames, name) && (!listed || exported[name]) {
-			p.want(wantedService{ns: ns, name: name, existing: svc, unlisted: true})
+			p.want(wantedService{ns: ns, name: name, existing: svc, obsolete: true})
 		}
 	}
 }
 
 func (p *importPass) want(w wantedService) {
 	p.wanted = append(p.wanted, w)
-	if !w.unlisted {
+	if !w.obsolete {
 		p.queries[w.query()] = true
 	}
 }
@@ -127,7 +127,7 @@ func (i *importer) syncServices(ctx context.Context, p *importPass) {
 		case isCreated(w.existing):
 			created++
 			p.used[w.query().String()] = true
-			if w.unlisted || ok && len(entries) == 0 {
+			if w.obsolete || ok && len(entries) == 0 {
 				p.missing[w.query().String()] = true // checkMissing decides when to delete the Service
 			}
 		case w.existing != nil:

@@ -12,8 +12,8 @@ import (
 
 // Metadata of exported instances in Consul.
 const (
-	// MetaSource is the metadata key that names the system an instance comes from. Consul's UI shows the value. We set
-	// it to [SourceKubernetes].
+	// MetaSource is the metadata key for the origin of an instance. Our value is [SourceKubernetes]. Consul's UI shows
+	// the value.
 	MetaSource = "external-source"
 	MetaFabric = "netbridge-fabric"
 	// MetaCluster is the metadata key that identifies the cluster, because several clusters can share a pod network.
@@ -25,7 +25,7 @@ const (
 	SourceKubernetes = "kubernetes"
 )
 
-// isExportedBy reports whether a Consul instance with this metadata was exported from the named pod network.
+// isExportedBy reports whether the given pod network exported a service instance. It checks the instance's metadata.
 func isExportedBy(fabric string, meta map[string]string) bool {
 	return meta[MetaSource] == SourceKubernetes && meta[MetaFabric] == fabric
 }

@@ -29,7 +29,7 @@ type metrics struct {
 	held *prometheus.GaugeVec
 	// invalid is the number of objects with an invalid annotation.
 	invalid *prometheus.GaugeVec
-	// errors counts the failed reconcile passes, separately for the collector, the exporter and the importer.
+	// errors counts the failed reconcile passes, by the label "task".
 	errors *prometheus.CounterVec
 }
 
