@@ -249,9 +249,9 @@ func checkCilium(s *fabric.Settings) []report.Check {
 	if s != nil {
 		ranges = shortList([]netip.Prefix{s.BurstCIDR, s.HostCIDR})
 	}
-	// The remedy omits Cilium's own way to reach external VXLAN machines ("VTEP integration") on purpose. That feature
-	// supports only the VXLAN network ID 2, and only one netmask for all ranges. It also needs the IP and MAC address
-	// of each Nomad client in Cilium's settings.
+	// We do not recommend Cilium's "VTEP integration", its feature for reaching external VXLAN machines. It supports
+	// only the VXLAN network ID 2, and only one netmask for all ranges. It also needs the IP and MAC address of each
+	// Nomad client in Cilium's settings.
 	return []report.Check{{
 		Where: atCluster, What: "plugin", Result: report.Warn,
 		Found: "Cilium, which is not tested with netbridge",

@@ -56,8 +56,8 @@ func (d *Doctor) inspectConsul(ctx context.Context, reg *registry.Registry, n no
 	if n.id != "" {
 		c.deniedWrites, c.writeErr = reg.DeniedWrites(ctx, n.id, s.NodeTokens)
 	}
-	// Nomad clients register themselves as Consul services. If the token has no permission to read services, the list
-	// is empty.
+	// Find the Nomad clients that use this Consul agent. Each client registers itself there as a service. We find none
+	// if the token lacks permission to read services.
 	if services, err := d.Consul.Agent().ServicesWithFilterOpts("", q); err == nil {
 		for id := range services {
 			if strings.HasPrefix(id, nomadClient) {

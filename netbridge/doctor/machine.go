@@ -41,8 +41,8 @@ type machine struct {
 	//   - net.ipv4.ip_forward
 	//   - net.ipv4.conf.DEVICE.forwarding, if the overlay device exists
 	forwarding []string
-	// strictDevice is the name of the device that has this node's endpoint address. It is set only if the device uses
-	// strict reverse path filtering (rp_filter=1).
+	// strictDevice names the device with this node's endpoint address, if that device uses strict reverse path
+	// filtering (rp_filter=1).
 	strictDevice string
 	// otherRoute lists the addresses of peers whose route does not use strictDevice.
 	otherRoute []netip.Addr

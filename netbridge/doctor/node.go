@@ -38,8 +38,8 @@ func (d *Doctor) inspectNode(ctx context.Context) nodeObject {
 	return o
 }
 
-// checkNodeObject checks that the Node is readable and has a pod range. If the agent ran before, a read error is only a
-// warning, because the agent can use the node ID that it saved.
+// checkNodeObject checks that the Node is readable and has a pod range. A read error is only a warning if the agent has
+// saved state, because that state includes the node ID.
 func checkNodeObject(o nodeObject, c *agent.Config, n node) []report.Check {
 	if !o.read {
 		return nil

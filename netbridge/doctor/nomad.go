@@ -31,9 +31,9 @@ type nomad struct {
 	nodeErr error
 	// hasNetwork reports whether the client has loaded the network cni/netbridge.
 	hasNetwork bool
-	// meta is the node metadata "netbridge".
+	// meta is the value of the key "netbridge" in the client's metadata.
 	meta string
-	// metaErr is the result of testing whether the Nomad token may write node metadata. The test is an empty update.
+	// metaErr is Nomad's error for an empty metadata update. Only a permission error matters.
 	metaErr error
 	// conflist reports whether the agent has written the CNI configuration file.
 	conflist bool
@@ -198,8 +198,8 @@ func checkNode(n nomad, running bool) []report.Check {
 	return r.Checks
 }
 
-// checkMeta checks that the Nomad client's metadata marks the pod network as ready. Without this mark, Nomad places no
-// jobs here that use the pod network. The netbridge agent sets the mark only after Nomad has loaded the CNI network.
+// checkMeta checks that the Nomad client's metadata has netbridge=ready. Jobs that use the pod network run only on such
+// clients. The netbridge agent sets the value after Nomad has loaded netbridge's CNI configuration.
 func checkMeta(n nomad, running bool) report.Check {
 	check := report.Check{Where: atNomad, What: "meta." + agent.MetaKey, Result: report.OK, Found: n.meta}
 	if n.meta == agent.MetaReady {

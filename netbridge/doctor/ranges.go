@@ -106,9 +106,11 @@ func checkRange(x fabricRange, own []string, h host) report.Check {
 	return c
 }
 
-// describeOverlaps returns a text for each address or route of this machine that overlaps the range p. An overlap is
-// either inside p, or around p (a larger subnet contains p). The devices in `own` belong to the netbridge agent, and
-// are ignored.
+// describeOverlaps describes this machine's addresses and routes that overlap the range p, in two lists:
+//   - inside: addresses and routes within p
+//   - around: larger subnets and routes that contain p
+//
+// It ignores the netbridge agent's devices, which are listed in `own`.
 func describeOverlaps(p netip.Prefix, own []string, h host) (inside, around []string) {
 	for _, l := range h.links {
 		// The addresses of kube-ipvs0 belong to Services, so they are no conflict.
