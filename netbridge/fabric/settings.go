@@ -36,8 +36,8 @@ type Settings struct {
 	// Port is the UDP port of the overlay. Do not use 4789: Calico drops packets to this port
 	// unless they come from its own nodes.
 	Port int `json:"port"`
-	// NodeTokens means that each node has its own Consul token. An operator reserves the node's addresses and creates
-	// the token with "netbridge fabric enroll". Agents reject a node that announces other addresses.
+	// NodeTokens means that each node has its own Consul token. "netbridge fabric enroll" creates the token and
+	// reserves the node's addresses. Agents reject a node that announces an address that is not reserved for it.
 	NodeTokens bool `json:"nodeTokens,omitempty"`
 	// DNS is the cluster's DNS, for pods on Nomad.
 	DNS DNS `json:"dns,omitzero"`
@@ -107,8 +107,8 @@ func (s Settings) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Overlay lists all address ranges of the pod network: those of pods and those of machines. Packets between them keep
-// their source address.
+// Overlay returns all address ranges of the pod network, for both pods and machines. Traffic within the pod network is
+// not masqueraded.
 func (s Settings) Overlay() []netip.Prefix {
 	return append([]netip.Prefix{s.BurstCIDR, s.HostCIDR}, s.ClusterCIDRs...)
 }
