@@ -19,12 +19,13 @@ func deleteMasqueraded(r Rules) (uint, error) {
 	return n, nil
 }
 
-// masqueraded is a conntrack filter. It matches connections within the pod network whose source address was changed.
-// Other programs' NAT rules can cause such connections while our own rules are missing.
+// masqueraded is a conntrack filter. It matches connections that were masqueraded although both ends are in the pod
+// network. Other programs' NAT rules can do this while our rules are missing.
 type masqueraded struct{ r Rules }
 
 func (m masqueraded) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {
-	// Take dst from the sender of the replies. The original destination can be a Service's address, before DNAT.
+	// The real destination is the source address of the replies. f.Forward.DstIP can be a Service's address (before
+	// DNAT).
 	src, dst := address(f.Forward.SrcIP), address(f.Reverse.SrcIP)
 	if address(f.Reverse.DstIP) == src || dst == src {
 		return false

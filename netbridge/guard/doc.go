@@ -3,7 +3,7 @@
 // peers. It owns one nftables table. Outside this table, it only adds accept rules to the FORWARD chain of iptables, if
 // that chain drops packets.
 //
-// The kernel applies source NAT to a connection only once. So our first NAT rule is a translation that changes nothing
-// ("snat to ip saddr"). After that, no other rule can masquerade the connection. A simple accept rule would not stop
-// the rules of other tables.
+// To prevent masquerading, we translate a packet's source address to the same address. The kernel applies source NAT
+// only once per connection, so later masquerade rules have no effect. A simple accept rule would not stop the rules of
+// other tables.
 package guard

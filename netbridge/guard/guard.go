@@ -24,8 +24,7 @@ type Guard struct {
 	nft knftables.Interface
 	log hclog.Logger
 
-	// file is where Guard saves the table that it wrote last. After a restart, Ensure compares the kernel's table with
-	// it.
+	// file is the path where lastWrite is saved, so that it survives a restart.
 	file string
 	lastWrite
 	// last is the state after the last Ensure. It is nil before the first one.
@@ -100,8 +99,8 @@ func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, erro
 		return c, err
 	}
 	if now == "" || now != g.Applied || input != g.Input {
-		// If the table differs from our last write, another program has changed it. But a reboot deletes the table.
-		// So a missing table does not count in the first call after our start.
+		// If the table differs from our last write, another program has changed it. Exception: if the table is missing
+		// at startup (last == nil), a reboot may have deleted it.
 		c.Foreign = g.Applied != "" && now != g.Applied && (now != "" || last != nil)
 		if err := g.write(ctx, tx, input, r.peers()); err != nil {
 			return c, err

@@ -80,12 +80,14 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 			fmt.Sprintf(`iifname != { %s, %q, "lo" } ip saddr %s drop`, r.device(), r.Bridge, braces(r.overlay())))
 	}
 	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw", arriving...)
-	// A pod can forge a tunnel packet and send it to the tunnel's UDP port. The chain "tunnel" sees only packets that
-	// are addressed directly to this machine. The chain "indirect" blocks the other ways:
-	//   - The pod sends to a Service, and DNAT redirects the packet to the port (first rule).
-	//   - The pod sends a broadcast (second rule).
-	//   - The pod sends to a peer. After masquerading, the packet would seem to come from this machine (second rule).
-	chain("indirect", "ct status dnat drop", "ip saddr != @"+peerSet+" drop")
+	// A pod could forge a tunnel packet. The chain "tunnel" checks only packets that are addressed directly to this
+	// machine. The chain "indirect" checks the other packets for the tunnel's UDP port.
+	chain("indirect",
+		// Drop packets that reach the port through a Service (DNAT).
+		"ct status dnat drop",
+		// Drop packets that a pod broadcasts or sends to a peer. Here they still have the pod's source address. After
+		// masquerading, they would seem to come from this machine.
+		"ip saddr != @"+peerSet+" drop")
 	hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
 	hook("leaving", knftables.FilterType, knftables.OutputHook, "raw",
 		fmt.Sprintf("udp dport %d notrack", r.Port))
@@ -108,8 +110,8 @@ func (r Rules) sourceNAT() []string {
 	bursts, overlay := braces([]netip.Prefix{r.Burst, r.Host}), braces(r.overlay())
 	rules := []string{serviceMark + " return"}
 	if len(r.Local) > 0 {
-		// Masquerade the packets of a pod that reaches itself through a Service (hairpin). We cannot leave this to
-		// kube-proxy. Our "snat" rule below runs before kube-proxy's rules, and source NAT applies only once.
+		// Masquerade the packets of a pod that reaches itself through a Service (hairpin). Without this rule, our
+		// "snat" rule below would match first. Source NAT applies only once, so kube-proxy could not masquerade them.
 		rules = append(rules, "ct status dnat ip saddr . ip daddr "+selfPairs(r.Local)+" masquerade")
 	}
 	rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", bursts, overlay))
