@@ -14,12 +14,12 @@ const Grace = 2 * time.Minute
 // Collector releases the addresses of pods that ended without a CNI DEL call.
 type Collector struct {
 	Store *Store
-	// unowned maps each address whose container is missing to the time when this was first seen.
+	// unowned has the addresses whose container seems to be gone. Each value is the start of the [Grace] period.
 	unowned map[netip.Addr]time.Time
 }
 
-// netnsExists reports whether the network namespace at a path still exists. For a path such as /proc/PID/ns/net, it
-// returns false, because the PID may belong to another process by now.
+// netnsExists reports whether a pod's network namespace certainly still exists. A path like /proc/PID/ns/net proves
+// nothing, because another process may have reused the PID.
 func netnsExists(netns string) bool {
 	if netns == "" || strings.HasPrefix(netns, "/proc/") {
 		return false
@@ -39,8 +39,8 @@ func (c *Collector) Collect(live map[string]bool) (released []netip.Addr, err er
 		now := c.Store.now()
 		since := map[netip.Addr]time.Time{}
 		for _, e := range entries {
-			// Also check the network namespace. Nomad does not list the containers of a purged job, but they may
-			// still run.
+			// Keep the address if Nomad lists the container, or if its network namespace exists. When a job is deleted
+			// (purged), Nomad stops listing its containers, but they may still run.
 			if live[e.Owner.Container] || netnsExists(e.Owner.Netns) {
 				continue
 			}
