@@ -29,8 +29,7 @@ func Peer(n byte, cidrs ...string) overlay.Peer {
 	return p
 }
 
-// Goal returns a sample desired state. It has two peers, three pod ranges and one unreachable range. Each peer and each
-// pod range needs a route.
+// Goal returns a sample desired state with two peers, three pod ranges and one unreachable range.
 func Goal() overlay.Goal {
 	return overlay.Goal{
 		Prune:       true,
