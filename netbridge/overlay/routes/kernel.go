@@ -17,8 +17,7 @@ import (
 // route to the same range.
 const unreachableMetric = 4278198272
 
-// Dump reads the main routing table. A route of netbridge that uses the wrong device gets the invalid MTU -1, so that
-// [Plan] replaces it.
+// Dump reads the kernel's main routing table. link is the overlay device.
 func Dump(link netlink.Link) (Table, error) {
 	t := NewTable()
 	filter := &netlink.Route{Table: unix.RT_TABLE_MAIN}
@@ -50,7 +49,8 @@ func (t Table) add(r netlink.Route, index int) {
 	via, _ := netip.AddrFromSlice(r.Gw.To4())
 	have := Route{Dst: dst, Via: via, MTU: r.MTU}
 	if r.LinkIndex != index {
-		have.MTU = -1 // on another device: matches no desired route
+		// Our route uses the wrong device. No desired route has the MTU -1, so Plan will replace this route.
+		have.MTU = -1
 	}
 	t.Routes[Key{dst, false}] = have
 }

@@ -30,8 +30,8 @@ type Key struct {
 // Table is the current or the desired content of the kernel's main routing table.
 type Table struct {
 	Routes map[Key]Route
-	// Foreign describes the routes of other programs that Apply must not overwrite. It has only routes with metric 0,
-	// because only they can collide with our routes to peers.
+	// Foreign describes the routes of other programs, so that Apply does not overwrite them. Our routes to peers have
+	// metric 0, so routes with another metric cannot collide and are left out.
 	Foreign map[netip.Prefix]string
 }
 
@@ -98,8 +98,7 @@ func Plan(want, have Table, prune bool) (set, remove []Op) {
 	return set, remove
 }
 
-// byKey sorts longer prefixes first. So the route to a peer's address comes before the routes that use this address as
-// their next hop.
+// byKey sorts longer prefixes first. So the /32 route to a peer comes before the routes via that peer.
 func byKey(a, b Key) int {
 	return cmp.Or(cmp.Compare(b.Dst.Bits(), a.Dst.Bits()), a.Dst.Addr().Compare(b.Dst.Addr()))
 }
