@@ -65,8 +65,8 @@ func (o op) String() string {
 	return o.r.String()
 }
 
-// plan returns the changes that turn the current table into the desired one, in an order that loses no packets. A route
-// never exists without its neighbour and forwarding entry.
+// plan returns the changes that turn the current table into the desired one. To lose no packets, it adds routes last
+// and removes them first: a route needs the peer's ARP and forwarding entries.
 func plan(want, have table, prune bool) []op {
 	var set, removeRoutes, removeEntries []op
 	for _, a := range slices.SortedFunc(maps.Keys(want.neighbours), netip.Addr.Compare) {

@@ -29,8 +29,7 @@ func (b *Backend) neighbourEvents(done <-chan struct{}, changed func(string)) (f
 	}
 	return func() {
 		for u := range neighs {
-			// Treat the state NUD_FAILED as a removal, too. The kernel reports this state first when a neighbour is
-			// removed.
+			// NUD_FAILED counts as a removal, because the kernel reports this state before it deletes a neighbour.
 			if (u.Type == unix.RTM_DELNEIGH || u.State&netlink.NUD_FAILED != 0) && b.isOwnDevice(u.LinkIndex) {
 				changed("a neighbour or forwarding entry was removed")
 			}
