@@ -131,8 +131,8 @@ func diff(k wgtypes.Key, want, have peer, exists, prune bool) (change, bool) {
 			c.text = fmt.Sprintf("its ranges are %v, not %v", difference(have.allowed, nil), difference(want.allowed, nil))
 		}
 	}
-	// A new peer gets its keepalive in the next call of Ensure, because our firewall still blocks the peer now. The
-	// keepalive would start a handshake that fails, and WireGuard would wait five seconds before it retries.
+	// Do not set the keepalive of a new peer yet; the next call of Ensure sets it. A keepalive starts a handshake, but
+	// our firewall still blocks the new peer. After a failed handshake, WireGuard waits five seconds.
 	keepalive := firstKeepalive
 	if have.handshake || !exists {
 		keepalive = 0

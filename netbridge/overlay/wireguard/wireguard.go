@@ -81,7 +81,7 @@ func (b *Backend) Ensure(g overlay.Goal) (overlay.Changes, error) {
 	if err := routes.Configure(link, b.mtu, b.cfg.Host); err != nil {
 		return c, err
 	}
-	// Report a new private key like a new device. In both cases, all sessions with peers must start again.
+	// If the key has changed, set c.Device to true: as with a new device, all sessions with peers must start again.
 	if c.Device, err = b.setKeyAndPort(client, dev); err != nil {
 		return c, err
 	}
