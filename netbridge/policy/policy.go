@@ -55,8 +55,8 @@ type Enforcer struct {
 	Nomad  *nomadapi.Client
 	Store  *ipam.Store
 	Bridge string
-	// Changed is a channel that triggers a reconcile. It must have a buffer of size 1. The caller sends to it when
-	// nftables rules have changed.
+	// Changed triggers a reconcile. Send to it when any program has changed nftables rules. The channel must have a
+	// buffer of size 1.
 	Changed chan string
 	// Report gets the result of each reconcile: nil if policies are enforced.
 	Report func(error)
@@ -177,8 +177,7 @@ func trim(x any) (any, error) {
 // podJob matches the ID of a pod's Nomad job (translate.JobID), and captures the pod's UID.
 var podJob = regexp.MustCompile(`^k8s-[a-z0-9]+-([0-9a-f-]{36})$`)
 
-// reconcile sets the [policyrules.Mode] of each pod address on this client. To choose the mode, it needs the job ID
-// from Nomad, and the pods and policies from the API server. Until it has them, the address keeps its current mode.
+// reconcile sets the [policyrules.Mode] of each pod address on this client.
 func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
 	entries, err := e.Store.Entries()
 	if err != nil {
@@ -187,6 +186,7 @@ func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
 	have, want, allocations := policyrules.Read(), policyrules.Modes{}, sets.New[any]()
 	for _, entry := range entries {
 		allocations.Insert(entry.Owner.Container)
+		// Keep the current mode until we know the allocation's job. For a pod, also wait for the informers to sync.
 		job, mode := e.jobOf(ctx, entry.Owner.Container), have[entry.Address]
 		if match := podJob.FindStringSubmatch(job); match != nil && synced {
 			mode = e.modeOf(match[1], entry.Address)
