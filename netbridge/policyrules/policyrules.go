@@ -1,6 +1,8 @@
-// Package policyrules writes the nftables table that sends new connections of pods to the policy engine (package
-// policy). The table fails closed: it drops the connections of unknown addresses, and all new connections that need a
-// decision while the engine is down. Established connections always pass.
+// Package policyrules writes the nftables table that enforces NetworkPolicies.
+//
+// The table sends new connections to the policy engine (see netbridge/policy) if they need a check. If the engine is
+// down, these connections are dropped. New connections of unknown pod addresses are always dropped. Established
+// connections always pass.
 package policyrules
 
 import (
@@ -18,8 +20,8 @@ import (
 const (
 	// Table is the name of netbridge's nftables table for NetworkPolicies (family ip).
 	Table = "netbridge-policies"
-	// EngineTable is the name of the nftables table that the library kube-network-policies creates (family inet). We
-	// use [Table] instead (package policy explains why). So we configure the library's table to match no packets.
+	// EngineTable is the name of a second, unused table (family inet). The library kube-network-policies always creates
+	// its own table. We configure that table to match no packets; netbridge/policy explains why.
 	EngineTable = "netbridge-policy-engine"
 	// Queue is the number of the netfilter queue that carries packets to the policy engine.
 	Queue = 8473
@@ -28,11 +30,11 @@ const (
 // Mode is how the table treats new connections from and to an address.
 type Mode string
 
-// The values of Mode. Open and Checked each have an nftables set of addresses. All other addresses are Isolated.
+// The modes. The table has two sets of addresses, "open" and "checked". An address in neither set is isolated.
 const (
-	Isolated Mode = ""        // dropped
-	Open     Mode = "open"    // accepted
-	Checked  Mode = "checked" // accepted if the NetworkPolicies allow them
+	Isolated Mode = ""        // drop new connections
+	Open     Mode = "open"    // accept new connections
+	Checked  Mode = "checked" // accept new connections if the NetworkPolicies allow them
 )
 
 // Modes maps addresses to their modes. An address that is not in the map is [Isolated].
@@ -91,10 +93,10 @@ func Write(bridge string, modes Modes) error {
 	})
 }
 
-// Isolate blocks the connections of a new pod, even if the agent is down.
+// Isolate blocks a new pod's connections until netbridge has looked up the pod's NetworkPolicies.
 //
-// Our nftables table lets only listed addresses pass. So Isolate removes the address from the lists, where a previous
-// pod may have left it. Isolate also creates the table if it is missing, for example after a reboot.
+// A previous pod may have had the same address, so Isolate resets the address to [Isolated]. It also creates the table
+// if it is missing, for example after a reboot.
 func Isolate(bridge string, address netip.Addr) error {
 	if modes := Read(); modes != nil && modes[address] == Isolated {
 		return nil
