@@ -19,9 +19,9 @@ import (
 
 // States of a reservation in Consul. A node reserves address blocks and one overlay address.
 const (
-	// Active marks a reserved address block. It is only for blocks: a reserved overlay address has an empty state.
+	// Active is the state of a reserved block. Reserved overlay addresses have the state "" instead.
 	Active = "active"
-	// Released marks a block or overlay address whose node was removed. Any node can reserve it.
+	// Released means that the owner was removed. Any node can now reserve the block or the overlay address.
 	Released = "released"
 )
 

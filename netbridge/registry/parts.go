@@ -12,14 +12,14 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// Parts is the number of queries per node kind if a [Watcher] splits the list of nodes: 16 for Kubernetes nodes, and
-// another 16 for Nomad clients. Each query watches the nodes whose UUID starts with one hexadecimal digit.
+// Parts is the value of [Watcher.Parts] that splits the list of nodes. The first character of a node's UUID (0-9, a-f)
+// decides which part the node is in.
 const Parts = 16
 
 const hexDigits = "0123456789abcdef"
 
-// CheckParts checks that the name in a node ID starts with 0-9 or a-f, as in "nomad/0b7d3c52". A [Watcher] can split
-// the list of nodes into one query for each of these 16 characters. It would then miss a node with any other name.
+// CheckParts checks that a [Watcher] can find this node when the list of nodes is split into [Parts]. The name after
+// the slash must start with 0-9 or a-f, as in "nomad/0b7d3c52".
 func CheckParts(self fabric.ID) error {
 	name := self.Name()
 	if name == "" || !strings.Contains(hexDigits, name[:1]) {
@@ -72,15 +72,15 @@ func (w *Watcher) merge(ctx context.Context, parts []part, known map[fabric.ID]f
 		}
 	}
 	w.checkRecords(&l)
-	if l.Incomplete == nil && mayMiss(l.Nodes, known) {
+	if l.Incomplete == nil && needsIntactCheck(l.Nodes, known) {
 		l.Incomplete = w.Registry.CheckIntact(ctx)
 	}
 	return l
 }
 
-// mayMiss reports whether a previously known node is missing from the new list. It also returns true if there was
-// no complete list yet (known == nil).
-func mayMiss(nodes, known map[fabric.ID]fabric.Node) bool {
+// needsIntactCheck reports whether a known node is missing from the new list. It also returns true if there has been no
+// complete list yet (known == nil).
+func needsIntactCheck(nodes, known map[fabric.ID]fabric.Node) bool {
 	for id := range known {
 		if _, ok := nodes[id]; !ok {
 			return true

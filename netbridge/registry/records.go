@@ -18,7 +18,7 @@ import (
 // versions 128 (agent/txn_endpoint.go, maxTxnOps).
 const maxTxnOps = 64
 
-// Record is the state of a node at the time of [Registry.Records].
+// Record is a snapshot of one node's data in Consul. [Registry.Records] returns it.
 type Record struct {
 	ID fabric.ID
 	// LastSeen is the time of the last heartbeat, or zero if there was none.

@@ -30,8 +30,7 @@ const (
 	callTimeout = 5 * time.Second
 )
 
-// Registry gives access to the Consul keys of one pod network. Use one for the whole process, because Consul allows
-// only 200 connections from one address.
+// Registry gives access to the Consul keys of one pod network.
 type Registry struct {
 	client *api.Client
 	prefix string
@@ -39,6 +38,8 @@ type Registry struct {
 }
 
 // New returns the registry of the fabric with this name. It does not connect to Consul.
+//
+// Use the same api.Client in the whole process, because Consul allows only 200 connections from one address.
 func New(client *api.Client, name string) *Registry {
 	return &Registry{client: client, prefix: root + name + "/", name: name}
 }
@@ -172,8 +173,8 @@ func (r *Registry) readSentinel(ctx context.Context) (*api.KVPair, error) {
 
 func (r *Registry) errNoSentinel() error { return fmt.Errorf("%s%s is missing", r.prefix, sentinel) }
 
-// list reads all keys in a directory, and returns them by their names relative to the directory. It
-// fails if the answer may be incomplete.
+// list reads all Consul keys with a prefix such as "nodes/". The keys of the returned map do not include the prefix.
+// list fails if the answer may be incomplete.
 func (r *Registry) list(ctx context.Context, dir string) (map[string]*api.KVPair, error) {
 	q, cancel := queryOptions(ctx)
 	defer cancel()

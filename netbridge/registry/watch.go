@@ -44,10 +44,10 @@ type Watcher struct {
 	// Self is the ID of this node. If Consul has no record for this ID, Consul may have lost data. The watcher then
 	// marks the [List] as incomplete.
 	Self fabric.ID
-	// Parts is the number of parts into which the watcher splits the list of nodes:
+	// Parts is the number of parts into which the watcher splits the list of nodes. It must be 1 or 16:
 	//   - 1: Consul sends all records after each change.
-	//   - 16: Consul sends only the changed part. Kubernetes nodes and Nomad clients are split separately, so the
-	//     watcher needs 32 connections.
+	//   - 16: Consul sends only the changed part. This needs 32 connections: 16 for the Kubernetes nodes, and 16 for
+	//     the Nomad clients.
 	Parts int
 	// Handle is called with each new list of nodes, always from the same goroutine.
 	Handle func(List)
@@ -97,8 +97,8 @@ func (w *Watcher) Run(ctx context.Context) {
 			if l.Incomplete == nil {
 				known = l.Nodes
 			} else {
-				// The cause may be a temporary failure of CheckIntact in merge. No query reports the end of such a
-				// failure, so check again after a delay.
+				// The list can be incomplete just because a call of Registry.CheckIntact failed. Retry on a timer,
+				// because no update may arrive to wake this loop.
 				recheck = time.After(recheckInterval)
 			}
 			w.Handle(l)
@@ -171,8 +171,8 @@ func (w *Watcher) query(q *api.QueryOptions, prefix string,
 		}
 	}()
 	q = q.WithContext(ctx)
-	// Only Consul's leader may answer the first query, because a follower could omit new nodes. Later queries have a
-	// WaitIndex: they ask for data newer than the last answer. So a follower may answer them.
+	// Send the first query to Consul's leader, because a follower may not know the newest nodes yet. Later queries can
+	// go to a follower, because consulwatch.Run ignores answers that are older than the previous one.
 	q.AllowStale = q.WaitIndex > 0
 	pairs, meta, err := w.Registry.client.KV().List(w.Registry.prefix+prefix, q)
 	if err != nil && context.Cause(ctx) == consulwatch.ErrRestart {
