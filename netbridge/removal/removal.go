@@ -26,9 +26,10 @@ type Guard[K cmp.Ordered] struct {
 	doubtUntil   time.Time
 }
 
-// Doubt marks the list as unreliable until the given time. During this period, Check delays every removal, even of a
-// single entry. Call Doubt after the list was incomplete or unreadable: the store may have lost its data, and the
-// entries may return one by one.
+// Doubt makes Check suspect data loss until the given time. Check then delays every removal, even of a single entry.
+//
+// Call Doubt after a failed or incomplete read of the entries. Their source, such as Consul, may have lost its data,
+// and the entries may return one by one.
 func (g *Guard[K]) Doubt(until time.Time) {
 	if until.After(g.doubtUntil) {
 		g.doubtUntil = until
