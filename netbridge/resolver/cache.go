@@ -66,8 +66,7 @@ func (c *cache) delayRetry(q question) {
 	}
 }
 
-// ttl returns how long to cache an answer: the lowest TTL of its records. A negative answer is cached only if it has a
-// record, normally the zone's SOA record (RFC 2308, section 5).
+// ttl returns how long to cache an answer: the lowest TTL of its records.
 func ttl(q question, m *dns.Msg) time.Duration {
 	limit, records := maxTTL, m.Answer
 	if isNegative(q, m) {
@@ -81,7 +80,7 @@ func ttl(q question, m *dns.Msg) time.Duration {
 			}
 		}
 		if len(records) == 0 {
-			return 0
+			return 0 // no SOA record gives a TTL (RFC 2308, section 5)
 		}
 	}
 	for _, rr := range records {
@@ -97,7 +96,7 @@ func isNegative(q question, m *dns.Msg) bool {
 	})
 }
 
-// get returns a copy of the cached answer, or nil if there is none. It subtracts the time in the cache from the TTLs.
+// get returns a copy of the cached answer, or nil if there is none. It subtracts the answer's age from the TTLs.
 //   - stale reports whether the answer has expired. Its TTLs are then staleTTL.
 //   - noRetry reports whether the last query failed a moment ago. The caller must then use the expired answer.
 func (c *cache) get(q question) (m *dns.Msg, stale, noRetry bool) {
