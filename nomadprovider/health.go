@@ -20,7 +20,7 @@ import (
 // serveHealth serves /readyz and /metrics until the listener is closed. Callers are not authenticated, so the
 // responses contain no error details.
 func (p *Provider) serveHealth(l net.Listener) {
-	// Any pod can call this endpoint, so limit the requests that it causes in Nomad and Kubernetes.
+	// Check readiness at most once a second. Any pod can call /readyz, and each check queries Nomad and Kubernetes.
 	limit := rate.Sometimes{Interval: time.Second}
 	var ready atomic.Bool
 	check := func() {
