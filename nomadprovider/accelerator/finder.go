@@ -21,7 +21,7 @@ type Finder struct {
 	Clients *node.Clients
 	// Cluster is the ID of the Kubernetes cluster.
 	Cluster string
-	// Pools are the clients to test.
+	// Pools selects the clients on which to test KVM.
 	Pools []Pool
 	Log   hclog.Logger
 }
