@@ -161,8 +161,8 @@ func (a *Agent) pid(ctx context.Context, command string) int {
 	return 0
 }
 
-// readRequest decodes the body of a request. It reads the whole body. Otherwise net/http would not cancel the request's
-// context when the client disconnects.
+// readRequest decodes the JSON body of a request. It must read the whole body: only then does net/http cancel the
+// request's context when the connection closes.
 func readRequest(r *http.Request, into any) error {
 	data, err := io.ReadAll(r.Body)
 	if err == nil {

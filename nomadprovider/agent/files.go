@@ -24,7 +24,7 @@ type writer struct {
 	begin func(context.Context, *agentapi.VM) error
 	// disk returns the path at which to create a disk of the VM.
 	disk func(agentapi.Entry) (path string, err error)
-	// agent returns the path of the socket of the qemu guest agent in the VM.
+	// agent returns the path of a Unix socket on this client. The socket connects to the VM's qemu guest agent.
 	agent func() string
 }
 

@@ -73,8 +73,8 @@ func (a *Agent) read(ctx context.Context, path, container string, o *corev1.PodL
 	o.Follow = o.Follow && container != ""
 	engine, err := filepath.EvalSymlinks(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		// The container has just exited, and Docker has deleted the target of the symbolic link. Before that, the
-		// runtime replaced the link with a hard link to keep the log. A second try finds the hard link.
+		// The container exited during EvalSymlinks: we read the symbolic link, and then Docker deleted its target. By
+		// now, the runtime has replaced the symbolic link with a hard link to the log, so try again.
 		o.Follow = false
 		engine, err = filepath.EvalSymlinks(path)
 	}

@@ -59,8 +59,8 @@ type runs struct {
 // podContainer is what the agent knows about one container of a pod.
 type podContainer struct {
 	agentapi.Run
-	// markedDone is true if this container must no longer delay the start of later containers. nomad-kubelet requests
-	// this if the agent missed the exit of an init container, or if Nomad could not start the container.
+	// markedDone is true if later containers must not wait for this one. nomad-kubelet asks for the mark if the agent
+	// missed the exit of an init container, or if Nomad could not start the container.
 	markedDone bool
 	version    int // incremented at each change
 }
@@ -286,8 +286,7 @@ func (r *runs) mayStartLocked(c *podContainer, allocation string) bool {
 		}
 		return !slices.Contains(c.Rule.Final, *last.Code)
 	}
-	// For the first start, each container in Rule.After must have reached its milestone (Rule.Done). For example, an
-	// init container must have exited with code 0.
+	// The first start waits for all containers in Rule.After. For example, init containers must exit with code 0 first.
 	return !slices.ContainsFunc(c.Rule.After, func(task string) bool {
 		other := r.containers[agentapi.ContainerName(allocation, task)]
 		return other == nil || !other.done()
@@ -397,7 +396,7 @@ func (r *runs) changesSince(sent map[string]int) (out []agentapi.Change, changed
 	return out, r.changed
 }
 
-// serveDone marks a container as done, so that other containers no longer wait for it.
+// serveDone handles a request to stop waiting for a container. The containers that wait for it can then start.
 func (r *runs) serveDone(w http.ResponseWriter, q *http.Request) {
 	name := q.URL.Query().Get(agentapi.ContainerParam)
 	r.update(name, func(c *podContainer) { c.markedDone = true })

@@ -40,8 +40,8 @@ type session struct {
 	// ctx ends when the caller disconnects. PortForward uses this field, because the streaming library does not pass
 	// the request's context to PortForward.
 	ctx context.Context
-	// stdin is true if the caller has asked to send input. A websocket always has an input stream, so the stream alone
-	// does not show this.
+	// stdin is true if the caller wants to send input. We need this flag because a websocket always has an input
+	// stream, even if the caller did not ask for one.
 	stdin   bool
 	network *netdial.Namespace
 }

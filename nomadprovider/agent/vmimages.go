@@ -30,7 +30,7 @@ func (a *Agent) copyImage(ctx context.Context, i *agentapi.Image) (*os.File, err
 	}
 	return a.vms.images.Copy(ctx, id, i.Path, func(path string) (io.ReadCloser, error) {
 		c, err := a.Docker.ContainerCreate(ctx, client.ContainerCreateOptions{
-			// Docker requires a command if the image has none.
+			// Docker needs a command to create a container. This dummy command never runs.
 			Config: &container.Config{Image: id, Cmd: []string{"none"}, Labels: map[string]string{diskLabel: ""}},
 		})
 		if err != nil {

@@ -27,8 +27,7 @@ import (
 )
 
 const (
-	// imageCache is the name of the directory that caches disk images. It has the same parent as Nomad's directory of
-	// allocations.
+	// imageCache is the name of the directory for cached disk images, next to Nomad's allocation directory.
 	imageCache = "nomad-kubelet-images"
 	// persistentDisk is the file name of a VM's disk in a PersistentVolume.
 	persistentDisk = "disk.img"
@@ -54,11 +53,11 @@ type podVM struct {
 
 func (m *podVM) path(name string) string { return filepath.Join(m.dir, name) }
 
-// disk prepares the location of a VM's disk, and returns the path at which to create the disk. In-memory and persistent
-// disks are outside the VM's task directory, so they get a symbolic link there.
+// disk returns the path at which the caller must create a VM's disk. For an in-memory or persistent disk, it also
+// creates a symbolic link in the VM's task directory.
 //
-// finalDir is the pod's in-memory directory. createDir is the same path, or a temporary directory that the caller must
-// later rename to finalDir.
+// An in-memory disk is created in createDir. If finalDir is a different path, the caller must then rename createDir to
+// finalDir.
 func (m *podVM) disk(e agentapi.Entry, createDir, finalDir string) (string, error) {
 	switch {
 	case filepath.IsAbs(e.Disk):
@@ -75,7 +74,7 @@ func (m *podVM) disk(e agentapi.Entry, createDir, finalDir string) (string, erro
 		return m.path(e.Disk), nil
 	}
 	name := filepath.Base(e.Disk)
-	// Link to the final path, so that the link is valid after the caller renames createDir.
+	// The link points into finalDir, because createDir may be temporary.
 	return filepath.Join(createDir, name), vmimage.Link(filepath.Join(finalDir, name), m.path(e.Disk))
 }
 
