@@ -1,7 +1,7 @@
 // Package agentapi defines the API between nomad-kubelet and the agents on Nomad clients.
 //
-// An agent serves HTTP on the streams of a yamux session. The session runs over a call of
-// Nomad's exec API, so an agent needs no port, address or certificate.
+// The API uses HTTP, tunneled through Nomad's exec API. So an agent needs no port, address or certificate. The yamux
+// library lets many HTTP connections share one tunnel.
 package agentapi
 
 import (

@@ -7,8 +7,8 @@ import "encoding/json"
 // the last Volume or Disk entry before it.
 type Entry struct {
 	VM *VM `json:"vm,omitempty"`
-	// Volume is the name of a volume's subdirectory in the pod's directory on the client. The File entries that follow
-	// replace the volume's content atomically.
+	// Volume is the name of a volume's subdirectory in the pod's directory on the client. The volume's files are the
+	// next entries in the request. They replace the old content atomically.
 	Volume string `json:"volume,omitempty"`
 	// Disk is the path of a VM's disk, relative to the VM's task directory. For a disk in a Nomad host volume, the path
 	// is absolute.
@@ -23,10 +23,9 @@ type Entry struct {
 	Image string `json:"image,omitempty"`
 	// SizeMB is the disk's size in MiB. If it is 0, the disk is as large as the image.
 	SizeMB int64 `json:"sizeMB,omitempty"`
-	// Raw is true for the disk of a claim. It has qemu's raw format, and outlives the VM.
+	// Raw is true for the disk of a PersistentVolumeClaim. Such a disk has qemu's raw format, and outlives the VM.
 	Raw bool `json:"raw,omitempty"`
-	// ReadOnly is true for a read-only disk. The agent normally creates a missing disk, but fails instead if both Raw
-	// and ReadOnly are true.
+	// ReadOnly is true for a read-only disk. If a read-only raw disk is missing, the agent returns an error.
 	ReadOnly bool `json:"readOnly,omitempty"`
 	// Label is the label of the disk's ISO 9660 file system. It is empty for other kinds of disks.
 	Label string `json:"label,omitempty"`
@@ -54,9 +53,9 @@ type VM struct {
 	Lifecycle json.RawMessage `json:"lifecycle,omitempty"`
 	// Address is the pod's IP address, or empty if the pod uses the host network.
 	Address string `json:"address,omitempty"`
-	// Command is true if the guest runs the command of the container. The VM ends when that command ends.
+	// Command is true if the pod spec sets `command` or `args`. The VM then runs that command, and ends with it.
 	Command bool `json:"command,omitempty"`
-	// Guest has the network settings of a guest OS that uses the pod's IP address. It is nil for other VMs.
+	// Guest holds the VM's network settings. It is set only if the VM uses the pod's IP address (tap networking).
 	Guest *Guest `json:"guest,omitempty"`
 	// Image is the disk image to fetch, or nil if there is none.
 	Image *Image `json:"image,omitempty"`
@@ -93,7 +92,7 @@ type Image struct {
 // Process holds a container's environment variables and command, for use inside a VM.
 type Process struct {
 	Env []Variable `json:"env,omitempty"`
-	// Words is the command, followed by its arguments. It is empty if there is no command.
+	// Words holds `command` and then `args` from the pod spec. It is empty if the pod sets neither.
 	Words [][]byte `json:"words,omitempty"`
 	Dir   string   `json:"dir,omitempty"`
 	// Message is the path of the file with the command's termination message.
