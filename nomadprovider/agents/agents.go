@@ -288,8 +288,7 @@ func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) (ok b
 		_, err := a.nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{
 			NodeID: client.ID, Meta: map[string]*string{translate.AgentMeta: version},
 		}, (&api.QueryOptions{}).WithContext(ctx))
-		// A failed write sets ok to false, so that the caller retries. But do not retry if the agent is disconnected (c
-		// == nil): the machine is probably down.
+		// Retry a failed write only if the agent is connected. Otherwise, the machine is probably down.
 		ok = ok && (err == nil || c == nil)
 		switch {
 		case err == nil || ctx.Err() != nil:
