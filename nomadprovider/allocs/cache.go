@@ -38,8 +38,7 @@ type Entry struct {
 	Allocs []*api.Allocation
 	// Unplaced is the reason why the last evaluation could not place the job. It is empty after a placement.
 	Unplaced string
-	// Ephemeral has one entry for each ephemeral container's job, by container name. Those entries have no Ephemeral
-	// map of their own.
+	// Ephemeral holds the jobs of the pod's ephemeral containers, by container name.
 	Ephemeral map[string]Entry
 }
 
@@ -197,13 +196,13 @@ func (c *Cache) Registered(uid types.UID, j Job) {
 	})
 }
 
-// deregistered removes a job from the cache if Nomad has purged it. A job that is only stopped stays in the cache.
-// Nomad reports both cases with the same event type. The index argument is that event's Raft index.
+// deregistered handles the event that Nomad sends when a job is stopped or purged. It removes a purged job from the
+// cache, but keeps a stopped job. The last argument is the event's Raft index.
 func (c *Cache) deregistered(k jobKey, index uint64) {
 	c.mu.Lock()
 	e := c.entry(k)
-	// For a stop, Nomad sends the updated job first, so the cached job already has the event's index. For a purge, the
-	// cached job keeps an older index.
+	// The job was purged if the cached job is older than this event. A stopped job is never older, because Nomad sends
+	// the updated job before this event.
 	deleted := e != nil && e.Job.ModifyIndex < index
 	if deleted {
 		c.forget(k)
@@ -324,8 +323,8 @@ func (c *Cache) handleAlloc(ev nomadstream.Event) error {
 	return nil
 }
 
-// These event types mean that a job was stopped or purged (nomad/structs/event.go). The cache looks for them in
-// evaluation events, because some Nomad versions send no job event for a purge.
+// These values of Event.Type mean that a job was stopped or purged (nomad/structs/event.go). The cache reads them from
+// the Evaluation topic, because some Nomad versions do not report a purge on the Job topic.
 const (
 	typeDeregistered      = "JobDeregistered"
 	typeBatchDeregistered = "JobBatchDeregistered"
