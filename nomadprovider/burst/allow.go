@@ -107,9 +107,9 @@ func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) er
 	return nil
 }
 
-// allow writes the given pod's tolerations to the API server, and sets the burst label to "allowed". The patch replaces
-// all tolerations, so it includes the resource version to detect concurrent changes.
+// allow lets a pod burst. It saves the toleration that the caller has added to the pod, and sets the burst label.
 func (c *controller) allow(ctx context.Context, pod *corev1.Pod, n *Node, waited time.Duration) error {
+	// The patch replaces all tolerations. The resource version keeps it from overwriting a concurrent change.
 	patch, err := json.Marshal(map[string]any{
 		"metadata": map[string]any{"resourceVersion": pod.ResourceVersion, "labels": map[string]string{label: allowed}},
 		"spec":     map[string]any{"tolerations": pod.Spec.Tolerations},

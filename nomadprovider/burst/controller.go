@@ -53,7 +53,8 @@ type Options struct {
 	Nomad  *api.Client
 	// Cluster is the ID of the Kubernetes cluster, which is part of each job's ID.
 	Cluster string
-	// Lease names the leader election Lease, which identifies this installation. Pods in its namespace never burst.
+	// Lease is the name of the Lease for leader election. It also identifies this installation. Pods in the Lease's
+	// namespace never burst.
 	Lease types.NamespacedName
 	// Nodes are all virtual nodes of this process, with and without bursting.
 	Nodes    []Node

@@ -23,26 +23,24 @@ import (
 //  2. It waits for the duration in the setting burst.home.settle.
 //  3. It evicts one burst pod. The replacement pod does not tolerate the virtual node, so it runs on a regular node.
 //
-// The placeholder pod stays after the eviction, so that other workloads cannot take the capacity. If the regular nodes
-// are full, the replacement pod preempts the placeholder pod. If they have room, the placeholder pod keeps its capacity
-// for the next move.
+// The placeholder pod stays after the eviction, so that other workloads cannot take the capacity. The replacement pod
+// preempts the placeholder pod only if no regular node has room. Otherwise, the next move reuses the placeholder pod.
 
 const (
 	// renewAfter is the age at which the controller recreates a placeholder pod that is still pending. This avoids the
 	// alert KubePodNotReady, which kube-prometheus raises after 15 minutes.
 	renewAfter = 10 * time.Minute
 	// refusedLimit is how long the controller retries a refused eviction. After that, it deletes the placeholder pod to
-	// free the capacity for other workloads. It tries this workload again after another refusedLimit.
+	// free the capacity. It then waits for the same duration and starts again.
 	refusedLimit = time.Minute
 	// unreadyLimit is how long an eviction waits for the workload's other pods to become ready. After that, the
 	// controller deletes the placeholder pod, so that other workloads can use the capacity.
 	unreadyLimit = 10 * time.Minute
-	// flapWindow is how long the controller watches for a new burst pod after an eviction. Such a pod shows that the
-	// eviction was useless. No pod can burst until the delay in the setting `burst.after` is over, so the controller
-	// adds that delay.
+	// flapWindow is how long the controller watches a workload after an eviction. If the workload bursts again in this
+	// time, the controller pauses its evictions.
 	flapWindow = 10 * time.Minute
-	// firstPause is how long the controller stops evicting a workload's pods after a useless eviction. Each further
-	// pause is twice as long.
+	// firstPause is how long evictions pause if a workload bursts again soon after an eviction. The pause doubles each
+	// time.
 	firstPause = time.Hour
 	// maxPause is the longest time for which a workload's evictions are paused.
 	maxPause = 24 * time.Hour
@@ -53,9 +51,10 @@ const (
 type moveState struct {
 	// evicted is the last evicted pod. The informer's cache may not show the eviction yet.
 	evicted types.UID
-	// newest is the creation time of the workload's newest burst pod, as of the last eviction.
+	// newest is a copy of workload.newest, saved at each eviction. A newer burst pod means that the workload has burst
+	// again.
 	newest time.Time
-	// flapUntil is the time until which a new burst pod counts as a sign that the last eviction was useless.
+	// flapUntil is a deadline, set at each eviction. If the workload bursts again before the deadline, evictions pause.
 	flapUntil   time.Time
 	pause       time.Duration
 	pausedUntil time.Time
@@ -173,15 +172,14 @@ func (s *moveState) flapped(newest, now time.Time) bool {
 	return true
 }
 
-// move evicts one of the workload's burst pods, if that is safe. The caller must first wait until the workload's
-// placeholder pod has been on a regular node long enough (the setting burst.home.settle).
+// move evicts one of the workload's burst pods, if that is safe. Call it only after [controller.reserve] returns true.
 func (c *controller) move(ctx context.Context, w *workload, state *moveState) error {
 	pod := w.movable[0]
 	if slices.ContainsFunc(w.movable, func(p *corev1.Pod) bool { return p.UID == state.evicted }) {
 		return nil // the watch event of the eviction requeues the workload
 	}
-	// Spread or anti-affinity rules can keep the replacement pod off the placeholder pod's node. The replacement might
-	// then have to burst again. So evict a pod with such rules only if bursting is still allowed.
+	// With spread or anti-affinity rules, the replacement pod may be unable to use the reserved capacity. It would then
+	// have to burst again. So do not evict if bursting is no longer allowed.
 	n := c.node(pod.Spec.NodeName)
 	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
 		c.blocked(w, state, refusedLimit)
@@ -206,6 +204,7 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 		return nil
 	}
 	state.evicted, state.newest, state.blockedSince = pod.UID, w.newest, time.Time{}
+	// The replacement pod cannot burst during the burst.after delay, so add that delay to flapWindow.
 	state.flapUntil = time.Now().Add(c.settingsOf(pod).After.Duration + flapWindow)
 	return nil
 }
@@ -222,11 +221,8 @@ func (c *controller) blocked(w *workload, state *moveState, limit time.Duration)
 	c.workloadQueue.Add(w.id)
 }
 
-// complete reports whether the workload is healthy enough for an eviction. All pods must be ready, except the movable
-// burst pods.
-//
-// The workload must also have all its replicas. A missing replica can mean that the last evicted pod has no replacement
-// yet.
+// complete reports whether the workload is healthy enough for an eviction. The pods in w.others must be ready. All
+// replicas must exist, so that the previously evicted pod has its replacement.
 func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 	if slices.ContainsFunc(w.others, unready) {
 		return false, nil
@@ -238,8 +234,8 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		// Normally, all replicas must exist before a pod moves. A pending pod is an exception: the StatefulSet creates
-		// no more pods while one is pending, so the missing replicas would never appear.
+		// If the pod to evict is pending, do not wait for missing replicas. The StatefulSet does not create them while
+		// that pod is pending.
 		replicas := int(*set.Spec.Replicas)
 		return replicas > 1 && (replicas == w.size() || pending(pod)), nil
 	}
@@ -260,7 +256,7 @@ func (c *controller) evict(ctx context.Context, pod *corev1.Pod, reason, message
 		ObjectMeta:    metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name},
 		DeleteOptions: metav1.NewPreconditionDeleteOptions(string(pod.UID)),
 	}
-	// Disable retries. Otherwise, client-go blocks the worker while it waits for the PodDisruptionBudget.
+	// Disable client-go's retries. They would block this worker when a PodDisruptionBudget refuses the eviction.
 	err := c.AsNode[pod.Spec.NodeName].PolicyV1().RESTClient().Post().AbsPath("/api/v1").Namespace(pod.Namespace).
 		Resource("pods").Name(pod.Name).SubResource("eviction").Body(eviction).MaxRetries(0).Do(ctx).Error()
 	if apierrors.IsNotFound(err) {

@@ -81,8 +81,8 @@ func (c *controller) reserve(ctx context.Context, w *workload) (settled bool, er
 		return false, nil
 	}
 	p := w.placeholders[0]
-	// A pending, rejected or evicted placeholder pod holds no capacity. Replace it, but only at the age of renewAfter.
-	// Without this delay, the controller would create pods in a fast loop if a kubelet rejects each one.
+	// A pending, rejected or evicted placeholder pod holds no capacity. Replace it when it is older than renewAfter.
+	// Replacing it at once would cause a fast loop if a kubelet rejects every new pod.
 	holds := p.Spec.NodeName != "" && active(p) && condition(p, corev1.DisruptionTarget).Status != corev1.ConditionTrue
 	left := renewAfter - time.Since(p.CreationTimestamp.Time)
 	if holds {

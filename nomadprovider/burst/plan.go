@@ -57,8 +57,7 @@ func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *
 var errForeignClaim = errors.New("the claim cannot be mounted on Nomad: use the StorageClass nomad-host-volume")
 
 // claim reads a PersistentVolumeClaim and, if the claim is bound, its PersistentVolume. It returns an error if Nomad
-// cannot mount the claim. We cannot leave this check to kube-scheduler, which accepts some unbound claims of
-// unsupported CSI drivers (pkg/scheduler/framework/plugins/volumebinding/binder.go).
+// cannot mount the claim.
 func (c *controller) claim(ctx context.Context, namespace, name string) (claim translate.Claim, err error) {
 	pvc, err := c.Kube.CoreV1().PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
@@ -84,6 +83,8 @@ func (c *controller) claim(ctx context.Context, namespace, name string) (claim t
 	default:
 		return claim, errors.New("the claim is not bound")
 	}
+	// Nomad can mount only volumes of these two drivers. Without this check, kube-scheduler could send a pod with an
+	// unbound claim of another driver to Nomad (pkg/scheduler/framework/plugins/volumebinding/binder.go).
 	if driver != translate.CSIDriverHostVolume && driver != translate.CSIDriverNomad {
 		return claim, errForeignClaim
 	}
@@ -122,8 +123,8 @@ func (c *controller) plan(ctx context.Context, job *api.Job) *refusal {
 	metrics.BurstPlans.Inc()
 	plan, _, err := c.Nomad.Jobs().Plan(job, false, (&api.WriteOptions{Namespace: *job.Namespace}).WithContext(ctx))
 	if err != nil {
-		// Keep err out of the refusal, because err can quote this pod's job. Other pods share the cached refusal, so
-		// their events would leak that text.
+		// The returned message is cached, and can appear in the events of other pods. So only log the error, because it
+		// may quote this pod's job.
 		c.Log.Warn("dry run failed, retrying", "pod", *job.Name, "error", err)
 		return refuseForNow("plan_failed", "the dry run in Nomad failed: see the log of nomad-kubelet")
 	}
