@@ -179,7 +179,7 @@ func (d *Doctor) podNetwork(r *report.Report, where string, c poolClient) {
 	}
 }
 
-// accelerator checks that the client's metadata names the accelerator for VMs.
+// accelerator checks that the client's metadata shows whether VMs use KVM or emulation.
 func (d *Doctor) accelerator(r *report.Report, where string, c poolClient) {
 	const what = checkAccelerator
 	info := c.node.Drivers[translate.DriverQemu]

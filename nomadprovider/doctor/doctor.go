@@ -45,7 +45,7 @@ func (d *Doctor) settings(ctx context.Context, r *report.Report) {
 	}
 }
 
-// The names of the checks that pass only after the installation.
+// These checks can succeed only after nomad-kubelet is installed.
 const (
 	checkAgent       = "nomad-kubelet's agent"
 	checkAccelerator = "VM accelerator"

@@ -20,8 +20,8 @@ type poolClient struct {
 	vn   config.VirtualNode
 }
 
-// virtualNodes checks the Nomad namespace and node pool of each virtual node. It returns their Nomad clients that are
-// not down, without duplicates.
+// virtualNodes checks the Nomad namespace and node pool of each virtual node. It returns each Nomad client of these
+// nodes once, and omits clients that are down.
 func (d *Doctor) virtualNodes(ctx context.Context, r *report.Report) []poolClient {
 	var out []poolClient
 	seen := map[string]bool{}

@@ -149,8 +149,8 @@ func (d *Doctor) tokenValid(ctx context.Context, r *report.Report) bool {
 	return true
 }
 
-// policies checks that the token has the capability alloc-lifecycle, by searching the text of the token's policies. The
-// doctor tests other capabilities with real requests, but such a request would need a running pod here.
+// policies searches the text of the token's policies for the capability alloc-lifecycle. Testing this capability with a
+// real request would need a running pod.
 func (d *Doctor) policies(q *api.QueryOptions, r *report.Report, tok *api.ACLToken) {
 	var rules strings.Builder
 	for _, name := range tok.Policies {

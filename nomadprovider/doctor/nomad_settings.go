@@ -123,8 +123,8 @@ func (s setting) check(r *report.Report, where string, a *agentSelf) {
 		SideEffect: s.sideEffect})
 }
 
-// maxConnections returns limits.http_max_conns_per_client of a client or server, and reports whether it is high enough.
-// 0 means no limit.
+// maxConnections returns Nomad's setting limits.http_max_conns_per_client, and reports whether it allows at least 1000
+// connections. 0 means no limit.
 func maxConnections(a *agentSelf) (string, bool) {
 	n, ok := a.Config.sub("Limits").number("HTTPMaxConnsPerClient")
 	if !ok {
@@ -225,8 +225,8 @@ var serverSettings = []setting{
 	connectionLimit,
 }
 
-// server checks the settings of the Nomad process at the configured address. It skips the other servers, because a load
-// balancer may hide them.
+// server checks the settings of the Nomad server at the configured address. It does not check the other servers,
+// because they may be reachable only through a load balancer.
 func (d *Doctor) server(ctx context.Context, r *report.Report) {
 	q, stop := query(ctx, "")
 	defer stop()
