@@ -89,7 +89,7 @@ func (p *provisioner) ShouldProvision(ctx context.Context, claim *corev1.Persist
 		return true
 	}
 	node, err := p.Kube.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
-	// Accept a claim for a regular node on purpose. Provision then fails, and the user sees the reason in an event.
+	// A claim for a regular node is a mistake. Do not skip it, so that the user gets an event with the error.
 	return err == nil && node.Labels[labelProvidedBy] == ""
 }
 
@@ -154,7 +154,7 @@ func (p *provisioner) choose(ctx context.Context, node *Node, claim *corev1.Pers
 	}), nil
 }
 
-// mountedWith returns the names of all claims that are mounted by the same pods as the given claim.
+// mountedWith finds the pods that mount the given claim, and returns the names of all their claims.
 func (p *provisioner) mountedWith(ctx context.Context, claim *corev1.PersistentVolumeClaim) (map[string]bool, error) {
 	pods, err := p.Kube.CoreV1().Pods(claim.Namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
