@@ -42,8 +42,8 @@ type clientCA interface {
 	Run(ctx context.Context, workers int)
 }
 
-// newClientCA returns the CA that verifies client certificates. If no file is given, it uses the CA that the API server
-// publishes in a ConfigMap. In nearly every cluster, that CA accepts the API server's certificate.
+// newClientCA returns the CA that verifies client certificates. If no file is given, it reads the cluster's client CA
+// from a ConfigMap. In nearly every cluster, the API server's client certificate is signed by this CA.
 func newClientCA(kube kubernetes.Interface, file string) (clientCA, error) {
 	if file != "" {
 		return dynamiccertificates.NewDynamicCAContentFromFile("kubelet-client-ca", file)

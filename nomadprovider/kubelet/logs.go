@@ -94,8 +94,8 @@ func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o co
 	}
 	log, err := s.o.Agents.Log(r.Context(), t.client, agentapi.LogRequest{
 		Name: runtimespec.LogName(t.pod.Namespace, t.pod.Name, string(t.pod.UID), t.container),
-		// While a container waits for a restart, `kubectl logs --previous` shows the run that has just ended, as on a
-		// kubelet. For the agent, this is still the current log, not the previous one.
+		// While a container waits for a restart, --previous means the latest log, as on a kubelet. So ask the agent for
+		// the current log in that case.
 		Previous: o.Previous && (t.status == nil || t.status.State.Waiting == nil),
 		Options:  o,
 	})
