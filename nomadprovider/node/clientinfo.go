@@ -36,7 +36,8 @@ type ClientInfo struct {
 	Agent string
 	// QEMU is true if the client has the qemu driver.
 	QEMU bool
-	// Accelerator is the accelerator for the client's VMs, from [translate.AcceleratorMeta], or empty if unknown.
+	// Accelerator is how the client runs VMs: with KVM or by emulation. It is empty if unknown. See
+	// [translate.AcceleratorMeta].
 	Accelerator string
 	// HostVolumes maps the names of the client's host volumes to their paths.
 	HostVolumes map[string]string

@@ -24,8 +24,8 @@ const (
 	// is reported as unreachable. The stream also ends for harmless reasons, for
 	// example when a server restarts behind a load balancer.
 	streamGrace = 3 * time.Second
-	// infoWorkers limits the concurrent calls for the details of clients. By
-	// default, Nomad allows 100 connections from one address.
+	// infoWorkers limits the parallel Nomad API requests in [Clients.readInfos]. By default, Nomad allows 100
+	// connections from one address.
 	infoWorkers = 8
 )
 

@@ -11,7 +11,8 @@
 // after the configured delay UnreachableAfter. The delay protects the pods: they keep running while Nomad's servers are
 // unreachable, but Kubernetes would evict them from a NotReady node.
 //
-// The Node's capacity is the sum of the ready and eligible clients of the pool. Nomad measures CPU in MHz. The package
-// converts MHz to cores at one rate: the highest MHz per core among the clients. The CPU requests of pods are converted
-// back to MHz at the same rate, from [Node.Profile]. So Kubernetes never schedules more CPU than the clients have.
+// The Node's capacity is the sum of the ready and eligible clients of the pool.
+//
+// Nomad measures CPU in MHz, and Kubernetes in cores. One core counts as the MHz of the pool's fastest core. The Node's
+// capacity and the pods' CPU requests use the same rate, so Kubernetes never schedules more MHz than the pool has.
 package node

@@ -32,7 +32,8 @@ const (
 	refreshInterval = 10 * time.Second
 	// serverPollInterval limits how often the version and settings of Nomad's servers are read.
 	serverPollInterval = 5 * time.Minute
-	// poolPollInterval is how often nomad-kubelet checks whether an empty node pool still exists.
+	// poolPollInterval is how often to ask Nomad whether the node pool exists. Only a pool without clients needs this
+	// check.
 	poolPollInterval = 30 * time.Second
 )
 
@@ -149,8 +150,7 @@ func (n *Node) Allocatable() corev1.ResourceList {
 	return n.sum.allocatable.DeepCopy()
 }
 
-// Profile returns the current properties of this node that the translation of
-// pods depends on.
+// Profile returns the node's current properties, for translating pods into jobs.
 func (n *Node) Profile() translate.NodeProfile {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -267,8 +267,8 @@ func (n *Node) recordEventLocked(f fault) {
 	n.reportedFault = f.reason
 }
 
-// poll reads the server version, the scheduler's settings and whether the pool exists, each at most once per poll
-// interval. Nomad's stream of node events does not contain this data.
+// poll reads the data that Nomad's node events do not contain; see [Node.pollServers] and [Node.pollPool]. It limits
+// its own request rate, so it can be called often.
 func (n *Node) poll(ctx context.Context) {
 	if ok, _, _ := n.o.Clients.Healthy(); !ok {
 		return

@@ -135,9 +135,8 @@ func (n *Node) loop(ctx context.Context, stop context.CancelCauseFunc, registere
 	}
 }
 
-// publish builds the Node and queues it for Virtual Kubelet. It queues nothing if both the last queued Node and the
-// Node in the API server are up to date. It returns the delay until publish must be called again, or 0 if no further
-// call is needed.
+// publish builds the Node and, if an update is needed, queues it for Virtual Kubelet. It returns how soon to call
+// publish again, or 0 if there is no need.
 func (n *Node) publish(lister corelisters.NodeLister) time.Duration {
 	node, recheck := n.build()
 	present, err := lister.Get(n.Name())
