@@ -1,13 +1,14 @@
 // Package podlogs stores container logs on a Nomad client. It uses the same paths as a kubelet:
 // /var/log/pods/NAMESPACE_NAME_UID/CONTAINER/RUN.log, where RUN is the container's restart count.
 //
-// The runtime creates the logs of containers, but not of VMs. The agent reads and deletes both kinds.
+// The runtime creates the logs of containers, and the agent creates the logs of VMs. The agent reads and deletes all
+// logs.
 //
 // While a container runs, RUN.log is a symbolic link to Docker's log file. Docker deletes that file together with the
 // container. To keep the log, [End] first replaces the symbolic link with a hard link.
 //
-// Hard links cannot cross file systems. So a Docker pod has its log directory in Docker's data-root, and /var/log/pods
-// only links to that directory.
+// Hard links cannot cross file systems. So container logs are stored in Docker's data-root, and /var/log/pods only
+// links to them.
 package podlogs
 
 import (
