@@ -54,9 +54,8 @@ type Run struct {
 	Next time.Time `json:"next,omitzero"`
 	// WaitingID is the Docker ID of a container that waits for the agent's permission to start, or empty.
 	WaitingID string `json:"waits,omitempty"`
-	// Placeholder is the container's Docker ID while the container runs the placeholder process. Otherwise it is empty.
-	// A VM has no placeholder process: qemu itself waits until the VM may start. During that wait, the field identifies
-	// the qemu process.
+	// Placeholder is set only while a placeholder runs instead of the real program. For a container, it is the Docker
+	// ID. For a VM, the placeholder is the waiting qemu process, and the value is an opaque ID.
 	Placeholder string `json:"standIn,omitempty"`
 }
 
