@@ -230,10 +230,10 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 	}), nil
 }
 
-// cloneShared keeps mountPropagation Bidirectional working. [unshareMounts] stops mount propagation to the client, but
-// does not affect mounts that were cloned earlier. So cloneShared clones the mount of each Bidirectional volume.
+// cloneShared clones the mounts of volumes with mountPropagation Bidirectional. Call it before [unshareMounts], which
+// stops mount propagation to the host. The clones keep their propagation.
 //
-// Call cloneShared, unshareMounts and attachAll in this order. attachAll replaces the mounts' sources with the clones.
+// After unshareMounts, call the returned function. It makes the clones the sources of these mounts.
 func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
 	trees := map[int]int{}
 	for i, m := range mounts {

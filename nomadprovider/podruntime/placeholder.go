@@ -56,6 +56,6 @@ func (c *call) createPlaceholder(name string, spec, process object, mounts []mou
 		c.writeMetadata(metadata{Name: name, Placeholder: true}))
 }
 
-// endCommand is the argument that makes this program exit at once, with the exit code of a failed start. See
-// [call.replaceFailed].
+// endCommand is the argument that makes this program exit with code 128. [call.replaceFailed] uses it to report that a
+// container could not start.
 const endCommand = "end"

@@ -81,16 +81,16 @@ func (p *pod) share(spec object) error {
 
 const devShm = "/dev/shm"
 
-// mount makes a directory from the pod's sandbox visible at the path `at`. The callback `find` must open that
-// directory. It runs in the sandbox's mount namespace.
-func (p *pod) mount(at string, find func() (dir int, err error)) error {
+// mount mounts a directory of the pod's sandbox at the given path. The openSource callback runs in the sandbox's mount
+// namespace, and must open the source directory.
+func (p *pod) mount(at string, openSource func() (dir int, err error)) error {
 	dir, err := os.Getwd() // entering a mount namespace changes the working directory
 	if err != nil {
 		return err
 	}
 	tree := -1
 	err = within(filepath.Join(p.proc, "ns/mnt"), "mnt", unix.CLONE_NEWNS, func() error {
-		found, err := find()
+		found, err := openSource()
 		if err != nil {
 			return err
 		}

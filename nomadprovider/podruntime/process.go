@@ -41,8 +41,8 @@ func hasGPU(process object, want *runtimespec.Container) bool {
 	if want != nil {
 		return want.GPU
 	}
-	// The container has no K8S_RUNTIME variable, so it is not part of a pod. Look for GPU IDs in
-	// NVIDIA_VISIBLE_DEVICES. Ignore the value "all", because many images set it themselves.
+	// Containers that are not part of a pod can also use this runtime. For them, look for GPU IDs in
+	// NVIDIA_VISIBLE_DEVICES. Ignore the value "all", because many images set it by default.
 	var env []string
 	_ = process.get("env", &env) // cannot fail: this value was decoded before
 	return slices.ContainsFunc(env, func(v string) bool {
@@ -70,8 +70,8 @@ func wanted(process object) (*runtimespec.Container, error) {
 	return nil, nil
 }
 
-// edit sets the environment and the group of a process as the pod spec requires. For the main process of a container,
-// edit also enforces runAsNonRoot and replaces [runtimespec.PodAddress] in the command line with the pod's IP address.
+// edit applies the pod's environment variables and runAsGroup to a process. For a container's main process, it also
+// enforces runAsNonRoot, and replaces [runtimespec.PodAddress] in the arguments with the pod's IP address.
 func edit(process object, want *runtimespec.Container, address string, first bool) error {
 	var env, args []string
 	user := object{}

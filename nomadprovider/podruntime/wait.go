@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// maxWait is the longest time that the runtime blocks runc's create command. The limit is short, because Docker
-	// cannot remove images while the command runs.
+	// maxWait is how long the runtime may delay "runc create". Keep it short: the delay also blocks other work in
+	// Docker, such as removing images.
 	maxWait = 5 * time.Second
 	// restartTime is how long Nomad needs to restart a container, plus a margin. The placeholder process exits early by
 	// this amount, so that the real container starts on time.
@@ -87,7 +87,7 @@ func taskDir(mounts []mount) string {
 	return ""
 }
 
-// waitCommand is the argument that makes this program only sleep. See createPlaceholder.
+// waitCommand is the argument that runs this program as the placeholder process. See [call.createPlaceholder].
 const waitCommand = "wait"
 
 // wait sleeps until a signal arrives or a deadline passes, and then exits the process. The deadline is in Unix
