@@ -18,7 +18,7 @@ import (
 //   - A container could replace the disk with another file, which qemu would open as root on the client.
 //
 // The controller must enforce this rule itself. In Kubernetes, ReadWriteOnce allows several pods on one node. Nomad's
-// access modes do not help either: Nomad already treats a volume as free while its pod is terminating.
+// access modes do not help either: Nomad frees a volume too early, while its pod is still terminating.
 
 // claimUse is how a pod uses its claims.
 type claimUse struct {
@@ -44,9 +44,10 @@ func (c *Controller) claimUseOf(pod *corev1.Pod) claimUse {
 	return u
 }
 
-// useClaims reserves the pod's claims until [Controller.releaseClaims] is called, and returns "". If there is a
-// conflict, it reserves nothing and returns why the pod must wait. Two pods conflict if they use the same claim, at
-// least one is a VM, and at least one writes.
+// useClaims reserves the pod's claims and returns "". If a claim is not free, it reserves nothing and returns why the
+// pod must wait. A VM can share a claim with another pod only if both use it read-only.
+//
+// Call [Controller.releaseClaims] to free the claims.
 func (c *Controller) useClaims(pod *corev1.Pod) (reason string) {
 	own := c.claimUseOf(pod)
 	if len(own.readOnly) == 0 {

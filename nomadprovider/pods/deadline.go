@@ -57,7 +57,7 @@ func (c *Controller) failExpired(ctx context.Context, p *pass) error {
 	return c.fail(ctx, p, "DeadlineExceeded", "Pod was active on the node longer than the specified deadline")
 }
 
-// lastEnd returns when the last container ended, or zero if no container has ended. It ignores sidecars.
+// lastEnd returns the time of the most recent container exit, or zero if there is none. It ignores sidecars.
 func lastEnd(pod *corev1.Pod, s *corev1.PodStatus) (end time.Time) {
 	for _, st := range slices.Concat(s.InitContainerStatuses, s.ContainerStatuses) {
 		sidecar := slices.ContainsFunc(pod.Spec.InitContainers, func(ct corev1.Container) bool {

@@ -183,8 +183,8 @@ func (c *Controller) purge(ctx context.Context, entry allocs.Entry) error {
 	return nil
 }
 
-// collect makes the client delete an allocation now. Otherwise the files stay until Nomad's garbage collection, which
-// can be hours later.
+// collect asks the Nomad client to delete an allocation's files now. Nomad's own garbage collection can come hours
+// later.
 func (c *Controller) collect(ctx context.Context, job allocs.Job, a *api.Allocation) {
 	ctx, cancel := context.WithTimeout(ctx, collectTimeout)
 	defer cancel()

@@ -10,9 +10,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// reportDone unblocks containers that wait for an earlier container of the pod: it tells the agent that the earlier
-// container is done. The agent normally sees this itself. It needs the report in two cases: it has missed the exit of
-// an init container, or Nomad could not start the earlier container.
+// reportDone tells the agent that a container is done, so that the pod's next container can start. The agent needs this
+// help in only two cases:
+//   - The agent has missed the exit of an init container.
+//   - Nomad could not start a container.
 func (c *Controller) reportDone(ctx context.Context, p *pass) error {
 	if p.alloc == nil || p.alloc.ClientTerminalStatus() || p.driver != translate.DriverDocker {
 		return nil

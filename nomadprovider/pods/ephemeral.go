@@ -18,7 +18,7 @@ import (
 // Each ephemeral container has its own job. The controller handles the job as follows:
 //   - It registers the job when at least one container of the pod has started. If targetContainerName is set, the
 //     target container must be running.
-//   - It replaces the job after a back-off if the container fails to start. A container that has run never runs again.
+//   - It replaces the job after a back-off if the container fails to start. It never restarts a container that exits.
 //   - It stops the job when the pod ends.
 //   - It keeps the stopped job until the pod is deleted, because purging a job deletes its logs.
 

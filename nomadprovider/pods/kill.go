@@ -20,7 +20,7 @@ import (
 func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.Time) (time.Duration, error) {
 	left := deadline.Sub(c.Clock.Now())
 	if p.entry.Job.Stopped || left <= 0 || !c.endedByAgent(p) {
-		// The usual case: Nomad stops the main containers first, and then the sidecar, if any.
+		// The usual case: the pod has no preStop hook and at most one sidecar. Nomad stops the sidecar last.
 		if err := c.stopJob(ctx, p.entry.Job); err != nil {
 			return 0, err
 		}

@@ -16,11 +16,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// Size limits for a termination message that is taken from the container's log. They are the kubelet's limits
-// (pkg/kubelet/container/runtime.go, MaxContainerTerminationMessageLog...).
+// The kubelet's limits for a termination message that comes from the container's log
+// (pkg/kubelet/container/runtime.go).
 const (
-	messageLogBytes = 2048
-	messageLogLines = 80
+	messageLogBytes = 2048 // MaxContainerTerminationMessageLogLength
+	messageLogLines = 80   // MaxContainerTerminationMessageLogLines
 )
 
 // messageTimeout limits the wait for a container's termination message, or for the exit code of a VM's command. The

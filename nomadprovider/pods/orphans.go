@@ -18,8 +18,8 @@ import (
 //   - The API server has lost data: it is new, or was restored from an old backup.
 //
 // The controller deletes an orphan after the API server confirms that the pod does not exist. If there are many
-// orphans, the controller first logs an error and waits (setting orphanGuard). An administrator can then save the jobs
-// by stopping nomad-kubelet and restoring the data.
+// orphans, the controller first logs an error and waits (setting orphanGuard). This gives an administrator time to stop
+// nomad-kubelet and restore the data.
 
 // fewOrphans is the largest number of orphans that the controller deletes without a delay. See guardOrphans for a
 // second rule that applies if all jobs are orphans.

@@ -29,8 +29,7 @@ func (r retry) withFailure(alloc string, now time.Time) retry {
 	if r.alloc == alloc {
 		return r
 	}
-	// Wait 10 s after the first failure, like the kubelet after a failed image pull. Add 2 because r.failures does not
-	// include this failure yet, and because Backoff(1) means no delay.
+	// The first failure uses Backoff(2), which is 10 s. A kubelet waits equally long after a failed image pull.
 	delay := podruns.Backoff(r.failures + 2)
 	return retry{alloc: alloc, failures: r.failures + 1, at: now.Add(delay)}
 }
@@ -58,8 +57,8 @@ func (c *Controller) recreateJob(ctx context.Context, p *pass) (time.Duration, e
 	var r retry
 	c.withState(p.pod.UID, func(s *podState) {
 		delete(c.starting, p.pod.UID)
-		s.recreation = s.recreation.withFailure(p.alloc.ID, c.Clock.Now())
-		r = s.recreation
+		s.jobRetry = s.jobRetry.withFailure(p.alloc.ID, c.Clock.Now())
+		r = s.jobRetry
 	})
 	left := r.at.Sub(c.Clock.Now())
 	ended := len(live(p.entry)) == 0

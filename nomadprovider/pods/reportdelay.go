@@ -61,8 +61,10 @@ func (c *Controller) imageDelay(p *pass) (left time.Duration) {
 // exitTimeout limits the wait for Nomad's report that a container has exited.
 const exitTimeout = 3 * time.Second
 
-// exitDelay returns the maximum time to delay a status update. The update waits if the agent has seen an exit that
-// Nomad has not reported yet. Without the delay, an init container and the next container could both appear as running.
+// exitDelay returns how long a status update should wait for Nomad to report a container's exit.
+//
+// The agent can report the start of a container before Nomad reports the exit of the init container. Without the wait,
+// the status would show both as running.
 func (c *Controller) exitDelay(p *pass) (left time.Duration) {
 	if p.alloc == nil {
 		return 0

@@ -106,7 +106,7 @@ func jobRejected(err error) bool {
 func (c *Controller) recordApproximations(pod *corev1.Pod, id string, notes []translate.Note) {
 	var parts []string
 	for _, n := range notes {
-		// A common note applies to all pods of a virtual node or RuntimeClass. It would cause an event for each pod.
+		// Skip notes that apply to all pods of a virtual node or RuntimeClass. Otherwise every pod would get an event.
 		if !n.Common {
 			parts = append(parts, n.Field+": "+n.Message)
 		}

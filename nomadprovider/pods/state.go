@@ -32,8 +32,8 @@ type podState struct {
 	// metrics have counted the pod's rejection.
 	restarts int32
 	rejected bool
-	// recreation is the back-off for replacing a job that failed to start; see recreate.go.
-	recreation retry
+	// jobRetry is the back-off for replacing a job that failed to start; see recreate.go.
+	jobRetry retry
 	// endBy is when to kill the containers that still run, such as sidecars. It is zero until the main containers have
 	// ended or activeDeadlineSeconds has expired.
 	endBy time.Time
@@ -46,7 +46,7 @@ type podState struct {
 
 	// startFailures counts the failed attempts to start each container, by task name.
 	startFailures map[string]uint64
-	// done has the tasks for which reportDone has already called the agent.
+	// done is the set of tasks that were reported to the agent as finished or failed; see [Controller.reportDone].
 	done map[string]bool
 	// messages has the latest termination message of each container, by task name.
 	messages map[string]translate.Message

@@ -16,9 +16,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// While a container waits to start, a placeholder runs instead: a sleeping process, or a qemu that has not started its
-// VM. During this time, Nomad reports the task as running. So the controller asks the agent when a container really
-// starts. For exits, it relies on Nomad, because Nomad decides whether a task restarts.
+// Nomad reports a task as running even while only its placeholder runs. (For a VM, the placeholder is a waiting qemu
+// process.) So the controller learns about starts from the agent. Exits still come from Nomad, because Nomad decides
+// whether a task restarts.
 
 // withActualStates returns a copy of the entry in which Nomad's task states are corrected with the agent's reports.
 // `known` is false while the agent's report for an active allocation is missing.
@@ -49,8 +49,8 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 	return entry, known
 }
 
-// beforeFirstReport completes a new allocation, because the Nomad client can take a second to send its first report.
-// It returns a copy with pending task states and with the IP address from the agent.
+// beforeFirstReport returns a copy of a new allocation with "pending" task states and the IP address from the agent.
+// This saves time: the Nomad client can take a second to send its first report.
 //
 // If the pod has init containers, the allocation stays unchanged: the status of such a pod needs Nomad's exit events.
 func (c *Controller) beforeFirstReport(pod *corev1.Pod, a *api.Allocation) *api.Allocation {
@@ -124,8 +124,8 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	case ts.State == "running" && (ended || run.Placeholder != ""):
 		ts.State = "pending"
 	case ts.State == "pending" && (run.Running() || unreported) && !ended:
-		// The agent has seen the container start. Show the container as running until Nomad reports an exit, even if
-		// the container has already exited.
+		// Nomad is behind: the agent has already seen the start. If the agent has also seen an exit, ignore it until
+		// Nomad reports it, because Nomad decides whether the task restarts.
 		ts.State = "running"
 	}
 	ts.StartedAt = run.Started

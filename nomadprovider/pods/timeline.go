@@ -85,8 +85,8 @@ func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
 		c.trace(t, cmp.Or(status.Reason, string(status.Phase)))
 		return
 	}
-	// The step "image" includes failed image pulls. After such failures, the controller replaces the pod's job. So add
-	// the duration of the successful pull to the start of the last attempt.
+	// Estimate when the images were ready: the start of the last attempt plus its pull time. There can be several
+	// attempts, because the controller replaces the pod's job after a failed pull.
 	attempt := t.at[podPlaced]
 	c.withState(p.pod.UID, func(s *podState) {
 		if s.registeredAt.After(attempt) {
@@ -111,8 +111,8 @@ func hasRun(s corev1.ContainerStatus) bool {
 
 // pullDuration estimates how long the image pulls took. It returns 0 if there were none.
 //
-// Nomad reports when a pull begins, but not when it ends. So the estimate runs from the first pull to the first start
-// of a container that needed a pull. The Nomad client's clock provides both timestamps.
+// Nomad does not report when a pull ends, so the container's start time is used instead. All timestamps come from the
+// Nomad client's clock.
 func pullDuration(alloc *api.Allocation) time.Duration {
 	var begin, end time.Time
 	for _, task := range alloc.TaskStates {
