@@ -68,8 +68,8 @@ func Relay() error {
 	path, out := l.Addr().String(), os.NewFile(4, "input")
 	go func() {
 		for {
-			// Wait until the container has exited. The container is the pipe's only reader, so its exit makes Poll
-			// report an error.
+			// Wait until the container exits. Descriptor 4 is the pipe to the container's standard input. Poll returns
+			// when this pipe has no reader left.
 			if n, err := unix.Poll([]unix.PollFd{{Fd: 4}}, -1); n > 0 || err != nil && !errors.Is(err, unix.EINTR) {
 				_ = os.Remove(path) // already removed if a client has connected
 				os.Exit(0)
