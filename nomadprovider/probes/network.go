@@ -35,11 +35,12 @@ type Network struct {
 // Dial opens a connection, like [net.Dialer.DialContext].
 type Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
-// Direct opens a connection in the calling thread's network namespace. Closed connections stay in the TIME-WAIT state
-// for at most a second, as in the kubelet (pkg/probe/dialer_others.go).
+// Direct opens a connection in the calling thread's network namespace.
 func Direct(ctx context.Context, network, address string) (net.Conn, error) {
 	d := &net.Dialer{
 		FallbackDelay: -1, // no parallel dials: other goroutines would not run in this network namespace
+		// Shorten the TIME-WAIT state of closed connections to one second, as the kubelet does
+		// (pkg/probe/dialer_others.go).
 		Control: func(_, _ string, c syscall.RawConn) error {
 			var err error
 			return errors.Join(c.Control(func(fd uintptr) {

@@ -7,8 +7,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
-// maxTries is the maximum number of calls to a [Prober] that keeps returning errors (pkg/kubelet/prober/prober.go,
-// maxProbeRetries).
+// maxTries limits the calls to a [Prober] in one attempt (pkg/kubelet/prober/prober.go, maxProbeRetries).
 const maxTries = 3
 
 // Run repeats a probe, and reports each attempt. It returns when ctx ends. It also returns when a startup probe
@@ -26,8 +25,9 @@ func Run(ctx context.Context, prober Prober, p Probe, report func(Report)) {
 	}
 }
 
-// worker holds the state of one call of Run. It keeps the probe's current result in the field Probe.Known.
+// worker holds the state of one call of Run.
 type worker struct {
+	// The worker updates Probe.Known whenever the probe's result changes.
 	Probe
 	prober Prober
 	report func(Report)
@@ -63,9 +63,7 @@ func (w *worker) readyEarly(ctx context.Context) bool {
 	return false
 }
 
-// first returns the time of the first attempt: the end of the initial delay, or now if the delay is over. The
-// exception is a probe that already had a result before the agent restarted. Such a probe keeps its old schedule, so
-// that a restarted agent does not probe all containers at once.
+// first returns the time of the first attempt.
 func (w *worker) first() time.Time {
 	now, due := time.Now(), w.StartedAt
 	if due.After(now) {
@@ -78,6 +76,8 @@ func (w *worker) first() time.Time {
 	if w.Known == nil {
 		return now
 	}
+	// The probe already has a result, so the agent has restarted. Wait until the current period ends. Otherwise the
+	// agent would probe all containers at once.
 	late := now.Sub(due) % w.period()
 	return now.Add(w.period() - late)
 }
@@ -92,7 +92,7 @@ func (w *worker) next(due time.Time) time.Time {
 	return due
 }
 
-// try runs the probe once. If the probe cannot be run at all, it retries up to maxTries times in total.
+// try makes one attempt. It calls the prober again after an error, and makes at most maxTries calls.
 func (w *worker) try(ctx context.Context) Report {
 	r, begin := Report{Attempt: Attempt{Container: w.Container, Kind: w.Kind}}, time.Now()
 	var err error
