@@ -8,8 +8,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// setStorage stores the new version of a PersistentVolumeClaim or PersistentVolume, and reports whether the change
-// affects pods. Any other value of x, including nil, clears obj.claim and obj.volume.
+// setStorage stores x if x is a PersistentVolumeClaim or a PersistentVolume. Otherwise it clears obj.claim and
+// obj.volume. It reports whether the change affects pods.
 func (obj *object) setStorage(x any) (changed bool) {
 	c, _ := x.(*corev1.PersistentVolumeClaim)
 	v, _ := x.(*corev1.PersistentVolume)

@@ -17,10 +17,11 @@ import (
 // Tokens maps a [translate.Item.Key] to a service account token. It holds the tokens that one pod gets as files.
 type Tokens map[string]string
 
-// Files encodes a pod's files for the agent, as a list of [agentapi.Entry] in JSON. The argument `old` has the service
-// account tokens from the previous call. Files reuses each token until it needs a refresh. The result `next` is the
-// time until the next refresh, or 0 if the pod has no tokens. If a required object or key does not exist, Files returns
-// a [translate.MissingError].
+// Files encodes the files of a pod for the agent, as a list of [agentapi.Entry] in JSON. It returns a
+// [translate.MissingError] if a required object or key does not exist.
+//
+// Pass the tokens from the previous call as `old`. They are reused until they need a refresh. `next` is the time until
+// the next refresh, or 0 if the pod has no tokens.
 func (w *Writer) Files(ctx context.Context, pod *corev1.Pod, f *translate.Files, old Tokens) (
 	list []byte, tokens Tokens, next time.Duration, err error) {
 	values := map[string][]byte{}

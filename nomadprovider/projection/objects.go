@@ -40,7 +40,7 @@ type ref struct {
 	node, namespace, name string
 }
 
-// refOf returns a pod's reference to an object.
+// refOf returns the key in Objects.watched for an object that the pod uses, such as a Secret.
 func refOf(pod *corev1.Pod, k kind, name string) ref {
 	if k == volume {
 		return ref{k, pod.Spec.NodeName, "", name}
@@ -183,7 +183,8 @@ func (o *Objects) start(ctx context.Context, r ref) *object {
 	})
 	go informer.RunWithContext(ctx)
 	go func() {
-		// Wait for the handler. The informer may report that it is synced before the handler has called o.set.
+		// Wait until the handler has processed the initial list. informer.HasSynced is not enough: it can be true
+		// before the handler has called o.set.
 		if cache.WaitForCacheSync(ctx.Done(), handler.HasSynced) {
 			o.update(obj, func() (changed bool) { changed, obj.synced = !obj.synced, true; return changed })
 		}

@@ -20,8 +20,8 @@ type dockerAuth struct {
 	Auth     string `json:"auth"`
 }
 
-// registry resolves a [translate.RegistryRef] with the pod's pull secrets. It returns "" if no secret matches, because
-// the image may be public.
+// registry returns the user name or the password for an image, from the pod's pull secrets. If no secret matches, it
+// returns "" and no error, because the image may be public.
 func (w *Writer) registry(pod *corev1.Pod, r *translate.RegistryRef) (string, error) {
 	for _, name := range r.Secrets {
 		auths, err := w.auths(refOf(pod, secret, name))
@@ -66,8 +66,8 @@ func (w *Writer) auths(at ref) (map[string]dockerAuth, error) {
 	return auths, nil
 }
 
-// match returns the credentials whose key is the longest prefix of the image name. The kubelet does the same
-// (pkg/credentialprovider/keyring.go), but also supports globs.
+// match returns the credentials for an image. The longest matching map key wins: "example.com/team" wins over
+// "example.com". Unlike the kubelet (pkg/credentialprovider/keyring.go), it does not support globs.
 func match(auths map[string]dockerAuth, image string) (dockerAuth, bool) {
 	host, rest, ok := strings.Cut(image, "/")
 	switch {

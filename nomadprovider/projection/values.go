@@ -28,7 +28,8 @@ func (e *TooLargeError) Error() string {
 		"use fewer keys, or mount them as files", e.Bytes, maxVariableBytes)
 }
 
-// Writer writes the Nomad Variables of pods, and encodes their files. Nothing else writes these Variables.
+// Writer prepares ConfigMap data, Secret data and tokens for pods. It writes environment values to Nomad Variables,
+// and encodes files for the agent. Nothing else writes these Variables.
 type Writer struct {
 	objects *Objects
 	clock   clock.Clock
@@ -39,11 +40,11 @@ func NewWriter(objects *Objects, c clock.Clock) *Writer {
 	return &Writer{objects: objects, clock: c}
 }
 
-// Mode tells [Writer.Sync] the state of the job's Variable, and of the pod's ConfigMaps and Secrets.
+// Mode controls how [Writer.Sync] treats the old values in a job's Nomad Variable.
 type Mode int
 
 const (
-	// Fresh means that the job is new, so there are no old values to read. A missing required key is an error.
+	// Fresh is for a new job. Sync does not read the Nomad Variable, and fails if a required key is missing.
 	Fresh Mode = iota
 	// Complete means that no required object or key is missing.
 	Complete
@@ -52,8 +53,8 @@ const (
 	Partial
 )
 
-// Sync writes the Variable of the pod's job if its content has changed. It returns the time until a token must be
-// refreshed, or 0 if there are no tokens.
+// Sync stores the values of the items in the job's Nomad Variable, if they have changed. It returns the time until a
+// token must be refreshed, or 0 if there are no tokens.
 func (w *Writer) Sync(ctx context.Context, nomad *api.Client, namespace, jobID string, pod *corev1.Pod,
 	items []translate.Item, mode Mode) (time.Duration, error) {
 	if len(items) == 0 {
@@ -115,8 +116,8 @@ func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.
 
 // missing reports whether an item refers to a ConfigMap or Secret that does not exist.
 //
-// Do not check Item.Optional here. Package translate sets that field for every key from envFrom, even if the pod
-// requires the ConfigMap or Secret.
+// Do not skip optional items. Every item from envFrom is marked optional, even if the pod requires the ConfigMap or
+// Secret.
 func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	switch {
 	case it.ConfigMap != nil:
