@@ -113,7 +113,7 @@ func (c cadvisorMetrics) machineTotals(m metrics, s *snapshot) {
 		cpus += h.CPUs
 		memory += h.Memory
 	}
-	// The labels boot_id, machine_id and system_uuid. The Node's status also uses the node's name for these three IDs.
+	// Use the node's name as boot_id, machine_id and system_uuid. The Node's status does the same.
 	ids := []string{c.g.o.Node, c.g.o.Node, c.g.o.Node}
 	m.to <- prometheus.MustNewConstMetric(machineCores, prometheus.GaugeValue, float64(cpus), ids...)
 	m.to <- prometheus.MustNewConstMetric(machineMemory, prometheus.GaugeValue, float64(memory), ids...)

@@ -100,8 +100,7 @@ type hostRecord struct {
 // stale reports whether a value is too old to report.
 func stale(read, now time.Time) bool { return read.IsZero() || now.Sub(read) > Keep }
 
-// A part remembers how many CPU nanoseconds one container has already added to its pod's [total]. For a Nomad client,
-// it does the same with the node's total.
+// part holds the nanoseconds that one CPU counter has already added to a [total].
 type part struct{ counted uint64 }
 
 // total is the sum of several CPU counters. It never decreases, even if one of the counters disappears.
@@ -150,7 +149,7 @@ type nodeUsage struct {
 	machines []agentapi.Machine
 }
 
-// cpuUsage is a CPU counter.
+// cpuUsage is the CPU time that a container, pod or node has used so far, and the current rate.
 type cpuUsage struct {
 	at          time.Time
 	nanoseconds uint64

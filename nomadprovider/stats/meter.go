@@ -26,15 +26,15 @@ type meter struct {
 	cores *float64
 }
 
-// add updates the meter's total and rate with a reading. It ignores a reading that is not newer than the last one. If
-// the container's start time is zero, the CPU time before the first reading is not counted.
+// add updates the meter's total and rate with a reading. It ignores a reading that is not newer than the last one.
+// `start` is the start time of a container. For a machine, pass the zero time.
 func (m *meter) add(r reading, start time.Time) {
 	first, previous := m.last.at.IsZero(), m.total
 	switch {
 	case !first && !r.at.After(m.last.at):
 		return
 	case first && start.IsZero():
-		m.total = minCPU
+		m.total = minCPU // do not count the CPU time before the first reading
 	case first:
 		m.total = max(minCPU, r.ns)
 	case r.counter == m.last.counter && r.ns >= m.last.ns:
