@@ -20,9 +20,9 @@ import (
 
 // An archive is a VM disk that contains a tar file with the pod's files. The guest unpacks the tar file at every boot.
 //
-// When the files change, nomad-kubelet's agent overwrites the disk in place, because qemu keeps the disk open. A
-// running guest does not unpack the disk again, so updateGuest also sends it the new files. Until that succeeds, a
-// marker file exists next to the disk; see outdatedMark.
+// When the files change, the agent overwrites the disk in place, because qemu keeps the disk open. A running guest does
+// not unpack the disk again, so updateGuest also sends it the new files. Until that succeeds, a marker file exists next
+// to the disk; see outdatedMark.
 
 // These scripts run in the guest, where they unpack and apply the archive. They need only a POSIX shell and common
 // tools, so busybox is enough. cloud-init gets the script guestBoot as its vendor-data.
@@ -191,9 +191,8 @@ func archiveLength(disk []byte) (int, error) {
 	}
 }
 
-// syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It tries an update at the start and
-// after each change. It retries a failed update. After a change, the pause between retries grows from minRetry to
-// maxRetry.
+// syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It retries a failed update with a
+// growing pause. Each change of the files resets the pause to minRetry.
 func syncGuest(ctx context.Context, changed <-chan struct{}, disk, socket string) {
 	pause := maxRetry
 	for {
@@ -216,8 +215,8 @@ const (
 	maxRetry = time.Minute
 )
 
-// retryAfter returns a channel that fires when the next update of the guest is due. If the marker file does not exist,
-// the guest needs no update, and the channel is nil.
+// retryAfter returns a channel that fires after the pause. It returns nil if the guest already has the pod's current
+// files (see outdatedMark).
 func retryAfter(mark string, pause time.Duration) <-chan time.Time {
 	if _, err := os.Stat(mark); err != nil {
 		return nil

@@ -190,13 +190,14 @@ func inspectRaw(f *os.File, head []byte) (string, uint64, error) {
 	return "raw", uint64(size), nil
 }
 
-// overlay returns the content of a new qcow2 disk on top of a backing image. The size is in bytes. The content is, in
-// this order: the header, one cluster for the refcount table, one cluster for the only refcount block, and an empty L1
-// table.
+// overlay returns the content of a new qcow2 disk file. `size` is the disk's capacity in bytes. `backing` is the path
+// of the base image, or "" for an empty disk.
 func overlay(size uint64, backing, format string) ([]byte, error) {
 	const perL2 = clusterSize / 8 // the number of clusters in an L2 table
 	clusters := func(n, by uint64) uint64 { return (n + by - 1) / by }
 	l1 := clusters(clusters(size, clusterSize), perL2)
+	// A qcow2 file consists of 64 KiB "clusters". The first three hold the header, the refcount table and the refcount
+	// block. An empty L1 table follows.
 	used := 3 + clusters(l1*8, clusterSize)
 	// We write only one qcow2 refcount block. One block is enough for a disk of maxSize bytes (1 PiB).
 	const maxSize = 1 << 50

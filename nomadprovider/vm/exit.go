@@ -19,10 +19,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
-// Exit holds the paths that [forwardExitCode] needs to pass an exit code from the guest to qemu. The guest writes the
-// exit code of the container's command to a serial port.
+// Exit configures [forwardExitCode], which makes qemu fail if the container's command fails in the guest.
 type Exit struct {
-	// Port is the path of the Unix socket that qemu connects to the guest's serial port.
+	// Port is the Unix socket of a serial port. The guest writes the command's exit code to this port.
 	Port string
 	// File is the path where qemu saves all output of the serial port. The first line is the exit code.
 	File string
@@ -92,7 +91,7 @@ func (e Exit) code() int {
 	return code
 }
 
-// end shuts the guest down and makes qemu exit with a nonzero code. An even code is increased by 1: 2 becomes 3.
+// end shuts the guest down, and makes qemu exit with the given code. Only odd codes are possible, so 2 becomes 3.
 func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 	m, err := dialQMP(ctx, e.Monitor)
 	if err != nil {
@@ -117,8 +116,8 @@ func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 			return err
 		}
 	}
-	// Writing n to the isa-debug-exit device makes qemu exit with 2*n+1 (hw/misc/debugexit.c). So an even exit code is
-	// not possible.
+	// Writing n to the isa-debug-exit device makes qemu exit with 2*n+1 (hw/misc/debugexit.c). So an even code is
+	// rounded up.
 	err = m.run("human-monitor-command", map[string]any{"command-line": fmt.Sprintf("o /b 0x501 %#x", code/2)}, nil)
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
 		return nil // qemu has exited

@@ -126,7 +126,8 @@ func (a agent) ping(ctx context.Context, timeout time.Duration) error {
 	return err
 }
 
-// call sends one request. qemu accepts one connection to the socket at a time, so each request has its own connection.
+// call connects, sends one request, reads the response, and disconnects. A permanent connection would block other
+// callers, because qemu accepts only one connection at a time.
 func (a agent) call(ctx context.Context, command string, arguments, result any) error {
 	lock, err := exclusive(ctx, a.socket)
 	if err != nil {

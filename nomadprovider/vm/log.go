@@ -75,7 +75,7 @@ func (l *consoleLog) save() error {
 func (l *consoleLog) copy() error {
 	for {
 		// Look for a newer file before copying. If one exists, Nomad has finished writing the current file.
-		later := l.later()
+		later := l.nextFile()
 		n, err := l.copyFile()
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // Nomad deletes old files
 			return err
@@ -95,8 +95,9 @@ func (l *consoleLog) copy() error {
 	}
 }
 
-// later returns the number of the file after the current one, or -1 if there is none.
-func (l *consoleLog) later() int {
+// nextFile looks for Nomad's next log file. It returns the number at the end of the file's name, or -1 if there is no
+// newer file.
+func (l *consoleLog) nextFile() int {
 	files, _ := filepath.Glob(l.source + "*") // task names contain no glob characters
 	next := -1
 	for _, f := range files {

@@ -77,9 +77,9 @@ func envQuote(s string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, "`", "\\`", `$`, `\$`).Replace(s) + `"`
 }
 
-// environ returns the environment for `kubectl exec` and other commands in the guest. It reads the pod spec's variables
-// from the tar archive at the given path, and adds defaultEnv. If the archive has no variables, environ returns nil, so
-// that the guest's defaults apply.
+// environ returns the environment for commands in the guest, such as `kubectl exec`. It reads the pod's variables from
+// the tar file `disk`, and adds defaultEnv. If the pod has no variables, it returns nil, so that the guest's defaults
+// apply.
 func environ(disk string) ([]string, error) {
 	f, err := os.Open(disk)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -20,12 +20,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// Record describes where the agent records the starts and exits of a VM (package podruns). It also holds the values
-// that the agent records with every start.
+// Record tells the agent where to save the starts and exits of a VM, and which values to save with them. Package
+// podruns stores this history, and treats the VM as a container.
 type Record struct {
 	Dir  podruns.Dir
 	Name string
-	// Log is the path of the container's logs, relative to the pod log directory; see runtimespec.LogName.
+	// Log is the path of the VM's console logs, relative to the pod log directory; see runtimespec.LogName.
 	Log string
 	// Lifecycle is the container's podspec.Container as JSON.
 	Lifecycle json.RawMessage
@@ -131,8 +131,8 @@ func (v *VM) end(run *podruns.Run) error {
 	}
 	message, err := podruns.Message(v.path(vmspec.Exit), false)
 	run.End(message, time.Now())
-	// The agent cannot see qemu's exit code, so derive it from the first line of `message`. There the guest writes the
-	// exit code of its command. Record 0 if the command succeeded, 1 if it failed, and no code if the line is missing.
+	// The agent cannot see qemu's exit code. But `message` shows whether the command in the guest succeeded. Record 0
+	// for success, 1 for failure, and no code if the guest has reported nothing.
 	for _, code := range []int32{0, 1} {
 		if ended, _ := translate.ParseVMExit(code, message); ended != nil {
 			run.Last().Code = &code

@@ -19,7 +19,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// VM is a virtual machine of a pod. It exists as long as its allocation.
+// VM is the virtual machine of a pod. It has the same lifetime as the pod's allocation.
 type VM struct {
 	Console Console
 
@@ -50,8 +50,7 @@ func New(dir, memory string, record Record, beginLog func() (string, error), log
 
 func (v *VM) path(name string) string { return filepath.Join(v.dir, name) }
 
-// Run manages the VM until ctx ends. Set hasCommand if the pod spec gives the VM a command. Run then also forwards the
-// command's exit code to Nomad.
+// Run manages the VM until ctx ends. If the VM has a command (hasCommand), Run forwards its exit code to Nomad.
 func (v *VM) Run(ctx context.Context, hasCommand bool) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -171,8 +170,8 @@ func (v *VM) watch(ctx context.Context) error {
 	}()
 	var own fs.FileInfo // identifies the socket that watch has created
 	for {
-		// Each new qemu process creates its socket at this path, and overwrites any socket of the agent. So wait until
-		// qemu's socket appears. Then begin a new log, and put the agent's socket in its place.
+		// The agent listens at this path to receive Nomad's shutdown requests. But each time qemu starts, it creates
+		// its own socket here. When that happens, begin a new log and take over the path.
 		if file, err := os.Lstat(path); err == nil && (own == nil || !os.SameFile(file, own)) {
 			if button != nil {
 				_ = button.Close()
