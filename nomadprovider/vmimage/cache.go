@@ -56,11 +56,11 @@ type record struct {
 	Modified string `json:"modified,omitempty"`
 }
 
-// get opens the cached image of a source, such as a URL. The returned file is locked against eviction. Calls for the
-// same source run one at a time.
+// get opens the cached image of a source, such as a URL. The image stays in the cache while the file is open. Calls for
+// the same source run one at a time.
 //
-// `fetch` receives the metadata of the cached image, or nil. It returns the same metadata if the image is still valid.
-// Otherwise, it stores a new image and returns new metadata.
+// The callback receives the record of the cached image, or nil if nothing is cached. To keep that image, the callback
+// returns the same pointer. Otherwise, it stores a new image and returns a new record.
 func (c *Cache) get(ctx context.Context, name string, fetch func(*record) (*record, error)) (*os.File, error) {
 	sum := sha256.Sum256([]byte(name))
 	id := hex.EncodeToString(sum[:])
@@ -132,8 +132,8 @@ func writeRecord(path string, r *record) error {
 	return os.Rename(path+".new", path)
 }
 
-// store copies an image from r into the cache and returns its name. size is in bytes, or -1 if it is unknown. store
-// keeps nothing if reading fails, if the checksum does not match, or if the image is invalid.
+// store copies an image into the cache and returns its name. The size is in bytes, or -1 if unknown. An incomplete or
+// invalid image is discarded, and so is an image with the wrong checksum.
 func (c *Cache) store(ctx context.Context, r io.Reader, size int64, want checksum) (name string, err error) {
 	if err := c.ensureSpace(ctx, max(size, 0)); err != nil {
 		return "", err

@@ -18,10 +18,10 @@ const diskDir = "/disk"
 // [fs.ErrNotExist] if the path does not exist.
 type Files func(path string) (io.ReadCloser, error)
 
-// Copy extracts a VM disk from a container image into the cache, and opens the cached file. The file has a shared lock,
-// which prevents eviction until the file is closed. id is the ID of the container image. path is the disk's path in
-// that image, or "" for the only file below /disk. If the disk is already cached, Copy does not read the container
-// image.
+// Copy extracts a VM disk from the container image with the given ID, unless the disk is already cached. It returns the
+// open cache file. A shared lock keeps the file in the cache until the caller closes it.
+//
+// The path selects the disk inside the container image. An empty path selects the only file below /disk.
 func (c *Cache) Copy(ctx context.Context, id, path string, files Files) (*os.File, error) {
 	return c.get(ctx, "container\x00"+id+"\x00"+path, func(old *record) (*record, error) {
 		if old != nil {
@@ -49,8 +49,8 @@ func (c *Cache) Copy(ctx context.Context, id, path string, files Files) (*os.Fil
 var errNoDisk = errors.New("the container image has no file below /disk: " +
 	"name its disk in annotation nomad-kubelet.io/vm-image-path")
 
-// storeOnly expects a tar archive with exactly one file, and stores that file in the cache. `path` is the file's path
-// in the container image, or empty for the default directory /disk.
+// storeOnly caches the disk that [Cache.Copy] has read from a container image as a tar archive. The archive must
+// contain exactly one file. The path is the same as in Copy.
 func (c *Cache) storeOnly(ctx context.Context, r *tar.Reader, path string) (image string, err error) {
 	count, name := 0, path
 	for {

@@ -44,9 +44,9 @@ func (u usage) fits(need int64) bool {
 	return need <= u.free && (u.total-u.free+need)/100 <= u.total/100*highThreshold/100
 }
 
-// ensureSpace frees disk space for a new file of the given size in bytes. It evicts unused images, the least recently
-// requested first, until the disk usage, including the new file, is at most highThreshold. It fails only if the file
-// does not fit on the disk at all.
+// ensureSpace makes room for a new file of `need` bytes. It deletes unused images until the file fits within
+// highThreshold. The least recently requested image goes first. Exceeding highThreshold is not an error, if the file
+// still fits on the disk.
 func (c *Cache) ensureSpace(ctx context.Context, need int64) error {
 	lock, err := filelock.Exclusive(ctx, filepath.Join(c.dir, locks, "evict"))
 	if err != nil {
@@ -75,7 +75,7 @@ func (c *Cache) ensureSpace(ctx context.Context, need int64) error {
 
 func mib(n int64) string { return fmt.Sprintf("%d MiB", (n+1<<20-1)>>20) }
 
-// explainFull adds an explanation to the error of a full file system. It returns other errors unchanged.
+// explainFull adds an explanation to "no space left" and "quota exceeded" errors. It returns other errors unchanged.
 func explainFull(err error) error {
 	if !errors.Is(err, unix.ENOSPC) && !errors.Is(err, unix.EDQUOT) {
 		return err
