@@ -28,9 +28,10 @@ const (
 // that does not conflict with well-known ones, such as 169.254.169.254.
 var self = netip.MustParseAddr("169.254.217.1")
 
-// Connect attaches the guest with the given MAC address to the pod's network, and routes the pod's address to it. It
-// creates the tap device for qemu, and is idempotent. The caller must be in the pod's network namespace, and needs
-// CAP_NET_ADMIN, CAP_NET_RAW and /dev/net/tun.
+// Connect attaches the guest to the pod's network device, so that the guest receives the pod's traffic. It also creates
+// the tap device for qemu. Connect is idempotent.
+//
+// The caller must be in the pod's network namespace, and needs CAP_NET_ADMIN, CAP_NET_RAW and /dev/net/tun.
 func Connect(guest net.HardwareAddr) error {
 	up, err := findUplink()
 	if err != nil {
@@ -125,7 +126,7 @@ func setUp(link netlink.Link, mtu int) error {
 	return errors.Join(netlink.LinkSetMTU(link, mtu), netlink.LinkSetUp(link))
 }
 
-// routeToGuest routes the pod's address to the guest, instead of delivering its packets locally.
+// routeToGuest makes the kernel send packets for the pod's address to the guest, instead of delivering them locally.
 //
 // After this, only the guest can connect to other hosts. Other processes in the pod's network namespace cannot, because
 // the replies would go to the guest.

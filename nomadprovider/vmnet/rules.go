@@ -106,8 +106,8 @@ func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) e
 			all(from(tapName), ether(etherSource, ne, guest), drop()),
 			all(from(tapName), arp(arpSender, ne, address), arp(arpSender, ne, none), drop()),
 			all(from(tapName), ip(ipSource, ne, address), ip(ipSource, ne, none), drop()),
-			// The agent connects to the guest from the address `self`. The guest has no route for that address, so it
-			// sends the replies to the default gateway. Redirect them to the agent.
+			// Deliver the guest's replies to the agent. The guest has no route to the agent's link-local address
+			// (self), so the replies would otherwise go to the default gateway.
 			all(from(tapName), ip(ipDest, eq, self), toSelf(bridge)),
 		}},
 		{"input", nftables.ChainHookInput, nftables.ChainPriorityFilter, nftables.ChainPolicyAccept,
