@@ -16,8 +16,8 @@ const (
 	// CSIDriverHostVolume is the CSI driver name of PersistentVolumes that are stored on Nomad clients. It is also the
 	// provisioner in their StorageClasses. The volumeHandle is the name of the volume on the client.
 	//
-	// There are two kinds. A volume with the attribute [AttributeClient] was created by our agent. Any other volume is
-	// one of Nomad's own host volumes.
+	// If such a PersistentVolume has the attribute [AttributeClient], our agent created it. Otherwise, it is one of
+	// Nomad's own host volumes.
 	CSIDriverHostVolume = "host-volume." + Domain
 	// AttributeClient is the volume attribute with the ID of the Nomad client that has the volume.
 	AttributeClient = Domain + "/client"
@@ -32,8 +32,7 @@ const (
 	offlineVolumes = "/host-volumes"
 )
 
-// ClaimName returns the name of the PersistentVolumeClaim of a pod's volume, empty for other volumes. The claim of a
-// generic ephemeral volume is named after the pod.
+// ClaimName returns the name of the PersistentVolumeClaim that a volume uses, or "" if it uses none.
 func ClaimName(pod *corev1.Pod, v *corev1.Volume) string {
 	switch {
 	case v.PersistentVolumeClaim != nil:
@@ -193,7 +192,7 @@ func (b *builder) csiVolume(v *volume, c *Claim) {
 	b.requestVolume(v, r)
 }
 
-// requestVolume adds a volume block to the group. The block has the same name as the pod's volume.
+// requestVolume declares the volume in the job's task group, under the same name as in the pod.
 func (b *builder) requestVolume(v *volume, r *api.VolumeRequest) {
 	v.requested = true
 	if b.group == nil {
@@ -208,9 +207,6 @@ func (b *builder) requestVolume(v *volume, r *api.VolumeRequest) {
 
 // clientPath returns the directory of a host volume on the Nomad client. VM disks and ephemeral containers need this
 // path, because Nomad cannot mount the volume for them. Error messages start with `what`, for example "VM disks".
-//
-// Nomad may choose any client that has the volume, so clientPath rejects a volume whose path differs between clients.
-// That can happen only with static host volumes.
 func (b *builder) clientPath(v *volume, what string) (string, bool) {
 	paths := slices.Compact(slices.Sorted(slices.Values(v.paths)))
 	name := ClaimName(b.pod, v.Volume)
@@ -223,6 +219,7 @@ func (b *builder) clientPath(v *volume, what string) (string, bool) {
 	case len(paths) == 0:
 		b.addPendingClaim("no Nomad client of virtual node %s has the host volume of claim %q", b.in.Node.Name, name)
 	case len(paths) > 1:
+		// Nomad may choose any client that has the volume, so we cannot know which path is right.
 		b.reject(v.field, "%s require a host volume with the same path on all clients, but it has %s: "+
 			"use one path in the clients' host_volume blocks",
 			what, strings.Join(paths, ", "))

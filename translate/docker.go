@@ -73,9 +73,9 @@ func (b *builder) login(image string, config map[string]any) map[string]text {
 	return map[string]text{runtimespec.PullUsername: {{item: username}}, runtimespec.PullPassword: {{item: password}}}
 }
 
-// credentials adds two [Item] references to the list `to`: the user name and the password for the image's registry. It
-// returns the Item.Key of each. If none of the pod's imagePullSecrets exists, it adds nothing and returns empty keys.
-func (b *builder) credentials(to *items, image string) (usernameKey, passwordKey string) {
+// credentials adds two items to refs: the user name and the password for the image's registry. It returns their lookup
+// keys. If the pod has no existing pull secret, it adds nothing and returns empty keys.
+func (b *builder) credentials(refs *items, image string) (usernameKey, passwordKey string) {
 	var have []string
 	for _, s := range b.pod.Spec.ImagePullSecrets {
 		_, ok := b.in.Secrets[s.Name]
@@ -92,7 +92,7 @@ func (b *builder) credentials(to *items, image string) (usernameKey, passwordKey
 		return "", ""
 	}
 	part := func(name string) string {
-		return to.add(Item{Registry: &RegistryRef{Secrets: have, Image: image, Part: name}, Optional: true})
+		return refs.add(Item{Registry: &RegistryRef{Secrets: have, Image: image, Part: name}, Optional: true})
 	}
 	return part("username"), part("password")
 }

@@ -193,9 +193,9 @@ func (b *builder) invalidName(name string) string {
 	return ""
 }
 
-// deliverEnv adds the variables to the task. Most values go into the task's env block. Values from ConfigMaps and
-// Secrets go into a template instead, because they must stay out of the job. Values that contain "${" also go into the
-// template, because the env block cannot escape these characters.
+// deliverEnv adds the environment variables to the task. Most go into its env block, but two kinds need a template:
+//   - Values from ConfigMaps and Secrets must not appear in the job. The template reads them from a Nomad Variable.
+//   - Values that contain "${" cannot be escaped in the env block.
 func (b *builder) deliverEnv(c *container, e *environment) {
 	plain := map[string]string{}
 	late := map[string]text{}
@@ -335,7 +335,8 @@ func (b *builder) hasKey(kind objectKind, name, key string, optional bool) bool 
 
 func isTrue(p *bool) bool { return p != nil && *p }
 
-// templateWait returns a template setting that shortens Nomad's delay before rendering again. The default is 5 s.
+// templateWait returns how long Nomad waits to update a template's file after a value changes. Without this setting,
+// Nomad waits 5 s.
 func templateWait() *api.WaitConfig {
 	return &api.WaitConfig{Min: new(100 * time.Millisecond), Max: new(time.Second)}
 }

@@ -52,7 +52,7 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 		return b.result()
 	}
 	b.newEphemeralJob(c, alloc)
-	mounts := b.joinVolumes(c)
+	mountsHostPath := b.joinVolumes(c)
 	b.newTask(c)
 	c.task.RestartPolicy = &api.RestartPolicy{Attempts: new(0), Mode: new(api.RestartPolicyModeFail)}
 	b.resources(c)
@@ -63,7 +63,7 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	b.dockerTask(c)
 	b.finishTask(c)
 	b.join(c, ec.TargetContainerName, alloc.ID)
-	if mounts {
+	if mountsHostPath {
 		// The mounts require the driver option volumes.enabled. This constraint gives the user a clear error if the
 		// option is off.
 		b.constrain(api.Constraint{LTarget: "${attr.driver.docker.volumes.enabled}", Operand: "is_set"})
@@ -106,9 +106,9 @@ func (b *builder) join(c *container, target, allocID string) {
 	}
 }
 
-// joinVolumes gives an ephemeral container access to the pod's volumes. It reports whether this requires the docker
-// driver's option volumes.enabled.
-func (b *builder) joinVolumes(c *container) (mounts bool) {
+// joinVolumes gives an ephemeral container access to the pod's volumes. It reports whether the container mounts a path
+// of the host.
+func (b *builder) joinVolumes(c *container) (mountsHostPath bool) {
 	layout := newBuilder(b.pod, b.in)
 	layout.findRuntime()
 	layout.collectVolumes()
@@ -129,9 +129,9 @@ func (b *builder) joinVolumes(c *container) (mounts bool) {
 		if ClaimName(b.pod, v.Volume) != "" {
 			b.pendingClaims = append(b.pendingClaims, layout.pendingClaims...)
 		}
-		mounts = mounts || v.source != ""
+		mountsHostPath = mountsHostPath || v.source != ""
 	}
-	return mounts
+	return mountsHostPath
 }
 
 // rejectionsOf returns the rejections of a volume.

@@ -63,7 +63,8 @@ type Guest struct {
 // Image is a disk image that the agent downloads from a URL or extracts from a container image.
 type Image struct {
 	Source, Checksum, Path, Policy string
-	// Username and Password are the keys of the registry credentials in Files.Items, or empty if there are none.
+	// Username and Password do not hold the registry credentials themselves. Each is the Key of an entry in
+	// Files.Items, or empty if there are no credentials.
 	Username, Password string
 	// PrivateHosts are the hosts that the agent may download from even if their address is not public.
 	PrivateHosts []string
@@ -72,10 +73,10 @@ type Image struct {
 // Disk is a disk of a VM. The agent creates it once, before the VM starts. If Base is set, the disk is an overlay on
 // that image. If Files is set, the disk contains those files. Otherwise, the disk is empty.
 type Disk struct {
-	// Path is relative to the directory of the VM's task. It is absolute for a disk in a Nomad host volume.
+	// Path is absolute if the disk is in a Nomad host volume. Otherwise, it is relative to the VM's task directory.
 	Path string
-	// Persistent names the PersistentVolume that contains the disk, if the agent created that volume. If the volume is
-	// a Nomad host volume, Persistent is empty and Path locates the disk.
+	// Persistent is the volumeHandle of the PersistentVolume that contains the disk. It is set only for volumes that
+	// the agent created, not for Nomad host volumes.
 	Persistent string
 	// Memory makes the agent keep the disk in memory, because it may contain secrets.
 	Memory bool
@@ -117,8 +118,11 @@ type Variable struct {
 // Value is the concatenation of its parts.
 type Value []Part
 
-// Part is a piece of a [Value]. It is either literal text (Text), or a key to look up in Files.Items (Item).
-type Part struct{ Text, Item string }
+// Part is a piece of a [Value]. Only one of its fields is set.
+type Part struct {
+	Text string // literal text
+	Item string // the Key of an entry in Files.Items
+}
 
 // files returns what the agent must write: the files of the pod's volumes and the disks of a VM. The result refers to
 // keys of ConfigMaps and Secrets, but does not contain their values. It is nil if there is nothing to write.

@@ -233,8 +233,8 @@ func (w *hclWriter) tokens(v reflect.Value) hclwrite.Tokens {
 // so it needs no escaping.
 var wholeReference = regexp.MustCompile(`^\$\{[A-Za-z_][A-Za-z0-9_.-]*\}$`)
 
-// stringTokens quotes a string. It escapes "${", which HCL would read as the start of an expression. A string such as
-// "${attr.cpu.arch}" stays as it is; see wholeReference.
+// stringTokens quotes a string for HCL. It escapes "${", unless the whole string is one reference, such as
+// "${attr.cpu.arch}".
 func stringTokens(s string) hclwrite.Tokens {
 	if !wholeReference.MatchString(s) {
 		return hclwrite.TokensForValue(cty.StringVal(s))

@@ -16,7 +16,7 @@ func JobID(cluster string, uid types.UID) string {
 // JobIDPrefix returns the prefix that [JobID] uses for all pods of a cluster. No other jobs have it.
 func JobIDPrefix(cluster string) string { return "k8s-" + cluster + "-" }
 
-// PodUID is the inverse of [JobID]. ok is false for other jobs, including those of other clusters.
+// PodUID extracts the pod's UID from a [JobID]. It returns false if the job is not a pod's job in this cluster.
 func PodUID(cluster, jobID string) (uid types.UID, ok bool) {
 	rest, ok := strings.CutPrefix(jobID, JobIDPrefix(cluster))
 	return types.UID(rest), ok && rest != ""

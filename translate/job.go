@@ -21,19 +21,19 @@ type builder struct {
 	runtime Runtime
 	job     *api.Job
 	group   *api.TaskGroup
-	// These lists refer to Secrets, ConfigMaps and tokens. `items` is for the job's Nomad Variable, and `fileItems` is
-	// for [Files].
-	items, fileItems items
+
+	items     items // references to the values that go into the job's Nomad Variable
+	fileItems items // references to the values that go into [Files]
 
 	notes      []Note
 	rejections []Rejection
 	missing    []string
-	// pendingClaims are messages about claims that the pod waits for.
+	// pendingClaims holds messages that explain why the pod's PersistentVolumeClaims cannot be mounted yet.
 	pendingClaims []string
 
 	volumes map[string]*volume
-	// collecting tells addMissing which volume to mark as incomplete. It is the current volume of collectVolumes, and
-	// nil outside that function.
+	// collecting is the volume that is being translated right now, or nil. If a required ConfigMap, Secret or key is
+	// missing, this volume is marked as incomplete.
 	collecting *volume
 	// client is the ID of the Nomad client whose agent created the pod's PersistentVolumes. The pod must run there. It
 	// is "" if the pod has no such volumes.
@@ -42,7 +42,7 @@ type builder struct {
 	guest   guest
 }
 
-// container is a container of the pod while it is translated.
+// container holds the translation state for one container of the pod.
 type container struct {
 	*corev1.Container
 	path string // such as spec.containers[web]
@@ -199,8 +199,8 @@ func (b *builder) newJob() {
 	}
 	again := func(c corev1.Container) bool { return RestartsAfter(b.pod, &c, false, 0) }
 	if slices.ContainsFunc(b.pod.Spec.Containers, again) || b.sidecarsEndInOrder() {
-		// Use a service job. A batch job would not restart a task that exits with 0, or would kill all sidecars at
-		// once.
+		// A batch job has two limits: it never restarts a task that exits with 0, and it kills all sidecars at once. So
+		// this pod needs a service job.
 		b.job.Type = new(api.JobTypeService)
 		// MaxParallel 0 turns off Nomad's deployments, which a pod does not need.
 		b.job.Update = &api.UpdateStrategy{MaxParallel: new(0)}

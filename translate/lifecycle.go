@@ -11,11 +11,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// lifecycle turns an init container into a Nomad prestart task, which starts before the main tasks. It also checks
-// hooks and probes. Nomad starts all prestart tasks at the same time, so the runtime must delay each one; see
-// [builder.rule].
+// lifecycle sets when the container's task starts, and checks the container's hooks and probes.
 func (b *builder) lifecycle(c *container) {
 	if c.init {
+		// Nomad starts all prestart tasks together, before the main tasks. The runtime makes them start one after the
+		// other; see [builder.rule].
 		c.task.Lifecycle = &api.TaskLifecycle{Hook: api.TaskLifecycleHookPrestart, Sidecar: c.sidecar}
 	}
 	if c.Lifecycle != nil {
@@ -185,8 +185,8 @@ func (b *builder) restart(c *container) {
 // Nomad restarts a task without a delay up to quickRestarts times in each restartInterval. After that, it waits for the
 // end of the interval.
 //
-// The limit is enough for a container that always crashes. In its first 30 s, Nomad restarts it four times: twice with
-// the real program, and twice with a placeholder process that waits for the back-off.
+// The values are chosen so that Nomad does not delay a crashing container. With the kubelet's back-off, such a
+// container needs at most four restarts in 30 s, including starts of the placeholder process.
 const (
 	quickRestarts   = 4
 	restartInterval = 30 * time.Second

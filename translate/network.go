@@ -36,10 +36,10 @@ func (b *builder) network() {
 	b.group.Networks = []*api.NetworkResource{n}
 }
 
-// requireNetbridge restricts a pod on the pod network to clients whose netbridge agent is ready. The netbridge agent
-// reports its readiness in the client's metadata. Without this constraint, Nomad would:
-//   - place pods on a client that has no free pod addresses;
-//   - not retry a waiting job when a client joins the pod network.
+// requireNetbridge restricts a pod on the pod network to clients whose metadata says that netbridge is ready.
+//
+// Nomad's own network check is not enough. It does not notice when a client runs out of pod addresses, or when a client
+// joins the pod network while the job waits. In both cases, netbridge changes the metadata, and Nomad notices that.
 func (b *builder) requireNetbridge() {
 	if b.in.Node.Network != NetworkNetbridge {
 		return

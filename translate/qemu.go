@@ -13,11 +13,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// The memory that qemu needs in addition to the guest's memory, in MiB. The task always reserves vmOverheadMB. Without
-// KVM, qemu emulates the CPU and needs up to vmTranslateMB more for translated code (accel/tcg/translate-all.c,
-// DEFAULT_CODE_GEN_BUFFER_SIZE). That amount is added to the task's hard limit, but is not reserved.
+// The memory that qemu needs in addition to the guest's memory, in MiB.
 const (
-	vmOverheadMB  = 128
+	// vmOverheadMB is always reserved.
+	vmOverheadMB = 128
+	// vmTranslateMB is for qemu's cache of translated code, which is needed only without KVM. It raises the task's hard
+	// limit, but is not reserved. Source: DEFAULT_CODE_GEN_BUFFER_SIZE in accel/tcg/translate-all.c.
 	vmTranslateMB = 1024
 )
 
@@ -100,9 +101,9 @@ func (b *builder) vm(c *container) {
 	args = append(args, b.vmKernel(c)...)
 	args = append(args, b.vmNetwork(c)...)
 	b.vmAccelerator(c)
-	// To stop a VM, Nomad sends a shutdown request, which the agent forwards to qemu. Nomad then sends the task's
-	// kill_signal. The default signal would end qemu before the guest has shut down, so use the harmless SIGCONT. Nomad
-	// still kills qemu after the grace period.
+	// To stop a VM, Nomad requests a shutdown and immediately sends the task's kill_signal. The default signal would
+	// end qemu before the guest has shut down, so use the harmless SIGCONT. Nomad still kills qemu after the grace
+	// period.
 	c.config["graceful_shutdown"] = true
 	c.task.KillSignal = "SIGCONT"
 	c.config["guest_agent"] = true

@@ -8,8 +8,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// reportResources writes into the status the resources that the container started with. It ignores later changes to
-// the spec, because Nomad cannot resize a running allocation.
+// reportResources sets the resources in a container's status. They keep their initial values even if the spec changes,
+// because Nomad cannot resize a running allocation.
 func reportResources(st *corev1.ContainerStatus, c *corev1.Container, prev *corev1.ContainerStatus) {
 	st.Resources, st.AllocatedResources = prev.Resources, prev.AllocatedResources
 	if st.Resources == nil {

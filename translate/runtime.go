@@ -40,13 +40,13 @@ func (b *builder) constrain(k api.Constraint) {
 	}
 }
 
-// mountPoint returns the path at which the job mounts a volume that the container expects at target. Usually the two
-// paths are the same. But Docker rejects two mounts at one path. So if Docker or Nomad already mounts something at
-// target, mountPoint returns a temporary path. The runtime later moves the mount from there to target.
+// mountPoint returns the path where Docker must mount a volume. Usually, that is the path from the pod spec.
 func (c *container) mountPoint(target string) string {
 	if !slices.Contains(reservedMounts, target) {
 		return target
 	}
+	// The path is in use, and Docker rejects two mounts at one path. So use a temporary path. The runtime later moves
+	// the volume to the right place.
 	if c.runtimeSpec.Moved == nil {
 		c.runtimeSpec.Moved = map[string]string{}
 	}

@@ -66,8 +66,8 @@ func (b *builder) user(c *container) {
 	case user == nil:
 		b.reject(field+".runAsNonRoot", "the image's user cannot be checked with driver %s: set runAsUser", b.runtime.Driver)
 	case *user == 0:
-		// runAsUser 0 contradicts runAsNonRoot. Like the kubelet, let the pod wait and do not reject it
-		// (kuberuntime/security_context_others.go).
+		// The kubelet does not fail such a pod (kuberuntime/security_context_others.go). addMissing has the same
+		// effect: the pod stays pending with CreateContainerConfigError.
 		b.addMissing("container's runAsUser breaks non-root policy (%s)", b.kubeletName(c))
 	}
 }

@@ -32,7 +32,7 @@ type Facts struct {
 	Ephemeral map[string]EphemeralFacts
 	// Retrying is true if the job failed before any container started, and nomad-kubelet will replace the job.
 	Retrying bool
-	// FailedStarts is the number of the pod's jobs that failed before any container started.
+	// FailedStarts counts the failed attempts to start the pod. Each attempt uses a new job.
 	FailedStarts uint64
 	// Unplaced is Nomad's reason why no client can run the pod. It is empty if Nomad has placed the pod or has not
 	// tried yet.

@@ -70,16 +70,16 @@ func (v *view) container(c *corev1.Container, prev corev1.ContainerStatus, init 
 		}
 	}
 	st.State = v.state(c, ts, st.ContainerID, init)
-	last := v.earlierTermination(c, ts, endBeforeRun(ts), st.ContainerID, prev)
+	last := v.pastTermination(c, ts, endBeforeRun(ts), st.ContainerID, prev)
 	switch {
 	case st.State.Terminated != nil:
 		if st.State.Terminated.ContainerID == "" {
 			st.State.Terminated.ContainerID = st.ContainerID
 		}
 		keepTermination(&st, prev, ts)
-		// The container is terminated, so LastTerminationState must show its second-to-last exit. Read that exit from
-		// Nomad's events. prev may be outdated: the container may have exited twice since then.
-		if former := v.earlierTermination(c, ts, secondLastEnd(ts), st.ContainerID, prev); former != nil {
+		// State shows the last exit, so LastTerminationState must show the exit before it. Read it from Nomad's events,
+		// because the previous status may have missed that exit.
+		if former := v.pastTermination(c, ts, secondLastEnd(ts), st.ContainerID, prev); former != nil {
 			st.LastTerminationState = corev1.ContainerState{Terminated: former}
 		}
 	case last != nil:
@@ -139,14 +139,14 @@ func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts
 	}
 }
 
-// sameCode reports whether two terminated states have matching exit codes. qemu rounds a VM's nonzero exit code up to
-// an odd number, so the rounded code matches too.
-func sameCode(was, is *corev1.ContainerStateTerminated) bool {
-	return was.ExitCode == is.ExitCode || was.ExitCode != 0 && was.ExitCode|1 == is.ExitCode
+// sameCode reports whether an earlier status and a Nomad event have matching exit codes.
+func sameCode(status, event *corev1.ContainerStateTerminated) bool {
+	// For a failed VM, the event can have the next odd code: 3 instead of 2. See [ParseVMExit].
+	return status.ExitCode == event.ExitCode || status.ExitCode != 0 && status.ExitCode|1 == event.ExitCode
 }
 
-// earlierTermination is like terminationBy, but it fills in missing details from the previous status.
-func (v *view) earlierTermination(
+// pastTermination converts a Nomad exit event into a value for LastTerminationState. It returns nil if e is nil.
+func (v *view) pastTermination(
 	c *corev1.Container, ts *api.TaskState, e *api.TaskEvent, id string, prev corev1.ContainerStatus,
 ) *corev1.ContainerStateTerminated {
 	t := v.terminationBy(c, ts, e, id)
@@ -190,8 +190,8 @@ func (v *view) state(c *corev1.Container, ts *api.TaskState, id string, init boo
 	case taskDead:
 		return corev1.ContainerState{Terminated: v.ended(c, ts, id)}
 	}
-	// The task is "pending" in three cases: before the first start, before a restart, and if the runtime blocks a
-	// restart.
+	// The task is "pending". If the container has exited, report the exit or the back-off. Otherwise, report why it has
+	// not started.
 	failure := lastEvent(ts, append([]string{api.TaskTerminated}, startFailures...)...)
 	if t := v.termination(c, ts, id); t != nil && failure.Type == api.TaskTerminated {
 		if v.pod.DeletionTimestamp != nil || !RestartsAfter(v.pod, c, init, t.ExitCode) ||

@@ -14,8 +14,7 @@ type EphemeralFacts struct {
 	Alloc *api.Allocation
 	// FailedStarts counts the failed attempts to start the container. Each attempt uses a new job.
 	FailedStarts uint64
-	// State is the container's state while it has no allocation. It says why the container waits or cannot run. It is
-	// empty if the container is about to be created.
+	// State explains why the container has no allocation. It is empty if there is nothing to report.
 	State corev1.ContainerState
 }
 

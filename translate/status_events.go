@@ -66,8 +66,8 @@ func lastEvent(ts *api.TaskState, kinds ...string) *api.TaskEvent {
 // LastEnd returns the event of the task's last exit, or nil if Nomad has none.
 func LastEnd(ts *api.TaskState) *api.TaskEvent { return lastEvent(ts, api.TaskTerminated) }
 
-// endBeforeRun returns the task's latest exit event, or nil if there is none. For a running task, the event must be
-// older than ts.StartedAt.
+// endBeforeRun returns the task's latest exit event, or nil. If the task is running, exits of the current run are
+// skipped.
 func endBeforeRun(ts *api.TaskState) *api.TaskEvent {
 	for _, e := range slices.Backward(ts.Events) {
 		if e.Type == api.TaskTerminated && (ts.State != taskRunning || e.Time < ts.StartedAt.UnixNano()) {
@@ -148,21 +148,20 @@ func ExitCode(e *api.TaskEvent) int32 {
 	return int32(e.ExitCode)
 }
 
-// ParseVMExit returns the exit code and the termination message of a VM's command. It reads them from content, the
-// file that the guest has written. The argument exit is the exit code of qemu.
+// ParseVMExit reads the exit code and the termination message of a VM's command from the guest's report.
 //
-// The two exit codes must match in one of these ways:
+// The returned code is nil if the report is invalid, or if something other than the command has stopped the VM.
+// ParseVMExit detects the second case from qemu's exit code. It accepts only these combinations:
 //   - The command succeeded, and qemu exited with 0.
-//   - The command failed, and qemu exited with the same code. An even code is rounded up (2 becomes 3), because qemu's
-//     isa-debug-exit device can produce only odd codes.
+//   - The command failed with code N, and qemu exited with N.
+//   - The command failed with an even code N, and qemu exited with N+1. qemu's isa-debug-exit device can produce only
+//     odd codes.
 //   - The command failed, and qemu exited with 1 because the guest crashed afterwards.
-//
-// Otherwise, something else has stopped the VM, and the returned code is nil.
-func ParseVMExit(exit int32, content string) (code *int32, message string) {
-	line, message, whole := strings.Cut(content, "\n")
+func ParseVMExit(qemuCode int32, report string) (code *int32, message string) {
+	line, message, whole := strings.Cut(report, "\n")
 	n, err := strconv.ParseUint(strings.TrimSpace(line), 10, 8)
 	c := int32(n)
-	if !whole || err != nil || exit != 0 && c == 0 || exit != c && exit != c|1 && exit != 1 {
+	if !whole || err != nil || qemuCode != 0 && c == 0 || qemuCode != c && qemuCode != c|1 && qemuCode != 1 {
 		return nil, ""
 	}
 	return &c, message

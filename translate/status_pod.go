@@ -149,13 +149,13 @@ func FinalStatus(pod *corev1.Pod, s corev1.PodStatus, f Facts) corev1.PodStatus 
 	return s
 }
 
-// terminate marks a container as terminated, because its pod has ended. The argument reached is false if the pod ended
-// before the container was allowed to start. Such a container keeps the state "waiting".
-func terminate(st *corev1.ContainerStatus, reached bool, f Facts) {
+// terminate marks a container as terminated after its pod has ended. A container that was never allowed to start stays
+// "waiting".
+func terminate(st *corev1.ContainerStatus, allowedToStart bool, f Facts) {
 	st.Started = new(bool)
-	// Only a container that has already ended can stay ready. As on a kubelet, this is a successful init container.
+	// As on a kubelet, only successful init containers stay ready.
 	st.Ready = st.Ready && st.State.Terminated != nil
-	if st.State.Terminated != nil || !reached {
+	if st.State.Terminated != nil || !allowedToStart {
 		return
 	}
 	t := &corev1.ContainerStateTerminated{

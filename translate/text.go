@@ -91,8 +91,8 @@ func (t text) config() string {
 			continue
 		}
 		b.WriteString(escapeHCL(lit))
-		// A dollar or percent sign directly before "${" would turn off the interpolation. So write the sign as an HCL
-		// expression, such as ${"$"}.
+		// The code below appends "${...}". A $ or % directly before it would turn off the interpolation. So write that
+		// sign as an HCL expression, such as ${"$"}.
 		if strings.HasSuffix(lit, "$") || strings.HasSuffix(lit, "%") {
 			v := b.String()
 			b.Reset()

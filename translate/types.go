@@ -82,11 +82,11 @@ type HostAccess struct {
 	Privileged bool `json:"privileged,omitempty"`
 	// Capabilities are the Linux capabilities (without CAP_) that containers may add to Docker's default set.
 	Capabilities []string `json:"capabilities,omitempty"`
-	// HostNetwork allows pods in the client's network namespace.
+	// HostNetwork allows pods to use the client's network namespace.
 	HostNetwork bool `json:"hostNetwork,omitempty"`
-	// HostPID allows pods in the client's process namespace.
+	// HostPID allows pods to use the client's process namespace.
 	HostPID bool `json:"hostPID,omitempty"`
-	// HostIPC allows pods in the client's IPC namespace.
+	// HostIPC allows pods to use the client's IPC namespace.
 	HostIPC bool `json:"hostIPC,omitempty"`
 	// HostPorts allows containers to use ports of the client.
 	HostPorts bool `json:"hostPorts,omitempty"`
@@ -175,8 +175,7 @@ type Claim struct {
 	AccessModes []corev1.PersistentVolumeAccessMode
 	// Volume is the spec of the bound volume, or nil if there is none.
 	Volume *corev1.PersistentVolumeSpec
-	// Paths lists the directories of the Nomad host volume. Each client with the volume adds one entry. The list does
-	// not record which client that is.
+	// Paths has one entry for each client that has the Nomad host volume: the directory of the volume on that client.
 	Paths []string
 }
 
@@ -186,9 +185,9 @@ type Item struct {
 	Key       string
 	ConfigMap *KeyRef
 	Secret    *KeyRef
-	// Field is the path of a downward API field. Files in volumes use it for fields such as metadata.labels['x'],
-	// which can change while the pod runs. VMs also use it for status.podIP and status.hostIP, which are empty until
-	// Nomad has placed the pod.
+	// Field is a downward API path. It is used for values that are not known in advance:
+	//   - in a volume, values that can change, such as metadata.labels['x']
+	//   - in a VM, status.podIP and status.hostIP, which are empty until Nomad has placed the pod
 	Field string
 	Token *TokenRef
 	// Registry refers to a credential for the registry of an image.
@@ -256,8 +255,8 @@ type MissingError struct {
 	Messages []string
 	// Claims explains which PersistentVolumeClaims cannot be mounted yet. These messages become events.
 	Claims []string
-	// Files contains the volumes whose required ConfigMaps, Secrets and keys all exist. A running pod still gets
-	// updates for these volumes. Files is nil for a VM.
+	// Files is a partial result: the volumes for which nothing is missing. It lets a running pod get updates for these
+	// volumes despite the error. Files is nil for a VM.
 	Files *Files
 }
 

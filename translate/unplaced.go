@@ -41,9 +41,10 @@ func UnplacedReason(m *api.AllocationMetric) string {
 // UnplacedKinds lists the values that [UnplacedKind] can return.
 var UnplacedKinds = []string{"cpu", "memory", "disk", "network", "devices", "constraint", "no_clients", "other"}
 
-// UnplacedKind reduces an [UnplacedReason] to one word. If the reason names both a missing resource and a constraint,
-// the resource wins, because more capacity would fix the problem.
+// UnplacedKind reduces an [UnplacedReason] to one word, such as "memory".
 func UnplacedKind(reason string) string {
+	// Some clients may fail a constraint while others are only full. More capacity would then fix the problem, so
+	// resources are checked first.
 	for _, kind := range UnplacedKinds {
 		if strings.Contains(reason, "without enough "+kind) || strings.Contains(reason, "filtered by "+kind) {
 			return kind

@@ -13,8 +13,8 @@ import (
 const (
 	// vmRootDisk is the VM's root disk.
 	vmRootDisk = "local/root.qcow2"
-	// vmUnusedDisk is an empty disk for the option image_path, which Nomad's qemu driver requires. The root disk cannot
-	// go there: our -device option needs the disk's ID, and Nomad versions choose different IDs.
+	// vmUnusedDisk is an empty disk for image_path, a required option of Nomad's qemu driver. Do not put the root disk
+	// in image_path. We need a fixed ID for the root disk, but Nomad versions give the image_path disk different IDs.
 	vmUnusedDisk = "local/unused.qcow2"
 	// vmNoImage is the image name for an empty disk.
 	vmNoImage = "scratch"

@@ -101,7 +101,7 @@ func vmSerial(name string) string {
 	return name[:min(len(name), serialLength-tail-1)] + "-" + hex.EncodeToString(sum[:])[:tail]
 }
 
-// vmMounts makes the guest mount the container's volumes.
+// vmMounts adds the container's volumeMounts to the script that runs in the guest.
 func (b *builder) vmMounts(c *container) {
 	for i := range c.VolumeMounts {
 		m := &c.VolumeMounts[i]
@@ -176,8 +176,8 @@ func (b *builder) vmValue(t text) Value {
 	return v
 }
 
-// vmCommand returns qemu's options for a VM that shuts down when its command exits. The guest reports the exit code on
-// a serial port.
+// vmCommand returns the extra qemu options for a VM whose pod spec has a command. They add a serial port, on which the
+// guest reports the exit code, and a control socket for the agent.
 func vmCommand() []string {
 	return []string{
 		"-chardev", "socket,id=exit,path=" + vmspec.ExitPort + ",server=on,wait=off,logfile=" + vmspec.Exit,

@@ -23,8 +23,8 @@ const (
 	VMNetworkTap = "tap"
 )
 
-// vmTap reports whether the guest uses a tap device, and so has the pod's address. Tap is the default if the operator
-// enables it in virtualNodes[].runtimes. A pod can opt out with [AnnotationVMNetwork].
+// vmTap reports whether the guest uses a tap device, and so has the pod's address. The setting "config.network: tap" in
+// virtualNodes[].runtimes turns this on. A pod can opt out with [AnnotationVMNetwork].
 func (b *builder) vmTap() bool {
 	allowed := b.runtime.Config[ConfigNetwork] == VMNetworkTap
 	asked := b.pod.Annotations[AnnotationVMNetwork]
@@ -73,12 +73,11 @@ func (b *builder) vmForwards(c *container) (forwards string) {
 	return forwards
 }
 
-// vmMAC returns a locally administered MAC address for the guest, made from a hash of the pod's UID. With qemu's user
-// network, three bytes of the address come from the hash. With a tap device, five bytes do, because the address must
-// then be unique on the client's bridge.
+// vmMAC derives the guest's MAC address from the pod's UID. The address is in the locally administered range.
 func (b *builder) vmMAC() net.HardwareAddr {
 	sum := sha256.Sum256([]byte(b.pod.UID))
 	if b.machine.Guest != nil {
+		// With a tap device, the address must be unique on the client's bridge. So use more bytes of the hash.
 		return append(net.HardwareAddr{0x02}, sum[:5]...)
 	}
 	return append(net.HardwareAddr{0x52, 0x54, 0x00}, sum[:3]...) // qemu's prefix

@@ -139,8 +139,8 @@ func (b *builder) vmMetaData() string {
 	return asJSON(m)
 }
 
-// vmNetworkConfig returns cloud-init's network-config. The guest gets its address by DHCP, because the address can
-// change.
+// vmNetworkConfig returns cloud-init's network-config. cloud-init reads this file only once, but the guest's address
+// may change when the Nomad client reboots. So the guest uses DHCP.
 func (b *builder) vmNetworkConfig() string {
 	card := map[string]any{"match": map[string]any{"macaddress": b.vmMAC().String()}, "set-name": "eth0", "dhcp4": true}
 	if d := b.group.Networks[0].DNS; d != nil && len(d.Servers) > 0 {

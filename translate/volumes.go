@@ -17,8 +17,8 @@ type volume struct {
 	// incomplete is true if a required ConfigMap, Secret or key of the volume does not exist.
 	incomplete bool
 	field      string
-	// source is the host directory for Docker's bind mount. It is empty if the volume needs no such mount. For a VM, it
-	// is the volume's name.
+	// source is the directory to mount. For a container, it is the host directory of Docker's bind mount, or empty if
+	// there is no such mount. For a VM, it is a directory in the guest, named after the volume.
 	source string
 	// files are the files of a volume from ConfigMaps, Secrets, tokens or the downward API.
 	files []file
@@ -38,12 +38,11 @@ type volume struct {
 	mounted *runtimespec.Volume
 }
 
-// file is a file in a ConfigMap, Secret, downward API or projected volume. Its content is either a reference (the key
-// of an [Item]) or literal data.
+// file is a file in a ConfigMap, Secret, downward API or projected volume.
 type file struct {
 	path string
-	item string
-	data string
+	item string // the [Item.Key] by which the content is looked up later
+	data string // the content, if there is no item
 	mode int32
 }
 
@@ -138,8 +137,8 @@ func (b *builder) hostPath(v *volume, field string, h *corev1.HostPathVolumeSour
 	}
 	v.source = clean
 	if b.runtime.Driver == DriverDocker {
-		// Docker mounts only the directory that hostAccess.hostPaths allows. The runtime then resolves the rest of the
-		// path. It follows no symbolic links out of that directory, because a pod could have created such links.
+		// A pod could have created a symbolic link that leads out of the allowed directory. So if /data is allowed and
+		// the pod asks for /data/a/b, Docker mounts /data. The runtime then resolves a/b without leaving /data.
 		v.source = path.Clean(allowed[at])
 		v.subdir = strings.TrimPrefix(strings.TrimPrefix(clean, v.source), "/")
 	}
