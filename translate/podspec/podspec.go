@@ -4,7 +4,7 @@ package podspec
 
 import corev1 "k8s.io/api/core/v1"
 
-// Container is a container of a pod.
+// Container holds the hooks, probes and stop settings of one container.
 type Container struct {
 	Name      string                   `json:"name"`
 	PostStart *corev1.LifecycleHandler `json:"postStart,omitempty"`
