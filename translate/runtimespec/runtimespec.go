@@ -1,8 +1,7 @@
 // Package runtimespec defines the instructions that a job gives to the runtime (nomadprovider/podruntime).
 //
-// The runtime follows the instructions as root, and anyone who can submit Nomad jobs can write them. So an instruction
-// must never refer to a path or another resource of the Nomad client. Otherwise, a job could get root access to that
-// resource.
+// Never add a field that names something on the Nomad client, such as a host path. Anyone who can submit a Nomad job
+// can set these fields, and the runtime runs as root. Such a field would give them root access to the named resource.
 package runtimespec
 
 import (
@@ -31,8 +30,8 @@ const VisibleDevices = "NVIDIA_VISIBLE_DEVICES"
 // PodAddress is a marker in variables, arguments and [Container.Hosts]. The runtime replaces it with the pod's IP.
 const PodAddress = "$(K8S_POD_ADDRESS)"
 
-// StagingDir is a directory in the container for temporary mount points. A volume is mounted here first if Docker or
-// Nomad already uses its final path. See [Container.Moved].
+// StagingDir is a directory in the container for temporary mount points. The runtime moves volumes from here to their
+// final paths. See [Container.Moved].
 const StagingDir = "/.k8s/"
 
 // namePrefix is the prefix of the names that [EncodeName] returns.
@@ -46,8 +45,8 @@ const MessageFile = "local/.k8s/term"
 type Container struct {
 	// Log is the [LogName] of the container.
 	Log string `json:"log"`
-	// Once is true if the container must run only once, and the job tells Nomad not to restart it. If the Nomad client
-	// itself restarts, it can still try to run the container again. The runtime then fails with the error [HasRun].
+	// Once makes the runtime refuse a second start with the error [HasRun]. The job also turns off Nomad's restarts,
+	// but Nomad may still start the container again after a restart of the client.
 	Once bool `json:"once,omitempty"`
 	// Rule defines when the container may start. If it is nil, the runtime never delays the start.
 	Rule *Rule `json:"rule,omitempty"`
@@ -55,8 +54,7 @@ type Container struct {
 	Lifecycle json.RawMessage `json:"lifecycle,omitempty"`
 	// StdinOnce is true if the container's standard input closes when the first attach session ends.
 	StdinOnce bool `json:"stdinOnce,omitempty"`
-	// NonRoot is not empty if the container must not run as root. It holds the names of the pod and the container,
-	// which the runtime puts into its error message.
+	// NonRoot, if set, turns on the runAsNonRoot check. The value names the pod and the container in errors.
 	NonRoot string `json:"nonRoot,omitempty"`
 	// Group is the primary group of the container's process. It is set only if the pod has runAsGroup without
 	// runAsUser. The user then comes from the image.
@@ -75,7 +73,7 @@ type Container struct {
 	// Allocation is set only for an ephemeral container, which has a separate job. It is the ID of the pod's
 	// allocation.
 	Allocation string `json:"allocation,omitempty"`
-	// Groups has the owning group of mounted directories, by mount path.
+	// Groups maps a mount path to the pod's fsGroup. The runtime changes the group of the mounted directory to this ID.
 	Groups map[string]int64 `json:"groups,omitempty"`
 	// Message is the path of the termination message file, or empty if there is none.
 	Message string `json:"message,omitempty"`
