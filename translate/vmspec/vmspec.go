@@ -15,8 +15,8 @@ const (
 	Start = "go.sock"
 	// Monitor is the socket on which the agent sends text commands to qemu's human monitor (HMP).
 	Monitor = "mon.sock"
-	// QMPMonitor is the socket for QMP, qemu's JSON control protocol. The agent uses it to pass on the exit code of the
-	// guest's command as qemu's exit code.
+	// QMPMonitor is the socket for QMP, qemu's JSON control protocol. If the guest's command fails, the agent uses this
+	// socket to make qemu exit with an error.
 	QMPMonitor = "end.sock"
 	// Console is the serial console of the guest.
 	Console = "con.sock"
