@@ -3,7 +3,6 @@ package projection
 import (
 	"bytes"
 	"context"
-	"encoding/base64"
 	"encoding/json"
 	"time"
 
@@ -15,7 +14,7 @@ import (
 )
 
 // Tokens maps a [translate.Item.Key] to a service account token. It holds the tokens that one pod gets as files.
-type Tokens map[string]string
+type Tokens map[string][]byte
 
 // Files encodes the files of a pod for the agent, as a list of [agentapi.Entry] in JSON. It returns a
 // [translate.MissingError] if a required object or key does not exist.
@@ -24,25 +23,14 @@ type Tokens map[string]string
 // the next refresh, or 0 if the pod has no tokens.
 func (w *Writer) Files(ctx context.Context, pod *corev1.Pod, f *translate.Files, old Tokens) (
 	list []byte, tokens Tokens, next time.Duration, err error) {
-	values := map[string][]byte{}
+	values, next, err := w.resolve(ctx, pod, f.Items, old)
+	if err != nil {
+		return nil, nil, 0, err
+	}
 	tokens = Tokens{}
 	for _, it := range f.Items {
-		was := ""
 		if it.Token != nil {
-			was = base64.StdEncoding.EncodeToString([]byte(old[it.Key]))
-		}
-		data, wait, ok, err := w.value(ctx, pod, it, was)
-		if err != nil {
-			return nil, nil, 0, err
-		}
-		if wait > 0 && (next == 0 || wait < next) {
-			next = wait
-		}
-		if it.Token != nil {
-			tokens[it.Key] = string(data)
-		}
-		if ok {
-			values[it.Key] = data
+			tokens[it.Key] = values[it.Key]
 		}
 	}
 	var buf bytes.Buffer

@@ -94,24 +94,47 @@ func (w *Writer) Sync(ctx context.Context, nomad *api.Client, namespace, jobID s
 // tokens from the old content unless they need a refresh.
 func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.Item, old api.VariableItems,
 	mode Mode) (api.VariableItems, time.Duration, error) {
+	previous := map[string][]byte{}
+	for key, encoded := range old {
+		if data, err := base64.StdEncoding.DecodeString(encoded); err == nil {
+			previous[key] = data
+		}
+	}
+	current, next, err := w.resolve(ctx, pod, items, previous)
+	if err != nil {
+		return nil, 0, err
+	}
 	out := api.VariableItems{}
-	var next time.Duration
 	for _, it := range items {
-		data, wait, ok, err := w.value(ctx, pod, it, old[it.Key])
+		data, ok := current[it.Key]
+		if !ok && (!it.Optional || mode == Partial && w.missing(pod, it)) {
+			data, ok = previous[it.Key]
+		}
+		if ok {
+			out[it.Key] = base64.StdEncoding.EncodeToString(data)
+		}
+	}
+	return out, next, nil
+}
+
+// resolve returns the current data of the items by key, and the time until a token must be refreshed. The result omits
+// keys that do not exist.
+func (w *Writer) resolve(ctx context.Context, pod *corev1.Pod, items []translate.Item, previous map[string][]byte) (
+	current map[string][]byte, next time.Duration, err error) {
+	current = map[string][]byte{}
+	for _, it := range items {
+		data, wait, ok, err := w.value(ctx, pod, it, previous)
 		if err != nil {
 			return nil, 0, err
 		}
 		if wait > 0 && (next == 0 || wait < next) {
 			next = wait
 		}
-		switch {
-		case ok:
-			out[it.Key] = base64.StdEncoding.EncodeToString(data)
-		case old[it.Key] != "" && (!it.Optional || mode == Partial && w.missing(pod, it)):
-			out[it.Key] = old[it.Key]
+		if ok {
+			current[it.Key] = data
 		}
 	}
-	return out, next, nil
+	return current, next, nil
 }
 
 // missing reports whether an item refers to a ConfigMap or Secret that does not exist.
@@ -128,14 +151,15 @@ func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	return false
 }
 
-// value returns the current data of an item, such as a Secret key or a token. The argument `old` is the previous data
-// in base64, or "". For a token, `next` is the time until its refresh. `ok` is false if the key does not exist.
-func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, old string) (
+// value returns the current data of an item, such as a Secret key or a token. For a token, `next` is the time until its
+// refresh. `ok` is false if the key does not exist.
+func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, previous map[string][]byte) (
 	data []byte, next time.Duration, ok bool, err error) {
+	old, hasOld := previous[it.Key]
 	fromObject := func(k kind, r *translate.KeyRef) ([]byte, time.Duration, bool, error) {
 		v, ok := w.objects.value(refOf(pod, k, r.Name), r.Key)
 		// A missing required key is an error only if the pod has no old value to keep.
-		if !ok && !it.Optional && old == "" {
+		if !ok && !it.Optional && !hasOld {
 			message := fmt.Sprintf("couldn't find key %s in %s %s/%s", r.Key, k, pod.Namespace, r.Name)
 			return nil, 0, false, &translate.MissingError{Messages: []string{message}}
 		}
@@ -150,7 +174,7 @@ func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, 
 		s, err := translate.FieldValue(pod, it.Field)
 		return []byte(s), 0, true, err
 	case it.Token != nil:
-		token, next, err := w.token(ctx, pod, it.Token, old)
+		token, next, err := w.token(ctx, pod, it.Token, string(old))
 		return []byte(token), next, true, err
 	case it.Registry != nil:
 		s, err := w.registry(pod, it.Registry)
@@ -159,14 +183,12 @@ func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, 
 	return nil, 0, false, fmt.Errorf("item %s has no source", it.Key)
 }
 
-// token returns a service account token and the time until its next refresh. The previous token (`old`, in base64) is
-// reused until it needs a refresh. A new token is bound to the pod.
+// token returns a service account token and the time until its next refresh. It reuses the old token until that needs
+// a refresh. A new token is bound to the pod.
 func (w *Writer) token(ctx context.Context, pod *corev1.Pod, t *translate.TokenRef, old string) (
 	string, time.Duration, error) {
-	if raw, err := base64.StdEncoding.DecodeString(old); err == nil && len(raw) > 0 {
-		if left := refreshIn(string(raw), w.clock.Now()); left > 0 {
-			return string(raw), left, nil
-		}
+	if left := refreshIn(old, w.clock.Now()); left > 0 {
+		return old, left, nil
 	}
 	req := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
 		BoundObjectRef: &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Pod", Name: pod.Name, UID: pod.UID},

@@ -146,6 +146,24 @@ func TestDeletedFromUnderAPod(t *testing.T) {
 	check(map[string]string{"must": "1", "whole": "<none>", "lives": "33"})
 }
 
+// An empty value is a value too. An error here would also stop the refresh of the pod's tokens and files.
+func TestDeletedEmptyValue(t *testing.T) {
+	r := newFixture(t, cm("c", map[string]string{"empty": "", "k": "1"}))
+	pod := user("u", []string{"c"}, nil)
+	r.ready(pod)
+	items := []translate.Item{itemCM("empty", "c", "empty", false), itemCM("k", "c", "k", false)}
+	r.mustSync(pod, Fresh, items...)
+	if _, err := r.kube.CoreV1().ConfigMaps("ns").Update(background, cm("c", map[string]string{"k": "2"}),
+		metav1.UpdateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	r.eventually("the change does not arrive",
+		func() bool { v, _ := r.objects.value(ref{configMap, "", "ns", "c"}, "k"); return string(v) == "2" })
+	r.mustSync(pod, Partial, items...)
+	r.want("empty", "")
+	r.want("k", "2")
+}
+
 func TestTooLarge(t *testing.T) {
 	r := newFixture(t, sec("s", map[string][]byte{"p": bytes.Repeat([]byte(hidden), 9000)}))
 	pod := user("u", nil, []string{"s"})
