@@ -21,8 +21,8 @@ type wantedService struct {
 	name string
 	// existing is the Service with this name, or nil if there is none.
 	existing *corev1.Service
-	// obsolete is true if [ImportAll] no longer covers a Service that the controller created earlier. Either the
-	// service has vanished from Consul, or we now export a Service with that name.
+	// obsolete is true if [ImportAll] no longer covers a Service that the controller created earlier. For example,
+	// the service has vanished from Consul.
 	obsolete bool
 }
 
@@ -88,8 +88,12 @@ func (i *importer) findAll(p *importPass, ns *corev1.Namespace, explicitNames []
 		}
 		return
 	}
+	covered := func(name string) bool {
+		_, inConsul := names[name]
+		return inConsul && name != "consul" && !exported[name]
+	}
 	for name := range names {
-		if name == "consul" || exported[name] || slices.Contains(explicitNames, name) {
+		if !covered(name) || slices.Contains(explicitNames, name) {
 			continue
 		}
 		if err := validateServiceName(name); err != nil {
@@ -99,8 +103,7 @@ func (i *importer) findAll(p *importPass, ns *corev1.Namespace, explicitNames []
 		p.want(wantedService{ns: ns, name: name, existing: services[name]})
 	}
 	for name, svc := range services {
-		_, listed := names[name]
-		if isCreated(svc) && !slices.Contains(explicitNames, name) && (!listed || exported[name]) {
+		if isCreated(svc) && !slices.Contains(explicitNames, name) && !covered(name) {
 			p.want(wantedService{ns: ns, name: name, existing: svc, obsolete: true})
 		}
 	}
