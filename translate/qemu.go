@@ -92,7 +92,7 @@ func (b *builder) vm(c *container) {
 	b.vmMounts(c)
 	args = append(args, b.vmConsole()...)
 	if b.machine.Command {
-		args = append(args, vmCommand()...)
+		args = append(args, vmExitOptions()...)
 	}
 	args = append(args, b.vmDisks(c)...)
 	args = append(args, b.vmFirmware()...)

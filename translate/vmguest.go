@@ -43,7 +43,7 @@ func (b *builder) vmVolume(v *volume) {
 		b.vmEmptyDir(v)
 	case s.ConfigMap != nil, s.Secret != nil, s.DownwardAPI != nil, s.Projected != nil:
 		v.readOnly = true
-		b.projectedFiles(v)
+		b.addProjectedFiles(v)
 		b.guest.script = append(b.guest.script, call("files", v.Name))
 		for _, f := range v.files {
 			b.guest.files = append(b.guest.files, VolumeFile{
@@ -176,9 +176,9 @@ func (b *builder) vmValue(t text) Value {
 	return v
 }
 
-// vmCommand returns the extra qemu options for a VM whose pod spec has a command. They add a serial port, on which the
+// vmExitOptions returns the extra qemu options for a VM whose pod spec has a command. They add a serial port, on which the
 // guest reports the exit code, and a control socket for the agent.
-func vmCommand() []string {
+func vmExitOptions() []string {
 	return []string{
 		"-chardev", "socket,id=exit,path=" + vmspec.ExitPort + ",server=on,wait=off,logfile=" + vmspec.Exit,
 		"-serial", "chardev:exit",

@@ -68,7 +68,7 @@ func (b *builder) collectVolumes() {
 		case s.ConfigMap != nil, s.Secret != nil, s.DownwardAPI != nil, s.Projected != nil:
 			v.readOnly = true
 			v.mounted = &runtimespec.Volume{Name: v.Name, Kind: runtimespec.VolumeFiles}
-			b.projectedFiles(v)
+			b.addProjectedFiles(v)
 		default:
 			b.reject(v.field, "%s", unsupportedVolume(s))
 		}
@@ -174,8 +174,8 @@ func under(clean string, dirs []string) bool {
 	return false
 }
 
-// projectedFiles fills v.files for a ConfigMap, Secret, downward API or projected volume.
-func (b *builder) projectedFiles(v *volume) {
+// addProjectedFiles fills v.files for a ConfigMap, Secret, downward API or projected volume.
+func (b *builder) addProjectedFiles(v *volume) {
 	switch s := &v.VolumeSource; {
 	case s.ConfigMap != nil:
 		b.objectFiles(v, kindConfigMap, s.ConfigMap.Name, s.ConfigMap.Items, isTrue(s.ConfigMap.Optional),
