@@ -27,8 +27,8 @@ const (
 
 var clientPrograms = []string{agentProgram, runtimeProgram, netbridge, "netbridge-ipam"}
 
-// dummyCNIConfig is a CNI configuration that only reserves the name of the pod network. Nomad detects CNI networks only
-// when it starts. With this file, Nomad needs no restart when the user installs the pod network later.
+// dummyCNIConfig is a CNI configuration that only reserves the name of the pod network. A running Nomad client does not
+// notice a new CNI network by itself. With this file, the user can install the pod network later without a restart.
 const dummyCNIConfig = `{"cniVersion": "1.0.0", "name": "netbridge", "plugins": [{"type": "netbridge-is-not-running"}]}`
 
 // Client installs and removes nomad-kubelet's files on a Nomad client.
