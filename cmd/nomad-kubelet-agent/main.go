@@ -1,4 +1,5 @@
-// Command nomad-kubelet-agent is the agent that runs on every Nomad client with pods (deploy/nomad/agent.nomad.hcl).
+// Command nomad-kubelet-agent is the agent on each Nomad client (deploy/nomad/agent.nomad.hcl).
+//
 // To reach the agent, nomad-kubelet runs "nomad-kubelet-agent pipe" through Nomad's exec API. That command connects
 // its standard input and output to the socket of the running agent.
 package main
