@@ -28,7 +28,7 @@ type Burst struct {
 	// PlacementTimeout is how long Nomad may take to place a burst pod. If Nomad takes longer, nomad-kubelet evicts the
 	// pod.
 	PlacementTimeout *metav1.Duration `json:"placementTimeout,omitempty"`
-	// Home enables moving burst pods back to the regular nodes. Set it to {} to use the default settings. Default:
+	// Home enables moving burst pods back to the regular nodes. An empty object, {}, is enough to enable it. Default:
 	// burst pods stay on Nomad until they end.
 	Home *Home `json:"home,omitempty"`
 }
@@ -100,8 +100,8 @@ func (n *VirtualNode) validateBurst(at string, all []VirtualNode, bad func(strin
 	}
 }
 
-// Limits maps resource names to quantities. The values are not parsed during decoding. Validation parses them later, so
-// that its error can name the key.
+// Limits maps resource names to quantities. The values stay unparsed until validation, so that an error message can
+// name the setting, such as limits.cpu.
 type Limits map[corev1.ResourceName]any
 
 var limited = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourcePods}

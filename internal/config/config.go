@@ -97,7 +97,7 @@ type VirtualNode struct {
 	NetworkPolicies bool `json:"networkPolicies,omitempty"`
 	// Labels is a map of additional labels for the Node.
 	Labels map[string]string `json:"labels,omitempty"`
-	// Taints lists the Node's taints. The list can be empty. Default: nomad-kubelet.io/provider=nomad:NoSchedule and
+	// Taints lists the Node's taints. For no taints, write []. Default: nomad-kubelet.io/provider=nomad:NoSchedule and
 	// nomad-kubelet.io/provider=nomad:PreferNoSchedule.
 	Taints *[]corev1.Taint `json:"taints,omitempty"`
 	// Limits caps the capacity of the Node, for example {cpu: 64, memory: 256Gi, pods: 200}. kube-scheduler compares

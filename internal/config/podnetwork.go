@@ -6,13 +6,14 @@ type PodNetwork struct {
 	ConsulAddress string `json:"consulAddress"`
 	// APIServer is the URL at which Nomad clients reach Kubernetes. Default: the server in your kubeconfig.
 	APIServer string `json:"apiServer"`
-	// KubeProxyImage is the image of kube-proxy on Nomad clients. The netbridge agents on Kubernetes nodes use nft and
-	// iptables from the same image. Default: the official image for the API server's version.
+	// KubeProxyImage is the container image of kube-proxy. Nomad clients run kube-proxy from it. Kubernetes nodes use
+	// the image too, because their netbridge agents need its nft and iptables. Default: the official image for the API
+	// server's version.
 	KubeProxyImage string `json:"kubeProxyImage"`
 	// IgnoreNetworkPolicies turns off the enforcement of NetworkPolicies on Nomad clients.
 	IgnoreNetworkPolicies bool `json:"ignoreNetworkPolicies"`
 	// Fabric has settings of the whole pod network, such as its address ranges (docs/networking.md). They override the
-	// values that nomad-setup detects.
+	// values that the command `nomad-kubelet nomad-setup` detects.
 	Fabric map[string]any `json:"fabric"`
 	// JobVariables are variables of deploy/nomad/netbridge.nomad.hcl.
 	JobVariables map[string]string `json:"jobVariables"`

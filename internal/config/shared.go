@@ -52,8 +52,8 @@ func Decode(data []byte, into any) error {
 // SetDefault sets the field to value if the field has its zero value.
 func SetDefault[T comparable](field *T, value T) { *field = cmp.Or(*field, value) }
 
-// Nomad has the settings of the connection to Nomad. Defaults come from Nomad's
-// environment variables (NOMAD_ADDR, NOMAD_TOKEN, NOMAD_REGION, NOMAD_CACERT, ...).
+// Nomad is the configuration section for connecting to Nomad. Defaults come from Nomad's environment variables
+// (NOMAD_ADDR, NOMAD_TOKEN, NOMAD_REGION, NOMAD_CACERT, ...).
 type Nomad struct {
 	// Address is the URL of Nomad's API. Default: $NOMAD_ADDR.
 	Address string `json:"address,omitempty"`
@@ -84,8 +84,8 @@ type LeaderElection struct {
 	LeaseDuration metav1.Duration `json:"leaseDuration,omitempty"`
 }
 
-// Consul has the settings of the connection to Consul. Defaults come from Consul's
-// environment variables (CONSUL_HTTP_ADDR, ...).
+// Consul is the configuration section for connecting to Consul. Defaults come from Consul's environment variables
+// (CONSUL_HTTP_ADDR, ...).
 type Consul struct {
 	Address   string `json:"address,omitempty"`
 	TokenFile string `json:"tokenFile,omitempty"`
@@ -101,7 +101,7 @@ type OptionalNomad struct {
 	Nomad
 }
 
-// Kubernetes has the settings of the connection to the API server.
+// Kubernetes is the configuration section for connecting to the API server.
 type Kubernetes struct {
 	// Kubeconfig is the path of a kubeconfig file. Default: $KUBECONFIG, then the in-cluster service account.
 	Kubeconfig string `json:"kubeconfig,omitempty"`
