@@ -164,8 +164,8 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 	if err := c.Start(ctx, NomadKubelet); err != nil || !opts.PodNetwork {
 		return c, err
 	}
-	// Start kube-proxy last, when nomad-kubelet has already registered the virtual node. kube-proxy exits if its Node
-	// is created later, or if the Node's address changes.
+	// Start kube-proxy last, after nomad-kubelet has registered the virtual node. kube-proxy watches that Node, and
+	// exits if the Node is created or changes its address.
 	return c, c.Start(ctx, KubeProxy)
 }
 

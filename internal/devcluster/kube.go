@@ -105,7 +105,7 @@ func (c *Cluster) etcdCommand() (command, error) {
 		"--name=dev", "--data-dir=" + filepath.Join(c.opts.Dir, "etcd"),
 		"--listen-client-urls=" + client, "--advertise-client-urls=" + client,
 		"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer, "--initial-cluster=dev=" + peer,
-		// Turn off fsync for speed. A development cluster may lose data after a power failure.
+		// Turn off fsync for speed. In a development cluster, data loss after a power failure is acceptable.
 		"--unsafe-no-fsync", "--log-level=warn",
 	}}, err
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// agent is a Nomad agent.
-type agent struct {
+// nomadAgent describes one `nomad agent` process.
+type nomadAgent struct {
 	// component is the name of the component, [Nomad] or [NomadClient].
 	component string
 	// server is true if the agent runs as a Nomad server.
@@ -28,30 +28,30 @@ type agent struct {
 
 // agents returns the Nomad agents in the order in which they start. With [Options.SplitNomad], there is a server and a
 // client. Otherwise, one agent has both roles.
-func (c *Cluster) agents() []agent {
+func (c *Cluster) agents() []nomadAgent {
 	if !c.ownNomad() {
 		return nil
 	}
 	if !c.opts.SplitNomad {
-		return []agent{
+		return []nomadAgent{
 			{component: Nomad, server: true, client: true, dataDir: c.nomadDir(), http: c.Ports.NomadHTTP},
 		}
 	}
 	serverDir := filepath.Join(c.opts.shortDir(), "nomad-server")
-	return []agent{
+	return []nomadAgent{
 		{component: Nomad, server: true, dataDir: serverDir, http: c.Ports.NomadHTTP},
 		{component: NomadClient, client: true, dataDir: c.nomadDir(), http: c.Ports.NomadClientHTTP},
 	}
 }
 
 // agent returns the Nomad agent with the given component name.
-func (c *Cluster) agent(component string) (agent, bool) {
+func (c *Cluster) agent(component string) (nomadAgent, bool) {
 	for _, a := range c.agents() {
 		if a.component == component {
 			return a, true
 		}
 	}
-	return agent{}, false
+	return nomadAgent{}, false
 }
 
 // nomadURL returns the URL of the Nomad agent that listens on a port.
@@ -106,7 +106,7 @@ func (c *Cluster) stopNomad(ctx context.Context) error {
 
 // nomadRunning reports whether all Nomad agents are running.
 func (c *Cluster) nomadRunning() bool {
-	return !slices.ContainsFunc(c.agents(), func(a agent) bool { return !c.Running(a.component) })
+	return !slices.ContainsFunc(c.agents(), func(a nomadAgent) bool { return !c.Running(a.component) })
 }
 
 // nomadDir returns the data_dir of the Nomad client.
@@ -156,7 +156,7 @@ func (c *Cluster) NomadClient() (*api.Client, error) {
 
 // agentCommand returns the command of a Nomad agent. The configuration consists of the files in deploy/nomad and the
 // settings of this machine.
-func (c *Cluster) agentCommand(a agent) (command, error) {
+func (c *Cluster) agentCommand(a nomadAgent) (command, error) {
 	path, err := c.find("nomad")
 	if err != nil {
 		return command{}, err
@@ -225,9 +225,9 @@ func (c *Cluster) createKeyring(ctx context.Context) error {
 	})
 }
 
-// machineHCL returns the settings that client.hcl and server.hcl do not contain,
-// because they differ between machines.
-func (c *Cluster) machineHCL(a agent) (string, error) {
+// machineHCL returns the Nomad settings that depend on the machine, such as ports and directories. The other settings
+// are in client.hcl and server.hcl.
+func (c *Cluster) machineHCL(a nomadAgent) (string, error) {
 	cni := findCNI()
 	if cni == "" && !c.opts.NoDocker {
 		return "", errNoCNI
@@ -327,7 +327,7 @@ func findCNI() string {
 }
 
 // agentReady returns the readiness check for a Nomad server or client.
-func (c *Cluster) agentReady(a agent) func(context.Context) error {
+func (c *Cluster) agentReady(a nomadAgent) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if err := c.nomadContains(ctx, a.http, "/v1/agent/health", ""); err != nil {
 			return err

@@ -53,9 +53,9 @@ type Options struct {
 	NoNomad bool `json:"noNomad,omitempty"`
 	// OnPremNode adds a real node with containerd and a kubelet.
 	OnPremNode bool `json:"onPremNode,omitempty"`
-	// PodNetwork adds a real node in its own network namespace. A pod network (Consul, netbridge, kube-proxy and
-	// CoreDNS) connects this node with the Nomad client. The API server then listens on all addresses. A machine can
-	// have only one pod network.
+	// PodNetwork starts the pod network: Consul, netbridge, kube-proxy and CoreDNS. It also adds a regular node, which
+	// runs in its own network namespace. The API server then listens on all addresses. A machine can have only one pod
+	// network.
 	PodNetwork bool `json:"podNetwork,omitempty"`
 	// Burst configures bursting as in docs/bursting.md, with short delays. It also limits the regular node to 2
 	// allocatable CPUs, whatever the size of the machine. Burst requires PodNetwork.

@@ -45,8 +45,8 @@ func (c *Cluster) kubeProxyCommand(node string) (command, error) {
 	return cmd, nil
 }
 
-// kubeProxyReady returns a check that the node's kube-proxy has written the nftables rule for the Service
-// "kubernetes".
+// kubeProxyReady returns the readiness check for a node's kube-proxy. The check passes if nftables has a rule for the
+// Service "kubernetes".
 func (c *Cluster) kubeProxyReady(node string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		cmd := command{path: lookPath("nft"), args: []string{"list", "map", "ip", "kube-proxy", "service-ips"}}
