@@ -41,8 +41,8 @@ func transient(err error) bool {
 		apierrors.IsServerTimeout(err) || apierrors.IsTimeout(err) || apierrors.IsTooManyRequests(err)
 }
 
-// runWithoutLease is [Election.Run] for a disabled election. It calls the function `lead`, and repeats the call after
-// each temporary error until ctx ends. It returns the result of the last call.
+// runWithoutLease does the work of [Election.Run] if leader election is disabled. It calls the function `lead`, and
+// repeats the call after each temporary error until ctx ends. It returns the result of the last call.
 func (e *Election) runWithoutLease(ctx context.Context, lead func(context.Context) error) error {
 	for {
 		err := lead(ctx)
@@ -58,9 +58,8 @@ func (e *Election) runWithoutLease(ctx context.Context, lead func(context.Contex
 // cancels the function's context, and tries to become the leader again. If the function fails with a permanent error,
 // Run returns that error. When ctx ends, Run returns nil.
 //
-// The renew deadline is 2/3 of the lease duration, and the retry period is 1/8. client-go's defaults have about the
-// same proportions. If the leader fails, another process takes over within the lease duration plus one retry period. If
-// the leader shuts down normally, another process takes over at the next retry.
+// If the leader fails, another process takes over within the lease duration plus one retry period (1/8 of the lease
+// duration). If the leader shuts down normally, another process takes over at the next retry.
 //
 // If the election is disabled, Run calls lead at once.
 func (e *Election) Run(ctx context.Context, lead func(context.Context) error) error {
@@ -85,6 +84,7 @@ func (e *Election) Run(ctx context.Context, lead func(context.Context) error) er
 		var started atomic.Bool
 		elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
 			Lock: lock, Name: e.Config.Name, ReleaseOnCancel: true,
+			// client-go's defaults have about the same proportions.
 			LeaseDuration: duration, RenewDeadline: duration * 2 / 3, RetryPeriod: duration / 8,
 			Callbacks: leaderelection.LeaderCallbacks{
 				OnStartedLeading: func(ctx context.Context) {
