@@ -27,8 +27,9 @@ const (
 
 var clientPrograms = []string{agentProgram, runtimeProgram, netbridge, "netbridge-ipam"}
 
-// dummyCNIConfig is a CNI configuration that only reserves the name of the pod network. A running Nomad client does not
-// notice a new CNI network by itself. With this file, the user can install the pod network later without a restart.
+// dummyCNIConfig is the content of the CNI configuration file until the pod network is installed. A running Nomad
+// client notices changes to a file, but does not notice a new file. So creating the file in advance avoids a later
+// restart of Nomad.
 const dummyCNIConfig = `{"cniVersion": "1.0.0", "name": "netbridge", "plugins": [{"type": "netbridge-is-not-running"}]}`
 
 // Client installs and removes nomad-kubelet's files on a Nomad client.
@@ -133,8 +134,8 @@ func (c Client) Remove() (p Plan, err error) {
 }
 
 func (c Client) leaveNetwork() error {
-	// Keep the CNI configuration file for now: if this cleanup fails, the file tells the next [Client.Remove] to try
-	// again. `netbridge remove` would delete the file, so give the command a directory that does not exist.
+	// Set configDir to /nonexistent, so that `netbridge remove` does not delete the CNI configuration file.
+	// [Client.Remove] retries a failed cleanup only if that file still exists.
 	remove := exec.Command(filepath.Join(c.Source, netbridge), "remove", "--config=/dev/stdin")
 	remove.Stdin = strings.NewReader("node: {kind: nomad}\nnomad: {disabled: true}\ncni: {configDir: /nonexistent}\n")
 	if out, err := remove.CombinedOutput(); err != nil {

@@ -103,7 +103,7 @@ func (c *Clusters) connectNetwork(ctx context.Context, path string) (*network, e
 	return n, nil
 }
 
-// planNetwork adds the steps that install the pod network. The Helm chart installs the remaining parts.
+// planNetwork adds the steps that install the pod network, except for the parts that the Helm chart installs.
 func (c *Clusters) planNetwork(ctx context.Context, p *Plan, cfg *config.Config, o SetupOptions) error {
 	n, err := c.connectNetwork(ctx, o.Values)
 	if n == nil {

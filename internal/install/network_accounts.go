@@ -37,7 +37,8 @@ var accounts = []account{
 	{name: "netbridge-client", consulRules: deployconsul.Agent, nomadRules: deploynomad.NetbridgeAgent, onNomad: true},
 }
 
-// policyName returns the name of an account's policies and tokens.
+// policyName returns the name of a netbridge component's ACL policy, in both Consul and Nomad. The component's tokens
+// get the same name.
 func (n *network) policyName(a account) string { return a.name + "-" + n.id }
 
 func (n *network) planPolicies(ctx context.Context, p *Plan, a account) error {
@@ -70,8 +71,8 @@ func (n *network) consulPolicy(name string) (*consulapi.ACLPolicy, error) {
 	if !n.consulACLs {
 		return nil, nil
 	}
-	// Look for the policy in the list before reading it. Consul 1.14 answers the read of a missing policy with a
-	// permission error.
+	// First check that the policy exists. With Consul 1.14, PolicyReadByName returns a permission error if the policy
+	// is missing.
 	all, _, err := n.consul.ACL().PolicyList(nil)
 	if !slices.ContainsFunc(all, func(p *consulapi.ACLPolicyListEntry) bool { return p.Name == name }) {
 		return nil, err
@@ -124,9 +125,8 @@ func (n *network) planCredentials(ctx context.Context, p *Plan, a account, rotat
 	return cmp.Or(err, listErr)
 }
 
-// addCertificates reads the administrator's TLS certificates and keys into the map `files`. The paths come from
-// environment variables such as CONSUL_CACERT and NOMAD_CACERT. If a variable is not set, its map entry keeps the old
-// value. The returned message tells the user which files are copied.
+// addCertificates copies the administrator's TLS certificates and keys into the map `files`. The paths come from
+// environment variables such as CONSUL_CACERT and NOMAD_CACERT. The returned message lists these paths for the user.
 func addCertificates(a account, files map[string][]byte) (message string, err error) {
 	c, n := consulapi.DefaultConfig().TLSConfig, api.DefaultConfig().TLSConfig
 	paths := map[string]string{
@@ -139,6 +139,7 @@ func addCertificates(a account, files map[string][]byte) (message string, err er
 		if files[key] == nil {
 			files[key] = []byte{}
 		}
+		// Without a path, keep the content that the caller has passed in.
 		if paths[key] != "" && err == nil {
 			files[key], err = os.ReadFile(paths[key])
 			message += "It also gets a copy of " + paths[key] + "\n"

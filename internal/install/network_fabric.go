@@ -38,7 +38,7 @@ func (n *network) planFabric(ctx context.Context, p *Plan) error {
 	n.detect(ctx, &s, nodes)
 	if err = config.Decode(overrides, &s); err == nil {
 		s.Complete()
-		err = cmp.Or(s.Validate(), n.checkRanges(ctx, s, nodes))
+		err = cmp.Or(s.Validate(), n.checkSettings(ctx, s, nodes))
 	}
 	if err != nil {
 		return fmt.Errorf("podNetwork.fabric: %w", err)
@@ -83,11 +83,11 @@ func firstIPv4(ranges []string) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// checkRanges checks the pod network's settings. It returns an error in these cases:
+// checkSettings validates the pod network's settings. It returns an error in these cases:
 //   - The settings have no DNS servers.
 //   - The pod range of a Kubernetes node is missing, or is outside clusterCIDRs.
 //   - A range of the pod network contains the address of a machine.
-func (n *network) checkRanges(ctx context.Context, s fabric.Settings, nodes []corev1.Node) error {
+func (n *network) checkSettings(ctx context.Context, s fabric.Settings, nodes []corev1.Node) error {
 	if len(s.DNS.Servers) == 0 {
 		return errors.New("dns.servers: the Service kube-system/kube-dns was not found: set the address of the cluster's DNS")
 	}

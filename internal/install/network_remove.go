@@ -72,8 +72,8 @@ func (c *Clusters) planNetworkRemoval(ctx context.Context, p *Plan, cluster, val
 	return err
 }
 
-// deleteExports deletes the instances that the netbridge controller has registered in Consul. It also deletes their
-// catalog node, unless somebody else uses it.
+// deleteExports removes the exported Kubernetes Services from Consul. The netbridge controller has registered them all
+// on one node in Consul's catalog. deleteExports also removes that node, unless the node has other Consul services.
 func (n *network) deleteExports() error {
 	export, _ := n.values.Controller["export"].(map[string]any)
 	name, _ := export["node"].(string)

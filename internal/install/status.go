@@ -95,9 +95,9 @@ func nodeReady(n *corev1.Node) error {
 // which kubectl apply stores a copy of the object.
 var envValue = regexp.MustCompile(`("name": "[^"]*",\s+"value": |/last-applied-configuration": )"(?:[^"\\]|\\.)*"`)
 
-// Bundle writes a zip archive with the status, the configuration and the logs of the installation. It reads no
-// Secrets. It omits the specs of users' pods and the values of environment variables, because they can contain
-// passwords. If a command fails, its file has the error.
+// Bundle writes a zip archive with the status, the configuration and the logs of the installation. It reads no Secrets.
+// It omits the specs of users' pods and the values of environment variables, because they can contain passwords. If
+// kubectl fails, Bundle writes the error output into the archive and continues.
 func (k Kubectl) Bundle(ctx context.Context, to io.Writer) error {
 	archive := zip.NewWriter(to)
 	w, err := archive.Create("status.txt")

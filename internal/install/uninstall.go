@@ -83,11 +83,10 @@ func (c *Clusters) planDelete(ctx context.Context, p *Plan, objects ...string) e
 	return err
 }
 
-// isRunning reports whether a replica of nomad-kubelet is ready. A drain needs such a replica.
+// isRunning reports whether nomad-kubelet has a ready replica. Without one, the virtual nodes cannot be drained.
 //
-// It returns an error if the installed nomad-kubelet has a different Kubernetes namespace, cluster ID or list of
-// virtual nodes than expected. Without this check, Uninstall could miss some nodes, and kill their pods without a
-// drain.
+// isRunning returns an error if the installation does not match the user's input: the Kubernetes namespace, the cluster
+// ID and the virtual nodes. With wrong input, Uninstall could miss some nodes, and kill their pods without a drain.
 func (c *Clusters) isRunning(ctx context.Context, cfg *config.Config) (bool, error) {
 	d, err := c.deployment(ctx)
 	if d == nil {
@@ -163,8 +162,8 @@ func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cluster string, 
 		return err
 	}
 	if mayDeletePods && len(*p) > 0 {
-		// New pods can start while the plan runs, because the drain does not block pods that tolerate all taints. The
-		// plan does not include their jobs, so this step lists the jobs again.
+		// Pods that tolerate all taints can start even after `kubectl drain`. So list the Nomad jobs again when this
+		// step runs.
 		p.add("delete the Nomad jobs of pods that have started meanwhile", "", func() error {
 			var late Plan
 			_, err := c.planOwnJobRemoval(ctx, &late, cluster, true)
