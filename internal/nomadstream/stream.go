@@ -154,8 +154,8 @@ func (f *Follower) once(ctx context.Context) error {
 		}
 		watchdog.Reset(timeout)
 		for _, e := range batch.Events {
-			// Skip events that are not newer than the state that List has loaded. The stream starts at the closest
-			// index that Nomad still has, so it can begin with such old events.
+			// Handle only events that are newer than the result of List. The stream can begin with older events,
+			// because Nomad does not always start at exactly the requested index.
 			if e.Index > index || batch.Index > index {
 				f.Handle(e)
 			}
