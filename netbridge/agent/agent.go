@@ -315,8 +315,8 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 	})
 	a.setProblem("cni", err)
 	if err == nil {
-		// Resume assigning addresses to pods (an empty reason ends the fence). This must happen after the write: the
-		// old file may list addresses that now belong to another node.
+		// Resume assigning addresses to pods. Do this only after writing the CNI configuration, because the previous
+		// configuration may list addresses that now belong to another node.
 		a.fence("")
 	}
 	a.readiness.set(err == nil && a.fenced == "")

@@ -21,12 +21,11 @@ const (
 	// claimInterval is how often the agent checks that its addresses are still reserved for it in Consul. Another
 	// node may have overwritten the reservation.
 	claimInterval = time.Minute
-	// retryInterval is the delay after a failure, and the minimum time between two attempts to reserve addresses in
-	// Consul.
+	// retryInterval is the delay before the netbridge agent retries a failed call to Consul, Nomad or Kubernetes. It is
+	// also the minimum time between two attempts to reserve addresses.
 	retryInterval = 2 * time.Second
-	// republishDelay is how long the agent waits before it recreates its deleted record in Consul. To change a node's
-	// WireGuard key, the user deletes the record. The other nodes accept the new key only if they have seen the
-	// deletion.
+	// republishDelay is how long the netbridge agent waits before it recreates its deleted node record. The delay gives
+	// peers time to see the deletion. Peers accept a node's new WireGuard key only after they have seen the deletion.
 	republishDelay = time.Second
 	// claimTimeout limits one attempt to reserve addresses in Consul. It also limits some calls to Nomad and the
 	// API server.
@@ -48,8 +47,8 @@ type claimResult struct {
 	shortage error
 }
 
-// claim reserves the node's addresses and publishes the node record in Consul. It runs until ctx ends. It repeats the
-// work even after a success, because another node may overwrite the reservation. `own` is the last known node record.
+// claim reserves this node's addresses and publishes its node record in Consul. It repeats both steps until ctx ends,
+// in case the reservation is lost. The parameter `own` is this node's last known record.
 func (a *Agent) claim(ctx context.Context, own fabric.Node) {
 	for ctx.Err() == nil {
 		c := a.claimOnce(ctx, own)

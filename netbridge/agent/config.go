@@ -16,7 +16,7 @@ import (
 // nodeNameEnv is the environment variable that the DaemonSet sets to spec.nodeName.
 const nodeNameEnv = "NODE_NAME"
 
-// Config is the content of the file for netbridge agent --config.
+// Config is the configuration file of the command `netbridge agent`.
 type Config struct {
 	// Fabric is the name of the pod network. It is a part of each key in Consul.
 	Fabric string               `json:"fabric,omitempty"`
@@ -74,15 +74,15 @@ type CNI struct {
 	// ConfigDir is the cni_config_dir of the Nomad client.
 	ConfigDir string `json:"configDir,omitempty"`
 	Bridge    string `json:"bridge,omitempty"`
-	// HostPorts publishes the ports of allocations on the client's address.
+	// HostPorts, if true, makes the ports of allocations reachable at the Nomad client's address.
 	HostPorts bool `json:"hostPorts,omitempty"`
 }
 
 // DNS configures the DNS server for pods on a Nomad client. The cluster's domain is set elsewhere, in
 // fabric.Settings.
 type DNS struct {
-	// Address is the address of the DNS server. Use the same address on all clients, such as 169.254.20.53: a
-	// link-local address cannot conflict with other machines. If it is empty, the agent does not run a DNS server.
+	// Address is the IP address of the DNS server. If it is empty, the netbridge agent runs no DNS server. Use the same
+	// address on all clients. A link-local address such as 169.254.20.53 cannot conflict with other machines.
 	Address netip.Addr `json:"address,omitzero"`
 	// ConsulDomain is Consul's DNS domain. Queries for names in it are forwarded to ConsulAddress.
 	ConsulDomain  string `json:"consulDomain,omitempty"`
@@ -177,8 +177,8 @@ func (c *Config) Validate() error {
 	if p := c.Watch.Parts; p != 1 && p != registry.Parts {
 		bad("watch.parts: %d is neither 1 nor %d", p, registry.Parts)
 	} else if id := c.Node.ID; p == registry.Parts && id != "" {
-		// The agent splits the node records into 16 groups by the first character of the ID. So the ID must start with
-		// a hexadecimal digit. IDs from Nomad and the API server always do, because they are UUIDs.
+		// With 16 parts, the first character of a node's ID selects the node's part, so it must be a hexadecimal digit.
+		// IDs from Nomad and the API server are UUIDs, and need no check.
 		if err := registry.CheckParts(fabric.ID(c.Node.Kind + "/" + id)); err != nil {
 			bad("watch.parts: %v", err)
 		}

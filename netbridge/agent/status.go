@@ -26,7 +26,7 @@ type Status struct {
 	Fabric  string      `json:"fabric"`
 	ID      fabric.ID   `json:"id"`
 	Own     fabric.Node `json:"own"`
-	// Consul holds an error message while the Consul server is unreachable. Otherwise the field is empty.
+	// Consul is an error message if the Consul server is unreachable. It is normally empty.
 	Consul     string    `json:"consul,omitempty"`
 	ConsulSeen time.Time `json:"consulSeen,omitzero"`
 	// Incomplete is the reason why the list of nodes is incomplete. While it is not empty, the agent removes no peers.
@@ -67,7 +67,7 @@ type snapshot struct {
 	problems map[string]string
 	rejected map[fabric.ID]string
 	fenced   string
-	// incomplete is the reason why the list of nodes is incomplete, or empty.
+	// incomplete explains why the list of nodes is incomplete. It is "" if the list is complete.
 	incomplete string
 }
 
