@@ -31,7 +31,8 @@ var (
 	ErrPartial = errors.New("the token may not read all of the answer")
 	// ErrNoLeader means that Consul has no leader, so the answer may be outdated.
 	ErrNoLeader = errors.New("consul has no leader")
-	// ErrRestart makes [Run] repeat a query at once, without an index. The query function can return it.
+	// ErrRestart is an error that a query function can return to [Run]. Run then queries again and gets the current
+	// data, without waiting for a change.
 	ErrRestart = errors.New("query restarted")
 )
 
