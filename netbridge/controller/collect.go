@@ -29,8 +29,8 @@ type collector struct {
 	nomad *nomadapi.Client
 	// nodes lists the Kubernetes Nodes. Its cache must be synced before the collector runs.
 	nodes corelisters.NodeLister
-	// after is the heartbeat timeout. The collector keeps a node's record for at least this long after the last
-	// heartbeat. Exception: another Kubernetes Node has taken over the node's pod range (see replacedNodes).
+	// after is the heartbeat timeout: the collector keeps a node's record for at least this long without heartbeats.
+	// The timeout does not apply to a Kubernetes Node that has been replaced (see replacedNodes).
 	after time.Duration
 	// interval is the time between two checks. The collector polls, because no event reports a missing heartbeat.
 	interval time.Duration

@@ -13,7 +13,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/removal"
 )
 
-// Config is the configuration file of netbridge controller.
+// Config is the configuration file of the command `netbridge controller`.
 type Config struct {
 	// Fabric is the name of the pod network. The agents must use the same name.
 	Fabric     string               `json:"fabric,omitempty"`
@@ -37,7 +37,7 @@ type Config struct {
 // Collect configures how the controller frees the addresses of removed nodes.
 type Collect struct {
 	Disabled bool `json:"disabled,omitempty"`
-	// After sets how long a deleted Node or Nomad client keeps its addresses, counted from its last heartbeat.
+	// After is how long a deleted Node or Nomad client keeps its addresses, counted from its last heartbeat.
 	After metav1.Duration `json:"after,omitempty"`
 	// Interval is the time between two checks.
 	Interval metav1.Duration `json:"interval,omitempty"`

@@ -110,7 +110,7 @@ type serviceSync struct {
 	problems       *problemRecorder
 	metrics        *metrics
 	log            hclog.Logger
-	// trigger fires when an object in the listers or an answer from Consul changes.
+	// trigger starts a reconcile pass. It fires after a change in Kubernetes or Consul.
 	trigger trigger
 }
 

@@ -32,12 +32,12 @@ const consulTimeout = 5 * time.Second
 // once. If a whole Service vanishes, a [removal.Guard] decides when to deregister its instances.
 type exporter struct {
 	serviceSync
-	// node is the node in Consul's catalog on which the exporter registers instances.
+	// node is the name of our Consul node. The exporter registers all exported endpoints under this node.
 	node  string
 	guard removal.Guard[string]
 	// allowed lists the names that each namespace may use in Consul. See [Export.Names].
 	allowed map[string][]string
-	// foreign has the names of the services on all other nodes in Consul's catalog. Only the map's keys are used.
+	// foreign holds, as map keys, the names of the Consul services on every Consul node except e.node.
 	// It is nil until Consul answers.
 	foreign atomic.Pointer[map[string][]string]
 
@@ -59,7 +59,7 @@ func (e *exporter) run(ctx context.Context) {
 	runLoop(ctx, e.trigger, e.pass)
 }
 
-// setRegistered handles an answer from Consul. It stores the instances in e.registered, and triggers a reconcile pass.
+// setRegistered stores Consul's latest list of service instances on e.node, and triggers a reconcile pass.
 func (e *exporter) setRegistered(list *api.CatalogNodeServiceList, err error) {
 	var registered map[string]*api.AgentService
 	if err != nil {
@@ -110,8 +110,8 @@ func (e *exporter) pass(ctx context.Context) (time.Time, error) {
 	return next, err
 }
 
-// sync registers missing instances, and deregisters those that are no longer wanted. It returns the time of the next
-// check.
+// sync registers the endpoints of exported Kubernetes Services in Consul, and deregisters outdated endpoints.
+// It returns the time of the next check.
 func (e *exporter) sync(ctx context.Context, registered map[string]*api.AgentService) (time.Time, error) {
 	cluster, err := e.clusterID()
 	if err != nil {
@@ -150,7 +150,7 @@ func (e *exporter) wanted(cluster string, owners nameOwners) (map[string]*api.Ag
 		return nil, nil, err
 	}
 	wanted, existing := map[string]*api.AgentService{}, map[string]bool{}
-	// Sort the Services, so that a conflict over a name in Consul always has the same winner.
+	// If two namespaces want the same unused Consul name, the first in the list gets it. Sort for a stable result.
 	slices.SortFunc(services, func(a, b *corev1.Service) int { return strings.Compare(a.Namespace, b.Namespace) })
 	problems := e.problems.begin()
 	for _, svc := range services {

@@ -19,8 +19,8 @@ import (
 // ambiguous: "a-b-c" could be the Service "a-b" in namespace "c", or the Service "a" in namespace "b-c".
 const namespaceSeparator = "--"
 
-// consulName returns the name of an exported Service in Consul. It fails if the name is invalid, or not allowed in the
-// Service's namespace.
+// consulName returns the name that an exported Kubernetes Service gets in Consul. It fails if the name is invalid or
+// forbidden. The parameter `allowed` is the entry of [Export.Names] for the Service's namespace.
 func consulName(svc *corev1.Service, allowed []string) (string, error) {
 	isAllowed := func(name string) bool {
 		if _, namespace, ok := strings.Cut(name, namespaceSeparator); ok {
@@ -44,10 +44,10 @@ func consulName(svc *corev1.Service, allowed []string) (string, error) {
 	return name, nil
 }
 
-// watchForeignNames watches the names of the services that others have registered in Consul, until ctx ends.
+// watchForeignNames keeps e.foreign up to date until ctx ends. The exporter needs that list to avoid name conflicts.
 func (e *exporter) watchForeignNames(ctx context.Context) {
-	// Consul hides the services that our token cannot read. An export cannot take such a name by mistake, because the
-	// token cannot register it either.
+	// Consul omits the service names that our token cannot read. Those names cause no conflict, because the token
+	// cannot register them either.
 	consulwatch.Run(ctx, func(q *api.QueryOptions) (map[string][]string, *api.QueryMeta, error) {
 		q.Filter = fmt.Sprintf("Node != %q", e.node)
 		return e.consul.Catalog().Services(q)

@@ -52,7 +52,7 @@ func (i *importer) run(ctx context.Context) {
 // importPass is the state of one call of importer.pass, which reconciles all imports from Consul.
 type importPass struct {
 	services []*corev1.Service
-	// queries select the Consul services to watch.
+	// queries is the set of Consul queries to watch.
 	queries map[consulQuery]bool
 	// allNames is true if a Namespace imports all services. The importer then watches Consul's list of service names.
 	allNames bool
@@ -61,10 +61,11 @@ type importPass struct {
 	imports []serviceImport
 	// wanted are the Services that must exist because of [AnnotationImport] on a Namespace. Some may not exist yet.
 	wanted []wantedService
-	// unwanted are the Services to delete. The controller created them, but the Namespace no longer imports them.
+	// unwanted are the Kubernetes Services to delete. The controller created them, but their Namespace's annotation no
+	// longer lists them.
 	unwanted []*corev1.Service
-	// used is the set of Consul services that are currently imported. A service counts if we created endpoints or a
-	// Service for it. The keys come from consulQuery.String.
+	// used is the set of Consul services for which we have created endpoints or a Kubernetes Service.
+	// The keys come from consulQuery.String.
 	used map[string]bool
 	// missing is the set of imported services that have vanished from Consul. It is a subset of importPass.used.
 	missing   map[string]bool

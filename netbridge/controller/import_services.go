@@ -12,17 +12,17 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// defaultPort is the port of a generated Service if its instances in Consul have no common port.
+// defaultPort is the port of a generated Kubernetes Service if the Consul service has no port, or several ports.
 const defaultPort = 80
 
 // wantedService is a Service that must exist because its Namespace has [AnnotationImport].
 type wantedService struct {
 	ns   *corev1.Namespace
 	name string
-	// existing is the Service with this name, or nil if there is none.
+	// existing is the Kubernetes Service with this name, or nil if there is none.
 	existing *corev1.Service
-	// obsolete is true if [ImportAll] no longer covers a Service that the controller created earlier. For example,
-	// the service has vanished from Consul.
+	// obsolete is true if the Kubernetes Service was created for [ImportAll], but is no longer needed. For example,
+	// the Consul service has vanished.
 	obsolete bool
 }
 

@@ -64,7 +64,7 @@ func (c *consulWatches) set(ctx context.Context, queries map[consulQuery]bool, a
 	}
 	for q := range queries {
 		if c.instances[q] == nil {
-			// Also read unhealthy instances, to tell an unhealthy service from a deleted service.
+			// Also read unhealthy instances. Otherwise an unhealthy Consul service would look like a deleted one.
 			query := func(o *api.QueryOptions) ([]*api.ServiceEntry, *api.QueryMeta, error) {
 				return c.consul.Health().Service(q.service, q.tag, false, o)
 			}
