@@ -20,7 +20,7 @@ import (
 // (felix/rules/rule_defs.go, IPSetIDNATOutgoingAllPools).
 const calicoPools = "cali40all-ipam-pools"
 
-// cluster describes the CNI setup of a Kubernetes node, such as flannel.
+// cluster describes the CNI setup (flannel, for example) of a Kubernetes node.
 type cluster struct {
 	// file is the path of the CNI configuration that the container runtime uses.
 	file string

@@ -29,10 +29,11 @@ type consul struct {
 	// hosts maps each overlay address to the node that owns it.
 	hosts     map[netip.Addr]fabric.ID
 	ownersErr error
-	// deniedWrites are the Consul keys that the agent must write, but that its token cannot write.
+	// deniedWrites are the Consul keys that the netbridge agent must write, but that its token cannot write.
 	deniedWrites []string
 	writeErr     error
-	// clients are the service IDs of the Nomad clients that use this Consul agent.
+	// clients lists the Nomad clients that use this Consul agent. Each entry is the ID of a client's Consul
+	// registration.
 	clients []string
 }
 

@@ -23,8 +23,7 @@ type link struct {
 	vni, port int
 }
 
-// route is a route in the main table. doctor ignores default routes, routes of netbridge, and routes of the machine's
-// own addresses.
+// route is a route in the main table. The doctor ignores default routes, and routes that netbridge or the kernel added.
 type route struct {
 	dst netip.Prefix
 	dev string

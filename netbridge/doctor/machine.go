@@ -41,10 +41,10 @@ type machine struct {
 	//   - net.ipv4.ip_forward
 	//   - net.ipv4.conf.DEVICE.forwarding, if the overlay device exists
 	forwarding []string
-	// strictDevice names the device with this node's endpoint address, if that device uses strict reverse path
-	// filtering (rp_filter=1).
+	// strictDevice is the device that has this machine's real IP address. It is empty unless the device uses strict
+	// reverse path filtering (rp_filter=1).
 	strictDevice string
-	// otherRoute lists the addresses of peers whose route does not use strictDevice.
+	// otherRoute lists the peer addresses that this machine reaches through a device other than strictDevice.
 	otherRoute []netip.Addr
 	// kubeProxy reports whether kube-proxy's rules exist.
 	kubeProxy bool

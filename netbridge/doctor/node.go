@@ -38,8 +38,7 @@ func (d *Doctor) inspectNode(ctx context.Context) nodeObject {
 	return o
 }
 
-// checkNodeObject checks that the Node is readable and has a pod range. A read error is only a warning if the agent has
-// saved state, because that state includes the node ID.
+// checkNodeObject checks that the Node is readable and has a pod range.
 func checkNodeObject(o nodeObject, c *agent.Config, n node) []report.Check {
 	if !o.read {
 		return nil
@@ -52,6 +51,7 @@ func checkNodeObject(o nodeObject, c *agent.Config, n node) []report.Check {
 	case o.err != nil:
 		check.Result, check.Found, check.Breaks = report.Fail, o.err.Error(), "the agent waits until it can read the Node"
 		if n.last != nil {
+			// The netbridge agent can run without reading the Node: its state file has the Node's UID.
 			check.Result, check.Breaks = report.Warn, "the agent does not see changes of the Node's ranges"
 		}
 		check.Remedy = "kubectl get node " + c.Node.Name + "; install or upgrade the Helm chart"

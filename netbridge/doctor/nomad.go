@@ -33,7 +33,7 @@ type nomad struct {
 	hasNetwork bool
 	// meta is the value of the key "netbridge" in the client's metadata.
 	meta string
-	// metaErr is Nomad's error for an empty metadata update. Only a permission error matters.
+	// metaErr is the result of a test request to write the client's metadata. Only a permission error matters.
 	metaErr error
 	// conflist reports whether the agent has written the CNI configuration file.
 	conflist bool
