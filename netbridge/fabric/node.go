@@ -182,9 +182,8 @@ func (s Settings) Accept(records, known map[ID]Node) (accepted map[ID]Node, reje
 	return accepted, rejected
 }
 
-// pinKeys rejects changes of WireGuard keys. `known` has the records that were accepted earlier. The first result is a
-// copy of `records`, in which a node with a changed key keeps its earlier record. The second result has an error for
-// each such node.
+// pinKeys returns a copy of `records`. If a node's WireGuard key has changed, the copy has the node's old record from
+// `known` instead. The second result has an error for each changed key.
 func (s Settings) pinKeys(records, known map[ID]Node) (map[ID]Node, map[ID]error) {
 	out, rejected := maps.Clone(records), map[ID]error{}
 	if s.Backend != BackendWireGuard {

@@ -36,8 +36,9 @@ type Settings struct {
 	// Port is the UDP port of the overlay. Do not use 4789: Calico drops packets to this port
 	// unless they come from its own nodes.
 	Port int `json:"port"`
-	// NodeTokens means that each node has its own Consul token. "netbridge fabric enroll" creates the token and
-	// reserves the node's addresses. Agents reject a node that announces an address that is not reserved for it.
+	// NodeTokens is true if each node has its own Consul token. "netbridge fabric enroll" creates the token, and
+	// reserves the node's overlay address and pod ranges. The netbridge agents reject a node record with any other
+	// overlay address or pod range.
 	NodeTokens bool `json:"nodeTokens,omitempty"`
 	// DNS is the cluster's DNS, for pods on Nomad.
 	DNS DNS `json:"dns,omitzero"`
