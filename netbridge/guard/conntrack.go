@@ -20,12 +20,12 @@ func deleteMasqueraded(r Rules) (uint, error) {
 }
 
 // masqueraded is a conntrack filter. It matches connections that were masqueraded although both ends are in the pod
-// network. Other programs' NAT rules can do this while our rules are missing.
+// network. Other programs' NAT rules can masquerade these connections while our rules are missing.
 type masqueraded struct{ r Rules }
 
 func (m masqueraded) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {
-	// The real destination is the source address of the replies. f.Forward.DstIP can be a Service's address (before
-	// DNAT).
+	// For dst, use the address that sends the replies. f.Forward.DstIP can be the address of a Kubernetes Service
+	// (before DNAT).
 	src, dst := address(f.Forward.SrcIP), address(f.Reverse.SrcIP)
 	if address(f.Reverse.DstIP) == src || dst == src {
 		return false

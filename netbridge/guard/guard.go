@@ -60,7 +60,7 @@ func New(file string, log hclog.Logger) (*Guard, error) {
 	return g, nil
 }
 
-// Changes is what Ensure changed.
+// Changes describes the result of [Guard.Ensure].
 type Changes struct {
 	// Written reports whether the table was written, because it was missing or different.
 	Written bool
@@ -77,9 +77,9 @@ type Changes struct {
 
 // Ensure updates our nftables table, if it differs from the given rules.
 //
-// If verify is true, Ensure reads the table from the kernel to find changes by other programs. This is slow, because it
-// starts several processes. If verify is false and only the peers have changed, Ensure skips this read and needs only
-// one netlink transaction.
+// If verify is true, Ensure reads the table to find changes by other programs. This is slow, because it runs commands
+// such as nft. If verify is false and only the peers have changed, Ensure skips the read and needs only one netlink
+// transaction.
 func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, error) {
 	var c Changes
 	tx := r.transaction(g.nft)
@@ -99,8 +99,8 @@ func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, erro
 		return c, err
 	}
 	if now == "" || now != g.Applied || input != g.Input {
-		// If the table differs from our last write, another program has changed it. Exception: if the table is missing
-		// at startup (last == nil), a reboot may have deleted it.
+		// If the table differs from our last write, another program has changed it. But at startup (last == nil), a
+		// missing table is normal: a reboot deletes the table.
 		c.Foreign = g.Applied != "" && now != g.Applied && (now != "" || last != nil)
 		if err := g.write(ctx, tx, input, r.peers()); err != nil {
 			return c, err

@@ -13,8 +13,8 @@ import (
 const (
 	// peerSet is the nftables set of the addresses that may send overlay packets.
 	peerSet = "peers"
-	// elementsPerMessage is the maximum number of set elements in one netlink message. They share one netlink
-	// attribute, which is limited to 64 KiB (struct nlattr, linux/netlink.h).
+	// elementsPerMessage is the maximum number of set elements in one netlink message. The elements must fit into one
+	// netlink attribute, which is limited to 64 KiB (struct nlattr, linux/netlink.h).
 	elementsPerMessage = 500
 )
 

@@ -46,7 +46,7 @@ func braces[T fmt.Stringer](items []T) string {
 
 func (r Rules) overlay() []netip.Prefix { return append([]netip.Prefix{r.Burst, r.Host}, r.Cluster...) }
 
-// transaction returns a transaction that creates or replaces the whole table atomically. It leaves the peer set empty.
+// transaction returns a transaction that creates or replaces the whole table atomically. The new table has no peers.
 func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 	tx := nft.NewTransaction()
 	tx.Add(&knftables.Table{})
@@ -80,13 +80,13 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 			fmt.Sprintf(`iifname != { %s, %q, "lo" } ip saddr %s drop`, r.device(), r.Bridge, braces(r.overlay())))
 	}
 	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw", arriving...)
-	// A pod could forge a tunnel packet. The chain "tunnel" checks only packets that are addressed directly to this
-	// machine. The chain "indirect" checks the other packets for the tunnel's UDP port.
+	// A pod could forge a tunnel packet, and avoid the chain "tunnel" by not addressing this machine directly.
+	// The chain "indirect" drops these forged packets.
 	chain("indirect",
-		// Drop packets that reach the port through a Service (DNAT).
+		// Drop packets that reach the tunnel's UDP port through a Kubernetes Service (DNAT).
 		"ct status dnat drop",
-		// Drop packets that a pod broadcasts or sends to a peer. Here they still have the pod's source address. After
-		// masquerading, they would seem to come from this machine.
+		// Drop packets from all senders except peers. This stops a pod that broadcasts, or sends to another machine.
+		// The rule must run before masquerading, which gives the pod's packets this machine's address.
 		"ip saddr != @"+peerSet+" drop")
 	hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
 	hook("leaving", knftables.FilterType, knftables.OutputHook, "raw",
@@ -110,8 +110,8 @@ func (r Rules) sourceNAT() []string {
 	bursts, overlay := braces([]netip.Prefix{r.Burst, r.Host}), braces(r.overlay())
 	rules := []string{serviceMark + " return"}
 	if len(r.Local) > 0 {
-		// Masquerade the packets of a pod that reaches itself through a Service (hairpin). Without this rule, our
-		// "snat" rule below would match first. Source NAT applies only once, so kube-proxy could not masquerade them.
+		// Masquerade packets that a pod sends to itself through a Kubernetes Service (hairpin). This is normally
+		// kube-proxy's job, but our "snat" rule below prevents that: a connection can have only one source NAT.
 		rules = append(rules, "ct status dnat ip saddr . ip daddr "+selfPairs(r.Local)+" masquerade")
 	}
 	rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", bursts, overlay))
