@@ -18,8 +18,8 @@ type Collector struct {
 	unowned map[netip.Addr]time.Time
 }
 
-// netnsExists reports whether a pod's network namespace certainly still exists. A path like /proc/PID/ns/net proves
-// nothing, because another process may have reused the PID.
+// netnsExists reports whether a pod's network namespace still exists. If in doubt, it returns false. For example, a
+// path like /proc/PID/ns/net proves nothing, because another process may have reused the PID.
 func netnsExists(netns string) bool {
 	if netns == "" || strings.HasPrefix(netns, "/proc/") {
 		return false

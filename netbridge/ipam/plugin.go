@@ -32,7 +32,8 @@ type Config struct {
 	BridgeMAC string `json:"bridgeMAC,omitempty"`
 	// FilterSource drops packets from the pod that have a forged source address.
 	FilterSource bool `json:"filterSource,omitempty"`
-	// NetworkPolicies blocks a new pod's connections until the agent has checked which policies select the pod.
+	// NetworkPolicies, if true, blocks a new pod's connections until the netbridge agent has checked the pod's
+	// policies.
 	NetworkPolicies bool `json:"networkPolicies,omitempty"`
 }
 

@@ -31,7 +31,7 @@ const (
 
 // Owner is the container that has an address. It is the content of the address's file.
 type Owner struct {
-	// Container is the CNI container ID. Nomad uses the allocation ID.
+	// Container is the CNI container ID. On Nomad, it equals the allocation ID.
 	Container string `json:"container"`
 	Interface string `json:"interface"`
 	// Network is the name of the CNI network. It is only for people who read the file.
