@@ -11,8 +11,8 @@ import (
 // Key returns the public key of peer n.
 func Key(n byte) [32]byte { return [32]byte{31: n} }
 
-// Peer returns sample peer number n with the given pod ranges. The peers 0, 1, 2 are named nomad/a, nomad/b, nomad/c,
-// and so on. The addresses and the key of a peer end in n.
+// Peer returns a sample peer with the given pod ranges. Its addresses and its key end in n. Its name is nomad/a for
+// n=0, nomad/b for n=1, and so on.
 func Peer(n byte, cidrs ...string) overlay.Peer {
 	key := Key(n)
 	p := overlay.Peer{

@@ -76,8 +76,8 @@ func (h *Host) ExpectNoDrift(b overlay.Backend, g overlay.Goal) {
 	}
 }
 
-// ExpectOutput runs commands and checks their output. Each map value is a command, and its key is the text that the
-// output must contain.
+// ExpectOutput runs commands and checks that each output contains the expected text. A map entry looks like this:
+// "mtu 1450": "ip link show nb0".
 func (h *Host) ExpectOutput(want map[string]string) {
 	h.t.Helper()
 	for text, command := range want {
@@ -103,7 +103,7 @@ func (h *Host) Watch(b overlay.Backend) *Events {
 	return e
 }
 
-// Drain discards the events so far.
+// Drain discards all queued events.
 func (e *Events) Drain() {
 	for len(e.changes) > 0 {
 		<-e.changes
