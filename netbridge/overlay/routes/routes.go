@@ -30,8 +30,8 @@ type Key struct {
 // Table is the current or the desired content of the kernel's main routing table.
 type Table struct {
 	Routes map[Key]Route
-	// Foreign describes the routes of other programs, so that Apply does not overwrite them. Our routes to peers have
-	// metric 0, so routes with another metric cannot collide and are left out.
+	// Foreign describes the routes of other programs, so that Apply does not overwrite them. The map has only routes
+	// with metric 0, because only these can collide with our routes to peers.
 	Foreign map[netip.Prefix]string
 }
 
