@@ -54,8 +54,8 @@ func writeKey(file string, key wgtypes.Key) error {
 	if err := os.Link(f.Name(), file); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	// Sync the directory, too, so that the key survives a power failure. The other machines will trust only this
-	// key.
+	// Sync the directory, too, so that the key survives a power failure. If the key were lost, the other machines
+	// would not recognize this machine.
 	dir, err := os.Open(filepath.Dir(file))
 	if err != nil {
 		return err

@@ -16,8 +16,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 )
 
-// firstKeepalive is the keepalive interval for peers that have had no handshake yet. Setting a keepalive makes
-// WireGuard start the handshake at once. So traffic resumes quickly after the WireGuard device is recreated.
+// firstKeepalive is the keepalive interval for a peer until its first handshake. We use the keepalive for its side
+// effect: WireGuard starts a handshake as soon as a keepalive is turned on. This shortens the outage after the device
+// is recreated.
 const firstKeepalive = 25 * time.Second
 
 // peer is the current or the desired state of a peer.
@@ -70,11 +71,11 @@ func current(d *wgtypes.Device) map[wgtypes.Key]peer {
 	return out
 }
 
-// change is a change of one peer.
+// change adds, updates or removes one peer.
 type change struct {
 	cfg wgtypes.PeerConfig
-	// text is a readable description of the change. It is empty if only the keepalive changes. Ensure and Drift do not
-	// report such a change.
+	// text is the description for humans. It is empty for a keepalive-only update, which Ensure and Drift do not
+	// report.
 	text string
 }
 
@@ -131,8 +132,9 @@ func diff(k wgtypes.Key, want, have peer, exists, prune bool) (change, bool) {
 			c.text = fmt.Sprintf("its ranges are %v, not %v", difference(have.allowed, nil), difference(want.allowed, nil))
 		}
 	}
-	// Do not set the keepalive of a new peer yet; the next call of Ensure sets it. A keepalive starts a handshake, but
-	// our firewall still blocks the new peer. After a failed handshake, WireGuard waits five seconds.
+	// A new peer gets its keepalive in the next call of Ensure, after our firewall allows the peer. A keepalive now
+	// would start a handshake that the firewall blocks. That would delay the connection by five seconds, WireGuard's
+	// retry interval.
 	keepalive := firstKeepalive
 	if have.handshake || !exists {
 		keepalive = 0

@@ -81,7 +81,7 @@ func (b *Backend) Ensure(g overlay.Goal) (overlay.Changes, error) {
 	if err := routes.Configure(link, b.mtu, b.cfg.Host); err != nil {
 		return c, err
 	}
-	// If the key has changed, set c.Device to true: as with a new device, all sessions with peers must start again.
+	// Report a new key as a replaced device, because both end all sessions with peers.
 	if c.Device, err = b.setKeyAndPort(client, dev); err != nil {
 		return c, err
 	}
