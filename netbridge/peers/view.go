@@ -32,7 +32,8 @@ type Result struct {
 	Prune bool
 	// Refused has the reason for each rejected record.
 	Refused map[fabric.ID]error
-	// Held are the peers that are missing from the list. They stay in Peers for now, because Consul may have lost data.
+	// Held lists the peers whose records are missing in Consul. These peers stay in Peers for now, because Consul may
+	// have lost data.
 	Held []fabric.ID
 	// RecheckAt is when to call Apply again, or zero if this is not necessary.
 	RecheckAt time.Time
