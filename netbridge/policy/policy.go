@@ -65,7 +65,7 @@ type Enforcer struct {
 	pods     cache.Indexer
 	policies networkinglisters.NetworkPolicyLister
 	synced   atomic.Bool
-	// jobs maps the ID of each allocation with an address to its job ID. The job ID is "" until Nomad answers.
+	// jobs maps allocation IDs to job IDs, for the allocations in Store. A job ID is "" until Nomad answers.
 	jobs sync.Map
 }
 
@@ -148,7 +148,8 @@ func (e *Enforcer) startEngine(ctx context.Context) (ended chan error, err error
 	return ended, nil
 }
 
-// mayBeLocal reports whether an informer's object may be a pod on this client.
+// mayBeLocal reports whether x might be a pod on this client. If x is not a *Pod, its UID cannot be checked, so x is
+// assumed to be local.
 func (e *Enforcer) mayBeLocal(x any) bool {
 	pod, ok := x.(*corev1.Pod)
 	for _, job := range e.jobs.Range {
@@ -186,7 +187,8 @@ func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
 	have, want, allocations := policyrules.Read(), policyrules.Modes{}, sets.New[any]()
 	for _, entry := range entries {
 		allocations.Insert(entry.Owner.Container)
-		// Keep the current mode until we know the allocation's job. For a pod, also wait for the informers to sync.
+		// The address keeps its [policyrules.Mode] if the job is not known yet. A pod's address also keeps its mode if
+		// the informers have not synced yet.
 		job, mode := e.jobOf(ctx, entry.Owner.Container), have[entry.Address]
 		if match := podJob.FindStringSubmatch(job); match != nil && synced {
 			mode = e.modeOf(match[1], entry.Address)
