@@ -1,8 +1,8 @@
 // Package policyrules writes the nftables table that enforces NetworkPolicies.
 //
-// The table sends new connections to the policy engine (see netbridge/policy) if they need a check. If the engine is
-// down, these connections are dropped. New connections of unknown pod addresses are always dropped. Established
-// connections always pass.
+// Each pod address has a [Mode]: new connections are accepted, dropped, or checked by the policy engine (see
+// netbridge/policy). The default is to drop them. If the engine is down, connections that need a check are dropped,
+// too. Established connections always pass.
 package policyrules
 
 import (
@@ -20,8 +20,8 @@ import (
 const (
 	// Table is the name of netbridge's nftables table for NetworkPolicies (family ip).
 	Table = "netbridge-policies"
-	// EngineTable is the name of a second, unused table (family inet). The library kube-network-policies always creates
-	// its own table. We configure that table to match no packets; netbridge/policy explains why.
+	// EngineTable is the name of the table that the library kube-network-policies always creates (family inet). We
+	// configure the table to match no packets; netbridge/policy explains why.
 	EngineTable = "netbridge-policy-engine"
 	// Queue is the number of the netfilter queue that carries packets to the policy engine.
 	Queue = 8473
@@ -30,7 +30,7 @@ const (
 // Mode is how the table treats new connections from and to an address.
 type Mode string
 
-// The modes. The table has two sets of addresses, "open" and "checked". An address in neither set is isolated.
+// Open and Checked are also the names of two nftables sets of addresses. An address in neither set is Isolated.
 const (
 	Isolated Mode = ""        // drop new connections
 	Open     Mode = "open"    // accept new connections
@@ -95,8 +95,8 @@ func Write(bridge string, modes Modes) error {
 
 // Isolate blocks a new pod's connections until netbridge has looked up the pod's NetworkPolicies.
 //
-// A previous pod may have had the same address, so Isolate resets the address to [Isolated]. It also creates the table
-// if it is missing, for example after a reboot.
+// Isolate resets the mode of the address to [Isolated], because a previous pod may have used the address. Isolate also
+// creates the table if the table is missing, for example after a reboot.
 func Isolate(bridge string, address netip.Addr) error {
 	if modes := Read(); modes != nil && modes[address] == Isolated {
 		return nil
