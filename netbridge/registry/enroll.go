@@ -55,8 +55,8 @@ func (r *Registry) Enroll(ctx context.Context, id fabric.ID, blocks int, podCIDR
 	return token.SecretID, nil
 }
 
-// reserve reserves the addresses of a node, but publishes no record. It also starts the node's heartbeat timeout, so
-// that the controller can release the addresses if the node never joins.
+// reserve reserves the addresses of a node, but publishes no record. It also writes a first heartbeat for the node. If
+// the node never joins, this heartbeat expires, and the controller can release the addresses.
 func (r *Registry) reserve(ctx context.Context, q Request) (err error) {
 	if q.Settings, err = r.Settings(ctx); err != nil {
 		return err
@@ -82,7 +82,8 @@ func (r *Registry) reserve(ctx context.Context, q Request) (err error) {
 	return r.Heartbeat(ctx, q.ID, 0)
 }
 
-// Unclaimed returns an error for each node whose record has an address or range that is not reserved for this node.
+// Unclaimed finds the nodes that use an address or range without having reserved (claimed) it. The map has one error
+// for each of these nodes.
 func (r *Registry) Unclaimed(ctx context.Context, nodes map[fabric.ID]fabric.Node) (map[fabric.ID]error, error) {
 	blocks, hosts, err := r.Owners(ctx)
 	if err != nil {

@@ -12,14 +12,14 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// Parts is the value of [Watcher.Parts] that splits the list of nodes. The first character of a node's UUID (0-9, a-f)
-// decides which part the node is in.
+// Parts is the number of parts when a [Watcher] splits the list of nodes. There is one part for each possible first
+// character of a node's UUID (0-9, a-f).
 const Parts = 16
 
 const hexDigits = "0123456789abcdef"
 
-// CheckParts checks that a [Watcher] can find this node when the list of nodes is split into [Parts]. The name after
-// the slash must start with 0-9 or a-f, as in "nomad/0b7d3c52".
+// CheckParts checks that a node ID works when [Watcher.Parts] is 16. An ID has the form "kind/name", and the name must
+// start with 0-9 or a-f, as in "nomad/0b7d3c52". Otherwise, watchers do not see the node.
 func CheckParts(self fabric.ID) error {
 	name := self.Name()
 	if name == "" || !strings.Contains(hexDigits, name[:1]) {
@@ -78,8 +78,8 @@ func (w *Watcher) merge(ctx context.Context, parts []part, known map[fabric.ID]f
 	return l
 }
 
-// needsIntactCheck reports whether a known node is missing from the new list. It also returns true if there has been no
-// complete list yet (known == nil).
+// needsIntactCheck reports whether to check that Consul has not lost data (see [Registry.CheckIntact]). The check is
+// needed if a known node has disappeared, or if there has been no complete list yet (known == nil).
 func needsIntactCheck(nodes, known map[fabric.ID]fabric.Node) bool {
 	for id := range known {
 		if _, ok := nodes[id]; !ok {

@@ -73,10 +73,9 @@ func (r *Registry) settings(ctx context.Context) (s fabric.Settings, index uint6
 }
 
 // SetSettings writes the settings. It fails if another process writes them at the same time. It also rejects changes
-// that would cut off nodes:
-//   - burstCIDR, hostCIDR, blockBits and backend cannot change while Consul has address reservations. The reserved
-//     addresses are in the old ranges, and nodes with different backends cannot reach each other.
-//   - clusterCIDRs must contain the ranges that the nodes announce.
+// that would make nodes unreachable:
+//   - burstCIDR, hostCIDR, blockBits and backend cannot change while any address is reserved.
+//   - clusterCIDRs must contain the ranges in the node records.
 func (r *Registry) SetSettings(ctx context.Context, s fabric.Settings) error {
 	if err := s.Validate(); err != nil {
 		return err
@@ -113,6 +112,8 @@ func (r *Registry) DeleteAll(ctx context.Context) error {
 // checkChange returns an error if the new settings would make existing nodes unreachable. [Registry.SetSettings] lists
 // the cases.
 func (r *Registry) checkChange(ctx context.Context, old, s fabric.Settings) error {
+	// Existing reservations belong to the old address ranges.
+	// Nodes with different backends cannot reach each other.
 	if old.BurstCIDR != s.BurstCIDR || old.HostCIDR != s.HostCIDR || old.BlockBits != s.BlockBits ||
 		old.Backend != s.Backend {
 		blocks, hosts, err := r.claims(ctx)

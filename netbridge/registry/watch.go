@@ -30,8 +30,8 @@ type List struct {
 	Incomplete error
 	// Broken has the keys whose values are not valid records.
 	Broken map[string]error
-	// Unclaimed lists the nodes whose records contain addresses that they have not reserved. The watcher leaves it nil.
-	// The caller can set it to the result of [Registry.Unclaimed].
+	// Unclaimed lists the nodes that use an address without a reservation. The watcher leaves the field nil. The caller
+	// can fill it with the result of [Registry.Unclaimed].
 	Unclaimed map[fabric.ID]error
 }
 
@@ -44,10 +44,10 @@ type Watcher struct {
 	// Self is the ID of this node. If Consul has no record for this ID, Consul may have lost data. The watcher then
 	// marks the [List] as incomplete.
 	Self fabric.ID
-	// Parts is the number of parts into which the watcher splits the list of nodes. It must be 1 or 16:
+	// Parts chooses how the watcher reads the node records. It must be 1 or 16:
 	//   - 1: Consul sends all records after each change.
-	//   - 16: Consul sends only the changed part. This needs 32 connections: 16 for the Kubernetes nodes, and 16 for
-	//     the Nomad clients.
+	//   - 16: Kubernetes nodes and Nomad clients are each split into 16 parts, and Consul sends only the changed part.
+	//     This needs 2 x 16 connections.
 	Parts int
 	// Handle is called with each new list of nodes, always from the same goroutine.
 	Handle func(List)
@@ -97,8 +97,8 @@ func (w *Watcher) Run(ctx context.Context) {
 			if l.Incomplete == nil {
 				known = l.Nodes
 			} else {
-				// The list can be incomplete just because a call of Registry.CheckIntact failed. Retry on a timer,
-				// because no update may arrive to wake this loop.
+				// A temporary error in Registry.CheckIntact also marks the list as incomplete. Retry on a timer,
+				// because Consul may send no further update.
 				recheck = time.After(recheckInterval)
 			}
 			w.Handle(l)
@@ -211,8 +211,8 @@ func (w *Watcher) parse(a answer) part {
 	return p
 }
 
-// listFrom builds the list of nodes from one query that has read all records. It also checks whether the list is
-// complete.
+// listFrom builds the list of nodes when the watcher does not split it, so p has all records. listFrom also checks
+// whether the list is complete.
 func (w *Watcher) listFrom(p part) List {
 	l := p.List
 	if l.Incomplete == nil && !p.sentinel {
