@@ -13,8 +13,8 @@ import (
 // DefaultHold is the default of [Guard.Hold].
 const DefaultHold = 5 * time.Minute
 
-// Guard decides when the caller may delete its copy of an entry that has vanished from a list. It is not safe for
-// concurrent use.
+// Guard delays removals when data loss is suspected. For example, if most node records vanish from Consul together, the
+// routes to these nodes stay for a while. A Guard is not safe for concurrent use.
 type Guard[K cmp.Ordered] struct {
 	// Hold is how long Check delays the removal of a missing entry when it suspects data loss. 0 means
 	// [DefaultHold].
