@@ -34,7 +34,7 @@ type question struct {
 	dnssec, checkingDisabled bool
 }
 
-// cacheEntry is a cached answer, without its OPT record.
+// cacheEntry is a cached DNS answer. The server's EDNS options (the OPT record) are not stored.
 type cacheEntry struct {
 	msg     *dns.Msg
 	stored  time.Time
