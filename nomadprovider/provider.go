@@ -37,9 +37,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// workers is the number of pods that are reconciled at the same time. Each worker uses at most one connection to
-// Nomad. Workers and agent connections together must stay below Nomad's limit, which is 100 connections per address by
-// default (limits.http_max_conns_per_client).
+// workers is the number of pods that are reconciled at the same time. Each worker uses at most one connection to Nomad.
+// These connections plus the connections to agents must stay below Nomad's limit: by default, 100 per address
+// (limits.http_max_conns_per_client).
 const workers = 32
 
 // Provider runs all virtual nodes of one process.
@@ -135,8 +135,8 @@ func (p *Provider) lead(ctx context.Context) error {
 		vn := p.Config.VirtualNodes[i]
 		used := stats.New(stats.Options{
 			Node: vn.Name, Pods: func() []stats.Pod { return podsOf(ctrl, vn) },
-			Clients: func() []stats.Client { return clientsOf(clients, n) }, Agents: agentConns, Clock: clock.RealClock{},
-			Log: p.Log.Named("stats"),
+			Clients: func() []stats.Client { return readyClients(clients, n) }, Agents: agentConns,
+			Clock: clock.RealClock{}, Log: p.Log.Named("stats"),
 		})
 		server, err := kubelet.New(kubelet.Options{
 			Node: vn.Name, Config: p.Config.Kubelet, NodeIP: p.NodeIP, Port: p.Config.Kubelet.Port + i,
@@ -277,8 +277,8 @@ func podsOf(ctrl *pods.Controller, vn config.VirtualNode) []stats.Pod {
 	return out
 }
 
-// clientsOf returns all Nomad clients that are ready.
-func clientsOf(clients *node.Clients, n *node.Node) []stats.Client {
+// readyClients returns all ready Nomad clients. It marks those that count toward the capacity of the virtual node n.
+func readyClients(clients *node.Clients, n *node.Node) []stats.Client {
 	var out []stats.Client
 	for _, c := range clients.List() {
 		if c.Status == api.NodeStatusReady {
