@@ -128,7 +128,7 @@ func Supports(ctx context.Context, nomad *api.Client, cluster, namespace, client
 	}))
 }
 
-// wait waits for the end of the test job and reports whether the guest ran.
+// wait waits until the Nomad job of the test VM ends. It reports whether the VM ran successfully.
 func wait(ctx context.Context, nomad *api.Client, namespace, id string) (bool, error) {
 	deadline, started := time.Now().Add(startTimeout), false
 	q := &api.QueryOptions{Namespace: namespace}
