@@ -91,8 +91,8 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 	return g.Wait()
 }
 
-// linkProgram creates a symbolic link to this executable. nomad-kubelet needs this known path to run the executable
-// and connect to the agent (see [agentapi.Command]).
+// linkProgram creates a symbolic link to this executable. To connect to the agent, nomad-kubelet runs the executable
+// through this link (see [agentapi.Command]).
 func linkProgram(path string) error {
 	self, err := os.Executable()
 	if err != nil {

@@ -38,8 +38,8 @@ type streams struct {
 	sizes <-chan remotecommand.TerminalSize
 }
 
-// copy forwards input to the Docker engine and output from it, until the output ends. If endInput is true, copy also
-// forwards the end of the input (EOF) to the engine.
+// copy connects the streams to the Docker engine, and blocks until the engine's output ends. If endInput is true, an
+// EOF on s.in is passed on to the engine.
 func (s *streams) copy(ctx context.Context, engine client.HijackedResponse, endInput bool) error {
 	defer engine.Close()
 	defer context.AfterFunc(ctx, engine.Close)()

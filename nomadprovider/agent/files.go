@@ -20,12 +20,12 @@ import (
 type writer struct {
 	// root is the directory of the volumes.
 	root string
-	// begin prepares the pod's VM for its start.
-	begin func(context.Context, *agentapi.VM) error
+	// prepareVM saves the configuration of the pod's VM, starts to manage the VM, and fetches its disk image.
+	prepareVM func(context.Context, *agentapi.VM) error
 	// disk returns the path at which to create a disk of the VM.
 	disk func(agentapi.Entry) (path string, err error)
-	// agent returns the path of a Unix socket on this client. The socket connects to the VM's qemu guest agent.
-	agent func() string
+	// guestAgentSocket returns the path of the Unix socket that connects to the VM's qemu guest agent.
+	guestAgentSocket func() string
 }
 
 // write reads one [agentapi.Entry] per line, until an entry has End set, and writes the files. Each volume is updated
@@ -68,7 +68,7 @@ func (w *writer) write(ctx context.Context, list io.Reader) error {
 func (w *writer) open(ctx context.Context, e agentapi.Entry) (vm.Files, error) {
 	switch {
 	case e.VM != nil:
-		return nil, w.begin(ctx, e.VM)
+		return nil, w.prepareVM(ctx, e.VM)
 	case e.Volume != "":
 		if !filepath.IsLocal(e.Volume) {
 			return nil, fmt.Errorf("invalid volume name %q", e.Volume)
@@ -80,7 +80,7 @@ func (w *writer) open(ctx context.Context, e agentapi.Entry) (vm.Files, error) {
 			return nil, err
 		}
 		e.Disk = path
-		return vm.MakeDisk(e, w.agent())
+		return vm.MakeDisk(e, w.guestAgentSocket())
 	}
 	return nil, errors.New("invalid entry in the list of files: it must be a VM, a volume, a disk, or one of their files")
 }

@@ -90,15 +90,15 @@ func (a *Agent) read(ctx context.Context, path, container string, o *corev1.PodL
 	case o.SinceTime != nil:
 		options.Since = o.SinceTime.Time
 	}
-	err = logs.ReadLogs(ctx, engine, container, options, containers{agent: a}, stdout, stderr)
+	err = logs.ReadLogs(ctx, engine, container, options, logRuntime{agent: a}, stdout, stderr)
 	if _, statErr := os.Stat(filepath.Dir(engine)); o.Follow && errors.Is(statErr, fs.ErrNotExist) {
 		return nil // Docker has deleted the log's directory; ReadLogs has read the whole log but cannot watch it
 	}
 	return err
 }
 
-// containers implements the part of the CRI that [logs.ReadLogs] needs to follow a log.
-type containers struct {
+// logRuntime implements the part of the CRI that [logs.ReadLogs] needs to follow a log.
+type logRuntime struct {
 	internalapi.RuntimeService
 	agent *Agent
 }
@@ -106,7 +106,7 @@ type containers struct {
 // ContainerStatus implements [internalapi.RuntimeService]. id is a Docker container ID or the name of a VM's log.
 // [logs.ReadLogs] stops following a log when this method reports an exit. That loses no lines, because Docker reports
 // an exit only after it has written the complete log.
-func (c containers) ContainerStatus(
+func (c logRuntime) ContainerStatus(
 	ctx context.Context, id string, _ bool,
 ) (*runtimeapi.ContainerStatusResponse, error) {
 	var running bool

@@ -48,7 +48,7 @@ func (a *Agent) writeVolumes(w http.ResponseWriter, r *http.Request) {
 // pod identifies a pod on this client.
 type pod struct {
 	allocation string
-	host       bool // the pod is in the client's network
+	host       bool // true if the pod uses the host network
 }
 
 func podOf(r *http.Request) (p pod, err error) {
@@ -82,12 +82,12 @@ func (a *Agent) write(ctx context.Context, p pod, list io.Reader) error {
 	return os.Rename(next, dir)
 }
 
-// writeTo writes the files to dir. dir is the pod's directory, or a temporary directory that the caller renames.
+// writeTo reads a pod's files from list and writes them to dir, which may be a temporary directory.
 func (a *Agent) writeTo(ctx context.Context, p pod, dir string, list io.Reader) error {
 	var own *podVM
 	w := &writer{
 		root: dir,
-		begin: func(ctx context.Context, v *agentapi.VM) (err error) {
+		prepareVM: func(ctx context.Context, v *agentapi.VM) (err error) {
 			own, err = a.beginVM(ctx, p, v)
 			return err
 		},
@@ -97,7 +97,7 @@ func (a *Agent) writeTo(ctx context.Context, p pod, dir string, list io.Reader) 
 			}
 			return own.disk(e, dir, podfiles.Dir(p.allocation))
 		},
-		agent: func() string { return own.path(vmspec.GuestAgent) },
+		guestAgentSocket: func() string { return own.path(vmspec.GuestAgent) },
 	}
 	err := w.write(ctx, list)
 	if own != nil {
@@ -129,10 +129,10 @@ func (a *Agent) networkOf(r *http.Request) (*netdial.Namespace, error) {
 }
 
 // namespaces is the directory in which Nomad creates network namespaces (see Nomad's package nsutil). Nomad uses it
-// only for allocations without Docker containers.
+// only for allocations without Docker containers, such as VMs.
 const namespaces = "/var/run/netns"
 
-// network returns the network namespace of a pod, or nil for a pod in the client's network. Probes and port forwarding
+// network returns the network namespace of a pod, or nil if it uses the host network. Probes and port forwarding
 // connect from this namespace, so that pod authors cannot reach the client's local services.
 func (a *Agent) network(ctx context.Context, p pod) (*netdial.Namespace, error) {
 	if p.host {

@@ -40,15 +40,14 @@ type runs struct {
 	// Lifecycle runs the hooks and probes of containers, and stops containers.
 	Lifecycle *lifecycle.Manager
 
-	// reading is locked while a container's record file is read and applied, so that an older record never replaces a
-	// newer one.
-	reading    sync.Mutex
+	// readMu is held while a record file is read and applied, so that an older record never replaces a newer one.
+	readMu     sync.Mutex
 	mu         sync.Mutex
 	containers map[string]*podContainer // by name
 	// changed wakes the goroutines that wait for a change of any container. Each change closes and replaces the
 	// channel.
 	changed chan struct{}
-	// subscribers are the channels that receive container events and probe attempts.
+	// subscribers is the set of channels that receive container events and probe results.
 	subscribers map[chan agentapi.Change]bool
 	// stops has the timers that stop pods at their activeDeadlineSeconds, by allocation ID.
 	stops map[string]*time.Timer
@@ -59,8 +58,8 @@ type runs struct {
 // podContainer is what the agent knows about one container of a pod.
 type podContainer struct {
 	agentapi.Run
-	// markedDone is true if later containers must not wait for this one. nomad-kubelet asks for the mark if the agent
-	// missed the exit of an init container, or if Nomad could not start the container.
+	// markedDone is true if other containers can start without waiting for this one. nomad-kubelet sets it (through
+	// serveDone) if the agent missed the exit of an init container, or if Nomad could not start the container.
 	markedDone bool
 	version    int // incremented at each change
 }
@@ -138,8 +137,8 @@ func (r *runs) readAll() (since time.Time) {
 // read loads a container's record file and updates the container's state. It then lets waiting containers of the same
 // allocation start, if their wait is over.
 func (r *runs) read(ctx context.Context, name string) {
-	r.reading.Lock()
-	defer r.reading.Unlock()
+	r.readMu.Lock()
+	defer r.readMu.Unlock()
 	run, err := r.Dir.Read(name)
 	codes, codesErr := r.Dir.ExitCodes(name)
 	if err := errors.Join(err, codesErr); err != nil {
@@ -396,7 +395,7 @@ func (r *runs) changesSince(sent map[string]int) (out []agentapi.Change, changed
 	return out, r.changed
 }
 
-// serveDone handles a request to stop waiting for a container. The containers that wait for it can then start.
+// serveDone marks a container as done, so that the other containers of its pod no longer wait for it.
 func (r *runs) serveDone(w http.ResponseWriter, q *http.Request) {
 	name := q.URL.Query().Get(agentapi.ContainerParam)
 	r.update(name, func(c *podContainer) { c.markedDone = true })

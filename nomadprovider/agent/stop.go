@@ -25,7 +25,8 @@ func (r *runs) serveStop(w http.ResponseWriter, q *http.Request) {
 	go r.Lifecycle.Stop(p.allocation, time.UnixMilli(ms))
 }
 
-// serveDeadline stores the deadline of a pod. The agent then enforces it without nomad-kubelet.
+// serveDeadline stores the time at which a pod's activeDeadlineSeconds expires. The agent stops the pod at that time,
+// even if nomad-kubelet is down.
 func (r *runs) serveDeadline(w http.ResponseWriter, q *http.Request) {
 	var deadline podruns.Deadline
 	p, err := podOf(q)

@@ -53,11 +53,11 @@ type podVM struct {
 
 func (m *podVM) path(name string) string { return filepath.Join(m.dir, name) }
 
-// disk returns the path at which the caller must create a VM's disk. For an in-memory or persistent disk, it also
-// creates a symbolic link in the VM's task directory.
+// disk returns the path at which the caller must create a VM's disk. For an in-memory or persistent disk, it also adds
+// a symbolic link to that disk in the VM's task directory.
 //
-// An in-memory disk is created in createDir. If finalDir is a different path, the caller must then rename createDir to
-// finalDir.
+// finalDir is the pod's in-memory directory. createDir is either finalDir, or a temporary directory that the caller
+// later renames to finalDir.
 func (m *podVM) disk(e agentapi.Entry, createDir, finalDir string) (string, error) {
 	switch {
 	case filepath.IsAbs(e.Disk):
@@ -74,7 +74,7 @@ func (m *podVM) disk(e agentapi.Entry, createDir, finalDir string) (string, erro
 		return m.path(e.Disk), nil
 	}
 	name := filepath.Base(e.Disk)
-	// The link points into finalDir, because createDir may be temporary.
+	// Use finalDir in the link's target, so that the link still works after the caller renames createDir.
 	return filepath.Join(createDir, name), vmimage.Link(filepath.Join(finalDir, name), m.path(e.Disk))
 }
 

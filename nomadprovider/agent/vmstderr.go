@@ -12,7 +12,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
-// serveErrors returns the last part of the standard error of a VM's qemu.
+// serveErrors responds with the most recent stderr output of a VM's qemu process.
 func (a *Agent) serveErrors(w http.ResponseWriter, r *http.Request) {
 	m := a.vmOf(r.URL.Query().Get(agentapi.ContainerParam))
 	if m == nil {
