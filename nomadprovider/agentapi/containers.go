@@ -56,7 +56,7 @@ type Machine struct {
 	// Boot is an ID that changes each time the machine boots.
 	Boot string    `json:"boot"`
 	At   time.Time `json:"at"` // when it was measured, by the Nomad client's clock
-	// CPU is the CPU time used since the boot on all CPUs, in nanoseconds.
+	// CPU is the CPU time used since boot, in nanoseconds. It is the sum over all CPUs.
 	CPU  uint64 `json:"cpu"`
 	CPUs int    `json:"cpus"`
 	// Memory is the machine's total memory, in bytes.

@@ -3,8 +3,8 @@ package agentapi
 import "encoding/json"
 
 // Entry is one line in the body of a [VolumesPath] request, which lists a pod's volumes, disks and files. Each entry
-// sets exactly one of the fields VM, Volume, Disk, File and End. A VM entry must come first. A File entry belongs to
-// the last Volume or Disk entry before it.
+// sets exactly one of the fields VM, Volume, Disk, File and End. If the pod is a VM, the VM entry must come first. A
+// File entry belongs to the last Volume or Disk entry before it.
 type Entry struct {
 	VM *VM `json:"vm,omitempty"`
 	// Volume is the name of a volume's subdirectory in the pod's directory on the client. The volume's files are the
@@ -25,12 +25,13 @@ type Entry struct {
 	SizeMB int64 `json:"sizeMB,omitempty"`
 	// Raw is true for the disk of a PersistentVolumeClaim. Such a disk has qemu's raw format, and outlives the VM.
 	Raw bool `json:"raw,omitempty"`
-	// ReadOnly is true for a read-only disk. If a read-only raw disk is missing, the agent returns an error.
+	// ReadOnly is true for a read-only disk. If a read-only raw disk is missing, the agent returns an error instead of
+	// creating the disk.
 	ReadOnly bool `json:"readOnly,omitempty"`
 	// Label is the label of the disk's ISO 9660 file system. It is empty for other kinds of disks.
 	Label string `json:"label,omitempty"`
-	// Archive is true if the disk is a tar archive. Its files are the next entries in the request. The agent updates an
-	// existing archive, but never rewrites other kinds of disks.
+	// Archive is true if the disk is a tar archive. The File entries after this entry are the archive's content. The
+	// agent updates an existing archive, but never rewrites other kinds of disks.
 	Archive bool     `json:"archive,omitempty"`
 	Process *Process `json:"process,omitempty"`
 	// File is the path of a file, relative to its volume or disk.
