@@ -56,11 +56,11 @@ type Agents struct {
 
 	mu          sync.Mutex
 	connections map[string]*connection // by client ID
-	// changed is closed and replaced when a connection is added or removed.
+	// changed is a channel that signals an added or removed connection. notifyLocked closes it and makes a new one.
 	changed chan struct{}
 	denied  bool // Nomad denied the last write of metadata
-	// runs has the states of all containers, by client ID and container name. They are kept while the agent is
-	// disconnected.
+	// runs holds the state of each container, by client ID and container name. The entries remain when an agent
+	// disconnects.
 	runs map[string]map[string]agentapi.Run
 }
 
