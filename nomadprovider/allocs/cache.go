@@ -196,13 +196,13 @@ func (c *Cache) Registered(uid types.UID, j Job) {
 	})
 }
 
-// deregistered handles the event that Nomad sends when a job is stopped or purged. It removes a purged job from the
-// cache, but keeps a stopped job. The last argument is the event's Raft index.
+// deregistered removes a job from the cache if Nomad has purged the job. Nomad sends the same deregistration event for
+// a stop and for a purge. The index argument is the Raft index of that event.
 func (c *Cache) deregistered(k jobKey, index uint64) {
 	c.mu.Lock()
 	e := c.entry(k)
-	// The job was purged if the cached job is older than this event. A stopped job is never older, because Nomad sends
-	// the updated job before this event.
+	// For a stop, Nomad first sends the updated job, so ModifyIndex has already reached the event's index. A lower
+	// ModifyIndex means a purge.
 	deleted := e != nil && e.Job.ModifyIndex < index
 	if deleted {
 		c.forget(k)

@@ -60,7 +60,7 @@ func (c *Cache) dropMissing(s *namespaceSync, jobs map[jobKey]Job, index uint64)
 			if _, ok := jobs[k]; ok || e.Job.Namespace != s.namespace {
 				continue
 			}
-			// The job is not in Nomad's list. Remove it, unless it is newer than the list.
+			// Keep the cached job if it changed after Nomad made the list.
 			if e.Job.ModifyIndex <= index {
 				gone = append(gone, k)
 			}
@@ -75,8 +75,8 @@ func (c *Cache) dropMissing(s *namespaceSync, jobs map[jobKey]Job, index uint64)
 	}
 }
 
-// listJobs returns the jobs of all pods in one Nomad namespace. Listing them can take several requests. The returned
-// Raft index is from the first response.
+// listJobs returns the jobs of all pods in one Nomad namespace. It also returns the Raft index (the version of Nomad's
+// state) at the start of the listing. The list can lack changes after that index.
 func (c *Cache) listJobs(ctx context.Context, s *namespaceSync) (map[jobKey]Job, uint64, error) {
 	out := map[jobKey]Job{}
 	var index uint64
