@@ -66,8 +66,8 @@ func (c *controller) reconcilePod(ctx context.Context, key string) error {
 	return c.evictUnplaced(ctx, key, pod)
 }
 
-// decide lets an unschedulable pod burst, if a virtual node can run it. Each call adds the toleration for at most one
-// node. It tries the nodes in order, and skips those that the pod already tolerates.
+// decide lets an unschedulable pod burst by adding a toleration for a virtual node. It chooses the first virtual node
+// that can run the pod. If the pod stays unschedulable, a later call can add a toleration for another node.
 func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) error {
 	if _, ok := c.justAllowed.Get(pod.UID); ok { // let kube-scheduler try the last allowed node first
 		c.podQueue.AddAfter(key, retryInterval)
@@ -107,9 +107,10 @@ func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) er
 	return nil
 }
 
-// allow lets a pod burst. It saves the toleration that the caller has added to the pod, and sets the burst label.
+// allow lets a pod burst. It writes the pod's tolerations and the burst label to the API server. The caller must first
+// add the virtual node's toleration to the pod.
 func (c *controller) allow(ctx context.Context, pod *corev1.Pod, n *Node, waited time.Duration) error {
-	// The patch replaces all tolerations. The resource version keeps it from overwriting a concurrent change.
+	// The patch replaces all tolerations. Include the resource version to avoid overwriting a concurrent change.
 	patch, err := json.Marshal(map[string]any{
 		"metadata": map[string]any{"resourceVersion": pod.ResourceVersion, "labels": map[string]string{label: allowed}},
 		"spec":     map[string]any{"tolerations": pod.Spec.Tolerations},

@@ -23,24 +23,25 @@ import (
 //  2. It waits for the duration in the setting burst.home.settle.
 //  3. It evicts one burst pod. The replacement pod does not tolerate the virtual node, so it runs on a regular node.
 //
-// The placeholder pod stays after the eviction, so that other workloads cannot take the capacity. The replacement pod
-// preempts the placeholder pod only if no regular node has room. Otherwise, the next move reuses the placeholder pod.
+// The placeholder pod stays after the eviction, so that other workloads cannot take the capacity. If the replacement
+// pod needs that capacity, it preempts the placeholder pod. If the replacement pod finds room elsewhere, the next move
+// reuses the placeholder pod.
 
 const (
 	// renewAfter is the age at which the controller recreates a placeholder pod that is still pending. This avoids the
 	// alert KubePodNotReady, which kube-prometheus raises after 15 minutes.
 	renewAfter = 10 * time.Minute
-	// refusedLimit is how long the controller retries a refused eviction. After that, it deletes the placeholder pod to
-	// free the capacity. It then waits for the same duration and starts again.
+	// refusedLimit is how long the controller retries a refused eviction before it deletes the placeholder pod.
+	// refusedLimit is also the delay before the controller creates a new placeholder pod.
 	refusedLimit = time.Minute
-	// unreadyLimit is how long an eviction waits for the workload's other pods to become ready. After that, the
-	// controller deletes the placeholder pod, so that other workloads can use the capacity.
+	// unreadyLimit is how long the controller waits for a workload to become ready before an eviction. After that, the
+	// controller gives up the eviction and deletes the placeholder pod to free the capacity.
 	unreadyLimit = 10 * time.Minute
 	// flapWindow is how long the controller watches a workload after an eviction. If the workload bursts again in this
-	// time, the controller pauses its evictions.
+	// time, the controller pauses evictions for that workload.
 	flapWindow = 10 * time.Minute
-	// firstPause is how long evictions pause if a workload bursts again soon after an eviction. The pause doubles each
-	// time.
+	// firstPause is the length of a workload's first eviction pause (see flapWindow). Each further pause is twice as
+	// long as the previous one.
 	firstPause = time.Hour
 	// maxPause is the longest time for which a workload's evictions are paused.
 	maxPause = 24 * time.Hour
@@ -51,10 +52,10 @@ const (
 type moveState struct {
 	// evicted is the last evicted pod. The informer's cache may not show the eviction yet.
 	evicted types.UID
-	// newest is a copy of workload.newest, saved at each eviction. A newer burst pod means that the workload has burst
-	// again.
+	// newest is the creation time of the newest movable pod, recorded at the last eviction. A movable pod with a later
+	// creation time shows that the workload needed Nomad again.
 	newest time.Time
-	// flapUntil is a deadline, set at each eviction. If the workload bursts again before the deadline, evictions pause.
+	// flapUntil is the time until which a new burst pod causes a pause in the workload's evictions.
 	flapUntil   time.Time
 	pause       time.Duration
 	pausedUntil time.Time
@@ -161,8 +162,8 @@ func (c *controller) reconcileWorkload(ctx context.Context, id string) error {
 	return c.move(ctx, w, state)
 }
 
-// flapped reports whether the workload has burst again soon after an eviction. In that case, the method also pauses
-// evictions.
+// flapped reports whether the workload got a new burst pod soon after a pod was moved off Nomad. If so, it pauses the
+// workload's evictions. The first argument is the creation time of the newest movable pod.
 func (s *moveState) flapped(newest, now time.Time) bool {
 	if !newest.After(s.newest) || now.After(s.flapUntil) {
 		return false
@@ -178,8 +179,8 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 	if slices.ContainsFunc(w.movable, func(p *corev1.Pod) bool { return p.UID == state.evicted }) {
 		return nil // the watch event of the eviction requeues the workload
 	}
-	// With spread or anti-affinity rules, the replacement pod may be unable to use the reserved capacity. It would then
-	// have to burst again. So do not evict if bursting is no longer allowed.
+	// Do not evict a pod with spread or anti-affinity rules if it is no longer allowed to burst. The rules may keep the
+	// replacement pod off the regular nodes, and it would then stay Pending.
 	n := c.node(pod.Spec.NodeName)
 	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
 		c.blocked(w, state, refusedLimit)
@@ -204,7 +205,8 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 		return nil
 	}
 	state.evicted, state.newest, state.blockedSince = pod.UID, w.newest, time.Time{}
-	// The replacement pod cannot burst during the burst.after delay, so add that delay to flapWindow.
+	// A replacement pod waits for the duration in the setting burst.after before it can go to Nomad. So start counting
+	// flapWindow after that wait.
 	state.flapUntil = time.Now().Add(c.settingsOf(pod).After.Duration + flapWindow)
 	return nil
 }
@@ -221,8 +223,8 @@ func (c *controller) blocked(w *workload, state *moveState, limit time.Duration)
 	c.workloadQueue.Add(w.id)
 }
 
-// complete reports whether the workload is healthy enough for an eviction. The pods in w.others must be ready. All
-// replicas must exist, so that the previously evicted pod has its replacement.
+// complete reports whether the workload is healthy enough for an eviction. All pods except the movable ones must be
+// ready. All replicas must exist, so that the previously evicted pod has its replacement.
 func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 	if slices.ContainsFunc(w.others, unready) {
 		return false, nil
@@ -234,8 +236,8 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		// If the pod to evict is pending, do not wait for missing replicas. The StatefulSet does not create them while
-		// that pod is pending.
+		// A pending pod may be evicted even if replicas are missing. The StatefulSet does not create the missing
+		// replicas while that pod is pending.
 		replicas := int(*set.Spec.Replicas)
 		return replicas > 1 && (replicas == w.size() || pending(pod)), nil
 	}
@@ -243,8 +245,8 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	// Do not move pods during a rollout. The annotation holds the Deployment's replica count. During a rollout, this
-	// ReplicaSet has only some of those replicas.
+	// Do not move pods during a rollout. In a rollout, this ReplicaSet has only some of the Deployment's desired
+	// replicas.
 	desired, ok := set.Annotations["deployment.kubernetes.io/desired-replicas"]
 	rollout := ok && desired != strconv.Itoa(w.size())
 	return !rollout && w.size() > 1 && int(*set.Spec.Replicas) == w.size(), nil

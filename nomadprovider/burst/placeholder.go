@@ -81,8 +81,8 @@ func (c *controller) reserve(ctx context.Context, w *workload) (settled bool, er
 		return false, nil
 	}
 	p := w.placeholders[0]
-	// A pending, rejected or evicted placeholder pod holds no capacity. Replace it when it is older than renewAfter.
-	// Replacing it at once would cause a fast loop if a kubelet rejects every new pod.
+	// A pending, rejected or evicted placeholder pod holds no capacity, and must be replaced. Wait until its age
+	// reaches renewAfter, to avoid a fast loop if a kubelet rejects every new pod.
 	holds := p.Spec.NodeName != "" && active(p) && condition(p, corev1.DisruptionTarget).Status != corev1.ConditionTrue
 	left := renewAfter - time.Since(p.CreationTimestamp.Time)
 	if holds {
@@ -112,7 +112,7 @@ func (c *controller) deletePlaceholders(ctx context.Context, list ...*corev1.Pod
 // depends only on the workload, the resource requests and the scheduling rules.
 func (c *controller) placeholder(pod *corev1.Pod) *corev1.Pod {
 	requests := resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{})
-	// Extended resources and huge pages require a limit.
+	// Keep limits only for extended resources and huge pages, because Kubernetes requires a limit for them.
 	limits := maps.Clone(requests)
 	delete(limits, corev1.ResourceCPU)
 	delete(limits, corev1.ResourceMemory)

@@ -83,8 +83,8 @@ func (c *controller) claim(ctx context.Context, namespace, name string) (claim t
 	default:
 		return claim, errors.New("the claim is not bound")
 	}
-	// Nomad can mount only volumes of these two drivers. Without this check, kube-scheduler could send a pod with an
-	// unbound claim of another driver to Nomad (pkg/scheduler/framework/plugins/volumebinding/binder.go).
+	// Nomad can mount only volumes of these two drivers. Do not rely on kube-scheduler for this check: if the claim is
+	// unbound, it can choose a virtual node for any driver (pkg/scheduler/framework/plugins/volumebinding/binder.go).
 	if driver != translate.CSIDriverHostVolume && driver != translate.CSIDriverNomad {
 		return claim, errForeignClaim
 	}
@@ -123,8 +123,8 @@ func (c *controller) plan(ctx context.Context, job *api.Job) *refusal {
 	metrics.BurstPlans.Inc()
 	plan, _, err := c.Nomad.Jobs().Plan(job, false, (&api.WriteOptions{Namespace: *job.Namespace}).WithContext(ctx))
 	if err != nil {
-		// The returned message is cached, and can appear in the events of other pods. So only log the error, because it
-		// may quote this pod's job.
+		// Do not put Nomad's error into the refusal: the error may quote this pod's job. Refusals are cached, and can
+		// appear in the events of other pods.
 		c.Log.Warn("dry run failed, retrying", "pod", *job.Name, "error", err)
 		return refuseForNow("plan_failed", "the dry run in Nomad failed: see the log of nomad-kubelet")
 	}
