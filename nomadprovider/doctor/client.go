@@ -179,7 +179,7 @@ func (d *Doctor) podNetwork(r *report.Report, where string, c poolClient) {
 	}
 }
 
-// accelerator checks that the client's metadata shows whether VMs use KVM or emulation.
+// accelerator warns if a client that runs VMs has no accelerator (KVM or emulation) in its metadata.
 func (d *Doctor) accelerator(r *report.Report, where string, c poolClient) {
 	const what = checkAccelerator
 	info := c.node.Drivers[translate.DriverQemu]

@@ -57,8 +57,8 @@ func avoidPatch(spec *corev1.PodSpec) string {
 		})
 	}
 	data, _ := json.Marshal(corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: required}) // cannot fail
-	// The patch is printed as a quoted shell argument. So escape any single quotes, which a user could put into the
-	// values.
+	// Escape single quotes, because the patch is printed as a single-quoted shell argument. The DaemonSet's node
+	// affinity can contain quotes.
 	escaped := strings.ReplaceAll(string(data), "'", `\u0027`)
 	return `{"spec":{"template":{"spec":{"affinity":{"nodeAffinity":` + escaped + `}}}}}`
 }

@@ -134,7 +134,7 @@ func (d *Doctor) tokenValid(ctx context.Context, r *report.Report) bool {
 			Remedy: applyPolicy})
 	case err == nil:
 		r.OK(atNomad, "token", fmt.Sprintf("%q with policies %s", tok.Name, strings.Join(tok.Policies, ", ")))
-		d.policies(q, r, tok)
+		d.lifecycleCapability(q, r, tok)
 	case connect.Denied(err),
 		errors.As(err, &u) && (u.StatusCode() == http.StatusNotFound || strings.Contains(u.Body(), "signed token")):
 		// For a token that is not a UUID, Nomad returns an error about a "signed token".
@@ -149,9 +149,9 @@ func (d *Doctor) tokenValid(ctx context.Context, r *report.Report) bool {
 	return true
 }
 
-// policies searches the text of the token's policies for the capability alloc-lifecycle. Testing this capability with a
-// real request would need a running pod.
-func (d *Doctor) policies(q *api.QueryOptions, r *report.Report, tok *api.ACLToken) {
+// lifecycleCapability warns if the token's policies lack the capability alloc-lifecycle. It searches the policy text,
+// because a test with a real request would need a running pod.
+func (d *Doctor) lifecycleCapability(q *api.QueryOptions, r *report.Report, tok *api.ACLToken) {
 	var rules strings.Builder
 	for _, name := range tok.Policies {
 		p, _, err := d.Nomad.ACLPolicies().Info(name, q)
