@@ -89,7 +89,8 @@ func (p *provisioner) ShouldProvision(ctx context.Context, claim *corev1.Persist
 		return true
 	}
 	node, err := p.Kube.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
-	// A claim for a regular node is a mistake. Do not skip it, so that the user gets an event with the error.
+	// Return true for a regular node, although our volumes cannot be used there. Provision then fails, and the user
+	// sees the error in an event.
 	return err == nil && node.Labels[labelProvidedBy] == ""
 }
 
@@ -140,8 +141,8 @@ func (p *provisioner) choose(ctx context.Context, node *Node, claim *corev1.Pers
 		}
 		count[client]++
 		if r := pv.Spec.ClaimRef; r != nil && r.Namespace == claim.Namespace && r.Name != claim.Name && together[r.Name] {
-			// The pod already has a volume on this client, so it can run only there. Use the client even if it is not
-			// ready.
+			// One pod mounts both this volume and the new volume, so both must be on the same client. Use this client
+			// even if it is not ready.
 			return Client{ID: client, Name: client}, nil
 		}
 	}
