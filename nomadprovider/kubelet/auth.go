@@ -52,7 +52,7 @@ func newClientCA(kube kubernetes.Interface, file string) (clientCA, error) {
 		"kube-system", "extension-apiserver-authentication", "client-ca-file", kube)
 }
 
-// newAuth returns an auth that accepts tokens and client certificates, and lets the API server authorize each caller.
+// newAuth sets up authentication by bearer token or client certificate. The API server authorizes each caller.
 func newAuth(kube kubernetes.Interface, node, clientCAFile string, log hclog.Logger) (*auth, error) {
 	if kube == nil {
 		return nil, errors.New("authentication requires an API server")
@@ -90,8 +90,8 @@ func newAuth(kube kubernetes.Interface, node, clientCAFile string, log hclog.Log
 func (a *auth) wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
-		// Checking a bearer token costs the API server a TokenReview. So limit how many invalid ones each IP address
-		// can send. The API server's own requests use a certificate, so the limit never blocks them.
+		// Limit the invalid bearer tokens per IP address, because each token costs the API server a TokenReview.
+		// The API server's own requests use a certificate, so the limit never blocks them.
 		token := r.Header.Get("Authorization") != ""
 		if token && a.failures.limiter(r).Tokens() < 1 {
 			http.Error(w, "too many requests from this address were not authenticated", http.StatusTooManyRequests)
@@ -127,8 +127,8 @@ func (a *auth) wrap(next http.Handler) http.Handler {
 	})
 }
 
-// attributes returns the permissions that allow a request, the most specific first. The user needs only one of them.
-// The kubelet requires the same permissions (pkg/kubelet/server/auth.go, and InstallAuthFilter in server.go).
+// attributes returns the permissions to check for a request, the most specific first. Any one of them is enough.
+// The rules come from the kubelet (pkg/kubelet/server/auth.go, and InstallAuthFilter in server.go).
 func attributes(u user.Info, r *http.Request, node string) []authorizer.Attributes {
 	verb := map[string]string{
 		http.MethodPost: "create", http.MethodGet: "get", http.MethodPut: "update",

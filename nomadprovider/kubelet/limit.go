@@ -9,7 +9,7 @@ import (
 	"k8s.io/utils/lru"
 )
 
-// Each invalid bearer token costs the API server a TokenReview, so we limit how many each IP address can send.
+// We limit the invalid bearer tokens per IP address, because each token costs the API server a TokenReview.
 const (
 	// failuresPerSecond is the rate of invalid tokens that one IP address may send.
 	failuresPerSecond = 5

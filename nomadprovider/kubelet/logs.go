@@ -94,8 +94,7 @@ func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o co
 	}
 	log, err := s.o.Agents.Log(r.Context(), t.client, agentapi.LogRequest{
 		Name: runtimespec.LogName(t.pod.Namespace, t.pod.Name, string(t.pod.UID), t.container),
-		// While a container waits for a restart, --previous means the latest log, as on a kubelet. So ask the agent for
-		// the current log in that case.
+		// A container that waits for a restart has no new log yet. So --previous means its newest log, as on a kubelet.
 		Previous: o.Previous && (t.status == nil || t.status.State.Waiting == nil),
 		Options:  o,
 	})

@@ -109,8 +109,8 @@ func newTarget(pod *corev1.Pod, alloc *api.Allocation) *target {
 	return t
 }
 
-// find looks up the container in the request's URL. If that fails, it returns the same HTTP status code and error
-// message as the kubelet.
+// find returns the requested container. If the lookup fails, find returns the same HTTP status code and error message
+// as the kubelet.
 func (s *Server) find(r *http.Request) (*target, int, error) {
 	t, code, err := s.findPod(r)
 	if err != nil {
