@@ -15,13 +15,13 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/podspec"
 )
 
-// Node gives access to the containers on the Nomad client. Containers have the same names as in package podruns.
+// Node gives access to the containers on the Nomad client. Its methods identify a container by its Docker name.
 type Node interface {
 	// Exec runs a command in a container. It returns the exit code and the output, cut to the given limit in bytes.
 	// When ctx ends, it kills the command.
 	Exec(ctx context.Context, container string, argv []string, limit int) (code int, output []byte, err error)
 	// Network returns a function that opens connections inside a container's network namespace. The function is valid
-	// until ctx ends. `host` is true for a container in the client's network.
+	// until ctx ends. `host` is true if the pod uses hostNetwork.
 	Network(ctx context.Context, container string, host bool) (probes.Dial, error)
 	// Signal sends a signal to the main process of a container. It returns no error if the container is not running.
 	Signal(ctx context.Context, container, signal string) error
@@ -99,7 +99,7 @@ type container struct {
 	started  time.Time
 	ctx      context.Context // canceled when the container exits
 	cancel   context.CancelFunc
-	// active is a context that is canceled as soon as Nomad or the Manager begins to stop the container.
+	// active is canceled as soon as Nomad or the agent begins to stop the container.
 	active    context.Context
 	beginStop context.CancelFunc
 
@@ -159,8 +159,8 @@ func (m *Manager) Update(name string, run podruns.Run) {
 	m.group.Go(func() { c.run(resumed) })
 }
 
-// State returns the state of a container. An unknown container is treated like one without hooks and probes: Passed and
-// Ready are true.
+// State returns the results of a container's hooks and probes. For an unknown container, it reports that all of them
+// have succeeded.
 func (m *Manager) State(name string) State {
 	m.mu.Lock()
 	c := m.containers[name]
@@ -190,7 +190,7 @@ func (c *container) updateCheckpoint(f func(*checkpoint)) {
 }
 
 // run runs the postStart hook and the probes until the container ends. resumed is true if the agent has restarted and
-// found a checkpoint for the running container.
+// loaded the container's earlier hook and probe results.
 func (c *container) run(resumed bool) {
 	if c.PostStart != nil && !c.checkpoint.PostStart {
 		err := c.hook(c.ctx, c.PostStart)
