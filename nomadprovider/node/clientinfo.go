@@ -15,7 +15,7 @@ type ClientInfo struct {
 	ID, Name, Datacenter, Pool string
 	// HostIP is the attribute unique.network.ip-address, or else the address of the client's HTTP API.
 	HostIP string
-	// Arch and OS are Go's names: amd64, linux.
+	// Arch and OS are GOARCH and GOOS values, for example "amd64" and "linux".
 	Arch, OS                      string
 	Kernel, OSImage, NomadVersion string
 	// Status is Nomad's status: initializing, ready, down or disconnected.

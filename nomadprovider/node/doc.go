@@ -13,6 +13,7 @@
 //
 // The Node's capacity is the sum of the ready and eligible clients of the pool.
 //
-// Nomad measures CPU in MHz, and Kubernetes in cores. One core counts as the MHz of the pool's fastest core. The Node's
-// capacity and the pods' CPU requests use the same rate, so Kubernetes never schedules more MHz than the pool has.
+// Nomad measures CPU in MHz, and Kubernetes in cores. The conversion factor is the speed of the pool's fastest core: if
+// that core has 3000 MHz, "cpu: 1" means 3000 MHz. The Node's capacity and the pods' CPU requests use the same factor,
+// so Kubernetes never schedules more MHz than the pool has.
 package node

@@ -180,8 +180,8 @@ func (n *Node) NotifyNodeStatus(ctx context.Context, cb func(*corev1.Node)) {
 	}()
 }
 
-// enqueue queues a Node update for Virtual Kubelet. It replaces any older update that is still queued, so it never
-// blocks. The mutex makes this replacement atomic.
+// enqueue queues a Node update for the Virtual Kubelet library. It replaces any older update that is still queued, so
+// it never blocks. The mutex makes this replacement atomic.
 func (n *Node) enqueue(node *corev1.Node) {
 	n.updateMu.Lock()
 	defer n.updateMu.Unlock()

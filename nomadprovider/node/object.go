@@ -19,7 +19,7 @@ const (
 	labelType      = "type"
 	labelTypeValue = "virtual-kubelet"
 
-	// labelKVM shows how many Nomad clients run VMs with KVM: "true" (all), "some" or "false" (none).
+	// labelKVM shows whether the Nomad clients can run VMs with KVM: "true" (all can), "some" or "false" (none can).
 	labelKVM = translate.Domain + "/kvm"
 
 	// annotationProvider identifies a Node that this program registered.
