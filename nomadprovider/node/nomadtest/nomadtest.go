@@ -156,7 +156,7 @@ func (a *Agent) Run(t testing.TB, job *api.Job) *api.AllocationListStub {
 		}
 		return len(stub.TaskStates) > 0
 	})
-	// Nomad leaves its tasks running when it stops, so stop the job first.
+	// Stop the job before Nomad shuts down. Otherwise the tasks would keep running after the test.
 	t.Cleanup(func() {
 		if _, _, err := a.Client.Jobs().Deregister(*job.ID, false, nil); err != nil {
 			return // the test has stopped the agent
