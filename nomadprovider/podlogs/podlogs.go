@@ -1,4 +1,4 @@
-// Package podlogs stores container logs on a Nomad client. It uses the same paths as a kubelet:
+// Package podlogs stores container logs on a Nomad client. The logs can be read at the same paths as on a kubelet:
 // /var/log/pods/NAMESPACE_NAME_UID/CONTAINER/RUN.log, where RUN is the container's restart count.
 //
 // The runtime creates the logs of containers, and the agent creates the logs of VMs. The agent reads and deletes all
@@ -7,8 +7,8 @@
 // While a container runs, RUN.log is a symbolic link to Docker's log file. Docker deletes that file together with the
 // container. To keep the log, [End] first replaces the symbolic link with a hard link.
 //
-// Hard links cannot cross file systems. So container logs are stored in Docker's data-root, and /var/log/pods only
-// links to them.
+// Hard links cannot cross file systems. So the pod's log directory is really in Docker's data-root, and
+// /var/log/pods/NAMESPACE_NAME_UID is a symbolic link to that directory.
 package podlogs
 
 import (
