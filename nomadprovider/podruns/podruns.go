@@ -141,7 +141,7 @@ const (
 	allowedExt    = ".allowed"  // the ID of the container that the agent allows to start
 	blockedExt    = ".closed"   // the agent forbids all starts in an allocation
 	deadlineExt   = ".deadline" // the [Deadline] of an allocation
-	exitCodesExt  = ".codes"    // the exit codes that the agent knows
+	exitCodesExt  = ".codes"    // a container's exit codes, which the agent gets from Docker
 	checkpointExt = ".kept"     // the hook and probe results that package lifecycle saves
 )
 
@@ -187,7 +187,7 @@ func write(path string, from any) error {
 	return nil
 }
 
-// ExitCodes returns the known exit codes of a container. The key is the Docker ID, which changes with each restart.
+// ExitCodes returns a container's recent exit codes, as a map from Docker ID to code. Each restart has a new Docker ID.
 func (d Dir) ExitCodes(name string) (codes map[string]int32, err error) {
 	err = read(d.path(name)+exitCodesExt, &codes)
 	return codes, err
