@@ -233,7 +233,7 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 // cloneShared clones the mounts of volumes with mountPropagation Bidirectional. Call it before [unshareMounts], which
 // stops mount propagation to the host. The clones keep their propagation.
 //
-// After unshareMounts, call the returned function. It makes the clones the sources of these mounts.
+// After unshareMounts, call the returned function. It changes each Bidirectional mount to use its clone as Source.
 func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
 	trees := map[int]int{}
 	for i, m := range mounts {

@@ -10,11 +10,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// replaceFailed turns an error of "runc create", such as a missing program, into an ordinary exit of the container. If
-// Nomad saw the error, it would stop the pod's other containers, or retry forever.
+// replaceFailed replaces the container's command after "runc create" has failed, for example because the program is
+// missing. The replacement exits immediately with code 128, like a failed start in containerd
+// (internal/cri/server/container_start.go). runc's error becomes the termination message.
 //
-// The container's new command exits at once with code 128, like a failed start in containerd
-// (internal/cri/server/container_start.go). The error becomes the termination message.
+// Nomad must see an ordinary exit. After a runc error, Nomad would stop the pod's other containers, or retry forever.
 func (c *call) replaceFailed(spec, process object, mounts []mount, messagePath string, reason error) error {
 	i := slices.IndexFunc(mounts, func(m mount) bool { return m.Destination == messagePath })
 	if i < 0 {
@@ -26,8 +26,7 @@ func (c *call) replaceFailed(spec, process object, mounts []mount, messagePath s
 	return c.replace(spec, process, mounts, endCommand)
 }
 
-// replace edits the container's specification so that the container runs this binary with args instead of its own
-// command.
+// replace changes the container's command to the runtime's own binary, with the given arguments.
 func (c *call) replace(spec, process object, mounts []mount, args ...string) error {
 	self, err := os.Executable()
 	if err != nil {

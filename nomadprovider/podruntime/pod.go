@@ -95,8 +95,8 @@ func (p *pod) mount(at string, openSource func() (dir int, err error)) error {
 			return err
 		}
 		defer unix.Close(found)
-		// A bind mount cannot cross mount namespaces. A clone from open_tree(2) belongs to no namespace, so we can
-		// attach it after we leave the sandbox.
+		// This callback runs in the sandbox's mount namespace, and a bind mount cannot cross namespaces. So clone the
+		// directory's mount with open_tree(2). The clone can be attached in another namespace.
 		tree, err = unix.OpenTree(found, "", unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE|unix.AT_EMPTY_PATH)
 		return err
 	})

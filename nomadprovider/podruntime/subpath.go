@@ -14,11 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// subPaths applies the subPath of volume mounts: it changes the source of each such mount from the whole volume to the
-// path inside it.
-//
-// A pod could create a symbolic link at any time to escape from the volume. So bindSubPath opens the path in a way that
-// cannot leave the volume, and mounts the open file descriptor instead of the path.
+// subPaths applies the subPath of volume mounts. It changes a mount's source from the whole volume to the subPath.
 func (c *call) subPaths(mounts []mount, wanted map[string]runtimespec.SubPath, address string) error {
 	for i := range mounts {
 		sub, ok := wanted[mounts[i].Destination]
@@ -38,6 +34,9 @@ func (c *call) subPaths(mounts []mount, wanted map[string]runtimespec.SubPath, a
 
 // bindSubPath bind-mounts sub.Path, a file or directory inside the volume, on the mount point "at". It creates missing
 // directories with the mode and owner of the volume.
+//
+// A pod could create a symbolic link at any time to escape from the volume. So bindSubPath opens the path in a way that
+// cannot leave the volume, and mounts the open file descriptor instead of the path.
 func bindSubPath(volume string, sub runtimespec.SubPath, at string) error {
 	root, err := unix.Open(volume, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {

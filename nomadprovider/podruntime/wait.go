@@ -17,8 +17,8 @@ const (
 	// maxWait is how long the runtime may delay "runc create". Keep it short: the delay also blocks other work in
 	// Docker, such as removing images.
 	maxWait = 5 * time.Second
-	// restartTime is how long Nomad needs to restart a container, plus a margin. The placeholder process exits early by
-	// this amount, so that the real container starts on time.
+	// restartTime is how long Nomad needs to restart a container, plus a margin. The placeholder process exits this
+	// long before the restart back-off ends, so that the real program starts on time.
 	restartTime = 1500 * time.Millisecond
 )
 
