@@ -11,8 +11,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// The agent stops a pod when activeDeadlineSeconds expires, even while nomad-kubelet is down. The job does not contain
-// the deadline, because users can change the deadline, and we never update a job.
+// nomad-kubelet sends a pod's deadline (activeDeadlineSeconds) to the agent. The agent can then stop the pod even while
+// nomad-kubelet is down. The deadline cannot be part of the job: users can change it, and we never update a job.
 
 // deadlineOf returns when the pod's activeDeadlineSeconds expires, or zero if the pod has no deadline yet.
 func deadlineOf(pod *corev1.Pod, s *corev1.PodStatus) time.Time {

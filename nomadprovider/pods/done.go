@@ -10,8 +10,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// reportDone tells the agent that a container is done, so that the pod's next container can start. The agent needs this
-// help in only two cases:
+// reportDone tells the agent to stop waiting for a container, so that the pod's next container can start. The agent
+// needs this help in two cases:
 //   - The agent has missed the exit of an init container.
 //   - Nomad could not start a container.
 func (c *Controller) reportDone(ctx context.Context, p *pass) error {

@@ -82,8 +82,8 @@ func containerEvents(old, now *corev1.PodStatus) (out []event) {
 					was = lists[0][j].State
 				}
 			}
-			// Nomad retries the first image pulls at once, so the status can reach ImagePullBackOff without ever
-			// showing ErrImagePull. In that case, record the pull error here, so that users still see the cause.
+			// At first, Nomad retries a failed pull without delay. So the status can skip ErrImagePull and go straight
+			// to ImagePullBackOff. Record the pull error anyway, so that users see the cause.
 			if w := st.State.Waiting; w != nil && w.Reason == "ImagePullBackOff" &&
 				(was.Waiting == nil || !strings.Contains(was.Waiting.Reason, "ImagePull")) {
 				out = append(out, pullFailed(st))

@@ -42,7 +42,7 @@ type diskImage struct {
 
 const (
 	reasonFailedMount = "FailedMount"
-	// filesRetry is the delay after files could not be sent.
+	// filesRetry is the delay before a retry, if sending files or a deadline to the agent has failed.
 	filesRetry = 2 * time.Second
 )
 

@@ -54,9 +54,7 @@ func (c *Controller) podUpdated(old, pod *corev1.Pod) {
 	c.enqueue(pod.UID)
 }
 
-// podDeleted requeues a pod that has left the informer's cache. If the watch has reported a deletion, podDeleted marks
-// the pod as deleted. If the informer only found the pod missing when it listed all pods again, the pod's job counts as
-// an orphan; see orphans.go.
+// podDeleted requeues a pod that was removed from the informer's cache.
 func (c *Controller) podDeleted(x any) {
 	switch x := x.(type) {
 	case *corev1.Pod:
@@ -68,6 +66,8 @@ func (c *Controller) podDeleted(x any) {
 		})
 		c.enqueue(x.UID)
 	case cache.DeletedFinalStateUnknown:
+		// The pod is missing, but the watch has reported no deletion. The API server may have lost data, so do not mark
+		// the pod as deleted. The checks in orphans.go then decide when to delete the pod's job.
 		if pod, ok := x.Obj.(*corev1.Pod); ok {
 			c.podChanged(pod.UID)
 		}

@@ -20,7 +20,7 @@ import (
 func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.Time) (time.Duration, error) {
 	left := deadline.Sub(c.Clock.Now())
 	if p.entry.Job.Stopped || left <= 0 || !c.endedByAgent(p) {
-		// The usual case: the pod has no preStop hook and at most one sidecar. Nomad stops the sidecar last.
+		// Let Nomad stop the containers. This is the usual case. If the pod has a sidecar, Nomad stops it last.
 		if err := c.stopJob(ctx, p.entry.Job); err != nil {
 			return 0, err
 		}
@@ -76,9 +76,9 @@ const killRetry = 2 * time.Second
 
 // killAt kills the running tasks if the deadline has passed. It returns the delay until the caller must call it again.
 //
-// Nomad's own kill timeout can end too late, because it is fixed when the task starts
-// (client/allocrunner/taskrunner/driver_handle.go). The pod may have less time: a deletion can set a shorter grace
-// period, and hooks and sidecars can use up part of that period.
+// We cannot rely on Nomad's kill timeout, because it cannot change after the task has started
+// (client/allocrunner/taskrunner/driver_handle.go). The pod may have less time than that timeout: a deletion can
+// shorten the grace period, and hooks and sidecars can use up part of the period.
 func (c *Controller) killAt(
 	ctx context.Context, driver string, alloc *api.Allocation, deadline time.Time,
 ) (time.Duration, error) {

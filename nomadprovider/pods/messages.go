@@ -30,8 +30,8 @@ const messageTimeout = time.Minute
 // qemuFailed is the exit code of qemu after an error.
 const qemuFailed = 1
 
-// readMessages reads the termination messages of the containers that have ended since the last pass. After an error,
-// the caller should not report these containers as terminated yet.
+// readMessages reads the termination messages of the containers that have ended since the last pass. If it returns an
+// error, a message is still missing, and the caller should not update the pod's status yet.
 func (c *Controller) readMessages(ctx context.Context, p *pass) error {
 	if p.alloc == nil || p.driver != translate.DriverDocker && p.driver != translate.DriverQemu {
 		return nil

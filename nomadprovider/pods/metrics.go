@@ -77,12 +77,12 @@ func restarts(status *corev1.PodStatus) (n int32) {
 	return n
 }
 
-// rejection returns why a pod was rejected, or "". A rejected DaemonSet pod stays Pending, so its reason is in the
-// state of a waiting container.
+// rejection returns why a pod was rejected, or "".
 func rejection(status *corev1.PodStatus) string {
 	if slices.Contains(rejections, status.Reason) {
 		return status.Reason
 	}
+	// A rejected DaemonSet pod stays Pending, and has the reason in the state of a waiting container.
 	for _, s := range slices.Concat(status.InitContainerStatuses, status.ContainerStatuses) {
 		if w := s.State.Waiting; w != nil && slices.Contains(rejections, w.Reason) {
 			return w.Reason

@@ -21,8 +21,8 @@ import (
 // orphans, the controller first logs an error and waits (setting orphanGuard). This gives an administrator time to stop
 // nomad-kubelet and restore the data.
 
-// fewOrphans is the largest number of orphans that the controller deletes without a delay. See guardOrphans for a
-// second rule that applies if all jobs are orphans.
+// fewOrphans is the largest number of orphans that the controller deletes without a delay. If all jobs are orphans, the
+// limit is 1 instead.
 const fewOrphans = 3
 
 // orphanGuard records when the controller first saw too many jobs whose pod is missing.
@@ -55,7 +55,7 @@ func (c *Controller) checkOrphan(ctx context.Context, uid types.UID, entry alloc
 }
 
 // guardOrphans returns how much longer to keep the jobs that have no pod (orphans). It returns 0 unless the API server
-// seems to have lost data. There are two signs of such a loss:
+// seems to have lost data. Either of these conditions indicates a loss:
 //   - There are more than [fewOrphans] orphans.
 //   - All jobs are orphans, and there are at least two.
 func (c *Controller) guardOrphans() time.Duration {

@@ -89,8 +89,8 @@ func (c *Controller) withAddresses(p *pass) *pass {
 	return &out
 }
 
-// markProjected records that the pod's Variable now has the current values of the given items. The next refresh is due
-// after refreshAfter. A value of 0 schedules no refresh.
+// markProjected records that the pod's Nomad Variable is up to date. `items` lists what the Nomad Variable holds, such
+// as entries of Secrets. The next refresh is due after refreshAfter; 0 schedules no refresh.
 func (c *Controller) markProjected(uid types.UID, items []translate.Item, refreshAfter time.Duration) {
 	c.withState(uid, func(s *podState) {
 		s.projected, s.items, s.refreshAt = true, items, time.Time{}

@@ -117,8 +117,8 @@ func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
 	return requeueAfter, c.patchStatus(ctx, p, status)
 }
 
-// endBy returns when to kill the remaining containers of a pod that has finished or exceeded activeDeadlineSeconds. The
-// first call for a pod sets this time to now plus the grace period. Later calls return the same time.
+// endBy returns the deadline for killing a pod's remaining containers. The deadline is one grace period after the first
+// call for the pod. Later calls return the same time.
 func (c *Controller) endBy(pod *corev1.Pod) (deadline time.Time) {
 	c.withState(pod.UID, func(s *podState) {
 		if s.endBy.IsZero() {
@@ -169,7 +169,7 @@ func (c *Controller) failReplaced(ctx context.Context, p *pass, other *api.Alloc
 	return c.fail(ctx, p, reasonReplaced, msg)
 }
 
-// stopFinished stops the job of a finished pod. This also stops sidecars and waiting containers. The job is not purged,
+// stopFinished stops the job of a finished pod, including any containers that are left. It does not purge the job,
 // because a purge deletes the logs.
 func (c *Controller) stopFinished(ctx context.Context, p *pass) error {
 	c.objects.Release(p.pod.UID)

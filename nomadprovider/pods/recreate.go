@@ -29,13 +29,13 @@ func (r retry) withFailure(alloc string, now time.Time) retry {
 	if r.alloc == alloc {
 		return r
 	}
-	// The first failure uses Backoff(2), which is 10 s. A kubelet waits equally long after a failed image pull.
+	// Wait 10 s after the first failure, as a kubelet does after a failed image pull. Add 2, because Backoff(0) and
+	// Backoff(1) return no delay.
 	delay := podruns.Backoff(r.failures + 2)
 	return retry{alloc: alloc, failures: r.failures + 1, at: now.Add(delay)}
 }
 
-// failedToStart reports whether the allocation has ended after a failed start, and no container of the pod has ever
-// run.
+// failedToStart reports whether the allocation has ended with a start failure before any container of the pod has run.
 func failedToStart(pod *corev1.Pod, alloc *api.Allocation) bool {
 	failed := false
 	for _, ct := range containersOf(pod) {

@@ -17,8 +17,8 @@ const (
 	manyStarts = 16
 )
 
-// reportDelay returns how long to delay the first status update of a new pod. The delay saves API calls, because most
-// pods start in the meantime. It ends early when a container starts or fails, or when Nomad cannot place the pod.
+// reportDelay returns how much longer to delay the first status update of a new pod (see firstReportDelay). It returns
+// 0 if a container has started or failed, or if Nomad cannot place the pod.
 func (c *Controller) reportDelay(p *pass) time.Duration {
 	news := p.entry.Unplaced != "" || p.pod.Status.StartTime != nil
 	if p.alloc != nil {

@@ -28,16 +28,15 @@ type podState struct {
 	// registeredAt is when this process began to register the job. It is zero if an earlier process registered it.
 	registeredAt time.Time
 	timeline     timeline
-	// restarts is the number of the pod's restarts that the metrics have already counted. rejected is true if the
-	// metrics have counted the pod's rejection.
+	// restarts is the number of the pod's restarts that the metrics have already counted.
 	restarts int32
+	// rejected is true if the metrics have already counted the pod's rejection.
 	rejected bool
 	// jobRetry is the back-off for replacing a job that failed to start; see recreate.go.
 	jobRetry retry
-	// endBy is when to kill the containers that still run, such as sidecars. It is zero until the main containers have
-	// ended or activeDeadlineSeconds has expired.
+	// endBy is the end of the grace period for a pod that has finished or expired. It is zero for other pods.
 	endBy time.Time
-	// stopBy is the deadline that was sent with the last [Agents.Stop] request, or zero if there was no request.
+	// stopBy is the deadline in the last [Agents.Stop] request, or zero if there was no request.
 	stopBy time.Time
 	// deadline is the time at which the pod's activeDeadlineSeconds expires, as last sent to the agent.
 	deadline sentDeadline
@@ -46,7 +45,7 @@ type podState struct {
 
 	// startFailures counts the failed attempts to start each container, by task name.
 	startFailures map[string]uint64
-	// done is the set of tasks that were reported to the agent as finished or failed; see [Controller.reportDone].
+	// done is the set of task names that [Controller.reportDone] has already sent to the agent.
 	done map[string]bool
 	// messages has the latest termination message of each container, by task name.
 	messages map[string]translate.Message

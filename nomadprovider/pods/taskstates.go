@@ -49,10 +49,10 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 	return entry, known
 }
 
-// beforeFirstReport returns a copy of a new allocation with "pending" task states and the IP address from the agent.
-// This saves time: the Nomad client can take a second to send its first report.
+// beforeFirstReport avoids waiting for the Nomad client's first report, which can take a second. It copies the
+// allocation, and adds "pending" task states and the pod's IP address to the copy. The address comes from the agent.
 //
-// If the pod has init containers, the allocation stays unchanged: the status of such a pod needs Nomad's exit events.
+// If the pod has init containers, the allocation stays unchanged, because the pod's status needs Nomad's exit events.
 func (c *Controller) beforeFirstReport(pod *corev1.Pod, a *api.Allocation) *api.Allocation {
 	if len(a.TaskStates) > 0 || a.ClientStatus != api.AllocClientStatusPending || len(pod.Spec.InitContainers) > 0 {
 		return a

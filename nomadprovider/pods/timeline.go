@@ -44,7 +44,7 @@ type timeline struct {
 	pod *corev1.Pod
 	// seen is the time of the first reconcile pass.
 	seen time.Time
-	// at has the time at which the pod reached each milestone, or zero if the pod has not reached it.
+	// at[m] is the time when the pod reached milestone m, or zero if the pod has not reached it.
 	at [podRunning + 1]time.Time
 }
 
@@ -85,8 +85,8 @@ func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
 		c.trace(t, cmp.Or(status.Reason, string(status.Phase)))
 		return
 	}
-	// Estimate when the images were ready: the start of the last attempt plus its pull time. There can be several
-	// attempts, because the controller replaces the pod's job after a failed pull.
+	// Estimate when the images were ready. The controller replaces the pod's job after a failed pull, so add the pull
+	// time to the start of the latest job.
 	attempt := t.at[podPlaced]
 	c.withState(p.pod.UID, func(s *podState) {
 		if s.registeredAt.After(attempt) {
