@@ -57,8 +57,8 @@ const (
 	Unknown Outcome = "unknown"
 )
 
-// Prober makes one attempt. It must return soon after the probe times out or ctx ends. It returns an error if the
-// attempt could not be made.
+// Prober runs a probe one time. A failed probe gives the outcome [Failure]. An error means that the probe could not
+// run. A Prober must return soon after the probe times out or ctx ends.
 type Prober func(ctx context.Context, p Probe) (outcome Outcome, output string, err error)
 
 // Report describes one attempt of a probe, and whether the attempt changed the probe's result.

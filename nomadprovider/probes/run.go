@@ -7,7 +7,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
-// maxTries limits the calls to a [Prober] in one attempt (pkg/kubelet/prober/prober.go, maxProbeRetries).
+// maxTries is how many times in a row a [Prober] is called if it keeps returning errors (maxProbeRetries in
+// pkg/kubelet/prober/prober.go).
 const maxTries = 3
 
 // Run repeats a probe, and reports each attempt. It returns when ctx ends. It also returns when a startup probe
@@ -37,9 +38,9 @@ type worker struct {
 }
 
 // The agent notices a container's start within milliseconds, while a kubelet needs up to a second (pkg/kubelet/pleg).
-// So the agent's first readiness probe can run before the container's server listens. That failure would delay the pod
-// by a whole probe period. To avoid the delay, the agent retries the probe until the container has run for earlyTime.
-// The pause between retries starts at earlyPause and doubles.
+// So the agent's first readiness probe can fail because the container's server does not listen yet. To avoid waiting a
+// whole probe period, the agent retries until the container has run for earlyTime. The pause between retries starts at
+// earlyPause and doubles.
 const (
 	earlyTime  = time.Second
 	earlyPause = 20 * time.Millisecond
@@ -76,8 +77,8 @@ func (w *worker) first() time.Time {
 	if w.Known == nil {
 		return now
 	}
-	// The probe already has a result, so the agent has restarted. Wait until the current period ends. Otherwise the
-	// agent would probe all containers at once.
+	// A known result means that the agent has restarted. Wait until the current period ends. Otherwise the agent would
+	// probe all containers at the same time.
 	late := now.Sub(due) % w.period()
 	return now.Add(w.period() - late)
 }
