@@ -13,7 +13,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// Tokens maps a [translate.Item.Key] to a service account token. It holds the tokens that one pod gets as files.
+// Tokens holds the service account tokens in one pod's files. Each token is stored under its unique name,
+// [translate.Item.Key].
 type Tokens map[string][]byte
 
 // Files encodes the files of a pod for the agent, as a list of [agentapi.Entry] in JSON. It returns a

@@ -28,8 +28,8 @@ func (e *TooLargeError) Error() string {
 		"use fewer keys, or mount them as files", e.Bytes, maxVariableBytes)
 }
 
-// Writer prepares ConfigMap data, Secret data and tokens for pods. It writes environment values to Nomad Variables,
-// and encodes files for the agent. Nothing else writes these Variables.
+// Writer prepares ConfigMap data, Secret data and tokens for pods. Data for files is encoded for the agent. Data for
+// environment variables is written to Nomad Variables. No other code writes these Nomad Variables.
 type Writer struct {
 	objects *Objects
 	clock   clock.Clock
@@ -44,12 +44,12 @@ func NewWriter(objects *Objects, c clock.Clock) *Writer {
 type Mode int
 
 const (
-	// Fresh is for a new job. Sync does not read the Nomad Variable, and fails if a required key is missing.
+	// Fresh is the mode for a new job. It ignores old values, so a missing required key is an error.
 	Fresh Mode = iota
-	// Complete means that no required object or key is missing.
+	// Complete is the normal mode for an existing job. It drops the old value of a deleted optional key.
 	Complete
-	// Partial means that a required object or key was deleted. The running pod keeps the deleted values, as on a
-	// kubelet.
+	// Partial is the mode for an existing job after a required object or key was deleted. It keeps the last known
+	// values of deleted ConfigMaps and Secrets, as a kubelet does.
 	Partial
 )
 
@@ -90,8 +90,8 @@ func (w *Writer) Sync(ctx context.Context, nomad *api.Client, namespace, jobID s
 	return next, nil
 }
 
-// values returns the new content of a job's Nomad Variable, and the time until a token must be refreshed. It reuses the
-// tokens from the old content unless they need a refresh.
+// values returns the new content of a job's Nomad Variable, and the time until the earliest token refresh. It reuses
+// the tokens from the old content unless they need a refresh.
 func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.Item, old api.VariableItems,
 	mode Mode) (api.VariableItems, time.Duration, error) {
 	previous := map[string][]byte{}
@@ -107,6 +107,8 @@ func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.
 	out := api.VariableItems{}
 	for _, it := range items {
 		data, ok := current[it.Key]
+		// In Partial mode, an optional item can belong to a required ConfigMap or Secret: envFrom can require the
+		// object, but each key is optional. So keep the old value if the whole object is missing.
 		if !ok && (!it.Optional || mode == Partial && w.missing(pod, it)) {
 			data, ok = previous[it.Key]
 		}
@@ -138,9 +140,6 @@ func (w *Writer) resolve(ctx context.Context, pod *corev1.Pod, items []translate
 }
 
 // missing reports whether an item refers to a ConfigMap or Secret that does not exist.
-//
-// Do not skip optional items. Every item from envFrom is marked optional, even if the pod requires the ConfigMap or
-// Secret.
 func (w *Writer) missing(pod *corev1.Pod, it translate.Item) bool {
 	switch {
 	case it.ConfigMap != nil:
@@ -183,8 +182,8 @@ func (w *Writer) value(ctx context.Context, pod *corev1.Pod, it translate.Item, 
 	return nil, 0, false, fmt.Errorf("item %s has no source", it.Key)
 }
 
-// token returns a service account token and the time until its next refresh. It reuses the old token until that needs
-// a refresh. A new token is bound to the pod.
+// token returns a service account token and the time until its next refresh. If the old token needs a refresh or is
+// empty, the method requests a new token that is bound to the pod.
 func (w *Writer) token(ctx context.Context, pod *corev1.Pod, t *translate.TokenRef, old string) (
 	string, time.Duration, error) {
 	if left := refreshIn(old, w.clock.Now()); left > 0 {
