@@ -17,8 +17,8 @@ import (
 const (
 	// Interval is how long a result is cached.
 	Interval = 10 * time.Second
-	// Keep is how long the last good value is still reported after reads begin to fail. It is the same as for cAdvisor
-	// (statsCacheDuration in pkg/kubelet/cadvisor).
+	// Keep is the maximum age of a reported value. If reads fail, the last good value is reported for this long.
+	// cAdvisor has the same limit (statsCacheDuration in pkg/kubelet/cadvisor).
 	Keep = 2 * time.Minute
 )
 
@@ -81,7 +81,7 @@ type run struct {
 
 func (c Container) run() run { return run{c.AllocID, c.Name, c.StartedAt.UnixNano()} }
 
-// record has the CPU counter and the last known usage of a running container.
+// record holds the last known resource usage of a running container.
 type record struct {
 	meter meter
 	last  agentapi.Usage
@@ -89,7 +89,7 @@ type record struct {
 	part  part
 }
 
-// hostRecord has the CPU counter and the last known usage of a Nomad client's machine.
+// hostRecord holds the last known resource usage of a Nomad client's machine.
 type hostRecord struct {
 	meter meter
 	last  agentapi.Machine
@@ -100,14 +100,14 @@ type hostRecord struct {
 // stale reports whether a value is too old to report.
 func stale(read, now time.Time) bool { return read.IsZero() || now.Sub(read) > Keep }
 
-// part holds the nanoseconds that one CPU counter has already added to a [total].
+// A part is the CPU time, in nanoseconds, that one container has added to its pod's [total], or one machine to the
+// node's total.
 type part struct{ counted uint64 }
 
 // total is the sum of several CPU counters. It never decreases, even if one of the counters disappears.
 type total struct{ nanoseconds uint64 }
 
-// add increases the total by the growth of one CPU counter since the previous call. The argument `current` is the
-// counter's new value, in nanoseconds.
+// add updates one part of the total to a new value, in nanoseconds. The total grows by the difference.
 func (t *total) add(p *part, current uint64) {
 	t.nanoseconds += current - p.counted
 	p.counted = current

@@ -3,11 +3,11 @@ package stats
 import "time"
 
 const (
-	// maxInitialAge is the maximum age of a container that counts as new. For a new container, the first reading gives
-	// a CPU rate: the average since its start. An old container has no rate until its second reading.
+	// maxInitialAge is the age up to which one measurement is enough to report a container's CPU rate. The rate is then
+	// the average since the container's start. An older container needs two measurements.
 	maxInitialAge = time.Minute
 	// minCPU is the lowest CPU time that a meter reports, in nanoseconds. It is not zero, because metrics-server
-	// treats zero as unknown (checkContainerMetrics in pkg/scraper/client/resource/decode.go).
+	// treats zero as unknown (checkContainerMetrics in metrics-server's pkg/scraper/client/resource/decode.go).
 	minCPU = uint64(time.Millisecond)
 )
 
@@ -27,7 +27,9 @@ type meter struct {
 }
 
 // add updates the meter's total and rate with a reading. It ignores a reading that is not newer than the last one.
-// `start` is the start time of a container. For a machine, pass the zero time.
+//
+// `start` is the container's start time, or zero if the meter measures a whole Nomad client. If `start` is zero, the
+// total omits the CPU time before the first reading.
 func (m *meter) add(r reading, start time.Time) {
 	first, previous := m.last.at.IsZero(), m.total
 	switch {
