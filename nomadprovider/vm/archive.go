@@ -178,7 +178,7 @@ func updateGuest(ctx context.Context, disk, socket string) error {
 	return os.Remove(outdatedMark(disk))
 }
 
-// archiveLength returns the length of the archive on a disk, in bytes.
+// archiveLength returns the size in bytes of the tar file at the start of a disk's content. Zeros follow the tar file.
 func archiveLength(disk []byte) (int, error) {
 	left := bytes.NewReader(disk)
 	for r := tar.NewReader(left); ; {
@@ -191,8 +191,8 @@ func archiveLength(disk []byte) (int, error) {
 	}
 }
 
-// syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It retries a failed update with a
-// growing pause. Each change of the files resets the pause to minRetry.
+// syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It retries failed updates with
+// exponential back-off.
 func syncGuest(ctx context.Context, changed <-chan struct{}, disk, socket string) {
 	pause := maxRetry
 	for {
@@ -215,10 +215,10 @@ const (
 	maxRetry = time.Minute
 )
 
-// retryAfter returns a channel that fires after the pause. It returns nil if the guest already has the pod's current
-// files (see outdatedMark).
-func retryAfter(mark string, pause time.Duration) <-chan time.Time {
-	if _, err := os.Stat(mark); err != nil {
+// retryAfter returns a channel that fires after the pause. It returns nil if markerFile does not exist, because the
+// guest then needs no update (see outdatedMark).
+func retryAfter(markerFile string, pause time.Duration) <-chan time.Time {
+	if _, err := os.Stat(markerFile); err != nil {
 		return nil
 	}
 	return time.After(pause)

@@ -52,8 +52,8 @@ func (c *Console) Join(ctx context.Context, in io.Reader, out io.Writer) error {
 // consoleBuffer is the number of chunks of console output that are buffered for a slow `kubectl attach`.
 const consoleBuffer = 256
 
-// drain copies console output to a session. If the session reads too slowly, drain returns an error instead of blocking
-// the guest's console.
+// drain copies console output to a `kubectl attach` session. If the session reads too slowly, drain returns an error
+// instead of blocking the guest's console.
 func drain(conn io.ReadCloser, out io.Writer) error {
 	pieces := make(chan []byte, consoleBuffer)
 	written := make(chan error, 1)

@@ -45,7 +45,7 @@ type qcowHeader struct {
 
 const mebibyte = 1 << 20
 
-// Files writes the files of a disk or a volume. The change is atomic: it takes effect with Commit.
+// Files is an atomic update of the content of a disk or a volume. Added files take effect with Commit.
 type Files interface {
 	Add(agentapi.Entry) error
 	Commit() error
@@ -53,14 +53,15 @@ type Files interface {
 	Abandon() error
 }
 
-// MakeDisk creates or updates a disk of a VM. The argument `agent` is the path of the guest agent's socket.
+// MakeDisk creates or updates a disk of a VM. agentSocket is the path of the socket for the qemu guest agent, a program
+// that runs inside the VM.
 //
 // Two kinds of disks need files from the caller: the disk with the pod's files, and the cloud-init disk. For these
 // disks, the caller must call Add and then Commit on the returned [Files]. For other disks, MakeDisk returns nil.
-func MakeDisk(e agentapi.Entry, agent string) (Files, error) {
+func MakeDisk(e agentapi.Entry, agentSocket string) (Files, error) {
 	switch {
 	case e.Archive:
-		return newArchive(e, agent), nil
+		return newArchive(e, agentSocket), nil
 	case e.Label != "":
 		return newSeed(e)
 	case e.Raw:
@@ -196,8 +197,11 @@ func overlay(size uint64, backing, format string) ([]byte, error) {
 	const perL2 = clusterSize / 8 // the number of clusters in an L2 table
 	clusters := func(n, by uint64) uint64 { return (n + by - 1) / by }
 	l1 := clusters(clusters(size, clusterSize), perL2)
-	// A qcow2 file consists of 64 KiB "clusters". The first three hold the header, the refcount table and the refcount
-	// block. An empty L1 table follows.
+	// A qcow2 file consists of 64 KiB "clusters". The new file has these clusters (see qemu's docs/interop/qcow2.txt):
+	//   - 0: the header
+	//   - 1: the refcount table, which points to cluster 2
+	//   - 2: the refcount block, which marks the clusters that are in use
+	//   - from 3: the empty L1 table, an index of the disk's data with 8 bytes per entry
 	used := 3 + clusters(l1*8, clusterSize)
 	// We write only one qcow2 refcount block. One block is enough for a disk of maxSize bytes (1 PiB).
 	const maxSize = 1 << 50

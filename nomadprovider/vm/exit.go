@@ -19,7 +19,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
-// Exit configures [forwardExitCode], which makes qemu fail if the container's command fails in the guest.
+// Exit configures [forwardExitCode], which passes the exit code of the container's command from the guest to qemu.
 type Exit struct {
 	// Port is the Unix socket of a serial port. The guest writes the command's exit code to this port.
 	Port string
@@ -33,11 +33,10 @@ type Exit struct {
 // retryPause is the pause before the next try to connect to a VM.
 const retryPause = time.Second
 
-// forwardExitCode makes qemu exit with a nonzero code if the container's command fails in the VM. By default, qemu
-// exits with 0 whenever the guest shuts down. forwardExitCode runs until ctx ends.
+// forwardExitCode gives qemu a nonzero exit code if the container's command fails in the VM. By default, qemu exits
+// with 0 whenever the guest shuts down. forwardExitCode runs until ctx ends.
 //
-// qemu's code can differ from the command's: 2 becomes 3, for example (see [Exit.end]). So the pod's status takes the
-// exact code from [Exit.File].
+// qemu's exit code is not always exact (see [Exit.end]), so the pod's status uses the exit code in [Exit.File].
 func forwardExitCode(ctx context.Context, e Exit) {
 	for {
 		if conn, err := (&net.Dialer{}).DialContext(ctx, "unix", e.Port); err == nil {
@@ -91,7 +90,8 @@ func (e Exit) code() int {
 	return code
 }
 
-// end shuts the guest down, and makes qemu exit with the given code. Only odd codes are possible, so 2 becomes 3.
+// end shuts the guest down, and makes qemu exit with the given exit code. An even exit code is increased by 1, because
+// qemu's isa-debug-exit device cannot produce even numbers.
 func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 	m, err := dialQMP(ctx, e.Monitor)
 	if err != nil {
@@ -100,7 +100,7 @@ func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 	defer m.Close()
 	unblock := context.AfterFunc(ctx, func() { m.Close() })
 	defer unblock()
-	// By default, qemu exits with 0 after the guest's shutdown. Keep qemu alive, so that we can set the code below.
+	// By default, qemu exits with 0 after the guest's shutdown. Keep qemu alive, so that we can choose its exit code.
 	if err := m.run("set-action", map[string]any{"shutdown": "pause"}, nil); err != nil {
 		return err
 	}
@@ -116,8 +116,7 @@ func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 			return err
 		}
 	}
-	// Writing n to the isa-debug-exit device makes qemu exit with 2*n+1 (hw/misc/debugexit.c). So an even code is
-	// rounded up.
+	// Writing n to the isa-debug-exit device makes qemu exit with 2*n+1 (hw/misc/debugexit.c). So write n = code/2.
 	err = m.run("human-monitor-command", map[string]any{"command-line": fmt.Sprintf("o /b 0x501 %#x", code/2)}, nil)
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
 		return nil // qemu has exited

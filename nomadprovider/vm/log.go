@@ -23,7 +23,7 @@ type consoleLog struct {
 	at     position
 }
 
-// position records the progress of copying the console output from Nomad's files to the container log.
+// A position describes how much console output was copied from Nomad's log files to the container log.
 type position struct {
 	Log    string `json:"log"`    // the path of the log that is being written
 	Runs   bool   `json:"runs"`   // whether the VM has started since that log was created
@@ -74,7 +74,8 @@ func (l *consoleLog) save() error {
 // copy appends new console output from Nomad's files to the container log, and saves the position.
 func (l *consoleLog) copy() error {
 	for {
-		// Look for a newer file before copying. If one exists, Nomad has finished writing the current file.
+		// Look for a newer file first, then copy. In the opposite order, we would lose any output that Nomad appends to
+		// the current file between the two steps.
 		later := l.nextFile()
 		n, err := l.copyFile()
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // Nomad deletes old files

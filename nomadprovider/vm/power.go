@@ -18,8 +18,8 @@ var prompt = []byte("(qemu) ")
 
 const (
 	powerButton = "system_powerdown"
-	// exitKilled is a monitor command that makes qemu exit with code 137, like a killed process. The isa-debug-exit
-	// device turns the written value 0x44 into 2*0x44+1.
+	// exitKilled is a monitor command that makes qemu exit with 137, like a killed process. The command writes 68
+	// (0x44) to the isa-debug-exit device, and qemu exits with 2*68+1.
 	exitKilled = "o /b 0x501 0x44"
 )
 
@@ -65,7 +65,8 @@ func startCommand(ctx context.Context, socket, line string) (net.Conn, error) {
 	return conn, nil
 }
 
-// dial connects to a socket of qemu. It retries, because qemu creates its sockets before it listens on them.
+// dial connects to a socket of qemu. It retries, because qemu may still refuse connections shortly after the socket
+// file appears.
 func dial(ctx context.Context, socket string) (net.Conn, error) {
 	const tries, pause = 10, 100 * time.Millisecond
 	var conn net.Conn

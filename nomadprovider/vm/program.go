@@ -77,11 +77,10 @@ func envQuote(s string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, "`", "\\`", `$`, `\$`).Replace(s) + `"`
 }
 
-// environ returns the environment for commands in the guest, such as `kubectl exec`. It reads the pod's variables from
-// the tar file `disk`, and adds defaultEnv. If the pod has no variables, it returns nil, so that the guest's defaults
-// apply.
-func environ(disk string) ([]string, error) {
-	f, err := os.Open(disk)
+// environ reads the environment for `kubectl exec` and other guest commands from a tar archive. If the pod has no
+// variables, the result is nil, and commands inherit the environment of qemu's guest agent.
+func environ(archivePath string) ([]string, error) {
+	f, err := os.Open(archivePath)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

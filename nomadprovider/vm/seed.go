@@ -15,15 +15,15 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
-// seed creates the disk with cloud-init's files.
-type seed struct {
+// A seedWriter builds the ISO disk from which cloud-init reads its configuration.
+type seedWriter struct {
 	disk, label string
 	work        string // the directory with the files
 	exists      bool   // the disk already exists, so Add and Commit do nothing
 }
 
 func newSeed(e agentapi.Entry) (Files, error) {
-	s := &seed{disk: e.Disk, label: e.Label}
+	s := &seedWriter{disk: e.Disk, label: e.Label}
 	if _, err := os.Lstat(e.Disk); err == nil {
 		s.exists = true
 		return s, nil
@@ -35,8 +35,8 @@ func newSeed(e agentapi.Entry) (Files, error) {
 	return s, err
 }
 
-// Add implements [Files]. It rejects files that cloud-init would ignore.
-func (s *seed) Add(e agentapi.Entry) error {
+// Add implements [Files]. The file must have a name without a directory, and valid cloud-init content.
+func (s *seedWriter) Add(e agentapi.Entry) error {
 	if s.exists {
 		return nil
 	}
@@ -50,7 +50,7 @@ func (s *seed) Add(e agentapi.Entry) error {
 }
 
 // Commit implements [Files].
-func (s *seed) Commit() (err error) {
+func (s *seedWriter) Commit() (err error) {
 	if s.exists {
 		return nil
 	}
@@ -75,7 +75,7 @@ func (s *seed) Commit() (err error) {
 }
 
 // Abandon implements [Files].
-func (s *seed) Abandon() error {
+func (s *seedWriter) Abandon() error {
 	if s.exists {
 		return nil
 	}

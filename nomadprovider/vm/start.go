@@ -20,8 +20,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// Record tells the agent where to save the starts and exits of a VM, and which values to save with them. Package
-// podruns stores this history, and treats the VM as a container.
+// A Record holds the settings for recording a VM's starts and exits. Package podruns stores this history in the same
+// way as for a container.
 type Record struct {
 	Dir  podruns.Dir
 	Name string
@@ -65,8 +65,8 @@ func (v *VM) manageStarts(ctx context.Context) error {
 	}
 }
 
-// socketID returns an ID of the current qemu process, or "" if qemu's start socket is missing. The ID is the socket's
-// modification time, because each qemu process creates the socket again.
+// socketID returns an ID of the current qemu process, or "" if the socket vmspec.Start does not exist. Each qemu
+// process creates that socket again, so the socket's modification time serves as the ID.
 func (v *VM) socketID() string {
 	info, err := os.Lstat(v.path(vmspec.Start))
 	if err != nil {
@@ -84,7 +84,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 	}
 	started := run.Running() && run.ID == id
 	if !started {
-		ended := v.end(&run) // the previous qemu process may have exited while the agent was down
+		ended := v.recordExit(&run) // the previous qemu process may have exited while the agent was down
 		run.Log, run.Lifecycle, run.Address, run.Placeholder = v.record.Log, v.record.Lifecycle, v.record.Address, id
 		run.Allocation = filepath.Dir(v.dir)
 		if err := errors.Join(ended, v.record.Dir.Write(v.record.Name, run)); err != nil {
@@ -120,19 +120,19 @@ func (v *VM) run(ctx context.Context, id string) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return errors.Join(v.end(&run), v.record.Dir.Write(v.record.Name, run))
+	return errors.Join(v.recordExit(&run), v.record.Dir.Write(v.record.Name, run))
 }
 
-// end stores the VM's exit time and termination message in the given record. Call it before the next boot, because each
-// boot empties the message file (vmspec.Exit).
-func (v *VM) end(run *podruns.Run) error {
+// recordExit adds the VM's exit time and termination message to `run`. Call it before the next boot, because booting
+// erases the message (file vmspec.Exit).
+func (v *VM) recordExit(run *podruns.Run) error {
 	if !run.Running() {
 		return nil
 	}
 	message, err := podruns.Message(v.path(vmspec.Exit), false)
 	run.End(message, time.Now())
-	// The agent cannot see qemu's exit code. But `message` shows whether the command in the guest succeeded. Record 0
-	// for success, 1 for failure, and no code if the guest has reported nothing.
+	// The agent cannot see qemu's exit code, so try both 0 (success) and 1 (failure). ParseVMExit accepts the code that
+	// matches the guest's message. If there is no message, no code is recorded.
 	for _, code := range []int32{0, 1} {
 		if ended, _ := translate.ParseVMExit(code, message); ended != nil {
 			run.Last().Code = &code

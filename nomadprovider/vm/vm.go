@@ -170,8 +170,8 @@ func (v *VM) watch(ctx context.Context) error {
 	}()
 	var own fs.FileInfo // identifies the socket that watch has created
 	for {
-		// The agent listens at this path to receive Nomad's shutdown requests. But each time qemu starts, it creates
-		// its own socket here. When that happens, begin a new log and take over the path.
+		// Each qemu process creates its own socket at this path. So a socket that is not ours can mean that the VM has
+		// started again and needs a new log file. Replace that socket to receive Nomad's shutdown requests.
 		if file, err := os.Lstat(path); err == nil && (own == nil || !os.SameFile(file, own)) {
 			if button != nil {
 				_ = button.Close()
