@@ -59,8 +59,8 @@ type record struct {
 // get opens the cached image of a source, such as a URL. The image stays in the cache while the file is open. Calls for
 // the same source run one at a time.
 //
-// The callback receives the record of the cached image, or nil if nothing is cached. To keep that image, the callback
-// returns the same pointer. Otherwise, it stores a new image and returns a new record.
+// The callback `fetch` decides whether to use the cached image. Its argument describes that image, or is nil if there
+// is none. It must either return its argument, or store a new image and return a new *record.
 func (c *Cache) get(ctx context.Context, name string, fetch func(*record) (*record, error)) (*os.File, error) {
 	sum := sha256.Sum256([]byte(name))
 	id := hex.EncodeToString(sum[:])

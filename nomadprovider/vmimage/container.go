@@ -41,7 +41,7 @@ func (c *Cache) Copy(ctx context.Context, id, path string, files Files) (*os.Fil
 			return nil, err
 		}
 		defer r.Close()
-		image, err := c.storeOnly(ctx, tar.NewReader(r), path)
+		image, err := c.storeDisk(ctx, tar.NewReader(r), path)
 		return &record{Image: image}, err
 	})
 }
@@ -49,9 +49,9 @@ func (c *Cache) Copy(ctx context.Context, id, path string, files Files) (*os.Fil
 var errNoDisk = errors.New("the container image has no file below /disk: " +
 	"name its disk in annotation nomad-kubelet.io/vm-image-path")
 
-// storeOnly caches the disk that [Cache.Copy] has read from a container image as a tar archive. The archive must
-// contain exactly one file. The path is the same as in Copy.
-func (c *Cache) storeOnly(ctx context.Context, r *tar.Reader, path string) (image string, err error) {
+// storeDisk copies a VM disk from a tar archive into the cache. The archive must contain exactly one file. The argument
+// `path` is the disk's path in the container image, or "" if the archive holds the /disk directory.
+func (c *Cache) storeDisk(ctx context.Context, r *tar.Reader, path string) (image string, err error) {
 	count, name := 0, path
 	for {
 		h, end := r.Next()

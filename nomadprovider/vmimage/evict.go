@@ -21,8 +21,8 @@ const (
 	// minImageAge is how long an unlocked image stays in the cache after it was last requested. This gives a restarted
 	// agent time to lock the images of its VMs again.
 	minImageAge = time.Hour
-	// minPartialAge protects unfinished downloads. cleanUp keeps a file that has changed within this time, even if the
-	// file is not locked.
+	// minPartialAge is how long cleanUp keeps an unfinished download after its last write. A running download is also
+	// protected by a file lock (see Cache.store).
 	minPartialAge = time.Minute
 	// evictStep is for downloads of unknown size. The cache makes room for this many bytes at a time.
 	evictStep = 64 << 20
@@ -44,9 +44,8 @@ func (u usage) fits(need int64) bool {
 	return need <= u.free && (u.total-u.free+need)/100 <= u.total/100*highThreshold/100
 }
 
-// ensureSpace makes room for a new file of `need` bytes. It deletes unused images until the file fits within
-// highThreshold. The least recently requested image goes first. Exceeding highThreshold is not an error, if the file
-// still fits on the disk.
+// ensureSpace makes room for a new file of `need` bytes. It deletes unused images, least recently requested first,
+// until the disk would be at most highThreshold percent full. A fuller disk is not an error if the file still fits.
 func (c *Cache) ensureSpace(ctx context.Context, need int64) error {
 	lock, err := filelock.Exclusive(ctx, filepath.Join(c.dir, locks, "evict"))
 	if err != nil {
@@ -132,8 +131,8 @@ func (c *Cache) cleanUp() {
 	}
 }
 
-// evictor frees disk space while a file of unknown size grows. Use it in an io.MultiWriter, after the file's writer.
-// Its Write method discards the bytes, and makes more room each time the file has grown by evictStep.
+// An evictor calls ensureSpace each time a download of unknown size has grown by evictStep. An evictor stores no data,
+// so put it in an io.MultiWriter after the writer of the file.
 type evictor struct {
 	c    *Cache
 	ctx  context.Context

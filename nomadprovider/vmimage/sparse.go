@@ -10,7 +10,7 @@ const blockSize = 4096
 
 var zeroes [blockSize]byte
 
-// sparse writes a new file. It leaves holes for blocks of zeroes.
+// sparse is an io.Writer for a new file. It skips blocks of zeroes, so that they become holes and use no disk space.
 type sparse struct {
 	f      *os.File
 	offset int64
