@@ -42,7 +42,7 @@ func Connect(guest net.HardwareAddr) error {
 	if err != nil {
 		return fmt.Errorf("create bridge %s: %w", bridgeName, err)
 	}
-	// The rules must exist before the bridge has ports.
+	// Write the rules before attaching devices to the bridge. Otherwise the bridge would forward unfiltered traffic.
 	if err := writeRules(up.link.Attrs().Name, up.address.Addr(), guest, bridgeMAC(guest)); err != nil {
 		return fmt.Errorf("write rules for the bridge (nftables, family bridge): %w", err)
 	}
@@ -76,7 +76,7 @@ func makeBridge(mac net.HardwareAddr, mtu int) (netlink.Link, error) {
 	link, err := find(bridgeName)
 	if err == nil && link == nil {
 		attrs := netlink.NewLinkAttrs()
-		// Set a fixed MAC address. Otherwise the bridge's address changes with its ports.
+		// Set the MAC address explicitly. Otherwise it can change when a device is attached to the bridge or detached.
 		attrs.Name, attrs.HardwareAddr = bridgeName, mac
 		if err = netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: new(false)}); err == nil {
 			link, err = find(bridgeName)
@@ -156,8 +156,9 @@ func routeToGuest(up *uplink, bridge netlink.Link) error {
 	return nil
 }
 
-// addPort adds a device to the pod's bridge and disables MAC learning on that port. Learning would do harm: the guest's
-// broadcasts can come back from outside the pod. The bridge would then learn the guest's MAC address on the wrong port.
+// addPort attaches a device to the pod's bridge, with MAC learning off. The network outside the pod can send the
+// guest's own broadcasts back (hairpin mode). With learning on, the bridge would conclude that the guest is outside the
+// pod.
 func addPort(link, bridge netlink.Link) error {
 	if link.Attrs().MasterIndex != bridge.Attrs().Index {
 		if err := netlink.LinkSetMaster(link, bridge); err != nil {

@@ -61,8 +61,7 @@ func (s *Server) Serve(ctx context.Context) error {
 	return nil
 }
 
-// listen opens the DHCP server's socket on the bridge. It turns off the optional UDP checksums. A tap device does not
-// compute checksums, so the guest's DHCP client would see wrong ones.
+// listen opens the DHCP server's socket on the bridge.
 func listen() (*net.UDPConn, error) {
 	conn, err := server4.NewIPv4UDPConn(bridgeName, &net.UDPAddr{Port: dhcpv4.ServerPort})
 	if err != nil {
@@ -71,6 +70,8 @@ func listen() (*net.UDPConn, error) {
 	raw, err := conn.SyscallConn()
 	if err == nil {
 		var optErr error
+		// Turn off the optional UDP checksums. Otherwise the guest's DHCP client would see wrong checksums, because a
+		// tap device does not compute them.
 		err = raw.Control(func(fd uintptr) { optErr = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_NO_CHECK, 1) })
 		err = errors.Join(err, optErr)
 	}

@@ -23,8 +23,8 @@
 // for that address, so it sends the replies to the default gateway, outside the pod. nftables intercepts the replies
 // and delivers them to the agent.
 //
-// All VM pods use the same link-local address, so packets with that address must not leave the pod. nftables drops
-// them. nftables also drops packets from the guest if their source is not the pod's address.
+// All VM pods use the same link-local address. So nftables allows that address only between the agent and the guest,
+// never outside the pod. nftables also drops packets from the guest if their source is not the pod's address.
 //
 // All state is in the kernel, so it survives restarts of the agent and of the VM.
 package vmnet

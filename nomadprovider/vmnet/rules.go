@@ -98,7 +98,7 @@ func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) e
 		policy   nftables.ChainPolicy
 		rules    []exprs
 	}{
-		// This chain runs before the bridge chooses the port for a frame.
+		// This chain runs before the bridge decides where to send a frame.
 		{"prerouting", nftables.ChainHookPrerouting, nftables.ChainPriorityRaw, nftables.ChainPolicyAccept, []exprs{
 			// The network outside the pod can send the guest's own frames back (hairpin mode). Drop them.
 			all(from(up), ether(etherSource, eq, guest), drop()),
@@ -106,8 +106,8 @@ func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) e
 			all(from(tapName), ether(etherSource, ne, guest), drop()),
 			all(from(tapName), arp(arpSender, ne, address), arp(arpSender, ne, none), drop()),
 			all(from(tapName), ip(ipSource, ne, address), ip(ipSource, ne, none), drop()),
-			// Deliver the guest's replies to the agent. The guest has no route to the agent's link-local address
-			// (self), so the replies would otherwise go to the default gateway.
+			// Deliver the guest's replies to the agent. The guest has no route to the agent's link-local address, so
+			// the replies would otherwise go to the default gateway.
 			all(from(tapName), ip(ipDest, eq, self), toSelf(bridge)),
 		}},
 		{"input", nftables.ChainHookInput, nftables.ChainPriorityFilter, nftables.ChainPolicyAccept,
@@ -117,7 +117,7 @@ func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) e
 			all(arp(arpSender, eq, self), drop()),
 			all(ip(ipDest, eq, self), drop()),
 			all(ip(ipSource, eq, self), drop()),
-			// Only the DHCP server of this package may answer the guest.
+			// Block DHCP between the guest and the outside network. The guest must use our own DHCP server.
 			all(from(tapName), udpTo(dhcpServer), drop()),
 			all(from(up), udpTo(dhcpClient), drop()),
 			all(protocol(unix.ETH_P_ARP), accept()),
