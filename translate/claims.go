@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// CSIDriverHostVolume is the CSI driver name of PersistentVolumes that are stored on Nomad clients. It is also the
-	// provisioner in their StorageClasses. The volumeHandle is the name of the volume on the client.
+	// CSIDriverHostVolume marks a PersistentVolume as stored on a Nomad client. It is used as the CSI driver name and
+	// as the StorageClass provisioner, but no CSI plugin exists for it. The volumeHandle is the volume's name on the
+	// client.
 	//
-	// If such a PersistentVolume has the attribute [AttributeClient], our agent created it. Otherwise, it is one of
-	// Nomad's own host volumes.
+	// Volumes that our agent created have the attribute [AttributeClient]. Nomad's own host volumes do not.
 	CSIDriverHostVolume = "host-volume." + Domain
 	// AttributeClient is the volume attribute with the ID of the Nomad client that has the volume.
 	AttributeClient = Domain + "/client"
@@ -154,7 +154,7 @@ func (b *builder) placeWithVolume(v *volume, s *corev1.CSIPersistentVolumeSource
 // hostVolume requests a Nomad host volume, so that Nomad places the pod on a client that has the volume.
 func (b *builder) hostVolume(v *volume, c *Claim) {
 	r := &api.VolumeRequest{Type: api.CSIVolumeTypeHost, Source: c.Volume.CSI.VolumeHandle, ReadOnly: v.readOnly}
-	// Set the attachment mode and the access mode only if Nomad knows them. Older Nomad versions reject these fields.
+	// Set the attachment mode and the access mode only if Nomad supports them. Older versions reject these fields.
 	if b.in.Node.NomadHas(FeatureHostVolumes) {
 		r.AttachmentMode = string(api.HostVolumeAttachmentModeFilesystem)
 		r.AccessMode = string(api.HostVolumeAccessModeSingleNodeWriter)

@@ -28,7 +28,7 @@ func (b *builder) dockerTask(c *container) {
 	case c.Stdin:
 		c.config["interactive"] = true
 	}
-	b.hosts(c)
+	b.setHosts(c)
 	b.security(c)
 	b.mounts(c)
 }
@@ -74,7 +74,7 @@ func (b *builder) login(image string, config map[string]any) map[string]text {
 }
 
 // credentials adds two items to refs: the user name and the password for the image's registry. It returns their lookup
-// keys. If the pod has no existing pull secret, it adds nothing and returns empty keys.
+// keys. If none of the pod's imagePullSecrets exists, it adds nothing and returns empty keys.
 func (b *builder) credentials(refs *items, image string) (usernameKey, passwordKey string) {
 	var have []string
 	for _, s := range b.pod.Spec.ImagePullSecrets {

@@ -62,10 +62,10 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	b.environment(c)
 	b.dockerTask(c)
 	b.finishTask(c)
-	b.join(c, ec.TargetContainerName, alloc.ID)
+	b.joinNamespaces(c, ec.TargetContainerName, alloc.ID)
 	if mountsHostPath {
-		// The mounts require the driver option volumes.enabled. This constraint gives the user a clear error if the
-		// option is off.
+		// The mounts require the driver option volumes.enabled. If the option is off, Nomad cannot place the job, and
+		// the placement error names the option.
 		b.constrain(api.Constraint{LTarget: "${attr.driver.docker.volumes.enabled}", Operand: "is_set"})
 	}
 	b.group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new(minDiskMB), Migrate: new(false), Sticky: new(false)}
@@ -91,8 +91,8 @@ func (b *builder) newEphemeralJob(c *container, alloc *api.Allocation) {
 	}
 }
 
-// join puts the container into the namespaces of the pod.
-func (b *builder) join(c *container, target, allocID string) {
+// joinNamespaces makes the container share the pod's Linux namespaces (PID and network).
+func (b *builder) joinNamespaces(c *container, target, allocID string) {
 	pause := "container:nomad_init_" + allocID
 	switch spec := &b.pod.Spec; {
 	case spec.HostPID:

@@ -7,8 +7,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// Files are the files that the agent on the pod's client writes before the containers start. It writes them again when
-// a source, such as a ConfigMap or Secret, changes.
+// Files describes the files that a pod needs. The agent writes them before the containers start, and again when a
+// source, such as a ConfigMap or Secret, changes.
 type Files struct {
 	// VM describes the pod's virtual machine. It is nil for a pod of containers.
 	VM      *VM
@@ -44,8 +44,8 @@ type VM struct {
 	Address string
 	// Command is true if the pod spec gives the VM a command. The VM shuts down when the command exits.
 	Command bool
-	// Guest holds the DHCP settings for a VM that takes over the pod's IP address. It is nil if qemu forwards ports to
-	// the VM instead.
+	// Guest is the network configuration for a guest that uses the pod's IP address. It is nil if qemu forwards ports
+	// to the guest instead.
 	Guest *Guest
 	// Image is the disk image to download, or nil if there is none.
 	Image *Image
@@ -70,8 +70,8 @@ type Image struct {
 	PrivateHosts []string
 }
 
-// Disk is a disk of a VM. The agent creates it once, before the VM starts. If Base is set, the disk is an overlay on
-// that image. If Files is set, the disk contains those files. Otherwise, the disk is empty.
+// Disk is a disk of a VM. The agent creates it before the VM's first start. A new disk is empty unless Base or Files
+// provides its content.
 type Disk struct {
 	// Path is absolute if the disk is in a Nomad host volume. Otherwise, it is relative to the VM's task directory.
 	Path string
@@ -99,10 +99,10 @@ type Disk struct {
 	Program *Program
 }
 
-// Program is the container's process inside a VM. Words are the command and its arguments. If Words is empty, the VM
-// only boots its image.
+// Program is the container's process inside a VM.
 type Program struct {
-	Env   []Variable
+	Env []Variable
+	// Words holds the command and its arguments. If it is empty, the VM boots without running a command.
 	Words []Value
 	// Dir is the working directory of the command.
 	// Message is the path of its termination message.

@@ -102,7 +102,7 @@ func (w *hclWriter) block(body *hclwrite.Body, name string, f reflect.Value) {
 	case f.Kind() == reflect.Pointer:
 		w.block(body, name, f.Elem())
 	case f.Kind() == reflect.Struct:
-		// Reserved ports are written as port blocks with a static port.
+		// HCL has no reserved_ports block. A reserved port is written as `port "http" { static = 80 }`.
 		if name == "reserved_ports" {
 			name = "port"
 		}
@@ -134,8 +134,8 @@ func (w *hclWriter) attribute(body *hclwrite.Body, name string, f reflect.Value)
 	body.SetAttributeRaw(name, w.tokens(f))
 }
 
-// mapBody writes the entries of a map as attributes. It writes lists of maps as blocks, because driver configurations
-// contain blocks in this form.
+// mapBody writes the entries of a map as attributes. A list of maps becomes one block for each map. For example, the
+// docker driver's "auth" list becomes `auth { ... }`.
 func (w *hclWriter) mapBody(body *hclwrite.Body, f reflect.Value) {
 	for _, key := range sortedMapKeys(f) {
 		v := indirect(f.MapIndex(reflect.ValueOf(key)))

@@ -22,11 +22,11 @@ func (b *builder) domainName() string {
 	return b.fqdn()
 }
 
-// hosts gives the container the same /etc/hosts as a kubelet would (pkg/kubelet/kubelet_pods.go,
-// managedHostsFileContent). If the pod uses the client's network, the function only passes the host aliases to the
-// docker driver, as extra_hosts.
-func (b *builder) hosts(c *container) {
+// setHosts gives the container the same /etc/hosts as a kubelet would (pkg/kubelet/kubelet_pods.go,
+// managedHostsFileContent).
+func (b *builder) setHosts(c *container) {
 	if b.runtime.Driver != DriverDocker || !b.ownAddress() {
+		// We do not write /etc/hosts for this pod. Just pass the host aliases to the driver.
 		if hosts := hostAliases(b.pod); len(hosts) > 0 {
 			c.config["extra_hosts"] = hosts
 		}

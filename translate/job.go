@@ -297,14 +297,14 @@ func (b *builder) finishTask(c *container) {
 	}
 }
 
-// gracePeriod returns the kill timeout of the tasks. Nomad replaces 0 by its default, so the result is at least 1 ms.
+// gracePeriod returns the kill timeout of the tasks.
 func (b *builder) gracePeriod() time.Duration {
 	s := int64(corev1.DefaultTerminationGracePeriodSeconds)
 	if p := b.pod.Spec.TerminationGracePeriodSeconds; p != nil {
 		s = *p
 	}
 	if s <= 0 {
-		return time.Millisecond
+		return time.Millisecond // not 0, because Nomad would replace 0 with its default timeout
 	}
 	return time.Duration(min(s, maxSeconds)) * time.Second
 }

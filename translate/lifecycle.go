@@ -151,14 +151,7 @@ func (b *builder) probe(c *corev1.Container, p *corev1.Probe) *corev1.Probe {
 // restart sets the task's restart policy in Nomad, and tells the runtime when the container may restart.
 //
 // When a task runs out of restarts, Nomad stops the other tasks of the group. Kubernetes never does that. So the job
-// allows unlimited restarts. The runtime applies the kubelet's back-off, and blocks the start of a container that must
-// not run again.
-//
-// There is one exception. If the pod has a single container, and that container must never restart, the job turns off
-// Nomad's restarts.
-//
-// The runtime's back-off does not cover failed image pulls. For those, Nomad's own restart delay applies (see
-// quickRestarts).
+// normally allows unlimited restarts. The runtime applies the back-off, and blocks a container that must not run again.
 func (b *builder) restart(c *container) {
 	for _, r := range c.RestartPolicyRules {
 		if r.Action != corev1.ContainerRestartRuleActionRestart {
@@ -168,6 +161,7 @@ func (b *builder) restart(c *container) {
 	c.runtimeSpec.Rule, c.runtimeSpec.Lifecycle = b.rule(c), b.forAgent(c)
 	never := len(c.RestartPolicyRules) == 0 && !RestartsAfter(b.pod, c.Container, c.init, 1)
 	if never && len(b.pod.Spec.InitContainers) == 0 && len(b.pod.Spec.Containers) == 1 {
+		// The pod has no other task that Nomad could stop, so it is safe to turn off Nomad's restarts.
 		c.task.RestartPolicy = &api.RestartPolicy{Attempts: new(0), Mode: new(api.RestartPolicyModeFail)}
 		c.runtimeSpec.Once = true
 		return
@@ -182,11 +176,11 @@ func (b *builder) restart(c *container) {
 	}
 }
 
-// Nomad restarts a task without a delay up to quickRestarts times in each restartInterval. After that, it waits for the
-// end of the interval.
+// Nomad restarts a task up to quickRestarts times in each restartInterval, and then waits until the interval ends. This
+// limit slows down failed image pulls, which the runtime's back-off does not handle.
 //
-// The values are chosen so that Nomad does not delay a crashing container. With the kubelet's back-off, such a
-// container needs at most four restarts in 30 s, including starts of the placeholder process.
+// Do not lower the limit, or Nomad adds its wait to the back-off of a crashing container. Such a container can restart
+// four times in 30 s, including starts of the placeholder process.
 const (
 	quickRestarts   = 4
 	restartInterval = 30 * time.Second

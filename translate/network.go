@@ -38,8 +38,9 @@ func (b *builder) network() {
 
 // requireNetbridge restricts a pod on the pod network to clients whose metadata says that netbridge is ready.
 //
-// Nomad's own network check is not enough. It does not notice when a client runs out of pod addresses, or when a client
-// joins the pod network while the job waits. In both cases, netbridge changes the metadata, and Nomad notices that.
+// Nomad's own network check misses two events: a client runs out of pod addresses, or a client joins the pod network.
+// netbridge updates the metadata in both cases. So Nomad avoids a full client, and can place a pending job on a new
+// client.
 func (b *builder) requireNetbridge() {
 	if b.in.Node.Network != NetworkNetbridge {
 		return

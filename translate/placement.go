@@ -45,7 +45,7 @@ var operators = []string{
 	"set_contains", "set_contains_all", "set_contains_any", "is_set", "is_not_set",
 }
 
-// placement adds the constraints and affinities of the pod's annotations.
+// placement reads Nomad constraints and affinities from the pod's annotations, and adds them to the job.
 func (b *builder) placement() {
 	for _, r := range b.placementRules(AnnotationConstraints) {
 		if r.Weight != nil {

@@ -31,7 +31,10 @@ var vmReadyCommands = map[string][]string{
 }
 
 // WithVMStartupProbe returns a copy of c with the startup probe that [AnnotationVMReady] requests. The probe retries
-// until it succeeds. If the annotation does not apply, or c already has a startup probe, the result is c itself.
+// until it succeeds.
+//
+// The result is c itself if the annotation is missing or invalid, the pod has no runtimeClassName, or c already has a
+// startup probe.
 func WithVMStartupProbe(pod *corev1.Pod, c *corev1.Container) *corev1.Container {
 	command := vmReadyCommands[pod.Annotations[AnnotationVMReady]]
 	if command == nil || pod.Spec.RuntimeClassName == nil || c.StartupProbe != nil {

@@ -17,17 +17,18 @@ import (
 const (
 	// vmOverheadMB is always reserved.
 	vmOverheadMB = 128
-	// vmTranslateMB is for qemu's cache of translated code, which is needed only without KVM. It raises the task's hard
-	// limit, but is not reserved. Source: DEFAULT_CODE_GEN_BUFFER_SIZE in accel/tcg/translate-all.c.
+	// vmTranslateMB is the size of qemu's cache for CPU emulation, which is needed only without KVM. This memory is
+	// added to the task's hard limit, but is not reserved. Source: DEFAULT_CODE_GEN_BUFFER_SIZE in
+	// accel/tcg/translate-all.c.
 	vmTranslateMB = 1024
 )
 
-// The minimum and maximum memory of a guest, in MiB. Linux needs more than 16 MiB to boot (arch/x86/Kconfig,
-// PHYSICAL_START). The maximum is the limit of Nomad's qemu driver (drivers/qemu/driver.go, StartTask) minus qemu's own
-// memory.
+// The minimum and maximum memory of a guest, in MiB.
 const (
+	// Linux needs more than 16 MiB to boot (arch/x86/Kconfig, PHYSICAL_START).
 	vmLeastMB = 17
-	vmMostMB  = 4000000 - vmOverheadMB
+	// Nomad's qemu driver allows at most 4000000 MiB for the whole task (drivers/qemu/driver.go, StartTask).
+	vmMostMB = 4000000 - vmOverheadMB
 )
 
 // vmGuestMemory returns the guest's memory in MiB.
@@ -90,7 +91,7 @@ func (b *builder) vm(c *container) {
 	}
 	b.variables(c)
 	b.vmMounts(c)
-	args = append(args, b.vmConsole()...)
+	args = append(args, b.vmSockets()...)
 	if b.machine.Command {
 		args = append(args, vmExitOptions()...)
 	}
@@ -153,17 +154,16 @@ func (b *builder) vmCPUs(c *container) string {
 	return fmt.Sprintf("%d,sockets=%s,cores=%s,threads=%s", cpus, parts[0], parts[1], parts[2])
 }
 
-// vmConsole returns qemu's options for three sockets:
-//   - The start socket delays the VM until the agent connects.
-//   - The console accepts one connection at a time. Its output is the task's log.
-//   - The monitor lets the agent control the VM.
-//
-// The paths are relative to the task's directory, because a socket's path has at most 107 characters.
-func (b *builder) vmConsole() []string {
+// vmSockets returns qemu's options for its Unix sockets. The paths are relative to the task's directory, because a
+// socket's path has at most 107 characters.
+func (b *builder) vmSockets() []string {
 	return []string{
+		// The VM does not boot until the agent connects to this socket.
 		"-chardev", "socket,id=start,path=" + vmspec.Start + ",server=on,wait=on",
+		// The serial console accepts one connection at a time. Its output is the task's log.
 		"-chardev", "socket,id=console,path=" + vmspec.Console + ",server=on,wait=off,logfile=/dev/stdout,logappend=on",
 		"-serial", "chardev:console",
+		// The agent controls the VM through this socket.
 		"-chardev", "socket,id=monitor,path=" + vmspec.Monitor + ",server=on,wait=off",
 		"-mon", "chardev=monitor,mode=readline",
 	}

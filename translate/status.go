@@ -88,7 +88,7 @@ func IsStartFailure(e *api.TaskEvent) bool { return slices.Contains(startFailure
 // ContainerID returns the container ID for a pod's status: nomad://<allocation>/<task>.
 func ContainerID(allocID, task string) string { return "nomad://" + allocID + "/" + task }
 
-// AllocID returns the ID of the allocation in a pod's status, or empty if there is none.
+// AllocID extracts the allocation ID from the container IDs in a pod's status. It returns "" if there is none.
 func AllocID(status *corev1.PodStatus) string {
 	for _, list := range [][]corev1.ContainerStatus{status.InitContainerStatuses, status.ContainerStatuses} {
 		for i := range list {

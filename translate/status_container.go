@@ -77,8 +77,8 @@ func (v *view) container(c *corev1.Container, prev corev1.ContainerStatus, init 
 			st.State.Terminated.ContainerID = st.ContainerID
 		}
 		keepTermination(&st, prev, ts)
-		// State shows the last exit, so LastTerminationState must show the exit before it. Read it from Nomad's events,
-		// because the previous status may have missed that exit.
+		// st.State holds the newest exit, so st.LastTerminationState gets the second newest. Use Nomad's events,
+		// because the previous status may have missed an exit.
 		if former := v.pastTermination(c, ts, secondLastEnd(ts), st.ContainerID, prev); former != nil {
 			st.LastTerminationState = corev1.ContainerState{Terminated: former}
 		}
@@ -93,8 +93,8 @@ func (v *view) container(c *corev1.Container, prev corev1.ContainerStatus, init 
 		st.Ready = (!init || Sidecar(c)) && (!probed || p.Started && p.Ready)
 		st.ImageID = cmp.Or(v.facts.Images[task], st.ImageID, st.Image)
 	}
-	// A successful init container is ready, but a sidecar that has ended is not (pkg/kubelet/prober/prober_manager.go,
-	// UpdatePodStatus).
+	// The kubelet sets Ready to true for an init container that has exited with code 0. Sidecars are an exception
+	// (pkg/kubelet/prober/prober_manager.go, UpdatePodStatus).
 	if init && !Sidecar(c) && st.State.Terminated != nil && st.State.Terminated.ExitCode == 0 {
 		st.Ready = true
 	}
@@ -129,8 +129,8 @@ func (v *view) restartedExits(task string, ts *api.TaskState) uint64 {
 	return ts.Restarts - min(ts.Restarts, v.facts.StartFailures[task])
 }
 
-// keepTermination copies State.Terminated from prev to st, if both describe the same exit. st is built from Nomad's
-// events, and Nomad keeps only the last ten events. So prev can have details that st lacks.
+// keepTermination reuses State.Terminated of the previous status, if the new status describes the same exit. The
+// previous status can have more details, because Nomad keeps only the last ten events.
 func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts *api.TaskState) {
 	was, is := prev.State.Terminated, st.State.Terminated
 	sameRun := was != nil && prev.RestartCount == st.RestartCount && was.StartedAt.Equal(&is.StartedAt)
@@ -141,7 +141,7 @@ func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts
 
 // sameCode reports whether an earlier status and a Nomad event have matching exit codes.
 func sameCode(status, event *corev1.ContainerStateTerminated) bool {
-	// For a failed VM, the event can have the next odd code: 3 instead of 2. See [ParseVMExit].
+	// qemu cannot report a VM's failure with an even exit code, so 2 becomes 3 in Nomad's event. See [ParseVMExit].
 	return status.ExitCode == event.ExitCode || status.ExitCode != 0 && status.ExitCode|1 == event.ExitCode
 }
 
@@ -153,8 +153,8 @@ func (v *view) pastTermination(
 	if t == nil || ts.State != taskRunning && v.facts.Messages[TaskName(c.Name)].End == e.Time {
 		return t // no exit, or the latest exit, whose message is known
 	}
-	// Nomad's event lacks the termination message and a VM's exact exit code. For an old exit, the Nomad client no
-	// longer has them either. So copy both from the previous status, if that status describes the same exit.
+	// Nomad's event lacks the termination message and a VM's exact exit code. Copy both from the previous status, if
+	// that status describes the same exit.
 	for _, was := range []*corev1.ContainerStateTerminated{prev.State.Terminated, prev.LastTerminationState.Terminated} {
 		sameExit := was != nil && was.FinishedAt.Equal(&t.FinishedAt) && was.ContainerID == id && sameCode(was, t)
 		if sameExit && t.Message == "" {

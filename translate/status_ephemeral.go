@@ -14,7 +14,7 @@ type EphemeralFacts struct {
 	Alloc *api.Allocation
 	// FailedStarts counts the failed attempts to start the container. Each attempt uses a new job.
 	FailedStarts uint64
-	// State explains why the container has no allocation. It is empty if there is nothing to report.
+	// State is the container state to report if the job has no allocation. It can be empty.
 	State corev1.ContainerState
 }
 

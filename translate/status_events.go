@@ -66,8 +66,8 @@ func lastEvent(ts *api.TaskState, kinds ...string) *api.TaskEvent {
 // LastEnd returns the event of the task's last exit, or nil if Nomad has none.
 func LastEnd(ts *api.TaskState) *api.TaskEvent { return lastEvent(ts, api.TaskTerminated) }
 
-// endBeforeRun returns the task's latest exit event, or nil. If the task is running, exits of the current run are
-// skipped.
+// endBeforeRun returns the task's latest exit event, or nil. For a running task, the event must be older than
+// ts.StartedAt.
 func endBeforeRun(ts *api.TaskState) *api.TaskEvent {
 	for _, e := range slices.Backward(ts.Events) {
 		if e.Type == api.TaskTerminated && (ts.State != taskRunning || e.Time < ts.StartedAt.UnixNano()) {
@@ -105,8 +105,8 @@ func (v *view) terminationBy(
 		FinishedAt:  metaTime(time.Unix(0, e.Time)),
 		ContainerID: id,
 	}
-	// Prefer ts.StartedAt, so that the start time in the status does not change when the container exits. The Started
-	// event has a slightly different time.
+	// The status of a running container shows ts.StartedAt, so keep that start time after the exit. The Started event
+	// is the fallback, because its time differs slightly.
 	if !ts.StartedAt.IsZero() && ts.StartedAt.UnixNano() <= e.Time {
 		t.StartedAt = metaTime(ts.StartedAt)
 	} else if start := startBefore(ts, e.Time); start != nil {

@@ -94,8 +94,8 @@ func phase(pod *corev1.Pod, s *corev1.PodStatus) corev1.PodPhase {
 	}
 }
 
-// stoppedByNomad reports whether Nomad has stopped containers of the pod because the allocation failed. Such a pod has
-// failed, even if its containers ended with exit code 0.
+// stoppedByNomad reports whether Nomad has stopped a running container because of a failure, such as another task's
+// failure. The pod has then failed, even if all exit codes are 0.
 func stoppedByNomad(pod *corev1.Pod, alloc *api.Allocation) bool {
 	if alloc == nil || alloc.ClientStatus != api.AllocClientStatusFailed {
 		return false
@@ -153,7 +153,7 @@ func FinalStatus(pod *corev1.Pod, s corev1.PodStatus, f Facts) corev1.PodStatus 
 // "waiting".
 func terminate(st *corev1.ContainerStatus, allowedToStart bool, f Facts) {
 	st.Started = new(bool)
-	// As on a kubelet, only successful init containers stay ready.
+	// A container that has exited keeps its Ready value: as on a kubelet, a successful init container stays ready.
 	st.Ready = st.Ready && st.State.Terminated != nil
 	if st.State.Terminated != nil || !allowedToStart {
 		return

@@ -11,7 +11,7 @@ import (
 // value is the empty string.
 type segment struct {
 	lit string
-	// item is the key of an [Item], such as a Secret's entry. Its value is never in the job.
+	// item is an [Item.Key]. It refers to a value that is never written into the job, such as a Secret value.
 	item string
 	// attribute is the name of an attribute of the Nomad client.
 	attribute string

@@ -126,8 +126,8 @@ type NodeProfile struct {
 	Network     NetworkMode
 	// MHzPerCore converts CPU cores to MHz, which is Nomad's unit for CPU.
 	MHzPerCore int
-	// MemoryOversubscription is true if memory_max is enabled in Nomad. Without it, Nomad reserves a container's whole
-	// memory limit.
+	// MemoryOversubscription is true if Nomad allows a memory limit (memory_max) above the reserved memory. If true, a
+	// container reserves its memory request. If false, it reserves its whole limit.
 	MemoryOversubscription bool
 	// Nomad is the lowest version among the Nomad servers and the clients of the node pool. It is empty if unknown. See
 	// [NodeProfile.NomadHas].
@@ -185,9 +185,8 @@ type Item struct {
 	Key       string
 	ConfigMap *KeyRef
 	Secret    *KeyRef
-	// Field is a downward API path. It is used for values that are not known in advance:
-	//   - in a volume, values that can change, such as metadata.labels['x']
-	//   - in a VM, status.podIP and status.hostIP, which are empty until Nomad has placed the pod
+	// Field is the downward API path of a value that can change or is not known yet. For example, a volume can use
+	// metadata.labels['x'], and a VM can use status.podIP.
 	Field string
 	Token *TokenRef
 	// Registry refers to a credential for the registry of an image.
@@ -205,8 +204,8 @@ type TokenRef struct {
 	ExpirationSeconds int64
 }
 
-// RegistryRef refers to the user name or password for an image's registry. The first matching pull secret provides the
-// value. Without a match, the value is empty.
+// RegistryRef refers to the user name or password for an image's registry. The value comes from the first pull secret
+// with a login for that registry. If there is no login, the value is empty.
 type RegistryRef struct {
 	Secrets []string
 	Image   string
@@ -214,7 +213,7 @@ type RegistryRef struct {
 	Part string
 }
 
-// Note tells the user how the translation of a field differs from Kubernetes.
+// Note tells the user that a pod field behaves differently on Nomad than on a regular node.
 type Note struct {
 	// Field is the path of the field in the pod, such as spec.containers[web].resources.limits.cpu.
 	Field   string

@@ -38,13 +38,13 @@ func UnplacedReason(m *api.AllocationMetric) string {
 	return strings.Join(parts, ", ")
 }
 
-// UnplacedKinds lists the values that [UnplacedKind] can return.
+// UnplacedKinds lists the values that [UnplacedKind] can return. The order matters: resources must come before
+// "constraint", because more capacity helps even if some clients fail a constraint.
 var UnplacedKinds = []string{"cpu", "memory", "disk", "network", "devices", "constraint", "no_clients", "other"}
 
 // UnplacedKind reduces an [UnplacedReason] to one word, such as "memory".
 func UnplacedKind(reason string) string {
-	// Some clients may fail a constraint while others are only full. More capacity would then fix the problem, so
-	// resources are checked first.
+	// A reason can name several causes. The first match in UnplacedKinds wins.
 	for _, kind := range UnplacedKinds {
 		if strings.Contains(reason, "without enough "+kind) || strings.Contains(reason, "filtered by "+kind) {
 			return kind

@@ -10,10 +10,10 @@ const OldestNomad = "1.6.3"
 // feature. A job uses the feature only if [NodeProfile.NomadHas] returns true.
 type Feature string
 
-// The features.
+// Nomad features, each with the version that added it.
 const (
-	// FeatureDisconnect is the disconnect block of groups. It replaces max_client_disconnect, which Nomad ignores
-	// since 1.10.
+	// FeatureDisconnect is support for the "disconnect" block in a task group. The block replaces the setting
+	// max_client_disconnect, which Nomad 1.10 and later ignore.
 	FeatureDisconnect Feature = "1.8.0"
 	// FeatureHostVolumes is support for dynamic host volumes and their access modes.
 	FeatureHostVolumes Feature = "1.10.0"
@@ -25,7 +25,8 @@ func (p *NodeProfile) NomadHas(f Feature) bool {
 	return !OlderNomad(p.Nomad, string(f))
 }
 
-// OlderNomad reports whether version a is older than b. An empty or invalid version is older than all others.
+// OlderNomad reports whether the first version is older than the second. An empty or invalid version is older than all
+// others.
 func OlderNomad(a, b string) bool {
 	va, err := version.ParseSemantic(a)
 	if err != nil {

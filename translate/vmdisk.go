@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// vmRootDisk is the VM's root disk.
+	// vmRootDisk is the path of the VM's root disk.
 	vmRootDisk = "local/root.qcow2"
-	// vmUnusedDisk is an empty disk for image_path, a required option of Nomad's qemu driver. Do not put the root disk
-	// in image_path. We need a fixed ID for the root disk, but Nomad versions give the image_path disk different IDs.
+	// vmUnusedDisk is an empty disk for image_path, a required option of Nomad's qemu driver. Do not use the root disk
+	// there. Our -device option must name the root disk's drive ID, and the ID of image_path varies by Nomad version.
 	vmUnusedDisk = "local/unused.qcow2"
 	// vmNoImage is the image name for an empty disk.
 	vmNoImage = "scratch"

@@ -16,7 +16,7 @@ import (
 const (
 	vmPodSerial = "pod"
 	vmPodDiskMB = 6
-	// vmVolumeMB is the size of the disk for a volume without a size limit. The disk file grows when it is written.
+	// vmVolumeMB is the disk capacity for a volume without a size limit. The disk file starts small and grows with use.
 	vmVolumeMB = 8 << 10
 	// serialLength is the maximum length of a virtio disk's serial number (VIRTIO_BLK_ID_BYTES).
 	serialLength = 20
@@ -24,7 +24,8 @@ const (
 
 // guest collects the mount script, files, disks and qemu options for a VM's volumes.
 type guest struct {
-	// script consists of calls to functions of nomadprovider/vm/guest/apply.sh.
+	// script holds the lines of the mount script. Each line calls a shell function from
+	// nomadprovider/vm/guest/apply.sh.
 	script []string
 	files  []VolumeFile
 	disks  []Disk

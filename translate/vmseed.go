@@ -40,8 +40,8 @@ const (
 	// AnnotationVMReady defines when a VM counts as started. The value "agent" waits for the guest agent. The value
 	// "cloud-init" waits until cloud-init has finished.
 	AnnotationVMReady = annotationVM + "ready"
-	// AnnotationVMImagePath is the path of the VM's disk file in a container image. The default is the only file below
-	// /disk.
+	// AnnotationVMImagePath is the path of the VM's disk file in a container image. Without the annotation, the image
+	// must have exactly one file below /disk, and the VM uses that file.
 	AnnotationVMImagePath = annotationVM + "image-path"
 	// AnnotationVMCPUTopology is the CPU topology of the VM: sockets,cores,threads.
 	AnnotationVMCPUTopology = annotationVM + "cpu-topology"
@@ -124,7 +124,7 @@ func (b *builder) vmUserData() VolumeFile {
 	return VolumeFile{}
 }
 
-// vmMetaData returns cloud-init's meta-data as JSON, which is valid YAML.
+// vmMetaData returns cloud-init's meta-data file. cloud-init expects YAML, but JSON is also valid YAML.
 func (b *builder) vmMetaData() string {
 	m := map[string]any{"instance-id": string(b.pod.UID), "local-hostname": b.hostname()}
 	var keys []string

@@ -17,14 +17,14 @@ type volume struct {
 	// incomplete is true if a required ConfigMap, Secret or key of the volume does not exist.
 	incomplete bool
 	field      string
-	// source is the directory to mount. For a container, it is the host directory of Docker's bind mount, or empty if
-	// there is no such mount. For a VM, it is a directory in the guest, named after the volume.
+	// source is the host path that Docker bind-mounts. It is empty if the runtime or Nomad provides the volume. For a
+	// VM, source is a directory in the guest, named after the volume.
 	source string
-	// files are the files of a volume from ConfigMaps, Secrets, tokens or the downward API.
+	// files is the content of a ConfigMap, Secret, downward API or projected volume.
 	files []file
 	// readOnly is true if the volume can only be mounted read-only.
 	readOnly bool
-	// requested is true if the job asks Nomad to mount the volume, with a volume block.
+	// requested is true if Nomad mounts the volume. The job then declares the volume in its task group.
 	requested bool
 	// csi is true if the volume belongs to a CSI plugin of Nomad.
 	csi bool
@@ -32,7 +32,7 @@ type volume struct {
 	paths []string
 	// subdir is the path of the volume relative to source, or empty.
 	subdir string
-	// mustExist is true for host paths that must not be created.
+	// mustExist is true if a missing host path is an error. If false, a missing directory is created.
 	mustExist bool
 	// mounted tells the runtime how to mount the volume. It is nil if the runtime does not mount it.
 	mounted *runtimespec.Volume
@@ -137,8 +137,8 @@ func (b *builder) hostPath(v *volume, field string, h *corev1.HostPathVolumeSour
 	}
 	v.source = clean
 	if b.runtime.Driver == DriverDocker {
-		// A pod could have created a symbolic link that leads out of the allowed directory. So if /data is allowed and
-		// the pod asks for /data/a/b, Docker mounts /data. The runtime then resolves a/b without leaving /data.
+		// The runtime must resolve the path, because a pod's symbolic link could lead out of the allowed directory. For
+		// /data/a/b with /data allowed, source is /data and subdir is a/b. The container sees only /data/a/b.
 		v.source = path.Clean(allowed[at])
 		v.subdir = strings.TrimPrefix(strings.TrimPrefix(clean, v.source), "/")
 	}
