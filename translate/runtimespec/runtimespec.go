@@ -1,7 +1,7 @@
 // Package runtimespec defines the instructions that a job gives to the runtime (nomadprovider/podruntime).
 //
-// Never add a field that names something on the Nomad client, such as a host path. Anyone who can submit a Nomad job
-// can set these fields, and the runtime runs as root. Such a field would give them root access to the named resource.
+// Never add a field that holds a host path or refers to any other resource of the Nomad client. The runtime runs as
+// root, so anyone who can submit a Nomad job would get root access to that resource.
 package runtimespec
 
 import (
@@ -54,16 +54,17 @@ type Container struct {
 	Lifecycle json.RawMessage `json:"lifecycle,omitempty"`
 	// StdinOnce is true if the container's standard input closes when the first attach session ends.
 	StdinOnce bool `json:"stdinOnce,omitempty"`
-	// NonRoot, if set, turns on the runAsNonRoot check. The value names the pod and the container in errors.
+	// NonRoot turns on the runAsNonRoot check if it is not empty. It holds the pod and container names for the error
+	// message.
 	NonRoot string `json:"nonRoot,omitempty"`
 	// Group is the primary group of the container's process. It is set only if the pod has runAsGroup without
 	// runAsUser. The user then comes from the image.
 	Group *int64 `json:"group,omitempty"`
 	// GPU is true for a container that requests NVIDIA GPUs.
 	GPU bool `json:"gpu,omitempty"`
-	// Moved maps temporary mount paths in [StagingDir] to their final paths. Docker rejects two mounts at one path. So
-	// if Docker or Nomad already uses a volume's path, the job mounts the volume at a temporary path. The runtime then
-	// moves the volume to the final path, and drops the other mount.
+	// Moved maps a volume's temporary path in [StagingDir] to its final path. It is needed for paths that already have
+	// a mount, such as /dev/shm, because Docker rejects a second mount there. The runtime replaces the existing mount
+	// with the volume.
 	Moved map[string]string `json:"moved,omitempty"`
 	// SubPaths maps a mount path to a file or directory in the volume. The runtime mounts this sub-path instead of the
 	// whole volume. Symbolic links in a sub-path cannot leave the volume.
@@ -83,8 +84,8 @@ type Container struct {
 
 // Rule defines when a container of a pod may start. A restart must also wait for the back-off.
 type Rule struct {
-	// After lists the task names of the containers that this container waits for before its first start. Each of
-	// those containers must meet the condition in its own Rule.Done.
+	// After lists the tasks that this container waits for before its first start. For example, ["db"] waits until task
+	// db meets the Done condition in db's Rule.
 	After []string `json:"after,omitempty"`
 	// Done is the condition that this container must meet before the next containers start.
 	Done Done `json:"done,omitempty"`
@@ -105,15 +106,15 @@ const (
 	DoneEnded Done = ""
 	// DoneStarted means that the container has started.
 	DoneStarted Done = "started"
-	// DoneReady means that the container's postStart hook and startup probe have succeeded. Despite the name, the next
-	// containers do not wait for the readiness probe.
+	// DoneReady means that the container's postStart hook and startup probe have succeeded. The readiness probe does
+	// not matter.
 	DoneReady Done = "ready"
 	// DoneHooked means that the container's postStart hook has ended, or that the container has exited.
 	DoneHooked Done = "hooked"
 )
 
-// WaitCode is the code with which the placeholder process exits. Real programs almost never exit with 191, because by
-// convention it means "killed by signal 63" (128 + 63).
+// WaitCode is the exit code of the placeholder process. Real programs almost never exit with 191: by convention, it
+// means "killed by signal 63" (128 + 63), and that signal is rarely used.
 const WaitCode = 191
 
 // A container that cannot be started ends with the exit code StartErrorCode. Its termination message begins with
@@ -154,8 +155,8 @@ type Volume struct {
 	// Group is the ID of the group that owns the volume. nil means 0 (root).
 	Group    *int64 `json:"group,omitempty"`
 	ReadOnly bool   `json:"readOnly,omitempty"`
-	// Follow is true for the mount propagation HostToContainer: the container also sees what the client later mounts
-	// inside the volume.
+	// Follow is true for the mount propagation HostToContainer: new mounts that the host makes inside the volume also
+	// appear in the container.
 	Follow bool `json:"follow,omitempty"`
 }
 
