@@ -5,18 +5,18 @@ package vmspec
 // Sockets of qemu. The names are short, because Linux limits a socket's path to 107 characters. Each socket accepts one
 // connection at a time.
 const (
-	// DriverMonitor is the socket on which Nomad's qemu driver requests a shutdown. The driver chooses the name
-	// (drivers/qemu/driver.go).
+	// DriverMonitor receives the shutdown requests of Nomad's qemu driver. qemu creates this socket, and the agent
+	// replaces it with its own. The driver chooses the name (drivers/qemu/driver.go).
 	DriverMonitor = "qm.sock"
 	// GuestAgent is the socket of the guest agent. Nomad's qemu driver chooses the name.
 	GuestAgent = "qa.sock"
-	// Start is the socket for the start signal. qemu boots the guest only after nomad-kubelet's agent has connected to
-	// it.
+	// Start is the socket for the start signal. qemu does not boot the guest until nomad-kubelet's agent connects to
+	// this socket.
 	Start = "go.sock"
 	// Monitor is the socket on which the agent sends text commands to qemu's human monitor (HMP).
 	Monitor = "mon.sock"
-	// QMPMonitor is the socket for QMP, qemu's JSON control protocol. If the guest's command fails, the agent uses this
-	// socket to make qemu exit with an error.
+	// QMPMonitor is the socket for QMP, qemu's JSON control protocol. If the container's program fails in the VM, the
+	// agent uses this socket to make qemu exit with an error.
 	QMPMonitor = "end.sock"
 	// Console is the serial console of the guest.
 	Console = "con.sock"
