@@ -180,7 +180,7 @@ func (b *builder) restart(c *container) {
 // limit slows down failed image pulls, which the runtime's back-off does not handle.
 //
 // Do not lower the limit, or Nomad adds its wait to the back-off of a crashing container. Such a container can restart
-// four times in 30 s, including starts of the placeholder process.
+// four times in 30 s, including starts of the sleeper process.
 const (
 	quickRestarts   = 4
 	restartInterval = 30 * time.Second

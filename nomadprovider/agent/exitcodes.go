@@ -53,7 +53,7 @@ func (r *runs) readEvents(ctx context.Context, stream client.EventsResult, since
 }
 
 // ended stores the exit code that Docker reports for a container. Only Docker knows this code. The function ignores
-// placeholder processes, and containers of other Nomad jobs.
+// sleeper processes, and containers of other Nomad jobs.
 func (r *runs) ended(ctx context.Context, name, id string, code int32) {
 	run, err := r.Dir.Read(name)
 	if err != nil || !slices.ContainsFunc(run.Ends, func(e podruns.End) bool { return e.ID == id }) {

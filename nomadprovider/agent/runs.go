@@ -241,11 +241,11 @@ func (r *runs) publish(change agentapi.Change) {
 // allowStarts finds the waiting containers of an allocation that may start now, and lets them start.
 func (r *runs) allowStarts(ctx context.Context, allocation string) {
 	r.mu.Lock()
-	type waiting struct{ id, placeholder string }
+	type waiting struct{ id, sleeper string }
 	ready := map[string]waiting{}
 	for name, c := range r.containers {
 		if c.WaitingID != "" && podruns.Allocation(name) == allocation && r.mayStartLocked(c, allocation) {
-			ready[name] = waiting{c.WaitingID, c.Placeholder}
+			ready[name] = waiting{c.WaitingID, c.Sleeper}
 			c.WaitingID = "" // do not allow this start again; the next read of the record overwrites the field
 		}
 	}
@@ -254,19 +254,19 @@ func (r *runs) allowStarts(ctx context.Context, allocation string) {
 		if err := r.Dir.Allow(name, w.id); err != nil {
 			r.Log.Warn("allowing container start failed", "container", name, "error", err)
 		}
-		if w.placeholder != "" {
-			go r.stopPlaceholder(ctx, w.placeholder)
+		if w.sleeper != "" {
+			go r.stopSleeper(ctx, w.sleeper)
 		}
 	}
 }
 
-// stopPlaceholder stops a placeholder: the sleeping process that the runtime runs while a container waits to start.
-// Nomad sees the exit and starts the container again, this time with its real program. stopPlaceholder sends SIGTERM
+// stopSleeper stops a sleeper: the idle process that the runtime runs while a container waits to start.
+// Nomad sees the exit and starts the container again, this time with its real program. stopSleeper sends SIGTERM
 // repeatedly, because a process that has just started ignores the signal.
-func (r *runs) stopPlaceholder(ctx context.Context, id string) {
+func (r *runs) stopSleeper(ctx context.Context, id string) {
 	for {
 		if _, err := r.Docker.ContainerKill(ctx, id, client.ContainerKillOptions{Signal: "SIGTERM"}); err != nil {
-			return // the placeholder has ended
+			return // the sleeper has ended
 		}
 		if !timeutil.Sleep(ctx, time.Second) {
 			return

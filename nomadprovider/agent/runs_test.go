@@ -152,17 +152,17 @@ func TestOrder(t *testing.T) {
 	b.allowed("four", "id", true)
 }
 
-// A placeholder is stopped when the actual container may start.
+// A sleeper is stopped when the actual container may start.
 func TestStandInEnds(t *testing.T) {
 	b := newRunsFixture(t)
 	b.change("two", func(r *podruns.Run) {
-		r.Rule, r.WaitingID, r.Placeholder = runtimespec.Rule{After: []string{"one"}}, "id", "placeholder"
+		r.Rule, r.WaitingID, r.Sleeper = runtimespec.Rule{After: []string{"one"}}, "id", "sleeper"
 	})
 	b.allowed("two", "id", false)
 	b.change("one", func(r *podruns.Run) { r.Start("1", 0, time.Now()) })
 	b.change("one", func(r *podruns.Run) { r.End("", time.Now()) })
 	b.end("one", "1", 0)
-	if id := <-b.killed; id != "placeholder" {
+	if id := <-b.killed; id != "sleeper" {
 		t.Errorf("killed %s", id)
 	}
 	b.allowed("two", "id", true)

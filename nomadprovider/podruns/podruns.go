@@ -54,9 +54,9 @@ type Run struct {
 	Next time.Time `json:"next,omitzero"`
 	// WaitingID is the Docker ID of a container that waits for the agent's permission to start, or empty.
 	WaitingID string `json:"waits,omitempty"`
-	// Placeholder is set only while a placeholder runs instead of the real program. For a container, it is the Docker
-	// ID. For a VM, the placeholder is the waiting qemu process, and the value is an opaque ID.
-	Placeholder string `json:"standIn,omitempty"`
+	// Sleeper is set only while a sleeper runs instead of the real program. For a container, it is the Docker
+	// ID. For a VM, the sleeper is the waiting qemu process, and the value is an opaque ID.
+	Sleeper string `json:"standIn,omitempty"`
 }
 
 // End describes one exit of a container.
@@ -82,7 +82,7 @@ const keptEnds = 3
 // Start records that the container has started with the given Docker ID.
 func (r *Run) Start(id string, restarts int, now time.Time) {
 	r.ID, r.Restarts, r.Started, r.Ended = id, restarts, now, time.Time{}
-	r.WaitingID, r.Placeholder = "", ""
+	r.WaitingID, r.Sleeper = "", ""
 }
 
 // End records the exit of a running container, and calculates its restart back-off. If the container is not running,

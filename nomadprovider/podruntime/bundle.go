@@ -16,8 +16,8 @@ type metadata struct {
 	Address string `json:"address,omitempty"`
 	// Name identifies the container's record of starts and exits (package podruns). It is empty if there is no record.
 	Name string `json:"name,omitempty"`
-	// Placeholder is true if the container runs the placeholder process instead of its real program.
-	Placeholder bool `json:"standIn,omitempty"`
+	// Sleeper is true if the container runs the sleeper process instead of its real program.
+	Sleeper bool `json:"standIn,omitempty"`
 	// Log is the path of the container's log.
 	Log string `json:"log,omitempty"`
 	// Message is the path of the file with the termination message.

@@ -108,7 +108,7 @@ func (c *call) create() error {
 			return err
 		}
 		if !p.start {
-			return c.createPlaceholder(meta.Name, spec, process, mounts, p)
+			return c.createSleeper(meta.Name, spec, process, mounts, p)
 		}
 	}
 	pod, err := findPod(spec)

@@ -27,7 +27,7 @@ func (c *call) exec() error {
 	if err != nil {
 		return err
 	}
-	if m.Placeholder {
+	if m.Sleeper {
 		return errors.New("the container has not started")
 	}
 	if err := edit(process, want, m.Address, false); err != nil {

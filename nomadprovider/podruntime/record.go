@@ -45,8 +45,8 @@ func (c *call) recordStart() {
 	n, err := c.readMetadata()
 	switch {
 	case err != nil:
-	case n.Placeholder:
-		err = n.change(func(r *podruns.Run) { r.Placeholder = c.id })
+	case n.Sleeper:
+		err = n.change(func(r *podruns.Run) { r.Sleeper = c.id })
 	default:
 		if n.Log != "" {
 			err = podlogs.Start(n.Log)
@@ -68,8 +68,8 @@ func (c *call) recordEnd() {
 	}
 	text, messageErr := podruns.Message(n.Message, true)
 	c.warn(errors.Join(err, messageErr, n.change(func(r *podruns.Run) {
-		if n.Placeholder {
-			r.Placeholder = ""
+		if n.Sleeper {
+			r.Sleeper = ""
 		} else {
 			r.End(text, time.Now())
 		}

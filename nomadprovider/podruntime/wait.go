@@ -17,7 +17,7 @@ const (
 	// maxWait is how long the runtime may delay "runc create". Keep it short: the delay also blocks other work in
 	// Docker, such as removing images.
 	maxWait = 5 * time.Second
-	// restartTime is how long Nomad needs to restart a container, plus a margin. The placeholder process exits this
+	// restartTime is how long Nomad needs to restart a container, plus a margin. The sleeper process exits this
 	// long before the restart back-off ends, so that the real program starts on time.
 	restartTime = 1500 * time.Millisecond
 )
@@ -73,7 +73,7 @@ func (c *call) await(name, allocationDir string, want *runtimespec.Container) (p
 // writeRecord saves a container's record for the agent, before the container starts. If the start needs the agent's
 // permission, pass the container's Docker ID as waitingID. Otherwise pass "".
 func writeRecord(name string, run podruns.Run, want *runtimespec.Container, waitingID string) error {
-	run.Log, run.Rule, run.Lifecycle, run.WaitingID, run.Placeholder = want.Log, *want.Rule, want.Lifecycle, waitingID, ""
+	run.Log, run.Rule, run.Lifecycle, run.WaitingID, run.Sleeper = want.Log, *want.Rule, want.Lifecycle, waitingID, ""
 	return podruns.System.Write(name, run)
 }
 
@@ -87,7 +87,7 @@ func taskDir(mounts []mount) string {
 	return ""
 }
 
-// waitCommand is the argument that runs this program as the placeholder process. See [call.createPlaceholder].
+// waitCommand is the argument that runs this program as the sleeper process. See [call.createSleeper].
 const waitCommand = "wait"
 
 // wait sleeps until a signal arrives or a deadline passes, and then exits the process. The deadline is in Unix

@@ -63,7 +63,7 @@ func TestWaitsForAgent(t *testing.T) {
 	}
 }
 
-// A container that may not start soon is replaced by a placeholder.
+// A container that may not start soon is replaced by a sleeper.
 func TestStandBy(t *testing.T) {
 	c, name := newRecorded(t, "echo ran", runtimespec.Rule{})
 	c.static()
@@ -78,9 +78,9 @@ func TestStandBy(t *testing.T) {
 		t.Errorf("%q, %v", out, err)
 	}
 	if took := time.Since(begun); took < 4*time.Second || took > 7*time.Second {
-		t.Errorf("the placeholder waited for %s", took)
+		t.Errorf("the sleeper waited for %s", took)
 	}
-	if r := record(t, name); len(r.Ends) != 1 || r.Placeholder != "" {
+	if r := record(t, name); len(r.Ends) != 1 || r.Sleeper != "" {
 		t.Errorf("%+v", r)
 	}
 	if out, err := c.run(""); out != "ran\n" || err != nil || time.Now().Before(run.Next) {
@@ -99,7 +99,7 @@ func TestClosedAllocation(t *testing.T) {
 	defer podruns.System.DeleteAllocation(allocation)
 	done := make(chan string)
 	go func() { out, _ := c.run(""); done <- out }()
-	for record(t, name).Placeholder == "" {
+	for record(t, name).Sleeper == "" {
 		time.Sleep(10 * time.Millisecond)
 	}
 	c.kill(t)

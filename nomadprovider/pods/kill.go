@@ -49,7 +49,7 @@ func (c *Controller) vmWaits(p *pass) bool {
 	}
 	runs, reported := c.Agents.Runs(p.alloc.NodeID, containerNames(p.alloc))
 	vm, known := runs[agentapi.ContainerName(p.alloc.ID, translate.TaskName(p.pod.Spec.Containers[0].Name))]
-	return reported && (!known || vm.Placeholder != "")
+	return reported && (!known || vm.Sleeper != "")
 }
 
 // endedByAgent reports whether the agent, instead of Nomad, must stop the pod's containers. This is true in three

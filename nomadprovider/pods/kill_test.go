@@ -79,14 +79,14 @@ func TestWaitingVMIsKilled(t *testing.T) {
 	r.nodes["n"] = node
 	pod := r.pod(combine(deleting(30), func(p *corev1.Pod) { p.Spec.RuntimeClassName = new("vm") }))
 	states := tasks{"web": running(0, epoch)}
-	for _, placeholder := range []string{"", "1"} {
+	for _, sleeper := range []string{"", "1"} {
 		run := agentapi.Run{}
 		run.Start("1", 0, epoch)
-		run.Placeholder = placeholder
+		run.Sleeper = sleeper
 		r.runs["web-a1"] = run
 		r.must(r.terminate(ctx, r.newPass(r.read(pod), entry("running", states), true)))
-		if killed := slices.Contains(r.sent, "cut web-a1"); killed != (placeholder != "") {
-			t.Errorf("placeholder %q: killed %v", placeholder, killed)
+		if killed := slices.Contains(r.sent, "cut web-a1"); killed != (sleeper != "") {
+			t.Errorf("sleeper %q: killed %v", sleeper, killed)
 		}
 	}
 }

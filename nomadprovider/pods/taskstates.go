@@ -16,7 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// Nomad reports a task as running even while only its placeholder runs. (For a VM, the placeholder is a waiting qemu
+// Nomad reports a task as running even while only its sleeper runs. (For a VM, the sleeper is a waiting qemu
 // process.) So the controller learns about starts from the agent. Exits still come from Nomad, because Nomad decides
 // whether a task restarts.
 
@@ -40,7 +40,7 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 		for task, ts := range a.TaskStates {
 			run, ok := runs[agentapi.ContainerName(a.ID, task)]
 			if !ok && driver == translate.DriverQemu {
-				run.Placeholder = "qemu" // the agent has not begun to prepare the VM
+				run.Sleeper = "qemu" // the agent has not begun to prepare the VM
 			}
 			changed.TaskStates[task] = actualState(ts, run)
 		}
@@ -100,20 +100,20 @@ func containerNames(alloc *api.Allocation) []string {
 }
 
 // actualState returns a copy of Nomad's task state, corrected with the agent's record of the container. It always
-// removes the events and restarts that placeholders have caused. A placeholder is a sleeping process that runs while
+// removes the events and restarts that sleepers have caused. A sleeper is an idle process that runs while
 // the real container waits to start.
 func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	ts := *nomad
 	ts.Events = slices.Clone(ts.Events)
-	placeholders := removePlaceholders(&ts)
+	sleepers := removeSleepers(&ts)
 	if run.Started.IsZero() {
-		ts.Restarts -= min(ts.Restarts, placeholders)
-		if run.Placeholder != "" && ts.State == "running" {
+		ts.Restarts -= min(ts.Restarts, sleepers)
+		if run.Sleeper != "" && ts.State == "running" {
 			ts.State, ts.StartedAt = "pending", time.Time{}
 		}
 		return &ts
 	}
-	if last := run.Last(); last != nil && (run.Placeholder != "" || run.Running()) && !endedAfter(&ts, last.Started) {
+	if last := run.Last(); last != nil && (run.Sleeper != "" || run.Running()) && !endedAfter(&ts, last.Started) {
 		ts.Events = append(ts.Events, endEvent(last)) // Nomad's client has missed this exit
 	}
 	ended := endedAfter(&ts, run.Started)
@@ -121,7 +121,7 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	unreported := nomad.StartedAt.IsZero() && nomad.Restarts == 0 ||
 		!slices.ContainsFunc(nomad.Events, func(e *api.TaskEvent) bool { return e.Time >= run.Started.UnixNano() })
 	switch {
-	case ts.State == "running" && (ended || run.Placeholder != ""):
+	case ts.State == "running" && (ended || run.Sleeper != ""):
 		ts.State = "pending"
 	case ts.State == "pending" && (run.Running() || unreported) && !ended:
 		// Nomad is behind: the agent has already seen the start. If the agent has also seen an exit, ignore it until
@@ -138,9 +138,9 @@ func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
 	return &ts
 }
 
-// removePlaceholders removes the task events of exited placeholders, and returns the number of these placeholders. A
-// placeholder is a sleeping process that runs while the real container waits to start.
-func removePlaceholders(ts *api.TaskState) (n uint64) {
+// removeSleepers removes the task events of exited sleepers, and returns the number of these sleepers. A
+// sleeper is an idle process that runs while the real container waits to start.
+func removeSleepers(ts *api.TaskState) (n uint64) {
 	for i := 0; i < len(ts.Events); i++ {
 		e := ts.Events[i]
 		if e.Type != api.TaskTerminated || translate.ExitCode(e) != runtimespec.WaitCode {

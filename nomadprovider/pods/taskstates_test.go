@@ -35,7 +35,7 @@ func TestRealState(t *testing.T) {
 		"no record": {nomad: state("running", 2, 5), state: "running", restarts: 2, started: 5},
 		"agent is faster": {nomad: state("pending", 0, 0), run: run(func(r *podruns.Run) { r.Start("1", 0, at(3)) }),
 			state: "running", started: 3},
-		"waits for others": {nomad: state("running", 0, 5), run: run(func(r *podruns.Run) { r.Placeholder = "s" }),
+		"waits for others": {nomad: state("running", 0, 5), run: run(func(r *podruns.Run) { r.Sleeper = "s" }),
 			state: "pending", started: -1},
 		"waited for others": {
 			nomad: state("pending", 1, 5, start(5), terminated(runtimespec.WaitCode, at(9)), restart(9)),
@@ -48,7 +48,7 @@ func TestRealState(t *testing.T) {
 		},
 		"back-off": {
 			nomad: state("running", 2, 8, start(5), terminated(1, at(7)), restart(7), start(8)),
-			run:   run(func(r *podruns.Run) { r.Start("1", 1, at(5)); r.End("", at(7)); r.Placeholder = "s" }),
+			run:   run(func(r *podruns.Run) { r.Start("1", 1, at(5)); r.End("", at(7)); r.Sleeper = "s" }),
 			state: "pending", restarts: 2, started: 5, ends: 1,
 		},
 		"end that Nomad has not reported": {
@@ -113,7 +113,7 @@ func TestCrashLoopBackOff(t *testing.T) {
 	run.Start("1", 2, epoch)
 	run.Crashes = 2
 	run.End("", epoch.Add(second))
-	run.Placeholder = "s"
+	run.Sleeper = "s"
 	r.runs["web-a1"] = run
 	e, _ := r.withActualStates(pod, entry("running", tasks{"web": crashed(1, 7, epoch, epoch.Add(second))}))
 	r.mustSync(pod, e)

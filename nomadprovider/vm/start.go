@@ -85,7 +85,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 	started := run.Running() && run.ID == id
 	if !started {
 		ended := v.recordExit(&run) // the previous qemu process may have exited while the agent was down
-		run.Log, run.Lifecycle, run.Address, run.Placeholder = v.record.Log, v.record.Lifecycle, v.record.Address, id
+		run.Log, run.Lifecycle, run.Address, run.Sleeper = v.record.Log, v.record.Lifecycle, v.record.Address, id
 		run.Allocation = filepath.Dir(v.dir)
 		if err := errors.Join(ended, v.record.Dir.Write(v.record.Name, run)); err != nil {
 			return err

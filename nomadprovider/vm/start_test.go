@@ -58,13 +58,13 @@ func TestStart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	is(func(r podruns.Run) bool { return r.Placeholder != "" && r.Started.IsZero() })
+	is(func(r podruns.Run) bool { return r.Sleeper != "" && r.Started.IsZero() })
 	close(ready)
 	first, err := qemu.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
-	began := is(func(r podruns.Run) bool { return r.Running() && r.Placeholder == "" }).Started
+	began := is(func(r podruns.Run) bool { return r.Running() && r.Sleeper == "" }).Started
 	stop()
 	first.Close()
 	stop = run()

@@ -113,7 +113,7 @@ const (
 	DoneHooked Done = "hooked"
 )
 
-// WaitCode is the exit code of the placeholder process. Real programs almost never exit with 191: by convention, it
+// WaitCode is the exit code of the sleeper process. Real programs almost never exit with 191: by convention, it
 // means "killed by signal 63" (128 + 63), and that signal is rarely used.
 const WaitCode = 191
 

@@ -42,9 +42,9 @@ func (c *call) replace(spec, process object, mounts []mount, args ...string) err
 	return spec.write(filepath.Join(c.bundle, "config.json"))
 }
 
-// createPlaceholder makes the container run the placeholder process instead of its real program. When the placeholder
+// createSleeper makes the container run the sleeper process instead of its real program. When the sleeper
 // exits, Nomad restarts the container. The runtime then checks again whether the real program may start.
-func (c *call) createPlaceholder(name string, spec, process object, mounts []mount, p permission) error {
+func (c *call) createSleeper(name string, spec, process object, mounts []mount, p permission) error {
 	mounts = slices.DeleteFunc(mounts, func(m mount) bool { return m.Type == "bind" })
 	until := ""
 	if !p.at.IsZero() {
@@ -52,7 +52,7 @@ func (c *call) createPlaceholder(name string, spec, process object, mounts []mou
 	}
 	c.next = "runc"
 	return errors.Join(process.set("env", []string{}), c.replace(spec, process, mounts, waitCommand, until),
-		c.writeMetadata(metadata{Name: name, Placeholder: true}))
+		c.writeMetadata(metadata{Name: name, Sleeper: true}))
 }
 
 // endCommand is the argument that makes this program exit with code 128. [call.replaceFailed] uses it to report that a
