@@ -6,8 +6,8 @@ type PodNetwork struct {
 	ConsulAddress string `json:"consulAddress"`
 	// APIServer is the URL at which Nomad clients reach Kubernetes. Default: the server in your kubeconfig.
 	APIServer string `json:"apiServer"`
-	// KubeProxyImage is the container image of kube-proxy. Nomad clients run kube-proxy from it. Kubernetes nodes use
-	// the image too, because their netbridge agents need its nft and iptables. Default: the official image for the API
+	// KubeProxyImage is the container image of kube-proxy. Nomad clients run kube-proxy from it. On Kubernetes nodes,
+	// the netbridge agent uses the programs nft and iptables from this image. Default: the official image for the API
 	// server's version.
 	KubeProxyImage string `json:"kubeProxyImage"`
 	// IgnoreNetworkPolicies turns off the enforcement of NetworkPolicies on Nomad clients.
