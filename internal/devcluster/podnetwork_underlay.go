@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// onPremNetns returns the network namespace of the regular node, or "" without a pod network. Only one veth pair
-// connects the namespace to this machine.
+// onPremNetns returns the name of the network namespace for the regular (on-premises) node, or "" without a pod
+// network. The namespace has the same name as the node's bridge.
 func (c *Cluster) onPremNetns() string {
 	if !c.opts.PodNetwork {
 		return ""
