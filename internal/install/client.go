@@ -134,8 +134,8 @@ func (c Client) Remove() (p Plan, err error) {
 }
 
 func (c Client) leaveNetwork() error {
-	// Set configDir to /nonexistent, so that `netbridge remove` does not delete the CNI configuration file.
-	// [Client.Remove] retries a failed cleanup only if that file still exists.
+	// The CNI configuration file is a marker: it tells [Client.Remove] that this cleanup is still needed. A later step
+	// deletes the file. Until then, `netbridge remove` must keep the file, so we pass /nonexistent as configDir.
 	remove := exec.Command(filepath.Join(c.Source, netbridge), "remove", "--config=/dev/stdin")
 	remove.Stdin = strings.NewReader("node: {kind: nomad}\nnomad: {disabled: true}\ncni: {configDir: /nonexistent}\n")
 	if out, err := remove.CombinedOutput(); err != nil {

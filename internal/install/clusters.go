@@ -28,7 +28,7 @@ import (
 
 // Clusters holds an administrator's API clients for Kubernetes and Nomad.
 type Clusters struct {
-	// APIServer is the address of Kubernetes.
+	// APIServer is the URL of the Kubernetes API server.
 	APIServer string
 	// Nomad is an API client with a management token.
 	Nomad *api.Client
