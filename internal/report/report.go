@@ -24,7 +24,7 @@ type Check struct {
 	// Where names the checked component, such as "kubernetes", "node vm-1" or "client web-1". The printed report uses
 	// it as a heading.
 	Where string `json:"where"`
-	// What is the name of the check.
+	// What: the name of the check, such as "API server".
 	What   string `json:"what"`
 	Result Result `json:"result"`
 	// Found is the state that the check found.
