@@ -329,8 +329,7 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 // fence stops this node from assigning addresses to new pods, for the given reason. Call it with an empty reason to
 // resume.
 //
-// The agent uses it if Consul has given this node's addresses to another node. Running pods stay reachable, because
-// peers keep their existing routes.
+// The netbridge agent calls fence if Consul has given this node's addresses to another node.
 func (a *Agent) fence(reason string) {
 	if a.store != nil {
 		a.setProblem("fence", a.store.Fence(reason))

@@ -177,8 +177,8 @@ func (c *Config) Validate() error {
 	if p := c.Watch.Parts; p != 1 && p != registry.Parts {
 		bad("watch.parts: %d is neither 1 nor %d", p, registry.Parts)
 	} else if id := c.Node.ID; p == registry.Parts && id != "" {
-		// With 16 parts, the first character of a node's ID selects the node's part, so it must be a hexadecimal digit.
-		// IDs from Nomad and the API server are UUIDs, and need no check.
+		// If watch.parts is 16, node records are grouped by the first character of the node's ID. So the ID must start
+		// with 0-9 or a-f. IDs from Nomad and the API server are UUIDs, and need no check.
 		if err := registry.CheckParts(fabric.ID(c.Node.Kind + "/" + id)); err != nil {
 			bad("watch.parts: %v", err)
 		}
