@@ -15,8 +15,11 @@ const (
 	// AnnotationExport with the value "true" registers a Service in Consul. A Namespace can set the default for its
 	// Services.
 	AnnotationExport = "nomad-kubelet.io/consul-export"
-	// AnnotationService sets the name of an exported Kubernetes Service in Consul. By default, the Service "web" in
-	// namespace "shop" becomes "web--shop". It becomes "web" if [Export.Names] lists "web" for that namespace.
+	// AnnotationService sets the name of an exported Kubernetes Service in Consul.
+	//
+	// Without the annotation, the Service "web" in namespace "shop" gets one of two names:
+	//   - "web", if [Export.Names] allows that name for "shop"
+	//   - "web--shop" otherwise
 	AnnotationService = "nomad-kubelet.io/consul-service"
 	// AnnotationPort selects the port to export or import, by name or number. A Service with several ports needs it.
 	AnnotationPort = "nomad-kubelet.io/consul-port"
