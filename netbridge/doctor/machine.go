@@ -41,8 +41,8 @@ type machine struct {
 	//   - net.ipv4.ip_forward
 	//   - net.ipv4.conf.DEVICE.forwarding, if the overlay device exists
 	forwarding []string
-	// strictDevice is the device that has this machine's real IP address. It is empty unless the device uses strict
-	// reverse path filtering (rp_filter=1).
+	// strictDevice names a device with strict reverse path filtering (rp_filter=1), or is empty. Doctor checks just one
+	// device: the device with the IP address that peers send tunnel packets to.
 	strictDevice string
 	// otherRoute lists the peer addresses that this machine reaches through a device other than strictDevice.
 	otherRoute []netip.Addr
