@@ -24,8 +24,8 @@ func deleteMasqueraded(r Rules) (uint, error) {
 type masqueraded struct{ r Rules }
 
 func (m masqueraded) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {
-	// For dst, use the address that sends the replies. f.Forward.DstIP can be the address of a Kubernetes Service
-	// (before DNAT).
+	// dst is the source address of the replies. Do not use f.Forward.DstIP, because it can be the address of a
+	// Kubernetes Service (before DNAT).
 	src, dst := address(f.Forward.SrcIP), address(f.Reverse.SrcIP)
 	if address(f.Reverse.DstIP) == src || dst == src {
 		return false

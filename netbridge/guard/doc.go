@@ -3,7 +3,7 @@
 // peers. It owns one nftables table. Outside this table, it only adds accept rules to the FORWARD chain of iptables, if
 // that chain drops packets.
 //
-// To prevent masquerading, we translate a packet's source address to the same address. The kernel applies source NAT
-// only once per connection, so later masquerade rules have no effect. A simple accept rule would not stop the rules of
-// other tables.
+// To prevent masquerading, we apply a source NAT that changes nothing: 10.0.0.5 becomes 10.0.0.5. The kernel applies
+// source NAT only once per connection, so later masquerade rules have no effect. A simple accept rule would not stop
+// the rules of other tables.
 package guard

@@ -80,13 +80,13 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 			fmt.Sprintf(`iifname != { %s, %q, "lo" } ip saddr %s drop`, r.device(), r.Bridge, braces(r.overlay())))
 	}
 	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw", arriving...)
-	// A pod could forge a tunnel packet, and avoid the chain "tunnel" by not addressing this machine directly.
-	// The chain "indirect" drops these forged packets.
+	// The chain "tunnel" checks packets that are addressed to this machine. But a pod could send forged tunnel packets
+	// to a Kubernetes Service, a broadcast address or another machine. The chain "indirect" drops those packets.
 	chain("indirect",
 		// Drop packets that reach the tunnel's UDP port through a Kubernetes Service (DNAT).
 		"ct status dnat drop",
-		// Drop packets from all senders except peers. This stops a pod that broadcasts, or sends to another machine.
-		// The rule must run before masquerading, which gives the pod's packets this machine's address.
+		// Drop packets to the tunnel's UDP port unless the sender is a peer.
+		// The rule must run before masquerading, which gives a pod's packets this machine's address.
 		"ip saddr != @"+peerSet+" drop")
 	hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
 	hook("leaving", knftables.FilterType, knftables.OutputHook, "raw",
@@ -110,8 +110,8 @@ func (r Rules) sourceNAT() []string {
 	bursts, overlay := braces([]netip.Prefix{r.Burst, r.Host}), braces(r.overlay())
 	rules := []string{serviceMark + " return"}
 	if len(r.Local) > 0 {
-		// Masquerade packets that a pod sends to itself through a Kubernetes Service (hairpin). This is normally
-		// kube-proxy's job, but our "snat" rule below prevents that: a connection can have only one source NAT.
+		// Masquerade packets that a pod sends to itself through a Kubernetes Service (hairpin). kube-proxy cannot
+		// masquerade them: our source NAT rules run before kube-proxy's, and a connection gets only one source NAT.
 		rules = append(rules, "ct status dnat ip saddr . ip daddr "+selfPairs(r.Local)+" masquerade")
 	}
 	rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", bursts, overlay))
