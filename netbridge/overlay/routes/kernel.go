@@ -49,7 +49,7 @@ func (t Table) add(r netlink.Route, index int) {
 	via, _ := netip.AddrFromSlice(r.Gw.To4())
 	have := Route{Dst: dst, Via: via, MTU: r.MTU}
 	if r.LinkIndex != index {
-		// Our route uses the wrong device. No desired route has the MTU -1, so Plan will replace this route.
+		// Our route uses the wrong device. To make Plan replace the route, report an impossible MTU.
 		have.MTU = -1
 	}
 	t.Routes[Key{dst, false}] = have
