@@ -17,8 +17,8 @@ import (
 )
 
 // firstKeepalive is the keepalive interval for a peer until its first handshake. We use the keepalive for its side
-// effect: WireGuard starts a handshake as soon as a keepalive is turned on. This shortens the outage after the device
-// is recreated.
+// effect: WireGuard starts a handshake as soon as a keepalive is turned on. A recreated device has lost its sessions,
+// and needs these handshakes to reconnect quickly.
 const firstKeepalive = 25 * time.Second
 
 // peer is the current or the desired state of a peer.
