@@ -55,8 +55,8 @@ type Enforcer struct {
 	Nomad  *nomadapi.Client
 	Store  *ipam.Store
 	Bridge string
-	// Changed triggers a reconcile. Send to it when any program has changed nftables rules. The channel must have a
-	// buffer of size 1.
+	// Changed triggers a reconcile. Send to it when any program has changed nftables rules. The string is ignored. The
+	// channel must have a buffer of size 1.
 	Changed chan string
 	// Report gets the result of each reconcile: nil if policies are enforced.
 	Report func(error)
@@ -187,8 +187,9 @@ func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
 	have, want, allocations := policyrules.Read(), policyrules.Modes{}, sets.New[any]()
 	for _, entry := range entries {
 		allocations.Insert(entry.Owner.Container)
-		// The address keeps its [policyrules.Mode] if the job is not known yet. A pod's address also keeps its mode if
-		// the informers have not synced yet.
+		// Keep the current [policyrules.Mode] in two cases:
+		//   - The job is not known yet.
+		//   - The job is a pod, and the informers have not synced yet.
 		job, mode := e.jobOf(ctx, entry.Owner.Container), have[entry.Address]
 		if match := podJob.FindStringSubmatch(job); match != nil && synced {
 			mode = e.modeOf(match[1], entry.Address)
