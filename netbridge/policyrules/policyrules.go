@@ -20,8 +20,8 @@ import (
 const (
 	// Table is the name of netbridge's nftables table for NetworkPolicies (family ip).
 	Table = "netbridge-policies"
-	// EngineTable is the name of the table that the library kube-network-policies always creates (family inet). We
-	// configure the table to match no packets; netbridge/policy explains why.
+	// EngineTable is the name of an unused table (family inet). The library kube-network-policies always creates this
+	// table, but netbridge uses [Table] instead.
 	EngineTable = "netbridge-policy-engine"
 	// Queue is the number of the netfilter queue that carries packets to the policy engine.
 	Queue = 8473
@@ -30,7 +30,8 @@ const (
 // Mode is how the table treats new connections from and to an address.
 type Mode string
 
-// Open and Checked are also the names of two nftables sets of addresses. An address in neither set is Isolated.
+// The modes of an address. Open and Checked each have an nftables set with the same name. An address in neither set is
+// Isolated.
 const (
 	Isolated Mode = ""        // drop new connections
 	Open     Mode = "open"    // accept new connections
@@ -95,8 +96,8 @@ func Write(bridge string, modes Modes) error {
 
 // Isolate blocks a new pod's connections until netbridge has looked up the pod's NetworkPolicies.
 //
-// Isolate resets the mode of the address to [Isolated], because a previous pod may have used the address. Isolate also
-// creates the table if the table is missing, for example after a reboot.
+// A previous pod may have used the same address, so Isolate removes the address from the nftables sets [Open] and
+// [Checked]. If our nftables table is missing, for example after a reboot, Isolate creates it.
 func Isolate(bridge string, address netip.Addr) error {
 	if modes := Read(); modes != nil && modes[address] == Isolated {
 		return nil
