@@ -19,7 +19,7 @@ import (
 
 // States of a reservation in Consul. A node reserves address blocks and one overlay address.
 const (
-	// Active marks a block as reserved. Overlay addresses do not use Active: while reserved, their state is empty.
+	// Active marks a block as reserved. To see whether an overlay address is reserved, test State != Released instead.
 	Active = "active"
 	// Released means that the owner was removed. Any node can now reserve the block or the overlay address.
 	Released = "released"

@@ -112,8 +112,8 @@ func (r *Registry) DeleteAll(ctx context.Context) error {
 // checkChange returns an error if the new settings would make existing nodes unreachable. [Registry.SetSettings] lists
 // the cases.
 func (r *Registry) checkChange(ctx context.Context, old, s fabric.Settings) error {
-	// Existing reservations belong to the old address ranges.
-	// Nodes with different backends cannot reach each other.
+	// Refuse to change the address ranges or the backend while nodes have reservations. The reservations would not fit
+	// the new ranges, and nodes with different backends cannot reach each other.
 	if old.BurstCIDR != s.BurstCIDR || old.HostCIDR != s.HostCIDR || old.BlockBits != s.BlockBits ||
 		old.Backend != s.Backend {
 		blocks, hosts, err := r.claims(ctx)

@@ -97,8 +97,8 @@ func (w *Watcher) Run(ctx context.Context) {
 			if l.Incomplete == nil {
 				known = l.Nodes
 			} else {
-				// A temporary error in Registry.CheckIntact also marks the list as incomplete. Retry on a timer,
-				// because Consul may send no further update.
+				// Check the list again after a delay. The list can be incomplete because of a temporary error, and
+				// Consul may send no further update.
 				recheck = time.After(recheckInterval)
 			}
 			w.Handle(l)
@@ -211,8 +211,8 @@ func (w *Watcher) parse(a answer) part {
 	return p
 }
 
-// listFrom builds the list of nodes when the watcher does not split it, so p has all records. listFrom also checks
-// whether the list is complete.
+// listFrom builds the list of nodes from a single answer that has all node records. It also checks whether the list is
+// complete.
 func (w *Watcher) listFrom(p part) List {
 	l := p.List
 	if l.Incomplete == nil && !p.sentinel {
