@@ -18,7 +18,7 @@ const (
 	maxNegativeTTL = 30 * time.Second
 	// staleLimit is how long an answer stays in the cache after its TTL has expired (RFC 8767, section 5).
 	staleLimit = 24 * time.Hour
-	// staleTTL is the TTL that clients get with an expired answer (RFC 8767, section 4).
+	// staleTTL is the TTL that the resolver sends with an expired answer (RFC 8767, section 4).
 	staleTTL = 30 * time.Second
 	// retryInterval is how long the resolver serves an expired answer after a failed query, before it queries again.
 	retryInterval = 5 * time.Second
