@@ -56,8 +56,8 @@ func (m *podVM) path(name string) string { return filepath.Join(m.dir, name) }
 // disk returns the path at which the caller must create a VM's disk. For an in-memory or persistent disk, it also adds
 // a symbolic link to that disk in the VM's task directory.
 //
-// finalDir is the pod's in-memory directory. createDir is either finalDir, or a temporary directory that the caller
-// later renames to finalDir.
+// For an in-memory disk, the returned path is in createDir, and the link points into finalDir. If the two directories
+// differ, the caller must later rename createDir to finalDir.
 func (m *podVM) disk(e agentapi.Entry, createDir, finalDir string) (string, error) {
 	switch {
 	case filepath.IsAbs(e.Disk):
