@@ -41,18 +41,21 @@ func Socket() string {
 // HostAddress is the environment variable with the client's IP address. The agent's job sets it.
 const HostAddress = "HOST_ADDRESS"
 
-// Paths of requests.
+// URL paths of the agent's HTTP API.
 const (
 	VersionPath = "/version" // GET a [Version]
 	LogsPath    = "/logs"    // POST a [LogRequest]; returns the log as text
 	VolumesPath = "/volumes" // PUT the files of a pod's volumes, and a VM's disks: one [Entry] per line
 	StoragePath = "/storage" // PUT or DELETE a PersistentVolume
 	UsagePath   = "/usage"   // POST a list of [UsageTarget]; returns [Usages]
-	RunsPath    = "/runs"    // GET one [Change] per line: all containers, an empty line, then each change
 	DonePath    = "/done"    // POST marks a container as done, so that others no longer wait for it
 	StopPath    = "/stop"    // POST stops the containers of a pod in order
 	ErrorsPath  = "/errors"  // GET the last part of the standard error of a VM's qemu
 	KillPath    = "/cut"     // POST kills a VM
+
+	// A GET request to RunsPath returns a stream with one [Change] per line. The stream first lists all containers. An
+	// empty line ends that list. After the empty line, the agent sends each change as it happens.
+	RunsPath = "/runs"
 
 	DeadlinePath = "/deadline" // PUT the podruns.Deadline of a pod; since protocol 3
 

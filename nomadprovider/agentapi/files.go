@@ -7,8 +7,8 @@ import "encoding/json"
 // File entry belongs to the last Volume or Disk entry before it.
 type Entry struct {
 	VM *VM `json:"vm,omitempty"`
-	// Volume is the name of a volume's subdirectory in the pod's directory on the client. The volume's files are the
-	// next entries in the request. They replace the old content atomically.
+	// Volume is the name of a volume. The agent writes the volume to a directory with that name. The volume's files are
+	// the next entries in the request. They replace the old content atomically.
 	Volume string `json:"volume,omitempty"`
 	// Disk is the path of a VM's disk, relative to the VM's task directory. For a disk in a Nomad host volume, the path
 	// is absolute.
