@@ -196,13 +196,13 @@ func (c *Cache) Registered(uid types.UID, j Job) {
 	})
 }
 
-// deregistered removes a job from the cache if Nomad has purged the job. Nomad sends the same deregistration event for
-// a stop and for a purge. The index argument is the Raft index of that event.
+// deregistered handles Nomad's deregistration event for a job. It removes a deleted (purged) job from the cache, but
+// keeps a stopped job. The index argument is the event's Raft index.
 func (c *Cache) deregistered(k jobKey, index uint64) {
 	c.mu.Lock()
 	e := c.entry(k)
-	// For a stop, Nomad first sends the updated job, so ModifyIndex has already reached the event's index. A lower
-	// ModifyIndex means a purge.
+	// Nomad sends the same deregistration event for a stopped job and for a deleted job. Only for a stopped job, a job
+	// update arrives first. So if the cached job is older than the event, the job was deleted.
 	deleted := e != nil && e.Job.ModifyIndex < index
 	if deleted {
 		c.forget(k)
