@@ -107,8 +107,8 @@ func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) er
 	return nil
 }
 
-// allow lets a pod burst. It writes the pod's tolerations and the burst label to the API server. The caller must first
-// add the virtual node's toleration to the pod.
+// allow lets a pod burst. It writes the pod's tolerations and the burst label to the API server. Pass a local copy of
+// the pod that already has the virtual node's toleration.
 func (c *controller) allow(ctx context.Context, pod *corev1.Pod, n *Node, waited time.Duration) error {
 	// The patch replaces all tolerations. Include the resource version to avoid overwriting a concurrent change.
 	patch, err := json.Marshal(map[string]any{

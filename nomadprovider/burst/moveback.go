@@ -31,8 +31,8 @@ const (
 	// renewAfter is the age at which the controller recreates a placeholder pod that is still pending. This avoids the
 	// alert KubePodNotReady, which kube-prometheus raises after 15 minutes.
 	renewAfter = 10 * time.Minute
-	// refusedLimit is how long the controller retries a refused eviction before it deletes the placeholder pod.
-	// refusedLimit is also the delay before the controller creates a new placeholder pod.
+	// refusedLimit is how long the controller retries a refused eviction of a burst pod. The controller then pauses the
+	// workload's evictions for the same duration.
 	refusedLimit = time.Minute
 	// unreadyLimit is how long the controller waits for a workload to become ready before an eviction. After that, the
 	// controller gives up the eviction and deletes the placeholder pod to free the capacity.
@@ -47,15 +47,16 @@ const (
 	maxPause = 24 * time.Hour
 )
 
-// moveState is the eviction history of a workload. A restart of nomad-kubelet loses the history, which costs at most
-// one needless eviction.
+// moveState is the eviction history of a workload. The history is lost when nomad-kubelet restarts. A restart therefore
+// causes at most one needless eviction.
 type moveState struct {
 	// evicted is the last evicted pod. The informer's cache may not show the eviction yet.
 	evicted types.UID
-	// newest is the creation time of the newest movable pod, recorded at the last eviction. A movable pod with a later
-	// creation time shows that the workload needed Nomad again.
+	// newest is a copy of workload.newest from the last eviction. A burst pod created after that time shows that the
+	// workload needed Nomad again.
 	newest time.Time
-	// flapUntil is the time until which a new burst pod causes a pause in the workload's evictions.
+	// flapUntil ends the observation period after an eviction. If the workload bursts again during that period, the
+	// controller pauses the workload's evictions.
 	flapUntil   time.Time
 	pause       time.Duration
 	pausedUntil time.Time
@@ -163,7 +164,7 @@ func (c *controller) reconcileWorkload(ctx context.Context, id string) error {
 }
 
 // flapped reports whether the workload got a new burst pod soon after a pod was moved off Nomad. If so, it pauses the
-// workload's evictions. The first argument is the creation time of the newest movable pod.
+// workload's evictions.
 func (s *moveState) flapped(newest, now time.Time) bool {
 	if !newest.After(s.newest) || now.After(s.flapUntil) {
 		return false
@@ -179,8 +180,8 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 	if slices.ContainsFunc(w.movable, func(p *corev1.Pod) bool { return p.UID == state.evicted }) {
 		return nil // the watch event of the eviction requeues the workload
 	}
-	// Do not evict a pod with spread or anti-affinity rules if it is no longer allowed to burst. The rules may keep the
-	// replacement pod off the regular nodes, and it would then stay Pending.
+	// Do not evict the pod if its replacement might have nowhere to run. Spread or anti-affinity rules can keep the
+	// replacement off the regular nodes. If a burst check fails, the replacement cannot go to Nomad either.
 	n := c.node(pod.Spec.NodeName)
 	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
 		c.blocked(w, state, refusedLimit)
@@ -205,8 +206,7 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 		return nil
 	}
 	state.evicted, state.newest, state.blockedSince = pod.UID, w.newest, time.Time{}
-	// A replacement pod waits for the duration in the setting burst.after before it can go to Nomad. So start counting
-	// flapWindow after that wait.
+	// Add the burst delay (the setting burst.after), because the replacement pod cannot burst during that delay.
 	state.flapUntil = time.Now().Add(c.settingsOf(pod).After.Duration + flapWindow)
 	return nil
 }
@@ -223,9 +223,10 @@ func (c *controller) blocked(w *workload, state *moveState, limit time.Duration)
 	c.workloadQueue.Add(w.id)
 }
 
-// complete reports whether the workload is healthy enough for an eviction. All pods except the movable ones must be
-// ready. All replicas must exist, so that the previously evicted pod has its replacement.
+// complete reports whether the workload is healthy enough for an eviction. All replicas must exist, so that the
+// previously evicted pod has its replacement.
 func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
+	// All pods must be ready, except the burst pods that the controller plans to evict.
 	if slices.ContainsFunc(w.others, unready) {
 		return false, nil
 	}
@@ -236,8 +237,8 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		// A pending pod may be evicted even if replicas are missing. The StatefulSet does not create the missing
-		// replicas while that pod is pending.
+		// Normally, all replicas must exist before an eviction. A pending pod is an exception, because the StatefulSet
+		// does not create the missing replicas while that pod is pending.
 		replicas := int(*set.Spec.Replicas)
 		return replicas > 1 && (replicas == w.size() || pending(pod)), nil
 	}

@@ -42,7 +42,7 @@ func reservable(pod *corev1.Pod) bool {
 			return false
 		}
 	}
-	// To take the reserved capacity, the pod must be able to preempt the placeholder pod.
+	// The burst pod's replacement gets the reserved capacity only if it can preempt the placeholder pod.
 	return ptr.Deref(pod.Spec.Priority, 0) > placeholderPriority &&
 		ptr.Deref(pod.Spec.PreemptionPolicy, "") != corev1.PreemptNever
 }
