@@ -89,8 +89,8 @@ func (p *provisioner) ShouldProvision(ctx context.Context, claim *corev1.Persist
 		return true
 	}
 	node, err := p.Kube.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
-	// Return true for a regular node, although our volumes cannot be used there. Provision then fails, and the user
-	// sees the error in an event.
+	// Accept a claim for a regular node on purpose, so that the user gets an error event. The Provision method reports
+	// that error, because our volumes do not work on regular nodes.
 	return err == nil && node.Labels[labelProvidedBy] == ""
 }
 
