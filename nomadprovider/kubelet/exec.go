@@ -23,7 +23,7 @@ func (s *Server) exec(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusBadRequest, errors.New("no command given"))
 		return
 	}
-	// Reject a container that is not running, like the kubelet's ExecInContainer.
+	// Reject a container that is not running. The kubelet does the same in ExecInContainer.
 	if t.allocID == "" || t.status != nil && t.status.State.Running == nil {
 		fail(w, http.StatusInternalServerError, fmt.Errorf("container not found (%q)", t.container))
 		return

@@ -94,7 +94,8 @@ func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o co
 	}
 	log, err := s.o.Agents.Log(r.Context(), t.client, agentapi.LogRequest{
 		Name: runtimespec.LogName(t.pod.Namespace, t.pod.Name, string(t.pod.UID), t.container),
-		// A container that waits for a restart has no new log yet. So --previous means its newest log, as on a kubelet.
+		// While a container waits for a restart, --previous means the run that has just ended, as on a kubelet. The
+		// agent still has that run as the current log, so set Previous to false.
 		Previous: o.Previous && (t.status == nil || t.status.State.Waiting == nil),
 		Options:  o,
 	})
