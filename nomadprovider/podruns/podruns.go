@@ -24,7 +24,7 @@ import (
 // (agentapi.ContainerName).
 type Dir string
 
-// System is the directory that the runtime uses.
+// System is the standard directory of the record files on a Nomad client.
 const System Dir = "/run/nomad-kubelet/runs"
 
 // Run is the stored record of a container: its latest start, its recent exits, and whether it waits to start.
@@ -54,8 +54,9 @@ type Run struct {
 	Next time.Time `json:"next,omitzero"`
 	// WaitingID is the Docker ID of a container that waits for the agent's permission to start, or empty.
 	WaitingID string `json:"waits,omitempty"`
-	// Sleeper is set only while a sleeper runs instead of the real program. For a container, it is the Docker
-	// ID. For a VM, the sleeper is the waiting qemu process, and the value is an opaque ID.
+	// Sleeper is empty unless a sleeper runs instead of the real program. The value is:
+	//   - for a container, the Docker ID
+	//   - for a VM, an opaque ID of the qemu process that waits to start the guest
 	Sleeper string `json:"standIn,omitempty"`
 }
 
