@@ -230,10 +230,11 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 	}), nil
 }
 
-// cloneShared clones the mounts of volumes with mountPropagation Bidirectional. Call it before [unshareMounts], which
-// stops mount propagation to the host. The clones keep their propagation.
+// cloneShared keeps volumes with mountPropagation Bidirectional working after [unshareMounts]. Use this order:
 //
-// After unshareMounts, call the returned function. It changes each Bidirectional mount to use its clone as Source.
+//  1. Call cloneShared. It makes a bind mount of each Bidirectional volume (see open_tree(2)).
+//  2. Call unshareMounts. It stops mount propagation to the host, except for the bind mounts from step 1.
+//  3. Call attachAll. It gives each bind mount a path, and stores the path in mounts[i].Source.
 func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
 	trees := map[int]int{}
 	for i, m := range mounts {
