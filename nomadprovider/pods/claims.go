@@ -13,7 +13,7 @@ import (
 )
 
 // A VM uses a PersistentVolumeClaim as a disk. A VM and another pod can share a claim only if both use it read-only.
-// Otherwise, the later pod waits until the claim is free. Write access would have two dangers:
+// Otherwise, the later pod waits until the claim is free. Sharing a writable claim would have two dangers:
 //   - Two VMs would corrupt the file system. As a second protection, qemu locks the disk file.
 //   - A container could replace the disk with another file, which qemu would open as root on the client.
 //

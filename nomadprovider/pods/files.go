@@ -42,7 +42,8 @@ type diskImage struct {
 
 const (
 	reasonFailedMount = "FailedMount"
-	// filesRetry is the delay before a retry, if sending files or a deadline to the agent has failed.
+	// filesRetry is the delay after a failed attempt to send a pod's files to the agent.
+	// [Controller.sendDeadline] uses the same delay for its retries.
 	filesRetry = 2 * time.Second
 )
 

@@ -25,23 +25,23 @@ func (c *Controller) podInformer(node string) cache.SharedIndexInformer {
 		o.FieldSelector = fields.OneTermEqualSelector("spec.nodeName", node).String()
 	})
 	_, _ = inf.AddEventHandler(cache.ResourceEventHandlerFuncs{ // fails only if the informer has stopped
-		AddFunc:    func(x any) { c.podChanged(x.(*corev1.Pod).UID) },
+		AddFunc:    func(x any) { c.enqueueWithPolicies(x.(*corev1.Pod).UID) },
 		UpdateFunc: func(old, x any) { c.podUpdated(old.(*corev1.Pod), x.(*corev1.Pod)) },
 		DeleteFunc: c.podDeleted,
 	})
 	return inf
 }
 
-// podChanged requeues a pod that has appeared or disappeared.
-func (c *Controller) podChanged(uid types.UID) {
+// enqueueWithPolicies adds a pod to the reconcile queue and to the queue of the NetworkPolicy check.
+func (c *Controller) enqueueWithPolicies(uid types.UID) {
 	c.enqueue(uid)
 	c.policies.enqueue(uid)
 }
 
 func (c *Controller) podUpdated(old, pod *corev1.Pod) {
 	if old.UID != pod.UID { // the watch missed that the pod was deleted and recreated with the same name
-		c.podChanged(old.UID)
-		c.podChanged(pod.UID)
+		c.enqueueWithPolicies(old.UID)
+		c.enqueueWithPolicies(pod.UID)
 		return
 	}
 	c.recordImageChanges(old, pod)
@@ -69,7 +69,7 @@ func (c *Controller) podDeleted(x any) {
 		// The pod is missing, but the watch has reported no deletion. The API server may have lost data, so do not mark
 		// the pod as deleted. The checks in orphans.go then decide when to delete the pod's job.
 		if pod, ok := x.Obj.(*corev1.Pod); ok {
-			c.podChanged(pod.UID)
+			c.enqueueWithPolicies(pod.UID)
 		}
 	}
 }

@@ -20,7 +20,7 @@ import (
 func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.Time) (time.Duration, error) {
 	left := deadline.Sub(c.Clock.Now())
 	if p.entry.Job.Stopped || left <= 0 || !c.endedByAgent(p) {
-		// Let Nomad stop the containers. This is the usual case. If the pod has a sidecar, Nomad stops it last.
+		// Let Nomad stop the containers. This is the usual case. Nomad stops a sidecar after the main containers.
 		if err := c.stopJob(ctx, p.entry.Job); err != nil {
 			return 0, err
 		}

@@ -18,11 +18,11 @@ import (
 //   - The API server has lost data: it is new, or was restored from an old backup.
 //
 // The controller deletes an orphan after the API server confirms that the pod does not exist. If there are many
-// orphans, the controller first logs an error and waits (setting orphanGuard). This gives an administrator time to stop
-// nomad-kubelet and restore the data.
+// orphans, the controller first logs an error and waits. This gives an administrator time to stop nomad-kubelet and
+// restore the data. The configuration option orphanGuard is the length of the wait.
 
-// fewOrphans is the largest number of orphans that the controller deletes without a delay. If all jobs are orphans, the
-// limit is 1 instead.
+// fewOrphans is the largest number of orphans that the controller may delete without a delay.
+// [Controller.guardOrphans] has the complete rule.
 const fewOrphans = 3
 
 // orphanGuard records when the controller first saw too many jobs whose pod is missing.

@@ -50,7 +50,7 @@ func newPolicies(c *Controller) *policies {
 func (p *policies) enqueue(uid types.UID) { p.queue.Add(uid) }
 
 // watchFailed handles errors of the NetworkPolicy watch. It logs a missing permission only once. Without the
-// permission, pods still run, but get no warning about their NetworkPolicies.
+// permission, pods still run, but get no NetworkPolicyNotEnforced event.
 func (p *policies) watchFailed(ctx context.Context, r *cache.Reflector, err error) {
 	if !apierrors.IsForbidden(err) {
 		cache.DefaultWatchErrorHandler(ctx, r, err)

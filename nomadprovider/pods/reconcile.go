@@ -68,8 +68,8 @@ func finished(pod *corev1.Pod) bool {
 	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 }
 
-// sync reconciles a pod that has a Nomad job. It updates the pod's Variable, files and status. It also stops the
-// remaining containers if the pod has finished or its deadline has expired.
+// sync reconciles a pod that has a Nomad job. It updates the job's Nomad Variable, and the pod's files and status. It
+// also stops the remaining containers if the pod has finished or its deadline has expired.
 func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
 	if other := p.replacement(); other != nil {
 		return 0, c.failReplaced(ctx, p, other)

@@ -29,8 +29,8 @@ func (r retry) withFailure(alloc string, now time.Time) retry {
 	if r.alloc == alloc {
 		return r
 	}
-	// Wait 10 s after the first failure, as a kubelet does after a failed image pull. Add 2, because Backoff(0) and
-	// Backoff(1) return no delay.
+	// Wait 10 s after the first failure, as a kubelet does after a failed image pull. Backoff(0) and Backoff(1) return
+	// no delay, so start with Backoff(2).
 	delay := podruns.Backoff(r.failures + 2)
 	return retry{alloc: alloc, failures: r.failures + 1, at: now.Add(delay)}
 }

@@ -34,7 +34,8 @@ type podState struct {
 	rejected bool
 	// jobRetry is the back-off for replacing a job that failed to start; see recreate.go.
 	jobRetry retry
-	// endBy is the end of the grace period for a pod that has finished or expired. It is zero for other pods.
+	// endBy is when the pod's remaining containers, such as sidecars, are killed. It is zero until the main containers
+	// have ended or activeDeadlineSeconds has expired.
 	endBy time.Time
 	// stopBy is the deadline in the last [Agents.Stop] request, or zero if there was no request.
 	stopBy time.Time

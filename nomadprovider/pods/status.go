@@ -95,10 +95,10 @@ func (c *Controller) addresses(p *pass) translate.Addresses {
 	return a
 }
 
-// earlierStartFailures recovers a container's number of failed starts after a restart of nomad-kubelet.
+// earlierStartFailures computes how often a container failed to start before this nomad-kubelet process began.
 //
-// Nomad counts a failed start as a restart, but the pod's status does not. So 5 restarts in Nomad and 2 in the status
-// mean 3 failed starts. The result is 0 if the task is not running, or has restarted since the status was written.
+// Nomad's ts.Restarts includes failed starts, but RestartCount in the pod's status does not. So the result is the
+// difference. The result is 0 if the task is not running, or has started again after the status was written.
 func earlierStartFailures(pod *corev1.Pod, task string, ts *api.TaskState) uint64 {
 	for _, list := range [][]corev1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses} {
 		for i := range list {

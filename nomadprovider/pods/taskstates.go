@@ -49,11 +49,10 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 	return entry, known
 }
 
-// beforeFirstReport avoids waiting for the Nomad client's first report, which can take a second. It copies the
-// allocation, and adds "pending" task states and the pod's IP address to the copy. The address comes from the agent.
-//
-// If the pod has init containers, the allocation stays unchanged, because the pod's status needs Nomad's exit events.
+// beforeFirstReport returns a copy of a new allocation, with "pending" task states and the IP address from the agent.
+// With the copy, the pod can become Running before the Nomad client's first report, which can take a second.
 func (c *Controller) beforeFirstReport(pod *corev1.Pod, a *api.Allocation) *api.Allocation {
+	// Skip a pod with init containers: its status must show how they exited, and the controller gets exits from Nomad.
 	if len(a.TaskStates) > 0 || a.ClientStatus != api.AllocClientStatusPending || len(pod.Spec.InitContainers) > 0 {
 		return a
 	}

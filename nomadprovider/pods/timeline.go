@@ -85,15 +85,15 @@ func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
 		c.trace(t, cmp.Or(status.Reason, string(status.Phase)))
 		return
 	}
-	// Estimate when the images were ready. The controller replaces the pod's job after a failed pull, so add the pull
-	// time to the start of the latest job.
-	attempt := t.at[podPlaced]
+	// Estimate when the images were ready: the time when the pull began, plus the pull's duration.
+	pullBegan := t.at[podPlaced]
 	c.withState(p.pod.UID, func(s *podState) {
-		if s.registeredAt.After(attempt) {
-			attempt = s.registeredAt
+		if s.registeredAt.After(pullBegan) {
+			// The controller has replaced the pod's job, for example after a failed pull. The new job pulled again.
+			pullBegan = s.registeredAt
 		}
 	})
-	t.at[podHasImage] = cmp.Or(t.at[podHasImage], earlier(now, attempt.Add(pullDuration(p.alloc))))
+	t.at[podHasImage] = cmp.Or(t.at[podHasImage], earlier(now, pullBegan.Add(pullDuration(p.alloc))))
 	t.at[podRunning] = now
 	node := p.pod.Spec.NodeName
 	metrics.PodStart.WithLabelValues(node).Observe(now.Sub(t.at[podCreated]).Seconds())
