@@ -77,8 +77,8 @@ func (w *worker) first() time.Time {
 	if w.Known == nil {
 		return now
 	}
-	// A known result means that the agent has restarted. Wait until the current period ends. Otherwise the agent would
-	// probe all containers at the same time.
+	// The agent has restarted, and w.Known is the probe's result from before the restart. Wait until the current period
+	// ends, so that the agent does not probe all containers at the same time.
 	late := now.Sub(due) % w.period()
 	return now.Add(w.period() - late)
 }
