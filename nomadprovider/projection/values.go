@@ -40,13 +40,14 @@ func NewWriter(objects *Objects, c clock.Clock) *Writer {
 	return &Writer{objects: objects, clock: c}
 }
 
-// Mode controls how [Writer.Sync] treats the old values in a job's Nomad Variable.
+// Mode controls what [Writer.Sync] does if a pod uses a ConfigMap key or Secret key that does not exist.
 type Mode int
 
 const (
-	// Fresh is the mode for a new job. It ignores old values, so a missing required key is an error.
+	// Fresh is the mode for a new job. Sync returns an error if a required key is missing.
 	Fresh Mode = iota
-	// Complete is the normal mode for an existing job. It drops the old value of a deleted optional key.
+	// Complete is the mode for an existing job if all required ConfigMaps, Secrets and keys exist. If an optional key
+	// was deleted, Sync removes its value from the job's Nomad Variable.
 	Complete
 	// Partial is the mode for an existing job after a required object or key was deleted. It keeps the last known
 	// values of deleted ConfigMaps and Secrets, as a kubelet does.
@@ -107,8 +108,8 @@ func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.
 	out := api.VariableItems{}
 	for _, it := range items {
 		data, ok := current[it.Key]
-		// In Partial mode, an optional item can belong to a required ConfigMap or Secret: envFrom can require the
-		// object, but each key is optional. So keep the old value if the whole object is missing.
+		// If a required key was deleted, keep its previous value. In Partial mode, also keep all values of a deleted
+		// ConfigMap or Secret. envFrom needs the second rule, because its keys always have Optional set to true.
 		if !ok && (!it.Optional || mode == Partial && w.missing(pod, it)) {
 			data, ok = previous[it.Key]
 		}
