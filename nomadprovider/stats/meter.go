@@ -3,7 +3,7 @@ package stats
 import "time"
 
 const (
-	// maxInitialAge is the age up to which one measurement is enough to report a container's CPU rate. The rate is then
+	// If a container is younger than maxInitialAge, one measurement is enough to report its CPU rate. The rate is then
 	// the average since the container's start. An older container needs two measurements.
 	maxInitialAge = time.Minute
 	// minCPU is the lowest CPU time that a meter reports, in nanoseconds. It is not zero, because metrics-server

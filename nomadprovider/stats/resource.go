@@ -84,8 +84,8 @@ func (r resourceMetrics) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// A metrics value sends samples to a Prometheus channel. As on a kubelet, a sample's timestamp is the time of the
-// measurement.
+// metrics is a helper that sends samples to a Prometheus channel. As on a kubelet, a sample's timestamp is the time of
+// the measurement.
 type metrics struct{ to chan<- prometheus.Metric }
 
 func (m metrics) send(at time.Time, d *prometheus.Desc, kind prometheus.ValueType, v float64, labels ...string) {
