@@ -215,8 +215,8 @@ const (
 	maxRetry = time.Minute
 )
 
-// retryAfter returns a channel that fires after the pause. It returns nil if markerFile does not exist, because the
-// guest then needs no update (see outdatedMark).
+// retryAfter returns a channel that fires after the pause. If the guest already has the pod's latest files, it returns
+// nil. The file at the path markerFile exists only while the guest's files are outdated.
 func retryAfter(markerFile string, pause time.Duration) <-chan time.Time {
 	if _, err := os.Stat(markerFile); err != nil {
 		return nil

@@ -19,7 +19,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
-// Exit configures [forwardExitCode], which passes the exit code of the container's command from the guest to qemu.
+// Exit configures [forwardExitCode], which makes qemu exit with a nonzero code if the command in the VM fails.
 type Exit struct {
 	// Port is the Unix socket of a serial port. The guest writes the command's exit code to this port.
 	Port string

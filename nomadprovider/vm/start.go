@@ -131,8 +131,8 @@ func (v *VM) recordExit(run *podruns.Run) error {
 	}
 	message, err := podruns.Message(v.path(vmspec.Exit), false)
 	run.End(message, time.Now())
-	// The agent cannot see qemu's exit code, so try both 0 (success) and 1 (failure). ParseVMExit accepts the code that
-	// matches the guest's message. If there is no message, no code is recorded.
+	// Record 0 if `message` reports that the VM's command succeeded, or 1 if it reports a failure. If it reports
+	// neither, record no code. ParseVMExit needs qemu's exit code, which the agent cannot see, so call it with 0 and 1.
 	for _, code := range []int32{0, 1} {
 		if ended, _ := translate.ParseVMExit(code, message); ended != nil {
 			run.Last().Code = &code

@@ -149,9 +149,9 @@ func (v *VM) exec(ctx context.Context, argv []string, in []byte, out, errOut io.
 
 // watch copies the console to the VM's log, and forwards Nomad's shutdown requests to qemu.
 //
-// Nomad writes a shutdown request to qemu's socket vmspec.DriverMonitor and disconnects at once. qemu before 9.0
-// ignores such a request (chardev/char-socket.c, tcp_chr_hup). So the agent replaces qemu's socket with its own, and
-// receives the request instead.
+// Nomad writes a shutdown request to qemu's socket vmspec.DriverMonitor and disconnects immediately. Because of the
+// disconnect, qemu before 9.0 loses the request (chardev/char-socket.c, tcp_chr_hup). So the agent replaces qemu's
+// socket with its own, and receives the request instead.
 func (v *VM) watch(ctx context.Context) error {
 	watcher, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -170,12 +170,13 @@ func (v *VM) watch(ctx context.Context) error {
 	}()
 	var own fs.FileInfo // identifies the socket that watch has created
 	for {
-		// Each qemu process creates its own socket at this path. So a socket that is not ours can mean that the VM has
-		// started again and needs a new log file. Replace that socket to receive Nomad's shutdown requests.
+		// Nomad sends shutdown requests to this path, but qemu can lose them. So the agent listens there instead of
+		// qemu. Each new qemu process creates the socket again, and the agent must then replace the socket again.
 		if file, err := os.Lstat(path); err == nil && (own == nil || !os.SameFile(file, own)) {
 			if button != nil {
 				_ = button.Close()
 			}
+			// Begin a new log file if a qemu process has started.
 			if own != nil || v.started(ctx, path) {
 				if err := v.console.start(); err != nil {
 					v.log.Warn("creating VM log failed", "error", err)
