@@ -59,10 +59,10 @@ type record struct {
 // get opens the cached image of a source, such as a URL. The image stays in the cache while the file is open. Calls for
 // the same source run one at a time.
 //
-// The callback `fetch` decides whether to use the cached image. Its argument describes that image, or is nil if there
-// is none. It must either return its argument, or store a new image and return a new *record.
-func (c *Cache) get(ctx context.Context, name string, fetch func(*record) (*record, error)) (*os.File, error) {
-	sum := sha256.Sum256([]byte(name))
+// The callback `fetch` receives the record of the cached image, or nil if no image is cached. The callback must either
+// return the same pointer to keep the cached image, or store a new image and return a new record.
+func (c *Cache) get(ctx context.Context, source string, fetch func(*record) (*record, error)) (*os.File, error) {
+	sum := sha256.Sum256([]byte(source))
 	id := hex.EncodeToString(sum[:])
 	lock, err := filelock.Exclusive(ctx, filepath.Join(c.dir, locks, id[:2]))
 	if err != nil {

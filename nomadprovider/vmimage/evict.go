@@ -45,7 +45,7 @@ func (u usage) fits(need int64) bool {
 }
 
 // ensureSpace makes room for a new file of `need` bytes. It deletes unused images, least recently requested first,
-// until the disk would be at most highThreshold percent full. A fuller disk is not an error if the file still fits.
+// until the disk would be at most highThreshold percent full.
 func (c *Cache) ensureSpace(ctx context.Context, need int64) error {
 	lock, err := filelock.Exclusive(ctx, filepath.Join(c.dir, locks, "evict"))
 	if err != nil {
@@ -65,6 +65,7 @@ func (c *Cache) ensureSpace(ctx context.Context, need int64) error {
 			return err
 		}
 	}
+	// No more images can be deleted. The disk may exceed highThreshold, as long as the new file fits.
 	if need > u.free {
 		return fmt.Errorf("the image needs %s, but the client has %s left on the disk that holds Nomad's allocations, "+
 			"and no image to evict", mib(need), mib(u.free))
@@ -131,8 +132,8 @@ func (c *Cache) cleanUp() {
 	}
 }
 
-// An evictor calls ensureSpace each time a download of unknown size has grown by evictStep. An evictor stores no data,
-// so put it in an io.MultiWriter after the writer of the file.
+// An evictor is an io.Writer that frees disk space during a download of unknown size. It calls ensureSpace each time
+// the file has grown by evictStep. It discards the bytes that it receives.
 type evictor struct {
 	c    *Cache
 	ctx  context.Context
