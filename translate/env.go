@@ -24,7 +24,8 @@ type environment struct {
 	names map[string]string
 }
 
-// lookup resolves $(NAME). As in the kubelet, the container's own variables take precedence over those of services.
+// lookup resolves $(NAME). As in the kubelet, the container's own variables take precedence over the variables that
+// are generated for Kubernetes Services.
 func (e *environment) lookup(name string) (text, bool) {
 	if v, ok := e.values[name]; ok {
 		return v, true

@@ -64,8 +64,8 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	b.finishTask(c)
 	b.joinNamespaces(c, ec.TargetContainerName, alloc.ID)
 	if mountsHostPath {
-		// The mounts require the driver option volumes.enabled. If the option is off, Nomad cannot place the job, and
-		// the placement error names the option.
+		// Mounting a host path requires the Docker driver's option volumes.enabled. Add a constraint, so that the user
+		// gets a clear placement error if the option is off.
 		b.constrain(api.Constraint{LTarget: "${attr.driver.docker.volumes.enabled}", Operand: "is_set"})
 	}
 	b.group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new(minDiskMB), Migrate: new(false), Sticky: new(false)}

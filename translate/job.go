@@ -199,8 +199,8 @@ func (b *builder) newJob() {
 	}
 	again := func(c corev1.Container) bool { return RestartsAfter(b.pod, &c, false, 0) }
 	if slices.ContainsFunc(b.pod.Spec.Containers, again) || b.sidecarsEndInOrder() {
-		// A batch job has two limits: it never restarts a task that exits with 0, and it kills all sidecars at once. So
-		// this pod needs a service job.
+		// This pod must restart a container after exit code 0, or stop its sidecars in order. A batch job can do
+		// neither, so use a service job.
 		b.job.Type = new(api.JobTypeService)
 		// MaxParallel 0 turns off Nomad's deployments, which a pod does not need.
 		b.job.Update = &api.UpdateStrategy{MaxParallel: new(0)}

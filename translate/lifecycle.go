@@ -150,8 +150,9 @@ func (b *builder) probe(c *corev1.Container, p *corev1.Probe) *corev1.Probe {
 
 // restart sets the task's restart policy in Nomad, and tells the runtime when the container may restart.
 //
-// When a task runs out of restarts, Nomad stops the other tasks of the group. Kubernetes never does that. So the job
-// normally allows unlimited restarts. The runtime applies the back-off, and blocks a container that must not run again.
+// If a task fails and has no restarts left, Nomad stops all other tasks of the pod. Kubernetes never does that. So a
+// pod with several tasks gets unlimited restarts in Nomad. The runtime applies the back-off, and blocks a container
+// that must not run again.
 func (b *builder) restart(c *container) {
 	for _, r := range c.RestartPolicyRules {
 		if r.Action != corev1.ContainerRestartRuleActionRestart {
@@ -161,7 +162,8 @@ func (b *builder) restart(c *container) {
 	c.runtimeSpec.Rule, c.runtimeSpec.Lifecycle = b.rule(c), b.forAgent(c)
 	never := len(c.RestartPolicyRules) == 0 && !RestartsAfter(b.pod, c.Container, c.init, 1)
 	if never && len(b.pod.Spec.InitContainers) == 0 && len(b.pod.Spec.Containers) == 1 {
-		// The pod has no other task that Nomad could stop, so it is safe to turn off Nomad's restarts.
+		// Turn off Nomad's restarts. With restarts off, one failed task makes Nomad stop the whole pod. That is
+		// harmless, because this pod has a single task.
 		c.task.RestartPolicy = &api.RestartPolicy{Attempts: new(0), Mode: new(api.RestartPolicyModeFail)}
 		c.runtimeSpec.Once = true
 		return
@@ -179,8 +181,8 @@ func (b *builder) restart(c *container) {
 // Nomad restarts a task up to quickRestarts times in each restartInterval, and then waits until the interval ends. This
 // limit slows down failed image pulls, which the runtime's back-off does not handle.
 //
-// Do not lower the limit, or Nomad adds its wait to the back-off of a crashing container. Such a container can restart
-// four times in 30 s, including starts of the sleeper process.
+// quickRestarts must be at least 4. A normal crash loop needs up to 4 restarts in 30 s, including starts of the
+// sleeper. With a lower value, a crashing container would wait longer than its back-off.
 const (
 	quickRestarts   = 4
 	restartInterval = 30 * time.Second

@@ -38,9 +38,8 @@ func (b *builder) network() {
 
 // requireNetbridge restricts a pod on the pod network to clients whose metadata says that netbridge is ready.
 //
-// Nomad's own network check misses two events: a client runs out of pod addresses, or a client joins the pod network.
-// netbridge updates the metadata in both cases. So Nomad avoids a full client, and can place a pending job on a new
-// client.
+// A client without free pod addresses is not ready, so Nomad avoids that client. When a client becomes ready, the
+// change of its metadata makes Nomad retry the pending jobs.
 func (b *builder) requireNetbridge() {
 	if b.in.Node.Network != NetworkNetbridge {
 		return

@@ -11,7 +11,8 @@ import (
 
 const (
 	mebi = 1 << 20
-	// minCPU is the smallest CPU reservation of a task, in MHz. Nomad allows 1, but runc needs at least 2 CPU shares.
+	// minCPU is the smallest CPU reservation of a task, in MHz. Each MHz becomes one CPU share, and runc needs at least
+	// 2 shares.
 	minCPU = 2
 	// minMemoryMB is the smallest memory reservation that Nomad accepts (api.MinResources).
 	minMemoryMB = 10

@@ -66,8 +66,8 @@ func (b *builder) user(c *container) {
 	case user == nil:
 		b.reject(field+".runAsNonRoot", "the image's user cannot be checked with driver %s: set runAsUser", b.runtime.Driver)
 	case *user == 0:
-		// Keep the pod pending with CreateContainerConfigError, as the kubelet does
-		// (kuberuntime/security_context_others.go). addMissing does that, while reject would fail the pod.
+		// Do not call b.reject, which would fail the pod. The pod must stay pending with CreateContainerConfigError, as
+		// in the kubelet (kuberuntime/security_context_others.go).
 		b.addMissing("container's runAsUser breaks non-root policy (%s)", b.kubeletName(c))
 	}
 }

@@ -141,7 +141,8 @@ func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts
 
 // sameCode reports whether an earlier status and a Nomad event have matching exit codes.
 func sameCode(status, event *corev1.ContainerStateTerminated) bool {
-	// qemu cannot report a VM's failure with an even exit code, so 2 becomes 3 in Nomad's event. See [ParseVMExit].
+	// When a VM's command fails, qemu rounds the exit code up to an odd number. For example, the status has 2, but
+	// Nomad's event has 3. See [ParseVMExit].
 	return status.ExitCode == event.ExitCode || status.ExitCode != 0 && status.ExitCode|1 == event.ExitCode
 }
 

@@ -66,8 +66,8 @@ func lastEvent(ts *api.TaskState, kinds ...string) *api.TaskEvent {
 // LastEnd returns the event of the task's last exit, or nil if Nomad has none.
 func LastEnd(ts *api.TaskState) *api.TaskEvent { return lastEvent(ts, api.TaskTerminated) }
 
-// endBeforeRun returns the task's latest exit event, or nil. For a running task, the event must be older than
-// ts.StartedAt.
+// endBeforeRun returns the task's latest exit event, or nil. If the task is running, endBeforeRun skips events from
+// ts.StartedAt or later.
 func endBeforeRun(ts *api.TaskState) *api.TaskEvent {
 	for _, e := range slices.Backward(ts.Events) {
 		if e.Type == api.TaskTerminated && (ts.State != taskRunning || e.Time < ts.StartedAt.UnixNano()) {
@@ -105,8 +105,8 @@ func (v *view) terminationBy(
 		FinishedAt:  metaTime(time.Unix(0, e.Time)),
 		ContainerID: id,
 	}
-	// The status of a running container shows ts.StartedAt, so keep that start time after the exit. The Started event
-	// is the fallback, because its time differs slightly.
+	// Prefer ts.StartedAt, because the status showed that time while the container was running. The Started event has a
+	// slightly different time.
 	if !ts.StartedAt.IsZero() && ts.StartedAt.UnixNano() <= e.Time {
 		t.StartedAt = metaTime(ts.StartedAt)
 	} else if start := startBefore(ts, e.Time); start != nil {
@@ -150,17 +150,16 @@ func ExitCode(e *api.TaskEvent) int32 {
 
 // ParseVMExit reads the exit code and the termination message of a VM's command from the guest's report.
 //
-// The returned code is nil if the report is invalid, or if something other than the command has stopped the VM.
-// ParseVMExit detects the second case from qemu's exit code. It accepts only these combinations:
-//   - The command succeeded, and qemu exited with 0.
-//   - The command failed with code N, and qemu exited with N.
-//   - The command failed with an even code N, and qemu exited with N+1. qemu's isa-debug-exit device can produce only
-//     odd codes.
-//   - The command failed, and qemu exited with 1 because the guest crashed afterwards.
+// The returned code is nil if the report is invalid or does not match qemuCode, the exit code of qemu.
 func ParseVMExit(qemuCode int32, report string) (code *int32, message string) {
 	line, message, whole := strings.Cut(report, "\n")
 	n, err := strconv.ParseUint(strings.TrimSpace(line), 10, 8)
 	c := int32(n)
+	// If the command exits with code c, the expected values of qemuCode are:
+	//   - c.
+	//   - c+1, if c is 2, 4, 6 and so on. qemu's isa-debug-exit device can produce only odd codes.
+	//   - 1, if the command failed and the guest crashed afterwards.
+	// Any other value means that the VM has stopped for an unrelated reason.
 	if !whole || err != nil || qemuCode != 0 && c == 0 || qemuCode != c && qemuCode != c|1 && qemuCode != 1 {
 		return nil, ""
 	}

@@ -134,8 +134,8 @@ func (t text) template() string {
 
 // itemExpr returns a template expression that reads and decodes one value of the job's Nomad Variable.
 //
-// A missing key must give an empty string, not an error. After a template error, Nomad stops updating all templates of
-// the task.
+// The expression uses `index`, so that a missing key gives an empty string instead of an error. After a template error,
+// Nomad stops updating all templates of the task.
 func itemExpr(key string) string {
 	return `((index . "` + key + `").Value | base64Decode)`
 }

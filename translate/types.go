@@ -185,8 +185,7 @@ type Item struct {
 	Key       string
 	ConfigMap *KeyRef
 	Secret    *KeyRef
-	// Field is the downward API path of a value that can change or is not known yet. For example, a volume can use
-	// metadata.labels['x'], and a VM can use status.podIP.
+	// Field is the downward API path of a pod field, such as metadata.labels['x'] or status.podIP.
 	Field string
 	Token *TokenRef
 	// Registry refers to a credential for the registry of an image.

@@ -38,8 +38,9 @@ func UnplacedReason(m *api.AllocationMetric) string {
 	return strings.Join(parts, ", ")
 }
 
-// UnplacedKinds lists the values that [UnplacedKind] can return. The order matters: resources must come before
-// "constraint", because more capacity helps even if some clients fail a constraint.
+// UnplacedKinds lists the values that [UnplacedKind] can return. If several values match, the first one wins. Keep
+// "cpu" and the other resources before "constraint": if some clients are full and the rest fail a constraint, the user
+// needs to add capacity.
 var UnplacedKinds = []string{"cpu", "memory", "disk", "network", "devices", "constraint", "no_clients", "other"}
 
 // UnplacedKind reduces an [UnplacedReason] to one word, such as "memory".

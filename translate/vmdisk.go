@@ -13,8 +13,9 @@ import (
 const (
 	// vmRootDisk is the path of the VM's root disk.
 	vmRootDisk = "local/root.qcow2"
-	// vmUnusedDisk is an empty disk for image_path, a required option of Nomad's qemu driver. Do not use the root disk
-	// there. Our -device option must name the root disk's drive ID, and the ID of image_path varies by Nomad version.
+	// vmUnusedDisk is an empty disk for image_path, a required option of Nomad's qemu driver. Nomad chooses the drive
+	// ID of this disk, and the ID varies by Nomad version. The root disk needs a known drive ID, so vmDisks attaches
+	// the root disk separately.
 	vmUnusedDisk = "local/unused.qcow2"
 	// vmNoImage is the image name for an empty disk.
 	vmNoImage = "scratch"

@@ -77,7 +77,7 @@ func (b *builder) vmForwards(c *container) (forwards string) {
 func (b *builder) vmMAC() net.HardwareAddr {
 	sum := sha256.Sum256([]byte(b.pod.UID))
 	if b.machine.Guest != nil {
-		// With a tap device, the MAC address must be unique on the client's bridge. So use 5 bytes of the hash, not 3.
+		// With a tap device, the MAC address must be unique on the client's bridge. So most bytes come from the hash.
 		return append(net.HardwareAddr{0x02}, sum[:5]...)
 	}
 	return append(net.HardwareAddr{0x52, 0x54, 0x00}, sum[:3]...) // qemu's prefix

@@ -17,8 +17,8 @@ type volume struct {
 	// incomplete is true if a required ConfigMap, Secret or key of the volume does not exist.
 	incomplete bool
 	field      string
-	// source is the host path that Docker bind-mounts. It is empty if the runtime or Nomad provides the volume. For a
-	// VM, source is a directory in the guest, named after the volume.
+	// source is the path to mount from. For Docker, it is a host path, or empty if the runtime or Nomad provides the
+	// volume. For a VM, it is a directory in the guest, named after the volume.
 	source string
 	// files is the content of a ConfigMap, Secret, downward API or projected volume.
 	files []file
@@ -137,8 +137,8 @@ func (b *builder) hostPath(v *volume, field string, h *corev1.HostPathVolumeSour
 	}
 	v.source = clean
 	if b.runtime.Driver == DriverDocker {
-		// The runtime must resolve the path, because a pod's symbolic link could lead out of the allowed directory. For
-		// /data/a/b with /data allowed, source is /data and subdir is a/b. The container sees only /data/a/b.
+		// A pod could create a symbolic link that leads out of the allowed directory. The runtime blocks such links in
+		// a subPath. So mount the host path /data/a/b as the allowed directory /data with the subPath a/b.
 		v.source = path.Clean(allowed[at])
 		v.subdir = strings.TrimPrefix(strings.TrimPrefix(clean, v.source), "/")
 	}
