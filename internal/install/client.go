@@ -134,8 +134,8 @@ func (c Client) Remove() (p Plan, err error) {
 }
 
 func (c Client) leaveNetwork() error {
-	// The CNI configuration file is a marker: it tells [Client.Remove] that this cleanup is still needed. A later step
-	// deletes the file. Until then, `netbridge remove` must keep the file, so we pass /nonexistent as configDir.
+	// /nonexistent keeps `netbridge remove` from deleting the CNI configuration file. If this cleanup fails, the next
+	// [Client.Remove] needs that file to know that it must try again.
 	remove := exec.Command(filepath.Join(c.Source, netbridge), "remove", "--config=/dev/stdin")
 	remove.Stdin = strings.NewReader("node: {kind: nomad}\nnomad: {disabled: true}\ncni: {configDir: /nonexistent}\n")
 	if out, err := remove.CombinedOutput(); err != nil {

@@ -139,7 +139,7 @@ func addCertificates(a account, files map[string][]byte) (message string, err er
 		if files[key] == nil {
 			files[key] = []byte{}
 		}
-		// If an environment variable names a file for this entry, overwrite the entry with the file's content.
+		// If the user has named a local file for this key, use the file's content.
 		if paths[key] != "" && err == nil {
 			files[key], err = os.ReadFile(paths[key])
 			message += "It also gets a copy of " + paths[key] + "\n"
