@@ -177,8 +177,7 @@ func (c *Config) Validate() error {
 	if p := c.Watch.Parts; p != 1 && p != registry.Parts {
 		bad("watch.parts: %d is neither 1 nor %d", p, registry.Parts)
 	} else if id := c.Node.ID; p == registry.Parts && id != "" {
-		// If watch.parts is 16, node records are grouped by the first character of the node's ID. So the ID must start
-		// with 0-9 or a-f. IDs from Nomad and the API server are UUIDs, and need no check.
+		// Check the ID from the configuration. If watch.parts is 16, the ID must start with 0-9 or a-f.
 		if err := registry.CheckParts(fabric.ID(c.Node.Kind + "/" + id)); err != nil {
 			bad("watch.parts: %v", err)
 		}
