@@ -37,13 +37,12 @@ type exporter struct {
 	guard removal.Guard[string]
 	// allowed lists the names that each namespace may use in Consul. See [Export.Names].
 	allowed map[string][]string
-	// foreign is the set of Consul service names that are in use on Consul nodes other than e.node. The map's values
-	// are unused. The pointer is nil until Consul answers.
+	// foreign maps the names of services on other Consul nodes to their tags. It is nil until Consul answers.
 	foreign atomic.Pointer[map[string][]string]
 
 	mu sync.Mutex // protects registered
-	// registered caches the service instances of the Consul node e.node, by ID. Other clusters may register their
-	// instances under the same node name. The map is nil until Consul answers, and after a failed read.
+	// registered caches the service instances on our Consul node, by ID. It includes the instances of other clusters
+	// that use the same node name. It is nil until Consul answers, and after a failed read.
 	registered map[string]*api.AgentService
 	// held lists the Services whose removal from Consul is delayed, because Kubernetes may have lost data. The exporter
 	// logs a message only when this list changes.
