@@ -24,8 +24,7 @@ func deleteMasqueraded(r Rules) (uint, error) {
 type masqueraded struct{ r Rules }
 
 func (m masqueraded) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {
-	// dst is the source address of the replies. Do not use f.Forward.DstIP, because it can be the address of a
-	// Kubernetes Service (before DNAT).
+	// Replies come from the real destination. f.Forward.DstIP may be only the address of a Kubernetes Service.
 	src, dst := address(f.Forward.SrcIP), address(f.Reverse.SrcIP)
 	if address(f.Reverse.DstIP) == src || dst == src {
 		return false

@@ -80,13 +80,12 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 			fmt.Sprintf(`iifname != { %s, %q, "lo" } ip saddr %s drop`, r.device(), r.Bridge, braces(r.overlay())))
 	}
 	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw", arriving...)
-	// The chain "tunnel" checks packets that are addressed to this machine. But a pod could send forged tunnel packets
-	// to a Kubernetes Service, a broadcast address or another machine. The chain "indirect" drops those packets.
+	// This chain stops pods from forging tunnel packets. It gets the packets that bypass the chain "tunnel", for
+	// example broadcasts.
 	chain("indirect",
 		// Drop packets that reach the tunnel's UDP port through a Kubernetes Service (DNAT).
 		"ct status dnat drop",
-		// Drop packets to the tunnel's UDP port unless the sender is a peer.
-		// The rule must run before masquerading, which gives a pod's packets this machine's address.
+		// Only peers may send to the tunnel's UDP port. Check this before masquerading hides the real sender.
 		"ip saddr != @"+peerSet+" drop")
 	hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
 	hook("leaving", knftables.FilterType, knftables.OutputHook, "raw",
