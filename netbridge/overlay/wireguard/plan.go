@@ -16,9 +16,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 )
 
-// firstKeepalive is the keepalive interval for a peer until its first handshake. We use the keepalive for its side
-// effect: WireGuard starts a handshake as soon as a keepalive is turned on. A recreated device has lost its sessions,
-// and needs these handshakes to reconnect quickly.
+// firstKeepalive is the keepalive interval for a peer until its first handshake. Setting a keepalive makes WireGuard
+// start the handshake immediately. This shortens the outage after the device was recreated.
 const firstKeepalive = 25 * time.Second
 
 // peer is the current or the desired state of a peer.

@@ -81,7 +81,7 @@ func (b *Backend) Ensure(g overlay.Goal) (overlay.Changes, error) {
 	if err := routes.Configure(link, b.mtu, b.cfg.Host); err != nil {
 		return c, err
 	}
-	// c.Device becomes true if the key changes. A new key has the same effect as a new device: all sessions are lost.
+	// Report a new key as a new device, because both lose all sessions.
 	if c.Device, err = b.setKeyAndPort(client, dev); err != nil {
 		return c, err
 	}
