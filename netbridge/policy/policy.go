@@ -55,8 +55,8 @@ type Enforcer struct {
 	Nomad  *nomadapi.Client
 	Store  *ipam.Store
 	Bridge string
-	// Changed triggers a reconcile. Send to it when any program has changed nftables rules. The string is ignored. The
-	// channel must have a buffer of size 1.
+	// Changed triggers a reconcile. Send any string when any program has changed nftables rules. The channel must have
+	// a buffer of size 1.
 	Changed chan string
 	// Report gets the result of each reconcile: nil if policies are enforced.
 	Report func(error)
@@ -189,7 +189,7 @@ func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
 		allocations.Insert(entry.Owner.Container)
 		// Keep the current [policyrules.Mode] in two cases:
 		//   - The job is not known yet.
-		//   - The job is a pod, and the informers have not synced yet.
+		//   - The job belongs to a pod, and the informers have not synced yet.
 		job, mode := e.jobOf(ctx, entry.Owner.Container), have[entry.Address]
 		if match := podJob.FindStringSubmatch(job); match != nil && synced {
 			mode = e.modeOf(match[1], entry.Address)
