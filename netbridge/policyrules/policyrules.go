@@ -20,8 +20,7 @@ import (
 const (
 	// Table is the name of netbridge's nftables table for NetworkPolicies (family ip).
 	Table = "netbridge-policies"
-	// EngineTable is the name of an unused table (family inet). The library kube-network-policies always creates this
-	// table, but netbridge uses [Table] instead.
+	// EngineTable is the table that the library kube-network-policies creates (family inet). Our rules are in [Table].
 	EngineTable = "netbridge-policy-engine"
 	// Queue is the number of the netfilter queue that carries packets to the policy engine.
 	Queue = 8473
