@@ -19,7 +19,7 @@ import (
 
 // States of a reservation in Consul. A node reserves address blocks and one overlay address.
 const (
-	// Active marks a block as reserved. To see whether an overlay address is reserved, test State != Released instead.
+	// Active means that the block is reserved. A reserved overlay address has an empty state instead.
 	Active = "active"
 	// Released means that the owner was removed. Any node can now reserve the block or the overlay address.
 	Released = "released"
