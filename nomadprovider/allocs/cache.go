@@ -201,8 +201,8 @@ func (c *Cache) Registered(uid types.UID, j Job) {
 func (c *Cache) deregistered(k jobKey, index uint64) {
 	c.mu.Lock()
 	e := c.entry(k)
-	// Nomad sends the same deregistration event for a stopped job and for a deleted job. Only for a stopped job, a job
-	// update arrives first. So if the cached job is older than the event, the job was deleted.
+	// The event can mean that the job was stopped or deleted. A stop also updates the job, and that update arrives
+	// first. If no such update has arrived, the job was deleted.
 	deleted := e != nil && e.Job.ModifyIndex < index
 	if deleted {
 		c.forget(k)
