@@ -31,8 +31,8 @@ const (
 	// renewAfter is the age at which the controller recreates a placeholder pod that is still pending. This avoids the
 	// alert KubePodNotReady, which kube-prometheus raises after 15 minutes.
 	renewAfter = 10 * time.Minute
-	// refusedLimit is how long the controller retries a refused eviction of a burst pod. The controller then pauses the
-	// workload's evictions for the same duration.
+	// refusedLimit is how long the controller retries a refused eviction of a burst pod. If all retries fail, the
+	// controller pauses the workload's evictions for the same duration.
 	refusedLimit = time.Minute
 	// unreadyLimit is how long the controller waits for a workload to become ready before an eviction. After that, the
 	// controller gives up the eviction and deletes the placeholder pod to free the capacity.
@@ -47,16 +47,14 @@ const (
 	maxPause = 24 * time.Hour
 )
 
-// moveState is the eviction history of a workload. The history is lost when nomad-kubelet restarts. A restart therefore
-// causes at most one needless eviction.
+// moveState is the eviction history of a workload. It is only in memory, because losing it is harmless: the workload
+// may get one needless eviction.
 type moveState struct {
 	// evicted is the last evicted pod. The informer's cache may not show the eviction yet.
 	evicted types.UID
-	// newest is a copy of workload.newest from the last eviction. A burst pod created after that time shows that the
-	// workload needed Nomad again.
+	// newest is the creation time of the newest burst pod that existed at the last eviction.
 	newest time.Time
-	// flapUntil ends the observation period after an eviction. If the workload bursts again during that period, the
-	// controller pauses the workload's evictions.
+	// flapUntil is the end of the flapWindow after the last eviction.
 	flapUntil   time.Time
 	pause       time.Duration
 	pausedUntil time.Time
@@ -163,8 +161,7 @@ func (c *controller) reconcileWorkload(ctx context.Context, id string) error {
 	return c.move(ctx, w, state)
 }
 
-// flapped reports whether the workload got a new burst pod soon after a pod was moved off Nomad. If so, it pauses the
-// workload's evictions.
+// flapped reports whether the workload has burst again soon after an eviction. If so, flapped pauses further evictions.
 func (s *moveState) flapped(newest, now time.Time) bool {
 	if !newest.After(s.newest) || now.After(s.flapUntil) {
 		return false
@@ -180,8 +177,8 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 	if slices.ContainsFunc(w.movable, func(p *corev1.Pod) bool { return p.UID == state.evicted }) {
 		return nil // the watch event of the eviction requeues the workload
 	}
-	// Do not evict the pod if its replacement might have nowhere to run. Spread or anti-affinity rules can keep the
-	// replacement off the regular nodes. If a burst check fails, the replacement cannot go to Nomad either.
+	// Do not evict the pod if its replacement might have nowhere to run. That needs two conditions: the pod may no
+	// longer burst, and its spread or anti-affinity rules may keep it off the regular nodes.
 	n := c.node(pod.Spec.NodeName)
 	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
 		c.blocked(w, state, refusedLimit)
@@ -237,8 +234,8 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		// Normally, all replicas must exist before an eviction. A pending pod is an exception, because the StatefulSet
-		// does not create the missing replicas while that pod is pending.
+		// Wait until all replicas exist. But do not wait if the pod to evict is pending: a pending pod blocks the
+		// creation of the remaining replicas.
 		replicas := int(*set.Spec.Replicas)
 		return replicas > 1 && (replicas == w.size() || pending(pod)), nil
 	}

@@ -83,8 +83,8 @@ func (c *controller) claim(ctx context.Context, namespace, name string) (claim t
 	default:
 		return claim, errors.New("the claim is not bound")
 	}
-	// Nomad can mount only volumes of these two drivers. We must check the driver ourselves, because kube-scheduler can
-	// choose a virtual node for any driver (pkg/scheduler/framework/plugins/volumebinding/binder.go, unbound claims).
+	// Nomad can mount only volumes of these two drivers. kube-scheduler does not check the driver of an unbound claim
+	// (pkg/scheduler/framework/plugins/volumebinding/binder.go).
 	if driver != translate.CSIDriverHostVolume && driver != translate.CSIDriverNomad {
 		return claim, errForeignClaim
 	}
