@@ -89,8 +89,8 @@ func (p *provisioner) ShouldProvision(ctx context.Context, claim *corev1.Persist
 		return true
 	}
 	node, err := p.Kube.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
-	// Accept a claim for a regular node on purpose, so that the user gets an error event. The Provision method reports
-	// that error, because our volumes do not work on regular nodes.
+	// Our volumes do not work on regular nodes. Accept such a claim anyway, so that Provision can report an error
+	// event.
 	return err == nil && node.Labels[labelProvidedBy] == ""
 }
 
