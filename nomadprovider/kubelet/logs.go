@@ -94,8 +94,8 @@ func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o co
 	}
 	log, err := s.o.Agents.Log(r.Context(), t.client, agentapi.LogRequest{
 		Name: runtimespec.LogName(t.pod.Namespace, t.pod.Name, string(t.pod.UID), t.container),
-		// While a container waits for a restart, --previous means the run that has just ended, as on a kubelet. The
-		// agent still has that run as the current log, so set Previous to false.
+		// If the container waits for a restart, --previous must show the log of its last run, as on a kubelet. For the
+		// agent, that is still the current log.
 		Previous: o.Previous && (t.status == nil || t.status.State.Waiting == nil),
 		Options:  o,
 	})
