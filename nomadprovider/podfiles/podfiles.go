@@ -34,8 +34,8 @@ func Prepare() error {
 	return nil
 }
 
-// Owner is the name of a symbolic link in [Dir]. The link points to the Nomad allocation that owns the volumes:
-// ALLOC_DIR/ALLOCATION. When Nomad has removed the link's target, the agent deletes the volumes.
+// Owner is the name of a symbolic link in [Dir]. The link points to Nomad's directory for the allocation. When that
+// target disappears, the agent deletes the volumes.
 const Owner = ".allocation"
 
 // Dir returns the directory of an allocation's volumes. It exists only after the agent has written all the volumes.
