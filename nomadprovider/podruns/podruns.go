@@ -54,9 +54,8 @@ type Run struct {
 	Next time.Time `json:"next,omitzero"`
 	// WaitingID is the Docker ID of a container that waits for the agent's permission to start, or empty.
 	WaitingID string `json:"waits,omitempty"`
-	// Sleeper is empty unless a sleeper runs instead of the real program. The value is:
-	//   - for a container, the Docker ID
-	//   - for a VM, an opaque ID of the qemu process that waits to start the guest
+	// Sleeper is the Docker ID of the running sleeper, or empty if there is none. A VM that waits to boot also sets
+	// this field, to an ID of its qemu process.
 	Sleeper string `json:"standIn,omitempty"`
 }
 
