@@ -17,8 +17,8 @@ const (
 	// maxWait is how long the runtime may delay "runc create". Keep it short: the delay also blocks other work in
 	// Docker, such as removing images.
 	maxWait = 5 * time.Second
-	// restartTime is how long Nomad needs to restart a container, plus a margin. The sleeper process exits at the end
-	// of the restart back-off minus restartTime, so that the real program starts on time.
+	// restartTime is how long Nomad needs to restart a container, plus a margin. The sleeper exits this long before the
+	// back-off ends, so that the real program starts on time.
 	restartTime = 1500 * time.Millisecond
 )
 
