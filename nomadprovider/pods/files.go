@@ -42,8 +42,7 @@ type diskImage struct {
 
 const (
 	reasonFailedMount = "FailedMount"
-	// filesRetry is the delay after a failed attempt to send a pod's files to the agent.
-	// [Controller.sendDeadline] uses the same delay for its retries.
+	// filesRetry is the delay between attempts to send a pod's files or its deadline to the agent.
 	filesRetry = 2 * time.Second
 )
 

@@ -49,10 +49,10 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 	return entry, known
 }
 
-// beforeFirstReport returns a copy of a new allocation, with "pending" task states and the IP address from the agent.
-// With the copy, the pod can become Running before the Nomad client's first report, which can take a second.
+// beforeFirstReport speeds up the pod's status. Nomad can take a second to report the task states and the IP address of a
+// new allocation. This function returns a copy of the allocation with initial task states and the agent's address.
 func (c *Controller) beforeFirstReport(pod *corev1.Pod, a *api.Allocation) *api.Allocation {
-	// Skip a pod with init containers: its status must show how they exited, and the controller gets exits from Nomad.
+	// Skip a pod with init containers. Its status needs their exit codes, and Nomad has not reported these yet.
 	if len(a.TaskStates) > 0 || a.ClientStatus != api.AllocClientStatusPending || len(pod.Spec.InitContainers) > 0 {
 		return a
 	}

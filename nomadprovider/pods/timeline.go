@@ -89,7 +89,7 @@ func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
 	pullBegan := t.at[podPlaced]
 	c.withState(p.pod.UID, func(s *podState) {
 		if s.registeredAt.After(pullBegan) {
-			// The controller has replaced the pod's job, for example after a failed pull. The new job pulled again.
+			// The controller has replaced the pod's job, for example after a failed pull. Measure from the new job.
 			pullBegan = s.registeredAt
 		}
 	})
