@@ -44,10 +44,10 @@ func NewWriter(objects *Objects, c clock.Clock) *Writer {
 type Mode int
 
 const (
-	// Fresh is the mode for a new job. Sync returns an error if a required key is missing.
+	// Fresh is the mode for a new job. Sync returns an error if a required key of a ConfigMap or Secret is missing.
 	Fresh Mode = iota
-	// Complete is the mode for an existing job if all required ConfigMaps, Secrets and keys exist. If an optional key
-	// was deleted, Sync removes its value from the job's Nomad Variable.
+	// Complete is the normal mode for an existing job: no required ConfigMap, Secret or key is missing. If an optional
+	// key was deleted, Sync removes its value from the job's Nomad Variable.
 	Complete
 	// Partial is the mode for an existing job after a required object or key was deleted. It keeps the last known
 	// values of deleted ConfigMaps and Secrets, as a kubelet does.
@@ -108,8 +108,8 @@ func (w *Writer) values(ctx context.Context, pod *corev1.Pod, items []translate.
 	out := api.VariableItems{}
 	for _, it := range items {
 		data, ok := current[it.Key]
-		// If a required key was deleted, keep its previous value. In Partial mode, also keep all values of a deleted
-		// ConfigMap or Secret. envFrom needs the second rule, because its keys always have Optional set to true.
+		// Keep the previous value of a deleted key, unless the key is optional. Keys from envFrom are always marked
+		// optional, so also check whether their whole ConfigMap or Secret is missing.
 		if !ok && (!it.Optional || mode == Partial && w.missing(pod, it)) {
 			data, ok = previous[it.Key]
 		}
