@@ -100,14 +100,13 @@ type hostRecord struct {
 // stale reports whether a value is too old to report.
 func stale(read, now time.Time) bool { return read.IsZero() || now.Sub(read) > Keep }
 
-// part records how much CPU time one container or machine has added to a [total], in nanoseconds.
+// A part is the CPU time that one container or Nomad client has added to a [total], in nanoseconds.
 type part struct{ counted uint64 }
 
 // total is the sum of several CPU counters. It never decreases, even if one of the counters disappears.
 type total struct{ nanoseconds uint64 }
 
-// add increases the total by the CPU time that a container or machine has used after the previous call.
-// `current` is the CPU counter of that container or machine, in nanoseconds. p stores the counter's previous value.
+// add updates the total with a new reading of one CPU counter, in nanoseconds. p remembers the previous reading.
 func (t *total) add(p *part, current uint64) {
 	t.nanoseconds += current - p.counted
 	p.counted = current
