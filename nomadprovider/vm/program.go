@@ -77,9 +77,9 @@ func envQuote(s string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, "`", "\\`", `$`, `\$`).Replace(s) + `"`
 }
 
-// environ returns the environment for `kubectl exec` and other guest commands. It reads the tar archive that holds the
-// pod's files. If the pod has no variables, the result is nil, and commands inherit the environment of qemu's guest
-// agent.
+// environ returns the environment for `kubectl exec` and other guest commands. The variables are in a file inside the
+// given tar archive. If the pod has no variables, the result is nil, and commands inherit the environment of qemu's
+// guest agent.
 func environ(archivePath string) ([]string, error) {
 	f, err := os.Open(archivePath)
 	if errors.Is(err, fs.ErrNotExist) {

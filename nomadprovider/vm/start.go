@@ -131,8 +131,8 @@ func (v *VM) recordExit(run *podruns.Run) error {
 	}
 	message, err := podruns.Message(v.path(vmspec.Exit), false)
 	run.End(message, time.Now())
-	// Record 0 if `message` reports that the VM's command succeeded, or 1 if it reports a failure. If it reports
-	// neither, record no code. ParseVMExit needs qemu's exit code, which the agent cannot see, so call it with 0 and 1.
+	// Record whether the VM's command succeeded (0) or failed (1). ParseVMExit returns a result only for the code that
+	// matches the message, so try both.
 	for _, code := range []int32{0, 1} {
 		if ended, _ := translate.ParseVMExit(code, message); ended != nil {
 			run.Last().Code = &code

@@ -170,8 +170,8 @@ func (v *VM) watch(ctx context.Context) error {
 	}()
 	var own fs.FileInfo // identifies the socket that watch has created
 	for {
-		// Nomad sends shutdown requests to this path, but qemu can lose them. So the agent listens there instead of
-		// qemu. Each new qemu process creates the socket again, and the agent must then replace the socket again.
+		// Nomad sends shutdown requests to qemu's socket at this path, but qemu can lose them. So the agent replaces
+		// the socket with its own. The agent must repeat this after each start of qemu.
 		if file, err := os.Lstat(path); err == nil && (own == nil || !os.SameFile(file, own)) {
 			if button != nil {
 				_ = button.Close()
