@@ -65,7 +65,7 @@ func (c *Cache) ensureSpace(ctx context.Context, need int64) error {
 			return err
 		}
 	}
-	// No more images can be deleted. The disk may exceed highThreshold, as long as the new file fits.
+	// No more images can be deleted. Accept a disk usage above highThreshold, as long as the new file fits.
 	if need > u.free {
 		return fmt.Errorf("the image needs %s, but the client has %s left on the disk that holds Nomad's allocations, "+
 			"and no image to evict", mib(need), mib(u.free))
