@@ -107,7 +107,7 @@ func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) e
 			all(from(tapName), arp(arpSender, ne, address), arp(arpSender, ne, none), drop()),
 			all(from(tapName), ip(ipSource, ne, address), ip(ipSource, ne, none), drop()),
 			// The agent on the client connects to the guest from a link-local address. The guest has no route to that
-			// address, so it sends its replies to the default gateway. Redirect the replies to reach the agent.
+			// address, so it sends its replies to the default gateway. Redirect these replies to the agent.
 			all(from(tapName), ip(ipDest, eq, self), toSelf(bridge)),
 		}},
 		{"input", nftables.ChainHookInput, nftables.ChainPriorityFilter, nftables.ChainPolicyAccept,
