@@ -162,8 +162,8 @@ func (b *builder) restart(c *container) {
 	c.runtimeSpec.Rule, c.runtimeSpec.Lifecycle = b.rule(c), b.forAgent(c)
 	never := len(c.RestartPolicyRules) == 0 && !RestartsAfter(b.pod, c.Container, c.init, 1)
 	if never && len(b.pod.Spec.InitContainers) == 0 && len(b.pod.Spec.Containers) == 1 {
-		// Turn off Nomad's restarts. With restarts off, one failed task makes Nomad stop the whole pod. That is
-		// harmless, because this pod has a single task.
+		// The pod's only container must not restart, so turn off Nomad's restarts. This works only for a single task,
+		// because Nomad stops all tasks when one has failed.
 		c.task.RestartPolicy = &api.RestartPolicy{Attempts: new(0), Mode: new(api.RestartPolicyModeFail)}
 		c.runtimeSpec.Once = true
 		return

@@ -13,9 +13,8 @@ import (
 const (
 	// vmRootDisk is the path of the VM's root disk.
 	vmRootDisk = "local/root.qcow2"
-	// vmUnusedDisk is an empty disk for image_path, a required option of Nomad's qemu driver. Nomad chooses the drive
-	// ID of this disk, and the ID varies by Nomad version. The root disk needs a known drive ID, so vmDisks attaches
-	// the root disk separately.
+	// vmUnusedDisk is a dummy disk for image_path, a required option of Nomad's qemu driver. We cannot pass the root
+	// disk there, because the drive ID would then depend on the Nomad version.
 	vmUnusedDisk = "local/unused.qcow2"
 	// vmNoImage is the image name for an empty disk.
 	vmNoImage = "scratch"

@@ -138,7 +138,7 @@ func (b *builder) hostPath(v *volume, field string, h *corev1.HostPathVolumeSour
 	v.source = clean
 	if b.runtime.Driver == DriverDocker {
 		// A pod could create a symbolic link that leads out of the allowed directory. The runtime blocks such links in
-		// a subPath. So mount the host path /data/a/b as the allowed directory /data with the subPath a/b.
+		// a subPath. So split the host path: /data/a/b becomes the allowed directory /data and the subPath a/b.
 		v.source = path.Clean(allowed[at])
 		v.subdir = strings.TrimPrefix(strings.TrimPrefix(clean, v.source), "/")
 	}
