@@ -84,8 +84,8 @@ type Container struct {
 
 // Rule defines when a container of a pod may start. A restart must also wait for the back-off.
 type Rule struct {
-	// After lists the tasks that this container waits for before its first start. Each listed task must meet its own
-	// [Rule.Done] condition, such as "has started".
+	// After lists the containers that this container waits for, by task name. It waits until each of them is
+	// [Rule.Done].
 	After []string `json:"after,omitempty"`
 	// Done is the condition that this container must meet before the next containers start.
 	Done Done `json:"done,omitempty"`
