@@ -88,12 +88,8 @@ func (i *importer) findAll(p *importPass, ns *corev1.Namespace, explicitNames []
 		}
 		return
 	}
-	covered := func(name string) bool {
-		_, inConsul := names[name]
-		return inConsul && name != "consul" && !exported[name]
-	}
 	for name := range names {
-		if !covered(name) || slices.Contains(explicitNames, name) {
+		if name == "consul" || exported[name] || slices.Contains(explicitNames, name) {
 			continue
 		}
 		if err := validateServiceName(name); err != nil {
@@ -103,7 +99,11 @@ func (i *importer) findAll(p *importPass, ns *corev1.Namespace, explicitNames []
 		p.want(wantedService{ns: ns, name: name, existing: services[name]})
 	}
 	for name, svc := range services {
-		if isCreated(svc) && !slices.Contains(explicitNames, name) && !covered(name) {
+		switch _, inConsul := names[name]; {
+		case !isCreated(svc) || slices.Contains(explicitNames, name):
+		case name == "consul":
+			p.unwanted = append(p.unwanted, svc) // not obsolete: that would delete the name in all namespaces
+		case !inConsul || exported[name]:
 			p.want(wantedService{ns: ns, name: name, existing: svc, obsolete: true})
 		}
 	}
