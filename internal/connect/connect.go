@@ -118,8 +118,8 @@ func newNomad(n config.Nomad, reload bool) (*api.Client, error) {
 	return client, nil
 }
 
-// ignoreEmpty sets each path to "" if its file is empty. An empty file means that TLS is off: our Secrets and Nomad
-// templates create the TLS files even without TLS.
+// ignoreEmpty sets each path to "" if its file is empty. Our Secrets and Nomad templates always create the TLS files,
+// and leave the unused files empty.
 func ignoreEmpty(paths ...*string) {
 	for _, path := range paths {
 		if info, err := os.Stat(*path); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
