@@ -180,8 +180,7 @@ func (c *Cluster) startDocker(ctx context.Context) error {
 	if exists(filepath.Join(c.nomadDir(), "client")) {
 		return nil
 	}
-	// Nomad has not started yet, so all containers are left over from an earlier cluster that was killed. They still
-	// exist because Docker keeps its data in the cache directory.
+	// Nomad has never run in this cluster, so all containers are left over from an earlier cluster that was killed.
 	return c.removeContainers(ctx)
 }
 
