@@ -21,8 +21,8 @@ const (
 	// claimInterval is how often the agent checks that its addresses are still reserved for it in Consul. Another
 	// node may have overwritten the reservation.
 	claimInterval = time.Minute
-	// retryInterval is the delay before the netbridge agent retries a failed call to Consul, Nomad or Kubernetes. It is
-	// also the minimum time between two attempts to reserve addresses.
+	// retryInterval is the minimum time between two attempts to reserve addresses. It is also the delay after a failed
+	// read of this node from Nomad or Kubernetes.
 	retryInterval = 2 * time.Second
 	// republishDelay is how long the netbridge agent waits before it recreates its deleted node record. The delay gives
 	// peers time to see the deletion. Peers accept a node's new WireGuard key only after they have seen the deletion.
