@@ -59,7 +59,8 @@ type importPass struct {
 	problems *problems
 	// imports are all Services that get their endpoints from Consul, including Services that the controller created.
 	imports []serviceImport
-	// wanted are the Services that must exist because of [AnnotationImport] on a Namespace. Some may not exist yet.
+	// wanted lists the Services that Namespaces import with [AnnotationImport]. Some may not exist yet, and some may be
+	// obsolete.
 	wanted []wantedService
 	// unwanted are the Kubernetes Services to delete. The controller created them, but their Namespace's annotation no
 	// longer lists them.

@@ -15,7 +15,7 @@ import (
 // defaultPort is the port of a generated Kubernetes Service if the Consul service has no port, or several ports.
 const defaultPort = 80
 
-// wantedService is a Service that must exist because its Namespace has [AnnotationImport].
+// wantedService is a Service that its Namespace imports with [AnnotationImport], now or in the past.
 type wantedService struct {
 	ns   *corev1.Namespace
 	name string
