@@ -80,8 +80,8 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 			fmt.Sprintf(`iifname != { %s, %q, "lo" } ip saddr %s drop`, r.device(), r.Bridge, braces(r.overlay())))
 	}
 	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw", arriving...)
-	// This chain stops pods from forging tunnel packets. It gets the packets that bypass the chain "tunnel", for
-	// example broadcasts.
+	// This chain drops forged tunnel packets that the chain "tunnel" misses, such as a pod's broadcasts. Valid packets
+	// from peers go through this chain, too.
 	chain("indirect",
 		// Drop packets that reach the tunnel's UDP port through a Kubernetes Service (DNAT).
 		"ct status dnat drop",
