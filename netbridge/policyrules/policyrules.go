@@ -20,7 +20,8 @@ import (
 const (
 	// Table is the name of netbridge's nftables table for NetworkPolicies (family ip).
 	Table = "netbridge-policies"
-	// EngineTable is the table that the library kube-network-policies creates (family inet). Our rules are in [Table].
+	// EngineTable is the table that the library kube-network-policies creates (family inet). It must match no packets,
+	// so we give the library a node name that does not exist. Our rules are in [Table].
 	EngineTable = "netbridge-policy-engine"
 	// Queue is the number of the netfilter queue that carries packets to the policy engine.
 	Queue = 8473
