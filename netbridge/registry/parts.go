@@ -12,8 +12,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// Parts is the number of parts when a [Watcher] splits the list of nodes. There is one part for each possible first
-// character of a node's UUID (0-9, a-f).
+// Parts is the number of parts for each kind of node, if a [Watcher] splits the list. The first character of a node's
+// UUID (0-9, a-f) selects the part.
 const Parts = 16
 
 const hexDigits = "0123456789abcdef"
