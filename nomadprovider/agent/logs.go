@@ -37,7 +37,7 @@ func (a *Agent) serveLog(w http.ResponseWriter, r *http.Request) {
 	}
 	path, container, err := a.Logs.Find(want.Name, want.Previous)
 	if m := a.vmByLog(want.Name); m != nil && !want.Previous {
-		container = want.Name // containers.ContainerStatus finds a VM by the name of its log
+		container = want.Name // logRuntime.ContainerStatus finds a VM by the name of its log
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
