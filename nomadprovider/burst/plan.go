@@ -83,7 +83,7 @@ func (c *controller) claim(ctx context.Context, namespace, name string) (claim t
 	default:
 		return claim, errors.New("the claim is not bound")
 	}
-	// Nomad can mount only volumes of these two drivers. kube-scheduler does not check the driver of an unbound claim
+	// Nomad can mount only volumes of these two drivers. kube-scheduler accepts some unbound claims of other drivers
 	// (pkg/scheduler/framework/plugins/volumebinding/binder.go).
 	if driver != translate.CSIDriverHostVolume && driver != translate.CSIDriverNomad {
 		return claim, errForeignClaim
