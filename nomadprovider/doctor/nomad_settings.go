@@ -225,8 +225,8 @@ var serverSettings = []setting{
 	connectionLimit,
 }
 
-// server checks the settings of the Nomad server at the configured address. It skips the other servers, because doctor
-// might have no direct access to them (for example, behind a load balancer).
+// server checks the settings of the Nomad process at the configured address, which is usually a server. It skips the
+// other servers, because doctor might have no direct access to them (for example, behind a load balancer).
 func (d *Doctor) server(ctx context.Context, r *report.Report) {
 	q, stop := query(ctx, "")
 	defer stop()
