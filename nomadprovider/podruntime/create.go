@@ -232,9 +232,9 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 
 // cloneShared keeps volumes with mountPropagation Bidirectional working after [unshareMounts]. Use this order:
 //
-// 1. Call cloneShared. It makes a detached copy of the mount of each Bidirectional volume (see open_tree(2)). 2. Call
-// unshareMounts. It stops mount propagation to the host, but does not affect the copies. 3. Call attachAll. It mounts
-// each copy, and stores the mount point in mounts[i].Source.
+//  1. Call cloneShared. It makes a detached copy of the mount of each Bidirectional volume (see open_tree(2)).
+//  2. Call unshareMounts. It stops mount propagation to the host, but does not affect the copies.
+//  3. Call attachAll. It mounts each copy, and stores the mount point in mounts[i].Source.
 func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
 	trees := map[int]int{}
 	for i, m := range mounts {
