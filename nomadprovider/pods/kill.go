@@ -29,8 +29,8 @@ func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.T
 		}
 		return c.killAt(ctx, p.driver, p.alloc, deadline)
 	}
-	// The pod has preStop hooks or several sidecars, so the agent must stop the containers in order. After they have
-	// exited, a later reconcile pass stops the job.
+	// The agent must stop the containers; see endedByAgent. After they have exited, a later reconcile pass stops the
+	// job.
 	var requested time.Time
 	if c.withState(p.pod.UID, func(s *podState) { requested = s.stopBy }); !requested.Equal(deadline) {
 		if err := c.Agents.Stop(ctx, p.agentPod(), deadline); err != nil {
