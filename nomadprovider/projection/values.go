@@ -46,8 +46,8 @@ type Mode int
 const (
 	// Fresh is the mode for a new job. Sync returns an error if a required key of a ConfigMap or Secret is missing.
 	Fresh Mode = iota
-	// Complete is the normal mode for an existing job: no required ConfigMap, Secret or key is missing. If an optional
-	// key was deleted, Sync removes its value from the job's Nomad Variable.
+	// Complete is the normal mode for an existing job: no required ConfigMap, Secret or key is missing. Deleted
+	// optional keys are not kept when Sync writes the Variable.
 	Complete
 	// Partial is the mode for an existing job after a required object or key was deleted. It keeps the last known
 	// values of deleted ConfigMaps and Secrets, as a kubelet does.
