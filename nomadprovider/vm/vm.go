@@ -170,8 +170,8 @@ func (v *VM) watch(ctx context.Context) error {
 	}()
 	var own fs.FileInfo // identifies the socket that watch has created
 	for {
-		// Nomad sends shutdown requests to qemu's socket at this path, but qemu can lose them. So the agent replaces
-		// the socket with its own. The agent must repeat this after each start of qemu.
+		// qemu creates this socket each time it starts. Wait for that before replacing the socket, or qemu would
+		// overwrite ours.
 		if file, err := os.Lstat(path); err == nil && (own == nil || !os.SameFile(file, own)) {
 			if button != nil {
 				_ = button.Close()
