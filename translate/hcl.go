@@ -102,7 +102,7 @@ func (w *hclWriter) block(body *hclwrite.Body, name string, f reflect.Value) {
 	case f.Kind() == reflect.Pointer:
 		w.block(body, name, f.Elem())
 	case f.Kind() == reflect.Struct:
-		// HCL has no reserved_ports block. A reserved port is written as `port "http" { static = 80 }`.
+		// Write a reserved port in the usual form: `port "http" { static = 80 }`.
 		if name == "reserved_ports" {
 			name = "port"
 		}
