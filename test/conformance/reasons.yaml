@@ -18,3 +18,15 @@
   proof: >-
     Nomad's scheduler gives a port of an address out once, whatever the protocol (NetworkIndex.UsedPorts is a bitmap of ports for
     each address, nomad/structs/network.go), and maps it for both.
+
+- specs: '\[sig-node\] ImageVolume should succeed with pod and pull policy of Always'
+  node: virtual
+  kind: open
+  reason: nomad-kubelet rejects pods with image volumes.
+  wayOut: The agent pulls the image and unpacks it. The runtime mounts the files read-only.
+
+- specs: '\[sig-node\] ImageVolume should succeed with pod and pull policy of Always'
+  node: kubelet
+  kind: machine
+  failure: Timed out
+  reason: The spec always pulls its image, and the test machine cannot reach the image's registry.
