@@ -25,7 +25,7 @@ func (b *builder) domainName() string {
 // setHosts gives the container the same /etc/hosts as a kubelet would (pkg/kubelet/kubelet_pods.go,
 // managedHostsFileContent).
 func (b *builder) setHosts(c *container) {
-	if b.runtime.Driver != DriverDocker || !b.ownAddress() {
+	if !b.ownAddress() {
 		// We do not write /etc/hosts for this pod. Just pass the host aliases to the driver.
 		if hosts := hostAliases(b.pod); len(hosts) > 0 {
 			c.config["extra_hosts"] = hosts

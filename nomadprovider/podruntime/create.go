@@ -179,13 +179,9 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 		return nil, err
 	}
 	var all []mount
-	task := ""
 	for _, m := range docker {
 		switch {
 		case slices.Contains(nomadMounts, m.Destination):
-			if m.Destination == "/local" {
-				task = filepath.Dir(m.Source)
-			}
 			continue
 		case m.Destination == devShm && pod.ipc:
 			at := filepath.Join(c.bundle, "shm")
@@ -204,7 +200,7 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 		}
 		all = append(all, bind(hosts, "/etc/hosts", false))
 	}
-	if all, err = message(all, want.Message, task); err != nil {
+	if all, err = message(all, want.Message, taskDir(docker)); err != nil {
 		return nil, fmt.Errorf("create the file for the termination message: %w", err)
 	}
 	if all, err = c.volumes(all, want, pod, allocation); err != nil {

@@ -67,7 +67,7 @@ type Gatherer struct {
 	mu   sync.Mutex
 	last *snapshot
 	// The following fields remember the CPU counters of the previous reading.
-	runs  map[run]*record
+	runs  map[run]*runRecord
 	pods  map[types.UID]*total
 	hosts map[string]*hostRecord // by client
 	node  total
@@ -81,21 +81,18 @@ type run struct {
 
 func (c Container) run() run { return run{c.AllocID, c.Name, c.StartedAt.UnixNano()} }
 
-// record holds the last known resource usage of a running container.
-type record struct {
+// record holds the last known resource usage of a running container or of a Nomad client.
+type record[T any] struct {
 	meter meter
-	last  agentapi.Usage
+	last  T
 	read  time.Time // the time of the last reading, by the clock of this process
 	part  part
 }
 
-// hostRecord holds the last known resource usage of a Nomad client's machine.
-type hostRecord struct {
-	meter meter
-	last  agentapi.Machine
-	read  time.Time
-	part  part
-}
+type (
+	runRecord  = record[agentapi.Usage]
+	hostRecord = record[agentapi.Machine]
+)
 
 // stale reports whether a value is too old to report.
 func stale(read, now time.Time) bool { return read.IsZero() || now.Sub(read) > Keep }
@@ -115,7 +112,8 @@ func (t *total) add(p *part, current uint64) {
 // New returns a Gatherer. It makes no calls until the first request.
 func New(o Options) *Gatherer {
 	return &Gatherer{
-		o: o, started: o.Clock.Now(), runs: map[run]*record{}, pods: map[types.UID]*total{}, hosts: map[string]*hostRecord{},
+		o: o, started: o.Clock.Now(),
+		runs: map[run]*runRecord{}, pods: map[types.UID]*total{}, hosts: map[string]*hostRecord{},
 	}
 }
 
@@ -179,7 +177,7 @@ func (g *Gatherer) get(ctx context.Context) *snapshot {
 func (g *Gatherer) update(pods []Pod, clients []Client, r *readings) *snapshot {
 	now := g.o.Clock.Now()
 	s := &snapshot{at: now, err: errors.Join(r.errs...), node: g.updateHosts(now, clients, r)}
-	runs, totals := make(map[run]*record, len(g.runs)), make(map[types.UID]*total, len(pods))
+	runs, totals := make(map[run]*runRecord, len(g.runs)), make(map[types.UID]*total, len(pods))
 	for _, p := range pods {
 		t := g.pods[p.Object.UID]
 		if t == nil {
@@ -190,7 +188,7 @@ func (g *Gatherer) update(pods []Pod, clients []Client, r *readings) *snapshot {
 		for _, c := range p.Containers {
 			rec := g.runs[c.run()]
 			if rec == nil {
-				rec = &record{}
+				rec = &runRecord{}
 			}
 			runs[c.run()] = rec
 			if u, ok := r.containers[c.run()]; ok {

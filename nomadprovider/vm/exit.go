@@ -116,8 +116,7 @@ func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 			return err
 		}
 	}
-	// Writing n to the isa-debug-exit device makes qemu exit with 2*n+1 (hw/misc/debugexit.c). So write n = code/2.
-	err = m.run("human-monitor-command", map[string]any{"command-line": fmt.Sprintf("o /b 0x501 %#x", code/2)}, nil)
+	err = m.run("human-monitor-command", map[string]any{"command-line": exitCommand(code)}, nil)
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
 		return nil // qemu has exited
 	}

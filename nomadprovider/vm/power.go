@@ -18,9 +18,8 @@ var prompt = []byte("(qemu) ")
 
 const (
 	powerButton = "system_powerdown"
-	// exitKilled is a monitor command that makes qemu exit with 137, like a killed process. The command writes 68
-	// (0x44) to the isa-debug-exit device, and qemu exits with 2*68+1.
-	exitKilled = "o /b 0x501 0x44"
+	// killedCode is the exit code of a killed process.
+	killedCode = 137
 )
 
 // PressPowerButton presses the VM's power button. It does not wait for the guest to shut down.
@@ -29,7 +28,13 @@ func PressPowerButton(ctx context.Context, socket string) error {
 }
 
 // Kill ends the VM at once. qemu exits with code 137, like a killed process.
-func Kill(ctx context.Context, socket string) error { return command(ctx, socket, exitKilled) }
+func Kill(ctx context.Context, socket string) error {
+	return command(ctx, socket, exitCommand(killedCode))
+}
+
+// exitCommand returns the monitor command that makes qemu exit with an odd code. Writing n to the isa-debug-exit device
+// makes qemu exit with 2*n+1 (hw/misc/debugexit.c).
+func exitCommand(code int) string { return fmt.Sprintf("o /b 0x501 %#x", code/2) }
 
 // command sends a command to qemu's monitor. It then waits for the next prompt or for qemu's exit, because qemu may
 // ignore the command if we disconnect early.
