@@ -117,8 +117,8 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 	return c.apply(ctx, "storage.yaml", storage)
 }
 
-// AllowNodes lets nomad-kubelet impersonate the virtual nodes in its configuration. The arguments name more nodes to
-// allow.
+// AllowNodes lets nomad-kubelet impersonate the virtual nodes in its configuration. It also allows the nodes in
+// `additional`.
 func (c *Cluster) AllowNodes(ctx context.Context, additional ...string) error {
 	var nodes []string
 	for _, n := range c.providerConfig().VirtualNodes {
