@@ -84,7 +84,7 @@ func (e *Election) Run(ctx context.Context, lead func(context.Context) error) er
 		var started atomic.Bool
 		elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
 			Lock: lock, Name: e.Config.Name, ReleaseOnCancel: true,
-			// client-go's defaults have about the same proportions.
+			// client-go's defaults are about the same fractions of the lease duration.
 			LeaseDuration: duration, RenewDeadline: duration * 2 / 3, RetryPeriod: duration / 8,
 			Callbacks: leaderelection.LeaderCallbacks{
 				OnStartedLeading: func(ctx context.Context) {
