@@ -38,7 +38,7 @@ type Status struct {
 	Refused map[fabric.ID]string `json:"refused,omitempty"`
 	// Fenced is the reason why this node has stopped assigning addresses to pods. It is normally empty.
 	Fenced string `json:"fenced,omitempty"`
-	// Problems are the errors of the reconcile steps, by step.
+	// Problems maps each failed reconcile step to its error.
 	Problems map[string]string `json:"problems,omitempty"`
 	// Drift describes the differences between the machine and the desired state.
 	Drift []string `json:"drift,omitempty"`
