@@ -54,7 +54,8 @@ type moveState struct {
 	evicted types.UID
 	// newest is the creation time of the newest burst pod that existed at the last eviction.
 	newest time.Time
-	// flapUntil is the end of the flapWindow after the last eviction.
+	// flapUntil is a time shortly after the last eviction. A new burst pod before this time shows that the eviction was
+	// useless.
 	flapUntil   time.Time
 	pause       time.Duration
 	pausedUntil time.Time
@@ -177,8 +178,8 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 	if slices.ContainsFunc(w.movable, func(p *corev1.Pod) bool { return p.UID == state.evicted }) {
 		return nil // the watch event of the eviction requeues the workload
 	}
-	// Do not evict the pod if its replacement might have nowhere to run. That needs two conditions: the pod may no
-	// longer burst, and its spread or anti-affinity rules may keep it off the regular nodes.
+	// Do not evict the pod if its replacement might have nowhere to run. This happens if bursting is no longer allowed,
+	// and spread or anti-affinity rules might also exclude the regular nodes.
 	n := c.node(pod.Spec.NodeName)
 	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
 		c.blocked(w, state, refusedLimit)
