@@ -7,7 +7,7 @@
 // While a container runs, RUN.log is a symbolic link to Docker's log file. Docker deletes that file together with the
 // container. To keep the log, [End] first replaces the symbolic link with a hard link.
 //
-// Hard links cannot cross file systems. So the log directory of a container pod is really in Docker's data-root, and
+// Hard links cannot cross file systems. So the directory for container logs is really in Docker's data-root, and
 // /var/log/pods/NAMESPACE_NAME_UID is a symbolic link to that directory.
 package podlogs
 
