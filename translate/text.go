@@ -8,7 +8,7 @@ import (
 )
 
 // A segment is a part of an environment value or of a command-line argument. At most one of its fields is set. The zero
-// value is the empty string.
+// value represents the empty string.
 type segment struct {
 	lit string
 	// item is an [Item.Key]. It refers to a value that is never written into the job, such as a Secret value.

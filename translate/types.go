@@ -170,7 +170,7 @@ type Inputs struct {
 
 // Claim is a PersistentVolumeClaim and its volume.
 type Claim struct {
-	// Pending is the reason why the claim cannot be used yet. It has the kubelet's wording.
+	// Pending is the reason why the claim cannot be used yet. The text is the same as on a kubelet.
 	Pending     string
 	AccessModes []corev1.PersistentVolumeAccessMode
 	// Volume is the spec of the bound volume, or nil if there is none.
