@@ -177,8 +177,8 @@ func (b *builder) vmValue(t text) Value {
 	return v
 }
 
-// vmExitOptions returns the extra qemu options for a VM whose pod spec has a command. They add a serial port, on which the
-// guest reports the exit code, and a control socket for the agent.
+// vmExitOptions returns the extra qemu options for a VM whose pod spec has a command. They add a serial port, on which
+// the guest reports the exit code, and a control socket for the agent.
 func vmExitOptions() []string {
 	return []string{
 		"-chardev", "socket,id=exit,path=" + vmspec.ExitPort + ",server=on,wait=off,logfile=" + vmspec.Exit,

@@ -49,8 +49,8 @@ func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ al
 	return entry, known
 }
 
-// beforeFirstReport speeds up the pod's status. Nomad can take a second to report the task states and the IP address of a
-// new allocation. This function returns a copy of the allocation with initial task states and the agent's address.
+// beforeFirstReport speeds up the pod's status. Nomad can take a second to report the task states and the IP address of
+// a new allocation. This function returns a copy of the allocation with initial task states and the agent's address.
 func (c *Controller) beforeFirstReport(pod *corev1.Pod, a *api.Allocation) *api.Allocation {
 	// Skip a pod with init containers. Its status needs their exit codes, and Nomad has not reported these yet.
 	if len(a.TaskStates) > 0 || a.ClientStatus != api.AllocClientStatusPending || len(pod.Spec.InitContainers) > 0 {
