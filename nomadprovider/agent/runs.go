@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 
@@ -18,12 +17,10 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/moby/moby/client"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
-	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // runs is the agent's view of all pod containers on this client. It gets container starts and exits from the record
@@ -236,78 +233,6 @@ func (r *runs) publish(change agentapi.Change) {
 		default:
 		}
 	}
-}
-
-// allowStarts finds the waiting containers of an allocation that may start now, and lets them start.
-func (r *runs) allowStarts(ctx context.Context, allocation string) {
-	r.mu.Lock()
-	type waiting struct{ id, sleeper string }
-	ready := map[string]waiting{}
-	for name, c := range r.containers {
-		if c.WaitingID != "" && podruns.Allocation(name) == allocation && r.mayStartLocked(c, allocation) {
-			ready[name] = waiting{c.WaitingID, c.Sleeper}
-			c.WaitingID = "" // do not allow this start again; the next read of the record overwrites the field
-		}
-	}
-	r.mu.Unlock()
-	for name, w := range ready {
-		if err := r.Dir.Allow(name, w.id); err != nil {
-			r.Log.Warn("allowing container start failed", "container", name, "error", err)
-		}
-		if w.sleeper != "" {
-			go r.stopSleeper(ctx, w.sleeper)
-		}
-	}
-}
-
-// stopSleeper stops a sleeper: the idle process that the runtime runs while a container waits to start.
-// Nomad sees the exit and starts the container again, this time with its real program. stopSleeper sends SIGTERM
-// repeatedly, because a process that has just started ignores the signal.
-func (r *runs) stopSleeper(ctx context.Context, id string) {
-	for {
-		if _, err := r.Docker.ContainerKill(ctx, id, client.ContainerKillOptions{Signal: "SIGTERM"}); err != nil {
-			return // the sleeper has ended
-		}
-		if !timeutil.Sleep(ctx, time.Second) {
-			return
-		}
-	}
-}
-
-// mayStartLocked reports whether a waiting container may start or restart now.
-func (r *runs) mayStartLocked(c *podContainer, allocation string) bool {
-	// For a restart, the last exit code decides: the codes in Rule.Final forbid the restart. If the code is still
-	// unknown after exitCodeTimeout, allow the restart.
-	if !c.Started.IsZero() {
-		last := c.Last()
-		if last == nil || last.Code == nil {
-			return last == nil || time.Since(last.Ended) > exitCodeTimeout
-		}
-		return !slices.Contains(c.Rule.Final, *last.Code)
-	}
-	// The first start waits for all containers in Rule.After. For example, init containers must exit with code 0 first.
-	return !slices.ContainsFunc(c.Rule.After, func(task string) bool {
-		other := r.containers[agentapi.ContainerName(allocation, task)]
-		return other == nil || !other.done()
-	})
-}
-
-// done reports whether the containers that wait for this one may start.
-func (c *podContainer) done() bool {
-	switch {
-	case c.markedDone:
-		return true
-	case c.Rule.Done == runtimespec.DoneStarted:
-		return !c.Started.IsZero()
-	case c.Rule.Done == runtimespec.DoneReady:
-		return c.Running() && !c.Starting && c.Passed
-	case c.Rule.Done == runtimespec.DoneHooked:
-		return c.Running() && !c.Starting || len(c.Ends) > 0
-	case c.Rule.Done == runtimespec.DoneEnded:
-		last := c.Last()
-		return last != nil && !c.Running() && last.Code != nil && *last.Code == 0
-	}
-	return false
 }
 
 // forget deletes the states and records of the containers of an allocation.
