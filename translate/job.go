@@ -332,7 +332,7 @@ func (b *builder) logs() *api.LogConfig {
 // minDiskMB is the smallest ephemeral disk that Nomad accepts (nomad/structs, EphemeralDisk.Validate).
 const minDiskMB = 10
 
-// disk reserves the group's ephemeral disk: room for the logs, plus the containers' ephemeral-storage requests. Nomad
+// disk reserves the group's ephemeral disk: space for the logs, plus the containers' ephemeral-storage requests. Nomad
 // does not limit how much space the pod really uses.
 func (b *builder) disk() {
 	mb := int64(0)

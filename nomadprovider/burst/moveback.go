@@ -24,7 +24,7 @@ import (
 //  3. It evicts one burst pod. The replacement pod does not tolerate the virtual node, so it runs on a regular node.
 //
 // The placeholder pod stays after the eviction, so that other workloads cannot take the capacity. If the replacement
-// pod needs that capacity, it preempts the placeholder pod. If the replacement pod finds room elsewhere, the next move
+// pod needs that capacity, it preempts the placeholder pod. If the replacement pod fits elsewhere, the next move
 // reuses the placeholder pod.
 
 const (

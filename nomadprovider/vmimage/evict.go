@@ -24,7 +24,7 @@ const (
 	// minPartialAge is how long cleanUp keeps an unfinished download after its last write. A running download is also
 	// protected by a file lock (see Cache.store).
 	minPartialAge = time.Minute
-	// evictStep is for downloads of unknown size. The cache makes room for this many bytes at a time.
+	// evictStep is for downloads of unknown size. The cache frees space for this many bytes at a time.
 	evictStep = 64 << 20
 )
 
@@ -44,7 +44,7 @@ func (u usage) fits(need int64) bool {
 	return need <= u.free && (u.total-u.free+need)/100 <= u.total/100*highThreshold/100
 }
 
-// ensureSpace makes room for a new file of `need` bytes. It deletes unused images, least recently requested first,
+// ensureSpace frees space for a new file of `need` bytes. It deletes unused images, least recently requested first,
 // until the disk would be at most highThreshold percent full.
 func (c *Cache) ensureSpace(ctx context.Context, need int64) error {
 	lock, err := filelock.Exclusive(ctx, filepath.Join(c.dir, locks, "evict"))
