@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apiserver/pkg/authentication/authenticator"
 	"k8s.io/apiserver/pkg/authentication/authenticatorfactory"
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 	"k8s.io/apiserver/pkg/authorization/authorizerfactory"
 	"k8s.io/apiserver/pkg/server/dynamiccertificates"
-	"k8s.io/apiserver/pkg/server/options"
 	"k8s.io/client-go/kubernetes"
 )
 
@@ -25,6 +25,10 @@ const (
 	allowCacheTTL = 5 * time.Minute
 	denyCacheTTL  = 30 * time.Second
 )
+
+// reviewBackoff is the kubelet's back-off for TokenReviews and SubjectAccessReviews. Importing it from
+// k8s.io/apiserver/pkg/server/options would compile most of an API server.
+var reviewBackoff = wait.Backoff{Duration: 500 * time.Millisecond, Factor: 1.5, Jitter: 0.2, Steps: 5}
 
 // auth authenticates and authorizes requests like a kubelet.
 type auth struct {
@@ -60,7 +64,7 @@ func newAuth(kube kubernetes.Interface, node, clientCAFile string, log hclog.Log
 	a := &auth{node: node, log: log, failures: newFailureLimiter()}
 	nc := authenticatorfactory.DelegatingAuthenticatorConfig{
 		TokenAccessReviewClient: kube.AuthenticationV1(),
-		WebhookRetryBackoff:     options.DefaultAuthWebhookRetryBackoff(),
+		WebhookRetryBackoff:     new(reviewBackoff),
 		CacheTTL:                tokenCacheTTL,
 	}
 	ca, err := newClientCA(kube, clientCAFile)
@@ -76,7 +80,7 @@ func newAuth(kube kubernetes.Interface, node, clientCAFile string, log hclog.Log
 		SubjectAccessReviewClient: kube.AuthorizationV1(),
 		AllowCacheTTL:             allowCacheTTL,
 		DenyCacheTTL:              denyCacheTTL,
-		WebhookRetryBackoff:       options.DefaultAuthWebhookRetryBackoff(),
+		WebhookRetryBackoff:       new(reviewBackoff),
 	}
 	authz, err := zc.New()
 	if err != nil {
