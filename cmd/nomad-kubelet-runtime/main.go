@@ -1,18 +1,21 @@
 // Command nomad-kubelet-runtime is the OCI runtime for the containers of pods on a Nomad client. Docker's
 // configuration lists it as the runtime "nomad-kubelet". Docker calls it with the same arguments as runc.
+//
+// The program also runs inside containers, as the sleeper, so it must be statically linked. It must not import net or
+// os/user: with a C compiler, go install links them dynamically.
 package main
 
 import (
 	"fmt"
 	"os"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/stdinrelay"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruntime"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podstdin"
 )
 
 func main() {
-	if len(os.Args) == 2 && os.Args[1] == podstdin.Command {
-		if err := podstdin.Relay(); err != nil {
+	if len(os.Args) == 2 && os.Args[1] == stdinrelay.Command {
+		if err := stdinrelay.Relay(); err != nil {
 			os.Exit(1) // print no message, because nobody reads standard error
 		}
 		return

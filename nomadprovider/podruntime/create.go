@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/stdinrelay"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podstdin"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -121,7 +121,7 @@ func (c *call) create() error {
 	}
 	logs := c.logSource(spec, mounts)
 	if want.StdinOnce {
-		in, err := podstdin.Begin(c.id)
+		in, err := stdinrelay.Begin(c.id)
 		if err == nil {
 			err = unix.Dup3(int(in.Fd()), 0, 0) // runc passes its standard input to the container
 		}

@@ -3,11 +3,12 @@ package podruntime
 import (
 	"errors"
 	"fmt"
-	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -128,15 +129,31 @@ func within(path, name string, kind int, f func() error) error {
 
 // addressIn returns the first global IPv4 address in a network namespace, or "" if there is none.
 func addressIn(path string) (string, error) {
-	var addresses []net.Addr
+	var table []byte
 	err := within(path, "net", unix.CLONE_NEWNET, func() (err error) {
-		addresses, err = net.InterfaceAddrs()
+		table, err = syscall.NetlinkRIB(syscall.RTM_GETADDR, syscall.AF_INET)
 		return err
 	})
-	for _, a := range addresses {
-		if n, ok := a.(*net.IPNet); ok && n.IP.To4() != nil && n.IP.IsGlobalUnicast() {
-			return n.IP.String(), err
+	if err != nil {
+		return "", err
+	}
+	messages, err := syscall.ParseNetlinkMessage(table)
+	if err != nil {
+		return "", err
+	}
+	for _, m := range messages {
+		if m.Header.Type != syscall.RTM_NEWADDR {
+			continue
+		}
+		attributes, err := syscall.ParseNetlinkRouteAttr(&m)
+		if err != nil {
+			return "", err
+		}
+		for _, a := range attributes {
+			if ip, _ := netip.AddrFromSlice(a.Value); a.Attr.Type == syscall.IFA_LOCAL && ip.IsGlobalUnicast() {
+				return ip.String(), nil
+			}
 		}
 	}
-	return "", err
+	return "", nil
 }
