@@ -10,7 +10,7 @@ import (
 )
 
 // Oldest is the oldest supported API server. It must match kubeVersion in deploy/kubernetes/Chart.yaml.
-const Oldest = "1.35"
+const Oldest = "1.31"
 
 // fallbackKubernetes is used if the binary has no build information.
 const fallbackKubernetes = "v1.37.0"

@@ -291,7 +291,7 @@ func TestKubernetesFaults(t *testing.T) {
 	expect(t, r, "may create, patch events", report.Warn, "denied: patch")
 	expect(t, r, "RuntimeClass nomad-vm", report.Warn, "Helm chart")
 	for server, want := range map[string]report.Result{
-		"v1.35.1": report.OK, "v1.38.0": report.OK, "v1.34.0": report.Warn, "v1.39.0": report.Warn, "?": report.Unknown,
+		"v1.31.0": report.OK, "v1.38.0": report.OK, "v1.30.9": report.Warn, "v1.39.0": report.Warn, "?": report.Unknown,
 	} {
 		if c := skew("v1.35.4+x", server); c.Result != want {
 			t.Errorf("API server %s: %s", server, c.Result)

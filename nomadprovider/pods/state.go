@@ -25,6 +25,8 @@ type podState struct {
 
 	// status is the latest computed status. It can be newer than the status in the informer's cache.
 	status *corev1.PodStatus
+	// written is the last status patch, if the API server has stored something else.
+	written *writtenStatus
 	// registeredAt is when this process began to register the job. It is zero if an earlier process registered it.
 	registeredAt time.Time
 	timeline     timeline

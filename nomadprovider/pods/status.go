@@ -114,12 +114,23 @@ func earlierStartFailures(pod *corev1.Pod, task string, ts *api.TaskState) uint6
 	return 0
 }
 
+// writtenStatus is a status that was sent to the API server, and what the server has stored. The two differ if the
+// server drops fields that it does not know, or whose feature gate is off. For example, Kubernetes drops
+// observedGeneration before 1.34.
+type writtenStatus struct{ sent, stored *corev1.PodStatus }
+
+// covers reports whether sending the status again would leave the current status unchanged.
+func (w *writtenStatus) covers(current, status *corev1.PodStatus) bool {
+	return w != nil && equality.Semantic.DeepEqual(w.sent, status) && equality.Semantic.DeepEqual(w.stored, current)
+}
+
 // patchStatus updates the pod's status if the status has changed. Like the kubelet's status manager, it sends a
 // strategic merge patch. This preserves conditions and metadata that other controllers have set.
 func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.PodStatus) error {
 	pod := p.pod
-	c.withState(pod.UID, func(s *podState) { s.status = &status })
-	if equality.Semantic.DeepEqual(pod.Status, status) {
+	var last *writtenStatus
+	c.withState(pod.UID, func(s *podState) { s.status, last = &status, s.written })
+	if equality.Semantic.DeepEqual(pod.Status, status) || last.covers(&pod.Status, &status) {
 		return nil
 	}
 	// Send the annotations together with the status, to avoid a second request.
@@ -127,7 +138,7 @@ func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.Pod
 	if err != nil {
 		return fmt.Errorf("create a status patch for pod %s/%s: %w", pod.Namespace, pod.Name, err)
 	}
-	_, err = c.AsNode[pod.Spec.NodeName].CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name,
+	patched, err := c.AsNode[pod.Spec.NodeName].CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name,
 		types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) && c.pod(pod.UID) == nil {
 		return nil // the pod has been deleted
@@ -135,6 +146,11 @@ func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.Pod
 	if err != nil {
 		return fmt.Errorf("patch the status of pod %s/%s: %w", pod.Namespace, pod.Name, err)
 	}
+	var written *writtenStatus // nil in the usual case, to save memory
+	if !equality.Semantic.DeepEqual(patched.Status, status) {
+		written = &writtenStatus{sent: &status, stored: patched.Status.DeepCopy()}
+	}
+	c.withState(pod.UID, func(s *podState) { s.written = written })
 	c.recordContainerEvents(pod, &status)
 	c.countChanges(pod, &status)
 	c.endTimeline(p, &status)
