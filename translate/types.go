@@ -105,13 +105,15 @@ type HostAccess struct {
 	PCIDevices []string `json:"pciDevices,omitempty"`
 	// ImageHosts lists private hosts from which VMs may download disk images. Public hosts are always allowed.
 	ImageHosts []string `json:"imageHosts,omitempty"`
+	// ImageCache has no effect. The agent always caches disk images, next to Nomad's allocations.
+	ImageCache string `json:"imageCache,omitempty"`
 }
 
 // Runtime defines what a RuntimeClass means on a virtual node. It is an entry of virtualNodes[].runtimes.
 type Runtime struct {
-	// Driver is the Nomad task driver: docker or qemu. Tests also use mock_driver.
+	// Driver is the Nomad task driver: docker, qemu, or mock_driver, which only simulates containers.
 	Driver string `json:"driver"`
-	// Config is the operator's configuration of the task driver. It overrides the keys that this package sets.
+	// Config is the operator's configuration of the task driver. It overrides the keys that nomad-kubelet sets.
 	Config map[string]any `json:"config,omitempty"`
 }
 

@@ -127,6 +127,8 @@ type VirtualNode struct {
 	// Runtimes maps names of RuntimeClasses to Nomad drivers. Two entries are built in, and you can override them:
 	// pods without a RuntimeClass use docker, and the RuntimeClass nomad-vm uses qemu.
 	Runtimes map[string]translate.Runtime `json:"runtimes,omitempty"`
+	// CompanionImage has no effect. VMs need no such image.
+	CompanionImage string `json:"companionImage,omitempty"`
 }
 
 // The default values of the settings.
