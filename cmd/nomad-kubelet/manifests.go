@@ -1,10 +1,10 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -42,42 +44,67 @@ type dryRunPod struct {
 	pod    *corev1.Pod
 }
 
-// parseManifests reads YAML or JSON documents. An unknown field is an error.
-func parseManifests(data []byte) (*manifests, error) {
-	m := &manifests{
+func newManifests() *manifests {
+	return &manifests{
 		configMaps: map[string]translate.Keys{}, binary: map[string]translate.Keys{}, secrets: map[string]translate.Keys{},
 	}
-	docs := utilyaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(data)))
-	for {
-		doc, err := docs.Read()
+}
+
+// parse reads YAML or JSON documents with kubectl's decoders (k8s.io/cli-runtime/pkg/resource/visitor.go). An unknown
+// field is an error. name is used in errors.
+func (m *manifests) parse(name string, r io.Reader) error {
+	// A byte order mark selects UTF-16, which PowerShell writes.
+	text := transform.NewReader(r, unicode.BOMOverride(unicode.UTF8.NewDecoder()))
+	docs := utilyaml.NewYAMLOrJSONDecoder(text, 4096)
+	for n := 1; ; n++ {
+		var doc runtime.RawExtension
+		err := docs.Decode(&doc)
 		if errors.Is(err, io.EOF) {
-			return m, nil
+			return nil
+		}
+		if err == nil {
+			err = m.add(doc.Raw, metav1.TypeMeta{})
 		}
 		if err != nil {
-			return nil, err
-		}
-		if err := m.add(doc); err != nil {
-			return nil, err
+			return fmt.Errorf("translate %s: document %d: %w", name, n, err)
 		}
 	}
 }
 
-func (m *manifests) add(doc []byte) error {
-	var kind metav1.TypeMeta
-	if err := yaml.Unmarshal(doc, &kind); err != nil {
-		return err
+// decodeStrict decodes a JSON document. It also accepts a number or a Boolean for a string.
+func decodeStrict(doc []byte, into any) error {
+	d := json.NewDecoder(bytes.NewReader(doc))
+	d.DisallowUnknownFields()
+	err := d.Decode(into)
+	if _, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && yaml.UnmarshalStrict(doc, into) == nil {
+		return nil
+	}
+	return err
+}
+
+// add adds a JSON document. inList is the kind of its list's items, if the list has only one kind.
+func (m *manifests) add(doc []byte, inList metav1.TypeMeta) error {
+	if len(doc) == 0 {
+		return nil
+	}
+	var head struct {
+		metav1.TypeMeta
+		Items json.RawMessage `json:"items"`
+	}
+	if err := json.Unmarshal(doc, &head); err != nil {
+		return errors.New("it is not a Kubernetes object with the strings apiVersion and kind")
+	}
+	kind := cmp.Or(head.TypeMeta, inList)
+	if item, ok := strings.CutSuffix(kind.Kind, "List"); ok && head.Items != nil {
+		return m.addList(head.Items, metav1.TypeMeta{APIVersion: kind.APIVersion, Kind: item})
 	}
 	decode := func(into any) error {
-		if err := yaml.UnmarshalStrict(doc, into); err != nil {
+		if err := decodeStrict(doc, into); err != nil {
 			return fmt.Errorf("%s: %w", kind.Kind, err)
 		}
 		return nil
 	}
 	switch kind.APIVersion + "/" + kind.Kind {
-	case "/":
-		return nil // an empty document
-	case "v1/List":
-		return m.addList(doc)
 	case "v1/Pod":
 		pod := &corev1.Pod{}
 		if err := decode(pod); err != nil {
@@ -112,19 +139,40 @@ func (m *manifests) add(doc []byte) error {
 	return nil
 }
 
-func (m *manifests) addList(doc []byte) error {
-	var list struct {
-		Items []runtime.RawExtension `json:"items"`
+func (m *manifests) addList(list []byte, kind metav1.TypeMeta) error {
+	var items []runtime.RawExtension
+	if err := json.Unmarshal(list, &items); err != nil {
+		return errors.New("items must be a list")
 	}
-	if err := yaml.Unmarshal(doc, &list); err != nil {
-		return err
-	}
-	for _, item := range list.Items {
-		if err := m.add(item.Raw); err != nil {
+	for _, item := range items {
+		if err := m.add(item.Raw, kind); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// workloadVersions has the apiVersion of each kind that has pods.
+var workloadVersions = map[string]string{
+	"Pod": "v1", "ReplicationController": "v1", "Job": "batch/v1", "CronJob": "batch/v1",
+	"Deployment": "apps/v1", "ReplicaSet": "apps/v1", "DaemonSet": "apps/v1", "StatefulSet": "apps/v1",
+}
+
+// skip notes an object that the command does not use. If the object looks like a workload, the note has the fix.
+func (m *manifests) skip(kind metav1.TypeMeta) {
+	note := fmt.Sprintf("%s %s has no pods", kind.APIVersion, kind.Kind)
+	if kind.Kind == "" {
+		note = "a document has no kind"
+	}
+	for name, version := range workloadVersions {
+		if strings.EqualFold(name, kind.Kind) {
+			note = fmt.Sprintf("kind: %s with apiVersion: %s is unknown, write kind: %s and apiVersion: %s",
+				kind.Kind, cmp.Or(kind.APIVersion, `""`), name, version)
+		}
+	}
+	if !slices.Contains(m.skipped, note) {
+		m.skipped = append(m.skipped, note)
+	}
 }
 
 // addWorkload adds the pod that a workload's controller would create.
@@ -137,6 +185,9 @@ func (m *manifests) addWorkload(kind metav1.TypeMeta, decode func(any) error) er
 	case "apps/v1/Deployment":
 		o := &appsv1.Deployment{}
 		object, meta, template = o, &o.ObjectMeta, &o.Spec.Template
+	case "v1/ReplicationController":
+		o := &corev1.ReplicationController{Spec: corev1.ReplicationControllerSpec{Template: &corev1.PodTemplateSpec{}}}
+		object, meta, template = o, &o.ObjectMeta, o.Spec.Template
 	case "apps/v1/ReplicaSet":
 		o := &appsv1.ReplicaSet{}
 		object, meta, template = o, &o.ObjectMeta, &o.Spec.Template
@@ -154,7 +205,7 @@ func (m *manifests) addWorkload(kind metav1.TypeMeta, decode func(any) error) er
 		o := &batchv1.CronJob{}
 		object, meta, template = o, &o.ObjectMeta, &o.Spec.JobTemplate.Spec.Template
 	default:
-		m.skipped = append(m.skipped, fmt.Sprintf("%s %s has no pods", kind.APIVersion, kind.Kind))
+		m.skip(kind)
 		return nil
 	}
 	if err := decode(object); err != nil {

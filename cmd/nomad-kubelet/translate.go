@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -16,9 +16,11 @@ import (
 // newTranslateCommand returns the command that shows the Nomad jobs of manifests. It
 // needs neither Kubernetes nor Nomad.
 func newTranslateCommand() *cobra.Command {
-	var file, output, configFile, node string
+	var files []string
+	var recursive bool
+	var output, configFile, node string
 	cmd := &cobra.Command{
-		Use:   "translate -f FILE|-",
+		Use:   "translate -f FILE|DIRECTORY|URL|-",
 		Short: "Show the Nomad jobs of manifests",
 		Long: `Show the Nomad jobs of Pods, Deployments, StatefulSets, DaemonSets, ReplicaSets, Jobs
 and CronJobs. This works without a cluster. ConfigMaps, Secrets and Services in the
@@ -32,7 +34,7 @@ Notes on fields that work differently on Nomad go to standard error. The exit co
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if file == "" {
+			if len(files) == 0 {
 				return errors.New("translate: set -f to a file, or to - for standard input")
 			}
 			write, ok := jobWriters[output]
@@ -43,33 +45,21 @@ Notes on fields that work differently on Nomad go to standard error. The exit co
 			if err != nil {
 				return err
 			}
-			data, err := readInput(file, cmd.InOrStdin())
-			if err != nil {
-				return err
-			}
-			set, err := parseManifests(data)
-			if err != nil {
-				return fmt.Errorf("translate %s: %w", file, err)
+			set := newManifests()
+			for _, file := range files {
+				if err := set.read(cmd.Context(), file, cmd.InOrStdin(), recursive); err != nil {
+					return err
+				}
 			}
 			return translateAll(set, in, write, output == "notes", cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
-	cmd.Flags().StringVarP(&file, "file", "f", "", "manifest, or - for standard input")
+	cmd.Flags().StringArrayVarP(&files, "file", "f", nil, "file, directory or URL with manifests, or - for standard input")
+	cmd.Flags().BoolVarP(&recursive, "recursive", "R", false, "also read subdirectories")
 	cmd.Flags().StringVarP(&output, "output", "o", "hcl", "hcl, json or notes")
 	cmd.Flags().StringVar(&configFile, "config", "", "configuration file of nomad-kubelet run")
 	cmd.Flags().StringVar(&node, "node", "", "virtual node of the configuration (default: the first)")
 	return cmd
-}
-
-func readInput(file string, stdin io.Reader) ([]byte, error) {
-	if file == "-" {
-		data, err := io.ReadAll(stdin)
-		if err != nil {
-			return nil, fmt.Errorf("read standard input: %w", err)
-		}
-		return data, nil
-	}
-	return os.ReadFile(file)
 }
 
 // dryRunInputs loads the configuration file, and returns the translate.Inputs for the named virtual node. An empty
@@ -121,6 +111,9 @@ var jobWriters = map[string]func(io.Writer, *translate.Result) error{
 // translateAll writes the jobs of all pods, except those with rejected fields.
 func translateAll(set *manifests, in translate.Inputs, write func(io.Writer, *translate.Result) error, notesOut bool,
 	out, errOut io.Writer) error {
+	if len(set.pods) == 0 && len(set.skipped) > 0 {
+		return fmt.Errorf("translate: the input has no pods or workloads; skipped: %s", strings.Join(set.skipped, "; "))
+	}
 	if len(set.pods) == 0 {
 		return errors.New("translate: the input has no pods or workloads")
 	}

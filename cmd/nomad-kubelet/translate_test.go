@@ -3,11 +3,17 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"github.com/hashicorp/nomad/api"
+	"golang.org/x/text/encoding/unicode"
 )
 
 // runTranslate runs the command with the input as standard input.
@@ -166,8 +172,14 @@ func TestTranslateBadInput(t *testing.T) {
 		args  []string
 		want  string
 	}{
-		"unknown field":  {input: `{apiVersion: v1, kind: Pod, spec: {contaners: []}}`, want: "contaners"},
-		"nothing":        {input: "", want: "no pods"},
+		"unknown field": {input: `{apiVersion: v1, kind: Pod, spec: {contaners: []}}`, want: "contaners"},
+		"nothing":       {input: "", want: "no pods"},
+		"lower case": {input: "{apiVersion: v1, kind: pod}\n---\n{apiVersion: v1, kind: Namespace}",
+			want: "kind: pod with apiVersion: v1 is unknown, write kind: Pod and apiVersion: v1; v1 Namespace has no pods"},
+		"old version":    {input: "{apiVersion: batch/v1beta1, kind: CronJob}", want: "and apiVersion: batch/v1"},
+		"no kind":        {input: "replicas: 3", want: "a document has no kind"},
+		"no object":      {input: "kind: A\n---\n- a", want: "document 2: it is not a Kubernetes object"},
+		"wrong type":     {input: "{apiVersion: v1, kind: Pod, spec: {containers: 1}}", want: "spec.containers"},
 		"no YAML":        {input: "{", want: "translate -"},
 		"output":         {input: workloads, args: []string{"-o", "xml"}, want: "xml"},
 		"missing config": {input: workloads, args: []string{"--config", "/none"}, want: "/none"},
@@ -178,5 +190,65 @@ func TestTranslateBadInput(t *testing.T) {
 				t.Errorf("error %v, want one with %q", err, c.want)
 			}
 		})
+	}
+}
+
+// Each input is the same pod, in a form that kubectl accepts.
+func TestTranslateReadsLikeKubectl(t *testing.T) {
+	const rest = `"metadata": {"name": "p"},
+		"spec": {"containers": [{"name": "c", "image": "a\/c:1", "args": ["\ud83d\ude00", "1"]}]}`
+	const asJSON = `{"apiVersion": "v1", "kind": "Pod", ` + rest + "}"
+	const asYAML = "apiVersion: v1\nkind: Pod\nmetadata: {name: p}\nspec:\n  containers:\n" +
+		"  - {name: c, image: 'a/c:1', args: [😀, '1']}\n"
+	inUTF16, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(asYAML)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want, _, err := runTranslate(t, asYAML)
+	if err != nil || !strings.Contains(want, "😀") {
+		t.Fatalf("got error %v, and the job:\n%s", err, want)
+	}
+	for name, input := range map[string]string{
+		"JSON with escapes": asJSON,
+		"stream of JSON":    `{"apiVersion": "v1", "kind": "Namespace"}` + asJSON,
+		"List":              `{"apiVersion": "v1", "kind": "List", "items": [` + asJSON + "]}",
+		"PodList":           `{"apiVersion": "v1", "kind": "PodList", "items": [{` + rest + "}]}",
+		"byte order mark":   "\ufeff" + asJSON,
+		"UTF-16":            inUTF16,
+		"CRLF":              strings.ReplaceAll("---\n"+asYAML+"--- # end\n", "\n", "\r\n"),
+		"merge key":         strings.Replace(asYAML, "{name: c,", "{<<: {name: other}, name: c,", 1),
+		"number for string": strings.Replace(asYAML, "'1'", "1", 1),
+	} {
+		if got, _, err := runTranslate(t, input); err != nil || got != want {
+			t.Errorf("%s: got error %v, and the job:\n%s", name, err, got)
+		}
+	}
+}
+
+func TestTranslateSources(t *testing.T) {
+	dir := t.TempDir()
+	pod := func(name string) *fstest.MapFile {
+		return &fstest.MapFile{Data: []byte(`{apiVersion: v1, kind: ReplicationController, metadata: {name: ` + name +
+			`}, spec: {template: {spec: {containers: [{name: c, image: "c:1"}]}}}}`)}
+	}
+	files := fstest.MapFS{"a.yaml": pod("a"), "b.yml": pod("b"), "README": pod("other"), "sub/c.json": pod("c")}
+	if err := os.CopyFS(dir, files); err != nil {
+		t.Fatal(err)
+	}
+	server := httptest.NewServer(http.FileServerFS(files))
+	defer server.Close()
+	for want, args := range map[string][]string{
+		"a b":     {"-f", dir},
+		"a b c":   {"-R", "-f", dir},
+		"other c": {"-f", dir + "/README", "-f", server.URL + "/sub/c.json"},
+	} {
+		out, _, err := runTranslate(t, "", args...)
+		var got []string
+		for _, m := range regexp.MustCompile(`(?m)^  name += "default/(\w+)-x"`).FindAllStringSubmatch(out, -1) {
+			got = append(got, m[1])
+		}
+		if err != nil || strings.Join(got, " ") != want {
+			t.Errorf("%q: got pods %q and error %v, want %s", args, got, err, want)
+		}
 	}
 }
