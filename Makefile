@@ -10,23 +10,32 @@ GO ?= go
 # The same setting for programs, tests and checks, so that shared packages are compiled only once.
 export CGO_ENABLED := 0
 
-# Third-party programs. The modules in tools/ pin their versions. Without symbols, linking takes half the time.
-# For the demo:
-DEMO_BINS := bin/etcd bin/nomad bin/kube-apiserver bin/kube-controller-manager bin/kube-scheduler bin/kubectl
-# Also for the demo with the pod network:
+# The compiler is a quarter faster if it collects its garbage less often.
+COMPILE := GOGC=400
+BUILD = $(COMPILE) $(GO) build -v
+
+# Third-party programs are links in bin/. Make never replaces a file or link that you have put there.
+# internal/programs pins the versions of these:
+DEMO_BINS := bin/nomad bin/kube-apiserver bin/kube-controller-manager bin/kube-scheduler bin/kubectl
+PINNED := $(DEMO_BINS) bin/etcd bin/kubelet bin/kube-proxy bin/helm
+# The modules in tools/ pin the versions of these:
+BUILT := $(addprefix bin/,consul coredns flanneld metrics-server cyclonedx-gomod otelcol prometheus promtool)
+# For the pod network:
 NET_BINS := bin/consul bin/kubelet bin/kube-proxy bin/coredns
-# For some of the tests:
-TEST_BINS := $(NET_BINS) bin/flanneld bin/e2e.test bin/ginkgo bin/agnhost bin/nonewprivs bin/pause bin/metrics-server
-# For the conformance suite, in addition to DEMO_BINS. With NODE=kubelet or both, it also needs bin/kubelet.
+# For the conformance suite:
 SUITE_BINS := bin/e2e.test bin/ginkgo bin/agnhost bin/nonewprivs bin/pause
 # For TestMonitoring.
 MONITORING := bin/helm bin/otelcol bin/prometheus bin/promtool bin/monitoring-crds
 # For test-platforms. Each is a directory with the tools of its go.mod.
 PLATFORMS := bin/keda bin/knative bin/kueue
 
+# The newest Kubernetes is built from tools/kubernetes.
 KUBE := v1.37.2
-OLDEST_KUBE := v1.35.4
-NOMAD := 1.6.3
+KUBE_PROGRAMS := kube-apiserver kube-controller-manager kube-scheduler kubectl kubelet kube-proxy
+NEWEST_BINS := $(KUBE_PROGRAMS:%=bin/newest/%)
+OLDEST_VERSIONS := -kubernetes=1.31.4 -helm=3.19.0
+# Programs and data that work with this commit must work with all later ones (docs/compatibility.md).
+RELEASED := 4a4fb34
 CONSUL := 1.14.11
 METRICS_SERVER := v0.8.0
 PROMETHEUS_OPERATOR := github.com/prometheus-operator/prometheus-operator@v0.94.2
@@ -47,62 +56,67 @@ PROGRESS = 2>&1 | awk ' \
 .PHONY: help
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
-	@echo "  make bin/NAME           Build one third-party program: $(notdir $(DEMO_BINS) $(TEST_BINS))"
+	@echo "  make bin/NAME           Get one third-party program: $(notdir $(PINNED) $(BUILT))"
 
+# Without symbols, linking takes half the time.
+COMMANDS := ./cmd/...
 .PHONY: build
 build: ## Build the project's own programs into bin/
-	@mkdir -p bin
-	$(GO) build -ldflags "-X main.version=$(VERSION)" -o bin/nomad-kubelet ./cmd/nomad-kubelet
-	$(GO) build -ldflags "-s -w" -o bin/nomad-kubelet-runtime ./cmd/nomad-kubelet-runtime
-	$(GO) build -ldflags "-s -w -X main.version=$(VERSION)" -o bin/nomad-kubelet-agent ./cmd/nomad-kubelet-agent
-	$(GO) build -ldflags "-X main.version=$(VERSION)" -o bin/netbridge ./cmd/netbridge
-	$(GO) build -ldflags "-s -w -X main.version=$(VERSION)" -o bin/netbridge-ipam ./cmd/netbridge-ipam
+	@echo "Building nomad-kubelet (about 1,300 packages and 3 minutes without a cache)"
+	@$(BUILD) -ldflags "-s -w -X main.version=$(VERSION)" -o bin/ $(COMMANDS) $(PROGRESS)
 
 # The repository of the image. The chart uses it by default. PUSH=1 pushes the image there.
 IMAGE ?= nomad-kubelet
 ARCHS ?= amd64 arm64
+# The release has only the command-line tool for these.
+CLI_PLATFORMS ?= darwin/amd64 darwin/arm64 windows/amd64
 DIST ?= dist
 RELEASE_FLAGS ?= -trimpath
 
 .PHONY: release
 release: bin/helm bin/cyclonedx-gomod ## Build programs, image and chart into dist/ [VERSION=v0.1.0 IMAGE= PUSH=1]
-	@$(foreach v,VERSION IMAGE PUSH ARCHS DIST RELEASE_FLAGS,$v='$($v)') tools/release/release.sh
+	@$(foreach v,VERSION IMAGE PUSH ARCHS CLI_PLATFORMS DIST RELEASE_FLAGS,$v='$($v)') $(COMPILE) tools/release/release.sh
 
 .PHONY: third-party
-third-party: $(DEMO_BINS) ## Build the third-party programs of the demo into bin/
+third-party: $(DEMO_BINS) bin/etcd ## Get the third-party programs of the demo into bin/
 
-# Build two programs at a time, because linking and some large packages use only one core.
+# The downloads come first, so that a missing tool is reported at once. Then build two programs at a time, because
+# linking and some large packages use only one core.
 .PHONY: programs
-programs:
-	@$(MAKE) --no-print-directory -j2 $(DEMO_BINS) build
+programs: $(DEMO_BINS)
+	@$(MAKE) --no-print-directory -j2 build bin/etcd COMMANDS='$(COMMANDS)'
 
 .PHONY: demo
+demo: COMMANDS = ./cmd/nomad-kubelet{,-agent,-runtime} $(if $(NET),./cmd/netbridge{,-ipam})
 demo: programs $(if $(NET),network-programs) ## Start a local cluster and run the examples [NET=1: with the pod network]
-	bin/nomad-kubelet dev demo --bin-dir bin $(if $(NET),--pod-network)
+	bin/nomad-kubelet dev demo $(if $(NET),--pod-network)
 
 .PHONY: network-programs
 network-programs:
 	@$(MAKE) --no-print-directory -j2 $(NET_BINS)
 
 .PHONY: demo-down
-demo-down: build ## Stop the demo, and delete everything except its cache and logs
+demo-down: ## Stop the demo, and delete everything except its cache and logs
+	@[ -x bin/nomad-kubelet ] || $(MAKE) --no-print-directory build
 	bin/nomad-kubelet dev down
 
 .PHONY: lint
-lint: ## Check licences, documentation, formatting, go vet, staticcheck
+lint: ## Check licences, documentation, formatting, go vet, staticcheck, the Go API, macOS and Windows
 	@tools/lint/licences.sh
 	@tools/lint/docs.sh
 	@tools/lint/words.sh
 	@bad=$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null | grep . || find . -name '*.go' -not -path './.dev/*')); \
 	if [ -n "$$bad" ]; then echo "Not formatted, run gofmt -w:"; echo "$$bad"; exit 1; fi
 	@$(GO) -C tools/dashboard run . | cmp - $(DASHBOARD) || { echo "Run make dashboard"; exit 1; }
-	$(GO) vet ./...
-	$(GO) tool -modfile=tools/lint/go.mod staticcheck ./...
+	$(COMPILE) $(GO) vet ./...
+	$(COMPILE) $(GO) tool -modfile=tools/lint/go.mod staticcheck ./...
+	$(COMPILE) GO=$(GO) tools/lint/api.sh $(RELEASED)
+	$(COMPILE) $(GO) -C tools/lint run ./portable $(CURDIR)/cmd/nomad-kubelet $(CLI_PLATFORMS)
 
 .PHONY: test-unit
 test-unit: ## Run the unit tests
-	$(GO) test $$($(GO) list ./... | grep -vE '/test/(bench|burst|e2e|install|netbridge)')
-	CGO_ENABLED=1 $(GO) test -race $(CONCURRENT)
+	$(COMPILE) $(GO) test $$($(GO) list ./... | grep -vE '/test/(bench|burst|dev|e2e|install|netbridge)')
+	$(COMPILE) CGO_ENABLED=1 $(GO) test -race $(CONCURRENT)
 
 # These end-to-end tests require more third-party programs, which take long to build.
 MONITORING_TESTS := ^Test(AlertRules|Autoscaling|Monitoring)$$
@@ -110,6 +124,10 @@ MONITORING_TESTS := ^Test(AlertRules|Autoscaling|Monitoring)$$
 .PHONY: test-e2e
 test-e2e: programs ## Run the end-to-end tests with real components
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 60m ./test/e2e -skip '$(MONITORING_TESTS)'
+
+.PHONY: test-dev
+test-dev: programs ## Test nomad-kubelet dev: go install, your own Nomad and Kubernetes, several clients
+	$(GO) test -count=1 -timeout 20m ./test/dev
 
 .PHONY: test-monitoring
 test-monitoring: programs bin/metrics-server $(MONITORING) ## Test with Prometheus, OpenTelemetry and metrics-server
@@ -129,22 +147,27 @@ dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw d
 test-install: programs network-programs bin/helm bin/cyclonedx-gomod ## Build a release, and follow docs/install.md
 	$(GO) test -count=1 -timeout 30m ./test/install $(INSTALL_FLAGS)
 
-FROM ?= HEAD~1
+FROM ?= $(RELEASED)
 .PHONY: test-upgrade
-test-upgrade: ## Install an earlier commit, and upgrade it (not in CI) [FROM=HEAD~1]
-	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS='-run TestUpgradeFrom -from=$(FROM)'
+test-upgrade: $(NEWEST_BINS) ## Install the released commit, and upgrade it (not in CI) [FROM=COMMIT]
+	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS='-run TestUpgradeFrom -from=$(FROM) -bin=bin/newest'
 
 .PHONY: test-oldest
-test-oldest: bin/oldest ## Run test-install with the oldest supported Kubernetes (not in CI)
+test-oldest: ## Run test-install with the oldest supported Kubernetes and with Helm 3 (not in CI)
+	@$(GO) run ./tools/programs $(OLDEST_VERSIONS) $(addprefix bin/oldest/,$(KUBE_PROGRAMS) helm)
 	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS=-bin=bin/oldest
+
+.PHONY: test-newest
+test-newest: $(NEWEST_BINS) ## Run test-install with the newest Kubernetes, built from source (not in CI)
+	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS=-bin=bin/newest
 
 .PHONY: test-burst
 test-burst: programs network-programs bin/promtool ## Run the tests of bursting (as root)
 	$(GO) test -count=1 -timeout 30m ./test/burst -skip TestPlatform
 
 .PHONY: test-burst-short
-test-burst-short: programs network-programs bin/promtool ## Run only the main tests of bursting
-	$(GO) test -count=1 -timeout 20m ./test/burst -run 'Test(Pages|Limits|Refusals|Admission|Cost|NeverMoved|Killed)'
+test-burst-short: programs network-programs ## Run only the main tests of bursting
+	$(GO) test -count=1 -timeout 20m ./test/burst -run 'Test(Pages|Limits|Refusals|Admission|NeverMoved|Killed)'
 
 .PHONY: test-platforms
 test-platforms: programs network-programs $(PLATFORMS) ## Test bursting with KEDA, Knative and Kueue (not in CI)
@@ -203,44 +226,39 @@ conformance-docs: ## Write docs/conformance.md from the results in test/conforma
 suite:
 	@mkdir -p bin
 	@$(GO) build -ldflags "-s -w" -o bin/shellenv ./test/conformance/shellenv
-	@$(MAKE) --no-print-directory -j2 $(SUITE_BINS) $(if $(filter virtual,$(NODE)),,bin/kubelet)
+	@$(MAKE) --no-print-directory -j2 $(NEWEST_BINS)
+	@$(MAKE) --no-print-directory -j2 $(SUITE_BINS)
 
 .PHONY: test
-test: lint test-unit test-e2e ## Run lint, the unit tests and the end-to-end tests
+test: lint test-unit test-e2e test-dev test-install test-burst-short test-netbridge-short ## Run all tests of CI
 
 .PHONY: test-long
-test-long: ## Run the main tests of installation, monitoring, bursting, the pod network and conformance
-	@$(MAKE) --no-print-directory test-install test-monitoring test-burst-short test-netbridge-short conformance-short
+test-long: ## Run the tests of monitoring, and a few conformance specs (not in CI)
+	@$(MAKE) --no-print-directory test-monitoring conformance-short
 
 .PHONY: clean
 clean: ## Delete bin and .dev; run make demo-down first
 	rm -rf bin .dev
 
-bin/etcd: tools/etcd/go.mod
-	@echo "Building etcd (30 seconds without a cache)"
-	@cd tools/etcd && $(GO) build -v -ldflags "-s -w" -o ../../bin/etcd go.etcd.io/etcd/server/v3 $(PROGRESS)
-	@touch $@
-
-# NOMAD_PROGRAM=/usr/bin/nomad uses this program for the demo and the tests.
+# NOMAD_PROGRAM=/usr/bin/nomad uses this program for the demo and the tests, until you delete the link.
+.PHONY: $(PINNED)
+$(PINNED):
 ifdef NOMAD_PROGRAM
-.PHONY: bin/nomad
-bin/nomad:
-	@mkdir -p bin && ln -sf "$$(realpath $(NOMAD_PROGRAM))" $@
-else
-# Nomad's exec driver requires cgo.
-NOMAD_LDFLAGS := $(foreach v,Version=$(NOMAD) VersionPrerelease=,-X github.com/hashicorp/nomad/version.$v)
-bin/nomad: tools/nomad/go.mod
-	@rm -f $@
-	@echo "Building Nomad $(NOMAD) (4 minutes without a cache)"
-	@cd tools/nomad && CGO_ENABLED=1 $(GO) build -v -ldflags "-s -w $(NOMAD_LDFLAGS)" \
-		-o ../../bin/nomad github.com/hashicorp/nomad $(PROGRESS)
-	@touch $@
+	@if [ $@ = bin/nomad ] && ! [ $@ -ef '$(NOMAD_PROGRAM)' ]; then \
+		if [ -e $@ ] && ! [ -L $@ ]; then echo "$@ is not a link: delete it, or unset NOMAD_PROGRAM" >&2; exit 1; fi; \
+		program=$$(realpath -e '$(NOMAD_PROGRAM)'); mkdir -p bin; ln -sf "$$program" $@; \
+	fi
 endif
+	@$(COMPILE) $(GO) run ./tools/programs $@
 
-bin/consul: tools/consul/go.mod
+OWN := $(shell for f in $(BUILT); do [ ! -e $$f ] || [[ $$(readlink $$f) = built/* ]] || echo $$f; done)
+$(filter-out $(OWN),$(BUILT)): bin/%: bin/built/%
+	@ln -sf built/$* $@
+
+bin/built/consul: tools/consul/go.mod
 	@echo "Building Consul $(CONSUL) (4 minutes without a cache)"
-	@cd tools/consul && $(GO) build -v -ldflags "-X github.com/hashicorp/consul/version.GitDescribe=$(CONSUL)" \
-		-o ../../bin/consul github.com/hashicorp/consul $(PROGRESS)
+	@cd tools/consul && $(BUILD) -ldflags "-s -w -X github.com/hashicorp/consul/version.GitDescribe=$(CONSUL)" \
+		-o ../../$@ github.com/hashicorp/consul $(PROGRESS)
 	@touch $@
 
 KUBE_PARTS = $(subst ., ,$(KUBE:v%=%))
@@ -249,80 +267,66 @@ KUBE_LDFLAGS = $(foreach p,k8s.io/component-base/version k8s.io/client-go/pkg/ve
 	-X $p.gitMajor=$(word 1,$(KUBE_PARTS)) -X $p.gitMinor=$(word 2,$(KUBE_PARTS)))
 
 # One go build for all of them, so that shared packages are compiled only once.
-KUBE_DEMO := kube-apiserver kube-controller-manager kube-scheduler kubectl
-$(KUBE_DEMO:%=bin/%) &: tools/kubernetes/go.mod
-	@echo "Building $(KUBE_DEMO) $(KUBE) (5 minutes without a cache)"
-	@cd tools/kubernetes && $(GO) build -v -ldflags "-s -w $(KUBE_LDFLAGS)" \
-		-o ../../bin/ $(KUBE_DEMO:%=k8s.io/kubernetes/cmd/%) $(PROGRESS)
-	@touch $(KUBE_DEMO:%=bin/%)
+$(NEWEST_BINS) &: tools/kubernetes/go.mod
+	@echo "Building Kubernetes $(KUBE) (10 minutes without a cache)"
+	@cd tools/kubernetes && $(BUILD) -ldflags "-s -w $(KUBE_LDFLAGS)" \
+		-o ../../bin/newest/ $(KUBE_PROGRAMS:%=k8s.io/kubernetes/cmd/%) $(PROGRESS)
+	@touch $(NEWEST_BINS)
 
-bin/kubelet bin/kube-proxy: tools/kubernetes/go.mod
-	@echo "Building $(@F) $(KUBE) (2 minutes without a cache)"
-	@cd tools/kubernetes && $(GO) build -v -ldflags "-s -w $(KUBE_LDFLAGS)" \
-		-o ../../$@ k8s.io/kubernetes/cmd/$(@F) $(PROGRESS)
-	@touch $@
-
-bin/oldest: KUBE = $(OLDEST_KUBE)
-bin/oldest: tools/kubernetes-oldest/go.mod
-	@echo "Building Kubernetes $(KUBE) (15 minutes without a cache)"
-	@cd tools/kubernetes-oldest && $(GO) build -v -ldflags "-s -w $(KUBE_LDFLAGS)" -o ../../$@/ \
-		k8s.io/kubernetes/cmd/kube{-apiserver,-controller-manager,-scheduler,let,-proxy} $(PROGRESS)
-	@touch $@
-
-bin/metrics-server: tools/metrics-server/go.mod
+bin/built/metrics-server: tools/metrics-server/go.mod
 	@echo "Building metrics-server $(METRICS_SERVER) (4 minutes without a cache)"
 	@cd tools/metrics-server && $(GO) build -v \
 		-ldflags "-s -w -X k8s.io/client-go/pkg/version.gitVersion=$(METRICS_SERVER)" \
-		-o ../../bin/metrics-server sigs.k8s.io/metrics-server/cmd/metrics-server $(PROGRESS)
+		-o ../../$@ sigs.k8s.io/metrics-server/cmd/metrics-server $(PROGRESS)
 	@touch $@
 
 # Without optimizations, they compile faster.
 $(PLATFORMS): bin/%: tools/%/go.mod
 	@echo "Building $* (up to 15 minutes without a cache)"
-	@cd tools/$* && $(GO) build -v -gcflags "all=-N -l -dwarf=false" -ldflags "-s -w" -o ../../$@/ tool $(PROGRESS)
+	@cd tools/$* && $(BUILD) -gcflags "all=-N -l -dwarf=false" -ldflags "-s -w" -o ../../$@/ tool $(PROGRESS)
 	@touch $@
 
-bin/helm bin/cyclonedx-gomod bin/otelcol: bin/%: tools/%/go.mod
+bin/built/cyclonedx-gomod bin/built/otelcol: bin/built/%: tools/%/go.mod
 	@echo "Building $* (up to 4 minutes without a cache)"
-	@cd tools/$* && $(GO) build -v -gcflags "all=-N -l -dwarf=false" -ldflags "-s -w" -o ../../bin/ tool $(PROGRESS)
+	@cd tools/$* && $(BUILD) -gcflags "all=-N -l -dwarf=false" -ldflags "-s -w" -o ../../bin/built/ tool $(PROGRESS)
 	@touch $@
 
 # Debian's package has no service discovery for Kubernetes.
-bin/prometheus bin/promtool &: tools/prometheus/go.mod
+bin/built/prometheus bin/built/promtool &: tools/prometheus/go.mod
 	@echo "Building Prometheus (4 minutes without a cache)"
-	@cd tools/prometheus && $(GO) build -v -tags remove_all_sd,enable_kubernetes_sd -gcflags "all=-N -l -dwarf=false" \
-		-ldflags "-s -w" -o ../../bin/ tool $(PROGRESS)
-	@touch bin/prometheus bin/promtool
+	@cd tools/prometheus && $(BUILD) -tags remove_all_sd,enable_kubernetes_sd -gcflags "all=-N -l -dwarf=false" \
+		-ldflags "-s -w" -o ../../bin/built/ tool $(PROGRESS)
+	@touch bin/built/prometheus bin/built/promtool
 
 bin/monitoring-crds:
 	@dir=$$($(GO) mod download -json $(PROMETHEUS_OPERATOR) | awk -F '"' '$$2 == "Dir" { print $$4 }'); \
 	install -Dm644 -t $@ "$$dir"/example/prometheus-operator-crd/*_{podmonitors,prometheusrules,scrapeconfigs}.yaml
 
-bin/coredns: tools/coredns/go.mod tools/coredns/main.go
+bin/built/coredns: tools/coredns/go.mod tools/coredns/main.go
 	@echo "Building CoreDNS (2 minutes without a cache)"
-	@cd tools/coredns && $(GO) build -v -ldflags "-s -w" -o ../../bin/coredns . $(PROGRESS)
+	@cd tools/coredns && $(BUILD) -ldflags "-s -w" -o ../../$@ . $(PROGRESS)
 	@touch $@
 
 # flannel's UDP backend requires cgo. This is not the latest release, because the module proxy lacks a dependency of it.
-bin/flanneld: tools/flannel/go.mod
+bin/built/flanneld: tools/flannel/go.mod
 	@echo "Building flannel (5 minutes without a cache)"
-	@cd tools/flannel && CGO_ENABLED=1 $(GO) build -v -ldflags "-s -w" \
+	@cd tools/flannel && CGO_ENABLED=1 $(BUILD) -ldflags "-s -w" \
 		-o ../../$@ github.com/flannel-io/flannel $(PROGRESS)
 	@touch $@
 
 bin/agnhost: tools/kubernetes/go.mod
 	@echo "Building agnhost"
-	@cd tools/kubernetes && $(GO) build -v -o ../../$@ k8s.io/kubernetes/test/images/agnhost $(PROGRESS)
+	@cd tools/kubernetes && $(BUILD) -o ../../$@ k8s.io/kubernetes/test/images/agnhost $(PROGRESS)
 	@touch $@
 
 bin/ginkgo: tools/kubernetes/go.mod
 	@echo "Building ginkgo"
-	@cd tools/kubernetes && $(GO) build -v -o ../../$@ github.com/onsi/ginkgo/v2/ginkgo $(PROGRESS)
+	@cd tools/kubernetes && $(BUILD) -o ../../$@ github.com/onsi/ginkgo/v2/ginkgo $(PROGRESS)
 	@touch $@
 
 bin/e2e.test: tools/kubernetes/go.mod
 	@echo "Building e2e.test $(KUBE) (3 minutes)"
-	@cd tools/kubernetes && $(GO) test -c -vet=off -v -ldflags "-s -w $(KUBE_LDFLAGS)" \
+	@cd tools/kubernetes && $(COMPILE) $(GO) test -c -vet=off -v -ldflags "-s -w $(KUBE_LDFLAGS)" \
 		-o ../../$@ k8s.io/kubernetes/test/e2e $(PROGRESS)
 	@touch $@
 

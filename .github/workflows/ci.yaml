@@ -15,8 +15,10 @@ jobs:
         command: [.ci/run, make test-long, make release VERSION=v0.0.0-ci]
     steps:
       - uses: actions/checkout@v5
+        with: {fetch-depth: 0} # make lint reads the released commit
       - uses: actions/setup-go@v6
         with: {go-version: "1.26", cache-dependency-path: "**/go.sum"}
+      - run: echo "$CONDA/condabin" >>"$GITHUB_PATH"
       - run: sudo --preserve-env env "PATH=$PATH" ${{ matrix.command }}
   # Requires the variables IMAGE and REGISTRY_USER, and the secret REGISTRY_PASSWORD.
   release:
@@ -31,6 +33,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
         with: {go-version: "1.26", cache: false}
+      - run: echo "$CONDA/condabin" >>"$GITHUB_PATH"
       - run: docker login "${IMAGE%%/*}" --username "$REGISTRY_USER" --password-stdin <<<"$REGISTRY_PASSWORD"
         env:
           REGISTRY_USER: ${{ vars.REGISTRY_USER }}

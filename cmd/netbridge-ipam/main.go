@@ -2,9 +2,12 @@
 // it starts for every pod, and a small program starts faster.
 package main
 
-import "github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
+import (
+	"github.com/nomad-kubelet/nomad-kubelet/internal/buildversion"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
+)
 
 // version is set by the linker.
 var version = "0.0.0-dev"
 
-func main() { ipam.Main("netbridge-ipam " + version) }
+func main() { ipam.Main("netbridge-ipam " + buildversion.Or(version)) }

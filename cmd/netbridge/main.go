@@ -10,12 +10,15 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/buildversion"
 )
 
 // version is set by the linker.
 var version = "0.0.0-dev"
 
 func main() {
+	version = buildversion.Or(version)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := newRootCommand().ExecuteContext(ctx); err != nil {

@@ -11,6 +11,7 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/buildversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/logging"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -20,6 +21,7 @@ import (
 var version = "dev"
 
 func main() {
+	version = buildversion.Or(version)
 	if err := run(os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, "nomad-kubelet-agent:", err)
 		os.Exit(1)

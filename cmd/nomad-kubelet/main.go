@@ -8,15 +8,19 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/buildversion"
 )
 
 // version is set by the linker.
 var version = "0.0.0-dev"
 
 func main() {
+	version = buildversion.Or(version)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := newRootCommand().ExecuteContext(ctx); err != nil {
@@ -24,6 +28,16 @@ func main() {
 		stop()
 		os.Exit(1)
 	}
+}
+
+const devSummary = "Run Kubernetes, Nomad and nomad-kubelet on this machine (Linux only)"
+
+// requireLinux returns an error for a command that cannot work on the given operating system.
+func requireLinux(cmd *cobra.Command, goos string) error {
+	if goos == "linux" {
+		return nil
+	}
+	return fmt.Errorf("%s needs Linux, and this is %s: run it on a Linux machine or in a Linux VM", cmd.Name(), goos)
 }
 
 func newRootCommand() *cobra.Command {
@@ -36,7 +50,7 @@ func newRootCommand() *cobra.Command {
 	root.AddCommand(newRunCommand(), newTranslateCommand(), newDevCommand(), newDoctorCommand(), newVersionCommand())
 	root.AddCommand(newClientSetupCommand(), newNomadSetupCommand(), newUninstallCommand())
 	root.AddCommand(newStatusCommand(), newTestCommand(), newBundleCommand())
-	if filepath.Base(os.Args[0]) == "kubectl-nomad" {
+	if strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe") == "kubectl-nomad" {
 		root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl nomad"}
 	}
 	return root

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 
 	"github.com/spf13/cobra"
 
@@ -32,10 +33,13 @@ func newClientSetupCommand() *cobra.Command {
 	var apply, remove bool
 	cmd := &cobra.Command{
 		Use:   "client-setup",
-		Short: "Install the agent, the runtime and their settings on this Nomad client",
+		Short: "Install the agent, the runtime and their settings on this Nomad client (Linux only)",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cmd.SilenceUsage = true
+			if err := requireLinux(cmd, runtime.GOOS); err != nil {
+				return err
+			}
 			self, err := os.Executable()
 			if err != nil {
 				return err

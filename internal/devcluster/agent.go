@@ -2,9 +2,9 @@ package devcluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"syscall"
 
 	"github.com/hashicorp/nomad/api"
@@ -21,7 +21,7 @@ const agentProgram = "nomad-kubelet-agent"
 func (c *Cluster) hasAgent() bool { return c.ownNomad() && !c.opts.NoDocker }
 
 // runAgent registers the Nomad job of nomad-kubelet's agent.
-func (c *Cluster) runAgent(ctx context.Context) error {
+func (c *Cluster) runAgent(ctx context.Context, dockerHost string) error {
 	program, err := c.find(agentProgram)
 	if err != nil {
 		return err
@@ -32,7 +32,7 @@ func (c *Cluster) runAgent(ctx context.Context) error {
 	}
 	job, err := nomad.Jobs().ParseHCLOpts(&api.JobsParseRequest{
 		JobHCL:    deploynomad.Agent,
-		Variables: fmt.Sprintf("program = %q\ndocker_host = %q\n", program, c.dockerHost),
+		Variables: fmt.Sprintf("program = %q\ndocker_host = %q\n", program, dockerHost),
 	})
 	if err != nil {
 		return fmt.Errorf("parse the job of nomad-kubelet's agent: %w", err)
@@ -47,25 +47,34 @@ func (c *Cluster) runAgent(ctx context.Context) error {
 	return nil
 }
 
-// agentConnected returns an error if nomad-kubelet has not connected to its agent.
-func (c *Cluster) agentConnected(ctx context.Context) error {
+// agentsConnected returns an error unless nomad-kubelet has connected to its agent on n Nomad clients.
+func (c *Cluster) agentsConnected(ctx context.Context, n int) error {
 	nomad, err := c.NomadClient()
 	if err != nil {
 		return err
 	}
-	q := (&api.QueryOptions{}).WithContext(ctx)
-	nodes, _, err := nomad.Nodes().List(q)
+	clients, err := readyClients(ctx, nomad)
 	if err != nil {
 		return err
 	}
-	for _, n := range nodes {
-		if node, _, err := nomad.Nodes().Info(n.ID, q); err != nil {
-			return err
-		} else if node.Status == api.NodeStatusReady && node.Meta[translate.AgentMeta] != "" {
-			return nil
-		}
+	clients = slices.DeleteFunc(clients, func(n *api.Node) bool { return n.Meta[translate.AgentMeta] == "" })
+	if len(clients) < n {
+		return fmt.Errorf("it has connected to its agent on %d of %d Nomad clients: see nomad job status -namespace %s %s",
+			len(clients), n, agentapi.Namespace, agentapi.Job)
 	}
-	return errors.New("nomad-kubelet has not connected to its agent on the Nomad client")
+	return nil
+}
+
+// awaitAgents waits until all clients that the cluster has prepared can run pods.
+func (c *Cluster) awaitAgents(ctx context.Context, userClient bool) error {
+	n := c.opts.Clients
+	if userClient {
+		n = 1
+	}
+	if n == 0 {
+		return nil
+	}
+	return c.ready(ctx, NomadKubelet, nil, func(ctx context.Context) error { return c.agentsConnected(ctx, n) })
 }
 
 // KillAgent sends SIGKILL to nomad-kubelet's agent. Nomad restarts it.

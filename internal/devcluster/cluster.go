@@ -1,6 +1,7 @@
 package devcluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/nomad/api"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -20,10 +22,11 @@ type Cluster struct {
 	Ports Ports
 
 	opts Options
-	// dockerHost is the URL of the Docker engine.
+	// dockerHost is the URL of the cluster's own Docker engine on this machine.
 	dockerHost string
+	changes    changes
 
-	mu       sync.Mutex // guards children and opts.Out
+	mu       sync.Mutex // guards children, opts.Out and state.json
 	children map[string]*child
 }
 
@@ -31,6 +34,15 @@ type Cluster struct {
 type state struct {
 	Options    Options `json:"options"`
 	DockerHost string  `json:"dockerHost,omitempty"`
+	Changes    changes `json:"changes,omitzero"`
+}
+
+// changes lists what the cluster has added to a user's Nomad and Docker, so that [Cluster.Down] can remove it.
+type changes struct {
+	// AgentJob is true if the cluster has registered the job of our agent.
+	AgentJob bool          `json:"agentJob,omitempty"`
+	Docker   *dockerChange `json:"docker,omitempty"`
+	Images   []string      `json:"images,omitempty"`
 }
 
 func newCluster(opts Options) *Cluster {
@@ -54,12 +66,18 @@ func Open(dir string) (*Cluster, error) {
 	}
 	s.Options.Dir = dir
 	c := newCluster(s.Options)
-	c.dockerHost = s.DockerHost
+	c.dockerHost, c.changes = s.DockerHost, s.Changes
 	return c, nil
 }
 
-func (c *Cluster) save() error {
-	data, err := json.MarshalIndent(state{Options: c.opts, DockerHost: c.dockerHost}, "", "  ")
+func (c *Cluster) save() error { return c.record(func(*changes) {}) }
+
+// record edits the list of changes, and saves the state.
+func (c *Cluster) record(edit func(*changes)) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	edit(&c.changes)
+	data, err := json.MarshalIndent(state{c.opts, c.dockerHost, c.changes}, "", "  ")
 	if err != nil {
 		return err
 	}
@@ -110,21 +128,14 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 		}
 	}
 	c := newCluster(opts)
-	if old, err := Open(opts.Dir); err == nil && old.anyRunning() {
-		if old.opts.PortBase != opts.PortBase || old.opts.Kubeconfig != opts.Kubeconfig ||
-			old.opts.SplitNomad != opts.SplitNomad {
-			return nil, fmt.Errorf("a cluster with other settings is running in %s: "+
-				"stop it with nomad-kubelet dev down", opts.Dir)
-		}
-		c.dockerHost = old.dockerHost
+	if err := c.resume(); err != nil {
+		return nil, err
 	}
 	if err := c.prepare(); err != nil {
 		return nil, err
 	}
-	if err := c.checkPrograms(); err != nil {
-		return nil, err
-	}
-	if err := c.checkPorts(ctx); err != nil {
+	userClient, err := c.preflight(ctx)
+	if err != nil {
 		return nil, err
 	}
 	if opts.PodNetwork {
@@ -135,7 +146,7 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 	if opts.NoNomad {
 		return c, c.startKubernetes(ctx)
 	}
-	if c.ownKubernetes() {
+	if c.ownKubernetes() || opts.Clients > 0 {
 		if err := c.createPodBridge(ctx); err != nil {
 			return c, err
 		}
@@ -143,7 +154,7 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 	// Kubernetes and Nomad do not depend on each other, so start them at the same time.
 	g, gctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return c.startKubernetes(gctx) })
-	g.Go(func() error { return c.startNomadSide(gctx) })
+	g.Go(func() error { return c.startNomadSide(gctx, userClient) })
 	if err := g.Wait(); err != nil {
 		return c, err
 	}
@@ -161,12 +172,58 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 	if c.opts.NoNomadKubelet {
 		return c, nil
 	}
-	if err := c.Start(ctx, NomadKubelet); err != nil || !opts.PodNetwork {
+	if err := c.Start(ctx, NomadKubelet); err != nil {
 		return c, err
+	}
+	if err := c.awaitAgents(ctx, userClient != nil); err != nil {
+		return c, err
+	}
+	if userClient != nil || c.hasAgent() && !c.ownKubernetes() {
+		return c, c.step("first pod", func() (string, error) { return "ran, and has a log", c.runFirstPod(ctx) })
+	}
+	if !opts.PodNetwork {
+		return c, nil
 	}
 	// Start kube-proxy last, after nomad-kubelet has registered the virtual node. kube-proxy watches that Node, and
 	// exits if the Node is created or changes its address.
 	return c, c.Start(ctx, KubeProxy)
+}
+
+// resume takes over the state of an earlier start in the same directory. It fails if that cluster has other settings,
+// and [Cluster.Down] has something to undo.
+func (c *Cluster) resume() error {
+	old, err := Open(c.opts.Dir)
+	if err != nil {
+		return nil
+	}
+	changedNomad := old.changes.AgentJob || old.changes.Docker != nil || len(old.changes.Images) > 0
+	changedKubernetes := (!old.ownKubernetes() || !c.ownKubernetes()) && exists(c.KubeconfigFile())
+	if !old.anyRunning() && !changedNomad && !changedKubernetes {
+		return nil
+	}
+	if a, b := old.opts, c.opts; a.PortBase != b.PortBase || a.Kubeconfig != b.Kubeconfig || a.SplitNomad != b.SplitNomad ||
+		a.NomadAddress != b.NomadAddress || a.Clients != b.Clients || changedNomad && a.DockerHost != b.DockerHost {
+		return fmt.Errorf("a cluster with other settings is running in %s: stop it with nomad-kubelet dev down", b.Dir)
+	}
+	c.dockerHost, c.changes = old.dockerHost, old.changes
+	return nil
+}
+
+// preflight finds problems before anything is started, and gets the missing programs. It returns the result of
+// [Cluster.inspectUserNomad].
+func (c *Cluster) preflight(ctx context.Context) (userClient *api.Node, err error) {
+	if err := c.checkPorts(ctx); err != nil {
+		return nil, err
+	}
+	if c.opts.NomadAddress != "" {
+		if userClient, err = c.inspectUserNomad(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := c.providePrograms(ctx); err != nil || c.ownKubernetes() {
+		return userClient, err
+	}
+	return userClient, c.adoptKubeconfig(ctx)
 }
 
 func (c *Cluster) prepare() error {
@@ -205,9 +262,6 @@ func (c *Cluster) printf(format string, args ...any) {
 
 func (c *Cluster) startKubernetes(ctx context.Context) error {
 	if !c.ownKubernetes() {
-		if err := copyFile(c.opts.Kubeconfig, c.KubeconfigFile(), 0o600); err != nil {
-			return err
-		}
 		return c.step("existing cluster", func() (string, error) { return "objects applied", c.applyObjects(ctx) })
 	}
 	if err := c.writeCertificates(); err != nil {
@@ -228,20 +282,23 @@ func (c *Cluster) startKubernetes(ctx context.Context) error {
 	return c.startOnPremNode(ctx)
 }
 
-func (c *Cluster) startNomadSide(ctx context.Context) error {
-	if !c.ownNomad() {
+func (c *Cluster) startNomadSide(ctx context.Context, userClient *api.Node) error {
+	if !c.ownNomad() && userClient == nil {
 		return nil
-	}
-	if !c.opts.NoDocker {
-		if err := c.startDocker(ctx); err != nil {
-			return err
-		}
-		if err := c.prepareImages(ctx); err != nil {
-			return err
-		}
 	}
 	if c.opts.VMImage {
 		if err := c.installVMImage(ctx); err != nil {
+			return err
+		}
+	}
+	if userClient != nil {
+		return c.prepareUserNomad(ctx, userClient)
+	}
+	if !c.opts.NoDocker && c.opts.Clients == 0 {
+		if err := c.startDocker(ctx); err != nil {
+			return err
+		}
+		if _, err := c.prepareImages(ctx, c.engine()); err != nil {
 			return err
 		}
 	}
@@ -251,6 +308,9 @@ func (c *Cluster) startNomadSide(ctx context.Context) error {
 	if err := c.startNomad(ctx); err != nil {
 		return err
 	}
+	if err := c.startMachines(ctx); err != nil {
+		return err
+	}
 	err := c.step("Nomad ACL", func() (string, error) { return "policies and tokens", c.bootstrapACL(ctx) })
 	if err != nil {
 		return err
@@ -258,5 +318,7 @@ func (c *Cluster) startNomadSide(ctx context.Context) error {
 	if !c.hasAgent() || c.opts.NotInstalled {
 		return nil
 	}
-	return c.step(agentProgram, func() (string, error) { return "a Nomad job", c.runAgent(ctx) })
+	return c.step(agentProgram, func() (string, error) {
+		return "a Nomad job", c.runAgent(ctx, cmp.Or(c.dockerHost, defaultDockerHost))
+	})
 }

@@ -1,13 +1,9 @@
 package devcluster
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
+	"slices"
 )
 
 // The names of the components.
@@ -37,8 +33,8 @@ var components = []string{
 	OnPremNetbridge, OnPremKubeProxy, CoreDNS, Netbridge, KubeProxy, MetricsServer,
 }
 
-// programs maps the name of a component to the name of its program, if the two differ.
-var programs = map[string]string{OnPremNetbridge: "netbridge", OnPremKubeProxy: "kube-proxy"}
+// programNames maps the name of a component to the name of its program, if the two differ.
+var programNames = map[string]string{OnPremNetbridge: "netbridge", OnPremKubeProxy: "kube-proxy"}
 
 // component is a process of the cluster.
 type component struct {
@@ -52,7 +48,12 @@ func (c *Cluster) component(name string) (component, error) {
 		return httpOK(fmt.Sprintf("%s://127.0.0.1:%d%s", scheme, port, path))
 	}
 	if a, ok := c.agent(name); ok {
-		return component{func() (command, error) { return c.agentCommand(a) }, c.agentReady(a), c.nomadURL(a.http)}, nil
+		return component{func() (command, error) { return c.agentCommand(a) }, c.agentReady(a), c.agentURL(a)}, nil
+	}
+	for _, m := range c.Machines() {
+		if comp, ok := m.component(name); ok {
+			return comp, nil
+		}
 	}
 	switch name {
 	case Etcd:
@@ -114,58 +115,7 @@ func (c *Cluster) Start(ctx context.Context, name string) error {
 	})
 }
 
-// find looks for a program in BinDir, in the directory of this program, and in PATH.
-func (c *Cluster) find(name string) (string, error) {
-	dirs := []string{c.opts.BinDir}
-	if self, err := os.Executable(); err == nil {
-		dirs = append(dirs, filepath.Dir(self))
-	}
-	for _, dir := range dirs {
-		if path := filepath.Join(dir, name); dir != "" && exists(path) {
-			return filepath.Abs(path)
-		}
-	}
-	if path := lookPath(name); path != "" {
-		return path, nil
-	}
-	return "", fmt.Errorf("%s is not in %q or PATH: set --bin-dir, or build it with make bin/%s",
-		name, c.opts.BinDir, name)
-}
-
-// checkPrograms returns an error if a program is missing.
-func (c *Cluster) checkPrograms() error {
-	var errs []error
-	for _, name := range c.enabledComponents() {
-		if name != Docker && name != NomadClient && name != NomadKubelet {
-			_, err := c.find(cmp.Or(programs[name], name))
-			errs = append(errs, err)
-		}
-	}
-	if c.opts.PodNetwork {
-		_, err := c.find(netbridgeIPAM)
-		errs = append(errs, err)
-	}
-	return errors.Join(errs...)
-}
-
-// lookPath looks for a program in PATH and in the system directories. It returns "" if there is none.
-func lookPath(name string) string {
-	if path, err := exec.LookPath(name); err == nil {
-		return path
-	}
-	for _, dir := range filepath.SplitList(searchPath()) {
-		if path := filepath.Join(dir, name); dir != "" && exists(path) {
-			return path
-		}
-	}
-	return ""
-}
-
 func (c *Cluster) anyRunning() bool {
-	for _, name := range components {
-		if c.Running(name) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(components, c.Running) ||
+		slices.ContainsFunc(c.Machines(), func(m *Machine) bool { return c.Running(m.Name) })
 }

@@ -1,6 +1,7 @@
 package devcluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -14,6 +15,10 @@ import (
 // and shows them in Kubernetes and Nomad.
 func Demo(ctx context.Context, opts Options, examples string) error {
 	start := time.Now()
+	examples, err := findExamples(examples)
+	if err != nil {
+		return err
+	}
 	opts.VMImage, opts.Burst = true, opts.PodNetwork
 	if err := Prerequisites(ctx, opts, true, opts.Out); err != nil {
 		return err
@@ -21,6 +26,9 @@ func Demo(ctx context.Context, opts Options, examples string) error {
 	fmt.Fprintln(opts.Out, "Starting Kubernetes and Nomad")
 	c, err := Up(ctx, opts)
 	if err != nil {
+		return err
+	}
+	if err := cmp.Or(c.provide(ctx, "kubectl"), c.provide(ctx, "nomad"), c.ShareWithSudoUser()); err != nil {
 		return err
 	}
 	for _, args := range [][]string{
@@ -46,17 +54,26 @@ func Demo(ctx context.Context, opts Options, examples string) error {
 			return err
 		}
 	}
-	kubectl, err := c.find("kubectl")
-	if err != nil {
-		return err
-	}
 	fmt.Fprintf(opts.Out, `
-Everything is running after %.0f s. To stop it, run make demo-down. To continue:
+Everything is running after %.0f s. To stop it, run: %s dev down --dir %s
+To continue:
 
-%s%s exec -it deploy/hello -- sh
-%s delete pod hello-vm
-`, time.Since(start).Seconds(), c.Hints(), kubectl, kubectl)
+%skubectl exec -it deploy/hello -- sh
+kubectl delete pod hello-vm
+`, time.Since(start).Seconds(), os.Args[0], opts.Dir, c.Hints())
 	return nil
+}
+
+// findExamples returns the directory of the examples. A relative path can also start at the directory of this program,
+// as in an unpacked release.
+func findExamples(dir string) (string, error) {
+	if exists(filepath.Join(dir, "hello")) {
+		return dir, nil
+	}
+	if self, err := os.Executable(); err == nil && exists(filepath.Join(filepath.Dir(self), dir, "hello")) {
+		return filepath.Join(filepath.Dir(self), dir), nil
+	}
+	return "", fmt.Errorf("%s has no example hello: set --examples to the examples of a release or a checkout", dir)
 }
 
 // showPodNetwork applies examples/pod-network. A pod on the regular node and a pod on Nomad

@@ -1,5 +1,5 @@
 // Package devcluster starts and stops a local cluster for development and tests: a
-// Kubernetes control plane, a Docker engine, one or two Nomad agents, and
+// Kubernetes control plane, a Docker engine, Nomad agents, and
 // nomad-kubelet. `nomad-kubelet dev` and `make demo` use it, too.
 //
 // The components are separate processes with their state in one directory. They

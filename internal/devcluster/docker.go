@@ -188,6 +188,14 @@ func (c *Cluster) startDocker(ctx context.Context) error {
 const runtimeProgram = "nomad-kubelet-runtime"
 
 func (c *Cluster) dockerdCommand() (command, error) {
+	run := filepath.Join(c.opts.shortDir(), "run")
+	return c.dockerd(c.DockerConfigFile(),
+		"--host="+c.ownDockerHost(), "--data-root="+filepath.Join(c.opts.CacheDir, "docker"),
+		"--exec-root="+filepath.Join(run, "docker"), "--pidfile="+filepath.Join(run, "docker.pid"))
+}
+
+// dockerd writes the configuration file of a Docker engine, and returns its command.
+func (c *Cluster) dockerd(file string, args ...string) (command, error) {
 	path, err := c.find("dockerd")
 	if err != nil {
 		return command{}, fmt.Errorf("dockerd is not installed (package docker.io)")
@@ -200,15 +208,21 @@ func (c *Cluster) dockerdCommand() (command, error) {
 	if c.opts.NotInstalled {
 		settings = "{}"
 	}
-	run := filepath.Join(c.opts.shortDir(), "run")
-	return command{path: path, args: []string{
-		"--host=" + c.ownDockerHost(), "--data-root=" + filepath.Join(c.opts.CacheDir, "docker"),
-		"--exec-root=" + filepath.Join(run, "docker"), "--pidfile=" + filepath.Join(run, "docker.pid"),
-		// Nomad creates the pods' networks, so Docker's bridge and firewall rules are
-		// not needed.
-		"--bridge=none", "--iptables=false", "--ip6tables=false",
-		"--config-file=" + c.DockerConfigFile(),
-	}}, os.WriteFile(c.DockerConfigFile(), []byte(settings), 0o644)
+	// Nomad creates the pods' networks, so Docker's bridge and firewall rules are not needed.
+	args = append(args, "--bridge=none", "--iptables=false", "--ip6tables=false", "--config-file="+file)
+	return command{path: path, args: args}, os.WriteFile(file, []byte(settings), 0o644)
+}
+
+// engines returns the Docker engines that the cluster has started.
+func (c *Cluster) engines() []*engine {
+	var all []*engine
+	if c.dockerHost != "" {
+		all = append(all, c.engine())
+	}
+	for _, m := range c.Machines() {
+		all = append(all, newEngine(m.DockerHost()))
+	}
+	return all
 }
 
 // DockerConfigFile returns the file that the cluster's Docker reads instead of /etc/docker/daemon.json.

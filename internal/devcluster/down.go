@@ -11,9 +11,10 @@ import (
 	"time"
 
 	"github.com/hashicorp/nomad/api"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -32,10 +33,14 @@ func (c *Cluster) Down(ctx context.Context) error {
 	}
 	try(c.stopComponent(ctx, Kubelet))
 	try(c.stopComponent(ctx, NomadKubelet))
-	if !c.opts.NoNomad {
+	if c.opts.Clients > 0 {
+		try(c.removeMachines(ctx))
+	} else if !c.opts.NoNomad {
 		try(c.stopJobs(ctx))
 	}
-	try(c.deleteNode(ctx))
+	// Keep the state if the user's Nomad, Docker or Kubernetes still has our changes, so that Down can be repeated.
+	undo := errors.Join(c.restoreUserNomad(ctx), c.restoreUserDocker(ctx), c.restoreUserKubernetes(ctx))
+	try(undo)
 	if c.ownNomad() {
 		try(c.stopNomad(ctx))
 		try(c.removeContainers(ctx))
@@ -55,7 +60,9 @@ func (c *Cluster) Down(ctx context.Context) error {
 	if c.ownNomad() {
 		c.clearShared()
 	}
-	try(c.clearFiles())
+	if undo == nil {
+		try(c.clearFiles())
+	}
 	if len(errs) == 0 {
 		c.printf("Stopped all components in %.1f s. The cache in %s and the logs in %s remain.",
 			time.Since(start).Seconds(), c.opts.CacheDir, filepath.Join(c.opts.Dir, "logs"))
@@ -75,7 +82,7 @@ func (c *Cluster) stopComponent(ctx context.Context, name string) error {
 }
 
 // ownJobs returns the jobs to stop. If this package started Nomad, these are all jobs. In an external Nomad, they
-// are only the jobs for this cluster's pods.
+// are only the jobs that this cluster has registered.
 func (c *Cluster) ownJobs(client *api.Client) ([]*api.JobListStub, error) {
 	jobs, _, err := client.Jobs().List(&api.QueryOptions{Namespace: "*"})
 	if err != nil || c.ownNomad() {
@@ -83,7 +90,9 @@ func (c *Cluster) ownJobs(client *api.Client) ([]*api.JobListStub, error) {
 	}
 	return slices.DeleteFunc(jobs, func(j *api.JobListStub) bool {
 		hasPrefix := func(prefix string) bool { return strings.HasPrefix(j.ID, prefix) }
-		return !slices.ContainsFunc(translate.JobIDPrefixes(c.opts.ClusterID), hasPrefix)
+		isAgent := c.changes.AgentJob && j.ID == agentapi.Job && j.Namespace == agentapi.Namespace
+		return !isAgent && !slices.ContainsFunc(translate.JobIDPrefixes(c.opts.ClusterID), hasPrefix) &&
+			!hasPrefix(accelerator.JobIDPrefix(c.opts.ClusterID))
 	}), nil
 }
 
@@ -110,7 +119,7 @@ func (c *Cluster) stopJobs(ctx context.Context) error {
 	}
 	jobs, err := c.ownJobs(client)
 	if err != nil {
-		if c.ownNomad() {
+		if c.ownNomad() || c.userNomadEnded(err) {
 			return nil // Nomad is not ready; Down removes its processes and mounts later
 		}
 		return fmt.Errorf("list Nomad jobs: %w", err)
@@ -129,18 +138,44 @@ func (c *Cluster) stopJobs(ctx context.Context) error {
 	defer cancel()
 	if c.awaitStopped(graceful, client, jobs) != nil {
 		c.killTasks(ctx)
+		c.eachUserAllocation(client, jobs, func(a *api.Allocation, q *api.QueryOptions) {
+			_ = client.Allocations().Signal(a, q, "", "SIGKILL") // fails if the allocation has ended
+		})
 		killed, cancel := context.WithTimeout(ctx, 20*time.Second)
 		defer cancel()
 		if err := c.awaitStopped(killed, client, jobs); err != nil {
 			c.printf("  %v", err)
 		}
 	}
+	c.eachUserAllocation(client, jobs, func(a *api.Allocation, q *api.QueryOptions) {
+		_ = client.Allocations().GC(a, q) // after an error, Nomad deletes the directory later
+		if c.changes.AgentJob {
+			os.RemoveAll(podfiles.Dir(a.ID))
+		}
+	})
 	for _, j := range jobs {
 		_, _, _ = client.Jobs().Deregister(j.ID, true, &api.WriteOptions{Namespace: j.JobSummary.Namespace})
 		c.removeVariables(client, j)
 	}
 	c.printf("  stopped %d Nomad jobs", len(jobs))
 	return nil
+}
+
+// eachUserAllocation calls f for the allocations of jobs in a user's Nomad. In the cluster's own Nomad, it does
+// nothing, because Down removes all processes and directories there.
+func (c *Cluster) eachUserAllocation(
+	client *api.Client, jobs []*api.JobListStub, f func(*api.Allocation, *api.QueryOptions),
+) {
+	if c.ownNomad() {
+		return
+	}
+	for _, j := range jobs {
+		q := &api.QueryOptions{Namespace: j.JobSummary.Namespace}
+		allocs, _, _ := client.Jobs().Allocations(j.ID, true, q) // none after an error
+		for _, a := range allocs {
+			f(&api.Allocation{ID: a.ID, NodeID: a.NodeID}, q)
+		}
+	}
 }
 
 // jobPurged reports whether a job no longer exists. nomad-kubelet may purge a job after stopJobs has listed it.
@@ -198,23 +233,6 @@ func (c *Cluster) allocations() []string {
 	return ids
 }
 
-// deleteNode deletes the virtual node and our RuntimeClasses from an external Kubernetes cluster
-// ([Options.Kubeconfig]). Our own control plane needs no such cleanup, because [Cluster.Down] removes it completely.
-func (c *Cluster) deleteNode(ctx context.Context) error {
-	if c.ownKubernetes() || !exists(c.KubeconfigFile()) {
-		return nil
-	}
-	client, err := c.kubernetes()
-	if err != nil {
-		return err
-	}
-	if err := client.CoreV1().Nodes().Delete(ctx, VirtualNode, metav1.DeleteOptions{}); err == nil {
-		c.printf("  deleted node %s", VirtualNode)
-	}
-	own := metav1.ListOptions{LabelSelector: "app.kubernetes.io/managed-by=" + fieldManager}
-	return client.NodeV1().RuntimeClasses().DeleteCollection(ctx, metav1.DeleteOptions{}, own)
-}
-
 // clearFiles deletes the files that the cluster created, both in the state directory and elsewhere on the machine.
 func (c *Cluster) clearFiles() error {
 	for _, id := range c.allocations() {
@@ -246,7 +264,7 @@ func (c *Cluster) clearFiles() error {
 			errs = append(errs, os.RemoveAll(path))
 		}
 	}
-	if c.hasAgent() {
+	if c.hasAgent() || c.changes.AgentJob {
 		errs = append(errs, podlogs.System.Clean()) // removes the logs of deleted allocations
 	}
 	return errors.Join(errs...)

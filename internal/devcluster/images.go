@@ -7,6 +7,7 @@ import (
 	"debug/elf"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"os"
 	"os/exec"
@@ -27,15 +28,15 @@ const (
 const pullTimeout = 20 * time.Second
 
 // prepareImages pulls busyboxImage and pauseImage, unless Docker has them. If a pull fails, it builds a replacement
-// image from this machine's statically linked busybox.
-func (c *Cluster) prepareImages(ctx context.Context) error {
+// image from this machine's statically linked busybox. It returns the images that it has added.
+func (c *Cluster) prepareImages(ctx context.Context, e *engine) (added []string, err error) {
 	images := []string{busyboxImage, pauseImage}
 	results := make([]string, len(images))
 	errs := make([]error, len(images))
-	return c.step("images", func() (string, error) {
+	err = c.step("images", func() (string, error) {
 		var wg sync.WaitGroup
 		for i, name := range images {
-			wg.Go(func() { results[i], errs[i] = c.prepareImage(ctx, name) })
+			wg.Go(func() { results[i], errs[i] = prepareImage(ctx, e, name) })
 		}
 		wg.Wait()
 		var notes []string
@@ -44,6 +45,7 @@ func (c *Cluster) prepareImages(ctx context.Context) error {
 				return "", fmt.Errorf("image %s: %w", name, errs[i])
 			}
 			if results[i] != "present" {
+				added = append(added, name)
 				notes = append(notes, fmt.Sprintf("    %s: %s", name, results[i]))
 			}
 		}
@@ -53,10 +55,10 @@ func (c *Cluster) prepareImages(ctx context.Context) error {
 		c.printf("%s", strings.Join(notes, "\n"))
 		return "", nil
 	})
+	return added, err
 }
 
-func (c *Cluster) prepareImage(ctx context.Context, name string) (string, error) {
-	e := c.engine()
+func prepareImage(ctx context.Context, e *engine, name string) (string, error) {
 	if e.hasImage(ctx, name) {
 		return "present", nil
 	}
@@ -81,7 +83,7 @@ func (c *Cluster) prepareImage(ctx context.Context, name string) (string, error)
 	return "registry unreachable, created a replacement with this machine's busybox", nil
 }
 
-// LoadImages loads an archive from `docker save` into the Docker of the Nomad client. If the cluster has a regular
+// LoadImages loads an archive from `docker save` into the Docker of each Nomad client. If the cluster has a regular
 // Kubernetes node, that node gets the images, too.
 func (c *Cluster) LoadImages(ctx context.Context, archive string) error {
 	if c.opts.OnPremNode {
@@ -89,16 +91,15 @@ func (c *Cluster) LoadImages(ctx context.Context, archive string) error {
 			return err
 		}
 	}
-	if c.dockerHost == "" {
-		return nil
-	}
 	f, err := os.Open(archive)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := c.engine().load(ctx, f); err != nil {
-		return fmt.Errorf("load images from %s: %w", archive, err)
+	for _, e := range c.engines() {
+		if err := e.load(ctx, io.NewSectionReader(f, 0, math.MaxInt64)); err != nil {
+			return fmt.Errorf("load images from %s: %w", archive, err)
+		}
 	}
 	return nil
 }

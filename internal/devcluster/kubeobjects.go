@@ -78,7 +78,7 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 		return err
 	}
 	for _, name := range c.runtimeClasses() {
-		labels := map[string]string{"app.kubernetes.io/managed-by": fieldManager}
+		labels := map[string]string{managedBy: fieldManager}
 		class := &nodev1.RuntimeClass{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels}, Handler: name}
 		_, err := client.NodeV1().RuntimeClasses().Create(ctx, class, metav1.CreateOptions{})
 		if err != nil && !apierrors.IsAlreadyExists(err) {
@@ -86,7 +86,7 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 		}
 	}
 	if !c.ownKubernetes() {
-		return nil
+		return c.addStorage(ctx, client)
 	}
 	binding := &rbacv1.ClusterRoleBinding{
 		ObjectMeta: metav1.ObjectMeta{Name: apiserverGroup},

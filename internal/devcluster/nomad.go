@@ -17,31 +17,34 @@ import (
 
 // nomadAgent describes one `nomad agent` process.
 type nomadAgent struct {
-	// component is the name of the component, [Nomad] or [NomadClient].
+	// component is the name of the component: [Nomad], [NomadClient] or [Machine.Nomad].
 	component string
 	// server is true if the agent runs as a Nomad server.
 	// client is true if it runs as a Nomad client. Both can be true.
 	server, client bool
 	dataDir        string
 	http           int // port of the HTTP API
+	// machine is where the agent runs. It is nil for this machine.
+	machine *Machine
 }
 
-// agents returns the Nomad agents in the order in which they start. With [Options.SplitNomad], there is a server and a
-// client. Otherwise, one agent has both roles.
+// agents returns the Nomad agents on this machine, in the order in which they start. With [Options.Clients], there is
+// only a server. With [Options.SplitNomad], there is a server and a client. Otherwise, one agent has both roles.
 func (c *Cluster) agents() []nomadAgent {
 	if !c.ownNomad() {
 		return nil
 	}
-	if !c.opts.SplitNomad {
+	serverDir := filepath.Join(c.opts.shortDir(), "nomad-server")
+	server := nomadAgent{component: Nomad, server: true, dataDir: serverDir, http: c.Ports.NomadHTTP}
+	switch {
+	case c.opts.Clients > 0:
+		return []nomadAgent{server}
+	case c.opts.SplitNomad:
 		return []nomadAgent{
-			{component: Nomad, server: true, client: true, dataDir: c.nomadDir(), http: c.Ports.NomadHTTP},
+			server, {component: NomadClient, client: true, dataDir: c.nomadDir(), http: c.Ports.NomadClientHTTP},
 		}
 	}
-	serverDir := filepath.Join(c.opts.shortDir(), "nomad-server")
-	return []nomadAgent{
-		{component: Nomad, server: true, dataDir: serverDir, http: c.Ports.NomadHTTP},
-		{component: NomadClient, client: true, dataDir: c.nomadDir(), http: c.Ports.NomadClientHTTP},
-	}
+	return []nomadAgent{{component: Nomad, server: true, client: true, dataDir: c.nomadDir(), http: c.Ports.NomadHTTP}}
 }
 
 // agent returns the Nomad agent with the given component name.
@@ -49,6 +52,11 @@ func (c *Cluster) agent(component string) (nomadAgent, bool) {
 	for _, a := range c.agents() {
 		if a.component == component {
 			return a, true
+		}
+	}
+	for _, m := range c.Machines() {
+		if m.Nomad() == component {
+			return nomadAgent{component: component, client: true, dataDir: m.dir(), http: c.Ports.NomadHTTP, machine: m}, true
 		}
 	}
 	return nomadAgent{}, false
@@ -62,12 +70,20 @@ func (c *Cluster) nomadURL(port int) string {
 	return fmt.Sprintf("http://127.0.0.1:%d", port)
 }
 
+// agentURL returns the URL of a Nomad agent.
+func (c *Cluster) agentURL(a nomadAgent) string {
+	if a.machine != nil {
+		return strings.Replace(c.nomadURL(a.http), "127.0.0.1", a.machine.Address.String(), 1)
+	}
+	return c.nomadURL(a.http)
+}
+
 // nomadContains sends a GET request to Nomad, without a token. It returns an error unless the response contains the
 // string `want`.
-func (c *Cluster) nomadContains(ctx context.Context, port int, path, want string) error {
+func (c *Cluster) nomadContains(ctx context.Context, address, path, want string) error {
 	ctx, cancel := context.WithTimeout(ctx, loopback.Timeout)
 	defer cancel()
-	client, err := api.NewClient(&api.Config{Address: c.nomadURL(port), TLSConfig: c.opts.NomadTLS})
+	client, err := api.NewClient(&api.Config{Address: address, TLSConfig: c.opts.NomadTLS})
 	if err != nil {
 		return err
 	}
@@ -192,15 +208,18 @@ func (c *Cluster) agentCommand(a nomadAgent) (command, error) {
 		// settings from client.hcl.
 		env = append(env, "DOCKER_HOST="+c.dockerHost)
 	}
+	if a.machine != nil {
+		return a.machine.enter(command{path: path, args: args})
+	}
 	return command{path: path, args: args, env: env}, nil
 }
 
 // createKeyring speeds up the first start of Nomad. A server rejects clients until it has created its keyring, and a
 // rejected client retries only after 15 to 30 seconds. So createKeyring first runs Nomad without the client, until the
-// keyring exists. With [Options.SplitNomad] it does nothing, because the server starts first anyway.
+// keyring exists. With a separate server it does nothing, because that server starts first anyway.
 func (c *Cluster) createKeyring(ctx context.Context) error {
 	const seed = "nomad-seed"
-	if c.opts.SplitNomad {
+	if !c.agents()[0].client {
 		return nil
 	}
 	defer c.Stop(context.WithoutCancel(ctx), seed)
@@ -245,12 +264,22 @@ func (c *Cluster) machineHCL(a nomadAgent) (string, error) {
 		network = fmt.Sprintf("network_interface = %q", c.underlayDevice())
 		cniConfig = fmt.Sprintf("cni_config_dir = %q", c.CNIConfigDir())
 	}
+	name, bind, rpc, subnet, place := "dev-client", "127.0.0.1", "127.0.0.1", c.podSubnet(), ""
+	if c.opts.Clients > 0 {
+		name, rpc = "dev-server", c.nodeIP()
+		place = fmt.Sprintf("addresses {\n  rpc = %q\n}", rpc)
+	}
+	if m := a.machine; m != nil {
+		name, bind, subnet, place = m.Name, m.Address.String(), m.Pods.String(), fmt.Sprintf("datacenter = %q", m.Datacenter)
+		network = fmt.Sprintf("network_interface = \"eth0\"\n  cgroup_parent     = %q", m.cgroup())
+	}
 	ports := 20000 + c.slot()%6*2000
 	return fmt.Sprintf(`# Written by nomad-kubelet dev. These settings are specific to this machine.
-name      = "dev-client"
+name      = %[13]q
 data_dir  = %[1]q
-bind_addr = "127.0.0.1"
+bind_addr = %[14]q
 log_level = "INFO"
+%[16]s
 
 disable_update_check = true
 
@@ -262,9 +291,9 @@ ports {
 
 # Nomad does not advertise a loopback address by default.
 advertise {
-  http = "127.0.0.1"
-  rpc  = "127.0.0.1"
-  serf = "127.0.0.1"
+  http = %[14]q
+  rpc  = %[15]q
+  serf = %[14]q
 }
 
 server {
@@ -272,7 +301,7 @@ server {
 }
 
 client {
-  servers           = ["127.0.0.1:%[3]d"]
+  servers           = ["%[15]s:%[3]d"]
   cpu_total_compute = %[5]d # 1000 * cores
   cni_path          = %[6]q
   min_dynamic_port  = %[7]d
@@ -302,7 +331,7 @@ acl {
   enabled = true
 }
 `, a.dataDir, a.http, c.Ports.NomadRPC, c.Ports.NomadSerf, 1000*runtime.NumCPU(), cni,
-		ports, ports+1999, c.bridge(), c.podSubnet(), network, cniConfig), nil
+		ports, ports+1999, c.bridge(), subnet, network, cniConfig, name, bind, rpc, place), nil
 }
 
 // cniDirs are the usual directories of the CNI plugins.
@@ -329,7 +358,7 @@ func findCNI() string {
 // agentReady returns the readiness check for a Nomad server or client.
 func (c *Cluster) agentReady(a nomadAgent) func(context.Context) error {
 	return func(ctx context.Context) error {
-		if err := c.nomadContains(ctx, a.http, "/v1/agent/health", ""); err != nil {
+		if err := c.nomadContains(ctx, c.agentURL(a), "/v1/agent/health", ""); err != nil {
 			return err
 		}
 		switch {
@@ -338,7 +367,7 @@ func (c *Cluster) agentReady(a nomadAgent) func(context.Context) error {
 		case !exists(c.ManagementTokenFile()), !c.Running(Nomad):
 			return nil // skip clientReady: it needs the management token and a running Nomad server
 		}
-		return c.clientReady(ctx)
+		return c.clientReady(ctx, a.machine)
 	}
 }
 
@@ -346,15 +375,25 @@ func (c *Cluster) agentReady(a nomadAgent) func(context.Context) error {
 // asks the JWKS endpoint. Nomad before 1.7 lacks that endpoint, so keyringReady falls back to the keyring API. Neither
 // request needs a token.
 func (c *Cluster) keyringReady(ctx context.Context) error {
-	err := c.nomadContains(ctx, c.Ports.NomadHTTP, "/.well-known/jwks.json", `"kid"`)
+	err := c.nomadContains(ctx, c.NomadAddress(), "/.well-known/jwks.json", `"kid"`)
 	if err != nil && strings.Contains(err.Error(), "404") {
-		return c.nomadContains(ctx, c.Ports.NomadHTTP, "/v1/operator/keyring/keys", `"KeyID"`)
+		return c.nomadContains(ctx, c.NomadAddress(), "/v1/operator/keyring/keys", `"KeyID"`)
 	}
 	return err
 }
 
-// clientReady checks that a client is ready and, if the cluster has Docker, that the docker driver is healthy.
-func (c *Cluster) clientReady(ctx context.Context) error {
+// clientsReady is [Cluster.clientReady] for all clients.
+func (c *Cluster) clientsReady(ctx context.Context) error {
+	err := c.clientReady(ctx, nil)
+	for _, m := range c.Machines() {
+		err = cmp.Or(err, c.clientReady(ctx, m))
+	}
+	return err
+}
+
+// clientReady checks that the client on a machine is ready and, if the cluster has Docker, that the docker driver is
+// healthy. If m is nil, any client counts.
+func (c *Cluster) clientReady(ctx context.Context, m *Machine) error {
 	client, err := c.NomadClient()
 	if err != nil {
 		return err
@@ -362,6 +401,9 @@ func (c *Cluster) clientReady(ctx context.Context) error {
 	nodes, _, err := client.Nodes().List((&api.QueryOptions{}).WithContext(ctx))
 	if err != nil {
 		return fmt.Errorf("list Nomad clients: %w", err)
+	}
+	if m != nil {
+		nodes = slices.DeleteFunc(nodes, func(n *api.NodeListStub) bool { return n.Name != m.Name })
 	}
 	for _, n := range nodes {
 		if n.Status == "ready" && (c.opts.NoDocker || n.Drivers["docker"] != nil && n.Drivers["docker"].Healthy) {

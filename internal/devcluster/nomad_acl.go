@@ -35,7 +35,7 @@ func (c *Cluster) bootstrapACL(ctx context.Context) error {
 		}
 	}
 	if c.opts.NotInstalled {
-		return c.ready(ctx, Nomad, nil, c.clientReady)
+		return c.ready(ctx, Nomad, nil, c.clientsReady)
 	}
 	policy := cmp.Or(c.opts.PolicyHCL, deploynomad.Policy)
 	if err := createToken(client, "nomad-kubelet", policy, c.NomadTokenFile()); err != nil {
@@ -47,7 +47,7 @@ func (c *Cluster) bootstrapACL(ctx context.Context) error {
 			return err
 		}
 	}
-	return c.ready(ctx, Nomad, nil, c.clientReady)
+	return c.ready(ctx, Nomad, nil, c.clientsReady)
 }
 
 // createToken creates a policy and a token, and writes the token into the file. It

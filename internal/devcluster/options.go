@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -26,7 +28,7 @@ type Options struct {
 	// CacheDir keeps container images and the VM disk, so that the next start is fast. Two running clusters cannot
 	// share it. The default is the subdirectory "cache" of Dir.
 	CacheDir string `json:"cacheDir,omitempty"`
-	// BinDir is a directory with the programs of the components. It takes precedence over PATH.
+	// BinDir is a directory with the programs of the components, or a list like PATH. It takes precedence over PATH.
 	BinDir string `json:"binDir,omitempty"`
 	// PortBase is the first of the 20 consecutive loopback ports that the cluster uses.
 	PortBase int `json:"portBase,omitempty"`
@@ -39,11 +41,19 @@ type Options struct {
 	// Kubeconfig is the kubeconfig of an existing Kubernetes cluster. If it is set, no
 	// control plane is started.
 	Kubeconfig string `json:"kubeconfig,omitempty"`
-	// NomadAddress is the address of an existing Nomad. If it is set, no Nomad is
-	// started.
+	// NodeIP is the address at which the API server of Kubeconfig reaches this machine. The default is this machine's
+	// address in the network of the API server.
+	NodeIP string `json:"nodeIP,omitempty"`
+	// NomadAddress is the address of an existing Nomad. If it is set, no Nomad is started. If that Nomad has a single
+	// client on this machine, the cluster adds our runtime and agent to it.
 	NomadAddress string `json:"nomadAddress,omitempty"`
 	// NomadTokenFile is the file with the token for NomadAddress.
 	NomadTokenFile string `json:"nomadTokenFile,omitempty"`
+	// DockerHost is the URL of the Docker that the client of NomadAddress uses. The default is Docker's.
+	DockerHost string `json:"dockerHost,omitempty"`
+
+	// Clients is the number of separate Nomad clients; see [Machine]. With 0, the only client is this machine.
+	Clients int `json:"clients,omitempty"`
 
 	// NoDocker starts no Docker engine and loads no images. Pods then need the mock
 	// driver.
@@ -87,6 +97,8 @@ type Options struct {
 	// Configure can change nomad-kubelet's configuration before it is written.
 	Configure func(*config.Config) `json:"-"`
 
+	// NoTaints removes the taints of the virtual node, so that pods need no toleration.
+	NoTaints bool `json:"noTaints,omitempty"`
 	// MockRuntime adds the RuntimeClass nomad-mock, whose pods Nomad only simulates.
 	MockRuntime bool `json:"mockRuntime,omitempty"`
 	// VMImage installs the image of the demo VM in [VMImageDir].
@@ -132,11 +144,13 @@ func (o *Options) complete() error {
 	if o.Dir, err = filepath.Abs(o.Dir); err != nil {
 		return err
 	}
-	if o.BinDir != "" {
-		if o.BinDir, err = filepath.Abs(o.BinDir); err != nil {
+	dirs := filepath.SplitList(o.BinDir)
+	for i := range dirs {
+		if dirs[i], err = filepath.Abs(dirs[i]); err != nil {
 			return err
 		}
 	}
+	o.BinDir = strings.Join(dirs, string(filepath.ListSeparator))
 	if o.CacheDir == "" {
 		o.CacheDir = filepath.Join(o.Dir, "cache")
 	}
@@ -155,6 +169,16 @@ func (o *Options) complete() error {
 	if !clusterIDForm.MatchString(o.ClusterID) {
 		return fmt.Errorf("cluster ID %q: must be 1 to 20 characters of a-z and 0-9", o.ClusterID)
 	}
+	if o.Clients < 0 || o.Clients > MaxClients {
+		return fmt.Errorf("--clients: %d must be between 0 and %d", o.Clients, MaxClients)
+	}
+	if o.Clients > 0 && (o.NomadAddress != "" || o.PodNetwork || o.NoNomad || o.NoDocker) {
+		return errors.New("--clients does not work with --nomad-address or --pod-network: remove one of the flags")
+	}
+	if _, err := netip.ParseAddr(o.NodeIP); o.NodeIP != "" && (err != nil || o.Kubeconfig == "") {
+		return fmt.Errorf("--node-ip: %q must be an IP address, and requires --kubeconfig", o.NodeIP)
+	}
+	config.SetDefault(&o.DockerHost, defaultDockerHost)
 	if o.PodNetwork {
 		if o.Kubeconfig != "" || o.NomadAddress != "" || o.NoNomad || o.NoDocker {
 			return errors.New("a pod network requires the cluster's own control plane, Nomad and Docker engine")
@@ -166,6 +190,11 @@ func (o *Options) complete() error {
 	config.SetDefault(&o.ServerHCL, deploynomad.Server)
 	config.SetDefault(&o.ClientHCL, deploynomad.Client)
 	config.SetDefault(&o.Timeout, 90*time.Second)
+	if o.NomadTokenFile != "" {
+		if o.NomadTokenFile, err = filepath.Abs(o.NomadTokenFile); err != nil {
+			return err
+		}
+	}
 	if o.Kubeconfig != "" {
 		if o.Kubeconfig, err = filepath.Abs(o.Kubeconfig); err != nil {
 			return err

@@ -23,8 +23,7 @@ func (c *Cluster) checkPorts(ctx context.Context) error {
 			return err
 		})
 		if err != nil {
-			return fmt.Errorf("port %d of %s is in use: stop the other program, or set --port-base: %w",
-				p.port, p.component, err)
+			return fmt.Errorf("port %d of %s is in use: stop the other program, or set --port-base", p.port, p.component)
 		}
 		l.Close()
 	}

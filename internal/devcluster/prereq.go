@@ -41,6 +41,9 @@ func prerequisites(ctx context.Context, o Options) []Prerequisite {
 	if o.PodNetwork {
 		list = append(list, Program("nft", "nftables"), Program("nsenter", "util-linux"))
 	}
+	if o.Clients > 0 {
+		list = append(list, Program("unshare", "util-linux"), Program("nsenter", "util-linux"))
+	}
 	if !o.NoDocker && !o.NoNomad {
 		list = append(list,
 			Prerequisite{"Docker engine", "docker.io", program("dockerd")},

@@ -24,6 +24,8 @@ type command struct {
 	path string
 	args []string
 	env  []string // in addition to cleanEnv
+	// forks is true if the component is the only child of the started process, which waits for it.
+	forks bool
 }
 
 // child is a process that this program started.
@@ -59,6 +61,9 @@ func (c *Cluster) spawn(name string, cmd command) (*child, error) {
 		ch.err = p.Wait()
 		close(ch.done)
 	}()
+	if cmd.forks {
+		ch.pid = childOf(ch.pid)
+	}
 	if err := os.WriteFile(c.pidFile(name), []byte(strconv.Itoa(ch.pid)+"\n"), 0o644); err != nil {
 		return ch, err
 	}
@@ -71,6 +76,20 @@ func (c *Cluster) spawn(name string, cmd command) (*child, error) {
 		time.Sleep(time.Millisecond)
 	}
 	return ch, nil
+}
+
+// childOf waits until a process has a child, and returns the child. It returns pid if the process ends first.
+func childOf(pid int) int {
+	for ; alive(pid); time.Sleep(time.Millisecond) {
+		children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", pid))
+		if err != nil {
+			break
+		}
+		if child, err := strconv.Atoi(strings.TrimSpace(string(children))); err == nil {
+			return child
+		}
+	}
+	return pid
 }
 
 // cleanEnv returns the environment for the cluster's components. It omits variables that would change their

@@ -1,6 +1,7 @@
 package devcluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -34,6 +35,9 @@ func (c *Cluster) Config() *config.Config {
 		Name:       VirtualNode,
 		HostAccess: translate.HostAccess{ImagePaths: []string{VMImageDir}},
 	}
+	if c.opts.NoTaints {
+		node.Taints = &[]corev1.Taint{}
+	}
 	if c.opts.MockRuntime {
 		node.Runtimes = map[string]translate.Runtime{
 			"nomad-mock": {
@@ -57,7 +61,7 @@ func (c *Cluster) Config() *config.Config {
 		Cluster:      c.opts.ClusterID,
 		Kubeconfig:   c.providerKubeconfig(),
 		Nomad:        config.Nomad{Address: c.NomadAddress(), TokenFile: c.NomadTokenFile()},
-		Kubelet:      config.Kubelet{Port: c.Ports.Kubelet},
+		Kubelet:      config.Kubelet{Port: c.Ports.Kubelet, NodeIP: c.opts.NodeIP},
 		VirtualNodes: []config.VirtualNode{node},
 	}
 	if c.ownKubernetes() {
@@ -84,16 +88,11 @@ func (c *Cluster) writeProviderConfig() error {
 }
 
 func (c *Cluster) providerCommand() (command, error) {
-	path := c.opts.NomadKubelet
-	if path == "" {
-		var err error
-		if path, err = os.Executable(); err != nil {
-			return command{}, err
-		}
-		if inBin := filepath.Join(c.opts.BinDir, "nomad-kubelet"); c.opts.BinDir != "" && exists(inBin) {
-			path = inBin
-		}
+	self, err := os.Executable()
+	if err != nil {
+		return command{}, err
 	}
+	path := cmp.Or(c.opts.NomadKubelet, findIn(NomadKubelet, filepath.SplitList(c.opts.BinDir)), self)
 	return command{path: path, args: []string{"run", "--config", c.ConfigFile()}}, nil
 }
 
@@ -118,7 +117,7 @@ func (c *Cluster) providerReady(ctx context.Context) error {
 		}
 	}
 	if c.hasAgent() {
-		return c.agentConnected(ctx)
+		return c.agentsConnected(ctx, 1)
 	}
 	return nil
 }

@@ -2,9 +2,13 @@ package devcluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -20,7 +24,7 @@ func (c *Cluster) enabledComponents() []string {
 		switch {
 		case !c.ownKubernetes() && slices.Contains([]string{Etcd, APIServer, ControllerManager, Scheduler}, name),
 			(name == Nomad || name == NomadClient) && !agent, name == Docker && !c.ownNomad(),
-			name == Docker && c.opts.NoDocker,
+			name == Docker && (c.opts.NoDocker || c.opts.Clients > 0),
 			name == NomadKubelet && (c.opts.NoNomadKubelet || c.opts.NoNomad),
 			(name == Containerd || name == Kubelet) && !c.opts.OnPremNode,
 			slices.Contains(podNetworkComponents, name) && !c.opts.PodNetwork,
@@ -28,6 +32,9 @@ func (c *Cluster) enabledComponents() []string {
 		default:
 			out = append(out, name)
 		}
+	}
+	for _, m := range c.Machines() {
+		out = append(out, m.components()...)
 	}
 	return out
 }
@@ -75,11 +82,29 @@ func (c *Cluster) Hints() string {
 	if c.dockerHost != "" {
 		fmt.Fprintf(&b, "export DOCKER_HOST=%s\n", c.dockerHost)
 	}
-	if path, err := c.find("kubectl"); err == nil {
-		fmt.Fprintf(&b, "%s get nodes,pods -o wide\n", path)
+	var dirs []string
+	for _, name := range []string{"kubectl", "nomad"} {
+		if path, err := c.find(name); err == nil && path != lookPath(name) {
+			dirs = append(dirs, filepath.Dir(path))
+		}
 	}
-	if path, err := c.find("nomad"); err == nil {
-		fmt.Fprintf(&b, "%s job status\n", path)
+	if len(dirs) > 0 {
+		fmt.Fprintf(&b, "export PATH=%s:$PATH\n", strings.Join(slices.Compact(dirs), ":"))
 	}
+	b.WriteString("kubectl get nodes,pods -o wide\nnomad job status\n")
 	return b.String()
+}
+
+// ShareWithSudoUser gives the administrator's credentials to the user who has run sudo, so that [Cluster.Hints] work in
+// that user's shell.
+func (c *Cluster) ShareWithSudoUser() error {
+	uid, err := strconv.Atoi(os.Getenv("SUDO_UID"))
+	if err != nil {
+		return nil
+	}
+	err = os.Lchown(c.KubeconfigFile(), uid, -1)
+	if c.ownNomad() {
+		err = errors.Join(err, os.Lchown(c.ManagementTokenFile(), uid, -1))
+	}
+	return err
 }

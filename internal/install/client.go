@@ -147,6 +147,17 @@ func (c Client) leaveNetwork() error {
 	return nil
 }
 
+// DockerRuntime returns the steps that register a program as nomad-kubelet's runtime in Docker's configuration file. If
+// program is "", they remove the runtime.
+func DockerRuntime(file, program string) (p Plan, err error) {
+	var entry any
+	if program != "" {
+		entry = map[string]any{"path": program}
+	}
+	err = Client{DockerConfig: file}.setRuntime(&p, entry)
+	return p, err
+}
+
 // setRuntime adds a step to p that registers nomad-kubelet's runtime in Docker's daemon.json. entry has the settings
 // of the runtime. If entry is nil, the step removes the runtime. All other settings stay the same.
 func (c Client) setRuntime(p *Plan, entry any) error {

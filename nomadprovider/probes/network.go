@@ -44,7 +44,8 @@ func Direct(ctx context.Context, network, address string) (net.Conn, error) {
 		Control: func(_, _ string, c syscall.RawConn) error {
 			var err error
 			return errors.Join(c.Control(func(fd uintptr) {
-				err = syscall.SetsockoptLinger(int(fd), syscall.SOL_SOCKET, syscall.SO_LINGER, &syscall.Linger{Onoff: 1, Linger: 1})
+				linger := &syscall.Linger{Onoff: 1, Linger: 1}
+				err = syscall.SetsockoptLinger(socket(fd), syscall.SOL_SOCKET, syscall.SO_LINGER, linger)
 			}), err)
 		},
 	}

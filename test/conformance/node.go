@@ -35,13 +35,17 @@ type workspace struct {
 	work   string // .dev/conformance
 }
 
+// kubernetesDir returns the directory with the programs of the Kubernetes version that the suite is from.
+func (w workspace) kubernetesDir() string { return filepath.Join(w.binDir, "newest") }
+
 func (w workspace) nodeDir(node string) string { return filepath.Join(w.work, node) }
 
 // clusterOptions returns the options of a cluster for testing the given node. If network is true, the cluster has a
 // pod network with both the control node and the virtual node. Otherwise, it has only the given node.
 func (w workspace) clusterOptions(node string, network bool, out io.Writer) (devcluster.Options, error) {
 	opts := devcluster.Options{
-		Dir: filepath.Join(w.nodeDir(node), "cluster"), BinDir: w.binDir, Out: out, PodNetwork: network,
+		Dir: filepath.Join(w.nodeDir(node), "cluster"), Out: out, PodNetwork: network,
+		BinDir: w.kubernetesDir() + ":" + w.binDir,
 	}
 	if node == controlNode {
 		opts.PortBase, opts.NoNomad, opts.OnPremNode = 23100, !network, true

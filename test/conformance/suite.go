@@ -78,7 +78,8 @@ func (w workspace) runSuite(ctx context.Context, s selection, kubeconfig, dir st
 	defer log.Close()
 	args := append(s.ginkgoArgs(), "--no-color", "--timeout=4h", "--output-dir="+dir, "--junit-report=junit.xml",
 		filepath.Join(w.binDir, "e2e.test"), "--",
-		"--kubeconfig="+kubeconfig, "--provider=skeleton", "--kubectl-path="+filepath.Join(w.binDir, "kubectl"),
+		"--kubeconfig="+kubeconfig, "--provider=skeleton",
+		"--kubectl-path="+filepath.Join(w.kubernetesDir(), "kubectl"),
 		"--num-nodes=1", "--non-blocking-taints="+notMeasured.Key)
 	cmd := exec.CommandContext(ctx, filepath.Join(w.binDir, "ginkgo"), args...)
 	// Cancel with SIGTERM and then wait, so that ginkgo has time to stop its child processes.

@@ -5,7 +5,9 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -47,6 +49,7 @@ func TestInstall(t *testing.T) {
 	step("install", s.testInstall)
 
 	unharmed := s.startWorkloads(t)
+	step("idle pods", s.testIdle)
 	step("least privilege", s.testLeastPrivilege)
 	step("DaemonSets", s.testDaemonSets)
 	step("pod network", s.testPodNetwork)
@@ -67,6 +70,23 @@ func TestInstall(t *testing.T) {
 	})
 }
 
+// TestDemoFromRelease runs the demo in an unpacked release, without Go and without the programs of the checkout.
+func TestDemoFromRelease(t *testing.T) {
+	s := newRelease(t, "")
+	var path []string
+	for _, dir := range filepath.SplitList(os.Getenv("PATH")) {
+		if _, err := os.Stat(dir + "/go"); err != nil && !strings.HasPrefix(dir, s.root) {
+			path = append(path, dir)
+		}
+	}
+	t.Setenv("PATH", strings.Join(path, ":"))
+	t.Cleanup(func() { s.sh(t, "./nomad-kubelet dev down") })
+	out := s.sh(t, "./nomad-kubelet dev demo --port-base 27020")
+	if !strings.Contains(out, "Hello from Nomad") || !strings.Contains(out, "demo-vm is up") {
+		t.Errorf("the output lacks the greetings of the containers and the VM:\n%s", out)
+	}
+}
+
 var from = flag.String("from", "", "Git revision for TestUpgradeFrom")
 
 // TestUpgradeFrom installs the release of an earlier commit, and upgrades it while pods run.
@@ -79,9 +99,43 @@ func TestUpgradeFrom(t *testing.T) {
 	must(t, exec.Command("sh", "-ec", export, old, *from).Run())
 	s := newSite(t, old)
 	s.follow(t, "Install")
+	s.sh(t, "echo '    hostAccess: {imagePaths: ["+devcluster.VMImageDir+"]}' >>values.yaml")
+	s.configurePodNetwork(t)
+	s.sh(t, setPodCIDR+"; ip route delete "+routeToPods)
+	s.follow(t, "Add the pod network")
 	unharmed := s.startWorkloads(t)
+	s.sh(t, "kubectl apply -f "+s.root+"/examples/vm-persistent -f "+s.root+"/examples/pod-network -f "+
+		s.root+"/test/install/testdata/claim.yaml")
+	s.sh(t, "kubectl rollout status --timeout=3m sts/vm-persistent sts/diary deploy/in-cluster deploy/on-nomad")
+	// Each line of the two files is one start with that volume.
+	const data = "kubectl exec vm-persistent-0 -- cat /data/starts; kubectl exec diary-0 -- cat /data/starts"
+	const calls = `kubectl exec deploy/in-cluster -- sh /scripts/call on-nomad
+		kubectl exec deploy/on-nomad -- sh /scripts/call in-cluster`
+	const pods = "kubectl get pods -l 'app in (vm-persistent, diary, on-nomad)' " +
+		"-o jsonpath='{..uid} {..podIP} {..containerID} {..restartCount} {..startedAt} {..ready}'"
+	s.expect(t, data, `^.+\n.+$`)
+	s.expect(t, calls, "(?s)this is on-nomad.*this is in-cluster")
+	written := strings.Split(s.sh(t, data), "\n")
+	before := "^" + regexp.QuoteMeta(s.sh(t, data+"\n"+calls+"\n"+pods)) + "$"
+
 	s.testUpgrade(t)
 	unharmed(t)
+	s.expect(t, data+"\n"+calls+"\n"+pods, before)
+	s.sh(t, "kubectl nomad test")
+	// New pods find the data that the old release has stored.
+	s.sh(t, "kubectl delete pod vm-persistent-0 diary-0")
+	s.expect(t, data, "^"+regexp.QuoteMeta(written[0])+`\n.+\n`+regexp.QuoteMeta(written[1])+`\n.+$`)
+}
+
+// testIdle makes nomad-kubelet reconcile running pods, which must not patch their status. Old API servers drop some
+// fields of the status, so the stored status differs from the computed one.
+func (s *site) testIdle(t *testing.T) {
+	const patches = `kubectl get --raw /metrics |
+		awk '/^apiserver_request_total.*resource="pods".*subresource="status".*verb="PATCH"/ { n += $2 } END { print n }'`
+	// The real kubelet may patch its own pods meanwhile, so expect repeats the script.
+	s.expect(t, "before=$("+patches+`); [ "$before" -gt 0 ]
+		for i in 1 2 3; do kubectl annotate --overwrite pods -l app=counter touched=$$-$i >/dev/null; sleep 0.5; done
+		echo $(($(`+patches+") - before))", "^0$")
 }
 
 // startWorkloads starts pods. It returns a test that none of them has restarted or lost a line of its log.
@@ -179,7 +233,8 @@ func (s *site) testRotate(t *testing.T) {
 // testChange adds a virtual node with another Nomad namespace, and enables VMs and bursting.
 func (s *site) testChange(t *testing.T) {
 	s.sh(t, `cat >>values.yaml <<END
-    hostAccess: {imagePaths: [`+devcluster.VMImageDir+`]}
+    hostAccess: {imagePaths: [`+devcluster.VMImageDir+`], imageCache: /unused}
+    companionImage: unused
   - name: second
     namespace: second
     hostAccess: {imagePaths: [`+devcluster.VMImageDir+`]}
@@ -190,6 +245,8 @@ env: [{name: OTEL_EXPORTER_OTLP_HEADERS, value: 'key="a",password=hunter2'}]
 END`)
 	s.follow(t, "Change the configuration")
 	s.expect(t, "kubectl nomad status", `(?s)ok +Node second.*ok +permissions for bursting`)
+	s.expect(t, "kubectl nomad status", `(?s)warn +virtualNodes.0..companionImage.*warn +\S+hostAccess.imageCache`)
+	s.expect(t, ownPods("logs --tail=-1"), `WARN.*has no effect.*companionImage`)
 	s.expect(t, "kubectl nomad test --vm-image "+devcluster.VMImageDir+"/demo.img", `(?s)node second.*ok +pod vm is ready`)
 	s.expect(t, "! kubectl --as system:serviceaccount:nomad-kubelet:nomad-kubelet label pods -l app=counter a=b",
 		"may change only")

@@ -26,7 +26,10 @@ const networkState = `consul kv get -recurse; consul acl policy list; consul acl
 		$on sh -c 'ip -br link; nft list tables; iptables-save' 2>&1 | grep -E 'nb0|nbr0|netbridge|kube-proxy' | sort
 	done`
 
-func (s *site) testPodNetwork(t *testing.T) {
+const setPodCIDR = `kubectl patch node on-prem -p '{"spec": {"podCIDR": "10.244.1.0/24"}}'`
+
+// configurePodNetwork adds the pod network to values.yaml.
+func (s *site) configurePodNetwork(t *testing.T) {
 	image := s.pushKubeProxy(t)
 	s.sh(t, fmt.Sprintf(`cat - values.yaml >new.yaml <<END
 podNetwork:
@@ -38,10 +41,13 @@ podNetwork:
     cni_bin_dir: %[5]s, state_dir: %[5]s, socket: %[5]s/agent.sock}
 END
 		mv new.yaml values.yaml`, s.Ports.APIServer, image, s.NomadAddress(), s.CNIConfigDir(), s.Dir()+"/netbridge"))
+}
 
+func (s *site) testPodNetwork(t *testing.T) {
+	s.configurePodNetwork(t)
 	before := "^" + regexp.QuoteMeta(s.sh(t, "nomad namespace list;"+networkState)) + "$"
 	s.expect(t, "! nomad-kubelet nomad-setup --apply", "node on-prem has no IPv4 range")
-	s.sh(t, `kubectl patch node on-prem -p '{"spec": {"podCIDR": "10.244.1.0/24"}}'`)
+	s.sh(t, setPodCIDR)
 	s.expect(t, "! CONSUL_HTTP_TOKEN= nomad-kubelet nomad-setup --apply", "set CONSUL_HTTP_TOKEN")
 	for change, want := range map[string]string{
 		"s|{}|{burstCIDR: 10.244.0.0/17}|":    "burstCIDR 10.244.0.0/17 and clusterCIDRs.* overlap",

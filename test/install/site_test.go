@@ -40,7 +40,7 @@ const (
 	nodeNetns = "nknode27000"
 )
 
-var binDir = flag.String("bin", "bin", "directory of the repository with the programs of Kubernetes")
+var binDir = flag.String("bin", "bin", "directory of the repository with the programs of Kubernetes and Helm")
 
 // site is a user's clusters and working directory.
 type site struct {
@@ -48,7 +48,8 @@ type site struct {
 	root     string // the repository
 	dir      string // the unpacked release
 	certs    string
-	registry string
+	images   *httptest.Server
+	registry string // the address of images
 	// programDir replaces /usr/local/bin on the Nomad client.
 	programDir string
 }
@@ -60,19 +61,25 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// newSite starts both clusters, and unpacks a release of the source code in a directory.
-func newSite(t *testing.T, source string) *site {
+// newRelease unpacks a release of the source code in a directory. The default is this repository.
+func newRelease(t *testing.T, source string) *site {
 	root, err := filepath.Abs("../..")
 	must(t, err)
 	s := &site{root: root, dir: t.TempDir(), certs: t.TempDir(), programDir: t.TempDir()}
-	t.Setenv("PATH", s.dir+":"+root+"/bin:"+os.Getenv("PATH"))
-	images := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
-	t.Cleanup(images.Close)
-	s.registry = images.Listener.Addr().String()
+	t.Setenv("PATH", s.dir+":"+root+"/"+*binDir+":"+root+"/bin:"+os.Getenv("PATH"))
+	s.images = httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
+	t.Cleanup(s.images.Close)
+	s.registry = s.images.Listener.Addr().String()
 	s.release(t, cmp.Or(source, root), "v0.1.0")
+	return s
+}
+
+// newSite is [newRelease], and also starts both clusters.
+func newSite(t *testing.T, source string) *site {
+	s := newRelease(t, source)
 	s.createCertificates(t)
 	s.start(t)
-	go func() { _ = images.Config.Serve(listenOnNode(t, s.registry)) }()
+	go func() { _ = s.images.Config.Serve(listenOnNode(t, s.registry)) }()
 	return s
 }
 
@@ -97,7 +104,7 @@ func (s *site) createCertificates(t *testing.T) {
 func (s *site) release(t *testing.T, source, version string) {
 	dist, command := t.TempDir(), s.commands(t, "Build a release")[0]
 	command = strings.NewReplacer("registry.example.com", s.registry, "v0.1.0", version).Replace(command)
-	s.sh(t, fmt.Sprintf("%s -C %s ARCHS=%s RELEASE_FLAGS= DIST=%s", command, source, runtime.GOARCH, dist))
+	s.sh(t, fmt.Sprintf("%s -C %s ARCHS=%s CLI_PLATFORMS= RELEASE_FLAGS= DIST=%s", command, source, runtime.GOARCH, dist))
 	s.sh(t, "tar --strip-components=1 -xf "+dist+"/*.tar.gz; cd "+dist+"; sha256sum --check SHA256SUMS")
 	// The archive must have the image that was pushed.
 	tag, err := name.NewTag(s.registry + "/nomad-kubelet:" + version)
@@ -113,7 +120,7 @@ func (s *site) start(t *testing.T) {
 	must(t, err)
 	ca, cli := s.certs+"/nomad-agent-ca.pem", s.certs+"/global-cli-nomad"
 	opts := devcluster.Options{
-		Dir: dir, BinDir: s.root + "/" + *binDir, PortBase: portBase, BindAddress: "0.0.0.0",
+		Dir: dir, BinDir: s.root + "/" + *binDir + ":" + s.root + "/bin", PortBase: portBase, BindAddress: "0.0.0.0",
 		NotInstalled: true, PodNetwork: true, VMImage: true,
 		ServerHCL: "server { enabled = true }", ClientHCL: "client { enabled = true }",
 		NomadTLS: &api.TLSConfig{CACert: ca, ClientCert: cli + ".pem", ClientKey: cli + "-key.pem"},

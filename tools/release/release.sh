@@ -15,23 +15,60 @@ cp -r deploy/kubernetes "$work/chart"
 sed -i "s|^  repository: .*|  repository: $IMAGE|" "$work/chart/values.yaml"
 bin/helm package "$work/chart" --version "${VERSION#v}" --app-version "$VERSION" --destination "$out" >/dev/null
 
-programs=()
-for arch in $ARCHS; do
-	echo "Building for linux/$arch"
-	name=nomad-kubelet_${VERSION}_linux_$arch
+# build OS ARCH PACKAGES builds programs into $dir.
+build() {
+	echo "Building for $1/$2"
+	name=nomad-kubelet_${VERSION}_$1_$2
 	dir=$work/$name
 	mkdir -p "$dir/sbom"
-	GOOS=linux GOARCH=$arch go build $RELEASE_FLAGS -ldflags "-s -w -X main.version=$VERSION" -o "$dir/" ./cmd/...
-	for program in $(ls cmd); do
-		bin/cyclonedx-gomod bin -json -std -version "$VERSION" -output "$dir/sbom/$program.cdx.json" "$dir/$program"
-	done
-	ln -s nomad-kubelet "$dir/kubectl-nomad"
-	printf '#!/bin/sh\nexec kubectl-nomad __complete "$@"\n' >"$dir/kubectl_complete-nomad"
-	chmod +x "$dir/kubectl_complete-nomad"
+	GOOS=$1 GOARCH=$2 go build $RELEASE_FLAGS -ldflags "-s -w -X main.version=$VERSION" -o "$dir/" "$3"
+}
+
+# describe PROGRAM VERSION writes the SBOM of a program in $dir.
+describe() { bin/cyclonedx-gomod bin -json -std -version "$2" -output "$dir/sbom/${1%.exe}.cdx.json" "$dir/$1"; }
+
+pack() {
 	cp "$out"/*.tgz "$dir/chart.tgz"
 	cp -r LICENSE ./*.md docs examples deploy "$dir/"
 	archive --exclude='*.go' -f "$out/$name.tar.gz" -C "$work" "$name"
+}
+
+add_plugin() {
+	ln -s nomad-kubelet "$dir/kubectl-nomad"
+	printf '#!/bin/sh\nexec kubectl-nomad __complete "$@"\n' >"$dir/kubectl_complete-nomad"
+	chmod +x "$dir/kubectl_complete-nomad"
+}
+
+# etcd is for `nomad-kubelet dev`.
+add_etcd() {
+	local module=go.etcd.io/etcd/server/v3 pin=-modfile=internal/programs/etcd.mod
+	GOOS=linux GOARCH=$1 go build $pin $RELEASE_FLAGS -ldflags "-s -w" -o "$dir/etcd" $module
+	describe etcd "$(go list $pin -m -f '{{.Version}}' $module)"
+	install -m644 "$(go list $pin -m -f '{{.Dir}}' $module)/LICENSE" "$dir/LICENSE.etcd"
+}
+
+programs=()
+for arch in $ARCHS; do
+	build linux "$arch" ./cmd/...
+	for program in $(ls cmd); do
+		describe "$program" "$VERSION"
+	done
+	add_plugin
+	add_etcd "$arch"
+	pack
 	programs+=("$arch=$dir")
+done
+
+for platform in $CLI_PLATFORMS; do
+	build "${platform%/*}" "${platform#*/}" ./cmd/nomad-kubelet
+	if [[ $platform = windows/* ]]; then
+		describe nomad-kubelet.exe "$VERSION"
+		cp "$dir/nomad-kubelet.exe" "$dir/kubectl-nomad.exe" # symbolic links need extra rights on Windows
+	else
+		describe nomad-kubelet "$VERSION"
+		add_plugin
+	fi
+	pack
 done
 
 go -C tools/release run . -layout "$work/image" -name "$IMAGE:$VERSION" -push="${PUSH:-0}" "${programs[@]}"

@@ -1,0 +1,44 @@
+package programs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+)
+
+// ErrNoConda means that the machine has no tool that installs packages from conda-forge.
+var ErrNoConda = errors.New("install micromamba, mamba or conda, or put your own Nomad and Kubernetes programs on PATH")
+
+// condaTool returns the path of micromamba, mamba or conda. Their shell integrations set the two variables, and do not
+// always change PATH.
+func condaTool() (string, error) {
+	for _, name := range []string{"micromamba", "mamba", "conda", os.Getenv("MAMBA_EXE"), os.Getenv("CONDA_EXE")} {
+		if path, err := exec.LookPath(name); err == nil {
+			return path, nil
+		}
+	}
+	return "", ErrNoConda
+}
+
+// fromConda returns a function that installs packages from conda-forge, all in exactly the product's version.
+func fromConda(packages ...string) func(context.Context, product, string, io.Writer) error {
+	return func(ctx context.Context, p product, dir string, out io.Writer) error {
+		tool, err := condaTool()
+		if err != nil {
+			return fmt.Errorf("%s is missing: %w", p.name, err)
+		}
+		fmt.Fprintf(out, "Downloading %s %s from conda-forge\n", p.name, p.version)
+		args := []string{"create", "--yes", "--quiet", "--prefix", dir, "--override-channels", "--channel", "conda-forge"}
+		for _, name := range packages {
+			args = append(args, name+"=="+p.version)
+		}
+		if err := run(ctx, exec.CommandContext(ctx, tool, args...)); err != nil {
+			return fmt.Errorf("cannot download %s %s (%w): check the connection to conda-forge, and run the command again",
+				p.name, p.version, err)
+		}
+		return nil
+	}
+}

@@ -1,0 +1,6 @@
+//go:build !windows
+
+package probes
+
+// socket is the type of a socket in system calls.
+type socket = int

@@ -1,0 +1,5 @@
+package probes
+
+import "syscall"
+
+type socket = syscall.Handle
