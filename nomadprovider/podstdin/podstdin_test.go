@@ -8,6 +8,8 @@ import (
 	"os/exec"
 	"testing"
 	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/stdinrelay"
 )
 
 func TestMain(m *testing.M) {
@@ -78,7 +80,7 @@ func TestNoClient(t *testing.T) {
 	container, output := begin(t, "true")
 	output()
 	for range 100 {
-		if _, err := os.Stat(dir + "/" + container); os.IsNotExist(err) {
+		if _, err := os.Stat(stdinrelay.Socket(container)); os.IsNotExist(err) {
 			return
 		}
 		time.Sleep(50 * time.Millisecond)
