@@ -100,8 +100,8 @@ plugin "docker" {
 }
 
 # nomad-kubelet's agent (agent.nomad.hcl) requires raw_exec. With it, everybody who can submit jobs
-# can run programs as root on this machine. So let nobody else submit jobs, or only in Nomad
-# namespaces with disabled_task_drivers = ["raw_exec"].
+# can run programs as root on this machine. Docker volumes allow the same. So let nobody else submit
+# jobs, or only in Nomad namespaces with disabled_task_drivers = ["raw_exec", "docker"].
 plugin "raw_exec" {
   config {
     enabled = true
