@@ -240,7 +240,7 @@ func (c *Cluster) startMachines(ctx context.Context) error {
 	}
 	// Each rule contains the subnet. [Cluster.clearFirewall] recognizes it by that.
 	for _, rule := range []string{
-		"POSTROUTING -t nat -s " + c.podSubnet() + " ! -o " + c.bridge() + " -j MASQUERADE",
+		"POSTROUTING -t nat -s " + c.podSubnet() + " ! -d " + c.podSubnet() + " ! -o " + c.bridge() + " -j MASQUERADE",
 		"FORWARD -s " + c.podSubnet() + " -j ACCEPT",
 		"FORWARD -d " + c.podSubnet() + " -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
 	} {

@@ -267,7 +267,7 @@ func (c *Cluster) machineHCL(a nomadAgent) (string, error) {
 	name, bind, rpc, subnet, place := "dev-client", "127.0.0.1", "127.0.0.1", c.podSubnet(), ""
 	if c.opts.Clients > 0 {
 		name, rpc = "dev-server", c.nodeIP()
-		place = fmt.Sprintf("addresses {\n  rpc = %q\n}", rpc)
+		place = fmt.Sprintf("addresses {\n  rpc  = %q\n  serf = %[1]q\n}", rpc)
 	}
 	if m := a.machine; m != nil {
 		name, bind, subnet, place = m.Name, m.Address.String(), m.Pods.String(), fmt.Sprintf("datacenter = %q", m.Datacenter)
@@ -293,7 +293,7 @@ ports {
 advertise {
   http = %[14]q
   rpc  = %[15]q
-  serf = %[14]q
+  serf = %[15]q
 }
 
 server {
