@@ -25,6 +25,11 @@ job "nomad-kubelet-agent" {
     value     = "nomad-kubelet"
   }
 
+  # Update all agents at once. From Nomad 1.11 on, the default is one at a time.
+  update {
+    max_parallel = 0
+  }
+
   group "agent" {
     # Restart without limit. After 10 attempts, Nomad waits for the end of the interval.
     restart {
@@ -46,9 +51,12 @@ job "nomad-kubelet-agent" {
         HOST_ADDRESS = "${attr.unique.network.ip-address}"
       }
 
+      # From Nomad 1.7 on, this is also a limit. It includes the files of the pods' ConfigMap and
+      # Secret volumes. memory_max applies only with memory oversubscription.
       resources {
-        cpu    = 50
-        memory = 64
+        cpu        = 50
+        memory     = 256
+        memory_max = 2048
       }
     }
   }

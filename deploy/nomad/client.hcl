@@ -31,8 +31,8 @@ client {
 
   template {
     # This is Nomad's default, but Nomad 1.6 drops it if there is a template block. These functions
-    # would let every job run programs and write files as root.
-    function_denylist = ["plugin", "writeToFile"]
+    # would let every job run programs and write files as root, or recurse without end.
+    function_denylist = ["plugin", "writeToFile", "executeTemplate"]
 
     # Environment variables from ConfigMaps and Secrets are templates that read Nomad Variables.
     # A client renders them again when it restarts. If the servers are unreachable, this fails,

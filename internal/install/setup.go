@@ -130,7 +130,7 @@ func (c *Clusters) planAgent(ctx context.Context, p *Plan, o *SetupOptions) erro
 	job.Meta = meta
 	p.add("run Nomad job "+agentapi.Job,
 		"It runs "+program+" as root on each client that has the runtime.\n"+
-			"It reserves 50 MHz and 64 MB. On a full client, Nomad can preempt other jobs for it.",
+			"It reserves 50 MHz and 256 MB. On a full client, Nomad can preempt other jobs for it.",
 		func() error {
 			_, _, err := c.Nomad.Jobs().Register(job, write(ctx, agentapi.Namespace))
 			return err

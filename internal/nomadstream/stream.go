@@ -24,8 +24,11 @@ const (
 	// defaultListTimeout limits a list request, in case the server has disappeared. The kernel's
 	// TCP timeout is much longer.
 	defaultListTimeout = 2 * time.Minute
-	backoffMin         = 200 * time.Millisecond
-	backoffMax         = 5 * time.Second
+	// defaultMaxAge is how long a stream is used before the Follower lists again. Nomad skips events without an error
+	// if its buffer overflows, and a server that has lost the other servers keeps sending heartbeats.
+	defaultMaxAge = 3 * time.Minute
+	backoffMin    = 200 * time.Millisecond
+	backoffMax    = 5 * time.Second
 )
 
 // Event is one event of the stream, like [api.Event]. Its methods decode the payload.
@@ -45,6 +48,8 @@ type JobStub struct {
 	ID, Name, Namespace      string
 	Stop                     bool
 	CreateIndex, ModifyIndex uint64
+	// Deleted is true if the event reports the deletion of the job. Nomad sends such events from 1.8 on.
+	Deleted bool `json:"-"`
 }
 
 type payload struct {
@@ -52,6 +57,7 @@ type payload struct {
 	Evaluation *api.Evaluation
 	Job        *JobStub
 	Node       *api.Node
+	Deleted    bool
 }
 
 func (e *Event) decode() (payload, error) {
@@ -77,6 +83,9 @@ func (e *Event) Evaluation() (*api.Evaluation, error) {
 // Job returns the job of a Job event.
 func (e *Event) Job() (*JobStub, error) {
 	p, err := e.decode()
+	if p.Job != nil {
+		p.Job.Deleted = p.Deleted || e.Type == "JobBatchDeregistered"
+	}
 	return p.Job, err
 }
 
@@ -101,8 +110,8 @@ type Follower struct {
 	// calls Health with the error when List fails or the stream ends.
 	Health func(error)
 
-	// heartbeatTimeout and listTimeout replace the defaults in tests.
-	heartbeatTimeout, listTimeout time.Duration
+	// heartbeatTimeout, listTimeout and maxAge replace the defaults in tests.
+	heartbeatTimeout, listTimeout, maxAge time.Duration
 }
 
 // Run calls List, and then passes Nomad's events to Handle. After a failure it starts again, until ctx ends.
@@ -113,6 +122,9 @@ func (f *Follower) Run(ctx context.Context) {
 		err := f.once(ctx)
 		if ctx.Err() != nil {
 			return
+		}
+		if errors.Is(err, errOld) {
+			continue
 		}
 		if f.Health != nil {
 			f.Health(err)
@@ -126,6 +138,9 @@ func (f *Follower) Run(ctx context.Context) {
 	}
 }
 
+// errOld ends a stream that has reached its maximum age.
+var errOld = errors.New("the event stream is old")
+
 // once calls List, and then reads one event stream until the stream ends. The error is never nil.
 func (f *Follower) once(ctx context.Context) error {
 	index, err := f.list(ctx)
@@ -133,7 +148,7 @@ func (f *Follower) once(ctx context.Context) error {
 		return err
 	}
 	timeout := cmp.Or(f.heartbeatTimeout, defaultHeartbeatTimeout)
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithTimeoutCause(ctx, cmp.Or(f.maxAge, defaultMaxAge), errOld)
 	defer cancel()
 	watchdog := time.AfterFunc(timeout, cancel)
 	defer watchdog.Stop()
@@ -149,7 +164,9 @@ func (f *Follower) once(ctx context.Context) error {
 			Index  uint64
 			Events []Event
 		}
-		if err := dec.Decode(&batch); err != nil {
+		if err := dec.Decode(&batch); errors.Is(context.Cause(ctx), errOld) {
+			return errOld
+		} else if err != nil {
 			return fmt.Errorf("read Nomad's event stream: %w", err)
 		}
 		watchdog.Reset(timeout)

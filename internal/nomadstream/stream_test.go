@@ -273,3 +273,16 @@ func TestNoTopics(t *testing.T) {
 	l := follow(t, s, func(f *Follower) { f.Topics = nil })
 	l.want(t, "list", "health open Nomad's event stream: no topics")
 }
+
+// A stream that has silently missed events looks like a quiet one. So the Follower lists again, without an error.
+func TestListsAgainWithoutReason(t *testing.T) {
+	s := newStreamer(t, func(_ func(string), done <-chan struct{}) { <-done })
+	l := follow(t, s, func(f *Follower) {
+		f.maxAge, f.Health = 300*time.Millisecond, func(err error) {
+			if err != nil {
+				t.Error(err)
+			}
+		}
+	})
+	l.want(t, "list", "list", "list")
+}

@@ -67,6 +67,8 @@ type Agents struct {
 type connection struct {
 	http    *http.Client
 	version agentapi.Version
+	// close ends the connection. [Agents.stayConnected] then opens a new one.
+	close func() error
 }
 
 // New returns Agents without connections. Call Run to connect.
@@ -194,7 +196,7 @@ func (a *Agents) connect(ctx context.Context, alloc *api.AllocationListStub, log
 		return err
 	}
 	defer session.Close()
-	c := &connection{http: &http.Client{Transport: &http.Transport{
+	c := &connection{close: session.Close, http: &http.Client{Transport: &http.Transport{
 		DialContext: func(context.Context, string, string) (net.Conn, error) { return session.Open() },
 	}}}
 	if err = c.readVersion(ctx); err == nil {

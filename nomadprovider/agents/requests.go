@@ -53,7 +53,11 @@ func (p Pod) query() url.Values {
 
 // WriteVolumes writes the files of a pod's volumes and creates a VM's disks. The given list has one [agentapi.Entry]
 // per line. If the agent cannot fetch the VM's disk image, the error is an [Error] with [agentapi.StatusNoImage].
+// The call fails at once if the agent is not connected.
 func (a *Agents) WriteVolumes(ctx context.Context, p Pod, list []byte) error {
+	if err := a.connected(p.Client); err != nil {
+		return err
+	}
 	return a.discard(a.do(ctx, p.Client, http.MethodPut, agentapi.VolumesPath, p.query(), bytes.NewReader(list)))
 }
 

@@ -55,11 +55,13 @@ func (a *Agents) followRuns(ctx context.Context, client string, c *connection) e
 	go func() {
 		defer body.Close()
 		for {
-			c, err := readChange(lines)
+			change, err := readChange(lines)
 			if err != nil {
-				return // the connection has ended
+				// The stream can end while the connection works. Without a new stream, the states would never change.
+				_ = c.close()
+				return
 			}
-			a.handle(client, c)
+			a.handle(client, change)
 		}
 	}()
 	return nil

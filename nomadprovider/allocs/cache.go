@@ -376,6 +376,10 @@ func (c *Cache) handleJob(ev nomadstream.Event) error {
 	if err != nil || j == nil {
 		return err
 	}
+	if j.Deleted {
+		c.deregistered(k, ev.Index)
+		return nil
+	}
 	c.update(k, func(e *Entry) bool { return e.putJob(fromJobStub(j)) })
 	return nil
 }

@@ -289,3 +289,15 @@ func TestWaitForSyncEndsWithItsContext(t *testing.T) {
 		t.Error("synced without a list")
 	}
 }
+
+// From 1.8 on, Nomad reports a garbage-collected job only on the Job topic.
+func TestCollectedJob(t *testing.T) {
+	n := newNomad(t)
+	v := watch(t, n)
+	n.sendJob(id("u"), 101, true)
+	v.notified("u")
+	n.send(api.TopicJob, id("u"), 102, nil,
+		map[string]any{"Job": map[string]any{"ID": id("u"), "ModifyIndex": 101, "Stop": true}, "Deleted": true})
+	v.notified("u")
+	v.notExists("u")
+}

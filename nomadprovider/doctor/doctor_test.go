@@ -258,7 +258,7 @@ func TestAgentSettings(t *testing.T) {
 	good := parse(`{"config":{
 		"Limits":{"HTTPMaxConnsPerClient":0},
 		"Client":{"MaxKillTimeout":"1h","GCMaxAllocs":1000,"TemplateConfig":{"NomadRetry":{"Attempts":0},
-			"FunctionDenylist":["plugin","writeToFile"]}},
+			"FunctionDenylist":["plugin","writeToFile","executeTemplate"]}},
 		"Server":{"EventBufferSize":20000,"JobGCThreshold":"24h"}}}`)
 	for _, s := range append(clientSettings, serverSettings...) {
 		for a, want := range map[*agentSelf]report.Result{bad: s.result, good: report.OK, parse(`{}`): s.result} {

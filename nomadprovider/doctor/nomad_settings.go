@@ -159,10 +159,11 @@ var clientSettings = []setting{
 		what: "template function_denylist", result: report.Warn,
 		read: func(a *agentSelf) (string, bool) {
 			denied := a.Config.sub("Client").sub("TemplateConfig").list("FunctionDenylist")
-			return fmt.Sprint(denied), slices.Contains(denied, "plugin") && slices.Contains(denied, "writeToFile")
+			return fmt.Sprint(denied), slices.Contains(denied, "plugin") && slices.Contains(denied, "writeToFile") &&
+				slices.Contains(denied, "executeTemplate")
 		},
-		breaks:     "the templates of all Nomad jobs can run programs or write files as root",
-		remedy:     `set client { template { function_denylist = ["plugin", "writeToFile"] } }`,
+		breaks:     "the templates of all Nomad jobs can run programs or write files as root, or recurse without end",
+		remedy:     `set client { template { function_denylist = ["plugin", "writeToFile", "executeTemplate"] } }`,
 		sideEffect: "jobs that use these functions fail",
 	},
 	{
