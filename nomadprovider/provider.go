@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	utilversion "k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/scheme"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
@@ -23,6 +24,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/election"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
@@ -106,10 +108,12 @@ func (p *Provider) lead(ctx context.Context) error {
 		views[i] = view{nodes[i], clients}
 	}
 	agentConns := agents.New(p.Nomad, p.Config.Nomad, clients, p.Log.Named("agents"))
+	serverVersion, _ := utilversion.ParseGeneric(apiServer.GitVersion) // nil if it has another form
 	ctrl := pods.New(pods.Options{
 		Kube: p.Kube, AsNode: p.AsNode, Nomad: p.Nomad, Agents: agentConns, Cluster: p.Cluster, Nodes: views,
 		Recorder: podRecorder, Clock: clock.RealClock{}, Log: p.Log.Named("pods"),
-		OrphanGuard: p.Config.OrphanGuard.Duration, Workers: workers,
+		OrphanGuard: p.Config.OrphanGuard.Duration, Workers: workers, APIServer: serverVersion,
+		Fleet: fleet.New(clients, agentConns.IsConnected, clock.RealClock{}),
 	})
 	agentConns.Connected, agentConns.Changed = ctrl.AgentConnected, ctrl.RunChanged
 	agentConns.Event, agentConns.Probed = ctrl.RecordEvent, ctrl.RecordProbe

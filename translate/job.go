@@ -1,6 +1,7 @@
 package translate
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -165,7 +166,8 @@ func (b *builder) newJob() {
 		ReschedulePolicy: &api.ReschedulePolicy{Attempts: new(0), Unlimited: new(false)},
 	}
 	const forever = 8760 * time.Hour
-	if b.in.Node.NomadHas(FeatureDisconnect) {
+	// Only the servers evaluate this setting, so the versions of the clients do not matter.
+	if !OlderNomad(cmp.Or(b.in.Node.NomadServers, b.in.Node.Nomad), string(FeatureDisconnect)) {
 		b.group.Disconnect = &api.DisconnectStrategy{
 			LostAfter: new(forever), Replace: new(false), Reconcile: new(api.ReconcileOptionKeepOriginal),
 		}
@@ -205,6 +207,8 @@ func (b *builder) newJob() {
 		// MaxParallel 0 turns off Nomad's deployments, which a pod does not need.
 		b.job.Update = &api.UpdateStrategy{MaxParallel: new(0)}
 		b.group.Update = &api.UpdateStrategy{MaxParallel: new(0)}
+		// Here it makes a drain wait until its deadline, as for a batch job. nomad-kubelet evicts the pod meanwhile.
+		b.group.Migrate = &api.MigrateStrategy{MaxParallel: new(0)}
 	}
 }
 

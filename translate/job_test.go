@@ -220,6 +220,16 @@ func TestDisconnectedClient(t *testing.T) {
 	}
 }
 
+// Servers from 1.10 on ignore max_client_disconnect, even if a client is old.
+func TestDisconnectWithOldClient(t *testing.T) {
+	in := testInputs()
+	in.Node.Nomad, in.Node.NomadServers = "1.6.3", "1.10.0"
+	res, err := Job(podWith(func(*corev1.Pod, *corev1.Container) {}), in)
+	if err != nil || res.Job.TaskGroups[0].Disconnect == nil {
+		t.Errorf("the job has no disconnect block (error: %v)", err)
+	}
+}
+
 var fuzzCodecs = func() serializer.CodecFactory {
 	scheme := runtime.NewScheme()
 	_ = corev1.AddToScheme(scheme)

@@ -141,11 +141,18 @@ func startBefore(ts *api.TaskState, when int64) *api.TaskEvent {
 }
 
 // ExitCode returns the exit code in a Terminated event.
+//
+// If Nomad loses its connection to Docker, it kills the container, and reports code 0 with an error. ExitCode then
+// returns 137, so that the container does not count as a success.
 func ExitCode(e *api.TaskEvent) int32 {
+	code := int32(e.ExitCode)
 	if n, err := strconv.Atoi(e.Details["exit_code"]); err == nil {
-		return int32(n)
+		code = int32(n)
 	}
-	return int32(e.ExitCode)
+	if code == 0 && e.Details["exit_message"] != "" && e.Details["oom_killed"] != "true" {
+		return 137
+	}
+	return code
 }
 
 // ParseVMExit reads the exit code and the termination message of a VM's command from the guest's report.

@@ -196,6 +196,22 @@ func DisconnectedStatus(pod *corev1.Pod, now time.Time) corev1.PodStatus {
 	return *s
 }
 
+// DisruptedStatus returns the pod's current status, marked as not ready and about to end for a reason outside the pod.
+// The phase stays, because containers may still run.
+func DisruptedStatus(pod *corev1.Pod, reason, message string, now time.Time) corev1.PodStatus {
+	s := pod.Status.DeepCopy()
+	s.Reason, s.Message = reason, message
+	for _, c := range []corev1.PodCondition{
+		{Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: reason},
+		// With any other reason, Kubernetes resets the condition after two minutes (pkg/controller/disruption).
+		{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonTerminationByKubelet},
+	} {
+		c.Message, c.ObservedGeneration = message, pod.Generation
+		setCondition(s, c, metaTime(now))
+	}
+	return *s
+}
+
 // setConditions sets the pod conditions that a kubelet sets, and [ConditionPlaced]. It keeps the conditions of other
 // controllers, such as PodScheduled.
 func setConditions(s *corev1.PodStatus, pod *corev1.Pod, alloc *api.Allocation, f Facts) {

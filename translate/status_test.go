@@ -295,3 +295,15 @@ func conditionStatus(s *corev1.PodStatus, kind corev1.PodConditionType) corev1.C
 	}
 	return ""
 }
+
+func TestExitCodeWithoutDocker(t *testing.T) {
+	for want, details := range map[int32]map[string]string{
+		137: {"exit_code": "0", "exit_message": "unexpected EOF"},
+		0:   {"exit_code": "0", "exit_message": "OOM Killed", "oom_killed": "true"},
+		3:   {"exit_code": "3", "exit_message": "Docker container exited with non-zero exit code: 3"},
+	} {
+		if got := ExitCode(&api.TaskEvent{Details: details}); got != want {
+			t.Errorf("%v: got %d, want %d", details, got, want)
+		}
+	}
+}

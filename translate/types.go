@@ -134,6 +134,10 @@ type NodeProfile struct {
 	// Nomad is the lowest version among the Nomad servers and the clients of the node pool. It is empty if unknown. See
 	// [NodeProfile.NomadHas].
 	Nomad string
+	// NomadServers is the lowest version among the Nomad servers. If it is empty, Nomad applies.
+	NomadServers string
+	// PodsPerClient is the maximum number of the node's pods on one client, or 0 for no limit.
+	PodsPerClient int
 	// KVM is true if at least one client of the pool runs VMs with KVM ([AcceleratorMeta]).
 	KVM bool
 	// NetworkPolicies is true if pods must run on clients that enforce NetworkPolicies.

@@ -106,7 +106,8 @@ type VirtualNode struct {
 	// Burst lets pods run on this node when the regular nodes are full. You must also set this node's limits.cpu,
 	// limits.memory and limits.pods.
 	Burst *Burst `json:"burst,omitempty"`
-	// PodsPerClient is the number of pods that each Nomad client adds to the Node's capacity.
+	// PodsPerClient is the maximum number of this Node's pods on one Nomad client. Each client adds it to the Node's
+	// capacity.
 	PodsPerClient int `json:"podsPerClient,omitempty"`
 	// UnreachableAfter is how long Nomad can be unreachable before the Node becomes
 	// NotReady.

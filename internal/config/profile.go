@@ -18,6 +18,7 @@ func Profile(n VirtualNode) translate.NodeProfile {
 		MHzPerCore:             DefaultMHzPerCore,
 		MemoryOversubscription: n.MemoryOversubscription != nil && *n.MemoryOversubscription,
 		DefaultMemoryMB:        n.DefaultMemoryMB,
+		PodsPerClient:          n.PodsPerClient,
 		NetworkPolicies:        n.NetworkPolicies,
 		ClusterDNS:             n.ClusterDNS,
 		ClusterDomain:          n.ClusterDomain,

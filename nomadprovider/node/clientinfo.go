@@ -3,6 +3,7 @@ package node
 import (
 	"net"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -20,6 +21,10 @@ type ClientInfo struct {
 	Kernel, OSImage, NomadVersion string
 	// Status is Nomad's status: initializing, ready, down or disconnected.
 	Status string
+	// StatusSince is when Status last changed, by the clock of Nomad's leader.
+	StatusSince time.Time
+	// Draining is true while `nomad node drain` waits for allocations to end.
+	Draining bool
 	// Eligible is true if the client is eligible for scheduling and not draining.
 	Eligible bool
 	// MHz is the summed clock speed of all cores. ReservedMHz is the part that the client's configuration reserves.
@@ -58,6 +63,8 @@ func clientInfo(n *api.Node) ClientInfo {
 		OSImage:      strings.TrimSpace(n.Attributes["os.name"] + " " + n.Attributes["os.version"]),
 		NomadVersion: n.Attributes["nomad.version"],
 		Status:       n.Status,
+		StatusSince:  time.Unix(n.StatusUpdatedAt, 0),
+		Draining:     n.DrainStrategy != nil,
 		Eligible:     n.SchedulingEligibility == api.NodeSchedulingEligible && n.DrainStrategy == nil && !n.Drain,
 		Agent:        n.Meta[translate.AgentMeta],
 		QEMU:         isTrue(n.Attributes["driver.qemu"]),

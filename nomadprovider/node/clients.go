@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sort"
 	"sync"
 	"time"
@@ -241,10 +242,36 @@ func (c *Clients) pingLoop(ctx context.Context) {
 		c.pinged, c.pingErr = true, err
 		c.updateHealthLocked()
 		c.mu.Unlock()
+		if err == nil {
+			c.dropPurged(ctx)
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-t.C():
+		}
+	}
+}
+
+// dropPurged removes the unreachable clients that Nomad no longer has. Nomad 1.6 sends no event when it purges a client.
+func (c *Clients) dropPurged(ctx context.Context) {
+	unreachable := slices.DeleteFunc(c.List(), func(info ClientInfo) bool { return info.Status == api.NodeStatusReady })
+	if len(unreachable) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
+	defer cancel()
+	stubs, _, err := c.nomad.Nodes().List((&api.QueryOptions{}).WithContext(ctx))
+	if err != nil {
+		return // the next ping tries again
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, info := range unreachable {
+		exists := slices.ContainsFunc(stubs, func(s *api.NodeListStub) bool { return s.ID == info.ID })
+		if !exists && c.byID[info.ID].index == info.index { // unless it has registered again since
+			delete(c.byID, info.ID)
+			c.notifyLocked()
 		}
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // pod describes the Linux namespaces that the containers of a pod share. They belong to the pod's pause container, also
@@ -47,11 +49,18 @@ func findPod(spec object) (*pod, error) {
 		if n.Type != "network" || !ok || !strings.HasPrefix(proc, "/proc/") {
 			continue
 		}
-		address, err := addressIn(n.Path)
+		addresses, err := addressesIn(n.Path)
 		if err != nil {
 			return nil, fmt.Errorf("read the pod's address: %w", err)
 		}
-		return &pod{proc: proc, address: address, ipc: ipc}, nil
+		if len(addresses) == 0 {
+			return nil, errors.New(runtimespec.NoNetwork)
+		}
+		p := &pod{proc: proc, ipc: ipc}
+		if i := slices.IndexFunc(addresses, netip.Addr.Is4); i >= 0 {
+			p.address = addresses[i].String()
+		}
+		return p, nil
 	}
 	return &pod{}, nil
 }
@@ -127,19 +136,19 @@ func within(path, name string, kind int, f func() error) error {
 	return errors.Join(err, unix.Setns(int(own.Fd()), kind))
 }
 
-// addressIn returns the first global IPv4 address in a network namespace, or "" if there is none.
-func addressIn(path string) (string, error) {
+// addressesIn returns the global addresses in a network namespace.
+func addressesIn(path string) (addresses []netip.Addr, err error) {
 	var table []byte
-	err := within(path, "net", unix.CLONE_NEWNET, func() (err error) {
-		table, err = syscall.NetlinkRIB(syscall.RTM_GETADDR, syscall.AF_INET)
+	err = within(path, "net", unix.CLONE_NEWNET, func() (err error) {
+		table, err = syscall.NetlinkRIB(syscall.RTM_GETADDR, syscall.AF_UNSPEC)
 		return err
 	})
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	messages, err := syscall.ParseNetlinkMessage(table)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	for _, m := range messages {
 		if m.Header.Type != syscall.RTM_NEWADDR {
@@ -147,13 +156,15 @@ func addressIn(path string) (string, error) {
 		}
 		attributes, err := syscall.ParseNetlinkRouteAttr(&m)
 		if err != nil {
-			return "", err
+			return nil, err
 		}
 		for _, a := range attributes {
-			if ip, _ := netip.AddrFromSlice(a.Value); a.Attr.Type == syscall.IFA_LOCAL && ip.IsGlobalUnicast() {
-				return ip.String(), nil
+			// For IPv4, IFA_ADDRESS can be the peer's address. IPv6 usually has no IFA_LOCAL.
+			ip, _ := netip.AddrFromSlice(a.Value)
+			if ip.IsGlobalUnicast() && (a.Attr.Type == syscall.IFA_LOCAL || a.Attr.Type == syscall.IFA_ADDRESS && ip.Is6()) {
+				addresses = append(addresses, ip)
 			}
 		}
 	}
-	return "", nil
+	return addresses, nil
 }

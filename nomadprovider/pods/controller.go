@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	corelisters "k8s.io/client-go/listers/core/v1"
@@ -22,6 +23,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
@@ -55,12 +57,16 @@ type Agents interface {
 	KillVM(ctx context.Context, client, vm string) error
 }
 
-// Options configures a [Controller]. All fields are required.
+// Options configures a [Controller]. All fields except APIServer and Fleet are required.
 type Options struct {
 	Kube   kubernetes.Interface
 	AsNode connect.NodeClients
-	Nomad  *api.Client
-	Agents Agents
+	// APIServer is the version of the API server. The default is the newest.
+	APIServer *version.Version
+	Nomad     *api.Client
+	Agents    Agents
+	// Fleet knows the state of the Nomad clients. Without it, the controller ignores lost, drained and full clients.
+	Fleet *fleet.Fleet
 	// Cluster is the ID of the Kubernetes cluster, which is part of each job's ID.
 	Cluster  string
 	Nodes    []Node
@@ -102,7 +108,7 @@ type Controller struct {
 	starting map[types.UID]struct{}
 	// claims has the PersistentVolumeClaims that each pod uses; see claims.go.
 	claims map[types.UID]claimUse
-	// waiting has the pods that wait for a claim, or for a Nomad client with their host volume.
+	// waiting has the pods that wait for a claim, or for a Nomad client with their host volume or with room.
 	waiting map[types.UID]struct{}
 }
 
@@ -112,6 +118,9 @@ const passTimeout = time.Minute
 
 // New returns a Controller. Its work starts with [Controller.Run].
 func New(o Options) *Controller {
+	if o.Fleet == nil {
+		o.Fleet = fleet.New(nil, nil, o.Clock)
+	}
 	c := &Controller{
 		Options: o,
 		queue: workqueue.NewTypedRateLimitingQueueWithConfig(
@@ -158,7 +167,7 @@ func (c *Controller) Run(ctx context.Context) {
 	defer c.queue.ShutDown()
 	services := c.factory.Core().V1().Services().Informer()
 	c.factory.Start(ctx.Done())
-	synced := []cache.InformerSynced{services.HasSynced}
+	synced := []cache.InformerSynced{services.HasSynced, c.Fleet.Synced}
 	for _, inf := range c.informers {
 		wg.Go(func() { inf.RunWithContext(ctx) })
 		synced = append(synced, inf.HasSynced)
@@ -172,6 +181,8 @@ func (c *Controller) Run(ctx context.Context) {
 	c.synced.Store(true)
 	uids := c.jobs.UIDs()
 	c.Log.Info("caches synced", "pods", c.podCount(), "jobs", len(uids))
+	c.countSeats(uids)
+	wg.Go(func() { c.Fleet.Watch(ctx, c.clientChanged) })
 	for _, uid := range uids {
 		c.enqueue(uid)
 	}

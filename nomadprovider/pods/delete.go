@@ -9,11 +9,10 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -69,13 +68,7 @@ func (c *Controller) removePod(ctx context.Context, p *pass, last corev1.PodStat
 		return err
 	}
 	c.releaseClaims(pod.UID)
-	err := c.AsNode[pod.Spec.NodeName].CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
-		GracePeriodSeconds: new(int64(0)), Preconditions: &metav1.Preconditions{UID: &pod.UID},
-	})
-	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
-		return fmt.Errorf("remove pod %s/%s: %w", pod.Namespace, pod.Name, err)
-	}
-	return nil
+	return c.deletePod(ctx, pod, new(int64(0)))
 }
 
 // stopJob stops a job, unless it is already stopped. It does not purge the job, so the logs stay.
@@ -134,6 +127,9 @@ func (c *Controller) cleanUp(
 	if left := liveAll(entry); len(left) > 0 {
 		if s.deleted && s.grace != nil && *s.grace == 0 { // a forced deletion
 			for _, a := range left {
+				if a.ClientStatus == api.AllocClientStatusUnknown {
+					continue // the request would block this worker
+				}
 				if err := c.kill(ctx, s.driver, a); err != nil {
 					c.Log.Debug("killing a task failed", "error", err)
 				}
@@ -186,6 +182,9 @@ func (c *Controller) purge(ctx context.Context, entry allocs.Entry) error {
 // collect asks the Nomad client to delete an allocation's files now. Nomad's own garbage collection can come hours
 // later.
 func (c *Controller) collect(ctx context.Context, job allocs.Job, a *api.Allocation) {
+	if client, gone := c.Fleet.Client(a.NodeID); gone || fleet.Unreachable(client) {
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, collectTimeout)
 	defer cancel()
 	q := (&api.QueryOptions{Namespace: job.Namespace}).WithContext(ctx)

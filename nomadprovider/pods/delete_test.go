@@ -334,3 +334,31 @@ func TestStartAgain(t *testing.T) {
 		t.Error("a pod that has run would run again")
 	}
 }
+
+// After the pods of many orphans have come back, a second loss gets the whole delay again.
+func TestOrphanGuardStartsAgain(t *testing.T) {
+	r := newFixture(t)
+	var pods []*corev1.Pod
+	for _, name := range []string{"a", "b"} {
+		r.addJob(types.UID(name), "ns/"+name)
+		pods = append(pods, &corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: name, UID: types.UID(name)},
+			Status:     corev1.PodStatus{Phase: corev1.PodRunning}, Spec: corev1.PodSpec{NodeName: "n"},
+		})
+	}
+	for range 2 {
+		if wait := r.must(r.reconcile(ctx, "a")); wait != r.OrphanGuard {
+			t.Fatalf("the jobs are kept for %s, want %s", wait, r.OrphanGuard)
+		}
+		for _, pod := range pods {
+			r.cachePod(pod)
+			r.must(r.reconcile(ctx, pod.UID))
+		}
+		r.clock.Step(time.Hour)
+		for _, pod := range pods {
+			if err := r.informers[0].GetIndexer().Delete(pod); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}

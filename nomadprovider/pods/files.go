@@ -65,7 +65,7 @@ func (c *Controller) AgentConnected(client string) {
 	for _, uid := range c.jobs.UIDs() {
 		entry, _ := c.jobs.Get(uid)
 		for _, a := range entry.Allocs {
-			if a.NodeID == client && !a.ClientTerminalStatus() {
+			if a.NodeID == client && (!a.ClientTerminalStatus() || isLost(a)) {
 				c.withState(uid, func(s *podState) {
 					s.files.alloc, s.done, s.stopBy, s.deadline = "", map[string]bool{}, time.Time{}, sentDeadline{}
 				})

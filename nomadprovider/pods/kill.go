@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,7 +20,7 @@ import (
 // endContainers stops all containers of a pod. Containers that still run at the deadline are killed.
 func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.Time) (time.Duration, error) {
 	left := deadline.Sub(c.Clock.Now())
-	if p.entry.Job.Stopped || left <= 0 || !c.endedByAgent(p) {
+	if p.entry.Job.Stopped || left <= 0 || !c.endedByAgent(p) || c.agentGivenUp(p) {
 		// Let Nomad stop the containers. This is the usual case. Nomad stops a sidecar after the main containers.
 		if err := c.stopJob(ctx, p.entry.Job); err != nil {
 			return 0, err
@@ -34,11 +35,22 @@ func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.T
 	var requested time.Time
 	if c.withState(p.pod.UID, func(s *podState) { requested = s.stopBy }); !requested.Equal(deadline) {
 		if err := c.Agents.Stop(ctx, p.agentPod(), deadline); err != nil {
+			c.withState(p.pod.UID, func(s *podState) { s.stopFailed = cmp.Or(s.stopFailed, c.Clock.Now()) })
 			return 0, err
 		}
-		c.withState(p.pod.UID, func(s *podState) { s.stopBy = deadline })
+		c.withState(p.pod.UID, func(s *podState) { s.stopBy, s.stopFailed = deadline, time.Time{} })
 	}
 	return left, nil
+}
+
+// agentPatience is how long the controller tries to reach the agent to stop a pod. It covers a restart of the agent.
+const agentPatience = 5 * time.Second
+
+// agentGivenUp reports whether Nomad must stop the containers, because the agent is down. The hooks then do not run,
+// but the containers get their signal and the rest of the grace period.
+func (c *Controller) agentGivenUp(p *pass) (is bool) {
+	c.withState(p.pod.UID, func(s *podState) { is = !s.stopFailed.IsZero() && c.Clock.Since(s.stopFailed) >= agentPatience })
+	return is
 }
 
 // vmWaits reports whether the pod's qemu is waiting for the agent to start the VM, for example because the disk image

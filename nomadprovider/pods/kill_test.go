@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"errors"
 	"net/http"
 	"slices"
 	"testing"
@@ -135,4 +136,18 @@ func TestStatusByAgent(t *testing.T) {
 
 func probeHandler() *corev1.ProbeHandler {
 	return &corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"ready"}}}
+}
+
+// Without the agent, the hook cannot run. The containers must still get their signal long before the deadline.
+func TestStoppedWithoutAgent(t *testing.T) {
+	r := newFixture(t)
+	r.agentError = errors.New("unreachable")
+	pod, e := r.pod(combine(preStop, deleting(30))), entry("running", tasks{"web": running(0, epoch)})
+	if _, err := r.terminate(ctx, r.newPass(pod, e, true)); err == nil {
+		t.Error("no error, although the agent is unreachable")
+	}
+	r.wantRequests()
+	r.clock.Step(agentPatience)
+	r.must(r.terminate(ctx, r.newPass(pod, e, true)))
+	r.wantRequests("DELETE job/" + jobID)
 }

@@ -26,7 +26,11 @@ import (
 const fewOrphans = 3
 
 // orphanGuard records when the controller first saw too many jobs whose pod is missing.
-type orphanGuard struct{ since time.Time }
+type orphanGuard struct {
+	since time.Time
+	// orphans are the pods that the controller has waited for since then.
+	orphans map[types.UID]bool
+}
 
 // checkOrphan returns how long a job without a pod must be kept, or 0 if it can be deleted now.
 func (c *Controller) checkOrphan(ctx context.Context, uid types.UID, entry allocs.Entry) (time.Duration, error) {
@@ -59,7 +63,7 @@ func (c *Controller) checkOrphan(ctx context.Context, uid types.UID, entry alloc
 //   - There are more than [fewOrphans] orphans.
 //   - All jobs are orphans, and there are at least two.
 func (c *Controller) guardOrphans() time.Duration {
-	orphans, jobs := 0, 0
+	missing, jobs := map[types.UID]bool{}, 0
 	for _, uid := range c.jobs.UIDs() {
 		entry, ok := c.jobs.Get(uid)
 		if !ok || entry.Job.Stopped {
@@ -69,10 +73,10 @@ func (c *Controller) guardOrphans() time.Duration {
 		var deleted bool
 		c.withState(uid, func(s *podState) { deleted = s.deleted })
 		if !deleted && c.pod(uid) == nil {
-			orphans++
+			missing[uid] = true
 		}
 	}
-	now := c.Clock.Now()
+	now, orphans := c.Clock.Now(), len(missing)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if orphans <= fewOrphans && orphans < jobs || orphans <= 1 {
@@ -80,9 +84,19 @@ func (c *Controller) guardOrphans() time.Duration {
 		return 0
 	}
 	if c.guard.since.IsZero() {
-		c.guard.since = now
+		c.guard.since, c.guard.orphans = now, missing
 		c.Log.Error("many jobs have no pod, keeping them for now: check that this is their API server",
 			"orphans", orphans, "jobs", jobs, "until", now.Add(c.OrphanGuard).Format(time.RFC3339))
 	}
 	return max(c.OrphanGuard-now.Sub(c.guard.since), 0)
+}
+
+// notOrphan records that a job has its pod again, or is stopped. When that holds for all jobs that the guard has waited
+// for, the next loss starts a new delay.
+func (c *Controller) notOrphan(uid types.UID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if delete(c.guard.orphans, uid); len(c.guard.orphans) == 0 {
+		c.guard.since = time.Time{}
+	}
 }

@@ -24,6 +24,10 @@ type pass struct {
 	profile translate.NodeProfile
 	// driver is the Nomad task driver of the pod's containers.
 	driver string
+	// lost is true if Nomad has given up an allocation of the pod. Its containers may still run; see unreachable.go.
+	lost bool
+	// surplus is true if Nomad has placed the new pod on a client that is full.
+	surplus bool
 }
 
 func (c *Controller) newPass(pod *corev1.Pod, entry allocs.Entry, registered bool) *pass {

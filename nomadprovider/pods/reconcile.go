@@ -3,10 +3,9 @@ package pods
 import (
 	"context"
 	"errors"
-	"fmt"
+	"slices"
 	"time"
 
-	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -30,11 +29,19 @@ const (
 func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter time.Duration, err error) {
 	pod := c.pod(uid)
 	entry, registered := c.jobs.Get(uid)
+	if pod != nil || !registered || entry.Job.Stopped {
+		c.notOrphan(uid)
+	}
+	lost := slices.ContainsFunc(entry.Allocs, isLost)
+	entry = c.withConfirmedEnds(entry)
 	if pod == nil {
+		c.releaseSeat(uid)
 		return c.cleanUp(ctx, uid, entry, registered)
 	}
 	entry, reported := c.withActualStates(pod, entry)
 	p := c.newPass(pod, entry, registered)
+	p.lost = lost
+	c.updateSeat(p)
 	if p.alloc != nil {
 		c.reach(uid, podPlaced)
 	}
@@ -44,6 +51,14 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		wait, failed := c.syncEphemeral(ctx, p)
 		defer func() { requeueAfter, err = sooner(requeueAfter, wait), errors.Join(err, failed) }()
 	}
+	if p.alloc != nil && !finished(pod) {
+		if d := c.disruptionOf(p); d.reason != "" {
+			return c.disrupt(ctx, p, d)
+		}
+		if p.unconfirmed() {
+			return c.awaitClient(ctx, p)
+		}
+	}
 	switch {
 	case pod.DeletionTimestamp != nil:
 		return c.terminate(ctx, p)
@@ -51,17 +66,17 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		return 0, c.stopFinished(ctx, p)
 	case !registered:
 		return c.unlessExpired(ctx, p, c.start)
+	case c.withdrawn(p):
+		return 0, c.withdraw(ctx, p)
 	case entry.Job.Stopped && len(entry.Allocs) == 0:
 		return 0, c.fail(ctx, p, reasonLost, "the pod's Nomad job was stopped before Nomad placed it")
-	case !reported && p.alloc.ClientStatus == api.AllocClientStatusUnknown:
-		// The Nomad client is disconnected, so its agent may never report the containers' state. Mark the pod as not
-		// ready, so that Services send it no traffic.
-		return 0, c.patchStatus(ctx, p, translate.DisconnectedStatus(pod, c.Clock.Now()))
-	case !reported:
-		return 0, nil // wait for the agent's first report; AgentConnected then requeues the pod
-	default:
-		return c.sync(ctx, p)
 	}
+	retryDrain := c.drain(ctx, p)
+	if !reported {
+		return retryDrain, nil // wait for the agent's first report; AgentConnected then requeues the pod
+	}
+	requeueAfter, err = c.sync(ctx, p)
+	return sooner(requeueAfter, retryDrain), errors.Join(err, c.withdrawIfRoom(ctx, p))
 }
 
 func finished(pod *corev1.Pod) bool {
@@ -71,9 +86,6 @@ func finished(pod *corev1.Pod) bool {
 // sync reconciles a pod that has a Nomad job. It updates the job's Nomad Variable, and the pod's files and status. It
 // also stops the remaining containers if the pod has finished or its deadline has expired.
 func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
-	if other := p.replacement(); other != nil {
-		return 0, c.failReplaced(ctx, p, other)
-	}
 	if p.alloc != nil && failedToStart(p.pod, p.alloc) {
 		return c.unlessExpired(ctx, p, c.recreateJob)
 	}
@@ -145,28 +157,6 @@ func (c *Controller) recordPlacement(p *pass) {
 	if reason := p.entry.Unplaced; p.alloc == nil && reason != "" && reason != reported {
 		c.Recorder.Eventf(p.pod, corev1.EventTypeWarning, reasonUnplaced, "No Nomad client can run the pod: %s", reason)
 	}
-}
-
-// replacement returns the allocation that Nomad has created to replace p.alloc, or nil. Even with rescheduling off,
-// Nomad replaces an allocation if somebody stops it or drains its client.
-func (p *pass) replacement() *api.Allocation {
-	for _, a := range p.entry.Allocs {
-		if a.ID != p.alloc.ID && !a.ClientTerminalStatus() && a.DesiredStatus == api.AllocDesiredStatusRun {
-			return a
-		}
-	}
-	return nil
-}
-
-// failReplaced fails a pod after Nomad has replaced its allocation. The pod cannot use the new allocation, because a
-// pod's IP address must not change. The pod's owner, such as a ReplicaSet, must create a new pod.
-func (c *Controller) failReplaced(ctx context.Context, p *pass, other *api.Allocation) error {
-	if err := c.stopJob(ctx, p.entry.Job); err != nil {
-		return err
-	}
-	msg := fmt.Sprintf("Nomad replaced allocation %s (%s) by %s", p.alloc.ID, p.alloc.DesiredDescription, other.ID)
-	c.Recorder.Event(p.pod, corev1.EventTypeWarning, reasonReplaced, msg)
-	return c.fail(ctx, p, reasonReplaced, msg)
 }
 
 // stopFinished stops the job of a finished pod, including any containers that are left. It does not purge the job,

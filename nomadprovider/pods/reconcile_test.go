@@ -187,8 +187,17 @@ func TestReplaced(t *testing.T) {
 	pod := r.pod(withStatus)
 	e := entry("complete", tasks{"web": ended(143, epoch, epoch)})
 	e.Allocs = append(e.Allocs, newAlloc("a2", "running", nil))
-	r.mustSync(pod, e)
+	step := func() {
+		p := r.newPass(r.read(pod), e, true)
+		r.must(r.disrupt(ctx, p, r.disruptionOf(p)))
+	}
+	step()
 	r.wantRequests("DELETE job/" + jobID)
+	if r.read(pod).Status.Phase == corev1.PodFailed {
+		t.Error("the pod has failed while a copy still runs")
+	}
+	e.Job.Stopped, e.Allocs[1] = true, newAlloc("a2", "complete", nil)
+	step()
 	s := r.read(pod).Status
 	if s.Phase != corev1.PodFailed || s.Reason != reasonReplaced || !strings.Contains(s.Message, "a2") {
 		t.Errorf("%+v", s)

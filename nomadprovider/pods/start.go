@@ -41,6 +41,13 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 		c.recordMountFailure(p.pod, reason)
 		return 0, c.reportWaiting(ctx, p, reasonCreating, reason)
 	}
+	if !c.Fleet.Steer(p.pod, result.Job, &p.profile) {
+		c.waitForClients(p.pod.UID)
+		msg := fmt.Sprintf("each Nomad client that can run the pod already has %d pods (podsPerClient)", p.profile.PodsPerClient)
+		c.recordOnce(p.pod, corev1.EventTypeWarning, reasonUnplaced, "No Nomad client can run the pod: "+msg)
+		// Try again later, too, because a pod may have left since Steer has counted.
+		return time.Minute, c.reportWaiting(ctx, p, reasonCreating, msg)
+	}
 	c.reach(p.pod.UID, podTranslated)
 	id := *result.Job.ID
 	refreshAfter, err := c.writer.Sync(ctx, c.Nomad, namespace, id, p.pod, result.Items, projection.Fresh)

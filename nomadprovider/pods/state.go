@@ -25,8 +25,6 @@ type podState struct {
 
 	// status is the latest computed status. It can be newer than the status in the informer's cache.
 	status *corev1.PodStatus
-	// written is the last status patch, if the API server has stored something else.
-	written *writtenStatus
 	// registeredAt is when this process began to register the job. It is zero if an earlier process registered it.
 	registeredAt time.Time
 	timeline     timeline
@@ -45,6 +43,14 @@ type podState struct {
 	deadline sentDeadline
 	// expired is true if the pod has exceeded activeDeadlineSeconds.
 	expired bool
+	// stopFailed is when the agent first failed to take a request to stop the containers, or zero.
+	stopFailed time.Time
+	// disruption is why the pod must end. It can be newer than the status in the informer's cache.
+	disruption disruption
+	// clientEvent is the message of the last event about the state of the pod's client.
+	clientEvent string
+	// withdrawn is the CreateIndex of the last job that was purged before Nomad placed it; see seats.go.
+	withdrawn uint64
 
 	// startFailures counts the failed attempts to start each container, by task name.
 	startFailures map[string]uint64

@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
+	"k8s.io/apimachinery/pkg/util/version"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
@@ -114,23 +115,36 @@ func earlierStartFailures(pod *corev1.Pod, task string, ts *api.TaskState) uint6
 	return 0
 }
 
-// writtenStatus is a status that was sent to the API server, and what the server has stored. The two differ if the
-// server drops fields that it does not know, or whose feature gate is off. For example, Kubernetes drops
-// observedGeneration before 1.34.
-type writtenStatus struct{ sent, stored *corev1.PodStatus }
-
-// covers reports whether sending the status again would leave the current status unchanged.
-func (w *writtenStatus) covers(current, status *corev1.PodStatus) bool {
-	return w != nil && equality.Semantic.DeepEqual(w.sent, status) && equality.Semantic.DeepEqual(w.stored, current)
+// dropNewFields removes the fields of a status that the API server does not know. The server would drop them, and each
+// pass would then patch the status again.
+func (c *Controller) dropNewFields(s *corev1.PodStatus) {
+	if c.APIServer == nil || c.APIServer.AtLeast(version.MajorMinor(1, 34)) {
+		return
+	}
+	*s = *s.DeepCopy() // the status can share its lists with the informer's cache
+	s.ObservedGeneration = 0
+	for i := range s.Conditions {
+		s.Conditions[i].ObservedGeneration = 0
+	}
+	if c.APIServer.AtLeast(version.MajorMinor(1, 33)) {
+		return
+	}
+	for _, list := range [][]corev1.ContainerStatus{
+		s.InitContainerStatuses, s.ContainerStatuses, s.EphemeralContainerStatuses,
+	} {
+		for i := range list {
+			list[i].Resources, list[i].AllocatedResources = nil, nil
+		}
+	}
 }
 
 // patchStatus updates the pod's status if the status has changed. Like the kubelet's status manager, it sends a
 // strategic merge patch. This preserves conditions and metadata that other controllers have set.
 func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.PodStatus) error {
 	pod := p.pod
-	var last *writtenStatus
-	c.withState(pod.UID, func(s *podState) { s.status, last = &status, s.written })
-	if equality.Semantic.DeepEqual(pod.Status, status) || last.covers(&pod.Status, &status) {
+	c.dropNewFields(&status)
+	c.withState(pod.UID, func(s *podState) { s.status = &status })
+	if equality.Semantic.DeepEqual(pod.Status, status) {
 		return nil
 	}
 	// Send the annotations together with the status, to avoid a second request.
@@ -138,7 +152,7 @@ func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.Pod
 	if err != nil {
 		return fmt.Errorf("create a status patch for pod %s/%s: %w", pod.Namespace, pod.Name, err)
 	}
-	patched, err := c.AsNode[pod.Spec.NodeName].CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name,
+	_, err = c.AsNode[pod.Spec.NodeName].CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name,
 		types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) && c.pod(pod.UID) == nil {
 		return nil // the pod has been deleted
@@ -146,11 +160,6 @@ func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.Pod
 	if err != nil {
 		return fmt.Errorf("patch the status of pod %s/%s: %w", pod.Namespace, pod.Name, err)
 	}
-	var written *writtenStatus // nil in the usual case, to save memory
-	if !equality.Semantic.DeepEqual(patched.Status, status) {
-		written = &writtenStatus{sent: &status, stored: patched.Status.DeepCopy()}
-	}
-	c.withState(pod.UID, func(s *podState) { s.written = written })
 	c.recordContainerEvents(pod, &status)
 	c.countChanges(pod, &status)
 	c.endTimeline(p, &status)

@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/version"
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -240,6 +241,22 @@ func TestVisibleServices(t *testing.T) {
 		}
 		if got := strings.Join(names, " "); got != c.want {
 			t.Errorf("got %s, want %s", got, c.want)
+		}
+	}
+}
+
+func TestFieldsOfOldAPIServers(t *testing.T) {
+	for server, want := range map[string][2]bool{
+		"v1.32.3": {false, false}, "v1.33.4-eks-1": {true, false}, "v1.34.0": {true, true},
+	} {
+		r := newFixture(t)
+		r.APIServer = version.MustParseGeneric(server)
+		pod := r.pod(func(p *corev1.Pod) { p.Generation = 1 })
+		r.mustSync(pod, entry("running", tasks{"web": running(0, epoch)}))
+		s := r.read(pod).Status
+		got := [2]bool{s.ContainerStatuses[0].Resources != nil, s.ObservedGeneration+s.Conditions[0].ObservedGeneration > 0}
+		if got != want {
+			t.Errorf("%s: the status has resources and observedGeneration: got %v, want %v", server, got, want)
 		}
 	}
 }

@@ -127,6 +127,10 @@ const (
 // HasRun is part of the runtime's error message when it refuses to start a container again; see [Container.Once].
 const HasRun = "the container has run, and its pod does not restart it"
 
+// NoNetwork is the runtime's error if the pod's sandbox has no address. Docker starts the sandbox again after its own
+// restart, and Nomad does not connect it again (hashicorp/nomad#19962).
+const NoNetwork = "the pod has lost its network"
+
 // LogName returns the path of a container's logs below the pod log directory, as on a kubelet:
 // NAMESPACE_NAME_UID/CONTAINER.
 func LogName(namespace, pod, uid, container string) string {

@@ -1,0 +1,118 @@
+// Package fleet decides for the Nomad clients behind a virtual node what Kubernetes decides for Nodes: when the pods of
+// a lost client are evicted (evictions.go), and which client gets a new pod (placement.go). It changes nothing. Package
+// pods acts on its answers.
+package fleet
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/clock"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// Clients is the part of [node.Clients] that a Fleet uses.
+type Clients interface {
+	Healthy() (ok bool, since time.Time, reason string)
+	Synced() bool
+	Client(id string) (node.ClientInfo, bool)
+	List() []node.ClientInfo
+	Subscribe() (changed <-chan struct{}, stop func())
+}
+
+// Fleet is safe for concurrent use.
+type Fleet struct {
+	clients Clients
+	clock   clock.PassiveClock
+	// AgentConnected reports whether the reports of a client's agent are current.
+	AgentConnected func(client string) bool
+
+	mu sync.Mutex
+	// evicting has the clients whose pods may be evicted. The value is the start of the outage that this applies to.
+	evicting map[string]time.Time
+	// lastEviction is when the last client of a zone was added to evicting.
+	lastEviction map[zone]time.Time
+	pods         map[types.UID]seat
+}
+
+// New returns a Fleet. If clients is nil, the Fleet knows no client, and leaves all decisions to Nomad.
+func New(clients Clients, agentConnected func(client string) bool, clk clock.PassiveClock) *Fleet {
+	if clients == nil {
+		clients = noClients{}
+	}
+	return &Fleet{
+		clients: clients, clock: clk, AgentConnected: agentConnected,
+		evicting: map[string]time.Time{}, lastEviction: map[zone]time.Time{}, pods: map[types.UID]seat{},
+	}
+}
+
+type noClients struct{}
+
+func (noClients) Healthy() (bool, time.Time, string)    { return false, time.Time{}, "" }
+func (noClients) Synced() bool                          { return false }
+func (noClients) Client(string) (node.ClientInfo, bool) { return node.ClientInfo{}, false }
+func (noClients) List() []node.ClientInfo               { return nil }
+func (noClients) Subscribe() (<-chan struct{}, func())  { return nil, func() {} }
+
+// Synced reports whether the Fleet has all the clients that it will get at the start.
+func (f *Fleet) Synced() bool { return f.clients == Clients(noClients{}) || f.clients.Synced() }
+
+// Client returns a client. gone is true if Nomad no longer has it, which means that an operator has declared it gone.
+func (f *Fleet) Client(id string) (c node.ClientInfo, gone bool) {
+	synced := f.clients.Synced()
+	c, ok := f.clients.Client(id)
+	return c, synced && !ok
+}
+
+// Unreachable reports whether Nomad misses the heartbeats of a client.
+func Unreachable(c node.ClientInfo) bool {
+	return c.Status == api.NodeStatusDisconnected || c.Status == api.NodeStatusDown
+}
+
+// Watch calls changed for each client that appears, is lost, returns, is drained or is gone, until ctx ends.
+func (f *Fleet) Watch(ctx context.Context, changed func(client string)) {
+	type state struct {
+		status   string
+		draining bool
+	}
+	updates, stop := f.clients.Subscribe()
+	defer stop()
+	var known map[string]state
+	for {
+		now := map[string]state{}
+		for _, c := range f.clients.List() {
+			if now[c.ID] = (state{c.Status, c.Draining}); now[c.ID] != known[c.ID] {
+				changed(c.ID)
+			}
+		}
+		for id := range known {
+			if _, ok := now[id]; !ok {
+				f.mu.Lock()
+				delete(f.evicting, id)
+				f.mu.Unlock()
+				changed(id)
+			}
+		}
+		known = now
+		select {
+		case <-ctx.Done():
+			return
+		case <-updates:
+		}
+	}
+}
+
+// members returns the clients of a virtual node.
+func (f *Fleet) members(n *translate.NodeProfile) (members []node.ClientInfo) {
+	for _, c := range f.clients.List() {
+		if node.InPool(c.Pool, c.Datacenter, n.NodePool, n.Datacenters) {
+			members = append(members, c)
+		}
+	}
+	return members
+}

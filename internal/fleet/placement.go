@@ -1,0 +1,177 @@
+package fleet
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// Nomad spreads only the allocations of one job, and has no limit of allocations for a client. Each pod is a separate
+// job. So the Fleet counts the pods of each client, and steers each new job with affinities and constraints. Nomad
+// still decides, because only it knows where the job fits.
+
+// clientID is the attribute that the affinities and constraints test.
+const clientID = "${node.unique.id}"
+
+// seat is the place of a pod on a client.
+type seat struct {
+	pod    *corev1.Pod
+	client string
+	// placed is false while the Fleet only expects that Nomad follows its choice.
+	placed bool
+	// surplus is true if the client was full when Nomad placed the pod.
+	surplus bool
+}
+
+// Placed records that a pod has an active allocation on a client. It returns false if the client was already full when
+// the pod arrived. That happens if Nomad could not follow the choice of [Fleet.Steer].
+func (f *Fleet) Placed(pod *corev1.Pod, client string, n *translate.NodeProfile) (fits bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s := f.pods[pod.UID]
+	if !s.placed || s.client != client {
+		others := 0
+		for uid, other := range f.pods {
+			if other.placed && !other.surplus && other.client == client && other.pod.Spec.NodeName == n.Name && uid != pod.UID {
+				others++
+			}
+		}
+		s = seat{client: client, placed: true, surplus: full(others, n)}
+	}
+	s.pod = pod
+	f.pods[pod.UID] = s
+	return !s.surplus
+}
+
+// Release records that a pod uses no client. It reports whether the pod had a seat.
+func (f *Fleet) Release(pod types.UID) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	_, had := f.pods[pod]
+	delete(f.pods, pod)
+	return had
+}
+
+func full(pods int, n *translate.NodeProfile) bool {
+	return n.PodsPerClient > 0 && pods >= n.PodsPerClient
+}
+
+// candidate is a client that can get a pod. The lowest values are the best.
+type candidate struct {
+	node.ClientInfo
+	// byHost and byZone are the weights of the pods to stay away from, on the client and in its datacenter.
+	byHost, byZone int
+	pods           int
+}
+
+// Steer makes a pod's job prefer the client that spreads the pods best, and keeps it off full clients. If all clients
+// that could run the job are full, Steer returns false.
+func (f *Fleet) Steer(pod *corev1.Pod, job *api.Job, n *translate.NodeProfile) (hasRoom bool) {
+	members := f.members(n)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.pods, pod.UID)
+	var open []candidate
+	someFull := false
+	for _, c := range f.countLocked(pod, members) {
+		switch {
+		case full(c.pods, n):
+			job.Constraints = append(job.Constraints, &api.Constraint{LTarget: clientID, Operand: "!=", RTarget: c.ID})
+			someFull = someFull || suits(c.ClientInfo, job)
+		case suits(c.ClientInfo, job):
+			open = append(open, c)
+		}
+	}
+	if len(open) == 0 {
+		return !someFull // otherwise, Nomad reports why no client fits
+	}
+	best := slices.MinFunc(open, func(a, b candidate) int {
+		return cmp.Or(a.byHost-b.byHost, a.byZone-b.byZone, a.pods-b.pods)
+	})
+	f.pods[pod.UID] = seat{pod: pod, client: best.ID}
+	if len(open) == 1 || len(job.Affinities) > 0 { // the pod's own affinities take precedence
+		return true
+	}
+	// Nomad averages this score with that of bin packing. Only a negative weight for all other clients always wins.
+	avoid := func(operator, value string, weight int8) {
+		job.Affinities = append(job.Affinities,
+			&api.Affinity{LTarget: clientID, Operand: operator, RTarget: value, Weight: &weight})
+	}
+	avoid("!=", best.ID, -100)
+	// If the job does not fit there, prefer the clients that are equally good.
+	var worse []string
+	for _, c := range open {
+		if c.byHost > best.byHost {
+			worse = append(worse, c.ID)
+		}
+	}
+	if len(worse) > 0 {
+		avoid("set_contains_any", strings.Join(worse, ","), -50)
+	}
+	return true
+}
+
+// suits reports whether a client can probably run a job. It evaluates only the constraints that we add ourselves.
+func suits(c node.ClientInfo, job *api.Job) bool {
+	for _, k := range job.Constraints {
+		if k.LTarget == clientID && k.Operand == "=" && k.RTarget != c.ID ||
+			k.LTarget == "${meta."+translate.AgentMeta+"}" && c.Agent == "" {
+			return false
+		}
+	}
+	return c.Ready() && (c.QEMU || job.TaskGroups[0].Tasks[0].Driver != translate.DriverQemu)
+}
+
+// countLocked counts the pods on each client of a pod's virtual node.
+func (f *Fleet) countLocked(pod *corev1.Pod, members []node.ClientInfo) []candidate {
+	all, byID, byZone := make([]candidate, len(members)), map[string]*candidate{}, map[string]int{}
+	for i, c := range members {
+		all[i].ClientInfo, byID[c.ID] = c, &all[i]
+	}
+	terms := spreadTerms(pod)
+	for _, s := range f.pods {
+		c := byID[s.client]
+		if c == nil {
+			continue
+		}
+		if s.pod.Spec.NodeName == pod.Spec.NodeName && !s.surplus {
+			c.pods++
+		}
+		for _, t := range terms {
+			switch {
+			case s.pod.DeletionTimestamp != nil || !t.matches(s.pod):
+			case t.topology == corev1.LabelHostname:
+				c.byHost += t.weight
+			case t.topology == corev1.LabelTopologyZone:
+				byZone[c.Datacenter] += t.weight
+			}
+		}
+	}
+	for i := range all {
+		all[i].byZone = byZone[all[i].Datacenter]
+	}
+	return all
+}
+
+// RoomAgain reports whether [Fleet.Steer] has kept a job off a client that is no longer full. unplaced is the reason
+// why Nomad cannot place the job, from [translate.UnplacedReason].
+func (f *Fleet) RoomAgain(pod *corev1.Pod, unplaced string, n *translate.NodeProfile) bool {
+	// The pod's own constraints could have the same form, and would stay in a new job.
+	own := pod.Annotations[translate.AnnotationConstraints]
+	excluded := slices.DeleteFunc(f.members(n), func(c node.ClientInfo) bool {
+		return !strings.Contains(unplaced, clientID+" != "+c.ID) || strings.Contains(own, c.ID)
+	})
+	if len(excluded) == 0 {
+		return false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.ContainsFunc(f.countLocked(pod, excluded), func(c candidate) bool { return !full(c.pods, n) })
+}

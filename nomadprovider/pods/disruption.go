@@ -1,0 +1,147 @@
+package pods
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+)
+
+// A disruption ends a pod for a reason outside of it. The controller first writes the reason into the pod's status, so
+// that a new leader knows it, too. The pod becomes Failed only when its containers have ended, and whatever their exit
+// codes are. So a StatefulSet never has two copies of a pod, and a Job never counts an interrupted pod as a success.
+
+// The reasons of disruptions, besides reasonReplaced.
+const (
+	reasonClientLost  = "NomadClientLost"
+	reasonDrained     = "NomadClientDrained"
+	reasonAllocLost   = "NomadAllocationLost"
+	reasonNetworkLost = "NetworkLost"
+	reasonOutOfPods   = "OutOfpods" // as on a kubelet
+)
+
+var disruptionReasons = []string{
+	reasonClientLost, reasonDrained, reasonAllocLost, reasonNetworkLost, reasonOutOfPods, reasonReplaced,
+}
+
+// disruption is why a pod must end. The zero value means that it need not.
+type disruption struct{ reason, message string }
+
+// deletes reports whether the pod is also deleted, as Kubernetes deletes the pods of a lost or drained Node.
+func (d disruption) deletes() bool { return d.reason == reasonClientLost || d.reason == reasonDrained }
+
+// disruptionOf returns the disruption of a pod that has an allocation, if any.
+func (c *Controller) disruptionOf(p *pass) (d disruption) {
+	c.withState(p.pod.UID, func(s *podState) { d = s.disruption })
+	if s := &p.pod.Status; d.reason == "" && slices.Contains(disruptionReasons, s.Reason) {
+		d = disruption{s.Reason, s.Message}
+	}
+	a := p.alloc
+	client, gone := c.Fleet.Client(a.NodeID)
+	switch other := p.replacement(); {
+	case gone && a.ClientStatus == api.AllocClientStatusLost && !d.deletes():
+		return disruption{reasonClientLost, fmt.Sprintf("Nomad client %s was declared gone", a.NodeName)}
+	case d.reason != "":
+		return d
+	case p.lost:
+		return disruption{reasonAllocLost, fmt.Sprintf("Nomad has declared allocation %s lost. "+
+			"Its containers may still run until client %s confirms their end", a.ID, a.NodeName)}
+	case (other != nil || p.migrated()) && !client.Eligible && client.ID != "":
+		return disruption{reasonDrained, fmt.Sprintf("Nomad has stopped the pod to drain client %s", a.NodeName)}
+	case other != nil:
+		return disruption{reasonReplaced,
+			fmt.Sprintf("Nomad replaced allocation %s (%s) by %s", a.ID, a.DesiredDescription, other.ID)}
+	case p.migrated():
+		return disruption{reasonReplaced, fmt.Sprintf("Nomad stopped allocation %s (%s)", a.ID, a.DesiredDescription)}
+	case p.pod.DeletionTimestamp != nil:
+	case p.networkLost() && !failedToStart(p.pod, a): // otherwise, the pod can get a new job
+		return disruption{reasonNetworkLost, fmt.Sprintf(
+			"The pod has lost its network, because Docker or the machine of client %s has restarted", a.NodeName)}
+	case p.surplus:
+		return disruption{reasonOutOfPods, fmt.Sprintf("Pod was rejected: Nomad client %s already has %d pods (podsPerClient)",
+			a.NodeName, p.profile.PodsPerClient)}
+	}
+	return disruption{}
+}
+
+// replacement returns the allocation that Nomad has created to replace p.alloc, or nil. Even with rescheduling off,
+// Nomad replaces an allocation if somebody stops it or drains its client. The pod cannot use the new allocation,
+// because a pod's IP address must not change.
+func (p *pass) replacement() *api.Allocation {
+	for _, a := range p.entry.Allocs {
+		if a.ID != p.alloc.ID && !a.ClientTerminalStatus() && a.DesiredStatus == api.AllocDesiredStatusRun {
+			return a
+		}
+	}
+	return nil
+}
+
+// migrated reports whether Nomad has stopped the allocation for a drain, for `nomad alloc stop`, or to preempt it. This
+// also holds if no client has room for a replacement.
+func (p *pass) migrated() bool {
+	return p.alloc.DesiredStatus == api.AllocDesiredStatusEvict ||
+		p.alloc.DesiredStatus == api.AllocDesiredStatusStop && strings.Contains(p.alloc.DesiredDescription, "migrated")
+}
+
+// networkLost reports whether a container cannot start, because the pod's sandbox has no address or has ended.
+func (p *pass) networkLost() bool {
+	for _, ts := range p.alloc.TaskStates {
+		if slices.ContainsFunc(ts.Events, func(e *api.TaskEvent) bool {
+			return translate.IsStartFailure(e) && (strings.Contains(e.DisplayMessage, runtimespec.NoNetwork) ||
+				strings.Contains(e.DisplayMessage, "cannot join network")) // Docker's words
+		}) {
+			return true
+		}
+	}
+	return false
+}
+
+// disrupt takes the next step to end a disrupted pod.
+func (c *Controller) disrupt(ctx context.Context, p *pass, d disruption) (time.Duration, error) {
+	var known bool
+	c.withState(p.pod.UID, func(s *podState) { known, s.disruption = s.disruption == d, d })
+	if !known && p.pod.Status.Reason != d.reason {
+		c.Recorder.Event(p.pod, corev1.EventTypeWarning, d.reason, d.message)
+	}
+	// Stop the job even if the API server is unreachable, because Nomad may be starting a second copy.
+	status := translate.DisruptedStatus(p.pod, d.reason, d.message, c.Clock.Now())
+	if err := errors.Join(c.patchStatus(ctx, p, status), c.stopJob(ctx, p.entry.Job)); err != nil {
+		return 0, err
+	}
+	switch {
+	case d.deletes() && p.pod.DeletionTimestamp == nil:
+		return 0, c.deletePod(ctx, p.pod, nil)
+	case len(liveAll(p.entry)) == 0:
+		marked := *p.pod
+		marked.Status = status
+		last := translate.FailedStatus(&marked, p.alloc, d.reason, d.message, c.facts(p))
+		if p.pod.DeletionTimestamp != nil {
+			return 0, c.removePod(ctx, p, last)
+		}
+		return 0, c.patchStatus(ctx, p, last)
+	case p.unconfirmed():
+		return c.evictWhenDue(ctx, p)
+	}
+	return c.killAt(ctx, p.driver, p.alloc, c.endBy(p.pod))
+}
+
+// deletePod deletes a pod. With a nil grace, the pod becomes Terminating for its own grace period.
+func (c *Controller) deletePod(ctx context.Context, pod *corev1.Pod, grace *int64) error {
+	err := c.AsNode[pod.Spec.NodeName].CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
+		GracePeriodSeconds: grace, Preconditions: &metav1.Preconditions{UID: &pod.UID},
+	})
+	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
+		return fmt.Errorf("remove pod %s/%s: %w", pod.Namespace, pod.Name, err)
+	}
+	return nil
+}

@@ -1,0 +1,64 @@
+package pods
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// Nomad does not migrate the allocations of pods (see translate.Job). It stops them only at the deadline of the drain.
+// Until then, the controller evicts the pods as `kubectl drain` does.
+
+const (
+	reasonDrainBlocked = "DrainBlocked"
+	// evictionRetry is the delay after a refused eviction.
+	evictionRetry = 2 * time.Second
+)
+
+// drain evicts a pod if its client is being drained.
+func (c *Controller) drain(ctx context.Context, p *pass) (retryAfter time.Duration) {
+	if p.alloc == nil || p.alloc.ClientTerminalStatus() {
+		return 0
+	}
+	pod := p.pod
+	client, _ := c.Fleet.Client(p.alloc.NodeID)
+	if !client.Draining {
+		return 0
+	}
+	if owner := metav1.GetControllerOf(pod); owner != nil && owner.Kind == "Job" {
+		c.recordOnce(pod, corev1.EventTypeNormal, reasonDrainBlocked, fmt.Sprintf(
+			"The drain of Nomad client %s waits for the pod to finish, at most until its deadline", client.Name))
+		return 0
+	}
+	eviction := &policyv1.Eviction{
+		ObjectMeta:    metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name},
+		DeleteOptions: metav1.NewPreconditionDeleteOptions(string(pod.UID)),
+	}
+	// client-go's own retries would block this worker.
+	err := c.AsNode[pod.Spec.NodeName].PolicyV1().RESTClient().Post().AbsPath("/api/v1").Namespace(pod.Namespace).
+		Resource("pods").Name(pod.Name).SubResource("eviction").Body(eviction).MaxRetries(0).Do(ctx).Error()
+	switch {
+	case err == nil:
+		c.recordOnce(pod, corev1.EventTypeNormal, reasonDrained, "Evicted: Nomad client "+client.Name+" is being drained")
+	case !apierrors.IsNotFound(err):
+		c.recordOnce(pod, corev1.EventTypeWarning, reasonDrainBlocked,
+			fmt.Sprintf("The drain of Nomad client %s cannot evict the pod: %s", client.Name, refusal(err)))
+		return evictionRetry
+	}
+	return 0
+}
+
+// refusal returns why the API server has refused an eviction. The cause names the PodDisruptionBudget.
+func refusal(err error) string {
+	status, ok := errors.AsType[*apierrors.StatusError](err)
+	if ok && status.ErrStatus.Details != nil && len(status.ErrStatus.Details.Causes) > 0 {
+		return status.ErrStatus.Details.Causes[0].Message
+	}
+	return err.Error()
+}

@@ -1,0 +1,79 @@
+package pods
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/hashicorp/nomad/api"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// updateSeat tells the Fleet which client the pod uses, and sets p.surplus.
+func (c *Controller) updateSeat(p *pass) {
+	switch {
+	case finished(p.pod), p.alloc != nil && p.alloc.ClientTerminalStatus(), p.alloc == nil && p.entry.Unplaced != "":
+		c.releaseSeat(p.pod.UID)
+	case p.alloc != nil:
+		if !c.Fleet.Placed(p.pod, p.alloc.NodeID, &p.profile) && translate.AllocID(&p.pod.Status) == "" {
+			// Reject only a new pod. A client can have more pods from before the limit was lowered.
+			c.withState(p.pod.UID, func(s *podState) { p.surplus = !s.registeredAt.IsZero() })
+		}
+	}
+}
+
+func (c *Controller) releaseSeat(uid types.UID) {
+	if c.Fleet.Release(uid) {
+		c.RequeueWaiting()
+	}
+}
+
+// countSeats tells the Fleet about the existing pods, before the first new one is placed.
+func (c *Controller) countSeats(uids []types.UID) {
+	for _, uid := range uids {
+		if pod := c.pod(uid); pod != nil {
+			entry, registered := c.jobs.Get(uid)
+			c.updateSeat(c.newPass(pod, entry, registered))
+		}
+	}
+}
+
+// withdrawn reports whether [Controller.withdrawIfRoom] has purged the job. The cache lags behind.
+func (c *Controller) withdrawn(p *pass) (is bool) {
+	c.withState(p.pod.UID, func(s *podState) { is = s.withdrawn != 0 && p.entry.Job.CreateIndex <= s.withdrawn })
+	return is && p.alloc == nil
+}
+
+// withdrawIfRoom purges an unplaced job that avoids a client which is no longer full. A job never changes, so the pod
+// needs a new one. Nomad's event for the purge requeues the pod.
+func (c *Controller) withdrawIfRoom(ctx context.Context, p *pass) error {
+	if p.alloc != nil || p.entry.Unplaced == "" {
+		return nil
+	}
+	c.waitForClients(p.pod.UID)
+	if !c.Fleet.RoomAgain(p.pod, p.entry.Unplaced, &p.profile) {
+		return nil
+	}
+	return c.withdraw(ctx, p)
+}
+
+func (c *Controller) withdraw(ctx context.Context, p *pass) error {
+	job := p.entry.Job
+	c.withState(p.pod.UID, func(s *podState) { s.withdrawn = job.CreateIndex })
+	if err := c.stopJob(ctx, job); err != nil {
+		return err
+	}
+	// Nomad may have placed the job just before it was stopped. Two jobs must never run for one pod.
+	placed, _, err := c.Nomad.Jobs().Allocations(job.ID, false,
+		(&api.QueryOptions{Namespace: job.Namespace}).WithContext(ctx))
+	if err != nil {
+		return fmt.Errorf("list the allocations of job %s: %w", job.ID, err)
+	}
+	if len(placed) > 0 {
+		return nil
+	}
+	c.withState(p.pod.UID, func(s *podState) { s.projected, s.items = false, nil })
+	return c.purge(ctx, allocs.Entry{Job: job})
+}

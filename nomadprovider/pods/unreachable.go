@@ -1,0 +1,131 @@
+package pods
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// The reasons of events for pods on an unreachable client.
+const (
+	reasonDisconnected   = "NomadClientDisconnected"
+	reasonEvictionPaused = "EvictionPaused"
+)
+
+// withConfirmedEnds returns a copy of the entry in which an allocation has ended only if its containers cannot run any
+// more. Such an allocation has the status "lost". One whose containers might still run has the status "unknown".
+// Nomad's own choice between the two depends on when the client's heartbeats stopped.
+func (c *Controller) withConfirmedEnds(entry allocs.Entry) allocs.Entry {
+	for i, a := range entry.Allocs { // the slice and the map are already copies
+		if a.ClientStatus != api.AllocClientStatusLost && a.ClientStatus != api.AllocClientStatusUnknown {
+			continue
+		}
+		changed := *a
+		switch client, gone := c.Fleet.Client(a.NodeID); {
+		case gone:
+			changed.ClientStatus = api.AllocClientStatusLost
+		case client.ID != "" && (client.Status != api.NodeStatusReady || client.Agent != "" && c.mayRun(a)):
+			changed.ClientStatus = api.AllocClientStatusUnknown
+		}
+		entry.Allocs[i] = &changed
+	}
+	for name, e := range entry.Ephemeral {
+		entry.Ephemeral[name] = c.withConfirmedEnds(e)
+	}
+	return entry
+}
+
+// isLost reports whether Nomad has given up an allocation. Its client may have changed the status since.
+func isLost(a *api.Allocation) bool {
+	return a.ClientStatus == api.AllocClientStatusLost || strings.Contains(a.DesiredDescription, "is lost")
+}
+
+// mayRun reports whether the agent of an allocation's client has yet to confirm that no container runs.
+func (c *Controller) mayRun(a *api.Allocation) bool {
+	for _, run := range c.runsOf(a) {
+		if run.Running() {
+			return true
+		}
+	}
+	return !c.Fleet.AgentConnected(a.NodeID)
+}
+
+// unconfirmed reports whether it is unknown if the pod's containers run.
+func (p *pass) unconfirmed() bool {
+	return p.alloc != nil && p.alloc.ClientStatus == api.AllocClientStatusUnknown
+}
+
+// awaitClient reconciles a pod whose client is unreachable. The pod is not ready, so that Services send it no traffic.
+// If it is deleted, it stays Terminating.
+func (c *Controller) awaitClient(ctx context.Context, p *pass) (time.Duration, error) {
+	pod := p.pod
+	if !slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool { return c.Reason == reasonDisconnected }) {
+		c.recordOnce(pod, corev1.EventTypeWarning, reasonDisconnected, fmt.Sprintf(
+			"Nomad has lost contact with client %s. If the machine is off for good, run: %s",
+			p.alloc.NodeName, declareGone(p.alloc.NodeID)))
+	}
+	if err := c.patchStatus(ctx, p, translate.DisconnectedStatus(pod, c.Clock.Now())); err != nil {
+		return 0, err
+	}
+	if pod.DeletionTimestamp != nil {
+		return 0, c.stopJob(ctx, p.entry.Job)
+	}
+	return c.evictWhenDue(ctx, p)
+}
+
+// declareGone returns the command with which an operator declares that a client's containers no longer run.
+func declareGone(client string) string {
+	return "nomad operator api -X PUT /v1/node/" + client + "/purge"
+}
+
+// evictWhenDue deletes a pod when its toleration of an unreachable client has ended.
+func (c *Controller) evictWhenDue(ctx context.Context, p *pass) (time.Duration, error) {
+	client, _ := c.Fleet.Client(p.alloc.NodeID)
+	limit, forever := fleet.Toleration(p.pod)
+	if forever || p.pod.DeletionTimestamp != nil || !fleet.Unreachable(client) {
+		return 0, nil // a change of the pod or the client requeues the pod
+	}
+	if left := client.StatusSince.Add(limit).Sub(c.Clock.Now()); left > 0 {
+		return left, nil
+	}
+	wait, paused := c.Fleet.MayEvict(client, &p.profile)
+	if paused {
+		c.recordOnce(p.pod, corev1.EventTypeWarning, reasonEvictionPaused,
+			"The pod is not evicted, because Nomad or most of its clients are unreachable")
+	}
+	if wait > 0 {
+		return wait, nil
+	}
+	return c.disrupt(ctx, p, disruption{reasonClientLost, fmt.Sprintf(
+		"Nomad client %s is unreachable. The pod stays Terminating until the client returns, or until you run: %s",
+		client.Name, declareGone(client.ID))})
+}
+
+// recordOnce records an event about the pod's client, unless it repeats the last one.
+func (c *Controller) recordOnce(pod *corev1.Pod, kind, reason, message string) {
+	var known bool
+	c.withState(pod.UID, func(s *podState) { known, s.clientEvent = s.clientEvent == message, message })
+	if !known {
+		c.Recorder.Event(pod, kind, reason, message)
+	}
+}
+
+// clientChanged requeues the pods on a client.
+func (c *Controller) clientChanged(client string) {
+	for _, uid := range c.jobs.UIDs() {
+		entry, _ := c.jobs.Get(uid)
+		if slices.ContainsFunc(entry.Allocs, func(a *api.Allocation) bool { return a.NodeID == client }) {
+			c.withState(uid, func(s *podState) { s.clientEvent = "" })
+			c.enqueue(uid)
+		}
+	}
+}
