@@ -11,9 +11,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
-	"github.com/fsnotify/fsnotify"
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 )
 
 // Root is the parent directory of the in-memory volumes. The path of a volume is Root/ALLOCATION/VOLUME.
@@ -49,23 +51,15 @@ func Persistent(allocDir, volume string) string {
 // Await waits until the agent has written all volumes of an allocation. It fails when ctx ends. It fails at once if
 // [Root] does not exist, which means that the agent has not started.
 func Await(ctx context.Context, allocation string) error {
-	watcher, err := fsnotify.NewWatcher()
-	if err != nil {
-		return err
-	}
-	defer watcher.Close()
-	if err := watcher.Add(Root); err != nil {
+	if _, err := os.Stat(Root); err != nil {
 		return fmt.Errorf("nomad-kubelet's agent has not started: %w", err)
 	}
+	// Poll, because the machine may have no inotify instance left. With cgroup v2, each container's shim holds one.
 	for {
 		if _, err := os.Stat(Dir(allocation)); !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		select {
-		case <-watcher.Events:
-		case err := <-watcher.Errors:
-			return err
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, 5*time.Millisecond) {
 			return fmt.Errorf("nomad-kubelet's agent has not written the pod's volumes: %w", ctx.Err())
 		}
 	}

@@ -15,8 +15,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/fsnotify/fsnotify"
-
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -279,26 +277,10 @@ const allocationLength = 36
 
 // Await waits until the agent calls [Dir.Allow] for a container. It returns false after the given timeout.
 func (d Dir) Await(name, id string, limit time.Duration) (bool, error) {
-	watcher, err := fsnotify.NewWatcher()
-	if err != nil {
-		return false, err
-	}
-	defer watcher.Close()
-	if err := watcher.Add(string(d)); err != nil {
-		return false, err
-	}
-	timeout := time.NewTimer(limit)
-	defer timeout.Stop()
-	for {
-		if ok, err := d.allowed(name, id); ok || err != nil {
+	// Poll, because the machine may have no inotify instance left. With cgroup v2, each container's shim holds one.
+	for deadline := time.Now().Add(limit); ; time.Sleep(5 * time.Millisecond) {
+		if ok, err := d.allowed(name, id); ok || err != nil || time.Now().After(deadline) {
 			return ok, err
-		}
-		select {
-		case <-watcher.Events:
-		case err := <-watcher.Errors:
-			return false, err
-		case <-timeout.C:
-			return false, nil
 		}
 	}
 }

@@ -57,7 +57,7 @@ func findPod(spec object) (*pod, error) {
 			return nil, errors.New(runtimespec.NoNetwork)
 		}
 		p := &pod{proc: proc, ipc: ipc}
-		if i := slices.IndexFunc(addresses, netip.Addr.Is4); i >= 0 {
+		if i := slices.IndexFunc(addresses, func(a netip.Addr) bool { return a.Is4() && a.IsGlobalUnicast() }); i >= 0 {
 			p.address = addresses[i].String()
 		}
 		return p, nil
@@ -136,7 +136,7 @@ func within(path, name string, kind int, f func() error) error {
 	return errors.Join(err, unix.Setns(int(own.Fd()), kind))
 }
 
-// addressesIn returns the global addresses in a network namespace.
+// addressesIn returns the addresses in a network namespace, except loopback addresses.
 func addressesIn(path string) (addresses []netip.Addr, err error) {
 	var table []byte
 	err = within(path, "net", unix.CLONE_NEWNET, func() (err error) {
@@ -160,8 +160,9 @@ func addressesIn(path string) (addresses []netip.Addr, err error) {
 		}
 		for _, a := range attributes {
 			// For IPv4, IFA_ADDRESS can be the peer's address. IPv6 usually has no IFA_LOCAL.
-			ip, _ := netip.AddrFromSlice(a.Value)
-			if ip.IsGlobalUnicast() && (a.Attr.Type == syscall.IFA_LOCAL || a.Attr.Type == syscall.IFA_ADDRESS && ip.Is6()) {
+			ip, ok := netip.AddrFromSlice(a.Value)
+			own := a.Attr.Type == syscall.IFA_LOCAL || a.Attr.Type == syscall.IFA_ADDRESS && ip.Is6()
+			if ok && own && !ip.IsLoopback() {
 				addresses = append(addresses, ip)
 			}
 		}
