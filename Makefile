@@ -229,8 +229,16 @@ suite:
 	@$(MAKE) --no-print-directory -j2 $(NEWEST_BINS)
 	@$(MAKE) --no-print-directory -j2 $(SUITE_BINS)
 
+# The end-to-end tests mostly wait. So lint and the builds for the later tests run beside them, with a low priority.
 .PHONY: test
-test: lint test-unit test-e2e test-dev test-install test-burst-short test-netbridge-short ## Run all tests of CI
+test: programs ## Run lint and all tests of CI
+	@$(MAKE) --no-print-directory -j2 -o programs test-e2e beside-e2e
+	@$(MAKE) --no-print-directory -o programs test-unit test-dev test-install test-burst-short test-netbridge-short
+
+.PHONY: beside-e2e
+beside-e2e:
+	@nice -n 19 $(MAKE) --no-print-directory lint $(NET_BINS) bin/helm bin/cyclonedx-gomod
+	@$(COMPILE) CGO_ENABLED=1 nice -n 19 $(GO) build -race $(CONCURRENT)
 
 .PHONY: test-long
 test-long: ## Run the tests of monitoring, and a few conformance specs (not in CI)
