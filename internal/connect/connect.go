@@ -13,6 +13,9 @@ import (
 
 	"github.com/hashicorp/go-cleanhttp"
 	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
@@ -68,6 +71,17 @@ func AsNodes(c *rest.Config, nodes []config.VirtualNode) (clients NodeClients, e
 		}
 	}
 	return clients, nil
+}
+
+// Evict evicts a pod of a virtual node through the Eviction API. It tries only once: client-go's own retries would
+// block the caller while a PodDisruptionBudget refuses the eviction.
+func (c NodeClients) Evict(ctx context.Context, pod *corev1.Pod) error {
+	eviction := &policyv1.Eviction{
+		ObjectMeta:    metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name},
+		DeleteOptions: metav1.NewPreconditionDeleteOptions(string(pod.UID)),
+	}
+	return c[pod.Spec.NodeName].PolicyV1().RESTClient().Post().AbsPath("/api/v1").Namespace(pod.Namespace).
+		Resource("pods").Name(pod.Name).SubResource("eviction").Body(eviction).MaxRetries(0).Do(ctx).Error()
 }
 
 // Nomad returns a client for Nomad. Nomad's environment variables provide the settings that n leaves empty. The client

@@ -201,7 +201,8 @@ func (c *Cluster) resume() error {
 	if !old.anyRunning() && !changedNomad && !changedKubernetes {
 		return nil
 	}
-	if a, b := old.opts, c.opts; a.PortBase != b.PortBase || a.Kubeconfig != b.Kubeconfig || a.SplitNomad != b.SplitNomad ||
+	a, b := old.opts, c.opts
+	if a.PortBase != b.PortBase || a.Kubeconfig != b.Kubeconfig || a.SplitNomad != b.SplitNomad ||
 		a.NomadAddress != b.NomadAddress || a.Clients != b.Clients || changedNomad && a.DockerHost != b.DockerHost {
 		return fmt.Errorf("a cluster with other settings is running in %s: stop it with nomad-kubelet dev down", b.Dir)
 	}

@@ -84,7 +84,7 @@ func TestToleration(t *testing.T) {
 		{nil, "0s"},
 		{[]corev1.Toleration{{Operator: exists}}, "forever"},
 		{[]corev1.Toleration{{Operator: exists, Effect: corev1.TaintEffectNoSchedule}, {Key: key, Value: "x"}}, "0s"},
-		{[]corev1.Toleration{{Key: corev1.TaintNodeNotReady}, {Key: key, TolerationSeconds: new(int64(300))}, {Key: key}}, "5m0s"},
+		{[]corev1.Toleration{{Key: "other"}, {Key: key, TolerationSeconds: new(int64(300))}, {Key: key}}, "5m0s"},
 		{[]corev1.Toleration{{Key: key, TolerationSeconds: new(int64(-1))}}, "0s"},
 	} {
 		limit, forever := Toleration(&corev1.Pod{Spec: corev1.PodSpec{Tolerations: c.tolerations}})

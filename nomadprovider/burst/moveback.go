@@ -8,7 +8,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -253,13 +252,7 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 
 // evict evicts a pod and records an event. It fails if a PodDisruptionBudget forbids the eviction.
 func (c *controller) evict(ctx context.Context, pod *corev1.Pod, reason, message string) error {
-	eviction := &policyv1.Eviction{
-		ObjectMeta:    metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name},
-		DeleteOptions: metav1.NewPreconditionDeleteOptions(string(pod.UID)),
-	}
-	// Disable client-go's retries. They would block this worker when a PodDisruptionBudget refuses the eviction.
-	err := c.AsNode[pod.Spec.NodeName].PolicyV1().RESTClient().Post().AbsPath("/api/v1").Namespace(pod.Namespace).
-		Resource("pods").Name(pod.Name).SubResource("eviction").Body(eviction).MaxRetries(0).Do(ctx).Error()
+	err := c.AsNode.Evict(ctx, pod)
 	if apierrors.IsNotFound(err) {
 		return nil
 	}

@@ -253,7 +253,7 @@ func (c *Clients) pingLoop(ctx context.Context) {
 	}
 }
 
-// dropPurged removes the unreachable clients that Nomad no longer has. Nomad 1.6 sends no event when it purges a client.
+// dropPurged removes the unreachable clients that Nomad no longer has. Nomad 1.6 sends no event for a purge.
 func (c *Clients) dropPurged(ctx context.Context) {
 	unreachable := slices.DeleteFunc(c.List(), func(info ClientInfo) bool { return info.Status == api.NodeStatusReady })
 	if len(unreachable) == 0 {

@@ -68,8 +68,8 @@ func (c *Controller) disruptionOf(p *pass) (d disruption) {
 		return disruption{reasonNetworkLost, fmt.Sprintf(
 			"The pod has lost its network, because Docker or the machine of client %s has restarted", a.NodeName)}
 	case p.surplus:
-		return disruption{reasonOutOfPods, fmt.Sprintf("Pod was rejected: Nomad client %s already has %d pods (podsPerClient)",
-			a.NodeName, p.profile.PodsPerClient)}
+		return disruption{reasonOutOfPods, fmt.Sprintf(
+			"Pod was rejected: Nomad client %s already has %d pods (podsPerClient)", a.NodeName, p.profile.PodsPerClient)}
 	}
 	return disruption{}
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
@@ -36,14 +35,7 @@ func (c *Controller) drain(ctx context.Context, p *pass) (retryAfter time.Durati
 			"The drain of Nomad client %s waits for the pod to finish, at most until its deadline", client.Name))
 		return 0
 	}
-	eviction := &policyv1.Eviction{
-		ObjectMeta:    metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name},
-		DeleteOptions: metav1.NewPreconditionDeleteOptions(string(pod.UID)),
-	}
-	// client-go's own retries would block this worker.
-	err := c.AsNode[pod.Spec.NodeName].PolicyV1().RESTClient().Post().AbsPath("/api/v1").Namespace(pod.Namespace).
-		Resource("pods").Name(pod.Name).SubResource("eviction").Body(eviction).MaxRetries(0).Do(ctx).Error()
-	switch {
+	switch err := c.AsNode.Evict(ctx, pod); {
 	case err == nil:
 		c.recordOnce(pod, corev1.EventTypeNormal, reasonDrained, "Evicted: Nomad client "+client.Name+" is being drained")
 	case !apierrors.IsNotFound(err):

@@ -49,7 +49,9 @@ const agentPatience = 5 * time.Second
 // agentGivenUp reports whether Nomad must stop the containers, because the agent is down. The hooks then do not run,
 // but the containers get their signal and the rest of the grace period.
 func (c *Controller) agentGivenUp(p *pass) (is bool) {
-	c.withState(p.pod.UID, func(s *podState) { is = !s.stopFailed.IsZero() && c.Clock.Since(s.stopFailed) >= agentPatience })
+	c.withState(p.pod.UID, func(s *podState) {
+		is = !s.stopFailed.IsZero() && c.Clock.Since(s.stopFailed) >= agentPatience
+	})
 	return is
 }
 

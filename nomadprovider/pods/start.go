@@ -43,7 +43,8 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	}
 	if !c.Fleet.Steer(p.pod, result.Job, &p.profile) {
 		c.waitForClients(p.pod.UID)
-		msg := fmt.Sprintf("each Nomad client that can run the pod already has %d pods (podsPerClient)", p.profile.PodsPerClient)
+		msg := fmt.Sprintf("each Nomad client that can run the pod already has %d pods (podsPerClient)",
+			p.profile.PodsPerClient)
 		c.recordOnce(p.pod, corev1.EventTypeWarning, reasonUnplaced, "No Nomad client can run the pod: "+msg)
 		// Try again later, too, because a pod may have left since Steer has counted.
 		return time.Minute, c.reportWaiting(ctx, p, reasonCreating, msg)

@@ -68,7 +68,8 @@ func (p *pass) unconfirmed() bool {
 // If it is deleted, it stays Terminating.
 func (c *Controller) awaitClient(ctx context.Context, p *pass) (time.Duration, error) {
 	pod := p.pod
-	if !slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool { return c.Reason == reasonDisconnected }) {
+	reported := func(c corev1.PodCondition) bool { return c.Reason == reasonDisconnected }
+	if !slices.ContainsFunc(pod.Status.Conditions, reported) {
 		c.recordOnce(pod, corev1.EventTypeWarning, reasonDisconnected, fmt.Sprintf(
 			"Nomad has lost contact with client %s. If the machine is off for good, run: %s",
 			p.alloc.NodeName, declareGone(p.alloc.NodeID)))

@@ -60,7 +60,8 @@ func TestDevAgent(t *testing.T) {
 	s.downAtEnd()
 
 	const settings = `{ "labels": ["mine=1"] }`
-	s.run("echo '" + settings + "' >/etc/docker/daemon.json; cp -r " + root + "/examples .; cp -r examples/hello manifests")
+	s.run("echo '" + settings + "' >/etc/docker/daemon.json")
+	s.run("cp -r " + root + "/examples .; cp -r examples/hello manifests")
 	defer s.background("dockerd --data-root $PWD/docker")()
 	s.await("docker info", "mine=1")
 

@@ -22,7 +22,8 @@ func TestGoInstall(t *testing.T) {
 	bin := t.TempDir()
 	s := newShell(t, bin)
 	s.copyCheckout("repository")
-	s.run("cd repository; git init -qb main; git add .; git -c user.name=test -c user.email=test@example.com commit -qm test")
+	s.run("cd repository; git init -qb main; git add .")
+	s.run("git -C repository -c user.name=test -c user.email=test@example.com commit -qm test")
 	t.Cleanup(func() { s.run(`cd "$(go env GOMODCACHE)"; rm -rf ` + module + "@* cache/download/" + module) })
 	s.env = append(s.env, "GOBIN="+bin, "GOPRIVATE="+module, "GIT_CONFIG_COUNT=1",
 		"GIT_CONFIG_KEY_0=url.file://"+s.dir+"/repository.insteadOf", "GIT_CONFIG_VALUE_0=https://"+module)

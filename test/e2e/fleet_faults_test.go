@@ -174,7 +174,8 @@ func (f fleet) testLostClient(t *testing.T, ns string) {
 	f.kill(t, devcluster.NomadKubelet)
 	f.start(t, devcluster.NomadKubelet)
 	f.run(t, ns, pod("after-the-restart", obedient))
-	if now := f.pods(t, ns, "db"); len(now) != 1 || now[0].UID != db.UID || f.allocations(t, db) != 1 || !hasNetwork(t, m, db) {
+	now := f.pods(t, ns, "db")
+	if len(now) != 1 || now[0].UID != db.UID || f.allocations(t, db) != 1 || !hasNetwork(t, m, db) {
 		t.Errorf("the StatefulSet must have only its old pod, which still runs: %s", describe(&now[0]))
 	}
 
@@ -220,7 +221,8 @@ func (f fleet) testRestarts(t *testing.T, ns string) {
 	machines := f.Machines()
 	var services []*corev1.Pod
 	for _, m := range machines {
-		services = append(services, f.run(t, ns, pod(m.Name, obedient, onClient(m.Name), restart(corev1.RestartPolicyAlways))))
+		p := pod(m.Name, obedient, onClient(m.Name), restart(corev1.RestartPolicyAlways))
+		services = append(services, f.run(t, ns, p))
 	}
 	must(t, f.Stop(t.Context(), machines[0].Nomad()))
 	f.start(t, machines[0].Nomad())
@@ -251,8 +253,5 @@ func (f fleet) testRestarts(t *testing.T, ns string) {
 			t.Errorf("pod %s has no network", p.Name)
 		}
 	}
-	work = await(t, f.kube, work, time.Minute, "finished", func(p *corev1.Pod) bool { return p.Status.Phase != corev1.PodRunning })
-	if work.Status.Phase != corev1.PodFailed {
-		t.Errorf("the interrupted pod must fail: %s", describe(work))
-	}
+	await(t, f.kube, work, time.Minute, "failed", phase(corev1.PodFailed))
 }

@@ -162,7 +162,8 @@ func (f fleet) run(t *testing.T, ns string, p *corev1.Pod) *corev1.Pod {
 
 func (f fleet) testSpread(t *testing.T, ns string) {
 	f.deploy(t, ns, "six", 6, mock)
-	if got := f.awaitReady(t, ns, "six", 6); !maps.Equal(got, map[string]int{"client-1": 2, "client-2": 2, "client-3": 2}) {
+	want := map[string]int{"client-1": 2, "client-2": 2, "client-3": 2}
+	if got := f.awaitReady(t, ns, "six", 6); !maps.Equal(got, want) {
 		t.Errorf("got %v, want 2 replicas on each client", got)
 	}
 	// A new leader must count the existing pods. client-2 is the only client of dc2, and has the most pods.
