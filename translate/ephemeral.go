@@ -82,7 +82,7 @@ func (b *builder) newEphemeralJob(c *container, alloc *api.Allocation) {
 	b.job.ID = new(EphemeralJobID(b.in.Cluster, b.pod.UID, c.Name))
 	b.job.Name = new(b.pod.Namespace + "/" + b.pod.Name + "/" + c.Name)
 	b.job.Type = new(api.JobTypeBatch)
-	b.job.Update, b.group.Update = nil, nil
+	b.job.Update, b.group.Update, b.group.Migrate = nil, nil, nil
 	b.job.UI.Description = "Ephemeral container of " + b.job.UI.Description
 	b.job.Constraints = []*api.Constraint{{LTarget: "${node.unique.id}", Operand: "=", RTarget: alloc.NodeID}}
 	if d := b.dns(); d != nil {
