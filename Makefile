@@ -230,10 +230,14 @@ suite:
 	@$(MAKE) --no-print-directory -j2 $(SUITE_BINS)
 
 # The end-to-end tests mostly wait. So lint and the builds for the later tests run beside them, with a low priority.
+# The tests with a real kubelet run one after the other, because two kubelets kill each other's pods.
+AGAIN = $(MAKE) --no-print-directory -o programs -o network-programs
 .PHONY: test
 test: programs ## Run lint and all tests of CI
-	@$(MAKE) --no-print-directory -j2 -o programs test-e2e beside-e2e
-	@$(MAKE) --no-print-directory -o programs test-unit test-dev test-install test-burst-short test-netbridge-short
+	+@$(AGAIN) -j2 test-e2e beside-e2e
+	+@$(AGAIN) test-unit
+	+@$(AGAIN) -j2 test-install test-dev
+	+@$(AGAIN) test-burst-short test-netbridge-short
 
 .PHONY: beside-e2e
 beside-e2e:
