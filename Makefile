@@ -87,7 +87,7 @@ programs: $(DEMO_BINS)
 	@$(MAKE) --no-print-directory -j2 build bin/etcd COMMANDS='$(COMMANDS)'
 
 .PHONY: demo
-demo: COMMANDS = ./cmd/nomad-kubelet{,-agent,-runtime} $(if $(NET),./cmd/netbridge{,-ipam})
+demo: COMMANDS = ./cmd/nomad-kubelet{,-agent,-runtime} $(if $(NET),./cmd/netbridge ./cmd/netbridge-ipam)
 demo: programs $(if $(NET),network-programs) ## Start a local cluster and run the examples [NET=1: with the pod network]
 	bin/nomad-kubelet dev demo $(if $(NET),--pod-network)
 
