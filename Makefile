@@ -62,7 +62,7 @@ help: ## Show this list
 COMMANDS := ./cmd/...
 .PHONY: build
 build: ## Build the project's own programs into bin/
-	@echo "Building nomad-kubelet (about 1,300 packages and 3 minutes without a cache)"
+	@echo "Building nomad-kubelet (about 1,100 packages and 4 minutes without a cache)"
 	@$(BUILD) -ldflags "-s -w -X main.version=$(VERSION)" -o bin/ $(COMMANDS) $(PROGRESS)
 
 # The repository of the image. The chart uses it by default. PUSH=1 pushes the image there.
