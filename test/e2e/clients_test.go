@@ -265,8 +265,9 @@ func TestKubectlDebug(t *testing.T) {
 	await(t, kube, p, 60*time.Second, "ready", ready)
 	in, typed := io.Pipe()
 	defer typed.Close()
-	b := startKubectl(t, in, "debug", "-n", ns, "p", "-i", "--image="+image, "--target=c", "-c", "dbg", "--",
-		"sh", "-c", `read -r line; echo "got $line"; ps | grep -c "[s]leep 76543"; exit 0`)
+	b := startKubectl(t, in, "debug", "-n", ns, "p", "-i", "--image="+image, "--target=c", "-c", "dbg",
+		"--profile=general", // the default of newer versions, which asks for SYS_PTRACE
+		"--", "sh", "-c", `read -r line; echo "got $line"; ps | grep -c "[s]leep 76543"; exit 0`)
 	// kubectl reads its stdin when it is attached.
 	go func() { _, _ = io.WriteString(typed, "marco\n") }()
 	b.awaitOutput(t, "got marco\n1\n", 60*time.Second)
