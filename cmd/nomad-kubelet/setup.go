@@ -53,7 +53,10 @@ func newClientSetupCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return plan.Run(cmd.OutOrStdout(), apply)
+			if err := plan.Run(cmd.OutOrStdout(), apply); err != nil || remove {
+				return err
+			}
+			return c.WriteWarnings(cmd.ErrOrStderr())
 		},
 	}
 	applyFlag(cmd, &apply)

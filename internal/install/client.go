@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -14,6 +15,8 @@ import (
 	"strings"
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/hostcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -75,6 +78,17 @@ func (c Client) Setup() (p Plan, err error) {
 			"Afterwards, run: systemctl restart nomad")
 	err = c.setRuntime(&p, map[string]any{"path": filepath.Join(c.ProgramDir, runtimeProgram)})
 	return p, err
+}
+
+// WriteWarnings prints the problems of this machine that [Client.Setup] does not fix, if there are any.
+func (c Client) WriteWarnings(w io.Writer) error {
+	docker, _ := os.ReadFile(c.DockerConfig) // Setup reports a file that is unreadable
+	r := report.Report{Checks: hostcheck.Machine(os.DirFS("/"), docker)}
+	if len(r.Checks) == 0 {
+		return nil
+	}
+	fmt.Fprintln(w)
+	return r.WriteText(w)
 }
 
 var (

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -20,6 +21,7 @@ func (d *Doctor) checkClient(ctx context.Context, r *report.Report, c poolClient
 	where := "client " + c.node.Name
 	version(r, where, c.node.Attributes["nomad.version"])
 	securityFixes(r, where, c.node.Attributes["nomad.version"])
+	r.Add(hostcheck.Kernel(where, c.node.Attributes["kernel.version"])...)
 	d.drivers(r, where, c)
 	d.cni(r, where, c)
 	d.podNetwork(r, where, c)

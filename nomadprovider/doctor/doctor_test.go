@@ -369,3 +369,10 @@ func TestLive(t *testing.T) {
 		t.Errorf("report:\n%s", text.String())
 	}
 }
+
+func TestOldKernel(t *testing.T) {
+	responses, client := healthyNomad(), testClient()
+	client["Attributes"].(object)["kernel.version"] = "5.4.0-216-generic"
+	responses["/v1/node/1"] = client
+	expect(t, run(t, responses, testConfig(nil)), "kernel", report.Warn, "Linux 5.6")
+}
