@@ -351,15 +351,22 @@ func (b *builder) disk() {
 		} else {
 			main += toMB(q)
 		}
-		if l, ok := c.Resources.Limits[corev1.ResourceEphemeralStorage]; ok && !l.IsZero() && b.runtime.Driver != DriverQemu {
-			b.note(c.path+".resources.limits.ephemeral-storage",
-				"is not enforced: Nomad reserves disk space and does not limit its use")
-		}
 	}
 	mb += max(main, initMax) + toMB(b.pod.Spec.Overhead[corev1.ResourceEphemeralStorage])
 	b.group.EphemeralDisk = &api.EphemeralDisk{
 		SizeMB: new(clampInt(max(mb, minDiskMB))), Migrate: new(false), Sticky: new(false),
 	}
+}
+
+// limitsDisk reports whether the pod has a limit of ephemeral-storage, or an emptyDir volume on disk with a size limit.
+func (b *builder) limitsDisk() bool {
+	spec := &b.pod.Spec
+	return slices.ContainsFunc(slices.Concat(spec.InitContainers, spec.Containers), func(c corev1.Container) bool {
+		return c.Resources.Limits.StorageEphemeral().Sign() > 0
+	}) || slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool {
+		e := v.EmptyDir
+		return e != nil && e.Medium == corev1.StorageMediumDefault && e.SizeLimit != nil && e.SizeLimit.Sign() > 0
+	})
 }
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

@@ -17,6 +17,7 @@ const RuntimesAttribute = "driver.docker.runtimes"
 func (b *builder) setRuntime(c *container) {
 	c.config["runtime"] = runtimespec.Runtime
 	c.runtimeSpec.Log = runtimespec.LogName(b.pod.Namespace, b.pod.Name, string(b.pod.UID), c.Name)
+	c.runtimeSpec.Processes, c.runtimeSpec.MeasureDisk = max(b.in.Node.ProcessLimit, 0), b.limitsDisk()
 	if c.task.Env == nil {
 		c.task.Env = map[string]string{}
 	}

@@ -138,6 +138,8 @@ type NodeProfile struct {
 	NomadServers string
 	// PodsPerClient is the maximum number of the node's pods on one client, or 0 for no limit.
 	PodsPerClient int
+	// ProcessLimit is the maximum number of processes and threads in a container. 0 or less means no limit.
+	ProcessLimit int64
 	// KVM is true if at least one client of the pool runs VMs with KVM ([AcceleratorMeta]).
 	KVM bool
 	// NetworkPolicies is true if pods must run on clients that enforce NetworkPolicies.

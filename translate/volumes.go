@@ -101,10 +101,7 @@ func (b *builder) emptyDir(v *volume) {
 		if limited {
 			v.mounted.Bytes = max(e.SizeLimit.Value(), 0)
 		}
-	case corev1.StorageMediumDefault:
-		if limited {
-			b.note(v.field+".emptyDir.sizeLimit", "is enforced only for medium Memory")
-		}
+	case corev1.StorageMediumDefault: // see limitsDisk
 	default:
 		b.reject(v.field+".emptyDir.medium", "huge pages are not supported on Nomad")
 	}

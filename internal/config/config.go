@@ -109,6 +109,8 @@ type VirtualNode struct {
 	// PodsPerClient is the maximum number of this Node's pods on one Nomad client. Each client adds it to the Node's
 	// capacity.
 	PodsPerClient int `json:"podsPerClient,omitempty"`
+	// ProcessLimit is the maximum number of processes and threads in each container of a new pod. -1 means no limit.
+	ProcessLimit int64 `json:"processLimit,omitempty"`
 	// UnreachableAfter is how long Nomad can be unreachable before the Node becomes
 	// NotReady.
 	UnreachableAfter metav1.Duration `json:"unreachableAfter,omitempty"`
@@ -139,6 +141,7 @@ const (
 	DefaultNamespace        = "default"
 	DefaultKubeletPort      = 10250
 	DefaultPodsPerClient    = 250
+	DefaultProcessLimit     = 16384
 	DefaultUnreachableAfter = 40 * time.Second
 	DefaultOrphanGuard      = 10 * time.Minute
 	DefaultLeaseDuration    = 6 * time.Second
@@ -180,6 +183,7 @@ func (n *VirtualNode) complete() {
 	SetDefault(&n.Namespace, DefaultNamespace)
 	SetDefault(&n.Network, translate.NetworkBridge)
 	SetDefault(&n.PodsPerClient, DefaultPodsPerClient)
+	SetDefault(&n.ProcessLimit, DefaultProcessLimit)
 	SetDefault(&n.UnreachableAfter.Duration, DefaultUnreachableAfter)
 	SetDefault(&n.DefaultMemoryMB, DefaultMemoryMB)
 	SetDefault(&n.ClusterDomain, "cluster.local")
@@ -297,6 +301,10 @@ func validateVMRuntime(at string, r translate.Runtime, bad func(string, ...any))
 func (n *VirtualNode) validateSettings(at string, bad func(string, ...any)) {
 	if n.PodsPerClient < 0 {
 		bad("%s.podsPerClient: %d must not be negative", at, n.PodsPerClient)
+	}
+	// runc needs some threads to start a container, and the kernel rejects a limit above its highest process ID.
+	if n.ProcessLimit != -1 && (n.ProcessLimit < 32 || n.ProcessLimit > 1<<22) {
+		bad("%s.processLimit: %d must be from 32 to %d, or -1 for no limit", at, n.ProcessLimit, 1<<22)
 	}
 	if n.DefaultMemoryMB < 0 {
 		bad("%s.defaultMemoryMB: %d must not be negative", at, n.DefaultMemoryMB)

@@ -150,6 +150,7 @@ func TestErrors(t *testing.T) {
 		{node("runtimes: {x: {driver: qemu, config: {machine_type: 7}}}"), `config.machine_type: "7" must be`},
 		{node("labels: {\"a b\": c}"), `virtualNodes[0].labels: key "a b":`},
 		{node("labels: {a: \"b c\"}"), `virtualNodes[0].labels[a]: "b c":`},
+		{node("processLimit: 5"), "virtualNodes[0].processLimit: 5 must be from 32 to 4194304, or -1 for no limit"},
 		{node("podsPerClient: -1"), "virtualNodes[0].podsPerClient: -1 must not be negative"},
 		{node("defaultMemoryMB: -1"), "virtualNodes[0].defaultMemoryMB: -1 must not be negative"},
 		{node("unreachableAfter: -1s"), "virtualNodes[0].unreachableAfter: -1s must not be negative"},

@@ -19,6 +19,7 @@ func Profile(n VirtualNode) translate.NodeProfile {
 		MemoryOversubscription: n.MemoryOversubscription != nil && *n.MemoryOversubscription,
 		DefaultMemoryMB:        n.DefaultMemoryMB,
 		PodsPerClient:          n.PodsPerClient,
+		ProcessLimit:           n.ProcessLimit,
 		NetworkPolicies:        n.NetworkPolicies,
 		ClusterDNS:             n.ClusterDNS,
 		ClusterDomain:          n.ClusterDomain,

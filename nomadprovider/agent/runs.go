@@ -88,6 +88,7 @@ func (r *runs) begin(ctx context.Context, o lifecycle.Options) (follow func() er
 		defer r.Lifecycle.Wait()
 		defer watcher.Close()
 		go r.followDocker(ctx, since)
+		go r.measureDisks(ctx)
 		r.follow(ctx, watcher)
 		return nil
 	}, nil

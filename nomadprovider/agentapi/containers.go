@@ -99,6 +99,16 @@ type Run struct {
 	lifecycle.State
 	// Image is the image ID from the container's latest start. It is empty until Docker reports it.
 	Image string `json:"image,omitempty"`
+	// Disk is the latest measurement of a running container with [podruns.Run.MeasureDisk], or nil.
+	Disk *DiskUsage `json:"disk,omitempty"`
+}
+
+// DiskUsage is the disk space that a container and its pod use, in bytes.
+type DiskUsage struct {
+	// Own is the size of the container's writable layer and its logs.
+	Own int64 `json:"own"`
+	// EmptyDirs has the size of each of the pod's emptyDir volumes on disk, by name.
+	EmptyDirs map[string]int64 `json:"emptyDirs,omitempty"`
 }
 
 // Change is one message in the response of [RunsPath]. It describes one container. If Run, Event and Attempts are all

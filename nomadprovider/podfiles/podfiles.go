@@ -48,6 +48,10 @@ func Persistent(allocDir, volume string) string {
 	return filepath.Join(filepath.Dir(allocDir), "nomad-kubelet-volumes", volume)
 }
 
+// EmptyDirs returns the parent directory of a pod's emptyDir volumes on disk. It takes Nomad's directory for the
+// allocation.
+func EmptyDirs(allocationDir string) string { return filepath.Join(allocationDir, "alloc", "k8s") }
+
 // Await waits until the agent has written all volumes of an allocation. It fails when ctx ends. It fails at once if
 // [Root] does not exist, which means that the agent has not started.
 func Await(ctx context.Context, allocation string) error {

@@ -34,6 +34,8 @@ type Run struct {
 	Rule runtimespec.Rule `json:"rule"`
 	// Lifecycle has the hooks and probes: a podspec.Container as JSON.
 	Lifecycle json.RawMessage `json:"lifecycle,omitempty"`
+	// MeasureDisk is true if the agent must report the container's disk usage.
+	MeasureDisk bool `json:"measureDisk,omitempty"`
 	// Address is the pod's IP address.
 	Address string `json:"address,omitempty"`
 	// ID is the Docker container ID from the latest start. It changes with each restart.

@@ -135,7 +135,9 @@ func (c *call) create() error {
 	if i := slices.IndexFunc(mounts, func(m mount) bool { return m.Destination == want.Message }); i >= 0 {
 		meta.Message = mounts[i].Source
 	}
-	if err := errors.Join(spec.set("process", process), spec.set("mounts", mounts), pod.share(spec)); err != nil {
+	if err := errors.Join(
+		spec.set("process", process), spec.set("mounts", mounts), pod.share(spec), limitProcesses(spec, want.Processes),
+	); err != nil {
 		return err
 	}
 	if err := spec.write(file); err != nil {

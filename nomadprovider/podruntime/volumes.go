@@ -92,7 +92,7 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 // emptyDir creates an emptyDir volume on disk, unless another container of the pod has created it. It returns the
 // volume's path. All users can write to the volume.
 func emptyDir(allocation string, v runtimespec.Volume) (string, error) {
-	dir := filepath.Join(allocation, "alloc", "k8s")
+	dir := podfiles.EmptyDirs(allocation)
 	at := filepath.Join(dir, v.Name)
 	if _, err := os.Stat(at); !errors.Is(err, fs.ErrNotExist) {
 		return at, err

@@ -74,6 +74,7 @@ func (c *call) await(name, allocationDir string, want *runtimespec.Container) (p
 // permission, pass the container's Docker ID as waitingID. Otherwise pass "".
 func writeRecord(name string, run podruns.Run, want *runtimespec.Container, waitingID string) error {
 	run.Log, run.Rule, run.Lifecycle, run.WaitingID, run.Sleeper = want.Log, *want.Rule, want.Lifecycle, waitingID, ""
+	run.MeasureDisk = want.MeasureDisk
 	return podruns.System.Write(name, run)
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// A disruption ends a pod for a reason outside of it. The controller first writes the reason into the pod's status, so
+// A disruption ends a pod that would otherwise go on. The controller first writes the reason into the pod's status, so
 // that a new leader knows it, too. The pod becomes Failed only when its containers have ended, and whatever their exit
 // codes are. So a StatefulSet never has two copies of a pod, and a Job never counts an interrupted pod as a success.
 
@@ -28,10 +28,11 @@ const (
 	reasonAllocLost   = "NomadAllocationLost"
 	reasonNetworkLost = "NetworkLost"
 	reasonOutOfPods   = "OutOfpods" // as on a kubelet
+	reasonEvicted     = "Evicted"   // as on a kubelet
 )
 
 var disruptionReasons = []string{
-	reasonClientLost, reasonDrained, reasonAllocLost, reasonNetworkLost, reasonOutOfPods, reasonReplaced,
+	reasonClientLost, reasonDrained, reasonAllocLost, reasonNetworkLost, reasonOutOfPods, reasonEvicted, reasonReplaced,
 }
 
 // disruption is why a pod must end. The zero value means that it need not.
@@ -70,6 +71,10 @@ func (c *Controller) disruptionOf(p *pass) (d disruption) {
 	case p.surplus:
 		return disruption{reasonOutOfPods, fmt.Sprintf(
 			"Pod was rejected: Nomad client %s already has %d pods (podsPerClient)", a.NodeName, p.profile.PodsPerClient)}
+	default:
+		if message := exceededDiskLimit(p.pod, c.runsOf(a)); message != "" {
+			return disruption{reasonEvicted, message}
+		}
 	}
 	return disruption{}
 }
@@ -115,6 +120,14 @@ func (c *Controller) disrupt(ctx context.Context, p *pass, d disruption) (time.D
 	}
 	// Stop the job even if the API server is unreachable, because Nomad may be starting a second copy.
 	status := translate.DisruptedStatus(p.pod, d.reason, d.message, c.Clock.Now())
+	grace := gracePeriod(p.pod)
+	if d.reason == reasonEvicted {
+		// The pod itself is at fault, so a Job's pod failure policy must not take this for a disruption.
+		status.Conditions = slices.DeleteFunc(status.Conditions, func(c corev1.PodCondition) bool {
+			return c.Type == corev1.DisruptionTarget
+		})
+		grace = min(grace, evictionGrace)
+	}
 	if err := errors.Join(c.patchStatus(ctx, p, status), c.stopJob(ctx, p.entry.Job)); err != nil {
 		return 0, err
 	}
@@ -128,11 +141,15 @@ func (c *Controller) disrupt(ctx context.Context, p *pass, d disruption) (time.D
 		if p.pod.DeletionTimestamp != nil {
 			return 0, c.removePod(ctx, p, last)
 		}
-		return 0, c.patchStatus(ctx, p, last)
+		err := c.patchStatus(ctx, p, last)
+		if err == nil && d.reason == reasonEvicted {
+			c.freeDisk(ctx, p.alloc)
+		}
+		return 0, err
 	case p.unconfirmed():
 		return c.evictWhenDue(ctx, p)
 	}
-	return c.killAt(ctx, p.driver, p.alloc, c.endBy(p.pod))
+	return c.killAt(ctx, p.driver, p.alloc, c.endBy(p.pod, grace))
 }
 
 // deletePod deletes a pod. With a nil grace, the pod becomes Terminating for its own grace period.

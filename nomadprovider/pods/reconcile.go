@@ -109,7 +109,7 @@ func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
 	if (expired || translate.Finished(p.pod, &status)) && !p.entry.Job.Stopped && len(live(p.entry)) > 0 {
 		// Either the main containers have ended, or activeDeadlineSeconds has expired. Stop all remaining containers,
 		// including sidecars and containers that wait to start.
-		wait, err := c.endContainers(ctx, p, c.endBy(p.pod))
+		wait, err := c.endContainers(ctx, p, c.endBy(p.pod, gracePeriod(p.pod)))
 		if err != nil {
 			return 0, err
 		}
@@ -131,10 +131,10 @@ func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
 
 // endBy returns the deadline for killing a pod's remaining containers. The deadline is one grace period after the first
 // call for the pod. Later calls return the same time.
-func (c *Controller) endBy(pod *corev1.Pod) (deadline time.Time) {
+func (c *Controller) endBy(pod *corev1.Pod, grace time.Duration) (deadline time.Time) {
 	c.withState(pod.UID, func(s *podState) {
 		if s.endBy.IsZero() {
-			s.endBy = c.Clock.Now().Add(gracePeriod(pod))
+			s.endBy = c.Clock.Now().Add(grace)
 		}
 		deadline = s.endBy
 	})

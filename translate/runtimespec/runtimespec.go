@@ -80,6 +80,10 @@ type Container struct {
 	Message string `json:"message,omitempty"`
 	// Hosts is the content of /etc/hosts. If it is empty, the container gets Nomad's file.
 	Hosts string `json:"hosts,omitempty"`
+	// Processes is the maximum number of the container's processes and threads, or 0 for no limit.
+	Processes int64 `json:"processes,omitempty"`
+	// MeasureDisk is true if the pod has a limit of disk space. The agent then reports the container's usage.
+	MeasureDisk bool `json:"measureDisk,omitempty"`
 }
 
 // Rule defines when a container of a pod may start. A restart must also wait for the back-off.

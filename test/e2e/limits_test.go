@@ -1,0 +1,84 @@
+package e2e
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// secondNodeProcesses is the processLimit of the second virtual node.
+const secondNodeProcesses = 64
+
+// A pod that exceeds a limit of disk space is evicted, and its files are deleted. A pod within its limits stays.
+func TestDiskLimits(t *testing.T) {
+	t.Parallel()
+	ns := namespace(t, kube)
+	start := func(name, script string) *corev1.Pod {
+		return create(t, kube, ns, pod(name, script+"; sleep 600", restart(corev1.RestartPolicyAlways), func(p *corev1.Pod) {
+			p.Spec.TerminationGracePeriodSeconds = new(int64(600))
+			p.Spec.Volumes = []corev1.Volume{emptyDir("small"), emptyDir("free")}
+			p.Spec.Volumes[0].EmptyDir.SizeLimit = new(resource.MustParse("2Mi"))
+			c := &p.Spec.Containers[0]
+			c.VolumeMounts = []corev1.VolumeMount{{Name: "small", MountPath: "/small"}, {Name: "free", MountPath: "/free"}}
+			c.Resources.Limits = corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse("6Mi")}
+		}))
+	}
+	const write = "dd if=/dev/zero bs=1M "
+	modest := start("modest", "trap exit TERM; "+write+"count=1 of=/small/f; "+write+"count=3 of=/f; sleep 600 & wait")
+	modest = await(t, kube, modest, time.Minute, "ready", ready)
+	// The writable layer, the log and the volume exceed the limit only together.
+	const together = write + "count=3 of=/f; " + write + "count=2 of=/free/f; yes $(seq 200) | head -c 2000000"
+	for p, want := range map[*corev1.Pod]string{
+		start("volume", write+"count=3 of=/small/f"): `Usage of EmptyDir volume "small" exceeds the limit "2Mi"`,
+		start("total", together):                     "exceeds the total limit of containers 6Mi",
+	} {
+		p = await(t, kube, p, 90*time.Second, "failed", phase(corev1.PodFailed))
+		if p.Status.Reason != "Evicted" || !strings.Contains(p.Status.Message, want) {
+			t.Errorf("%s: got reason %q and message %q, want Evicted and %q", p.Name, p.Status.Reason, p.Status.Message, want)
+		}
+		if slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
+			return c.Type == corev1.DisruptionTarget
+		}) {
+			t.Errorf("%s is a DisruptionTarget, so a Job may retry it without end", p.Name)
+		}
+		awaitEventWith(t, kube, p, "Evicted", want)
+		eventually(t, 30*time.Second, "the files of "+p.Name+" are deleted", func() error { return filesGone(p) })
+	}
+	if err := filesGone(modest); err == nil {
+		t.Error("the pod within its limits has no files")
+	}
+	await(t, kube, modest, 5*time.Second, "still ready", ready)
+}
+
+// filesGone returns nil if the client has no directory for the pod's allocation.
+func filesGone(p *corev1.Pod) error {
+	dir := filepath.Join(filepath.Dir(cluster.ImageCache()), "alloc", translate.AllocID(&p.Status))
+	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+		return errors.New(dir + " exists")
+	}
+	return nil
+}
+
+// A container cannot start more processes than the node's processLimit.
+func TestProcessLimit(t *testing.T) {
+	t.Parallel()
+	const script = "for i in $(seq 100); do sleep 600 & echo started $i; done"
+	p := create(t, kube, namespace(t, kube), pod("forks", script, func(p *corev1.Pod) {
+		p.Spec.NodeName = secondNode
+	}))
+	p = await(t, kube, p, time.Minute, "ended", func(p *corev1.Pod) bool { return status(p, "c").State.Terminated != nil })
+	got := logs(t, kube, p, &corev1.PodLogOptions{})
+	if n := strings.Count(got, "started"); n != secondNodeProcesses-1 || !strings.Contains(got, "can't fork") {
+		t.Errorf("the shell started %d processes, want %d and an error:\n%s", n, secondNodeProcesses-1, got)
+	}
+}
