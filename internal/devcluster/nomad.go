@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 
@@ -242,117 +241,6 @@ func (c *Cluster) createKeyring(ctx context.Context) error {
 		}
 		return "", c.ready(ctx, seed, ch, c.keyringReady)
 	})
-}
-
-// machineHCL returns the Nomad settings that depend on the machine, such as ports and directories. The other settings
-// are in client.hcl and server.hcl.
-func (c *Cluster) machineHCL(a nomadAgent) (string, error) {
-	cni := findCNI()
-	if cni == "" && !c.opts.NoDocker {
-		return "", errNoCNI
-	}
-	network, cniConfig := "", ""
-	if len(globalAddresses()) == 0 {
-		network = `network_interface = "lo" # this machine has no other interface`
-	}
-	if c.opts.PodNetwork {
-		plugin, err := c.find(netbridgeIPAM)
-		if err != nil {
-			return "", err
-		}
-		cni = filepath.Dir(plugin) + ":" + cni
-		network = fmt.Sprintf("network_interface = %q", c.underlayDevice())
-		cniConfig = fmt.Sprintf("cni_config_dir = %q", c.CNIConfigDir())
-	}
-	name, bind, rpc, subnet, place := "dev-client", "127.0.0.1", "127.0.0.1", c.podSubnet(), ""
-	if c.opts.Clients > 0 {
-		name, rpc = "dev-server", c.nodeIP()
-		place = fmt.Sprintf("addresses {\n  rpc  = %q\n  serf = %[1]q\n}", rpc)
-	}
-	if m := a.machine; m != nil {
-		name, bind, subnet, place = m.Name, m.Address.String(), m.Pods.String(), fmt.Sprintf("datacenter = %q", m.Datacenter)
-		network = fmt.Sprintf("network_interface = \"eth0\"\n  cgroup_parent     = %q", m.cgroup())
-	}
-	ports := 20000 + c.slot()%6*2000
-	return fmt.Sprintf(`# Written by nomad-kubelet dev. These settings are specific to this machine.
-name      = %[13]q
-data_dir  = %[1]q
-bind_addr = %[14]q
-log_level = "INFO"
-%[16]s
-
-disable_update_check = true
-
-ports {
-  http = %[2]d
-  rpc  = %[3]d
-  serf = %[4]d
-}
-
-# Nomad does not advertise a loopback address by default.
-advertise {
-  http = %[14]q
-  rpc  = %[15]q
-  serf = %[15]q
-}
-
-server {
-  bootstrap_expect = 1
-}
-
-client {
-  servers           = ["%[15]s:%[3]d"]
-  cpu_total_compute = %[5]d # 1000 * cores
-  cni_path          = %[6]q
-  min_dynamic_port  = %[7]d
-  max_dynamic_port  = %[8]d
-
-  bridge_network_name   = %[9]q
-  bridge_network_subnet = %[10]q
-  %[11]s
-  %[12]s
-
-  options {
-    # Outside of a cloud, these fingerprinters delay the start.
-    "fingerprint.denylist" = "env_aws,env_gce,env_azure,env_digitalocean"
-  }
-}
-
-consul {
-  # Do not use the machine's own Consul agent.
-  auto_advertise   = false
-  server_auto_join = false
-  client_auto_join = false
-}
-
-# Nomad accepts requests from every origin. Without ACLs, any web page in a browser on
-# this machine could read the Secrets of pods and start jobs.
-acl {
-  enabled = true
-}
-`, a.dataDir, a.http, c.Ports.NomadRPC, c.Ports.NomadSerf, 1000*runtime.NumCPU(), cni,
-		ports, ports+1999, c.bridge(), subnet, network, cniConfig, name, bind, rpc, place), nil
-}
-
-// cniDirs are the usual directories of the CNI plugins.
-var cniDirs = []string{"/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni"}
-
-var errNoCNI = fmt.Errorf("the CNI plugins are missing: install the package containernetworking-plugins, "+
-	"or copy them to %s", cniDirs[0])
-
-// findCNI returns the directory of the CNI plugins, or "" if there is none.
-func findCNI() string {
-	dirs := cniDirs
-	if path := lookPath("host-local"); path != "" {
-		dirs = append([]string{filepath.Dir(path)}, dirs...)
-	}
-	for _, dir := range dirs {
-		missing := func(plugin string) bool { return !exists(filepath.Join(dir, plugin)) }
-		if !slices.ContainsFunc([]string{"bridge", "portmap", "firewall"}, missing) {
-			return dir
-		}
-	}
-	return ""
 }
 
 // agentReady returns the readiness check for a Nomad server or client.

@@ -139,6 +139,7 @@ func (e *engine) hasRuntime(ctx context.Context) (bool, error) {
 func dockerdPID(host string) (int, error) {
 	pid := socketOwner(strings.TrimPrefix(host, "unix://"))
 	if pid == 1 { // systemd has opened the socket for Docker
+		// After an error, pid is 0, and the check below fails.
 		data, _ := os.ReadFile("/var/run/docker.pid")
 		pid, _ = strconv.Atoi(strings.TrimSpace(string(data)))
 	}
