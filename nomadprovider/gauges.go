@@ -30,7 +30,11 @@ func (g leaderGauges) collect(s metrics.Scrape) {
 
 func (g leaderGauges) collectAgents(s metrics.Scrape, n *node.Node) {
 	states := map[string]float64{"connected": 0, "disconnected": 0, "missing": 0, "down": 0}
+	var pressured float64
 	for _, c := range g.clients.List() {
+		if n.InCapacity(c) && g.pods.Fleet.HasDiskPressure(c.ID) {
+			pressured++
+		}
 		switch {
 		case n.InPool(c) && c.Status == "disconnected": // Nomad keeps this client's pods, unlike for "down"
 			states["down"]++
@@ -43,6 +47,7 @@ func (g leaderGauges) collectAgents(s metrics.Scrape, n *node.Node) {
 			states["missing"]++
 		}
 	}
+	s.Set(metrics.DiskPressure, pressured, n.Name())
 	for state, count := range states {
 		s.Set(metrics.Agents, count, n.Name(), state)
 	}

@@ -109,11 +109,13 @@ func (p *Provider) lead(ctx context.Context) error {
 	}
 	agentConns := agents.New(p.Nomad, p.Config.Nomad, clients, p.Log.Named("agents"))
 	serverVersion, _ := utilversion.ParseGeneric(apiServer.GitVersion) // nil if it has another form
+	machines := fleet.New(clients, agentConns.IsConnected, clock.RealClock{})
+	machines.DiskPressure = p.Config.DiskPressure
 	ctrl := pods.New(pods.Options{
 		Kube: p.Kube, AsNode: p.AsNode, Nomad: p.Nomad, Agents: agentConns, Cluster: p.Cluster, Nodes: views,
 		Recorder: podRecorder, Clock: clock.RealClock{}, Log: p.Log.Named("pods"),
 		OrphanGuard: p.Config.OrphanGuard.Duration, Workers: workers, APIServer: serverVersion,
-		Fleet: fleet.New(clients, agentConns.IsConnected, clock.RealClock{}),
+		Fleet: machines, Disks: agentConns.Disks,
 	})
 	agentConns.Connected, agentConns.Changed = ctrl.AgentConnected, ctrl.RunChanged
 	agentConns.Event, agentConns.Probed = ctrl.RecordEvent, ctrl.RecordProbe
@@ -167,7 +169,7 @@ func (p *Provider) lead(ctx context.Context) error {
 	if !p.Config.Volumes.NoProvisioning {
 		g.Go(func() error {
 			hostvolumes.Run(ctx, hostvolumes.Options{
-				Kube: p.Kube, Agents: agentConns, Nodes: volumeNodes(clients, nodes), Log: p.Log.Named("volumes"),
+				Kube: p.Kube, Agents: agentConns, Nodes: volumeNodes(clients, machines, nodes), Log: p.Log.Named("volumes"),
 			})
 			return nil
 		})
@@ -237,13 +239,14 @@ func (v view) HostVolume(name string) (paths []string) {
 }
 
 // volumeNodes returns the virtual nodes in the form that package hostvolumes needs.
-func volumeNodes(clients *node.Clients, nodes []*node.Node) []hostvolumes.Node {
+func volumeNodes(clients *node.Clients, machines *fleet.Fleet, nodes []*node.Node) []hostvolumes.Node {
 	out := make([]hostvolumes.Node, len(nodes))
 	for i, n := range nodes {
 		out[i] = hostvolumes.Node{Name: n.Name(), Clients: func() (list []hostvolumes.Client) {
 			for _, c := range clients.List() {
 				if n.InPool(c) {
-					list = append(list, hostvolumes.Client{ID: c.ID, Name: c.Name, Ready: n.InCapacity(c) && c.Agent != ""})
+					ready := n.InCapacity(c) && c.Agent != "" && !machines.HasDiskPressure(c.ID)
+					list = append(list, hostvolumes.Client{ID: c.ID, Name: c.Name, Ready: ready})
 				}
 			}
 			return list

@@ -40,6 +40,8 @@ type Config struct {
 	LogFormat string `json:"logFormat,omitempty"`
 	// Volumes configures PersistentVolumes.
 	Volumes Volumes `json:"volumes,omitempty"`
+	// DiskPressure specifies when the disk of a Nomad client is so full that pods are evicted (docs/pods.md).
+	DiskPressure DiskPressure `json:"diskPressure,omitzero"`
 	// OrphanGuard is a safety delay. If many pods vanish at once, the API server may have lost data. nomad-kubelet then
 	// waits this long before it deletes their Nomad jobs, so that you can restore the data.
 	OrphanGuard metav1.Duration `json:"orphanGuard,omitempty"`
@@ -166,6 +168,7 @@ func (c *Config) Complete() {
 	SetDefault(&c.LogLevel, "info")
 	SetDefault(&c.LogFormat, "text")
 	SetDefault(&c.OrphanGuard.Duration, DefaultOrphanGuard)
+	SetDefault(&c.DiskPressure.TransitionPeriod.Duration, defaultTransitionPeriod)
 	SetDefault(&c.LeaderElection.Namespace, "kube-system")
 	SetDefault(&c.LeaderElection.Name, "nomad-kubelet")
 	SetDefault(&c.LeaderElection.LeaseDuration.Duration, DefaultLeaseDuration)
@@ -236,6 +239,7 @@ func (c *Config) Validate() error {
 	if d := c.LeaderElection.LeaseDuration.Duration; d < minLeaseDuration {
 		bad("leaderElection.leaseDuration: %s must be at least %s", d, minLeaseDuration)
 	}
+	c.DiskPressure.validate(bad)
 	seen := map[string]bool{}
 	for i, n := range c.VirtualNodes {
 		at := fmt.Sprintf("virtualNodes[%d]", i)

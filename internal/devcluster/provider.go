@@ -63,6 +63,8 @@ func (c *Cluster) Config() *config.Config {
 		Nomad:        config.Nomad{Address: c.NomadAddress(), TokenFile: c.NomadTokenFile()},
 		Kubelet:      config.Kubelet{Port: c.Ports.Kubelet, NodeIP: c.opts.NodeIP},
 		VirtualNodes: []config.VirtualNode{node},
+		// The disk is shared with everything else on a developer's machine, and is often almost full.
+		DiskPressure: config.DiskPressure{MinFree: "0%", MinFreeInodes: "0%"},
 	}
 	if c.ownKubernetes() {
 		cfg.Kubelet.Address, cfg.Kubelet.NodeIP = c.nodeIP(), c.nodeIP()

@@ -15,20 +15,21 @@ import (
 // batch is how many names are read from a directory at once.
 const batch = 256
 
-// OfEach returns the bytes on disk of each entry of a directory, as du does. A missing directory has no entries. After
-// an error, the result has what was counted until then.
-func OfEach(ctx context.Context, path string) (map[string]int64, error) {
-	sizes := map[string]int64{}
+// OfEach returns the bytes on disk of each entry of a directory, as du does, and the inodes of all entries. A missing
+// directory has no entries. After an error, the results have what was counted until then.
+func OfEach(ctx context.Context, path string) (sizes map[string]int64, inodes int64, err error) {
+	sizes = map[string]int64{}
 	var st unix.Stat_t
 	if err := unix.Lstat(path, &st); err != nil {
-		return sizes, unlessChanged(err)
+		return sizes, 0, unlessChanged(err)
 	}
-	return sizes, each(unix.AT_FDCWD, path, func(dir int, name string) error {
+	err = each(unix.AT_FDCWD, path, func(dir int, name string) error {
 		w := walk{device: st.Dev, linked: map[uint64]bool{}}
 		err := w.add(ctx, dir, name)
-		sizes[name] = w.bytes
+		sizes[name], inodes = w.bytes, inodes+w.inodes
 		return err
 	})
+	return sizes, inodes, err
 }
 
 // walk is the measurement of one tree.
@@ -37,6 +38,7 @@ type walk struct {
 	// linked has the inodes with several names that are already counted.
 	linked map[uint64]bool
 	bytes  int64
+	inodes int64
 }
 
 func (w *walk) add(ctx context.Context, dir int, name string) error {
@@ -51,6 +53,7 @@ func (w *walk) add(ctx context.Context, dir int, name string) error {
 		return nil
 	}
 	w.bytes += st.Blocks * 512
+	w.inodes++
 	if st.Mode&unix.S_IFMT == unix.S_IFDIR {
 		return each(dir, name, func(dir int, name string) error { return w.add(ctx, dir, name) })
 	}

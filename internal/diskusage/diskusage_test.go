@@ -33,7 +33,7 @@ func TestOfEach(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	got, err := OfEach(t.Context(), dir)
+	got, inodes, err := OfEach(t.Context(), dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,10 @@ func TestOfEach(t *testing.T) {
 			t.Errorf("%s has %d bytes, want %d MiB", name, size, want)
 		}
 	}
-	if got, err := OfEach(t.Context(), filepath.Join(dir, "missing")); len(got) != 0 || err != nil {
+	if want := int64(2 + 2 + 2 + 1 + 2*batch + 28); inodes != want {
+		t.Errorf("got %d inodes, want %d", inodes, want)
+	}
+	if got, _, err := OfEach(t.Context(), filepath.Join(dir, "missing")); len(got) != 0 || err != nil {
 		t.Errorf("a missing directory has %v, error %v", got, err)
 	}
 }

@@ -1,6 +1,6 @@
 // Package fleet decides for the Nomad clients behind a virtual node what Kubernetes decides for Nodes: when the pods of
-// a lost client are evicted (evictions.go), and which client gets a new pod (placement.go). It changes nothing. Package
-// pods acts on its answers.
+// a lost client are evicted (evictions.go), which pod leaves a full disk (pressure.go), and which client gets a new pod
+// (placement.go). It changes nothing. Package pods acts on its answers.
 package fleet
 
 import (
@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/clock"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -31,6 +32,8 @@ type Fleet struct {
 	clock   clock.PassiveClock
 	// AgentConnected reports whether the reports of a client's agent are current.
 	AgentConnected func(client string) bool
+	// DiskPressure has the thresholds of [Fleet.ObserveDisks].
+	DiskPressure config.DiskPressure
 
 	mu sync.Mutex
 	// evicting has the clients whose pods may be evicted. The value is the start of the outage that this applies to.
@@ -38,6 +41,8 @@ type Fleet struct {
 	// lastEviction is when the last client of a zone was added to evicting.
 	lastEviction map[zone]time.Time
 	pods         map[types.UID]seat
+	// lastShortage has the clients with disk pressure. The value is when a file system was last below a threshold.
+	lastShortage map[string]time.Time
 }
 
 // New returns a Fleet. If clients is nil, the Fleet knows no client, and leaves all decisions to Nomad.
@@ -48,6 +53,7 @@ func New(clients Clients, agentConnected func(client string) bool, clk clock.Pas
 	return &Fleet{
 		clients: clients, clock: clk, AgentConnected: agentConnected,
 		evicting: map[string]time.Time{}, lastEviction: map[zone]time.Time{}, pods: map[types.UID]seat{},
+		lastShortage: map[string]time.Time{},
 	}
 }
 
@@ -94,6 +100,7 @@ func (f *Fleet) Watch(ctx context.Context, changed func(client string)) {
 			if _, ok := now[id]; !ok {
 				f.mu.Lock()
 				delete(f.evicting, id)
+				delete(f.lastShortage, id)
 				f.mu.Unlock()
 				changed(id)
 			}
@@ -107,10 +114,15 @@ func (f *Fleet) Watch(ctx context.Context, changed func(client string)) {
 	}
 }
 
+// Member reports whether a client belongs to a virtual node.
+func Member(c node.ClientInfo, n *translate.NodeProfile) bool {
+	return node.InPool(c.Pool, c.Datacenter, n.NodePool, n.Datacenters)
+}
+
 // members returns the clients of a virtual node.
 func (f *Fleet) members(n *translate.NodeProfile) (members []node.ClientInfo) {
 	for _, c := range f.clients.List() {
-		if node.InPool(c.Pool, c.Datacenter, n.NodePool, n.Datacenters) {
+		if Member(c, n) {
 			members = append(members, c)
 		}
 	}

@@ -114,7 +114,7 @@ func TestSteer(t *testing.T) {
 		"exclude c0 c1 refuse", // the third client is disconnected
 	} {
 		job := &api.Job{TaskGroups: []*api.TaskGroup{{Tasks: []*api.Task{{}}}}}
-		hasRoom := f.Steer(newPod(fmt.Sprint("new", i), "a"), job, n)
+		refusal := f.Steer(newPod(fmt.Sprint("new", i), "a"), job, n)
 		got := "exclude"
 		if len(job.Affinities) > 0 {
 			got = "prefer " + job.Affinities[0].RTarget
@@ -122,7 +122,7 @@ func TestSteer(t *testing.T) {
 		for _, k := range job.Constraints {
 			got += " " + k.RTarget
 		}
-		if !hasRoom {
+		if refusal != "" {
 			got += " refuse"
 		}
 		if got != want {

@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -71,33 +72,50 @@ type candidate struct {
 	pods           int
 }
 
-// Steer makes a pod's job prefer the client that spreads the pods best, and keeps it off full clients. If all clients
-// that could run the job are full, Steer returns false.
-func (f *Fleet) Steer(pod *corev1.Pod, job *api.Job, n *translate.NodeProfile) (hasRoom bool) {
+// refusalLocked says why a client does not take a pod, or returns "".
+func (f *Fleet) refusalLocked(pod *corev1.Pod, c candidate, n *translate.NodeProfile) string {
+	if _, short := f.lastShortage[c.ID]; short && !Critical(pod) {
+		return "has disk pressure"
+	}
+	if full(c.pods, n) {
+		return fmt.Sprintf("already has %d pods (podsPerClient)", n.PodsPerClient)
+	}
+	return ""
+}
+
+// Steer makes a pod's job prefer the client that spreads the pods best, and keeps it off clients that are full or have
+// disk pressure. If that excludes all clients that could run the job, Steer says why.
+func (f *Fleet) Steer(pod *corev1.Pod, job *api.Job, n *translate.NodeProfile) (refusal string) {
 	members := f.members(n)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.pods, pod.UID)
 	var open []candidate
-	someFull := false
+	var refusals []string
 	for _, c := range f.countLocked(pod, members) {
-		switch {
-		case full(c.pods, n):
+		switch why := f.refusalLocked(pod, c, n); {
+		case why != "":
 			job.Constraints = append(job.Constraints, &api.Constraint{LTarget: clientID, Operand: "!=", RTarget: c.ID})
-			someFull = someFull || suits(c.ClientInfo, job)
+			if suits(c.ClientInfo, job) {
+				refusals = append(refusals, why)
+			}
 		case suits(c.ClientInfo, job):
 			open = append(open, c)
 		}
 	}
+	if len(open) == 0 && len(refusals) > 0 {
+		slices.Sort(refusals)
+		return "each Nomad client that can run the pod " + strings.Join(slices.Compact(refusals), " or ")
+	}
 	if len(open) == 0 {
-		return !someFull // otherwise, Nomad reports why no client fits
+		return "" // Nomad reports why no client fits
 	}
 	best := slices.MinFunc(open, func(a, b candidate) int {
 		return cmp.Or(a.byHost-b.byHost, a.byZone-b.byZone, a.pods-b.pods)
 	})
 	f.pods[pod.UID] = seat{pod: pod, client: best.ID}
 	if len(open) == 1 || len(job.Affinities) > 0 { // the pod's own affinities take precedence
-		return true
+		return ""
 	}
 	// Nomad averages this score with that of bin packing. Only a negative weight for all other clients always wins.
 	avoid := func(operator, value string, weight int8) {
@@ -115,7 +133,7 @@ func (f *Fleet) Steer(pod *corev1.Pod, job *api.Job, n *translate.NodeProfile) (
 	if len(worse) > 0 {
 		avoid("set_contains_any", strings.Join(worse, ","), -50)
 	}
-	return true
+	return ""
 }
 
 // suits reports whether a client can probably run a job. It evaluates only the constraints that we add ourselves.
@@ -160,18 +178,40 @@ func (f *Fleet) countLocked(pod *corev1.Pod, members []node.ClientInfo) []candid
 	return all
 }
 
-// RoomAgain reports whether [Fleet.Steer] has kept a job off a client that is no longer full. unplaced is the reason
+// RoomAgain reports whether [Fleet.Steer] has kept a job off a client that now takes the pod. unplaced is the reason
 // why Nomad cannot place the job, from [translate.UnplacedReason].
 func (f *Fleet) RoomAgain(pod *corev1.Pod, unplaced string, n *translate.NodeProfile) bool {
-	// The pod's own constraints could have the same form, and would stay in a new job.
-	own := pod.Annotations[translate.AnnotationConstraints]
-	excluded := slices.DeleteFunc(f.members(n), func(c node.ClientInfo) bool {
-		return !strings.Contains(unplaced, clientID+" != "+c.ID) || strings.Contains(own, c.ID)
-	})
+	excluded := f.excluded(pod, unplaced, n)
 	if len(excluded) == 0 {
 		return false
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.ContainsFunc(f.countLocked(pod, excluded), func(c candidate) bool { return !full(c.pods, n) })
+	return slices.ContainsFunc(f.countLocked(pod, excluded), func(c candidate) bool {
+		return f.refusalLocked(pod, c, n) == ""
+	})
+}
+
+// Explain adds to the reason why Nomad cannot place a job which of the excluded clients have disk pressure.
+func (f *Fleet) Explain(pod *corev1.Pod, unplaced string, n *translate.NodeProfile) string {
+	var names []string
+	for _, c := range f.excluded(pod, unplaced, n) {
+		if f.HasDiskPressure(c.ID) {
+			names = append(names, c.Name)
+		}
+	}
+	if len(names) == 0 {
+		return unplaced
+	}
+	slices.Sort(names)
+	return unplaced + "; clients with disk pressure: " + strings.Join(names, ", ")
+}
+
+// excluded returns the clients on which Nomad cannot place a job because of a constraint from [Fleet.Steer].
+func (f *Fleet) excluded(pod *corev1.Pod, unplaced string, n *translate.NodeProfile) []node.ClientInfo {
+	// The pod's own constraints could have the same form, and would stay in a new job.
+	own := pod.Annotations[translate.AnnotationConstraints]
+	return slices.DeleteFunc(f.members(n), func(c node.ClientInfo) bool {
+		return !strings.Contains(unplaced, clientID+" != "+c.ID) || strings.Contains(own, c.ID)
+	})
 }

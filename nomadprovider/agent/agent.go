@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -44,6 +45,8 @@ type Agent struct {
 	writing sync.Map
 	vms     podVMs
 	runs    *runs
+	// dataRoot is Docker's data-root, or nil until it is needed.
+	dataRoot atomic.Pointer[string]
 }
 
 // Run runs the agent until ctx ends. It must run in the Nomad task of the agent.
@@ -154,6 +157,7 @@ func (a *Agent) handler() http.Handler {
 	mux.HandleFunc("PUT "+agentapi.StoragePath, a.serveStorage)
 	mux.HandleFunc("DELETE "+agentapi.StoragePath, a.serveStorage)
 	mux.HandleFunc("POST "+agentapi.UsagePath, a.serveUsage)
+	mux.HandleFunc("GET "+agentapi.DisksPath, a.serveDisks)
 	mux.HandleFunc("GET "+agentapi.RunsPath, a.runs.serveRuns)
 	mux.HandleFunc("POST "+agentapi.DonePath, a.runs.serveDone)
 	mux.HandleFunc("POST "+agentapi.StopPath, a.runs.serveStop)

@@ -58,6 +58,7 @@ const (
 	RunsPath = "/runs"
 
 	DeadlinePath = "/deadline" // PUT the podruns.Deadline of a pod; since protocol 3
+	DisksPath    = "/disks"    // GET the [Disks]; older agents answer 404
 
 	// Paths for the kubelet API requests that nomad-kubelet forwards to the agent. nomad-kubelet adds query parameters
 	// that identify the container or pod.
@@ -71,6 +72,9 @@ const StatusNoImage = http.StatusFailedDependency
 
 // ContainerParam is the query parameter with the [ContainerName] of a container or a VM.
 const ContainerParam = "dockerName"
+
+// ContainersParam is "true" if a request to [DisksPath] also asks for the usage of all containers.
+const ContainersParam = "containers"
 
 // VolumeParam is the query parameter with the name of a PersistentVolume.
 const VolumeParam = "volume"

@@ -109,6 +109,12 @@ type DiskUsage struct {
 	Own int64 `json:"own"`
 	// EmptyDirs has the size of each of the pod's emptyDir volumes on disk, by name.
 	EmptyDirs map[string]int64 `json:"emptyDirs,omitempty"`
+	// OwnInodes counts the inodes of the writable layer. Only [Disks] has it, and only for an overlay file system.
+	OwnInodes int64 `json:"ownInodes,omitempty"`
+	// EmptyDirInodes counts the inodes of all volumes in EmptyDirs.
+	EmptyDirInodes int64 `json:"emptyDirInodes,omitempty"`
+	// TimedOut is true if there are too many files to measure. The other values are then too low.
+	TimedOut bool `json:"timedOut,omitempty"`
 }
 
 // Change is one message in the response of [RunsPath]. It describes one container. If Run, Event and Attempts are all

@@ -98,6 +98,22 @@ func (a *Agents) Usage(
 	return usages, err
 }
 
+// Disks returns the file systems of a client, and on request the disk usage of all its containers. The result is empty
+// if the agent is too old to report them.
+func (a *Agents) Disks(ctx context.Context, client string, containers bool) (disks agentapi.Disks, err error) {
+	q := url.Values{agentapi.ContainersParam: {strconv.FormatBool(containers)}}
+	body, err := a.do(ctx, client, http.MethodGet, agentapi.DisksPath, q, nil)
+	if e, ok := errors.AsType[*Error](err); ok && e.Status == http.StatusNotFound {
+		return disks, nil
+	}
+	if err != nil {
+		return disks, err
+	}
+	defer body.Close()
+	err = json.NewDecoder(body).Decode(&disks)
+	return disks, err
+}
+
 // Errors returns the last part of qemu's standard error for a VM. It fails at once if the agent is not connected.
 func (a *Agents) Errors(ctx context.Context, client, vm string) (string, error) {
 	if err := a.connected(client); err != nil {

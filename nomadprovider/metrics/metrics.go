@@ -42,6 +42,7 @@ var (
 	NomadUp      = gauge("nomad_up", "Whether Nomad is reachable and its event streams work.")
 	OrphanGuard  = gauge("orphan_guard_active", "Whether many jobs have no pod, and will be deleted after orphanGuard.")
 	Agents       = gauge("agents", "Nomad clients by the state of their agent.", "node", "state")
+	DiskPressure = gauge("clients_with_disk_pressure", "Nomad clients whose disk is too full for new pods.", "node")
 	Pods         = gauge("pods", "Pods by phase.", "node", "phase")
 	PodsUnplaced = gauge("pods_unplaced", "Pods for which Nomad has found no client.", "node", "reason")
 	Allocatable  = gauge("allocatable", "What pods can request, in cores, bytes or pods.", "node", "resource")

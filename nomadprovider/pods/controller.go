@@ -57,7 +57,7 @@ type Agents interface {
 	KillVM(ctx context.Context, client, vm string) error
 }
 
-// Options configures a [Controller]. All fields except APIServer and Fleet are required.
+// Options configures a [Controller]. All fields except APIServer, Fleet and Disks are required.
 type Options struct {
 	Kube   kubernetes.Interface
 	AsNode connect.NodeClients
@@ -67,6 +67,8 @@ type Options struct {
 	Agents    Agents
 	// Fleet knows the state of the Nomad clients. Without it, the controller ignores lost, drained and full clients.
 	Fleet *fleet.Fleet
+	// Disks is [agents.Agents.Disks]. Without it, the controller ignores full disks.
+	Disks func(ctx context.Context, client string, containers bool) (agentapi.Disks, error)
 	// Cluster is the ID of the Kubernetes cluster, which is part of each job's ID.
 	Cluster  string
 	Nodes    []Node
@@ -182,7 +184,15 @@ func (c *Controller) Run(ctx context.Context) {
 	uids := c.jobs.UIDs()
 	c.Log.Info("caches synced", "pods", c.podCount(), "jobs", len(uids))
 	c.countSeats(uids)
-	wg.Go(func() { c.Fleet.Watch(ctx, c.clientChanged) })
+	var watched sync.Map // the IDs of the clients whose disk is watched
+	wg.Go(func() {
+		c.Fleet.Watch(ctx, func(client string) {
+			c.clientChanged(client)
+			if _, known := watched.LoadOrStore(client, true); !known && c.Disks != nil {
+				wg.Go(func() { c.watchDisk(ctx, client); watched.Delete(client) })
+			}
+		})
+	})
 	for _, uid := range uids {
 		c.enqueue(uid)
 	}

@@ -9,23 +9,19 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	resourcehelper "k8s.io/component-helpers/resource"
-	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-const (
-	// evictionGrace replaces the grace period of a pod that exceeds a limit, as on a kubelet.
-	evictionGrace = time.Second
-	// criticalPriority is the priority from which a kubelet does not evict a pod.
-	criticalPriority = 2_000_000_000
-)
+// evictionGrace replaces the grace period of a pod that is evicted to free disk space, as on a kubelet.
+const evictionGrace = time.Second
 
 // exceededDiskLimit says which limit of disk space a pod exceeds, in the kubelet's words. It returns "" if there is
 // none. runs has the agent's reports, by task. The agent measures no VMs.
 func exceededDiskLimit(pod *corev1.Pod, runs map[string]agentapi.Run) string {
-	if ptr.Deref(pod.Spec.Priority, 0) >= criticalPriority {
+	if fleet.Critical(pod) {
 		return ""
 	}
 	var total int64
@@ -62,10 +58,10 @@ func exceeds(bytes int64, limit *resource.Quantity) bool {
 	return limit != nil && limit.Sign() > 0 && limit.CmpInt64(bytes) < 0
 }
 
-// freeDisk deletes the volumes and logs of an evicted pod. If that fails, Nomad's garbage collection does it later.
+// freeDisk deletes the volumes and logs of an ended pod. If that fails, Nomad's garbage collection does it later.
 func (c *Controller) freeDisk(ctx context.Context, alloc *api.Allocation) {
 	q := (&api.QueryOptions{Namespace: alloc.Namespace}).WithContext(ctx)
 	if err := c.Nomad.Allocations().GC(alloc, q); err != nil {
-		c.Log.Warn("deleting the files of an evicted pod failed", "allocation", alloc.ID, "error", err)
+		c.Log.Warn("deleting the files of an ended pod failed", "allocation", alloc.ID, "error", err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -30,7 +31,7 @@ func TestExceededDiskLimit(t *testing.T) {
 		"volume":               {small: 51, want: `Usage of EmptyDir volume "small" exceeds the limit "50".`},
 		"pod":                  {a: 90, b: 90, free: 21, want: "exceeds the total limit of containers 200."},
 		"container":            {b: 101, want: `Container b exceeded its local ephemeral storage limit "100".`},
-		"critical pods exempt": {a: 1000, priority: criticalPriority},
+		"critical pods exempt": {a: 1000, priority: fleet.CriticalPriority},
 	} {
 		pod := &corev1.Pod{Spec: corev1.PodSpec{
 			Containers: []corev1.Container{{Name: "a", Resources: limited}, {Name: "b", Resources: limited}},

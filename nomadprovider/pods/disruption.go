@@ -43,7 +43,8 @@ func (d disruption) deletes() bool { return d.reason == reasonClientLost || d.re
 
 // disruptionOf returns the disruption of a pod that has an allocation, if any.
 func (c *Controller) disruptionOf(p *pass) (d disruption) {
-	c.withState(p.pod.UID, func(s *podState) { d = s.disruption })
+	var shortage string
+	c.withState(p.pod.UID, func(s *podState) { d, shortage = s.disruption, s.shortage })
 	if s := &p.pod.Status; d.reason == "" && slices.Contains(disruptionReasons, s.Reason) {
 		d = disruption{s.Reason, s.Message}
 	}
@@ -64,6 +65,8 @@ func (c *Controller) disruptionOf(p *pass) (d disruption) {
 			fmt.Sprintf("Nomad replaced allocation %s (%s) by %s", a.ID, a.DesiredDescription, other.ID)}
 	case p.migrated():
 		return disruption{reasonReplaced, fmt.Sprintf("Nomad stopped allocation %s (%s)", a.ID, a.DesiredDescription)}
+	case shortage != "": // also for a Terminating pod, which could fill the disk during its grace period
+		return disruption{reasonEvicted, shortage}
 	case p.pod.DeletionTimestamp != nil:
 	case p.networkLost() && !failedToStart(p.pod, a): // otherwise, the pod can get a new job
 		return disruption{reasonNetworkLost, fmt.Sprintf(
@@ -71,6 +74,8 @@ func (c *Controller) disruptionOf(p *pass) (d disruption) {
 	case p.surplus:
 		return disruption{reasonOutOfPods, fmt.Sprintf(
 			"Pod was rejected: Nomad client %s already has %d pods (podsPerClient)", a.NodeName, p.profile.PodsPerClient)}
+	case p.pressured:
+		return disruption{reasonEvicted, messagePressure}
 	default:
 		if message := exceededDiskLimit(p.pod, c.runsOf(a)); message != "" {
 			return disruption{reasonEvicted, message}
@@ -121,11 +126,13 @@ func (c *Controller) disrupt(ctx context.Context, p *pass, d disruption) (time.D
 	// Stop the job even if the API server is unreachable, because Nomad may be starting a second copy.
 	status := translate.DisruptedStatus(p.pod, d.reason, d.message, c.Clock.Now())
 	grace := gracePeriod(p.pod)
-	if d.reason == reasonEvicted {
+	if d.ownFault() {
 		// The pod itself is at fault, so a Job's pod failure policy must not take this for a disruption.
 		status.Conditions = slices.DeleteFunc(status.Conditions, func(c corev1.PodCondition) bool {
 			return c.Type == corev1.DisruptionTarget
 		})
+	}
+	if d.reason == reasonEvicted {
 		grace = min(grace, evictionGrace)
 	}
 	if err := errors.Join(c.patchStatus(ctx, p, status), c.stopJob(ctx, p.entry.Job)); err != nil {
@@ -139,6 +146,9 @@ func (c *Controller) disrupt(ctx context.Context, p *pass, d disruption) (time.D
 		marked.Status = status
 		last := translate.FailedStatus(&marked, p.alloc, d.reason, d.message, c.facts(p))
 		if p.pod.DeletionTimestamp != nil {
+			if d.reason == reasonEvicted {
+				c.freeDisk(ctx, p.alloc) // nothing waits for the files of a pod that is gone
+			}
 			return 0, c.removePod(ctx, p, last)
 		}
 		err := c.patchStatus(ctx, p, last)

@@ -28,6 +28,8 @@ type pass struct {
 	lost bool
 	// surplus is true if Nomad has placed the new pod on a client that is full.
 	surplus bool
+	// pressured is true if Nomad has placed the new pod on a client that has disk pressure.
+	pressured bool
 }
 
 func (c *Controller) newPass(pod *corev1.Pod, entry allocs.Entry, registered bool) *pass {

@@ -41,6 +41,9 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	entry, reported := c.withActualStates(pod, entry)
 	p := c.newPass(pod, entry, registered)
 	p.lost = lost
+	if entry.Unplaced != "" {
+		p.entry.Unplaced = c.Fleet.Explain(pod, entry.Unplaced, &p.profile)
+	}
 	c.updateSeat(p)
 	if p.alloc != nil {
 		c.reach(uid, podPlaced)

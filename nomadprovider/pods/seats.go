@@ -7,20 +7,22 @@ import (
 	"github.com/hashicorp/nomad/api"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// updateSeat tells the Fleet which client the pod uses, and sets p.surplus.
+// updateSeat tells the Fleet which client the pod uses, and sets p.surplus and p.pressured.
 func (c *Controller) updateSeat(p *pass) {
 	switch {
 	case finished(p.pod), p.alloc != nil && p.alloc.ClientTerminalStatus(), p.alloc == nil && p.entry.Unplaced != "":
 		c.releaseSeat(p.pod.UID)
 	case p.alloc != nil:
-		if !c.Fleet.Placed(p.pod, p.alloc.NodeID, &p.profile) && translate.AllocID(&p.pod.Status) == "" {
-			// Reject only a new pod. A client can have more pods from before the limit was lowered.
-			c.withState(p.pod.UID, func(s *podState) { p.surplus = !s.registeredAt.IsZero() })
-		}
+		// Reject only a new pod. A client can have more pods from before the limit was lowered.
+		isNew := translate.AllocID(&p.pod.Status) == ""
+		c.withState(p.pod.UID, func(s *podState) { isNew = isNew && !s.registeredAt.IsZero() })
+		p.surplus = !c.Fleet.Placed(p.pod, p.alloc.NodeID, &p.profile) && isNew
+		p.pressured = isNew && c.Fleet.HasDiskPressure(p.alloc.NodeID) && !fleet.Critical(p.pod)
 	}
 }
 

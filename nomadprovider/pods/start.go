@@ -41,13 +41,14 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 		c.recordMountFailure(p.pod, reason)
 		return 0, c.reportWaiting(ctx, p, reasonCreating, reason)
 	}
-	if !c.Fleet.Steer(p.pod, result.Job, &p.profile) {
+	if msg := c.Fleet.Steer(p.pod, result.Job, &p.profile); msg != "" {
 		c.waitForClients(p.pod.UID)
-		msg := fmt.Sprintf("each Nomad client that can run the pod already has %d pods (podsPerClient)",
-			p.profile.PodsPerClient)
 		c.recordOnce(p.pod, corev1.EventTypeWarning, reasonUnplaced, "No Nomad client can run the pod: "+msg)
+		facts := c.facts(p)
+		facts.Unplaced = msg // starts the placementTimeout of a burst pod
+		facts.Waiting = &corev1.ContainerStateWaiting{Reason: reasonCreating, Message: msg}
 		// Try again later, too, because a pod may have left since Steer has counted.
-		return time.Minute, c.reportWaiting(ctx, p, reasonCreating, msg)
+		return time.Minute, c.patchStatus(ctx, p, translate.Status(p.pod, nil, facts))
 	}
 	c.reach(p.pod.UID, podTranslated)
 	id := *result.Job.ID

@@ -47,6 +47,8 @@ type podState struct {
 	stopFailed time.Time
 	// disruption is why the pod must end. It can be newer than the status in the informer's cache.
 	disruption disruption
+	// shortage is the message for the pod's eviction from a client with disk pressure, or empty; see pressure.go.
+	shortage string
 	// clientEvent is the message of the last event about the state of the pod's client.
 	clientEvent string
 	// withdrawn is the CreateIndex of the last job that was purged before Nomad placed it; see seats.go.

@@ -53,6 +53,14 @@ groups:
           summary: Nomad finds no client for pods of node {{ $labels.node }}.
           runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/pods-unplaced.md
 
+      - alert: NomadKubeletDiskPressure
+        expr: max by (node) (nomad_kubelet_clients_with_disk_pressure{job="nomad-kubelet"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of a Nomad client of node {{ $labels.node }} is almost full.
+          runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/disk-pressure.md
+
       - alert: NomadKubeletNodeAlmostFull
         expr: |
           max by (node, resource) (

@@ -59,6 +59,15 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'nomad_kubelet_clients_with_disk_pressure{job="nomad-kubelet", node="n"}', values: 0x20 1x60}
+    alert_rule_test: [{eval_time: 22m, alertname: NomadKubeletDiskPressure}]
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="NomadKubeletDiskPressure", alertstate="firing"})
+        eval_time: 23m
+        exp_samples: [{value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'nomad_kubelet_requested{job="nomad-kubelet", node="n", resource="cpu"}', values: 9x20 9.5x60}
       - {series: 'nomad_kubelet_allocatable{job="nomad-kubelet", node="n", resource="cpu"}', values: 10x80}
     alert_rule_test: [{eval_time: 50m, alertname: NomadKubeletNodeAlmostFull}]
