@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -115,8 +116,24 @@ func (m *Machine) Stop(ctx context.Context) error {
 // devices are lost. The other machines get no answer and no reset.
 func (m *Machine) Kill(ctx context.Context) error {
 	_ = m.Cut(ctx) // fails if the machine is off
-	return m.c.Kill(ctx, m.Name)
+	return errors.Join(m.saveLastPID(), m.c.Kill(ctx, m.Name))
 }
+
+// saveLastPID makes the machine's next boot continue with unused process IDs. At its start, Nomad before 1.9.1 kills
+// whatever has the IDs of its former plugins (hashicorp/nomad#23969). With few processes, that is often Nomad or Docker.
+func (m *Machine) saveLastPID() error {
+	cmd, err := m.enter(command{path: "cat", args: []string{lastPID}})
+	if err != nil {
+		return nil // the machine is off
+	}
+	last, err := exec.Command(cmd.path, cmd.args...).Output()
+	if err != nil {
+		return fmt.Errorf("read the last process ID of %s: %w", m.Name, err)
+	}
+	return os.WriteFile(filepath.Join(m.dir(), "last-pid"), last, 0o644)
+}
+
+const lastPID = "/proc/sys/kernel/ns_last_pid"
 
 // Restart reboots the machine.
 func (m *Machine) Restart(ctx context.Context) error {
@@ -166,6 +183,7 @@ func (m *Machine) connect(ctx context.Context) error {
 // directories in which Docker, Nomad, CNI and our agent keep the state of a machine.
 const bootScript = `
 echo "$1" >/proc/sys/kernel/hostname
+[ ! -s "$2/last-pid" ] || cat "$2/last-pid" >` + lastPID + `
 # With systemd-resolved, /etc/resolv.conf is a link into /run, and names a server on this machine's loopback device.
 servers=$(cat /run/systemd/resolve/resolv.conf 2>/dev/null || cat /etc/resolv.conf || true)
 file=$(readlink -f /etc/resolv.conf || true)

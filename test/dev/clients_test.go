@@ -61,6 +61,7 @@ func TestClients(t *testing.T) {
 	// All three faults happen at once, because Nomad needs half a minute to notice them.
 	containers := "docker -H " + machines[1].DockerHost() + " ps -q"
 	running := s.run(containers)
+	usedPID := s.run(fmt.Sprintf("nsenter --pid --target %d sh -c 'echo $$'", c.PID(machines[2].Name)))
 	s.run("touch " + machines[0].Path("/run/before") + " " + machines[2].Path("/run/before"))
 	s.run("nomad-kubelet dev client kill client-1; nomad-kubelet dev client stop client-3\n" + steps[1])
 	for _, m := range machines {
@@ -75,6 +76,8 @@ func TestClients(t *testing.T) {
 		status(m.Name, "ready")
 	}
 	s.run("! test -e " + machines[0].Path("/run/before") + " -o -e " + machines[2].Path("/run/before"))
+	// Nomad kills the processes that have the IDs of its former plugins, so a reboot must not use these IDs again.
+	s.run(fmt.Sprintf("awk '/^NSpid/ { exit $NF <= %s }' /proc/%d/status", usedPID, c.PID(machines[2].Docker())))
 	s.await(containers+"; "+get("client-2"), "^"+running+"\nclient-2$")
 	s.run("kubectl delete pod client-1 --timeout=90s\n" + podOn("client-1"))
 	s.await("kubectl exec client-1 -- hostname", "^client-1$")
