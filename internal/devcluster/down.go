@@ -256,7 +256,7 @@ func (c *Cluster) clearFiles() error {
 	// Remove only the cluster's own files. The user chooses the state directory (--dir), and may have other files in
 	// it.
 	for _, pattern := range []string{
-		"run", "pki", "nomad-config", "etcd", "nomad", "nomad-server", "images", "consul", "netbridge*", "kubeconfig*",
+		"run", "pki", "nomad-config", "etcd", "nomad", "nomad-server*", "images", "consul", "netbridge*", "kubeconfig*",
 		"nomad-kubelet.yaml", "*.token", "state.json", "metrics-server",
 	} {
 		paths, _ := filepath.Glob(filepath.Join(c.opts.Dir, pattern))

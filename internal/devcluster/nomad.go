@@ -16,7 +16,7 @@ import (
 
 // nomadAgent describes one `nomad agent` process.
 type nomadAgent struct {
-	// component is the name of the component: [Nomad], [NomadClient] or [Machine.Nomad].
+	// component is the name of the component: [Nomad], [NomadClient], [Machine.Nomad] or one of [Cluster.Servers].
 	component string
 	// server is true if the agent runs as a Nomad server.
 	// client is true if it runs as a Nomad client. Both can be true.
@@ -25,10 +25,12 @@ type nomadAgent struct {
 	http           int // port of the HTTP API
 	// machine is where the agent runs. It is nil for this machine.
 	machine *Machine
+	// index is the position of a server in [Cluster.Servers].
+	index int
 }
 
-// agents returns the Nomad agents on this machine, in the order in which they start. With [Options.Clients], there is
-// only a server. With [Options.SplitNomad], there is a server and a client. Otherwise, one agent has both roles.
+// agents returns the Nomad agents on this machine, in the order in which they start. With [Options.Clients], there are
+// only servers. With [Options.SplitNomad], there is a server and a client. Otherwise, one agent has both roles.
 func (c *Cluster) agents() []nomadAgent {
 	if !c.ownNomad() {
 		return nil
@@ -37,7 +39,12 @@ func (c *Cluster) agents() []nomadAgent {
 	server := nomadAgent{component: Nomad, server: true, dataDir: serverDir, http: c.Ports.NomadHTTP}
 	switch {
 	case c.opts.Clients > 0:
-		return []nomadAgent{server}
+		all := []nomadAgent{server}
+		for i := 1; i < c.opts.Servers; i++ {
+			server.component, server.dataDir, server.index = fmt.Sprint(Nomad, "-", i+1), fmt.Sprint(serverDir, "-", i+1), i
+			all = append(all, server)
+		}
+		return all
 	case c.opts.SplitNomad:
 		return []nomadAgent{
 			server, {component: NomadClient, client: true, dataDir: c.nomadDir(), http: c.Ports.NomadClientHTTP},
@@ -71,10 +78,15 @@ func (c *Cluster) nomadURL(port int) string {
 
 // agentURL returns the URL of a Nomad agent.
 func (c *Cluster) agentURL(a nomadAgent) string {
+	return strings.Replace(c.nomadURL(a.http), "127.0.0.1", a.bindAddress(), 1)
+}
+
+// bindAddress returns the IP address of the agent's HTTP API.
+func (a nomadAgent) bindAddress() string {
 	if a.machine != nil {
-		return strings.Replace(c.nomadURL(a.http), "127.0.0.1", a.machine.Address.String(), 1)
+		return a.machine.Address.String()
 	}
-	return c.nomadURL(a.http)
+	return fmt.Sprintf("127.0.0.%d", 1+a.index)
 }
 
 // nomadContains sends a GET request to Nomad, without a token. It returns an error unless the response contains the
@@ -102,6 +114,9 @@ func (c *Cluster) NomadConfigDir(component string) string {
 
 // startNomad starts the Nomad agents that are not running.
 func (c *Cluster) startNomad(ctx context.Context) error {
+	if c.opts.Servers > 1 {
+		return c.startServers(ctx)
+	}
 	for _, a := range c.agents() {
 		if err := c.Start(ctx, a.component); err != nil {
 			return err
@@ -239,7 +254,7 @@ func (c *Cluster) createKeyring(ctx context.Context) error {
 		if err != nil {
 			return "", err
 		}
-		return "", c.ready(ctx, seed, ch, c.keyringReady)
+		return "", c.ready(ctx, seed, ch, func(ctx context.Context) error { return c.keyringReady(ctx, server) })
 	})
 }
 
@@ -251,7 +266,7 @@ func (c *Cluster) agentReady(a nomadAgent) func(context.Context) error {
 		}
 		switch {
 		case !a.client:
-			return c.keyringReady(ctx)
+			return c.keyringReady(ctx, a)
 		case !exists(c.ManagementTokenFile()), !c.Running(Nomad):
 			return nil // skip clientReady: it needs the management token and a running Nomad server
 		}
@@ -262,10 +277,10 @@ func (c *Cluster) agentReady(a nomadAgent) func(context.Context) error {
 // keyringReady checks that the Nomad server has created the key that signs the identities of clients and tasks. It
 // asks the JWKS endpoint. Nomad before 1.7 lacks that endpoint, so keyringReady falls back to the keyring API. Neither
 // request needs a token.
-func (c *Cluster) keyringReady(ctx context.Context) error {
-	err := c.nomadContains(ctx, c.NomadAddress(), "/.well-known/jwks.json", `"kid"`)
+func (c *Cluster) keyringReady(ctx context.Context, server nomadAgent) error {
+	err := c.nomadContains(ctx, c.agentURL(server), "/.well-known/jwks.json", `"kid"`)
 	if err != nil && strings.Contains(err.Error(), "404") {
-		return c.nomadContains(ctx, c.NomadAddress(), "/v1/operator/keyring/keys", `"KeyID"`)
+		return c.nomadContains(ctx, c.agentURL(server), "/v1/operator/keyring/keys", `"KeyID"`)
 	}
 	return err
 }

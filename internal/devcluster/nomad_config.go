@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 )
 
 // machineHCL returns the Nomad settings that depend on the machine, such as ports and directories. The other settings
@@ -27,13 +28,20 @@ func (c *Cluster) machineHCL(a nomadAgent) (string, error) {
 		network = fmt.Sprintf("network_interface = %q", c.underlayDevice())
 		cniConfig = fmt.Sprintf("cni_config_dir = %q", c.CNIConfigDir())
 	}
-	name, bind, rpc, subnet, place := "dev-client", "127.0.0.1", "127.0.0.1", c.podSubnet(), ""
+	name, bind, rpc, subnet, place := "dev-client", a.bindAddress(), "127.0.0.1", c.podSubnet(), ""
+	servers, join := []string{fmt.Sprintf(`"%s:%d"`, rpc, c.Ports.NomadRPC)}, []string(nil)
 	if c.opts.Clients > 0 {
-		name, rpc = "dev-server", c.nodeIP()
+		name, rpc, servers = strings.Replace(a.component, Nomad, "dev-server", 1), c.serverAddress(a.index), nil
+		for i := range max(1, c.opts.Servers) {
+			servers = append(servers, fmt.Sprintf(`"%s:%d"`, c.serverAddress(i), c.Ports.NomadRPC))
+			if i != a.index {
+				join = append(join, fmt.Sprintf(`"%s:%d"`, c.serverAddress(i), c.Ports.NomadSerf))
+			}
+		}
 		place = fmt.Sprintf("addresses {\n  rpc  = %q\n  serf = %[1]q\n}", rpc)
 	}
 	if m := a.machine; m != nil {
-		name, bind, subnet, place = m.Name, m.Address.String(), m.Pods.String(), fmt.Sprintf("datacenter = %q", m.Datacenter)
+		name, subnet, place = m.Name, m.Pods.String(), fmt.Sprintf("datacenter = %q", m.Datacenter)
 		network = fmt.Sprintf("network_interface = \"eth0\"\n  cgroup_parent     = %q", m.cgroup())
 	}
 	ports := 20000 + c.slot()%6*2000
@@ -60,11 +68,16 @@ advertise {
 }
 
 server {
-  bootstrap_expect = 1
+  bootstrap_expect = %[17]d
+
+  server_join {
+    retry_join     = [%[18]s]
+    retry_interval = "1s"
+  }
 }
 
 client {
-  servers           = ["%[15]s:%[3]d"]
+  servers           = [%[19]s]
   cpu_total_compute = %[5]d # 1000 * cores
   cni_path          = %[6]q
   min_dynamic_port  = %[7]d
@@ -94,7 +107,8 @@ acl {
   enabled = true
 }
 `, a.dataDir, a.http, c.Ports.NomadRPC, c.Ports.NomadSerf, 1000*runtime.NumCPU(), cni,
-		ports, ports+1999, c.bridge(), subnet, network, cniConfig, name, bind, rpc, place), nil
+		ports, ports+1999, c.bridge(), subnet, network, cniConfig, name, bind, rpc, place,
+		max(1, c.opts.Servers), strings.Join(join, ", "), strings.Join(servers, ", ")), nil
 }
 
 // cniDirs are the usual directories of the CNI plugins.

@@ -54,6 +54,8 @@ type Options struct {
 
 	// Clients is the number of separate Nomad clients; see [Machine]. With 0, the only client is this machine.
 	Clients int `json:"clients,omitempty"`
+	// Servers is the number of Nomad servers, at most 5. More than one requires Clients. See [Cluster.Servers].
+	Servers int `json:"servers,omitempty"`
 
 	// NoDocker starts no Docker engine and loads no images. Pods then need the mock
 	// driver.
@@ -174,6 +176,9 @@ func (o *Options) complete() error {
 	}
 	if o.Clients > 0 && (o.NomadAddress != "" || o.PodNetwork || o.NoNomad || o.NoDocker) {
 		return errors.New("--clients does not work with --nomad-address or --pod-network: remove one of the flags")
+	}
+	if o.Servers > 5 || o.Servers > 1 && o.Clients == 0 {
+		return fmt.Errorf("%d Nomad servers: at most 5 are possible, and only with separate clients", o.Servers)
 	}
 	if _, err := netip.ParseAddr(o.NodeIP); o.NodeIP != "" && (err != nil || o.Kubeconfig == "") {
 		return fmt.Errorf("--node-ip: %q must be an IP address, and requires --kubeconfig", o.NodeIP)

@@ -25,16 +25,22 @@ const (
 	obedient = "trap 'exit 0' TERM; sleep 1d & wait"
 )
 
-// fleet is a cluster with three real Nomad clients.
+// fleet is a cluster with three real Nomad clients and three servers.
 type fleet struct{ *testCluster }
 
 // TestFleet checks that Nomad clients behave like Kubernetes nodes. Each step leaves all clients ready and empty.
 func TestFleet(t *testing.T) {
 	t.Parallel()
-	f := fleet{newTestCluster(t, portBase()+500, func(o *devcluster.Options) {
-		o.Clients, o.NoDocker = 3, false
-		o.ExtraNomadHCL = `server { min_heartbeat_ttl = "2s" }`
+	ports := portBase() + 500
+	server := func(i int) string { return fmt.Sprintf("127.0.0.%d:%d", i, ports+6) }
+	address := balance(t, server(1), server(2), server(3))
+	f := fleet{newTestCluster(t, ports, func(o *devcluster.Options) {
+		o.Clients, o.Servers, o.NoDocker = 3, 3, false
+		// By default, a new leader waits five minutes before it misses a client.
+		o.ExtraNomadHCL = "server {\n min_heartbeat_ttl = \"2s\"\n failover_heartbeat_ttl = \"20s\"\n}"
 		o.Configure = func(c *config.Config) {
+			allowDiaries(c)
+			c.Nomad.Address = address
 			c.VirtualNodes[0].PodsPerClient = podsPerClient
 			// With a fixed accelerator, nomad-kubelet starts no VM to test KVM.
 			c.VirtualNodes[0].Runtimes["nomad-vm"] = translate.Runtime{
@@ -48,6 +54,7 @@ func TestFleet(t *testing.T) {
 	}{
 		{"spread", f.testSpread}, {"pods per client", f.testPodsPerClient}, {"drain", f.testDrain},
 		{"lost client", f.testLostClient}, {"client declared gone", f.testGone}, {"restarts", f.testRestarts},
+		{"chaos", f.testChaos},
 	} {
 		if !t.Run(step.name, func(t *testing.T) {
 			ns := namespace(t, f.kube)
