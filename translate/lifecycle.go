@@ -191,7 +191,10 @@ const (
 // finalCodes returns the exit codes after which Nomad would restart the task, but Kubernetes would not. The runtime
 // blocks these restarts.
 func (b *builder) finalCodes(c *container) (codes []int32) {
-	onSuccess := *b.job.Type == api.JobTypeService && (!c.init || c.sidecar)
+	// Even in a batch job, Nomad restarts a task after code 0 if a child process was killed for lack of memory, or if
+	// Nomad has lost its connection to Docker. An init container must then run again, because Nomad starts the main
+	// containers only after it has seen a success.
+	onSuccess := !c.init || c.sidecar
 	for code := range int32(256) {
 		if (code > 0 || onSuccess) && !RestartsAfter(b.pod, c.Container, c.init, code) {
 			codes = append(codes, code)

@@ -14,6 +14,9 @@ import (
 type Facts struct {
 	Now time.Time
 	Addresses
+	// Records has the runs of the containers, by task. For a task without an entry, Status decodes Nomad's events, with
+	// the help of StartFailures and Messages.
+	Records map[string]Record
 	// StartFailures counts, by task, the failed attempts before the first successful start, such as failed image
 	// pulls. Nomad counts these attempts as restarts, but Status does not.
 	StartFailures map[string]uint64
@@ -85,7 +88,8 @@ var startFailures = []string{
 // IsStartFailure reports whether the event means that a task could not be started.
 func IsStartFailure(e *api.TaskEvent) bool { return slices.Contains(startFailures, e.Type) }
 
-// ContainerID returns the container ID for a pod's status: nomad://<allocation>/<task>.
+// ContainerID returns the container ID for a pod's status: nomad://<allocation>/<task>. The ID of a
+// restarted container has one more part, the restart count.
 func ContainerID(allocID, task string) string { return "nomad://" + allocID + "/" + task }
 
 // AllocID extracts the allocation ID from the container IDs in a pod's status. It returns "" if there is none.

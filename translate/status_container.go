@@ -2,7 +2,6 @@ package translate
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	"github.com/hashicorp/nomad/api"
@@ -54,6 +53,9 @@ func (v *view) container(c *corev1.Container, prev corev1.ContainerStatus, init 
 	var ts *api.TaskState
 	if v.alloc != nil {
 		ts = v.alloc.TaskStates[task]
+	}
+	if r, ok := v.facts.Records[task]; ok && v.alloc != nil {
+		return v.recorded(c, st, prev, r, ts, init)
 	}
 	if ts == nil {
 		// Keep the last status if Nomad no longer reports the task.
@@ -199,8 +201,7 @@ func (v *view) state(c *corev1.Container, ts *api.TaskState, id string, init boo
 			v.restartedExits(TaskName(c.Name), ts) <= 1 {
 			return corev1.ContainerState{Terminated: t}
 		}
-		return waiting(reasonCrashLoop, fmt.Sprintf("back-off %s restarting failed container=%s pod=%s_%s(%s)",
-			v.facts.Backoff[TaskName(c.Name)], c.Name, v.pod.Name, v.pod.Namespace, v.pod.UID))
+		return v.crashLoop(c)
 	}
 	if failure != nil {
 		return corev1.ContainerState{Waiting: startFailure(c, failure, ts.Restarts)}
@@ -213,6 +214,11 @@ func (v *view) ended(c *corev1.Container, ts *api.TaskState, id string) *corev1.
 	if t := v.termination(c, ts, id); t != nil {
 		return t
 	}
+	return neverRan(ts, id)
+}
+
+// neverRan returns the terminated state of a task that has ended without an exit.
+func neverRan(ts *api.TaskState, id string) *corev1.ContainerStateTerminated {
 	t := &corev1.ContainerStateTerminated{
 		ExitCode: 137, Reason: reasonError, ContainerID: id,
 		StartedAt: metaTime(ts.StartedAt), FinishedAt: metaTime(ts.FinishedAt),

@@ -53,7 +53,13 @@ func ephemeralStatus(
 	if f.Alloc != nil {
 		ts = f.Alloc.TaskStates[task]
 	}
-	switch {
+	v := view{pod: pod, alloc: f.Alloc, facts: facts}
+	switch r := facts.Records[task]; {
+	case ts != nil && !r.Started.IsZero() && (r.ExitOf(r.Run) != nil || r.Pending || !f.Alloc.ClientTerminalStatus()):
+		st.ContainerID, st.ImageID = ContainerID(f.Alloc.ID, task), cmp.Or(facts.Images[task], c.Image)
+		if st.State = (corev1.ContainerState{Terminated: v.exit(c, prev, r.ExitOf(r.Run))}); st.State.Terminated == nil {
+			st.State.Running = &corev1.ContainerStateRunning{StartedAt: metaTime(r.Started)}
+		}
 	case ts == nil && st.State == (corev1.ContainerState{}) && prev.ContainerID != "":
 		return prev // keep the last status if nothing is known
 	case ts == nil && st.State == (corev1.ContainerState{}):
@@ -71,7 +77,6 @@ func ephemeralStatus(
 			st.State = corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: metaTime(ts.StartedAt)}}
 			break
 		}
-		v := view{pod: pod, alloc: f.Alloc, facts: facts}
 		st.State = corev1.ContainerState{Terminated: v.ended(c, ts, st.ContainerID)}
 	}
 	return st

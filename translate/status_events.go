@@ -118,17 +118,20 @@ func (v *view) terminationBy(
 			t.ExitCode = *m.Code
 		}
 	}
-	switch {
-	case e.Details["oom_killed"] == "true":
-		t.Reason = "OOMKilled"
-	case t.ExitCode == 0:
-		t.Reason = reasonCompleted
-	case t.ExitCode == runtimespec.StartErrorCode && strings.HasPrefix(t.Message, runtimespec.StartError):
-		t.Reason = reasonStartError
-	default:
-		t.Reason = reasonError
-	}
+	t.Reason = exitReason(t, e.Details["oom_killed"] == "true")
 	return t
+}
+
+func exitReason(t *corev1.ContainerStateTerminated, oomKilled bool) string {
+	switch {
+	case oomKilled:
+		return "OOMKilled"
+	case t.ExitCode == 0:
+		return reasonCompleted
+	case t.ExitCode == runtimespec.StartErrorCode && strings.HasPrefix(t.Message, runtimespec.StartError):
+		return reasonStartError
+	}
+	return reasonError
 }
 
 func startBefore(ts *api.TaskState, when int64) *api.TaskEvent {

@@ -160,6 +160,7 @@ func (a *Agent) handler() http.Handler {
 	mux.HandleFunc("GET "+agentapi.DisksPath, a.serveDisks)
 	mux.HandleFunc("GET "+agentapi.RunsPath, a.runs.serveRuns)
 	mux.HandleFunc("POST "+agentapi.DonePath, a.runs.serveDone)
+	mux.HandleFunc("PUT "+agentapi.ExitPath, a.runs.serveExit)
 	mux.HandleFunc("POST "+agentapi.StopPath, a.runs.serveStop)
 	mux.HandleFunc("PUT "+agentapi.DeadlinePath, a.runs.serveDeadline)
 	mux.HandleFunc("GET "+agentapi.ErrorsPath, a.serveErrors)

@@ -2,6 +2,8 @@ package agent
 
 import (
 	"context"
+	"net/http"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"time"
@@ -10,12 +12,9 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
-
-// exitCodeTimeout limits how long the agent delays the restart of a container while its last exit code is unknown. The
-// limit is needed because Docker might never report the code.
-const exitCodeTimeout = 10 * time.Second
 
 // sigterm is SIGTERM as it appears in Docker's events. Nomad stops containers with this signal.
 const sigterm = "15"
@@ -52,9 +51,21 @@ func (r *runs) readEvents(ctx context.Context, stream client.EventsResult, since
 	}
 }
 
-// ended stores the exit code that Docker reports for a container. Only Docker knows this code. The function ignores
-// sleeper processes, and containers of other Nomad jobs.
+// serveExit takes an exit code from nomad-kubelet. Docker forgets its events, but Nomad has seen the exit.
+func (r *runs) serveExit(w http.ResponseWriter, q *http.Request) {
+	var exit agentapi.ExitCode
+	if err := readRequest(q, &exit); err != nil || exit.Container != filepath.Base(exit.Container) {
+		http.Error(w, "invalid exit code", http.StatusBadRequest)
+		return
+	}
+	r.ended(context.WithoutCancel(q.Context()), exit.Container, exit.ID, exit.Code)
+}
+
+// ended stores the exit code of a container, unless it is known. The function ignores sleeper processes, and containers
+// of other Nomad jobs.
 func (r *runs) ended(ctx context.Context, name, id string, code int32) {
+	r.codesMu.Lock()
+	defer r.codesMu.Unlock()
 	run, err := r.Dir.Read(name)
 	if err != nil || !slices.ContainsFunc(run.Ends, func(e podruns.End) bool { return e.ID == id }) {
 		return
@@ -62,7 +73,7 @@ func (r *runs) ended(ctx context.Context, name, id string, code int32) {
 	codes := map[string]int32{id: code}
 	if old, err := r.Dir.ExitCodes(name); err == nil {
 		for _, e := range run.Ends {
-			if oldCode, ok := old[e.ID]; ok && e.ID != id {
+			if oldCode, ok := old[e.ID]; ok {
 				codes[e.ID] = oldCode
 			}
 		}

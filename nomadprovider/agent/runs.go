@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -37,6 +38,8 @@ type runs struct {
 	// Lifecycle runs the hooks and probes of containers, and stops containers.
 	Lifecycle *lifecycle.Manager
 
+	// codesMu is held while the exit codes of a container change.
+	codesMu sync.Mutex
 	// readMu is held while a record file is read and applied, so that an older record never replaces a newer one.
 	readMu     sync.Mutex
 	mu         sync.Mutex
@@ -81,6 +84,9 @@ func (r *runs) begin(ctx context.Context, o lifecycle.Options) (follow func() er
 	}
 	if err != nil {
 		return nil, fmt.Errorf("watch container records: %w", err)
+	}
+	if err := r.Dir.RestoreAll(r.Allocations); err != nil {
+		r.Log.Warn("restoring container records failed", "error", err)
 	}
 	since := r.readAll()
 	close(r.loaded)
@@ -159,32 +165,29 @@ func (r *runs) read(ctx context.Context, name string) {
 	newRun := false
 	r.update(name, func(c *podContainer) {
 		image := c.Image
-		if newRun = run.Running() && run.ID != c.ID; newRun {
+		if newRun = run.ID != c.ID; newRun && (run.DockerImage == "" || run.DockerImage != c.DockerImage) {
 			image = ""
 		}
 		c.Run = agentapi.Run{Run: run, State: r.Lifecycle.State(name), Image: image}
 	})
 	if newRun {
-		go r.readImage(ctx, name, run.ID)
+		go r.readImage(ctx, name, run.ID, run.DockerImage)
 		r.scheduleStop(podruns.Allocation(name))
 	}
 	r.allowStarts(ctx, podruns.Allocation(name))
-	if last := run.Last(); run.WaitingID != "" && last != nil && last.Code == nil {
-		time.AfterFunc(exitCodeTimeout, func() { r.allowStarts(ctx, podruns.Allocation(name)) })
-	}
 }
 
-// readImage stores the image ID of a container that has just started. It blocks until Docker has finished the start.
-func (r *runs) readImage(ctx context.Context, name, id string) {
-	image, err := imageID(ctx, r.Docker, id)
+// readImage stores the image ID of a container that has just started. dockerImage is empty for a VM, or if the
+// runtime is old.
+func (r *runs) readImage(ctx context.Context, name, id, dockerImage string) {
+	image, err := imageID(ctx, r.Docker, id, dockerImage)
 	if errdefs.IsNotFound(err) {
-		return // the container has ended, or is a VM
-	}
-	if err != nil {
+		image = dockerImage // Nomad has deleted the image or the container
+	} else if err != nil {
 		r.Log.Warn("reading the image ID of a container failed", "container", name, "error", err)
 		return
 	}
-	r.update(name, func(c *podContainer) {
+	r.updateKnown(name, func(c *podContainer) {
 		if c.ID == id {
 			c.Image = image
 		}
@@ -202,6 +205,17 @@ func (r *runs) update(name string, f func(*podContainer)) {
 	r.notifyLocked()
 }
 
+// updateKnown is [runs.update], but does not bring back a container that was forgotten.
+func (r *runs) updateKnown(name string, f func(*podContainer)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if c := r.containers[name]; c != nil {
+		f(c)
+		c.version++
+		r.notifyLocked()
+	}
+}
+
 func (r *runs) notifyLocked() {
 	close(r.changed)
 	r.changed = make(chan struct{})
@@ -209,7 +223,7 @@ func (r *runs) notifyLocked() {
 
 // stateChanged stores a container's new hook and probe results, and checks whether waiting containers may start.
 func (r *runs) stateChanged(name string) {
-	r.update(name, func(c *podContainer) { c.State = r.Lifecycle.State(name) })
+	r.updateKnown(name, func(c *podContainer) { c.State = r.Lifecycle.State(name) })
 	r.allowStarts(context.Background(), podruns.Allocation(name))
 }
 
@@ -254,6 +268,7 @@ func (r *runs) forget(allocation string) {
 }
 
 func (r *runs) delete(name string) {
+	r.Lifecycle.Update(name, podruns.Run{}) // ends the probes
 	if err := r.Dir.Delete(name); err != nil {
 		r.Log.Warn("deleting container record failed", "container", name, "error", err)
 	}
@@ -312,6 +327,8 @@ func (r *runs) changesSince(sent map[string]int) (out []agentapi.Change, changed
 			out = append(out, agentapi.Change{Container: name, Log: run.Log, Run: &run})
 		}
 	}
+	// Report the exit of an init container before the start of the next container.
+	slices.SortFunc(out, func(a, b agentapi.Change) int { return a.Run.Started.Compare(b.Run.Started) })
 	for name := range sent {
 		if r.containers[name] == nil {
 			delete(sent, name)

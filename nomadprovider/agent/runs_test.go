@@ -2,12 +2,14 @@ package agent
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -73,11 +75,15 @@ type runsFixture struct {
 }
 
 func newRunsFixture(t *testing.T) *runsFixture {
-	e := &eventEngine{ends: make(chan events.Message), killed: make(chan string)}
 	allocations := t.TempDir()
 	if err := os.Mkdir(filepath.Join(allocations, alloc), 0o755); err != nil {
 		t.Fatal(err)
 	}
+	return newRunsFixtureIn(t, allocations)
+}
+
+func newRunsFixtureIn(t *testing.T, allocations string) *runsFixture {
+	e := &eventEngine{ends: make(chan events.Message), killed: make(chan string)}
 	b := &runsFixture{runs: newRuns(podruns.Dir(t.TempDir()), allocations, e, hclog.NewNullLogger()), eventEngine: e, t: t}
 	ctx, cancel := context.WithCancel(t.Context())
 	follow, err := b.begin(ctx, lifecycle.Options{})
@@ -182,6 +188,46 @@ func TestFinalCode(t *testing.T) {
 		b.change("web", func(r *podruns.Run) { r.WaitingID = id })
 		b.allowed("web", id, code != 0)
 	}
+}
+
+// A container whose exit code Docker has not reported waits until nomad-kubelet sends the code.
+func TestMissedCode(t *testing.T) {
+	b := newRunsFixture(t)
+	for i, code := range []int{1, 0} {
+		id := strconv.Itoa(i)
+		b.change("web", func(r *podruns.Run) {
+			r.Start(id, i, time.Now().Add(-time.Hour))
+			r.End("", time.Now().Add(-time.Hour))
+			r.Rule, r.WaitingID = runtimespec.Rule{Final: []int32{0}}, "next-"+id
+		})
+		b.allowed("web", "next-"+id, false)
+		body := fmt.Sprintf(`{"container": %q, "id": %q, "code": %d}`, agentapi.ContainerName(alloc, "web"), id, code)
+		b.serveExit(httptest.NewRecorder(), httptest.NewRequest(http.MethodPut, "/", strings.NewReader(body)))
+		b.allowed("web", "next-"+id, code != 0)
+	}
+}
+
+// After a reboot, the records and their exit codes are back, and the start order applies again.
+func TestReboot(t *testing.T) {
+	b := newRunsFixture(t)
+	b.change("init", func(r *podruns.Run) { r.Start("1", 0, time.Now()); r.End("done", time.Now()) })
+	b.ended(t.Context(), agentapi.ContainerName(alloc, "init"), "1", 0)
+	b.change("sidecar", func(r *podruns.Run) {
+		r.Rule = runtimespec.Rule{After: []string{"init"}, Done: runtimespec.DoneStarted}
+		r.Start("2", 0, time.Now())
+	})
+	b.change("web", func(r *podruns.Run) { r.Rule.After = []string{"sidecar"}; r.Start("3", 4, time.Now()) })
+
+	b = newRunsFixtureIn(t, b.Allocations)
+	if web, err := b.Dir.Read(agentapi.ContainerName(alloc, "web")); web.Restarts != 4 || web.Running() || err != nil {
+		t.Errorf("got %+v (error: %v), want a record that has ended", web, err)
+	}
+	b.change("web", func(r *podruns.Run) { r.WaitingID = "w" })
+	b.change("sidecar", func(r *podruns.Run) { r.WaitingID = "s" })
+	b.allowed("sidecar", "s", true)
+	b.allowed("web", "w", false)
+	b.change("sidecar", func(r *podruns.Run) { r.Start("s", 1, time.Now()) })
+	b.allowed("web", "w", true)
 }
 
 // The agent ignores the records of other Nomad clients, deletes those of removed allocations, and reports the image of

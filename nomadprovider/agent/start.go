@@ -51,14 +51,14 @@ func (r *runs) stopSleeper(ctx context.Context, id string) {
 
 // mayStartLocked reports whether a waiting container may start or restart now.
 func (r *runs) mayStartLocked(c *podContainer, allocation string) bool {
-	// For a restart, the last exit code decides: the codes in Rule.Final forbid the restart. If the code is still
-	// unknown after exitCodeTimeout, allow the restart.
-	if !c.Started.IsZero() {
-		last := c.Last()
-		if last == nil || last.Code == nil {
-			return last == nil || time.Since(last.Ended) > exitCodeTimeout
-		}
-		return !slices.Contains(c.Rule.Final, *last.Code)
+	// For a restart, the last exit code decides: the codes in Rule.Final forbid the restart. If Docker does not report
+	// the code, nomad-kubelet sends it; see [runs.serveExit].
+	if last := c.Last(); last != nil && len(c.Rule.Final) > 0 &&
+		(last.Code == nil || slices.Contains(c.Rule.Final, *last.Code)) {
+		return false
+	}
+	if !c.Started.IsZero() && !c.Rebooted {
+		return true
 	}
 	// The first start waits for all containers in Rule.After. For example, init containers must exit with code 0 first.
 	return !slices.ContainsFunc(c.Rule.After, func(task string) bool {
@@ -73,7 +73,7 @@ func (c *podContainer) done() bool {
 	case c.markedDone:
 		return true
 	case c.Rule.Done == runtimespec.DoneStarted:
-		return !c.Started.IsZero()
+		return !c.Started.IsZero() && !c.Rebooted
 	case c.Rule.Done == runtimespec.DoneReady:
 		return c.Running() && !c.Starting && c.Passed
 	case c.Rule.Done == runtimespec.DoneHooked:

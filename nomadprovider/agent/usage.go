@@ -81,12 +81,15 @@ func (a *Agent) usage(ctx context.Context, target agentapi.UsageTarget) (u agent
 
 // imageID returns the ID of a container's image for the pod's status. As in the kubelet, the ID is the image's
 // repository digest. If the image has none, the ID is the digest of the image's configuration.
-func imageID(ctx context.Context, docker client.APIClient, container string) (string, error) {
-	c, err := docker.ContainerInspect(ctx, container, client.ContainerInspectOptions{})
-	if err != nil {
-		return "", err
+func imageID(ctx context.Context, docker client.APIClient, container, dockerImage string) (string, error) {
+	if dockerImage == "" {
+		c, err := docker.ContainerInspect(ctx, container, client.ContainerInspectOptions{})
+		if err != nil {
+			return "", err
+		}
+		dockerImage = c.Container.Image
 	}
-	image, err := docker.ImageInspect(ctx, c.Container.Image)
+	image, err := docker.ImageInspect(ctx, dockerImage)
 	if err != nil {
 		return "", err
 	}

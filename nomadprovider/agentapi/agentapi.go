@@ -60,6 +60,9 @@ const (
 	DeadlinePath = "/deadline" // PUT the podruns.Deadline of a pod; since protocol 3
 	DisksPath    = "/disks"    // GET the [Disks]; older agents answer 404
 
+	// ExitPath takes a PUT of an [ExitCode] that the agent has missed. An older agent answers with 404.
+	ExitPath = "/exit"
+
 	// Paths for the kubelet API requests that nomad-kubelet forwards to the agent. nomad-kubelet adds query parameters
 	// that identify the container or pod.
 	ExecPath        = "/exec"
@@ -96,6 +99,14 @@ const (
 type Version struct {
 	Protocol int    `json:"protocol"`
 	Version  string `json:"version"`
+}
+
+// ExitCode is the exit code of one run of a container.
+type ExitCode struct {
+	// Container is the [ContainerName], and ID is the Docker ID of the run.
+	Container string `json:"container"`
+	ID        string `json:"id"`
+	Code      int32  `json:"code"`
 }
 
 // LogRequest asks for the log of a container. Each start of the container has a separate log.

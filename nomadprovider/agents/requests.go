@@ -137,6 +137,20 @@ func (a *Agents) Done(ctx context.Context, client, container string) error {
 	return a.discard(a.do(ctx, client, http.MethodPost, agentapi.DonePath, agentapi.ContainerQuery(container), nil))
 }
 
+// SetExitCode gives the agent an exit code that it has missed. It does nothing for an agent that cannot take one, and
+// fails at once if the agent is not connected.
+func (a *Agents) SetExitCode(ctx context.Context, client string, code agentapi.ExitCode) error {
+	body, err := json.Marshal(code)
+	if err := errors.Join(err, a.connected(client)); err != nil {
+		return err
+	}
+	err = a.discard(a.do(ctx, client, http.MethodPut, agentapi.ExitPath, nil, bytes.NewReader(body)))
+	if answer, ok := errors.AsType[*Error](err); ok && answer.Status == http.StatusNotFound {
+		return nil
+	}
+	return err
+}
+
 // Stop asks the agent to stop the containers of a pod in order, and to kill those that still run at the deadline. The
 // containers do not start again. Stop does not wait for them to exit. It fails at once if the agent is not connected.
 func (a *Agents) Stop(ctx context.Context, p Pod, deadline time.Time) error {

@@ -254,7 +254,6 @@ func (e *Entry) putAlloc(a *api.Allocation) bool {
 		return false
 	}
 	a.Job = nil
-	dropRefused(a)
 	for i, old := range e.Allocs {
 		if old.ID != a.ID {
 			continue

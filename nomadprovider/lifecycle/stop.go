@@ -94,6 +94,9 @@ const minimumGrace = 2 * time.Second
 
 // terminate runs the preStop hook, sends the stop signal, and sends SIGKILL at the deadline.
 func (c *container) terminate() {
+	if err := c.Runs.MarkStopping(c.name, c.id); err != nil {
+		c.Log.Warn("recording the stop of a container failed", "container", c.name, "error", err)
+	}
 	if c.PreStop != nil {
 		ctx, cancel := context.WithCancel(c.ctx)
 		done := make(chan error, 1)

@@ -41,6 +41,10 @@ type Run struct {
 	// ID is the Docker container ID from the latest start. It changes with each restart.
 	ID       string `json:"id,omitempty"`
 	Restarts int    `json:"restarts,omitempty"`
+	// DockerImage is Docker's ID of the image from the latest start.
+	DockerImage string `json:"dockerImage,omitempty"`
+	// Rebooted is true if the machine has rebooted since the latest start. The start order then applies again.
+	Rebooted bool `json:"rebooted,omitempty"`
 	// Started is when the container last started, or zero if it has never started.
 	Started time.Time `json:"started,omitzero"`
 	// Ended is when the container exited after its latest start. It is zero while the container runs.
@@ -69,6 +73,11 @@ type End struct {
 	// Message is the termination message, at most [messageBytes] long. For a VM, it is the guest's raw exit report; see
 	// translate.ParseVMExit.
 	Message string `json:"message,omitempty"`
+	// OOMKilled is true if the kernel has killed a process of the container for lack of memory.
+	OOMKilled bool `json:"oomKilled,omitempty"`
+	// Interrupted is true if the container has ended after a signal that did not come from the agent. Nomad sends one to
+	// stop a task, and Docker when it shuts down.
+	Interrupted bool `json:"interrupted,omitempty"`
 }
 
 // messageBytes is the maximum length of a termination message, in bytes (pkg/kubelet/container/runtime.go,
@@ -82,7 +91,7 @@ const keptEnds = 3
 // Start records that the container has started with the given Docker ID.
 func (r *Run) Start(id string, restarts int, now time.Time) {
 	r.ID, r.Restarts, r.Started, r.Ended = id, restarts, now, time.Time{}
-	r.WaitingID, r.Sleeper = "", ""
+	r.WaitingID, r.Sleeper, r.Rebooted = "", "", false
 }
 
 // End records the exit of a running container, and calculates its restart back-off. If the container is not running,
@@ -142,6 +151,7 @@ const (
 	blockedExt    = ".closed"   // the agent forbids all starts in an allocation
 	deadlineExt   = ".deadline" // the [Deadline] of an allocation
 	exitCodesExt  = ".codes"    // a container's exit codes, which the agent gets from Docker
+	stoppingExt   = ".stopping" // the ID of the container that the agent stops
 	checkpointExt = ".kept"     // the hook and probe results that package lifecycle saves
 )
 
@@ -171,7 +181,10 @@ func read(path string, into any) error {
 }
 
 // Write replaces the record of a container.
-func (d Dir) Write(name string, r Run) error { return write(d.path(name)+recordExt, r) }
+func (d Dir) Write(name string, r Run) error {
+	_ = writeCopy(r.Allocation, name+recordExt, r) // a full disk must not stop containers
+	return write(d.path(name)+recordExt, r)
+}
 
 func write(path string, from any) error {
 	data, err := json.Marshal(from)
@@ -195,7 +208,20 @@ func (d Dir) ExitCodes(name string) (codes map[string]int32, err error) {
 
 // WriteExitCodes replaces the known exit codes of a container.
 func (d Dir) WriteExitCodes(name string, codes map[string]int32) error {
+	if run, err := d.Read(name); err == nil {
+		_ = writeCopy(run.Allocation, name+exitCodesExt, codes) // Nomad knows the codes, too
+	}
 	return write(d.path(name)+exitCodesExt, codes)
+}
+
+// MarkStopping records that the agent is about to stop the container with a Docker ID. Its exit is then not
+// [End.Interrupted].
+func (d Dir) MarkStopping(name, id string) error { return write(d.path(name)+stoppingExt, id) }
+
+// Stopping reports whether [Dir.MarkStopping] was called for the container with a Docker ID.
+func (d Dir) Stopping(name, id string) bool {
+	var stopping string
+	return read(d.path(name)+stoppingExt, &stopping) == nil && stopping == id
 }
 
 // ReadCheckpoint reads a container's hook and probe results, which [Dir.WriteCheckpoint] has saved. If none are saved,
@@ -290,7 +316,7 @@ func (d Dir) Await(name, id string, limit time.Duration) (bool, error) {
 // Delete deletes all files of a container.
 func (d Dir) Delete(name string) error {
 	var errs []error
-	for _, ext := range []string{recordExt, allowedExt, exitCodesExt, checkpointExt} {
+	for _, ext := range []string{recordExt, allowedExt, exitCodesExt, stoppingExt, checkpointExt} {
 		errs = append(errs, os.RemoveAll(d.path(name)+ext))
 	}
 	return errors.Join(errs...)

@@ -22,6 +22,10 @@ type metadata struct {
 	Log string `json:"log,omitempty"`
 	// Message is the path of the file with the termination message.
 	Message string `json:"message,omitempty"`
+	// Image is Docker's ID of the container's image.
+	Image string `json:"image,omitempty"`
+	// OOMCounter is the result of [call.oomCounter].
+	OOMCounter string `json:"oomCounter,omitempty"`
 }
 
 const metadataFile = "pod-notes"

@@ -26,6 +26,8 @@ type call struct {
 	// bundle is the container's directory. It is set only for create.
 	// process is the path of the process specification. It is set only for exec.
 	bundle, process string
+	// pidFile is where runc writes the ID of the new process.
+	pidFile string
 	// next is the name of the underlying runtime: runc, or nvidia-container-runtime for a container with GPUs.
 	next string
 }
@@ -60,6 +62,8 @@ func parse(args []string) *call {
 			c.bundle = value
 		case "--process", "-p":
 			c.process = value
+		case "--pid-file":
+			c.pidFile = value
 		}
 	}
 	return c
@@ -87,6 +91,8 @@ func Run(args []string) error {
 		err = c.exec()
 	case "start":
 		err = c.runNext(c.recordStart)
+	case "kill":
+		c.recordSignal()
 	case "delete":
 		c.recordEnd()
 	}

@@ -144,7 +144,7 @@ func (c *call) create() error {
 		return err
 	}
 	created := func() {
-		meta.Log = c.beginLog(want.Log, logs)
+		meta.Log, meta.Image, meta.OOMCounter = c.beginLog(want.Log, logs), dockerImage(logs), c.oomCounter()
 		c.warn(c.writeMetadata(meta))
 	}
 	err = c.runNext(created)

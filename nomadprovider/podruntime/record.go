@@ -29,6 +29,15 @@ func (c *call) logSource(spec object, mounts []mount) (s podlogs.Source) {
 	return s
 }
 
+// dockerImage returns Docker's ID of a container's image, or "" if it is unknown. The agent cannot ask Docker, because
+// a short container is gone by then.
+func dockerImage(of podlogs.Source) (id string) {
+	if config, err := read(filepath.Join(of.DataRoot, "containers", of.ID, "config.v2.json")); err == nil {
+		_ = config.get("Image", &id)
+	}
+	return id
+}
+
 // beginLog creates the log of a new container and returns its path. After an error, it logs a warning and returns "",
 // so that the container can start anyway.
 func (c *call) beginLog(name string, from podlogs.Source) string {
@@ -52,11 +61,30 @@ func (c *call) recordStart() {
 			err = podlogs.Start(n.Log)
 		}
 		err = errors.Join(err, n.change(func(r *podruns.Run) {
-			r.Address = n.Address
+			r.Address, r.DockerImage = n.Address, n.Image
 			r.Start(c.id, podlogs.Number(n.Log), time.Now())
 		}))
 	}
 	c.warn(err)
+}
+
+// signalFile is a file in the bundle directory. Its modification time is that of the container's latest signal.
+const signalFile = "pod-signal"
+
+// signalEffect is how long after a signal an exit counts as its effect. A signal can also just ask for a reload.
+const signalEffect = 30 * time.Second
+
+// recordSignal records that the container gets a signal. It ignores SIGKILL, which containerd also sends after an exit.
+func (c *call) recordSignal() {
+	if c.log != "" && c.args[len(c.args)-1] != "9" {
+		c.warn(os.WriteFile(filepath.Join(filepath.Dir(c.log), signalFile), []byte{'\n'}, 0o600))
+	}
+}
+
+// interrupted reports whether the container has ended after a signal that did not come from the agent.
+func (c *call) interrupted(name string) bool {
+	signal, err := os.Stat(filepath.Join(filepath.Dir(c.log), signalFile))
+	return err == nil && time.Since(signal.ModTime()) < signalEffect && !podruns.System.Stopping(name, c.id)
 }
 
 // recordEnd saves the log of a container before the container is deleted, and records the exit time and the termination
@@ -70,8 +98,9 @@ func (c *call) recordEnd() {
 	c.warn(errors.Join(err, messageErr, n.change(func(r *podruns.Run) {
 		if n.Sleeper {
 			r.Sleeper = ""
-		} else {
+		} else if r.Running() && r.ID == c.id {
 			r.End(text, time.Now())
+			r.Last().OOMKilled, r.Last().Interrupted = c.oomKilled(n.OOMCounter), c.interrupted(n.Name)
 		}
 	})))
 }

@@ -1,6 +1,7 @@
 package podruntime
 
 import (
+	"errors"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -32,6 +33,7 @@ type permission struct {
 // await waits until the container may start, but at most for [maxWait]. The result tells the caller whether to start
 // the real program now.
 func (c *call) await(name, allocationDir string, want *runtimespec.Container) (p permission, err error) {
+	c.warn(errors.Join(podruns.System.Prepare(), podruns.System.Restore(allocationDir, name)))
 	run, err := podruns.System.Read(name)
 	if err != nil {
 		return p, err
@@ -39,7 +41,7 @@ func (c *call) await(name, allocationDir string, want *runtimespec.Container) (p
 	run.Allocation = allocationDir
 	first := run.Started.IsZero()
 	if want.Rule.Once && podlogs.System.Started(want.Log) {
-		if first { // the record was lost because the machine rebooted
+		if first { // an older runtime has lost the record in a reboot
 			run.Start("", 0, time.Now())
 			run.End("", time.Now())
 		}
@@ -48,7 +50,7 @@ func (c *call) await(name, allocationDir string, want *runtimespec.Container) (p
 	if podruns.System.StartsBlocked(name) {
 		return p, writeRecord(name, run, want, "")
 	}
-	agentDecides := first && len(want.Rule.After) > 0 || !first && len(want.Rule.Final) > 0
+	agentDecides := (first || run.Rebooted) && len(want.Rule.After) > 0 || !first && len(want.Rule.Final) > 0
 	waitingID := ""
 	if agentDecides {
 		waitingID = c.id
@@ -95,8 +97,12 @@ const waitCommand = "wait"
 // milliseconds, or empty for none.
 func wait(until string) {
 	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGHUP, syscall.SIGUSR1,
-		syscall.SIGUSR2)
+	// An image can name any stop signal. Go uses SIGURG itself.
+	for s := syscall.Signal(1); s <= 64; s++ {
+		if s != syscall.SIGURG {
+			signal.Notify(signals, s)
+		}
+	}
 	var timer <-chan time.Time
 	if ms, err := strconv.ParseInt(until, 10, 64); err == nil && ms > 0 {
 		timer = time.After(time.Until(time.UnixMilli(ms)))

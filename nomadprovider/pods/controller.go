@@ -225,9 +225,9 @@ func (c *Controller) work(ctx context.Context) {
 			c.queue.AddRateLimited(uid)
 		default:
 			c.queue.Forget(uid)
-			if requeueAfter > 0 {
-				c.queue.AddAfter(uid, requeueAfter)
-			}
+		}
+		if requeueAfter > 0 {
+			c.queue.AddAfter(uid, requeueAfter)
 		}
 	}
 }

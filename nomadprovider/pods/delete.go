@@ -2,6 +2,7 @@ package pods
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/url"
 	"strings"
@@ -30,16 +31,16 @@ func (c *Controller) terminate(ctx context.Context, p *pass) (time.Duration, err
 		return c.terminateUnplaced(ctx, p)
 	}
 	requeueAfter, err := c.endContainers(ctx, p, deletionDeadline(p.pod))
-	if err != nil {
-		return 0, err
-	}
-	_ = c.readMessages(ctx, p) // a missing message must not delay the deletion
+	_, _ = c.readOutputs(ctx, p) // a missing message must not delay the deletion
 	facts := c.facts(p)
 	status := translate.Status(p.pod, p.alloc, facts)
-	if len(liveAll(p.entry)) == 0 {
+	if err == nil && len(liveAll(p.entry)) == 0 {
 		return 0, c.removePod(ctx, p, translate.FinalStatus(p.pod, status, facts))
 	}
-	return requeueAfter, c.patchStatus(ctx, p, status)
+	if delay, _ := c.exitDelay(p); delay > 0 {
+		return sooner(requeueAfter, delay), err
+	}
+	return requeueAfter, errors.Join(err, c.patchStatus(ctx, p, status))
 }
 
 // terminateUnplaced removes a terminating pod that Nomad has not placed. The cache can lag behind Nomad. So

@@ -27,12 +27,14 @@ const (
 	reasonDrained     = "NomadClientDrained"
 	reasonAllocLost   = "NomadAllocationLost"
 	reasonNetworkLost = "NetworkLost"
+	reasonInterrupted = "ContainerInterrupted"
 	reasonOutOfPods   = "OutOfpods" // as on a kubelet
 	reasonEvicted     = "Evicted"   // as on a kubelet
 )
 
 var disruptionReasons = []string{
 	reasonClientLost, reasonDrained, reasonAllocLost, reasonNetworkLost, reasonOutOfPods, reasonEvicted, reasonReplaced,
+	reasonInterrupted,
 }
 
 // disruption is why a pod must end. The zero value means that it need not.
@@ -77,6 +79,10 @@ func (c *Controller) disruptionOf(p *pass) (d disruption) {
 	case p.pressured:
 		return disruption{reasonEvicted, messagePressure}
 	default:
+		if ct := c.interrupted(p); ct != nil {
+			return disruption{reasonInterrupted, fmt.Sprintf("Container %s has exited with code 0 after a signal from "+
+				"Nomad or Docker, for example because client %s has shut down", ct.Name, a.NodeName)}
+		}
 		if message := exceededDiskLimit(p.pod, c.runsOf(a)); message != "" {
 			return disruption{reasonEvicted, message}
 		}
@@ -118,6 +124,7 @@ func (p *pass) networkLost() bool {
 
 // disrupt takes the next step to end a disrupted pod.
 func (c *Controller) disrupt(ctx context.Context, p *pass, d disruption) (time.Duration, error) {
+	p.disrupted = true
 	var known bool
 	c.withState(p.pod.UID, func(s *podState) { known, s.disruption = s.disruption == d, d })
 	if !known && p.pod.Status.Reason != d.reason {

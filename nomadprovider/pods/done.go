@@ -2,47 +2,65 @@ package pods
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// reportDone tells the agent to stop waiting for a container, so that the pod's next container can start. The agent
-// needs this help in two cases:
-//   - The agent has missed the exit of an init container.
-//   - Nomad could not start a container.
-func (c *Controller) reportDone(ctx context.Context, p *pass) error {
+// exitCodeSetter is an optional method of [Agents].
+type exitCodeSetter interface {
+	SetExitCode(ctx context.Context, client string, code agentapi.ExitCode) error
+}
+
+var _ exitCodeSetter = (*agents.Agents)(nil)
+
+// reportDone tells the agent what only Nomad has seen, so that the right containers start:
+//   - The exit code of a container, if the agent has missed it.
+//   - That the next container need not wait for one that Nomad could not start, or for an init container that has
+//     succeeded without a record.
+func (c *Controller) reportDone(ctx context.Context, p *pass) (time.Duration, error) {
 	if p.alloc == nil || p.alloc.ClientTerminalStatus() || p.driver != translate.DriverDocker {
-		return nil
+		return 0, nil
 	}
-	runs := c.runsOf(p.alloc)
-	inits := len(p.pod.Spec.InitContainers)
+	var errs []error
+	once := func(key string, send func() error) {
+		var sent bool
+		if c.withState(p.pod.UID, func(s *podState) { sent = s.done[key] }); sent {
+			return
+		}
+		err := send()
+		c.withState(p.pod.UID, func(s *podState) { s.done[key] = err == nil })
+		errs = append(errs, err)
+	}
 	all := containersOf(p.pod)
-	for i, ct := range all[:len(all)-1] {
-		task := translate.TaskName(ct.Name)
-		ts := p.alloc.TaskStates[task]
-		var reported bool
-		c.withState(p.pod.UID, func(s *podState) { reported = s.done[task] })
-		if ts == nil || reported {
+	for _, k := range p.containers {
+		name, last := agentapi.ContainerName(k.alloc.ID, k.task), k.run.Last()
+		if setter, ok := c.Agents.(exitCodeSetter); ok && last != nil && last.Code == nil {
+			if exit, known := p.exitOf(&k, *last); known {
+				once(last.ID, func() error {
+					return setter.SetExitCode(ctx, k.alloc.NodeID, agentapi.ExitCode{Container: name, ID: last.ID, Code: exit.Code})
+				})
+			}
+		}
+		i := slices.Index(all[:len(all)-1], k.spec)
+		if i < 0 {
 			continue
 		}
-		run := runs[task]
-		last := run.Last()
-		missed := i < inits && !translate.Sidecar(ct) && ts.State == "dead" && !ts.Failed && (last == nil || last.Code == nil)
-		failed := i >= inits && translate.BlocksNext(p.pod, i, translate.DriverDocker) && ts.StartedAt.IsZero() &&
-			slices.ContainsFunc(ts.Events, translate.IsStartFailure)
-		if !missed && !failed {
-			continue
+		missed := k.init && !translate.Sidecar(k.spec) && k.state.State == "dead" && !k.state.Failed &&
+			(last == nil || last.Code == nil)
+		failed := !k.init && translate.BlocksNext(p.pod, i, translate.DriverDocker) && k.state.StartedAt.IsZero() &&
+			slices.ContainsFunc(k.state.Events, translate.IsStartFailure)
+		if missed || failed {
+			once(k.task, func() error { return c.Agents.Done(ctx, k.alloc.NodeID, name) })
 		}
-		if err := c.Agents.Done(ctx, p.alloc.NodeID, agentapi.ContainerName(p.alloc.ID, task)); err != nil {
-			return err
-		}
-		c.withState(p.pod.UID, func(s *podState) { s.done[task] = true })
 	}
-	return nil
+	return 0, errors.Join(errs...)
 }
 
 // containersOf returns the pod's init containers and containers, in this order.

@@ -43,6 +43,9 @@ func (c *Controller) syncEphemeral(ctx context.Context, p *pass) (requeueAfter t
 	c.withState(p.pod.UID, func(s *podState) { s.ephemeral = facts })
 	if finished(p.pod) {
 		// The rest of the pass does not update the status of a finished pod. So report the ephemeral containers here.
+		_, err := c.readOutputs(ctx, p)
+		_, wait := c.exitDelay(p)
+		requeueAfter, errs = sooner(requeueAfter, wait), append(errs, err)
 		status := *p.pod.Status.DeepCopy()
 		status.EphemeralContainerStatuses = translate.EphemeralStatuses(p.pod, c.facts(p))
 		errs = append(errs, c.patchStatus(ctx, p, status))
@@ -63,10 +66,6 @@ func (c *Controller) syncEphemeralContainer(
 	status := translate.EphemeralStatus(p.pod, ec.Name)
 	if len(job.Allocs) > 0 {
 		f.Alloc = job.Allocs[0]
-		err := c.readMessage(ctx, p, (*corev1.Container)(&ec.EphemeralContainerCommon), f.Alloc)
-		if err != nil && !p.ending() {
-			return translate.EphemeralFacts{}, 0, err // retry: a terminated status cannot get its message later
-		}
 	}
 	switch {
 	case !registered && status.State.Terminated != nil:

@@ -243,6 +243,8 @@ type fixture struct {
 	// sent are the requests to agents. agentError is the error of each request.
 	sent       []string
 	agentError error
+	// exitCodes are the exit codes that agents were sent.
+	exitCodes []agentapi.ExitCode
 	// answerFiles delays the answer to files until it is closed, unless it is nil.
 	answerFiles chan struct{}
 }
@@ -268,6 +270,11 @@ func (a fakeAgents) Runs(string, []string) (map[string]agentapi.Run, bool) {
 
 func (a fakeAgents) Done(_ context.Context, _, container string) error {
 	a.r.sent = append(a.r.sent, "done "+container)
+	return a.r.agentError
+}
+
+func (a fakeAgents) SetExitCode(_ context.Context, _ string, exit agentapi.ExitCode) error {
+	a.r.exitCodes = append(a.r.exitCodes, exit)
 	return a.r.agentError
 }
 

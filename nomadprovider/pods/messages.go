@@ -8,7 +8,6 @@ import (
 	"io"
 	"time"
 
-	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -23,94 +22,74 @@ const (
 	messageLogLines = 80   // MaxContainerTerminationMessageLogLines
 )
 
-// messageTimeout limits the wait for a container's termination message, or for the exit code of a VM's command. The
-// controller waits because it cannot add these values after it has reported the container as terminated.
-const messageTimeout = time.Minute
-
 // qemuFailed is the exit code of qemu after an error.
 const qemuFailed = 1
 
-// readMessages reads the termination messages of the containers that have ended since the last pass. If it returns an
-// error, a message is still missing, and the caller should not update the pod's status yet.
-func (c *Controller) readMessages(ctx context.Context, p *pass) error {
-	if p.alloc == nil || p.driver != translate.DriverDocker && p.driver != translate.DriverQemu {
-		return nil
+// output is a termination message from the output of the run that began at `started`.
+type output struct {
+	started time.Time
+	text    string
+}
+
+// outputsFor reports whether the termination message of an exit comes from the container's log, and from qemu's
+// standard error. That explains why a VM cannot run, for example with an unknown machine type.
+func (p *pass) outputsFor(k *container, exit *translate.Exit) (log, stderr bool) {
+	if exit.Message != "" || exit.Code == 0 || !k.found {
+		return false, false
 	}
+	log = k.spec.TerminationMessagePolicy == corev1.TerminationMessageFallbackToLogsOnError
+	return log, p.driver == translate.DriverQemu && (log || exit.Code == qemuFailed)
+}
+
+// addOutput sets the termination message of an exit that needs the container's output. It returns false if
+// [Controller.readOutputs] has yet to read it.
+func (c *Controller) addOutput(p *pass, k *container, exit *translate.Exit) (complete bool) {
+	if log, stderr := p.outputsFor(k, exit); !log && !stderr {
+		return true
+	}
+	c.withState(p.pod.UID, func(s *podState) {
+		if o := s.outputs[k.task]; o.started.Equal(exit.Started) {
+			exit.Message, complete = o.text, true
+		}
+	})
+	return complete
+}
+
+// readOutputs reads the termination messages that come from the output of containers.
+func (c *Controller) readOutputs(ctx context.Context, p *pass) (time.Duration, error) {
 	var errs []error
-	for _, ct := range containersOf(p.pod) {
-		errs = append(errs, c.readMessage(ctx, p, ct, p.alloc))
+	for i := range p.containers {
+		k := &p.containers[i]
+		if err := c.readOutput(ctx, p, k); err != nil {
+			errs = append(errs, fmt.Errorf("read the termination message of container %q: %w", k.spec.Name, err))
+		}
 	}
-	return errors.Join(errs...)
+	return 0, errors.Join(errs...)
 }
 
-// readMessage reads the termination message of one container, if it has ended. alloc is the container's allocation,
-// which differs from p.alloc for an ephemeral container.
-func (c *Controller) readMessage(ctx context.Context, p *pass, ct *corev1.Container, alloc *api.Allocation) error {
-	task := translate.TaskName(ct.Name)
-	ts := alloc.TaskStates[task]
-	if ts == nil {
+func (c *Controller) readOutput(ctx context.Context, p *pass, k *container) (err error) {
+	last := k.run.Last()
+	if last == nil {
 		return nil
 	}
-	end := translate.LastEnd(ts)
-	if end == nil {
+	exit, known := p.exitOf(k, *last)
+	if !known || c.addOutput(p, k, &exit) {
 		return nil
 	}
-	var known bool
-	c.withState(p.pod.UID, func(s *podState) { known = s.messages[task].End == end.Time })
-	if known {
-		return nil
+	var fromLog, fromQemu string
+	log, stderr := p.outputsFor(k, &exit)
+	if stderr {
+		fromQemu, err = c.Agents.Errors(ctx, k.alloc.NodeID, agentapi.ContainerName(k.alloc.ID, k.task))
 	}
-	m, err := c.terminationMessage(ctx, p, ct, alloc, end)
-	if err != nil {
-		c.Log.Debug("reading a termination message failed", "pod", p.pod.UID, "container", ct.Name, "error", err)
-		if c.Clock.Since(time.Unix(0, end.Time)) < messageTimeout {
-			return fmt.Errorf("read the termination message of container %q: %w", ct.Name, err)
-		}
-		return nil // the next pass tries again
+	if log && err == nil {
+		fromLog, err = c.logTail(ctx, p.pod, k.spec.Name, k.alloc.NodeID, k.run.Running())
 	}
-	c.withState(p.pod.UID, func(s *podState) { s.messages[task] = m })
-	return nil
-}
-
-// terminationMessage returns the termination message for one exit of a container. For a VM, the result also has the
-// exit code of the command in the guest, if known.
-func (c *Controller) terminationMessage(
-	ctx context.Context, p *pass, ct *corev1.Container, alloc *api.Allocation, end *api.TaskEvent,
-) (m translate.Message, err error) {
-	m.End = end.Time
-	task := translate.TaskName(ct.Name)
-	run := c.runsOf(alloc)[task]
-	if run.Running() && run.Started.UnixNano() <= end.Time {
-		return m, errors.New("the agent has not reported the end yet")
+	if err == nil {
+		c.withState(p.pod.UID, func(s *podState) {
+			s.outputs[k.task] = output{exit.Started, lastLines([]byte(fromLog + fromQemu))}
+		})
 	}
-	for _, e := range run.Ends {
-		if e.Started.UnixNano() <= end.Time {
-			m.Text = e.Message // use the message from the latest start before the event
-		}
-	}
-	exit := translate.ExitCode(end)
-	vm := p.driver == translate.DriverQemu
-	if vm {
-		m.Code, m.Text = translate.ParseVMExit(exit, m.Text)
-	}
-	if m.Text != "" || exit == 0 {
-		return m, nil
-	}
-	fromLog := ct.TerminationMessagePolicy == corev1.TerminationMessageFallbackToLogsOnError
-	var stderr string
-	if vm && (fromLog || m.Code == nil && exit == qemuFailed) {
-		// Read qemu's standard error, which explains why the VM cannot run. An example is an unknown machine type.
-		if stderr, err = c.Agents.Errors(ctx, alloc.NodeID, agentapi.ContainerName(alloc.ID, task)); err != nil {
-			return m, err
-		}
-	}
-	if fromLog {
-		if m.Text, err = c.logTail(ctx, p.pod, ct.Name, alloc.NodeID, run.Running()); err != nil {
-			return m, err
-		}
-	}
-	m.Text = lastLines([]byte(m.Text + stderr))
-	return m, nil
+	return err
 }
 
 // logTail returns the last lines of a container's log. If previous is true, it reads the log from before the last

@@ -47,9 +47,9 @@ func TestTerminationMessageLater(t *testing.T) {
 	at := epoch.Add(second)
 	end := entry("complete", tasks{"web": ended(1, epoch, at)})
 	r.clock.Step(2 * second)
-	if _, err := r.sync(t.Context(), r.newPass(r.read(pod), end, true)); err == nil {
-		t.Error("no error")
-	}
+	r.mustSync(pod, end)
+	r.clock.Step(exitTimeout)
+	r.mustSync(pod, end)
 	if got := r.read(pod).Status.Phase; got == corev1.PodFailed {
 		t.Error("the end was reported without its message")
 	}
@@ -221,8 +221,9 @@ func TestVMEndUnread(t *testing.T) {
 	if got := r.read(pod).Status.ContainerStatuses; len(got) != 0 {
 		t.Errorf("reported %+v", got)
 	}
-	r.clock.Step(messageTimeout)
-	r.mustSync(pod, end)
+	r.wantEvent("Warning FailedSync read the termination message")
+	r.clock.Step(agentTimeout)
+	_, _ = r.sync(t.Context(), r.newPass(r.read(pod), end, true)) // the error stays
 	if got := r.read(pod).Status.ContainerStatuses[0].State.Terminated; got == nil || got.ExitCode != qemuFailed {
 		t.Errorf("state %+v", got)
 	}

@@ -13,7 +13,7 @@ import (
 // pass is the input of one reconcile pass: a snapshot of a pod and its Nomad job.
 type pass struct {
 	pod *corev1.Pod
-	// entry has the pod's jobs and allocations. The task states are corrected with the agent's reports; see
+	// entry has the pod's jobs and allocations. The agent's records decide which tasks of alloc run; see
 	// taskstates.go.
 	entry allocs.Entry
 	// registered is true if Nomad has the pod's job.
@@ -24,6 +24,12 @@ type pass struct {
 	profile translate.NodeProfile
 	// driver is the Nomad task driver of the pod's containers.
 	driver string
+	// containers are those that Nomad has a task for. The list is empty for a driver without records.
+	containers []container
+	// reported is false while the agent on the pod's client has not sent its records.
+	reported bool
+	// disrupted is true if the pod must end; see disruption.go.
+	disrupted bool
 	// lost is true if Nomad has given up an allocation of the pod. Its containers may still run; see unreachable.go.
 	lost bool
 	// surplus is true if Nomad has placed the new pod on a client that is full.
@@ -33,10 +39,12 @@ type pass struct {
 }
 
 func (c *Controller) newPass(pod *corev1.Pod, entry allocs.Entry, registered bool) *pass {
-	return &pass{
+	p := &pass{
 		pod: pod, entry: entry, registered: registered, alloc: podAlloc(pod, entry),
 		profile: c.profile(pod), driver: c.driver(pod),
 	}
+	c.withRecords(p)
+	return p
 }
 
 // agentPod returns the value that identifies the pod in requests to the agent.

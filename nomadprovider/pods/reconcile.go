@@ -23,6 +23,7 @@ const (
 	reasonPlaced      = "Placed"
 	reasonApprox      = "Approximated"
 	reasonJobRejected = "NomadRejectedJob"
+	reasonFailedSync  = "FailedSync" // as on a kubelet
 )
 
 // reconcile takes the next step for a pod. If requeueAfter is not 0, the pod needs another pass after that time.
@@ -38,7 +39,6 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		c.releaseSeat(uid)
 		return c.cleanUp(ctx, uid, entry, registered)
 	}
-	entry, reported := c.withActualStates(pod, entry)
 	p := c.newPass(pod, entry, registered)
 	p.lost = lost
 	if entry.Unplaced != "" {
@@ -75,7 +75,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		return 0, c.fail(ctx, p, reasonLost, "the pod's Nomad job was stopped before Nomad placed it")
 	}
 	retryDrain := c.drain(ctx, p)
-	if !reported {
+	if !p.reported && !p.alloc.ClientTerminalStatus() {
 		return retryDrain, nil // wait for the agent's first report; AgentConnected then requeues the pod
 	}
 	requeueAfter, err = c.sync(ctx, p)
@@ -86,50 +86,62 @@ func finished(pod *corev1.Pod) bool {
 	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 }
 
-// sync reconciles a pod that has a Nomad job. It updates the job's Nomad Variable, and the pod's files and status. It
-// also stops the remaining containers if the pod has finished or its deadline has expired.
-func (c *Controller) sync(ctx context.Context, p *pass) (time.Duration, error) {
+// sync reconciles a pod that has a Nomad job. It runs all steps even if one fails, and writes the status last, so that
+// no error can hide the state of the containers.
+func (c *Controller) sync(ctx context.Context, p *pass) (requeueAfter time.Duration, err error) {
 	if p.alloc != nil && failedToStart(p.pod, p.alloc) {
 		return c.unlessExpired(ctx, p, c.recreateJob)
 	}
-	requeueAfter, err := c.syncProjection(ctx, p)
-	if err != nil {
-		return 0, err
-	}
-	if err := c.reportDone(ctx, p); err != nil {
-		return 0, err
-	}
 	c.recordPlacement(p)
-	if err := c.readMessages(ctx, p); err != nil {
-		return 0, err
+	var errs []error
+	step := func(wait time.Duration, err error) {
+		requeueAfter, errs = sooner(requeueAfter, wait), append(errs, err)
 	}
+	step(c.syncProjection(ctx, p))
+	step(c.reportDone(ctx, p))
+	step(c.readOutputs(ctx, p))
+
+	delay, exitPending := c.exitDelay(p)
+	step(exitPending, nil)
 	facts := c.facts(p)
 	facts.Unplaced = p.entry.Unplaced
 	status := translate.Status(p.pod, p.alloc, facts)
-	ended := p.alloc != nil && p.alloc.ClientTerminalStatus()
 	left, expired := c.activeDeadline(p, &status)
-	requeueAfter = sooner(requeueAfter, c.sendDeadline(ctx, p, &status))
+	step(left, nil)
+	step(c.sendDeadline(ctx, p, &status), nil)
 	if (expired || translate.Finished(p.pod, &status)) && !p.entry.Job.Stopped && len(live(p.entry)) > 0 {
 		// Either the main containers have ended, or activeDeadlineSeconds has expired. Stop all remaining containers,
 		// including sidecars and containers that wait to start.
-		wait, err := c.endContainers(ctx, p, c.endBy(p.pod, gracePeriod(p.pod)))
-		if err != nil {
-			return 0, err
-		}
-		requeueAfter = sooner(requeueAfter, wait)
+		step(c.endContainers(ctx, p, c.endBy(p.pod, gracePeriod(p.pod))))
 	}
+	c.recordSyncError(p.pod, errors.Join(errs...))
+
 	// Set a final phase only after all allocations have ended, so that no container is still running.
-	if expired && len(liveAll(p.entry)) == 0 {
-		return 0, c.failExpired(ctx, p)
-	}
-	if ended && len(liveAll(p.entry)) == 0 {
+	over := len(liveAll(p.entry)) == 0 && exitPending == 0
+	if over && p.alloc != nil {
 		status = translate.FinalStatus(p.pod, status, facts)
 	}
-	requeueAfter = sooner(requeueAfter, left)
-	if delay := max(c.reportDelay(p), c.imageDelay(p), c.exitDelay(p)); delay > 0 {
-		return sooner(requeueAfter, delay), nil
+	switch delay = max(delay, c.reportDelay(p), c.imageDelay(p)); {
+	case over && expired:
+		return 0, c.failExpired(ctx, p)
+	case delay > 0:
+		step(delay, nil)
+	default:
+		step(0, c.patchStatus(ctx, p, status))
 	}
-	return requeueAfter, c.patchStatus(ctx, p, status)
+	return requeueAfter, errors.Join(errs...)
+}
+
+// recordSyncError records an event for the error of a pass, unless the previous pass had the same error.
+func (c *Controller) recordSyncError(pod *corev1.Pod, err error) {
+	message, known := "", false
+	if err != nil {
+		message = truncate(err.Error(), 900)
+	}
+	c.withState(pod.UID, func(s *podState) { known, s.syncError = s.syncError == message, message })
+	if !known && err != nil {
+		c.Recorder.Event(pod, corev1.EventTypeWarning, reasonFailedSync, message)
+	}
 }
 
 // endBy returns the deadline for killing a pod's remaining containers. The deadline is one grace period after the first

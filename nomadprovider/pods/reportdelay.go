@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
-	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // The controller delays the first status update of a new pod. Most pods start within this delay, so they need only one
@@ -47,31 +46,9 @@ const imageTimeout = time.Second
 // imageDelay returns how long the status update should wait for the agent to report a container's image ID. The reason
 // is that a kubelet always reports a running container with its image ID.
 func (c *Controller) imageDelay(p *pass) (left time.Duration) {
-	if p.alloc == nil || p.driver != translate.DriverDocker {
-		return 0
-	}
-	for _, r := range c.runsOf(p.alloc) {
-		if r.Running() && r.Image == "" {
-			left = max(left, r.Started.Add(imageTimeout).Sub(c.Clock.Now()))
-		}
-	}
-	return left
-}
-
-// exitTimeout limits the wait for Nomad's report that a container has exited.
-const exitTimeout = 3 * time.Second
-
-// exitDelay returns how long a status update should wait for Nomad to report a container's exit.
-//
-// The agent can report the start of a container before Nomad reports the exit of the init container. Without the wait,
-// the status would show both as running.
-func (c *Controller) exitDelay(p *pass) (left time.Duration) {
-	if p.alloc == nil {
-		return 0
-	}
-	for task, r := range c.runsOf(p.alloc) {
-		if r.Rule.Done == runtimespec.DoneEnded && !r.Ended.IsZero() && p.alloc.TaskStates[task].State == "running" {
-			left = max(left, r.Ended.Add(exitTimeout).Sub(c.Clock.Now()))
+	for _, k := range p.containers {
+		if p.driver == translate.DriverDocker && (k.run.Running() || k.run.DockerImage != "") && k.run.Image == "" {
+			left = max(left, k.run.Started.Add(imageTimeout).Sub(c.Clock.Now()))
 		}
 	}
 	return left

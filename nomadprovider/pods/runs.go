@@ -25,9 +25,8 @@ func (c *Controller) Runs(pod *corev1.Pod) []Run {
 
 // entry returns the jobs and allocations of a pod. The task states are corrected with the agent's reports.
 func (c *Controller) entry(pod *corev1.Pod) allocs.Entry {
-	entry, _ := c.jobs.Get(pod.UID)
-	entry, _ = c.withActualStates(pod, entry)
-	return entry
+	entry, registered := c.jobs.Get(pod.UID)
+	return c.newPass(pod, entry, registered).entry
 }
 
 func runs(pod *corev1.Pod, entry allocs.Entry) (out []Run) {

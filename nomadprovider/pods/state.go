@@ -51,15 +51,17 @@ type podState struct {
 	shortage string
 	// clientEvent is the message of the last event about the state of the pod's client.
 	clientEvent string
+	// syncError is the error of the last pass, or empty.
+	syncError string
 	// withdrawn is the CreateIndex of the last job that was purged before Nomad placed it; see seats.go.
 	withdrawn uint64
 
-	// startFailures counts the failed attempts to start each container, by task name.
-	startFailures map[string]uint64
-	// done is the set of task names that [Controller.reportDone] has already sent to the agent.
+	// done is the set of task names and Docker IDs that [Controller.reportDone] has already sent to the agent.
 	done map[string]bool
-	// messages has the latest termination message of each container, by task name.
-	messages map[string]translate.Message
+	// outputs has the termination messages that come from a container's output, by task name.
+	outputs map[string]output
+	// exitPending is since when the details of an exit are missing, or zero; see records.go.
+	exitPending time.Time
 
 	// projected is true after this process has brought the job's Nomad Variable up to date.
 	projected bool
@@ -83,9 +85,7 @@ func (c *Controller) withState(uid types.UID, f func(*podState)) {
 	defer c.mu.Unlock()
 	s := c.state[uid]
 	if s == nil {
-		s = &podState{
-			startFailures: map[string]uint64{}, done: map[string]bool{}, messages: map[string]translate.Message{},
-		}
+		s = &podState{done: map[string]bool{}, outputs: map[string]output{}}
 		c.state[uid] = s
 	}
 	f(s)

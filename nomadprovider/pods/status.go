@@ -1,14 +1,13 @@
 package pods
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"strings"
 	"time"
 
-	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -17,7 +16,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 	"k8s.io/apimachinery/pkg/util/version"
 
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -25,12 +23,10 @@ import (
 // facts collects the data that [translate.Status] needs besides the pod and the allocation.
 func (c *Controller) facts(p *pass) translate.Facts {
 	f := translate.Facts{
-		Now:           c.Clock.Now(),
-		StartFailures: map[string]uint64{},
-		Backoff:       map[string]time.Duration{},
-		Messages:      map[string]translate.Message{},
-		Images:        map[string]string{},
-		Starting:      map[string]bool{},
+		Now:      c.Clock.Now(),
+		Backoff:  map[string]time.Duration{},
+		Images:   map[string]string{},
+		Starting: map[string]bool{},
 	}
 	c.withState(p.pod.UID, func(s *podState) {
 		f.Ephemeral = s.ephemeral
@@ -41,51 +37,19 @@ func (c *Controller) facts(p *pass) translate.Facts {
 	if p.alloc == nil {
 		return f
 	}
-	for _, e := range f.Ephemeral {
-		if e.Alloc != nil {
-			for task, r := range c.runsOf(e.Alloc) {
-				f.Images[task] = r.Image
-			}
-		}
-	}
 	f.Addresses = c.addresses(p)
-	runs := c.runsOf(p.alloc)
-	f.Probes = probeStates(p, runs)
-	for task, r := range runs {
-		f.Starting[task] = r.Running() && r.Starting
-		f.Images[task] = r.Image
-	}
-	c.withState(p.pod.UID, func(s *podState) {
-		maps.Copy(f.Messages, s.messages)
-		for task, ts := range p.alloc.TaskStates {
-			if r := runs[task]; !r.Started.IsZero() {
-				f.Backoff[task] = podruns.Backoff(r.Crashes)
-				continue
-			}
-			if _, known := s.startFailures[task]; ts.StartedAt.IsZero() {
-				s.startFailures[task] = ts.Restarts
-			} else if !known {
-				s.startFailures[task] = earlierStartFailures(p.pod, task, ts)
-			}
-			f.StartFailures[task] = s.startFailures[task]
-		}
-	})
-	return f
-}
-
-// probeStates returns the results of the startup and readiness probes, by task. A container has no entry if the agent
-// runs neither probe for it.
-func probeStates(p *pass, runs map[string]agentapi.Run) map[string]translate.ProbeState {
-	out := map[string]translate.ProbeState{}
-	for _, ct := range containersOf(p.pod) {
-		ct = translate.WithVMStartupProbe(p.pod, ct)
+	f.Records, _ = c.records(p)
+	f.Probes = map[string]translate.ProbeState{}
+	for _, k := range p.containers {
+		r := &k.run
+		f.Starting[k.task], f.Backoff[k.task] = r.Running() && r.Starting, podruns.Backoff(r.Crashes)
+		f.Images[k.task] = cmp.Or(r.Image, k.status.ImageID, r.DockerImage)
+		ct := translate.WithVMStartupProbe(p.pod, k.spec)
 		if translate.ProbeRuns(ct.StartupProbe, p.driver) || translate.ProbeRuns(ct.ReadinessProbe, p.driver) {
-			task := translate.TaskName(ct.Name)
-			r := runs[task]
-			out[task] = translate.ProbeState{Started: r.Running() && r.Passed, Ready: r.Running() && r.Ready}
+			f.Probes[k.task] = translate.ProbeState{Started: r.Running() && r.Passed, Ready: r.Running() && r.Ready}
 		}
 	}
-	return out
+	return f
 }
 
 func (c *Controller) addresses(p *pass) translate.Addresses {
@@ -94,25 +58,6 @@ func (c *Controller) addresses(p *pass) translate.Addresses {
 		a.HostIP = n.HostIP(p.alloc.NodeID)
 	}
 	return a
-}
-
-// earlierStartFailures computes how often a container failed to start before this nomad-kubelet process began.
-//
-// Nomad's ts.Restarts includes failed starts, but RestartCount in the pod's status does not. So the result is the
-// difference. The result is 0 if the task is not running, or has started again after the status was written.
-func earlierStartFailures(pod *corev1.Pod, task string, ts *api.TaskState) uint64 {
-	for _, list := range [][]corev1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses} {
-		for i := range list {
-			st := &list[i]
-			if translate.TaskName(st.Name) != task || ts.State != "running" {
-				continue
-			}
-			if r := st.State.Running; r != nil && r.StartedAt.Unix() == ts.StartedAt.Unix() {
-				return ts.Restarts - min(ts.Restarts, uint64(max(st.RestartCount, 0)))
-			}
-		}
-	}
-	return 0
 }
 
 // dropNewFields removes the fields of a status that the API server does not know. The server would drop them, and each

@@ -1,65 +1,81 @@
 package pods
 
 import (
+	"maps"
 	"slices"
-	"strconv"
-	"time"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
-	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// Nomad reports a task as running even while only its sleeper runs. (For a VM, the sleeper is a waiting qemu
-// process.) So the controller learns about starts from the agent. Exits still come from Nomad, because Nomad decides
-// whether a task restarts.
-
-// withActualStates returns a copy of the entry in which Nomad's task states are corrected with the agent's reports.
-// `known` is false while the agent's report for an active allocation is missing.
-func (c *Controller) withActualStates(pod *corev1.Pod, entry allocs.Entry) (_ allocs.Entry, known bool) {
-	driver := c.driver(pod)
-	if driver != translate.DriverDocker && driver != translate.DriverQemu {
-		return entry, true
+// withRecords adds the agent's records to a pass. Nomad reports a task as running while only its sleeper runs, or while
+// its qemu waits for the agent. So in the copies of the pod's allocations, the record decides whether a task runs.
+func (c *Controller) withRecords(p *pass) {
+	p.reported = true
+	if p.alloc == nil || p.driver != translate.DriverDocker && p.driver != translate.DriverQemu {
+		return
 	}
-	known = true
-	entry.Allocs = slices.Clone(entry.Allocs)
-	for i, a := range entry.Allocs {
-		if driver == translate.DriverDocker {
-			a = c.beforeFirstReport(pod, a)
+	index, alloc := slices.Index(p.entry.Allocs, p.alloc), *p.alloc
+	if p.driver == translate.DriverDocker {
+		alloc = *c.beforeFirstReport(p.pod, p.alloc)
+	}
+	alloc.TaskStates = maps.Clone(alloc.TaskStates)
+	p.entry.Allocs = slices.Clone(p.entry.Allocs)
+	p.entry.Allocs[index], p.alloc = &alloc, &alloc
+	statuses := slices.Concat(
+		p.pod.Status.InitContainerStatuses, p.pod.Status.ContainerStatuses, p.pod.Status.EphemeralContainerStatuses)
+	var names []string
+	add := func(spec *corev1.Container, init bool, a *api.Allocation) {
+		k := container{spec: spec, task: translate.TaskName(spec.Name), init: init, alloc: a}
+		if i := slices.IndexFunc(statuses, func(s corev1.ContainerStatus) bool { return s.Name == spec.Name }); i >= 0 {
+			k.status = statuses[i]
 		}
-		runs, ok := c.Agents.Runs(a.NodeID, containerNames(a))
-		known = known && (ok || a.ClientTerminalStatus())
-		changed := *a
-		changed.TaskStates = make(map[string]*api.TaskState, len(a.TaskStates))
-		for task, ts := range a.TaskStates {
-			run, ok := runs[agentapi.ContainerName(a.ID, task)]
-			if !ok && driver == translate.DriverQemu {
-				run.Sleeper = "qemu" // the agent has not begun to prepare the VM
+		if k.state = a.TaskStates[k.task]; k.state != nil {
+			p.containers, names = append(p.containers, k), append(names, agentapi.ContainerName(a.ID, k.task))
+		}
+	}
+	for i, spec := range containersOf(p.pod) {
+		add(spec, i < len(p.pod.Spec.InitContainers), p.alloc)
+	}
+	for _, ec := range p.pod.Spec.EphemeralContainers {
+		if job := p.entry.Ephemeral[ec.Name]; len(job.Allocs) > 0 {
+			add(translate.Ephemeral(p.pod, ec.Name), false, job.Allocs[0])
+		}
+	}
+	var runs map[string]agentapi.Run
+	runs, p.reported = c.Agents.Runs(alloc.NodeID, names)
+	for i := range p.containers {
+		k := &p.containers[i]
+		if k.run, k.found = runs[names[i]]; k.alloc != p.alloc || !k.found && p.driver == translate.DriverDocker {
+			continue
+		}
+		state := *k.state
+		if state.State == "running" || !k.run.Started.IsZero() {
+			state.StartedAt = k.run.Started
+		}
+		if state.State != "dead" {
+			if state.State = "pending"; k.run.Running() && lastExit(&state, k.run.Started) == nil {
+				state.State = "running"
 			}
-			changed.TaskStates[task] = actualState(ts, run)
 		}
-		entry.Allocs[i] = &changed
+		k.state, alloc.TaskStates[k.task] = &state, &state
 	}
-	return entry, known
 }
 
 // beforeFirstReport speeds up the pod's status. Nomad can take a second to report the task states and the IP address of
 // a new allocation. This function returns a copy of the allocation with initial task states and the agent's address.
 func (c *Controller) beforeFirstReport(pod *corev1.Pod, a *api.Allocation) *api.Allocation {
-	// Skip a pod with init containers. Its status needs their exit codes, and Nomad has not reported these yet.
-	if len(a.TaskStates) > 0 || a.ClientStatus != api.AllocClientStatusPending || len(pod.Spec.InitContainers) > 0 {
+	if len(a.TaskStates) > 0 || a.ClientStatus != api.AllocClientStatusPending {
 		return a
 	}
 	early := *a
 	early.TaskStates = map[string]*api.TaskState{}
-	for i := range pod.Spec.Containers {
-		early.TaskStates[translate.TaskName(pod.Spec.Containers[i].Name)] = &api.TaskState{State: "pending"}
+	for _, ct := range containersOf(pod) {
+		early.TaskStates[translate.TaskName(ct.Name)] = &api.TaskState{State: "pending"}
 	}
 	for _, run := range c.runsOf(&early) {
 		if run.Address != "" {
@@ -96,83 +112,4 @@ func containerNames(alloc *api.Allocation) []string {
 		names = append(names, agentapi.ContainerName(alloc.ID, task))
 	}
 	return names
-}
-
-// actualState returns a copy of Nomad's task state, corrected with the agent's record of the container. It always
-// removes the events and restarts that sleepers have caused. A sleeper is an idle process that runs while
-// the real container waits to start.
-func actualState(nomad *api.TaskState, run agentapi.Run) *api.TaskState {
-	ts := *nomad
-	ts.Events = slices.Clone(ts.Events)
-	sleepers := removeSleepers(&ts)
-	if run.Started.IsZero() {
-		ts.Restarts -= min(ts.Restarts, sleepers)
-		if run.Sleeper != "" && ts.State == "running" {
-			ts.State, ts.StartedAt = "pending", time.Time{}
-		}
-		return &ts
-	}
-	if last := run.Last(); last != nil && (run.Sleeper != "" || run.Running()) && !endedAfter(&ts, last.Started) {
-		ts.Events = append(ts.Events, endEvent(last)) // Nomad's client has missed this exit
-	}
-	ended := endedAfter(&ts, run.Started)
-	// unreported is true if the agent has seen a start that Nomad has not reported yet.
-	unreported := nomad.StartedAt.IsZero() && nomad.Restarts == 0 ||
-		!slices.ContainsFunc(nomad.Events, func(e *api.TaskEvent) bool { return e.Time >= run.Started.UnixNano() })
-	switch {
-	case ts.State == "running" && (ended || run.Sleeper != ""):
-		ts.State = "pending"
-	case ts.State == "pending" && (run.Running() || unreported) && !ended:
-		// Nomad is behind: the agent has already seen the start. If the agent has also seen an exit, ignore it until
-		// Nomad reports it, because Nomad decides whether the task restarts.
-		ts.State = "running"
-	}
-	ts.StartedAt = run.Started
-	ts.Restarts = uint64(run.Restarts)
-	// The agent and Nomad count restarts differently. The agent counts a restart when the container starts again.
-	// Nomad counts it earlier, after the exit. To match Nomad, add 1 while the container waits for its restart.
-	if ended && (ts.State == "pending" || ts.State == "dead" && translate.RestartDue(&ts)) {
-		ts.Restarts++
-	}
-	return &ts
-}
-
-// removeSleepers removes the task events of exited sleepers, and returns the number of these sleepers. A
-// sleeper is an idle process that runs while the real container waits to start.
-func removeSleepers(ts *api.TaskState) (n uint64) {
-	for i := 0; i < len(ts.Events); i++ {
-		e := ts.Events[i]
-		if e.Type != api.TaskTerminated || translate.ExitCode(e) != runtimespec.WaitCode {
-			continue
-		}
-		n++
-		from, to := i, i+1
-		for from > 0 && ts.Events[from-1].Type != api.TaskTerminated && ts.Events[from-1].Type != api.TaskRestarting {
-			from--
-		}
-		if to < len(ts.Events) && ts.Events[to].Type == api.TaskRestarting {
-			to++
-		}
-		ts.Events = slices.Delete(ts.Events, from, to)
-		i = from - 1
-	}
-	return n
-}
-
-// endedAfter reports whether Nomad has an exit event for the task at or after the given time.
-func endedAfter(ts *api.TaskState, start time.Time) bool {
-	e := translate.LastEnd(ts)
-	return e != nil && e.Time >= start.UnixNano()
-}
-
-// endEvent converts a container exit that the agent has reported into a Nomad task event.
-func endEvent(end *podruns.End) *api.TaskEvent {
-	code := int32(137) // as the kubelet reports if it does not know the exit code
-	if end.Code != nil {
-		code = *end.Code
-	}
-	return &api.TaskEvent{
-		Type: api.TaskTerminated, Time: end.Ended.UnixNano(),
-		Details: map[string]string{"exit_code": strconv.Itoa(int(code))},
-	}
 }

@@ -1,0 +1,173 @@
+package pods
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+)
+
+func after(seconds int) time.Time { return epoch.Add(time.Duration(seconds) * second) }
+
+// history returns a record. Run n starts at second 10*n, and ends 5 seconds later with the code codes[n]. The code
+// stillRuns means that it has not ended, and noCode that the agent has missed the code.
+func history(codes ...int32) (r agentapi.Run) {
+	r.Image = "sha256:1"
+	for n, code := range codes {
+		r.Start(fmt.Sprint("docker-", n), n, after(10*n))
+		if code != stillRuns {
+			r.End("", after(10*n+5))
+		}
+		if code >= 0 {
+			r.Last().Code = &code
+		}
+	}
+	return r
+}
+
+const stillRuns, noCode = -1, -2
+
+func withEnd(r agentapi.Run, change func(*podruns.End)) agentapi.Run { change(r.Last()); return r }
+
+func summary(pod *corev1.Pod) string {
+	st := pod.Status.ContainerStatuses[0]
+	state := func(s corev1.ContainerState) string {
+		switch {
+		case s.Running != nil:
+			return fmt.Sprint("ready ", st.Ready)
+		case s.Waiting != nil:
+			return s.Waiting.Reason
+		case s.Terminated != nil:
+			return fmt.Sprint(s.Terminated.Reason, " ", s.Terminated.ExitCode, " ", s.Terminated.ContainerID)
+		}
+		return "-"
+	}
+	text := fmt.Sprintf("%s%s, %s #%d: %s; %s", pod.Status.Phase, pod.Status.Reason, st.ContainerID, st.RestartCount,
+		state(st.State), state(st.LastTerminationState))
+	return strings.ReplaceAll(text, "nomad://a1/", "")
+}
+
+func TestStatusFromRecord(t *testing.T) {
+	task := func(state string, events ...*api.TaskEvent) *api.TaskState {
+		return &api.TaskState{State: state, Restarts: 9, StartedAt: epoch, Events: events}
+	}
+	exit := func(code, at int) *api.TaskEvent { return terminated(code, after(at)) }
+	const sleeper = runtimespec.WaitCode
+	for name, tc := range map[string]struct {
+		never bool
+		run   agentapi.Run
+		nomad *api.TaskState
+		want  string
+	}{
+		"the agent is faster": {run: history(stillRuns), nomad: task("pending"), want: "Running, web #0: ready true; -"},
+		"only a sleeper has run": {nomad: task("running", exit(sleeper, 3)),
+			want: "Pending,  #0: ContainerCreating; -"},
+		"each run has an ID": {run: history(1, 2, stillRuns), nomad: task("running"),
+			want: "Running, web/2 #2: ready true; Error 2 web/1"},
+		"first exit": {run: history(1), nomad: task("running"), want: "Running, web #0: Error 1 web; -"},
+		"back-off": {run: history(1, 2), nomad: task("running", exit(sleeper, 17)),
+			want: "Running, web/1 #1: CrashLoopBackOff; Error 2 web/1"},
+		"the code of the sleeper": {never: true, run: history(sleeper), nomad: task("dead", exit(sleeper, 5)),
+			want: "Failed, web #0: Error 191 web; -"},
+		"an OOM kill that Docker has missed": {never: true, nomad: task("dead", exit(137, 5)),
+			run:  withEnd(history(137), func(e *podruns.End) { e.OOMKilled = true }),
+			want: "Failed, web #0: OOMKilled 137 web; -"},
+		"the agent has missed the code": {run: history(noCode), nomad: task("running", exit(7, 5), exit(sleeper, 11)),
+			want: "Running, web #0: Error 7 web; -"},
+		"nobody has the code yet": {run: history(noCode), nomad: task("running"), want: "Running, web #0: ready false; -"},
+		"Nomad has missed it, too": {run: history(noCode), nomad: task("running", exit(sleeper, 11)),
+			want: "Running, web #0: Error 137 web; -"},
+		"the agent is behind": {never: true, run: history(stillRuns), nomad: task("dead", exit(0, 5)),
+			want: "Running, web #0: ready false; -"},
+		"interrupted": {never: true, nomad: task("dead", exit(0, 5)),
+			run:  withEnd(history(0), func(e *podruns.End) { e.Interrupted = true }),
+			want: "FailedContainerInterrupted, web #0: Completed 0 web; -"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newFixture(t)
+			pod := r.pod(func(p *corev1.Pod) {
+				if tc.never {
+					p.Spec.RestartPolicy = corev1.RestartPolicyNever
+				}
+			})
+			r.runs["web-a1"] = tc.run
+			e := entry("running", tasks{"web": tc.nomad})
+			if tc.nomad.State == "dead" {
+				e.Allocs[0].ClientStatus = api.AllocClientStatusComplete
+			}
+			for range 2 {
+				p := r.newPass(r.read(pod), e, true)
+				if d := r.disruptionOf(p); d.reason != "" {
+					r.must(r.disrupt(t.Context(), p, d))
+					break
+				}
+				r.mustSync(pod, e)
+				r.clock.Step(exitTimeout)
+			}
+			if got := summary(r.read(pod)); got != tc.want {
+				t.Errorf("got  %s\nwant %s", got, tc.want)
+			}
+		})
+	}
+}
+
+// The first release gave all runs of a container the same ID. The run that it has reported keeps that ID.
+func TestOldContainerID(t *testing.T) {
+	r := newFixture(t)
+	pod := r.pod(func(p *corev1.Pod) {
+		p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "web", ContainerID: "nomad://a1/web", RestartCount: 1}}
+	})
+	for _, step := range []struct {
+		run  agentapi.Run
+		want string
+	}{
+		{history(1, stillRuns), "Running, web #1: ready true; Error 1 web"},
+		{history(1, 2, stillRuns), "Running, web/2 #2: ready true; Error 2 web"},
+		{history(1, 2, stillRuns), "Running, web/2 #2: ready true; Error 2 web"},
+	} {
+		r.runs["web-a1"] = step.run
+		r.mustSync(pod, entry("running", tasks{"web": running(0, epoch)}))
+		if got := summary(r.read(pod)); got != step.want {
+			t.Errorf("got  %s\nwant %s", got, step.want)
+		}
+	}
+}
+
+// The agent gets a code that it has missed, because it must not restart a container that has succeeded.
+func TestExitCodeIsSent(t *testing.T) {
+	r := newFixture(t)
+	pod := r.pod(nil)
+	r.runs["web-a1"] = history(noCode)
+	r.mustSync(pod, entry("running", tasks{"web": running(0, epoch)}))
+	for range 2 {
+		r.mustSync(pod, entry("running", tasks{"web": crashed(0, 1, epoch, after(5))}))
+	}
+	if want := (agentapi.ExitCode{Container: "web-a1", ID: "docker-0"}); len(r.exitCodes) != 1 || r.exitCodes[0] != want {
+		t.Errorf("got %+v, want only %+v", r.exitCodes, want)
+	}
+}
+
+// If the agent does not report an exit, Nomad's event is used after a minute.
+func TestExitWithoutAgent(t *testing.T) {
+	r := newFixture(t)
+	pod := r.pod(func(p *corev1.Pod) { p.Spec.RestartPolicy = corev1.RestartPolicyNever })
+	r.unreported = true
+	e := entry("complete", tasks{"web": ended(0, epoch, after(5))})
+	r.mustSync(pod, e)
+	r.clock.Step(exitTimeout)
+	if wait := r.mustSync(pod, e); finished(r.read(pod)) || wait != agentTimeout-exitTimeout {
+		t.Errorf("got %s, and the next pass after %s", summary(r.read(pod)), wait)
+	}
+	r.clock.Step(agentTimeout)
+	r.mustSync(pod, e)
+	if got, want := summary(r.read(pod)), "Succeeded, web #0: Completed 0 web; -"; got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
