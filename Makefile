@@ -137,6 +137,11 @@ test-monitoring: programs bin/metrics-server $(MONITORING) ## Test with Promethe
 test-outage: programs ## Run the chaos test, and stop nomad-kubelet for five minutes (not in CI)
 	PATH="$(CURDIR)/bin:$$PATH" E2E_RESTARTS=6 $(GO) test -count=1 -timeout 30m ./test/e2e -run TestChaos
 
+.PHONY: test-chaos
+test-chaos: programs ## Break three Nomad clients and three servers for 30 minutes (not in CI) [E2E_SEED=NUMBER]
+	PATH="$(CURDIR)/bin:$$PATH" E2E_FLEET_SECONDS=1800 \
+		$(GO) test -count=1 -timeout 45m ./test/e2e -v -run 'TestFleet$$/chaos'
+
 .PHONY: dashboard
 dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw docs/dashboard.png from the test's data
 	$(GO) -C tools/dashboard run . >$(DASHBOARD)
@@ -151,6 +156,10 @@ FROM ?= $(RELEASED)
 .PHONY: test-upgrade
 test-upgrade: $(NEWEST_BINS) ## Install the released commit, and upgrade it (not in CI) [FROM=COMMIT]
 	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS='-run TestUpgradeFrom -from=$(FROM) -bin=bin/newest'
+	rm -rf bin/released && mkdir bin/released && git archive $(FROM) | tar -xC bin/released
+	$(COMPILE) $(GO) -C bin/released build -buildvcs=false ./cmd/nomad-kubelet
+	PATH="$(CURDIR)/bin:$$PATH" E2E_RELEASED=$(CURDIR)/bin/released/nomad-kubelet \
+		$(GO) test -count=1 ./test/e2e -run TestFleetUpgrade
 
 .PHONY: test-oldest
 test-oldest: ## Run test-install with the oldest supported Kubernetes and with Helm 3 (not in CI)
@@ -185,6 +194,10 @@ test-netbridge-short: programs network-programs ## Run only the main tests of th
 .PHONY: bench
 bench: programs ## Compare nomad-kubelet with Nomad alone (40 minutes; BENCH_FLAGS=-strict fails on missed goals)
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 120m ./test/bench -run '^$$' -bench . $(BENCH_FLAGS)
+
+.PHONY: bench-fleet
+bench-fleet: programs ## Measure the loss and the drain of a Nomad client (as root, 3 minutes)
+	$(GO) test -count=1 -timeout 20m ./test/bench/fleet -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-burst
 bench-burst: programs network-programs ## Measure bursting (as root, 15 minutes)

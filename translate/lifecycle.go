@@ -54,10 +54,10 @@ func HookRuns(h *corev1.LifecycleHandler, driver string) bool {
 	return h != nil && h.TCPSocket == nil && driver != DriverMock
 }
 
-// rule returns the conditions for the container's start. Nomad starts all init containers together, and then all main
-// containers. The conditions add the kubelet's stricter order (pkg/kubelet/kuberuntime, computePodActions and
+// rule returns the conditions for the container's start. Nomad's own order does not count, because Nomad takes a
+// sleeper for a running container. The conditions are the kubelet's (pkg/kubelet/kuberuntime, computePodActions and
 // startContainer):
-//   - Init containers start one after the other.
+//   - Init containers start one after the other, and the main containers after the last one.
 //   - A sidecar's startup probe delays all later containers.
 //   - The postStart hook of any container delays all later containers.
 func (b *builder) rule(c *container) *runtimespec.Rule {
@@ -67,7 +67,7 @@ func (b *builder) rule(c *container) *runtimespec.Rule {
 		r.After = []string{TaskName(inits[c.index-1].Name)}
 	}
 	if !c.init {
-		if n := len(inits); n > 0 && BlocksNext(b.pod, n-1, b.runtime.Driver) {
+		if n := len(inits); n > 0 {
 			r.After = append(r.After, TaskName(inits[n-1].Name))
 		}
 		for i := range c.index - len(inits) {

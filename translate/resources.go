@@ -7,6 +7,8 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 const (
@@ -42,6 +44,10 @@ func (b *builder) resources(c *container) {
 	case limit != reserve:
 		r.MemoryMaxMB = new(limit)
 	}
+	if b.runtime.Driver == DriverDocker {
+		c.runtimeSpec.Resources = b.runtimeResources(c)
+		b.reserveOnce(c, limit)
+	}
 	if m.note != "" && b.runtime.Driver != DriverMock {
 		b.note(c.path+".resources."+m.field, "%s", m.note)
 	}
@@ -50,6 +56,50 @@ func (b *builder) resources(c *container) {
 	}
 	if len(c.Resources.Claims) > 0 {
 		b.reject(c.path+".resources.claims", "dynamic resource allocation is not supported")
+	}
+}
+
+// runtimeResources returns the settings of a container that the runtime applies.
+func (b *builder) runtimeResources(c *container) *runtimespec.Resources {
+	r := &runtimespec.Resources{
+		CPULimit: min(c.Resources.Limits.Cpu().MilliValue(), math.MaxInt32),
+		Class:    runtimespec.Class(qosClass(b.pod)), MemoryRequest: c.Resources.Requests.Memory().Value(),
+	}
+	if b.pod.Spec.PriorityClassName == "system-node-critical" {
+		r.Class = runtimespec.Guaranteed
+	}
+	if c.sidecar {
+		// The kernel must not prefer a sidecar to all main containers.
+		smallest := int64(math.MaxInt64)
+		for i := range b.pod.Spec.Containers {
+			smallest = min(smallest, b.pod.Spec.Containers[i].Resources.Requests.Memory().Value())
+		}
+		r.MemoryRequest = max(r.MemoryRequest, smallest)
+	}
+	return r
+}
+
+// reserveOnce lowers the reservation of an init container if another one is larger. Nomad adds up all init containers,
+// although they run one at a time. The container keeps its CPU shares and its memory limit, in MiB.
+func (b *builder) reserveOnce(c *container, limit int) {
+	smaller := func(size func(*corev1.Container) int64) bool {
+		for i := range b.pod.Spec.InitContainers {
+			other := &b.pod.Spec.InitContainers[i]
+			if more := size(other) - size(c.Container); !Sidecar(other) && (more > 0 || more == 0 && i < c.index) {
+				return c.init && !c.sidecar
+			}
+		}
+		return false
+	}
+	r := c.task.Resources
+	if smaller(milliCPU) && *r.CPU > minCPU {
+		c.runtimeSpec.Resources.CPUShares, r.CPU = *r.CPU, new(minCPU)
+		delete(c.config, "cpu_hard_limit")
+	}
+	// Without oversubscription, the reservation is the limit.
+	memory := func(c *corev1.Container) int64 { return int64(b.memory(c).reserve) }
+	if b.in.Node.MemoryOversubscription && smaller(memory) {
+		r.MemoryMB, r.MemoryMaxMB = new(minMemoryMB), new(limit)
 	}
 }
 
@@ -78,10 +128,10 @@ func (b *builder) mhz(c *container) int {
 	limit, limited := c.Resources.Limits[corev1.ResourceCPU]
 	switch {
 	case !limited || limit.IsZero() || b.runtime.Driver == DriverMock:
-	case b.runtime.Driver == DriverDocker && limit.MilliValue() == milliCPU(c.Container):
+	case b.runtime.Driver == DriverDocker && limit.MilliValue() == milliCPU(c.Container) && limit.MilliValue() >= 20:
+		// The runtime enforces all limits. With this setting, an older runtime enforces those that it can. Nomad's quota
+		// for a smaller limit can be below the kernel's minimum.
 		c.config["cpu_hard_limit"] = true
-	case b.runtime.Driver != DriverQemu:
-		b.note(c.path+".resources.limits.cpu", "is not enforced: Nomad can enforce only a limit that equals the request")
 	}
 	perCore := b.in.Node.MHzPerCore
 	if perCore <= 0 {

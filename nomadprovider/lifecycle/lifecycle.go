@@ -3,6 +3,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"sync"
@@ -143,6 +144,7 @@ func (m *Manager) Update(name string, run podruns.Run) {
 		m.Log.Warn("invalid hooks and probes in container record", "container", name, "error", err)
 		return
 	}
+	c.StopSignal = cmp.Or(c.StopSignal, run.ImageStopSignal)
 	if c.HostNetwork {
 		c.address = m.HostAddress
 	}

@@ -43,6 +43,8 @@ type Run struct {
 	Restarts int    `json:"restarts,omitempty"`
 	// DockerImage is Docker's ID of the image from the latest start.
 	DockerImage string `json:"dockerImage,omitempty"`
+	// ImageStopSignal is the STOPSIGNAL of that image, or empty.
+	ImageStopSignal string `json:"imageStopSignal,omitempty"`
 	// Rebooted is true if the machine has rebooted since the latest start. The start order then applies again.
 	Rebooted bool `json:"rebooted,omitempty"`
 	// Started is when the container last started, or zero if it has never started.

@@ -24,6 +24,8 @@ type metadata struct {
 	Message string `json:"message,omitempty"`
 	// Image is Docker's ID of the container's image.
 	Image string `json:"image,omitempty"`
+	// StopSignal is the signal with which Docker stops the container, or empty for SIGTERM.
+	StopSignal string `json:"stopSignal,omitempty"`
 	// OOMCounter is the result of [call.oomCounter].
 	OOMCounter string `json:"oomCounter,omitempty"`
 }

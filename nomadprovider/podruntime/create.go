@@ -135,7 +135,9 @@ func (c *call) create() error {
 	if i := slices.IndexFunc(mounts, func(m mount) bool { return m.Destination == want.Message }); i >= 0 {
 		meta.Message = mounts[i].Source
 	}
+	host, err := thisHost()
 	if err := errors.Join(
+		err, host.setResources(spec, process, want.Resources),
 		spec.set("process", process), spec.set("mounts", mounts), pod.share(spec), limitProcesses(spec, want.Processes),
 	); err != nil {
 		return err
@@ -144,7 +146,8 @@ func (c *call) create() error {
 		return err
 	}
 	created := func() {
-		meta.Log, meta.Image, meta.OOMCounter = c.beginLog(want.Log, logs), dockerImage(logs), c.oomCounter()
+		meta.Log, meta.OOMCounter = c.beginLog(want.Log, logs), c.oomCounter()
+		meta.Image, meta.StopSignal = dockerImage(logs)
 		c.warn(c.writeMetadata(meta))
 	}
 	err = c.runNext(created)
@@ -177,7 +180,7 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 	if err := errors.Join(unshareMounts(), attachShared()); err != nil {
 		return nil, err
 	}
-	if err := shareVolumes(docker, want.Groups); err != nil {
+	if err := shareVolumes(docker, want.Groups, podAllocation(allocation, want)); err != nil {
 		return nil, err
 	}
 	var all []mount

@@ -29,13 +29,14 @@ func (c *call) logSource(spec object, mounts []mount) (s podlogs.Source) {
 	return s
 }
 
-// dockerImage returns Docker's ID of a container's image, or "" if it is unknown. The agent cannot ask Docker, because
-// a short container is gone by then.
-func dockerImage(of podlogs.Source) (id string) {
-	if config, err := read(filepath.Join(of.DataRoot, "containers", of.ID, "config.v2.json")); err == nil {
-		_ = config.get("Image", &id)
+// dockerImage returns Docker's ID and the stop signal of a container's image. They are empty if they are unknown. The
+// agent cannot ask Docker, because a short container is gone by then.
+func dockerImage(of podlogs.Source) (id, stopSignal string) {
+	var config struct{ StopSignal string }
+	if container, err := read(filepath.Join(of.DataRoot, "containers", of.ID, "config.v2.json")); err == nil {
+		_ = errors.Join(container.get("Image", &id), container.get("Config", &config))
 	}
-	return id
+	return id, config.StopSignal
 }
 
 // beginLog creates the log of a new container and returns its path. After an error, it logs a warning and returns "",
@@ -61,7 +62,7 @@ func (c *call) recordStart() {
 			err = podlogs.Start(n.Log)
 		}
 		err = errors.Join(err, n.change(func(r *podruns.Run) {
-			r.Address, r.DockerImage = n.Address, n.Image
+			r.Address, r.DockerImage, r.ImageStopSignal = n.Address, n.Image, n.StopSignal
 			r.Start(c.id, podlogs.Number(n.Log), time.Now())
 		}))
 	}

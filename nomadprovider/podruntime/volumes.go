@@ -2,6 +2,7 @@ package podruntime
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -34,12 +35,10 @@ var (
 
 // volumes prepares each volume that the container uses, and appends a mount for it.
 func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, allocationDir string) ([]mount, error) {
-	if want.Allocation != "" {
-		if !validAllocation.MatchString(want.Allocation) {
-			return nil, fmt.Errorf("invalid allocation ID %q", want.Allocation)
-		}
-		allocationDir = filepath.Join(filepath.Dir(allocationDir), want.Allocation)
+	if want.Allocation != "" && !validAllocation.MatchString(want.Allocation) {
+		return nil, fmt.Errorf("invalid allocation ID %q", want.Allocation)
 	}
+	allocationDir = podAllocation(allocationDir, want)
 	for target, v := range want.Volumes {
 		if !validVolume.MatchString(v.Name) {
 			return nil, fmt.Errorf("%q is not the name of a volume", v.Name)
@@ -59,7 +58,7 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 			if _, err = os.Stat(at); errors.Is(err, fs.ErrNotExist) {
 				err = errors.New("it does not exist on this Nomad client")
 			} else if err == nil && v.Group != nil {
-				err = shareWithGroup(at, *v.Group)
+				err = shareWithGroup(at, *v.Group, allocationDir)
 			}
 		case runtimespec.VolumeMemory:
 			if pod.proc == "" {
@@ -87,6 +86,14 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 		mounts = append(mounts, m)
 	}
 	return mounts, nil
+}
+
+// podAllocation returns the directory of the pod's allocation. own differs from it for an ephemeral container.
+func podAllocation(own string, want *runtimespec.Container) string {
+	if !validAllocation.MatchString(want.Allocation) {
+		return own
+	}
+	return filepath.Join(filepath.Dir(own), want.Allocation)
 }
 
 // emptyDir creates an emptyDir volume on disk, unless another container of the pod has created it. It returns the
@@ -122,10 +129,10 @@ func emptyDir(allocation string, v runtimespec.Volume) (string, error) {
 }
 
 // shareVolumes applies fsGroup to mounted volumes. The map has a group ID for each mount path in the container.
-func shareVolumes(mounts []mount, groups map[string]int64) error {
+func shareVolumes(mounts []mount, groups map[string]int64, allocation string) error {
 	for _, m := range mounts {
 		if gid, ok := groups[m.Destination]; ok {
-			if err := shareWithGroup(m.Source, gid); err != nil {
+			if err := shareWithGroup(m.Source, gid, allocation); err != nil {
 				return fmt.Errorf("change the group of the volume at %s to %d: %w", m.Destination, gid, err)
 			}
 		}
@@ -134,13 +141,22 @@ func shareVolumes(mounts []mount, groups map[string]int64) error {
 }
 
 // shareWithGroup changes the group of a directory and adds permissions for the group, as a kubelet does for volumes
-// (pkg/volume/volume_linux.go). It does not change the content of the directory.
-func shareWithGroup(path string, gid int64) error {
+// (pkg/volume/volume_linux.go). It does not change the content of the directory. It acts once for a pod, so that an
+// init container can change the result. A file in the directory of the pod's allocation records that.
+func shareWithGroup(path string, gid int64, allocation string) error {
 	info, err := os.Lstat(path)
 	if err != nil || !info.IsDir() {
 		return err
 	}
-	return errors.Join(os.Lchown(path, -1, int(gid)), os.Chmod(path, info.Mode().Perm()|0o070|fs.ModeSetgid))
+	done := filepath.Join(allocation, fmt.Sprintf(".group.%x", sha256.Sum256([]byte(path))))
+	if _, err := os.Stat(done); err == nil {
+		return nil
+	}
+	err = errors.Join(os.Lchown(path, -1, int(gid)), os.Chmod(path, info.Mode().Perm()|0o070|fs.ModeSetgid))
+	if err == nil && allocation != "" {
+		err = os.WriteFile(done, nil, 0o600)
+	}
+	return err
 }
 
 // message creates an empty file for the container's termination message, and adds a mount for that file. The file is in

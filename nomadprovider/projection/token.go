@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"strings"
@@ -29,8 +30,13 @@ func refreshIn(token string, now time.Time) time.Duration {
 	var claims struct {
 		IssuedAt int64 `json:"iat"`
 		Expires  int64 `json:"exp"`
+		// The API server extends a default token to a year. WarnAfter is then the end of the requested lifetime.
+		Kubernetes struct {
+			WarnAfter int64 `json:"warnafter"`
+		} `json:"kubernetes.io"`
 	}
-	if json.Unmarshal(raw, &claims) != nil || claims.Expires <= claims.IssuedAt {
+	err = json.Unmarshal(raw, &claims)
+	if claims.Expires = cmp.Or(claims.Kubernetes.WarnAfter, claims.Expires); err != nil || claims.Expires <= claims.IssuedAt {
 		return 0
 	}
 	issued := time.Unix(claims.IssuedAt, 0)

@@ -2,6 +2,7 @@ package projection
 
 import (
 	"bytes"
+	"encoding/base64"
 	"errors"
 	"net/http"
 	"strings"
@@ -253,6 +254,8 @@ func TestRefreshIn(t *testing.T) {
 	}{
 		{"new", jwt(now, now.Add(10*time.Minute)), 8 * time.Minute},
 		{"a year: after a day", jwt(now, now.Add(365*24*time.Hour)), 24 * time.Hour},
+		{"extended by the API server", "a." + base64.RawURLEncoding.EncodeToString([]byte(
+			`{"iat": 1800000000, "exp": 1831536000, "kubernetes.io": {"warnafter": 1800003600}}`)) + ".c", 48 * time.Minute},
 		{"overdue", jwt(now.Add(-9*time.Minute), now.Add(time.Minute)), -time.Minute},
 		{"no token", "", 0},
 		{"two parts", "a.b", 0},

@@ -42,7 +42,7 @@ type chaos struct {
 func (f fleet) testChaos(t *testing.T, ns string) {
 	c := &chaos{fleet: f, t: t, ns: ns, counts: map[string]int{}, deadlines: map[string]time.Time{}}
 	stopLoad, verify := c.startWorkloads()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(envNumber(t, "E2E_FLEET_SECONDS", 45))*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(envNumber(t, "E2E_FLEET_SECONDS", 60))*time.Second)
 	defer cancel()
 	var lanes sync.WaitGroup
 	seeds := newRand(t)

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/service"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -148,7 +149,10 @@ func (f fleet) awaitRunningInNomad(t *testing.T, ns string) {
 	}
 }
 
-func (f fleet) testLostClient(t *testing.T, ns string) {
+func (f fleet) testLostClient(t *testing.T, ns string) { f.loseClient(t, ns, func() {}) }
+
+// loseClient starts pods, calls meanwhile, and cuts off their client for some time.
+func (f fleet) loseClient(t *testing.T, ns string, meanwhile func()) {
 	m := f.Machines()[1]
 	db := f.statefulPod(t, ns, m.Name)
 	f.deploy(t, ns, "web", 1, nearClient(m.Name), impatient)
@@ -157,6 +161,7 @@ func (f fleet) testLostClient(t *testing.T, ns string) {
 	patient := f.run(t, ns, pod("patient", obedient, nearClient(m.Name), restart(corev1.RestartPolicyAlways)))
 
 	f.awaitRunningInNomad(t, ns)
+	meanwhile()
 	must(t, m.Cut(t.Context()))
 	unready := await(t, f.kube, web, time.Minute, "not ready", func(p *corev1.Pod) bool { return !ready(p) })
 	lost := time.Now()
@@ -232,14 +237,28 @@ func (f fleet) testRestarts(t *testing.T, ns string) {
 		t.Errorf("a restart of Nomad has disturbed the pod: %s", describe(p))
 	}
 
+	// These containers exit with 0 when Docker shuts down. Nomad sees that at once, or after the reboot.
+	interrupted := []*corev1.Pod{
+		f.run(t, ns, pod("interrupted", obedient, onClient(machines[0].Name), restart(corev1.RestartPolicyOnFailure))),
+		f.run(t, ns, pod("shut-down", obedient, onClient(machines[2].Name))),
+	}
+	vm := create(t, f.kube, ns, vmPod("vm", onClient(machines[2].Name), restart(corev1.RestartPolicyAlways),
+		func(p *corev1.Pod) {
+			p.Annotations = map[string]string{translate.AnnotationConstraints: p.Annotations[translate.AnnotationConstraints]}
+			p.Spec.Containers[0].Image, p.Spec.TerminationGracePeriodSeconds = devcluster.VMImagePath, new(int64(1))
+			p.Spec.Containers[0].ReadinessProbe.ProbeHandler = corev1.ProbeHandler{
+				HTTPGet: &corev1.HTTPGetAction{Port: intstr.FromInt(8080)},
+			}
+		}))
+	await(t, f.kube, vm, 2*time.Minute, "ready", ready)
+
 	f.awaitRunningInNomad(t, ns)
 	must(t, f.Stop(t.Context(), machines[0].Docker()))
 	f.start(t, machines[0].Docker())
 	// As with live-restore, the containers still run when Nomad loses its connection to Docker.
 	f.kill(t, machines[1].Docker())
 	f.start(t, machines[1].Docker())
-	must(t, machines[2].Kill(t.Context()))
-	must(t, machines[2].Start(t.Context()))
+	must(t, machines[2].Restart(t.Context()))
 
 	for i, p := range services {
 		p = await(t, f.kube, p, 90*time.Second, "failed or restarted", func(p *corev1.Pod) bool {
@@ -254,4 +273,13 @@ func (f fleet) testRestarts(t *testing.T, ns string) {
 		}
 	}
 	await(t, f.kube, work, time.Minute, "failed", phase(corev1.PodFailed))
+	for _, p := range interrupted {
+		if p = await(t, f.kube, p, time.Minute, "failed", phase(corev1.PodFailed)); p.Status.Reason == "" {
+			t.Errorf("pod %s has no reason: %s", p.Name, describe(p))
+		}
+	}
+	vm = await(t, f.kube, vm, 2*time.Minute, "ready again", func(p *corev1.Pod) bool { return ready(p) && restarted(1)(p) })
+	if page, err := service.Get(vm.Status.PodIP+":8080", "/"); !strings.Contains(page, "Hello from a VM pod") {
+		t.Errorf("after the reboot, the VM answers %q (error: %v)", page, err)
+	}
 }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -28,14 +30,13 @@ const (
 // fleet is a cluster with three real Nomad clients and three servers.
 type fleet struct{ *testCluster }
 
-// TestFleet checks that Nomad clients behave like Kubernetes nodes. Each step leaves all clients ready and empty.
-func TestFleet(t *testing.T) {
-	t.Parallel()
+// newFleet starts a fleet. program is the path of nomad-kubelet, or empty for the one in bin.
+func newFleet(t *testing.T, program string) fleet {
 	ports := portBase() + 500
 	server := func(i int) string { return fmt.Sprintf("127.0.0.%d:%d", i, ports+6) }
 	address := balance(t, server(1), server(2), server(3))
-	f := fleet{newTestCluster(t, ports, func(o *devcluster.Options) {
-		o.Clients, o.Servers, o.NoDocker = 3, 3, false
+	return fleet{newTestCluster(t, ports, func(o *devcluster.Options) {
+		o.Clients, o.Servers, o.NoDocker, o.NomadKubelet = 3, 3, false, program
 		// By default, a new leader waits five minutes before it misses a client.
 		o.ExtraNomadHCL = "server {\n min_heartbeat_ttl = \"2s\"\n failover_heartbeat_ttl = \"20s\"\n}"
 		o.Configure = func(c *config.Config) {
@@ -48,6 +49,30 @@ func TestFleet(t *testing.T) {
 			}
 		}
 	})}
+}
+
+// The pods of the first release keep running through an upgrade, and are replaced if their client is lost.
+func TestFleetUpgrade(t *testing.T) {
+	released := os.Getenv("E2E_RELEASED")
+	if released == "" {
+		t.Skip("run make test-upgrade")
+	}
+	program := filepath.Join(t.TempDir(), "nomad-kubelet")
+	must(t, os.Symlink(released, program))
+	f := newFleet(t, program)
+	ns := namespace(t, f.kube)
+	defer f.describeIfFailed(t, ns)
+	f.loseClient(t, ns, func() {
+		must(t, f.Stop(t.Context(), devcluster.NomadKubelet))
+		must(t, errors.Join(os.Remove(program), os.Symlink(filepath.Join(binDir(), "nomad-kubelet"), program)))
+		f.start(t, devcluster.NomadKubelet)
+	})
+}
+
+// TestFleet checks that Nomad clients behave like Kubernetes nodes. Each step leaves all clients ready and empty.
+func TestFleet(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "")
 	for _, step := range []struct {
 		name string
 		run  func(*testing.T, string)
@@ -89,9 +114,8 @@ func (f fleet) describeIfFailed(t *testing.T, ns string) {
 // onClient makes a pod run on a client.
 func onClient(name string) option {
 	return func(p *corev1.Pod) {
-		p.Annotations = map[string]string{
-			translate.AnnotationConstraints: `[{attribute: "${node.unique.name}", value: ` + name + "}]",
-		}
+		metav1.SetMetaDataAnnotation(&p.ObjectMeta, translate.AnnotationConstraints,
+			`[{attribute: "${node.unique.name}", value: `+name+"}]")
 	}
 }
 

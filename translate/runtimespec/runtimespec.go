@@ -84,7 +84,30 @@ type Container struct {
 	Processes int64 `json:"processes,omitempty"`
 	// MeasureDisk is true if the pod has a limit of disk space. The agent then reports the container's usage.
 	MeasureDisk bool `json:"measureDisk,omitempty"`
+	// Resources is nil in the jobs of the first release.
+	Resources *Resources `json:"resources,omitempty"`
 }
+
+// Resources has the settings of a container that Nomad's resources cannot express.
+type Resources struct {
+	// CPULimit is in millicores, or 0 for no limit.
+	CPULimit int64 `json:"cpuLimit,omitempty"`
+	// CPUShares replaces the shares from the task's reservation, unless it is 0.
+	CPUShares int `json:"cpuShares,omitempty"`
+	// Class and MemoryRequest, in bytes, decide which container the kernel kills first if the machine has no memory.
+	Class         Class `json:"class,omitempty"`
+	MemoryRequest int64 `json:"memoryRequest,omitempty"`
+}
+
+// Class is a pod's QoS class.
+type Class string
+
+// The values of [Class].
+const (
+	Guaranteed Class = "Guaranteed"
+	Burstable  Class = "Burstable"
+	BestEffort Class = "BestEffort"
+)
 
 // Rule defines when a container of a pod may start. A restart must also wait for the back-off.
 type Rule struct {

@@ -1,0 +1,77 @@
+package podruntime
+
+import (
+	"errors"
+	"os"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+)
+
+// The period of a CPU quota and the kernel's smallest quota, in microseconds.
+const (
+	cpuPeriod   = 100_000
+	minCPUQuota = 1000
+)
+
+// host is what the resources of a container depend on.
+type host struct {
+	memory  int64 // in bytes
+	cgroup2 bool
+	// allowedScore returns the given OOM score adjustment, or the lowest one that runc may set.
+	allowedScore func(int) int
+}
+
+func thisHost() (host, error) {
+	var info unix.Sysinfo_t
+	var cgroups unix.Statfs_t
+	err := errors.Join(unix.Sysinfo(&info), unix.Statfs(cgroupRoot, &cgroups))
+	return host{int64(info.Totalram) * int64(info.Unit), cgroups.Type == unix.CGROUP2_SUPER_MAGIC, allowedScore}, err
+}
+
+// allowedScore tries a negative adjustment on this process. It needs CAP_SYS_RESOURCE, which a nested Docker can lack.
+func allowedScore(want int) int {
+	const file = "/proc/self/oom_score_adj"
+	data, _ := os.ReadFile(file)
+	own, _ := strconv.Atoi(strings.TrimSpace(string(data))) // 0 after an error
+	if want < own && os.WriteFile(file, []byte(strconv.Itoa(want)), 0) != nil {
+		return own
+	}
+	return want
+}
+
+// setResources sets what a kubelet sets for a container, and Nomad does not.
+func (h host) setResources(spec, process object, want *runtimespec.Resources) error {
+	if want == nil {
+		return nil
+	}
+	linux, resources, cpu, unified := object{}, object{}, object{}, object{}
+	err := errors.Join(spec.get("linux", &linux), linux.get("resources", &resources), resources.get("cpu", &cpu),
+		resources.get("unified", &unified), process.set("oomScoreAdj", h.allowedScore(h.oomScore(want))))
+	if want.CPUShares > 0 {
+		err = errors.Join(err, cpu.set("shares", want.CPUShares))
+	}
+	if want.CPULimit > 0 {
+		quota := max(want.CPULimit*(cpuPeriod/1000), minCPUQuota)
+		err = errors.Join(err, cpu.set("period", cpuPeriod), cpu.set("quota", quota))
+	}
+	if h.cgroup2 {
+		// An OOM kill ends all processes of the container.
+		err = errors.Join(err, unified.set("memory.oom.group", "1"), resources.set("unified", unified))
+	}
+	return errors.Join(err, resources.set("cpu", cpu), linux.set("resources", resources), spec.set("linux", linux))
+}
+
+// oomScore returns the kubelet's OOM score adjustment (pkg/kubelet/qos/policy.go).
+func (h host) oomScore(want *runtimespec.Resources) int {
+	switch want.Class {
+	case runtimespec.Guaranteed:
+		return -997
+	case runtimespec.BestEffort:
+		return 1000
+	}
+	return int(min(max(1000-1000*min(want.MemoryRequest, h.memory)/h.memory, 3), 999))
+}

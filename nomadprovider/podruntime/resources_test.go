@@ -1,0 +1,44 @@
+package podruntime
+
+import (
+	"encoding/json"
+	"testing"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+)
+
+func TestSetResources(t *testing.T) {
+	for _, c := range []struct {
+		cgroup2          bool
+		want             runtimespec.Resources
+		resources, score string
+	}{
+		{false, runtimespec.Resources{Class: runtimespec.BestEffort}, `{"cpu":{"shares":2}}`, "1000"},
+		{false, runtimespec.Resources{Class: runtimespec.Guaranteed, CPULimit: 5},
+			`{"cpu":{"period":100000,"quota":1000,"shares":2}}`, "-500"},
+		{false, runtimespec.Resources{MemoryRequest: 250, CPULimit: 1500, CPUShares: 70},
+			`{"cpu":{"period":100000,"quota":150000,"shares":70}}`, "750"},
+		{false, runtimespec.Resources{MemoryRequest: 1 << 62}, `{"cpu":{"shares":2}}`, "3"},
+		{true, runtimespec.Resources{}, `{"cpu":{"shares":2},"unified":{"memory.oom.group":"1"}}`, "999"},
+	} {
+		spec, process := object{"linux": json.RawMessage(`{"resources":{"cpu":{"shares":2}}}`)}, object{}
+		h := host{memory: 1000, cgroup2: c.cgroup2, allowedScore: func(n int) int { return max(n, -500) }}
+		err := h.setResources(spec, process, &c.want)
+		if got := string(spec["linux"]); got != `{"resources":`+c.resources+"}" || err != nil ||
+			string(process["oomScoreAdj"]) != c.score {
+			t.Errorf("%+v: got %s and score %s (error: %v)", c, got, process["oomScoreAdj"], err)
+		}
+	}
+}
+
+func TestOOMCounter(t *testing.T) {
+	for cgroups, want := range map[string]string{
+		"0::/nomad.slice/docker-1.scope\n":                       "/sys/fs/cgroup/nomad.slice/docker-1.scope/memory.events",
+		"0::/other\n5:cpu,cpuacct:/docker/1\n4:memory:/docker/1": "/sys/fs/cgroup/memory/docker/1/memory.oom_control",
+		"": "",
+	} {
+		if got := oomCounterIn(cgroups); got != want {
+			t.Errorf("%q: got %q, want %q", cgroups, got, want)
+		}
+	}
+}
