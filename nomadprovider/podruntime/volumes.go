@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -50,9 +51,7 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 			at, err = emptyDir(allocationDir, v)
 		case runtimespec.VolumeFiles:
 			id := filepath.Base(allocationDir)
-			ctx, cancel := context.WithTimeout(context.Background(), filesTimeout)
-			at, err = filepath.Join(podfiles.Dir(id), v.Name), podfiles.Await(ctx, id)
-			cancel()
+			at, err = filepath.Join(podfiles.Dir(id), v.Name), awaitFiles(id)
 		case runtimespec.VolumePersistent:
 			at = podfiles.Persistent(filepath.Dir(allocationDir), v.Name)
 			if _, err = os.Stat(at); errors.Is(err, fs.ErrNotExist) {
@@ -86,6 +85,19 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 		mounts = append(mounts, m)
 	}
 	return mounts, nil
+}
+
+// awaitFiles waits until the agent has written the files of an allocation, or has blocked its starts.
+func awaitFiles(allocation string) error {
+	for end := time.Now().Add(filesTimeout); ; {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		err := podfiles.Await(ctx, allocation)
+		timedOut := ctx.Err() != nil
+		cancel()
+		if err == nil || !timedOut || time.Now().After(end) || podruns.System.StartsBlocked(allocation) {
+			return err
+		}
+	}
 }
 
 // podAllocation returns the directory of the pod's allocation. own differs from it for an ephemeral container.

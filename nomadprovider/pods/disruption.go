@@ -93,7 +93,12 @@ func (c *Controller) disruptionOf(p *pass) (d disruption) {
 // replacement returns the allocation that Nomad has created to replace p.alloc, or nil. Even with rescheduling off,
 // Nomad replaces an allocation if somebody stops it or drains its client. The pod cannot use the new allocation,
 // because a pod's IP address must not change.
+//
+// Nomad also replaces an allocation that has succeeded while its client was disconnected. That does not count.
 func (p *pass) replacement() *api.Allocation {
+	if p.alloc.ClientStatus == api.AllocClientStatusComplete && p.alloc.DesiredStatus == api.AllocDesiredStatusRun {
+		return nil
+	}
 	for _, a := range p.entry.Allocs {
 		if a.ID != p.alloc.ID && !a.ClientTerminalStatus() && a.DesiredStatus == api.AllocDesiredStatusRun {
 			return a

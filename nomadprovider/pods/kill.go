@@ -14,6 +14,8 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -41,6 +43,25 @@ func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.T
 		c.withState(p.pod.UID, func(s *podState) { s.stopBy, s.stopFailed = deadline, time.Time{} })
 	}
 	return left, nil
+}
+
+// cancelStarts cancels the start of allocations that Nomad is to stop before any container has run. The runtime may be
+// waiting for files that will not come, and Nomad cannot stop a task during its start.
+func (c *Controller) cancelStarts(ctx context.Context, entry allocs.Entry) {
+	for _, a := range live(entry) {
+		started := false
+		for _, ts := range a.TaskStates {
+			started = started || !ts.StartedAt.IsZero()
+		}
+		if started || a.DesiredStatus != api.AllocDesiredStatusStop || a.ClientStatus != api.AllocClientStatusPending {
+			continue
+		}
+		// A container may just have started. Nomad's own stop is then in time, so the deadline is far away.
+		err := c.Agents.Stop(ctx, agents.Pod{Client: a.NodeID, Allocation: a.ID}, c.Clock.Now().Add(time.Hour))
+		if err != nil { // AgentConnected requeues the pod
+			c.Log.Debug("canceling the start of an allocation failed", "allocation", a.ID, "error", err)
+		}
+	}
 }
 
 // agentPatience is how long the controller tries to reach the agent to stop a pod. It covers a restart of the agent.

@@ -35,6 +35,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	}
 	lost := slices.ContainsFunc(entry.Allocs, isLost)
 	entry = c.withConfirmedEnds(entry)
+	c.cancelStarts(ctx, entry)
 	if pod == nil {
 		c.releaseSeat(uid)
 		return c.cleanUp(ctx, uid, entry, registered)

@@ -186,6 +186,7 @@ func TestReplaced(t *testing.T) {
 	r := newFixture(t)
 	pod := r.pod(withStatus)
 	e := entry("complete", tasks{"web": ended(143, epoch, epoch)})
+	e.Allocs[0].DesiredStatus = "stop"
 	e.Allocs = append(e.Allocs, newAlloc("a2", "running", nil))
 	step := func() {
 		p := r.newPass(r.read(pod), e, true)

@@ -171,3 +171,23 @@ func TestExitWithoutAgent(t *testing.T) {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }
+
+// Nomad replaces an allocation that has succeeded while its client was disconnected. The pod still succeeds, and the
+// copy must not wait for its files.
+func TestCopyOfFinishedPod(t *testing.T) {
+	r := newFixture(t)
+	pod := r.pod(func(p *corev1.Pod) { p.Spec.RestartPolicy = corev1.RestartPolicyNever })
+	r.runs["web-a1"] = history(0)
+	e := entry("complete", tasks{"web": ended(0, epoch, after(5))})
+	e.Allocs[0].DesiredStatus = api.AllocDesiredStatusRun
+	second := &api.Allocation{ID: "a2", DesiredStatus: api.AllocDesiredStatusRun, ClientStatus: "pending"}
+	e.Allocs = append(e.Allocs, second)
+	if d := r.disruptionOf(r.newPass(pod, e, true)); d.reason != "" {
+		t.Errorf("got disruption %v", d)
+	}
+	r.cancelStarts(t.Context(), e)
+	r.wantAgentCalls()
+	second.DesiredStatus = api.AllocDesiredStatusStop
+	r.cancelStarts(t.Context(), e)
+	r.wantAgentCalls("stop a2 by 1h0m0s")
+}

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -106,5 +107,37 @@ func TestInitContainersPrepareThePod(t *testing.T) {
 	await(t, kube, p, 90*time.Second, "succeeded", phase(corev1.PodSucceeded))
 	if got := logs(t, kube, p, &corev1.PodLogOptions{Container: "c"}); got != "700 999\n" {
 		t.Errorf("got mode and group %q, want 700 and 999", got)
+	}
+}
+
+// After a preStop hook, the agent stops a container with the signal of its image. That signal also ends a sleeper.
+func TestStopSignalOfImage(t *testing.T) {
+	t.Parallel()
+	const script = `id=$(docker -H $0 create $1 true); docker -H $0 commit -c 'STOPSIGNAL SIGWINCH' $id winch:1
+		docker -H $0 rm $id`
+	if out, err := exec.Command("sh", "-ec", script, cluster.DockerHost(), image).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	ns := namespace(t, kube)
+	dir, mount := diary(t)
+	winch := func(p *corev1.Pod) {
+		p.Spec.Containers[0].Image, p.Spec.TerminationGracePeriodSeconds = "winch:1", new(int64(120))
+	}
+	hooked := create(t, kube, ns, pod("hooked", "trap 'echo WINCH >/diary/log; exit' WINCH; "+obedient, winch, mount,
+		func(p *corev1.Pod) {
+			p.Spec.Containers[0].Lifecycle = &corev1.Lifecycle{
+				PreStop: &corev1.LifecycleHandler{Sleep: &corev1.SleepAction{Seconds: 1}},
+			}
+		}))
+	crashing := create(t, kube, ns, pod("crashing", "exit 1", winch, restart(corev1.RestartPolicyAlways)))
+	await(t, kube, hooked, time.Minute, "ready", ready)
+	await(t, kube, crashing, 90*time.Second, "restarted", restarted(2))
+	time.Sleep(2 * time.Second) // the sleeper starts, and would wait for 20 seconds
+	for _, p := range []*corev1.Pod{crashing, hooked} {
+		remove(t, kube, p, nil)
+		awaitGone(t, kube, p, 12*time.Second)
+	}
+	if got := readDiary(t, dir); got != "WINCH" {
+		t.Errorf("the container got %q, want WINCH", got)
 	}
 }
