@@ -52,8 +52,10 @@ func (v *view) recorded(
 	case r.Started.IsZero() && prev.ContainerID == "":
 		st.State = v.beforeStart(c, ts, init)
 		return st
-	case r.Started.IsZero(), r.Pending && prev.ContainerID != "" && prev.RestartCount >= r.Run && prev.State.Running == nil:
+	case r.Started.IsZero():
 		return prev
+	case r.Pending && prev.ContainerID != "" && prev.RestartCount >= r.Run && prev.State.Running == nil:
+		return prev // an earlier process has reported the exit
 	}
 	st.ContainerID, st.RestartCount = v.runID(task, prev, r.Run, r.Started), max(prev.RestartCount, r.Run)
 	st.ImageID = cmp.Or(v.facts.Images[task], st.ImageID, st.Image)

@@ -120,7 +120,7 @@ func (m *Machine) Kill(ctx context.Context) error {
 }
 
 // saveLastPID makes the machine's next boot continue with unused process IDs. At its start, Nomad before 1.9.1 kills
-// whatever has the IDs of its former plugins (hashicorp/nomad#23969). With few processes, that is often Nomad or Docker.
+// whatever has the IDs of its former plugins (hashicorp/nomad#23969). With few processes, that can be Nomad itself.
 func (m *Machine) saveLastPID() error {
 	cmd, err := m.enter(command{path: "cat", args: []string{lastPID}})
 	if err != nil {

@@ -33,10 +33,14 @@ func (d Dir) Restore(allocation, name string) error {
 	if _, err := os.Stat(d.path(name) + recordExt); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+	if Allocation(name) != filepath.Base(allocation) {
+		return nil // any job can put files into its own directory
+	}
 	var run Run
 	if read(copyPath(allocation, name)+recordExt, &run) != nil || run.Started.IsZero() {
 		return nil // a power failure can damage a copy; the container then counts as new
 	}
+	run.Allocation = allocation
 	run.End("", time.Now())
 	run.Rebooted, run.WaitingID, run.Sleeper, run.Next = true, "", "", time.Time{}
 	var codes map[string]int32

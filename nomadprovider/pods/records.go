@@ -109,9 +109,10 @@ func (p *pass) exitOf(k *container, end podruns.End) (exit translate.Exit, known
 	// If Nomad has gone on without an event for the exit, it has missed the exit, too.
 	passed := k.state.State == "dead" || k.alloc.ClientTerminalStatus() ||
 		slices.ContainsFunc(k.state.Events, func(e *api.TaskEvent) bool {
-			return e.Time > end.Ended.Add(exitTimeout).UnixNano() || e.Type == api.TaskRestarting && e.Time > end.Ended.UnixNano()
+			later := time.Unix(0, e.Time).Sub(end.Ended)
+			return later > exitTimeout || later > 0 && e.Type == api.TaskRestarting
 		})
-	// Without a rule for the exit code, a new run shows that Nomad has gone on.
+	// Do not hide a new run if the exit code is known.
 	return exit, complete || i >= 0 || passed || !vm && k.run.Started.After(end.Started) && end.Code != nil
 }
 

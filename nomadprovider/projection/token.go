@@ -36,7 +36,8 @@ func refreshIn(token string, now time.Time) time.Duration {
 		} `json:"kubernetes.io"`
 	}
 	err = json.Unmarshal(raw, &claims)
-	if claims.Expires = cmp.Or(claims.Kubernetes.WarnAfter, claims.Expires); err != nil || claims.Expires <= claims.IssuedAt {
+	claims.Expires = cmp.Or(claims.Kubernetes.WarnAfter, claims.Expires)
+	if err != nil || claims.Expires <= claims.IssuedAt {
 		return 0
 	}
 	issued := time.Unix(claims.IssuedAt, 0)

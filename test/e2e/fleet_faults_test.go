@@ -278,7 +278,8 @@ func (f fleet) testRestarts(t *testing.T, ns string) {
 			t.Errorf("pod %s has no reason: %s", p.Name, describe(p))
 		}
 	}
-	vm = await(t, f.kube, vm, 2*time.Minute, "ready again", func(p *corev1.Pod) bool { return ready(p) && restarted(1)(p) })
+	vm = await(t, f.kube, vm, 2*time.Minute, "ready again",
+		func(p *corev1.Pod) bool { return ready(p) && restarted(1)(p) })
 	if page, err := service.Get(vm.Status.PodIP+":8080", "/"); !strings.Contains(page, "Hello from a VM pod") {
 		t.Errorf("after the reboot, the VM answers %q (error: %v)", page, err)
 	}
