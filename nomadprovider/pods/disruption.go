@@ -114,12 +114,14 @@ func (p *pass) migrated() bool {
 		p.alloc.DesiredStatus == api.AllocDesiredStatusStop && strings.Contains(p.alloc.DesiredDescription, "migrated")
 }
 
-// networkLost reports whether a container cannot start, because the pod's sandbox has no address or has ended.
+// networkLost reports whether a container cannot start, because the pod's sandbox has no address or has ended. That is
+// also the case if Nomad cannot give a VM its address again after a reboot.
 func (p *pass) networkLost() bool {
 	for _, ts := range p.alloc.TaskStates {
 		if slices.ContainsFunc(ts.Events, func(e *api.TaskEvent) bool {
 			return translate.IsStartFailure(e) && (strings.Contains(e.DisplayMessage, runtimespec.NoNetwork) ||
-				strings.Contains(e.DisplayMessage, "cannot join network")) // Docker's words
+				strings.Contains(e.DisplayMessage, "cannot join network") || // Docker's words
+				strings.Contains(e.DisplayMessage, `pre-run hook "network" failed`) && !ts.StartedAt.IsZero())
 		}) {
 			return true
 		}

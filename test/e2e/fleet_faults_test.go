@@ -18,7 +18,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
-	"github.com/nomad-kubelet/nomad-kubelet/test/internal/service"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -242,15 +241,9 @@ func (f fleet) testRestarts(t *testing.T, ns string) {
 		f.run(t, ns, pod("interrupted", obedient, onClient(machines[0].Name), restart(corev1.RestartPolicyOnFailure))),
 		f.run(t, ns, pod("shut-down", obedient, onClient(machines[2].Name))),
 	}
-	vm := create(t, f.kube, ns, vmPod("vm", onClient(machines[2].Name), restart(corev1.RestartPolicyAlways),
-		func(p *corev1.Pod) {
-			p.Annotations = map[string]string{translate.AnnotationConstraints: p.Annotations[translate.AnnotationConstraints]}
-			p.Spec.Containers[0].Image, p.Spec.TerminationGracePeriodSeconds = devcluster.VMImagePath, new(int64(1))
-			p.Spec.Containers[0].ReadinessProbe.ProbeHandler = corev1.ProbeHandler{
-				HTTPGet: &corev1.HTTPGetAction{Port: intstr.FromInt(8080)},
-			}
-		}))
-	await(t, f.kube, vm, 2*time.Minute, "ready", ready)
+	vm := vmPod("vm", onClient(machines[2].Name), restart(corev1.RestartPolicyAlways))
+	vm.Spec.Containers[0].ReadinessProbe, vm.Spec.TerminationGracePeriodSeconds = nil, new(int64(1))
+	interrupted = append(interrupted, f.run(t, ns, vm))
 
 	f.awaitRunningInNomad(t, ns)
 	must(t, f.Stop(t.Context(), machines[0].Docker()))
@@ -277,10 +270,5 @@ func (f fleet) testRestarts(t *testing.T, ns string) {
 		if p = await(t, f.kube, p, time.Minute, "failed", phase(corev1.PodFailed)); p.Status.Reason == "" {
 			t.Errorf("pod %s has no reason: %s", p.Name, describe(p))
 		}
-	}
-	vm = await(t, f.kube, vm, 2*time.Minute, "ready again",
-		func(p *corev1.Pod) bool { return ready(p) && restarted(1)(p) })
-	if page, err := service.Get(vm.Status.PodIP+":8080", "/"); !strings.Contains(page, "Hello from a VM pod") {
-		t.Errorf("after the reboot, the VM answers %q (error: %v)", page, err)
 	}
 }

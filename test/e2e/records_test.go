@@ -113,7 +113,7 @@ func TestInitContainersPrepareThePod(t *testing.T) {
 // After a preStop hook, the agent stops a container with the signal of its image. That signal also ends a sleeper.
 func TestStopSignalOfImage(t *testing.T) {
 	t.Parallel()
-	const script = `id=$(docker -H $0 create $1 true); docker -H $0 commit -c 'STOPSIGNAL SIGWINCH' $id winch:1
+	const script = `id=$(docker -H $0 create --stop-signal SIGWINCH $1 true); docker -H $0 commit $id winch:1
 		docker -H $0 rm $id`
 	if out, err := exec.Command("sh", "-ec", script, cluster.DockerHost(), image).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
