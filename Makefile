@@ -196,7 +196,7 @@ bench: programs ## Compare nomad-kubelet with Nomad alone (40 minutes; BENCH_FLA
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 120m ./test/bench -run '^$$' -bench . $(BENCH_FLAGS)
 
 .PHONY: bench-fleet
-bench-fleet: programs ## Measure the loss and the drain of a Nomad client (as root, 3 minutes)
+bench-fleet: programs ## Measure the loss and the drain of a Nomad client (as root, 2 minutes)
 	$(GO) test -count=1 -timeout 20m ./test/bench/fleet -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-burst

@@ -42,6 +42,9 @@ func newFleet(t *testing.T, program string) fleet {
 		o.Configure = func(c *config.Config) {
 			allowDiaries(c)
 			c.Nomad.Address = address
+			if program != "" {
+				c.DiskPressure = config.DiskPressure{} // the first release lacks this key
+			}
 			c.VirtualNodes[0].PodsPerClient = podsPerClient
 			// With a fixed accelerator, nomad-kubelet starts no VM to test KVM.
 			c.VirtualNodes[0].Runtimes["nomad-vm"] = translate.Runtime{
