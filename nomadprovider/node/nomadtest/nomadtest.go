@@ -40,6 +40,12 @@ func Start(t testing.TB, extra string) *Agent {
 	ports := freePorts(t, 3)
 	conf := fmt.Sprintf(`
 bind_addr = "127.0.0.1"
+disable_update_check = true
+consul {
+  auto_advertise   = false
+  server_auto_join = false
+  client_auto_join = false
+}
 ports { 
   http = %d
   rpc  = %d
