@@ -1,7 +1,8 @@
 // Command nomad-kubelet-agent is the agent on each Nomad client (deploy/nomad/agent.nomad.hcl).
 //
 // To reach the agent, nomad-kubelet runs "nomad-kubelet-agent pipe" through Nomad's exec API. That command connects
-// its standard input and output to the socket of the running agent.
+// its standard input and output to the socket of the running agent. In the same way, doctor runs
+// "nomad-kubelet-agent check", which prints the problems of the machine as JSON.
 package main
 
 import (
@@ -36,6 +37,8 @@ func run(args []string) error {
 		return agent.Run(ctx, version, logging.Named("nomad-kubelet-agent", os.Stderr, "info", ""))
 	case len(args) == 1 && args[0] == "pipe":
 		return agent.Pipe(agentapi.Socket(), os.Stdin, os.Stdout)
+	case len(args) == 1 && args[0] == "check":
+		return check(context.Background(), os.Stdout)
 	}
-	return fmt.Errorf("unknown arguments %q; usage: nomad-kubelet-agent [pipe]", args)
+	return fmt.Errorf("unknown arguments %q; usage: nomad-kubelet-agent [pipe|check]", args)
 }

@@ -2,7 +2,6 @@
 package hostcheck
 
 import (
-	"encoding/json"
 	"fmt"
 	"io/fs"
 	"strconv"
@@ -32,9 +31,16 @@ func Kernel(where, release string) []report.Check {
 		Breaks: "containers may fail to start", Remedy: "upgrade to Linux " + oldestKernel + " or later"}}
 }
 
-// Machine returns the problems of the machine with the given root directory. dockerConfig is the content of Docker's
-// daemon.json.
-func Machine(root fs.FS, dockerConfig []byte) []report.Check {
+// Docker has the settings of Docker that affect pods, with their keys in daemon.json.
+type Docker struct {
+	SELinux     bool `json:"selinux-enabled"`
+	LiveRestore bool `json:"live-restore"`
+	// Effective is true if the running engine has reported the settings. daemon.json lacks those that are set by flags.
+	Effective bool `json:"-"`
+}
+
+// Machine returns the problems of the machine with the given root directory.
+func Machine(root fs.FS, docker Docker) []report.Check {
 	const where = "this machine"
 	read := func(path string) string {
 		data, _ := fs.ReadFile(root, path) // a missing file means that the kernel lacks the feature
@@ -49,12 +55,7 @@ func Machine(root fs.FS, dockerConfig []byte) []report.Check {
 			Remedy: fmt.Sprintf("echo fs.inotify.max_user_instances=%d > /etc/sysctl.d/90-nomad-kubelet.conf\n"+
 				"sysctl --system", inotifyInstances)})
 	}
-	var docker struct {
-		SELinux     bool `json:"selinux-enabled"`
-		LiveRestore bool `json:"live-restore"`
-	}
-	_ = json.Unmarshal(dockerConfig, &docker) // the file is optional, and client-setup rejects an invalid one
-	if read("sys/fs/selinux/enforce") == "1" {
+	if read("sys/fs/selinux/enforce") == "1" && (docker.SELinux || !docker.Effective) {
 		c := report.Check{Where: where, What: "SELinux", Result: report.Warn, Found: "enforcing",
 			Breaks: "if Docker uses SELinux, containers cannot use their volumes",
 			Remedy: "if docker info lists selinux, remove selinux-enabled from Docker's settings and flags"}

@@ -14,28 +14,31 @@ func TestMachine(t *testing.T) {
 	)
 	type files = map[string]string
 	for _, c := range []struct {
-		files        files
-		docker, want string
+		files  files
+		docker Docker
+		want   string
 	}{
 		{files: files{kernel: "6.12.38+deb13-amd64", inotify: "1024", cgroups: "cpu pids"}},
 		{files: files{kernel: "5.10.0-30-amd64", inotify: "128"}},
 		{files: files{kernel: "5.4.0-216-generic"}, want: "kernel: 5.4.0-216-generic"},
 		{files: files{inotify: "128", cgroups: "cpu pids"}, want: "inotify instances: 128"},
-		{files: files{selinux: "0"}, docker: `{"selinux-enabled": true}`},
+		{files: files{selinux: "0"}, docker: Docker{SELinux: true}},
 		{files: files{selinux: "1"}, want: "SELinux: enforcing"},
-		{files{selinux: "1"}, `{"selinux-enabled": true}`, "SELinux: enforcing, and Docker has selinux-enabled"},
-		{docker: `{"live-restore": true}`, want: "Docker's live-restore: on"},
+		{files: files{selinux: "1"}, docker: Docker{Effective: true}},
+		{files{selinux: "1"}, Docker{SELinux: true, Effective: true}, "SELinux: enforcing, and Docker has selinux-enabled"},
+		{files{selinux: "1"}, Docker{SELinux: true}, "SELinux: enforcing, and Docker has selinux-enabled"},
+		{docker: Docker{LiveRestore: true}, want: "Docker's live-restore: on"},
 	} {
 		root := fstest.MapFS{}
 		for path, text := range c.files {
 			root[path] = &fstest.MapFile{Data: []byte(text + "\n")}
 		}
 		got := ""
-		for _, p := range Machine(root, []byte(c.docker)) {
+		for _, p := range Machine(root, c.docker) {
 			got += p.What + ": " + p.Found
 		}
 		if got != c.want {
-			t.Errorf("%v with %q: got %q, want %q", c.files, c.docker, got, c.want)
+			t.Errorf("%v with %+v: got %q, want %q", c.files, c.docker, got, c.want)
 		}
 	}
 }

@@ -33,6 +33,7 @@ func (d *Doctor) Run(ctx context.Context) *report.Report {
 		return r
 	}
 	d.token(ctx, r)
+	d.oldJobs(ctx, r)
 	d.settings(ctx, r)
 	return r
 }
@@ -44,8 +45,12 @@ func (d *Doctor) settings(ctx context.Context, r *report.Report) {
 	}
 	clients := d.virtualNodes(ctx, r)
 	d.server(ctx, r)
+	agents := d.runningAgents(ctx, r)
 	for _, c := range clients {
 		d.checkClient(ctx, r, c)
+		if alloc := agents[c.node.ID]; alloc != nil && c.node.Status == api.NodeStatusReady {
+			d.checkHost(ctx, r, "client "+c.node.Name, alloc)
+		}
 	}
 }
 
@@ -54,6 +59,7 @@ const (
 	checkAgent       = "nomad-kubelet's agent"
 	checkAccelerator = "VM accelerator"
 	checkNamespace   = "namespace"
+	checkSystem      = "operating system"
 )
 
 // MissingSettings checks Nomad's servers and clients before nomad-kubelet is installed, and returns the problems. It
@@ -62,7 +68,8 @@ func (d *Doctor) MissingSettings(ctx context.Context) *report.Report {
 	r := &report.Report{}
 	d.settings(ctx, r)
 	r.Checks = slices.DeleteFunc(r.Checks, func(c report.Check) bool {
-		return c.Result == report.OK || c.What == checkAgent || c.What == checkAccelerator || c.What == checkNamespace
+		return c.Result == report.OK ||
+			slices.Contains([]string{checkAgent, checkAccelerator, checkNamespace, checkSystem}, c.What)
 	})
 	return r
 }

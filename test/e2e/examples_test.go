@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -109,6 +110,10 @@ func TestDoctor(t *testing.T) {
 	out, err := runNomadKubelet(t, "doctor", "--config", cluster.ConfigFile())
 	if err != nil || !strings.Contains(out, " 0 fail") {
 		t.Errorf("got error %v, want no failed checks\n%s", err, out)
+	}
+	// A machine with cgroup v2 may have too few inotify instances.
+	if !regexp.MustCompile(`ok +operating system|warn +inotify`).MatchString(out) {
+		t.Errorf("the agent has not checked the client:\n%s", out)
 	}
 	config, err := os.ReadFile(cluster.ConfigFile())
 	if err != nil {

@@ -1,0 +1,32 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	"github.com/moby/moby/client"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/hostcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+)
+
+// check writes the problems of this machine and of its running Docker engine as a JSON report.
+func check(ctx context.Context, out io.Writer) error {
+	docker, err := client.New(client.FromEnv)
+	if err != nil {
+		return fmt.Errorf("connect to the Docker engine: %w", err)
+	}
+	defer docker.Close()
+	engine, err := docker.Info(ctx, client.InfoOptions{})
+	if err != nil {
+		return fmt.Errorf("read the settings of the Docker engine: %w", err)
+	}
+	r := report.Report{Checks: hostcheck.Machine(os.DirFS("/"), hostcheck.Docker{
+		SELinux:     slices.Contains(engine.Info.SecurityOptions, "name=selinux"),
+		LiveRestore: engine.Info.LiveRestoreEnabled, Effective: true,
+	})}
+	return r.WriteJSON(out)
+}

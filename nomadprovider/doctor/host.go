@@ -1,0 +1,79 @@
+package doctor
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+)
+
+// checkCommand lets the agent's program run the checks of package hostcheck. The running agent is not involved.
+var checkCommand = []string{"/bin/sh", "-c", `exec "$NOMAD_TASK_DIR/` + agentapi.Program + `" check`}
+
+// runningAgents returns the running allocations of nomad-kubelet's agent, by the ID of their client.
+func (d *Doctor) runningAgents(ctx context.Context, r *report.Report) map[string]*api.Allocation {
+	q, stop := query(ctx, agentapi.Namespace)
+	defer stop()
+	allocs, _, err := d.Nomad.Jobs().Allocations(agentapi.Job, false, q)
+	if err != nil {
+		r.Add(report.Check{Where: "clients", What: checkSystem, Result: report.Unknown,
+			Found: "cannot list nomad-kubelet's agents: " + err.Error(), Remedy: applyPolicy})
+	}
+	agents := map[string]*api.Allocation{}
+	for _, a := range allocs {
+		if a.ClientStatus == api.AllocClientStatusRunning {
+			agents[a.NodeID] = &api.Allocation{ID: a.ID, NodeID: a.NodeID, Namespace: agentapi.Namespace}
+		}
+	}
+	return agents
+}
+
+// checkHost reports the problems that the agent finds on its client. client-setup warns about the same ones.
+func (d *Doctor) checkHost(ctx context.Context, r *report.Report, where string, agent *api.Allocation) {
+	problems, err := d.hostProblems(ctx, agent)
+	switch {
+	case err != nil:
+		r.Add(report.Check{Where: where, What: checkSystem, Result: report.Unknown, Found: err.Error(),
+			Remedy: "run on the client, to see its problems: nomad-kubelet client-setup (docs/install.md)"})
+	case len(problems) == 0:
+		r.OK(where, checkSystem, "kernel, inotify, SELinux and Docker's settings")
+	}
+	for _, c := range problems {
+		// An old kernel is already in the report, because Nomad knows its version.
+		if c.Where = where; !slices.Contains(r.Checks, c) {
+			r.Add(c)
+		}
+	}
+}
+
+func (d *Doctor) hostProblems(ctx context.Context, agent *api.Allocation) ([]report.Check, error) {
+	nomad, err := connect.NomadForExec(d.Config.Nomad)
+	if err != nil {
+		return nil, err
+	}
+	q, stop := query(ctx, agentapi.Namespace)
+	defer stop()
+	var stdout, stderr bytes.Buffer
+	code, err := nomad.Allocations().Exec(
+		q.Context(), agent, agentapi.Task, false, checkCommand, strings.NewReader(""), &stdout, &stderr, nil, q)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("cannot reach nomad-kubelet's agent: %w", err)
+	case strings.Contains(stderr.String(), "unknown arguments"):
+		return nil, errors.New("nomad-kubelet's agent is too old for this check")
+	case code != 0:
+		return nil, fmt.Errorf("exit code %d: %s", code, strings.TrimSpace(stderr.String()))
+	}
+	var r report.Report
+	err = json.Unmarshal(stdout.Bytes(), &r)
+	return r.Checks, err
+}
