@@ -115,7 +115,7 @@ lint: ## Check licences, documentation, formatting, go vet, staticcheck, the Go 
 
 .PHONY: test-unit
 test-unit: ## Run the unit tests
-	$(COMPILE) $(GO) test $$($(GO) list ./... | grep -vE '/test/(bench|burst|dev|e2e|install|netbridge)')
+	$(COMPILE) $(GO) test $$($(GO) list ./... | grep -vE '/test/(bench|burst|dev|e2e|host|install|netbridge)')
 	$(COMPILE) CGO_ENABLED=1 $(GO) test -race $(CONCURRENT)
 
 # These end-to-end tests require more third-party programs, which take long to build.
@@ -141,6 +141,10 @@ test-outage: programs ## Run the chaos test, and stop nomad-kubelet for five min
 test-chaos: programs ## Break three Nomad clients and three servers for 30 minutes (not in CI) [E2E_SEED=NUMBER]
 	PATH="$(CURDIR)/bin:$$PATH" E2E_FLEET_SECONDS=1800 \
 		$(GO) test -count=1 -timeout 45m ./test/e2e -v -run 'TestFleet$$/chaos'
+
+.PHONY: test-host
+test-host: programs ## Test a client with Debian 13, systemd and cgroup v2 in an emulated VM (as root, not in CI)
+	$(GO) test -count=1 -timeout 60m -v ./test/host
 
 .PHONY: dashboard
 dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw docs/dashboard.png from the test's data

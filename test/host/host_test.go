@@ -1,0 +1,294 @@
+package host
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+
+	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+)
+
+// site is a cluster whose only Nomad client is the VM.
+type site struct {
+	*devcluster.Cluster
+	kube kubernetes.Interface
+	// manifest is the content of testdata/pods.yaml.
+	manifest string
+	bootID   string
+}
+
+// TestHost has subtests that build on each other, because each pod start takes long.
+func TestHost(t *testing.T) {
+	s := newSite(t)
+	if !t.Run("pods", s.testPods) {
+		return
+	}
+	t.Run("doctor", s.testDoctor)
+	t.Run("restart of Nomad", s.testNomadRestart)
+	t.Run("restart of Docker", s.testDockerRestart)
+	t.Run("reboot", s.testReboot)
+	t.Run("no inotify instances", s.testInotify)
+	t.Run("starts", s.testStarts)
+}
+
+func newSite(t *testing.T) *site {
+	manifest, err := os.ReadFile("testdata/pods.yaml")
+	must(t, err)
+	s := &site{manifest: string(manifest)}
+	bin, logs := repository("bin"), repository(".dev/host-logs")
+	script, agentJob := repository("test/host/testdata/disk.sh"), repository("deploy/nomad/agent.nomad.hcl")
+	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+	t.Chdir(t.TempDir())
+	// The cluster ends with the namespaces of the test, so its state is in memory. Only its logs stay.
+	const dir = "/run/cluster"
+	must(t, errors.Join(os.RemoveAll(logs), os.MkdirAll(logs, 0o755)))
+	run(t, "mount", "-t", "tmpfs", "run", "/run")
+	must(t, errors.Join(os.Mkdir(dir, 0o755), os.Symlink(logs, dir+"/logs")))
+
+	boot(t, bin, script, logs)
+	s.Cluster, err = devcluster.Up(t.Context(), devcluster.Options{
+		Dir: dir, BinDir: bin, Timeout: patience, NoDocker: true, NoTaints: true, Out: t.Output(),
+		PortBase:  4640, // Nomad gets its usual ports
+		ClientHCL: "# This agent is only a server.",
+		ExtraNomadHCL: fmt.Sprintf(`
+			addresses { rpc = "0.0.0.0" }
+			advertise { rpc = %q }
+			server { heartbeat_grace = "10m" }`, ownAddress),
+		Configure: func(c *config.Config) { c.VirtualNodes[0].HostAccess.HostPaths = []string{"/var/diary"} },
+	})
+	must(t, err)
+	rest, err := s.RESTConfig()
+	must(t, err)
+	s.kube, err = kubernetes.NewForConfig(rest)
+	must(t, err)
+	t.Setenv("KUBECONFIG", s.KubeconfigFile())
+	t.Setenv("NOMAD_ADDR", s.NomadAddress())
+	t.Setenv("NOMAD_TOKEN", run(t, "cat", s.ManagementTokenFile()))
+
+	s.bootID = awaitBoot(t, "")
+	pause := regexp.MustCompile(`infra_image = (".*")`).FindStringSubmatch(deploynomad.Client)[1]
+	out := run(t, onVM(`docker import image.tar busybox:1.36
+		docker import -c 'CMD ["sh", "-c", "trap exit TERM; sleep 1d & wait"]' image.tar `+pause+`
+		release/nomad-kubelet client-setup --apply 2>&1; systemctl reload docker; systemctl restart nomad
+		docker info -f 'Linux {{.KernelVersion}}, Docker {{.ServerVersion}}, cgroup v{{.CgroupVersion}} {{.CgroupDriver}}'
+		`)...)
+	t.Log(out)
+	if !strings.Contains(out, "inotify instances") || !strings.HasSuffix(out, "cgroup v2 systemd") {
+		t.Error("want a warning about inotify instances, and cgroup v2 with Docker's driver systemd")
+	}
+	run(t, "nomad", "namespace", "apply", agentapi.Namespace)
+	run(t, "nomad", "job", "run", "-detach", agentJob)
+	return s
+}
+
+// create creates some parts of testdata/pods.yaml.
+func (s *site) create(t *testing.T, round, parts string) {
+	t.Helper()
+	must(t, os.WriteFile("pods.yaml", []byte(strings.ReplaceAll(s.manifest, "ROUND", round)), 0o644))
+	run(t, "kubectl", "create", "-f", "pods.yaml", "-l", "part in ("+parts+")")
+}
+
+// await waits until the only pod of an app passes a check.
+func (s *site) await(t *testing.T, app, what string, check func(*corev1.Pod) error) (p *corev1.Pod) {
+	t.Helper()
+	until(t, app+" "+what, func() error {
+		list, err := s.kube.CoreV1().Pods("default").List(t.Context(), metav1.ListOptions{LabelSelector: "app=" + app})
+		if err != nil || len(list.Items) != 1 {
+			return cmp.Or(err, fmt.Errorf("it has %d pods", len(list.Items)))
+		}
+		p = &list.Items[0]
+		if err := check(p); err != nil {
+			status, _ := json.Marshal(p.Status)
+			return fmt.Errorf("%w: %s", err, status)
+		}
+		return nil
+	})
+	return p
+}
+
+func phase(want corev1.PodPhase) func(*corev1.Pod) error {
+	return func(p *corev1.Pod) error {
+		if p.Status.Phase != want {
+			return fmt.Errorf("it is %s", p.Status.Phase)
+		}
+		return nil
+	}
+}
+
+// works checks that a web pod is ready, and serves its ConfigMap and Secret at its address.
+func works(p *corev1.Pod) error {
+	if p.Status.Phase != corev1.PodRunning || !p.Status.ContainerStatuses[0].Ready {
+		return errors.New("it is not ready")
+	}
+	client := http.Client{Timeout: 10 * time.Second}
+	for path, want := range map[string]string{
+		"env": "hello swordfish\n", "config/greeting": "hello", "secret/password": "swordfish",
+	} {
+		response, err := client.Get("http://" + p.Status.PodIP + ":8080/" + path)
+		if err != nil {
+			return err
+		}
+		got, err := io.ReadAll(response.Body)
+		if err = errors.Join(err, response.Body.Close()); err != nil || string(got) != want {
+			return fmt.Errorf("%s: got %q and error %v, want %q", path, got, err, want)
+		}
+	}
+	return nil
+}
+
+// awaitOutput repeats a kubectl command until it prints a text. It fails while the agent is not connected.
+func awaitOutput(t *testing.T, want string, args ...string) {
+	t.Helper()
+	until(t, "kubectl "+args[0]+" works", func() error {
+		got, err := try(append([]string{"kubectl"}, args...)...)
+		if err == nil && got != want {
+			err = fmt.Errorf("got %q, want %q", got, want)
+		}
+		return err
+	})
+}
+
+// startWork starts a web pod and a Job that keeps running.
+func (s *site) startWork(t *testing.T, round string) {
+	t.Helper()
+	s.create(t, round, "web,work")
+	s.await(t, "web-"+round, "works", works)
+	s.await(t, "work-"+round, "runs", phase(corev1.PodRunning))
+	// Nomad gives up an allocation that is still pending when its client goes away.
+	until(t, "Nomad knows that the pods run", func() error {
+		out, err := try("nomad", "alloc", "status", "-t", "{{range .}}{{.ClientStatus}} {{end}}")
+		if strings.Contains(out, "pending") {
+			err = errors.New(out)
+		}
+		return err
+	})
+}
+
+// checkInterrupted checks the pods of [site.startWork] after their containers were stopped.
+func (s *site) checkInterrupted(t *testing.T, round string) {
+	t.Helper()
+	web := s.await(t, "web-"+round, "works or has failed with a reason", func(p *corev1.Pod) error {
+		if p.Status.Phase == corev1.PodFailed && p.Status.Reason != "" {
+			return nil
+		}
+		return works(p)
+	})
+	t.Logf("%s is %s: %s: %s", web.Name, web.Status.Phase, web.Status.Reason, web.Status.Message)
+	work := s.await(t, "work-"+round, "has ended", func(p *corev1.Pod) error {
+		if p.Status.Phase == corev1.PodSucceeded {
+			return nil
+		}
+		return phase(corev1.PodFailed)(p)
+	})
+	end := work.Status.ContainerStatuses[0].State.Terminated
+	t.Logf("%s is %s: %s: %v", work.Name, work.Status.Phase, work.Status.Reason, end)
+	if work.Status.Phase != corev1.PodFailed || work.Status.Reason == "" && (end == nil || end.ExitCode == 0) {
+		t.Error("the interrupted pod must fail, with a reason or an exit code")
+	}
+}
+
+func (s *site) testPods(t *testing.T) {
+	s.create(t, "first", "done")
+	s.startWork(t, "first")
+	awaitOutput(t, "hello swordfish", "logs", "web-first")
+	awaitOutput(t, "swordfish", "exec", "web-first", "--", "cat", "/www/secret/password")
+	s.await(t, "done-first", "has succeeded", phase(corev1.PodSucceeded))
+	run(t, "kubectl", "wait", "--for=condition=Complete", "job/done-first")
+	awaitOutput(t, "finished", "logs", "-c", "c", "job/done-first")
+}
+
+// hostCheck returns a check of doctor.
+func (s *site) hostCheck(t *testing.T, what string) report.Check {
+	t.Helper()
+	var r report.Report
+	out := run(t, "nomad-kubelet", "doctor", "--config", s.ConfigFile(), "--output=json")
+	must(t, json.Unmarshal([]byte(out), &r))
+	for _, c := range r.Checks {
+		if c.Where == "client debian" && c.What == what {
+			return c
+		}
+	}
+	must(t, r.WriteText(t.Output()))
+	t.Fatalf("doctor has no check %q", what)
+	return report.Check{}
+}
+
+// testDoctor follows the remedy for Debian's limit of inotify instances.
+func (s *site) testDoctor(t *testing.T) {
+	c := s.hostCheck(t, "inotify instances")
+	if c.Result != report.Warn {
+		t.Fatalf("got %+v, want a warning", c)
+	}
+	run(t, onVM(c.Remedy)...)
+	if c := s.hostCheck(t, "operating system"); c.Result != report.OK {
+		t.Errorf("after the remedy: got %+v, want no problem", c)
+	}
+}
+
+func (s *site) testNomadRestart(t *testing.T) {
+	run(t, onVM("systemctl restart nomad")...)
+	awaitOutput(t, "swordfish", "exec", "web-first", "--", "cat", "/www/secret/password")
+	for _, p := range []*corev1.Pod{
+		s.await(t, "web-first", "works", works), s.await(t, "work-first", "runs", phase(corev1.PodRunning)),
+	} {
+		if n := p.Status.ContainerStatuses[0].RestartCount; n != 0 {
+			t.Errorf("%s has restarted %d times", p.Name, n)
+		}
+	}
+}
+
+func (s *site) testDockerRestart(t *testing.T) {
+	run(t, onVM("systemctl restart docker")...)
+	s.checkInterrupted(t, "first")
+}
+
+func (s *site) testReboot(t *testing.T) {
+	s.startWork(t, "second")
+	_, _ = try(onVM("systemctl reboot")...) // the connection may break
+	s.bootID = awaitBoot(t, s.bootID)
+	s.checkInterrupted(t, "second")
+}
+
+// testInotify also shows that new pods work after the reboot.
+func (s *site) testInotify(t *testing.T) {
+	awaitOutput(t, "finished", "logs", "-c", "c", "job/done-first") // the agent needs an instance to start
+	run(t, onVM("sysctl fs.inotify.max_user_instances=0")...)
+	s.create(t, "last", "web,done")
+	s.await(t, "web-last", "works", works)
+	s.await(t, "done-last", "has succeeded", phase(corev1.PodSucceeded))
+	awaitOutput(t, "hello swordfish", "logs", "web-last")
+}
+
+// testStarts checks that no container has run without a network, and that no container of a Job has run twice.
+func (s *site) testStarts(t *testing.T) {
+	diary, starts := run(t, onVM("cat /var/diary/starts")...), map[string]int{}
+	for line := range strings.Lines(diary) {
+		app, address, _ := strings.Cut(strings.TrimSpace(line), " ")
+		starts[app]++
+		if !strings.Contains(address, "inet ") {
+			t.Errorf("%s has started without an address", app)
+		}
+	}
+	for _, app := range []string{"done-first", "work-first", "work-second", "done-last"} {
+		if starts[app] != 1 {
+			t.Errorf("%s has started %d times, want once:\n%s", app, starts[app], diary)
+		}
+	}
+	s.await(t, "done-first", "is still a success", phase(corev1.PodSucceeded))
+}

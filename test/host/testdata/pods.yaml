@@ -1,0 +1,79 @@
+# The test replaces ROUND with the name of a subtest. Each start of a container adds a line to the diary on the client,
+# with the container's address.
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: web-ROUND, labels: {part: web}}
+data: {greeting: hello}
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: web-ROUND, labels: {part: web}}
+stringData: {password: swordfish}
+---
+# It has no readiness probe, which would hide a missing network.
+apiVersion: v1
+kind: Pod
+metadata: {name: web-ROUND, labels: {part: web, app: web-ROUND}}
+spec:
+  terminationGracePeriodSeconds: 1
+  containers:
+    - name: c
+      image: busybox:1.36
+      command:
+        - sh
+        - -c
+        - |
+          echo web-ROUND $(ip -4 -o address show scope global) >>/diary/starts
+          echo "$GREETING $PASSWORD" | tee /www/env
+          exec httpd -f -p 8080 -h /www
+      env:
+        - {name: GREETING, valueFrom: {configMapKeyRef: {name: web-ROUND, key: greeting}}}
+        - {name: PASSWORD, valueFrom: {secretKeyRef: {name: web-ROUND, key: password}}}
+      volumeMounts:
+        - {name: diary, mountPath: /diary}
+        - {name: config, mountPath: /www/config}
+        - {name: secret, mountPath: /www/secret}
+  volumes:
+    - {name: diary, hostPath: {path: /var/diary}}
+    - {name: config, configMap: {name: web-ROUND}}
+    - {name: secret, secret: {secretName: web-ROUND}}
+---
+# It never finishes its work, but exits with 0 on SIGTERM.
+apiVersion: batch/v1
+kind: Job
+metadata: {name: work-ROUND, labels: {part: work}}
+spec:
+  backoffLimit: 0
+  template:
+    metadata: {labels: {app: work-ROUND}}
+    spec:
+      restartPolicy: Never
+      containers:
+        - name: c
+          image: busybox:1.36
+          command:
+            - sh
+            - -c
+            - |
+              trap 'exit 0' TERM
+              echo work-ROUND $(ip -4 -o address show scope global) >>/diary/starts
+              sleep 1d & wait
+          volumeMounts: [{name: diary, mountPath: /diary}]
+      volumes: [{name: diary, hostPath: {path: /var/diary}}]
+---
+apiVersion: batch/v1
+kind: Job
+metadata: {name: done-ROUND, labels: {part: done}}
+spec:
+  template:
+    metadata: {labels: {app: done-ROUND}}
+    spec:
+      restartPolicy: OnFailure
+      initContainers:
+        - {name: first, image: "busybox:1.36", command: ["true"]}
+      containers:
+        - name: c
+          image: busybox:1.36
+          command: [sh, -c, "echo done-ROUND $(ip -4 -o address show scope global) >>/diary/starts; echo finished"]
+          volumeMounts: [{name: diary, mountPath: /diary}]
+      volumes: [{name: diary, hostPath: {path: /var/diary}}]
