@@ -1,8 +1,10 @@
 package podruntime
 
 import (
+	"context"
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"time"
 
@@ -85,7 +87,20 @@ func (c *call) recordSignal() {
 // interrupted reports whether the container has ended after a signal that did not come from the agent.
 func (c *call) interrupted(name string) bool {
 	signal, err := os.Stat(filepath.Join(filepath.Dir(c.log), signalFile))
-	return err == nil && time.Since(signal.ModTime()) < signalEffect && !podruns.System.Stopping(name, c.id)
+	signaled := err == nil && time.Since(signal.ModTime()) < signalEffect
+	return !podruns.System.Stopping(name, c.id) && (signaled || shuttingDown())
+}
+
+// shuttingDown reports whether systemd is shutting the machine down. It then signals the containers itself, without
+// Docker and the runtime.
+func shuttingDown() bool {
+	if _, err := os.Stat("/run/systemd/system"); err != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // fails in all states but one
+	return string(state) == "stopping\n"
 }
 
 // recordEnd saves the log of a container before the container is deleted, and records the exit time and the termination
