@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"net"
 	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	utilversion "k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/client-go/kubernetes"
@@ -26,7 +24,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/election"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/burst"
@@ -296,25 +293,6 @@ func readyClients(clients *node.Clients, n *node.Node) []stats.Client {
 }
 
 // ClusterID returns the ID of a Kubernetes cluster: the first 8 characters of the UID of its kube-system namespace.
-// A cluster that is recreated at the same address gets another ID. ClusterID retries for a minute.
 func ClusterID(ctx context.Context, kube kubernetes.Interface, log hclog.Logger) (string, error) {
-	const timeout, retryInterval = time.Minute, 3 * time.Second
-	deadline := time.Now().Add(timeout)
-	for {
-		id, err := clusterID(ctx, kube)
-		if err == nil || ctx.Err() != nil || time.Now().After(deadline) {
-			return id, err
-		}
-		log.Warn("reading the cluster ID failed, retrying", "error", err)
-		timeutil.Sleep(ctx, retryInterval)
-	}
-}
-
-func clusterID(ctx context.Context, kube kubernetes.Interface) (string, error) {
-	ns, err := kube.CoreV1().Namespaces().Get(ctx, "kube-system", metav1.GetOptions{})
-	if err != nil {
-		return "", fmt.Errorf("read namespace kube-system, whose UID identifies the cluster "+
-			"(or set cluster in the configuration): %w", err)
-	}
-	return string(ns.UID)[:8], nil
+	return connect.ClusterID(ctx, kube, log)
 }

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // nonRootRule is the start of the runtime's error for an image that would run as root.
@@ -158,22 +159,9 @@ func ExitCode(e *api.TaskEvent) int32 {
 	return code
 }
 
-// ParseVMExit reads the exit code and the termination message of a VM's command from the guest's report.
-//
-// The returned code is nil if the report is invalid or does not match qemuCode, the exit code of qemu.
+// ParseVMExit is [vmspec.ParseExit].
 func ParseVMExit(qemuCode int32, report string) (code *int32, message string) {
-	line, message, whole := strings.Cut(report, "\n")
-	n, err := strconv.ParseUint(strings.TrimSpace(line), 10, 8)
-	c := int32(n)
-	// If the command exits with code c, the expected values of qemuCode are:
-	//   - c.
-	//   - c+1, if c is 2, 4, 6 and so on. qemu's isa-debug-exit device can produce only odd codes.
-	//   - 1, if the command failed and the guest crashed afterwards.
-	// Any other value means that the VM has stopped for an unrelated reason.
-	if !whole || err != nil || qemuCode != 0 && c == 0 || qemuCode != c && qemuCode != c|1 && qemuCode != 1 {
-		return nil, ""
-	}
-	return &c, message
+	return vmspec.ParseExit(qemuCode, report)
 }
 
 func metaTime(t time.Time) metav1.Time {

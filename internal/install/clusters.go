@@ -22,7 +22,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -67,7 +66,7 @@ func Connect(ctx context.Context, k Kubectl) (_ *Clusters, err error) {
 		return nil, fmt.Errorf("the API server %s has version %s: upgrade it to %s", c.APIServer, v, kubeversion.Oldest)
 	}
 	c.version = info.GitVersion
-	c.id, err = nomadprovider.ClusterID(ctx, c.kube, hclog.NewNullLogger())
+	c.id, err = connect.ClusterID(ctx, c.kube, hclog.NewNullLogger())
 	return c, err
 }
 

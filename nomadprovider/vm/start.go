@@ -16,7 +16,6 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -131,10 +130,10 @@ func (v *VM) recordExit(run *podruns.Run) error {
 	}
 	message, err := podruns.Message(v.path(vmspec.Exit), false)
 	run.End(message, time.Now())
-	// Record whether the VM's command succeeded (0) or failed (1). ParseVMExit returns a result only for the code that
+	// Record whether the VM's command succeeded (0) or failed (1). ParseExit returns a result only for the code that
 	// matches the message, so try both.
 	for _, code := range []int32{0, 1} {
-		if ended, _ := translate.ParseVMExit(code, message); ended != nil {
+		if ended, _ := vmspec.ParseExit(code, message); ended != nil {
 			run.Last().Code = &code
 		}
 	}
