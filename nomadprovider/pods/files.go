@@ -69,7 +69,9 @@ func (c *Controller) AgentConnected(client string) {
 				c.withState(uid, func(s *podState) {
 					s.files.alloc, s.done, s.stopBy, s.deadline = "", map[string]bool{}, time.Time{}, sentDeadline{}
 				})
-				c.enqueue(uid)
+			}
+			if a.NodeID == client {
+				c.enqueue(uid) // the status of an allocation that has ended may wait for the agent's records
 			}
 		}
 	}
