@@ -78,7 +78,7 @@ type End struct {
 	// OOMKilled is true if the kernel has killed a process of the container for lack of memory.
 	OOMKilled bool `json:"oomKilled,omitempty"`
 	// Interrupted is true if the container has ended after a signal that did not come from the agent. Nomad sends one to
-	// stop a task, and Docker when it shuts down.
+	// stop a task, and Docker and systemd when they shut down.
 	Interrupted bool `json:"interrupted,omitempty"`
 }
 
