@@ -191,3 +191,24 @@ func TestCopyOfFinishedPod(t *testing.T) {
 	r.cancelStarts(t.Context(), e)
 	r.wantAgentCalls("stop a2 by 1h0m0s")
 }
+
+// A client without Docker must not leave its pods with a long back-off.
+func TestBackoffOfFailedStarts(t *testing.T) {
+	for message, want := range map[string]time.Duration{
+		"Failed to pull": 40 * second, "Failed to start container: cannot connect to Docker endpoint": 10 * second,
+	} {
+		r := newFixture(t)
+		pod := r.pod(nil)
+		e := entry("failed", tasks{"web": {State: "dead", Events: []*api.TaskEvent{
+			{Type: api.TaskDriverFailure, DisplayMessage: message},
+		}}})
+		e.Job.Stopped = true
+		var wait time.Duration
+		for _, e.Allocs[0].ID = range []string{"a1", "a2", "a3"} {
+			wait = r.mustSync(pod, e)
+		}
+		if wait != want {
+			t.Errorf("%s: the third failure waits %s, want %s", message, wait, want)
+		}
+	}
+}

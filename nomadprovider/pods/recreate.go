@@ -3,6 +3,7 @@ package pods
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -51,12 +52,28 @@ func failedToStart(pod *corev1.Pod, alloc *api.Allocation) bool {
 	return failed
 }
 
+// clientAtFault reports whether an allocation has failed because its client had no Docker, or no network for it. The
+// back-off then does not grow, so that the pod starts soon after the client has recovered.
+func clientAtFault(alloc *api.Allocation) bool {
+	for _, ts := range alloc.TaskStates {
+		for _, e := range ts.Events {
+			if e.Type == api.TaskSetupFailure || strings.Contains(e.DisplayMessage, "cannot connect to Docker endpoint") {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // recreateJob replaces a job that failed to start. It reports the failure in the pod's status, waits for the back-off,
 // and purges the job. Nomad's event for the purge requeues the pod, and the next pass registers a new job.
 func (c *Controller) recreateJob(ctx context.Context, p *pass) (time.Duration, error) {
 	var r retry
 	c.withState(p.pod.UID, func(s *podState) {
 		delete(c.starting, p.pod.UID)
+		if s.jobRetry.alloc != p.alloc.ID && clientAtFault(p.alloc) {
+			s.jobRetry.failures = 0
+		}
 		s.jobRetry = s.jobRetry.withFailure(p.alloc.ID, c.Clock.Now())
 		r = s.jobRetry
 	})
