@@ -26,11 +26,13 @@ import (
 )
 
 // The scripts of the workloads of [fleet.testChaos]. They write violations to /diary/log. All machines share that
-// directory and the kernel, so a file lock shows whether a second copy of a pod runs anywhere.
+// directory, so a pod of a StatefulSet notices if a second copy starts anywhere.
 const (
 	webScript = `trap 'exit 0' TERM; hostname >/tmp/index.html; httpd -h /tmp; sleep 1d & wait`
 	// statefulScript acknowledges a write with its own name, after it has appended the query to a file in /data.
-	statefulScript = `exec 9>/diary/$HOSTNAME.lock; flock -n 9 || echo "$HOSTNAME runs twice;" >>/diary/log
+	statefulScript = `read me </proc/sys/kernel/random/uuid && echo $me >/diary/$HOSTNAME || exit
+		{ while read newest </diary/$HOSTNAME && [ $newest = $me ]; do usleep 100000; done
+			echo "$HOSTNAME runs twice;" >>/diary/log; } &
 		mkdir -p /data /tmp/cgi-bin; ln -s /data/writes /tmp/writes
 		printf '#!/bin/sh\necho $QUERY_STRING >>/data/writes && echo && hostname\n' >/tmp/cgi-bin/write
 		chmod +x /tmp/cgi-bin/write
