@@ -165,7 +165,7 @@ func (r *runs) read(ctx context.Context, name string) {
 	newRun := false
 	r.update(name, func(c *podContainer) {
 		image := c.Image
-		if newRun = run.ID != c.ID; newRun && (run.DockerImage == "" || run.DockerImage != c.DockerImage) {
+		if newRun = run.ID != c.ID; newRun {
 			image = ""
 		}
 		c.Run = agentapi.Run{Run: run, State: r.Lifecycle.State(name), Image: image}
@@ -177,8 +177,8 @@ func (r *runs) read(ctx context.Context, name string) {
 	r.allowStarts(ctx, podruns.Allocation(name))
 }
 
-// readImage stores the image ID of a container that has just started. dockerImage is empty for a VM, or if the
-// runtime is old.
+// readImage stores the image ID of a container that has just started. dockerImage is used if the container is
+// already gone. It is empty for a VM, or if the runtime is old.
 func (r *runs) readImage(ctx context.Context, name, id, dockerImage string) {
 	image, err := imageID(ctx, r.Docker, id, dockerImage)
 	if errdefs.IsNotFound(err) {

@@ -82,12 +82,12 @@ func (a *Agent) usage(ctx context.Context, target agentapi.UsageTarget) (u agent
 // imageID returns the ID of a container's image for the pod's status. As in the kubelet, the ID is the image's
 // repository digest. If the image has none, the ID is the digest of the image's configuration.
 func imageID(ctx context.Context, docker client.APIClient, container, dockerImage string) (string, error) {
-	if dockerImage == "" {
-		c, err := docker.ContainerInspect(ctx, container, client.ContainerInspectOptions{})
-		if err != nil {
-			return "", err
-		}
+	// Docker answers only after it has finished the start. So the pod is not ready before Docker says that it runs.
+	switch c, err := docker.ContainerInspect(ctx, container, client.ContainerInspectOptions{}); {
+	case err == nil:
 		dockerImage = c.Container.Image
+	case dockerImage == "":
+		return "", err
 	}
 	image, err := docker.ImageInspect(ctx, dockerImage)
 	if err != nil {

@@ -2,7 +2,9 @@ package pods
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -61,7 +63,8 @@ func exceeds(bytes int64, limit *resource.Quantity) bool {
 // freeDisk deletes the volumes and logs of an ended pod. If that fails, Nomad's garbage collection does it later.
 func (c *Controller) freeDisk(ctx context.Context, alloc *api.Allocation) {
 	q := (&api.QueryOptions{Namespace: alloc.Namespace}).WithContext(ctx)
-	if err := c.Nomad.Allocations().GC(alloc, q); err != nil {
+	// Nomad's library fails to decode the empty answer.
+	if err := c.Nomad.Allocations().GC(alloc, q); err != nil && !errors.Is(err, io.EOF) {
 		c.Log.Warn("deleting the files of an ended pod failed", "allocation", alloc.ID, "error", err)
 	}
 }

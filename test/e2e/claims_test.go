@@ -126,7 +126,13 @@ func TestStatefulSetClaims(t *testing.T) {
 	}
 
 	begin = time.Now()
-	kubectl(t, "-n", ns, "delete", "pod", "db-0", "db-1", "--wait=true", "--timeout=60s")
+	// kubectl 1.34 waits forever for a pod that is recreated just before its watch begins.
+	old, err := kube.CoreV1().Pods(ns).List(t.Context(), metav1.ListOptions{})
+	must(t, err)
+	kubectl(t, "-n", ns, "delete", "pod", "db-0", "db-1", "--wait=false")
+	for _, p := range old.Items {
+		awaitGone(t, kube, &p, time.Minute)
+	}
 	kubectl(t, "-n", ns, "rollout", "status", "statefulset/db", "--timeout=90s")
 	t.Logf("the recreated pods were ready after %.1f s", time.Since(begin).Seconds())
 	awaitLog("db-0", "ran\ndb-0 x\nsub\n")

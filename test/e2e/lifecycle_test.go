@@ -137,9 +137,13 @@ func TestPostStartDelaysNextContainer(t *testing.T) {
 		p.Spec.Containers = append(p.Spec.Containers, container("next", "echo next >> /diary/log; sleep 600"))
 	}, mount))
 	await(t, kube, p, 60*time.Second, "ready", ready)
-	if got, want := readDiary(t, dir), "post next"; got != want {
-		t.Errorf("got order %q, want %q", got, want)
-	}
+	// A container is ready before its shell has run the first command.
+	eventually(t, 10*time.Second, "both containers have written, in order", func() error {
+		if got, want := readDiary(t, dir), "post next"; got != want {
+			return fmt.Errorf("got order %q, want %q", got, want)
+		}
+		return nil
+	})
 }
 
 // If a preStop hook does not end, the container is killed after the grace period.
