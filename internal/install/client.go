@@ -83,7 +83,8 @@ func (c Client) Setup() (p Plan, err error) {
 // WriteWarnings prints the problems of this machine that [Client.Setup] does not fix, if there are any.
 func (c Client) WriteWarnings(w io.Writer) error {
 	var docker hostcheck.Docker
-	data, _ := os.ReadFile(c.DockerConfig) // the file is optional, and Setup reports one that is unreadable or invalid
+	// Ignore both errors: the file is optional, and Setup reports one that is unreadable or invalid.
+	data, _ := os.ReadFile(c.DockerConfig)
 	_ = json.Unmarshal(data, &docker)
 	r := report.Report{Checks: hostcheck.Machine(os.DirFS("/"), docker)}
 	if len(r.Checks) == 0 {

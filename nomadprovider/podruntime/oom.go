@@ -16,8 +16,9 @@ const cgroupRoot = "/sys/fs/cgroup"
 // oomCounter returns the file in which the kernel counts the OOM kills of a container that runc has just created. It
 // returns "" if there is none.
 func (c *call) oomCounter() string {
+	// After an error, the result is empty, and only Docker reports an OOM kill.
 	pid, _ := os.ReadFile(c.pidFile)
-	cgroups, _ := os.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/cgroup") // empty after an error
+	cgroups, _ := os.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/cgroup")
 	return oomCounterIn(string(cgroups))
 }
 

@@ -36,7 +36,7 @@ func (c *call) logSource(spec object, mounts []mount) (s podlogs.Source) {
 func dockerImage(of podlogs.Source) (id, stopSignal string) {
 	var config struct{ StopSignal string }
 	if container, err := read(filepath.Join(of.DataRoot, "containers", of.ID, "config.v2.json")); err == nil {
-		_ = errors.Join(container.get("Image", &id), container.get("Config", &config))
+		_ = errors.Join(container.get("Image", &id), container.get("Config", &config)) // both have defaults
 	}
 	return id, config.StopSignal
 }
