@@ -24,6 +24,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/policywarn"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
@@ -93,7 +94,7 @@ type Controller struct {
 	namespaces []string // the Nomad namespaces of the virtual nodes
 	services   corelisters.ServiceLister
 	factory    informers.SharedInformerFactory
-	policies   *policies
+	policies   *policywarn.Controller
 	nodes      map[string]Node
 	// synced is true after the caches are complete.
 	synced atomic.Bool
@@ -134,13 +135,15 @@ func New(o Options) *Controller {
 		claims:   map[types.UID]claimUse{},
 		waiting:  map[types.UID]struct{}{},
 	}
+	var indexers []cache.Indexer
 	for _, n := range o.Nodes {
 		c.nodes[n.Name()] = n
 		initMetrics(n.Name())
 		if ns := n.Profile().Namespace; !slices.Contains(c.namespaces, ns) {
 			c.namespaces = append(c.namespaces, ns)
 		}
-		c.informers = append(c.informers, c.podInformer(n.Name()))
+		inf := c.podInformer(n.Name())
+		c.informers, indexers = append(c.informers, inf), append(indexers, inf.GetIndexer())
 	}
 	c.jobs = allocs.New(o.Nomad, c.namespaces, o.Cluster, c.enqueue, o.Log.Named("allocs"))
 	c.objects = projection.NewObjects(o.Kube, o.AsNode, c.objectsChanged)
@@ -148,7 +151,10 @@ func New(o Options) *Controller {
 	c.probes = newProbeMetrics(o.Nodes)
 	c.factory = informers.NewSharedInformerFactory(o.Kube, 0)
 	c.services = c.factory.Core().V1().Services().Lister()
-	c.policies = newPolicies(c)
+	c.policies = policywarn.New(policywarn.Options{
+		Kube: o.Kube, Factory: c.factory, Pods: indexers, Pod: c.pod, Clock: o.Clock, Log: o.Log,
+		Enforced: func(pod *corev1.Pod) bool { return c.profile(pod).NetworkPolicies },
+	})
 	return c
 }
 
@@ -196,7 +202,7 @@ func (c *Controller) Run(ctx context.Context) {
 	for _, uid := range uids {
 		c.enqueue(uid)
 	}
-	wg.Go(func() { c.policies.run(ctx) })
+	wg.Go(func() { c.policies.Run(ctx) })
 	if err := c.findLeftoverVariables(ctx); err != nil {
 		c.Log.Warn("listing Variables of deleted pods failed", "error", err)
 	}

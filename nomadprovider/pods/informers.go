@@ -35,7 +35,7 @@ func (c *Controller) podInformer(node string) cache.SharedIndexInformer {
 // enqueueWithPolicies adds a pod to the reconcile queue and to the queue of the NetworkPolicy check.
 func (c *Controller) enqueueWithPolicies(uid types.UID) {
 	c.enqueue(uid)
-	c.policies.enqueue(uid)
+	c.policies.Enqueue(uid)
 }
 
 func (c *Controller) podUpdated(old, pod *corev1.Pod) {
@@ -47,7 +47,7 @@ func (c *Controller) podUpdated(old, pod *corev1.Pod) {
 	c.recordImageChanges(old, pod)
 	// If labels or annotations have changed, check the NetworkPolicies again and refresh the downward API values.
 	if !maps.Equal(old.Labels, pod.Labels) || !maps.Equal(old.Annotations, pod.Annotations) {
-		c.policies.enqueue(pod.UID)
+		c.policies.Enqueue(pod.UID)
 		c.objectsChanged(pod.UID)
 		return
 	}
@@ -58,7 +58,7 @@ func (c *Controller) podUpdated(old, pod *corev1.Pod) {
 func (c *Controller) podDeleted(x any) {
 	switch x := x.(type) {
 	case *corev1.Pod:
-		c.policies.enqueue(x.UID)
+		c.policies.Enqueue(x.UID)
 		namespace, driver := c.profile(x).Namespace, c.driver(x)
 		c.withState(x.UID, func(s *podState) {
 			s.deleted, s.grace, s.namespace, s.driver = true, x.DeletionGracePeriodSeconds, namespace, driver

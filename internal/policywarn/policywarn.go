@@ -1,4 +1,6 @@
-package pods
+// Package policywarn records a warning event for each NetworkPolicy that selects a pod, if the pod's node does not
+// enforce policies.
+package policywarn
 
 import (
 	"context"
@@ -6,24 +8,47 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
+	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes"
 	networkinglisters "k8s.io/client-go/listers/networking/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
+	"k8s.io/utils/clock"
 )
 
-const reasonPolicy = "NetworkPolicyNotEnforced"
+const (
+	reasonPolicy = "NetworkPolicyNotEnforced"
+	// requestTimeout limits the creation of one event, so that an API server that hangs does not block the worker.
+	requestTimeout = time.Minute
+)
 
-// policies records a warning event for each NetworkPolicy that selects a pod, if the pod's node does not enforce
-// policies. It has its own queue and worker, so that it does not delay the start of pods.
-type policies struct {
-	c      *Controller
+// Options configures a [Controller]. All fields are required.
+type Options struct {
+	Kube kubernetes.Interface
+	// Factory provides the informer of NetworkPolicies. The caller starts it after [New].
+	Factory informers.SharedInformerFactory
+	// Pods are the caches of the virtual nodes' pods. Each has the index [cache.NamespaceIndex].
+	Pods []cache.Indexer
+	// Pod returns the cached pod with the given UID, or nil.
+	Pod func(types.UID) *corev1.Pod
+	// Enforced reports whether a pod's node enforces NetworkPolicies.
+	Enforced func(*corev1.Pod) bool
+	Clock    clock.PassiveClock
+	Log      hclog.Logger
+}
+
+// Controller records the events. It has its own queue and worker, so that it does not delay the start of pods.
+type Controller struct {
+	Options
 	lister networkinglisters.NetworkPolicyLister
 	queue  workqueue.TypedRateLimitingInterface[types.UID]
 	// recorded maps a pod's UID to the UIDs of the NetworkPolicies that the pod was already warned about. It needs no
@@ -32,12 +57,13 @@ type policies struct {
 	warnForbidden sync.Once
 }
 
-func newPolicies(c *Controller) *policies {
-	p := &policies{
-		c: c, recorded: map[types.UID]map[types.UID]struct{}{},
+// New returns a Controller. Its work starts with [Controller.Run].
+func New(o Options) *Controller {
+	p := &Controller{
+		Options: o, recorded: map[types.UID]map[types.UID]struct{}{},
 		queue: workqueue.NewTypedRateLimitingQueue(workqueue.DefaultTypedControllerRateLimiter[types.UID]()),
 	}
-	all := c.factory.Networking().V1().NetworkPolicies()
+	all := o.Factory.Networking().V1().NetworkPolicies()
 	p.lister = all.Lister()
 	_ = all.Informer().SetWatchErrorHandlerWithContext(p.watchFailed) // fails only if the informer has started
 	_, _ = all.Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{
@@ -47,36 +73,37 @@ func newPolicies(c *Controller) *policies {
 	return p
 }
 
-func (p *policies) enqueue(uid types.UID) { p.queue.Add(uid) }
+// Enqueue schedules a check of a pod that is new, has new labels, or was deleted.
+func (p *Controller) Enqueue(uid types.UID) { p.queue.Add(uid) }
 
 // watchFailed handles errors of the NetworkPolicy watch. It logs a missing permission only once. Without the
 // permission, pods still run, but get no NetworkPolicyNotEnforced event.
-func (p *policies) watchFailed(ctx context.Context, r *cache.Reflector, err error) {
+func (p *Controller) watchFailed(ctx context.Context, r *cache.Reflector, err error) {
 	if !apierrors.IsForbidden(err) {
 		cache.DefaultWatchErrorHandler(ctx, r, err)
 		return
 	}
 	p.warnForbidden.Do(func() {
-		p.c.Log.Warn("watching NetworkPolicies is forbidden (list and watch networkpolicies): "+
+		p.Log.Warn("watching NetworkPolicies is forbidden (list and watch networkpolicies): "+
 			"pods get no event that a policy is not enforced", "error", err)
 	})
 }
 
 // changed enqueues all pods in the namespace of a policy.
-func (p *policies) changed(np *networkingv1.NetworkPolicy) {
-	for _, inf := range p.c.informers {
-		pods, err := inf.GetIndexer().ByIndex(cache.NamespaceIndex, np.Namespace)
+func (p *Controller) changed(np *networkingv1.NetworkPolicy) {
+	for _, indexer := range p.Pods {
+		pods, err := indexer.ByIndex(cache.NamespaceIndex, np.Namespace)
 		if err != nil {
-			p.c.Log.Error("finding pods by namespace failed", "error", err)
+			p.Log.Error("finding pods by namespace failed", "error", err)
 		}
 		for _, x := range pods {
-			p.enqueue(x.(*corev1.Pod).UID)
+			p.Enqueue(x.(*corev1.Pod).UID)
 		}
 	}
 }
 
-// run processes the queue until ctx ends.
-func (p *policies) run(ctx context.Context) {
+// Run processes the queue until ctx ends.
+func (p *Controller) Run(ctx context.Context) {
 	stop := context.AfterFunc(ctx, p.queue.ShutDown)
 	defer stop()
 	for {
@@ -87,7 +114,7 @@ func (p *policies) run(ctx context.Context) {
 		err := p.reconcile(ctx, uid)
 		p.queue.Done(uid)
 		if err != nil && ctx.Err() == nil {
-			p.c.Log.Debug("recording the event of a NetworkPolicy failed, retrying", "pod", uid, "error", err)
+			p.Log.Debug("recording the event of a NetworkPolicy failed, retrying", "pod", uid, "error", err)
 			p.queue.AddRateLimited(uid)
 			continue
 		}
@@ -97,13 +124,14 @@ func (p *policies) run(ctx context.Context) {
 
 // reconcile warns that the pod's node does not enforce NetworkPolicies. It records one event for each policy that
 // selects the pod. It skips pods that use the host network, have finished, or are being deleted.
-func (p *policies) reconcile(ctx context.Context, uid types.UID) error {
-	pod := p.c.pod(uid)
+func (p *Controller) reconcile(ctx context.Context, uid types.UID) error {
+	pod := p.Pod(uid)
 	if pod == nil {
 		delete(p.recorded, uid)
 		return nil
 	}
-	if pod.Spec.HostNetwork || finished(pod) || pod.DeletionTimestamp != nil || p.c.profile(pod).NetworkPolicies {
+	finished := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
+	if pod.Spec.HostNetwork || finished || pod.DeletionTimestamp != nil || p.Enforced(pod) {
 		return nil
 	}
 	list, err := p.lister.NetworkPolicies(pod.Namespace).List(labels.Everything())
@@ -135,15 +163,15 @@ func (p *policies) reconcile(ctx context.Context, uid types.UID) error {
 //
 // The event has a fixed name for each pod and policy, so a restart of nomad-kubelet creates no duplicate. An
 // EventRecorder cannot set the name, so createEvent calls the API directly.
-func (p *policies) createEvent(ctx context.Context, pod *corev1.Pod, np *networkingv1.NetworkPolicy) error {
-	ctx, cancel := context.WithTimeout(ctx, passTimeout)
+func (p *Controller) createEvent(ctx context.Context, pod *corev1.Pod, np *networkingv1.NetworkPolicy) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	now := metav1.NewTime(p.c.Clock.Now())
+	now := metav1.NewTime(p.Clock.Now())
 	sum := sha256.Sum256([]byte(pod.UID + "/" + np.UID))
 	// Shorten the pod's name, because the name of an event has at most 253 bytes (apimachinery/pkg/util/validation,
 	// DNS1123SubdomainMaxLength).
 	name := fmt.Sprintf("%.220s.%x", pod.Name, sum[:8])
-	_, err := p.c.Kube.CoreV1().Events(pod.Namespace).Create(ctx, &corev1.Event{
+	_, err := p.Kube.CoreV1().Events(pod.Namespace).Create(ctx, &corev1.Event{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: pod.Namespace},
 		InvolvedObject: corev1.ObjectReference{
 			Kind: "Pod", APIVersion: "v1", Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID,
