@@ -117,6 +117,7 @@ lint: ## Check licences, documentation, formatting, go vet, staticcheck, the Go 
 test-unit: ## Run the unit tests
 	$(COMPILE) $(GO) test $$($(GO) list ./... | grep -vE '/test/(bench|burst|dev|e2e|host|install|netbridge)')
 	$(COMPILE) CGO_ENABLED=1 $(GO) test -race $(CONCURRENT)
+	$(COMPILE) $(GO) -C tools/lint test ./...
 
 # These end-to-end tests require more third-party programs, which take long to build.
 MONITORING_TESTS := ^Test(AlertRules|Autoscaling|Monitoring)$$

@@ -1,0 +1,52 @@
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"testing/fstest"
+)
+
+func TestMovedType(t *testing.T) {
+	const (
+		field  = "type T struct{ A, B int }\n"
+		method = "func (*T) M(int) {}\n"
+		other  = "type U struct{ A, B int }\nfunc (*U) M(int) {}\n"
+		alias  = "import \"m/internal/home\"\ntype T = home.T\n"
+	)
+	old := module(t, field+method+other, "", "import \"m/a\"\nfunc F(a.T) {}\n")
+	for name, tc := range map[string]struct{ a, home, want string }{
+		"moved":          {alias + other, field + method, ""},
+		"added field":    {alias + other, "type T struct{ A, B, C int }\n" + method, ""},
+		"removed field":  {alias + other, "type T struct{ A int }\n" + method, "T.B: removed"},
+		"changed field":  {alias + other, "type T struct{ A, B string }\n" + method, "T.B: changed"},
+		"not comparable": {alias + other, "type T struct{ A, B int; c []int }\n" + method, "old is comparable"},
+		"removed method": {alias + other, field, "M: removed"},
+		"changed method": {alias + other, field + "func (*T) M(string) {}\n", "M: changed"},
+		"no alias":       {other, field + method, "T: removed"},
+		"copy":           {field + method + other, field + method, "F: changed"},
+		"two became one": {alias + "type U = home.T\n", field + method, "U: merged with m/a.T"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			changes, err := breaks(old, module(t, tc.a, tc.home, "import \"m/internal/home\"\nfunc F(home.T) {}\n"))
+			got := strings.Join(changes, "\n")
+			if err != nil || !strings.Contains(got, tc.want) || tc.want == "" && got != "" {
+				t.Errorf("got %q, %v; want %q", got, err, tc.want)
+			}
+		})
+	}
+}
+
+// module writes a module with three packages, and returns its directory.
+func module(t *testing.T, a, home, user string) string {
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, fstest.MapFS{
+		"go.mod":                {Data: []byte("module m\ngo 1.26\n")},
+		"a/a.go":                {Data: []byte("package a\n" + a)},
+		"internal/home/home.go": {Data: []byte("package home\n" + home)},
+		"user/user.go":          {Data: []byte("package user\n" + user)},
+	}); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
