@@ -4,6 +4,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/component-helpers/resource"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
@@ -13,7 +14,7 @@ import (
 // leaderGauges reports the gauges that only the leader knows.
 type leaderGauges struct {
 	nodes   []*node.Node
-	clients *node.Clients
+	clients *nomadclients.Clients
 	agents  *agents.Agents
 	pods    *pods.Controller
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/election"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/burst"
@@ -92,7 +93,7 @@ func (p *Provider) lead(ctx context.Context) error {
 		return fmt.Errorf("read the version of the API server: %w", err)
 	}
 	version := kubeversion.Kubelet(p.Version, apiServer.GitVersion)
-	clients := node.NewClients(p.Nomad, p.Log.Named("clients"), clock.RealClock{})
+	clients := nomadclients.New(p.Nomad, p.Log.Named("clients"), clock.RealClock{})
 	region := p.region(clients)
 	nodes := make([]*node.Node, len(p.Config.VirtualNodes))
 	views := make([]pods.Node, len(nodes))
@@ -191,7 +192,7 @@ func (p *Provider) runBurst(ctx context.Context, nodes []*node.Node, recorder re
 
 // region returns the Nomad region from the configuration, or else asks Nomad. It returns "" if the region is unknown.
 // An empty region still works: Nomad then uses the region of the server that gets the request.
-func (p *Provider) region(clients *node.Clients) string {
+func (p *Provider) region(clients *nomadclients.Clients) string {
 	if p.Config.Nomad.Region != "" {
 		return p.Config.Nomad.Region
 	}
@@ -216,7 +217,7 @@ func needsKVMTest(vn config.VirtualNode) bool {
 // view implements [pods.Node].
 type view struct {
 	*node.Node
-	clients *node.Clients
+	clients *nomadclients.Clients
 }
 
 // HostIP returns the address of a Nomad client.
@@ -236,7 +237,7 @@ func (v view) HostVolume(name string) (paths []string) {
 }
 
 // volumeNodes returns the virtual nodes in the form that package hostvolumes needs.
-func volumeNodes(clients *node.Clients, machines *fleet.Fleet, nodes []*node.Node) []hostvolumes.Node {
+func volumeNodes(clients *nomadclients.Clients, machines *fleet.Fleet, nodes []*node.Node) []hostvolumes.Node {
 	out := make([]hostvolumes.Node, len(nodes))
 	for i, n := range nodes {
 		out[i] = hostvolumes.Node{Name: n.Name(), Clients: func() (list []hostvolumes.Client) {
@@ -282,7 +283,7 @@ func podsOf(ctrl *pods.Controller, vn config.VirtualNode) []stats.Pod {
 }
 
 // readyClients returns all ready Nomad clients. It marks those that count toward the capacity of the virtual node n.
-func readyClients(clients *node.Clients, n *node.Node) []stats.Client {
+func readyClients(clients *nomadclients.Clients, n *node.Node) []stats.Client {
 	var out []stats.Client
 	for _, c := range clients.List() {
 		if c.Status == api.NodeStatusReady {

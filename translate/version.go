@@ -1,6 +1,6 @@
 package translate
 
-import "k8s.io/apimachinery/pkg/util/version"
+import "github.com/nomad-kubelet/nomad-kubelet/internal/nomadversion"
 
 // OldestNomad is the oldest supported version of Nomad. Older versions could run a second copy of a pod when its client
 // disconnects. The job setting max_client_disconnect should prevent that, but is not reliable in those versions.
@@ -27,19 +27,7 @@ func (p *NodeProfile) NomadHas(f Feature) bool {
 
 // OlderNomad reports whether the first version is older than the second. An empty or invalid version is older than all
 // others.
-func OlderNomad(a, b string) bool {
-	va, err := version.ParseSemantic(a)
-	if err != nil {
-		return true
-	}
-	vb, err := version.ParseSemantic(b)
-	return err == nil && va.LessThan(vb)
-}
+func OlderNomad(a, b string) bool { return nomadversion.Older(a, b) }
 
 // LowestNomad returns the older of two versions. An empty version is unknown and is ignored.
-func LowestNomad(a, b string) string {
-	if a == "" || b != "" && OlderNomad(b, a) {
-		return b
-	}
-	return a
-}
+func LowestNomad(a, b string) string { return nomadversion.Lowest(a, b) }

@@ -21,7 +21,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadversion"
 )
 
 const (
@@ -165,7 +165,7 @@ func NomadVersion(ctx context.Context, client *api.Client) (string, error) {
 	version := ""
 	for _, m := range members.Members {
 		if m.Status == "alive" && m.Tags["region"] == members.ServerRegion {
-			version = translate.LowestNomad(version, m.Tags["build"])
+			version = nomadversion.Lowest(version, m.Tags["build"])
 		}
 	}
 	return version, nil

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -44,7 +44,7 @@ func Toleration(pod *corev1.Pod) (limit time.Duration, forever bool) {
 
 // MayEvict reports whether the pods of an unreachable client may be evicted now. If not, ask again after wait. paused
 // is true if so many clients are lost that the cause is probably the network or Nomad, and not the clients.
-func (f *Fleet) MayEvict(lost node.ClientInfo, n *translate.NodeProfile) (wait time.Duration, paused bool) {
+func (f *Fleet) MayEvict(lost nomadclients.ClientInfo, n *translate.NodeProfile) (wait time.Duration, paused bool) {
 	// Clients that are down have no pods that Nomad waits for. Most of them were shut down on purpose.
 	ready, readyInZone, lostInZone := 0, 0, 0
 	for _, c := range f.members(n) {

@@ -13,16 +13,16 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// Clients is the part of [node.Clients] that a Fleet uses.
+// Clients is the part of [nomadclients.Clients] that a Fleet uses.
 type Clients interface {
 	Healthy() (ok bool, since time.Time, reason string)
 	Synced() bool
-	Client(id string) (node.ClientInfo, bool)
-	List() []node.ClientInfo
+	Client(id string) (nomadclients.ClientInfo, bool)
+	List() []nomadclients.ClientInfo
 	Subscribe() (changed <-chan struct{}, stop func())
 }
 
@@ -59,24 +59,26 @@ func New(clients Clients, agentConnected func(client string) bool, clk clock.Pas
 
 type noClients struct{}
 
-func (noClients) Healthy() (bool, time.Time, string)    { return false, time.Time{}, "" }
-func (noClients) Synced() bool                          { return false }
-func (noClients) Client(string) (node.ClientInfo, bool) { return node.ClientInfo{}, false }
-func (noClients) List() []node.ClientInfo               { return nil }
-func (noClients) Subscribe() (<-chan struct{}, func())  { return nil, func() {} }
+func (noClients) Healthy() (bool, time.Time, string) { return false, time.Time{}, "" }
+func (noClients) Synced() bool                       { return false }
+func (noClients) Client(string) (nomadclients.ClientInfo, bool) {
+	return nomadclients.ClientInfo{}, false
+}
+func (noClients) List() []nomadclients.ClientInfo      { return nil }
+func (noClients) Subscribe() (<-chan struct{}, func()) { return nil, func() {} }
 
 // Synced reports whether the Fleet has all the clients that it will get at the start.
 func (f *Fleet) Synced() bool { return f.clients == Clients(noClients{}) || f.clients.Synced() }
 
 // Client returns a client. gone is true if Nomad no longer has it, which means that an operator has declared it gone.
-func (f *Fleet) Client(id string) (c node.ClientInfo, gone bool) {
+func (f *Fleet) Client(id string) (c nomadclients.ClientInfo, gone bool) {
 	synced := f.clients.Synced()
 	c, ok := f.clients.Client(id)
 	return c, synced && !ok
 }
 
 // Unreachable reports whether Nomad misses the heartbeats of a client.
-func Unreachable(c node.ClientInfo) bool {
+func Unreachable(c nomadclients.ClientInfo) bool {
 	return c.Status == api.NodeStatusDisconnected || c.Status == api.NodeStatusDown
 }
 
@@ -115,12 +117,12 @@ func (f *Fleet) Watch(ctx context.Context, changed func(client string)) {
 }
 
 // Member reports whether a client belongs to a virtual node.
-func Member(c node.ClientInfo, n *translate.NodeProfile) bool {
-	return node.InPool(c.Pool, c.Datacenter, n.NodePool, n.Datacenters)
+func Member(c nomadclients.ClientInfo, n *translate.NodeProfile) bool {
+	return nomadclients.InPool(c.Pool, c.Datacenter, n.NodePool, n.Datacenters)
 }
 
 // members returns the clients of a virtual node.
-func (f *Fleet) members(n *translate.NodeProfile) (members []node.ClientInfo) {
+func (f *Fleet) members(n *translate.NodeProfile) (members []nomadclients.ClientInfo) {
 	for _, c := range f.clients.List() {
 		if Member(c, n) {
 			members = append(members, c)

@@ -12,18 +12,18 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	clocktesting "k8s.io/utils/clock/testing"
 
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // listed is a fixed list of clients.
 type listed struct {
 	noClients
-	list      []node.ClientInfo
+	list      []nomadclients.ClientInfo
 	unhealthy bool
 }
 
-func (l *listed) List() []node.ClientInfo            { return l.list }
+func (l *listed) List() []nomadclients.ClientInfo    { return l.list }
 func (l *listed) Healthy() (bool, time.Time, string) { return !l.unhealthy, time.Time{}, "" }
 
 // clientsOf returns one client for each letter: r is ready, x is disconnected, d is down. A space starts a datacenter.
@@ -32,7 +32,7 @@ func clientsOf(letters string) *listed {
 	l := &listed{}
 	for dc, word := range strings.Fields(letters) {
 		for _, letter := range word {
-			l.list = append(l.list, node.ClientInfo{
+			l.list = append(l.list, nomadclients.ClientInfo{
 				ID: fmt.Sprint("c", len(l.list)), Datacenter: fmt.Sprint("dc", dc), Status: statuses[letter], Eligible: true,
 			})
 		}

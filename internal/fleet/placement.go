@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -66,7 +66,7 @@ func full(pods int, n *translate.NodeProfile) bool {
 
 // candidate is a client that can get a pod. The lowest values are the best.
 type candidate struct {
-	node.ClientInfo
+	nomadclients.ClientInfo
 	// byHost and byZone are the weights of the pods to stay away from, on the client and in its datacenter.
 	byHost, byZone int
 	pods           int
@@ -137,7 +137,7 @@ func (f *Fleet) Steer(pod *corev1.Pod, job *api.Job, n *translate.NodeProfile) (
 }
 
 // suits reports whether a client can probably run a job. It evaluates only the constraints that we add ourselves.
-func suits(c node.ClientInfo, job *api.Job) bool {
+func suits(c nomadclients.ClientInfo, job *api.Job) bool {
 	for _, k := range job.Constraints {
 		if k.LTarget == clientID && k.Operand == "=" && k.RTarget != c.ID ||
 			k.LTarget == "${meta."+translate.AgentMeta+"}" && c.Agent == "" {
@@ -148,7 +148,7 @@ func suits(c node.ClientInfo, job *api.Job) bool {
 }
 
 // countLocked counts the pods on each client of a pod's virtual node.
-func (f *Fleet) countLocked(pod *corev1.Pod, members []node.ClientInfo) []candidate {
+func (f *Fleet) countLocked(pod *corev1.Pod, members []nomadclients.ClientInfo) []candidate {
 	all, byID, byZone := make([]candidate, len(members)), map[string]*candidate{}, map[string]int{}
 	for i, c := range members {
 		all[i].ClientInfo, byID[c.ID] = c, &all[i]
@@ -208,10 +208,10 @@ func (f *Fleet) Explain(pod *corev1.Pod, unplaced string, n *translate.NodeProfi
 }
 
 // excluded returns the clients on which Nomad cannot place a job because of a constraint from [Fleet.Steer].
-func (f *Fleet) excluded(pod *corev1.Pod, unplaced string, n *translate.NodeProfile) []node.ClientInfo {
+func (f *Fleet) excluded(pod *corev1.Pod, unplaced string, n *translate.NodeProfile) []nomadclients.ClientInfo {
 	// The pod's own constraints could have the same form, and would stay in a new job.
 	own := pod.Annotations[translate.AnnotationConstraints]
-	return slices.DeleteFunc(f.members(n), func(c node.ClientInfo) bool {
+	return slices.DeleteFunc(f.members(n), func(c nomadclients.ClientInfo) bool {
 		return !strings.Contains(unplaced, clientID+" != "+c.ID) || strings.Contains(own, c.ID)
 	})
 }

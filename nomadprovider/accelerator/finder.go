@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -18,7 +18,7 @@ const retryInterval = 10 * time.Minute
 // Finder finds the Nomad clients on which KVM works. It tests one client at a time.
 type Finder struct {
 	Nomad   *api.Client
-	Clients *node.Clients
+	Clients *nomadclients.Clients
 	// Cluster is the ID of the Kubernetes cluster.
 	Cluster string
 	// Pools selects the clients on which to test KVM.
@@ -31,7 +31,7 @@ type Pool struct {
 	// Namespace is the Nomad namespace for the jobs that test KVM.
 	Namespace string
 	// Contains reports whether a client is in the pool and ready.
-	Contains func(node.ClientInfo) bool
+	Contains func(nomadclients.ClientInfo) bool
 }
 
 // Run tests each client whose accelerator is unknown. It returns when ctx ends or when the Nomad token
@@ -66,7 +66,7 @@ func (f *Finder) Run(ctx context.Context) {
 // namespace returns the Nomad namespace for a client's test job. It returns false if the client needs no test. A client
 // needs a test if it belongs to one of f.Pools, has qemu, and has no result yet. Only amd64 clients are tested, because
 // the test guest needs a PC BIOS.
-func (f *Finder) namespace(c node.ClientInfo) (name string, ok bool) {
+func (f *Finder) namespace(c nomadclients.ClientInfo) (name string, ok bool) {
 	if !c.QEMU || c.Accelerator != "" || c.Arch != "amd64" {
 		return "", false
 	}
@@ -80,7 +80,7 @@ func (f *Finder) namespace(c node.ClientInfo) (name string, ok bool) {
 
 // testClient tests KVM on a client and stores the result. It returns false if the Nomad token lacks a permission, so
 // that the caller stops testing.
-func (f *Finder) testClient(ctx context.Context, c node.ClientInfo, namespace string) bool {
+func (f *Finder) testClient(ctx context.Context, c nomadclients.ClientInfo, namespace string) bool {
 	works, err := Supports(ctx, f.Nomad, f.Cluster, namespace, c.ID, c.Pool, translate.AcceleratorKVM)
 	if err == nil {
 		err = store(ctx, f.Nomad, c.ID, works)

@@ -4,9 +4,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
 )
 
 // UsageTarget is a container or a VM whose resource usage is requested.
@@ -96,7 +94,7 @@ func ContainerQuery(container string) url.Values { return url.Values{ContainerPa
 // Run is the state of a container: its recorded starts and exits, and the results of its hooks and probes.
 type Run struct {
 	podruns.Run
-	lifecycle.State
+	State
 	// Image is the image ID from the container's latest start. It is empty until Docker reports it.
 	Image string `json:"image,omitempty"`
 	// Disk is the latest measurement of a running container with [podruns.Run.MeasureDisk], or nil.
@@ -122,8 +120,8 @@ type DiskUsage struct {
 type Change struct {
 	Container string `json:"container"` // its [ContainerName]
 	// Log is the name of the container's log, from runtimespec.LogName. The name contains the pod's UID.
-	Log      string           `json:"log,omitempty"`
-	Run      *Run             `json:"run,omitempty"`
-	Event    *lifecycle.Event `json:"event,omitempty"`
-	Attempts []probes.Attempt `json:"attempts,omitempty"`
+	Log      string    `json:"log,omitempty"`
+	Run      *Run      `json:"run,omitempty"`
+	Event    *Event    `json:"event,omitempty"`
+	Attempts []Attempt `json:"attempts,omitempty"`
 }

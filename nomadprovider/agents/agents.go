@@ -21,11 +21,9 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -45,13 +43,13 @@ type Agents struct {
 	// Changed is called when the state of a pod's container has changed. It is required.
 	Changed func(pod types.UID)
 	// Event is called for each event of a container. It is required.
-	Event func(pod types.UID, container string, e lifecycle.Event)
+	Event func(pod types.UID, container string, e agentapi.Event)
 	// Probed is called after each probe attempt. It is required.
-	Probed func(pod types.UID, attempt probes.Attempt)
+	Probed func(pod types.UID, attempt agentapi.Attempt)
 
 	nomad   *api.Client
 	config  config.Nomad
-	clients *node.Clients
+	clients *nomadclients.Clients
 	log     hclog.Logger
 
 	mu          sync.Mutex
@@ -72,7 +70,7 @@ type connection struct {
 }
 
 // New returns Agents without connections. Call Run to connect.
-func New(nomad *api.Client, cfg config.Nomad, clients *node.Clients, log hclog.Logger) *Agents {
+func New(nomad *api.Client, cfg config.Nomad, clients *nomadclients.Clients, log hclog.Logger) *Agents {
 	return &Agents{
 		nomad: nomad, config: cfg, clients: clients, log: log,
 		connections: map[string]*connection{}, changed: make(chan struct{}), runs: map[string]map[string]agentapi.Run{},

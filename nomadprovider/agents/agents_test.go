@@ -26,12 +26,12 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node/nomadtest"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
 // asAgent is the environment variable that makes the test program run as the agent.
@@ -92,7 +92,7 @@ func TestAgents(t *testing.T) {
 		t.Fatal(err)
 	}
 	log := hclog.New(&hclog.LoggerOptions{Output: t.Output(), Level: hclog.Debug})
-	clients := node.NewClients(nomad.Client, log, clock.RealClock{})
+	clients := nomadclients.New(nomad.Client, log, clock.RealClock{})
 	// The first writes of the client's metadata fail.
 	flaky, err := api.NewClient(&api.Config{Address: nomad.Address, HttpClient: &http.Client{Transport: &failMeta{}}})
 	if err != nil {
@@ -192,7 +192,7 @@ func TestPreviousProtocol(t *testing.T) {
 	a := New(nil, config.Nomad{}, nil, hclog.NewNullLogger())
 	for protocol, calls := range map[int]bool{2: false, agentapi.Protocol: true} {
 		a.connections["c"] = &connection{http: clientOf(srv), version: agentapi.Version{Protocol: protocol}}
-		if err := a.SetDeadline(t.Context(), Pod{Client: "c"}, podruns.Deadline{}); (err != nil) != calls {
+		if err := a.SetDeadline(t.Context(), Pod{Client: "c"}, podtime.Deadline{}); (err != nil) != calls {
 			t.Errorf("protocol %d: got error %v", protocol, err)
 		}
 	}

@@ -18,8 +18,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
 // Error is an error response of an agent.
@@ -165,7 +165,7 @@ func (a *Agents) Stop(ctx context.Context, p Pod, deadline time.Time) error {
 // SetDeadline makes the agent stop the containers of a pod at a deadline. Agents before protocol 3 cannot do that. For
 // them, SetDeadline does nothing, and only nomad-kubelet enforces the deadline. The call fails at once if the agent is
 // not connected.
-func (a *Agents) SetDeadline(ctx context.Context, p Pod, deadline podruns.Deadline) error {
+func (a *Agents) SetDeadline(ctx context.Context, p Pod, deadline podtime.Deadline) error {
 	c, _ := a.connection(p.Client)
 	if c == nil {
 		return errUnreachable(p.Client)

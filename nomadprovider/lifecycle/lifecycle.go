@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/podspec"
@@ -38,19 +39,12 @@ type Options struct {
 	// Agent is the User-Agent header of network probes, such as kube-probe/1.35.
 	Agent string
 	Log   hclog.Logger
-	// Changed is called when the [State] of a container has changed. Calls can be concurrent.
+	// Changed is called when the [agentapi.State] of a container has changed. Calls can be concurrent.
 	Changed func(container string)
 	// Event is called for each event of a container. Calls can be concurrent.
-	Event func(container string, e Event)
+	Event func(container string, e agentapi.Event)
 	// Probed is called after each probe attempt. Calls can be concurrent.
-	Probed func(container string, a probes.Attempt)
-}
-
-// Event is a Kubernetes event of a container, as a kubelet records it.
-type Event struct {
-	Warning bool   `json:"warning,omitempty"`
-	Reason  string `json:"reason"`
-	Message string `json:"message"`
+	Probed func(container string, a agentapi.Attempt)
 }
 
 // The reasons of events, as in the kubelet (pkg/kubelet/events/event.go).
@@ -61,17 +55,6 @@ const (
 	reasonPostStart = "FailedPostStartHook"
 	reasonPreStop   = "FailedPreStopHook"
 )
-
-// State has the results of a container's hooks and probes since its latest start.
-type State struct {
-	// Starting is true until the postStart hook has succeeded.
-	Starting bool `json:"starting,omitempty"`
-	// Passed is true if the startup probe has succeeded, or if there is none.
-	Passed bool `json:"passed,omitempty"`
-	// Ready is true if the startup probe has passed and the readiness probe reports success. A probe that the container
-	// does not have counts as successful.
-	Ready bool `json:"ready,omitempty"`
-}
 
 // Manager runs the hooks and probes of containers, and stops containers.
 type Manager struct {
@@ -120,7 +103,7 @@ type checkpoint struct {
 	// PostStart is true when the postStart hook has succeeded.
 	PostStart bool `json:"postStart,omitempty"`
 	// Results are the results of the probes.
-	Results map[probes.Kind]bool `json:"results,omitempty"`
+	Results map[agentapi.ProbeKind]bool `json:"results,omitempty"`
 }
 
 // Update receives the latest record of a container. If the container has started, Update starts its hooks and probes.
@@ -163,20 +146,24 @@ func (m *Manager) Update(name string, run podruns.Run) {
 
 // State returns the results of a container's hooks and probes. For an unknown container, it reports that all of them
 // have succeeded.
-func (m *Manager) State(name string) State {
+func (m *Manager) State(name string) agentapi.State {
 	m.mu.Lock()
 	c := m.containers[name]
 	m.mu.Unlock()
 	if c == nil {
-		return State{Passed: true, Ready: true}
+		return agentapi.State{Passed: true, Ready: true}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	passed := c.Startup == nil || c.checkpoint.Results[probes.Startup]
-	return State{
+	passed := c.Startup == nil || c.checkpoint.Results[agentapi.Startup]
+	return agentapi.State{
 		Starting: c.PostStart != nil && !c.checkpoint.PostStart, Passed: passed,
-		Ready: passed && (c.Readiness == nil || c.checkpoint.Results[probes.Readiness]),
+		Ready: passed && (c.Readiness == nil || c.checkpoint.Results[agentapi.Readiness]),
 	}
+}
+
+func (c *container) warn(reason, message string) {
+	c.Event(c.name, agentapi.Event{Warning: true, Reason: reason, Message: message})
 }
 
 // updateCheckpoint changes the checkpoint and saves it.
@@ -202,7 +189,7 @@ func (c *container) run(resumed bool) {
 		if err != nil {
 			// Leave the details out of the event, because the output of a command may be secret.
 			c.Log.Debug("postStart hook failed", "container", c.name, "error", err)
-			c.Event(c.name, Event{true, reasonPostStart, "PostStartHook failed: container " + c.Name + " is stopped"})
+			c.warn(reasonPostStart, "PostStartHook failed: container "+c.Name+" is stopped")
 			c.end(time.Now().Add(c.grace(nil)))
 			return
 		}

@@ -21,6 +21,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/podspec"
@@ -65,8 +66,8 @@ func (b *fixture) restart(dir podruns.Dir) {
 	b.stop = stop
 	b.Manager = New(ctx, Options{
 		Node: b, Runs: dir, HostAddress: "192.0.2.1", Agent: "kube-probe/1.35", Log: hclog.NewNullLogger(),
-		Changed: func(string) {}, Probed: func(string, probes.Attempt) {},
-		Event: func(name string, e Event) {
+		Changed: func(string) {}, Probed: func(string, agentapi.Attempt) {},
+		Event: func(name string, e agentapi.Event) {
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			b.events = append(b.events, strings.TrimSuffix(name, allocation)+": "+e.Reason+" "+e.Message)
@@ -178,12 +179,12 @@ func TestPostStart(t *testing.T) {
 		b.expect([]string{"0 web runs warm"})
 		time.Sleep(5 * time.Second)
 		b.expect([]string{"5 web runs ready"})
-		if s := b.State(name); s != (State{Passed: true, Ready: true}) {
+		if s := b.State(name); s != (agentapi.State{Passed: true, Ready: true}) {
 			t.Errorf("%+v", s)
 		}
 		// After a restart of the agent, the hook does not run again, and the schedule of the probe continues.
 		b.restart(b.Runs)
-		if s := b.State(name); s != (State{Passed: true, Ready: true}) {
+		if s := b.State(name); s != (agentapi.State{Passed: true, Ready: true}) {
 			t.Errorf("after a restart: %+v", s)
 		}
 		time.Sleep(5 * time.Second)

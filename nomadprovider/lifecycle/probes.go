@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
 )
 
@@ -18,24 +19,24 @@ import (
 //
 // The argument `resumed` is true if the agent has restarted and found saved hook or probe results for this container.
 func (c *container) runProbes(resumed bool) {
-	started := func() bool { return c.Startup == nil || ptr.Deref(c.result(probes.Startup), false) }
+	started := func() bool { return c.Startup == nil || ptr.Deref(c.result(agentapi.Startup), false) }
 	if !started() {
-		c.runProbe(c.active, probes.Startup, c.Startup, nil)
+		c.runProbe(c.active, agentapi.Startup, c.Startup, nil)
 		if resumed = false; !started() {
 			return
 		}
 	}
-	c.group.Go(func() { c.runProbe(c.ctx, probes.Readiness, c.Readiness, c.result(probes.Readiness)) })
-	alive := c.result(probes.Liveness)
+	c.group.Go(func() { c.runProbe(c.ctx, agentapi.Readiness, c.Readiness, c.result(agentapi.Readiness)) })
+	alive := c.result(agentapi.Liveness)
 	if alive == nil && resumed {
 		alive = new(true) // the checkpoint has a liveness result only after a failure
 	}
-	c.runProbe(c.active, probes.Liveness, c.Liveness, alive)
+	c.runProbe(c.active, agentapi.Liveness, c.Liveness, alive)
 }
 
 // runProbe runs the probe p periodically. It does nothing if p is nil. The argument `known` is the probe's result from
 // before the agent restarted, or nil.
-func (c *container) runProbe(ctx context.Context, kind probes.Kind, p *corev1.Probe, known *bool) {
+func (c *container) runProbe(ctx context.Context, kind agentapi.ProbeKind, p *corev1.Probe, known *bool) {
 	if p != nil {
 		probe := probes.Probe{Probe: *p, Container: c.Name, Kind: kind, StartedAt: c.started, Known: known}
 		probes.Run(ctx, c.attempt, probe, c.reported)
@@ -43,7 +44,7 @@ func (c *container) runProbe(ctx context.Context, kind probes.Kind, p *corev1.Pr
 }
 
 // result returns the recorded result of a probe, or nil if it has none.
-func (c *container) result(kind probes.Kind) *bool {
+func (c *container) result(kind agentapi.ProbeKind) *bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if result, ok := c.checkpoint.Results[kind]; ok {
@@ -53,11 +54,11 @@ func (c *container) result(kind probes.Kind) *bool {
 }
 
 // attempt runs a probe once in the container. It is a [probes.Prober].
-func (c *container) attempt(ctx context.Context, p probes.Probe) (probes.Outcome, string, error) {
+func (c *container) attempt(ctx context.Context, p probes.Probe) (agentapi.Outcome, string, error) {
 	if p.Exec == nil {
 		network, err := c.network()
 		if err != nil {
-			return probes.Unknown, "", err
+			return agentapi.Unknown, "", err
 		}
 		return network.Probe(ctx, p)
 	}
@@ -67,13 +68,13 @@ func (c *container) attempt(ctx context.Context, p probes.Probe) (probes.Outcome
 	switch {
 	case err != nil && ctx.Err() == nil && errors.Is(limited.Err(), context.DeadlineExceeded):
 		command := strings.Join(p.Exec.Command, " ")
-		return probes.Failure, fmt.Sprintf("command timed out: %q timed out after %s", command, p.Timeout()), nil
+		return agentapi.Failure, fmt.Sprintf("command timed out: %q timed out after %s", command, p.Timeout()), nil
 	case err != nil:
-		return probes.Unknown, "", err
+		return agentapi.Unknown, "", err
 	case code != 0:
-		return probes.Failure, string(output), nil
+		return agentapi.Failure, string(output), nil
 	}
-	return probes.Success, string(output), nil
+	return agentapi.Success, string(output), nil
 }
 
 // network returns the container's network, for probes and hooks.
@@ -98,24 +99,24 @@ func (c *container) reported(r probes.Report) {
 		output = output[:maxEvent] + " ..."
 	}
 	switch r.Outcome {
-	case probes.Failure:
-		c.Event(c.name, Event{true, reasonUnhealthy, fmt.Sprintf("%s probe failed: %s", r.Kind, output)})
-	case probes.Warning:
-		c.Event(c.name, Event{true, reasonWarning, fmt.Sprintf("%s probe warning: %s", r.Kind, output)})
-	case probes.Unknown:
+	case agentapi.Failure:
+		c.warn(reasonUnhealthy, fmt.Sprintf("%s probe failed: %s", r.Kind, output))
+	case agentapi.Warning:
+		c.warn(reasonWarning, fmt.Sprintf("%s probe warning: %s", r.Kind, output))
+	case agentapi.Unknown:
 		message := fmt.Sprintf("%s probe errored and resulted in unknown state: %s", r.Kind, output)
-		c.Event(c.name, Event{true, reasonUnhealthy, message})
+		c.warn(reasonUnhealthy, message)
 	}
 	if r.Result == nil {
 		return
 	}
 	c.updateCheckpoint(func(s *checkpoint) {
 		if s.Results == nil {
-			s.Results = map[probes.Kind]bool{}
+			s.Results = map[agentapi.ProbeKind]bool{}
 		}
 		s.Results[r.Kind] = *r.Result
 	})
-	if r.Kind != probes.Readiness && !*r.Result {
+	if r.Kind != agentapi.Readiness && !*r.Result {
 		c.unhealthy(r.Kind)
 	}
 }
@@ -124,9 +125,9 @@ func (c *container) reported(r probes.Report) {
 const maxEvent = 900
 
 // unhealthy stops the container after its liveness or startup probe has failed.
-func (c *container) unhealthy(kind probes.Kind) {
+func (c *container) unhealthy(kind agentapi.ProbeKind) {
 	probe, what := c.Liveness, "liveness"
-	if kind == probes.Startup {
+	if kind == agentapi.Startup {
 		probe, what = c.Startup, "startup"
 	}
 	message := fmt.Sprintf("Container %s failed %s probe", c.Name, what)
@@ -134,6 +135,6 @@ func (c *container) unhealthy(kind probes.Kind) {
 		message += ", will be restarted"
 	}
 	if c.end(time.Now().Add(c.grace(probe))) {
-		c.Event(c.name, Event{false, reasonKilling, message})
+		c.Event(c.name, agentapi.Event{Reason: reasonKilling, Message: message})
 	}
 }

@@ -105,7 +105,7 @@ func (c *container) terminate() {
 		case err := <-done:
 			if err != nil && c.ctx.Err() == nil {
 				c.Log.Debug("preStop hook failed", "container", c.name, "error", err)
-				c.Event(c.name, Event{true, reasonPreStop, "PreStopHook failed: container " + c.Name})
+				c.warn(reasonPreStop, "PreStopHook failed: container "+c.Name)
 			}
 		case <-c.expired(time.Time{}):
 		}

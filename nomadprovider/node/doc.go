@@ -1,8 +1,5 @@
 // Package node maintains the Kubernetes Node of each virtual node, based on the Nomad clients of a node pool.
 //
-// [Clients] keeps a list of the Nomad clients, updated by Nomad's event stream. It also reports whether Nomad is
-// healthy. The stream can stay open on a server that has lost its leader, so Clients polls for the leader, too.
-//
 // [Node] registers one Node, renews its lease, and updates its capacity, labels, taints and conditions. It recreates
 // the Node if somebody deletes it. It never takes over the Node of another kubelet, and it does not change taints and
 // conditions that others set.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -37,18 +38,18 @@ const (
 	poolPollInterval = 30 * time.Second
 )
 
-// ClientSource is the part of [Clients] that a Node uses.
+// ClientSource is the part of [nomadclients.Clients] that a Node uses.
 type ClientSource interface {
 	Healthy() (ok bool, since time.Time, reason string)
 	Synced() bool
-	List() []ClientInfo
+	List() []nomadclients.ClientInfo
 	Subscribe() (changed <-chan struct{}, stop func())
 	PoolExists(ctx context.Context, pool string) (bool, error)
 	MemoryOversubscription(ctx context.Context, pool string) (bool, error)
 	ServerVersion(ctx context.Context) (string, error)
 }
 
-var _ ClientSource = (*Clients)(nil)
+var _ ClientSource = (*nomadclients.Clients)(nil)
 
 // Options configure a Node. Clock and Recorder are optional.
 type Options struct {
@@ -58,7 +59,7 @@ type Options struct {
 	// AsNode is a Kubernetes client that authenticates as this node's kubelet. It renews the Lease. The Node itself is
 	// written with the Kube client, because a kubelet is not allowed to set taints and some labels.
 	AsNode kubernetes.Interface
-	// Region is the Nomad region, from [Clients.Region].
+	// Region is the Nomad region, from [nomadclients.Clients.Region].
 	Region string
 	// NodeIP is the IP address of this node's kubelet API.
 	NodeIP string
@@ -135,12 +136,12 @@ func New(o Options) *Node {
 func (n *Node) Name() string { return n.o.Config.Name }
 
 // InCapacity reports whether the Node's capacity includes the client.
-func (n *Node) InCapacity(c ClientInfo) bool { return c.Ready() && n.InPool(c) }
+func (n *Node) InCapacity(c nomadclients.ClientInfo) bool { return c.Ready() && n.InPool(c) }
 
 // InPool reports whether the client belongs to the Node's pool and datacenters,
 // ready or not.
-func (n *Node) InPool(c ClientInfo) bool {
-	return inPool(c, n.o.Config.NodePool, n.o.Config.Datacenters)
+func (n *Node) InPool(c nomadclients.ClientInfo) bool {
+	return nomadclients.InPool(c.Pool, c.Datacenter, n.o.Config.NodePool, n.o.Config.Datacenters)
 }
 
 // Allocatable returns the resources that pods can request. It is nil until the Nomad clients are listed.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node/nomadtest"
 )
 
@@ -25,12 +26,12 @@ type fakeClients struct {
 	mu      sync.Mutex
 	ok      bool
 	since   time.Time
-	clients []ClientInfo
+	clients []nomadclients.ClientInfo
 	pool    bool
 	ch      chan struct{}
 }
 
-func (s *fakeClients) set(ok bool, since time.Time, clients ...ClientInfo) {
+func (s *fakeClients) set(ok bool, since time.Time, clients ...nomadclients.ClientInfo) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ok, s.since, s.clients = ok, since, clients
@@ -46,7 +47,7 @@ func (s *fakeClients) Healthy() (bool, time.Time, string) {
 	return s.ok, s.since, "no answer"
 }
 func (s *fakeClients) Synced() bool { return true }
-func (s *fakeClients) List() []ClientInfo {
+func (s *fakeClients) List() []nomadclients.ClientInfo {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.clients
@@ -104,7 +105,8 @@ func condition(n *corev1.Node, t corev1.NodeConditionType) corev1.NodeCondition 
 
 func TestNodeLifecycle(t *testing.T) {
 	kube := fake.NewClientset()
-	src := &fakeClients{ok: true, pool: true, ch: make(chan struct{}, 1), clients: []ClientInfo{client("a", 2000, 2)}}
+	src := &fakeClients{ok: true, pool: true, ch: make(chan struct{}, 1),
+		clients: []nomadclients.ClientInfo{client("a", 2000, 2)}}
 	n, rec := newTestNode(kube, src, clock.RealClock{})
 	n.readiness.after = 1500 * time.Millisecond
 	start(t, n)
@@ -212,7 +214,8 @@ func TestUnknownPool(t *testing.T) {
 func TestRestartDuringOutage(t *testing.T) {
 	clk := clocktesting.NewFakeClock(time.Now())
 	kube := fake.NewClientset()
-	src := &fakeClients{ok: true, pool: true, ch: make(chan struct{}, 1), clients: []ClientInfo{client("a", 2000, 2)}}
+	src := &fakeClients{ok: true, pool: true, ch: make(chan struct{}, 1),
+		clients: []nomadclients.ClientInfo{client("a", 2000, 2)}}
 	n, _ := newTestNode(kube, src, clk)
 	first, _ := n.build()
 	if _, err := kube.CoreV1().Nodes().Create(context.Background(), first, metav1.CreateOptions{}); err != nil {

@@ -4,6 +4,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -25,19 +26,19 @@ type poolSummary struct {
 	qemu, kvm int
 	// sample is the first ready client, or the first client if none is ready. The Node reports this client's values
 	// for fields that cannot be summed, such as the kernel version.
-	sample ClientInfo
+	sample nomadclients.ClientInfo
 	// arch is the most frequent architecture of the ready clients.
 	arch string
 }
 
 // summarize adds up the resources and features of a pool's clients.
-func summarize(clients []ClientInfo, pool string, datacenters []string, podsPerClient int) poolSummary {
+func summarize(clients []nomadclients.ClientInfo, pool string, datacenters []string, podsPerClient int) poolSummary {
 	s := poolSummary{mhzPerCore: defaultMHzPerCore}
-	var ready []ClientInfo
+	var ready []nomadclients.ClientInfo
 	archs := map[string]int{}
 	mhzPerCore := int64(0)
 	for _, c := range clients {
-		if !inPool(c, pool, datacenters) {
+		if !nomadclients.InPool(c.Pool, c.Datacenter, pool, datacenters) {
 			continue
 		}
 		s.members++
@@ -91,7 +92,7 @@ func (s *poolSummary) kvmLabel() string {
 }
 
 // addResources sets capacity and allocatable to the sum of the ready clients.
-func (s *poolSummary) addResources(ready []ClientInfo, podsPerClient int) {
+func (s *poolSummary) addResources(ready []nomadclients.ClientInfo, podsPerClient int) {
 	var mhz, freeMHz, mem, freeMem, disk, freeDisk int64
 	devs := map[string]int64{}
 	for _, c := range ready {

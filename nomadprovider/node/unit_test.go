@@ -6,6 +6,8 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 )
 
 func TestReadinessHysteresis(t *testing.T) {
@@ -52,8 +54,8 @@ func TestReadinessHysteresis(t *testing.T) {
 	}
 }
 
-func client(name string, mhz, cores int64) ClientInfo {
-	return ClientInfo{
+func client(name string, mhz, cores int64) nomadclients.ClientInfo {
+	return nomadclients.ClientInfo{
 		ID: name, Name: name, Pool: "default", Datacenter: "dc1", Arch: "amd64",
 		Status: api.NodeStatusReady, Eligible: true, MHz: mhz, Cores: cores, MemoryMB: 1024, DiskMB: 2048,
 	}
@@ -68,7 +70,7 @@ func TestSummarize(t *testing.T) {
 	down.MHz = 4000
 	down.Cores = 2
 
-	s := summarize([]ClientInfo{a, b, down, drained, other, dc}, "default", []string{"dc1"}, 10)
+	s := summarize([]nomadclients.ClientInfo{a, b, down, drained, other, dc}, "default", []string{"dc1"}, 10)
 	if s.members != 4 || s.ready != 2 || s.mhzPerCore != 3000 {
 		t.Errorf("members %d, ready %d, MHz per core %d", s.members, s.ready, s.mhzPerCore)
 	}
@@ -84,7 +86,7 @@ func TestSummarize(t *testing.T) {
 			t.Errorf("%s: capacity and allocatable %v, want %v", name, got, want)
 		}
 	}
-	if n := summarize([]ClientInfo{a, other, dc}, "all", []string{"dc*"}, 1).members; n != 3 {
+	if n := summarize([]nomadclients.ClientInfo{a, other, dc}, "all", []string{"dc*"}, 1).members; n != 3 {
 		t.Errorf("pool all in dc*: %d members", n)
 	}
 	if e := summarize(nil, "default", nil, 10); e.mhzPerCore != 1000 || quantity(e.capacity, corev1.ResourceCPU) != "0" {
@@ -95,17 +97,6 @@ func TestSummarize(t *testing.T) {
 func quantity(l corev1.ResourceList, name corev1.ResourceName) string {
 	q := l[name]
 	return q.String()
-}
-
-func TestDevices(t *testing.T) {
-	got := devices([]*api.NodeDeviceResource{
-		{Vendor: "nvidia", Type: "gpu", Instances: []*api.NodeDevice{{Healthy: true}, {Healthy: false}}},
-		{Vendor: "xilinx.com", Type: "fpga", Instances: []*api.NodeDevice{{Healthy: true}}},
-		{Vendor: "bad vendor", Type: "x", Instances: []*api.NodeDevice{{Healthy: true}}},
-	})
-	if len(got) != 2 || got["nvidia.com/gpu"] != 1 || got["xilinx.com/fpga"] != 1 {
-		t.Errorf("devices: %v", got)
-	}
 }
 
 func TestMergeTaints(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -107,7 +108,7 @@ func (r *Run) End(message string, now time.Time) {
 	}
 	r.Ended = now
 	r.Crashes++
-	r.Next = now.Add(Backoff(r.Crashes))
+	r.Next = now.Add(podtime.Backoff(r.Crashes))
 	r.Ends = append(r.Ends, End{ID: r.ID, Started: r.Started, Ended: now, Message: message})
 	r.Ends = r.Ends[max(0, len(r.Ends)-keptEnds):]
 }
@@ -146,12 +147,15 @@ func Message(path string, last bool) (string, error) {
 	return string(data), err
 }
 
+// backoffReset is how long a container must run before its restart back-off is reset, as in the kubelet.
+const backoffReset = 10 * time.Minute
+
 // The extensions of the files in the directory.
 const (
 	recordExt     = ".json"     // the record of a container
 	allowedExt    = ".allowed"  // the ID of the container that the agent allows to start
 	blockedExt    = ".closed"   // the agent forbids all starts in an allocation
-	deadlineExt   = ".deadline" // the [Deadline] of an allocation
+	deadlineExt   = ".deadline" // the [podtime.Deadline] of an allocation
 	exitCodesExt  = ".codes"    // a container's exit codes, which the agent gets from Docker
 	stoppingExt   = ".stopping" // the ID of the container that the agent stops
 	checkpointExt = ".kept"     // the hook and probe results that package lifecycle saves
@@ -265,21 +269,13 @@ func (d Dir) BlockStarts(allocation string) error {
 	return os.WriteFile(d.path(allocation)+blockedExt, nil, 0o600)
 }
 
-// Deadline specifies when to stop a pod because its activeDeadlineSeconds has expired.
-type Deadline struct {
-	// Stop is when the containers are stopped. It is zero for a pod without a deadline.
-	Stop time.Time `json:"stop"`
-	// Kill is when the grace period is over and the remaining containers are killed.
-	Kill time.Time `json:"kill"`
-}
-
 // WriteDeadline replaces the deadline of an allocation.
-func (d Dir) WriteDeadline(allocation string, deadline Deadline) error {
+func (d Dir) WriteDeadline(allocation string, deadline podtime.Deadline) error {
 	return write(d.path(allocation)+deadlineExt, deadline)
 }
 
 // Deadline returns when to stop an allocation because of activeDeadlineSeconds. The result is zero if none is stored.
-func (d Dir) Deadline(allocation string) (deadline Deadline, err error) {
+func (d Dir) Deadline(allocation string) (deadline podtime.Deadline, err error) {
 	err = read(d.path(allocation)+deadlineExt, &deadline)
 	return deadline, err
 }

@@ -8,16 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Kind is the kind of a probe, as it appears in the kubelet's events.
-type Kind string
-
-// The kinds of probes.
-const (
-	Liveness  Kind = "Liveness"
-	Readiness Kind = "Readiness"
-	Startup   Kind = "Startup"
-)
-
 // Probe is one probe of a running container. Numeric fields that are zero, such as PeriodSeconds, get the defaults of
 // Kubernetes (pkg/apis/core/v1/defaults.go).
 type Probe struct {
@@ -44,19 +34,6 @@ func (p Probe) threshold(success bool) int32 {
 
 func seconds(n int32) time.Duration { return time.Duration(n) * time.Second }
 
-// Outcome is the outcome of one attempt.
-type Outcome string
-
-// The outcomes.
-const (
-	Success Outcome = "success"
-	// Warning is a success with a message for the user.
-	Warning Outcome = "warning"
-	Failure Outcome = "failure"
-	// Unknown means that the attempt could not be made. It counts as neither a success nor a failure.
-	Unknown Outcome = "unknown"
-)
-
 // Prober runs a probe one time. A failed probe gives the outcome [Failure]. An error means that the probe could not
 // run. A Prober must return soon after the probe times out or ctx ends.
 type Prober func(ctx context.Context, p Probe) (outcome Outcome, output string, err error)
@@ -69,14 +46,6 @@ type Report struct {
 	// successThreshold successes or failureThreshold failures in a row. A liveness probe starts as successful, a
 	// readiness probe as failed, and a startup probe as undecided.
 	Result *bool
-}
-
-// Attempt describes one execution of a probe. The probe metrics use it.
-type Attempt struct {
-	Container string        `json:"container"`
-	Kind      Kind          `json:"kind"`
-	Outcome   Outcome       `json:"outcome"`
-	Took      time.Duration `json:"took"`
 }
 
 // MaxOutput is the size limit, in bytes, for the output of one probe attempt. Longer output is truncated. The kubelet

@@ -7,25 +7,17 @@ import (
 	"testing"
 )
 
+const module = "github.com/nomad-kubelet/nomad-kubelet/"
+
 // Code that runs in the cluster and code that runs on a Nomad client share only the protocol and the formats.
 func TestImportsKeepSidesApart(t *testing.T) {
-	const module = "github.com/nomad-kubelet/nomad-kubelet/"
 	shared := []string{
 		"nomadprovider/agentapi", "nomadprovider/podruns", "translate/podspec", "translate/runtimespec", "translate/vmspec",
-		// The protocol has types of these two. They stay there, because apidiff takes an alias for a break.
+		// Package pods still uses the old names of the protocol's types.
 		"nomadprovider/lifecycle", "nomadprovider/probes",
 	}
-	dependencies := func(packages ...string) []string {
-		list := exec.Command("go", append([]string{"list", "-deps"}, packages...)...)
-		list.Dir = "../.."
-		out, err := list.Output()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return strings.Fields(string(out))
-	}
-	cluster := dependencies("./nomadprovider", "./nomadprovider/doctor")
-	for _, path := range dependencies("./cmd/nomad-kubelet-agent", "./cmd/nomad-kubelet-runtime") {
+	cluster := dependencies(t, "./nomadprovider", "./nomadprovider/doctor")
+	for _, path := range dependencies(t, "./cmd/nomad-kubelet-agent", "./cmd/nomad-kubelet-runtime") {
 		name, ours := strings.CutPrefix(path, module)
 		switch {
 		case strings.HasPrefix(path, "github.com/hashicorp/nomad/"):
@@ -35,4 +27,34 @@ func TestImportsKeepSidesApart(t *testing.T) {
 			t.Errorf("both sides import %s", name)
 		}
 	}
+}
+
+// A package does not depend on the packages that build on it, or on a large one for the sake of a helper.
+func TestImportsPointDown(t *testing.T) {
+	for name, forbidden := range map[string][]string{
+		"internal/fleet":            {"nomadprovider/node"},
+		"internal/install":          {"nomadprovider"},
+		"nomadprovider/accelerator": {"nomadprovider/node"},
+		"nomadprovider/agentapi":    {"nomadprovider/lifecycle", "nomadprovider/probes"},
+		"nomadprovider/agents":      {"nomadprovider/lifecycle", "nomadprovider/node", "nomadprovider/probes"},
+	} {
+		all := dependencies(t, "./"+name)
+		for _, other := range forbidden {
+			if slices.Contains(all, module+other) {
+				t.Errorf("%s depends on %s", name, other)
+			}
+		}
+	}
+}
+
+// dependencies returns the output of go list -deps with the given arguments.
+func dependencies(t *testing.T, args ...string) []string {
+	t.Helper()
+	list := exec.Command("go", append([]string{"list", "-deps"}, args...)...)
+	list.Dir = "../.."
+	out, err := list.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.Fields(string(out))
 }

@@ -1,4 +1,6 @@
-package node
+// Package nomadclients keeps a list of the Nomad clients, updated by Nomad's event stream. It also reports whether
+// Nomad is healthy. The stream can stay open on a server that has lost its leader, so it polls for the leader, too.
+package nomadclients
 
 import (
 	"context"
@@ -53,8 +55,8 @@ type Clients struct {
 	subs map[chan struct{}]struct{}
 }
 
-// NewClients returns an empty cache of Nomad clients. It reports Nomad as unhealthy until [Clients.Run] has connected.
-func NewClients(nomad *api.Client, log hclog.Logger, clk clock.WithTicker) *Clients {
+// New returns an empty cache of Nomad clients. It reports Nomad as unhealthy until [Clients.Run] has connected.
+func New(nomad *api.Client, log hclog.Logger, clk clock.WithTicker) *Clients {
 	return &Clients{
 		nomad: nomad, log: log, clock: clk,
 		byID:   map[string]ClientInfo{},

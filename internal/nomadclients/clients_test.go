@@ -1,4 +1,4 @@
-package node
+package nomadclients
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/nomad/api"
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node/nomadtest"
@@ -15,7 +16,7 @@ import (
 // that changes the eligibility, and an agent that stays connected but does not answer.
 func TestClientsLive(t *testing.T) {
 	agent := nomadtest.Start(t, `client { cpu_total_compute = 4000 }`)
-	c := NewClients(agent.Client, hclog.NewNullLogger(), clock.RealClock{})
+	c := New(agent.Client, hclog.NewNullLogger(), clock.RealClock{})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() { c.Run(ctx); close(done) }()
@@ -56,4 +57,15 @@ func TestClientsLive(t *testing.T) {
 	t.Logf("detected the paused agent after %s", time.Since(began).Round(100*time.Millisecond))
 	agent.Resume()
 	nomadtest.Eventually(t, 20*time.Second, "healthy again", healthy)
+}
+
+func TestDevices(t *testing.T) {
+	got := devices([]*api.NodeDeviceResource{
+		{Vendor: "nvidia", Type: "gpu", Instances: []*api.NodeDevice{{Healthy: true}, {Healthy: false}}},
+		{Vendor: "xilinx.com", Type: "fpga", Instances: []*api.NodeDevice{{Healthy: true}}},
+		{Vendor: "bad vendor", Type: "x", Instances: []*api.NodeDevice{{Healthy: true}}},
+	})
+	if len(got) != 2 || got["nvidia.com/gpu"] != 1 || got["xilinx.com/fpga"] != 1 {
+		t.Errorf("devices: %v", got)
+	}
 }

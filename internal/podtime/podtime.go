@@ -1,4 +1,5 @@
-package podruns
+// Package podtime has the delays and deadlines of pods that both nomad-kubelet and the programs on a client use.
+package podtime
 
 import "time"
 
@@ -7,8 +8,6 @@ import "time"
 const (
 	backoffFirst = 10 * time.Second
 	backoffMax   = 300 * time.Second
-	// backoffReset is how long a container must run before its restart back-off is reset.
-	backoffReset = 10 * time.Minute
 )
 
 // Backoff returns the restart delay for a container that has exited the given number of times in a row. It is 0 after
@@ -22,4 +21,12 @@ func Backoff(ends int) time.Duration {
 		d *= 2
 	}
 	return min(d, backoffMax)
+}
+
+// Deadline specifies when to stop a pod because its activeDeadlineSeconds has expired.
+type Deadline struct {
+	// Stop is when the containers are stopped. It is zero for a pod without a deadline.
+	Stop time.Time `json:"stop"`
+	// Kill is when the grace period is over and the remaining containers are killed.
+	Kill time.Time `json:"kill"`
 }

@@ -1,4 +1,4 @@
-package node
+package nomadclients
 
 import (
 	"context"
@@ -72,10 +72,6 @@ func (c *Clients) Region() (string, error) {
 		return regions[0], nil
 	}
 	return "", nil
-}
-
-func inPool(c ClientInfo, pool string, datacenters []string) bool {
-	return InPool(c.Pool, c.Datacenter, pool, datacenters)
 }
 
 // InPool reports whether clientPool matches pool, and clientDatacenter matches an entry of datacenters. An entry can be
