@@ -18,13 +18,15 @@ import (
 type poolClient struct {
 	node *api.Node
 	vn   config.VirtualNode
+	// hostPID and hostIPC are true if any virtual node of the client allows them.
+	hostPID, hostIPC bool
 }
 
 // virtualNodes checks the Nomad namespace and node pool of each virtual node. It returns each Nomad client of these
 // nodes once, and omits clients that are down.
 func (d *Doctor) virtualNodes(ctx context.Context, r *report.Report) []poolClient {
 	var out []poolClient
-	seen := map[string]bool{}
+	index := map[string]int{}
 	for _, vn := range d.Config.VirtualNodes {
 		where := "node " + vn.Name
 		d.namespace(ctx, r, where, vn.Namespace)
@@ -38,10 +40,15 @@ func (d *Doctor) virtualNodes(ctx context.Context, r *report.Report) []poolClien
 		}
 		d.readyClients(r, where, vn, clients)
 		for _, c := range clients {
-			if !seen[c.ID] && c.Status != api.NodeStatusDown {
-				seen[c.ID] = true
+			if c.Status == api.NodeStatusDown {
+				continue
+			}
+			if _, seen := index[c.ID]; !seen {
+				index[c.ID] = len(out)
 				out = append(out, poolClient{node: c, vn: vn})
 			}
+			pc := &out[index[c.ID]]
+			pc.hostPID, pc.hostIPC = pc.hostPID || vn.HostAccess.HostPID, pc.hostIPC || vn.HostAccess.HostIPC
 		}
 	}
 	return out
