@@ -63,6 +63,9 @@ The exit code is 1 if a check fails.`,
 	return cmd
 }
 
+// thoroughTimeout lets test --thorough end within two minutes, even if a probe waits in vain.
+const thoroughTimeout = 90 * time.Second
+
 func newTestCommand() *cobra.Command {
 	var k install.Kubectl
 	var t install.Test
@@ -72,10 +75,20 @@ func newTestCommand() *cobra.Command {
 		Long: `Run a pod on each virtual node, and test logs, exec and Services.
 
 The command uses a temporary namespace. It tests Services only on nodes with the
-pod network. The exit code is 1 if a test fails.`,
+pod network. The exit code is 1 if a test fails.
+
+Only Nomad 1.6.3 is tested by the project. --thorough checks your version: it also
+tries what nomad-kubelet relies on although Nomad does not promise it, such as the
+order of init containers, restarts, stop signals and debug containers.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if t.Thorough && !cmd.Flags().Changed("timeout") {
+				t.Timeout = thoroughTimeout
+			}
 			r := t.Run(cmd.Context(), k)
+			if cmd.Context().Err() != nil {
+				return cmp.Or(printReport(cmd, r), errors.New("the test was interrupted"))
+			}
 			if r.Err() != nil {
 				isOK := func(c report.Check) bool { return c.Result == report.OK }
 				r.Add(slices.DeleteFunc(k.Status(cmd.Context()).Checks, isOK)...)
@@ -87,7 +100,10 @@ pod network. The exit code is 1 if a test fails.`,
 	outputFlag(cmd)
 	cmd.Flags().StringVar(&t.Image, "image", "busybox:1.36", "an image with busybox")
 	cmd.Flags().StringVar(&t.VMImage, "vm-image", "", "also start a VM with this disk image")
-	cmd.Flags().DurationVar(&t.Timeout, "timeout", 2*time.Minute, "time limit of each test")
+	cmd.Flags().DurationVar(&t.Timeout, "timeout", 2*time.Minute, "time limit of each test; with --thorough, "+
+		thoroughTimeout.String()+" unless set")
+	cmd.Flags().StringVar(&t.Node, "node", "", "test only this virtual node")
+	cmd.Flags().BoolVar(&t.Thorough, "thorough", false, "also test what depends on the version of Nomad")
 	return cmd
 }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/rand"
 	"k8s.io/apimachinery/pkg/util/wait"
@@ -26,18 +27,37 @@ type Test struct {
 	VMImage string
 	// Timeout limits each step.
 	Timeout time.Duration
+	// Node is the only virtual node to test. If it is empty, all are tested.
+	Node string
+	// Thorough also runs the [probes], and tests all nodes at the same time.
+	Thorough bool
 }
 
 // Run tests each virtual node in a temporary namespace.
 func (t Test) Run(ctx context.Context, k Kubectl) *report.Report {
 	r := &report.Report{}
 	nodes, err := k.nodes(ctx)
+	if err == nil && t.Node != "" {
+		if nodes = slices.DeleteFunc(nodes, func(n corev1.Node) bool { return n.Name != t.Node }); len(nodes) == 0 {
+			err = fmt.Errorf("there is no virtual node %q", t.Node)
+		}
+	}
 	if err != nil {
 		r.Add(check(Name, "Nodes", "", err, ""))
 	}
-	for _, n := range nodes {
+	var tests errgroup.Group
+	if !t.Thorough {
+		tests.SetLimit(1)
+	}
+	results := make([]report.Report, len(nodes))
+	for i, n := range nodes {
 		k.Namespace = Name + "-test-" + rand.String(5)
-		(&nodeTest{Test: t, kubectl: k, results: r, node: n.Name}).run(ctx)
+		test := &nodeTest{Test: t, kubectl: k, results: &results[i], node: n.Name}
+		tests.Go(func() error { test.run(ctx); return nil })
+	}
+	_ = tests.Wait() // the errors are in the results
+	for _, result := range results {
+		r.Add(result.Checks...)
 	}
 	return r
 }
@@ -52,15 +72,25 @@ type nodeTest struct {
 // run tests one virtual node.
 func (t *nodeTest) run(ctx context.Context) {
 	ns := t.kubectl.Namespace
-	if !t.step(ctx, "create namespace", "", "create", "namespace", ns) {
+	if ctx.Err() != nil {
 		return
 	}
-	defer t.step(context.WithoutCancel(ctx), "delete namespace", "", "delete", "namespace", ns, "--wait=false")
+	// An interrupted request can still have created the namespace.
+	if !t.step(ctx, "create namespace", "", "create", "namespace", ns) && ctx.Err() == nil {
+		return
+	}
+	defer t.step(context.WithoutCancel(ctx), "delete namespace", "",
+		"delete", "namespace", ns, "--wait=false", "--ignore-not-found")
 	t.step(ctx, "label namespace", "", "label", "namespace", ns, "pod-security.kubernetes.io/enforce=baseline")
 	web := corev1.PodSpec{Containers: []corev1.Container{{Name: "web", Image: t.Image,
 		Command: []string{"sh", "-c", "echo hello | tee /tmp/index.html; httpd -p 8080 -h /tmp; sleep 3600"}}}}
 	if !t.start(ctx, "on-nomad", t.node, web) {
 		return
+	}
+	if t.Thorough { // only now, because all probes would fail if no pod can start
+		probed := make(chan []report.Check)
+		go func() { probed <- t.runProbes(ctx) }()
+		defer func() { t.results.Add(<-probed...) }()
 	}
 	t.step(ctx, "logs", "hello", "logs", "on-nomad")
 	t.step(ctx, "exec", "hello", "exec", "on-nomad", "--", "cat", "/tmp/index.html")
@@ -80,7 +110,7 @@ func (t *nodeTest) run(ctx context.Context) {
 // label.
 func (t *nodeTest) hasPodNetwork(ctx context.Context) bool {
 	nodes, err := t.kubectl.nodes(ctx)
-	if err != nil {
+	if err != nil && ctx.Err() == nil {
 		t.results.Add(check(Name, "Nodes", "", err, ""))
 	}
 	return slices.ContainsFunc(nodes, func(n corev1.Node) bool {
@@ -122,7 +152,16 @@ func (t *nodeTest) step(ctx context.Context, what, want string, args ...string) 
 	if err != nil {
 		err = cmp.Or(last, err)
 	}
-	took := time.Since(begin).Round(100 * time.Millisecond)
-	t.results.Add(check("test of node "+t.node, what, took.String(), err, "see docs/troubleshooting.md"))
+	t.results.Add(t.result(ctx, what, begin, err))
 	return err == nil
+}
+
+// result returns the check for a step that has just ended. An interrupted step has not failed.
+func (t *nodeTest) result(ctx context.Context, what string, begin time.Time, err error) report.Check {
+	where := "test of node " + t.node
+	if err != nil && ctx.Err() != nil {
+		return report.Check{Where: where, What: what, Result: report.Unknown, Found: "interrupted"}
+	}
+	took := time.Since(begin).Round(100 * time.Millisecond)
+	return check(where, what, took.String(), err, "see docs/troubleshooting.md")
 }
