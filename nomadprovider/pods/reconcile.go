@@ -34,8 +34,8 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		c.notOrphan(uid)
 	}
 	lost := slices.ContainsFunc(entry.Allocs, isLost)
-	entry = c.withConfirmedEnds(entry)
 	c.cancelStarts(ctx, entry)
+	entry = c.withConfirmedEnds(entry)
 	if pod == nil {
 		c.releaseSeat(uid)
 		return c.cleanUp(ctx, uid, entry, registered)

@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -26,10 +26,13 @@ const (
 // Nomad's own choice between the two depends on when the client's heartbeats stopped.
 func (c *Controller) withConfirmedEnds(entry allocs.Entry) allocs.Entry {
 	for i, a := range entry.Allocs { // the slice and the map are already copies
-		if a.ClientStatus != api.AllocClientStatusLost && a.ClientStatus != api.AllocClientStatusUnknown {
+		changed := *a
+		if a.ClientStatus == api.AllocClientStatusPending && isLost(a) {
+			changed.ClientStatus = api.AllocClientStatusLost // a client that restarts can leave it pending forever
+		}
+		if changed.ClientStatus != api.AllocClientStatusLost && changed.ClientStatus != api.AllocClientStatusUnknown {
 			continue
 		}
-		changed := *a
 		switch client, gone := c.Fleet.Client(a.NodeID); {
 		case gone:
 			changed.ClientStatus = api.AllocClientStatusLost
@@ -46,7 +49,7 @@ func (c *Controller) withConfirmedEnds(entry allocs.Entry) allocs.Entry {
 
 // isLost reports whether Nomad has given up an allocation. Its client may have changed the status since.
 func isLost(a *api.Allocation) bool {
-	return a.ClientStatus == api.AllocClientStatusLost || strings.Contains(a.DesiredDescription, "is lost")
+	return a.ClientStatus == api.AllocClientStatusLost || assume.Lost.In(a.DesiredDescription)
 }
 
 // mayRun reports whether the agent of an allocation's client has yet to confirm that no container runs.

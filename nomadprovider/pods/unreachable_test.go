@@ -25,7 +25,14 @@ func (c *oneClient) Client(id string) (node.ClientInfo, bool) {
 }
 
 // Nomad declares an allocation lost if its client misses a heartbeat while it starts. A test cannot time that.
+// If the client then restarts, it can overwrite the status with "pending", and never report again.
 func TestLostWhileRunning(t *testing.T) {
+	for _, status := range []string{api.AllocClientStatusLost, api.AllocClientStatusPending} {
+		t.Run(status, func(t *testing.T) { testLostWhileRunning(t, status) })
+	}
+}
+
+func testLostWhileRunning(t *testing.T, status string) {
 	r := newFixture(t)
 	client, connected := &oneClient{status: api.NodeStatusDown}, false
 	pod := r.pod(combine(withStatus, func(p *corev1.Pod) {
@@ -38,8 +45,9 @@ func TestLostWhileRunning(t *testing.T) {
 		t.Helper()
 		r.restart() // the pod's status must be enough for a new leader
 		r.Fleet = fleet.New(client, func(string) bool { return connected }, r.clock)
-		e := r.withConfirmedEnds(entry(api.AllocClientStatusLost, tasks{"web": running(0, epoch)}))
-		p := r.newPass(r.read(pod), e, true)
+		e := entry(status, tasks{"web": running(0, epoch)})
+		e.Allocs[0].DesiredDescription = "alloc is lost since its node is down"
+		p := r.newPass(r.read(pod), r.withConfirmedEnds(e), true)
 		p.lost = true
 		wait := r.must(r.disrupt(ctx, p, r.disruptionOf(p)))
 		if s := r.read(pod).Status; s.Phase != phase || s.Reason != reasonAllocLost {

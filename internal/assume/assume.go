@@ -1,0 +1,101 @@
+// Package assume lists what nomad-kubelet relies on although Nomad and Docker do not promise it: names, directories
+// and error texts. All of it holds for Nomad 1.6.3. `kubectl nomad test --thorough` tries the behaviour that depends on
+// it.
+//
+// nomad-kubelet also relies on this behaviour:
+//   - Nomad starts all prestart tasks of a group together, and the main tasks after they have succeeded.
+//   - Nomad retries a start after a failed pull, and after a Docker error with the status 500.
+//   - Nomad does not pull an image that Docker has, unless its tag is "latest". It collects such an image like one that
+//     it has pulled.
+//   - Docker calls `runc delete` before it sends the event "die".
+package assume
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// ContainerName returns the Docker name of a task's container.
+func ContainerName(allocation, task string) string { return task + "-" + allocation }
+
+// SplitContainerName is the reverse of [ContainerName].
+func SplitContainerName(name string) (allocation, task string) {
+	const idLength = 36
+	at := max(0, len(name)-idLength)
+	return name[at:], strings.TrimSuffix(name[:at], "-")
+}
+
+// SandboxName returns the Docker name of the pause container that holds the network namespace of an allocation.
+func SandboxName(allocation string) string { return "nomad_init_" + allocation }
+
+// NetworkNamespaces is the directory with the network namespaces of allocations without containers, named by their IDs.
+const NetworkNamespaces = "/var/run/netns"
+
+// The directories that Nomad mounts into each container. Their sources are ALLOCATION/alloc, ALLOCATION/TASK/local and
+// ALLOCATION/TASK/secrets in the client's alloc_dir.
+const (
+	AllocMount   = "/alloc"
+	LocalMount   = "/local"
+	SecretsMount = "/secrets"
+)
+
+// ContainerConfig returns the path of the file in which Docker describes a container.
+func ContainerConfig(dataRoot, id string) string {
+	return filepath.Join(dataRoot, "containers", id, "config.v2.json")
+}
+
+// LogSuffix follows the container's ID in the name of its log file, which is next to its [ContainerConfig].
+const LogSuffix = "-json.log"
+
+// HookFailed is the type of a task event. Nomad's API has no constant for it.
+const HookFailed = "Task hook failed"
+
+// The keys in the details of a Terminated event.
+const (
+	DetailExitCode    = "exit_code"
+	DetailExitMessage = "exit_message"
+	DetailOOMKilled   = "oom_killed"
+)
+
+// Phrases are the alternative words by which a message is recognized.
+type Phrases []string
+
+// In reports whether a message has one of the phrases, in any case.
+func (p Phrases) In(message string) bool {
+	message = strings.ToLower(message)
+	return slices.ContainsFunc(p, func(phrase string) bool { return strings.Contains(message, phrase) })
+}
+
+// Messages in the events of a task.
+var (
+	Pulling           = Phrases{"downloading image"}
+	PullFailed        = Phrases{"failed to pull", "failed to download image", "pull access denied"}
+	InvalidConfig     = Phrases{"failed to parse config"}
+	CreateFailed      = Phrases{"failed to create container"}
+	NoDocker          = Phrases{"cannot connect to docker endpoint"}
+	SandboxEnded      = Phrases{"cannot join network"}
+	NetworkHookFailed = Phrases{`pre-run hook "network" failed`}
+)
+
+// Other messages.
+var (
+	// InvalidJob is in the answer with the status 500 to the registration of an invalid job.
+	InvalidJob = Phrases{"error occurred:", "errors occurred:"}
+	// NotRunning is in the error of Nomad or Docker for a signal to a container that has ended.
+	NotRunning = Phrases{"task not running", "is not running"}
+	// Lost is in the DesiredDescription of an allocation that Nomad has given up.
+	Lost = Phrases{"is lost"}
+	// Migrated is in the DesiredDescription of an allocation after a drain or `nomad alloc stop`.
+	Migrated = Phrases{"migrated"}
+)
+
+// Retried rewords an error of runc. Docker takes some phrases for an invalid request (daemon/errors.go). Nomad then
+// gives up, and stops the other containers of the pod. With the new words, Nomad retries the start, as a kubelet does.
+var Retried = strings.NewReplacer(
+	"executable file not found in $PATH", "there is no such program in $PATH",
+	"no such file or directory", "the file does not exist",
+	"permission denied", "access is denied",
+	"not a directory", "expected a directory",
+	"is a directory", "expected a file",
+)
