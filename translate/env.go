@@ -1,15 +1,10 @@
 package translate
 
 import (
-	"cmp"
 	"fmt"
-	"maps"
 	"regexp"
 	"slices"
-	"strings"
-	"time"
 
-	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -36,25 +31,13 @@ func (e *environment) lookup(name string) (text, bool) {
 	return nil, false
 }
 
-// reference resolves $(NAME) in a container's command and args. If the value of the variable NAME is known during
-// translation, it returns that value. Otherwise it returns a reference to the variable, which Nomad replaces when the
-// task starts.
-func (e *environment) reference(name string) (text, bool) {
-	v, ok := e.lookup(name)
-	if !ok {
-		return nil, false
-	}
-	if s, ok := v.static(); ok {
-		return literal(s), true
-	}
-	return text{{env: cmp.Or(e.names[name], name)}}, true
-}
-
-// environment adds the variables of a container to its task. It follows the kubelet's makeEnvironmentVariables
+// environment collects the variables of a container. It follows the kubelet's makeEnvironmentVariables
 // (pkg/kubelet/kubelet_pods.go).
 func (b *builder) environment(c *container) {
 	b.variables(c)
-	b.deliverEnv(c, c.env)
+	if !b.hasInputs() {
+		b.deliverEnv(c, c.env)
+	}
 }
 
 // variables collects the container's environment variables from services, envFrom and env, and stores them in c.env.
@@ -79,10 +62,12 @@ func (b *builder) variables(c *container) {
 	}
 }
 
-// envItems returns the list that collects the environment's references to Secrets and ConfigMaps. VMs and containers
-// use different lists: a VM gets the values as files, and a container gets them from the job's Nomad Variable.
+// envInFiles reports whether the environment travels with the pod's files, and not through Nomad.
+func (b *builder) envInFiles() bool { return b.hasInputs() || b.runtime.Driver == DriverQemu }
+
+// envItems returns the list that collects the environment's references to Secrets and ConfigMaps.
 func (b *builder) envItems() *items {
-	if b.runtime.Driver == DriverQemu {
+	if b.envInFiles() {
 		return &b.fileItems
 	}
 	return &b.items
@@ -161,87 +146,22 @@ func (b *builder) envFrom(c *container, e *environment, from *corev1.EnvFromSour
 	}
 }
 
-// nomadVariableName matches the names that Nomad accepts in environment templates (github.com/hashicorp/go-envparse).
-// The job uses these templates for values from ConfigMaps and Secrets.
-var nomadVariableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_./]*$`)
-
 // kubernetesVariableName matches the names that Kubernetes accepts: printable ASCII without '=' (KEP-4369).
 var kubernetesVariableName = regexp.MustCompile(`^[ -<>-~]+$`)
-
-// encodeName records a substitute name for an environment variable whose name Nomad does not accept. The runtime
-// restores the original name in the container. encodeName reports whether a substitute is possible: this requires the
-// docker driver, and an original name that is valid in Kubernetes.
-func (b *builder) encodeName(c *container, name string) bool {
-	if !kubernetesVariableName.MatchString(name) || b.runtime.Driver != DriverDocker {
-		return false
-	}
-	c.env.names[name] = runtimespec.EncodeName(name)
-	return true
-}
 
 // invalidName returns the reason why a task cannot use the name for an environment variable, or "" if it can.
 func (b *builder) invalidName(name string) string {
 	if !kubernetesVariableName.MatchString(name) {
 		return "the name of a variable must consist of printable ASCII characters other than '='"
 	}
-	if b.runtime.Driver == DriverQemu {
-		return "" // a VM's variables do not pass through Nomad
+	if b.envInFiles() {
+		return ""
 	}
 	if !nomadVariableName.MatchString(name) || runtimespec.Reserved(name) {
 		return "driver " + b.runtime.Driver + " supports only names of letters, digits, '_', '.' and '/' " +
 			"that start with a letter or '_' and are not Nomad's own"
 	}
 	return ""
-}
-
-// deliverEnv adds the environment variables to the task. Most go into its env block, but two kinds need a template:
-//   - Values from ConfigMaps and Secrets must not appear in the job. The template reads them from a Nomad Variable.
-//   - Values that contain "${" cannot be escaped in the env block.
-func (b *builder) deliverEnv(c *container, e *environment) {
-	plain := map[string]string{}
-	late := map[string]text{}
-	if b.runtime.Driver == DriverDocker {
-		maps.Copy(late, b.login(c.Image, c.config))
-	}
-	for name, v := range e.services {
-		if _, own := e.values[name]; own {
-			continue
-		}
-		if b.runtime.Driver == DriverDocker && runtimespec.Reserved(name) {
-			name = runtimespec.EncodeName(name)
-		}
-		plain[name] = v
-	}
-	for _, name := range sortedKeys(e.values) {
-		v := e.values[name]
-		known := cmp.Or(e.names[name], name)
-		if s, ok := v.plainEnv(); ok {
-			plain[known] = s
-		} else {
-			late[known] = v
-		}
-	}
-	if len(plain) > 0 {
-		c.task.Env = plain
-	}
-	if len(late) > 0 {
-		c.task.Templates = append(c.task.Templates, b.envTemplate(late))
-	}
-}
-
-// envTemplate returns a template for the variables that the task's env block cannot express, such as Secret values.
-func (b *builder) envTemplate(env map[string]text) *api.Template {
-	var lines []string
-	var values []text
-	for _, name := range sortedKeys(env) {
-		lines, values = append(lines, name+"={{ "+env[name].template()+" | toJSON }}\n"), append(values, env[name])
-	}
-	return &api.Template{
-		EmbeddedTmpl: new(b.inVariable(strings.Join(lines, ""), values...)),
-		DestPath:     new("secrets/k8s/env"), Envvars: new(true),
-		// Do not restart the task when a value changes. As in Kubernetes, a running process keeps its environment.
-		ChangeMode: new("noop"), Wait: templateWait(),
-	}
 }
 
 // The downward API fields with the addresses of the pod and of its client.
@@ -252,7 +172,7 @@ const (
 
 // hostAddress returns the address of the pod's client.
 func (b *builder) hostAddress() text {
-	if b.runtime.Driver == DriverQemu {
+	if b.envInFiles() {
 		return text{{item: b.fileItems.add(Item{Field: FieldHostIP})}}
 	}
 	return text{{attribute: hostIPAttribute}}
@@ -267,15 +187,6 @@ func (b *builder) podAddress() (text, error) {
 		return text{{item: b.fileItems.add(Item{Field: FieldPodIP})}}, nil
 	}
 	return nil, fmt.Errorf("the pod's address is not available with driver %s", b.runtime.Driver)
-}
-
-// inVariable wraps the template text in a "with nomadVar" block if any of the values is read from the job's Nomad
-// Variable.
-func (b *builder) inVariable(data string, values ...text) string {
-	if !slices.ContainsFunc(values, text.projected) {
-		return data
-	}
-	return `{{ with nomadVar "` + VariablePath(*b.job.ID) + `" }}` + data + `{{ end }}`
 }
 
 // objectKind distinguishes ConfigMaps from Secrets.
@@ -335,9 +246,3 @@ func (b *builder) hasKey(kind objectKind, name, key string, optional bool) bool 
 }
 
 func isTrue(p *bool) bool { return p != nil && *p }
-
-// templateWait returns how long Nomad waits to update a template's file after a value changes. Without this setting,
-// Nomad waits 5 s.
-func templateWait() *api.WaitConfig {
-	return &api.WaitConfig{Min: new(100 * time.Millisecond), Max: new(time.Second)}
-}

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -35,8 +36,8 @@ func ephemeral(pod *corev1.Pod, name string) *corev1.EphemeralContainer {
 }
 
 // EphemeralJob translates an ephemeral container of a pod whose allocation is alloc. The ID of the job is
-// [EphemeralJobID]. The job has its own Variable for the environment and the registry credentials. EphemeralJob returns
-// the same errors as [Job].
+// [EphemeralJobID]. With [LayoutInputs], the container's inputs are among the files of the pod's job. Otherwise the job
+// has its own Variable for the environment and the registry credentials. EphemeralJob returns the same errors as [Job].
 func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs) (*Result, error) {
 	ec := ephemeral(pod, name)
 	if ec == nil {
@@ -59,7 +60,6 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	if r := c.task.Resources; r.MemoryMaxMB != nil && *r.MemoryMaxMB == unlimitedMemory {
 		r.MemoryMB = new(minMemoryMB) // in Kubernetes, an ephemeral container reserves no memory
 	}
-	b.environment(c)
 	b.dockerTask(c)
 	b.finishTask(c)
 	b.joinNamespaces(c, ec.TargetContainerName, alloc.ID)
@@ -93,13 +93,13 @@ func (b *builder) newEphemeralJob(c *container, alloc *api.Allocation) {
 
 // joinNamespaces makes the container share the pod's Linux namespaces (PID and network).
 func (b *builder) joinNamespaces(c *container, target, allocID string) {
-	pause := "container:nomad_init_" + allocID
+	pause := "container:" + assume.SandboxName(allocID)
 	switch spec := &b.pod.Spec; {
-	case spec.HostPID:
+	case spec.HostPID || b.hasInputs(): // the runtime joins the namespace, because Nomad 2.0.4 refuses pid_mode
 	case isTrue(spec.ShareProcessNamespace):
 		c.config["pid_mode"] = pause
 	case target != "":
-		c.config["pid_mode"] = "container:" + TaskName(target) + "-" + allocID
+		c.config["pid_mode"] = "container:" + assume.ContainerName(allocID, TaskName(target))
 	}
 	if b.ownAddress() {
 		c.config["network_mode"] = pause

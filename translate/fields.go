@@ -52,8 +52,7 @@ func volumeField(path string) bool {
 }
 
 // resourceValue returns a request or limit in units of the divisor, rounded up. This follows
-// ExtractContainerResourceValue in Kubernetes. For a limit that is not set, it returns what Nomad reserves for the
-// container. A kubelet would return the node's allocatable resources instead.
+// ExtractContainerResourceValue in Kubernetes. For a limit that is not set, it uses [Inputs.Allocatable].
 func (b *builder) resourceValue(c *container, ref *corev1.ResourceFieldSelector, field string) (string, error) {
 	if ref.ContainerName != "" && ref.ContainerName != c.Name {
 		c = b.containerNamed(ref.ContainerName)
@@ -76,6 +75,9 @@ func (b *builder) resourceValue(c *container, ref *corev1.ResourceFieldSelector,
 	q, present := list[corev1.ResourceName(name)]
 	if part == "requests" && !present {
 		q, present = c.Resources.Limits[corev1.ResourceName(name)]
+	}
+	if all, known := b.in.Allocatable[corev1.ResourceName(name)]; part == "limits" && q.IsZero() && known {
+		q, present = all, true
 	}
 	switch {
 	case name == "cpu":

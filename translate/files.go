@@ -13,6 +13,8 @@ type Files struct {
 	// VM describes the pod's virtual machine. It is nil for a pod of containers.
 	VM      *VM
 	Volumes []FileVolume
+	// Containers has the inputs of the containers. It is empty unless the job has [LayoutInputs].
+	Containers []ContainerInputs
 	// Items lists the Secrets, ConfigMaps and other sources that provide the content of the files.
 	Items []Item
 }
@@ -99,7 +101,7 @@ type Disk struct {
 	Program *Program
 }
 
-// Program is the container's process inside a VM.
+// Program is the process of a container, or the one inside a VM.
 type Program struct {
 	Env []Variable
 	// Words holds the command and its arguments. If it is empty, the VM boots without running a command.
@@ -127,7 +129,7 @@ type Part struct {
 // files returns what the agent must write: the files of the pod's volumes and the disks of a VM. The result refers to
 // keys of ConfigMaps and Secrets, but does not contain their values. It is nil if there is nothing to write.
 func (b *builder) files() *Files {
-	f := &Files{VM: b.machine, Items: b.fileItems.list}
+	f := &Files{VM: b.machine, Containers: b.inputs, Items: b.fileItems.list}
 	gid := b.fsGroup()
 	for i := range b.pod.Spec.Volumes {
 		v := b.volumes[b.pod.Spec.Volumes[i].Name]
@@ -143,7 +145,7 @@ func (b *builder) files() *Files {
 		}
 		f.Volumes = append(f.Volumes, vol)
 	}
-	if f.VM == nil && len(f.Volumes) == 0 {
+	if f.VM == nil && len(f.Volumes)+len(f.Containers) == 0 {
 		return nil
 	}
 	return f
@@ -161,6 +163,13 @@ func (b *builder) completeFiles() *Files {
 	for _, v := range f.Volumes {
 		for _, file := range v.Files {
 			used[file.Item] = true
+		}
+	}
+	for _, c := range f.Containers {
+		for _, v := range c.Program.Env { // the other values are made of these
+			for _, part := range v.Value {
+				used[part.Item] = true
+			}
 		}
 	}
 	f.Items = slices.DeleteFunc(f.Items, func(it Item) bool { return !used[it.Key] })

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -41,6 +42,7 @@ type builder struct {
 	client  string
 	machine *VM // nil unless the pod is a VM
 	guest   guest
+	inputs  []ContainerInputs
 }
 
 // container holds the translation state for one container of the pod.
@@ -57,6 +59,7 @@ type container struct {
 	env    *environment
 	// runtimeSpec holds the instructions for the runtime. Only tasks of the docker driver receive them.
 	runtimeSpec runtimespec.Container
+	inputs      ContainerInputs
 }
 
 // Job translates a pod into a Nomad job. It does not change the pod. The same input always gives the same job.
@@ -76,6 +79,9 @@ func Job(pod *corev1.Pod, in Inputs) (*Result, error) {
 	}
 	if b.runtime.Driver == DriverQemu {
 		b.requireAgent()
+	}
+	if b.runtime.Driver == DriverDocker && b.hasInputs() {
+		b.ephemeralInputs()
 	}
 	b.dropEmptyNetwork()
 	b.disk()
@@ -184,6 +190,9 @@ func (b *builder) newJob() {
 		UI:          &api.JobUIConfig{Description: b.description()},
 		TaskGroups:  []*api.TaskGroup{b.group},
 	}
+	if b.hasInputs() {
+		b.job.Meta = map[string]string{LayoutMeta: strconv.Itoa(b.in.Layout)}
+	}
 	if len(b.job.Datacenters) == 0 {
 		b.job.Datacenters = []string{"*"}
 	}
@@ -233,7 +242,7 @@ func (b *builder) description() string {
 		owner = ", owner " + ref.Kind + "/" + ref.Name
 	}
 	return fmt.Sprintf("Kubernetes pod %s/%s%s, cluster %s, layout %d",
-		b.pod.Namespace, b.pod.Name, owner, b.in.Cluster, LayoutVersion)
+		b.pod.Namespace, b.pod.Name, owner, b.in.Cluster, max(b.in.Layout, LayoutVersion))
 }
 
 // containers returns the pod's containers in the order of their tasks.
@@ -265,8 +274,11 @@ func (b *builder) task(c *container) {
 	case DriverQemu:
 		b.vm(c)
 	case DriverDocker:
-		b.environment(c)
-		b.dockerTask(c)
+		if b.hasInputs() {
+			b.withInputs(c, b.dockerTask)
+		} else {
+			b.dockerTask(c)
+		}
 	case DriverMock:
 		b.environment(c)
 		b.noteCommon(c.path, "driver %s runs no process: image, command, volumes and security context have no effect",

@@ -161,7 +161,8 @@ func (b *builder) restart(c *container) {
 	}
 	c.runtimeSpec.Rule, c.runtimeSpec.Lifecycle = b.rule(c), b.forAgent(c)
 	never := len(c.RestartPolicyRules) == 0 && !RestartsAfter(b.pod, c.Container, c.init, 1)
-	if never && len(b.pod.Spec.InitContainers) == 0 && len(b.pod.Spec.Containers) == 1 {
+	// With inputs, a sleeper may have to wait for the image first.
+	if never && len(b.pod.Spec.InitContainers) == 0 && len(b.pod.Spec.Containers) == 1 && !b.sleepsForInputs() {
 		// The pod's only container must not restart, so turn off Nomad's restarts. This works only for a single task,
 		// because Nomad stops all tasks when one has failed.
 		c.task.RestartPolicy = &api.RestartPolicy{Attempts: new(0), Mode: new(api.RestartPolicyModeFail)}
@@ -176,7 +177,20 @@ func (b *builder) restart(c *container) {
 		Attempts: new(quickRestarts), Interval: new(restartInterval), Delay: new(time.Duration(0)),
 		Mode: new(api.RestartPolicyModeDelay), RenderTemplates: new(true),
 	}
+	if p := c.task.RestartPolicy; b.sleepsForInputs() {
+		p.Attempts, p.Interval, p.Delay = new(aliasRestarts), new(aliasInterval), new(aliasDelay)
+	}
 }
+
+func (b *builder) sleepsForInputs() bool { return b.hasInputs() && b.runtime.Driver == DriverDocker }
+
+// Nomad can try to start a task before the agent has created the alias of its image. With this restart policy, it tries
+// again for more than a second before it waits for the end of the interval.
+const (
+	aliasRestarts = 8
+	aliasInterval = 15 * time.Second
+	aliasDelay    = 150 * time.Millisecond
+)
 
 // Nomad restarts a task up to quickRestarts times in each restartInterval, and then waits until the interval ends. This
 // limit slows down failed image pulls, which the runtime's back-off does not handle.

@@ -41,16 +41,18 @@ func TestLiveGoldensAreValid(t *testing.T) {
 	for _, dir := range cases(t) {
 		t.Run(filepath.Base(dir), func(t *testing.T) {
 			pod, in := readCase(t, dir)
-			res, err := Job(pod, in)
-			if err != nil {
-				t.Skip("refused")
-			}
-			got, _, err := nomad.Jobs().Validate(res.Job, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if got.Error != "" || len(got.ValidationErrors) > 0 {
-				t.Errorf("%s %q", got.Error, got.ValidationErrors)
+			for _, in.Layout = range []int{Layout(pod, &in.Node), LayoutVersion} {
+				res, err := Job(pod, in)
+				if err != nil {
+					t.Skip("refused")
+				}
+				got, _, err := nomad.Jobs().Validate(res.Job, nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if got.Error != "" || len(got.ValidationErrors) > 0 {
+					t.Errorf("layout %d: %s %q", in.Layout, got.Error, got.ValidationErrors)
+				}
 			}
 		})
 	}

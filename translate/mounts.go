@@ -7,12 +7,15 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // reservedMounts are the paths at which Docker, Nomad or Nomad's docker driver mounts something in every container. A
 // second mount there fails, or hides files that the runtime needs.
-var reservedMounts = []string{"/alloc", "/local", "/secrets", "/dev/shm", etcHosts, resolvConf}
+var reservedMounts = []string{
+	assume.AllocMount, assume.LocalMount, assume.SecretsMount, "/dev/shm", etcHosts, resolvConf,
+}
 
 // mounts adds the volumes of a container.
 func (b *builder) mounts(c *container) {
@@ -30,11 +33,13 @@ func (b *builder) mounts(c *container) {
 		if !ok || v.source == "" && v.mounted == nil && !v.requested {
 			continue
 		}
-		sub, ok := b.subPath(c, m)
-		if !ok {
+		sub, late := "", m.SubPathExpr != "" && b.hasInputs()
+		if late {
+			b.subPathInput(c, m, target)
+		} else if sub, ok = b.subPath(c, m); !ok {
 			continue
 		}
-		if sub = path.Join(v.subdir, sub); sub != "" {
+		if sub = path.Join(v.subdir, sub); sub != "" || late {
 			if c.runtimeSpec.SubPaths == nil {
 				c.runtimeSpec.SubPaths = map[string]runtimespec.SubPath{}
 			}

@@ -16,7 +16,7 @@ const RuntimesAttribute = "driver.docker.runtimes"
 // setRuntime makes the container start with nomad-kubelet's runtime, and constrains the job to clients that have it.
 func (b *builder) setRuntime(c *container) {
 	c.config["runtime"] = runtimespec.Runtime
-	c.runtimeSpec.Log = runtimespec.LogName(b.pod.Namespace, b.pod.Name, string(b.pod.UID), c.Name)
+	c.runtimeSpec.Log = b.logName(c)
 	c.runtimeSpec.Processes, c.runtimeSpec.MeasureDisk = max(b.in.Node.ProcessLimit, 0), b.limitsDisk()
 	if c.task.Env == nil {
 		c.task.Env = map[string]string{}
@@ -29,9 +29,16 @@ func (b *builder) setRuntime(c *container) {
 	b.requireAgent()
 }
 
-// requireAgent constrains the job to clients with an agent of version [OldestAgent] or later.
+func (b *builder) logName(c *container) string {
+	return runtimespec.LogName(b.pod.Namespace, b.pod.Name, string(b.pod.UID), c.Name)
+}
+
+// requireAgent constrains the job to clients whose agent knows its layout.
 func (b *builder) requireAgent() {
 	versions := ">= " + strconv.Itoa(OldestAgent)
+	if b.hasInputs() {
+		versions = ">= " + strconv.Itoa(InputsAgent)
+	}
 	b.constrain(api.Constraint{LTarget: "${meta." + AgentMeta + "}", Operand: "version", RTarget: versions})
 }
 

@@ -9,6 +9,9 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/component-helpers/node/util/sysctl"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 )
 
 // maxID is the highest user or group ID.
@@ -227,14 +230,9 @@ var safeSysctls = []string{
 	"net.ipv4.tcp_wmem",
 }
 
-// sysctl converts the name of a kernel parameter to the dotted form: "net/ipv4/ip_forward" becomes
-// "net.ipv4.ip_forward". A dot inside a part becomes a slash, as sysctl.d(5) defines: "conf/eth0.1" becomes
-// "conf.eth0/1". A name in the dotted form does not change.
-func sysctl(name string) string {
-	if i := strings.IndexAny(name, "./"); i < 0 || name[i] == '.' {
-		return name
-	}
-	return strings.NewReplacer(".", "/", "/", ".").Replace(name)
+// sharesPID reports whether the containers join the PID namespace of the pod's sandbox.
+func (b *builder) sharesPID() bool {
+	return isTrue(b.pod.Spec.ShareProcessNamespace) && !b.pod.Spec.HostPID && b.ownAddress()
 }
 
 // namespaces configures the namespaces that the container shares with its pod or with the client.
@@ -243,9 +241,8 @@ func (b *builder) namespaces(c *container) {
 	switch {
 	case spec.HostPID:
 		c.config["pid_mode"] = "host"
-	case isTrue(spec.ShareProcessNamespace) && b.ownAddress():
-		// Join the process namespace of Nomad's pause container.
-		c.config["pid_mode"] = "container:nomad_init_${NOMAD_ALLOC_ID}"
+	case b.sharesPID() && !b.hasInputs():
+		c.config["pid_mode"] = "container:" + assume.SandboxName(ownAllocation)
 	}
 	if spec.HostIPC {
 		c.config["ipc_mode"] = "host"
@@ -256,7 +253,7 @@ func (b *builder) namespaces(c *container) {
 	if s := spec.SecurityContext; s != nil && len(s.Sysctls) > 0 {
 		m := map[string]any{}
 		for _, ctl := range s.Sysctls {
-			m[sysctl(ctl.Name)] = escapeHCL(ctl.Value)
+			m[sysctl.NormalizeName(ctl.Name)] = escapeHCL(ctl.Value)
 		}
 		c.config["sysctl"] = []map[string]any{m}
 	}
@@ -276,8 +273,8 @@ func (b *builder) checkPodSecurity() {
 	}
 	for _, ctl := range s.Sysctls {
 		field := "spec.securityContext.sysctls[" + ctl.Name + "]"
-		name := sysctl(ctl.Name)
-		allowed := func(a string) bool { return sysctl(a) == name }
+		name := sysctl.NormalizeName(ctl.Name)
+		allowed := func(a string) bool { return sysctl.NormalizeName(a) == name }
 		switch {
 		case !slices.Contains(safeSysctls, name) && !slices.ContainsFunc(b.in.Node.HostAccess.Sysctls, allowed):
 			b.reject(field, "is not allowed: add it to virtualNodes[].hostAccess.sysctls")

@@ -8,6 +8,9 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // Facts has the inputs for [Status] that are neither in the pod nor in its Nomad allocation.
@@ -40,6 +43,8 @@ type Facts struct {
 	// Unplaced is Nomad's reason why no client can run the pod. It is empty if Nomad has placed the pod or has not
 	// tried yet.
 	Unplaced string
+	// Held has the state of each container that waits for its image or its environment, by task.
+	Held map[string]*corev1.ContainerStateWaiting
 	// Waiting, if set, is the state of all containers that have not started. An example is CreateContainerConfigError.
 	Waiting *corev1.ContainerStateWaiting
 }
@@ -75,18 +80,26 @@ const (
 	taskPending = "pending"
 	taskRunning = "running"
 	taskDead    = "dead"
-
-	// taskHookFailed is an event type that Nomad sends. Its API package has no constant for it.
-	taskHookFailed = "Task hook failed"
 )
 
 // startFailures are the types of events for a task that could not be started.
 var startFailures = []string{
-	api.TaskDriverFailure, api.TaskSetupFailure, api.TaskFailedValidation, api.TaskArtifactDownloadFailed, taskHookFailed,
+	api.TaskDriverFailure, api.TaskSetupFailure, api.TaskFailedValidation, api.TaskArtifactDownloadFailed,
+	assume.HookFailed,
 }
 
 // IsStartFailure reports whether the event means that a task could not be started.
-func IsStartFailure(e *api.TaskEvent) bool { return slices.Contains(startFailures, e.Type) }
+func IsStartFailure(e *api.TaskEvent) bool {
+	return slices.Contains(startFailures, e.Type) && !IsAliasMissing(e)
+}
+
+// IsAliasMissing reports whether the event means that Nomad has not found the [runtimespec.Alias] of an image. That is
+// no failure of the pod: the agent has yet to create the alias.
+func IsAliasMissing(e *api.TaskEvent) bool {
+	message := eventMessage(e)
+	return e.Type == api.TaskDriverFailure && assume.PullFailed.In(message) &&
+		strings.Contains(message, runtimespec.AliasRepository)
+}
 
 // ContainerID returns the container ID for a pod's status: nomad://<allocation>/<task>. The ID of a
 // restarted container has one more part, the restart count.

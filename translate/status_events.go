@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -21,18 +22,15 @@ const nonRootRule = "container has runAsNonRoot"
 // startFailure returns the waiting state that a kubelet would report for a container that could not be started.
 func startFailure(c *corev1.Container, e *api.TaskEvent, tries uint64) *corev1.ContainerStateWaiting {
 	msg := eventMessage(e)
-	lower := strings.ToLower(msg)
 	switch {
-	case e.Type == api.TaskArtifactDownloadFailed, strings.Contains(lower, "failed to pull"),
-		strings.Contains(lower, "failed to download image"), strings.Contains(lower, "pull access denied"):
+	case e.Type == api.TaskArtifactDownloadFailed, assume.PullFailed.In(msg):
 		return PullFailure(c, msg, tries)
 	case strings.Contains(msg, nonRootRule):
 		message := msg[strings.Index(msg, nonRootRule):]
 		return &corev1.ContainerStateWaiting{Reason: "CreateContainerConfigError", Message: message}
-	case e.Type == api.TaskSetupFailure, e.Type == api.TaskFailedValidation,
-		strings.Contains(lower, "failed to parse config"):
+	case e.Type == api.TaskSetupFailure, e.Type == api.TaskFailedValidation, assume.InvalidConfig.In(msg):
 		return &corev1.ContainerStateWaiting{Reason: "CreateContainerConfigError", Message: msg}
-	case strings.Contains(lower, "failed to create container"):
+	case assume.CreateFailed.In(msg):
 		return &corev1.ContainerStateWaiting{Reason: "CreateContainerError", Message: msg}
 	}
 	return &corev1.ContainerStateWaiting{Reason: "RunContainerError", Message: msg}
@@ -119,7 +117,7 @@ func (v *view) terminationBy(
 			t.ExitCode = *m.Code
 		}
 	}
-	t.Reason = exitReason(t, e.Details["oom_killed"] == "true")
+	t.Reason = exitReason(t, e.Details[assume.DetailOOMKilled] == "true")
 	return t
 }
 
@@ -150,10 +148,10 @@ func startBefore(ts *api.TaskState, when int64) *api.TaskEvent {
 // returns 137, so that the container does not count as a success.
 func ExitCode(e *api.TaskEvent) int32 {
 	code := int32(e.ExitCode)
-	if n, err := strconv.Atoi(e.Details["exit_code"]); err == nil {
+	if n, err := strconv.Atoi(e.Details[assume.DetailExitCode]); err == nil {
 		code = int32(n)
 	}
-	if code == 0 && e.Details["exit_message"] != "" && e.Details["oom_killed"] != "true" {
+	if code == 0 && e.Details[assume.DetailExitMessage] != "" && e.Details[assume.DetailOOMKilled] != "true" {
 		return 137
 	}
 	return code

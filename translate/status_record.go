@@ -80,6 +80,8 @@ func (v *view) recorded(
 	restarts := ts != nil && ts.State != taskDead && v.pod.DeletionTimestamp == nil &&
 		RestartsAfter(v.pod, c, init, exit.ExitCode)
 	switch failure := failedStart(ts, r.Started); {
+	case restarts && v.facts.Held[task] != nil:
+		st.State.Waiting = v.facts.Held[task]
 	case restarts && failure != nil:
 		st.State.Waiting = startFailure(c, failure, ts.Restarts)
 	case restarts && v.facts.Backoff[task] > 0:
@@ -96,6 +98,8 @@ func (v *view) recorded(
 // beforeStart returns the state of a container that has never started.
 func (v *view) beforeStart(c *corev1.Container, ts *api.TaskState, init bool) corev1.ContainerState {
 	switch failure := failedStart(ts, time.Unix(0, 0)); {
+	case v.facts.Held[TaskName(c.Name)] != nil:
+		return corev1.ContainerState{Waiting: v.facts.Held[TaskName(c.Name)]}
 	case failure != nil && v.facts.Retrying:
 		return corev1.ContainerState{Waiting: startFailure(c, failure, v.facts.FailedStarts)}
 	case failure != nil && ts.State == taskDead:
@@ -112,7 +116,7 @@ func failedStart(ts *api.TaskState, after time.Time) *api.TaskEvent {
 		return nil
 	}
 	e := lastEvent(ts, append([]string{api.TaskStarted}, startFailures...)...)
-	if e == nil || e.Type == api.TaskStarted || e.Time < after.UnixNano() {
+	if e == nil || !IsStartFailure(e) || e.Time < after.UnixNano() {
 		return nil
 	}
 	return e

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/nomad/api"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	corev1 "k8s.io/api/core/v1"
 )
 
@@ -208,7 +209,7 @@ func TestStatusOfFailedStarts(t *testing.T) {
 		{api.TaskDriverFailure, "container has runAsNonRoot and image will run as root (pod: x)", 1,
 			"CreateContainerConfigError"},
 		{api.TaskDriverFailure, "exec: no such file", 1, "RunContainerError"},
-		{taskHookFailed, "dispatch: x", 1, "RunContainerError"},
+		{assume.HookFailed, "dispatch: x", 1, "RunContainerError"},
 	} {
 		pod := statusPod()
 		alloc := allocOf("pending", tasks{"web": task("pending", r.tries, -1, told(r.kind, 1, r.message),

@@ -1,8 +1,6 @@
 package translate
 
 import (
-	"slices"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 )
@@ -41,103 +39,13 @@ func (t text) static() (string, bool) {
 	return b.String(), true
 }
 
-func (t text) projected() bool {
-	return slices.ContainsFunc(t, func(s segment) bool { return s.item != "" })
-}
-
-// plainEnv formats t as a value for the task's env block. A client attribute becomes a reference that Nomad fills in,
-// such as ${attr.cpu.arch}.
-//
-// ok is false if t contains something that an env block cannot express:
-//   - a reference to a Secret or ConfigMap value (an [Item])
-//   - a reference to an environment variable
-//   - a literal "${", which cannot be escaped there
-func (t text) plainEnv() (value string, ok bool) {
-	var b strings.Builder
+// value converts a text that has only literals and items.
+func (t text) value() Value {
+	v := make(Value, 0, len(t))
 	for _, s := range t {
-		switch {
-		case s.item != "" || s.env != "":
-			return "", false
-		case s.attribute != "":
-			b.WriteString("${" + s.attribute + "}")
-		case strings.Contains(s.lit, "${"):
-			return "", false
-		default:
-			b.WriteString(s.lit)
-		}
+		v = append(v, Part{Text: s.lit, Item: s.item})
 	}
-	// Check the joined text, too. For example, the literals "$" and "{x}" together form "${x}", which Nomad would
-	// interpolate.
-	v := b.String()
-	references := 0
-	for _, s := range t {
-		if s.attribute != "" {
-			references++
-		}
-	}
-	if strings.Count(v, "${") != references || strings.Contains(v, "$${") {
-		return "", false
-	}
-	return v, true
-}
-
-// config formats t for a driver's config block, where Nomad evaluates HCL templates.
-func (t text) config() string {
-	var b strings.Builder
-	lit := ""
-	for _, s := range t {
-		if s.attribute == "" && s.env == "" {
-			lit += s.lit
-			continue
-		}
-		b.WriteString(escapeHCL(lit))
-		// The code below appends "${...}". A $ or % directly before it would turn off the interpolation. So write that
-		// sign as an HCL expression, such as ${"$"}.
-		if strings.HasSuffix(lit, "$") || strings.HasSuffix(lit, "%") {
-			v := b.String()
-			b.Reset()
-			b.WriteString(v[:len(v)-1] + `${"` + v[len(v)-1:] + `"}`)
-		}
-		lit = ""
-		if s.env != "" {
-			b.WriteString(`${env[` + hclString(s.env) + `]}`)
-		} else {
-			b.WriteString("${" + s.attribute + "}")
-		}
-	}
-	b.WriteString(escapeHCL(lit))
-	return b.String()
-}
-
-// template returns t as a Go template expression. If t refers to the job's Nomad Variable, the expression must be used
-// inside a "with nomadVar" block.
-func (t text) template() string {
-	parts := make([]string, 0, len(t))
-	for _, s := range t {
-		switch {
-		case s.item != "":
-			parts = append(parts, itemExpr(s.item))
-		case s.attribute != "":
-			parts = append(parts, `(env "`+s.attribute+`")`)
-		default:
-			parts = append(parts, strconv.Quote(s.lit))
-		}
-	}
-	switch len(parts) {
-	case 0:
-		return `""`
-	case 1:
-		return parts[0]
-	}
-	return `printf "` + strings.Repeat("%s", len(parts)) + `" ` + strings.Join(parts, " ")
-}
-
-// itemExpr returns a template expression that reads and decodes one value of the job's Nomad Variable.
-//
-// The expression uses `index`, so that a missing key gives an empty string instead of an error. After a template error,
-// Nomad stops updating all templates of the task.
-func itemExpr(key string) string {
-	return `((index . "` + key + `").Value | base64Decode)`
+	return v
 }
 
 // escapeHCL escapes user text in a driver's configuration, where Nomad evaluates HCL templates.
@@ -162,12 +70,6 @@ func escapeAll(in []string) []string {
 		out[i] = escapeHCL(s)
 	}
 	return out
-}
-
-// hclString returns s as an HCL string literal.
-func hclString(s string) string {
-	r := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`, "${", "$${", "%{", "%%{")
-	return `"` + r.Replace(s) + `"`
 }
 
 // expand replaces $(NAME) in s. $$ becomes $, and unknown names stay as they are, as in

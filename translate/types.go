@@ -12,8 +12,8 @@ const (
 	// GroupName is the name of the only task group in a pod's job.
 	GroupName = "pod"
 
-	// LayoutVersion is the version of the structure of the Nomad jobs. It appears in each job's description. A release
-	// that changes the structure must increase the number, and must still read older jobs.
+	// LayoutVersion is the first version of the structure of the Nomad jobs. [LayoutInputs] is the second. The version
+	// appears in each job's description. All releases must read all older jobs.
 	LayoutVersion = 1
 
 	// Domain is the prefix of this project's annotations, labels and condition types.
@@ -136,6 +136,8 @@ type NodeProfile struct {
 	Nomad string
 	// NomadServers is the lowest version among the Nomad servers. If it is empty, Nomad applies.
 	NomadServers string
+	// Agent is the lowest version among the agents on the ready clients, or 0 if it is unknown.
+	Agent int
 	// PodsPerClient is the maximum number of the node's pods on one client, or 0 for no limit.
 	PodsPerClient int
 	// ProcessLimit is the maximum number of processes and threads in a container. 0 or less means no limit.
@@ -174,6 +176,11 @@ type Inputs struct {
 	// Offline is true in a dry run, which has no cluster. The translation then assumes that all ConfigMaps and Secrets
 	// of the pod exist. Their keys are unknown, so it adds a [Note] wherever the job depends on the keys.
 	Offline bool
+	// Layout is the layout of the job; see [Layout]. 0 means [LayoutVersion].
+	Layout int
+	// Allocatable has the resources of the pod's Nomad client. They are the values of resourceFieldRef for a container
+	// without limits. If it is nil, the container's reservation is used.
+	Allocatable corev1.ResourceList
 }
 
 // Claim is a PersistentVolumeClaim and its volume.

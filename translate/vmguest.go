@@ -1,6 +1,7 @@
 package translate
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -149,32 +150,11 @@ func (b *builder) vmPodDisk(c *container) Disk {
 	return d
 }
 
-// vmProgram returns the environment and the command of the container.
+// vmProgram returns the process inside the VM.
 func (b *builder) vmProgram(c *container) *Program {
-	p := &Program{Dir: c.WorkingDir, Message: c.TerminationMessagePath}
-	if p.Message == "" {
-		p.Message = corev1.TerminationMessagePathDefault
-	}
-	for _, name := range sortedKeys(c.env.services) {
-		if _, own := c.env.values[name]; !own {
-			p.Env = append(p.Env, Variable{Name: name, Value: Value{{Text: c.env.services[name]}}})
-		}
-	}
-	for _, name := range sortedKeys(c.env.values) {
-		p.Env = append(p.Env, Variable{Name: name, Value: b.vmValue(c.env.values[name])})
-	}
-	for _, word := range slices.Concat(c.Command, c.Args) {
-		p.Words = append(p.Words, b.vmValue(expand(word, c.env.lookup)))
-	}
+	p := b.program(c)
+	p.Dir, p.Message = c.WorkingDir, cmp.Or(c.TerminationMessagePath, corev1.TerminationMessagePathDefault)
 	return p
-}
-
-func (b *builder) vmValue(t text) Value {
-	v := make(Value, 0, len(t))
-	for _, s := range t {
-		v = append(v, Part{Text: s.lit, Item: s.item})
-	}
-	return v
 }
 
 // vmExitOptions returns the extra qemu options for a VM whose pod spec has a command. They add a serial port, on which

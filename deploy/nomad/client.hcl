@@ -34,7 +34,7 @@ client {
     # would let every job run programs and write files as root, or recurse without end.
     function_denylist = ["plugin", "writeToFile", "executeTemplate"]
 
-    # Environment variables from ConfigMaps and Secrets are templates that read Nomad Variables.
+    # Jobs of the first layout (docs/compatibility.md) have templates that read Nomad Variables.
     # A client renders them again when it restarts. If the servers are unreachable, this fails,
     # and after 12 attempts (5 minutes) Nomad kills the pod. 0 means no limit.
     nomad_retry {
@@ -81,8 +81,7 @@ plugin "docker" {
     # hostAccess.privileged.
     allow_privileged = false
 
-    # Log rotation. kubectl logs shows the current file. The limit for each container is 50 MB, as
-    # with a kubelet.
+    # Log rotation for the pods of the first release. Later jobs set it themselves.
     logging {
       type = "json-file"
       config {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/clock"
 
@@ -119,6 +121,19 @@ func (f *Fleet) Watch(ctx context.Context, changed func(client string)) {
 // Member reports whether a client belongs to a virtual node.
 func Member(c nomadclients.ClientInfo, n *translate.NodeProfile) bool {
 	return nomadclients.InPool(c.Pool, c.Datacenter, n.NodePool, n.Datacenters)
+}
+
+// Allocatable returns a client's share of the allocatable resources of its virtual node.
+func Allocatable(c nomadclients.ClientInfo, n *translate.NodeProfile) corev1.ResourceList {
+	mebibytes := func(all, reserved int64) resource.Quantity {
+		return *resource.NewQuantity(max(0, all-reserved)<<20, resource.BinarySI)
+	}
+	milliCPU := max(0, c.MHz-c.ReservedMHz) * 1000 / int64(max(n.MHzPerCore, 1))
+	return corev1.ResourceList{
+		corev1.ResourceCPU:              *resource.NewMilliQuantity(milliCPU, resource.DecimalSI),
+		corev1.ResourceMemory:           mebibytes(c.MemoryMB, c.ReservedMemoryMB),
+		corev1.ResourceEphemeralStorage: mebibytes(c.DiskMB, c.ReservedDiskMB),
+	}
 }
 
 // members returns the clients of a virtual node.

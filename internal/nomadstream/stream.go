@@ -47,6 +47,7 @@ type Event struct {
 type JobStub struct {
 	ID, Name, Namespace      string
 	Stop                     bool
+	Meta                     map[string]string
 	CreateIndex, ModifyIndex uint64
 	// Deleted is true if the event reports the deletion of the job. Nomad sends such events from 1.8 on.
 	Deleted bool `json:"-"`

@@ -75,6 +75,7 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 		Docker: docker, Logs: podlogs.System, Version: version, Log: log, Allocations: allocations,
 		runs: newRuns(podruns.System, allocations, docker, log),
 	}
+	a.runs.Images.OwnLogins = ownLogins(log)
 	if a.vms.images, err = vmimage.Open(filepath.Join(filepath.Dir(a.Allocations), imageCache), vm.CheckDisk); err != nil {
 		return err
 	}
@@ -86,6 +87,7 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 	if err != nil {
 		return err
 	}
+	defer a.runs.removeOwnImages()
 	a.resumeVMs()
 	g.Go(func() error { a.removeDiskContainers(ctx); return nil })
 	g.Go(func() error { return a.Serve(ctx, l) })
@@ -150,7 +152,7 @@ func (a *Agent) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+agentapi.VersionPath, func(w http.ResponseWriter, _ *http.Request) {
 		// Ignore the error: it only means that the caller has disconnected.
-		_ = json.NewEncoder(w).Encode(agentapi.Version{Protocol: agentapi.Protocol, Version: a.Version})
+		_ = json.NewEncoder(w).Encode(agentapi.Version{Protocol: agentapi.InputsProtocol, Version: a.Version})
 	})
 	mux.HandleFunc("POST "+agentapi.LogsPath, a.serveLog)
 	mux.HandleFunc("PUT "+agentapi.VolumesPath, a.writeVolumes)

@@ -11,6 +11,7 @@ import (
 	"github.com/fsnotify/fsnotify"
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 )
 
@@ -25,6 +26,7 @@ func (a *Agent) clean(ctx context.Context) error {
 		return fmt.Errorf("watch allocations: %w", err)
 	}
 	a.cleanFiles()
+	a.runs.cleanAliases(ctx)
 	for {
 		if err := a.Logs.Clean(); err != nil {
 			a.Log.Warn("deleting logs failed", "error", err)
@@ -71,7 +73,7 @@ func (a *Agent) forget(allocation string) {
 	a.runs.forget(allocation)
 	a.writing.Delete(allocation)
 	// Delete the allocation's network namespace. Nomad leaves it behind if it was still in use during Nomad's cleanup.
-	namespace := filepath.Join(namespaces, allocation)
+	namespace := filepath.Join(assume.NetworkNamespaces, allocation)
 	if unix.Unmount(namespace, unix.MNT_DETACH) == nil {
 		_ = os.Remove(namespace) // the mount point, an empty file
 	}

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vm"
 )
@@ -64,11 +65,13 @@ func (w *writer) write(ctx context.Context, list io.Reader) error {
 }
 
 // open prepares the volume, disk or VM that the entry describes. The caller then adds the files of that volume or disk
-// to the returned vm.Files. For a VM, the result is nil.
+// to the returned vm.Files. For a VM or a container, the result is nil.
 func (w *writer) open(ctx context.Context, e agentapi.Entry) (vm.Files, error) {
 	switch {
 	case e.VM != nil:
 		return nil, w.prepareVM(ctx, e.VM)
+	case e.Container != nil:
+		return nil, inputs.In(w.root).Write(e.Container)
 	case e.Volume != "":
 		if !filepath.IsLocal(e.Volume) {
 			return nil, fmt.Errorf("invalid volume name %q", e.Volume)

@@ -2,12 +2,12 @@ package agent
 
 import (
 	"context"
-	"strings"
 	"syscall"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/client"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
@@ -43,7 +43,7 @@ func (a *Agent) Signal(ctx context.Context, container, signal string) error {
 		return m.PressPowerButton(ctx)
 	}
 	_, err := a.Docker.ContainerKill(ctx, container, client.ContainerKillOptions{Signal: signal})
-	if err != nil && (errdefs.IsNotFound(err) || strings.Contains(err.Error(), "is not running")) {
+	if err != nil && (errdefs.IsNotFound(err) || assume.NotRunning.In(err.Error())) {
 		return nil
 	}
 	return err

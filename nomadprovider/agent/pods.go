@@ -16,6 +16,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/client"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/netdial"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -35,7 +36,10 @@ func (a *Agent) writeVolumes(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	if err := a.write(r.Context(), p, r.Body); err != nil {
+	if err = a.write(r.Context(), p, r.Body); err == nil {
+		err = a.runs.inputsChanged(r.Context(), p.allocation)
+	}
+	if err != nil {
 		a.Log.Warn("writing volumes failed", "allocation", p.allocation, "error", err)
 		code := http.StatusInternalServerError
 		if errors.As(err, new(*imageError)) {
@@ -128,22 +132,17 @@ func (a *Agent) networkOf(r *http.Request) (*netdial.Namespace, error) {
 	return a.network(r.Context(), p)
 }
 
-// namespaces is the directory in which Nomad creates network namespaces (see Nomad's package nsutil). Nomad uses it
-// only for allocations without Docker containers, such as VMs.
-const namespaces = "/var/run/netns"
-
 // network returns the network namespace of a pod, or nil if it uses the host network. Probes and port forwarding
 // connect from this namespace, so that pod authors cannot reach the client's local services.
 func (a *Agent) network(ctx context.Context, p pod) (*netdial.Namespace, error) {
 	if p.host {
 		return nil, nil
 	}
-	own := filepath.Join(namespaces, p.allocation)
+	own := filepath.Join(assume.NetworkNamespaces, p.allocation)
 	if _, err := os.Stat(own); err == nil {
 		return netdial.Open(own)
 	}
-	// Nomad's docker driver creates this container to hold the network namespace (drivers/docker/network.go).
-	c, err := a.Docker.ContainerInspect(ctx, "nomad_init_"+p.allocation, client.ContainerInspectOptions{})
+	c, err := a.Docker.ContainerInspect(ctx, assume.SandboxName(p.allocation), client.ContainerInspectOptions{})
 	if errdefs.IsNotFound(err) || err == nil && (c.Container.State == nil || c.Container.State.Pid == 0) {
 		return nil, errors.New("the pod has no network")
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/moby/moby/client"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/imagepull"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
@@ -30,6 +31,7 @@ import (
 type runs struct {
 	Dir    podruns.Dir
 	Docker client.APIClient
+	Images *imagepull.Puller
 	Log    hclog.Logger
 	// Allocations is the directory of this Nomad client's allocations. The agent uses it to ignore the containers of
 	// other Nomad clients on the same machine.
@@ -38,6 +40,7 @@ type runs struct {
 	// Lifecycle runs the hooks and probes of containers, and stops containers.
 	Lifecycle *lifecycle.Manager
 
+	ctx context.Context // ends with the agent
 	// codesMu is held while the exit codes of a container change.
 	codesMu sync.Mutex
 	// readMu is held while a record file is read and applied, so that an older record never replaces a newer one.
@@ -51,6 +54,8 @@ type runs struct {
 	subscribers map[chan agentapi.Change]bool
 	// stops has the timers that stop pods at their activeDeadlineSeconds, by allocation ID.
 	stops map[string]*time.Timer
+	// stopping has the deadlines of the allocations that nomad-kubelet has asked to stop.
+	stopping map[string]time.Time
 	// loaded is closed when the record files of all containers have been read once.
 	loaded chan struct{}
 }
@@ -62,12 +67,16 @@ type podContainer struct {
 	// serveDone) if the agent missed the exit of an init container, or if Nomad could not start the container.
 	markedDone bool
 	version    int // incremented at each change
+	// ephemeral is true for the inputs of an ephemeral container. It runs under the name of its own allocation.
+	ephemeral bool
+	image     imageState
 }
 
 func newRuns(dir podruns.Dir, allocations string, docker client.APIClient, log hclog.Logger) *runs {
 	return &runs{
-		Dir: dir, Allocations: allocations, Docker: docker, Log: log,
-		stops: map[string]*time.Timer{}, loaded: make(chan struct{}),
+		Dir: dir, Allocations: allocations, Docker: docker, Images: &imagepull.Puller{Docker: docker}, Log: log,
+		stops: map[string]*time.Timer{}, stopping: map[string]time.Time{},
+		loaded: make(chan struct{}), ctx: context.Background(),
 		containers: map[string]*podContainer{}, changed: make(chan struct{}), subscribers: map[chan agentapi.Change]bool{},
 	}
 }
@@ -75,7 +84,7 @@ func newRuns(dir podruns.Dir, allocations string, docker client.APIClient, log h
 // begin creates r.Lifecycle, watches r.Dir, and reads the record files of all containers. The returned function
 // processes later changes until ctx ends.
 func (r *runs) begin(ctx context.Context, o lifecycle.Options) (follow func() error, err error) {
-	o.Runs, o.Log = r.Dir, r.Log
+	r.ctx, o.Runs, o.Log = ctx, r.Dir, r.Log
 	o.Changed, o.Event, o.Probed = r.stateChanged, r.event, r.probed
 	r.Lifecycle = lifecycle.New(ctx, o)
 	watcher, err := fsnotify.NewWatcher()
@@ -89,6 +98,7 @@ func (r *runs) begin(ctx context.Context, o lifecycle.Options) (follow func() er
 		r.Log.Warn("restoring container records failed", "error", err)
 	}
 	since := r.readAll()
+	r.resumeInputs()
 	close(r.loaded)
 	return func() error {
 		defer r.Lifecycle.Wait()
@@ -164,11 +174,11 @@ func (r *runs) read(ctx context.Context, name string) {
 	r.Lifecycle.Update(name, run)
 	newRun := false
 	r.update(name, func(c *podContainer) {
-		image := c.Image
+		image, start := c.Image, c.NextStart
 		if newRun = run.ID != c.ID; newRun {
-			image = ""
+			image, start = "", agentapi.Start{PullTime: start.PullTime}
 		}
-		c.Run = agentapi.Run{Run: run, State: r.Lifecycle.State(name), Image: image}
+		c.Run = agentapi.Run{Run: run, State: r.Lifecycle.State(name), Image: image, NextStart: start}
 	})
 	if newRun {
 		go r.readImage(ctx, name, run.ID, run.DockerImage)
@@ -254,14 +264,23 @@ func (r *runs) publish(change agentapi.Change) {
 func (r *runs) forget(allocation string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for name := range r.containers {
+	var aliases []string
+	for name, c := range r.containers {
 		if podruns.Allocation(name) == allocation {
 			delete(r.containers, name)
 			r.delete(name)
+			if c.image.cancel != nil {
+				c.image.cancel()
+			}
+			if c.image.used {
+				aliases = append(aliases, name)
+			}
 		}
 	}
+	go r.removeAliases(r.ctx, aliases...)
 	r.notifyLocked()
 	r.cancelStopLocked(allocation)
+	delete(r.stopping, allocation)
 	if err := r.Dir.DeleteAllocation(allocation); err != nil {
 		r.Log.Warn("deleting allocation record failed", "allocation", allocation, "error", err)
 	}

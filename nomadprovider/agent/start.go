@@ -19,7 +19,11 @@ func (r *runs) allowStarts(ctx context.Context, allocation string) {
 	type waiting struct{ id, sleeper string }
 	ready := map[string]waiting{}
 	for name, c := range r.containers {
-		if c.WaitingID != "" && podruns.Allocation(name) == allocation && r.mayStartLocked(c, allocation) {
+		switch {
+		case podruns.Allocation(name) != allocation:
+		case c.ephemeral:
+			r.preparedLocked(name, c)
+		case c.WaitingID != "" && r.mayStartLocked(c, allocation) && (!c.Inputs || r.preparedLocked(name, c)):
 			ready[name] = waiting{c.WaitingID, c.Sleeper}
 			c.WaitingID = "" // do not allow this start again; the next read of the record overwrites the field
 		}
@@ -77,7 +81,7 @@ func (c *podContainer) done() bool {
 	case c.Rule.Done == runtimespec.DoneReady:
 		return c.Running() && !c.Starting && c.Passed
 	case c.Rule.Done == runtimespec.DoneHooked:
-		return c.Running() && !c.Starting || len(c.Ends) > 0
+		return c.Running() && !c.Starting || len(c.Ends) > 0 || c.NextStart.Problem != ""
 	case c.Rule.Done == runtimespec.DoneEnded:
 		last := c.Last()
 		return last != nil && !c.Running() && last.Code != nil && *last.Code == 0

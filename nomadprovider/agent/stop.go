@@ -22,6 +22,9 @@ func (r *runs) serveStop(w http.ResponseWriter, q *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
+	r.mu.Lock()
+	r.stopping[p.allocation] = time.UnixMilli(ms)
+	r.mu.Unlock()
 	go r.Lifecycle.Stop(p.allocation, time.UnixMilli(ms))
 }
 
@@ -41,10 +44,14 @@ func (r *runs) serveDeadline(w http.ResponseWriter, q *http.Request) {
 	r.scheduleStop(p.allocation)
 }
 
-// scheduleStop sets a timer that stops the containers of an allocation at the stored deadline, if there is one.
+// scheduleStop sets a timer that stops the containers of an allocation at the stored deadline, if there is one. If
+// the allocation is being stopped, it also stops a container that has just started.
 func (r *runs) scheduleStop(allocation string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if deadline, ok := r.stopping[allocation]; ok {
+		go r.Lifecycle.Stop(allocation, deadline)
+	}
 	r.cancelStopLocked(allocation)
 	d, err := r.Dir.Deadline(allocation)
 	if err != nil {

@@ -2,20 +2,17 @@ package agent
 
 import (
 	"context"
-	"encoding/base64"
-	"encoding/json"
-	"errors"
 	"io"
 	"io/fs"
 	"os"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/client"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/imagepull"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmimage"
 )
 
 // diskLabel is the label of the containers that copyImage creates.
@@ -23,8 +20,12 @@ const diskLabel = "nomad-kubelet.io/disk-image"
 
 // copyImage copies a VM disk from a container image into the cache, and returns the cached file. For the copy, it
 // creates a temporary container but does not start it.
-func (a *Agent) copyImage(ctx context.Context, i *agentapi.Image) (*os.File, error) {
-	id, err := a.pullImage(ctx, i)
+func (a *Agent) copyImage(ctx context.Context, i *agentapi.Image, events imagepull.Events) (*os.File, error) {
+	image := inputs.Image{Name: i.Source, Policy: inputs.Policy(i.Policy), Logins: i.Logins}
+	if len(i.Logins) == 0 && i.Username != "" { // from an older nomad-kubelet
+		image.Logins = []inputs.Login{{Username: i.Username, Password: i.Password}}
+	}
+	id, err := a.runs.Images.Get(ctx, image, events)
 	if err != nil {
 		return nil, err
 	}
@@ -78,34 +79,4 @@ func (a *Agent) removeDiskContainers(ctx context.Context) {
 	for _, c := range left.Items {
 		a.removeContainer(ctx, c.ID)
 	}
-}
-
-// pullImage pulls a container image if its pull policy requires it, and returns its ID.
-func (a *Agent) pullImage(ctx context.Context, i *agentapi.Image) (id string, err error) {
-	image, err := a.Docker.ImageInspect(ctx, i.Source)
-	switch {
-	case err != nil && !errdefs.IsNotFound(err):
-		return "", err
-	case err == nil && i.Policy != vmimage.PullAlways:
-		return image.ID, nil
-	case i.Policy == vmimage.PullNever:
-		return "", errors.New("image is not present with pull policy of Never")
-	}
-	auth := ""
-	if i.Username != "" {
-		data, err := json.Marshal(registry.AuthConfig{Username: i.Username, Password: i.Password})
-		if err != nil {
-			return "", err
-		}
-		auth = base64.URLEncoding.EncodeToString(data)
-	}
-	pull, err := a.Docker.ImagePull(ctx, i.Source, client.ImagePullOptions{RegistryAuth: auth})
-	if err != nil {
-		return "", err
-	}
-	if err := pull.Wait(ctx); err != nil {
-		return "", err
-	}
-	image, err = a.Docker.ImageInspect(ctx, i.Source)
-	return image.ID, err
 }

@@ -16,6 +16,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/imagepull"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/sourcefilter"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -118,7 +119,8 @@ func (a *Agent) beginVM(ctx context.Context, p pod, v *agentapi.VM) (*podVM, err
 		return m, nil
 	}
 	link := filepath.Join(dir, vmspec.Image)
-	if err := a.fetchImage(ctx, v.Image, link); err != nil {
+	events := a.runs.pullEvents(v.Log)
+	if err := a.fetchImage(ctx, v.Image, link, events); err != nil {
 		return nil, &imageError{err}
 	}
 	image, err := vmimage.OpenLocked(link)
@@ -292,7 +294,7 @@ type imageError struct{ error }
 func (e *imageError) Unwrap() error { return e.error }
 
 // fetchImage adds a VM's disk image to the cache if necessary, and creates a link to the cached file.
-func (a *Agent) fetchImage(ctx context.Context, i *agentapi.Image, link string) error {
+func (a *Agent) fetchImage(ctx context.Context, i *agentapi.Image, link string, events imagepull.Events) error {
 	if _, err := os.Stat(link); err == nil {
 		return nil
 	}
@@ -303,7 +305,7 @@ func (a *Agent) fetchImage(ctx context.Context, i *agentapi.Image, link string) 
 			Address: i.Source, Checksum: i.Checksum, Policy: i.Policy, PrivateHosts: i.PrivateHosts,
 		})
 	} else {
-		image, err = a.copyImage(ctx, i)
+		image, err = a.copyImage(ctx, i, events)
 	}
 	if err != nil {
 		return err

@@ -15,8 +15,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Protocol is the version of this API. The metadata of each Nomad client has the Protocol of its agent. Pods run only
-// on clients whose agent is new enough.
+// Protocol is the version of this API in the first release; see also [InputsProtocol]. The metadata of each Nomad
+// client has the version of its agent. Pods run only on clients whose agent is new enough.
 const Protocol = 3
 
 // The Nomad job that runs the agents. It has one task.

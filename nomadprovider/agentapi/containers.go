@@ -4,6 +4,7 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
@@ -86,7 +87,7 @@ type Traffic struct {
 
 // ContainerName returns the Docker name of the container of a Nomad task
 // (drivers/docker/driver.go, createContainerConfig). VMs have names of the same form.
-func ContainerName(allocation, task string) string { return task + "-" + allocation }
+func ContainerName(allocation, task string) string { return assume.ContainerName(allocation, task) }
 
 // ContainerQuery returns the parameters of a request about a container.
 func ContainerQuery(container string) url.Values { return url.Values{ContainerParam: {container}} }
@@ -99,6 +100,8 @@ type Run struct {
 	Image string `json:"image,omitempty"`
 	// Disk is the latest measurement of a running container with [podruns.Run.MeasureDisk], or nil.
 	Disk *DiskUsage `json:"disk,omitempty"`
+	// NextStart says why the container does not start.
+	NextStart Start `json:"nextStart,omitzero"`
 }
 
 // DiskUsage is the disk space that a container and its pod use, in bytes.

@@ -1,12 +1,18 @@
 package agentapi
 
-import "encoding/json"
+import (
+	"encoding/json"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/inputs"
+)
 
 // Entry is one line in the body of a [VolumesPath] request, which lists a pod's volumes, disks and files. Each entry
-// sets exactly one of the fields VM, Volume, Disk, File and End. If the pod is a VM, the VM entry must come first. A
-// File entry belongs to the last Volume or Disk entry before it.
+// sets exactly one of the fields VM, Container, Volume, Disk, File and End. If the pod is a VM, the VM entry must come
+// first. A File entry belongs to the last Volume or Disk entry before it.
 type Entry struct {
 	VM *VM `json:"vm,omitempty"`
+	// Container has the inputs for the next start of a container. It needs [InputsProtocol].
+	Container *inputs.Container `json:"container,omitempty"`
 	// Volume is the name of a volume. The agent writes the volume to a directory with that name. The volume's files are
 	// the next entries in the request. They replace the old content atomically.
 	Volume string `json:"volume,omitempty"`
@@ -86,6 +92,8 @@ type Image struct {
 	Username string `json:"username,omitempty"`
 	// Password is the password for the image registry.
 	Password string `json:"password,omitempty"`
+	// Logins are all logins for the registry. An older agent knows only Username and Password.
+	Logins []inputs.Login `json:"logins,omitempty"`
 	// PrivateHosts lists the download hosts that may have a private IP address. All others must have a public one.
 	PrivateHosts []string `json:"privateHosts,omitempty"`
 }

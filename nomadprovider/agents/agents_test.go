@@ -114,7 +114,7 @@ func TestAgents(t *testing.T) {
 			return len(list) == 1 && list[0].Agent == want
 		}
 	}
-	nomadtest.Eventually(t, 60*time.Second, "the client has the agent's version", marked(strconv.Itoa(agentapi.Protocol)))
+	nomadtest.Eventually(t, 60*time.Second, "the client has the agent's version", marked(strconv.Itoa(agentapi.InputsProtocol)))
 	client := clients.List()[0].ID
 
 	// Create a log for the agent to read.
@@ -190,7 +190,7 @@ func TestPreviousProtocol(t *testing.T) {
 	srv := httptest.NewServer(http.NotFoundHandler())
 	defer srv.Close()
 	a := New(nil, config.Nomad{}, nil, hclog.NewNullLogger())
-	for protocol, calls := range map[int]bool{2: false, agentapi.Protocol: true} {
+	for protocol, calls := range map[int]bool{2: false, agentapi.InputsProtocol: true} {
 		a.connections["c"] = &connection{http: clientOf(srv), version: agentapi.Version{Protocol: protocol}}
 		if err := a.SetDeadline(t.Context(), Pod{Client: "c"}, podtime.Deadline{}); (err != nil) != calls {
 			t.Errorf("protocol %d: got error %v", protocol, err)

@@ -23,6 +23,8 @@ type Job struct {
 	Name      string // <namespace>/<pod>
 	Namespace string // the Nomad namespace
 	Stopped   bool
+	// Layout is the result of [translate.JobLayout].
+	Layout int
 	// CreateIndex distinguishes this job from an earlier, purged job with the same ID.
 	CreateIndex uint64
 	// ModifyIndex orders the versions of the job.
@@ -394,5 +396,5 @@ func (e *Entry) putJob(j Job) bool {
 
 func fromJobStub(j *nomadstream.JobStub) Job {
 	return Job{ID: j.ID, Name: j.Name, Namespace: j.Namespace, Stopped: j.Stop, CreateIndex: j.CreateIndex,
-		ModifyIndex: j.ModifyIndex}
+		ModifyIndex: j.ModifyIndex, Layout: translate.JobLayout(j.Meta)}
 }

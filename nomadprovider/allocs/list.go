@@ -83,7 +83,7 @@ func (c *Cache) listJobs(ctx context.Context, s *namespaceSync) (map[jobKey]Job,
 	for _, prefix := range translate.JobIDPrefixes(c.cluster) {
 		q := (&api.QueryOptions{Namespace: s.namespace, Prefix: prefix, PerPage: pageSize}).WithContext(ctx)
 		for more := true; more; more = q.NextToken != "" {
-			stubs, meta, err := s.client.Jobs().List(q)
+			stubs, meta, err := s.client.Jobs().ListOptions(&api.JobListOptions{Fields: &api.JobListFields{Meta: true}}, q)
 			if err != nil {
 				return nil, 0, err
 			}
@@ -93,7 +93,7 @@ func (c *Cache) listJobs(ctx context.Context, s *namespaceSync) (map[jobKey]Job,
 			for _, j := range stubs {
 				if k, ok := c.key(j.ID); ok {
 					out[k] = Job{ID: j.ID, Name: j.Name, Namespace: s.namespace, Stopped: j.Stop,
-						CreateIndex: j.CreateIndex, ModifyIndex: j.ModifyIndex}
+						CreateIndex: j.CreateIndex, ModifyIndex: j.ModifyIndex, Layout: translate.JobLayout(j.Meta)}
 				}
 			}
 			q.NextToken = meta.NextToken

@@ -157,7 +157,7 @@ func (n *Node) Profile() translate.NodeProfile {
 	defer n.mu.Unlock()
 	p := config.Profile(n.o.Config)
 	p.Region, p.MHzPerCore, p.MemoryOversubscription = n.o.Region, n.sum.mhzPerCore, n.oversubscribed
-	p.KVM = n.sum.kvm > 0
+	p.KVM, p.Agent = n.sum.kvm > 0, n.sum.agent
 	p.Nomad, p.NomadServers = translate.LowestNomad(n.serverVersion, n.sum.nomad), n.serverVersion
 	return p
 }

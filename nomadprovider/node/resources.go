@@ -1,6 +1,8 @@
 package node
 
 import (
+	"strconv"
+
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
@@ -21,6 +23,8 @@ type poolSummary struct {
 	allocatable corev1.ResourceList
 	// nomad is the lowest Nomad version among the ready clients.
 	nomad string
+	// agent is the lowest version among the agents of the ready clients, or 0.
+	agent int
 	// qemu is the number of ready clients that have the qemu driver and whose VM accelerator is known. kvm is the
 	// number of those clients whose accelerator is KVM.
 	qemu, kvm int
@@ -56,6 +60,9 @@ func summarize(clients []nomadclients.ClientInfo, pool string, datacenters []str
 		}
 		ready = append(ready, c)
 		s.nomad = translate.LowestNomad(s.nomad, c.NomadVersion)
+		if agent, err := strconv.Atoi(c.Agent); err == nil && (s.agent == 0 || agent < s.agent) {
+			s.agent = agent
+		}
 		if c.QEMU && c.Accelerator != "" {
 			s.qemu++
 			if c.Accelerator == translate.AcceleratorKVM {

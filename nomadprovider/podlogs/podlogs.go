@@ -23,6 +23,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 )
 
 // Dir is the root directory of pod logs. It has one entry for each pod.
@@ -106,7 +108,7 @@ func (d Dir) Begin(name string, from Source) (path string, err error) {
 }
 
 // engineSuffix is the suffix of Docker's log files, which are named CONTAINER_ID-json.log.
-const engineSuffix = "-json.log"
+const engineSuffix = assume.LogSuffix
 
 // End preserves the log of an exited container. It replaces the symbolic link at path with a hard link to Docker's log
 // file. The log then stays when Docker deletes its own file.

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -37,6 +38,8 @@ type Run struct {
 	Lifecycle json.RawMessage `json:"lifecycle,omitempty"`
 	// MeasureDisk is true if the agent must report the container's disk usage.
 	MeasureDisk bool `json:"measureDisk,omitempty"`
+	// Inputs is true if the container needs its image and environment from the agent.
+	Inputs bool `json:"inputs,omitempty"`
 	// Address is the pod's IP address.
 	Address string `json:"address,omitempty"`
 	// ID is the Docker container ID from the latest start. It changes with each restart.
@@ -296,10 +299,10 @@ func (d Dir) StartsBlocked(name string) bool {
 }
 
 // Allocation returns the ID of a container's allocation, which is the last part of the container's name.
-func Allocation(name string) string { return name[max(0, len(name)-allocationLength):] }
-
-// allocationLength is the length of a Nomad allocation ID.
-const allocationLength = 36
+func Allocation(name string) string {
+	allocation, _ := assume.SplitContainerName(name)
+	return allocation
+}
 
 // Await waits until the agent calls [Dir.Allow] for a container. It returns false after the given timeout.
 func (d Dir) Await(name, id string, limit time.Duration) (bool, error) {

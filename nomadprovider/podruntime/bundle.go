@@ -26,11 +26,17 @@ type metadata struct {
 	Image string `json:"image,omitempty"`
 	// StopSignal is the signal with which Docker stops the container, or empty for SIGTERM.
 	StopSignal string `json:"stopSignal,omitempty"`
+	// PIDFile is where runc has written the process ID of the sleeper.
+	PIDFile string `json:"pidFile,omitempty"`
 	// OOMCounter is the result of [call.oomCounter].
 	OOMCounter string `json:"oomCounter,omitempty"`
 }
 
-const metadataFile = "pod-notes"
+// The files in the bundle directory.
+const (
+	metadataFile = "pod-notes"
+	specFile     = "config.json"
+)
 
 func (c *call) writeMetadata(m metadata) error {
 	data, err := json.Marshal(m)

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -127,7 +128,7 @@ func find(program string) (string, error) {
 // report writes an error to the log. containerd's shim, which calls this program, returns the last error in the log to
 // Docker.
 func (c *call) report(err error) error {
-	err = errors.New(rewordedErrors.Replace(err.Error()))
+	err = errors.New(assume.Retried.Replace(err.Error()))
 	return errors.Join(err, c.write("error", err))
 }
 
@@ -143,16 +144,6 @@ func (c *call) write(level string, message error) error {
 	_, err = f.Write(append(line, '\n'))
 	return errors.Join(err, f.Close())
 }
-
-// rewordedErrors replaces some phrases in runc's error messages. If Docker sees one of these phrases, it reports an
-// invalid request (daemon/errors.go, translateContainerdStartErr). Nomad then gives up, and stops the other containers
-// of the pod. With the new wording, Nomad retries the start, as a kubelet does.
-var rewordedErrors = strings.NewReplacer(
-	"executable file not found in $PATH", "there is no such program in $PATH",
-	"no such file or directory", "the file does not exist",
-	"permission denied", "access is denied",
-	"not a directory", "expected a directory",
-)
 
 // runNext runs runc, or NVIDIA's wrapper of runc, as a child process. On success, runNext calls onSuccess and ends this
 // process. On failure, it returns runc's error.

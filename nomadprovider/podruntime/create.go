@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/stdinrelay"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -70,11 +71,11 @@ type mount struct {
 
 // nomadMounts are the directories that Nomad mounts into every container. They contain Nomad's tokens, the socket of
 // its API, and the directories of the pod's volumes.
-var nomadMounts = []string{"/alloc", "/local", "/secrets"}
+var nomadMounts = []string{assume.AllocMount, assume.LocalMount, assume.SecretsMount}
 
 // create edits the container's specification and runs the create command of runc.
 func (c *call) create() error {
-	file := filepath.Join(c.bundle, "config.json")
+	file := filepath.Join(c.bundle, specFile)
 	spec, err := read(file)
 	if err != nil {
 		return err
@@ -99,12 +100,13 @@ func (c *call) create() error {
 		// a restart of the Nomad client, or because of a bug before Nomad 1.7.7 (hashicorp/nomad#19564).
 		return errors.New(runtimespec.HasRun)
 	}
-	meta := metadata{}
+	meta, logs := metadata{}, c.logSource(spec, mounts)
+	meta.Image, meta.StopSignal = dockerImage(logs)
+	var p permission
 	if want.Rule != nil {
 		task := taskDir(mounts)
-		meta.Name = filepath.Base(task) + "-" + filepath.Base(filepath.Dir(task)) // the container's Docker name
-		p, err := c.await(meta.Name, filepath.Dir(task), want)
-		if err != nil {
+		meta.Name = assume.ContainerName(filepath.Base(filepath.Dir(task)), filepath.Base(task))
+		if p, err = c.await(meta.Name, filepath.Dir(task), meta.Image, want); err != nil {
 			return err
 		}
 		if !p.start {
@@ -119,7 +121,15 @@ func (c *call) create() error {
 	if err := edit(process, want, pod.address, true); err != nil {
 		return err
 	}
-	logs := c.logSource(spec, mounts)
+	if in := p.inputs; in != nil {
+		pids, err := pidNamespace(in, want, pod, logs.DataRoot)
+		dir, task := inputsOf(meta.Name, want)
+		if err := errors.Join(
+			err, join(spec, "pid", pids), applyInputs(in, process, want, pod.address), keepInMemory(file, dir, task),
+		); err != nil {
+			return err
+		}
+	}
 	if want.StdinOnce {
 		in, err := stdinrelay.Begin(c.id)
 		if err == nil {
@@ -138,7 +148,8 @@ func (c *call) create() error {
 	host, err := thisHost()
 	if err := errors.Join(
 		err, host.setResources(spec, process, want.Resources),
-		spec.set("process", process), spec.set("mounts", mounts), pod.share(spec), limitProcesses(spec, want.Processes),
+		spec.set("process", process), spec.set("mounts", mounts), join(spec, "ipc", pod.ipcNamespace()),
+		limitProcesses(spec, want.Processes),
 	); err != nil {
 		return err
 	}
@@ -147,7 +158,6 @@ func (c *call) create() error {
 	}
 	created := func() {
 		meta.Log, meta.OOMCounter = c.beginLog(want.Log, logs), c.oomCounter()
-		meta.Image, meta.StopSignal = dockerImage(logs)
 		c.warn(c.writeMetadata(meta))
 	}
 	err = c.runNext(created)

@@ -21,3 +21,23 @@ func limitProcesses(spec object, limit int64) error {
 	}
 	return errors.Join(resources.set("pids", pids), linux.set("resources", resources), spec.set("linux", linux))
 }
+
+// memoryLimit returns the memory limit of a container in bytes, or 0.
+func memoryLimit(spec object) int64 {
+	var linux struct {
+		Resources struct{ Memory struct{ Limit int64 } }
+	}
+	_ = spec.get("linux", &linux) // runc reports the error
+	return linux.Resources.Memory.Limit
+}
+
+// dropSmallMemoryLimit removes a memory limit below [runcMemory].
+func dropSmallMemoryLimit(spec object) error {
+	if limit := memoryLimit(spec); limit <= 0 || limit >= runcMemory {
+		return nil
+	}
+	linux, resources := object{}, object{}
+	err := errors.Join(spec.get("linux", &linux), linux.get("resources", &resources))
+	delete(resources, "memory")
+	return errors.Join(err, linux.set("resources", resources), spec.set("linux", linux))
+}

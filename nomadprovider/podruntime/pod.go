@@ -65,10 +65,18 @@ func findPod(spec object) (*pod, error) {
 	return &pod{}, nil
 }
 
-// share makes the container join the IPC namespace of the pod's sandbox.
-func (p *pod) share(spec object) error {
+// ipcNamespace returns the path of the sandbox's IPC namespace. It is empty with hostIPC, or without a sandbox.
+func (p *pod) ipcNamespace() string {
 	if !p.ipc {
-		return nil // the pod uses hostIPC, or has no sandbox
+		return ""
+	}
+	return filepath.Join(p.proc, "ns/ipc")
+}
+
+// join makes the container join a namespace instead of creating its own. It does nothing if the path is empty.
+func join(spec object, kind, path string) error {
+	if path == "" {
+		return nil
 	}
 	linux := object{}
 	var namespaces []namespace
@@ -79,8 +87,8 @@ func (p *pod) share(spec object) error {
 		return err
 	}
 	for i := range namespaces {
-		if namespaces[i].Type == "ipc" {
-			namespaces[i].Path = filepath.Join(p.proc, "ns/ipc")
+		if namespaces[i].Type == kind {
+			namespaces[i].Path = path
 		}
 	}
 	if err := linux.set("namespaces", namespaces); err != nil {

@@ -59,6 +59,7 @@ type container struct {
 
 	capabilities map[string]any
 	propagation  string
+	resources    map[string]any
 	// program is the path of the runtime. The default is the test program.
 	program string
 }
@@ -143,7 +144,7 @@ func (c *container) run(netns string) (string, error) {
 		"ociVersion": "1.0.2", "root": map[string]any{"path": c.root},
 		"process": map[string]any{"user": c.user, "args": c.args, "env": c.env, "cwd": "/", "capabilities": c.capabilities},
 		"mounts":  c.mounts, "linux": map[string]any{"namespaces": namespaces, "rootfsPropagation": c.propagation,
-			"cgroupsPath": "/nk-runtime-test/" + c.id},
+			"cgroupsPath": "/nk-runtime-test/" + c.id, "resources": c.resources},
 	})
 	if err != nil {
 		c.t.Fatal(err)
@@ -430,6 +431,21 @@ func TestMissingProgram(t *testing.T) {
 	if want := runtimespec.StartError; err != nil || !strings.HasPrefix(string(text), want) ||
 		!strings.Contains(string(text), `"nothing"`) {
 		t.Errorf("%q, %v", text, err)
+	}
+}
+
+// If runc itself exceeds the memory limit, the container ends like any that cannot start. So it backs off.
+func TestTinyMemoryLimit(t *testing.T) {
+	c, name := newRecorded(t, "true", runtimespec.Rule{})
+	c.static()
+	c.env = c.env[:1]
+	c.want(runtimespec.Container{Message: "/dev/termination-log", Rule: &runtimespec.Rule{}})
+	c.resources = map[string]any{"memory": map[string]any{"limit": 64 << 10, "swap": 64 << 10}}
+	if _, err := c.run(""); err != nil {
+		t.Fatal(err)
+	}
+	if r := record(t, name); r.Crashes != 1 || !strings.HasPrefix(r.Last().Message, runtimespec.StartError+"the memory limit") {
+		t.Errorf("%+v", r)
 	}
 }
 

@@ -33,6 +33,11 @@ func (c *call) exec() error {
 	if err := edit(process, want, m.Address, false); err != nil {
 		return err
 	}
+	if want.Inputs {
+		if err := c.inheritEnvironment(process); err != nil {
+			return err
+		}
+	}
 	return process.write(c.process)
 }
 

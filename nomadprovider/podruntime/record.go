@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
@@ -24,7 +25,7 @@ func (c *call) logSource(spec object, mounts []mount) (s podlogs.Source) {
 		}
 	}
 	for _, m := range mounts {
-		if m.Destination == "/alloc" {
+		if m.Destination == assume.AllocMount {
 			s.Allocation = filepath.Dir(m.Source)
 		}
 	}
@@ -35,7 +36,7 @@ func (c *call) logSource(spec object, mounts []mount) (s podlogs.Source) {
 // agent cannot ask Docker, because a short container is gone by then.
 func dockerImage(of podlogs.Source) (id, stopSignal string) {
 	var config struct{ StopSignal string }
-	if container, err := read(filepath.Join(of.DataRoot, "containers", of.ID, "config.v2.json")); err == nil {
+	if container, err := read(assume.ContainerConfig(of.DataRoot, of.ID)); err == nil {
 		_ = errors.Join(container.get("Image", &id), container.get("Config", &config)) // both have defaults
 	}
 	return id, config.StopSignal
@@ -58,6 +59,7 @@ func (c *call) recordStart() {
 	switch {
 	case err != nil:
 	case n.Sleeper:
+		awaitSleeper(n.PIDFile)
 		err = n.change(func(r *podruns.Run) { r.Sleeper = c.id })
 	default:
 		if n.Log != "" {
@@ -113,7 +115,7 @@ func (c *call) recordEnd() {
 	text, messageErr := podruns.Message(n.Message, true)
 	c.warn(errors.Join(err, messageErr, n.change(func(r *podruns.Run) {
 		if n.Sleeper {
-			r.Sleeper = ""
+			r.Sleeper, r.WaitingID = "", ""
 		} else if r.Running() && r.ID == c.id {
 			r.End(text, time.Now())
 			r.Last().OOMKilled, r.Last().Interrupted = c.oomKilled(n.OOMCounter), c.interrupted(n.Name)

@@ -6,17 +6,20 @@ import (
 	"os/signal"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 const (
-	// maxWait is how long the runtime may delay "runc create". Keep it short: the delay also blocks other work in
-	// Docker, such as removing images.
+	// maxWait is how long the runtime delays "runc create" before it runs the sleeper. Keep it short: the delay also
+	// blocks other work in Docker, such as removing images.
 	maxWait = 5 * time.Second
 	// restartTime is how long Nomad needs to restart a container, plus a margin. The sleeper exits this long before the
 	// back-off ends, so that the real program starts on time.
@@ -26,13 +29,15 @@ const (
 // permission is the decision whether a container may start.
 type permission struct {
 	start bool
-	// at is the time when the restart back-off ends. It is set only if the back-off is the reason for the wait.
+	// at is when to ask again, for example at the end of the back-off. If it is zero, the agent ends the sleeper.
 	at time.Time
+	// inputs are those for the start. They are nil if the job has none.
+	inputs *inputs.Container
 }
 
 // await waits until the container may start, but at most for [maxWait]. The result tells the caller whether to start
-// the real program now.
-func (c *call) await(name, allocationDir string, want *runtimespec.Container) (p permission, err error) {
+// the real program now. image is the ID of the image with which Docker has created the container.
+func (c *call) await(name, allocationDir, image string, want *runtimespec.Container) (p permission, err error) {
 	c.warn(errors.Join(podruns.System.Prepare(), podruns.System.Restore(allocationDir, name)))
 	run, err := podruns.System.Read(name)
 	if err != nil {
@@ -50,40 +55,60 @@ func (c *call) await(name, allocationDir string, want *runtimespec.Container) (p
 	if podruns.System.StartsBlocked(name) {
 		return p, writeRecord(name, run, want, "")
 	}
+	if time.Until(run.Next) > maxWait {
+		return permission{at: run.Next}, writeRecord(name, run, want, "")
+	}
 	agentDecides := (first || run.Rebooted) && len(want.Rule.After) > 0 || !first && len(want.Rule.Final) > 0
+	patience := maxWait
+	dir, task := inputsOf(name, want)
+	if want.Inputs {
+		in, err := dir.Read(task)
+		if err != nil {
+			return p, err
+		}
+		agentDecides = agentDecides || !in.Ready(run.ID)
+		if in.Alias.Placeholder || in.Invalid != "" {
+			patience = 0 // this container will not be the one that starts
+		}
+	}
 	waitingID := ""
 	if agentDecides {
 		waitingID = c.id
 	}
+	if agentDecides && want.Once {
+		return p, errors.New("the agent has not prepared the container") // Nomad would not restart a sleeper
+	}
 	if err := writeRecord(name, run, want, waitingID); err != nil {
 		return p, err
 	}
-	begun := time.Now()
 	if agentDecides {
-		if ok, err := podruns.System.Await(name, c.id, maxWait); !ok || err != nil {
+		if ok, err := podruns.System.Await(name, c.id, patience); !ok || err != nil {
 			return p, err
 		}
 	}
-	left := time.Until(run.Next)
-	if left > maxWait-time.Since(begun) {
-		return permission{at: run.Next}, nil
+	time.Sleep(time.Until(run.Next))
+	if p.start = !podruns.System.StartsBlocked(name); !p.start || !want.Inputs {
+		return p, nil
 	}
-	time.Sleep(left)
-	return permission{start: !podruns.System.StartsBlocked(name)}, nil
+	in, err := dir.Read(task)
+	if !in.Ready(run.ID) || image != "" && image != in.Alias.ID {
+		return permission{at: time.Now()}, err // the alias or the inputs have changed, so Docker must start over
+	}
+	return permission{start: true, inputs: &in.Container}, err
 }
 
 // writeRecord saves a container's record for the agent, before the container starts. If the start needs the agent's
 // permission, pass the container's Docker ID as waitingID. Otherwise pass "".
 func writeRecord(name string, run podruns.Run, want *runtimespec.Container, waitingID string) error {
 	run.Log, run.Rule, run.Lifecycle, run.WaitingID, run.Sleeper = want.Log, *want.Rule, want.Lifecycle, waitingID, ""
-	run.MeasureDisk = want.MeasureDisk
+	run.MeasureDisk, run.Inputs = want.MeasureDisk, want.Inputs
 	return podruns.System.Write(name, run)
 }
 
 // taskDir returns the directory of the Nomad task. It derives the path from Nomad's mount of /local.
 func taskDir(mounts []mount) string {
 	for _, m := range mounts {
-		if m.Destination == "/local" {
+		if m.Destination == assume.LocalMount {
 			return filepath.Dir(m.Source)
 		}
 	}
@@ -103,6 +128,7 @@ func wait(until string) {
 			signal.Notify(signals, s)
 		}
 	}
+	_ = os.WriteFile("/proc/self/comm", []byte(sleeperName), 0) // see awaitSleeper
 	var timer <-chan time.Time
 	if ms, err := strconv.ParseInt(until, 10, 64); err == nil && ms > 0 {
 		timer = time.After(time.Until(time.UnixMilli(ms)))
@@ -112,4 +138,19 @@ func wait(until string) {
 	case <-signals:
 	}
 	os.Exit(runtimespec.WaitCode)
+}
+
+// sleeperName is the name that the sleeper gives to its process when it handles signals.
+const sleeperName = "sleeper"
+
+// awaitSleeper waits a moment until the sleeper handles signals. Until then, it would miss Nomad's stop signal, and
+// delay the deletion of its pod for the whole grace period.
+func awaitSleeper(pidFile string) {
+	pid, _ := os.ReadFile(pidFile) // after an error, there is nothing to wait for
+	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
+		name, err := os.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/comm")
+		if err != nil || string(name) == sleeperName+"\n" {
+			return
+		}
+	}
 }

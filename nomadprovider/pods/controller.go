@@ -24,12 +24,12 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/policywarn"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -53,7 +53,7 @@ type Agents interface {
 	Runs(client string, containers []string) (runs map[string]agentapi.Run, known bool)
 	Done(ctx context.Context, client, container string) error
 	Stop(ctx context.Context, p agents.Pod, by time.Time) error
-	SetDeadline(ctx context.Context, p agents.Pod, deadline podruns.Deadline) error
+	SetDeadline(ctx context.Context, p agents.Pod, deadline podtime.Deadline) error
 	Errors(ctx context.Context, client, vm string) (string, error)
 	KillVM(ctx context.Context, client, vm string) error
 }
@@ -174,6 +174,9 @@ func (c *Controller) Run(ctx context.Context) {
 	defer c.transfers.Wait()
 	defer c.queue.ShutDown()
 	services := c.factory.Core().V1().Services().Informer()
+	_, _ = services.AddEventHandler(cache.ResourceEventHandlerFuncs{ // fails only if the informer has stopped
+		AddFunc: c.serviceChanged, UpdateFunc: func(_, x any) { c.serviceChanged(x) }, DeleteFunc: c.serviceChanged,
+	})
 	c.factory.Start(ctx.Done())
 	synced := []cache.InformerSynced{services.HasSynced, c.Fleet.Synced}
 	for _, inf := range c.informers {

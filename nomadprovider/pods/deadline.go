@@ -7,7 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -79,7 +79,7 @@ func (c *Controller) sendDeadline(ctx context.Context, p *pass, s *corev1.PodSta
 	if deadline.at.IsZero() || deadline.alloc == "" || deadline == sent {
 		return 0
 	}
-	d := podruns.Deadline{Stop: deadline.at, Kill: deadline.at.Add(gracePeriod(p.pod))}
+	d := podtime.Deadline{Stop: deadline.at, Kill: deadline.at.Add(gracePeriod(p.pod))}
 	if err := c.Agents.SetDeadline(ctx, p.agentPod(), d); err != nil {
 		c.Log.Debug("sending pod deadline failed, retrying", "pod", p.pod.UID, "error", err)
 		return filesRetry

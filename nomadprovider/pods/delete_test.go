@@ -49,10 +49,13 @@ func TestGracefulDelete(t *testing.T) {
 	pod := r.pod(deleting(30))
 	e := entry("running", tasks{"web": running(0, epoch)})
 	r.must(r.terminate(ctx, r.newPass(pod, e, true)))
-	r.wantRequests("DELETE job/" + jobID)
+	r.wantAgentCalls("stop a1 by 31s")
 	if r.removed() || r.read(pod).Status.Phase != corev1.PodRunning {
 		t.Error("the pod was removed while it runs")
 	}
+	e.Allocs[0] = newAlloc("a1", "running", tasks{"web": crashed(143, 1, epoch, epoch)})
+	r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
+	r.wantRequests("DELETE job/" + jobID)
 	e.Job.Stopped = true
 	r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
 	r.wantRequests()

@@ -13,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -111,7 +112,7 @@ func (p *pass) replacement() *api.Allocation {
 // also holds if no client has room for a replacement.
 func (p *pass) migrated() bool {
 	return p.alloc.DesiredStatus == api.AllocDesiredStatusEvict ||
-		p.alloc.DesiredStatus == api.AllocDesiredStatusStop && strings.Contains(p.alloc.DesiredDescription, "migrated")
+		p.alloc.DesiredStatus == api.AllocDesiredStatusStop && assume.Migrated.In(p.alloc.DesiredDescription)
 }
 
 // networkLost reports whether a container cannot start, because the pod's sandbox has no address or has ended. That is
@@ -120,8 +121,8 @@ func (p *pass) networkLost() bool {
 	for _, ts := range p.alloc.TaskStates {
 		if slices.ContainsFunc(ts.Events, func(e *api.TaskEvent) bool {
 			return translate.IsStartFailure(e) && (strings.Contains(e.DisplayMessage, runtimespec.NoNetwork) ||
-				strings.Contains(e.DisplayMessage, "cannot join network") || // Docker's words
-				strings.Contains(e.DisplayMessage, `pre-run hook "network" failed`) && !ts.StartedAt.IsZero())
+				assume.SandboxEnded.In(e.DisplayMessage) ||
+				assume.NetworkHookFailed.In(e.DisplayMessage) && !ts.StartedAt.IsZero())
 		}) {
 			return true
 		}

@@ -154,6 +154,9 @@ func (c *Controller) startEphemeral(
 	if err != nil {
 		return c.ephemeralStartError(p.pod, ec.Name, err)
 	}
+	if state.Waiting = c.awaitImage(p, ec.Name); state.Waiting != nil {
+		return state, nil
+	}
 	id := *result.Job.ID
 	created, err := c.register(ctx, p.pod.UID, namespace, result.Job)
 	switch {

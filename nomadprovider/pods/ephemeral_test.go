@@ -339,7 +339,8 @@ func TestDeleteOfADebuggedPod(t *testing.T) {
 	if left := pass(e); left != 6*time.Second {
 		t.Errorf("requeue after %s", left)
 	}
-	r.wantRequests("DELETE job/"+debugJob, "DELETE job/"+jobID)
+	r.wantRequests("DELETE job/" + debugJob)
+	r.wantAgentCalls("stop a1 by 6s")
 	c := e.Ephemeral["dbg"]
 	c.Job.Stopped, e.Job.Stopped = true, true
 	e.Ephemeral["dbg"] = c

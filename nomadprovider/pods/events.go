@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -19,15 +19,21 @@ type event struct{ kind, reason, message string }
 // recordImageChanges records a warning for each container whose image was changed in the pod spec. The container keeps
 // the old image, because Nomad can change an image only by replacing the whole allocation.
 func (c *Controller) recordImageChanges(old, pod *corev1.Pod) {
-	if translate.AllocID(&pod.Status) == "" {
+	entry, registered := c.jobs.Get(pod.UID)
+	if !registered {
 		return
 	}
+	statuses := slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses)
 	images := map[string]string{}
 	for _, ct := range containersOf(old) {
 		images[ct.Name] = ct.Image
 	}
 	for _, ct := range containersOf(pod) {
-		if images[ct.Name] != ct.Image {
+		// With inputs, the image can change until the container starts. Otherwise, until the first one of the pod does.
+		started := slices.ContainsFunc(statuses, func(s corev1.ContainerStatus) bool {
+			return s.ContainerID != "" && (s.Name == ct.Name || entry.Job.Layout < translate.LayoutInputs)
+		})
+		if started && images[ct.Name] != ct.Image {
 			c.Recorder.Eventf(pod, corev1.EventTypeWarning, reasonImage,
 				"Container %s keeps its image until the pod is recreated: Nomad cannot change it in a running allocation", ct.Name)
 		}
@@ -35,7 +41,7 @@ func (c *Controller) recordImageChanges(old, pod *corev1.Pod) {
 }
 
 // RecordEvent records an event of a container.
-func (c *Controller) RecordEvent(uid types.UID, container string, e lifecycle.Event) {
+func (c *Controller) RecordEvent(uid types.UID, container string, e agentapi.Event) {
 	pod := c.pod(uid)
 	if pod == nil {
 		return
@@ -116,6 +122,10 @@ func containerEvent(st *corev1.ContainerStatus, was corev1.ContainerState) (even
 		return event{corev1.EventTypeNormal, "BackOff", fmt.Sprintf("Back-off pulling image %q", st.Image)}, true
 	case w.Reason == "ErrImagePull":
 		return pullFailed(st), true
+	case w.Reason == string(agentapi.ProblemNeverPull):
+		return event{corev1.EventTypeWarning, w.Reason, w.Message}, true
+	case w.Reason == string(agentapi.ProblemImageName):
+		return event{corev1.EventTypeWarning, "InspectFailed", w.Message}, true
 	case strings.HasSuffix(w.Reason, "Error"):
 		return event{corev1.EventTypeWarning, "Failed", "Error: " + w.Message}, true
 	}

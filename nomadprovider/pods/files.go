@@ -8,9 +8,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -25,10 +25,12 @@ type files struct {
 	alloc  string
 	sum    [sha256.Size]byte // checksum of the list of files that was sent
 	tokens projection.Tokens
+	// aliasMissed is the result of [pass.aliasMissed] at that time.
+	aliasMissed int64
 	// failure is the message of the last FailedMount event.
 	failure string
-	// sending is true while the files of a VM are being sent. This includes the download of the disk image.
-	sending bool
+	// cancel ends the transfer of a VM's files, which includes the download of the disk image. It is nil if none runs.
+	cancel context.CancelFunc
 	// retryAt is when to send the files again after a failure.
 	retryAt time.Time
 	image   diskImage
@@ -97,8 +99,8 @@ func (c *Controller) sendFiles(
 	if err != nil {
 		return 0, err
 	}
-	now := files{alloc: target, sum: sha256.Sum256(list), tokens: tokens}
-	if now.alloc == was.alloc && now.sum == was.sum {
+	now := files{alloc: target, sum: sha256.Sum256(list), tokens: tokens, aliasMissed: p.aliasMissed()}
+	if now.alloc == was.alloc && now.sum == was.sum && now.aliasMissed <= was.aliasMissed {
 		return refreshAfter, nil
 	}
 	send := func(ctx context.Context) time.Duration {
@@ -115,21 +117,24 @@ func (c *Controller) sendFiles(
 func (c *Controller) sendVMFiles(
 	pod *corev1.Pod, hasImage bool, send func(context.Context) time.Duration,
 ) (wait time.Duration) {
-	begin := false
+	var ctx context.Context
+	var cancel context.CancelFunc
 	c.withState(pod.UID, func(s *podState) {
 		s.dirty = true // keep checking until the agent has these files
 		wait = max(0, s.files.retryAt.Sub(c.Clock.Now()))
-		if begin = wait == 0 && !s.files.sending; begin {
-			s.files.sending = true
+		if wait == 0 && s.files.cancel == nil {
+			ctx, cancel = context.WithCancel(c.runCtx)
+			s.files.cancel = cancel
 			if hasImage && s.files.image.waiting == nil {
 				s.files.image.waiting = translate.ImageFetching()
 			}
 		}
 	})
-	if begin {
+	if cancel != nil {
 		// This can take long, because the agent answers only after it has downloaded the disk image.
 		c.transfers.Go(func() {
-			send(c.runCtx)
+			defer cancel()
+			send(ctx)
 			c.enqueue(pod.UID)
 		})
 	}
@@ -161,11 +166,11 @@ func (c *Controller) filesSent(pod *corev1.Pod, sent files, err error) (wait tim
 		case noImage:
 			failures := s.files.image.failures + 1
 			s.files.image = diskImage{failures, translate.PullFailure(&pod.Spec.Containers[0], answer.Message, uint64(failures))}
-			wait = podruns.Backoff(failures + 1) // the kubelet's image pull back-off
+			wait = podtime.Backoff(failures + 1) // the kubelet's image pull back-off
 		default:
 			wait = filesRetry
 		}
-		s.dirty, s.files.sending, s.files.retryAt = true, false, c.Clock.Now().Add(wait)
+		s.dirty, s.files.cancel, s.files.retryAt = true, nil, c.Clock.Now().Add(wait)
 	})
 	return wait
 }

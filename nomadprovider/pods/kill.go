@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
@@ -20,10 +20,15 @@ import (
 )
 
 // endContainers stops all containers of a pod. Containers that still run at the deadline are killed.
+//
+// The agent stops the containers, with their hooks and in order. Afterwards, Nomad stops the job, and with it the
+// sleepers. Nomad meets a running container only if the agent is down, or if the job was stopped for another reason.
 func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.Time) (time.Duration, error) {
 	left := deadline.Sub(c.Clock.Now())
-	if p.entry.Job.Stopped || left <= 0 || !c.endedByAgent(p) || c.agentGivenUp(p) {
-		// Let Nomad stop the containers. This is the usual case. Nomad stops a sidecar after the main containers.
+	running := slices.ContainsFunc(p.containers, func(k container) bool {
+		return k.alloc == p.alloc && k.state.State == "running" && k.run.Sleeper == ""
+	})
+	if p.entry.Job.Stopped || left <= 0 || !running || c.agentGivenUp(p) {
 		if err := c.stopJob(ctx, p.entry.Job); err != nil {
 			return 0, err
 		}
@@ -32,8 +37,6 @@ func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.T
 		}
 		return c.killAt(ctx, p.driver, p.alloc, deadline)
 	}
-	// The agent must stop the containers; see endedByAgent. After they have exited, a later reconcile pass stops the
-	// job.
 	var requested time.Time
 	if c.withState(p.pod.UID, func(s *podState) { requested = s.stopBy }); !requested.Equal(deadline) {
 		if err := c.Agents.Stop(ctx, p.agentPod(), deadline); err != nil {
@@ -87,25 +90,6 @@ func (c *Controller) vmWaits(p *pass) bool {
 	return reported && (!known || vm.Sleeper != "")
 }
 
-// endedByAgent reports whether the agent, instead of Nomad, must stop the pod's containers. This is true in three
-// cases: a running container has a preStop hook, several sidecars are running, or the agent has already begun to stop
-// the containers.
-func (c *Controller) endedByAgent(p *pass) bool {
-	var begun bool
-	c.withState(p.pod.UID, func(s *podState) { begun = !s.stopBy.IsZero() || s.expired && s.deadline.alloc != "" })
-	sidecars := 0
-	needed := slices.ContainsFunc(containersOf(p.pod), func(ct *corev1.Container) bool {
-		if ts := p.alloc.TaskStates[translate.TaskName(ct.Name)]; ts == nil || ts.State != "running" {
-			return false
-		}
-		if translate.Sidecar(ct) {
-			sidecars++
-		}
-		return begun || ct.Lifecycle != nil && translate.HookRuns(ct.Lifecycle.PreStop, p.driver)
-	})
-	return needed || sidecars > 1
-}
-
 // killRetry is the delay between two attempts to kill a container.
 const killRetry = 2 * time.Second
 
@@ -141,8 +125,7 @@ func (c *Controller) killTask(ctx context.Context, driver string, alloc *api.All
 	}
 	q := (&api.QueryOptions{Namespace: alloc.Namespace}).WithContext(ctx)
 	err := c.Nomad.Allocations().Signal(alloc, q, task, "SIGKILL")
-	// Docker returns "is not running" for an ended container that Nomad still reports as running.
-	if err == nil || strings.Contains(err.Error(), "Task not running") || strings.Contains(err.Error(), "is not running") {
+	if err == nil || assume.NotRunning.In(err.Error()) {
 		return nil
 	}
 	return fmt.Errorf("send SIGKILL to task %s of allocation %s: %w", task, alloc.ID, err)

@@ -30,14 +30,14 @@ func preStop(p *corev1.Pod) {
 	p.Spec.Containers[0].Lifecycle = &corev1.Lifecycle{PreStop: execHook("drain")}
 }
 
-// If there is a preStop hook or several sidecars, the agent ends the containers. Then the job is stopped.
+// The agent ends the containers. Then the job is stopped.
 func TestAgentEndsContainers(t *testing.T) {
 	always := corev1.ContainerRestartPolicyAlways
 	sidecars := func(p *corev1.Pod) {
 		p.Spec.InitContainers = []corev1.Container{{Name: "one", RestartPolicy: &always},
 			{Name: "two", RestartPolicy: &always}}
 	}
-	for name, change := range map[string]func(*corev1.Pod){"hook": preStop, "sidecars": sidecars} {
+	for name, change := range map[string]func(*corev1.Pod){"plain": combine(), "hook": preStop, "sidecars": sidecars} {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t)
 			pod := r.pod(combine(change, deleting(30)))

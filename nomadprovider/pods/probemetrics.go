@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
 // probeMetrics are the kubelet's metrics of probes (pkg/kubelet/prober/prober_manager.go), by virtual node. As in the
@@ -51,7 +51,7 @@ func (c *Controller) ProbeMetrics(node string) prometheus.Gatherer {
 
 // RecordProbe adds the result of one probe to the metrics. Like the kubelet, it does not record the duration of a
 // failed probe (pkg/kubelet/prober/worker.go).
-func (c *Controller) RecordProbe(uid types.UID, a probes.Attempt) {
+func (c *Controller) RecordProbe(uid types.UID, a agentapi.Attempt) {
 	pod := c.pod(uid)
 	if pod == nil || c.probes.nodes[pod.Spec.NodeName] == nil {
 		return
@@ -62,13 +62,13 @@ func (c *Controller) RecordProbe(uid types.UID, a probes.Attempt) {
 	n := c.probes.nodes[pod.Spec.NodeName]
 	result := "successful"
 	switch a.Outcome {
-	case probes.Failure:
+	case agentapi.Failure:
 		result = "failed"
-	case probes.Unknown:
+	case agentapi.Unknown:
 		result = "unknown"
 	}
 	n.total.WithLabelValues(string(a.Kind), result, a.Container, pod.Name, pod.Namespace, string(uid)).Inc()
-	if a.Outcome != probes.Failure {
+	if a.Outcome != agentapi.Failure {
 		n.duration.WithLabelValues(string(a.Kind), a.Container, pod.Name, pod.Namespace).Observe(a.Took.Seconds())
 	}
 }

@@ -16,6 +16,7 @@ import (
 //   - A token must be replaced.
 //   - nomad-kubelet has just started.
 //   - The agent needs the files, for example because it has just connected.
+//   - A container waits for a start, and so for the current Services and image.
 func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration, error) {
 	p = c.withAddresses(p)
 	target := filesTarget(p)
@@ -27,7 +28,8 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 		if !s.refreshAt.IsZero() {
 			left = s.refreshAt.Sub(c.Clock.Now())
 		}
-		due = s.dirty || !s.projected || !s.refreshAt.IsZero() && left <= 0 || target != "" && target != s.files.alloc
+		due = s.dirty || !s.projected || !s.refreshAt.IsZero() && left <= 0 ||
+			target != "" && (target != s.files.alloc || p.awaitsInputs())
 		s.dirty = false
 	})
 	if !due {

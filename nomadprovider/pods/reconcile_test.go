@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	clienttesting "k8s.io/client-go/testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -282,7 +283,7 @@ func TestSidecarsEndBeforeThePod(t *testing.T) {
 	r.mustSync(pod, entry("running", tasks{"side": running(0, epoch), "web": running(0, epoch)}))
 	e := entry("running", tasks{"side": running(0, epoch), "web": ended(0, epoch, epoch)})
 	r.mustSync(pod, e)
-	r.wantRequests("DELETE job/" + jobID)
+	r.wantAgentCalls("stop a1 by 30s")
 	if got := r.read(pod).Status.Phase; got != corev1.PodRunning {
 		t.Errorf("phase %s while the sidecar runs", got)
 	}
@@ -357,9 +358,13 @@ func TestTokensAreRefreshed(t *testing.T) {
 	}
 }
 
-// If an object is deleted, a running pod keeps its last values. Other objects are still updated.
+// While a client has an old agent, values go into a Variable. If an object is deleted, a running pod keeps the last
+// ones.
 func TestRunningPodOutlivesItsConfigMap(t *testing.T) {
 	r := newFixture(t)
+	node := r.nodes["n"].(testNode)
+	node.profile.Agent = agentapi.Protocol
+	r.nodes["n"] = node
 	cm := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "c"}, Data: map[string]string{"k": "v"}}
 	if _, err := r.kube.CoreV1().ConfigMaps("ns").Create(ctx, cm, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -93,7 +94,7 @@ func (p *pass) exitOf(k *container, end podruns.End) (exit translate.Exit, known
 	i := slices.IndexFunc(k.state.Events, func(e *api.TaskEvent) bool { return isExit(e, end.Started) })
 	if i >= 0 {
 		e := k.state.Events[i]
-		exit.Code, exit.OOMKilled = translate.ExitCode(e), end.OOMKilled || e.Details["oom_killed"] == "true"
+		exit.Code, exit.OOMKilled = translate.ExitCode(e), end.OOMKilled || e.Details[assume.DetailOOMKilled] == "true"
 	}
 	if end.Code != nil && (!vm || i < 0) {
 		exit.Code = *end.Code

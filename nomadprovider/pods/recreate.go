@@ -3,13 +3,13 @@ package pods
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -32,7 +32,7 @@ func (r retry) withFailure(alloc string, now time.Time) retry {
 	}
 	// Wait 10 s after the first failure, as a kubelet does after a failed image pull. Backoff(0) and Backoff(1) return
 	// no delay, so start with Backoff(2).
-	delay := podruns.Backoff(r.failures + 2)
+	delay := podtime.Backoff(r.failures + 2)
 	return retry{alloc: alloc, failures: r.failures + 1, at: now.Add(delay)}
 }
 
@@ -57,7 +57,7 @@ func failedToStart(pod *corev1.Pod, alloc *api.Allocation) bool {
 func clientAtFault(alloc *api.Allocation) bool {
 	for _, ts := range alloc.TaskStates {
 		for _, e := range ts.Events {
-			if e.Type == api.TaskSetupFailure || strings.Contains(e.DisplayMessage, "cannot connect to Docker endpoint") {
+			if e.Type == api.TaskSetupFailure || assume.NoDocker.In(e.DisplayMessage) {
 				return true
 			}
 		}

@@ -25,6 +25,9 @@ func (c *Controller) reportDelay(p *pass) time.Duration {
 			news = news || !ts.StartedAt.IsZero() || ts.Restarts > 0 || ts.Failed
 		}
 	}
+	for _, k := range p.containers {
+		news = news || k.run.NextStart.Problem != ""
+	}
 	var left time.Duration
 	c.withState(p.pod.UID, func(s *podState) {
 		delay := firstReportDelay

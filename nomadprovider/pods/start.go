@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
@@ -91,7 +92,7 @@ func (c *Controller) register(
 		return false, err
 	}
 	c.jobs.Registered(uid, allocs.Job{
-		ID: *job.ID, Name: *job.Name, Namespace: namespace,
+		ID: *job.ID, Name: *job.Name, Namespace: namespace, Layout: translate.JobLayout(job.Meta),
 		CreateIndex: resp.JobModifyIndex, ModifyIndex: resp.JobModifyIndex,
 	})
 	return true, nil
@@ -106,9 +107,7 @@ func jobRejected(err error) bool {
 	if r.StatusCode() == http.StatusBadRequest {
 		return true
 	}
-	// Nomad also answers 500 for an invalid job. Match the error text of Validate (nomad/job_endpoint.go).
-	return r.StatusCode() == http.StatusInternalServerError &&
-		(strings.Contains(r.Body(), "error occurred:") || strings.Contains(r.Body(), "errors occurred:"))
+	return r.StatusCode() == http.StatusInternalServerError && assume.InvalidJob.In(r.Body())
 }
 
 // recordApproximations records one event with a list of the pod fields that Nomad can only approximate.
@@ -149,7 +148,7 @@ func (c *Controller) inputs(p *pass) (in translate.Inputs, ready bool, err error
 	if !c.objects.Watch(c.runCtx, p.pod) {
 		return in, false, nil
 	}
-	in = translate.Inputs{Cluster: c.Cluster, Node: p.profile}
+	in = translate.Inputs{Cluster: c.Cluster, Node: p.profile, Layout: p.layout(), Allocatable: c.allocatable(p)}
 	in.ConfigMaps, in.BinaryKeys, in.Secrets = c.objects.Keys(p.pod.UID)
 	if in.Claims = c.objects.Claims(p.pod); len(in.Claims) > 0 {
 		c.waitForClients(p.pod.UID) // call this before HostVolume, so that no client change is missed

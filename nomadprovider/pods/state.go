@@ -95,6 +95,9 @@ func (c *Controller) withState(uid types.UID, f func(*podState)) {
 func (c *Controller) forget(uid types.UID) {
 	c.trace(c.takeTimeline(uid), "Deleted")
 	c.mu.Lock()
+	if s := c.state[uid]; s != nil && s.files.cancel != nil {
+		s.files.cancel()
+	}
 	delete(c.state, uid)
 	delete(c.starting, uid)
 	c.mu.Unlock()

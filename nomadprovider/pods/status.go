@@ -16,7 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 	"k8s.io/apimachinery/pkg/util/version"
 
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -27,6 +27,7 @@ func (c *Controller) facts(p *pass) translate.Facts {
 		Backoff:  map[string]time.Duration{},
 		Images:   map[string]string{},
 		Starting: map[string]bool{},
+		Held:     map[string]*corev1.ContainerStateWaiting{},
 	}
 	c.withState(p.pod.UID, func(s *podState) {
 		f.Ephemeral = s.ephemeral
@@ -42,7 +43,8 @@ func (c *Controller) facts(p *pass) translate.Facts {
 	f.Probes = map[string]translate.ProbeState{}
 	for _, k := range p.containers {
 		r := &k.run
-		f.Starting[k.task], f.Backoff[k.task] = r.Running() && r.Starting, podruns.Backoff(r.Crashes)
+		f.Starting[k.task], f.Backoff[k.task] = r.Running() && r.Starting, podtime.Backoff(r.Crashes)
+		f.Held[k.task] = held(k.spec, r.NextStart)
 		f.Images[k.task] = cmp.Or(r.Image, k.status.ImageID, r.DockerImage)
 		ct := translate.WithVMStartupProbe(p.pod, k.spec)
 		if translate.ProbeRuns(ct.StartupProbe, p.driver) || translate.ProbeRuns(ct.ReadinessProbe, p.driver) {

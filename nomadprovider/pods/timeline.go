@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/hashicorp/nomad/api"
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
@@ -15,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -93,7 +92,7 @@ func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
 			pullBegan = s.registeredAt
 		}
 	})
-	t.at[podHasImage] = cmp.Or(t.at[podHasImage], earlier(now, pullBegan.Add(pullDuration(p.alloc))))
+	t.at[podHasImage] = cmp.Or(t.at[podHasImage], earlier(now, pullBegan.Add(pullDuration(p))))
 	t.at[podRunning] = now
 	node := p.pod.Spec.NodeName
 	metrics.PodStart.WithLabelValues(node).Observe(now.Sub(t.at[podCreated]).Seconds())
@@ -109,15 +108,21 @@ func hasRun(s corev1.ContainerStatus) bool {
 	return s.State.Running != nil || ended != nil && ended.StartedAt.Unix() > 0
 }
 
-// pullDuration estimates how long the image pulls took. It returns 0 if there were none.
+// pullDuration returns how long the image pulls took, or 0 if there were none.
 //
-// Nomad does not report when a pull ends, so the container's start time is used instead. All timestamps come from the
-// Nomad client's clock.
-func pullDuration(alloc *api.Allocation) time.Duration {
+// If Nomad pulls, it does not report the end, so the container's start time is used instead. All timestamps come from
+// the Nomad client's clock.
+func pullDuration(p *pass) (longest time.Duration) {
+	if p.hasInputs() {
+		for _, k := range p.containers {
+			longest = max(longest, k.run.NextStart.PullTime)
+		}
+		return longest
+	}
 	var begin, end time.Time
-	for _, task := range alloc.TaskStates {
+	for _, task := range p.alloc.TaskStates {
 		for _, e := range task.Events {
-			if strings.HasPrefix(e.DriverMessage, "Downloading image") && !task.StartedAt.IsZero() {
+			if assume.Pulling.In(e.DriverMessage) && !task.StartedAt.IsZero() {
 				begin, end = earlier(begin, time.Unix(0, e.Time)), earlier(end, task.StartedAt)
 			}
 		}

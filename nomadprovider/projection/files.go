@@ -38,7 +38,14 @@ func (w *Writer) Files(ctx context.Context, pod *corev1.Pod, f *translate.Files,
 	enc := json.NewEncoder(&buf)
 	put := func(e agentapi.Entry) { _ = enc.Encode(e) } // cannot fail for this type and a buffer
 	if f.VM != nil {
-		put(agentapi.Entry{VM: newVM(f.VM, values)})
+		vm := newVM(f.VM, values)
+		if vm.Image != nil {
+			vm.Image.Logins = w.podLogins(pod, vm.Image.Source)
+		}
+		put(agentapi.Entry{VM: vm})
+	}
+	for i := range f.Containers {
+		put(agentapi.Entry{Container: w.containerInputs(pod, &f.Containers[i], values)})
 	}
 	putFiles := func(files []translate.VolumeFile) {
 		for _, file := range files {

@@ -10,41 +10,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-func TestRegistryMatch(t *testing.T) {
-	auths := map[string]dockerAuth{
-		"https://index.docker.io/v1/":       {Username: "hub"},
-		"registry.example.com":              {Username: "registry"},
-		"registry.example.com/team":         {Username: "team"},
-		"https://registry.example.com:5000": {Username: "port"},
-		"http://plain.example.com/v2/":      {Username: "plain"},
-		"one.example.com/only/image":        {Username: "image"},
-		"localhost":                         {Username: "local"},
-	}
-	for image, want := range map[string]string{
-		"nginx":                                "hub",
-		"nginx:1.25":                           "hub",
-		"library/nginx":                        "hub",
-		"docker.io/library/nginx":              "hub",
-		"index.docker.io/library/nginx":        "hub",
-		"registry.example.com/x":               "registry",
-		"registry.example.com/team/x:1":        "team",
-		"registry.example.com/teams/x":         "registry",
-		"registry.example.com:5000/x":          "port",
-		"registry.example.com:6000/x":          "", // another registry
-		"plain.example.com/x":                  "plain",
-		"one.example.com/only/image:1":         "image",
-		"one.example.com/only/image@sha256:aa": "image",
-		"one.example.com/only/images":          "",
-		"other.example.com/x":                  "",
-		"localhost/x":                          "local",
-	} {
-		got, ok := match(auths, image)
-		if got.Username != want || ok != (want != "") {
-			t.Errorf("%s: got %q (%v), want %q", image, got.Username, ok, want)
-		}
-	}
-}
-
 func TestRegistryItems(t *testing.T) {
 	current := `{"auths":{"a.example.com":{"username":"u\"1","password":"<p>` + hidden + `"}}}`
 	r := newFixture(t,

@@ -13,8 +13,6 @@ const module = "github.com/nomad-kubelet/nomad-kubelet/"
 func TestImportsKeepSidesApart(t *testing.T) {
 	shared := []string{
 		"nomadprovider/agentapi", "nomadprovider/podruns", "translate/podspec", "translate/runtimespec", "translate/vmspec",
-		// Package pods still uses the old names of the protocol's types.
-		"nomadprovider/lifecycle", "nomadprovider/probes",
 	}
 	cluster := dependencies(t, "./nomadprovider", "./nomadprovider/doctor")
 	for _, path := range dependencies(t, "./cmd/nomad-kubelet-agent", "./cmd/nomad-kubelet-runtime") {

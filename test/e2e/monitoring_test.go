@@ -25,9 +25,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // pullDelay is how long the registry of TestMonitoring takes for an image.
@@ -48,9 +48,12 @@ func TestMonitoring(t *testing.T) {
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "100")
 	h := newTestCluster(t, portBase()+300, func(o *devcluster.Options) {
 		o.NoDocker = false
-		o.ClientHCL = strings.Replace(deploynomad.Client, `"25m"`, `"100k"`, 1) // rotate logs sooner
 		o.Configure = func(c *config.Config) {
 			c.HealthAddress = healthAddress(*o)
+			logging := []any{map[string]any{ // rotate logs sooner
+				"type": "json-file", "config": []any{map[string]any{"max-file": "2", "max-size": "100k"}},
+			}}
+			c.VirtualNodes[0].Runtimes[""] = translate.Runtime{Driver: "docker", Config: map[string]any{"logging": logging}}
 			second := c.VirtualNodes[0]
 			second.Name, second.Taints = secondNode, &[]corev1.Taint{{Key: "second", Effect: corev1.TaintEffectNoSchedule}}
 			c.VirtualNodes = append(c.VirtualNodes, second)

@@ -161,7 +161,6 @@ func TestEnvironmentAndVolumes(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", script, got, want)
 		}
 	}
-	// Only the Nomad Variable may contain the value of a Secret.
 	job, _, err := nomad.Jobs().Info(jobID(cluster, p), nil)
 	if err != nil {
 		t.Fatal(err)

@@ -1,7 +1,8 @@
 // Package runtimespec defines the instructions that a job gives to the runtime (nomadprovider/podruntime).
 //
 // Never add a field that holds a host path or refers to any other resource of the Nomad client. The runtime runs as
-// root, so anyone who can submit a Nomad job would get root access to that resource.
+// root, so anyone who can submit a Nomad job would get root access to that resource. [Container.Allocation] and
+// [VolumePersistent] break this rule: they let any job mount the volumes of a pod. Running pods depend on them.
 package runtimespec
 
 import (
@@ -86,7 +87,15 @@ type Container struct {
 	MeasureDisk bool `json:"measureDisk,omitempty"`
 	// Resources is nil in the jobs of the first release.
 	Resources *Resources `json:"resources,omitempty"`
+	// Inputs is true if the container gets its image, environment and arguments from the agent.
+	Inputs bool `json:"inputs,omitempty"`
 }
+
+// AliasRepository is the repository of all aliases. Nothing can listen on port 0, so a pull from it fails at once.
+const AliasRepository = "localhost:0/pod"
+
+// Alias returns the local name that the agent gives to the image of a container with [Container.Inputs].
+func Alias(allocation, task string) string { return AliasRepository + ":" + task + "-" + allocation }
 
 // Resources has the settings of a container that Nomad's resources cannot express.
 type Resources struct {

@@ -1,0 +1,207 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/registry"
+	corev1 "k8s.io/api/core/v1"
+
+	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+)
+
+// testRegistry is a registry that accepts the password "right".
+type testRegistry struct {
+	host  string
+	store http.Handler
+
+	mu sync.Mutex
+	// misses has the times of the requests for the tag "none".
+	misses []time.Time
+}
+
+func newTestRegistry(t *testing.T) *testRegistry {
+	r := &testRegistry{store: registry.New(registry.Logger(log.New(io.Discard, "", 0)))}
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		if _, password, _ := q.BasicAuth(); password != "right" {
+			w.Header().Set("WWW-Authenticate", `Basic realm="images"`)
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
+		if q.Method == http.MethodHead && strings.HasSuffix(q.URL.Path, "/manifests/none") {
+			r.mu.Lock()
+			r.misses = append(r.misses, time.Now())
+			r.mu.Unlock()
+		}
+		r.store.ServeHTTP(w, q)
+	}))
+	t.Cleanup(web.Close)
+	r.host = strings.TrimPrefix(web.URL, "http://")
+	return r
+}
+
+// push adds an image with /sh and /version, and returns its name.
+func (r *testRegistry) push(t *testing.T, repository, version string) string {
+	path, err := devcluster.StaticBusybox()
+	must(t, err)
+	program, err := os.ReadFile(path)
+	must(t, err)
+	// The host makes the image differ from those of other tests.
+	push(t, r.store, repository, map[string][]byte{"sh": program, "version": []byte(version + "\n" + r.host)})
+	name := r.host + "/" + repository + ":1"
+	t.Cleanup(func() { _ = cluster.RemoveImage(context.Background(), name) }) // fails if no pod has pulled it
+	return name
+}
+
+func dockerConfig(host, password string) string {
+	return fmt.Sprintf(`{"auths": {%q: {"username": "u", "password": %q}}}`, host, password)
+}
+
+func putLogin(t *testing.T, ns, name, host, password string) {
+	putSecret(t, ns, name, corev1.SecretTypeDockerConfigJson,
+		map[string]string{corev1.DockerConfigJsonKey: dockerConfig(host, password)})
+}
+
+// fromImage returns a pod that prints the version of an image of a [testRegistry], and ends.
+func fromImage(name, image string, secrets ...string) *corev1.Pod {
+	p := pod(name, "")
+	p.Spec.Containers[0].Image, p.Spec.Containers[0].Command = image, []string{"/sh", "-c", "read v </version; echo $v"}
+	for _, s := range secrets {
+		p.Spec.ImagePullSecrets = append(p.Spec.ImagePullSecrets, corev1.LocalObjectReference{Name: s})
+	}
+	return p
+}
+
+func wantVersion(t *testing.T, p *corev1.Pod, version string) *corev1.Pod {
+	t.Helper()
+	p = await(t, kube, p, time.Minute, "succeeded", phase(corev1.PodSucceeded))
+	if got := logs(t, kube, p, &corev1.PodLogOptions{}); got != version+"\n" || status(p, "c").RestartCount != 0 {
+		t.Errorf("got %q, want version %s: %s", got, version, describe(p))
+	}
+	return p
+}
+
+func hasImage(t *testing.T, c *devcluster.Cluster, name string) bool {
+	return exec.CommandContext(t.Context(), "docker", "-H", c.DockerHost(), "image", "inspect", name).Run() == nil
+}
+
+// Each try uses the current image and all current pull secrets, also after an init container. The job stays.
+func TestImageRepairs(t *testing.T) {
+	t.Parallel()
+	ns, r := namespace(t, kube), newTestRegistry(t)
+	image := r.push(t, "repairs", "one")
+	putLogin(t, ns, "expired", r.host, "old")
+	p := fromImage("repairs", r.host+"/repairs:none", "expired", "late")
+	p.Spec.InitContainers = []corev1.Container{container("first", "true")}
+	p = await(t, kube, create(t, kube, ns, p), time.Minute, "refused", waits("ImagePull", "unauthorized"))
+	allocation := p.Annotations[translate.AnnotationAllocation]
+
+	putLogin(t, ns, "late", strings.Replace(r.host, "127.0.0.1", "127.*.0.1", 1), "right")
+	await(t, kube, p, time.Minute, "missing the tag", waits("ImagePullBackOff", "manifest"))
+	eventually(t, time.Minute, "the next try has come", func() error {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if len(r.misses) < 2 {
+			return fmt.Errorf("%d tries", len(r.misses))
+		}
+		if pause := r.misses[1].Sub(r.misses[0]); pause < 20*time.Second {
+			t.Errorf("the pause after the second failure was %s, want at least 20 s", pause)
+		}
+		return nil
+	})
+
+	kubectl(t, "-n", ns, "set", "image", "pod/repairs", "c="+image)
+	p = wantVersion(t, p, "one")
+	awaitEventWith(t, kube, p, "Pulling", image)
+	awaitEventWith(t, kube, p, "Pulled", "Successfully pulled image \""+image)
+	awaitEventWith(t, kube, p, "Failed", "Failed to pull image")
+	if message, err := findEvent(t, kube, p, "ImageNotUpdated", ""); err == nil {
+		t.Errorf("got the event %q", message)
+	}
+	if s := status(p, "c"); s.Image != image || !strings.HasPrefix(s.ImageID, r.host+"/repairs@sha256:") ||
+		translate.ContainerAlloc(s.ContainerID) != allocation || status(p, "first").RestartCount != 0 {
+		t.Errorf("want the new image in allocation %s: %s", allocation, toJSON(t, p.Status))
+	}
+	remove(t, kube, p, nil)
+	eventually(t, time.Minute, "the alias is gone", func() error {
+		if hasImage(t, cluster, runtimespec.Alias(allocation, "c")) {
+			return os.ErrExist
+		}
+		return nil
+	})
+}
+
+func TestImagePolicies(t *testing.T) {
+	t.Parallel()
+	ns, r := namespace(t, kube), newTestRegistry(t)
+	putLogin(t, ns, "login", r.host, "right")
+	image := r.push(t, "policies", "one")
+	withPolicy := func(name string, policy corev1.PullPolicy) *corev1.Pod {
+		p := fromImage(name, image, "login")
+		p.Spec.Containers[0].ImagePullPolicy = policy
+		return p
+	}
+	never := create(t, kube, ns, withPolicy("never", corev1.PullNever))
+	invalid := create(t, kube, ns, fromImage("invalid", "Upper/Case:1"))
+	await(t, kube, never, time.Minute, "refused", waits("ErrImageNeverPull", "not present with pull policy of Never"))
+	await(t, kube, invalid, time.Minute, "refused", waits("InvalidImageName", "Upper/Case"))
+
+	always := withPolicy("always", corev1.PullAlways)
+	always.Spec.RestartPolicy = corev1.RestartPolicyOnFailure
+	always.Spec.Containers[0].Command = []string{"/sh", "-c", "read v </version; echo $v; [ $v = two ]"}
+	always = await(t, kube, create(t, kube, ns, always), time.Minute, "in a crash loop", waits("CrashLoopBackOff", ""))
+	_, digest, _ := strings.Cut(status(always, "c").ImageID, "@")
+	wantVersion(t, never, "one")
+	cached := wantVersion(t, create(t, kube, ns, withPolicy("cached", corev1.PullIfNotPresent)), "one")
+	awaitEventWith(t, kube, cached, "Pulled", "already present on machine")
+
+	// The tag moves. A restart follows it, also if somebody has deleted the alias. A digest does not.
+	r.push(t, "policies", "two")
+	alias := runtimespec.Alias(always.Annotations[translate.AnnotationAllocation], "c")
+	must(t, cluster.RemoveImage(t.Context(), alias))
+	await(t, kube, always, 2*time.Minute, "succeeded with the new image", phase(corev1.PodSucceeded))
+	pinned := withPolicy("pinned", corev1.PullAlways)
+	pinned.Spec.Containers[0].Image += "@" + digest
+	wantVersion(t, create(t, kube, ns, pinned), "one")
+}
+
+// The agent pulls with the logins of Nomad's docker plugin, and Nomad collects the image afterwards.
+func TestImagesOfClient(t *testing.T) {
+	r, file := newTestRegistry(t), filepath.Join(t.TempDir(), "docker.json")
+	must(t, os.WriteFile(file, []byte(dockerConfig(r.host, "right")), 0o600))
+	h := newTestCluster(t, portBase()+600, func(o *devcluster.Options) {
+		o.NoDocker = false
+		o.ClientHCL = strings.NewReplacer(`"24h"`, `"2s"`,
+			"    gc {", fmt.Sprintf("    auth {\n      config = %q\n    }\n    gc {", file)).Replace(deploynomad.Client)
+	})
+	ns, image := namespace(t, h.kube), r.push(t, "own", "one")
+	// This pod keeps Nomad from collecting the image of the sandbox.
+	await(t, h.kube, create(t, h.kube, ns, pod("stays", "sleep 600")), time.Minute, "ready", ready)
+	p := fromImage("own", image)
+	p.Spec.Containers[0].Command = []string{"/sh", "-c", "sleep 600"}
+	p = await(t, h.kube, create(t, h.kube, ns, p), time.Minute, "ready", ready)
+	if !hasImage(t, h.Cluster, image) {
+		t.Fatalf("Docker lacks %s", image)
+	}
+	remove(t, h.kube, p, nil)
+	eventually(t, time.Minute, "Nomad has collected the image", func() error {
+		if hasImage(t, h.Cluster, image) {
+			return os.ErrExist
+		}
+		return nil
+	})
+}

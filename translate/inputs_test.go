@@ -1,0 +1,73 @@
+package translate
+
+import (
+	"encoding/json"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// With inputs, a job needs no Variable and no template, and nothing that Nomad 2.0.4 refuses by default.
+func TestJobsWithInputs(t *testing.T) {
+	for _, dir := range cases(t) {
+		t.Run(filepath.Base(dir), func(t *testing.T) {
+			pod, in := readCase(t, dir)
+			_, oldErr := Job(pod, in)
+			in.Layout = Layout(pod, &in.Node)
+			res, err := Job(pod, in)
+			if err != nil {
+				if oldErr == nil {
+					t.Errorf("only the first layout accepts the pod: %v", err)
+				}
+				return
+			}
+			if len(res.Items) > 0 || JobLayout(res.Job.Meta) != in.Layout {
+				t.Errorf("got the items %v, and the metadata %v", res.Items, res.Job.Meta)
+			}
+			for i, task := range res.Job.TaskGroups[0].Tasks {
+				if task.Driver != DriverDocker {
+					continue
+				}
+				config, _ := json.Marshal(task.Config)
+				if len(task.Templates) > 0 || len(task.Env) != 1 || strings.Contains(string(config), `"pid_mode":"container`) ||
+					!strings.Contains(string(config), "json-file") || res.Files.Containers[i].Task != task.Name {
+					t.Errorf("task %s has the environment %v, and the configuration %s", task.Name, task.Env, config)
+				}
+			}
+		})
+	}
+}
+
+func TestLayout(t *testing.T) {
+	for name, c := range map[string]struct {
+		node NodeProfile
+		want int
+	}{
+		"no agent yet": {NodeProfile{}, LayoutInputs},
+		"new agents":   {NodeProfile{Agent: InputsAgent}, LayoutInputs},
+		"an old agent": {NodeProfile{Agent: InputsAgent - 1}, LayoutVersion},
+		"VM":           {NodeProfile{Runtimes: map[string]Runtime{"": {Driver: DriverQemu}}}, LayoutVersion},
+		"the operator's login": {
+			NodeProfile{Runtimes: map[string]Runtime{"": {Config: map[string]any{"auth": "x"}}}}, LayoutVersion,
+		},
+	} {
+		if got := Layout(&corev1.Pod{}, &c.node); got != c.want {
+			t.Errorf("%s: got layout %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+// Nomad would pull the tag instead of the digest.
+func TestFirstLayoutDropsTagBeforeDigest(t *testing.T) {
+	for image, want := range map[string]string{
+		"host:5000/a:1@sha256:0": "host:5000/a@sha256:0", "host:5000/a@sha256:0": "host:5000/a@sha256:0", "a:1": "a:1",
+	} {
+		pod, in := readCase(t, "testdata/minimal")
+		pod.Spec.Containers[0].Image = image
+		if res, err := Job(pod, in); err != nil || res.Job.TaskGroups[0].Tasks[0].Config["image"] != want {
+			t.Errorf("%s: got %+v, %v, want the image %s", image, res, err, want)
+		}
+	}
+}
