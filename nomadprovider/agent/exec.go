@@ -1,12 +1,14 @@
 package agent
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"sync"
 	"syscall"
 	"time"
 
@@ -36,6 +38,9 @@ type streams struct {
 	// tty is true for a process with a terminal. Such a process has a single output stream.
 	tty   bool
 	sizes <-chan remotecommand.TerminalSize
+	// startError is true if a command that cannot start gives an error. Otherwise, it gives Docker's message as its
+	// output, and Docker's exit code.
+	startError bool
 }
 
 // copy connects the streams to the Docker engine, and blocks until the engine's output ends. If endInput is true, an
@@ -106,8 +111,12 @@ func (a *Agent) exec(
 	if err != nil {
 		return 0, err
 	}
+	output := &startFilter{out: orDiscard(s.out), failed: sync.OnceValue(func() bool {
+		return s.startError && a.failedToStart(ctx, created.ID)
+	})}
+	s.out = output
 	defer func() {
-		if err != nil {
+		if err != nil && len(output.message) == 0 {
 			go a.terminate(context.WithoutCancel(ctx), created.ID, signal, s.tty)
 		}
 	}()
@@ -119,7 +128,10 @@ func (a *Agent) exec(
 		_, err := a.Docker.ExecResize(ctx, created.ID, client.ExecResizeOptions(size))
 		return err
 	})
-	if err := s.copy(ctx, engine.HijackedResponse, true); err != nil {
+	err = s.copy(ctx, engine.HijackedResponse, true)
+	if len(output.message) > 0 {
+		return 0, fmt.Errorf("failed to exec in container: %s", bytes.TrimSpace(output.message))
+	} else if err != nil {
 		return 0, err
 	}
 	end, err := a.Docker.ExecInspect(ctx, created.ID, client.ExecInspectOptions{})
@@ -127,6 +139,29 @@ func (a *Agent) exec(
 		err = errors.New("the command has closed its output but is still running")
 	}
 	return end.ExitCode, err
+}
+
+// startFilter passes on a command's standard output. If the command cannot start, Docker writes the reason to the same
+// stream. startFilter keeps that text instead.
+type startFilter struct {
+	out     io.Writer
+	failed  func() bool
+	message []byte
+}
+
+func (f *startFilter) Write(p []byte) (int, error) {
+	if !f.failed() {
+		return f.out.Write(p)
+	}
+	f.message = append(f.message, p...)
+	return len(p), nil
+}
+
+// failedToStart reports whether a command has ended without ever having a process. Docker records this before it writes
+// the reason, so the answer is final as soon as there is output.
+func (a *Agent) failedToStart(ctx context.Context, command string) bool {
+	c, err := a.Docker.ExecInspect(ctx, command, client.ExecInspectOptions{})
+	return err == nil && !c.Running && c.PID == 0 && c.ExitCode != 0
 }
 
 // terminate ends a command with the given signal. It first waits until the command has started. A command with a

@@ -106,8 +106,9 @@ func (s *session) ExecInContainer(ctx context.Context, _, _, container string, a
 	if !s.stdin {
 		in = nil
 	}
+	all := streams{in: in, out: out, errOut: errOut, tty: tty, sizes: resize, startError: true}
 	// Send SIGHUP to the command if kubectl disconnects. To keep running, a command can ignore SIGHUP (nohup).
-	code, err := s.exec(ctx, container, argv, streams{in, out, errOut, tty, resize}, syscall.SIGHUP)
+	code, err := s.exec(ctx, container, argv, all, syscall.SIGHUP)
 	if err == nil && code != 0 {
 		return utilexec.CodeExitError{Err: fmt.Errorf("command terminated with exit code %d", code), Code: code}
 	}
@@ -147,7 +148,7 @@ func (s *session) AttachContainer(ctx context.Context, _, _, container string,
 		}(in)
 		in = nil
 	}
-	all := streams{in, out, errOut, tty, resize}
+	all := streams{in: in, out: out, errOut: errOut, tty: tty, sizes: resize}
 	go all.resize(ctx, func(size client.ContainerResizeOptions) error {
 		_, err := s.Docker.ContainerResize(ctx, container, size)
 		return err

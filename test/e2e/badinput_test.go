@@ -59,10 +59,9 @@ func TestBadRequests(t *testing.T) {
 		{[]string{"exec", "pending", "--", "true"}, 1, `container not found ("c")`},
 		{[]string{"exec", "over", "--", "true"}, 1, "completed pod"},
 		{[]string{"exec", "nowhere", "--", "true"}, 1, "does not have a host assigned"},
-		// The exit codes of docker exec.
-		{[]string{"exec", "p", "-c", "c", "--", "/no/such", "program"}, 126, "no such file or directory"},
-		{[]string{"exec", "p", "-c", "c", "--", "nosuch"}, 126, "executable file not found"},
-		{[]string{"exec", "p", "-c", "c", "--", "/etc"}, 126, "permission denied"},
+		{[]string{"exec", "p", "-c", "c", "--", "/no/such", "program"}, 1, "no such file or directory"},
+		{[]string{"exec", "p", "-c", "c", "--", "nosuch"}, 1, "executable file not found"},
+		{[]string{"exec", "p", "-c", "c", "--", "/etc"}, 1, "permission denied"},
 		{[]string{"attach", "p", "-c", "ended"}, 1, "container ended not found in pod p_" + ns},
 		{[]string{"logs", "p", "-c", "none"}, 1, `container none is not valid for pod p`},
 		{[]string{"logs", "nowhere"}, 0, ""},

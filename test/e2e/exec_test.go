@@ -11,6 +11,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -88,6 +89,61 @@ func TestParallelExec(t *testing.T) {
 		}
 	}
 	t.Logf("%d parallel sessions took %s", parallelSessions, time.Since(begin).Round(time.Millisecond))
+}
+
+// The error of a command that cannot start goes to the error stream of the protocol, as with containerd. The same text
+// from a command is ordinary output. For a probe, a command that cannot start is a failure.
+func TestExecCannotStart(t *testing.T) {
+	t.Parallel()
+	ns := namespace(t, kube)
+	p := create(t, kube, ns, pod("p", idle))
+	probed := create(t, kube, ns, pod("probed", idle, func(p *corev1.Pod) {
+		p.Spec.Containers[0].ReadinessProbe = &corev1.Probe{
+			ProbeHandler: corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"nosuch"}}},
+		}
+	}))
+	p = await(t, kube, p, 60*time.Second, "ready", ready)
+	const reason = "executable file not found"
+
+	cmd := exec.CommandContext(t.Context(), filepath.Join(binDir(), "kubectl"),
+		"--kubeconfig", cluster.KubeconfigFile(), "-n", ns, "exec", "-i", "p", "--", "nosuch")
+	var stderr bytes.Buffer
+	cmd.Stdin, cmd.Stderr = bytes.NewReader(make([]byte, 1000)), &stderr
+	stdout, err := cmd.Output()
+	if exitCode(err) != 1 || len(stdout) > 0 || !strings.Contains(stderr.String(), reason) ||
+		!strings.HasPrefix(stderr.String(), "error: Internal error occurred: ") {
+		t.Errorf("kubectl exec: got exit code %d, stdout %q, stderr %q", exitCode(err), stdout, &stderr)
+	}
+
+	const text = `OCI runtime exec failed: exec failed: exec: "nosuch": ` + reason + ` in $PATH: unknown`
+	for _, tty := range []bool{false, true} {
+		for command, starts := range map[string]bool{"nosuch": false, "sh": true} {
+			for name, ex := range executors(t, p, &corev1.PodExecOptions{
+				Container: "c", Command: []string{command, "-c", `echo "$0"; exit 126`, text},
+				Stdout: true, Stderr: !tty, TTY: tty,
+			}) {
+				var out bytes.Buffer
+				streams := remotecommand.StreamOptions{Stdout: &out, Tty: tty}
+				if !tty {
+					streams.Stderr = io.Discard
+				}
+				err := ex.StreamWithContext(t.Context(), streams)
+				var exit interface{ ExitStatus() int }
+				ok := !errors.As(err, &exit) && out.Len() == 0 && strings.Contains(fmt.Sprint(err), reason)
+				if starts {
+					ok = exit != nil && exit.ExitStatus() == 126 && strings.TrimSpace(out.String()) == text
+				}
+				if !ok {
+					t.Errorf("%s over %s, terminal %v: got output %q, error %v", command, name, tty, &out, err)
+				}
+			}
+		}
+	}
+
+	if got := awaitEvent(t, kube, probed, "Unhealthy"); !strings.HasPrefix(got, "Readiness probe failed: ") ||
+		!strings.Contains(got, reason) {
+		t.Errorf("the probe: got event %q", got)
+	}
 }
 
 // copySizeMiB returns how many MiB TestExecBulk copies into a pod and back.
