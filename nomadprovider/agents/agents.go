@@ -58,7 +58,7 @@ type Agents struct {
 	changed chan struct{}
 	denied  bool // Nomad denied the last write of metadata
 	// runs holds the state of each container, by client ID and container name. The entries remain when an agent
-	// disconnects.
+	// disconnects; see forgetRuns.
 	runs map[string]map[string]agentapi.Run
 }
 
@@ -95,6 +95,7 @@ func (a *Agents) Run(ctx context.Context) {
 	listed := false
 	for {
 		changed := a.change()
+		a.forgetRuns(assigned)
 		var retry <-chan time.Time
 		if listed && !a.updateMeta(ctx, assigned) {
 			retry = time.After(metaRetryPause)

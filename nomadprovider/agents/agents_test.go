@@ -166,6 +166,24 @@ func TestAgents(t *testing.T) {
 		t.Fatal(err)
 	}
 	nomadtest.Eventually(t, 30*time.Second, "the client has no agent", marked(""))
+
+	// The states of a client remain without an agent, until Nomad no longer has the client.
+	known := func(client string) bool { _, known := a.Runs(client, nil); return known }
+	nomadtest.Eventually(t, 30*time.Second, "Nomad has deleted the agent's allocations", func() bool {
+		err := nomad.Client.System().GarbageCollect()
+		list, _, listErr := nomad.Client.Allocations().List(&api.QueryOptions{Namespace: agentapi.Namespace})
+		return err == nil && listErr == nil && len(list) == 0
+	})
+	time.Sleep(2 * retryPause) // until Run has the empty list
+	a.mu.Lock()
+	a.runs["purged"] = map[string]agentapi.Run{}
+	a.notifyLocked()
+	a.mu.Unlock()
+	nomadtest.Eventually(t, 5*time.Second, "the purged client is forgotten", func() bool { return !known("purged") })
+	a.handle("purged", agentapi.Change{Container: "late", Run: &agentapi.Run{}})
+	if !known(client) || known("purged") {
+		t.Errorf("known: the client %v, the purged client %v", known(client), known("purged"))
+	}
 }
 
 // The parameters of a request cannot select another pod or the host network.

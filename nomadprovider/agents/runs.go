@@ -30,6 +30,19 @@ func (a *Agents) Runs(client string, containers []string) (runs map[string]agent
 	return runs, known
 }
 
+// forgetRuns deletes the states of the clients that Nomad no longer has. A client stays while it is a key of `agents`,
+// which has the clients with an allocation of the agent, because the list of clients can lag behind.
+func (a *Agents) forgetRuns(agents map[string]bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for client := range a.runs {
+		_, hasAgent := agents[client]
+		if _, exists := a.clients.Client(client); !exists && !hasAgent {
+			delete(a.runs, client)
+		}
+	}
+}
+
 // followRuns reads the states of all containers from an agent. A goroutine then receives changes until ctx ends.
 func (a *Agents) followRuns(ctx context.Context, client string, c *connection) error {
 	body, err := c.do(ctx, http.MethodGet, agentapi.RunsPath, nil, nil)
@@ -96,10 +109,10 @@ func (a *Agents) handle(client string, c agentapi.Change) {
 		}
 	default:
 		a.mu.Lock()
-		if c.Run == nil {
-			delete(a.runs[client], c.Container)
-		} else {
-			a.runs[client][c.Container] = *c.Run
+		if all := a.runs[client]; c.Run == nil {
+			delete(all, c.Container)
+		} else if all != nil { // nil after forgetRuns
+			all[c.Container] = *c.Run
 		}
 		a.mu.Unlock()
 		a.Changed(uid)
