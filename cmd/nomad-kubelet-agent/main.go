@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/buildversion"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/hostcheck/live"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/logging"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -38,7 +39,7 @@ func run(args []string) error {
 	case len(args) == 1 && args[0] == "pipe":
 		return agent.Pipe(agentapi.Socket(), os.Stdin, os.Stdout)
 	case len(args) == 1 && args[0] == "check":
-		return check(context.Background(), os.Stdout)
+		return live.Check(context.Background(), os.Stdout)
 	}
 	return fmt.Errorf("unknown arguments %q; usage: nomad-kubelet-agent [pipe|check]", args)
 }

@@ -1,4 +1,6 @@
-package main
+// Package live runs the checks of package hostcheck with the settings of the running Docker engine. It is a package of
+// its own, so that the other users of hostcheck do not link Docker's client.
+package live
 
 import (
 	"context"
@@ -13,8 +15,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
 )
 
-// check writes the problems of this machine and of its running Docker engine as a JSON report.
-func check(ctx context.Context, out io.Writer) error {
+// Check writes the problems of this machine and of its running Docker engine as a JSON report.
+func Check(ctx context.Context, out io.Writer) error {
 	docker, err := client.New(client.FromEnv)
 	if err != nil {
 		return fmt.Errorf("connect to the Docker engine: %w", err)
