@@ -13,6 +13,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/moby/sys/atomicwriter"
 )
 
 // Change is one step of a [Plan].
@@ -67,12 +69,6 @@ func (p *Plan) writeFile(path string, data []byte, mode fs.FileMode, reason stri
 			return err
 		}
 		// Replace the file atomically, because it may be a running program.
-		if err := os.WriteFile(path+".new", data, mode); err != nil {
-			return err
-		}
-		if err := os.Chmod(path+".new", mode); err != nil { // ignore the umask
-			return err
-		}
-		return os.Rename(path+".new", path)
+		return atomicwriter.WriteFile(path, data, mode)
 	})
 }
