@@ -45,6 +45,15 @@ func TestImportsPointDown(t *testing.T) {
 	}
 }
 
+// The program in the container image has neither the local cluster nor Docker's client.
+func TestImageHasNoDevCluster(t *testing.T) {
+	for _, path := range dependencies(t, "-tags=nodev", "./cmd/nomad-kubelet") {
+		if path == module+"internal/devcluster" || path == "github.com/moby/moby/client" {
+			t.Errorf("the program in the image imports %s", path)
+		}
+	}
+}
+
 // dependencies returns the output of go list -deps with the given arguments.
 func dependencies(t *testing.T, args ...string) []string {
 	t.Helper()

@@ -15,13 +15,16 @@ cp -r deploy/kubernetes "$work/chart"
 sed -i "s|^  repository: .*|  repository: $IMAGE|" "$work/chart/values.yaml"
 bin/helm package "$work/chart" --version "${VERSION#v}" --app-version "$VERSION" --destination "$out" >/dev/null
 
-# build OS ARCH PACKAGES builds programs into $dir.
+# compile OS ARCH ARGUMENT... builds programs into $dir.
+compile() { GOOS=$1 GOARCH=$2 go build $RELEASE_FLAGS -ldflags "-s -w -X main.version=$VERSION" -o "$dir/" "${@:3}"; }
+
+# build OS ARCH PACKAGES creates $dir, and builds the programs of an archive into it.
 build() {
 	echo "Building for $1/$2"
 	name=nomad-kubelet_${VERSION}_$1_$2
 	dir=$work/$name
 	mkdir -p "$dir/sbom"
-	GOOS=$1 GOARCH=$2 go build $RELEASE_FLAGS -ldflags "-s -w -X main.version=$VERSION" -o "$dir/" "$3"
+	compile "$@"
 }
 
 # describe PROGRAM VERSION writes the SBOM of a program in $dir.
@@ -56,6 +59,8 @@ for arch in $ARCHS; do
 	add_plugin
 	add_etcd "$arch"
 	pack
+	# The image gets the programs in $dir. It has no use for `nomad-kubelet dev`.
+	compile linux "$arch" -tags nodev ./cmd/nomad-kubelet
 	programs+=("$arch=$dir")
 done
 
