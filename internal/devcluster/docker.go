@@ -5,159 +5,97 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
-	"net/http"
-	"net/url"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
+
+	"github.com/moby/moby/api/types/jsonstream"
+	"github.com/moby/moby/client"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// engine is a minimal client of Docker's API, so that the docker command is not required.
-type engine struct {
-	http *http.Client
-	base string
-}
+// engine is the URL of a Docker engine.
+type engine string
 
-func newEngine(host string) *engine {
-	if path, ok := strings.CutPrefix(host, "unix://"); ok {
-		return &engine{base: "http://docker", http: &http.Client{Transport: &http.Transport{
-			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-				return (&net.Dialer{}).DialContext(ctx, "unix", path)
-			},
-		}}}
-	}
-	return &engine{base: strings.Replace(host, "tcp://", "http://", 1), http: &http.Client{}}
-}
+func (c *Cluster) engine() engine { return engine(c.dockerHost) }
 
-func (c *Cluster) engine() *engine { return newEngine(c.dockerHost) }
-
-func (e *engine) do(ctx context.Context, method, path string, body io.Reader, out any) error {
-	req, err := http.NewRequestWithContext(ctx, method, e.base+path, body)
+// use calls f with a client of the engine. An empty URL is an error, and never means the machine's own Docker.
+func (e engine) use(f func(*client.Client) error) error {
+	docker, err := client.New(client.WithHost(string(e)))
 	if err != nil {
 		return err
 	}
-	resp, err := e.http.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	data, err := io.ReadAll(resp.Body)
-	if err != nil {
-		return err
-	}
-	if resp.StatusCode >= 300 {
-		return fmt.Errorf("docker: %s", strings.TrimSpace(string(data)))
-	}
-	if out == nil {
-		return nil
-	}
-	return json.Unmarshal(data, out)
+	defer docker.Close()
+	return f(docker)
 }
 
-func (e *engine) ping(ctx context.Context) error {
+func (e engine) ping(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	return e.do(ctx, http.MethodGet, "/_ping", nil, nil)
+	return e.use(func(docker *client.Client) error {
+		_, err := docker.Ping(ctx, client.PingOptions{})
+		return err
+	})
 }
 
-func (e *engine) hasImage(ctx context.Context, name string) bool {
-	return e.do(ctx, http.MethodGet, "/images/"+name+"/json", nil, nil) == nil
-}
-
-func (e *engine) pull(ctx context.Context, name string) error {
-	repo, tag := splitImage(name)
-	q := url.Values{"fromImage": {repo}, "tag": {tag}}
-	return e.create(ctx, q, nil)
+// imageLabels returns the labels of an image, and whether the image exists.
+func (e engine) imageLabels(ctx context.Context, name string) (labels map[string]string, exists bool) {
+	err := e.use(func(docker *client.Client) error {
+		image, err := docker.ImageInspect(ctx, name)
+		if image.Config != nil {
+			labels = image.Config.Labels
+		}
+		return err
+	})
+	return labels, err == nil
 }
 
 // importImage creates an image from a tar archive, and applies the given Dockerfile instructions.
-func (e *engine) importImage(ctx context.Context, name string, tar io.Reader, changes ...string) error {
-	repo, tag := splitImage(name)
-	q := url.Values{"fromSrc": {"-"}, "repo": {repo}, "tag": {tag}, "changes": changes}
-	return e.create(ctx, q, tar)
+func (e engine) importImage(ctx context.Context, name string, tar io.Reader, changes ...string) error {
+	return e.use(func(docker *client.Client) error {
+		source := client.ImageImportSource{Source: tar, SourceName: "-"}
+		return finish(docker.ImageImport(ctx, source, name, client.ImageImportOptions{Changes: changes}))
+	})
 }
 
-func (e *engine) create(ctx context.Context, q url.Values, body io.Reader) error {
-	return e.postImages(ctx, "/images/create?"+q.Encode(), body)
-}
-
-// load loads the images of an archive from `docker save`.
-func (e *engine) load(ctx context.Context, tar io.Reader) error {
-	return e.postImages(ctx, "/images/load?quiet=1", tar)
-}
-
-// postImages sends a request and reads the progress messages in the response. Docker reports errors in these messages.
-func (e *engine) postImages(ctx context.Context, path string, body io.Reader) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, e.base+path, body)
+// finish reads the progress messages in the response to a request. Docker reports errors in these messages.
+func finish(progress io.ReadCloser, err error) error {
 	if err != nil {
 		return err
 	}
-	resp, err := e.http.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	lines := json.NewDecoder(resp.Body)
-	for {
-		var line struct{ Error, Message string }
-		if err := lines.Decode(&line); err == io.EOF {
-			break
-		} else if err != nil {
+	defer progress.Close()
+	for messages := json.NewDecoder(progress); ; {
+		var m jsonstream.Message
+		switch err := messages.Decode(&m); {
+		case err == io.EOF:
+			return nil
+		case err != nil:
 			return err
-		}
-		if line.Error != "" || resp.StatusCode >= 300 {
-			return fmt.Errorf("docker: %s%s", line.Error, line.Message)
+		case m.Error != nil:
+			return fmt.Errorf("docker: %w", m.Error)
 		}
 	}
-	return nil
 }
 
 // saveImages writes images in the format of `docker save`.
-func (e *engine) saveImages(ctx context.Context, w io.Writer, names ...string) error {
-	q := url.Values{"names": names}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, e.base+"/images/get?"+q.Encode(), nil)
-	if err != nil {
+func (e engine) saveImages(ctx context.Context, w io.Writer, names ...string) error {
+	return e.use(func(docker *client.Client) error {
+		archive, err := docker.ImageSave(ctx, names)
+		if err != nil {
+			return err
+		}
+		defer archive.Close()
+		_, err = io.Copy(w, archive)
 		return err
-	}
-	resp, err := e.http.Do(req)
-	if err != nil {
+	})
+}
+
+func (e engine) removeImage(ctx context.Context, name string, force bool) error {
+	return e.use(func(docker *client.Client) error {
+		_, err := docker.ImageRemove(ctx, name, client.ImageRemoveOptions{Force: force, PruneChildren: true})
 		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("docker: save images %s: %s", strings.Join(names, ", "), resp.Status)
-	}
-	_, err = io.Copy(w, resp.Body)
-	return err
-}
-
-func splitImage(name string) (repo, tag string) {
-	i := strings.LastIndexByte(name, ':')
-	if i < 0 || strings.Contains(name[i:], "/") {
-		return name, "latest"
-	}
-	return name[:i], name[i+1:]
-}
-
-// container is an entry of Docker's list of containers.
-type container struct {
-	ID     string `json:"Id"`
-	Names  []string
-	Mounts []struct{ Source string }
-	Labels map[string]string
-}
-
-func (e *engine) containers(ctx context.Context) ([]container, error) {
-	var out []container
-	return out, e.do(ctx, http.MethodGet, "/containers/json?all=1", nil, &out)
-}
-
-func (e *engine) remove(ctx context.Context, id string) error {
-	return e.do(ctx, http.MethodDelete, "/containers/"+id+"?force=1&v=1", nil, nil)
+	})
 }
 
 func (c *Cluster) ownDockerHost() string {
@@ -214,13 +152,13 @@ func (c *Cluster) dockerd(file string, args ...string) (command, error) {
 }
 
 // engines returns the Docker engines that the cluster has started.
-func (c *Cluster) engines() []*engine {
-	var all []*engine
+func (c *Cluster) engines() []engine {
+	var all []engine
 	if c.dockerHost != "" {
 		all = append(all, c.engine())
 	}
 	for _, m := range c.Machines() {
-		all = append(all, newEngine(m.DockerHost()))
+		all = append(all, engine(m.DockerHost()))
 	}
 	return all
 }

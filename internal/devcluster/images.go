@@ -8,13 +8,14 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"net/http"
 	"os"
 	"os/exec"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/moby/moby/client"
 )
 
 // The images for the examples and for Nomad's bridge network.
@@ -29,7 +30,7 @@ const pullTimeout = 20 * time.Second
 
 // prepareImages pulls busyboxImage and pauseImage, unless Docker has them. If a pull fails, it builds a replacement
 // image from this machine's statically linked busybox. It returns the images that it has added.
-func (c *Cluster) prepareImages(ctx context.Context, e *engine) (added []string, err error) {
+func (c *Cluster) prepareImages(ctx context.Context, e engine) (added []string, err error) {
 	images := []string{busyboxImage, pauseImage}
 	results := make([]string, len(images))
 	errs := make([]error, len(images))
@@ -58,14 +59,16 @@ func (c *Cluster) prepareImages(ctx context.Context, e *engine) (added []string,
 	return added, err
 }
 
-func prepareImage(ctx context.Context, e *engine, name string) (string, error) {
-	if e.hasImage(ctx, name) {
+func prepareImage(ctx context.Context, e engine, name string) (string, error) {
+	if _, exists := e.imageLabels(ctx, name); exists {
 		return "present", nil
 	}
 	pullCtx, cancel := context.WithTimeout(ctx, pullTimeout)
 	defer cancel()
-	pullErr := e.pull(pullCtx, name)
-	if pullErr == nil && e.hasImage(ctx, name) {
+	pullErr := e.use(func(docker *client.Client) error {
+		return finish(docker.ImagePull(pullCtx, name, client.ImagePullOptions{}))
+	})
+	if _, exists := e.imageLabels(ctx, name); pullErr == nil && exists {
 		return "pulled", nil
 	}
 	rootfs, err := busyboxRootfs(name == pauseImage)
@@ -97,7 +100,11 @@ func (c *Cluster) LoadImages(ctx context.Context, archive string) error {
 	}
 	defer f.Close()
 	for _, e := range c.engines() {
-		if err := e.load(ctx, io.NewSectionReader(f, 0, math.MaxInt64)); err != nil {
+		err := e.use(func(docker *client.Client) error {
+			whole := io.NewSectionReader(f, 0, math.MaxInt64)
+			return finish(docker.ImageLoad(ctx, whole, client.ImageLoadWithQuiet(true)))
+		})
+		if err != nil {
 			return fmt.Errorf("load images from %s: %w", archive, err)
 		}
 	}
@@ -111,18 +118,13 @@ func (c *Cluster) ImportImage(ctx context.Context, name string, files io.Reader)
 
 // RemoveImage removes an image from the cluster's Docker engine.
 func (c *Cluster) RemoveImage(ctx context.Context, name string) error {
-	return c.engine().do(ctx, http.MethodDelete, "/images/"+name+"?force=1", nil, &[]any{})
+	return c.engine().removeImage(ctx, name, true)
 }
 
 // ImageLabel returns a label of an image in the cluster's Docker engine, or "" if the image does not exist.
 func (c *Cluster) ImageLabel(ctx context.Context, image, label string) string {
-	var out struct {
-		Config struct{ Labels map[string]string }
-	}
-	if c.dockerHost == "" || c.engine().do(ctx, http.MethodGet, "/images/"+image+"/json", nil, &out) != nil {
-		return ""
-	}
-	return out.Config.Labels[label]
+	labels, _ := c.engine().imageLabels(ctx, image)
+	return labels[label]
 }
 
 // pauseScript is the entry point of the pause image that prepareImages builds if the pull fails. The script keeps a

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/moby/moby/client"
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -98,14 +99,15 @@ func (c *Cluster) killLeftovers(ctx context.Context) {
 
 // killTasks kills all containers and VMs of the cluster.
 func (c *Cluster) killTasks(ctx context.Context) {
-	if c.dockerHost != "" {
-		all, _ := c.engine().containers(ctx)
-		for _, ct := range all {
+	_ = c.engine().use(func(docker *client.Client) error { // fails if the cluster has no running engine
+		all, err := docker.ContainerList(ctx, client.ContainerListOptions{All: true})
+		for _, ct := range all.Items {
 			if !strings.HasPrefix(strings.Join(ct.Names, ""), "/nomad_init_") {
-				_ = c.engine().do(ctx, "POST", "/containers/"+ct.ID+"/kill", nil, nil)
+				_, _ = docker.ContainerKill(ctx, ct.ID, client.ContainerKillOptions{})
 			}
 		}
-	}
+		return err
+	})
 	eachProcess(func(pid int) {
 		name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
 		if strings.HasPrefix(string(name), "qemu-system") && inCluster(pid, c.opts.Dir) {
@@ -119,20 +121,21 @@ func (c *Cluster) removeContainers(ctx context.Context) error {
 	if c.dockerHost == "" || c.engine().ping(ctx) != nil {
 		return nil
 	}
-	all, err := c.engine().containers(ctx)
-	if err != nil {
-		return err
-	}
 	n := 0
-	for _, ct := range all {
-		if c.engine().remove(ctx, ct.ID) == nil {
-			n++
+	err := c.engine().use(func(docker *client.Client) error {
+		all, err := docker.ContainerList(ctx, client.ContainerListOptions{All: true})
+		options := client.ContainerRemoveOptions{Force: true, RemoveVolumes: true}
+		for _, ct := range all.Items {
+			if _, err := docker.ContainerRemove(ctx, ct.ID, options); err == nil {
+				n++
+			}
 		}
-	}
+		return err
+	})
 	if n > 0 {
 		c.printf("  removed %d containers", n)
 	}
-	return nil
+	return err
 }
 
 // clearMounts unmounts everything in the cluster's directories. It also unmounts the network namespaces of the

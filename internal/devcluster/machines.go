@@ -101,7 +101,7 @@ func (m *Machine) Start(ctx context.Context) error {
 	if err := m.c.Start(ctx, m.Docker()); err != nil {
 		return err
 	}
-	if _, err := m.c.prepareImages(ctx, newEngine(m.DockerHost())); err != nil {
+	if _, err := m.c.prepareImages(ctx, engine(m.DockerHost())); err != nil {
 		return err
 	}
 	return m.c.Start(ctx, m.Nomad())
@@ -204,7 +204,7 @@ func (m *Machine) component(name string) (component, bool) {
 	case m.Name:
 		return component{m.bootCommand, m.booted, m.Address.String() + " in " + m.Datacenter}, true
 	case m.Docker():
-		return component{m.dockerdCommand, newEngine(m.DockerHost()).ping, ""}, true
+		return component{m.dockerdCommand, engine(m.DockerHost()).ping, ""}, true
 	}
 	return component{}, false
 }

@@ -8,13 +8,13 @@ import (
 	"io"
 	"io/fs"
 	"net"
-	"net/http"
 	"os"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/moby/moby/client"
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/install"
@@ -34,7 +34,7 @@ type dockerChange struct {
 // prepareUserDocker adds our runtime and the images of the examples to the Docker at [Options.DockerHost]. Its
 // containers keep running.
 func (c *Cluster) prepareUserDocker(ctx context.Context) error {
-	e := newEngine(c.opts.DockerHost)
+	e := engine(c.opts.DockerHost)
 	registered, err := e.hasRuntime(ctx)
 	if err != nil {
 		return fmt.Errorf("cannot reach Docker at %s (%w): start it, or set --docker-host", c.opts.DockerHost, err)
@@ -82,7 +82,7 @@ func (c *Cluster) setRuntime(ctx context.Context, file, program string) error {
 	if err := plan.Run(io.Discard, true); err != nil {
 		return err
 	}
-	e := newEngine(c.opts.DockerHost)
+	e := engine(c.opts.DockerHost)
 	if e.ping(ctx) != nil {
 		return nil
 	}
@@ -107,7 +107,7 @@ func (c *Cluster) setRuntime(ctx context.Context, file, program string) error {
 func (c *Cluster) restoreUserDocker(ctx context.Context) error {
 	for _, image := range c.changes.Images {
 		// This fails if a container of the user needs the image, which must then stay.
-		_ = newEngine(c.opts.DockerHost).do(ctx, http.MethodDelete, "/images/"+image, nil, nil)
+		_ = engine(c.opts.DockerHost).removeImage(ctx, image, false)
 	}
 	change := c.changes.Docker
 	if change == nil {
@@ -128,10 +128,12 @@ func (c *Cluster) restoreUserDocker(ctx context.Context) error {
 	return os.WriteFile(change.File, change.Before, 0o644)
 }
 
-func (e *engine) hasRuntime(ctx context.Context) (bool, error) {
-	var info struct{ Runtimes map[string]struct{} }
-	err := e.do(ctx, http.MethodGet, "/info", nil, &info)
-	_, ok := info.Runtimes[runtimespec.Runtime]
+func (e engine) hasRuntime(ctx context.Context) (ok bool, err error) {
+	err = e.use(func(docker *client.Client) error {
+		result, err := docker.Info(ctx, client.InfoOptions{})
+		_, ok = result.Info.Runtimes[runtimespec.Runtime]
+		return err
+	})
 	return ok, err
 }
 
