@@ -212,7 +212,7 @@ func (r *runs) preparedLocked(name string, c *podContainer) bool {
 		if state.tried.Name != in.Image.Name {
 			state.cancel()
 		}
-	case r.Dir.StartsBlocked(name):
+	case r.ctx.Err() != nil || r.Dir.StartsBlocked(name):
 	case !state.tried.Equal(in.Image) || !time.Now().Before(state.retryAt):
 		if state.tried.Name != in.Image.Name {
 			state.failures, start = 0, agentapi.Start{}
