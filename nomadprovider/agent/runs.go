@@ -22,7 +22,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
 )
 
 // runs is the agent's view of all pod containers on this client. It gets container starts and exits from the record
@@ -237,12 +236,12 @@ func (r *runs) stateChanged(name string) {
 	r.allowStarts(context.Background(), podruns.Allocation(name))
 }
 
-func (r *runs) event(name string, e lifecycle.Event) {
+func (r *runs) event(name string, e agentapi.Event) {
 	r.publish(agentapi.Change{Container: name, Event: &e})
 }
 
-func (r *runs) probed(name string, a probes.Attempt) {
-	r.publish(agentapi.Change{Container: name, Attempts: []probes.Attempt{a}})
+func (r *runs) probed(name string, a agentapi.Attempt) {
+	r.publish(agentapi.Change{Container: name, Attempts: []agentapi.Attempt{a}})
 }
 
 // publish sends a change to the current subscribers. It drops the change for a subscriber whose buffer is full.

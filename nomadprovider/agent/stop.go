@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
 // serveStop stops the containers of an allocation in order, in the background. They do not start again.
@@ -31,7 +31,7 @@ func (r *runs) serveStop(w http.ResponseWriter, q *http.Request) {
 // serveDeadline stores the time at which a pod's activeDeadlineSeconds expires. The agent stops the pod at that time,
 // even if nomad-kubelet is down.
 func (r *runs) serveDeadline(w http.ResponseWriter, q *http.Request) {
-	var deadline podruns.Deadline
+	var deadline podtime.Deadline
 	p, err := podOf(q)
 	if err := errors.Join(err, readRequest(q, &deadline)); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
