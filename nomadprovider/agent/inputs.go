@@ -256,7 +256,9 @@ func (r *runs) pull(ctx context.Context, allocation string, c *podContainer, in 
 		r.setStartLocked(c, agentapi.Start{PullTime: time.Since(begun)})
 	case !canceled:
 		state.failures++
-		start := agentapi.Start{Problem: agentapi.ProblemPull, Message: err.Error(), Failures: state.failures}
+		start := agentapi.Start{
+			Problem: agentapi.ProblemPull, Message: err.Error(), Image: image.Name, Failures: state.failures,
+		}
 		if errors.Is(err, imagepull.ErrInvalidName) {
 			start.Problem = agentapi.ProblemImageName
 		} else if errors.Is(err, imagepull.ErrNeverPull) {

@@ -12,8 +12,9 @@ type Start struct {
 	Ready   bool    `json:"ready,omitempty"`
 	Problem Problem `json:"problem,omitempty"`
 	Message string  `json:"message,omitempty"`
-	// Failures counts the pulls that have failed in a row.
-	Failures int `json:"failures,omitempty"`
+	// Failures counts the pulls of Image that have failed in a row.
+	Image    string `json:"image,omitempty"`
+	Failures int    `json:"failures,omitempty"`
 	// PullTime is the duration of the pull, if it has succeeded.
 	PullTime time.Duration `json:"pullTime,omitempty"`
 }

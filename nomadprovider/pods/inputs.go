@@ -67,12 +67,12 @@ func (c *Controller) allocatable(p *pass) corev1.ResourceList {
 }
 
 // held returns the state of a container that the agent holds back, or nil.
-func held(ct *corev1.Container, s agentapi.Start) *corev1.ContainerStateWaiting {
+func held(s agentapi.Start) *corev1.ContainerStateWaiting {
 	switch s.Problem {
 	case "":
 		return nil
 	case agentapi.ProblemPull:
-		return translate.PullFailure(ct, truncate(s.Message, 2000), uint64(s.Failures))
+		return translate.PullFailure(&corev1.Container{Image: s.Image}, truncate(s.Message, 2000), uint64(s.Failures))
 	}
 	return &corev1.ContainerStateWaiting{Reason: string(s.Problem), Message: truncate(s.Message, 2000)}
 }
@@ -85,7 +85,7 @@ func (c *Controller) awaitImage(p *pass, name string) *corev1.ContainerStateWait
 	if !p.hasInputs() || start.Ready {
 		return nil
 	}
-	if waiting := held(translate.Ephemeral(p.pod, name), start); waiting != nil {
+	if waiting := held(start); waiting != nil {
 		return waiting
 	}
 	return &corev1.ContainerStateWaiting{Reason: reasonCreating}

@@ -44,7 +44,7 @@ func (c *Controller) facts(p *pass) translate.Facts {
 	for _, k := range p.containers {
 		r := &k.run
 		f.Starting[k.task], f.Backoff[k.task] = r.Running() && r.Starting, podtime.Backoff(r.Crashes)
-		f.Held[k.task] = held(k.spec, r.NextStart)
+		f.Held[k.task] = held(r.NextStart)
 		f.Images[k.task] = cmp.Or(r.Image, k.status.ImageID, r.DockerImage)
 		ct := translate.WithVMStartupProbe(p.pod, k.spec)
 		if translate.ProbeRuns(ct.StartupProbe, p.driver) || translate.ProbeRuns(ct.ReadinessProbe, p.driver) {

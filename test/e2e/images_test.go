@@ -129,8 +129,10 @@ func TestImageRepairs(t *testing.T) {
 	awaitEventWith(t, kube, p, "Pulling", image)
 	awaitEventWith(t, kube, p, "Pulled", "Successfully pulled image \""+image)
 	awaitEventWith(t, kube, p, "Failed", "Failed to pull image")
-	if message, err := findEvent(t, kube, p, "ImageNotUpdated", ""); err == nil {
-		t.Errorf("got the event %q", message)
+	for reason, text := range map[string]string{"ImageNotUpdated": "", "BackOff": image} {
+		if message, err := findEvent(t, kube, p, reason, text); err == nil {
+			t.Errorf("got the event %q", message)
+		}
 	}
 	if s := status(p, "c"); s.Image != image || !strings.HasPrefix(s.ImageID, r.host+"/repairs@sha256:") ||
 		translate.ContainerAlloc(s.ContainerID) != allocation || status(p, "first").RestartCount != 0 {
