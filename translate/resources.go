@@ -96,10 +96,12 @@ func (b *builder) reserveOnce(c *container, limit int) {
 		c.runtimeSpec.Resources.CPUShares, r.CPU = *r.CPU, new(minCPU)
 		delete(c.config, "cpu_hard_limit")
 	}
-	// Without oversubscription, the reservation is the limit.
-	memory := func(c *corev1.Container) int64 { return int64(b.memory(c).reserve) }
-	if b.in.Node.MemoryOversubscription && smaller(memory) {
+	switch memory := func(c *corev1.Container) int64 { return int64(b.memory(c).reserve) }; {
+	case !smaller(memory):
+	case b.in.Node.MemoryOversubscription:
 		r.MemoryMB, r.MemoryMaxMB = new(minMemoryMB), new(limit)
+	case b.hasInputs(): // Nomad makes the reservation the limit, and an older runtime would not correct that
+		r.MemoryMB, c.runtimeSpec.Resources.MemoryLimit = new(minMemoryMB), int64(limit)*mebi
 	}
 }
 

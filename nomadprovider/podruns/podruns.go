@@ -304,11 +304,12 @@ func Allocation(name string) string {
 	return allocation
 }
 
-// Await waits until the agent calls [Dir.Allow] for a container. It returns false after the given timeout.
+// Await waits until the agent calls [Dir.Allow] for a container. It returns false after the given timeout,
+// and when the starts are blocked.
 func (d Dir) Await(name, id string, limit time.Duration) (bool, error) {
 	// Poll, because the machine may have no inotify instance left. With cgroup v2, each container's shim holds one.
 	for deadline := time.Now().Add(limit); ; time.Sleep(5 * time.Millisecond) {
-		if ok, err := d.allowed(name, id); ok || err != nil || time.Now().After(deadline) {
+		if ok, err := d.allowed(name, id); ok || err != nil || time.Now().After(deadline) || d.StartsBlocked(name) {
 			return ok, err
 		}
 	}

@@ -58,6 +58,14 @@ func (h host) setResources(spec, process object, want *runtimespec.Resources) er
 		quota := max(want.CPULimit*(cpuPeriod/1000), minCPUQuota)
 		err = errors.Join(err, cpu.set("period", cpuPeriod), cpu.set("quota", quota))
 	}
+	if want.MemoryLimit > 0 {
+		memory := object{}
+		err = errors.Join(err, resources.get("memory", &memory), memory.set("limit", want.MemoryLimit))
+		if swap := memory["swap"]; swap != nil && string(swap) != "-1" { // it includes the memory
+			memory["swap"] = memory["limit"]
+		}
+		err = errors.Join(err, resources.set("memory", memory))
+	}
 	if h.cgroup2 {
 		// An OOM kill ends all processes of the container.
 		err = errors.Join(err, unified.set("memory.oom.group", "1"), resources.set("unified", unified))

@@ -266,3 +266,19 @@ func TestMemoryVolume(t *testing.T) {
 		t.Errorf("writing 20 MiB to a volume of 8 MiB: got exit code %d and %q, want no space left", code, msg)
 	}
 }
+
+// A deletion can extend the grace period of the pod spec, which is also Nomad's kill timeout.
+func TestLongerGracePeriod(t *testing.T) {
+	t.Parallel()
+	p := pod("slow", "trap 'sleep 5; exit 7' TERM; touch /ready; sleep 600 & wait", func(p *corev1.Pod) {
+		p.Finalizers = []string{"example.com/keep"}
+	})
+	p = await(t, kube, create(t, kube, namespace(t, kube), p), time.Minute, "ready", ready)
+	defer kubectl(t, "-n", p.Namespace, "patch", "pod", p.Name, "-p", `{"metadata": {"finalizers": null}}`)
+	execIn(t, p, "c", nil, "sh", "-c", "until [ -e /ready ]; do sleep 0.1; done")
+	remove(t, kube, p, new(int64(60)))
+	p = await(t, kube, p, time.Minute, "failed", phase(corev1.PodFailed))
+	if code := status(p, "c").State.Terminated.ExitCode; code != 7 {
+		t.Errorf("got the exit code %d, want 7", code)
+	}
+}

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -80,5 +81,32 @@ func TestProcessLimit(t *testing.T) {
 	got := logs(t, kube, p, &corev1.PodLogOptions{})
 	if n := strings.Count(got, "started"); n != secondNodeProcesses-1 || !strings.Contains(got, "can't fork") {
 		t.Errorf("the shell started %d processes, want %d and an error:\n%s", n, secondNodeProcesses-1, got)
+	}
+}
+
+// Nomad reserves only the largest init container, also without memory oversubscription. Each keeps its own limit.
+func TestInitMemoryWithoutOversubscription(t *testing.T) {
+	t.Parallel()
+	const show = "cat /sys/fs/cgroup/memory.max 2>/dev/null || cat /sys/fs/cgroup/memory/memory.limit_in_bytes"
+	sizes := map[string]string{"small": "100Mi", "large": "300Mi"}
+	p := create(t, kube, namespace(t, kube), pod("inits", "true", func(p *corev1.Pod) {
+		p.Spec.NodeName = secondNode
+		for name, size := range sizes {
+			c := container(name, show)
+			c.Resources.Limits = corev1.ResourceList{corev1.ResourceMemory: resource.MustParse(size)}
+			p.Spec.InitContainers = append(p.Spec.InitContainers, c)
+		}
+	}))
+	p = await(t, kube, p, time.Minute, "succeeded", phase(corev1.PodSucceeded))
+	job, _, err := nomad.Jobs().Info(jobID(cluster, p), nil)
+	must(t, err)
+	if tasks := job.TaskGroups[0].Tasks; *tasks[0].Resources.MemoryMB+*tasks[1].Resources.MemoryMB != 310 {
+		t.Errorf("want 300 MB and Nomad's minimum: %s", toJSON(t, tasks))
+	}
+	for name, size := range sizes {
+		want := resource.MustParse(size)
+		if got := logs(t, kube, p, &corev1.PodLogOptions{Container: name}); got != fmt.Sprintln(want.Value()) {
+			t.Errorf("%s has the limit %q, want %s", name, got, size)
+		}
 	}
 }

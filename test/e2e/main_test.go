@@ -84,6 +84,7 @@ func run(m *testing.M) int {
 		second := c.VirtualNodes[0]
 		second.Name, second.Labels = secondNode, map[string]string{"example.com/second": "yes"}
 		second.HostAccess, second.ProcessLimit = translate.HostAccess{}, secondNodeProcesses
+		second.MemoryOversubscription = new(false)
 		// Only pods that tolerate this taint run there. The other pods for virtual nodes run on the first one.
 		second.Taints = &[]corev1.Taint{{Key: "example.com/second", Effect: corev1.TaintEffectNoSchedule}}
 		drained := second

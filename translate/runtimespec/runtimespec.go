@@ -103,6 +103,8 @@ type Resources struct {
 	CPULimit int64 `json:"cpuLimit,omitempty"`
 	// CPUShares replaces the shares from the task's reservation, unless it is 0.
 	CPUShares int `json:"cpuShares,omitempty"`
+	// MemoryLimit, in bytes, replaces the limit from the task's reservation, unless it is 0.
+	MemoryLimit int64 `json:"memoryLimit,omitempty"`
 	// Class and MemoryRequest, in bytes, decide which container the kernel kills first if the machine has no memory.
 	Class         Class `json:"class,omitempty"`
 	MemoryRequest int64 `json:"memoryRequest,omitempty"`
