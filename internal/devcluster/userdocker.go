@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -105,7 +106,11 @@ func (c *Cluster) setRuntime(ctx context.Context, file, program string) error {
 
 // restoreUserDocker undoes [Cluster.prepareUserDocker]. It keeps the changes that others have made since.
 func (c *Cluster) restoreUserDocker(ctx context.Context) error {
-	for _, image := range c.changes.Images {
+	images := c.changes.Images
+	if c.changes.AgentJob {
+		images = append(engine(c.opts.DockerHost).aliases(ctx), images...)
+	}
+	for _, image := range images {
 		// This fails if a container of the user needs the image, which must then stay.
 		_ = engine(c.opts.DockerHost).removeImage(ctx, image, false)
 	}
@@ -126,6 +131,20 @@ func (c *Cluster) restoreUserDocker(ctx context.Context) error {
 		return os.RemoveAll(change.File)
 	}
 	return os.WriteFile(change.File, change.Before, 0o644)
+}
+
+// aliases returns the names that the agent has given to images. It returns none if Docker is down.
+func (e engine) aliases(ctx context.Context) (names []string) {
+	_ = e.use(func(docker *client.Client) error {
+		images, err := docker.ImageList(ctx, client.ImageListOptions{})
+		for _, image := range images.Items {
+			names = append(names, image.RepoTags...)
+		}
+		return err
+	})
+	return slices.DeleteFunc(names, func(name string) bool {
+		return !strings.HasPrefix(name, runtimespec.AliasRepository+":")
+	})
 }
 
 func (e engine) hasRuntime(ctx context.Context) (ok bool, err error) {

@@ -147,20 +147,19 @@ func (p *Puller) pull(ctx context.Context, name string, login inputs.Login) erro
 	return context.Cause(ctx)
 }
 
-// PlaceholderName is the name of the result of [Puller.Placeholder].
-const PlaceholderName = runtimespec.AliasRepository + ":placeholder"
+const placeholderName = runtimespec.AliasRepository + ":placeholder"
 
 // Placeholder returns the ID of an empty image, in which the runtime can run the sleeper.
 func (p *Puller) Placeholder(ctx context.Context) (id string, err error) {
 	p.placeholder.Lock()
 	defer p.placeholder.Unlock()
-	if id, err = p.Local(ctx, PlaceholderName); id != "" || err != nil {
+	if id, err = p.Local(ctx, placeholderName); id != "" || err != nil {
 		return id, err
 	}
 	var empty bytes.Buffer
 	_ = tar.NewWriter(&empty).Close() // a buffer takes all data
 	// Docker needs a command to create a container. This one never runs.
-	answer, err := p.Docker.ImageImport(ctx, client.ImageImportSource{Source: &empty, SourceName: "-"}, PlaceholderName,
+	answer, err := p.Docker.ImageImport(ctx, client.ImageImportSource{Source: &empty, SourceName: "-"}, placeholderName,
 		client.ImageImportOptions{Changes: []string{`CMD ["none"]`}})
 	if err == nil {
 		_, err = io.Copy(io.Discard, answer)
@@ -169,6 +168,6 @@ func (p *Puller) Placeholder(ctx context.Context) (id string, err error) {
 	if err != nil {
 		return "", fmt.Errorf("create the placeholder image: %w", err)
 	}
-	image, err := p.Docker.ImageInspect(ctx, PlaceholderName)
+	image, err := p.Docker.ImageInspect(ctx, placeholderName)
 	return image.ID, err
 }

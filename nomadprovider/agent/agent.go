@@ -87,7 +87,6 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 	if err != nil {
 		return err
 	}
-	defer a.runs.removeOwnImages()
 	a.resumeVMs()
 	g.Go(func() error { a.removeDiskContainers(ctx); return nil })
 	g.Go(func() error { return a.Serve(ctx, l) })

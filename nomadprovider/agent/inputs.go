@@ -141,15 +141,6 @@ func (r *runs) cleanAliases(ctx context.Context) {
 	}
 }
 
-// removeOwnImages removes the images that no pod needs when the agent ends, perhaps for the last time.
-func (r *runs) removeOwnImages() {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-	defer cancel()
-	r.cleanAliases(ctx)
-	// This fails if there is no placeholder. If a sleeper uses it, only the name goes, and Nomad collects the image.
-	_, _ = r.Docker.ImageRemove(ctx, imagepull.PlaceholderName, client.ImageRemoveOptions{})
-}
-
 func exists(path string) bool {
 	_, err := os.Stat(path)
 	return !errors.Is(err, fs.ErrNotExist)
