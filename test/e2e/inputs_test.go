@@ -149,3 +149,24 @@ func TestResourceFieldsWithoutLimit(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// firstLayoutClass is a RuntimeClass whose settings need a job of the first layout.
+const firstLayoutClass = "first-layout"
+
+// The pods of the first release have this layout. Their Variables must stay up to date.
+func TestFirstLayout(t *testing.T) {
+	t.Parallel()
+	ns := namespace(t, kube)
+	createRuntimeClass(t, kube, firstLayoutClass)
+	putSecret(t, ns, "s", "", map[string]string{"A": "old"})
+	p := pod("first", `echo $A; [ $A = new ]`, envFromSecret("s"), restart(corev1.RestartPolicyOnFailure))
+	p.Spec.RuntimeClassName = new(firstLayoutClass)
+	p = await(t, kube, create(t, kube, ns, p), time.Minute, "restarted", restarted(1))
+	if _, _, err := nomad.Variables().Read("nomad/jobs/"+jobID(cluster, p), nil); err != nil {
+		t.Errorf("the job has no Variable: %v", err)
+	}
+	putSecret(t, ns, "s", "", map[string]string{"A": "new"})
+	p = await(t, kube, p, 2*time.Minute, "succeeded", phase(corev1.PodSucceeded))
+	remove(t, kube, p, nil)
+	awaitNoJob(t, nomad, jobID(cluster, p), time.Minute)
+}

@@ -81,6 +81,9 @@ func run(m *testing.M) int {
 		c.VirtualNodes[0].HostAccess.ImageHosts = []string{"127.0.0.1"}
 		addTapRuntime(&c.VirtualNodes[0])
 		addBadAccelerator(&c.VirtualNodes[0])
+		c.VirtualNodes[0].Runtimes[firstLayoutClass] = translate.Runtime{
+			Driver: translate.DriverDocker, Config: map[string]any{"force_pull": false},
+		}
 		second := c.VirtualNodes[0]
 		second.Name, second.Labels = secondNode, map[string]string{"example.com/second": "yes"}
 		second.HostAccess, second.ProcessLimit = translate.HostAccess{}, secondNodeProcesses

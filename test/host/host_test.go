@@ -39,6 +39,7 @@ func TestHost(t *testing.T) {
 	if !t.Run("pods", s.testPods) {
 		return
 	}
+	t.Run("memory limits", s.testMemory)
 	t.Run("doctor", s.testDoctor)
 	t.Run("restart of Nomad", s.testNomadRestart)
 	t.Run("restart of Docker", s.testDockerRestart)
@@ -211,6 +212,20 @@ func (s *site) testPods(t *testing.T) {
 	s.await(t, "done-first", "has succeeded", phase(corev1.PodSucceeded))
 	run(t, "kubectl", "wait", "--for=condition=Complete", "job/done-first")
 	awaitOutput(t, "finished", "logs", "-c", "c", "job/done-first")
+}
+
+// On cgroup v2, an OOM kill ends the whole container. Debian's runc itself needs more than 10 MiB.
+func (s *site) testMemory(t *testing.T) {
+	s.create(t, "first", "memory")
+	for app, want := range map[string]string{
+		"oom-first": "^OOMKilled: $", "tiny-first": "^StartError: .*memory limit of 10Mi is probably too small",
+	} {
+		end := s.await(t, app, "has failed", phase(corev1.PodFailed)).Status.ContainerStatuses[0].State.Terminated
+		if got := end.Reason + ": " + end.Message; !regexp.MustCompile(want).MatchString(got) {
+			t.Errorf("%s: got %q, want %q", app, got, want)
+		}
+	}
+	run(t, "kubectl", "delete", "pods", "-l", "part=memory")
 }
 
 // hostCheck returns a check of doctor.

@@ -77,3 +77,23 @@ spec:
           command: [sh, -c, "echo done-ROUND $(ip -4 -o address show scope global) >>/diary/starts; echo finished"]
           volumeMounts: [{name: diary, mountPath: /diary}]
       volumes: [{name: diary, hostPath: {path: /var/diary}}]
+---
+# Only a child exceeds the limit.
+apiVersion: v1
+kind: Pod
+metadata: {name: oom-ROUND, labels: {app: oom-ROUND, part: memory}}
+spec:
+  restartPolicy: Never
+  containers:
+    - name: c
+      image: busybox:1.36
+      command: [sh, -c, "dd if=/dev/zero of=/dev/null bs=200M count=1; sleep 1d"]
+      resources: {limits: {memory: 40Mi}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: tiny-ROUND, labels: {app: tiny-ROUND, part: memory}}
+spec:
+  restartPolicy: Never
+  containers:
+    - {name: c, image: "busybox:1.36", command: ["true"], resources: {limits: {memory: 10Mi}}}
