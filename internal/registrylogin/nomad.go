@@ -172,8 +172,9 @@ func (n *Nomad) files() (files []string) {
 
 // blocks returns the bodies of the blocks with a type and labels.
 func blocks(in []hcl.Body, kind string, labels ...string) (out []hcl.Body) {
+	schema := &hcl.BodySchema{Blocks: []hcl.BlockHeaderSchema{{Type: kind, LabelNames: labels}}}
 	for _, body := range in {
-		content, _, _ := body.PartialContent(&hcl.BodySchema{Blocks: []hcl.BlockHeaderSchema{{Type: kind, LabelNames: labels}}})
+		content, _, _ := body.PartialContent(schema)
 		for _, b := range content.Blocks {
 			if slices.Equal(b.Labels, labels) {
 				out = append(out, b.Body)

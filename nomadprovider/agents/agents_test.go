@@ -114,7 +114,8 @@ func TestAgents(t *testing.T) {
 			return len(list) == 1 && list[0].Agent == want
 		}
 	}
-	nomadtest.Eventually(t, 60*time.Second, "the client has the agent's version", marked(strconv.Itoa(agentapi.InputsProtocol)))
+	nomadtest.Eventually(t, 60*time.Second, "the client has the agent's version",
+		marked(strconv.Itoa(agentapi.InputsProtocol)))
 	client := clients.List()[0].ID
 
 	// Create a log for the agent to read.

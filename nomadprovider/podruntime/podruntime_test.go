@@ -444,7 +444,8 @@ func TestTinyMemoryLimit(t *testing.T) {
 	if _, err := c.run(""); err != nil {
 		t.Fatal(err)
 	}
-	if r := record(t, name); r.Crashes != 1 || !strings.HasPrefix(r.Last().Message, runtimespec.StartError+"the memory limit") {
+	r := record(t, name)
+	if r.Crashes != 1 || !strings.HasPrefix(r.Last().Message, runtimespec.StartError+"the memory limit") {
 		t.Errorf("%+v", r)
 	}
 }

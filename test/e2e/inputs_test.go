@@ -45,13 +45,15 @@ func waits(reason, message string) func(*corev1.Pod) bool {
 func TestEnvironmentAtFirstStart(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
-	p := create(t, kube, ns, pod("late", `echo "$0 $WORD $LABEL $LATER_SERVICE_PORT $(cat /v/file)"`, envFromSecret("late"),
+	const script = `echo "$0 $WORD $LABEL $LATER_SERVICE_PORT $(cat /v/file)"`
+	p := create(t, kube, ns, pod("late", script, envFromSecret("late"),
 		func(p *corev1.Pod) {
 			prepare := container("prepare", "mkdir /v/made; echo sub >/v/made/file; until [ -e /go ]; do sleep 0.1; done")
 			prepare.VolumeMounts = []corev1.VolumeMount{{Name: "v", MountPath: "/v"}}
 			p.Spec.InitContainers, p.Spec.Volumes = []corev1.Container{prepare}, []corev1.Volume{emptyDir("v")}
 			c := &p.Spec.Containers[0]
-			c.Args, c.VolumeMounts = []string{"$(WORD)"}, []corev1.VolumeMount{{Name: "v", MountPath: "/v", SubPathExpr: "$(WORD)"}}
+			c.Args = []string{"$(WORD)"}
+			c.VolumeMounts = []corev1.VolumeMount{{Name: "v", MountPath: "/v", SubPathExpr: "$(WORD)"}}
 			c.Env = []corev1.EnvVar{{Name: "LABEL", ValueFrom: &corev1.EnvVarSource{
 				FieldRef: &corev1.ObjectFieldSelector{FieldPath: "metadata.labels['stage']"},
 			}}}
@@ -61,7 +63,7 @@ func TestEnvironmentAtFirstStart(t *testing.T) {
 		t.Errorf("the container does not wait for the init container: %s", describe(p))
 	}
 	execIn(t, p, "prepare", nil, "touch", "/go")
-	await(t, kube, p, time.Minute, "waiting for the Secret", waits("CreateContainerConfigError", `secret "late" not found`))
+	await(t, kube, p, time.Minute, "held back", waits("CreateContainerConfigError", `secret "late" not found`))
 	kubectl(t, "-n", ns, "label", "pod", p.Name, "stage=second")
 	kubectl(t, "-n", ns, "create", "service", "clusterip", "later", "--tcp=81")
 	putSecret(t, ns, "late", "", map[string]string{"WORD": "../escape"})
@@ -70,7 +72,8 @@ func TestEnvironmentAtFirstStart(t *testing.T) {
 	await(t, kube, p, time.Minute, "refusing the NUL byte", waits("CreateContainerConfigError", "WORD has a NUL byte"))
 	putSecret(t, ns, "late", "", map[string]string{"WORD": "made"})
 	p = await(t, kube, p, time.Minute, "succeeded", phase(corev1.PodSucceeded))
-	if got := logs(t, kube, p, &corev1.PodLogOptions{}); got != "made made second 81 sub\n" || status(p, "c").RestartCount != 0 {
+	got := logs(t, kube, p, &corev1.PodLogOptions{})
+	if got != "made made second 81 sub\n" || status(p, "c").RestartCount != 0 {
 		t.Errorf("got %q, and %s", got, describe(p))
 	}
 }
@@ -88,11 +91,13 @@ func TestEnvironmentFromSecret(t *testing.T) {
 		out, _, _ := execIn(t, p, "c", nil, "sh", "-c", `echo "$A ${#LARGE} $B"`)
 		return strings.TrimSpace(out)
 	}
-	if variables, _, err := nomad.Variables().PrefixList("nomad/jobs/"+jobID(cluster, p), nil); len(variables) > 0 || err != nil {
+	variables, _, err := nomad.Variables().PrefixList("nomad/jobs/"+jobID(cluster, p), nil)
+	if len(variables) > 0 || err != nil {
 		t.Errorf("got the Variables %s, %v", toJSON(t, variables), err)
 	}
-	searched := 0
-	for _, dir := range []string{filepath.Dir(cluster.ImageCache()), filepath.Join(binDir(), "../.dev/test-cache/docker/containers")} {
+	nomadDir, dockerDir := filepath.Dir(cluster.ImageCache()), binDir()+"/../.dev/test-cache/docker/containers"
+	for _, dir := range []string{nomadDir, dockerDir} {
+		searched := 0
 		_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error { // other tests delete files
 			if err != nil || !d.Type().IsRegular() {
 				return nil
@@ -109,9 +114,9 @@ func TestEnvironmentFromSecret(t *testing.T) {
 			}
 			return nil
 		})
-	}
-	if searched == 0 {
-		t.Error("found no file about the pod")
+		if searched == 0 {
+			t.Errorf("%s has no file about the pod", dir)
+		}
 	}
 
 	putSecret(t, ns, "s", "", map[string]string{"A": "new", "B": "added"})
