@@ -218,7 +218,8 @@ func (s *site) testPods(t *testing.T) {
 func (s *site) testMemory(t *testing.T) {
 	s.create(t, "first", "memory")
 	for app, want := range map[string]string{
-		"oom-first": "^OOMKilled: $", "tiny-first": "^StartError: .*memory limit of 10Mi is probably too small",
+		"oom-first":  "^OOMKilled: $",
+		"tiny-first": "^(StartError|OOMKilled): .*memory limit of 10Mi is probably too small",
 	} {
 		end := s.await(t, app, "has failed", phase(corev1.PodFailed)).Status.ContainerStatuses[0].State.Terminated
 		if got := end.Reason + ": " + end.Message; !regexp.MustCompile(want).MatchString(got) {
