@@ -28,7 +28,7 @@ func writeCopy(allocation, file string, from any) error {
 }
 
 // Restore brings back a record that a reboot has deleted. It does nothing if the record exists, or has no copy. A
-// container that was running has ended with an unknown exit code.
+// container that was running was interrupted, and has an unknown exit code.
 func (d Dir) Restore(allocation, name string) error {
 	if _, err := os.Stat(d.path(name) + recordExt); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -41,7 +41,10 @@ func (d Dir) Restore(allocation, name string) error {
 		return nil // a power failure can damage a copy; the container then counts as new
 	}
 	run.Allocation = allocation
-	run.End("", time.Now())
+	if run.Running() {
+		run.End("", time.Now())
+		run.Last().Interrupted = true
+	}
 	run.Rebooted, run.WaitingID, run.Sleeper, run.Next = true, "", "", time.Time{}
 	var codes map[string]int32
 	if read(copyPath(allocation, name)+exitCodesExt, &codes) == nil && codes != nil {
