@@ -4,7 +4,7 @@
 // The functions are pure. They get all inputs as arguments. They open no connections, read no clock and write no logs.
 //
 // The package never sees the values of ConfigMaps and Secrets, so it cannot put a secret into a job by mistake. It sees
-// only their keys, and returns references ([Item]). The caller resolves these references. Environment values and
+// only their keys, and returns references ([Item]). The caller resolves them. With [LayoutVersion], the environment and
 // registry credentials of containers go into a Nomad Variable. The files of volumes and all values for VMs go to the
 // agent ([Files]).
 //
@@ -17,6 +17,8 @@
 // An ephemeral container has a job of its own ([EphemeralJob]).
 //
 // # The Nomad Variable of a job
+//
+// Only a job with [LayoutVersion] has a Variable. With [LayoutInputs], all values go to the agent.
 //
 // The Variable's path is nomad/jobs/ID, where ID is the job's ID. Each environment value or registry credential is one
 // entry, encoded in base64.

@@ -103,7 +103,7 @@ func (c *Cluster) killTasks(ctx context.Context) {
 		all, err := docker.ContainerList(ctx, client.ContainerListOptions{All: true})
 		for _, ct := range all.Items {
 			if !strings.HasPrefix(strings.Join(ct.Names, ""), "/nomad_init_") {
-				_, _ = docker.ContainerKill(ctx, ct.ID, client.ContainerKillOptions{})
+				_, _ = docker.ContainerKill(ctx, ct.ID, client.ContainerKillOptions{}) // fails if it has ended
 			}
 		}
 		return err

@@ -135,7 +135,7 @@ func (c *Cluster) restoreUserDocker(ctx context.Context) error {
 
 // aliases returns the names that the agent has given to images. It returns none if Docker is down.
 func (e engine) aliases(ctx context.Context) (names []string) {
-	_ = e.use(func(docker *client.Client) error {
+	_ = e.use(func(docker *client.Client) error { // without Docker, nothing can be removed anyway
 		images, err := docker.ImageList(ctx, client.ImageListOptions{})
 		for _, image := range images.Items {
 			names = append(names, image.RepoTags...)

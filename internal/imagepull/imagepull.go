@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -51,6 +52,9 @@ func (e Events) Present(name string) {
 
 // Get follows the pull policy of an image, and returns Docker's ID of the result.
 func (p *Puller) Get(ctx context.Context, image inputs.Image, events Events) (id string, err error) {
+	if IsAlias(image.Name) {
+		return "", fmt.Errorf("%w %q: the name is reserved for the images of other pods", ErrInvalidName, image.Name)
+	}
 	name, err := normalize(image.Name)
 	if err != nil {
 		return "", err
@@ -76,6 +80,9 @@ func (p *Puller) Get(ctx context.Context, image inputs.Image, events Events) (id
 	}
 	return got.ID, err
 }
+
+// IsAlias reports whether a name is in the repository of the aliases. A pod must not name another pod's image that way.
+func IsAlias(name string) bool { return strings.HasPrefix(name, runtimespec.AliasRepository+":") }
 
 // normalize adds the default registry and tag to a name. It removes the tag if there is a digest.
 func normalize(name string) (string, error) {

@@ -1,6 +1,7 @@
 package imagepull
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -41,6 +42,9 @@ func TestSlowPull(t *testing.T) {
 	}
 	if id, err := get("a:slow"); id != "sha256:1" || err != nil {
 		t.Errorf("a slow pull: got %q, %v", id, err)
+	}
+	if _, err := get("localhost:0/pod:other"); !errors.Is(err, ErrInvalidName) {
+		t.Errorf("the alias of another pod: got %v", err)
 	}
 	if _, err := get("a:stalls"); err == nil || !strings.Contains(err.Error(), "no progress") {
 		t.Errorf("a stalled pull: got %v", err)

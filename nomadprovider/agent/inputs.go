@@ -96,7 +96,7 @@ func (r *runs) createAlias(ctx context.Context, allocation string, in *inputs.Co
 		return err
 	}
 	id, err := r.Images.Local(ctx, in.Image.Name)
-	alias := inputs.Alias{ID: id, Placeholder: id == ""}
+	alias := inputs.Alias{ID: id, Placeholder: id == "" || imagepull.IsAlias(in.Image.Name)}
 	switch {
 	case err != nil:
 	case alias.Placeholder:

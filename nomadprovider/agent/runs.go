@@ -170,6 +170,9 @@ func (r *runs) read(ctx context.Context, name string) {
 			run.Ends[i].Code = &code
 		}
 	}
+	if run.Running() && run.DockerImage == "" { // the runtime of the first release records neither image nor signal
+		run.ImageStopSignal = r.stopSignal(ctx, run.ID)
+	}
 	r.Lifecycle.Update(name, run)
 	newRun := false
 	r.update(name, func(c *podContainer) {
@@ -184,6 +187,17 @@ func (r *runs) read(ctx context.Context, name string) {
 		r.scheduleStop(podruns.Allocation(name))
 	}
 	r.allowStarts(ctx, podruns.Allocation(name))
+}
+
+// stopSignal asks Docker for the stop signal of a container. It returns "" for a VM, or if Docker does not answer.
+func (r *runs) stopSignal(ctx context.Context, id string) string {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	c, err := r.Docker.ContainerInspect(ctx, id, client.ContainerInspectOptions{})
+	if err != nil || c.Container.Config == nil {
+		return ""
+	}
+	return c.Container.Config.StopSignal
 }
 
 // readImage stores the image ID of a container that has just started. dockerImage is used if the container is
