@@ -82,7 +82,7 @@ client {
   cni_path          = %[6]q
   min_dynamic_port  = %[7]d
   max_dynamic_port  = %[8]d
-
+`+keepLogs+`
   bridge_network_name   = %[9]q
   bridge_network_subnet = %[10]q
   %[11]s
@@ -110,6 +110,14 @@ acl {
 		ports, ports+1999, c.bridge(), subnet, network, cniConfig, name, bind, rpc, place,
 		max(1, c.opts.Servers), strings.Join(join, ", "), strings.Join(servers, ", ")), nil
 }
+
+// keepLogs belongs into the client block. It overrides client.hcl, because the disk of a workstation is often more than
+// 90 % full.
+const keepLogs = `
+  # Keep the logs of finished pods, also on a disk that is almost full.
+  gc_disk_usage_threshold  = 100
+  gc_inode_usage_threshold = 100
+`
 
 // cniDirs are the usual directories of the CNI plugins.
 var cniDirs = []string{"/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni"}

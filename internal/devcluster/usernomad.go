@@ -38,8 +38,8 @@ func WriteAgentConfig(stateDir string) (string, error) {
 	errs := []error{os.MkdirAll(dir, 0o755)}
 	for name, text := range map[string]string{
 		"1-server.hcl": deploynomad.Server, "2-client.hcl": deploynomad.Client,
-		"3-machine.hcl": fmt.Sprintf("client {\n  cni_path          = %q\n  cpu_total_compute = %d # 1000 * cores\n}\n",
-			cni, 1000*runtime.NumCPU()),
+		"3-machine.hcl": fmt.Sprintf("client {\n  cni_path          = %q\n  cpu_total_compute = %d # 1000 * cores\n%s}\n",
+			cni, 1000*runtime.NumCPU(), keepLogs),
 	} {
 		errs = append(errs, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 	}
