@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	dto "github.com/prometheus/client_model/go"
 	"golang.org/x/time/rate"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-base/metrics/legacyregistry"
 )
@@ -57,9 +58,9 @@ func cachedMetrics() prometheus.GathererFunc {
 	}
 }
 
-// ready returns nil if Nomad accepts the token and the virtual nodes are registered in Kubernetes. A standby replica
-// skips the check of the nodes, because that check could block a rollout: if the new configuration adds a virtual
-// node, the old leader never registers that node.
+// ready returns nil if Nomad accepts the token, the API server lets us act as the virtual nodes, and they are
+// registered. A standby replica accepts a missing Node, because that could block a rollout: if the new configuration
+// adds a virtual node, the old leader never registers that node.
 func (p *Provider) ready(ctx context.Context) error {
 	standby := p.sawOtherLeader.Load() && !p.leading.Load()
 	for _, vn := range p.Config.VirtualNodes {
@@ -67,10 +68,9 @@ func (p *Provider) ready(ctx context.Context) error {
 		if _, _, err := p.Nomad.Jobs().List(q); err != nil {
 			return fmt.Errorf("list Nomad jobs: %w", err)
 		}
-		if !standby {
-			if _, err := p.Kube.CoreV1().Nodes().Get(ctx, vn.Name, metav1.GetOptions{}); err != nil {
-				return err
-			}
+		_, err := p.AsNode[vn.Name].CoreV1().Nodes().Get(ctx, vn.Name, metav1.GetOptions{})
+		if err != nil && (!standby || !apierrors.IsNotFound(err)) {
+			return fmt.Errorf("read Node %s as its kubelet: %w", vn.Name, err)
 		}
 	}
 	return nil

@@ -73,12 +73,23 @@ func (p *Provider) Run(ctx context.Context) error {
 		defer l.Close()
 		go p.serveHealth(l)
 	}
-	return e.Run(ctx, p.lead)
+	// Each replica gets its certificates at once and keeps them, so that a new leader does not wait for an approval.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	certificates := map[string]kubelet.Certificate{}
+	for _, vn := range p.Config.VirtualNodes {
+		o := kubelet.Options{Node: vn.Name, Config: p.Config.Kubelet, NodeIP: p.NodeIP, AsNode: p.AsNode[vn.Name]}
+		var err error
+		if certificates[vn.Name], err = kubelet.StartCertificate(ctx, o); err != nil {
+			return fmt.Errorf("kubelet API of node %q: %w", vn.Name, err)
+		}
+	}
+	return e.Run(ctx, func(ctx context.Context) error { return p.lead(ctx, certificates) })
 }
 
 // lead runs the virtual nodes until ctx ends or a component fails. It is called each time this process becomes the
 // leader. Each call creates new caches and controllers, because the old ones may be out of date.
-func (p *Provider) lead(ctx context.Context) error {
+func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Certificate) error {
 	p.leading.Store(true)
 	defer p.leading.Store(false)
 	events := record.NewBroadcaster(record.WithContext(ctx))
@@ -101,7 +112,7 @@ func (p *Provider) lead(ctx context.Context) error {
 		nodes[i] = node.New(node.Options{
 			Config: vn, Clients: clients, Kube: p.Kube, AsNode: p.AsNode[vn.Name], Region: region, NodeIP: p.NodeIP,
 			Port: int32(p.Config.Kubelet.Port + i), Version: version, Recorder: recorder,
-			Log: p.Log.Named("node").With("node", vn.Name),
+			AddressType: p.Config.Kubelet.AddressType, Cluster: p.Cluster, Log: p.Log.Named("node").With("node", vn.Name),
 		})
 		views[i] = view{nodes[i], clients}
 	}
@@ -147,6 +158,7 @@ func (p *Provider) lead(ctx context.Context) error {
 			Kube: p.Kube, AsNode: p.AsNode[vn.Name], Agents: agentConns, Pods: finder{ctrl, vn.Name},
 			List:        func() []*corev1.Pod { return ctrl.Pods(vn.Name) },
 			HostNetwork: vn.Network == translate.NetworkHost,
+			Certificate: certificates[vn.Name],
 			Stats:       used,
 			Metrics: kubelet.Metrics{Resource: used.Resource(), CAdvisor: used.CAdvisor(),
 				Probes: ctrl.ProbeMetrics(vn.Name)},

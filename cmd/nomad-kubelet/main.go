@@ -49,7 +49,7 @@ func newRootCommand() *cobra.Command {
 	}
 	root.AddCommand(newRunCommand(), newTranslateCommand(), newDevCommand(), newDoctorCommand(), newVersionCommand())
 	root.AddCommand(newClientSetupCommand(), newNomadSetupCommand(), newUninstallCommand())
-	root.AddCommand(newStatusCommand(), newTestCommand(), newBundleCommand())
+	root.AddCommand(newStatusCommand(), newTestCommand(), newBundleCommand(), newApproveCommand())
 	if strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe") == "kubectl-nomad" {
 		root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl nomad"}
 	}

@@ -124,7 +124,7 @@ func run(cmd *cobra.Command, f runFlags) error {
 			return fmt.Errorf("API server %s: %w", rest.Host, err)
 		}
 	}
-	if p.NodeIP == "" {
+	if p.NodeIP = cmp.Or(p.NodeIP, os.Getenv(config.PodIPVariable)); p.NodeIP == "" {
 		if p.NodeIP, err = firstAddress(); err != nil {
 			return err
 		}

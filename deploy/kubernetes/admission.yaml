@@ -112,7 +112,11 @@ spec:
       expression: request.userInfo.username in ["system:node:nomad"]
   validations:
     - message: nomad-kubelet may not create pods or request client certificates
-      expression: dyn(object.spec).?signerName.orValue("") == "kubernetes.io/kubelet-serving"
+      # The chart replaces the signer with config.kubelet.signerName.
+      expression: >-
+        dyn(object.spec).?signerName.orValue("") in ["kubernetes.io/kubelet-serving"] &&
+        "server auth" in dyn(object.spec).usages &&
+        dyn(object.spec).usages.all(u, u in ["server auth", "digital signature", "key encipherment"])
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -31,3 +31,21 @@ resources:
   limits: {memory: 512Mi}
 nodeSelector: {}
 tolerations: []
+podAnnotations: {}
+
+# These depend on the platform (docs/platforms.md). `nomad-kubelet nomad-setup` writes those that differ.
+#
+# Run a program that approves the certificates of config.kubelet.serverTLSBootstrap.
+approveCertificates: false
+# Run nomad-kubelet in the network of its node, if the API server cannot reach pods.
+hostNetwork: false
+# Create a ResourceQuota that admits pods with the system priority classes.
+resourceQuota: true
+# With null, the platform chooses the ID.
+podSecurityContext: {runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532}
+# On OpenShift, the constraint for the pods that use the network of their node.
+securityContextConstraint: ""
+# The address of the cluster's DNS Service. Default: Helm looks up kube-system/kube-dns, which `helm template` cannot.
+clusterDNS: []
+# The NOMAD_ADDR of the administrator, if it differs from config.nomad.address. The chart does not use it.
+adminNomadAddress: ""

@@ -60,8 +60,11 @@ type Kubelet struct {
 	// Address is the address to listen on. Default: all.
 	Address string `json:"address,omitempty"`
 	// NodeIP is the address at which the API server reaches the kubelet API. It appears in the status of the Nodes.
-	// Default: the first global unicast IPv4 address of this machine.
+	// Default: the address of the pod, or without the Helm chart the first global unicast IPv4 address of this machine.
 	NodeIP string `json:"nodeIP,omitempty"`
+	// AddressType is the type with which the Nodes publish nodeIP: InternalIP or Hostname. With Hostname, they have no
+	// other address. k3s and RKE2 need it.
+	AddressType corev1.NodeAddressType `json:"addressType,omitempty"`
 	// Port is the port of the first virtual node. The second virtual node uses this port plus 1, and so on.
 	Port int `json:"port,omitempty"`
 	// TLSCertFile is the serving certificate. Default: a self-signed certificate.
@@ -69,10 +72,11 @@ type Kubelet struct {
 	// TLSKeyFile is the key of the serving certificate.
 	TLSKeyFile string `json:"tlsKeyFile,omitempty"`
 	// ServerTLSBootstrap requests the serving certificates from the API server with
-	// CertificateSigningRequests (kubernetes.io/kubelet-serving), like the kubelet's
-	// setting with this name. Until the requests are approved, nomad-kubelet uses
-	// self-signed certificates.
+	// CertificateSigningRequests, like the kubelet's setting with this name. Until the
+	// requests are approved, nomad-kubelet uses self-signed certificates.
 	ServerTLSBootstrap bool `json:"serverTLSBootstrap,omitempty"`
+	// SignerName is the signer that serverTLSBootstrap asks for.
+	SignerName string `json:"signerName,omitempty"`
 	// CertDir is the directory that stores the certificates of serverTLSBootstrap. Default: none, so nomad-kubelet
 	// requests new certificates at each start.
 	CertDir string `json:"certDir,omitempty"`
@@ -97,6 +101,9 @@ type VirtualNode struct {
 	// NetworkPolicies makes Nomad place pods only on clients that enforce Kubernetes NetworkPolicies. It requires the
 	// network cni/netbridge. The Helm chart sets it.
 	NetworkPolicies bool `json:"networkPolicies,omitempty"`
+	// ProviderID is spec.providerID of the Node. It keeps cloud controllers from deleting the Node. Kubernetes does not
+	// let it change later. Default: nomad:CLUSTER/nodes/NAME.
+	ProviderID string `json:"providerID,omitempty"`
 	// Labels is a map of additional labels for the Node.
 	Labels map[string]string `json:"labels,omitempty"`
 	// Taints lists the Node's taints. For no taints, write []. Default: nomad-kubelet.io/provider=nomad:NoSchedule and
@@ -146,7 +153,7 @@ const (
 	DefaultProcessLimit     = 16384
 	DefaultUnreachableAfter = 40 * time.Second
 	DefaultOrphanGuard      = 10 * time.Minute
-	DefaultLeaseDuration    = 6 * time.Second
+	DefaultLeaseDuration    = 15 * time.Second
 	DefaultMemoryMB         = 128
 )
 
@@ -172,7 +179,7 @@ func (c *Config) Complete() {
 	SetDefault(&c.LeaderElection.Namespace, "kube-system")
 	SetDefault(&c.LeaderElection.Name, "nomad-kubelet")
 	SetDefault(&c.LeaderElection.LeaseDuration.Duration, DefaultLeaseDuration)
-	SetDefault(&c.Kubelet.Port, DefaultKubeletPort)
+	c.Kubelet.complete()
 	if len(c.VirtualNodes) == 0 {
 		c.VirtualNodes = []VirtualNode{{Name: DefaultVirtualNode}}
 	}
@@ -239,6 +246,7 @@ func (c *Config) Validate() error {
 	if d := c.LeaderElection.LeaseDuration.Duration; d < minLeaseDuration {
 		bad("leaderElection.leaseDuration: %s must be at least %s", d, minLeaseDuration)
 	}
+	c.Kubelet.validate(bad)
 	c.DiskPressure.validate(bad)
 	seen := map[string]bool{}
 	for i, n := range c.VirtualNodes {

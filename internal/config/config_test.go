@@ -33,7 +33,7 @@ func TestDefaults(t *testing.T) {
 	}
 	le := c.LeaderElection
 	if le.Disabled || le.Namespace != "kube-system" || le.Name != "nomad-kubelet" ||
-		le.LeaseDuration.Duration != 6*time.Second {
+		le.LeaseDuration.Duration != 15*time.Second {
 		t.Errorf("%+v", le)
 	}
 	if len(c.VirtualNodes) != 1 {
@@ -136,6 +136,9 @@ func TestErrors(t *testing.T) {
 		{"kubelet: {port: -1}", "kubelet.port: -1 to -1"},
 		{"kubelet: {port: 65535}\nvirtualNodes: [{name: a}, {name: b}]", "kubelet.port: 65535 to 65536"},
 		{"orphanGuard: -1s", "orphanGuard: -1s must not be negative"},
+		{"kubelet: {addressType: ExternalIP}", "kubelet.addressType"},
+		{"kubelet: {signerName: mine}", "kubelet.signerName"},
+		{"kubelet: {signerName: kubernetes.io/kube-apiserver-client}", "does not issue serving certificates"},
 		{"leaderElection: {leaseDuration: 10ms}", "leaderElection.leaseDuration: 10ms must be at least 1s"},
 		{"virtualNodes: [{nodePool: x}]", `virtualNodes[0].name: "":`},
 		{"virtualNodes: [{name: Big_Name}]", `virtualNodes[0].name: "Big_Name":`},

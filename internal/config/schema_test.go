@@ -30,6 +30,19 @@ type chartValues struct {
 	Resources         map[string]any                `json:"resources"`
 	NodeSelector      map[string]string             `json:"nodeSelector"`
 	Tolerations       []corev1.Toleration           `json:"tolerations"`
+	PodAnnotations    map[string]string             `json:"podAnnotations"`
+	// The IDs are numbers, or null to let the platform choose.
+	PodSecurityContext struct {
+		RunAsUser  any `json:"runAsUser"`
+		RunAsGroup any `json:"runAsGroup"`
+		FSGroup    any `json:"fsGroup"`
+	} `json:"podSecurityContext"`
+	ApproveCertificates       bool     `json:"approveCertificates"`
+	HostNetwork               bool     `json:"hostNetwork"`
+	ResourceQuota             bool     `json:"resourceQuota"`
+	SecurityContextConstraint string   `json:"securityContextConstraint"`
+	ClusterDNS                []string `json:"clusterDNS"`
+	AdminNomadAddress         string   `json:"adminNomadAddress"`
 	// Helm adds this key if the chart is a dependency of another chart.
 	Global map[string]any `json:"global"`
 }

@@ -120,7 +120,7 @@ func (c *Cluster) apiServerCommand() (command, error) {
 	if c.opts.PodNetwork {
 		advertise = c.underlayAddress().String()
 	}
-	return command{path: path, args: []string{
+	return command{path: path, args: append([]string{
 		fmt.Sprintf("--etcd-servers=http://127.0.0.1:%d", c.Ports.Etcd),
 		"--bind-address=" + c.opts.BindAddress, "--secure-port=" + strconv.Itoa(c.Ports.APIServer),
 		"--advertise-address=" + advertise,
@@ -142,21 +142,21 @@ func (c *Cluster) apiServerCommand() (command, error) {
 		// Make the API server call aggregated APIs, such as metrics-server, at their endpoint addresses. Their Service
 		// addresses do not work without kube-proxy.
 		"--enable-aggregator-routing",
-	}}, err
+	}, c.opts.APIServerFlags...)}, err
 }
 
 func (c *Cluster) controllerManagerCommand() (command, error) {
 	path, err := c.find("kube-controller-manager")
 	p := c.pki()
 	kc := p.path("controller-manager.kubeconfig")
-	return command{path: path, args: []string{
+	return command{path: path, args: append([]string{
 		"--kubeconfig=" + kc, "--authentication-kubeconfig=" + kc, "--authorization-kubeconfig=" + kc,
 		"--bind-address=127.0.0.1", "--secure-port=" + strconv.Itoa(c.Ports.ControllerManager),
 		"--leader-elect=false", "--use-service-account-credentials",
 		"--root-ca-file=" + p.path("ca.crt"), "--service-account-private-key-file=" + p.path("sa.key"),
 		"--cluster-signing-cert-file=" + p.path("ca.crt"), "--cluster-signing-key-file=" + p.path("ca.key"),
 		"--service-cluster-ip-range=" + serviceCIDR,
-	}}, err
+	}, c.opts.ControllerManagerFlags...)}, err
 }
 
 func (c *Cluster) schedulerCommand() (command, error) {

@@ -212,6 +212,11 @@ func (c *Cluster) kubeletCommand() (command, error) {
 	if err := p.issue("ca", cert, node); err != nil {
 		return command{}, err
 	}
+	// An API server that verifies kubelets needs a serving certificate from the cluster's CA.
+	node.hosts = []string{OnPremNode, c.onPremAddress().String()}
+	if err := p.issue("ca", cert+"-serving", node); err != nil {
+		return command{}, err
+	}
 	kubeconfig, file := p.path(cert+".kubeconfig"), c.onPremDir("kubelet.yaml")
 	if err := c.writeKubeconfig(kubeconfig, cert, c.OnPremAPIServer()); err != nil {
 		return command{}, err
@@ -219,6 +224,7 @@ func (c *Cluster) kubeletCommand() (command, error) {
 	return c.inNode(command{path: path, args: []string{
 		"--config=" + file, "--kubeconfig=" + kubeconfig, "--root-dir=" + c.onPremDir("kubelet"),
 		"--hostname-override=" + OnPremNode, "--node-ip=" + c.onPremAddress().String(),
+		"--tls-cert-file=" + p.path(cert+"-serving.crt"), "--tls-private-key-file=" + p.path(cert+"-serving.key"),
 		"--node-labels=kubernetes.io/arch=" + runtime.GOARCH,
 	}}), os.WriteFile(file, config, 0o644)
 }

@@ -38,6 +38,10 @@ type Options struct {
 	// 127.0.0.1.
 	BindAddress string `json:"bindAddress,omitempty"`
 
+	// APIServerFlags and ControllerManagerFlags are added to the flags of these components.
+	APIServerFlags         []string `json:"apiServerFlags,omitempty"`
+	ControllerManagerFlags []string `json:"controllerManagerFlags,omitempty"`
+
 	// Kubeconfig is the kubeconfig of an existing Kubernetes cluster. If it is set, no
 	// control plane is started.
 	Kubeconfig string `json:"kubeconfig,omitempty"`

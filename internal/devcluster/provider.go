@@ -19,6 +19,9 @@ import (
 // VirtualNode is the name of the Node that nomad-kubelet registers.
 const VirtualNode = config.DefaultVirtualNode
 
+// LeaseDuration is the duration of nomad-kubelet's Lease in this cluster.
+const LeaseDuration = 6 * time.Second
+
 func (c *Cluster) providerKubeconfig() string {
 	if !c.ownKubernetes() {
 		return c.KubeconfigFile()
@@ -63,6 +66,8 @@ func (c *Cluster) Config() *config.Config {
 		Nomad:        config.Nomad{Address: c.NomadAddress(), TokenFile: c.NomadTokenFile()},
 		Kubelet:      config.Kubelet{Port: c.Ports.Kubelet, NodeIP: c.opts.NodeIP},
 		VirtualNodes: []config.VirtualNode{node},
+		// After a kill, the next start waits this long.
+		LeaderElection: config.LeaderElection{LeaseDuration: metav1.Duration{Duration: LeaseDuration}},
 		// The disk is shared with everything else on a developer's machine, and is often almost full.
 		DiskPressure: config.DiskPressure{MinFree: "0%", MinFreeInodes: "0%"},
 	}

@@ -58,8 +58,8 @@ func (e *Election) runWithoutLease(ctx context.Context, lead func(context.Contex
 // cancels the function's context, and tries to become the leader again. If the function fails with a permanent error,
 // Run returns that error. When ctx ends, Run returns nil.
 //
-// If the leader fails, another process takes over within the lease duration plus one retry period (1/8 of the lease
-// duration). If the leader shuts down normally, another process takes over at the next retry.
+// If the leader fails, another process takes over within the lease duration plus one retry period (about a
+// second). If the leader shuts down normally, another process takes over at the next retry.
 //
 // If the election is disabled, Run calls lead at once.
 func (e *Election) Run(ctx context.Context, lead func(context.Context) error) error {
@@ -85,7 +85,7 @@ func (e *Election) Run(ctx context.Context, lead func(context.Context) error) er
 		elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
 			Lock: lock, Name: e.Config.Name, ReleaseOnCancel: true,
 			// client-go's defaults are about the same fractions of the lease duration.
-			LeaseDuration: duration, RenewDeadline: duration * 2 / 3, RetryPeriod: duration / 8,
+			LeaseDuration: duration, RenewDeadline: duration * 2 / 3, RetryPeriod: min(duration/8, time.Second),
 			Callbacks: leaderelection.LeaderCallbacks{
 				OnStartedLeading: func(ctx context.Context) {
 					started.Store(true)

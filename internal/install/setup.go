@@ -21,6 +21,7 @@ import (
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/platform"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -36,6 +37,8 @@ type SetupOptions struct {
 	ProgramDir string
 	// DockerHost is the URL of Docker on the clients. If it is empty, the previous setting is kept.
 	DockerHost string
+	// PodNomadAddress is the URL at which pods reach Nomad. It is written to a new values file. Default: NOMAD_ADDR.
+	PodNomadAddress string
 	// Version is the version of nomad-kubelet. A new version restarts the agents.
 	Version string
 	// Rotate replaces the token and the certificates in the Secret.
@@ -45,7 +48,17 @@ type SetupOptions struct {
 // Setup returns a plan that creates the Nomad namespaces, the Nomad ACL policy, the agent's job, and the Kubernetes
 // Secret with a Nomad token. It also returns the configuration from the values file.
 func (c *Clusters) Setup(ctx context.Context, o SetupOptions) (p Plan, cfg *config.Config, err error) {
-	if cfg, err = c.planValues(ctx, &p, o.Values); err != nil {
+	cluster, err := platform.Read(ctx, c.kube)
+	if err != nil {
+		return nil, nil, err
+	}
+	v, err := c.planValues(ctx, &p, o, cluster)
+	if err != nil {
+		return nil, nil, err
+	}
+	cfg = v.config
+	account := "system:serviceaccount:" + c.kubectl.Namespace + ":" + Name
+	if err := cluster.CheckSupport(ctx, c.kube, account, cfg.VirtualNodes[0].Name); err != nil {
 		return nil, nil, err
 	}
 	pods := podNamespaces(cfg)
@@ -58,7 +71,7 @@ func (c *Clusters) Setup(ctx context.Context, o SetupOptions) (p Plan, cfg *conf
 	}
 	err = cmp.Or(err, c.planNamespace(ctx, &p, agentapi.Namespace, "agents", "raw_exec"),
 		c.planPolicy(ctx, &p, pods), c.planAgent(ctx, &p, &o), c.planSecret(ctx, &p, o.Rotate),
-		c.planNetwork(ctx, &p, cfg, o))
+		c.planPodSecurity(ctx, &p, v), c.planNetwork(ctx, &p, cfg, o))
 	return p, cfg, err
 }
 

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/taints"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -52,7 +53,7 @@ func (t Test) Run(ctx context.Context, k Kubectl) *report.Report {
 	results := make([]report.Report, len(nodes))
 	for i, n := range nodes {
 		k.Namespace = Name + "-test-" + rand.String(5)
-		test := &nodeTest{Test: t, kubectl: k, results: &results[i], node: n.Name}
+		test := &nodeTest{Test: t, kubectl: k, results: &results[i], node: n.Name, tolerations: tolerations(&n)}
 		tests.Go(func() error { test.run(ctx); return nil })
 	}
 	_ = tests.Wait() // the errors are in the results
@@ -67,6 +68,17 @@ type nodeTest struct {
 	kubectl Kubectl
 	results *report.Report
 	node    string
+	// tolerations match the configured taints of the node.
+	tolerations []corev1.Toleration
+}
+
+// tolerations returns what a user's pod needs for a virtual node. A taint of somebody else must fail the test.
+func tolerations(n *corev1.Node) (list []corev1.Toleration) {
+	own, _ := taints.Split(n.Spec.Taints, n.Annotations[taints.Annotation])
+	for _, t := range own {
+		list = append(list, corev1.Toleration{Key: t.Key, Operator: corev1.TolerationOpExists, Effect: t.Effect})
+	}
+	return list
 }
 
 // run tests one virtual node.
@@ -118,13 +130,18 @@ func (t *nodeTest) hasPodNetwork(ctx context.Context) bool {
 	})
 }
 
-// start runs a pod, and reports whether it has become ready. Without a node name, the pod runs on a regular node.
+// start runs a pod through the scheduler, and reports whether it has become ready. Without a node name, the
+// pod runs on a regular node.
 func (t *nodeTest) start(ctx context.Context, pod, nodeName string, spec corev1.PodSpec) bool {
-	spec.NodeName, spec.TerminationGracePeriodSeconds = nodeName, new(int64(1))
+	spec.TerminationGracePeriodSeconds = new(int64(1))
+	if nodeName != "" {
+		spec.NodeSelector, spec.Tolerations = map[string]string{corev1.LabelHostname: nodeName}, t.tolerations
+	}
 	overrides, _ := json.Marshal(map[string]any{"spec": spec}) // cannot fail
 	return t.step(ctx, "create pod "+pod, "", "run", pod, "--image=overridden", "--overrides="+string(overrides)) &&
 		t.step(ctx, "pod "+pod+" is ready", "Ready=True", "get", "pod", pod, "-o=jsonpath={.status.phase} {.status.message}"+
-			"{range .status.conditions[?(@.type=='Ready')]}Ready={.status}{end} {..waiting.reason} {..waiting.message}")
+			"{range .status.conditions[?(@.type=='Ready')]}Ready={.status}{end} {..waiting.reason} {..waiting.message}"+
+			" {.status.conditions[?(@.type=='PodScheduled')].message}")
 }
 
 // call sends a request from a pod to the cluster IP of a Service.

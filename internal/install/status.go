@@ -48,7 +48,7 @@ func check(where, what, found string, err error, remedy string) report.Check {
 	return report.Check{Where: where, What: what, Result: report.OK, Found: found}
 }
 
-// Status checks the Deployment and the Nodes, and runs doctor in a pod of the Deployment.
+// Status checks the Deployment, the Nodes and their kubelet API, and runs doctor in a pod of the Deployment.
 func (k Kubectl) Status(ctx context.Context) *report.Report {
 	r, logs := &report.Report{}, "kubectl -n "+k.Namespace+" logs -l "+Selector
 	var d appsv1.Deployment
@@ -68,6 +68,9 @@ func (k Kubectl) Status(ctx context.Context) *report.Report {
 	}
 	for _, n := range nodes {
 		r.Add(check(Name, "Node "+n.Name, "Ready", nodeReady(&n), logs))
+		if d.Status.ReadyReplicas > 0 {
+			r.Add(k.kubeletAPI(ctx, &n))
+		}
 	}
 	out, err := k.Output(ctx, "exec", "deployment/"+Name, "--pod-running-timeout=1s", "--",
 		"/nomad-kubelet", "doctor", "--config=/etc/nomad-kubelet/config/config.yaml", "--output=json")

@@ -28,10 +28,11 @@ import (
 // A drain works only if nomad-kubelet is ready. If force is true, the steps skip the drain and delete the jobs
 // directly.
 func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p Plan, err error) {
-	cfg, err := c.readValues(values)
+	v, err := c.readValues(values)
 	if err != nil {
 		return nil, err
 	}
+	cfg := v.config
 	running, err := c.isRunning(ctx, cfg)
 	cluster := cmp.Or(cfg.Cluster, c.id)
 	err = cmp.Or(err, c.planDrain(ctx, &p, cfg, running && !force), c.planAccessRemoval(ctx, &p, c.aclName()),

@@ -13,6 +13,7 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"k8s.io/apimachinery/pkg/labels"
 )
 
 // daemonSets warns about DaemonSets that tolerate all taints and therefore get pods on virtual nodes.
@@ -34,9 +35,37 @@ func (d *Doctor) daemonSets(ctx context.Context, r *report.Report) {
 			r.Add(report.Check{Where: atKubernetes, What: "DaemonSet " + set.Namespace + "/" + set.Name, Result: report.Warn,
 				Found:  "tolerates all taints, so it gets a pod on each virtual node",
 				Breaks: "if Nomad cannot run the pod, it stays Pending, and rollouts of the DaemonSet do not finish",
-				Remedy: fmt.Sprintf("kubectl -n %s patch daemonset %s -p '%s'", set.Namespace, set.Name, avoidPatch(&spec))})
+				Remedy: labelRemedy(&spec, nodes.Items) +
+					fmt.Sprintf("kubectl -n %s patch daemonset %s -p '%s'", set.Namespace, set.Name, avoidPatch(&spec))})
 		}
 	}
+}
+
+// labelRemedy names a label that keeps a workload off the nodes, or returns "". Platforms undo a patch of their
+// DaemonSets, so a label is the better fix.
+func labelRemedy(spec *corev1.PodSpec, nodes []corev1.Node) string {
+	a := spec.Affinity
+	if a == nil || a.NodeAffinity == nil || a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution == nil {
+		return ""
+	}
+	affinity := nodeaffinity.GetRequiredNodeAffinity(&corev1.Pod{Spec: *spec})
+	for _, term := range a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms {
+		for _, e := range term.MatchExpressions {
+			if e.Operator != corev1.NodeSelectorOpNotIn || len(e.Values) == 0 || e.Key == "type" ||
+				strings.HasPrefix(e.Key, "kubernetes.io/") {
+				continue
+			}
+			stillMatches := func(n corev1.Node) bool {
+				n.Labels = labels.Merge(n.Labels, labels.Set{e.Key: e.Values[0]})
+				ok, _ := affinity.Match(&n)
+				return ok
+			}
+			if !slices.ContainsFunc(nodes, stillMatches) {
+				return fmt.Sprintf("add the label %s with one of the values %q to the virtual nodes, or run:\n", e.Key, e.Values)
+			}
+		}
+	}
+	return ""
 }
 
 func toleratesAll(t corev1.Toleration) bool {

@@ -33,6 +33,7 @@ func (d *Doctor) kubernetes(ctx context.Context, r *report.Report) {
 	}
 	r.Add(skew(kubeversion.Kubelet("", ""), v.GitVersion))
 	d.permissions(ctx, r, "permissions", slices.Concat(permissions, d.configuredPermissions()))
+	d.foreignTaints(ctx, r)
 	d.daemonSets(ctx, r)
 	d.burst(ctx, r)
 	d.topologySpread(ctx, r)

@@ -1,6 +1,7 @@
 package kubelet
 
 import (
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"crypto/tls"
@@ -50,7 +51,8 @@ func newBootstrap(ctx context.Context, kube clientset.Interface, c config.Kubele
 		template.DNSNames = append(template.DNSNames, nodeIP)
 	}
 	m, err := certificate.NewManager(&certificate.Config{
-		Ctx: &ctx, Name: node, SignerName: certificatesv1.KubeletServingSignerName, CertificateStore: store,
+		Ctx: &ctx, Name: node, CertificateStore: store,
+		SignerName:  cmp.Or(c.SignerName, certificatesv1.KubeletServingSignerName),
 		ClientsetFn: func(*tls.Certificate) (clientset.Interface, error) { return kube, nil },
 		GetTemplate: func() *x509.CertificateRequest { return template },
 		GetUsages: func(key any) []certificatesv1.KeyUsage {
@@ -65,6 +67,25 @@ func newBootstrap(ctx context.Context, kube clientset.Interface, c config.Kubele
 		return nil, fmt.Errorf("request a serving certificate: %w", err)
 	}
 	return &bootstrap{m, fallback}, nil
+}
+
+// Certificate returns the serving certificate for a connection.
+type Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
+
+// StartCertificate provides the serving certificate of a virtual node until ctx ends. It uses the fields Node, Config,
+// NodeIP and AsNode.
+func StartCertificate(ctx context.Context, o Options) (Certificate, error) {
+	own, err := servingCertificate(o.Config, o.Node, o.NodeIP)
+	if err != nil || !o.Config.ServerTLSBootstrap {
+		return own, err
+	}
+	b, err := newBootstrap(ctx, o.AsNode, o.Config, o.Node, o.NodeIP, own)
+	if err != nil {
+		return nil, err
+	}
+	b.manager.Start()
+	context.AfterFunc(ctx, b.manager.Stop)
+	return b.get, nil
 }
 
 func (b *bootstrap) get(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {

@@ -73,8 +73,10 @@ type Options struct {
 	Kube kubernetes.Interface
 	// AsNode is a Kubernetes API client that authenticates as this node's kubelet. It requests the serving certificate.
 	AsNode kubernetes.Interface
-	Agents Agents
-	Pods   Pods
+	// Certificate is optional. It lets a result of [StartCertificate] outlive the server.
+	Certificate Certificate
+	Agents      Agents
+	Pods        Pods
 	// List returns all pods of the node. If List is nil, requests for /pods fail.
 	List func() []*corev1.Pod
 	// HostNetwork reports whether all pods use the network of their client.
@@ -90,7 +92,6 @@ type Options struct {
 type Server struct {
 	o    Options
 	auth *auth
-	cert func(*tls.ClientHelloInfo) (*tls.Certificate, error)
 }
 
 // New returns a server. It fails if the serving certificate cannot be loaded or authentication cannot be set up.
@@ -102,11 +103,12 @@ func New(o Options) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("kubelet API of node %q: %w", o.Node, err)
 	}
-	cert, err := servingCertificate(o.Config, o.Node, o.NodeIP)
-	if err != nil {
-		return nil, fmt.Errorf("kubelet API of node %q: %w", o.Node, err)
+	if o.Certificate == nil && !o.Config.ServerTLSBootstrap {
+		if o.Certificate, err = servingCertificate(o.Config, o.Node, o.NodeIP); err != nil {
+			return nil, fmt.Errorf("kubelet API of node %q: %w", o.Node, err)
+		}
 	}
-	return &Server{o: o, auth: a, cert: cert}, nil
+	return &Server{o: o, auth: a}, nil
 }
 
 // Run listens and serves until ctx ends.
@@ -131,20 +133,19 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		BaseContext:       func(net.Listener) context.Context { return ctx },
 		TLSConfig: &tls.Config{
 			MinVersion:     tls.VersionTLS12,
-			GetCertificate: s.cert,
+			GetCertificate: s.o.Certificate,
 			// Request a client certificate, but do not require one, because callers may use a token. auth.wrap verifies
 			// the certificate.
 			ClientAuth: tls.RequestClientCert,
 		},
 	}
-	if s.o.Config.ServerTLSBootstrap {
-		b, err := newBootstrap(ctx, s.o.AsNode, s.o.Config, s.o.Node, s.o.NodeIP, s.cert)
-		if err != nil {
+	if s.o.Certificate == nil {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		var err error
+		if srv.TLSConfig.GetCertificate, err = StartCertificate(ctx, s.o); err != nil {
 			return fmt.Errorf("kubelet API of node %q: %w", s.o.Node, err)
 		}
-		srv.TLSConfig.GetCertificate = b.get
-		b.manager.Start()
-		defer b.manager.Stop()
 	}
 	go s.auth.ca.Run(ctx, 1)
 	stopped := make(chan struct{})

@@ -63,6 +63,10 @@ type Options struct {
 	Region string
 	// NodeIP is the IP address of this node's kubelet API.
 	NodeIP string
+	// AddressType is the type with which the Node publishes NodeIP. The default is InternalIP.
+	AddressType corev1.NodeAddressType
+	// Cluster is the ID of the Kubernetes cluster. It is part of the Node's provider ID.
+	Cluster string
 	// Port is the port of this node's kubelet API.
 	Port int32
 	// Version is the kubelet version to report, from package kubeversion.
@@ -217,7 +221,7 @@ func (n *Node) build() (node *corev1.Node, recheck time.Duration) {
 	status := nodeStatus(statusInput{
 		now: now, name: c.Name, nodeIP: n.o.NodeIP, port: n.o.Port, version: n.o.Version,
 		pool: c.NodePool, sum: sum, ready: ready, reachable: ok, unreachable: reason,
-		previous: n.conditions, network: c.Network,
+		previous: n.conditions, network: c.Network, addressType: n.o.AddressType,
 	})
 	n.conditions = status.DeepCopy().Conditions
 	return &corev1.Node{

@@ -67,7 +67,7 @@ func newTestNode(kube *fake.Clientset, src ClientSource, clk clock.WithTicker) (
 	rec := record.NewFakeRecorder(50)
 	return New(Options{
 		Config: testConfig("burst"), Clients: src, Kube: kube, AsNode: kube, Region: "global",
-		NodeIP: "192.0.2.1", Port: 10250,
+		NodeIP: "192.0.2.1", Port: 10250, Cluster: "c1",
 		Version: kubeversion.Kubelet("0.1.0", ""), Recorder: rec, Log: hclog.NewNullLogger(), Clock: clk,
 	}), rec
 }
@@ -241,3 +241,22 @@ func TestRestartDuringOutage(t *testing.T) {
 type unsynced struct{ fakeClients }
 
 func (*unsynced) Synced() bool { return false }
+
+// A Node of the first release has no provider ID. Kubernetes refuses to change one that is set.
+func TestProviderIDOfAdoptedNode(t *testing.T) {
+	for before, want := range map[string]string{"": "nomad:c1/nodes/burst", "mine://a": "mine://a"} {
+		old := &corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Name: "burst", Labels: map[string]string{labelType: labelTypeValue}},
+			Spec:       corev1.NodeSpec{ProviderID: before},
+		}
+		kube := fake.NewClientset(old)
+		n, _ := newTestNode(kube, &fakeClients{}, clock.RealClock{})
+		if err := n.restoreSpec(t.Context(), old); err != nil {
+			t.Fatal(err)
+		}
+		got, err := kube.CoreV1().Nodes().Get(t.Context(), "burst", metav1.GetOptions{})
+		if err != nil || got.Spec.ProviderID != want {
+			t.Errorf("got %q (error: %v), want %q", got.Spec.ProviderID, err, want)
+		}
+	}
+}

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"runtime"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/taints"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -26,7 +28,7 @@ const (
 	annotationProvider = translate.Domain + "/provider"
 	// annotationTaints lists the taints that nomad-kubelet added to the Node. nomad-kubelet removes a listed taint when
 	// the taint is no longer in the configuration.
-	annotationTaints = translate.Domain + "/applied-taints"
+	annotationTaints = taints.Annotation
 )
 
 // managed reports whether the Node is a virtual node. nomad-kubelet must not change other Nodes.
@@ -51,6 +53,9 @@ func labels(
 		corev1.LabelTopologyRegion:        region,
 		translate.Domain + "/provided-by": "nomad",
 		labelKVM:                          sum.kvmLabel(),
+		// These tell the cloud controllers of AKS and GKE to ignore the Node.
+		"kubernetes.azure.com/managed":         "false",
+		"components.gke.io/gke-unmanaged-node": "true",
 	}
 	for k, v := range l {
 		if v == "" || len(validation.IsValidLabelValue(v)) > 0 {
@@ -67,32 +72,15 @@ func labels(
 // added, such as Kubernetes' not-ready taint. It drops taints that nomad-kubelet added earlier, but that are no longer
 // configured.
 func mergeTaints(present, configured []corev1.Taint, applied string) []corev1.Taint {
-	own := map[string]bool{}
-	var names []string
-	if json.Unmarshal([]byte(applied), &names) == nil {
-		for _, n := range names {
-			own[n] = true
-		}
-	}
-	out := append([]corev1.Taint(nil), configured...)
-	for _, t := range configured {
-		own[taintName(t)] = true
-	}
-	for _, t := range present {
-		if !own[taintName(t)] {
-			out = append(out, t)
-		}
-	}
-	return out
+	_, foreign := taints.Split(present, applied)
+	_, foreign = taints.Split(foreign, taintNames(configured))
+	return slices.Concat(configured, foreign)
 }
 
-// taintName returns "key:effect", which identifies a taint on a Node.
-func taintName(t corev1.Taint) string { return t.Key + ":" + string(t.Effect) }
-
-func taintNames(taints []corev1.Taint) string {
-	names := make([]string, 0, len(taints))
-	for _, t := range taints {
-		names = append(names, taintName(t))
+func taintNames(list []corev1.Taint) string {
+	names := make([]string, 0, len(list))
+	for _, t := range list {
+		names = append(names, taints.Name(t))
 	}
 	b, _ := json.Marshal(names) // cannot fail for strings
 	return string(b)
@@ -105,14 +93,20 @@ func sameTaints(a, b []corev1.Taint) bool {
 	}
 	in := map[string]bool{}
 	for _, t := range a {
-		in[taintName(t)+"="+t.Value] = true
+		in[taints.Name(t)+"="+t.Value] = true
 	}
 	for _, t := range b {
-		if !in[taintName(t)+"="+t.Value] {
+		if !in[taints.Name(t)+"="+t.Value] {
 			return false
 		}
 	}
 	return true
+}
+
+// providerID returns spec.providerID of the Node. Cloud controllers leave a Node with a foreign ID alone. Old versions
+// of cluster-autoscaler on GCE stop at an ID that is not six characters and then three parts.
+func (n *Node) providerID() string {
+	return cmp.Or(n.o.Config.ProviderID, "nomad:"+n.o.Cluster+"/nodes/"+n.Name())
 }
 
 // foreignError returns the error for a Node that has the virtual node's name but belongs to another kubelet.

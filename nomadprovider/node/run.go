@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -28,10 +29,7 @@ func (n *Node) Run(ctx context.Context) error {
 		return err
 	}
 	n.poll(ctx)
-	first, _ := n.build()
-	first.Spec.Taints = n.taints
-	first.Annotations[annotationTaints] = taintNames(n.taints)
-	ctrl, err := vknode.NewNodeController(n, first, n.o.Kube.CoreV1().Nodes(),
+	ctrl, err := vknode.NewNodeController(n, n.buildNew(), n.o.Kube.CoreV1().Nodes(),
 		vknode.WithNodeEnableLeaseV1(n.o.AsNode.CoordinationV1().Leases(corev1.NamespaceNodeLease), leaseSeconds),
 		vknode.WithNodePingInterval(nodePing),
 		vknode.WithNodePingTimeout(nodePingTimeout),
@@ -215,17 +213,23 @@ func (n *Node) repair(ctx context.Context, lister corelisters.NodeLister) error 
 	if !managed(present) {
 		return foreignError(present)
 	}
-	if err := n.restoreTaints(ctx, present); err != nil {
-		n.o.Log.Warn("setting the node's taints failed, retrying", "node", n.Name(), "error", err)
+	if err := n.restoreSpec(ctx, present); err != nil {
+		n.o.Log.Warn("setting the node's taints and provider ID failed, retrying", "node", n.Name(), "error", err)
 	}
 	return nil
 }
 
+// buildNew returns the Node with its spec, as it is created.
+func (n *Node) buildNew() *corev1.Node {
+	node, _ := n.build()
+	node.Spec.Taints, node.Spec.ProviderID = n.taints, n.providerID()
+	node.Annotations[annotationTaints] = taintNames(n.taints)
+	return node
+}
+
 // recreate creates the Node with its full status.
 func (n *Node) recreate(ctx context.Context) error {
-	node, _ := n.build()
-	node.Spec.Taints = n.taints
-	node.Annotations[annotationTaints] = taintNames(n.taints)
+	node := n.buildNew()
 	_, err := n.o.Kube.CoreV1().Nodes().Create(ctx, node.DeepCopy(), metav1.CreateOptions{})
 	switch {
 	case apierrors.IsAlreadyExists(err):
@@ -246,9 +250,9 @@ func (n *Node) statusError(ctx context.Context, err error) error {
 	return err
 }
 
-// restoreTaints patches the Node if its taints differ from the configured ones. The patch includes the resource
-// version, so that it cannot overwrite a concurrent change.
-func (n *Node) restoreTaints(ctx context.Context, present *corev1.Node) error {
+// restoreSpec patches the Node if its taints differ from the configured ones, or if it has no provider ID. The patch
+// includes the resource version, so that it cannot overwrite a concurrent change.
+func (n *Node) restoreSpec(ctx context.Context, present *corev1.Node) error {
 	nodes := n.o.Kube.CoreV1().Nodes()
 	first := true
 	return retry.RetryOnConflict(retry.DefaultRetry, func() error {
@@ -261,7 +265,8 @@ func (n *Node) restoreTaints(ctx context.Context, present *corev1.Node) error {
 		first = false
 		want := mergeTaints(present.Spec.Taints, n.taints, present.Annotations[annotationTaints])
 		names := taintNames(n.taints)
-		if sameTaints(present.Spec.Taints, want) && present.Annotations[annotationTaints] == names {
+		if sameTaints(present.Spec.Taints, want) && present.Annotations[annotationTaints] == names &&
+			present.Spec.ProviderID != "" {
 			return nil
 		}
 		patch, err := json.Marshal(map[string]any{
@@ -269,7 +274,7 @@ func (n *Node) restoreTaints(ctx context.Context, present *corev1.Node) error {
 				"resourceVersion": present.ResourceVersion,
 				"annotations":     map[string]string{annotationTaints: names},
 			},
-			"spec": map[string]any{"taints": want},
+			"spec": map[string]any{"taints": want, "providerID": cmp.Or(present.Spec.ProviderID, n.providerID())},
 		})
 		if err != nil {
 			return err

@@ -21,6 +21,7 @@ type statusInput struct {
 	now         time.Time
 	name        string
 	nodeIP      string
+	addressType corev1.NodeAddressType
 	port        int32
 	version     string
 	pool        string
@@ -44,6 +45,9 @@ func nodeStatus(in statusInput) corev1.NodeStatus {
 		},
 		DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: in.port}},
 		NodeInfo:        nodeInfo(in),
+	}
+	if in.addressType == corev1.NodeHostName {
+		s.Addresses = []corev1.NodeAddress{{Type: corev1.NodeHostName, Address: in.nodeIP}}
 	}
 	s.Conditions = conditions(in)
 	return s

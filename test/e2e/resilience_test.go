@@ -218,7 +218,7 @@ func (h *testCluster) checkUnchanged(t *testing.T, p *corev1.Pod) {
 func (h *testCluster) testAPIServerOutage(t *testing.T, ns string, keep *corev1.Pod) {
 	h.kill(t, devcluster.APIServer)
 	select { // long enough that nomad-kubelet loses its Lease
-	case <-time.After(config.DefaultLeaseDuration + 4*time.Second):
+	case <-time.After(devcluster.LeaseDuration + 4*time.Second):
 	case <-t.Context().Done():
 	}
 	h.start(t, devcluster.APIServer)

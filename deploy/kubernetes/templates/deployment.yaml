@@ -7,9 +7,14 @@ metadata:
     app.kubernetes.io/name: nomad-kubelet
 spec:
   replicas: {{ .Values.replicas }}
-  # If new pods do not become ready, the old ones keep running.
   strategy:
+    {{- if .Values.hostNetwork }}
+    # Two pods cannot share the ports of a node, so an old pod must end first.
+    rollingUpdate: {maxUnavailable: 1, maxSurge: 0}
+    {{- else }}
+    # If new pods do not become ready, the old ones keep running.
     rollingUpdate: {maxUnavailable: 0}
+    {{- end }}
   selector:
     matchLabels:
       app.kubernetes.io/name: nomad-kubelet
@@ -17,31 +22,16 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: nomad-kubelet
-      annotations:
-        # A change of the configuration replaces the pods.
-        checksum/config: {{ include (print .Template.BasePath "/config.yaml") . | sha256sum | quote }}
+      annotations: {{ include "nomad-kubelet.podAnnotations" . }}
     spec:
       serviceAccountName: nomad-kubelet
-      priorityClassName: {{ quote .Values.priorityClassName }}
-      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
+      {{- include "nomad-kubelet.podSettings" . | nindent 6 }}
+      {{- if .Values.hostNetwork }}
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet
+      {{- end }}
       affinity:
-        # nomad-kubelet cannot run on its own virtual nodes.
-        nodeAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            nodeSelectorTerms:
-              - matchExpressions:
-                  - key: type
-                    operator: NotIn
-                    values: [virtual-kubelet]
+        {{- include "nomad-kubelet.regularNodes" . | nindent 8 }}
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
@@ -52,27 +42,21 @@ spec:
                     app.kubernetes.io/name: nomad-kubelet
       containers:
         - name: nomad-kubelet
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "nomad-kubelet.containerSettings" . | nindent 10 }}
           args: [run, --config=/etc/nomad-kubelet/config/config.yaml]
-          env: {{ toJson .Values.env }}
+          {{- $podIP := dict "name" "NOMAD_KUBELET_POD_IP" "valueFrom" (dict "fieldRef" (dict "fieldPath" "status.podIP")) }}
+          env: {{ concat (list $podIP) (default list .Values.env) | toJson }}
           ports:
             - name: metrics
-              containerPort: 10248
+              containerPort: {{ include "nomad-kubelet.healthPort" . }}
             # The kubelet API of the first virtual node. The second node has the next port.
             - name: kubelet
-              containerPort: {{ dig "kubelet" "port" 10250 .Values.config }}
+              containerPort: {{ include "nomad-kubelet.kubeletPort" . }}
           readinessProbe:
-            httpGet: {path: /readyz, port: 10248}
+            httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
-          terminationMessagePolicy: FallbackToLogsOnError
           resources: {{ toJson .Values.resources }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
           volumeMounts:
             - name: config
               mountPath: /etc/nomad-kubelet/config
@@ -87,4 +71,5 @@ spec:
         - name: nomad
           secret:
             secretName: nomad-kubelet-nomad
-            defaultMode: 0440
+            # The pod may have no fsGroup. It has only this one container.
+            defaultMode: 0444

@@ -11,6 +11,7 @@
 {{- range uniq $files }}
 ---
 {{ $.Files.Get .
+  | replace `["kubernetes.io/kubelet-serving"]` (include "nomad-kubelet.signer" $ | list | toJson)
   | replace "[nomad]" (toJson $nodes)
   | replace `["system:node:nomad"]` (toJson $users)
   | replace "namespace: kube-system" (printf "namespace: %q" $namespace)
