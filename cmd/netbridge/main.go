@@ -36,6 +36,6 @@ func newRootCommand() *cobra.Command {
 		SilenceErrors: true,
 	}
 	root.AddCommand(newAgentCommand(), newControllerCommand(), newStatusCommand(), newFabricCommand(),
-		newRemoveCommand(), newDoctorCommand(), newWireGuardCommand(), newCopyCommand())
+		newRemoveCommand(), newDoctorCommand(), newWireGuardCommand(), newCopyCommand(), newFixedNodeCommand())
 	return root
 }
