@@ -194,7 +194,7 @@ test-netbridge: programs network-programs bin/flanneld ## Run the tests of the p
 .PHONY: test-netbridge-short
 test-netbridge-short: programs network-programs ## Run only the main tests of the pod network
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 20m ./test/netbridge \
-		-run 'Test(Netbridge|Demo|Spoof|NodeT|Taken)'
+		-run 'Test(Netbridge|Demo$$|Spoof|NodeT|Taken|NAT)'
 
 .PHONY: bench
 bench: programs ## Compare nomad-kubelet with Nomad alone (40 minutes; BENCH_FLAGS=-strict fails on missed goals)
@@ -209,8 +209,8 @@ bench-burst: programs network-programs ## Measure bursting (as root, 15 minutes)
 	$(GO) test -count=1 -timeout 60m ./test/burst -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-network
-bench-network: programs network-programs ## Compare the pod network with others (as root, 10 minutes)
-	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 20m ./test/bench/network -run '^$$' -bench . $(BENCH_FLAGS)
+bench-network: programs network-programs ## Compare the pod network with others (as root, 15 minutes)
+	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 30m ./test/bench/network -run '^$$' -bench . $(BENCH_FLAGS)
 
 # Run the specs of this SIG, for example node for [sig-node]. netpol selects the specs of NetworkPolicies.
 SIG ?= node

@@ -2,7 +2,6 @@ package main
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -90,8 +89,6 @@ func newEnrollCommand(open func() (*registry.Registry, error)) *cobra.Command {
 			id, ranges := fabric.ID(args[0]), []netip.Prefix(nil)
 			if podCIDR.IsValid() {
 				ranges = append(ranges, podCIDR)
-			} else if id.Kind() == fabric.KindK8s {
-				return errors.New("--pod-cidr is missing: set it to spec.podCIDR of the Node")
 			}
 			cmd.SilenceUsage = true
 			r, err := open()

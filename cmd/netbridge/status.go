@@ -53,6 +53,9 @@ func printStatus(w io.Writer, st agent.Status) error {
 	if st.Own.WG != "" {
 		fmt.Fprintf(t, "WireGuard key\t%s\n", st.Own.WG)
 	}
+	if st.PodRoutes > 0 {
+		fmt.Fprintf(t, "routes to single pods\t%d\n", st.PodRoutes)
+	}
 	if st.Addresses > 0 {
 		fmt.Fprintf(t, "addresses used\t%d of %d\n", st.Used, st.Addresses)
 	}

@@ -26,6 +26,11 @@ key_prefix "netbridge/v1/default/seen/" {
   policy = "write"
 }
 
+# Publish the addresses of pods in podSubnets. No agent may write them.
+key_prefix "netbridge/v1/default/pods/" {
+  policy = "write"
+}
+
 # Register the exported instances at this catalog node.
 node "k8s-default" {
   policy = "write"

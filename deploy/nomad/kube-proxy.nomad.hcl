@@ -17,6 +17,11 @@ variable "image" {
   type = string
 }
 
+variable "program_dir" {
+  type    = string
+  default = "/usr/local/bin"
+}
+
 job "kube-proxy" {
   type      = "system"
   node_pool = var.node_pool
@@ -25,6 +30,7 @@ job "kube-proxy" {
   group "kube-proxy" {
     network {
       mode = "host"
+      port "api" {}
     }
 
     restart {
@@ -32,6 +38,63 @@ job "kube-proxy" {
       interval = "5m"
       delay    = "5s"
       mode     = "delay"
+    }
+
+    # kube-proxy exits when its Node changes its address or is deleted. So it reaches the API server through this
+    # proxy, which shows it a Node that never changes.
+    task "fixed-node" {
+      driver = "raw_exec"
+
+      lifecycle {
+        hook    = "prestart"
+        sidecar = true
+      }
+
+      config {
+        command = "${var.program_dir}/netbridge"
+        args = [
+          "fixed-node", var.virtual_node,
+          "--kubeconfig=${NOMAD_TASK_DIR}/kubeconfig",
+          "--listen=127.0.0.1:${NOMAD_PORT_api}",
+          "--cert-file=${NOMAD_ALLOC_DIR}/api.crt",
+          "--key-file=${NOMAD_TASK_DIR}/api.key",
+        ]
+      }
+
+      template {
+        destination = "local/kubeconfig"
+        change_mode = "restart"
+        data        = <<-EOT
+          {{ with nomadVar "nomad/jobs/kube-proxy" }}
+          clusters: [{name: c, cluster: {server: "{{ .server }}", certificate-authority-data: "{{ .ca }}"}}]
+          contexts: [{name: d, context: {cluster: c}}]
+          current-context: d
+          {{ end }}
+        EOT
+      }
+
+      resources {
+        cpu    = 20
+        memory = 64
+      }
+    }
+
+    task "certificate" {
+      driver = "raw_exec"
+
+      lifecycle {
+        hook = "prestart"
+      }
+
+      config {
+        command = "/bin/sh"
+        args    = ["-c", "until [ -s ${NOMAD_ALLOC_DIR}/api.crt ]; do sleep 0.1; done"]
+      }
+
+      resources {
+        cpu    = 20
+        memory = 32
+      }
     }
 
     task "kube-proxy" {
@@ -63,7 +126,11 @@ job "kube-proxy" {
           {{ with nomadVar "nomad/jobs/kube-proxy" }}
           apiVersion: v1
           kind: Config
-          clusters: [{name: c, cluster: {server: "{{ .server }}", certificate-authority-data: "{{ .ca }}"}}]
+          clusters:
+            - name: c
+              cluster:
+                server: https://127.0.0.1:{{ env "NOMAD_PORT_api" }}
+                certificate-authority: {{ env "NOMAD_ALLOC_DIR" }}/api.crt
           users: [{name: u, user: {token: "{{ .token }}"}}]
           contexts: [{name: d, context: {cluster: c, user: u}}]
           current-context: d

@@ -45,6 +45,13 @@ variable "endpoint" {
   default = ""
 }
 
+# The network of the client. It can be a Nomad template. If the fabric has a relay, only clients with the same site
+# exchange packets directly.
+variable "site" {
+  type    = string
+  default = ""
+}
+
 # Whether pods can use hostPort. This slows down the start of pods.
 variable "host_ports" {
   type    = bool
@@ -157,6 +164,7 @@ job "netbridge" {
           node:
             kind: nomad
             endpoint: "${var.endpoint}"
+            %{if var.site != ""}site: "${var.site}"%{endif}
           consul:
             address: ${var.consul_address}
             tokenFile: %{if var.node_tokens}${var.state_dir}%{else}{{ env "NOMAD_SECRETS_DIR" }}%{endif}/consul_token

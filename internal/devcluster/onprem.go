@@ -121,18 +121,25 @@ func (c *Cluster) onPremNetwork() ([]byte, error) {
 	if c.opts.PodNetwork {
 		subnet = onPremPodCIDR
 	}
+	addresses := map[string]string{"subnet": subnet}
+	plugin := map[string]any{"type": "bridge", "bridge": c.onPremBridge(), "isGateway": true, "hairpinMode": true}
+	if c.opts.PodsInMachineSubnet {
+		// Each pod has its own route. Packets to the machines keep the pod's address.
+		net := strings.TrimSuffix(c.underlay().Addr().String(), "0")
+		plugin = map[string]any{"type": "ptp"}
+		addresses = map[string]string{
+			"subnet": c.underlay().String(), "rangeStart": net + "10", "rangeEnd": net + "250", "gateway": net + "254",
+		}
+	}
+	plugin["ipMasq"], plugin["ipam"] = true, map[string]any{
+		"type": "host-local", "dataDir": c.onPremDir("addresses"), "ranges": [][]any{{addresses}},
+		"routes": []any{map[string]string{"dst": "0.0.0.0/0"}},
+	}
 	return json.MarshalIndent(map[string]any{
 		"cniVersion": "0.4.0",
 		"name":       c.onPremBridge(),
 		"plugins": []any{
-			map[string]any{
-				"type": "bridge", "bridge": c.onPremBridge(), "isGateway": true, "ipMasq": true, "hairpinMode": true,
-				"ipam": map[string]any{
-					"type": "host-local", "dataDir": c.onPremDir("addresses"),
-					"ranges": [][]any{{map[string]string{"subnet": subnet}}},
-					"routes": []any{map[string]string{"dst": "0.0.0.0/0"}},
-				},
-			},
+			plugin,
 			map[string]any{"type": "portmap", "capabilities": map[string]bool{"portMappings": true}},
 		},
 	}, "", "  ")

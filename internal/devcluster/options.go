@@ -73,6 +73,12 @@ type Options struct {
 	// runs in its own network namespace. The API server then listens on all addresses. A machine can have only one pod
 	// network.
 	PodNetwork bool `json:"podNetwork,omitempty"`
+	// PodsInMachineSubnet gives the pods of the regular node addresses from the subnet of the machines, as on EKS. It
+	// requires PodNetwork, and a netbridge controller that the caller starts.
+	PodsInMachineSubnet bool `json:"podsInMachineSubnet,omitempty"`
+	// NAT puts a NAT between this machine and the regular node, for the UDP of the pod network. The node is reachable
+	// at [RelayEndpoint]. It requires PodNetwork.
+	NAT bool `json:"nat,omitempty"`
 	// Burst configures bursting as in docs/bursting.md, with short delays. It also limits the regular node to 2
 	// allocatable CPUs, whatever the size of the machine. Burst requires PodNetwork.
 	Burst bool `json:"burst,omitempty"`

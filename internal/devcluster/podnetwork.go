@@ -43,7 +43,7 @@ func (c *Cluster) startConsul(ctx context.Context) error {
 	if err := c.Start(ctx, Consul); err != nil || c.opts.NotInstalled {
 		return err
 	}
-	return c.setFabric(ctx)
+	return c.setFabric(ctx, "")
 }
 
 // joinOnPremNode adds the regular node to the pod network. Its kubelet must be running.
@@ -51,6 +51,15 @@ func (c *Cluster) joinOnPremNode(ctx context.Context) error {
 	dns := strings.NewReplacer("CLUSTERIP", clusterDNS, "ADDRESS", c.onPremAddress().String()).Replace(coreDNSManifests)
 	if err := c.apply(ctx, "coredns.yaml", dns); err != nil {
 		return err
+	}
+	if c.opts.NAT && !c.opts.NotInstalled {
+		uid, err := c.onPremUID()
+		if err == nil {
+			err = c.setFabric(ctx, "k8s/"+uid)
+		}
+		if err != nil {
+			return err
+		}
 	}
 	for _, name := range []string{OnPremNetbridge, OnPremKubeProxy, CoreDNS} {
 		if name == OnPremNetbridge && c.opts.NotInstalled {

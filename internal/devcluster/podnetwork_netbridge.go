@@ -20,6 +20,9 @@ func (c *Cluster) consulAddress() string {
 	return netip.AddrPortFrom(c.underlayAddress(), consulHTTP).String()
 }
 
+// ConsulAddress returns the address of Consul's HTTP API. It requires [Options.PodNetwork].
+func (c *Cluster) ConsulAddress() string { return c.consulAddress() }
+
 // consulCommand returns the command that starts a Consul server. Only this machine and the regular node can reach the
 // server.
 func (c *Cluster) consulCommand() (command, error) {
@@ -42,12 +45,22 @@ func (c *Cluster) consulCommand() (command, error) {
 	return command{path: path, args: []string{"agent", "-config-file=" + file}}, os.WriteFile(file, config, 0o600)
 }
 
-// setFabric writes the pod network's settings to Consul.
-func (c *Cluster) setFabric(ctx context.Context) error {
-	settings, err := json.Marshal(map[string]any{
+// setFabric writes the pod network's settings to Consul. relay is the ID of the relay, or empty.
+func (c *Cluster) setFabric(ctx context.Context, relay string) error {
+	values := map[string]any{
 		"clusterCIDRs": []string{clusterCIDR}, "serviceCIDR": serviceCIDR, "burstCIDR": burstCIDR,
 		"dns": map[string]any{"domain": clusterDomain, "servers": []string{c.onPremAddress().String()}},
-	})
+	}
+	if c.opts.PodsInMachineSubnet {
+		values["podSubnets"] = []netip.Prefix{c.underlay()}
+	}
+	if c.opts.NAT {
+		values["backend"] = "wireguard"
+	}
+	if relay != "" {
+		values["relay"] = map[string]string{"id": relay, "endpoint": RelayEndpoint}
+	}
+	settings, err := json.Marshal(values)
 	if err != nil {
 		return err
 	}
@@ -102,24 +115,33 @@ func (c *Cluster) netbridgeCommand() (command, error) {
 	})
 }
 
-// onPremNetbridgeCommand returns the command of the regular node's netbridge agent.
-func (c *Cluster) onPremNetbridgeCommand() (command, error) {
+// onPremUID returns the UID of the regular node.
+func (c *Cluster) onPremUID() (string, error) {
 	client, err := c.kubernetes()
 	if err != nil {
-		return command{}, err
+		return "", err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	node, err := client.CoreV1().Nodes().Get(ctx, OnPremNode, metav1.GetOptions{})
+	return string(node.UID), err
+}
+
+// onPremNetbridgeCommand returns the command of the regular node's netbridge agent.
+func (c *Cluster) onPremNetbridgeCommand() (command, error) {
+	uid, err := c.onPremUID()
 	if err != nil {
 		return command{}, err
 	}
-	cmd, err := c.netbridgeAgent(OnPremNetbridge, map[string]any{
+	config := map[string]any{
 		"node": map[string]any{
-			"kind": "k8s", "id": string(node.UID),
-			"endpoint": c.onPremAddress().String(), "podCIDRs": []string{onPremPodCIDR},
+			"kind": "k8s", "id": uid, "endpoint": c.onPremAddress().String(), "podCIDRs": []string{onPremPodCIDR},
 		},
-	})
+	}
+	if c.opts.NAT {
+		config["device"] = OnPremWireGuard
+	}
+	cmd, err := c.netbridgeAgent(OnPremNetbridge, config)
 	return c.inNode(cmd), err
 }
 

@@ -20,7 +20,12 @@ func (c *Cluster) onPremNetns() string {
 }
 
 // underlay returns the subnet that connects this machine (first address) with the regular node (second address).
-func (c *Cluster) underlay() netip.Prefix { return netip.PrefixFrom(c.onPremSubnet().Addr(), 30) }
+func (c *Cluster) underlay() netip.Prefix {
+	if c.opts.PodsInMachineSubnet {
+		return netip.PrefixFrom(c.onPremSubnet().Addr(), 24)
+	}
+	return netip.PrefixFrom(c.onPremSubnet().Addr(), 30)
+}
 
 // underlayAddress returns this machine's address on the veth pair that leads to the regular node.
 func (c *Cluster) underlayAddress() netip.Addr { return c.underlay().Addr().Next() }
@@ -44,9 +49,9 @@ func (c *Cluster) createUnderlay(ctx context.Context) error {
 	if err := checkNoPodNetwork(ctx); err != nil {
 		return err
 	}
-	node, device := c.onPremNetns(), c.underlayDevice()
-	here, there := netip.PrefixFrom(c.underlayAddress(), 30), netip.PrefixFrom(c.onPremAddress(), 30)
-	for _, line := range []string{
+	node, device, bits := c.onPremNetns(), c.underlayDevice(), c.underlay().Bits()
+	here, there := netip.PrefixFrom(c.underlayAddress(), bits), netip.PrefixFrom(c.onPremAddress(), bits)
+	lines := []string{
 		"netns add " + node,
 		"link add " + device + " type veth peer name eth0 netns " + node,
 		"address add " + here.String() + " dev " + device,
@@ -55,12 +60,20 @@ func (c *Cluster) createUnderlay(ctx context.Context) error {
 		"-n " + node + " address add " + there.String() + " dev eth0",
 		"-n " + node + " link set eth0 up",
 		"-n " + node + " route add default via " + here.Addr().String(),
-	} {
+	}
+	if c.opts.PodsInMachineSubnet {
+		// The node answers ARP requests for its pods, at once.
+		lines = append(lines, "netns exec "+node+" sysctl net.ipv4.conf.eth0.proxy_arp=1 net.ipv4.neigh.eth0.proxy_delay=0")
+	}
+	if c.opts.NAT {
+		lines = append(lines, c.natCommands()...)
+	}
+	for _, line := range lines {
 		if err := ip(ctx, strings.Fields(line)...); err != nil {
 			return fmt.Errorf("create the network of the real node: %w", err)
 		}
 	}
-	return nil
+	return c.startWireGuard()
 }
 
 // checkNoPodNetwork returns an error if this machine already has a pod network or a
@@ -86,7 +99,7 @@ func (c *Cluster) clearPodNetwork(ctx context.Context) error {
 	if !c.opts.PodNetwork {
 		return nil
 	}
-	var errs []error
+	errs := []error{c.clearNAT(ctx)}
 	if exists(c.netbridgeConfig(Netbridge)) {
 		out, err := c.netbridge(ctx, "remove", "--config", c.netbridgeConfig(Netbridge))
 		if err != nil {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +15,7 @@ import (
 
 	consulapi "github.com/hashicorp/consul/api"
 	"github.com/hashicorp/nomad/api"
+	"k8s.io/apimachinery/pkg/util/version"
 	"sigs.k8s.io/yaml"
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
@@ -128,7 +128,14 @@ func (c *Clusters) planNetwork(ctx context.Context, p *Plan, cfg *config.Config,
 // nodeTokens reports whether each machine has its own Consul token.
 func (n *network) nodeTokens() bool { return n.values.Fabric["nodeTokens"] == true }
 
-var plainVersion = regexp.MustCompile(`^v[0-9.]+`)
+// kubeProxyImage returns the official image for a version of Kubernetes, such as v1.35 or v1.35.2-eks-1.
+func kubeProxyImage(kubernetes string) string {
+	v, err := version.ParseGeneric(kubernetes)
+	if err != nil {
+		return "registry.k8s.io/kube-proxy:" + kubernetes
+	}
+	return fmt.Sprintf("registry.k8s.io/kube-proxy:v%d.%d.%d", v.Major(), v.Minor(), v.Patch())
+}
 
 func (n *network) planJobs(ctx context.Context, p *Plan, cfg *config.Config, o SetupOptions) error {
 	var nodes, pools []string
@@ -172,10 +179,15 @@ func (n *network) planJobs(ctx context.Context, p *Plan, cfg *config.Config, o S
 		"program_dir": o.ProgramDir, "dns_address": localDNS, "host_ports": strconv.FormatBool(hostPorts),
 		"network_policies": fmt.Sprint(!n.values.IgnoreNetworkPolicies), "node_tokens": fmt.Sprint(n.nodeTokens()),
 	}
+	if n.values.Fabric["relay"] != nil {
+		variables["site"] = `{{ env "node.datacenter" }}`
+	}
 	maps.Copy(variables, n.values.JobVariables)
-	image := cmp.Or(n.values.KubeProxyImage, "registry.k8s.io/kube-proxy:"+plainVersion.FindString(n.version))
+	image := cmp.Or(n.values.KubeProxyImage, kubeProxyImage(n.version))
 	return cmp.Or(
 		plan(deploynomad.Netbridge, variables, "It adds routes and firewall rules for the pods' addresses to each client."),
-		plan(deploynomad.KubeProxy, map[string]string{"image": image, "virtual_node": nodes[0]},
-			"All jobs on these clients can then reach Kubernetes Services. NodePorts are also open on the clients."))
+		plan(deploynomad.KubeProxy, map[string]string{
+			"image": image, "virtual_node": nodes[0], "program_dir": variables["program_dir"],
+		},
+			"All jobs on these clients can then reach Kubernetes Services. NodePorts stay closed on the clients."))
 }

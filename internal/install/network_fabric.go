@@ -34,11 +34,19 @@ func (n *network) planFabric(ctx context.Context, p *Plan) error {
 	if err != nil {
 		return err
 	}
-	s.NodeTokens = false // ignore the value in Consul: the chart reads only the values file, and both must agree
-	n.detect(ctx, &s, nodes)
+	pods, err := n.regularPods(ctx, nodes)
+	if err != nil {
+		return err
+	}
+	// Ignore these values in Consul: the chart and the jobs depend only on the values file, and all must agree.
+	s.NodeTokens, s.Relay, s.MTU = false, fabric.Relay{}, 0
+	n.detect(ctx, &s)
+	detectRanges(&s, nodes, pods, n.calicoPools(ctx))
 	if err = config.Decode(overrides, &s); err == nil {
-		s.Complete()
-		err = cmp.Or(s.Validate(), n.checkSettings(ctx, s, nodes))
+		err = completeSettings(&s, nodes)
+	}
+	if err == nil {
+		err = cmp.Or(s.Validate(), checkRanges(s, nodes, pods), n.checkSettings(ctx, s, nodes))
 	}
 	if err != nil {
 		return fmt.Errorf("podNetwork.fabric: %w", err)
@@ -52,19 +60,42 @@ func (n *network) planFabric(ctx context.Context, p *Plan) error {
 
 // regularNodes returns the nodes that run netbridge's DaemonSet.
 func (n *network) regularNodes(ctx context.Context) ([]corev1.Node, error) {
-	const selector = "type!=virtual-kubelet,kubernetes.io/os=linux"
+	const selector = "type!=virtual-kubelet,kubernetes.io/os=linux,eks.amazonaws.com/compute-type!=fargate"
 	list, err := n.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{LabelSelector: selector})
 	return list.Items, err
 }
 
-// detect fills in the pod range, the Service range and the DNS server from Kubernetes.
-func (n *network) detect(ctx context.Context, s *fabric.Settings, nodes []corev1.Node) {
-	for _, node := range nodes {
-		// Guess the cluster's pod range, because Kubernetes does not publish it. Most installers use a /16.
-		if pods := firstIPv4(node.Spec.PodCIDRs); pods.IsValid() && !slices.ContainsFunc(s.ClusterCIDRs, pods.Overlaps) {
-			s.ClusterCIDRs = append(s.ClusterCIDRs, netip.PrefixFrom(pods.Addr(), min(16, pods.Bits())).Masked())
+// completeSettings sets the defaults, and derives the relay's ID and endpoint from its Node.
+func completeSettings(s *fabric.Settings, nodes []corev1.Node) error {
+	if s.Relay == (fabric.Relay{}) {
+		s.Complete()
+		return nil
+	}
+	s.Backend = cmp.Or(s.Backend, fabric.BackendWireGuard)
+	s.Complete()
+	i := slices.IndexFunc(nodes, func(node corev1.Node) bool { return node.Name == s.Relay.Node })
+	if i < 0 {
+		return fmt.Errorf("relay.node: %q is not a regular Linux node: set it to one that the Nomad clients can reach",
+			s.Relay.Node)
+	}
+	s.Relay.ID = fabric.ID(fabric.KindK8s + "/" + nodes[i].UID)
+	address := cmp.Or(nodeAddress(nodes[i], corev1.NodeExternalIP), nodeAddress(nodes[i], corev1.NodeInternalIP))
+	s.Relay.Endpoint = cmp.Or(s.Relay.Endpoint, netip.AddrPortFrom(address, uint16(s.Port)))
+	return nil
+}
+
+// nodeAddress returns the node's first IPv4 address of a type, or the zero value.
+func nodeAddress(node corev1.Node, kind corev1.NodeAddressType) netip.Addr {
+	for _, a := range node.Status.Addresses {
+		if address, _ := netip.ParseAddr(a.Address); a.Type == kind && address.Is4() {
+			return address
 		}
 	}
+	return netip.Addr{}
+}
+
+// detect fills in the Service range and the DNS server from Kubernetes.
+func (n *network) detect(ctx context.Context, s *fabric.Settings) {
 	if found, err := n.kube.NetworkingV1().ServiceCIDRs().Get(ctx, "kubernetes", metav1.GetOptions{}); err == nil {
 		s.ServiceCIDR = cmp.Or(s.ServiceCIDR, firstIPv4(found.Spec.CIDRs))
 	}
@@ -85,20 +116,13 @@ func firstIPv4(ranges []string) netip.Prefix {
 
 // checkSettings validates the pod network's settings. It returns an error in these cases:
 //   - The settings have no DNS servers.
-//   - The pod range of a Kubernetes node is missing, or is outside clusterCIDRs.
-//   - A range of the pod network contains the address of a machine.
+//   - A range of the pod network other than podSubnets contains the address of a machine.
 func (n *network) checkSettings(ctx context.Context, s fabric.Settings, nodes []corev1.Node) error {
 	if len(s.DNS.Servers) == 0 {
 		return errors.New("dns.servers: the Service kube-system/kube-dns was not found: set the address of the cluster's DNS")
 	}
 	machines := map[string]string{} // names by address
 	for _, node := range nodes {
-		switch pods := firstIPv4(node.Spec.PodCIDRs); {
-		case !pods.IsValid():
-			return fmt.Errorf("node %s has no IPv4 range in spec.podCIDRs: see docs/networking.md for your CNI", node.Name)
-		case !slices.ContainsFunc(s.ClusterCIDRs, pods.Overlaps):
-			return fmt.Errorf("clusterCIDRs: add the range of node %s, %s", node.Name, pods)
-		}
 		for _, a := range node.Status.Addresses {
 			machines[a.Address] = node.Name
 		}

@@ -64,6 +64,7 @@ type Agent struct {
 
 	claims chan claimResult
 	lists  chan registry.List
+	pods   chan fabric.Pods
 
 	// The following channels wake a goroutine. The value is the reason, for the log.
 
@@ -88,13 +89,20 @@ type Agent struct {
 	// has finished yet.
 	policyErr atomic.Pointer[error]
 
+	// pathMTU is the lowest MTU that the path to the relay has had. Only the goroutine of Agent.claim uses it.
+	pathMTU int
+
 	// Only the goroutine that runs Agent.loop uses the following fields.
 
-	state     peers.State
+	state peers.State
+	// saved is what the agent has last written to the peers file.
+	saved     peers.State
 	backend   overlay.Backend
 	stopWatch context.CancelFunc
-	view      peers.View
-	list      *registry.List
+	// stopPods ends the watch of the pods' addresses. It is nil if there is no watch.
+	stopPods context.CancelFunc
+	view     peers.View
+	list     *registry.List
 	// recheckAt is when to check again whether the peers that vanished from Consul can be removed. Zero means that no
 	// check is due.
 	recheckAt    time.Time
@@ -225,6 +233,7 @@ func (a *Agent) loop(ctx context.Context) {
 			a.handleClaim(ctx, c)
 		case l := <-a.lists:
 			a.handleList(l)
+		case a.state.Pods = <-a.pods:
 		case reason := <-a.networkChanged:
 			a.Log.Debug("checking the network", "reason", reason)
 		case reason := <-a.rulesDrifted:
@@ -382,6 +391,7 @@ func (a *Agent) prepare(ctx context.Context) error {
 	a.registry = registry.New(a.Consul, c.Fabric)
 	a.metrics = newMetrics()
 	a.claims, a.lists = make(chan claimResult), make(chan registry.List)
+	a.pods = make(chan fabric.Pods)
 	for _, c := range []*chan string{
 		&a.networkChanged, &a.rulesChanged, &a.rulesDrifted, &a.claimSoon, &a.addressAssigned,
 	} {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
-	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/routes"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/vxlan"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/wireguard"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
@@ -25,7 +24,7 @@ func (a *Agent) newBackend() (overlay.Backend, error) {
 	if s.Backend != fabric.BackendWireGuard {
 		return vxlan.New(vxlan.Config{
 			Name: a.Config.Device, VNI: s.VNI, Port: s.Port, Endpoint: a.endpoint, Host: own.Host,
-			MAC: a.id.MAC(),
+			MAC: a.id.MAC(), MTU: own.MTU,
 		}, a.Log.Named("vxlan"))
 	}
 	key, err := a.key()
@@ -33,7 +32,7 @@ func (a *Agent) newBackend() (overlay.Backend, error) {
 		return nil, err
 	}
 	return wireguard.New(wireguard.Config{
-		Name: a.Config.Device, Key: key, Port: s.Port, Endpoint: a.endpoint, Host: own.Host,
+		Name: a.Config.Device, Key: key, Port: s.Port, Endpoint: a.endpoint, Host: own.Host, MTU: own.MTU,
 	}, a.Log.Named("wireguard"))
 }
 
@@ -66,7 +65,7 @@ func keyPath(stateDir string, id, last fabric.ID) string {
 
 // setBackendFields sets the MTU in the request q. With WireGuard, it also sets the node's public key.
 func (a *Agent) setBackendFields(q *registry.Request) error {
-	mtu, err := routes.UnderlayMTU(a.endpoint)
+	mtu, err := a.underlayMTU(q.Settings)
 	if err != nil {
 		return err
 	}
@@ -79,5 +78,10 @@ func (a *Agent) setBackendFields(q *registry.Request) error {
 		return err
 	}
 	q.MTU, q.WG = mtu-wireguard.Overhead, key.PublicKey().String()
+	if q.Settings.Relay.ID != "" {
+		// WireGuard pads a packet to a multiple of 16 bytes, up to the MTU of the sender's device. The relay's device
+		// can have a larger MTU than the path.
+		q.MTU -= q.MTU % 16
+	}
 	return nil
 }

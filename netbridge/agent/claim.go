@@ -85,9 +85,10 @@ func (a *Agent) claimOnce(ctx context.Context, own fabric.Node) (c claimResult) 
 	if c.err = checkPort(a.Config.Device, c.settings.Port); c.err != nil {
 		return c
 	}
-	q := registry.Request{ID: a.id, Settings: c.settings, Endpoint: a.endpoint, HeldHost: own.Host}
+	q := registry.Request{ID: a.id, Settings: c.settings, Endpoint: a.endpoint, HeldHost: own.Host,
+		Site: a.Config.Node.Site}
 	if a.store == nil {
-		if q.PodCIDRs, c.err = a.announcedCIDRs(own); c.err != nil {
+		if q.PodCIDRs, c.err = a.announcedCIDRs(c.settings, own); c.err != nil {
 			return c
 		}
 	}

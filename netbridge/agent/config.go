@@ -55,6 +55,9 @@ type Node struct {
 	// Endpoint is this machine's real address, to which other nodes send tunnel packets. The default is the source
 	// address of the default route.
 	Endpoint string `json:"endpoint,omitempty"`
+	// Site names the network of a Nomad client. If the fabric has a relay, only clients with the same site exchange
+	// packets directly.
+	Site string `json:"site,omitempty"`
 	// PodCIDRs are the pod ranges of a Kubernetes node. The default is spec.podCIDRs of the Node.
 	PodCIDRs []netip.Prefix `json:"podCIDRs,omitempty"`
 	// Blocks is the number of address blocks that a Nomad client reserves when the agent starts.
@@ -140,6 +143,9 @@ func (c *Config) Validate() error {
 			bad("node.id and node.name: set only one of them")
 		case c.Node.ID != "" && len(c.Node.PodCIDRs) == 0:
 			bad("node.podCIDRs: required with node.id; or set node.name instead of node.id")
+		}
+		if c.Node.Site != "" {
+			bad("node.site: remove it, it is only for Nomad clients")
 		}
 		if c.Node.Blocks != 0 {
 			bad("node.blocks: remove it, it is only for Nomad clients")

@@ -47,7 +47,7 @@ func (a *Agent) configureDNS(ctx context.Context) {
 func (a *Agent) zones() ([]resolver.Zone, error) {
 	s, c := a.state.Settings, a.Config.DNS
 	cluster := resolver.Zone{
-		Name: "cluster", Domains: []string{dns.Fqdn(s.DNS.Domain)}, Ranges: slices.Clone(s.ClusterCIDRs),
+		Name: "cluster", Domains: []string{dns.Fqdn(s.DNS.Domain)}, Ranges: slices.Concat(s.ClusterCIDRs, s.PodSubnets),
 	}
 	for _, p := range []netip.Prefix{s.BurstCIDR, s.ServiceCIDR} {
 		if p.IsValid() {

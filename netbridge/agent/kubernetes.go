@@ -99,19 +99,23 @@ func (a *Agent) updateNodeCIDRs(n *corev1.Node) bool {
 }
 
 // announcedCIDRs returns the ranges that a Kubernetes node announces. They come from the configuration or the
-// Node object. Until the API server answers, the node keeps its last known ranges.
-func (a *Agent) announcedCIDRs(own fabric.Node) ([]netip.Prefix, error) {
+// Node object. Until the API server answers, the node keeps its last known ranges. With podSubnets, a node needs no
+// range, and its CNI may ignore the one that it has.
+func (a *Agent) announcedCIDRs(s fabric.Settings, own fabric.Node) ([]netip.Prefix, error) {
 	cidrs := a.nodeCIDRs.Load()
 	switch {
 	case len(a.Config.Node.PodCIDRs) > 0:
 		return a.Config.Node.PodCIDRs, nil
-	case cidrs == nil && len(own.CIDRs) > 0:
+	case cidrs == nil && own.Host.IsValid():
 		return own.CIDRs, nil
 	case cidrs == nil:
 		return nil, errors.New("the API server has not answered yet")
+	case len(s.PodSubnets) > 0:
+		unused := func(p netip.Prefix) bool { return s.ValidateCIDR(a.id, p) != nil }
+		return slices.DeleteFunc(slices.Clone(*cidrs), unused), nil
 	case len(*cidrs) == 0:
 		return nil, errors.New("the Node has no IPv4 range in spec.podCIDRs: " +
-			"start kube-controller-manager with --allocate-node-cidrs, or set node.podCIDRs")
+			"set podSubnets of the fabric, or run nomad-kubelet nomad-setup again")
 	}
 	return *cidrs, nil
 }

@@ -3,9 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
-	"maps"
 	"net"
-	"net/netip"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
@@ -58,13 +56,19 @@ func (a *Agent) reconcile(ctx context.Context, verifyRules bool) {
 	r := a.view.Apply(time.Now(), l)
 	a.recheckAt = r.RecheckAt
 	a.logRecords(r)
-	goal := a.goal(r)
+	a.watchPods(ctx)
+	a.state.Peers = r.Peers
+	goal, err := goalOf(a.state)
+	goal.Prune = r.Prune
+	a.setProblem("relay", err)
 	if a.store != nil {
 		a.ensureBridge()
 	}
 	start := time.Now()
 	c, err := a.backend.Ensure(goal)
 	a.setProblem("overlay", err)
+	_, err = overlay.EnsureRules(routingRules(a.state, a.Config.Device))
+	a.setProblem("routing rules", err)
 	a.metrics.overlay(c, goal)
 	if c.Any() {
 		a.Log.Info("updated the overlay", "peers", len(goal.Peers), "set", c.Set, "removed", c.Removed,
@@ -88,7 +92,7 @@ func (a *Agent) reconcile(ctx context.Context, verifyRules bool) {
 		a.countAddresses()
 		a.setProblem("policies", a.reconcilePolicies())
 	}
-	a.savePeers(r)
+	a.savePeers()
 	a.publish(goal, &r)
 }
 
@@ -105,45 +109,51 @@ func (a *Agent) ensureBridge() {
 	}
 }
 
-func (a *Agent) goal(r peers.Result) overlay.Goal {
-	g := overlay.Goal{Prune: r.Prune, Unreachable: []netip.Prefix{a.state.Settings.BurstCIDR, a.state.Settings.HostCIDR}}
-	if a.store != nil {
-		g.Unreachable = append(g.Unreachable, a.state.Settings.ClusterCIDRs...)
-	}
-	for _, id := range slices.Sorted(maps.Keys(r.Peers)) {
-		n := r.Peers[id]
-		cidrs := n.CIDRs
-		if a.id.Kind() == fabric.KindK8s && id.Kind() == fabric.KindK8s {
-			cidrs = nil // the cluster's CNI has the routes between its own nodes
-		}
-		g.Peers = append(g.Peers, overlay.Peer{
-			Name: string(id), Host: n.Host, Endpoint: n.Endpoint, CIDRs: cidrs, MAC: id.MAC(), Key: n.WG, MTU: n.MTU,
-		})
-	}
-	return g
-}
-
 func (a *Agent) ruleset(g overlay.Goal) guard.Rules {
 	s := a.state.Settings
 	r := guard.Rules{Device: a.Config.Device, Cluster: s.ClusterCIDRs, Burst: s.BurstCIDR, Host: s.HostCIDR, Port: s.Port}
+	r.PodSubnets, r.Relay = s.PodSubnets, s.Relay.ID == a.id
 	if a.store != nil {
 		r.Bridge, r.Local = a.Config.CNI.Bridge, a.state.Own.CIDRs
 	}
 	for _, p := range g.Peers {
-		r.Endpoints = append(r.Endpoints, p.Endpoint)
+		if p.Path.Outward.IsValid() {
+			r.Endpoints = append(r.Endpoints, p.Path.Outward.Addr())
+		} else if p.Path == (overlay.Path{}) {
+			r.Endpoints = append(r.Endpoints, p.Endpoint)
+		}
 	}
 	return r
 }
 
 // savePeers writes the peers file if its content has changed or the last write failed.
-func (a *Agent) savePeers(r peers.Result) {
-	s := peers.State{Fabric: a.Config.Fabric, Settings: a.state.Settings, ID: a.id, Own: a.state.Own, Peers: r.Peers}
-	if last := a.snapshot.Load(); last != nil && last.saved && s.Equal(last.state) {
+func (a *Agent) savePeers() {
+	if a.saved.Equal(a.state) {
 		return
 	}
-	err := s.Save(filepath.Join(a.Config.StateDir, peersFile))
+	err := a.state.Save(filepath.Join(a.Config.StateDir, peersFile))
 	a.setProblem("state", err)
-	a.state.Peers = r.Peers
+	if err == nil {
+		a.saved = a.state
+	}
+}
+
+// watchPods starts or ends the watch of the pods' addresses. Only Nomad clients and the relay have routes to them.
+func (a *Agent) watchPods(ctx context.Context) {
+	s := a.state.Settings
+	switch needed := len(s.PodSubnets) > 0 && (a.store != nil || s.Relay.ID == a.id); {
+	case needed && a.stopPods == nil:
+		ctx, a.stopPods = context.WithCancel(ctx)
+		go a.registry.WatchPods(ctx, func(pods fabric.Pods) {
+			select {
+			case a.pods <- pods:
+			case <-ctx.Done():
+			}
+		})
+	case !needed && a.stopPods != nil:
+		a.stopPods()
+		a.stopPods, a.state.Pods = nil, nil
+	}
 }
 
 // logRecords logs the node records from Consul that the agent rejects, each only once. It also logs when many nodes

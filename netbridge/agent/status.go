@@ -42,6 +42,8 @@ type Status struct {
 	Problems map[string]string `json:"problems,omitempty"`
 	// Drift describes the differences between the machine and the desired state.
 	Drift []string `json:"drift,omitempty"`
+	// PodRoutes is the number of routes in the table for single pods on Kubernetes nodes.
+	PodRoutes int `json:"podRoutes,omitempty"`
 	// Used is the number of addresses that are assigned to pods.
 	Used int `json:"used"`
 	// Addresses is the total number of pod addresses on this node, used or free.
@@ -58,9 +60,7 @@ func (s Status) ConsulProblem() string {
 
 // snapshot is a copy of the loop's state for other goroutines.
 type snapshot struct {
-	state peers.State
-	// saved reports whether the peers file has the current state.
-	saved    bool
+	state    peers.State
 	result   *peers.Result
 	goal     overlay.Goal
 	backend  overlay.Backend
@@ -77,8 +77,6 @@ func (a *Agent) publish(g overlay.Goal, r *peers.Result) {
 		state: a.state, result: r, goal: g, backend: a.backend, problems: maps.Clone(a.problems),
 		rejected: a.rejected, fenced: a.fenced,
 	}
-	_, failed := a.problems["state"]
-	s.saved = r != nil && !failed
 	switch {
 	case a.list == nil:
 		s.incomplete = "consul has not answered yet"
@@ -111,6 +109,9 @@ func (a *Agent) status(ctx context.Context) Status {
 	st.Problems, st.Incomplete = s.problems, s.incomplete
 	if s.result != nil {
 		st.Peers, st.Held = s.result.Peers, s.result.Held
+	}
+	for _, p := range s.goal.Peers {
+		st.PodRoutes += len(p.Pods)
 	}
 	if a.store != nil {
 		if entries, err := a.store.Entries(); err == nil {

@@ -114,12 +114,14 @@ type serviceSync struct {
 	trigger trigger
 }
 
-// tasks returns the main loops of the collector, the exporter and the importer. It omits the disabled ones.
+// tasks returns the main loops of the controller. It omits the disabled ones.
 func (c *Controller) tasks(factory informers.SharedInformerFactory,
 	recorder record.EventRecorder) ([]func(context.Context), error) {
 	var tasks []func(context.Context)
 	reg := registry.New(c.Consul, c.Config.Fabric)
 	hold := c.Config.Hold.Duration
+	publisher := &podPublisher{registry: reg, kube: c.Kube, metrics: c.metrics, log: c.Log.Named(taskPods)}
+	tasks = append(tasks, publisher.run)
 	if !c.Config.Collect.Disabled {
 		collector := &collector{
 			registry: reg, nomad: c.Nomad, nodes: factory.Core().V1().Nodes().Lister(),

@@ -10,6 +10,7 @@ const (
 	taskCollect = "collect"
 	taskExport  = "export"
 	taskImport  = "import"
+	taskPods    = "pods"
 )
 
 // metrics are the controller's metrics. Their names start with netbridge_controller_.

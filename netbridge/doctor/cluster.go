@@ -154,12 +154,13 @@ func checkPodAddresses(podCIDRs []netip.Prefix, h host) []report.Check {
 		check.Result = report.Fail
 		check.Found = shortList(outside) + " are not in this node's ranges " + shortList(podCIDRs)
 		check.Breaks = "pods on Nomad cannot reach these pods"
-		check.Remedy = "Calico: IPAM host-local with \"subnet\": \"usePodCidr\"\n" +
-			"Cilium, only on a new cluster: " + helmCilium + " --set ipam.mode=kubernetes\n" +
-			"if the ranges never change: set node.podCIDRs to the ranges of this node's pods"
+		check.Remedy = addPodSubnet
 	}
 	return []report.Check{check}
 }
+
+// addPodSubnet is the remedy for pods outside the ranges of their Node.
+const addPodSubnet = "add the range of the pods to podSubnets of the fabric: nomad-kubelet nomad-setup --apply"
 
 // helmCilium is the start of a command that changes individual settings of Cilium.
 const helmCilium = "helm upgrade cilium cilium/cilium -n kube-system --reuse-values"
@@ -172,7 +173,7 @@ func checkFlannel(c cluster, s *fabric.Settings, podCIDRs []netip.Prefix) []repo
 		return r.Checks
 	}
 	what := "flannel's network " + network.String()
-	if containedIn(network, s.ClusterCIDRs) {
+	if containedIn(network, slices.Concat(s.ClusterCIDRs, s.PodSubnets)) {
 		r.OK(atCluster, what, "in clusterCIDRs")
 	} else {
 		r.Add(report.Check{

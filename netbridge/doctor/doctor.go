@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"time"
 
 	consulapi "github.com/hashicorp/consul/api"
@@ -116,6 +117,9 @@ func (d *Doctor) Run(ctx context.Context) *report.Report {
 			ranges = object.ranges
 		}
 		r.Add(checkCluster(inspectCluster(d.CNIDir, d.FlannelEnv), n.settings, ranges, h)...)
+		if n.settings != nil {
+			ranges = slices.Concat(ranges, n.settings.PodSubnets)
+		}
 		r.Add(checkPodAddresses(ranges, h)...)
 	case fabric.KindNomad:
 		r.Add(checkIsolation(d.Config.NetworkPolicies)...)

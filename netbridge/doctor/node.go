@@ -55,10 +55,10 @@ func checkNodeObject(o nodeObject, c *agent.Config, n node) []report.Check {
 			check.Result, check.Breaks = report.Warn, "the agent does not see changes of the Node's ranges"
 		}
 		check.Remedy = "kubectl get node " + c.Node.Name + "; install or upgrade the Helm chart"
-	case len(o.ranges) == 0 && len(c.Node.PodCIDRs) == 0:
+	case len(o.ranges) == 0 && len(c.Node.PodCIDRs) == 0 && (n.settings == nil || len(n.settings.PodSubnets) == 0):
 		check.Result, check.Found = report.Fail, "spec.podCIDRs has no IPv4 range"
 		check.Breaks = "the other machines have no routes to the pods of this node"
-		check.Remedy = "kube-controller-manager --allocate-node-cidrs, or set node.podCIDRs in the agent's configuration"
+		check.Remedy = addPodSubnet
 	}
 	return []report.Check{check}
 }

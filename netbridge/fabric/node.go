@@ -73,12 +73,18 @@ type Node struct {
 	MTU int `json:"mtu"`
 	// WG is the node's WireGuard public key in base64. It is empty with other backends.
 	WG string `json:"wg,omitempty"`
+	// Site names the network of a Nomad client. With [Settings.Relay], only clients of one site reach each other
+	// directly.
+	Site string `json:"site,omitempty"`
 }
+
+// Pods has the addresses in [Settings.PodSubnets] of the pods on each Kubernetes node. An address is listed only once.
+type Pods map[ID][]netip.Addr
 
 // Equal reports whether all fields are equal.
 func (n Node) Equal(o Node) bool {
 	return n.Version == o.Version && slices.Equal(n.CIDRs, o.CIDRs) && n.Host == o.Host &&
-		n.Endpoint == o.Endpoint && n.MTU == o.MTU && n.WG == o.WG
+		n.Endpoint == o.Endpoint && n.MTU == o.MTU && n.WG == o.WG && n.Site == o.Site
 }
 
 // minMTU is the smallest MTU that works in practice. With a smaller MTU, DNS answers and TLS handshakes fail. IPv6

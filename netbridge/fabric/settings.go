@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
+	"strings"
 )
 
 // The values of Settings.Backend, which selects the type of tunnel between nodes.
@@ -20,6 +22,9 @@ const (
 type Settings struct {
 	// ClusterCIDRs are the ranges of the pods on the Kubernetes cluster's own nodes.
 	ClusterCIDRs []netip.Prefix `json:"clusterCIDRs"`
+	// PodSubnets are for a CNI that does not use spec.podCIDRs. In these ranges, the address of each existing pod gets
+	// its own route. They may also contain machines.
+	PodSubnets []netip.Prefix `json:"podSubnets,omitempty"`
 	// ServiceCIDR is the range of the cluster's Services. The overlay never routes it.
 	ServiceCIDR netip.Prefix `json:"serviceCIDR,omitzero"`
 	// BurstCIDR is the range of the pods on Nomad. Each Nomad client reserves one or more subnets of it.
@@ -36,12 +41,26 @@ type Settings struct {
 	// Port is the UDP port of the overlay. Do not use 4789: Calico drops packets to this port
 	// unless they come from its own nodes.
 	Port int `json:"port"`
+	// MTU is the size of the largest packet that passes between all machines, in bytes. With 0, each agent detects it.
+	MTU int `json:"mtu,omitempty"`
+	// Relay is set if Nomad clients are behind NAT. It requires BackendWireGuard.
+	Relay Relay `json:"relay,omitzero"`
 	// NodeTokens is true if each node has its own Consul token. "netbridge fabric enroll" creates the token, and
 	// reserves the node's overlay address and pod ranges. The netbridge agents reject a node record with any other
 	// overlay address or pod range.
 	NodeTokens bool `json:"nodeTokens,omitempty"`
 	// DNS is the cluster's DNS, for pods on Nomad.
 	DNS DNS `json:"dns,omitzero"`
+}
+
+// Relay is the Kubernetes node that Nomad clients can reach. It forwards their packets to the other Kubernetes nodes,
+// and to clients at other sites.
+type Relay struct {
+	// Node is the name of the Node. From it, nomad-setup derives the other fields. The agents do not use it.
+	Node string `json:"node,omitempty"`
+	ID   ID     `json:"id,omitempty"`
+	// Endpoint is the address and port to which the clients send. It does not have to be on a device of the node.
+	Endpoint netip.AddrPort `json:"endpoint,omitzero"`
 }
 
 // DNS describes the cluster's DNS.
@@ -75,6 +94,9 @@ func (s Settings) Validate() error {
 	for i, c := range s.ClusterCIDRs {
 		ranges[fmt.Sprintf("clusterCIDRs[%d]", i)] = c
 	}
+	for i, c := range s.PodSubnets {
+		ranges[fmt.Sprintf("podSubnets[%d]", i)] = c
+	}
 	for key, p := range ranges {
 		switch {
 		case !p.IsValid() || !p.Addr().Is4():
@@ -85,6 +107,9 @@ func (s Settings) Validate() error {
 	}
 	for key, p := range ranges {
 		for other, o := range ranges {
+			if strings.HasPrefix(key, "clusterCIDRs") && strings.HasPrefix(other, "podSubnets") {
+				continue // the route to a single pod wins over the route to a range
+			}
 			if key < other && p.IsValid() && o.IsValid() && p.Overlaps(o) {
 				bad("%s %s and %s %s overlap", key, p, other, o)
 			}
@@ -105,11 +130,34 @@ func (s Settings) Validate() error {
 	if s.Port < 1 || s.Port > 65535 {
 		bad("port: %d is not between 1 and 65535", s.Port)
 	}
+	if least := minMTU + maxOverhead; s.MTU != 0 && (s.MTU < least || s.MTU > 65535) {
+		bad("mtu: %d is not between %d and 65535", s.MTU, least)
+	}
+	if r := s.Relay; r != (Relay{}) {
+		if s.Backend != BackendWireGuard {
+			bad("relay: it requires the backend %s", BackendWireGuard)
+		}
+		if r.ID.Validate() != nil || r.ID.Kind() != KindK8s {
+			bad("relay.id: %q is not k8s/UID, with the UID of a Node", r.ID)
+		}
+		if a := r.Endpoint.Addr(); !a.Is4() || !a.IsGlobalUnicast() || r.Endpoint.Port() == 0 || Contains(s.Overlay(), a) {
+			bad("relay.endpoint: set it to an IPv4 address outside the pod network and a port, such as 203.0.113.7:%d",
+				s.Port)
+		}
+	}
 	return errors.Join(errs...)
 }
 
+// maxOverhead is the largest number of bytes that a backend adds to a packet.
+const maxOverhead = 60
+
+// Contains reports whether one of the ranges contains the address.
+func Contains(ranges []netip.Prefix, a netip.Addr) bool {
+	return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(a) })
+}
+
 // Overlay returns all address ranges of the pod network, for both pods and machines. Traffic within the pod network is
-// not masqueraded.
+// not masqueraded. PodSubnets are not among them, because they also have addresses outside the pod network.
 func (s Settings) Overlay() []netip.Prefix {
 	return append([]netip.Prefix{s.BurstCIDR, s.HostCIDR}, s.ClusterCIDRs...)
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"sigs.k8s.io/knftables"
+
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 )
 
 // Table is the name of the nftables table. Its family is ip.
@@ -21,6 +23,8 @@ type Rules struct {
 	Bridge string
 	// Cluster lists the address ranges of pods on Kubernetes nodes.
 	Cluster []netip.Prefix
+	// PodSubnets are ranges in which only some addresses belong to pods on Kubernetes nodes.
+	PodSubnets []netip.Prefix
 	// Burst is the address range of pods on Nomad.
 	Burst netip.Prefix
 	// Host is the range of the overlay addresses. Each Nomad client and each Kubernetes node has one such address.
@@ -32,6 +36,9 @@ type Rules struct {
 	Port int
 	// Endpoints are the peer addresses that may send packets to Port.
 	Endpoints []netip.Addr
+	// Relay lets all addresses send to Port, because peers behind NAT have no known address. The backend must
+	// authenticate them.
+	Relay bool
 }
 
 // braces formats the values as an anonymous nftables set, such as "{ a, b }".
@@ -45,6 +52,14 @@ func braces[T fmt.Stringer](items []T) string {
 }
 
 func (r Rules) overlay() []netip.Prefix { return append([]netip.Prefix{r.Burst, r.Host}, r.Cluster...) }
+
+// withPodSubnets returns the ranges of the overlay and PodSubnets. It omits a range that is part of another one.
+func (r Rules) withPodSubnets() []netip.Prefix {
+	all := slices.Concat(r.overlay(), r.PodSubnets)
+	return slices.DeleteFunc(slices.Clone(all), func(p netip.Prefix) bool {
+		return slices.ContainsFunc(all, func(o netip.Prefix) bool { return o.Bits() < p.Bits() && o.Overlaps(p) })
+	})
+}
 
 // transaction returns a transaction that creates or replaces the whole table atomically. The new table has no peers.
 func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
@@ -65,7 +80,7 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 		p := knftables.BaseChainPriority(prio)
 		add(&knftables.Chain{Name: name, Type: &t, Hook: &h, Priority: &p}, rules)
 	}
-	chain("inner", "ip saddr != "+braces(r.overlay())+" drop")
+	chain("inner", "ip saddr != "+braces(r.withPodSubnets())+" drop")
 	chain("tunnel", r.tunnel()...)
 	chain("clamp",
 		"oifname "+r.device()+" tcp option maxseg size set rt mtu",
@@ -87,7 +102,21 @@ func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
 		"ct status dnat drop",
 		// Only peers may send to the tunnel's UDP port. Check this before masquerading hides the real sender.
 		"ip saddr != @"+peerSet+" drop")
-	hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
+	if !r.Relay {
+		hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
+	}
+	if r.Bridge != "" && len(r.PodSubnets) > 0 {
+		// A pod in the machines' own network can also connect to the real address of this machine, outside the overlay.
+		// The replies must take the same way back.
+		subnets := braces(r.PodSubnets)
+		bypass := fmt.Sprintf("ip daddr %s ct direction reply ct original ip daddr != %s meta mark set meta mark | %#x",
+			subnets, braces(r.overlay()), overlay.BypassMark)
+		hook("replying", knftables.RouteType, knftables.OutputHook, "mangle", bypass)
+		// Prevent spoofing, as in the chain "arriving". Only the route shows whether an address belongs to a pod.
+		hook("translated", knftables.FilterType, knftables.PreroutingHook, "dstnat+10", bypass, fmt.Sprintf(
+			`iifname != { %s, %q, "lo" } ip saddr %s ip daddr %s fib daddr type != local fib saddr oifname %[1]s drop`,
+			r.device(), r.Bridge, subnets, braces(r.withPodSubnets())))
+	}
 	hook("leaving", knftables.FilterType, knftables.OutputHook, "raw",
 		fmt.Sprintf("udp dport %d notrack", r.Port))
 	hook("forwarded", knftables.FilterType, knftables.ForwardHook, "mangle", "tcp flags syn jump clamp",
@@ -118,6 +147,13 @@ func (r Rules) sourceNAT() []string {
 		rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", braces(r.Cluster), bursts))
 	}
 	rules = append(rules, fmt.Sprintf("oifname %s ip saddr != %s fib saddr type local masquerade", r.device(), overlay))
+	if subnets := braces(r.PodSubnets); len(r.PodSubnets) > 0 {
+		toPod := fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", bursts, subnets)
+		if r.Bridge != "" {
+			toPod = "oifname " + r.device() + " " + toPod // the other addresses belong to machines
+		}
+		rules = append(rules, toPod, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", subnets, bursts))
+	}
 	if len(r.Local) > 0 {
 		rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr != %s masquerade", braces(r.Local), overlay))
 	}
@@ -140,6 +176,9 @@ func selfPairs(ranges []netip.Prefix) string {
 // VXLAN has no authentication. They also turn off connection tracking, which avoids an extra conntrack entry for each
 // flow between pods.
 func (r Rules) tunnel() []string {
+	if r.Relay {
+		return []string{"notrack"}
+	}
 	return []string{"ip saddr != @" + peerSet + " drop", "notrack"}
 }
 

@@ -16,13 +16,33 @@ type Peer struct {
 	Endpoint netip.Addr
 	// CIDRs are the ranges of the peer's pods.
 	CIDRs []netip.Prefix
+	// Pods are more addresses of the peer's pods. Their routes are in [PodTable].
+	Pods []netip.Prefix
 	// MAC is the address of the peer's overlay device, if the backend uses one.
 	MAC net.HardwareAddr
 	// Key is the peer's public key in base64, if the backend encrypts.
 	Key string
 	// MTU is the MTU of the peer's overlay device, in bytes.
 	MTU int
+	// Path is how packets reach the peer. Only WireGuard supports a value other than the zero value.
+	Path Path
 }
+
+// Path describes the way to a peer if there is a NAT between the machines. At most one field is set.
+type Path struct {
+	// Outward is the peer's address and port as seen from behind the NAT. This machine keeps the NAT open.
+	Outward netip.AddrPort
+	// Inward is true if the peer is behind the NAT. Packets go to the address from which the peer has last sent.
+	Inward bool
+	// Via is the Key of another peer, which forwards the packets.
+	Via string
+}
+
+// PodTable is the routing table for [Peer.Pods]. Only packets that a [Rule] selects use it.
+const PodTable = 76
+
+// BypassMark marks the packets that must not use [PodTable] on a Nomad client.
+const BypassMark = 0x1000
 
 // Goal describes the peers and routes that a backend must set up in the kernel.
 type Goal struct {

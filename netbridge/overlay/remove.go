@@ -50,5 +50,9 @@ func Remove(device string) ([]string, error) {
 		}
 		removed = append(removed, "route "+r.Dst.String())
 	}
-	return removed, errors.Join(errs...)
+	n, err := EnsureRules(nil)
+	if n > 0 {
+		removed = append(removed, fmt.Sprintf("%d routing rules", n))
+	}
+	return removed, errors.Join(append(errs, err)...)
 }

@@ -21,6 +21,7 @@ type State struct {
 	ID       fabric.ID                 `json:"id"`
 	Own      fabric.Node               `json:"own"`
 	Peers    map[fabric.ID]fabric.Node `json:"peers"`
+	Pods     fabric.Pods               `json:"pods,omitempty"`
 }
 
 // Equal reports whether all fields are equal.

@@ -54,6 +54,8 @@ type Request struct {
 	MTU int
 	// WG is the node's WireGuard public key; empty with another backend.
 	WG string
+	// Site is [fabric.Node.Site].
+	Site string
 }
 
 // Claim reserves the node's pod address blocks and overlay address, and publishes its record, in one Consul
@@ -102,6 +104,7 @@ func (r *Registry) claim(ctx context.Context, q Request) (fabric.Node, bool, err
 	}
 	node := fabric.Node{
 		Version: fabric.Version, CIDRs: slices.Clone(q.PodCIDRs), Endpoint: q.Endpoint, MTU: q.MTU, WG: q.WG,
+		Site: q.Site,
 	}
 	var ops api.KVTxnOps
 	if q.ID.Kind() == fabric.KindNomad {
@@ -226,7 +229,7 @@ func (r *Registry) pickBlocks(q Request, blocks map[netip.Prefix]owner) ([]netip
 	}
 	// Fail only if the node has no block at all. With fewer blocks than requested, it must still publish its record for
 	// its existing pods.
-	if len(own) == 0 {
+	if len(own) == 0 && q.ID.Kind() == fabric.KindNomad {
 		return nil, nil, fmt.Errorf("burstCIDR %s has no free block: %d of %d are in use",
 			q.Settings.BurstCIDR, len(blocks), q.Settings.Blocks())
 	}

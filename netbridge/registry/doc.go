@@ -5,6 +5,8 @@
 //	netbridge/v1/<fabric>/hosts/10.78.0.17       the owner of an overlay address
 //	netbridge/v1/<fabric>/nodes/.keep            a marker (sentinel): if it is missing, Consul has lost data
 //	netbridge/v1/<fabric>/nodes/<kind>/<id>      the record that a node publishes
+//	netbridge/v1/<fabric>/pods/.keep             a marker: the controller has written all of pods/
+//	netbridge/v1/<fabric>/pods/k8s/<id>          the addresses of the node's pods, written by the controller
 //	netbridge/v1/<fabric>/seen/<kind>/<id>       the time of the node's last heartbeat
 //
 // Nodes claim blocks and addresses with check-and-set. Claims never expire: if one expired while

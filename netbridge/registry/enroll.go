@@ -3,6 +3,7 @@ package registry
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -18,8 +19,8 @@ func (r *Registry) NodeTokenPrefix() string { return "netbridge-node-" + r.name 
 // Enroll reserves addresses for a node, and returns a Consul token for the node. The token can write only the node's
 // record and heartbeat. An already enrolled node keeps its addresses and its token.
 //
-// For a Nomad client, pass the number of address blocks to reserve. For a Kubernetes node, pass its podCIDRs.
-// Enroll requires a Consul management token.
+// For a Nomad client, pass the number of address blocks to reserve. For a Kubernetes node, pass its podCIDRs,
+// unless the fabric has podSubnets. Enroll requires a Consul management token.
 func (r *Registry) Enroll(ctx context.Context, id fabric.ID, blocks int, podCIDRs []netip.Prefix) (string, error) {
 	if err := id.Validate(); err != nil {
 		return "", err
@@ -60,6 +61,9 @@ func (r *Registry) Enroll(ctx context.Context, id fabric.ID, blocks int, podCIDR
 func (r *Registry) reserve(ctx context.Context, q Request) (err error) {
 	if q.Settings, err = r.Settings(ctx); err != nil {
 		return err
+	}
+	if q.ID.Kind() == fabric.KindK8s && len(q.Held)+len(q.Settings.PodSubnets) == 0 {
+		return errors.New("--pod-cidr is missing: set it to spec.podCIDR of the Node")
 	}
 	blocks, hosts, err := r.claims(ctx)
 	for _, cidr := range q.Held {

@@ -269,14 +269,20 @@ func caps(t *testing.T) string {
 // controllers starts two replicas.
 func (p *controlPlane) controllers() {
 	p.t.Helper()
+	nomad := p.file("controller.nomad-token", p.nomadToken("netbridge-controller", "netbridge-controller.hcl"))
+	p.startControllers(fmt.Sprintf("{address: %q, tokenFile: %q}", p.c.NomadAddress(), nomad))
+}
+
+// startControllers starts two replicas with this section nomad in their configuration.
+func (p *controlPlane) startControllers(nomad string) {
+	p.t.Helper()
 	account := p.kubeconfig("netbridge-controller")
 	token := p.consulToken("controller", "netbridge-controller.hcl", nil)
-	nomad := p.file("controller.nomad-token", p.nomadToken("netbridge-controller", "netbridge-controller.hcl"))
 	for i, name := range []string{"one", "two"} {
 		r := &replica{p: p, name: name, port: p.c.Ports.Kubelet + 3 + i}
 		config := fmt.Sprintf(`fabric: %s
 consul: {address: %q, tokenFile: %q}
-nomad: {address: %q, tokenFile: %q}
+nomad: %s
 kubernetes: {kubeconfig: %q}
 leaderElection: {leaseDuration: 4s}
 collect: {after: %s, interval: 500ms}
@@ -284,7 +290,7 @@ export: {names: {default: [web, console, front, other, quiet, foreign, "mass-*"]
 hold: %s
 address: "127.0.0.1:%d"
 logLevel: debug
-`, deployedFabric, p.consul.Address, token, p.c.NomadAddress(), nomad, account, collectAfter, holdTime, r.port)
+`, deployedFabric, p.consul.Address, token, nomad, account, collectAfter, holdTime, r.port)
 		p.file(name+".yaml", config)
 		var err error
 		if r.log, err = os.Create(filepath.Join(p.dir, name+".log")); err != nil {

@@ -115,10 +115,16 @@ var marker = []byte("a secret that everybody knows")
 // of the underlay. It returns the number of overlay packets, and of those that contain the marker.
 func captured(t *testing.T, b *testbed, pods []*pod) (frames, marked int) {
 	t.Helper()
+	return capturedAt(t, b, "p11", pods[0], pods[1])
+}
+
+// capturedAt is like [captured], for any two pods and any port of the underlay.
+func capturedAt(t *testing.T, b *testbed, port string, from, to *pod) (frames, marked int) {
+	t.Helper()
 	const packets = 20
 	var fd int
 	b.underlay.Must(func() (err error) {
-		dev, err := net.InterfaceByName("p11")
+		dev, err := net.InterfaceByName(port)
 		if err != nil {
 			return err
 		}
@@ -130,9 +136,9 @@ func captured(t *testing.T, b *testbed, pods []*pod) (frames, marked int) {
 	})
 	defer unix.Close(fd)
 	var in net.PacketConn
-	pods[1].Must(func() (err error) { in, err = net.ListenPacket("udp4", pods[1].ip+":0"); return err })
+	to.Must(func() (err error) { in, err = net.ListenPacket("udp4", to.ip+":0"); return err })
 	defer in.Close()
-	out, err := pods[0].Dial(t.Context(), "udp4", in.LocalAddr().String())
+	out, err := from.Dial(t.Context(), "udp4", in.LocalAddr().String())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -54,6 +54,10 @@ rules:
   - apiGroups: [""]
     resources: [nodes, namespaces]
     verbs: [list, watch]
+  # Publish the addresses of pods, if the fabric has podSubnets.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch]
   # Watch exported and imported Services, and create Services in namespaces that import them.
   - apiGroups: [""]
     resources: [services]
@@ -157,6 +161,10 @@ spec:
                   - key: type
                     operator: NotIn
                     values: [virtual-kubelet]
+                  # Fargate runs no DaemonSets.
+                  - key: eks.amazonaws.com/compute-type
+                    operator: NotIn
+                    values: [fargate]
       # The agent requires nft and iptables. The image of kube-proxy has them, so run the agent in that image.
       initContainers:
         - name: copy
@@ -214,6 +222,10 @@ spec:
               mountPath: /var/lib/netbridge
             - name: run
               mountPath: /run/netbridge
+            # The socket of "netbridge wireguard", on a machine whose kernel has no WireGuard.
+            - name: wireguard
+              mountPath: /var/run/wireguard
+              readOnly: true
             # The lock file that all iptables processes on the machine share.
             - name: xtables-lock
               mountPath: /run/xtables.lock
@@ -234,6 +246,10 @@ spec:
         - name: run
           hostPath:
             path: /run/netbridge
+            type: DirectoryOrCreate
+        - name: wireguard
+          hostPath:
+            path: /run/wireguard
             type: DirectoryOrCreate
         - name: xtables-lock
           hostPath:
@@ -266,13 +282,7 @@ spec:
       nodeSelector: {kubernetes.io/os: linux}
       serviceAccountName: netbridge-controller
       priorityClassName: system-cluster-critical
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
+      securityContext: {runAsNonRoot: true}
       affinity:
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:

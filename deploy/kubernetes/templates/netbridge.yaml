@@ -14,7 +14,14 @@
 {{- $files := dict
   "agent.yaml" (mergeOverwrite $agent (default dict $network.agent) | toYaml)
   "controller.yaml" (mergeOverwrite $controller (default dict $network.controller) | toYaml) }}
-{{- $kubeProxy := print "registry.k8s.io/kube-proxy:" (regexFind "^v[0-9.]+" .Capabilities.KubeVersion.Version) }}
+{{- $version := semver .Capabilities.KubeVersion.Version }}
+{{- $kubeProxy := printf "registry.k8s.io/kube-proxy:v%d.%d.%d" $version.Major $version.Minor $version.Patch }}
+{{- $user := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- range $key, $id := pick (default dict .Values.podSecurityContext) "runAsUser" "runAsGroup" "fsGroup" }}
+  {{- if not (kindIs "invalid" $id) }}
+    {{- $_ := set $user $key (int64 $id) }}
+  {{- end }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -28,6 +35,7 @@ data: {{ toJson $files }}
   | replace "namespace: kube-system" (printf "namespace: %q" .Release.Namespace)
   | replace "OWN_IMAGE" (print .Values.image.repository ":" (default .Chart.AppVersion .Values.image.tag) | quote)
   | replace "KUBE_PROXY_IMAGE" (default $kubeProxy $network.kubeProxyImage | quote)
+  | replace "securityContext: {runAsNonRoot: true}" (print "securityContext: " (toJson $user))
   | replace "CHECKSUM" (toJson $files | sha256sum | quote)
   | replace "imagePullSecrets: []" (print "imagePullSecrets: " (toJson .Values.imagePullSecrets)) }}
 {{- end }}

@@ -1,4 +1,4 @@
-// Package routes has what all backends share: the routes of the overlay in the main table, the
+// Package routes has what all backends share: the routes of the overlay, the
 // address and the MTU of the device, and a watch for changes by other programs.
 //
 // The routes have the protocol number 76, which distinguishes them from other routes.

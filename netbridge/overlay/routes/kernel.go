@@ -17,10 +17,10 @@ import (
 // route to the same range.
 const unreachableMetric = 4278198272
 
-// Dump reads the kernel's main routing table. link is the overlay device.
+// Dump reads the kernel's main routing table and [overlay.PodTable]. link is the overlay device.
 func Dump(link netlink.Link) (Table, error) {
 	t := NewTable()
-	filter := &netlink.Route{Table: unix.RT_TABLE_MAIN}
+	filter := &netlink.Route{Table: unix.RT_TABLE_UNSPEC}
 	routes, err := netlink.RouteListFiltered(netlink.FAMILY_V4, filter, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return t, fmt.Errorf("list routes: %w", err)
@@ -33,26 +33,27 @@ func Dump(link netlink.Link) (Table, error) {
 
 func (t Table) add(r netlink.Route, index int) {
 	dst, ok := prefix(r.Dst)
-	if !ok {
+	pod := r.Table == overlay.PodTable
+	if !ok || !pod && r.Table != unix.RT_TABLE_MAIN {
 		return
 	}
 	if r.Protocol != overlay.Protocol {
-		if r.Priority == 0 {
+		if r.Priority == 0 && !pod {
 			t.Foreign[dst] = fmt.Sprintf("protocol %s", r.Protocol)
 		}
 		return
 	}
 	if r.Type == unix.RTN_UNREACHABLE {
-		t.Routes[Key{dst, true}] = Route{Dst: dst, Unreachable: true}
+		t.Routes[Key{Dst: dst, Unreachable: true}] = Route{Dst: dst, Unreachable: true}
 		return
 	}
 	via, _ := netip.AddrFromSlice(r.Gw.To4())
-	have := Route{Dst: dst, Via: via, MTU: r.MTU}
+	have := Route{Dst: dst, Via: via, MTU: r.MTU, Pod: pod}
 	if r.LinkIndex != index {
 		// Our route uses the wrong device. To make Plan replace the route, report an impossible MTU.
 		have.MTU = -1
 	}
-	t.Routes[Key{dst, false}] = have
+	t.Routes[Key{Dst: dst, Pod: pod}] = have
 }
 
 func prefix(n *net.IPNet) (netip.Prefix, bool) {
@@ -70,7 +71,7 @@ func NotFound(err error) bool { return errors.Is(err, syscall.ESRCH) || errors.I
 // Apply makes one change. Removing a missing route is not an error. Apply never replaces
 // or removes routes of other programs.
 func (t Table) Apply(link netlink.Link, o Op) error {
-	r := &netlink.Route{Table: unix.RT_TABLE_MAIN, Dst: ipnet(o.Route.Dst), Protocol: overlay.Protocol}
+	r := &netlink.Route{Table: o.Route.table(), Dst: ipnet(o.Route.Dst), Protocol: overlay.Protocol}
 	if o.Route.Unreachable {
 		r.Type, r.Priority = unix.RTN_UNREACHABLE, unreachableMetric
 	} else {
@@ -79,7 +80,7 @@ func (t Table) Apply(link netlink.Link, o Op) error {
 		if o.Route.Via.IsValid() {
 			r.Scope, r.Gw, r.Flags = netlink.SCOPE_UNIVERSE, o.Route.Via.AsSlice(), int(netlink.FLAG_ONLINK)
 		}
-		if foreign, ok := t.Foreign[o.Route.Dst]; ok && !o.Del {
+		if foreign, ok := t.Foreign[o.Route.Dst]; ok && !o.Del && !o.Route.Pod {
 			// Return an error, because RouteReplace would overwrite the other program's route.
 			return fmt.Errorf("another program already has a route to it (%s)", foreign)
 		}
@@ -92,6 +93,13 @@ func (t Table) Apply(link netlink.Link, o Op) error {
 		return err
 	}
 	return nil
+}
+
+func (r Route) table() int {
+	if r.Pod {
+		return overlay.PodTable
+	}
+	return unix.RT_TABLE_MAIN
 }
 
 func ipnet(p netip.Prefix) *net.IPNet {

@@ -3,14 +3,13 @@ package routes
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 )
 
-// Route is a route of netbridge in the main table.
+// Route is a route of netbridge.
 type Route struct {
 	Dst netip.Prefix
 	// Via is the next hop: the overlay address of a peer. It is not set if Dst is that address itself.
@@ -18,6 +17,8 @@ type Route struct {
 	// MTU is 0 if the route has the device's MTU.
 	MTU         int
 	Unreachable bool
+	// Pod is true for a route in [overlay.PodTable], and false for one in the main table.
+	Pod bool
 }
 
 // Key identifies a route. A normal and an unreachable route can have the same
@@ -25,9 +26,10 @@ type Route struct {
 type Key struct {
 	Dst         netip.Prefix
 	Unreachable bool
+	Pod         bool
 }
 
-// Table is the current or the desired content of the kernel's main routing table.
+// Table is the current or the desired content of the kernel's main routing table and of [overlay.PodTable].
 type Table struct {
 	Routes map[Key]Route
 	// Foreign describes the routes of other programs, so that Apply does not overwrite them. The map has only routes
@@ -48,13 +50,16 @@ func Desired(g overlay.Goal, mtu int) Table {
 			routeMTU = p.MTU
 		}
 		host := netip.PrefixFrom(p.Host, p.Host.BitLen())
-		t.Routes[Key{host, false}] = Route{Dst: host, MTU: routeMTU}
+		t.Routes[Key{Dst: host}] = Route{Dst: host, MTU: routeMTU}
 		for _, c := range p.CIDRs {
-			t.Routes[Key{c, false}] = Route{Dst: c, Via: p.Host, MTU: routeMTU}
+			t.Routes[Key{Dst: c}] = Route{Dst: c, Via: p.Host, MTU: routeMTU}
+		}
+		for _, c := range p.Pods {
+			t.Routes[Key{Dst: c, Pod: true}] = Route{Dst: c, Via: p.Host, MTU: routeMTU, Pod: true}
 		}
 	}
 	for _, c := range g.Unreachable {
-		t.Routes[Key{c, true}] = Route{Dst: c, Unreachable: true}
+		t.Routes[Key{Dst: c, Unreachable: true}] = Route{Dst: c, Unreachable: true}
 	}
 	return t
 }
@@ -82,23 +87,25 @@ func (o Op) String() string {
 // Plan returns the routes to set and, if prune is true, the routes to remove. Each list is in the order in which
 // the kernel accepts the changes.
 func Plan(want, have Table, prune bool) (set, remove []Op) {
-	for _, k := range slices.SortedFunc(maps.Keys(want.Routes), byKey) {
-		if h, ok := have.Routes[k]; !ok || h != want.Routes[k] {
-			set = append(set, Op{Route: want.Routes[k]})
+	for k, r := range want.Routes {
+		if have.Routes[k] != r {
+			set = append(set, Op{Route: r})
 		}
 	}
-	if !prune {
-		return set, nil
-	}
-	for _, k := range slices.SortedFunc(maps.Keys(have.Routes), byKey) {
-		if _, ok := want.Routes[k]; !ok {
-			remove = append(remove, Op{Del: true, Route: have.Routes[k]})
+	for k, r := range have.Routes {
+		if _, ok := want.Routes[k]; prune && !ok {
+			remove = append(remove, Op{Del: true, Route: r})
 		}
 	}
+	slices.SortFunc(set, byDestination)
+	slices.SortFunc(remove, byDestination)
 	return set, remove
 }
 
-// byKey sorts longer prefixes first. So the /32 route to a peer comes before the routes via that peer.
-func byKey(a, b Key) int {
-	return cmp.Or(cmp.Compare(b.Dst.Bits(), a.Dst.Bits()), a.Dst.Addr().Compare(b.Dst.Addr()))
+// byDestination sorts the main table first, and in it longer prefixes first. So the /32 route to a peer comes before
+// the routes via that peer.
+func byDestination(x, y Op) int {
+	a, b := x.Route, y.Route
+	return cmp.Or(cmp.Compare(b.table(), a.table()), cmp.Compare(b.Dst.Bits(), a.Dst.Bits()),
+		a.Dst.Addr().Compare(b.Dst.Addr()))
 }

@@ -2,6 +2,7 @@ package vxlan
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -30,7 +31,9 @@ type Config struct {
 	Endpoint netip.Addr
 	// Host is this machine's address in the overlay.
 	Host netip.Addr
-	MAC  net.HardwareAddr
+	// MTU is the MTU of the device, in bytes. With 0, it follows from the interface of Endpoint.
+	MTU int
+	MAC net.HardwareAddr
 }
 
 // Backend is an [overlay.Backend]. Only Watch and Drift are safe for concurrent use.
@@ -49,7 +52,7 @@ func New(cfg Config, log hclog.Logger) (*Backend, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Backend{cfg: cfg, mtu: mtu - Overhead, log: log}, nil
+	return &Backend{cfg: cfg, mtu: cmp.Or(cfg.MTU, mtu-Overhead), log: log}, nil
 }
 
 // Ensure implements [overlay.Backend].

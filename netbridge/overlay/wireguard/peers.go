@@ -3,6 +3,7 @@ package wireguard
 import (
 	"bytes"
 	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
@@ -20,8 +21,16 @@ import (
 // start the handshake immediately. This shortens the outage after the device was recreated.
 const firstKeepalive = 25 * time.Second
 
+// natKeepalive is the keepalive interval of a machine behind NAT. It keeps the NAT's entry alive. If the NAT changes
+// the port, the next keepalive tells the peer the new one.
+const natKeepalive = 10 * time.Second
+
+// discard is the key of a peer that exists only for a moment; see [discardRanges]. Nobody has its private key.
+var discard = wgtypes.Key(sha256.Sum256([]byte("netbridge")))
+
 // peer is the current or the desired state of a peer.
 type peer struct {
+	// endpoint is not set in the desired state if WireGuard must learn it from the peer's packets.
 	endpoint  netip.AddrPort
 	allowed   map[netip.Prefix]bool
 	keepalive time.Duration
@@ -33,16 +42,28 @@ type peer struct {
 func desired(g overlay.Goal, port int) (peers map[wgtypes.Key]peer, names map[wgtypes.Key]string, err error) {
 	peers, names = map[wgtypes.Key]peer{}, map[wgtypes.Key]string{}
 	for _, p := range g.Peers {
-		key, parseErr := wgtypes.ParseKey(p.Key)
+		key, parseErr := wgtypes.ParseKey(cmp.Or(p.Path.Via, p.Key))
 		if parseErr != nil {
 			err = errors.Join(err, fmt.Errorf("%s: parse its public key: %w", p.Name, parseErr))
 			continue
 		}
-		allowed := map[netip.Prefix]bool{netip.PrefixFrom(p.Host, p.Host.BitLen()): true}
-		for _, c := range p.CIDRs {
-			allowed[c] = true
+		want, ok := peers[key]
+		if !ok {
+			want.allowed = map[netip.Prefix]bool{}
 		}
-		peers[key], names[key] = peer{endpoint: netip.AddrPortFrom(p.Endpoint, uint16(port)), allowed: allowed}, p.Name
+		want.allowed[netip.PrefixFrom(p.Host, p.Host.BitLen())] = true
+		for _, c := range slices.Concat(p.CIDRs, p.Pods) {
+			want.allowed[c] = true
+		}
+		if p.Path.Via == "" {
+			names[key] = p.Name
+		}
+		if p.Path.Outward.IsValid() {
+			want.endpoint, want.keepalive = p.Path.Outward, natKeepalive
+		} else if p.Path == (overlay.Path{}) {
+			want.endpoint = netip.AddrPortFrom(p.Endpoint, uint16(port))
+		}
+		peers[key] = want
 	}
 	return peers, names, err
 }
@@ -73,8 +94,8 @@ func current(d *wgtypes.Device) map[wgtypes.Key]peer {
 // change adds, updates or removes one peer.
 type change struct {
 	cfg wgtypes.PeerConfig
-	// text is the description for humans. It is empty for a keepalive-only update, which Ensure and Drift do not
-	// report.
+	// text is the description for humans. It is empty for a change that Ensure and Drift do not report, such as a
+	// new keepalive.
 	text string
 }
 
@@ -82,7 +103,7 @@ type change struct {
 func plan(want, have map[wgtypes.Key]peer, names map[wgtypes.Key]string, prune bool) (set, remove []change) {
 	for _, k := range slices.SortedFunc(maps.Keys(want), byKey) {
 		h, exists := have[k]
-		if c, differs := diff(k, want[k], h, exists, prune); differs {
+		if c, differs := diff(k, want[k], h, exists); differs {
 			if c.text != "" {
 				c.text = fmt.Sprintf("set peer %s: %s", cmp.Or(names[k], k.String()), c.text)
 			}
@@ -98,45 +119,69 @@ func plan(want, have map[wgtypes.Key]peer, names map[wgtypes.Key]string, prune b
 			remove = append(remove, change{cfg, "remove peer with key " + k.String()})
 		}
 	}
-	return set, remove
+	return set, append(remove, discardRanges(want, have)...)
+}
+
+// discardRanges removes the ranges that no peer should have from the peers that remain. WireGuard cannot remove a
+// single range, and drops a peer's packets while it replaces all of them. So the ranges move to another peer, which is
+// then removed.
+func discardRanges(want, have map[wgtypes.Key]peer) []change {
+	stale := map[netip.Prefix]bool{}
+	for k, w := range want {
+		for _, p := range difference(have[k].allowed, w.allowed) {
+			stale[p] = true
+		}
+	}
+	for _, w := range want {
+		maps.DeleteFunc(stale, func(p netip.Prefix, _ bool) bool { return w.allowed[p] })
+	}
+	if len(stale) == 0 {
+		return nil
+	}
+	ranges := difference(stale, nil)
+	return []change{
+		{wgtypes.PeerConfig{PublicKey: discard, AllowedIPs: ipNets(ranges)}, fmt.Sprintf("remove ranges %v", ranges)},
+		{cfg: wgtypes.PeerConfig{PublicKey: discard, Remove: true}},
+	}
+}
+
+func ipNets(ranges []netip.Prefix) (out []net.IPNet) {
+	for _, p := range ranges {
+		out = append(out, net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())})
+	}
+	return out
 }
 
 func byKey(a, b wgtypes.Key) int { return bytes.Compare(a[:], b[:]) }
 
 // diff compares the desired state of a peer with its current state. It returns the necessary change, and reports
 // whether there is one. The change sets only the fields that differ, so that the peer keeps its session.
-func diff(k wgtypes.Key, want, have peer, exists, prune bool) (change, bool) {
+func diff(k wgtypes.Key, want, have peer, exists bool) (change, bool) {
 	c := change{cfg: wgtypes.PeerConfig{PublicKey: k}}
 	if !exists {
 		c.text = "it is new"
 	}
-	if have.endpoint != want.endpoint {
+	if want.endpoint.IsValid() && have.endpoint != want.endpoint {
 		c.cfg.Endpoint = net.UDPAddrFromAddrPort(want.endpoint)
 		if exists {
 			c.text = fmt.Sprintf("its endpoint is %s, not %s", have.endpoint, want.endpoint)
 		}
 	}
-	add, remove := difference(want.allowed, have.allowed), difference(have.allowed, want.allowed)
-	switch {
-	case prune && len(remove) > 0:
-		// WireGuard cannot remove single ranges, so replace all.
-		c.cfg.ReplaceAllowedIPs, add = true, difference(want.allowed, nil)
-		fallthrough
-	case len(add) > 0:
-		for _, p := range add {
-			ipNet := net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
-			c.cfg.AllowedIPs = append(c.cfg.AllowedIPs, ipNet)
-		}
+	if add := difference(want.allowed, have.allowed); len(add) > 0 {
+		c.cfg.AllowedIPs = ipNets(add)
 		if exists {
-			c.text = fmt.Sprintf("its ranges are %v, not %v", difference(have.allowed, nil), difference(want.allowed, nil))
+			c.text = fmt.Sprintf("it lacks the ranges %v", add)
 		}
 	}
 	// A new peer gets its keepalive in the next call of Ensure, after our firewall allows the peer. A keepalive now
 	// would start a handshake that the firewall blocks. That would delay the connection by five seconds, WireGuard's
 	// retry interval.
-	keepalive := firstKeepalive
-	if have.handshake || !exists {
+	keepalive := want.keepalive
+	switch {
+	case !exists:
 		keepalive = 0
+	case !have.handshake && want.endpoint.IsValid():
+		keepalive = cmp.Or(keepalive, firstKeepalive)
 	}
 	keepaliveDiffers := have.keepalive != keepalive
 	if keepaliveDiffers {

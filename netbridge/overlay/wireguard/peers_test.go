@@ -52,8 +52,7 @@ func TestPlanLeavesAloneWhatIsRight(t *testing.T) {
 	w, names, _ = desired(overlay.Goal{Peers: []overlay.Peer{a, b}}, port)
 	set, remove := plan(w, have, names, true)
 	if got := lines(set, remove); got != "set peer nomad/b: its endpoint is 192.0.2.1:8473, not 192.0.2.77:8473\n"+
-		"set peer nomad/c: its ranges are [10.77.2.0/25 10.77.3.0/25 10.78.0.2/32], "+
-		"not [10.77.2.0/25 10.77.3.0/25 10.77.9.0/25 10.78.0.2/32]" {
+		"set peer nomad/c: it lacks the ranges [10.77.9.0/25]" {
 		t.Error(got)
 	}
 	// A change has only the fields that differ. If a range is set again, no peer has it for a moment.
@@ -75,11 +74,11 @@ func TestPlanTakesAwayOnlyWhenTold(t *testing.T) {
 		t.Error(lines(set, remove))
 	}
 	set, remove := plan(w, have, names, true)
-	if len(set) != 1 || len(remove) != 1 || !remove[0].cfg.Remove || remove[0].cfg.PublicKey != key(1) {
-		t.Error(lines(set, remove))
+	if len(set) != 0 || len(remove) != 3 || !remove[0].cfg.Remove || remove[0].cfg.PublicKey != key(1) {
+		t.Fatal(lines(set, remove))
 	}
-	if c := set[0].cfg; !c.ReplaceAllowedIPs || len(c.AllowedIPs) != 2 {
-		t.Errorf("%+v", c)
+	if c := remove[1].cfg; c.PublicKey != discard || len(c.AllowedIPs) != 1 || !remove[2].cfg.Remove {
+		t.Errorf("%+v", remove)
 	}
 }
 

@@ -1,6 +1,7 @@
 package wireguard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,8 @@ type Config struct {
 	Endpoint netip.Addr
 	// Host is this machine's address in the overlay.
 	Host netip.Addr
+	// MTU is the MTU of the device, in bytes. With 0, it follows from the interface of Endpoint.
+	MTU int
 }
 
 // Backend is an [overlay.Backend]. Only Watch and Drift are safe for concurrent use.
@@ -51,7 +54,7 @@ func New(cfg Config, log hclog.Logger) (*Backend, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Backend{cfg: cfg, mtu: mtu - Overhead, log: log}, nil
+	return &Backend{cfg: cfg, mtu: cmp.Or(cfg.MTU, mtu-Overhead), log: log}, nil
 }
 
 // Watch implements [overlay.Backend]. It reports a removed or changed device, and removed
