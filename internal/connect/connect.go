@@ -85,15 +85,18 @@ func (c NodeClients) Evict(ctx context.Context, pod *corev1.Pod) error {
 }
 
 // Nomad returns a client for Nomad. Nomad's environment variables provide the settings that n leaves empty. The client
-// reads the token and the certificates again when their files change. For Nomad's exec API, use [NomadForExec].
-func Nomad(n config.Nomad) (*api.Client, error) { return newNomad(n, true) }
+// reads the token and the certificates again when their files change. It connects only to the configured address. For
+// Nomad's exec API, use [NomadForExec].
+func Nomad(n config.Nomad) (*api.Client, error) { return newNomad(api.DefaultConfig(), n, true) }
 
 // NomadForExec returns a client for Nomad's exec API. Unlike [Nomad], it reads the token and the certificates only
 // once, so create a new client for each exec. This is a limit of Nomad's library.
-func NomadForExec(n config.Nomad) (*api.Client, error) { return newNomad(n, false) }
+func NomadForExec(n config.Nomad) (*api.Client, error) {
+	return newNomad(api.DefaultConfig(), n, false)
+}
 
-func newNomad(n config.Nomad, reload bool) (*api.Client, error) {
-	c := api.DefaultConfig()
+// newNomad returns a client with the settings of n. c has the settings from the environment.
+func newNomad(c *api.Config, n config.Nomad, reload bool) (*api.Client, error) {
 	c.Address = cmp.Or(n.Address, c.Address)
 	c.Region = cmp.Or(n.Region, c.Region)
 	c.TLSConfig.CACert = cmp.Or(n.CAFile, c.TLSConfig.CACert)
@@ -107,6 +110,7 @@ func newNomad(n config.Nomad, reload bool) (*api.Client, error) {
 		load: func() (*http.Transport, string, error) {
 			transport := cleanhttp.DefaultPooledTransport()
 			transport.MaxIdleConnsPerHost, transport.DisableKeepAlives = nomadIdleConns, !reload
+			transport.Proxy = onlyTo(c.Address)
 			transport.ForceAttemptHTTP2 = false // exec uses a WebSocket, which requires HTTP/1.1
 			transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12}
 			if err := api.ConfigureTLS(&http.Client{Transport: transport}, c.TLSConfig); err != nil {
