@@ -29,6 +29,7 @@ type Doctor struct {
 func (d *Doctor) Run(ctx context.Context) *report.Report {
 	r := &report.Report{}
 	d.kubernetes(ctx, r)
+	d.topologyHints(ctx, r)
 	if !d.checkNomad(ctx, r) {
 		return r
 	}
