@@ -1,0 +1,62 @@
+package e2e
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+)
+
+// A pod that the first release has started gets the STOPSIGNAL of its image after the upgrade, although the runtime
+// of that release did not record the signal.
+func TestFleetUpgradeKeepsStopSignal(t *testing.T) {
+	released := os.Getenv("E2E_RELEASED")
+	if released == "" {
+		t.Skip("run make test-upgrade")
+	}
+	sh := func(script string, args ...string) {
+		t.Helper()
+		if out, err := exec.Command("sh", append([]string{"-ec", script, "sh"}, args...)...).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", script, err, out)
+		}
+	}
+	programs := t.TempDir()
+	sh(`cp "$1" "$2"; cd "${1%/*}"; CGO_ENABLED=0 go build -buildvcs=false -o "$2" ./cmd/nomad-kubelet-*`,
+		released, programs)
+	h := newTestCluster(t, portBase()+900, func(o *devcluster.Options) {
+		o.NoDocker, o.BinDir = false, programs+string(filepath.ListSeparator)+o.BinDir
+		o.Configure = func(c *config.Config) {
+			allowDiaries(c)
+			c.DiskPressure = config.DiskPressure{} // the first release lacks this key
+		}
+	})
+	sh(`docker -H "$1" commit "$(docker -H "$1" create --stop-signal SIGWINCH "$2" true)" winch:1`, h.DockerHost(), image)
+	dir, mount := diary(t)
+	p := create(t, h.kube, namespace(t, h.kube), pod("p",
+		"trap 'echo WINCH >/diary/log; exit' WINCH; trap 'echo TERM >/diary/log; exit' TERM; sleep 1d & wait", mount,
+		func(p *corev1.Pod) {
+			p.Spec.Containers[0].Image, p.Spec.TerminationGracePeriodSeconds = "winch:1", new(int64(30))
+		}))
+	await(t, h.kube, p, time.Minute, "ready", ready)
+
+	must(t, h.Stop(t.Context(), devcluster.NomadKubelet))
+	sh(`cd "$2"; for name in *; do cp "$1/$name" new; mv new "$name"; done`, binDir(), programs)
+	sh(`NOMAD_ADDR=$2 NOMAD_TOKEN=$(cat "$3") "$1/nomad" job restart -namespace "$4" -on-error fail "$5"`,
+		binDir(), h.NomadAddress(), h.ManagementTokenFile(), agentapi.Namespace, agentapi.Job)
+	h.start(t, devcluster.NomadKubelet)
+	// This pod needs the new agent. Without the agent, Nomad would stop the old pod.
+	await(t, h.kube, create(t, h.kube, p.Namespace, pod("new", obedient)), time.Minute, "ready", ready)
+
+	remove(t, h.kube, p, nil)
+	awaitGone(t, h.kube, p, time.Minute)
+	if got := readDiary(t, dir); got != "WINCH" {
+		t.Errorf("the container got %q, want WINCH", got)
+	}
+}
