@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	imageref "github.com/distribution/reference"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -23,11 +24,18 @@ type Burst struct {
 	PodSelector metav1.LabelSelector `json:"podSelector,omitzero"`
 	// After is the delay before an unschedulable pod bursts.
 	After *metav1.Duration `json:"after,omitempty"`
-	// IgnoreNetworkPolicies lets pods burst even if they would lose the protection of a NetworkPolicy.
+	// IgnoreNetworkPolicies lets pods burst even if they would lose the protection of a NetworkPolicy, or of a policy of
+	// Cilium or Calico.
 	IgnoreNetworkPolicies bool `json:"ignoreNetworkPolicies,omitempty"`
+	// IgnoreServices lets pods burst without the pod network, even if a Service selects them. Set it only if the
+	// cluster can reach the addresses of pods on Nomad.
+	IgnoreServices bool `json:"ignoreServices,omitempty"`
 	// PlacementTimeout is how long Nomad may take to place a burst pod. If Nomad takes longer, nomad-kubelet evicts the
 	// pod.
 	PlacementTimeout *metav1.Duration `json:"placementTimeout,omitempty"`
+	// ReadyTimeout is how long a burst pod may take to become ready, in addition to the delay that its probes allow.
+	// If it takes longer, nomad-kubelet evicts the pod, and its workload stops bursting for a while. 0s means no limit.
+	ReadyTimeout *metav1.Duration `json:"readyTimeout,omitempty"`
 	// Home enables moving burst pods back to the regular nodes. An empty object, {}, is enough to enable it. Default:
 	// burst pods stay on Nomad until they end.
 	Home *Home `json:"home,omitempty"`
@@ -37,12 +45,19 @@ type Burst struct {
 type Home struct {
 	// Settle is how long capacity on a regular node must stay free before a pod moves there.
 	Settle *metav1.Duration `json:"settle,omitempty"`
+	// PlaceholderImage is the image of the pods that reserve this capacity. It must do nothing, and run as any user.
+	PlaceholderImage string `json:"placeholderImage,omitempty"`
 }
+
+// defaultPlaceholderImage must match burst/burst.yaml and templates/manifests.yaml in deploy/kubernetes.
+const defaultPlaceholderImage = "registry.k8s.io/pause:3.10.1"
 
 func (b *Burst) complete() {
 	SetDefault(&b.After, &metav1.Duration{Duration: 30 * time.Second})
 	SetDefault(&b.PlacementTimeout, &metav1.Duration{Duration: 2 * time.Minute})
+	SetDefault(&b.ReadyTimeout, &metav1.Duration{Duration: 10 * time.Minute})
 	if b.Home != nil {
+		SetDefault(&b.Home.PlaceholderImage, defaultPlaceholderImage)
 		SetDefault(&b.Home.Settle, &metav1.Duration{Duration: 5 * time.Minute})
 	}
 }
@@ -84,8 +99,13 @@ func (n *VirtualNode) validateBurst(at string, all []VirtualNode, bad func(strin
 	}
 	duration("after", b.After)
 	duration("placementTimeout", b.PlacementTimeout)
+	duration("readyTimeout", b.ReadyTimeout)
 	if b.Home != nil {
 		duration("home.settle", b.Home.Settle)
+		if _, err := imageref.ParseNormalizedNamed(b.Home.PlaceholderImage); err != nil {
+			bad("%s.burst.home.placeholderImage: %q must be the name of an image, such as %s",
+				at, b.Home.PlaceholderImage, defaultPlaceholderImage)
+		}
 	}
 	taint, ok := n.BurstTaint()
 	if !ok {

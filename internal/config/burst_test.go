@@ -21,6 +21,8 @@ func TestBurstErrors(t *testing.T) {
 		limits + "taints: [], burst: {" + all + "}":          "taints",
 		limits + "burst: {" + all + "}}, {name: b":           "taints",
 
+		limits + "burst: {readyTimeout: -1s, " + all + "}":                           "burst.readyTimeout",
+		limits + "burst: {home: {placeholderImage: 'a b'}, " + all + "}":             "burst.home.placeholderImage",
 		limits + "burst: {namespaceSelector: {matchLabels: {'a b': c}}}":             "burst.namespaceSelector",
 		limits + "burst: {podSelector: {matchExpressions: [{key: a}]}, " + all + "}": "burst.podSelector",
 	} {

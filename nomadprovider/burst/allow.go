@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -63,7 +64,7 @@ func (c *controller) reconcilePod(ctx context.Context, key string) error {
 	if !exists {
 		return nil
 	}
-	return c.evictUnplaced(ctx, key, pod)
+	return errors.Join(c.evictUnplaced(ctx, key, pod), c.evictUnready(ctx, key, pod))
 }
 
 // decide lets an unschedulable pod burst by adding a toleration for a virtual node. It chooses the first virtual node
@@ -88,7 +89,7 @@ func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) er
 		candidate.Spec.Tolerations = append(candidate.Spec.Tolerations, corev1.Toleration{
 			Key: taint.Key, Operator: corev1.TolerationOpEqual, Value: taint.Value, Effect: taint.Effect,
 		})
-		r := cmp.Or(c.checkSelected(candidate, n), c.checkNode(candidate, n), c.checkPolicies(candidate, n))
+		r := c.checkKubernetes(ctx, candidate, n)
 		if r == nil {
 			r = c.checkNomad(ctx, candidate, n)
 		}
@@ -145,6 +146,16 @@ func matches(s *metav1.LabelSelector, set labels.Set) bool {
 	return err == nil && selector.Matches(set)
 }
 
+// checkKubernetes runs all checks that do not need Nomad.
+func (c *controller) checkKubernetes(ctx context.Context, pod *corev1.Pod, n *Node) *refusal {
+	r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkServices(pod, n), c.checkPolicies(pod, n),
+		c.checkPause(pod, n))
+	if r != nil {
+		return r
+	}
+	return c.checkCNIPolicies(ctx, pod, n)
+}
+
 // checkSelected checks that the node's burst selectors match the pod, and that the pod is not excluded from bursting.
 func (c *controller) checkSelected(pod *corev1.Pod, n *Node) *refusal {
 	owner := metav1.GetControllerOf(pod)
@@ -179,12 +190,33 @@ func checkFit(pod *corev1.Pod, node *corev1.Node) *refusal {
 	if ok, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(node); !ok || err != nil {
 		return refuse("node_affinity", "the node does not match spec.nodeSelector or spec.affinity.nodeAffinity")
 	}
+	for _, key := range topologyKeys(pod) {
+		if !metav1.HasLabel(node.ObjectMeta, key) {
+			return refuse("topology_key", "the node lacks the label %s, which the pod requires as a topologyKey: add it to "+
+				"virtualNodes[].labels, or make the spread constraint or pod affinity a preference", key)
+		}
+	}
 	for _, taint := range node.Spec.Taints {
 		if taint.Effect != corev1.TaintEffectPreferNoSchedule && !tolerates(pod, taint) {
 			return refuse("node_unavailable", "the node has the taint %s", taint.ToString())
 		}
 	}
 	return nil
+}
+
+// topologyKeys returns the labels that kube-scheduler requires on the node of a pod. Anti-affinity requires none.
+func topologyKeys(pod *corev1.Pod) (keys []string) {
+	for _, c := range pod.Spec.TopologySpreadConstraints {
+		if c.WhenUnsatisfiable == corev1.DoNotSchedule {
+			keys = append(keys, c.TopologyKey)
+		}
+	}
+	if a := pod.Spec.Affinity; a != nil && a.PodAffinity != nil {
+		for _, term := range a.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution {
+			keys = append(keys, term.TopologyKey)
+		}
+	}
+	return keys
 }
 
 // checkPolicies refuses a pod if a NetworkPolicy selects it and the virtual node does not enforce policies.

@@ -27,6 +27,7 @@ import (
 	"k8s.io/client-go/tools/record"
 	"k8s.io/client-go/util/workqueue"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cnipolicy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -68,6 +69,10 @@ type controller struct {
 	nodes      corelisters.NodeLister
 	namespaces corelisters.NamespaceLister
 	policies   networkinglisters.NetworkPolicyLister
+	// services is nil if no virtual node refuses the pods behind a Service.
+	services    corelisters.ServiceLister
+	cniPolicies *cnipolicy.Finder
+	started     time.Time
 	// podQueue has keys of the form NAMESPACE/NAME. workloadQueue has the IDs from workloadOf.
 	podQueue, workloadQueue workqueue.TypedRateLimitingInterface[string]
 
@@ -80,6 +85,11 @@ type controller struct {
 	plans *utilcache.Expiring
 	// justAllowed has the UIDs of the pods that were allowed to burst within the last retryInterval.
 	justAllowed *utilcache.Expiring
+	// warned has the warnings that [controller.warnOnce] has recorded.
+	warned *utilcache.Expiring
+	// pauses has the last burstPause of each workload, by [pauseKey]. pausing is the lock for changes.
+	pauses  *utilcache.Expiring
+	pausing sync.Mutex
 	// moves has the eviction history of each workload, by workload ID. It needs no lock, because only one goroutine
 	// uses it: the worker of workloadQueue.
 	moves map[string]*moveState
@@ -98,6 +108,8 @@ func Run(ctx context.Context, o Options) {
 	c := &controller{
 		Options: o, podQueue: newQueue("burst"), workloadQueue: newQueue("home"),
 		plans: utilcache.NewExpiring(), justAllowed: utilcache.NewExpiring(), moves: map[string]*moveState{},
+		warned: utilcache.NewExpiring(), pauses: utilcache.NewExpiring(), started: time.Now(),
+		cniPolicies: cnipolicy.New(o.Kube.Discovery().RESTClient()),
 	}
 	// Keep only the nodes that allow bursting. Sort them so that the node with the shortest burst.after is tried
 	// first.
@@ -174,6 +186,15 @@ func (c *controller) settingsOf(pod *corev1.Pod) *config.Burst {
 		return n.Burst
 	}
 	return nil
+}
+
+// warnOnce records a warning for a pod, unless the pod got one with the same reason in the last hour.
+func (c *controller) warnOnce(pod *corev1.Pod, reason, format string, args ...any) {
+	key := string(pod.UID) + reason
+	if _, ok := c.warned.Get(key); !ok {
+		c.warned.Set(key, true, time.Hour)
+		c.Recorder.Eventf(pod, corev1.EventTypeWarning, reason, format, args...)
+	}
 }
 
 // condition returns a condition of the pod, or the zero value.

@@ -3,6 +3,7 @@ package burst
 import (
 	"cmp"
 	"maps"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -79,7 +80,13 @@ func (c *controller) watchRules() []cache.SharedIndexInformer {
 			c.requeue(metav1.NamespaceAll)
 		}
 	})
-	return []cache.SharedIndexInformer{namespaces.Informer(), policies.Informer(), nodes}
+	all := []cache.SharedIndexInformer{namespaces.Informer(), policies.Informer(), nodes}
+	if slices.ContainsFunc(c.Nodes, refusesServices) {
+		services := factory.Core().V1().Services()
+		c.services, all = services.Lister(), append(all, services.Informer())
+		onChange(services.Informer(), func(old, s *corev1.Service) { c.requeue(cmp.Or(s, old).Namespace) })
+	}
+	return all
 }
 
 // requeue queues the unschedulable pods of a namespace.

@@ -166,10 +166,13 @@ func (s *moveState) flapped(newest, now time.Time) bool {
 	if !newest.After(s.newest) || now.After(s.flapUntil) {
 		return false
 	}
-	s.pause = min(max(2*s.pause, firstPause), maxPause)
+	s.pause = nextPause(s.pause)
 	s.pausedUntil, s.flapUntil = now.Add(s.pause), time.Time{}
 	return true
 }
+
+// nextPause returns the length of the pause that follows a pause. Pass 0 for the first one.
+func nextPause(last time.Duration) time.Duration { return min(max(2*last, firstPause), maxPause) }
 
 // move evicts one of the workload's burst pods, if that is safe. Call it only after [controller.reserve] returns true.
 func (c *controller) move(ctx context.Context, w *workload, state *moveState) error {
@@ -179,8 +182,7 @@ func (c *controller) move(ctx context.Context, w *workload, state *moveState) er
 	}
 	// Do not evict the pod if its replacement might have nowhere to run. This happens if bursting is no longer allowed,
 	// and spread or anti-affinity rules might also exclude the regular nodes.
-	n := c.node(pod.Spec.NodeName)
-	if r := cmp.Or(c.checkSelected(pod, n), c.checkNode(pod, n), c.checkPolicies(pod, n)); r != nil && spreads(pod) {
+	if spreads(pod) && c.checkKubernetes(ctx, pod, c.node(pod.Spec.NodeName)) != nil {
 		c.blocked(w, state, refusedLimit)
 		return nil
 	}

@@ -24,7 +24,6 @@ const PlaceholderNamespace = "nomad-kubelet-burst"
 
 const (
 	// These values must match deploy/kubernetes/burst/burst.yaml.
-	placeholderImage    = "registry.k8s.io/pause:3.10.1"
 	placeholderClass    = "nomad-kubelet-placeholder"
 	placeholderPriority = -1000
 
@@ -109,7 +108,7 @@ func (c *controller) deletePlaceholders(ctx context.Context, list ...*corev1.Pod
 }
 
 // placeholder builds a placeholder pod that fits on the same regular nodes as the given pod. The placeholder's name
-// depends only on the workload, the resource requests and the scheduling rules.
+// depends only on the workload, the resource requests, the scheduling rules and the image.
 func (c *controller) placeholder(pod *corev1.Pod) *corev1.Pod {
 	requests := resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{})
 	// Keep limits only for extended resources and huge pages, because Kubernetes requires a limit for them.
@@ -127,7 +126,7 @@ func (c *controller) placeholder(pod *corev1.Pod) *corev1.Pod {
 		TerminationGracePeriodSeconds: new(int64(0)),
 		AutomountServiceAccountToken:  new(false),
 		Containers: []corev1.Container{{
-			Name: "pause", Image: placeholderImage,
+			Name: "pause", Image: c.settingsOf(pod).Home.PlaceholderImage,
 			Resources: corev1.ResourceRequirements{Requests: requests, Limits: limits},
 			SecurityContext: &corev1.SecurityContext{
 				RunAsNonRoot: new(true), RunAsUser: new(int64(65535)), AllowPrivilegeEscalation: new(false),

@@ -20,14 +20,21 @@ import (
 )
 
 const (
-	noBurst = "pods do not burst"
-	noHome  = "burst pods do not move back"
+	noBurst  = "pods do not burst"
+	noHome   = "burst pods do not move back"
+	noPolicy = "pods burst although a policy of Cilium or Calico selects them"
 )
 
 // burstPermissions are the rules of deploy/kubernetes/burst/burst.yaml.
 var burstPermissions = []permission{
 	{resource: "pods", verbs: []string{"patch"}, breaks: noBurst, vital: true},
 	{resource: "namespaces", verbs: []string{"list", "watch"}, breaks: noBurst, vital: true},
+	{group: "cilium.io", resource: "ciliumnetworkpolicies", verbs: []string{"list"}, breaks: noPolicy},
+	{group: "cilium.io", resource: "ciliumclusterwidenetworkpolicies", verbs: []string{"list"}, breaks: noPolicy},
+	{group: "crd.projectcalico.org", resource: "networkpolicies", verbs: []string{"list"}, breaks: noPolicy},
+	{group: "crd.projectcalico.org", resource: "globalnetworkpolicies", verbs: []string{"list"}, breaks: noPolicy},
+	{group: "projectcalico.org", resource: "networkpolicies", verbs: []string{"list"}, breaks: noPolicy},
+	{group: "projectcalico.org", resource: "globalnetworkpolicies", verbs: []string{"list"}, breaks: noPolicy},
 	{group: "apps", resource: "replicasets", verbs: []string{"get"}, breaks: noHome},
 	{group: "apps", resource: "statefulsets", verbs: []string{"get"}, breaks: noHome},
 	{resource: "pods", namespace: burst.PlaceholderNamespace, verbs: []string{"create", "delete"}, breaks: noHome},

@@ -202,15 +202,14 @@ func TestKilledAtEachStep(t *testing.T) {
 	s := newScene(t)
 	s.fill("filler", 1800)
 	s.fill("small", 200)
-	restoreRole := func() { _, err := kubectl("", "apply", "-f", "deploy/kubernetes/burst"); s.must(err) }
-	defer restoreRole()
+	defer s.restoreManifests()
 	s.kubectl("patch", "clusterrole", "nomad-kubelet-burst", "--type=json", `-p=[{"op": "remove", "path": "/rules/0"}]`)
 	s.deploy("app", 2, 100)
 	s.await("both pods are unschedulable", func() bool { return s.events("app", "FailedScheduling", "") >= 2 })
 	s.crash() // during the wait
 	s.awaitEvent("app", "FailedBurst", "forbidden")
 	s.kill() // between the dry run and the patch
-	restoreRole()
+	s.restoreManifests()
 	resume := s.suspend(devcluster.Scheduler)
 	s.start()
 	s.awaitEvent("app", "BurstAllowed", "")

@@ -59,7 +59,7 @@ spec:
   policyName: nomad-kubelet-burst
   validationActions: [Deny]
 ---
-# nomad-kubelet may create only pods that do nothing.
+# nomad-kubelet may create only pods that do nothing. The chart replaces the image with burst.home.placeholderImage.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -78,7 +78,7 @@ spec:
       expression: >-
         object.spec.?priorityClassName.orValue("") == "nomad-kubelet-placeholder" &&
         !has(object.spec.nodeName) && !has(object.spec.initContainers) && !has(object.spec.volumes) &&
-        object.spec.containers.all(c, c.image == "registry.k8s.io/pause:3.10.1" && !has(c.command) &&
+        object.spec.containers.all(c, c.image in ["registry.k8s.io/pause:3.10.1"] && !has(c.command) &&
         !has(c.lifecycle) && !has(c.livenessProbe) && !has(c.readinessProbe) && !has(c.startupProbe))
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -121,6 +121,10 @@ rules:
   - {apiGroups: [""], resources: [pods], verbs: [patch]}
   # Evaluate burst.namespaceSelector.
   - {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
+  # Hold back the pods that a policy of Cilium or Calico selects.
+  - {apiGroups: [cilium.io], resources: [ciliumnetworkpolicies, ciliumclusterwidenetworkpolicies], verbs: [list]}
+  - {apiGroups: [crd.projectcalico.org], resources: [networkpolicies, globalnetworkpolicies], verbs: [list]}
+  - {apiGroups: [projectcalico.org], resources: [networkpolicies, globalnetworkpolicies], verbs: [list]}
   # Move pods back, if their workload has all its replicas.
   - {apiGroups: [apps], resources: [replicasets, statefulsets], verbs: [get]}
 ---

@@ -2,10 +2,15 @@
 {{- $files := list "serviceaccount.yaml" "rbac.yaml" "admission.yaml" "runtimeclass.yaml" "storage.yaml" }}
 {{- $nodes := list }}
 {{- $users := list }}
+{{- $pause := "registry.k8s.io/pause:3.10.1" }}
+{{- $images := list }}
 {{- range .Values.config.virtualNodes | default (list (dict "name" "nomad")) }}
   {{- $nodes = append $nodes (required "config.virtualNodes: each node requires a name" .name) }}
   {{- $users = append $users (print "system:node:" .name) }}
-  {{- if .burst }}{{ $files = append $files "burst/burst.yaml" }}{{ end }}
+  {{- if .burst }}
+    {{- $files = append $files "burst/burst.yaml" }}
+    {{- $images = append $images (get (.burst.home | default dict) "placeholderImage" | default $pause) }}
+  {{- end }}
 {{- end }}
 {{- $namespace := .Release.Namespace }}
 {{- range uniq $files }}
@@ -14,6 +19,7 @@
   | replace `["kubernetes.io/kubelet-serving"]` (include "nomad-kubelet.signer" $ | list | toJson)
   | replace "[nomad]" (toJson $nodes)
   | replace `["system:node:nomad"]` (toJson $users)
+  | replace (toJson (list $pause)) (toJson (uniq $images))
   | replace "namespace: kube-system" (printf "namespace: %q" $namespace)
   | replace "serviceaccount:kube-system:" (printf "serviceaccount:%s:" $namespace) }}
 {{- end }}
