@@ -162,16 +162,16 @@ func (c *controller) checkSelected(pod *corev1.Pod, n *Node) *refusal {
 	ns, err := c.namespaces.Get(pod.Namespace)
 	switch value, labeled := pod.Labels[label]; {
 	case labeled && value != allowed: // any other value opts out, even a misspelled "never"
-		return refuse("excluded", "the pod has the label %s=%s", label, value)
+		return refuse("excluded", "the pod has the label %s=%s: remove it to let the pod burst", label, value)
 	case owner != nil && owner.Kind == "DaemonSet":
 		return refuse("excluded", "pods of a DaemonSet never burst")
 	case strings.HasPrefix(pod.Namespace, "kube-") || pod.Namespace == c.Lease.Namespace:
 		return refuse("excluded", "pods in namespace %s never burst", pod.Namespace)
 	case err != nil || !matches(n.Burst.NamespaceSelector, ns.Labels):
-		return refuse("namespace_selector", "the namespace does not match burst.namespaceSelector (%s)",
+		return refuse("namespace_selector", "the namespace does not match burst.namespaceSelector (%s): label it",
 			metav1.FormatLabelSelector(n.Burst.NamespaceSelector))
 	case !matches(&n.Burst.PodSelector, pod.Labels):
-		return refuse("pod_selector", "the pod does not match burst.podSelector (%s)",
+		return refuse("pod_selector", "the pod does not match burst.podSelector (%s): label it",
 			metav1.FormatLabelSelector(&n.Burst.PodSelector))
 	}
 	return nil
@@ -181,14 +181,15 @@ func (c *controller) checkSelected(pod *corev1.Pod, n *Node) *refusal {
 func (c *controller) checkNode(pod *corev1.Pod, n *Node) *refusal {
 	node, err := c.nodes.Get(n.Name)
 	if err != nil {
-		return refuse("node_unavailable", "the node is not registered")
+		return refuse("node_unavailable", "the node is not registered: run nomad-kubelet doctor")
 	}
 	return checkFit(pod, node)
 }
 
 func checkFit(pod *corev1.Pod, node *corev1.Node) *refusal {
 	if ok, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(node); !ok || err != nil {
-		return refuse("node_affinity", "the node does not match spec.nodeSelector or spec.affinity.nodeAffinity")
+		return refuse("node_affinity", "the node does not match spec.nodeSelector or spec.affinity.nodeAffinity: "+
+			"change them, or virtualNodes[].labels")
 	}
 	for _, key := range topologyKeys(pod) {
 		if !metav1.HasLabel(node.ObjectMeta, key) {
@@ -198,7 +199,8 @@ func checkFit(pod *corev1.Pod, node *corev1.Node) *refusal {
 	}
 	for _, taint := range node.Spec.Taints {
 		if taint.Effect != corev1.TaintEffectPreferNoSchedule && !tolerates(pod, taint) {
-			return refuse("node_unavailable", "the node has the taint %s", taint.ToString())
+			return refuse("node_unavailable", "the node has the taint %s: remove its cause, or tolerate it",
+				taint.ToString())
 		}
 	}
 	return nil
