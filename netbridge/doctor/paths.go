@@ -136,6 +136,11 @@ func pingICMP(ctx context.Context, host netip.Addr) error {
 func checkPaths(p paths, s fabric.Settings) []report.Check {
 	var r report.Report
 	reachable, slowest := 0, time.Duration(0)
+	between := "allow this port in both directions, for example in security groups; for NAT, set relay of the fabric"
+	if s.Relay.ID != "" {
+		between = fmt.Sprintf("allow UDP from the Nomad clients to %s, and this port between the nodes; "+
+			"set node.site for clients that cannot reach each other", s.Relay.Endpoint)
+	}
 	for _, x := range p.tested {
 		if x.err != nil {
 			r.Add(report.Check{
@@ -143,9 +148,9 @@ func checkPaths(p paths, s fabric.Settings) []report.Check {
 				Found:  fmt.Sprintf("no response from %s (endpoint %s): %v", x.node.Host, x.node.Endpoint, x.err),
 				Breaks: "the pods of the two machines cannot reach each other",
 				Remedy: fmt.Sprintf("on both machines: iptables -I INPUT -p udp --dport %d -j ACCEPT\n"+
-					"between them: allow this port in both directions, for example in security groups\n"+
+					"between them: %s\n"+
 					"on the other machine: allow ICMP or TCP from %s, and check that netbridge status lists this machine",
-					s.Port, s.HostCIDR),
+					s.Port, between, s.HostCIDR),
 			})
 			continue
 		}

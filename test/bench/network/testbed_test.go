@@ -31,11 +31,12 @@ const (
 
 // testbed simulates machines that are connected by a bridge, the underlay.
 type testbed struct {
-	b      *testing.B
-	ns     *netlab.NS
-	consul *consultest.Server
-	hosts  int
-	pods   int
+	b       *testing.B
+	ns      *netlab.NS
+	consul  *consultest.Server
+	hosts   int
+	pods    int
+	devices int
 }
 
 // host is a machine on the underlay, simulated by a network namespace.
@@ -47,6 +48,8 @@ type host struct {
 	id  string // the ID of the node, if it differs from the name
 	// parts is the number of parts in which the agent watches the records (watch.parts in its configuration).
 	parts int
+	// node replaces the section node of the agent's configuration, which is for a Nomad client.
+	node map[string]any
 }
 
 func newTestbed(b *testing.B) *testbed {
@@ -145,9 +148,12 @@ func (bed *testbed) fabric(name, backend string) (*registry.Registry, fabric.Set
 func (h *host) agent(fabricName, device, consul string) (*exec.Cmd, func() (agent.Status, error)) {
 	h.bed.b.Helper()
 	socket := filepath.Join(h.dir, "sock")
+	node := h.node
+	if node == nil {
+		node = map[string]any{"kind": "nomad", "id": cmp.Or(h.id, h.Name)}
+	}
 	config, err := json.Marshal(map[string]any{
-		"fabric": fabricName, "device": device, "node": map[string]any{"kind": "nomad",
-			"id": cmp.Or(h.id, h.Name)}, "nomad": map[string]any{"disabled": true},
+		"fabric": fabricName, "device": device, "node": node, "nomad": map[string]any{"disabled": true},
 		"consul": map[string]any{"address": consul}, "cni": map[string]any{"configDir": filepath.Join(h.dir, "cni")},
 		"stateDir": filepath.Join(h.dir, "state"), "socket": socket, "metricsAddress": "none",
 		"watch": map[string]any{"parts": max(1, h.parts)},
@@ -173,18 +179,24 @@ type overlay struct {
 func (bed *testbed) netbridge(name, backend string) overlay {
 	bed.b.Helper()
 	bed.fabric(backend, backend)
+	return bed.connect(name, backend, backend, bed.host(), bed.host())
+}
+
+// connect runs the agent on two hosts, and creates a pod on each.
+func (bed *testbed) connect(name, fabricName, backend string, hosts ...*host) overlay {
+	bed.b.Helper()
 	var pods []pod
-	hosts := []*host{bed.host(), bed.host()}
 	var statuses []func() (agent.Status, error)
-	for i, h := range hosts {
+	for _, h := range hosts {
 		device := "nb0"
 		if backend == fabric.BackendWireGuard {
 			// The device name must be unique on the machine, because the sockets are not in the network namespace.
-			device = fmt.Sprintf("nbb%dx%d", os.Getpid(), i)
+			bed.devices++
+			device = fmt.Sprintf("nbb%dx%d", os.Getpid(), bed.devices)
 			h.run("netbridge", nil, "wireguard", "--device", device)
 			bed.b.Cleanup(func() { _ = os.Remove("/var/run/wireguard/" + device + ".sock") })
 		}
-		_, status := h.agent(backend, device, router+":8500")
+		_, status := h.agent(fabricName, device, router+":8500")
 		statuses = append(statuses, status)
 	}
 	for i, status := range statuses {
