@@ -157,6 +157,10 @@ dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw d
 test-install: programs network-programs bin/helm bin/cyclonedx-gomod ## Build a release, and follow docs/install.md
 	$(GO) test -count=1 -timeout 30m ./test/install $(INSTALL_FLAGS)
 
+.PHONY: test-clusters
+test-clusters: bin/konnectivity-server ## Follow docs/install.md on an emulation of each platform (not in CI) [ONLY=gke]
+	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS='-run TestPlatforms/$(ONLY) -platforms -timeout 60m'
+
 FROM ?= $(RELEASED)
 .PHONY: test-upgrade
 test-upgrade: $(NEWEST_BINS) ## Install the released commit, and upgrade it (not in CI) [FROM=COMMIT]
@@ -319,6 +323,12 @@ $(PLATFORMS): bin/%: tools/%/go.mod
 bin/built/cyclonedx-gomod bin/built/otelcol: bin/built/%: tools/%/go.mod
 	@echo "Building $* (up to 4 minutes without a cache)"
 	@cd tools/$* && $(BUILD) -gcflags "all=-N -l -dwarf=false" -ldflags "-s -w" -o ../../bin/built/ tool $(PROGRESS)
+	@touch $@
+
+bin/konnectivity-server: tools/konnectivity/go.mod
+	@echo "Building apiserver-network-proxy (2 minutes without a cache)"
+	@cd tools/konnectivity && for p in agent server; do $(BUILD) -ldflags "-s -w" -o ../../bin/konnectivity-$$p \
+		sigs.k8s.io/apiserver-network-proxy/cmd/$$p $(PROGRESS); done
 	@touch $@
 
 # Debian's package has no service discovery for Kubernetes.

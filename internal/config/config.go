@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -32,6 +33,8 @@ type Config struct {
 	Kubelet Kubelet `json:"kubelet,omitempty"`
 	// VirtualNodes are the Nodes that nomad-kubelet registers. Default: one Node with the name nomad.
 	VirtualNodes []VirtualNode `json:"virtualNodes"`
+	// NodeLabels is a map of additional labels for all virtual nodes. The labels of a virtual node take precedence.
+	NodeLabels map[string]string `json:"nodeLabels,omitempty"`
 	// HealthAddress is the HOST:PORT that serves /readyz and /metrics. The Helm chart sets it. Default: none.
 	HealthAddress string `json:"healthAddress,omitempty"`
 	// LogLevel is one of trace, debug, info, warn, error.
@@ -185,6 +188,9 @@ func (c *Config) Complete() {
 	}
 	for i := range c.VirtualNodes {
 		c.VirtualNodes[i].complete()
+		if len(c.NodeLabels) > 0 {
+			c.VirtualNodes[i].Labels = labels.Merge(c.NodeLabels, c.VirtualNodes[i].Labels)
+		}
 	}
 }
 

@@ -51,9 +51,9 @@ netns exec NODE iptables -A OUTPUT -o eth0 -p udp --dport PORT -j DROP`)
 	return strings.Split(commands, "\n")
 }
 
-// startWireGuard runs WireGuard in userspace for both machines, because the kernel may lack it. A process ends when its
+// StartWireGuard runs WireGuard in userspace for both machines, because the kernel may lack it. A process ends when its
 // device is removed.
-func (c *Cluster) startWireGuard() error {
+func (c *Cluster) StartWireGuard() error {
 	if !c.opts.NAT {
 		return nil
 	}

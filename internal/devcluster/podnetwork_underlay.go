@@ -73,7 +73,7 @@ func (c *Cluster) createUnderlay(ctx context.Context) error {
 			return fmt.Errorf("create the network of the real node: %w", err)
 		}
 	}
-	return c.startWireGuard()
+	return c.StartWireGuard()
 }
 
 // checkNoPodNetwork returns an error if this machine already has a pod network or a

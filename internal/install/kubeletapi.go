@@ -43,7 +43,7 @@ func (k Kubectl) kubeletAPI(ctx context.Context, n *corev1.Node) report.Check {
 		c.Result, c.Breaks, c.Remedy = report.Unknown, "", "repeat the command as an administrator"
 	case has("x509:"):
 		c.Remedy = "the API server verifies kubelets: " + k.certificateFix(ctx, kube, n.Name)
-	case has("502 Bad Gateway"):
+	case has("502 Bad Gateway") && slices.ContainsFunc(n.Status.Addresses, isInternalIP):
 		c.Remedy = "the egress proxy of the API server refuses the address; on k3s and RKE2, " +
 			"set config.kubelet.addressType: Hostname"
 	case has("No agent available"):
@@ -65,6 +65,8 @@ func (k Kubectl) kubeletAPI(ctx context.Context, n *corev1.Node) report.Check {
 	}
 	return c
 }
+
+func isInternalIP(a corev1.NodeAddress) bool { return a.Type == corev1.NodeInternalIP }
 
 func kubeletAddress(n *corev1.Node) string {
 	host := n.Name

@@ -14,6 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/platform"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
 )
@@ -99,8 +100,8 @@ func (n *network) detect(ctx context.Context, s *fabric.Settings) {
 	if found, err := n.kube.NetworkingV1().ServiceCIDRs().Get(ctx, "kubernetes", metav1.GetOptions{}); err == nil {
 		s.ServiceCIDR = cmp.Or(s.ServiceCIDR, firstIPv4(found.Spec.CIDRs))
 	}
-	found, _ := n.kube.CoreV1().Services(metav1.NamespaceSystem).Get(ctx, "kube-dns", metav1.GetOptions{})
-	if server, err := netip.ParseAddr(found.Spec.ClusterIP); err == nil && len(s.DNS.Servers) == 0 {
+	dns, _ := platform.ClusterDNS(ctx, n.kube) // checkSettings reports a missing server
+	if server, err := netip.ParseAddr(dns); err == nil && len(s.DNS.Servers) == 0 {
 		s.DNS.Servers = []netip.Addr{server}
 	}
 }
@@ -119,7 +120,7 @@ func firstIPv4(ranges []string) netip.Prefix {
 //   - A range of the pod network other than podSubnets contains the address of a machine.
 func (n *network) checkSettings(ctx context.Context, s fabric.Settings, nodes []corev1.Node) error {
 	if len(s.DNS.Servers) == 0 {
-		return errors.New("dns.servers: the Service kube-system/kube-dns was not found: set the address of the cluster's DNS")
+		return errors.New("dns.servers: the Service of the cluster's DNS was not found: set its address")
 	}
 	machines := map[string]string{} // names by address
 	for _, node := range nodes {

@@ -139,21 +139,16 @@ func firstValues(nomad config.Nomad, needs platform.Values) ([]byte, error) {
 	if admin := api.DefaultConfig().Address; admin != nomad.Address {
 		chart.AdminNomadAddress = admin
 	}
-	type node struct {
-		Name      string            `json:"name"`
-		NodePool  string            `json:"nodePool"`
-		Namespace string            `json:"namespace"`
-		Labels    map[string]string `json:"labels,omitempty"`
-	}
 	type settings struct {
-		Kubelet      config.Kubelet `json:"kubelet,omitzero"`
-		Nomad        config.Nomad   `json:"nomad"`
-		VirtualNodes []node         `json:"virtualNodes"`
+		Kubelet      config.Kubelet      `json:"kubelet,omitzero"`
+		NodeLabels   map[string]string   `json:"nodeLabels,omitempty"`
+		Nomad        config.Nomad        `json:"nomad"`
+		VirtualNodes []map[string]string `json:"virtualNodes"`
 	}
 	first, firstErr := yaml.Marshal(chart)
-	last, lastErr := yaml.Marshal(map[string]settings{"config": {
-		needs.Kubelet, nomad, []node{{config.DefaultVirtualNode, config.DefaultNodePool, "kubernetes", needs.Labels}},
-	}})
+	last, lastErr := yaml.Marshal(map[string]settings{"config": {needs.Kubelet, needs.Labels, nomad, []map[string]string{
+		{"name": config.DefaultVirtualNode, "nodePool": config.DefaultNodePool, "namespace": "kubernetes"},
+	}}})
 	const header = "# Values for the Helm chart. docs/configuration.md describes the keys of config.\n"
 	return slices.Concat([]byte(header), bytes.TrimPrefix(first, []byte("{}\n")), last), cmp.Or(firstErr, lastErr)
 }

@@ -18,7 +18,7 @@ type Values struct {
 	Chart ChartValues
 	// Kubelet is config.kubelet.
 	Kubelet config.Kubelet
-	// Labels are the labels of the virtual node.
+	// Labels is config.nodeLabels.
 	Labels map[string]string
 	// Reasons explain the values to the user.
 	Reasons []string

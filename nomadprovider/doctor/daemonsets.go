@@ -61,7 +61,7 @@ func labelRemedy(spec *corev1.PodSpec, nodes []corev1.Node) string {
 				return ok
 			}
 			if !slices.ContainsFunc(nodes, stillMatches) {
-				return fmt.Sprintf("add the label %s with one of the values %q to the virtual nodes, or run:\n", e.Key, e.Values)
+				return fmt.Sprintf("add the label %s with one of the values %q to nodeLabels, or run:\n", e.Key, e.Values)
 			}
 		}
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/emulation"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -25,8 +26,10 @@ import (
 const nomadState = `nomad namespace list; nomad acl policy list; nomad acl token list
 	nomad job status -namespace '*'; nomad var list -namespace '*'`
 
+// TestInstall follows all of docs/install.md, on the platform with the hardest settings.
 func TestInstall(t *testing.T) {
-	s := newSite(t, "")
+	s := newRelease(t, "").on(t, emulation.Hardest)
+	s.sh(t, "kubectl label namespace default pod-security.kubernetes.io/enforce=privileged")
 	step := func(name string, f func(*testing.T)) {
 		if !t.Run(name, f) {
 			t.FailNow()
@@ -51,6 +54,10 @@ func TestInstall(t *testing.T) {
 	unharmed := s.startWorkloads(t)
 	step("idle pods", s.testIdle)
 	step("least privilege", s.testLeastPrivilege)
+	step("approver", s.testApprover)
+	step("a cloud deletes a Node without a provider ID", s.testCloudDeletes)
+	step("our Node survives", s.testNodeSurvives)
+	step("leaders", s.testLeaders)
 	step("DaemonSets", s.testDaemonSets)
 	step("pod network", s.testPodNetwork)
 	step("rotate", s.testRotate)
@@ -61,11 +68,13 @@ func TestInstall(t *testing.T) {
 	step("bundle", s.testBundle)
 	step("uninstall", func(t *testing.T) {
 		s.testUninstall(t)
+		must(t, s.StartWireGuard()) // its devices were there before, and the uninstallation has removed them
 		s.expect(t, state, before)
 	})
 	step("install again, and uninstall without a drain", func(t *testing.T) {
 		s.follow(t, "Install")
 		s.testForcedUninstall(t)
+		must(t, s.StartWireGuard())
 		s.expect(t, state, before)
 	})
 }
@@ -97,12 +106,11 @@ func TestUpgradeFrom(t *testing.T) {
 	old := t.TempDir()
 	const export = `cd ../..; git archive "$1" | tar -xC "$0"; mkdir "$0/bin"; cp bin/helm bin/cyclonedx-gomod "$0/bin"`
 	must(t, exec.Command("sh", "-ec", export, old, *from).Run())
-	s := newSite(t, old)
+	s := newRelease(t, old).on(t, emulation.Profile{})
 	s.follow(t, "Install")
 	s.sh(t, "echo '    hostAccess: {imagePaths: ["+devcluster.VMImageDir+"]}' >>values.yaml")
 	s.configurePodNetwork(t)
-	s.sh(t, setPodCIDR+"; ip route delete "+routeToPods)
-	s.follow(t, "Add the pod network")
+	s.addPodNetwork(t)
 	unharmed := s.startWorkloads(t)
 	s.sh(t, "kubectl apply -f "+s.root+"/examples/vm-persistent -f "+s.root+"/examples/pod-network -f "+
 		s.root+"/test/install/testdata/claim.yaml")
@@ -122,6 +130,7 @@ func TestUpgradeFrom(t *testing.T) {
 	unharmed(t)
 	s.expect(t, data+"\n"+calls+"\n"+pods, before)
 	s.sh(t, "kubectl nomad test")
+	s.expect(t, "kubectl get node nomad -o jsonpath='{.spec.providerID}'", "^nomad:[^/]+/nodes/nomad$")
 	// New pods find the data that the old release has stored.
 	s.sh(t, "kubectl delete pod vm-persistent-0 diary-0")
 	s.expect(t, data, "^"+regexp.QuoteMeta(written[0])+`\n.+\n`+regexp.QuoteMeta(written[1])+`\n.+$`)
@@ -290,7 +299,7 @@ func (s *site) testUninstall(t *testing.T) {
 	s.sh(t, "nomad job run -detach "+s.root+"/test/install/testdata/plain.nomad.hcl")
 	s.expect(t, "! nomad-kubelet uninstall", "job plain .* uses the pod network")
 	s.sh(t, "nomad job stop -detach -purge plain")
-	s.sh(t, `echo '{"apiVersion": "v1", "kind": "Node",
+	s.sh(t, `echo '{"apiVersion": "v1", "kind": "Node", "spec": {"providerID": "nomad:a/nodes/former"},
 		"metadata": {"name": "former", "labels": {"nomad-kubelet.io/provided-by": "nomad"}}}' | kubectl create -f -`)
 	s.expect(t, "! nomad-kubelet uninstall --apply", "kubectl delete node former")
 	s.sh(t, "kubectl delete node former")

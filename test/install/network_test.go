@@ -18,51 +18,67 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
 )
 
 // networkState lists what the pod network adds to Consul and to both machines.
 const networkState = `consul kv get -recurse; consul acl policy list; consul acl token list; consul catalog nodes
 	for on in "" "ip netns exec ` + nodeNetns + `"; do
-		$on sh -c 'ip -br link; nft list tables; iptables-save' 2>&1 | grep -E 'nb0|nbr0|netbridge|kube-proxy' | sort
+		$on sh -c 'ip -br link; nft list tables; iptables-save' 2>&1 | grep -E 'nb0|nb1|nbr0|netbridge|kube-proxy' | sort
 	done`
-
-const setPodCIDR = `kubectl patch node on-prem -p '{"spec": {"podCIDR": "10.244.1.0/24"}}'`
 
 // configurePodNetwork adds the pod network to values.yaml.
 func (s *site) configurePodNetwork(t *testing.T) {
 	image := s.pushKubeProxy(t)
+	fabric, agent := "{}", "{}"
+	if s.platform.NAT {
+		fabric = fmt.Sprintf("{relay: {node: on-prem, endpoint: %q}}", devcluster.RelayEndpoint)
+		agent = "{device: " + devcluster.OnPremWireGuard + "}"
+	}
 	s.sh(t, fmt.Sprintf(`cat - values.yaml >new.yaml <<END
 podNetwork:
   consulAddress: $CONSUL_HTTP_ADDR
   apiServer: https://`+host+`:%d
   kubeProxyImage: %s
-  fabric: {}
+  fabric: %s
+  agent: %s
   jobVariables: {nomad_address: %q, endpoint: `+host+`, cni_config_dir: %s,
-    cni_bin_dir: %[5]s, state_dir: %[5]s, socket: %[5]s/agent.sock}
+    cni_bin_dir: %[7]s, state_dir: %[7]s, socket: %[7]s/agent.sock}
 END
-		mv new.yaml values.yaml`, s.Ports.APIServer, image, s.NomadAddress(), s.CNIConfigDir(), s.Dir()+"/netbridge"))
+		mv new.yaml values.yaml`, s.Ports.APIServer, image, fabric, agent, s.NomadAddress(), s.CNIConfigDir(),
+		s.Dir()+"/netbridge"))
 }
+
+// addPodNetwork follows the section of docs/install.md, and returns its output.
+func (s *site) addPodNetwork(t *testing.T) string {
+	if route := s.routeToPods(); route != "" {
+		s.sh(t, "ip route delete "+route)
+	}
+	return s.follow(t, "Add the pod network")
+}
+
+// addToFabric returns a sed command that adds a setting to a fabric that is not empty.
+func addToFabric(setting string) string { return "s|fabric: {|&" + setting + ", |" }
 
 func (s *site) testPodNetwork(t *testing.T) {
 	s.configurePodNetwork(t)
 	before := "^" + regexp.QuoteMeta(s.sh(t, "nomad namespace list;"+networkState)) + "$"
-	s.expect(t, "! nomad-kubelet nomad-setup --apply", "node on-prem has no IPv4 range")
-	s.sh(t, setPodCIDR)
 	s.expect(t, "! CONSUL_HTTP_TOKEN= nomad-kubelet nomad-setup --apply", "set CONSUL_HTTP_TOKEN")
 	for change, want := range map[string]string{
-		"s|{}|{burstCIDR: 10.244.0.0/17}|":    "burstCIDR 10.244.0.0/17 and clusterCIDRs.* overlap",
-		"s|{}|{hostCIDR: 172.29.0.0/16}|":     "172.29.0.0/16 contains the address of machine",
-		"s|{}|{clusterCIDRs: [10.1.0.0/16]}|": "add the range of node on-prem",
-		"s|:8500|:1|":                         "check podNetwork.consulAddress",
-		"/apiServer/d":                        "set podNetwork.apiServer",
+		addToFabric("burstCIDR: 10.244.0.0/17"):  "burstCIDR 10.244.0.0/17 and podSubnets.* overlap",
+		addToFabric("hostCIDR: 172.29.0.0/16"):   "172.29.0.0/16 contains the address of machine",
+		addToFabric("podSubnets: [10.1.0.0/16]"): "add a range that contains 10.244.1",
+		"s|node: on-prem|node: none|":            "relay.node",
+		"s|:8500|:1|":                            "check podNetwork.consulAddress",
+		"/apiServer/d":                           "set podNetwork.apiServer",
 	} {
 		s.expect(t, "sed '"+change+"' values.yaml >bad.yaml; ! nomad-kubelet nomad-setup -f bad.yaml --apply >/dev/null",
 			"^.*"+want+".*$")
 	}
 	s.expect(t, "nomad namespace list;"+networkState, before)
 
-	s.sh(t, "ip route delete "+routeToPods)
-	out := s.follow(t, "Add the pod network")
+	out := s.addPodNetwork(t)
 	for _, want := range []string{"10.244.0.0/16", "on-nomad calls Service", "in-cluster calls Service"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the output lacks %q", want)
@@ -75,7 +91,7 @@ func (s *site) testPodNetwork(t *testing.T) {
 	s.sh(t, "kubectl delete pod dns")
 	s.expect(t, "kubectl -n nomad-kubelet get configmap nomad-kubelet -o yaml; nomad node meta read",
 		"(?s)networkPolicies: true.*netbridge_policies += ready")
-	s.expect(t, `sed 's|{}|{nodeTokens: true}|' values.yaml >tokens.yaml
+	s.expect(t, `sed '`+addToFabric("nodeTokens: true")+`' values.yaml >tokens.yaml
 		nomad-kubelet nomad-setup -f tokens.yaml; helm template chart.tgz -f tokens.yaml`,
 		"(?s)nodeTokens: true.*Consul policy netbridge-client.*job netbridge.*/var/lib/netbridge/consul_token")
 	s.sh(t, "netbridge fabric enroll nomad/unused") // uninstall must delete its token

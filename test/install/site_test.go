@@ -28,14 +28,13 @@ import (
 	"github.com/vishvananda/netns"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/emulation"
 )
 
 const (
 	portBase = 27000
 	// host is the address of this machine in the network of the real node. It depends on portBase.
 	host = "172.29.168.1"
-	// routeToPods lets the API server reach the pods of the real node until the pod network is installed.
-	routeToPods = "10.244.0.0/16 via 172.29.168.2 metric 999"
 	// nodeNetns is the network namespace of the real node.
 	nodeNetns = "nknode27000"
 )
@@ -52,6 +51,11 @@ type site struct {
 	registry string // the address of images
 	// programDir replaces /usr/local/bin on the Nomad client.
 	programDir string
+	platform   *emulation.Platform
+	// setupFlags are added to nomad-setup.
+	setupFlags string
+	// helmTemplate installs the chart as Argo CD does: Helm only renders it.
+	helmTemplate bool
 }
 
 func must(t *testing.T, err error) {
@@ -65,7 +69,7 @@ func must(t *testing.T, err error) {
 func newRelease(t *testing.T, source string) *site {
 	root, err := filepath.Abs("../..")
 	must(t, err)
-	s := &site{root: root, dir: t.TempDir(), certs: t.TempDir(), programDir: t.TempDir()}
+	s := &site{root: root, dir: t.TempDir()}
 	t.Setenv("PATH", s.dir+":"+root+"/"+*binDir+":"+root+"/bin:"+os.Getenv("PATH"))
 	s.images = httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
 	t.Cleanup(s.images.Close)
@@ -74,13 +78,14 @@ func newRelease(t *testing.T, source string) *site {
 	return s
 }
 
-// newSite is [newRelease], and also starts both clusters.
-func newSite(t *testing.T, source string) *site {
-	s := newRelease(t, source)
+// on starts both clusters for a release, with an emulation of a platform.
+func (s site) on(t *testing.T, profile emulation.Profile) *site {
+	s.certs, s.programDir = t.TempDir(), t.TempDir()
+	s.sh(t, "rm -f values.yaml")
 	s.createCertificates(t)
-	s.start(t)
+	s.start(t, profile)
 	go func() { _ = s.images.Config.Serve(listenOnNode(t, s.registry)) }()
-	return s
+	return &s
 }
 
 // listenOnNode listens in the network of the real node. The calling goroutine stays in that network.
@@ -115,7 +120,7 @@ func (s *site) release(t *testing.T, source, version string) {
 	s.sh(t, "grep -q k8s.io/client-go sbom/nomad-kubelet.cdx.json")
 }
 
-func (s *site) start(t *testing.T) {
+func (s *site) start(t *testing.T, profile emulation.Profile) {
 	dir, err := os.MkdirTemp("", "nkinstall")
 	must(t, err)
 	ca, cli := s.certs+"/nomad-agent-ca.pem", s.certs+"/global-cli-nomad"
@@ -144,6 +149,7 @@ func (s *site) start(t *testing.T) {
 			t.Cleanup(func() { must(t, os.RemoveAll(dir)) })
 		}
 	}
+	s.platform = emulation.Configure(t, profile, &opts)
 	must(t, devcluster.Prerequisites(t.Context(), opts, true, os.Stdout))
 	s.Cluster, err = devcluster.Up(t.Context(), opts)
 	if err == nil {
@@ -169,9 +175,24 @@ func (s *site) start(t *testing.T) {
 	} {
 		t.Setenv(name, value)
 	}
-	s.sh(t, "ip route add "+routeToPods)
+	if route := s.routeToPods(); route != "" {
+		s.sh(t, "ip route add "+route)
+		t.Cleanup(func() { _, _ = s.try("ip route delete " + route) }) // the pod network may have replaced it
+	}
+	s.platform.Start(s.Cluster)
 	t.Setenv("CONSUL_HTTP_ADDR", "http://"+host+":8500")
 	t.Setenv("CONSUL_HTTP_TOKEN", s.sh(t, "consul acl bootstrap | awk '/^SecretID/ { print $2 }'"))
+}
+
+// routeToPods returns the route of the API server to the pods of the real node, until the pod network is installed.
+func (s *site) routeToPods() string {
+	switch {
+	case s.platform.CNI == emulation.VPC:
+		return "" // they are in the subnet of the machines
+	case s.platform.NoRouteToPods:
+		return "unreachable 10.244.0.0/16 metric 999"
+	}
+	return "10.244.0.0/16 via 172.29.168.2 metric 999"
 }
 
 // ownPods returns a kubectl command for the pods of nomad-kubelet.
@@ -185,7 +206,8 @@ func (s *site) try(script string) (string, error) {
 		script = strings.NewReplacer("sudo ", "",
 			"client-setup", fmt.Sprintf("client-setup --program-dir=%s --docker-config=%s --nomad-config-dir=%s",
 				s.programDir, s.DockerConfigFile(), s.NomadConfigDir(devcluster.Nomad))+" --cni-config-dir="+s.CNIConfigDir(),
-			"nomad-setup", fmt.Sprintf("nomad-setup --program-dir=%s --docker-host=%s", s.programDir, s.DockerHost()),
+			"nomad-setup", fmt.Sprintf("nomad-setup --program-dir=%s --docker-host=%s", s.programDir, s.DockerHost())+
+				s.setupFlags,
 		).Replace(script)
 	}
 	cmd := exec.Command("timeout", "15m", "sh", "-ec", script)
@@ -234,6 +256,8 @@ func (s *site) commands(t *testing.T, heading string) []string {
 	return commands
 }
 
+var helmCommand = regexp.MustCompile(`helm (?:install|upgrade) (.*) --wait`)
+
 // follow runs the commands of a section, and returns their output.
 func (s *site) follow(t *testing.T, heading string) (all string) {
 	t.Helper()
@@ -243,6 +267,10 @@ func (s *site) follow(t *testing.T, heading string) (all string) {
 			must(t, s.Stop(t.Context(), devcluster.Nomad))
 			must(t, s.Start(t.Context(), devcluster.Nomad))
 			continue
+		}
+		if s.helmTemplate {
+			command = helmCommand.ReplaceAllString(command, `helm template $1 | kubectl apply --server-side -f -
+				kubectl -n nomad-kubelet rollout status deployments,daemonsets --timeout=5m`)
 		}
 		out := s.sh(t, command)
 		t.Logf("$ %s\n%s", strings.TrimSpace(command), out)

@@ -51,7 +51,7 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             nodeSelectorTerms:
               - matchExpressions: [{key: special, operator: Exists}]
-              - matchExpressions: [{key: kubernetes.io/os, operator: In, values: [linux]}]
+              - matchExpressions: [{key: kubernetes.io/os, operator: Exists}]
       terminationGracePeriodSeconds: 1
       containers: [{name: c, image: "busybox:1.36", command: [sleep, 1d], volumeMounts: [{name: log, mountPath: /log}]}]
       volumes: [{name: log, hostPath: {path: /var/log}}]

@@ -1,0 +1,131 @@
+package install
+
+import (
+	"flag"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/emulation"
+)
+
+var platforms = flag.Bool("platforms", false, "run the tests of all platforms")
+
+// TestPlatforms follows docs/install.md on an emulation of each platform.
+func TestPlatforms(t *testing.T) {
+	if !*platforms {
+		t.Skip("run make test-clusters")
+	}
+	release := newRelease(t, "")
+	for _, profile := range emulation.Profiles {
+		t.Run(profile.Name, func(t *testing.T) {
+			s := release.on(t, profile)
+			// Two of the platforms also cover another way to install.
+			switch profile.Name {
+			case "k3s":
+				s.useTunnelToNomad(t)
+			case "openshift":
+				s.helmTemplate = true
+			}
+			s.follow(t, "Install")
+			s.testNodeSurvives(t)
+			s.configurePodNetwork(t)
+			s.addPodNetwork(t)
+			s.expect(t, "kubectl -n nomad-kubelet get configmap nomad-kubelet -o yaml", `169\.254\.20\.53\s+- 10\.96\.0\.10`)
+			// Calico's DaemonSet has no label to avoid virtual nodes.
+			if out := s.sh(t, "kubectl nomad status"); strings.Contains(out, "patch daemonset") != (profile.CNI == emulation.Calico) {
+				t.Errorf("unexpected advice for DaemonSets:\n%s", out)
+			}
+		})
+	}
+	t.Run(emulation.Autopilot.Name, func(t *testing.T) {
+		s := release.on(t, emulation.Autopilot)
+		const state = nomadState + "; kubectl get namespaces -o name; ls"
+		before := "^" + regexp.QuoteMeta(s.sh(t, state)) + "$"
+		s.expect(t, "! nomad-kubelet nomad-setup --apply", "denies impersonation, as GKE Autopilot does")
+		s.expect(t, state, before)
+	})
+	t.Run("wrong values", func(t *testing.T) { release.on(t, emulation.Hardest).testWrongValues(t) })
+}
+
+// useTunnelToNomad lets the administrator reach Nomad at a loopback address, which pods cannot use.
+func (s *site) useTunnelToNomad(t *testing.T) {
+	s.setupFlags = " --pod-nomad-address=" + s.sh(t, "echo $NOMAD_ADDR")
+	t.Setenv("NOMAD_ADDR", s.NomadAddress())
+}
+
+// testWrongValues takes away each value that nomad-setup has written. status must name the fix.
+func (s *site) testWrongValues(t *testing.T) {
+	s.follow(t, "Install")
+	const noApprover = "approveCertificates=false"
+	for _, c := range []struct{ values, want string }{
+		{"config.kubelet.addressType=InternalIP", `502.*addressType: Hostname`},
+		{noApprover + ",config.kubelet.serverTLSBootstrap=false", `x509.*serverTLSBootstrap: true`},
+		{noApprover, `x509.*nobody has approved`},
+		{"config.kubelet.signerName=example.com/none", `x509.*example.com/none has not signed`},
+		{"config.kubelet.clientCAFile=/etc/nomad-kubelet/nomad/ca.crt", `set config.kubelet.clientCAFile`},
+		{"config.kubelet.address=127.0.0.1", `cannot connect to 10\.244\.1\.\d+:10250.*hostNetwork: true`},
+		{`'config.nodeLabels.kubernetes\.io/os=linux'`, `fail +taints of Node nomad.*Cilium.*kubectl taint node nomad`},
+	} {
+		s.sh(t, "kubectl delete csr --all; helm upgrade nomad-kubelet chart.tgz -n nomad-kubelet -f values.yaml --set "+c.values)
+		s.expect(t, "! kubectl nomad status", "(?s)"+c.want)
+	}
+	s.expect(t, "! kubectl nomad test --timeout=3s", "untolerated taint")
+	s.sh(t, `helm upgrade nomad-kubelet chart.tgz -n nomad-kubelet -f values.yaml --wait
+		kubectl -n kube-system wait --for=delete pods --field-selector spec.nodeName=nomad
+		kubectl taint node nomad node.cilium.io/agent-not-ready:NoSchedule-
+		kubectl nomad status --wait; kubectl nomad test`)
+
+	// Without the chart's quota, the platform admits no pod.
+	s.sh(t, "helm upgrade nomad-kubelet chart.tgz -n nomad-kubelet -f values.yaml --set resourceQuota=false,replicas=3")
+	s.expect(t, "kubectl -n nomad-kubelet get events", "insufficient quota to match these scopes")
+}
+
+const leader = "kubectl -n nomad-kubelet get lease nomad-kubelet -o jsonpath='{.spec.holderIdentity}'"
+
+// testNodeSurvives stops nomad-kubelet, and lets the cloud controller see that the Node is not ready.
+func (s *site) testNodeSurvives(t *testing.T) {
+	if s.platform.Cloud == nil {
+		return
+	}
+	const uid = "kubectl get node nomad -o jsonpath='{.metadata.uid}'"
+	before := s.sh(t, uid)
+	replicas := s.sh(t, "kubectl -n nomad-kubelet get deployment nomad-kubelet -o jsonpath='{.spec.replicas}'")
+	const scale = "kubectl -n nomad-kubelet scale deployment nomad-kubelet --replicas="
+	s.sh(t, scale+"0\n"+ownPods("wait pods --for=delete --timeout=1m")+`
+		kubectl patch node nomad --subresource=status -p '{"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}'`)
+	// A second lookup shows that the controller has kept the Node after the first.
+	lookups := s.platform.Lookups("nomad")
+	for deadline := time.Now().Add(30 * time.Second); s.platform.Lookups("nomad") < lookups+3; time.Sleep(time.Second / 10) {
+		if time.Now().After(deadline) {
+			t.Fatalf("the cloud controller no longer sees the Node:\n%s", s.sh(t, "kubectl get nodes"))
+		}
+	}
+	s.expect(t, uid, "^"+before+"$")
+	s.sh(t, scale+replicas+"; kubectl nomad status --wait")
+}
+
+// testCloudDeletes shows that the cloud controller deletes a Node like that of the first release.
+func (s *site) testCloudDeletes(t *testing.T) {
+	s.sh(t, `echo '{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "without-id"}}' | kubectl create -f -`)
+	s.expect(t, "! kubectl get node without-id", "not found")
+}
+
+// testLeaders pauses the API server, and then replaces the leader twice.
+func (s *site) testLeaders(t *testing.T) {
+	must(t, s.Signal(devcluster.APIServer, syscall.SIGSTOP))
+	time.Sleep(7 * time.Second)
+	must(t, s.Signal(devcluster.APIServer, syscall.SIGCONT))
+	s.sh(t, "kubectl nomad status --wait; ! "+ownPods("logs --tail=-1")+" | grep 'lost leadership'")
+	for range 2 {
+		old := s.sh(t, leader)
+		pod, _, _ := strings.Cut(old, "_")
+		s.sh(t, "kubectl -n nomad-kubelet delete pod "+pod)
+		s.expect(t, leader+" | grep -v "+old, "_")
+		s.expect(t, "kubectl logs deployment/counter --tail=1; kubectl exec deployment/counter -- echo ok", `\d\nok$`)
+		s.expect(t, "kubectl get --raw /api/v1/nodes/nomad/proxy/metrics/resource", "pod_memory_working_set_bytes")
+	}
+}
