@@ -11,16 +11,19 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
 
-// onlyTo returns a value for [http.Transport.Proxy] that refuses all requests except those to one address.
+// onlyTo returns a value for [http.Transport.Proxy] that refuses all requests except those to one address. If
+// the transport verifies certificates, it also allows HTTPS to other addresses.
 //
 // For exec, logs and files, Nomad's library first sends the request and the token to the address that the Nomad client
 // advertises. In our network, that address can belong to any machine. After our refusal, the library at once asks the
-// configured address, which forwards the request. So a client behind a NAT costs no timeout either.
+// configured address, which forwards the request.
 //
 // Proxy is the only hook that the library keeps in its copies of a transport, and in its WebSocket dialer.
-func onlyTo(address string) func(*http.Request) (*url.URL, error) {
+func onlyTo(address string, verifies bool) func(*http.Request) (*url.URL, error) {
 	return func(req *http.Request) (*url.URL, error) {
-		if u, err := url.Parse(address); err != nil || u.Scheme != req.URL.Scheme || u.Host != req.URL.Host {
+		u, err := url.Parse(address)
+		configured := err == nil && u.Scheme == req.URL.Scheme && u.Host == req.URL.Host
+		if verified := err == nil && verifies && u.Scheme == "https" && req.URL.Scheme == "https"; !configured && !verified {
 			return nil, fmt.Errorf("%s://%s is not the configured address of Nomad: correct nomad.address or NOMAD_ADDR",
 				req.URL.Scheme, req.URL.Host)
 		}

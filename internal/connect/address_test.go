@@ -110,6 +110,24 @@ func TestRedirect(t *testing.T) {
 	}
 }
 
+// With Nomad's CA, streams go directly to the clients. They then do not load the servers, or end with one.
+func TestOtherAddressWithTLS(t *testing.T) {
+	for skipVerify, want := range map[string]int32{"false": 1, "true": 0} {
+		t.Setenv("NOMAD_SKIP_VERIFY", skipVerify)
+		other := newStranger(t, httptest.NewTLSServer)
+		server := httptest.NewTLSServer(http.RedirectHandler(other.URL, http.StatusTemporaryRedirect))
+		defer server.Close()
+		ca := file(t, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
+		c, err := connect.Nomad(config.Nomad{Address: server.URL, CAFile: ca})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.Status().Leader(); other.requests.Load() != want {
+			t.Errorf("NOMAD_SKIP_VERIFY=%s: got %d requests, want %d (error: %v)", skipVerify, other.requests.Load(), want, err)
+		}
+	}
+}
+
 func TestNomadOnClient(t *testing.T) {
 	t.Setenv("NOMAD_TOKEN", "secret")
 	t.Setenv("NOMAD_HTTP_AUTH", "user:secret")

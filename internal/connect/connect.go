@@ -85,8 +85,8 @@ func (c NodeClients) Evict(ctx context.Context, pod *corev1.Pod) error {
 }
 
 // Nomad returns a client for Nomad. Nomad's environment variables provide the settings that n leaves empty. The client
-// reads the token and the certificates again when their files change. It connects only to the configured address. For
-// Nomad's exec API, use [NomadForExec].
+// reads the token and the certificates again when their files change. Without verified TLS, it connects only to the
+// configured address. For Nomad's exec API, use [NomadForExec].
 func Nomad(n config.Nomad) (*api.Client, error) { return newNomad(api.DefaultConfig(), n, true) }
 
 // NomadForExec returns a client for Nomad's exec API. Unlike [Nomad], it reads the token and the certificates only
@@ -110,7 +110,8 @@ func newNomad(c *api.Config, n config.Nomad, reload bool) (*api.Client, error) {
 		load: func() (*http.Transport, string, error) {
 			transport := cleanhttp.DefaultPooledTransport()
 			transport.MaxIdleConnsPerHost, transport.DisableKeepAlives = nomadIdleConns, !reload
-			transport.Proxy = onlyTo(c.Address)
+			// Without a CA of its own, any server with a public certificate for its address would pass.
+			transport.Proxy = onlyTo(c.Address, !c.TLSConfig.Insecure && c.TLSConfig.CACert != "")
 			transport.ForceAttemptHTTP2 = false // exec uses a WebSocket, which requires HTTP/1.1
 			transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12}
 			if err := api.ConfigureTLS(&http.Client{Transport: transport}, c.TLSConfig); err != nil {

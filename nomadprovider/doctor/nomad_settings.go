@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,6 +56,7 @@ func (v values) list(key string) []string {
 // agentSelf is the response of /v1/agent/self.
 type agentSelf struct {
 	Config values `json:"config"`
+	Stats  values `json:"stats"`
 }
 
 // plugin returns the configuration of a plugin.
@@ -74,28 +74,32 @@ func (a *agentSelf) plugin(name string) values {
 // readClientAgent reads Nomad's own configuration from a client. It connects directly to the client, because Nomad's
 // servers do not forward this request.
 func (d *Doctor) readClientAgent(ctx context.Context, n *api.Node) (*agentSelf, error) {
-	cfg := d.Config.Nomad
-	cfg.Address = "http://" + n.HTTPAddr
-	if n.TLSEnabled {
-		// Certificates from `nomad tls cert create -client` are valid for client.REGION.nomad, not for the address.
-		region, _ := d.Nomad.Agent().Region() // if the token lacks agent read, the request below fails, too
-		cfg.Address, cfg.TLSServerName = "https://"+n.HTTPAddr, "client."+cmp.Or(cfg.Region, region, "global")+".nomad"
-	}
 	ctx, cancel := context.WithTimeout(ctx, clientTimeout)
 	defer cancel()
-	c, err := connect.Nomad(cfg)
+	q := (&api.QueryOptions{}).WithContext(ctx)
+	if a, err := readAgent(d.Nomad, q); err == nil && a.Stats.sub("client")["node_id"] == n.ID {
+		return a, nil // the client has the configured address
+	}
+	region, _ := d.Nomad.Agent().Region() // if the token lacks agent read, the request below fails, too
+	c, hasToken, err := connect.NomadOnClient(d.Config.Nomad, n, region)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the client's agent: %w", err)
 	}
-	return readAgent(c, (&api.QueryOptions{}).WithContext(ctx))
+	a, err := readAgent(c, q)
+	if !hasToken && errors.Is(err, errNoAgentRead) {
+		return nil, errors.New("without verified TLS, the token is not sent to the address that a client advertises")
+	}
+	return a, err
 }
+
+var errNoAgentRead = errors.New("the token cannot read the settings of agents (agent read)")
 
 func readAgent(c *api.Client, q *api.QueryOptions) (*agentSelf, error) {
 	var a agentSelf
 	if _, err := c.Raw().Query("/v1/agent/self", &a, q); err != nil {
 		switch connect.Status(err) {
 		case 403:
-			return nil, errors.New("the token cannot read the settings of agents (agent read)")
+			return nil, errNoAgentRead
 		case 0:
 			return nil, fmt.Errorf("the agent at %s does not answer", c.Address())
 		}
