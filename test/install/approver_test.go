@@ -23,11 +23,13 @@ func (s *site) testApprover(t *testing.T) {
 	s.sh(t, node+"create -f "+servingRequest(t, "foreign", "nomad", "10.96.0.1"))
 	s.sh(t, "kubectl create -f "+servingRequest(t, "real-node", "on-prem", address))
 	s.sh(t, node+"create -f "+servingRequest(t, "own", "nomad", address))
-	s.expect(t, "kubectl get csr foreign own real-node", `(?s)foreign.*Pending\n.*own.*Approved,Issued\n.*real-node.*Pending`)
+	s.expect(t, "kubectl get csr foreign own real-node",
+		`(?s)foreign.*Pending\n.*own.*Approved,Issued\n.*real-node.*Pending`)
 	s.expect(t, "! "+account+"certificate approve foreign", "(?i)forbidden")
 	s.expect(t, "! "+node+"certificate approve foreign", "(?i)forbidden")
 	s.expect(t, "kubectl get csr real-node -o json | "+
-		`sed 's/"status": {}/"status": {"conditions": [{"type": "Approved", "status": "True"}]}/' >approval.json; ! `+approver+
+		`sed 's/"status": {}/"status": {"conditions": [{"type": "Approved", "status": "True"}]}/' >approval.json; `+
+		"! "+approver+
 		"replace --raw /apis/certificates.k8s.io/v1/certificatesigningrequests/real-node/approval -f approval.json",
 		"may approve only")
 	s.sh(t, "kubectl delete csr foreign own real-node")

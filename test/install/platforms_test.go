@@ -36,7 +36,8 @@ func TestPlatforms(t *testing.T) {
 			s.addPodNetwork(t)
 			s.expect(t, "kubectl -n nomad-kubelet get configmap nomad-kubelet -o yaml", `169\.254\.20\.53\s+- 10\.96\.0\.10`)
 			// Calico's DaemonSet has no label to avoid virtual nodes.
-			if out := s.sh(t, "kubectl nomad status"); strings.Contains(out, "patch daemonset") != (profile.CNI == emulation.Calico) {
+			out := s.sh(t, "kubectl nomad status")
+			if strings.Contains(out, "patch daemonset") != (profile.CNI == emulation.Calico) {
 				t.Errorf("unexpected advice for DaemonSets:\n%s", out)
 			}
 		})
@@ -70,7 +71,8 @@ func (s *site) testWrongValues(t *testing.T) {
 		{"config.kubelet.address=127.0.0.1", `cannot connect to 10\.244\.1\.\d+:10250.*hostNetwork: true`},
 		{`'config.nodeLabels.kubernetes\.io/os=linux'`, `fail +taints of Node nomad.*Cilium.*kubectl taint node nomad`},
 	} {
-		s.sh(t, "kubectl delete csr --all; helm upgrade nomad-kubelet chart.tgz -n nomad-kubelet -f values.yaml --set "+c.values)
+		s.sh(t, "kubectl delete csr --all; "+
+			"helm upgrade nomad-kubelet chart.tgz -n nomad-kubelet -f values.yaml --set "+c.values)
 		s.expect(t, "! kubectl nomad status", "(?s)"+c.want)
 	}
 	s.expect(t, "! kubectl nomad test --timeout=3s", "untolerated taint")
@@ -80,7 +82,8 @@ func (s *site) testWrongValues(t *testing.T) {
 		kubectl nomad status --wait; kubectl nomad test`)
 
 	// Without the chart's quota, the platform admits no pod.
-	s.sh(t, "helm upgrade nomad-kubelet chart.tgz -n nomad-kubelet -f values.yaml --set resourceQuota=false,replicas=3")
+	s.sh(t, `helm upgrade nomad-kubelet chart.tgz -n nomad-kubelet -f values.yaml --set resourceQuota=false
+		kubectl -n nomad-kubelet scale deployment nomad-kubelet --replicas=3`)
 	s.expect(t, "kubectl -n nomad-kubelet get events", "insufficient quota to match these scopes")
 }
 
@@ -96,10 +99,11 @@ func (s *site) testNodeSurvives(t *testing.T) {
 	replicas := s.sh(t, "kubectl -n nomad-kubelet get deployment nomad-kubelet -o jsonpath='{.spec.replicas}'")
 	const scale = "kubectl -n nomad-kubelet scale deployment nomad-kubelet --replicas="
 	s.sh(t, scale+"0\n"+ownPods("wait pods --for=delete --timeout=1m")+`
-		kubectl patch node nomad --subresource=status -p '{"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}'`)
+		kubectl patch node nomad --subresource=status \
+			-p '{"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}'`)
 	// A second lookup shows that the controller has kept the Node after the first.
-	lookups := s.platform.Lookups("nomad")
-	for deadline := time.Now().Add(30 * time.Second); s.platform.Lookups("nomad") < lookups+3; time.Sleep(time.Second / 10) {
+	lookups, deadline := s.platform.Lookups("nomad"), time.Now().Add(30*time.Second)
+	for ; s.platform.Lookups("nomad") < lookups+3; time.Sleep(time.Second / 10) {
 		if time.Now().After(deadline) {
 			t.Fatalf("the cloud controller no longer sees the Node:\n%s", s.sh(t, "kubectl get nodes"))
 		}

@@ -30,7 +30,8 @@ spec:
 `
 
 const vpcAffinity = `{nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [
-        {matchExpressions: [{key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate, hybrid, auto]}]}]}}}`
+        {matchExpressions: [{key: eks.amazonaws.com/compute-type, operator: NotIn,
+          values: [fargate, hybrid, auto]}]}]}}}`
 
 func (p *Platform) startCNI() {
 	// The pods of the regular node have addresses in 10.244.1.0/24.
