@@ -1,6 +1,7 @@
 package nomadprovider
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -68,7 +69,7 @@ func (p *Provider) ready(ctx context.Context) error {
 		if _, _, err := p.Nomad.Jobs().List(q); err != nil {
 			return fmt.Errorf("list Nomad jobs: %w", err)
 		}
-		_, err := p.AsNode[vn.Name].CoreV1().Nodes().Get(ctx, vn.Name, metav1.GetOptions{})
+		_, err := cmp.Or(p.AsNode[vn.Name], p.Kube).CoreV1().Nodes().Get(ctx, vn.Name, metav1.GetOptions{})
 		if err != nil && (!standby || !apierrors.IsNotFound(err)) {
 			return fmt.Errorf("read Node %s as its kubelet: %w", vn.Name, err)
 		}
