@@ -147,7 +147,8 @@ func (c *Controller) records(p *pass) (all map[string]translate.Record, since ti
 	var incomplete bool
 	for i := range p.containers {
 		k := &p.containers[i]
-		if !k.found && p.reported && k.state.State == "running" && !k.alloc.ClientTerminalStatus() {
+		if !k.found && p.reported && k.state.State == "running" && !k.alloc.ClientTerminalStatus() &&
+			lastExit(k.state, time.Time{}) == nil { // after an exit, Nomad would count the sleeper as a restart
 			continue // the agent is behind, so only Nomad knows this container
 		}
 		r := c.record(p, k, !hurry)
