@@ -39,7 +39,7 @@ func newFixedNodeCommand() *cobra.Command {
 		"key-file":   {&keyFile, "file for the proxy's key"},
 	} {
 		cmd.Flags().StringVar(flag.value, name, "", flag.usage)
-		_ = cmd.MarkFlagRequired(name)
+		_ = cmd.MarkFlagRequired(name) // fails only for an unknown flag
 	}
 	return cmd
 }

@@ -66,7 +66,7 @@ func (p proxy) serveNode(w http.ResponseWriter, r *http.Request) {
 		return
 	case query.Has("watch"):
 		seconds, _ := strconv.Atoi(query.Get("timeoutSeconds"))
-		_ = http.NewResponseController(w).Flush()
+		_ = http.NewResponseController(w).Flush() // if the caller is gone, its context ends the wait
 		select {
 		case <-r.Context().Done():
 		case <-time.After(max(time.Minute, time.Duration(seconds)*time.Second)):
