@@ -24,6 +24,9 @@ import (
 // publishInterval is the time after which the publisher sees changed settings, or that Consul has lost its data.
 const publishInterval = 10 * time.Second
 
+// The label of a virtual node.
+const typeLabel, virtualType = "type", "virtual-kubelet"
+
 // podPublisher writes the addresses of the pods in podSubnets to Consul. The agents do not publish them, because a
 // machine could then claim the addresses of another.
 type podPublisher struct {
@@ -121,7 +124,9 @@ func keepAddresses(obj any) (any, error) {
 	}
 	switch o := obj.(type) {
 	case *corev1.Node:
-		return &corev1.Node{ObjectMeta: meta(o.ObjectMeta), Status: corev1.NodeStatus{Addresses: o.Status.Addresses}}, nil
+		node := &corev1.Node{ObjectMeta: meta(o.ObjectMeta), Status: corev1.NodeStatus{Addresses: o.Status.Addresses}}
+		node.Labels = map[string]string{typeLabel: o.Labels[typeLabel]}
+		return node, nil
 	case *corev1.Pod:
 		pod := &corev1.Pod{ObjectMeta: meta(o.ObjectMeta), Spec: corev1.PodSpec{NodeName: o.Spec.NodeName}}
 		if !o.Spec.HostNetwork && o.Status.Phase != corev1.PodSucceeded && o.Status.Phase != corev1.PodFailed {
@@ -166,10 +171,13 @@ func assignAddresses(s fabric.Settings, records map[fabric.ID]fabric.Node, nodes
 		}
 	}
 	for _, n := range nodes {
+		if n.Labels[typeLabel] == virtualType {
+			continue // its pods run on Nomad
+		}
 		id := fabric.ID(fabric.KindK8s + "/" + n.UID)
 		ids[n.Name] = id
-		// Skip a Node without a record: a virtual node has the address of a pod. Also skip a record without a Node:
-		// the cloud may have given its address to a pod.
+		// Skip a Node without a record: it may have the address of a pod. Also skip a record without a Node: the
+		// cloud may have given its address to a pod.
 		if record, ok := records[id]; ok {
 			for _, a := range append(addressesOf(n), record.Endpoint) {
 				machines[a] = id
