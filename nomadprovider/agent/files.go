@@ -27,6 +27,8 @@ type writer struct {
 	disk func(agentapi.Entry) (path string, err error)
 	// guestAgentSocket returns the path of the Unix socket that connects to the VM's qemu guest agent.
 	guestAgentSocket func() string
+	// stamp is that of the last entry.
+	stamp agentapi.Stamp
 }
 
 // write reads one [agentapi.Entry] per line, until an entry has End set, and writes the files. Each volume is updated
@@ -50,7 +52,7 @@ func (w *writer) write(ctx context.Context, list io.Reader) error {
 				open = nil
 				err = done.Commit()
 			}
-			if e.End || err != nil {
+			if w.stamp = e.Stamp; e.End || err != nil {
 				return err
 			}
 			open, err = w.open(ctx, e)

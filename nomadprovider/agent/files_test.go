@@ -194,7 +194,8 @@ func TestFailedWriteLeavesNothing(t *testing.T) {
 	if err := os.MkdirAll(podfiles.Root, 0o700); err != nil || os.Geteuid() != 0 {
 		t.Skip("requires root")
 	}
-	a, p := &Agent{Allocations: t.TempDir()}, pod{allocation: fmt.Sprint("failed-write-", os.Getpid())}
+	a := &Agent{Allocations: t.TempDir(), runs: &runs{}}
+	p := pod{allocation: fmt.Sprint("failed-write-", os.Getpid())}
 	if err := a.write(t.Context(), p, strings.NewReader("not a list")); err == nil {
 		t.Error("got no error")
 	}

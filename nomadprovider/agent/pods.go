@@ -103,7 +103,11 @@ func (a *Agent) writeTo(ctx context.Context, p pod, dir string, list io.Reader) 
 		},
 		guestAgentSocket: func() string { return own.path(vmspec.GuestAgent) },
 	}
+	a.runs.stamps.Delete(p.allocation)
 	err := w.write(ctx, list)
+	if err == nil {
+		a.runs.stamps.Store(p.allocation, w.stamp)
+	}
 	if own != nil {
 		own.Changed()
 	}

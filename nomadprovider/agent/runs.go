@@ -57,6 +57,8 @@ type runs struct {
 	stopping map[string]time.Time
 	// loaded is closed when the record files of all containers have been read once.
 	loaded chan struct{}
+	// stamps maps an allocation ID to the [agentapi.Stamp] of its files.
+	stamps sync.Map
 }
 
 // podContainer is what the agent knows about one container of a pod.
@@ -294,6 +296,7 @@ func (r *runs) forget(allocation string) {
 	r.notifyLocked()
 	r.cancelStopLocked(allocation)
 	delete(r.stopping, allocation)
+	r.stamps.Delete(allocation)
 	if err := r.Dir.DeleteAllocation(allocation); err != nil {
 		r.Log.Warn("deleting allocation record failed", "allocation", allocation, "error", err)
 	}
@@ -356,6 +359,9 @@ func (r *runs) changesSince(sent map[string]int) (out []agentapi.Change, changed
 		if sent[name] != c.version {
 			sent[name] = c.version
 			run := c.Run
+			if stamp, ok := r.stamps.Load(podruns.Allocation(name)); ok {
+				run.Files = stamp.(agentapi.Stamp)
+			}
 			out = append(out, agentapi.Change{Container: name, Log: run.Log, Run: &run})
 		}
 	}

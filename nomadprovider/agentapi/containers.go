@@ -102,6 +102,9 @@ type Run struct {
 	Disk *DiskUsage `json:"disk,omitempty"`
 	// NextStart says why the container does not start.
 	NextStart Start `json:"nextStart,omitzero"`
+	// Files is the stamp of the pod's files. It is zero if the last write has failed, or was before the agent's start.
+	// A new stamp alone does not count as a change.
+	Files Stamp `json:"files,omitzero"`
 }
 
 // DiskUsage is the disk space that a container and its pod use, in bytes.

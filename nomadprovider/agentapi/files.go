@@ -2,6 +2,7 @@ package agentapi
 
 import (
 	"encoding/json"
+	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/inputs"
 )
@@ -48,6 +49,17 @@ type Entry struct {
 	GID  int    `json:"gid,omitempty"`
 	// End is true in the last entry. The agent uses it to detect a truncated list.
 	End bool `json:"end,omitempty"`
+	// Stamp describes the whole list. Only the last entry has it.
+	Stamp Stamp `json:"stamp,omitzero"`
+}
+
+// Stamp describes a list of files. The agent only keeps it, and reports it in [Run.Files]. A new leader then knows
+// whether it must send the files again.
+type Stamp struct {
+	// Sum is a checksum of the list without its service account tokens.
+	Sum string `json:"sum"`
+	// Refresh is when the first token must be replaced. It is zero if there are no tokens.
+	Refresh time.Time `json:"refresh,omitzero"`
 }
 
 // VM describes a virtual machine, without its disks.
