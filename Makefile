@@ -166,7 +166,7 @@ FROM ?= $(RELEASED)
 test-upgrade: $(NEWEST_BINS) ## Install the released commit, and upgrade it (not in CI) [FROM=COMMIT]
 	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS='-run TestUpgradeFrom -from=$(FROM) -bin=bin/newest'
 	rm -rf bin/released && mkdir bin/released && git archive $(FROM) | tar -xC bin/released
-	$(COMPILE) $(GO) -C bin/released build -buildvcs=false -o bin/ ./cmd/nomad-kubelet ./cmd/netbridge
+	$(COMPILE) $(GO) -C bin/released build -buildvcs=false -o bin/ ./cmd/nomad-kubelet ./cmd/netbridge{,-ipam}
 	PATH="$(CURDIR)/bin:$$PATH" OLD_NETBRIDGE=$(CURDIR)/bin/released/bin/netbridge \
 		$(GO) test -count=1 ./test/netbridge -run TestUpgrade
 	PATH="$(CURDIR)/bin:$$PATH" E2E_RELEASED=$(CURDIR)/bin/released/bin/nomad-kubelet \
