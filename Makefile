@@ -120,7 +120,7 @@ test-unit: ## Run the unit tests
 	$(COMPILE) $(GO) -C tools/lint test ./...
 
 # These end-to-end tests require more third-party programs, which take long to build.
-MONITORING_TESTS := ^Test(AlertRules|Autoscaling|Monitoring)$$
+MONITORING_TESTS := ^Test(AlertRules|Autoscaling|Monitoring|TopNodes)$$
 
 .PHONY: test-e2e
 test-e2e: programs ## Run the end-to-end tests with real components

@@ -13,7 +13,7 @@ import (
 
 // leaderGauges reports the gauges that only the leader knows.
 type leaderGauges struct {
-	nodes   []*node.Node
+	nodes   []*virtualNode
 	clients *nomadclients.Clients
 	agents  *agents.Agents
 	pods    *pods.Controller
@@ -23,9 +23,9 @@ func (g leaderGauges) collect(s metrics.Scrape) {
 	healthy, _, _ := g.clients.Healthy()
 	s.SetBool(metrics.NomadUp, healthy && g.pods.FollowsNomad())
 	g.pods.Collect(s)
-	for _, n := range g.nodes {
-		g.collectAgents(s, n)
-		g.collectResources(s, n)
+	for _, v := range g.nodes {
+		g.collectAgents(s, v.pool)
+		g.collectResources(s, v)
 	}
 }
 
@@ -54,9 +54,14 @@ func (g leaderGauges) collectAgents(s metrics.Scrape, n *node.Node) {
 	}
 }
 
-func (g leaderGauges) collectResources(s metrics.Scrape, n *node.Node) {
+func (g leaderGauges) collectResources(s metrics.Scrape, v *virtualNode) {
+	n := v.pool
+	var all []*corev1.Pod
+	for _, each := range v.views {
+		all = append(all, g.pods.Pods(each.name)...)
+	}
 	requested, buffer := map[corev1.ResourceName]float64{}, corev1.ResourceList{}
-	for _, pod := range g.pods.Pods(n.Name()) {
+	for _, pod := range all {
 		if pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
 			continue
 		}

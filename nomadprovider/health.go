@@ -70,7 +70,7 @@ func (p *Provider) ready(ctx context.Context) error {
 			return fmt.Errorf("list Nomad jobs: %w", err)
 		}
 		_, err := cmp.Or(p.AsNode[vn.Name], p.Kube).CoreV1().Nodes().Get(ctx, vn.Name, metav1.GetOptions{})
-		if err != nil && (!standby || !apierrors.IsNotFound(err)) {
+		if err != nil && (!standby && !vn.NodePerClient || !apierrors.IsNotFound(err)) {
 			return fmt.Errorf("read Node %s as its kubelet: %w", vn.Name, err)
 		}
 	}

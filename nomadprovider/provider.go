@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
@@ -19,6 +20,7 @@ import (
 	"k8s.io/client-go/tools/record"
 	"k8s.io/utils/clock"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/clientnodes"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/election"
@@ -33,7 +35,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/stats"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -106,28 +107,49 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 	version := kubeversion.Kubelet(p.Version, apiServer.GitVersion)
 	clients := nomadclients.New(p.Nomad, p.Log.Named("clients"), clock.RealClock{})
 	region := p.region(clients)
-	nodes := make([]*node.Node, len(p.Config.VirtualNodes))
-	views := make([]pods.Node, len(nodes))
-	for i, vn := range p.Config.VirtualNodes {
-		nodes[i] = node.New(node.Options{
-			Config: vn, Clients: clients, Kube: p.Kube, AsNode: p.AsNode[vn.Name], Region: region, NodeIP: p.NodeIP,
-			Port: int32(p.Config.Kubelet.Port + i), Version: version, Recorder: recorder,
-			AddressType: p.Config.Kubelet.AddressType, Cluster: p.Cluster, Log: p.Log.Named("node").With("node", vn.Name),
-		})
-		views[i] = view{nodes[i], clients}
-	}
 	agentConns := agents.New(p.Nomad, p.Config.Nomad, clients, p.Log.Named("agents"))
 	serverVersion, _ := utilversion.ParseGeneric(apiServer.GitVersion) // nil if it has another form
 	machines := fleet.New(clients, agentConns.IsConnected, clock.RealClock{})
 	machines.DiskPressure = p.Config.DiskPressure
-	ctrl := pods.New(pods.Options{
+	otherJobs := &nomadclients.OtherJobs{Nomad: p.Nomad, Cluster: p.Cluster, Log: p.Log.Named("clients")}
+	var (
+		ctrl        *pods.Controller
+		nodes       []*virtualNode
+		views       []pods.Node
+		volumeNodes []hostvolumes.Node
+	)
+	byName := map[string]view{}
+	for i, vn := range p.Config.VirtualNodes {
+		v := newVirtualNode(clientnodes.Options{AsNode: p.AsNode, Fleet: machines, OtherJobs: otherJobs, Node: node.Options{
+			Config: vn, Clients: clients, Kube: p.Kube, AsNode: p.AsNode[vn.Name], Region: region, NodeIP: p.NodeIP,
+			Port: int32(p.Config.Kubelet.Port + i), Version: version, Recorder: recorder,
+			AddressType: p.Config.Kubelet.AddressType, Cluster: p.Cluster, Log: p.Log.Named("node").With("node", vn.Name),
+			MayHavePods: func() bool { return ctrl.MayHavePods(vn.Name) },
+		}}, clients)
+		nodes = append(nodes, v)
+		for _, n := range v.views {
+			views, volumeNodes, byName[n.name] = append(views, n), append(volumeNodes, n.volumeNode(machines)), n
+		}
+	}
+	refused := func(name string) {
+		if n := byName[name].node(); n != nil {
+			n.Refused()
+		}
+	}
+	ctrl = pods.New(pods.Options{
 		Kube: p.Kube, AsNode: p.AsNode, Nomad: p.Nomad, Agents: agentConns, Cluster: p.Cluster, Nodes: views,
 		Recorder: podRecorder, Clock: clock.RealClock{}, Log: p.Log.Named("pods"),
 		OrphanGuard: p.Config.OrphanGuard.Duration, Workers: workers, APIServer: serverVersion,
-		Fleet: machines, Disks: agentConns.Disks,
+		Fleet: machines, Disks: agentConns.Disks, Refused: refused,
 	})
 	agentConns.Connected, agentConns.Changed = ctrl.AgentConnected, ctrl.RunChanged
 	agentConns.Event, agentConns.Probed = ctrl.RecordEvent, ctrl.RecordProbe
+
+	for _, v := range nodes {
+		if !v.adopt(ctx, ctrl, p.Log) {
+			return nil
+		}
+	}
 
 	defer metrics.RegisterGauges(leaderGauges{nodes, clients, agentConns, ctrl}.collect)()
 	vms := accelerator.Finder{Nomad: p.Nomad, Clients: clients, Cluster: p.Cluster, Log: p.Log.Named("accelerator")}
@@ -146,31 +168,25 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 			}
 		}
 	})
-	for i, n := range nodes {
-		vn := p.Config.VirtualNodes[i]
-		used := stats.New(stats.Options{
-			Node: vn.Name, Pods: func() []stats.Pod { return podsOf(ctrl, vn) },
-			Clients: func() []stats.Client { return readyClients(clients, n) }, Agents: agentConns,
-			Clock: clock.RealClock{}, Log: p.Log.Named("stats"),
-		})
-		server, err := kubelet.New(kubelet.Options{
-			Node: vn.Name, Config: p.Config.Kubelet, NodeIP: p.NodeIP, Port: p.Config.Kubelet.Port + i,
-			Kube: p.Kube, AsNode: p.AsNode[vn.Name], Agents: agentConns, Pods: finder{ctrl, vn.Name},
-			List:        func() []*corev1.Pod { return ctrl.Pods(vn.Name) },
-			HostNetwork: vn.Network == translate.NetworkHost,
-			Certificate: certificates[vn.Name],
-			Stats:       used,
-			Metrics: kubelet.Metrics{Resource: used.Resource(), CAdvisor: used.CAdvisor(),
-				Probes: ctrl.ProbeMetrics(vn.Name)},
-			Log: p.Log.Named("kubelet"),
-		})
+	if slices.ContainsFunc(nodes, func(v *virtualNode) bool { return v.set != nil }) {
+		g.Go(func() error { otherJobs.Run(ctx); return nil })
+	}
+	for i, v := range nodes {
+		vn, o := v.config, v.views[0].kubeletOptions(ctrl, agentConns, p.Log)
+		o.Config, o.NodeIP, o.Port = p.Config.Kubelet, p.NodeIP, p.Config.Kubelet.Port+i
+		o.Kube, o.AsNode, o.Agents, o.Log = p.Kube, p.AsNode[vn.Name], agentConns, p.Log.Named("kubelet")
+		o.HostNetwork, o.Certificate = vn.Network == translate.NetworkHost, certificates[vn.Name]
+		for _, other := range v.views[1:] {
+			o.Others = append(o.Others, other.kubeletOptions(ctrl, agentConns, p.Log))
+		}
+		server, err := kubelet.New(o)
 		if err != nil {
 			return err
 		}
 		if needsKVMTest(vn) {
-			vms.Pools = append(vms.Pools, accelerator.Pool{Namespace: vn.Namespace, Contains: n.InCapacity})
+			vms.Pools = append(vms.Pools, accelerator.Pool{Namespace: vn.Namespace, Contains: v.pool.InCapacity})
 		}
-		g.Go(func() error { return n.Run(ctx) })
+		g.Go(func() error { return v.run(ctx) })
 		g.Go(func() error { return server.Run(ctx) })
 	}
 	g.Go(func() error { ctrl.Run(ctx); return nil })
@@ -179,7 +195,7 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 	if !p.Config.Volumes.NoProvisioning {
 		g.Go(func() error {
 			hostvolumes.Run(ctx, hostvolumes.Options{
-				Kube: p.Kube, Agents: agentConns, Nodes: volumeNodes(clients, machines, nodes), Log: p.Log.Named("volumes"),
+				Kube: p.Kube, Agents: agentConns, Nodes: volumeNodes, Log: p.Log.Named("volumes"),
 			})
 			return nil
 		})
@@ -191,13 +207,13 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 }
 
 // runBurst runs the burst controller until ctx ends.
-func (p *Provider) runBurst(ctx context.Context, nodes []*node.Node, recorder record.EventRecorder) {
+func (p *Provider) runBurst(ctx context.Context, nodes []*virtualNode, recorder record.EventRecorder) {
 	o := burst.Options{
 		Kube: p.Kube, AsNode: p.AsNode, Nomad: p.Nomad, Cluster: p.Cluster, Recorder: recorder, Log: p.Log.Named("burst"),
 		Lease: types.NamespacedName{Namespace: p.Config.LeaderElection.Namespace, Name: p.Config.LeaderElection.Name},
 	}
-	for i, n := range nodes {
-		o.Nodes = append(o.Nodes, burst.Node{VirtualNode: p.Config.VirtualNodes[i], Profile: n.Profile})
+	for _, v := range nodes {
+		o.Nodes = append(o.Nodes, burst.Node{VirtualNode: v.config, Profile: v.pool.Profile})
 	}
 	burst.Run(ctx, o)
 }
@@ -224,85 +240,6 @@ func needsKVMTest(vn config.VirtualNode) bool {
 		}
 	}
 	return false
-}
-
-// view implements [pods.Node].
-type view struct {
-	*node.Node
-	clients *nomadclients.Clients
-}
-
-// HostIP returns the address of a Nomad client.
-func (v view) HostIP(id string) string {
-	c, _ := v.clients.Client(id)
-	return c.HostIP
-}
-
-// HostVolume returns the paths of a host volume on the node's clients.
-func (v view) HostVolume(name string) (paths []string) {
-	for _, c := range v.clients.List() {
-		if path, ok := c.HostVolumes[name]; ok && v.InPool(c) {
-			paths = append(paths, path)
-		}
-	}
-	return paths
-}
-
-// volumeNodes returns the virtual nodes in the form that package hostvolumes needs.
-func volumeNodes(clients *nomadclients.Clients, machines *fleet.Fleet, nodes []*node.Node) []hostvolumes.Node {
-	out := make([]hostvolumes.Node, len(nodes))
-	for i, n := range nodes {
-		out[i] = hostvolumes.Node{Name: n.Name(), Clients: func() (list []hostvolumes.Client) {
-			for _, c := range clients.List() {
-				if n.InPool(c) {
-					ready := n.InCapacity(c) && c.Agent != "" && !machines.HasDiskPressure(c.ID)
-					list = append(list, hostvolumes.Client{ID: c.ID, Name: c.Name, Ready: ready})
-				}
-			}
-			return list
-		}}
-	}
-	return out
-}
-
-// finder implements [kubelet.Pods] for one virtual node.
-type finder struct {
-	ctrl *pods.Controller
-	node string
-}
-
-// Find implements [kubelet.Pods].
-func (f finder) Find(namespace, name string) (*corev1.Pod, *api.Allocation, error) {
-	return f.ctrl.Find(f.node, namespace, name)
-}
-
-// podsOf returns a virtual node's active pods, with their running containers.
-func podsOf(ctrl *pods.Controller, vn config.VirtualNode) []stats.Pod {
-	var out []stats.Pod
-	for _, pod := range ctrl.Pods(vn.Name) {
-		if pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
-			continue
-		}
-		p := stats.Pod{Object: pod, HostNetwork: pod.Spec.HostNetwork || vn.Network == translate.NetworkHost}
-		for _, r := range ctrl.Runs(pod) {
-			p.Containers = append(p.Containers, stats.Container{
-				Name: r.Container, AllocID: r.Alloc.ID, Client: r.Alloc.NodeID, StartedAt: r.StartedAt,
-			})
-		}
-		out = append(out, p)
-	}
-	return out
-}
-
-// readyClients returns all ready Nomad clients. It marks those that count toward the capacity of the virtual node n.
-func readyClients(clients *nomadclients.Clients, n *node.Node) []stats.Client {
-	var out []stats.Client
-	for _, c := range clients.List() {
-		if c.Status == api.NodeStatusReady {
-			out = append(out, stats.Client{ID: c.ID, InCapacity: n.InCapacity(c)})
-		}
-	}
-	return out
 }
 
 // ClusterID returns the ID of a Kubernetes cluster: the first 8 characters of the UID of its kube-system namespace.

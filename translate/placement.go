@@ -45,8 +45,11 @@ var operators = []string{
 	"set_contains", "set_contains_all", "set_contains_any", "is_set", "is_not_set",
 }
 
-// placement reads Nomad constraints and affinities from the pod's annotations, and adds them to the job.
+// placement adds constraints and affinities to the job: the client of the pod's Node, and the pod's annotations.
 func (b *builder) placement() {
+	if client := b.in.Node.Client; client != "" {
+		b.constrain(api.Constraint{LTarget: "${node.unique.id}", Operand: "=", RTarget: client})
+	}
 	for _, r := range b.placementRules(AnnotationConstraints) {
 		if r.Weight != nil {
 			b.reject("metadata.annotations["+AnnotationConstraints+"]",

@@ -121,6 +121,12 @@ type Runtime struct {
 type NodeProfile struct {
 	// Name is the name of the virtual node in Kubernetes.
 	Name string
+	// VirtualNode is set only for the Node of a single client. It is the name of the virtual node in the configuration.
+	VirtualNode string
+	// Client is the ID of that client, or empty while no client has this Node.
+	Client string
+	// Limits caps the sum of the requests of the pods on all Nodes of VirtualNode.
+	Limits corev1.ResourceList
 	// Region, Namespace and NodePool define where the jobs run in Nomad.
 	Region, Namespace, NodePool string
 	// Datacenters are the Nomad datacenters for the jobs. Empty means all ("*").

@@ -32,7 +32,7 @@ func newApproveCommand() *cobra.Command {
 			a := approver.Approver{Namespace: cfg.LeaderElection.Namespace, Signer: cfg.Kubelet.SignerName,
 				Log: logging.New(os.Stderr, cfg.LogLevel, cfg.LogFormat)}
 			for _, n := range cfg.VirtualNodes {
-				a.Nodes = append(a.Nodes, n.Name)
+				a.Nodes = append(a.Nodes, n.NodeNames()...)
 			}
 			if a.Kube, err = kubernetes.NewForConfig(rest); err != nil {
 				return err

@@ -85,6 +85,7 @@ func addDevFlags(cmd *cobra.Command, opts *devcluster.Options) {
 		"the Docker of the agent at --nomad-address, if it is not the default one")
 	f.StringVar(&opts.NodeIP, "node-ip", "", "address at which the API server of --kubeconfig reaches this machine")
 	f.IntVar(&opts.Clients, "clients", 0, "number of separate Nomad clients; with 0, this machine is the only client")
+	f.BoolVar(&opts.NodePerClient, "node-per-client", false, "give each Nomad client its own Node")
 	f.StringVar(&opts.BinDir, "bin-dir", "", "directory searched for programs before PATH")
 	f.IntVar(&opts.PortBase, "port-base", devcluster.DefaultPortBase, "first of 20 loopback ports")
 	f.BoolVar(&opts.NoTaints, "no-taints", false, "let pods without a toleration run on the virtual node")

@@ -25,6 +25,11 @@ rules:
     resources: [nodes, nodes/status]
     resourceNames: [nomad]
     verbs: [patch, update]
+  # With nodePerClient, delete the Nodes that are no longer needed.
+  - apiGroups: [""]
+    resources: [nodes]
+    resourceNames: [nomad]
+    verbs: [delete]
   # Watch pods. Volumes and bursting also need the pods that have no node yet.
   - apiGroups: [""]
     resources: [pods]

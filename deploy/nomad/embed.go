@@ -12,6 +12,8 @@ var (
 	Server string
 	//go:embed policy.hcl
 	Policy string
+	//go:embed other-jobs.hcl
+	OtherJobsPolicy string
 	//go:embed agent.nomad.hcl
 	Agent string
 	//go:embed netbridge-agent.hcl

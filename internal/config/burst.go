@@ -126,10 +126,19 @@ type Limits map[corev1.ResourceName]any
 
 var limited = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourcePods}
 
+// Quantities returns the parsed limits. They must be valid.
+func (l Limits) Quantities() corev1.ResourceList {
+	list := corev1.ResourceList{}
+	for name, value := range l {
+		list[name] = resource.MustParse(fmt.Sprint(value))
+	}
+	return list
+}
+
 // Cap lowers the quantities in list to the limits. The limits must be valid.
 func (l Limits) Cap(list corev1.ResourceList) {
-	for name, value := range l {
-		if limit := resource.MustParse(fmt.Sprint(value)); limit.Cmp(list[name]) < 0 {
+	for name, limit := range l.Quantities() {
+		if limit.Cmp(list[name]) < 0 {
 			list[name] = limit
 		}
 	}

@@ -96,6 +96,15 @@ type VirtualNode struct {
 	NodePool string `json:"nodePool,omitempty"`
 	// Datacenters limits the node to these datacenters of the pool. Default: all.
 	Datacenters []string `json:"datacenters,omitempty"`
+	// NodePerClient gives each Nomad client of the pool its own Node (docs/nodes.md). The other settings then apply to
+	// each of these Nodes, except for limits, which applies to their sum.
+	NodePerClient bool `json:"nodePerClient,omitempty"`
+	// MaxClients is the highest number of clients that get a Node with nodePerClient. The Nodes have the names
+	// NAME-vnode-1 and so on, and the Helm chart lets nomad-kubelet use only these names.
+	MaxClients int `json:"maxClients,omitempty"`
+	// ClientMeta lists keys of the clients' metadata. With nodePerClient, each becomes the label
+	// meta.nomad-kubelet.io/KEY of the client's Node.
+	ClientMeta []string `json:"clientMeta,omitempty"`
 	// Namespace is the Nomad namespace of the pods' jobs.
 	Namespace string `json:"namespace,omitempty"`
 	// Network is the Nomad network mode: bridge, host, or cni/NAME. To use the pod network (docs/networking.md), choose
@@ -198,6 +207,7 @@ func (n *VirtualNode) complete() {
 	SetDefault(&n.NodePool, DefaultNodePool)
 	SetDefault(&n.Namespace, DefaultNamespace)
 	SetDefault(&n.Network, translate.NetworkBridge)
+	SetDefault(&n.MaxClients, defaultMaxClients)
 	SetDefault(&n.PodsPerClient, DefaultPodsPerClient)
 	SetDefault(&n.ProcessLimit, DefaultProcessLimit)
 	SetDefault(&n.UnreachableAfter.Duration, DefaultUnreachableAfter)
@@ -272,6 +282,7 @@ func (c *Config) Validate() error {
 		n.validateTaints(at, bad)
 		n.Limits.validate(at, bad)
 		n.validateBurst(at, c.VirtualNodes, bad)
+		n.validateClientNodes(at, c.VirtualNodes, bad)
 		for _, dir := range slices.Concat(n.HostAccess.HostPaths, n.HostAccess.ImagePaths) {
 			if !path.IsAbs(dir) {
 				bad("%s.hostAccess: %q must be an absolute path", at, dir)

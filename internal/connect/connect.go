@@ -64,10 +64,12 @@ type NodeClients map[string]kubernetes.Interface
 func AsNodes(c *rest.Config, nodes []config.VirtualNode) (clients NodeClients, err error) {
 	clients = NodeClients{}
 	for _, n := range nodes {
-		c := rest.CopyConfig(c)
-		c.Impersonate = rest.ImpersonationConfig{UserName: "system:node:" + n.Name, Groups: []string{"system:nodes"}}
-		if clients[n.Name], err = kubernetes.NewForConfig(c); err != nil {
-			return nil, err
+		for _, name := range n.NodeNames() {
+			c := rest.CopyConfig(c)
+			c.Impersonate = rest.ImpersonationConfig{UserName: "system:node:" + name, Groups: []string{"system:nodes"}}
+			if clients[name], err = kubernetes.NewForConfig(c); err != nil {
+				return nil, err
+			}
 		}
 	}
 	return clients, nil

@@ -83,7 +83,7 @@ func (c *Cluster) component(name string) (component, error) {
 	case OnPremNetbridge:
 		return component{c.onPremNetbridgeCommand, c.netbridgeReady(name), ""}, nil
 	case KubeProxy:
-		cmd := func() (command, error) { return c.kubeProxyCommand(VirtualNode) }
+		cmd := func() (command, error) { return c.kubeProxyCommand(c.firstNode()) }
 		return component{cmd, c.kubeProxyReady(VirtualNode), ""}, nil
 	case OnPremKubeProxy:
 		cmd := func() (command, error) { return c.kubeProxyCommand(OnPremNode) }

@@ -19,7 +19,7 @@ func (c *Cluster) runFirstPod(ctx context.Context) error {
 		return err
 	}
 	pods := client.CoreV1().Pods(metav1.NamespaceDefault)
-	pod, err := pods.Create(ctx, firstPod(), metav1.CreateOptions{})
+	pod, err := pods.Create(ctx, firstPod(c.firstNode()), metav1.CreateOptions{})
 	if err != nil {
 		return fmt.Errorf("create a test pod: %w", err)
 	}
@@ -47,11 +47,11 @@ func (c *Cluster) runFirstPod(ctx context.Context) error {
 }
 
 // firstPod returns a pod that the Pod Security level "restricted" admits.
-func firstPod() *corev1.Pod {
+func firstPod(node string) *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: fieldManager + "-"},
 		Spec: corev1.PodSpec{
-			NodeName: VirtualNode, RestartPolicy: corev1.RestartPolicyNever,
+			NodeName: node, RestartPolicy: corev1.RestartPolicyNever,
 			Containers: []corev1.Container{{
 				Name: "test", Image: busyboxImage, Command: []string{"true"},
 				SecurityContext: &corev1.SecurityContext{

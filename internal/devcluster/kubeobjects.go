@@ -121,8 +121,10 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 // `additional`.
 func (c *Cluster) AllowNodes(ctx context.Context, additional ...string) error {
 	var nodes []string
-	for _, n := range c.providerConfig().VirtualNodes {
-		nodes = append(nodes, n.Name)
+	cfg := c.providerConfig()
+	cfg.Complete()
+	for _, n := range cfg.VirtualNodes {
+		nodes = append(nodes, n.NodeNames()...)
 	}
 	nodes = append(nodes, additional...)
 	names := strings.NewReplacer("[nomad]", `["`+strings.Join(nodes, `", "`)+`"]`,

@@ -80,6 +80,6 @@ func (c *Cluster) metricsServerReady(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	metrics := client.Discovery().RESTClient().Get().AbsPath("/apis/metrics.k8s.io/v1beta1/nodes", VirtualNode)
+	metrics := client.Discovery().RESTClient().Get().AbsPath("/apis/metrics.k8s.io/v1beta1/nodes", c.firstNode())
 	return metrics.Do(ctx).Error()
 }

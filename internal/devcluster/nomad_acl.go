@@ -38,6 +38,9 @@ func (c *Cluster) bootstrapACL(ctx context.Context) error {
 		return c.ready(ctx, Nomad, nil, c.clientsReady)
 	}
 	policy := cmp.Or(c.opts.PolicyHCL, deploynomad.Policy)
+	if c.opts.NodePerClient {
+		policy += deploynomad.OtherJobsPolicy
+	}
 	if err := createToken(client, "nomad-kubelet", policy, c.NomadTokenFile()); err != nil {
 		return err
 	}

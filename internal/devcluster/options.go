@@ -111,6 +111,8 @@ type Options struct {
 
 	// NoTaints removes the taints of the virtual node, so that pods need no toleration.
 	NoTaints bool `json:"noTaints,omitempty"`
+	// NodePerClient gives each Nomad client its own Node.
+	NodePerClient bool `json:"nodePerClient,omitempty"`
 	// MockRuntime adds the RuntimeClass nomad-mock, whose pods Nomad only simulates.
 	MockRuntime bool `json:"mockRuntime,omitempty"`
 	// VMImage installs the image of the demo VM in [VMImageDir].
@@ -186,6 +188,9 @@ func (o *Options) complete() error {
 	}
 	if o.Clients > 0 && (o.NomadAddress != "" || o.PodNetwork || o.NoNomad || o.NoDocker) {
 		return errors.New("--clients does not work with --nomad-address or --pod-network: remove one of the flags")
+	}
+	if o.NodePerClient && o.Kubeconfig != "" {
+		return errors.New("--node-per-client does not work with --kubeconfig: remove one of the flags")
 	}
 	if o.Servers > 5 || o.Servers > 1 && o.Clients == 0 {
 		return fmt.Errorf("%d Nomad servers: at most 5 are possible, and only with separate clients", o.Servers)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -22,6 +23,15 @@ const VirtualNode = config.DefaultVirtualNode
 // LeaseDuration is the duration of nomad-kubelet's Lease in this cluster.
 const LeaseDuration = 6 * time.Second
 
+// firstNode returns the name of a Node that the cluster has from its start.
+func (c *Cluster) firstNode() string {
+	if vn := c.providerConfig().VirtualNodes[0]; vn.NodePerClient {
+		vn.MaxClients = 1
+		return vn.ClientNodeNames()[0]
+	}
+	return VirtualNode
+}
+
 func (c *Cluster) providerKubeconfig() string {
 	if !c.ownKubernetes() {
 		return c.KubeconfigFile()
@@ -35,8 +45,9 @@ func (c *Cluster) ImageCache() string { return filepath.Join(c.nomadDir(), "noma
 // Config returns nomad-kubelet's configuration for this cluster.
 func (c *Cluster) Config() *config.Config {
 	node := config.VirtualNode{
-		Name:       VirtualNode,
-		HostAccess: translate.HostAccess{ImagePaths: []string{VMImageDir}},
+		Name:          VirtualNode,
+		NodePerClient: c.opts.NodePerClient,
+		HostAccess:    translate.HostAccess{ImagePaths: []string{VMImageDir}},
 	}
 	if c.opts.NoTaints {
 		node.Taints = &[]corev1.Taint{}
@@ -114,12 +125,14 @@ func (c *Cluster) providerReady(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	nodes, err := client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
 	for _, n := range cfg.VirtualNodes {
-		node, err := client.CoreV1().Nodes().Get(ctx, n.Name, metav1.GetOptions{})
-		if err != nil {
-			return err
-		}
-		if !nodeReady(node) {
+		if !slices.ContainsFunc(nodes.Items, func(node corev1.Node) bool {
+			return n.HasNode(node.Name) && (node.Name != n.Name) == n.NodePerClient && nodeReady(&node)
+		}) {
 			return fmt.Errorf("node %s is not Ready", n.Name)
 		}
 	}

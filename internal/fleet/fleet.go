@@ -11,7 +11,6 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
@@ -42,7 +41,7 @@ type Fleet struct {
 	evicting map[string]time.Time
 	// lastEviction is when the last client of a zone was added to evicting.
 	lastEviction map[zone]time.Time
-	pods         map[types.UID]seat
+	seats        seats
 	// lastShortage has the clients with disk pressure. The value is when a file system was last below a threshold.
 	lastShortage map[string]time.Time
 }
@@ -54,7 +53,7 @@ func New(clients Clients, agentConnected func(client string) bool, clk clock.Pas
 	}
 	return &Fleet{
 		clients: clients, clock: clk, AgentConnected: agentConnected,
-		evicting: map[string]time.Time{}, lastEviction: map[zone]time.Time{}, pods: map[types.UID]seat{},
+		evicting: map[string]time.Time{}, lastEviction: map[zone]time.Time{}, seats: newSeats(),
 		lastShortage: map[string]time.Time{},
 	}
 }
@@ -136,8 +135,14 @@ func Allocatable(c nomadclients.ClientInfo, n *translate.NodeProfile) corev1.Res
 	}
 }
 
-// members returns the clients of a virtual node.
+// members returns the clients of a Node.
 func (f *Fleet) members(n *translate.NodeProfile) (members []nomadclients.ClientInfo) {
+	if n.Client != "" {
+		if c, ok := f.clients.Client(n.Client); ok {
+			members = append(members, c)
+		}
+		return members
+	}
 	for _, c := range f.clients.List() {
 		if Member(c, n) {
 			members = append(members, c)

@@ -21,33 +21,24 @@ import (
 // clientID is the attribute that the affinities and constraints test.
 const clientID = "${node.unique.id}"
 
-// seat is the place of a pod on a client.
-type seat struct {
-	pod    *corev1.Pod
-	client string
-	// placed is false while the Fleet only expects that Nomad follows its choice.
-	placed bool
-	// surplus is true if the client was full when Nomad placed the pod.
-	surplus bool
-}
-
 // Placed records that a pod has an active allocation on a client. It returns false if the client was already full when
 // the pod arrived. That happens if Nomad could not follow the choice of [Fleet.Steer].
 func (f *Fleet) Placed(pod *corev1.Pod, client string, n *translate.NodeProfile) (fits bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	s := f.pods[pod.UID]
+	s := f.seats.byPod[pod.UID]
 	if !s.placed || s.client != client {
 		others := 0
-		for uid, other := range f.pods {
-			if other.placed && !other.surplus && other.client == client && other.pod.Spec.NodeName == n.Name && uid != pod.UID {
+		for uid, other := range f.seats.byClient[client] {
+			if other.placed && !other.surplus && other.pod.Spec.NodeName == n.Name && uid != pod.UID {
 				others++
 			}
 		}
-		s = seat{client: client, placed: true, surplus: full(others, n)}
+		s = newSeat(pod, client, n)
+		s.placed, s.surplus = true, full(others, n)
 	}
 	s.pod = pod
-	f.pods[pod.UID] = s
+	f.seats.put(s)
 	return !s.surplus
 }
 
@@ -55,9 +46,7 @@ func (f *Fleet) Placed(pod *corev1.Pod, client string, n *translate.NodeProfile)
 func (f *Fleet) Release(pod types.UID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_, had := f.pods[pod]
-	delete(f.pods, pod)
-	return had
+	return f.seats.remove(pod)
 }
 
 func full(pods int, n *translate.NodeProfile) bool {
@@ -89,7 +78,7 @@ func (f *Fleet) Steer(pod *corev1.Pod, job *api.Job, n *translate.NodeProfile) (
 	members := f.members(n)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	delete(f.pods, pod.UID)
+	f.seats.remove(pod.UID)
 	var open []candidate
 	var refusals []string
 	for _, c := range f.countLocked(pod, members) {
@@ -113,7 +102,7 @@ func (f *Fleet) Steer(pod *corev1.Pod, job *api.Job, n *translate.NodeProfile) (
 	best := slices.MinFunc(open, func(a, b candidate) int {
 		return cmp.Or(a.byHost-b.byHost, a.byZone-b.byZone, a.pods-b.pods)
 	})
-	f.pods[pod.UID] = seat{pod: pod, client: best.ID}
+	f.seats.put(newSeat(pod, best.ID, n))
 	if len(open) == 1 || len(job.Affinities) > 0 { // the pod's own affinities take precedence
 		return ""
 	}
@@ -149,26 +138,22 @@ func suits(c nomadclients.ClientInfo, job *api.Job) bool {
 
 // countLocked counts the pods on each client of a pod's virtual node.
 func (f *Fleet) countLocked(pod *corev1.Pod, members []nomadclients.ClientInfo) []candidate {
-	all, byID, byZone := make([]candidate, len(members)), map[string]*candidate{}, map[string]int{}
-	for i, c := range members {
-		all[i].ClientInfo, byID[c.ID] = c, &all[i]
-	}
-	terms := spreadTerms(pod)
-	for _, s := range f.pods {
-		c := byID[s.client]
-		if c == nil {
-			continue
-		}
-		if s.pod.Spec.NodeName == pod.Spec.NodeName && !s.surplus {
-			c.pods++
-		}
-		for _, t := range terms {
-			switch {
-			case s.pod.DeletionTimestamp != nil || !t.matches(s.pod):
-			case t.topology == corev1.LabelHostname:
-				c.byHost += t.weight
-			case t.topology == corev1.LabelTopologyZone:
-				byZone[c.Datacenter] += t.weight
+	all, byZone, terms := make([]candidate, len(members)), map[string]int{}, spreadTerms(pod)
+	for i := range all {
+		c := &all[i]
+		c.ClientInfo = members[i]
+		for _, s := range f.seats.byClient[c.ID] {
+			if s.pod.Spec.NodeName == pod.Spec.NodeName && !s.surplus {
+				c.pods++
+			}
+			for _, t := range terms {
+				switch {
+				case s.pod.DeletionTimestamp != nil || !t.matches(s.pod):
+				case t.topology == corev1.LabelHostname:
+					c.byHost += t.weight
+				case t.topology == corev1.LabelTopologyZone:
+					byZone[c.Datacenter] += t.weight
+				}
 			}
 		}
 	}

@@ -70,7 +70,7 @@ func (c *Clusters) Setup(ctx context.Context, o SetupOptions) (p Plan, cfg *conf
 		err = cmp.Or(err, c.planNamespace(ctx, &p, name, "pods", translate.DriverDocker, translate.DriverQemu))
 	}
 	err = cmp.Or(err, c.planNamespace(ctx, &p, agentapi.Namespace, "agents", "raw_exec"),
-		c.planPolicy(ctx, &p, pods), c.planAgent(ctx, &p, &o), c.planSecret(ctx, &p, o.Rotate),
+		c.planPolicy(ctx, &p, cfg), c.planAgent(ctx, &p, &o), c.planSecret(ctx, &p, o.Rotate),
 		c.planPodSecurity(ctx, &p, v), c.planNetwork(ctx, &p, cfg, o))
 	return p, cfg, err
 }
@@ -92,15 +92,19 @@ func (c *Clusters) planNamespace(ctx context.Context, p *Plan, name, users strin
 // each Nomad namespace that runs pods.
 var podRules = regexp.MustCompile(`(?ms)^namespace "default" \{.*?^\}\n`)
 
-func (c *Clusters) planPolicy(ctx context.Context, p *Plan, namespaces []string) error {
+func (c *Clusters) planPolicy(ctx context.Context, p *Plan, cfg *config.Config) error {
+	namespaces := podNamespaces(cfg)
 	rules := podRules.ReplaceAllStringFunc(deploynomad.Policy, func(block string) (blocks string) {
 		for _, name := range namespaces {
 			blocks += strings.Replace(block, `"default"`, strconv.Quote(name), 1)
 		}
 		return blocks
 	})
-	return c.planNomadPolicy(ctx, p, &api.ACLPolicy{Name: c.aclName(), Description: description, Rules: rules},
-		"It has the rules of deploy/nomad/policy.hcl, for these namespaces: "+strings.Join(namespaces, ", "))
+	reason := "It has the rules of deploy/nomad/policy.hcl, for these namespaces: " + strings.Join(namespaces, ", ")
+	if slices.ContainsFunc(cfg.VirtualNodes, func(n config.VirtualNode) bool { return n.NodePerClient }) {
+		rules, reason = rules+deploynomad.OtherJobsPolicy, reason+". For nodePerClient, it can also read all other jobs."
+	}
+	return c.planNomadPolicy(ctx, p, &api.ACLPolicy{Name: c.aclName(), Description: description, Rules: rules}, reason)
 }
 
 func (c *Clusters) planNomadPolicy(ctx context.Context, p *Plan, policy *api.ACLPolicy, reason string) error {

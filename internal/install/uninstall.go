@@ -47,7 +47,7 @@ func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, d
 	}
 	var nodes []string
 	for _, n := range all.Items {
-		if !slices.ContainsFunc(cfg.VirtualNodes, func(vn config.VirtualNode) bool { return vn.Name == n.Name }) {
+		if !slices.ContainsFunc(cfg.VirtualNodes, func(vn config.VirtualNode) bool { return vn.HasNode(n.Name) }) {
 			return fmt.Errorf("virtual node %s is not in the values file, and cannot be drained: "+
 				"if it is no longer needed, run kubectl delete node %[1]s", n.Name)
 		}
@@ -99,7 +99,9 @@ func (c *Clusters) isRunning(ctx context.Context, cfg *config.Config) (bool, err
 		err = yaml.Unmarshal([]byte(cm.Data["config.yaml"]), installed)
 	}
 	installed.Complete()
-	same := func(a, b config.VirtualNode) bool { return a.Name == b.Name && a.Namespace == b.Namespace }
+	same := func(a, b config.VirtualNode) bool {
+		return a.Namespace == b.Namespace && slices.Equal(a.NodeNames(), b.NodeNames())
+	}
 	if err == nil && (installed.Cluster != cfg.Cluster ||
 		!slices.EqualFunc(installed.VirtualNodes, cfg.VirtualNodes, same)) {
 		err = errors.New("the values file does not match the installation: use the output of helm get values -o yaml")

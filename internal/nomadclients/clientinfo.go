@@ -46,6 +46,9 @@ type ClientInfo struct {
 	Accelerator string
 	// HostVolumes maps the names of the client's host volumes to their paths.
 	HostVolumes map[string]string
+	// Class is the node class, and Meta is the metadata.
+	Class string
+	Meta  map[string]string
 
 	index uint64
 }
@@ -69,6 +72,8 @@ func clientInfo(n *api.Node) ClientInfo {
 		Agent:        n.Meta[translate.AgentMeta],
 		QEMU:         isTrue(n.Attributes["driver.qemu"]),
 		Accelerator:  n.Meta[translate.AcceleratorMeta],
+		Class:        n.NodeClass,
+		Meta:         n.Meta,
 		index:        n.ModifyIndex,
 	}
 	if c.HostIP == "" {

@@ -94,6 +94,9 @@ func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) er
 			r = c.checkNomad(ctx, candidate, n)
 		}
 		if r == nil {
+			r = c.reserveLimits(candidate, n)
+		}
+		if r == nil {
 			return c.allow(ctx, candidate, n, waited)
 		}
 		if r.retry {
@@ -124,12 +127,13 @@ func (c *controller) allow(ctx context.Context, pod *corev1.Pod, n *Node, waited
 		return nil
 	}
 	if err != nil {
+		c.justAllowed.Delete(pod.UID)
 		if !apierrors.IsConflict(err) {
 			c.Recorder.Eventf(pod, corev1.EventTypeWarning, "FailedBurst", "Cannot add the toleration: %v", err)
 		}
 		return fmt.Errorf("add the toleration: %w", err)
 	}
-	c.justAllowed.Set(pod.UID, true, retryInterval)
+	c.justAllowed.Set(pod.UID, n.Name, retryInterval)
 	metrics.BurstDecisions.WithLabelValues(n.Name, allowed).Inc()
 	c.Recorder.Eventf(pod, corev1.EventTypeNormal, "BurstAllowed", "Can run on node %s: the pod was unschedulable for %s",
 		n.Name, waited.Truncate(time.Second))
@@ -177,13 +181,17 @@ func (c *controller) checkSelected(pod *corev1.Pod, n *Node) *refusal {
 	return nil
 }
 
-// checkNode checks that the pod matches the labels of the virtual node and tolerates its taints.
+// checkNode checks that the pod matches the labels of one of the virtual node's Nodes, and tolerates its taints.
 func (c *controller) checkNode(pod *corev1.Pod, n *Node) *refusal {
-	node, err := c.nodes.Get(n.Name)
-	if err != nil {
-		return refuse("node_unavailable", "the node is not registered: run nomad-kubelet doctor")
+	r := refuse("node_unavailable", "the node is not registered: run nomad-kubelet doctor")
+	for _, name := range n.NodeNames() {
+		if node, err := c.nodes.Get(name); err == nil {
+			if r = checkFit(pod, node); r == nil {
+				return nil
+			}
+		}
 	}
-	return checkFit(pod, node)
+	return r
 }
 
 func checkFit(pod *corev1.Pod, node *corev1.Node) *refusal {

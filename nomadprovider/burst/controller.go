@@ -83,8 +83,10 @@ type controller struct {
 	planning sync.Mutex
 	// plans caches Nomad's recent answers to whether a job fits on a client; see [controller.cachedPlan].
 	plans *utilcache.Expiring
-	// justAllowed has the UIDs of the pods that were allowed to burst within the last retryInterval.
+	// justAllowed has the UIDs of the pods that were allowed to burst within the last retryInterval. The value is
+	// the name of the virtual node. reserving is the lock for [controller.reserveLimits].
 	justAllowed *utilcache.Expiring
+	reserving   sync.Mutex
 	// warned has the warnings that [controller.warnOnce] has recorded.
 	warned *utilcache.Expiring
 	// pauses has the last burstPause of each workload, by [pauseKey]. pausing is the lock for changes.
@@ -171,9 +173,9 @@ func (c *controller) work(
 	}
 }
 
-// node returns the virtual node with the given name, or nil if it is unknown or has bursting disabled.
+// node returns the virtual node that has the Node with this name, or nil if it is unknown or has bursting disabled.
 func (c *controller) node(name string) *Node {
-	if i := slices.IndexFunc(c.Nodes, func(n Node) bool { return n.Name == name }); i >= 0 {
+	if i := slices.IndexFunc(c.Nodes, func(n Node) bool { return n.HasNode(name) }); i >= 0 {
 		return &c.Nodes[i]
 	}
 	return nil

@@ -32,7 +32,13 @@ func (c *controller) watchPods(all bool) cache.SharedIndexInformer {
 		byWorkload:           func(x any) ([]string, error) { return []string{workloadOf(x.(*corev1.Pod))}, nil },
 		cache.NamespaceIndex: cache.MetaNamespaceIndexFunc,
 	})
-	_ = inf.SetTransform(trim) // fails only if the informer has started
+	_ = inf.SetTransform(func(x any) (any, error) { // fails only if the informer has started
+		if pod := x.(*corev1.Pod); c.countsForLimits(pod) {
+			pod.ManagedFields = nil
+			return pod, nil
+		}
+		return trim(x)
+	})
 	c.pods = inf.GetIndexer()
 	onChange(inf, c.podChanged)
 	return inf

@@ -254,15 +254,15 @@ func (c *controller) complete(ctx context.Context, w *workload) (bool, error) {
 
 // evict evicts a pod and records an event. It fails if a PodDisruptionBudget forbids the eviction.
 func (c *controller) evict(ctx context.Context, pod *corev1.Pod, reason, message string) error {
-	err := c.AsNode.Evict(ctx, pod)
+	node, err := c.node(pod.Spec.NodeName).Name, c.AsNode.Evict(ctx, pod)
 	if apierrors.IsNotFound(err) {
 		return nil
 	}
 	if err != nil {
-		metrics.HomeEvictions.WithLabelValues(pod.Spec.NodeName, "refused").Inc()
+		metrics.HomeEvictions.WithLabelValues(node, "refused").Inc()
 		return err
 	}
-	metrics.HomeEvictions.WithLabelValues(pod.Spec.NodeName, "evicted").Inc()
+	metrics.HomeEvictions.WithLabelValues(node, "evicted").Inc()
 	c.Recorder.Event(pod, corev1.EventTypeNormal, reason, message)
 	return nil
 }

@@ -48,11 +48,12 @@ func (c *controller) pauseOf(pod *corev1.Pod, node string) burstPause {
 func (c *controller) pause(pod *corev1.Pod) burstPause {
 	c.pausing.Lock()
 	defer c.pausing.Unlock()
-	p := c.pauseOf(pod, pod.Spec.NodeName)
+	node := c.node(pod.Spec.NodeName).Name
+	p := c.pauseOf(pod, node)
 	if time.Now().After(p.until) {
 		length := nextPause(p.length)
 		p = burstPause{pod: pod.Name, length: length, until: time.Now().Add(length)}
-		c.pauses.Set(pauseKey(pod, pod.Spec.NodeName), p, length+maxPause)
+		c.pauses.Set(pauseKey(pod, node), p, length+maxPause)
 	}
 	return p
 }

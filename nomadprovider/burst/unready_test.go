@@ -61,6 +61,7 @@ func TestReadyDeadline(t *testing.T) {
 
 func TestBurstPauseDoubles(t *testing.T) {
 	c, pod := &controller{pauses: utilcache.NewExpiring()}, &corev1.Pod{}
+	c.Nodes = []Node{{}} // the node of the pod
 	for _, hours := range []time.Duration{1, 2, 4, 8, 16, 24, 24} {
 		c.pause(pod)
 		p := c.pause(pod) // another pod of the workload fails at the same time

@@ -301,7 +301,8 @@ func TestKubernetesFaults(t *testing.T) {
 
 // doctor checks exactly the permissions in rbac.yaml.
 func TestPermissionsAreThoseOfTheManifest(t *testing.T) {
-	comparePermissions(t, "rbac.yaml", append((&Doctor{Config: testConfig(nil)}).configuredPermissions(), permissions...))
+	configured := append((&Doctor{Config: testConfig(nil)}).configuredPermissions(), deleteNode("nomad"))
+	comparePermissions(t, "rbac.yaml", append(configured, permissions...))
 	comparePermissions(t, "burst/burst.yaml", burstPermissions)
 }
 

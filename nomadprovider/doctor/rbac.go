@@ -54,11 +54,25 @@ func (d *Doctor) configuredPermissions() []permission {
 		breaks: "no replica becomes the leader, and no pod starts", vital: true}}
 	write := []string{"patch", "update"}
 	for _, n := range d.Config.VirtualNodes {
-		list = append(list, []permission{
-			{resource: "users", name: "system:node:" + n.Name, verbs: []string{"impersonate"}, breaks: noPods, vital: true},
-			{resource: "nodes", name: n.Name, verbs: write, breaks: noNodes, vital: true},
-			{resource: "nodes", sub: "status", name: n.Name, verbs: write, breaks: noNodes, vital: true},
-		}...)
+		names := []string{n.Name}
+		if own := n.ClientNodeNames(); len(own) > 0 {
+			// The chart grants the names in order, so the last one represents all.
+			names = append(names, own[len(own)-1])
+		}
+		for _, name := range names {
+			list = append(list, []permission{
+				{resource: "users", name: "system:node:" + name, verbs: []string{"impersonate"}, breaks: noPods, vital: true},
+				{resource: "nodes", name: name, verbs: write, breaks: noNodes, vital: true},
+				{resource: "nodes", sub: "status", name: name, verbs: write, breaks: noNodes, vital: true},
+			}...)
+			if n.NodePerClient {
+				list = append(list, deleteNode(name))
+			}
+		}
 	}
 	return list
+}
+
+func deleteNode(name string) permission {
+	return permission{resource: "nodes", name: name, verbs: []string{"delete"}, breaks: "retired Nodes stay"}
 }

@@ -71,8 +71,8 @@ func (d *Doctor) lossOfHints(ctx context.Context) (string, error) {
 		virtualZones[n.Name] = n.Labels[corev1.LabelTopologyZone]
 	}
 	for _, n := range nodes.Items {
-		if _, virtual := virtualZones[n.Name]; virtual {
-			virtualZones[n.Name] = n.Labels[corev1.LabelTopologyZone]
+		if vn := d.virtualNodeOf(n.Name); vn != nil {
+			virtualZones[vn.Name] = n.Labels[corev1.LabelTopologyZone]
 		} else if n.Labels["type"] != "virtual-kubelet" && countsForHints(&n) {
 			zones[n.Labels[corev1.LabelTopologyZone]] = true
 		}

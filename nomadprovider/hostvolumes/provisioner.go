@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -23,6 +24,8 @@ type Node struct {
 	Name string
 	// Clients returns the node's Nomad clients.
 	Clients func() []Client
+	// OneClient is true for the Node of a single client.
+	OneClient bool
 }
 
 // Client is a Nomad client.
@@ -44,8 +47,9 @@ type Agents interface {
 type Options struct {
 	Kube   kubernetes.Interface
 	Agents Agents
-	Nodes  []Node
-	Log    hclog.Logger
+	// Nodes begins with the Node of a pool.
+	Nodes []Node
+	Log   hclog.Logger
 }
 
 const (
@@ -64,6 +68,11 @@ const (
 func Run(ctx context.Context, o Options) {
 	limiter := func() workqueue.TypedRateLimiter[string] {
 		return workqueue.NewTypedItemExponentialFailureRateLimiter[string](minRetryDelay, maxRetryDelay)
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	if slices.ContainsFunc(o.Nodes, func(n Node) bool { return n.OneClient }) {
+		wg.Go(func() { migrate(ctx, o) })
 	}
 	controller.NewProvisionController(ctx, o.Kube, translate.CSIDriverHostVolume, &provisioner{o},
 		controller.LeaderElection(false), controller.RateLimiter(limiter()), controller.CreateProvisionedPVLimiter(limiter()),
@@ -198,7 +207,7 @@ func (p *provisioner) persistentVolume(o controller.ProvisionOptions, client Cli
 			NodeAffinity: &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{
 				NodeSelectorTerms: []corev1.NodeSelectorTerm{{MatchExpressions: []corev1.NodeSelectorRequirement{{
 					Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: p.nodesWith(client),
-				}}}},
+				}}}, clientTerm(client.ID)},
 			}},
 		},
 	}
@@ -208,10 +217,11 @@ func (p *provisioner) persistentVolume(o controller.ProvisionOptions, client Cli
 	return pv
 }
 
-// nodesWith returns the names of the virtual nodes that contain the given client.
+// nodesWith returns the names of the pools' Nodes that contain the given client. The name of a client's own Node is of
+// no use, because another client can get it later.
 func (p *provisioner) nodesWith(client Client) (names []string) {
 	for _, n := range p.Nodes {
-		if slices.ContainsFunc(n.Clients(), func(c Client) bool { return c.ID == client.ID }) {
+		if !n.OneClient && slices.ContainsFunc(n.Clients(), func(c Client) bool { return c.ID == client.ID }) {
 			names = append(names, n.Name)
 		}
 	}
@@ -266,7 +276,7 @@ func (p *provisioner) nodeOf(o controller.ProvisionOptions) (*Node, error) {
 	case name != "":
 		return nil, fmt.Errorf("%s node %s, which is not a virtual node: "+
 			"add allowedTopologies with type: virtual-kubelet to StorageClass %s", source, name, class.Name)
-	case len(p.Nodes) == 1:
+	case len(p.Nodes) > 0 && !slices.ContainsFunc(p.Nodes[1:], func(n Node) bool { return !n.OneClient }):
 		return &p.Nodes[0], nil
 	}
 	return nil, fmt.Errorf("there are several virtual nodes: set volumeBindingMode WaitForFirstConsumer "+

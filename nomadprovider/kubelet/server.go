@@ -85,10 +85,12 @@ type Options struct {
 	Stats Stats
 	// Metrics is optional. For each of its fields that is nil, the server omits the matching /metrics/... path.
 	Metrics Metrics
-	Log     hclog.Logger
+	// Others are more Nodes for the same port. The server uses only their fields Node, Pods, List, Stats and Metrics.
+	Others []Options
+	Log    hclog.Logger
 }
 
-// Server is the kubelet API of one virtual node.
+// Server is the kubelet API on one port.
 type Server struct {
 	o    Options
 	auth *auth
@@ -125,7 +127,7 @@ func (s *Server) Run(ctx context.Context) error {
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	// There is no read or write timeout, because streams can stay open for a long time.
 	srv := &http.Server{
-		Handler:           s.auth.wrap(s.routes()),
+		Handler:           s.handler(),
 		ReadHeaderTimeout: readHeaderTimeout,
 		IdleTimeout:       keepAliveIdle,
 		MaxHeaderBytes:    maxHeaderBytes,

@@ -1,9 +1,11 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -51,7 +53,7 @@ type ClientSource interface {
 
 var _ ClientSource = (*nomadclients.Clients)(nil)
 
-// Options configure a Node. Clock and Recorder are optional.
+// Options configure a Node. Clock, Recorder, Client and MayHavePods are optional.
 type Options struct {
 	Config  config.VirtualNode
 	Clients ClientSource
@@ -74,6 +76,10 @@ type Options struct {
 	Recorder record.EventRecorder
 	Log      hclog.Logger
 	Clock    clock.WithTicker
+	// Client is set for the Node of a single client.
+	Client *Client
+	// MayHavePods reports whether the Node has pods, or whether that is unknown. Without it, a retired Node stays.
+	MayHavePods func() bool
 }
 
 // Node is one virtual node.
@@ -81,6 +87,12 @@ type Node struct {
 	o      Options
 	taints []corev1.Taint
 	ref    *corev1.ObjectReference
+	limits corev1.ResourceList
+	// refusedAt is the time of the last call of Refused, which signals retaint.
+	refusedAt atomic.Pointer[time.Time]
+	retaint   chan struct{}
+	// closedAt is about when the Node got the taint of a retired Node.
+	closedAt time.Time
 
 	mu sync.Mutex
 	// sum is the latest summary of the pool's Nomad clients.
@@ -121,12 +133,14 @@ func New(o Options) *Node {
 	n := &Node{
 		o:         o,
 		readiness: readiness{after: o.Config.UnreachableAfter.Duration},
-		// Use the Node's name as the UID in events, as the kubelet does. Then kubectl describe still finds the events
-		// after the Node is recreated with a new UID.
-		ref:    &corev1.ObjectReference{Kind: "Node", Name: o.Config.Name, UID: types.UID(o.Config.Name)},
-		update: make(chan *corev1.Node, 1),
-		sum:    poolSummary{mhzPerCore: defaultMHzPerCore},
+		limits:    o.Config.Limits.Quantities(),
+		retaint:   make(chan struct{}, 1),
+		update:    make(chan *corev1.Node, 1),
+		sum:       poolSummary{mhzPerCore: defaultMHzPerCore},
 	}
+	// Use the Node's name as the UID in events, as the kubelet does. Then kubectl describe still finds the events
+	// after the Node is recreated with a new UID.
+	n.ref = &corev1.ObjectReference{Kind: "Node", Name: n.Name(), UID: types.UID(n.Name())}
 	if o.Config.Taints != nil {
 		n.taints = *o.Config.Taints
 	}
@@ -137,14 +151,24 @@ func New(o Options) *Node {
 }
 
 // Name returns the name of the Node.
-func (n *Node) Name() string { return n.o.Config.Name }
+func (n *Node) Name() string {
+	if n.o.Client != nil {
+		return n.o.Client.Node
+	}
+	return n.o.Config.Name
+}
 
 // InCapacity reports whether the Node's capacity includes the client.
-func (n *Node) InCapacity(c nomadclients.ClientInfo) bool { return c.Ready() && n.InPool(c) }
+func (n *Node) InCapacity(c nomadclients.ClientInfo) bool {
+	return n.InPool(c) && (c.Ready() || n.o.Client != nil)
+}
 
 // InPool reports whether the client belongs to the Node's pool and datacenters,
 // ready or not.
 func (n *Node) InPool(c nomadclients.ClientInfo) bool {
+	if n.o.Client != nil {
+		return c.ID == n.o.Client.ID
+	}
 	return nomadclients.InPool(c.Pool, c.Datacenter, n.o.Config.NodePool, n.o.Config.Datacenters)
 }
 
@@ -157,12 +181,24 @@ func (n *Node) Allocatable() corev1.ResourceList {
 
 // Profile returns the node's current properties, for translating pods into jobs.
 func (n *Node) Profile() translate.NodeProfile {
+	c := n.o.Client
+	if c == nil {
+		return n.profile(nil)
+	}
+	p := c.Pool.profile(new(c.summarize(0)))
+	p.VirtualNode, p.Name, p.Client, p.Limits = p.Name, c.Node, c.ID, n.limits
+	return p
+}
+
+// profile returns the profile for some of the pool's clients, or for all of them if sum is nil.
+func (n *Node) profile(sum *poolSummary) translate.NodeProfile {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	sum = cmp.Or(sum, &n.sum)
 	p := config.Profile(n.o.Config)
-	p.Region, p.MHzPerCore, p.MemoryOversubscription = n.o.Region, n.sum.mhzPerCore, n.oversubscribed
-	p.KVM, p.Agent = n.sum.kvm > 0, n.sum.agent
-	p.Nomad, p.NomadServers = translate.LowestNomad(n.serverVersion, n.sum.nomad), n.serverVersion
+	p.Region, p.MHzPerCore, p.MemoryOversubscription = n.o.Region, sum.mhzPerCore, n.oversubscribed
+	p.KVM, p.Agent = sum.kvm > 0, sum.agent
+	p.Nomad, p.NomadServers = translate.LowestNomad(n.serverVersion, sum.nomad), n.serverVersion
 	return p
 }
 
@@ -204,7 +240,7 @@ func (n *Node) build() (node *corev1.Node, recheck time.Duration) {
 	ok, since, reason := n.o.Clients.Healthy()
 	synced := n.o.Clients.Synced()
 	c := n.o.Config
-	sum := summarize(n.o.Clients.List(), c.NodePool, c.Datacenters, c.PodsPerClient)
+	sum := n.summarize()
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -219,19 +255,56 @@ func (n *Node) build() (node *corev1.Node, recheck time.Duration) {
 	ready := n.readiness.update(now, f)
 	n.recordEventLocked(f)
 	status := nodeStatus(statusInput{
-		now: now, name: c.Name, nodeIP: n.o.NodeIP, port: n.o.Port, version: n.o.Version,
+		now: now, name: n.Name(), nodeIP: n.o.NodeIP, port: n.o.Port, version: n.o.Version,
 		pool: c.NodePool, sum: sum, ready: ready, reachable: ok, unreachable: reason,
 		previous: n.conditions, network: c.Network, addressType: n.o.AddressType,
 	})
-	n.conditions = status.DeepCopy().Conditions
-	return &corev1.Node{
+	node = &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{
-			Name:        c.Name,
-			Labels:      labels(c.Name, c.NodePool, n.o.Region, c.Network, sum, c.Labels),
+			Name:        n.Name(),
+			Labels:      labels(n.Name(), c.NodePool, n.o.Region, c.Network, sum, c.Labels),
 			Annotations: map[string]string{annotationProvider: "nomad"},
 		},
 		Status: status,
-	}, ready.recheck
+	}
+	if n.o.Client != nil {
+		n.o.Client.describe(node, &c, n.conditions, now)
+	}
+	n.conditions = node.Status.DeepCopy().Conditions
+	return node, ready.recheck
+}
+
+// summarize returns the current totals of the Node's clients.
+func (n *Node) summarize() poolSummary {
+	c := &n.o.Config
+	if n.o.Client == nil {
+		return summarize(n.o.Clients.List(), c.NodePool, c.Datacenters, c.PodsPerClient)
+	}
+	sum := n.o.Client.summarize(c.PodsPerClient)
+	n.o.Client.subtractOthers(&sum)
+	return sum
+}
+
+// Follow keeps the results of [Node.Profile] and [Node.Allocatable] up to date until ctx ends, without a Node in
+// Kubernetes. Do not call it while [Node.Run] runs.
+func (n *Node) Follow(ctx context.Context) {
+	changed, stop := n.o.Clients.Subscribe()
+	defer stop()
+	for {
+		if sum := n.summarize(); n.o.Clients.Synced() {
+			n.o.Config.Limits.Cap(sum.allocatable)
+			n.mu.Lock()
+			n.sum = sum
+			n.mu.Unlock()
+		}
+		n.poll(ctx)
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case <-n.o.Clock.After(refreshInterval):
+		}
+	}
 }
 
 // faultLocked returns the reason why Nomad cannot place pods, or the zero value if Nomad can place them.
@@ -240,6 +313,8 @@ func (n *Node) faultLocked(ok bool, since time.Time, reason string, sum poolSumm
 	switch {
 	case !ok:
 		return fault{reason: ReasonNomadUnreachable, message: "Nomad is unreachable: " + reason, since: since}
+	case n.o.Client != nil:
+		return n.o.Client.fault(&n.o.Config)
 	case sum.ready > 0:
 		return fault{}
 	case n.poolUnknown:
@@ -275,7 +350,7 @@ func (n *Node) recordEventLocked(f fault) {
 // poll reads the data that Nomad's node events do not contain; see [Node.pollServers] and [Node.pollPool]. It limits
 // its own request rate, so it can be called often.
 func (n *Node) poll(ctx context.Context) {
-	if ok, _, _ := n.o.Clients.Healthy(); !ok {
+	if ok, _, _ := n.o.Clients.Healthy(); !ok || n.o.Client != nil {
 		return
 	}
 	now, pool := n.o.Clock.Now(), n.o.Config.NodePool

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"runtime"
@@ -106,12 +107,17 @@ func sameTaints(a, b []corev1.Taint) bool {
 // providerID returns spec.providerID of the Node. Cloud controllers leave a Node with a foreign ID alone. Old versions
 // of cluster-autoscaler on GCE stop at an ID that is not six characters and then three parts.
 func (n *Node) providerID() string {
-	return cmp.Or(n.o.Config.ProviderID, "nomad:"+n.o.Cluster+"/nodes/"+n.Name())
+	vn := &n.o.Config
+	return cmp.Or(vn.ProviderID, "nomad:"+n.o.Cluster+"/nodes/"+vn.Name) + strings.TrimPrefix(n.Name(), vn.Name)
 }
+
+// ErrForeign is part of the error for a Node that nomad-kubelet must not change.
+var ErrForeign = errors.New("belongs to another kubelet")
 
 // foreignError returns the error for a Node that has the virtual node's name but belongs to another kubelet.
 func foreignError(n *corev1.Node) error {
-	return fmt.Errorf("node %q belongs to another kubelet (version %s, no label %s=%s): "+
+	return fmt.Errorf("node %q %w (version %s, no label %s=%s): "+
 		"rename the virtual node, or delete the Node if its kubelet no longer exists",
-		n.Name, cmp.Or(strings.TrimSpace(n.Status.NodeInfo.KubeletVersion), "unknown"), labelType, labelTypeValue)
+		n.Name, ErrForeign, cmp.Or(strings.TrimSpace(n.Status.NodeInfo.KubeletVersion), "unknown"), labelType,
+		labelTypeValue)
 }

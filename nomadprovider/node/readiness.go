@@ -31,11 +31,15 @@ type fault struct {
 	reason, message string
 	// since is when the fault began; zero means now.
 	since time.Time
+	// lost is true if the Node's only client is unreachable. Nomad has already waited for it.
+	lost bool
 }
 
 // readyCondition is the Ready condition to publish.
 type readyCondition struct {
-	ready           bool
+	ready bool
+	// unknown is true for the status Unknown, which Kubernetes gives to a Node that it cannot reach.
+	unknown         bool
 	reason, message string
 	// recheck is the time left until Ready becomes False, or zero if no such change is pending.
 	recheck time.Duration
@@ -54,7 +58,7 @@ func (r *readiness) update(now time.Time, f fault) readyCondition {
 		}
 	}
 	lasted := now.Sub(r.faultSince)
-	if r.ready && lasted < r.after {
+	if r.ready && lasted < r.after && !f.lost {
 		return readyCondition{
 			ready: true, reason: ReasonReady,
 			message: fmt.Sprintf("%s; the node becomes NotReady if this lasts for %s", f.message, r.after),
@@ -62,5 +66,5 @@ func (r *readiness) update(now time.Time, f fault) readyCondition {
 		}
 	}
 	r.ready = false
-	return readyCondition{reason: f.reason, message: f.message}
+	return readyCondition{unknown: f.lost, reason: f.reason, message: f.message}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"time"
 
@@ -21,10 +22,21 @@ import (
 )
 
 // Run registers the Node and keeps it up to date until ctx ends. It returns an
-// error if the Node cannot be registered or belongs to another kubelet.
+// error if the Node cannot be registered or belongs to another kubelet. With nodePerClient, it also returns nil when
+// the Node is removed; see retire.go.
 func (n *Node) Run(ctx context.Context) error {
+	if err := n.run(ctx); !errors.Is(err, errRemoved) {
+		return err
+	}
+	return nil
+}
+
+func (n *Node) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	if n.o.Client != nil && !n.awaitClients(ctx) {
+		return ctx.Err()
+	}
 	if err := n.adopt(ctx); err != nil {
 		return err
 	}
@@ -56,10 +68,30 @@ func (n *Node) Run(ctx context.Context) error {
 	return err
 }
 
+// awaitClients waits until Nomad has answered. Before that, the Node of a client would lose its labels and taints. If
+// Nomad stays unreachable, the Lease of the Node expires. It returns false if ctx ends.
+func (n *Node) awaitClients(ctx context.Context) bool {
+	changed, stop := n.o.Clients.Subscribe()
+	defer stop()
+	for {
+		if ok, _, _ := n.o.Clients.Healthy(); ok {
+			return true
+		}
+		select {
+		case <-ctx.Done():
+			return false
+		case <-changed:
+		}
+	}
+}
+
 // adopt reads the existing Node, if any. It keeps the Node's capacity and conditions, so that a restart does not change
 // them. It returns an error if the Node belongs to another kubelet.
 func (n *Node) adopt(ctx context.Context) error {
 	old, err := n.o.Kube.CoreV1().Nodes().Get(ctx, n.Name(), metav1.GetOptions{})
+	if apierrors.IsNotFound(err) && n.retired() {
+		return errRemoved
+	}
 	if apierrors.IsNotFound(err) {
 		return nil
 	}
@@ -97,7 +129,14 @@ func (n *Node) loop(ctx context.Context, stop context.CancelCauseFunc, registere
 	defer due.Stop()
 	wasOK, _, _ := n.o.Clients.Healthy()
 	pending := true
-	for {
+	repair := func() bool {
+		err := n.repair(ctx, lister)
+		if err != nil {
+			stop(err)
+		}
+		return err == nil
+	}
+	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
 			return
@@ -110,16 +149,18 @@ func (n *Node) loop(ctx context.Context, stop context.CancelCauseFunc, registere
 				due.Reset(debounce)
 			}
 			pending = true
-			continue
-		case <-object:
-			if err := n.repair(ctx, lister); err != nil {
-				stop(err)
-				return
+			if n.o.Client != nil { // the taint of a drained client must be there before the pods' replacements
+				repair()
 			}
 			continue
+		case <-object:
+			repair()
+			continue
+		case <-n.retaint:
+			repair()
+			continue
 		case <-tick.C():
-			if err := n.repair(ctx, lister); err != nil {
-				stop(err)
+			if !repair() {
 				return
 			}
 			n.poll(ctx)
@@ -138,7 +179,9 @@ func (n *Node) loop(ctx context.Context, stop context.CancelCauseFunc, registere
 func (n *Node) publish(lister corelisters.NodeLister) time.Duration {
 	node, recheck := n.build()
 	present, err := lister.Get(n.Name())
-	if n.lastPublished == nil || !sameNode(n.lastPublished, node) || err != nil || !sameNode(present, node) {
+	last := n.lastPublished
+	if last == nil || len(last.Labels) != len(node.Labels) || !sameNode(last, node) ||
+		err != nil || !sameNode(present, node) {
 		n.lastPublished = node
 		n.enqueue(node.DeepCopy())
 	}
@@ -198,11 +241,13 @@ func (n *Node) watch(ctx context.Context) (<-chan struct{}, corelisters.NodeList
 }
 
 // repair recreates the Node if somebody deleted it, and restores its configured
-// taints. It returns an error if the Node now belongs to another kubelet.
+// taints. It returns an error if the Node now belongs to another kubelet, or is removed.
 func (n *Node) repair(ctx context.Context, lister corelisters.NodeLister) error {
 	present, err := lister.Get(n.Name())
 	if apierrors.IsNotFound(err) {
-		if err := n.recreate(ctx); err != nil {
+		if err := n.recreate(ctx); errors.Is(err, errRemoved) {
+			return err
+		} else if err != nil {
 			n.o.Log.Warn("recreating the deleted node failed, retrying", "node", n.Name(), "error", err)
 		}
 		return nil
@@ -216,19 +261,22 @@ func (n *Node) repair(ctx context.Context, lister corelisters.NodeLister) error 
 	if err := n.restoreSpec(ctx, present); err != nil {
 		n.o.Log.Warn("setting the node's taints and provider ID failed, retrying", "node", n.Name(), "error", err)
 	}
-	return nil
+	return n.removeIfUnused(ctx, present)
 }
 
 // buildNew returns the Node with its spec, as it is created.
 func (n *Node) buildNew() *corev1.Node {
 	node, _ := n.build()
-	node.Spec.Taints, node.Spec.ProviderID = n.taints, n.providerID()
-	node.Annotations[annotationTaints] = taintNames(n.taints)
+	node.Spec.Taints, node.Spec.ProviderID = n.wantedTaints(), n.providerID()
+	node.Annotations[annotationTaints] = taintNames(node.Spec.Taints)
 	return node
 }
 
 // recreate creates the Node with its full status.
 func (n *Node) recreate(ctx context.Context) error {
+	if n.retired() {
+		return errRemoved
+	}
 	node := n.buildNew()
 	_, err := n.o.Kube.CoreV1().Nodes().Create(ctx, node.DeepCopy(), metav1.CreateOptions{})
 	switch {
@@ -263,8 +311,9 @@ func (n *Node) restoreSpec(ctx context.Context, present *corev1.Node) error {
 			}
 		}
 		first = false
-		want := mergeTaints(present.Spec.Taints, n.taints, present.Annotations[annotationTaints])
-		names := taintNames(n.taints)
+		own := n.wantedTaints()
+		want := mergeTaints(present.Spec.Taints, own, present.Annotations[annotationTaints])
+		names := taintNames(own)
 		if sameTaints(present.Spec.Taints, want) && present.Annotations[annotationTaints] == names &&
 			present.Spec.ProviderID != "" {
 			return nil

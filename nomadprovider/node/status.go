@@ -67,31 +67,41 @@ func nodeInfo(in statusInput) corev1.NodeSystemInfo {
 	}
 }
 
-// conditions returns the conditions that a kubelet sets, and NomadReachable. The pressure conditions are always False:
-// Nomad clients do not report pressure, and Nomad places pods only where enough memory and disk are free.
+// conditions returns the conditions that a kubelet sets, and NomadReachable. A pool has no pressure, because Nomad
+// places pods only where enough memory and disk are free.
 func conditions(in statusInput) []corev1.NodeCondition {
 	cond := func(t corev1.NodeConditionType, ok bool, reason, message string) corev1.NodeCondition {
-		status := corev1.ConditionFalse
-		if ok {
-			status = corev1.ConditionTrue
-		}
-		return corev1.NodeCondition{
-			Type: t, Status: status, Reason: reason, Message: message,
-			LastHeartbeatTime:  metav1.NewTime(in.now),
-			LastTransitionTime: transition(in.previous, t, status, in.now),
-		}
+		return newCondition(in.previous, in.now, t, ok, reason, message)
+	}
+	ready := cond(corev1.NodeReady, in.ready.ready, in.ready.reason, in.ready.message)
+	if in.ready.unknown {
+		ready.Status = corev1.ConditionUnknown
+		ready.LastTransitionTime = transition(in.previous, ready.Type, ready.Status, in.now)
 	}
 	reach, reachMessage := ReasonNomadReachable, "Nomad answers and has a leader"
 	if !in.reachable {
 		reach, reachMessage = ReasonNomadUnreachable, in.unreachable
 	}
 	return []corev1.NodeCondition{
-		cond(corev1.NodeReady, in.ready.ready, in.ready.reason, in.ready.message),
+		ready,
 		cond(corev1.NodeMemoryPressure, false, "KubeletHasSufficientMemory", "Nomad places pods only where memory is free"),
 		cond(corev1.NodeDiskPressure, false, "KubeletHasNoDiskPressure", "Nomad places pods only where disk is free"),
 		cond(corev1.NodePIDPressure, false, "KubeletHasSufficientPID", "Nomad clients do not report PID pressure"),
 		cond(corev1.NodeNetworkUnavailable, false, "NomadNetwork", "pods use Nomad's network mode "+string(in.network)),
 		cond(ConditionNomadReachable, in.reachable, reach, reachMessage),
+	}
+}
+
+func newCondition(
+	previous []corev1.NodeCondition, now time.Time, t corev1.NodeConditionType, ok bool, reason, message string,
+) corev1.NodeCondition {
+	status := corev1.ConditionFalse
+	if ok {
+		status = corev1.ConditionTrue
+	}
+	return corev1.NodeCondition{
+		Type: t, Status: status, Reason: reason, Message: message,
+		LastHeartbeatTime: metav1.NewTime(now), LastTransitionTime: transition(previous, t, status, now),
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 // check is needed because a pod that sets spec.nodeName bypasses kube-scheduler. Nomad's own check is not enough: on a
 // client with two addresses, Nomad can assign the same port twice (nomad/structs/network.go, AssignPorts).
 //
-// A lack of other resources, such as memory, does not cause a rejection. The pod waits until Nomad can place it.
+// A lack of other resources, such as memory, is for Nomad to find; see refused.go.
 
 const (
 	// byHostPort is the name of the informer index that finds pods by host port.
@@ -45,20 +45,14 @@ func hostPorts(pod *corev1.Pod) (out []string) {
 // was created earlier or already has a job.
 func (c *Controller) portsTaken(pod *corev1.Pod) bool {
 	for _, port := range hostPorts(pod) {
-		for _, inf := range c.informers {
-			others, err := inf.GetIndexer().ByIndex(byHostPort, port)
-			if err != nil {
-				c.Log.Error("finding pods by host port failed", "error", err)
+		others, _ := c.informerOf[pod.Spec.NodeName].GetIndexer().ByIndex(byHostPort, port) // the index exists
+		for _, o := range others {
+			other := o.(*corev1.Pod)
+			if other.UID == pod.UID || other.Spec.NodeName != pod.Spec.NodeName || finished(other) {
 				continue
 			}
-			for _, o := range others {
-				other := o.(*corev1.Pod)
-				if other.UID == pod.UID || other.Spec.NodeName != pod.Spec.NodeName || finished(other) {
-					continue
-				}
-				if _, registered := c.jobs.Get(other.UID); registered || createdBefore(other, pod) {
-					return true
-				}
+			if _, registered := c.jobs.Get(other.UID); registered || createdBefore(other, pod) {
+				return true
 			}
 		}
 	}

@@ -58,7 +58,7 @@ type Agents interface {
 	KillVM(ctx context.Context, client, vm string) error
 }
 
-// Options configures a [Controller]. All fields except APIServer, Fleet and Disks are required.
+// Options configures a [Controller]. All fields except APIServer, Fleet, Disks and Refused are required.
 type Options struct {
 	Kube   kubernetes.Interface
 	AsNode connect.NodeClients
@@ -80,6 +80,8 @@ type Options struct {
 	OrphanGuard time.Duration
 	// Workers is the number of pods that are reconciled at the same time.
 	Workers int
+	// Refused, if set, is called with the name of a client's Node when Nomad cannot place a pod on that client.
+	Refused func(node string)
 }
 
 // Controller reconciles the pods of the virtual nodes.
@@ -96,6 +98,9 @@ type Controller struct {
 	factory    informers.SharedInformerFactory
 	policies   *policywarn.Controller
 	nodes      map[string]Node
+	// informerOf has the informers by the name of their Node. homes remembers the informer of each pod, by UID.
+	informerOf map[string]cache.SharedIndexInformer
+	homes      sync.Map
 	// synced is true after the caches are complete.
 	synced atomic.Bool
 	// runCtx is the context of Run. It is for work that outlasts a reconcile pass: watching a pod's ConfigMaps, Secrets
@@ -135,14 +140,16 @@ func New(o Options) *Controller {
 		claims:   map[types.UID]claimUse{},
 		waiting:  map[types.UID]struct{}{},
 	}
+	c.informerOf = map[string]cache.SharedIndexInformer{}
 	var indexers []cache.Indexer
 	for _, n := range o.Nodes {
 		c.nodes[n.Name()] = n
-		initMetrics(n.Name())
+		initMetrics(c.virtualNode(n.Name()))
 		if ns := n.Profile().Namespace; !slices.Contains(c.namespaces, ns) {
 			c.namespaces = append(c.namespaces, ns)
 		}
 		inf := c.podInformer(n.Name())
+		c.informerOf[n.Name()] = inf
 		c.informers, indexers = append(c.informers, inf), append(indexers, inf.GetIndexer())
 	}
 	c.jobs = allocs.New(o.Nomad, c.namespaces, o.Cluster, c.enqueue, o.Log.Named("allocs"))
@@ -243,26 +250,27 @@ func (c *Controller) work(ctx context.Context) {
 
 // Find returns a pod of a node with its latest status. The returned allocation is nil until Nomad places the pod.
 func (c *Controller) Find(node, namespace, name string) (*corev1.Pod, *api.Allocation, error) {
-	for _, inf := range c.informers {
-		x, ok, err := inf.GetStore().GetByKey(namespace + "/" + name)
-		if err != nil || !ok || x.(*corev1.Pod).Spec.NodeName != node {
-			continue
-		}
-		pod := *x.(*corev1.Pod)
-		c.withState(pod.UID, func(s *podState) {
-			if s.status != nil {
-				pod.Status = *s.status
-			}
-		})
-		return &pod, podAlloc(&pod, c.entry(&pod)), nil
+	var x any
+	if inf := c.informerOf[node]; inf != nil {
+		x, _, _ = inf.GetStore().GetByKey(namespace + "/" + name) // a cache does not fail
 	}
-	return nil, nil, fmt.Errorf("pod %s/%s is not on node %s", namespace, name, node)
+	cached, ok := x.(*corev1.Pod)
+	if !ok || cached.Spec.NodeName != node {
+		return nil, nil, fmt.Errorf("pod %s/%s is not on node %s", namespace, name, node)
+	}
+	pod := *cached
+	c.withState(pod.UID, func(s *podState) {
+		if s.status != nil {
+			pod.Status = *s.status
+		}
+	})
+	return &pod, podAlloc(&pod, c.entry(&pod)), nil
 }
 
 // Pods returns the pods of a node.
 func (c *Controller) Pods(node string) []*corev1.Pod {
 	var out []*corev1.Pod
-	for _, inf := range c.informers {
+	if inf := c.informerOf[node]; inf != nil {
 		for _, x := range inf.GetStore().List() {
 			if pod := x.(*corev1.Pod); pod.Spec.NodeName == node {
 				out = append(out, pod)

@@ -2,6 +2,7 @@ package pods
 
 import (
 	"maps"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -76,12 +77,37 @@ func (c *Controller) podDeleted(x any) {
 
 // pod returns the cached pod with the given UID, or nil if no virtual node has that pod.
 func (c *Controller) pod(uid types.UID) *corev1.Pod {
-	for _, inf := range c.informers {
+	find := func(inf cache.SharedIndexInformer) *corev1.Pod {
 		if list, err := inf.GetIndexer().ByIndex(byUID, string(uid)); err == nil && len(list) > 0 {
 			return list[0].(*corev1.Pod)
 		}
+		return nil
+	}
+	if home, ok := c.homes.Load(uid); ok {
+		pod := find(home.(cache.SharedIndexInformer))
+		if pod == nil {
+			c.homes.Delete(uid)
+		}
+		return pod
+	}
+	for _, inf := range c.informers {
+		if pod := find(inf); pod != nil {
+			c.homes.Store(uid, inf)
+			return pod
+		}
 	}
 	return nil
+}
+
+// PodsSynced reports whether the pods of all nodes have been listed.
+func (c *Controller) PodsSynced() bool {
+	return !slices.ContainsFunc(c.informers, func(inf cache.SharedIndexInformer) bool { return !inf.HasSynced() })
+}
+
+// MayHavePods reports whether a node has pods, or whether that is not known yet.
+func (c *Controller) MayHavePods(node string) bool {
+	inf := c.informerOf[node]
+	return !inf.HasSynced() || len(inf.GetStore().ListKeys()) > 0
 }
 
 func (c *Controller) podCount() int {

@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"cmp"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -24,6 +25,15 @@ func initMetrics(node string) {
 	}
 }
 
+// virtualNode returns the name under which the metrics count the pods of a Node. The Nodes of single clients share one
+// name, so that the number of series does not grow with the clients.
+func (c *Controller) virtualNode(node string) string {
+	if n := c.nodes[node]; n != nil {
+		return cmp.Or(n.Profile().VirtualNode, node)
+	}
+	return node
+}
+
 // FollowsNomad reports whether the cache of jobs and allocations is currently up to date.
 func (c *Controller) FollowsNomad() bool { return c.jobs.Err() == nil }
 
@@ -35,9 +45,14 @@ func (c *Controller) Collect(s metrics.Scrape) {
 	s.SetBool(metrics.Synced, c.synced.Load())
 	s.SetBool(metrics.OrphanGuard, guarding)
 
+	byVirtualNode := map[string][]*corev1.Pod{}
 	for node := range c.nodes {
+		name := c.virtualNode(node)
+		byVirtualNode[name] = append(byVirtualNode[name], c.Pods(node)...)
+	}
+	for node, pods := range byVirtualNode {
 		phases, unplaced := map[corev1.PodPhase]float64{}, map[string]float64{}
-		for _, pod := range c.Pods(node) {
+		for _, pod := range pods {
 			phases[pod.Status.Phase]++
 			if pod.Status.Phase != corev1.PodPending {
 				continue
@@ -58,14 +73,15 @@ func (c *Controller) Collect(s metrics.Scrape) {
 // countChanges counts container restarts and pod rejections after a status patch. The next pass may still see the old
 // status in the informer's cache. So countChanges remembers what it has counted, and counts nothing twice.
 func (c *Controller) countChanges(pod *corev1.Pod, status *corev1.PodStatus) {
+	node := c.virtualNode(pod.Spec.NodeName)
 	c.withState(pod.UID, func(s *podState) {
 		if before, now := max(s.restarts, restarts(&pod.Status)), restarts(status); now > before {
 			s.restarts = now
-			metrics.ContainerRestarts.WithLabelValues(pod.Spec.NodeName).Add(float64(now - before))
+			metrics.ContainerRestarts.WithLabelValues(node).Add(float64(now - before))
 		}
 		if reason := rejection(status); reason != "" && !s.rejected && rejection(&pod.Status) == "" {
 			s.rejected = true
-			metrics.PodsRejected.WithLabelValues(pod.Spec.NodeName, reason).Inc()
+			metrics.PodsRejected.WithLabelValues(node, reason).Inc()
 		}
 	})
 }

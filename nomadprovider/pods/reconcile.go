@@ -42,6 +42,10 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	}
 	p := c.newPass(pod, entry, registered)
 	p.lost = lost
+	if p.profile.VirtualNode != "" && p.profile.Client == "" && !registered {
+		c.waitForClients(uid) // no client has this Node, and it could even belong to another kubelet
+		return 0, nil
+	}
 	if entry.Unplaced != "" {
 		p.entry.Unplaced = c.Fleet.Explain(pod, entry.Unplaced, &p.profile)
 	}
@@ -70,6 +74,8 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		return 0, c.stopFinished(ctx, p)
 	case !registered:
 		return c.unlessExpired(ctx, p, c.start)
+	case p.alloc == nil && p.entry.Unplaced != "" && p.failsIfRefused():
+		return c.refuse(ctx, p, p.entry.Unplaced)
 	case c.withdrawn(p):
 		return 0, c.withdraw(ctx, p)
 	case entry.Job.Stopped && len(entry.Allocs) == 0:

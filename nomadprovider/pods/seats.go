@@ -64,18 +64,22 @@ func (c *Controller) withdrawIfRoom(ctx context.Context, p *pass) error {
 func (c *Controller) withdraw(ctx context.Context, p *pass) error {
 	job := p.entry.Job
 	c.withState(p.pod.UID, func(s *podState) { s.withdrawn = job.CreateIndex })
-	if err := c.stopJob(ctx, job); err != nil {
-		return err
-	}
-	// Nomad may have placed the job just before it was stopped. Two jobs must never run for one pod.
-	placed, _, err := c.Nomad.Jobs().Allocations(job.ID, false,
-		(&api.QueryOptions{Namespace: job.Namespace}).WithContext(ctx))
-	if err != nil {
-		return fmt.Errorf("list the allocations of job %s: %w", job.ID, err)
-	}
-	if len(placed) > 0 {
-		return nil
+	if placed, err := c.stopUnplaced(ctx, job); err != nil || placed {
+		return err // two jobs must never run for one pod
 	}
 	c.withState(p.pod.UID, func(s *podState) { s.projected, s.items = false, nil })
 	return c.purge(ctx, allocs.Entry{Job: job})
+}
+
+// stopUnplaced stops a job that seems to have no allocation. It reports whether Nomad has placed the job just before.
+func (c *Controller) stopUnplaced(ctx context.Context, job allocs.Job) (placed bool, err error) {
+	if err := c.stopJob(ctx, job); err != nil {
+		return false, err
+	}
+	list, _, err := c.Nomad.Jobs().Allocations(job.ID, false,
+		(&api.QueryOptions{Namespace: job.Namespace}).WithContext(ctx))
+	if err != nil {
+		return false, fmt.Errorf("list the allocations of job %s: %w", job.ID, err)
+	}
+	return len(list) > 0, nil
 }

@@ -42,14 +42,13 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 		c.recordMountFailure(p.pod, reason)
 		return 0, c.reportWaiting(ctx, p, reasonCreating, reason)
 	}
-	if msg := c.Fleet.Steer(p.pod, result.Job, &p.profile); msg != "" {
-		c.waitForClients(p.pod.UID)
-		c.recordOnce(p.pod, corev1.EventTypeWarning, reasonUnplaced, "No Nomad client can run the pod: "+msg)
-		facts := c.facts(p)
-		facts.Unplaced = msg // starts the placementTimeout of a burst pod
-		facts.Waiting = &corev1.ContainerStateWaiting{Reason: reasonCreating, Message: msg}
-		// Try again later, too, because a pod may have left since Steer has counted.
-		return time.Minute, c.patchStatus(ctx, p, translate.Status(p.pod, nil, facts))
+	if msg := c.Fleet.Admit(p.pod, &p.profile); msg != "" {
+		return c.awaitRoom(ctx, p, msg)
+	}
+	if msg := c.Fleet.Steer(p.pod, result.Job, &p.profile); msg != "" && p.failsIfRefused() {
+		return c.refuse(ctx, p, msg)
+	} else if msg != "" {
+		return c.awaitRoom(ctx, p, msg)
 	}
 	c.reach(p.pod.UID, podTranslated)
 	id := *result.Job.ID

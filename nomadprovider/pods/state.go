@@ -55,6 +55,8 @@ type podState struct {
 	syncError string
 	// withdrawn is the CreateIndex of the last job that was purged before Nomad placed it; see seats.go.
 	withdrawn uint64
+	// refusedAt is when the client of the pod's Node first refused the pod, or zero; see refused.go.
+	refusedAt time.Time
 
 	// done is the set of task names and Docker IDs that [Controller.reportDone] has already sent to the agent.
 	done map[string]bool

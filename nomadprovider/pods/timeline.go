@@ -94,7 +94,7 @@ func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
 	})
 	t.at[podHasImage] = cmp.Or(t.at[podHasImage], earlier(now, pullBegan.Add(pullDuration(p))))
 	t.at[podRunning] = now
-	node := p.pod.Spec.NodeName
+	node := c.virtualNode(p.pod.Spec.NodeName)
 	metrics.PodStart.WithLabelValues(node).Observe(now.Sub(t.at[podCreated]).Seconds())
 	for m, step := range startSteps {
 		t.at[m+1] = cmp.Or(t.at[m+1], t.at[m]) // a milestone can be missing, for example after a lost response

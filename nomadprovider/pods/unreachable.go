@@ -93,6 +93,9 @@ func declareGone(client string) string {
 
 // evictWhenDue deletes a pod when its toleration of an unreachable client has ended.
 func (c *Controller) evictWhenDue(ctx context.Context, p *pass) (time.Duration, error) {
+	if p.profile.VirtualNode != "" {
+		return 0, nil // Kubernetes does that for the Node of a single client
+	}
 	client, _ := c.Fleet.Client(p.alloc.NodeID)
 	limit, forever := fleet.Toleration(p.pod)
 	if forever || p.pod.DeletionTimestamp != nil || !fleet.Unreachable(client) {

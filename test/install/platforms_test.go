@@ -50,6 +50,24 @@ func TestPlatforms(t *testing.T) {
 		s.expect(t, state, before)
 	})
 	t.Run("wrong values", func(t *testing.T) { release.on(t, emulation.Hardest).testWrongValues(t) })
+	t.Run("nodePerClient", func(t *testing.T) { release.on(t, emulation.Hardest).testNodePerClient(t) })
+}
+
+// testNodePerClient turns nodePerClient on with the chart, and uninstalls.
+func (s *site) testNodePerClient(t *testing.T) {
+	s.follow(t, "Install")
+	s.sh(t, "echo '    nodePerClient: true' >>values.yaml")
+	s.expect(t, "nomad-kubelet nomad-setup", "it can also read all other jobs")
+	s.follow(t, "Change the configuration")
+	s.sh(t, `kubectl wait --for=create node/nomad-vnode-1 && kubectl wait --for=condition=Ready node/nomad-vnode-1
+		kubectl drain nomad --ignore-daemonsets --force || true; kubectl delete node nomad --ignore-not-found`)
+	s.expect(t, "kubectl nomad status", `ok +Node nomad-vnode-1`)
+	s.expect(t, "kubectl nomad test", `(?s)node nomad-vnode-1.*ok +exec`)
+	const canI = "kubectl auth can-i --as system:serviceaccount:nomad-kubelet:nomad-kubelet impersonate users/system:node:"
+	s.sh(t, canI+"nomad-vnode-128")
+	s.expect(t, "! "+canI+"nomad-vnode-129", "no")
+	s.follow(t, "Uninstall")
+	s.expect(t, "kubectl get nodes -l type=virtual-kubelet", "No resources")
 }
 
 // useTunnelToNomad lets the administrator reach Nomad at a loopback address, which pods cannot use.

@@ -7,6 +7,13 @@
 {{- range .Values.config.virtualNodes | default (list (dict "name" "nomad")) }}
   {{- $nodes = append $nodes (required "config.virtualNodes: each node requires a name" .name) }}
   {{- $users = append $users (print "system:node:" .name) }}
+  {{- if .nodePerClient }}
+    {{- $name := .name }}
+    {{- range until (.maxClients | default 128 | int) }}
+      {{- $nodes = append $nodes (print $name "-vnode-" (add1 .)) }}
+      {{- $users = append $users (print "system:node:" (last $nodes)) }}
+    {{- end }}
+  {{- end }}
   {{- if .burst }}
     {{- $files = append $files "burst/burst.yaml" }}
     {{- $images = append $images (get (.burst.home | default dict) "placeholderImage" | default $pause) }}

@@ -1,0 +1,66 @@
+package pods
+
+import (
+	"context"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// On the Node of a pool, a pod that fits on no client waits for room. On the Node of a single client, it fails, as it
+// would on a kubelet, so that its controller tries another Node.
+
+// refusalDelay is how long a refused pod waits before it fails. In that time, a task that is ending frees its room, and
+// kube-scheduler sees the taint that [Options.Refused] causes. It also limits the rate of failed pods.
+const refusalDelay = 5 * time.Second
+
+// failsIfRefused reports whether the pod fails if it does not fit. The pod of a DaemonSet waits instead, because its
+// replacement would come to the same Node.
+func (p *pass) failsIfRefused() bool {
+	owner := metav1.GetControllerOfNoCopy(p.pod)
+	return p.profile.Client != "" && (owner == nil || owner.Kind != "DaemonSet")
+}
+
+// refuse takes the next step for a pod that does not fit on the client of its Node.
+func (c *Controller) refuse(ctx context.Context, p *pass, why string) (time.Duration, error) {
+	now := c.Clock.Now()
+	var since time.Time
+	c.withState(p.pod.UID, func(s *podState) {
+		if s.refusedAt.IsZero() {
+			s.refusedAt = now
+		}
+		since = s.refusedAt
+		delete(c.starting, p.pod.UID)
+	})
+	if c.Refused != nil {
+		c.Refused(p.pod.Spec.NodeName)
+	}
+	if left := since.Add(refusalDelay).Sub(now); left > 0 {
+		_, err := c.awaitRoom(ctx, p, why)
+		return left, err
+	}
+	if p.registered {
+		if placed, err := c.stopUnplaced(ctx, p.entry.Job); err != nil || placed {
+			return 0, err
+		}
+	}
+	reason := reasonUnplaced
+	if kind := translate.UnplacedKind(why); kind == "cpu" || kind == "memory" {
+		reason = "OutOf" + kind // as on a kubelet
+	}
+	return 0, c.fail(ctx, p, reason, "Pod was rejected: the Nomad client of its Node cannot run it: "+why)
+}
+
+// awaitRoom reports that a pod waits for room on a client.
+func (c *Controller) awaitRoom(ctx context.Context, p *pass, why string) (time.Duration, error) {
+	c.waitForClients(p.pod.UID)
+	c.recordOnce(p.pod, corev1.EventTypeWarning, reasonUnplaced, "No Nomad client can run the pod: "+why)
+	facts := c.facts(p)
+	facts.Unplaced = why // starts the placementTimeout of a burst pod
+	facts.Waiting = &corev1.ContainerStateWaiting{Reason: reasonCreating, Message: why}
+	// Try again later, too, because a pod may have left since the pods were counted.
+	return time.Minute, c.patchStatus(ctx, p, translate.Status(p.pod, nil, facts))
+}
