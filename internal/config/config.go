@@ -86,6 +86,9 @@ type Kubelet struct {
 	// ClientCAFile is the CA that verifies callers of the kubelet API, such as the API server. Default: the CA in the
 	// ConfigMap kube-system/extension-apiserver-authentication.
 	ClientCAFile string `json:"clientCAFile,omitempty"`
+	// NoDirectStreams sends logs, exec and port-forward through Nomad. By default, each agent tries to connect to nodeIP
+	// and port for them, which is faster.
+	NoDirectStreams bool `json:"noDirectStreams,omitempty"`
 }
 
 // VirtualNode is a Node whose pods run in one Nomad node pool, region and namespace.

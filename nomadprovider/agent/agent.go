@@ -18,10 +18,10 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/yamux"
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
@@ -47,6 +47,7 @@ type Agent struct {
 	runs    *runs
 	// dataRoot is Docker's data-root, or nil until it is needed.
 	dataRoot atomic.Pointer[string]
+	identity dialback.Identity
 }
 
 // Run runs the agent until ctx ends. It must run in the Nomad task of the agent.
@@ -76,6 +77,9 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 		runs: newRuns(podruns.System, allocations, docker, log),
 	}
 	a.runs.Images.OwnLogins = ownLogins(log)
+	if a.identity, err = dialback.NewIdentity(); err != nil {
+		return err
+	}
 	if a.vms.images, err = vmimage.Open(filepath.Join(filepath.Dir(a.Allocations), imageCache), vm.CheckDisk); err != nil {
 		return err
 	}
@@ -135,15 +139,7 @@ func (a *Agent) Serve(ctx context.Context, l net.Listener) error {
 		if err != nil {
 			return err
 		}
-		session, err := yamux.Server(conn, agentapi.SessionConfig())
-		if err != nil {
-			return err
-		}
-		go func() {
-			a.Log.Debug("session opened")
-			err := srv.Serve(session) // returns when the session ends
-			a.Log.Debug("session closed", "reason", err)
-		}()
+		go a.serveSession(srv, conn)
 	}
 }
 
@@ -151,8 +147,11 @@ func (a *Agent) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+agentapi.VersionPath, func(w http.ResponseWriter, _ *http.Request) {
 		// Ignore the error: it only means that the caller has disconnected.
-		_ = json.NewEncoder(w).Encode(agentapi.Version{Protocol: agentapi.InputsProtocol, Version: a.Version})
+		_ = json.NewEncoder(w).Encode(agentapi.Version{
+			Protocol: agentapi.InputsProtocol, Version: a.Version, Key: a.identity.Public,
+		})
 	})
+	mux.HandleFunc("POST "+agentapi.DialPath, a.serveDial)
 	mux.HandleFunc("POST "+agentapi.LogsPath, a.serveLog)
 	mux.HandleFunc("PUT "+agentapi.VolumesPath, a.writeVolumes)
 	mux.HandleFunc("PUT "+agentapi.StoragePath, a.serveStorage)

@@ -17,6 +17,7 @@ import (
 	crirc "k8s.io/cri-streaming/pkg/streaming/remotecommand"
 	utilexec "k8s.io/utils/exec"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/execstream"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/hangup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/netdial"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -60,8 +61,10 @@ func (a *Agent) serveExec(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	a.serveStreams(w, r, func(w http.ResponseWriter, r *http.Request, s *session, o *crirc.Options) {
-		crirc.ServeExec(w, r, s, "", "", q.Get(agentapi.ContainerParam), q[corev1.ExecCommandParam], o,
-			streamIdle, streamCreation, remotecommandconsts.SupportedStreamingProtocols)
+		execstream.Command{
+			Executor: s, Container: q.Get(agentapi.ContainerParam), Argv: q[corev1.ExecCommandParam], Options: o,
+			Idle: streamIdle, Creation: streamCreation,
+		}.ServeHTTP(w, r)
 	})
 }
 

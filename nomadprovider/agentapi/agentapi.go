@@ -6,6 +6,7 @@ package agentapi
 
 import (
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/hashicorp/yamux"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/dialback"
 )
 
 // Protocol is the version of this API in the first release; see also [InputsProtocol]. The metadata of each Nomad
@@ -63,6 +66,9 @@ const (
 	// ExitPath takes a PUT of an [ExitCode] that the agent has missed. An older agent answers with 404.
 	ExitPath = "/exit"
 
+	// DialPath takes a POST of a dialback.Offer. The agent then also serves this API on a direct connection.
+	DialPath = "/dial"
+
 	// Paths for the kubelet API requests that nomad-kubelet forwards to the agent. nomad-kubelet adds query parameters
 	// that identify the container or pod.
 	ExecPath        = "/exec"
@@ -99,6 +105,8 @@ const (
 type Version struct {
 	Protocol int    `json:"protocol"`
 	Version  string `json:"version"`
+	// Key is the public key for [DialPath]. It is empty for an agent without that path.
+	Key dialback.Key `json:"key,omitempty"`
 }
 
 // ExitCode is the exit code of one run of a container.
@@ -128,4 +136,12 @@ func SessionConfig() *yamux.Config {
 	c.MaxStreamWindowSize = 4 << 20 // in bytes; a smaller window would lower the throughput of a stream
 	c.LogOutput = io.Discard
 	return c
+}
+
+// Accept starts the agent's side of a session.
+func Accept(conn net.Conn) (*yamux.Session, error) {
+	c := SessionConfig()
+	// A direct connection has TCP's keep-alives, which do not wake nomad-kubelet.
+	c.EnableKeepAlive = conn.LocalAddr().Network() != "tcp"
+	return yamux.Server(conn, c)
 }

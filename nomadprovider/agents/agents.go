@@ -21,6 +21,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -46,6 +47,8 @@ type Agents struct {
 	Event func(pod types.UID, container string, e agentapi.Event)
 	// Probed is called after each probe attempt. It is required.
 	Probed func(pod types.UID, attempt agentapi.Attempt)
+	// Direct, if set, accepts the direct connections of agents.
+	Direct *dialback.Listener
 
 	nomad   *api.Client
 	config  config.Nomad
@@ -60,13 +63,27 @@ type Agents struct {
 	// runs holds the state of each container, by client ID and container name. The entries remain when an agent
 	// disconnects; see forgetRuns.
 	runs map[string]map[string]agentapi.Run
+	// direct maps a client ID to its direct *connection.
+	direct sync.Map
 }
 
 type connection struct {
 	http    *http.Client
 	version agentapi.Version
 	// close ends the connection. [Agents.stayConnected] then opens a new one.
-	close func() error
+	close  func() error
+	closed <-chan struct{}
+}
+
+// newConnection starts a session on conn.
+func newConnection(conn net.Conn) (*connection, error) {
+	session, err := yamux.Client(conn, agentapi.SessionConfig())
+	if err != nil {
+		return nil, err
+	}
+	return &connection{close: session.Close, closed: session.CloseChan(), http: &http.Client{Transport: &http.Transport{
+		DialContext: func(context.Context, string, string) (net.Conn, error) { return session.Open() },
+	}}}, nil
 }
 
 // New returns Agents without connections. Call Run to connect.
@@ -154,6 +171,11 @@ func (a *Agents) list(ctx context.Context, to chan<- []*api.AllocationListStub) 
 // stayConnected keeps a connection to an agent open until ctx ends. It reconnects after each failure.
 func (a *Agents) stayConnected(ctx context.Context, alloc *api.AllocationListStub) {
 	log, reported := a.log.With("client", alloc.NodeName, "allocation", alloc.ID), ""
+	var direct sync.WaitGroup
+	defer direct.Wait()
+	if a.Direct != nil {
+		direct.Go(func() { a.stayDirect(ctx, alloc.NodeID, log) })
+	}
 	for ctx.Err() == nil {
 		err := a.connect(ctx, alloc, log)
 		if ctx.Err() != nil {
@@ -190,14 +212,11 @@ func (a *Agents) connect(ctx context.Context, alloc *api.AllocationListStub, log
 		}
 		ended <- err
 	}()
-	session, err := yamux.Client(own, agentapi.SessionConfig())
+	c, err := newConnection(own)
 	if err != nil {
 		return err
 	}
-	defer session.Close()
-	c := &connection{close: session.Close, http: &http.Client{Transport: &http.Transport{
-		DialContext: func(context.Context, string, string) (net.Conn, error) { return session.Open() },
-	}}}
+	defer c.close()
 	if err = c.readVersion(ctx); err == nil {
 		err = a.followRuns(ctx, alloc.NodeID, c)
 	}
@@ -208,7 +227,7 @@ func (a *Agents) connect(ctx context.Context, alloc *api.AllocationListStub, log
 		if a.Connected != nil {
 			a.Connected(alloc.NodeID)
 		}
-		<-session.CloseChan()
+		<-c.closed
 	}
 	select {
 	case execErr := <-ended: // more specific than err

@@ -37,7 +37,11 @@ func (a *Agents) Log(ctx context.Context, client string, r agentapi.LogRequest) 
 	if err != nil {
 		return nil, err
 	}
-	return a.do(ctx, client, http.MethodPost, agentapi.LogsPath, nil, bytes.NewReader(body))
+	c, err := a.forStreams(ctx, client)
+	if err != nil {
+		return nil, err
+	}
+	return c.do(ctx, http.MethodPost, agentapi.LogsPath, nil, bytes.NewReader(body))
 }
 
 // Pod identifies a pod by the IDs of its Nomad client and its allocation.
@@ -205,7 +209,7 @@ func (a *Agents) PortForward(w http.ResponseWriter, r *http.Request, p Pod, name
 
 // forward proxies a kubelet API request to a client's agent, and adds params to its query.
 func (a *Agents) forward(w http.ResponseWriter, r *http.Request, client, path string, params url.Values) {
-	c, err := a.wait(r.Context(), client)
+	c, err := a.forStreams(r.Context(), client)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return

@@ -20,6 +20,7 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 )
@@ -87,6 +88,8 @@ type Options struct {
 	Metrics Metrics
 	// Others are more Nodes for the same port. The server uses only their fields Node, Pods, List, Stats and Metrics.
 	Others []Options
+	// Direct, if set, gets the connections that agents open to this port.
+	Direct *dialback.Listener
 	Log    hclog.Logger
 }
 
@@ -140,6 +143,9 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 			// the certificate.
 			ClientAuth: tls.RequestClientCert,
 		},
+	}
+	if s.o.Direct != nil {
+		s.o.Direct.Share(srv)
 	}
 	if s.o.Certificate == nil {
 		ctx, cancel := context.WithCancel(ctx)
