@@ -31,10 +31,13 @@ func (g leaderGauges) collect(s metrics.Scrape) {
 
 func (g leaderGauges) collectAgents(s metrics.Scrape, n *node.Node) {
 	states := map[string]float64{"connected": 0, "disconnected": 0, "missing": 0, "down": 0}
-	var pressured float64
+	var pressured, direct float64
 	for _, c := range g.clients.List() {
 		if n.InCapacity(c) && g.pods.Fleet.HasDiskPressure(c.ID) {
 			pressured++
+		}
+		if n.InPool(c) && g.agents.IsDirect(c.ID) {
+			direct++
 		}
 		switch {
 		case n.InPool(c) && c.Status == "disconnected": // Nomad keeps this client's pods, unlike for "down"
@@ -48,6 +51,7 @@ func (g leaderGauges) collectAgents(s metrics.Scrape, n *node.Node) {
 			states["missing"]++
 		}
 	}
+	s.Set(metrics.DirectAgents, direct, n.Name())
 	s.Set(metrics.DiskPressure, pressured, n.Name())
 	for state, count := range states {
 		s.Set(metrics.Agents, count, n.Name(), state)

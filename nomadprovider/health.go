@@ -38,8 +38,17 @@ func (p *Provider) serveHealth(l net.Listener) {
 	mux.Handle("GET /metrics", promhttp.HandlerFor(cachedMetrics(), promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		limit.Do(check)
-		if !ready.Load() {
+		listed, backlog := !p.leading.Load(), 0
+		if c := p.controller.Load(); c != nil {
+			listed, backlog = c.Progress()
+		}
+		switch {
+		case !ready.Load():
 			http.Error(w, "not ready: see the log", http.StatusServiceUnavailable)
+		case !listed:
+			http.Error(w, "not ready: listing pods and jobs", http.StatusServiceUnavailable)
+		case backlog > 0:
+			fmt.Fprintf(w, "catching up: %d pods left\n", backlog)
 		}
 	})
 	_ = (&http.Server{Handler: mux, ReadTimeout: time.Minute, WriteTimeout: time.Minute}).Serve(l) // until l is closed

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strconv"
 	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
@@ -23,6 +24,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/clientnodes"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/election"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
@@ -55,6 +57,8 @@ type Provider struct {
 	Log     hclog.Logger
 
 	leading, sawOtherLeader atomic.Bool
+	// controller is nil unless this process leads.
+	controller atomic.Pointer[pods.Controller]
 }
 
 // Run runs the virtual nodes while this process is the leader. It returns when ctx ends, or with an error that a
@@ -108,6 +112,12 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 	clients := nomadclients.New(p.Nomad, p.Log.Named("clients"), clock.RealClock{})
 	region := p.region(clients)
 	agentConns := agents.New(p.Nomad, p.Config.Nomad, clients, p.Log.Named("agents"))
+	if !p.Config.Kubelet.NoDirectStreams {
+		address := net.JoinHostPort(p.NodeIP, strconv.Itoa(p.Config.Kubelet.Port))
+		if agentConns.Direct, err = dialback.NewListener(address); err != nil {
+			return err
+		}
+	}
 	serverVersion, _ := utilversion.ParseGeneric(apiServer.GitVersion) // nil if it has another form
 	machines := fleet.New(clients, agentConns.IsConnected, clock.RealClock{})
 	machines.DiskPressure = p.Config.DiskPressure
@@ -142,6 +152,8 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 		OrphanGuard: p.Config.OrphanGuard.Duration, Workers: workers, APIServer: serverVersion,
 		Fleet: machines, Disks: agentConns.Disks, Refused: refused,
 	})
+	p.controller.Store(ctrl)
+	defer p.controller.Store(nil)
 	agentConns.Connected, agentConns.Changed = ctrl.AgentConnected, ctrl.RunChanged
 	agentConns.Event, agentConns.Probed = ctrl.RecordEvent, ctrl.RecordProbe
 
@@ -176,6 +188,7 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 		o.Config, o.NodeIP, o.Port = p.Config.Kubelet, p.NodeIP, p.Config.Kubelet.Port+i
 		o.Kube, o.AsNode, o.Agents, o.Log = p.Kube, p.AsNode[vn.Name], agentConns, p.Log.Named("kubelet")
 		o.HostNetwork, o.Certificate = vn.Network == translate.NetworkHost, certificates[vn.Name]
+		o.Direct = agentConns.Direct
 		for _, other := range v.views[1:] {
 			o.Others = append(o.Others, other.kubeletOptions(ctrl, agentConns, p.Log))
 		}

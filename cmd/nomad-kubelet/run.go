@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"runtime/debug"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
@@ -86,6 +87,9 @@ func run(cmd *cobra.Command, f runFlags) error {
 	cfg, err := f.load()
 	if err != nil {
 		return err
+	}
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(50) // most of the heap is caches, and by default Go reserves as much again
 	}
 	ctx := cmd.Context()
 	log := logging.New(os.Stderr, cfg.LogLevel, cfg.LogFormat)

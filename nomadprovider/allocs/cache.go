@@ -46,6 +46,7 @@ type Entry struct {
 
 // Cache holds the jobs and allocations of a cluster. It is safe for concurrent use.
 type Cache struct {
+	client  *api.Client
 	cluster string
 	log     hclog.Logger
 	notify  func(types.UID)
@@ -92,7 +93,7 @@ type namespaceSync struct {
 // New returns a cache of the cluster's jobs in the given Nomad namespaces. The cache calls notify for each pod whose
 // entry has changed. It holds no lock during that call.
 func New(client *api.Client, namespaces []string, cluster string, notify func(types.UID), log hclog.Logger) *Cache {
-	c := &Cache{cluster: cluster, log: log, notify: notify, jobs: map[types.UID]map[string]*Entry{}}
+	c := &Cache{client: client, cluster: cluster, log: log, notify: notify, jobs: map[types.UID]map[string]*Entry{}}
 	for _, ns := range namespaces {
 		c.namespaces = append(c.namespaces, &namespaceSync{client: client, namespace: ns, synced: make(chan struct{})})
 	}
@@ -186,6 +187,18 @@ func (c *Cache) UIDs() []types.UID {
 	return slices.Collect(maps.Keys(c.jobs))
 }
 
+// OnClient returns the pods whose own job has an allocation on a client.
+func (c *Cache) OnClient(id string) (uids []types.UID) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	for uid, jobs := range c.jobs {
+		if e := jobs[""]; e != nil && slices.ContainsFunc(e.Allocs, func(a *api.Allocation) bool { return a.NodeID == id }) {
+			uids = append(uids, uid)
+		}
+	}
+	return uids
+}
+
 // Registered adds a job that the caller has just registered in Nomad. Without this call, the cache would lack the job
 // until Nomad's event arrives, and the caller could register the job again.
 func (c *Cache) Registered(uid types.UID, j Job) {
@@ -255,7 +268,8 @@ func (e *Entry) putAlloc(a *api.Allocation) bool {
 	if a.CreateIndex < e.Job.CreateIndex {
 		return false
 	}
-	a.Job = nil
+	// Keep only what a list has too, and the network. The rest is large.
+	a.Job, a.Metrics, a.Resources, a.TaskResources, a.AllocatedResources = nil, nil, nil, nil, nil
 	for i, old := range e.Allocs {
 		if old.ID != a.ID {
 			continue

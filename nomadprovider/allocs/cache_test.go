@@ -45,6 +45,11 @@ func TestList(t *testing.T) {
 		e.Job.Namespace != "default" {
 		t.Errorf("%+v", e)
 	}
+	if a := v.entry("u1").Allocs[0]; a.NetworkStatus != nil {
+		t.Errorf("the list has read a single allocation: %+v", a)
+	}
+	v.readNetwork("u1")
+	v.readNetwork("u2")
 	if a := v.entry("u1").Allocs[0]; a.NetworkStatus == nil || a.NetworkStatus.Address != "10.0.0.1" {
 		t.Errorf("the running allocation has no network status: %+v", a)
 	}
@@ -223,6 +228,7 @@ func TestListsAgain(t *testing.T) {
 		ModifyIndex: 50, NetworkStatus: &api.AllocNetworkStatus{Address: "10.0.0.1"}}
 	v := watch(t, n)
 	v.notified("stays", "goes", "stops")
+	v.readNetwork("stays")
 	v.Registered("new", Job{ID: id("new"), Namespace: "default", ModifyIndex: 1000})
 	n.change(func() {
 		n.index = 200

@@ -66,7 +66,7 @@ func (n *nomad) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case path == "/v1/jobs":
 		out = page(n.jobs, n.pageSize, w, r)
 	case path == "/v1/allocations":
-		out = page(n.allocs, n.pageSize, w, r)
+		out = n.allocs
 	case strings.HasPrefix(path, "/v1/allocation/"):
 		a := n.infos[strings.TrimPrefix(path, "/v1/allocation/")]
 		if a == nil {
@@ -74,8 +74,14 @@ func (n *nomad) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		out = a
-	case strings.HasSuffix(path, "/evaluations"):
-		out = n.evals[strings.Split(path, "/")[3]]
+	case path == "/v1/evaluations":
+		var all []*api.Evaluation
+		for job, evals := range n.evals {
+			for _, e := range evals {
+				e.JobID, all = job, append(all, e)
+			}
+		}
+		out = all
 	default:
 		http.NotFound(w, r)
 		return
@@ -267,5 +273,12 @@ func (v *view) notExists(uid types.UID) {
 	v.t.Helper()
 	if e, ok := v.Get(uid); ok {
 		v.t.Fatalf("there is an entry of %s: %+v", uid, e)
+	}
+}
+
+func (v *view) readNetwork(uid types.UID) {
+	v.t.Helper()
+	if err := v.ReadNetwork(v.t.Context(), v.entry(uid).Allocs[0]); err != nil {
+		v.t.Fatal(err)
 	}
 }

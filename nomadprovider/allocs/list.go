@@ -1,22 +1,19 @@
 package allocs
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-const (
-	pageSize = 500
-	// maxReads limits how many allocations are read at the same time.
-	maxReads = 16
-)
+const pageSize = 500
 
 // list reloads the cache entries of one Nomad namespace, and calls c.notify for each pod that has changed or
 // disappeared. It returns the Raft index of the job list.
@@ -106,75 +103,53 @@ func (c *Cache) listAllocs(ctx context.Context, s *namespaceSync) (map[jobKey][]
 	q := (&api.QueryOptions{
 		Namespace: s.namespace,
 		Filter:    fmt.Sprintf("JobID matches %q", "^("+strings.Join(translate.JobIDPrefixes(c.cluster), "|")+")"),
-		PerPage:   pageSize,
 		Params:    map[string]string{"task_states": "true"},
 	}).WithContext(ctx)
 	out := map[jobKey][]*api.Allocation{}
-	for {
-		stubs, meta, err := s.client.Allocations().List(q)
-		if err != nil {
-			return nil, err
+	err := each(s.client, "/v1/allocations", q, func(stub *api.AllocationListStub) {
+		if k, ok := c.key(stub.JobID); ok {
+			out[k] = append(out[k], fromStub(stub))
 		}
-		page, err := c.fill(ctx, s, stubs)
-		if err != nil {
-			return nil, err
-		}
-		for _, a := range page {
-			if k, ok := c.key(a.JobID); ok {
-				out[k] = append(out[k], a)
-			}
-		}
-		if q.NextToken = meta.NextToken; q.NextToken == "" {
-			return out, nil
-		}
-	}
+	})
+	return out, err
 }
 
-// fill converts the entries of Nomad's allocation list (stubs) to allocations. A stub lacks the network status, so
-// fill requests each running allocation from Nomad. It skips that request if the cache already has the network status.
-func (c *Cache) fill(ctx context.Context, s *namespaceSync, stubs []*api.AllocationListStub) (
-	[]*api.Allocation, error) {
-	out := make([]*api.Allocation, len(stubs))
-	g, gctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxReads)
-	for i, stub := range stubs {
-		running := stub.ClientStatus == api.AllocClientStatusRunning || stub.ClientStatus == api.AllocClientStatusUnknown
-		if !running || c.hasNetwork(stub) {
-			out[i] = fromStub(stub)
-			continue
-		}
-		g.Go(func() error {
-			a, _, err := s.client.Allocations().Info(stub.ID, (&api.QueryOptions{Namespace: s.namespace}).WithContext(gctx))
-			if err != nil {
-				if !connect.NotFound(err) {
-					return err
-				}
-				a = fromStub(stub) // garbage-collected since the list
-			}
-			out[i] = a
-			return nil
-		})
+// each reads a whole list with one request, and decodes one item at a time. Do not use pages for allocations or
+// evaluations: with indexes of different lengths, Nomad 1.6.3 can return the same page and token without end.
+func each[T any](client *api.Client, path string, q *api.QueryOptions, f func(*T)) error {
+	body, err := client.Raw().Response(path, q)
+	if err != nil {
+		return err
 	}
-	return out, g.Wait()
+	defer body.Close()
+	list := json.NewDecoder(body)
+	if opening, err := list.Token(); err != nil || opening == nil { // null is an empty list
+		return err
+	}
+	for list.More() {
+		var item T
+		if err := list.Decode(&item); err != nil {
+			return err
+		}
+		f(&item)
+	}
+	_, err = list.Token() // fails if the list is cut off
+	return err
 }
 
-// hasNetwork reports whether the cache has the network status of an allocation. It always returns true for ephemeral
-// containers, because they use the network of their pod.
-func (c *Cache) hasNetwork(stub *api.AllocationListStub) bool {
-	k, _ := c.key(stub.JobID)
-	if k.ephemeral != "" {
-		return true
+// ReadNetwork adds the network status to an allocation in the cache. Nomad's list omits it, and its events have it.
+// Afterwards, the status is not nil, even if the allocation has no network.
+func (c *Cache) ReadNetwork(ctx context.Context, a *api.Allocation) error {
+	full, _, err := c.client.Allocations().Info(a.ID, (&api.QueryOptions{Namespace: a.Namespace}).WithContext(ctx))
+	if connect.NotFound(err) {
+		full = new(*a) // garbage-collected since the list
+	} else if err != nil {
+		return fmt.Errorf("read allocation %s: %w", a.ID, err)
 	}
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-	if e := c.entry(k); e != nil {
-		for _, a := range e.Allocs {
-			if a.ID == stub.ID && a.NetworkStatus != nil {
-				return true
-			}
-		}
-	}
-	return false
+	full.NetworkStatus = cmp.Or(full.NetworkStatus, &api.AllocNetworkStatus{})
+	k, _ := c.key(a.JobID)
+	c.updateExisting(k, func(e *Entry) bool { return e.putAlloc(full) })
+	return nil
 }
 
 func fromStub(s *api.AllocationListStub) *api.Allocation {
@@ -188,25 +163,28 @@ func fromStub(s *api.AllocationListStub) *api.Allocation {
 	}
 }
 
-// listUnplaced returns the reasons why Nomad cannot place jobs. It reads the evaluations of each job that is not
-// stopped and has no allocation.
+// listUnplaced returns the reasons why Nomad cannot place the jobs that are not stopped and have no allocation.
 func (c *Cache) listUnplaced(ctx context.Context, s *namespaceSync, jobs map[jobKey]Job,
 	allocs map[jobKey][]*api.Allocation) (map[jobKey]string, error) {
-	out := map[jobKey]string{}
+	out, latest := map[jobKey]string{}, map[jobKey]uint64{}
 	for k, j := range jobs {
-		if j.Stopped || len(allocs[k]) > 0 {
-			continue
+		if !j.Stopped && len(allocs[k]) == 0 {
+			latest[k] = j.CreateIndex
 		}
-		evals, _, err := s.client.Jobs().Evaluations(j.ID, (&api.QueryOptions{Namespace: s.namespace}).WithContext(ctx))
-		if err != nil {
-			return nil, fmt.Errorf("read the evaluations of job %s: %w", j.ID, err)
+	}
+	if len(latest) == 0 {
+		return out, nil
+	}
+	q := (&api.QueryOptions{Namespace: s.namespace, Filter: "FailedTGAllocs is not empty"}).WithContext(ctx)
+	err := each(s.client, "/v1/evaluations", q, func(e *api.Evaluation) {
+		k, _ := c.key(e.JobID)
+		index, unplaced := latest[k]
+		if m := e.FailedTGAllocs[translate.GroupName]; m != nil && unplaced && e.ModifyIndex >= index {
+			latest[k], out[k] = e.ModifyIndex, translate.UnplacedReason(m)
 		}
-		var latest uint64
-		for _, e := range evals {
-			if m := e.FailedTGAllocs[translate.GroupName]; m != nil && e.ModifyIndex >= latest {
-				latest, out[k] = e.ModifyIndex, translate.UnplacedReason(m)
-			}
-		}
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list Nomad's evaluations in namespace %q: %w", s.namespace, err)
 	}
 	return out, nil
 }

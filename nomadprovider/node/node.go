@@ -29,6 +29,8 @@ const (
 	leaseSeconds    = 40
 	nodePing        = 10 * time.Second
 	nodePingTimeout = 5 * time.Second
+	// statusInterval is how often an unchanged status is written, like the kubelet's nodeStatusReportFrequency.
+	statusInterval = 5 * time.Minute
 	// debounce is the delay before a status update, so that several changes of Nomad clients cause only one update.
 	debounce = time.Second
 	// refreshInterval is how often the Node is checked if nothing changes.

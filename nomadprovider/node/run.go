@@ -43,6 +43,7 @@ func (n *Node) run(ctx context.Context) error {
 	n.poll(ctx)
 	ctrl, err := vknode.NewNodeController(n, n.buildNew(), n.o.Kube.CoreV1().Nodes(),
 		vknode.WithNodeEnableLeaseV1(n.o.AsNode.CoordinationV1().Leases(corev1.NamespaceNodeLease), leaseSeconds),
+		vknode.WithNodeStatusUpdateInterval(statusInterval),
 		vknode.WithNodePingInterval(nodePing),
 		vknode.WithNodePingTimeout(nodePingTimeout),
 		vknode.WithNodeStatusUpdateErrorHandler(n.statusError),

@@ -102,7 +102,8 @@ type Controller struct {
 	informerOf map[string]cache.SharedIndexInformer
 	homes      sync.Map
 	// synced is true after the caches are complete.
-	synced atomic.Bool
+	synced  atomic.Bool
+	backlog backlog
 	// runCtx is the context of Run. It is for work that outlasts a reconcile pass: watching a pod's ConfigMaps, Secrets
 	// and claims, and sending the files of a VM.
 	runCtx context.Context
@@ -130,16 +131,14 @@ func New(o Options) *Controller {
 		o.Fleet = fleet.New(nil, nil, o.Clock)
 	}
 	c := &Controller{
-		Options: o,
-		queue: workqueue.NewTypedRateLimitingQueueWithConfig(
-			workqueue.NewTypedItemExponentialFailureRateLimiter[types.UID](50*time.Millisecond, 30*time.Second),
-			workqueue.TypedRateLimitingQueueConfig[types.UID]{Name: "pods", Clock: o.Clock}),
+		Options:  o,
 		nodes:    map[string]Node{},
 		state:    map[types.UID]*podState{},
 		starting: map[types.UID]struct{}{},
 		claims:   map[types.UID]claimUse{},
 		waiting:  map[types.UID]struct{}{},
 	}
+	c.queue = newQueue(o.Clock, c.urgent)
 	c.informerOf = map[string]cache.SharedIndexInformer{}
 	var indexers []cache.Indexer
 	for _, n := range o.Nodes {
@@ -191,13 +190,15 @@ func (c *Controller) Run(ctx context.Context) {
 		synced = append(synced, inf.HasSynced)
 	}
 	wg.Go(func() { c.jobs.Run(ctx) })
+	wg.Go(func() { c.logProgress(ctx) })
 	// Wait for the caches. With incomplete caches, a reconcile pass would register a job twice, or stop the job of an
 	// existing pod.
 	if !cache.WaitForCacheSync(ctx.Done(), synced...) || c.jobs.WaitForSync(ctx) != nil {
 		return
 	}
-	c.synced.Store(true)
 	uids := c.jobs.UIDs()
+	c.backlog.fill(uids)
+	c.synced.Store(true)
 	c.Log.Info("caches synced", "pods", c.podCount(), "jobs", len(uids))
 	c.countSeats(uids)
 	var watched sync.Map // the IDs of the clients whose disk is watched
@@ -231,6 +232,7 @@ func (c *Controller) work(ctx context.Context) {
 		passCtx, cancel := context.WithTimeout(ctx, passTimeout)
 		requeueAfter, err := c.reconcile(passCtx, uid)
 		cancel()
+		c.backlog.passed(uid)
 		c.queue.Done(uid)
 		switch {
 		case ctx.Err() != nil:

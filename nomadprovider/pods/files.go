@@ -1,8 +1,8 @@
 package pods
 
 import (
+	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"time"
 
@@ -23,7 +23,7 @@ import (
 type files struct {
 	// alloc is the ID of the allocation that has received the files. It is empty if the files still need to be sent.
 	alloc  string
-	sum    [sha256.Size]byte // checksum of the list of files that was sent
+	stamp  agentapi.Stamp // of the list that the agent has
 	tokens projection.Tokens
 	// aliasMissed is the result of [pass.aliasMissed] at that time.
 	aliasMissed int64
@@ -34,6 +34,20 @@ type files struct {
 	// retryAt is when to send the files again after a failure.
 	retryAt time.Time
 	image   diskImage
+}
+
+// adopt takes over the stamp that the agent has reported when it connected, so that a running pod needs neither a
+// transfer nor new tokens. That report is out of date after any attempt to send other files.
+func (f *files) adopt(p *pass) {
+	if f.alloc != "" || f.cancel != nil || !f.retryAt.IsZero() || p.awaitsInputs() {
+		return
+	}
+	for _, k := range p.containers {
+		stamp := k.run.Files
+		if k.alloc == p.alloc && k.run.Running() && stamp.Sum != "" && cmp.Or(f.stamp.Sum, stamp.Sum) == stamp.Sum {
+			f.alloc, f.stamp, f.aliasMissed = p.alloc.ID, stamp, p.aliasMissed()
+		}
+	}
 }
 
 // diskImage is the state of the download of a VM's disk image.
@@ -61,10 +75,10 @@ func filesTarget(p *pass) string {
 	return ""
 }
 
-// AgentConnected requeues all pods on a client, so that the agent gets their files and deadlines again. The agent loses
+// AgentConnected requeues all pods on a client, so that the agent gets the files and deadlines that it lacks. It loses
 // both when the machine restarts.
 func (c *Controller) AgentConnected(client string) {
-	for _, uid := range c.jobs.UIDs() {
+	for _, uid := range c.jobs.OnClient(client) {
 		entry, _ := c.jobs.Get(uid)
 		for _, a := range entry.Allocs {
 			if a.NodeID == client && (!a.ClientTerminalStatus() || isLost(a)) {
@@ -93,15 +107,27 @@ func (c *Controller) sendFiles(
 			f.VM.Guest.Servers, f.VM.Guest.Searches = network.DNS.Servers, network.DNS.Searches
 		}
 	}
+	sum, err := c.writer.Sum(ctx, p.pod, f)
+	if err != nil {
+		return 0, err
+	}
 	var was files
-	c.withState(p.pod.UID, func(s *podState) { was = s.files })
+	c.withState(p.pod.UID, func(s *podState) { s.files.adopt(p); was = s.files })
+	if was.alloc == target && was.stamp.Sum == sum && p.aliasMissed() <= was.aliasMissed {
+		if was.stamp.Refresh.IsZero() {
+			return 0, nil
+		}
+		if left := was.stamp.Refresh.Sub(c.Clock.Now()); left > 0 {
+			return left, nil
+		}
+	}
 	list, tokens, refreshAfter, err := c.writer.Files(ctx, p.pod, f, was.tokens)
 	if err != nil {
 		return 0, err
 	}
-	now := files{alloc: target, sum: sha256.Sum256(list), tokens: tokens, aliasMissed: p.aliasMissed()}
-	if now.alloc == was.alloc && now.sum == was.sum && now.aliasMissed <= was.aliasMissed {
-		return refreshAfter, nil
+	now := files{alloc: target, tokens: tokens, aliasMissed: p.aliasMissed()}
+	if now.stamp, err = projection.StampOf(list); err != nil {
+		return 0, err
 	}
 	send := func(ctx context.Context) time.Duration {
 		return c.filesSent(p.pod, now, c.Agents.WriteVolumes(ctx, p.agentPod(), list))

@@ -6,11 +6,13 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 )
 
 // newFilesFixture has a ConfigMap of one key, and a pod that mounts it.
@@ -101,4 +103,38 @@ func TestFilesThatCannotBeWritten(t *testing.T) {
 		t.Errorf("event %q", got)
 	}
 	r.wantNoEvent()
+}
+
+// A new leader sends no files that the agent has, until their tokens are due or the agent has lost them.
+func TestNewLeaderAdoptsFiles(t *testing.T) {
+	r, pod := newFilesFixture(t)
+	r.waitForObjects(pod)
+	e := entry("running", tasks{"web": running(0, epoch)})
+	r.mustSync(pod, e)
+	stamp, err := projection.StampOf([]byte(r.sent[0]))
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.sentFiles()
+	for _, c := range []struct {
+		name  string
+		stamp agentapi.Stamp
+		want  string
+		again time.Duration
+	}{
+		{"same files", stamp, "", 0},
+		{"valid token", agentapi.Stamp{Sum: stamp.Sum, Refresh: r.Clock.Now().Add(time.Hour)}, "", time.Hour},
+		{"due token", agentapi.Stamp{Sum: stamp.Sum, Refresh: r.Clock.Now()}, "a1 key=1", 0},
+		{"other files", agentapi.Stamp{Sum: "other"}, "a1 key=1", 0},
+		{"new agent", agentapi.Stamp{}, "a1 key=1", 0},
+	} {
+		r.restart()
+		r.waitForObjects(pod)
+		run := history(stillRuns)
+		run.Files = c.stamp
+		r.runs = map[string]agentapi.Run{agentapi.ContainerName("a1", "web"): run}
+		if again, got := r.mustSync(pod, e), r.sentFiles(); got != c.want || again != c.again {
+			t.Errorf("%s: sent %q, and again after %s; want %q and %s", c.name, got, again, c.want, c.again)
+		}
+	}
 }

@@ -25,6 +25,12 @@ func (c *Controller) podInformer(node string) cache.SharedIndexInformer {
 	inf := coreinformers.NewFilteredPodInformer(c.Kube, metav1.NamespaceAll, 0, indexers, func(o *metav1.ListOptions) {
 		o.FieldSelector = fields.OneTermEqualSelector("spec.nodeName", node).String()
 	})
+	_ = inf.SetTransform(func(x any) (any, error) { // fails only if the informer has started
+		if pod, ok := x.(*corev1.Pod); ok {
+			pod.ManagedFields = nil // large, and not needed
+		}
+		return x, nil
+	})
 	_, _ = inf.AddEventHandler(cache.ResourceEventHandlerFuncs{ // fails only if the informer has stopped
 		AddFunc:    func(x any) { c.enqueueWithPolicies(x.(*corev1.Pod).UID) },
 		UpdateFunc: func(old, x any) { c.podUpdated(old.(*corev1.Pod), x.(*corev1.Pod)) },

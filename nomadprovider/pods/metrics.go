@@ -42,7 +42,9 @@ func (c *Controller) Collect(s metrics.Scrape) {
 	c.mu.Lock()
 	guarding := c.Clock.Since(c.guard.since) < c.OrphanGuard
 	c.mu.Unlock()
-	s.SetBool(metrics.Synced, c.synced.Load())
+	listed, backlog := c.Progress()
+	s.SetBool(metrics.Synced, listed)
+	s.Set(metrics.Backlog, float64(backlog))
 	s.SetBool(metrics.OrphanGuard, guarding)
 
 	byVirtualNode := map[string][]*corev1.Pod{}

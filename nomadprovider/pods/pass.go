@@ -1,6 +1,8 @@
 package pods
 
 import (
+	"slices"
+
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
@@ -99,4 +101,21 @@ func liveAll(entry allocs.Entry) []*api.Allocation {
 		out = append(out, live(job)...)
 	}
 	return out
+}
+
+// knowsAddress reports whether the pod's status has the current address of its allocation, if there is one.
+func (p *pass) knowsAddress() bool {
+	s := &p.pod.Status
+	differs := func(k container) bool { return k.run.Running() && k.run.Address != "" && k.run.Address != s.PodIP }
+	return translate.AllocID(s) == p.alloc.ID && (s.PodIP != "" || p.driver == translate.DriverMock) &&
+		!slices.ContainsFunc(p.containers, differs)
+}
+
+// lacksNetwork reports whether the pass needs a network status that Nomad's list has omitted. Reading it costs a
+// request, so the pod's status replaces it if possible. A VM also needs its name servers.
+func (p *pass) lacksNetwork() bool {
+	a := p.alloc
+	return a != nil && a.NetworkStatus == nil && !p.agentPod().HostNetwork &&
+		(a.ClientStatus == api.AllocClientStatusRunning || a.ClientStatus == api.AllocClientStatusUnknown) &&
+		(p.driver == translate.DriverQemu || !p.knowsAddress())
 }

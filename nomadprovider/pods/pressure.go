@@ -3,6 +3,7 @@ package pods
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -73,7 +74,7 @@ func (c *Controller) watchDisk(ctx context.Context, client string) {
 
 // check takes the next step against a shortage, if there is one. It reports whether an eviction is in progress.
 func (w *diskWatch) check(ctx context.Context) (evicting bool, _ error) {
-	if len(w.virtualNodes()) == 0 {
+	if !slices.ContainsFunc(w.Nodes, w.belongsTo) {
 		return false, nil
 	}
 	if s, _, err := w.observe(ctx, false); s == nil {
@@ -181,21 +182,20 @@ func (w *diskWatch) pods() (all []*pass) {
 	return all
 }
 
-// virtualNodes returns the names of the virtual nodes that use the client.
-func (w *diskWatch) virtualNodes() (names []string) {
+// belongsTo reports whether a Node represents the client.
+func (w *diskWatch) belongsTo(n Node) bool {
 	client, _ := w.Fleet.Client(w.client)
-	for name, n := range w.nodes {
-		if fleet.Member(client, new(n.Profile())) {
-			names = append(names, name)
-		}
-	}
-	return names
+	p := n.Profile()
+	return p.Client == w.client || p.VirtualNode == "" && fleet.Member(client, &p)
 }
 
 // recordOnNodes records an event about the client on its virtual nodes. The text continues "Nomad client NAME".
 func (w *diskWatch) recordOnNodes(kind, reason, text string) {
 	client, _ := w.Fleet.Client(w.client)
-	for _, name := range w.virtualNodes() {
+	for name, n := range w.nodes {
+		if !w.belongsTo(n) {
+			continue
+		}
 		// kubectl describe finds the events of a Node by this UID.
 		node := &corev1.ObjectReference{Kind: "Node", Name: name, UID: types.UID(name)}
 		w.Recorder.Eventf(node, kind, reason, "Nomad client %s %s", client.Name, text)

@@ -41,6 +41,7 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	}
 	result, ready, err := c.translate(p)
 	if !ready {
+		c.backlog.keep(p.pod.UID)
 		return retry(nil) // c.objects requeues the pod when it has read the pod's objects
 	}
 	var missing *translate.MissingError
@@ -86,6 +87,8 @@ func (c *Controller) withAddresses(p *pass) *pass {
 		pod.Status.HostIP = c.addresses(p).HostIP
 		if p.alloc.NetworkStatus != nil {
 			pod.Status.PodIP = p.alloc.NetworkStatus.Address
+		} else if p.knowsAddress() && !p.agentPod().HostNetwork {
+			pod.Status.PodIP = p.pod.Status.PodIP
 		}
 	}
 	return &out

@@ -42,6 +42,15 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	}
 	p := c.newPass(pod, entry, registered)
 	p.lost = lost
+	if p.lacksNetwork() {
+		failed := c.jobs.ReadNetwork(ctx, podAlloc(pod, entry))
+		if failed == nil {
+			c.backlog.keep(uid)
+			c.enqueue(uid)
+			return 0, nil
+		}
+		defer func() { err = errors.Join(err, failed) }()
+	}
 	if p.profile.VirtualNode != "" && p.profile.Client == "" && !registered {
 		c.waitForClients(uid) // no client has this Node, and it could even belong to another kubelet
 		return 0, nil
@@ -83,6 +92,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	}
 	retryDrain := c.drain(ctx, p)
 	if !p.reported && !p.alloc.ClientTerminalStatus() {
+		c.backlog.keep(uid)
 		return retryDrain, nil // wait for the agent's first report; AgentConnected then requeues the pod
 	}
 	requeueAfter, err = c.sync(ctx, p)

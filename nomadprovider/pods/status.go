@@ -90,10 +90,11 @@ func (c *Controller) dropNewFields(s *corev1.PodStatus) {
 func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.PodStatus) error {
 	pod := p.pod
 	c.dropNewFields(&status)
-	c.withState(pod.UID, func(s *podState) { s.status = &status })
 	if equality.Semantic.DeepEqual(pod.Status, status) {
+		c.withState(pod.UID, func(s *podState) { s.status = &pod.Status }) // saves the memory of a copy
 		return nil
 	}
+	c.withState(pod.UID, func(s *podState) { s.status = &status })
 	// Send the annotations together with the status, to avoid a second request.
 	patch, err := statusPatch(pod, status, c.nomadAnnotations(p, &status))
 	if err != nil {

@@ -128,11 +128,8 @@ func (c *Controller) recordOnce(pod *corev1.Pod, kind, reason, message string) {
 
 // clientChanged requeues the pods on a client.
 func (c *Controller) clientChanged(client string) {
-	for _, uid := range c.jobs.UIDs() {
-		entry, _ := c.jobs.Get(uid)
-		if slices.ContainsFunc(entry.Allocs, func(a *api.Allocation) bool { return a.NodeID == client }) {
-			c.withState(uid, func(s *podState) { s.clientEvent = "" })
-			c.enqueue(uid)
-		}
+	for _, uid := range c.jobs.OnClient(client) {
+		c.withState(uid, func(s *podState) { s.clientEvent = "" })
+		c.enqueue(uid)
 	}
 }

@@ -3,7 +3,11 @@ package projection
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -34,6 +38,34 @@ func (w *Writer) Files(ctx context.Context, pod *corev1.Pod, f *translate.Files,
 			tokens[it.Key] = values[it.Key]
 		}
 	}
+	stamp := agentapi.Stamp{Sum: w.sum(pod, f, values)}
+	if next > 0 {
+		stamp.Refresh = w.clock.Now().Add(next)
+	}
+	return w.encode(pod, f, values, stamp), tokens, next, nil
+}
+
+// Sum returns the checksum that [Writer.Files] would put into the [agentapi.Stamp]. It requests no tokens.
+func (w *Writer) Sum(ctx context.Context, pod *corev1.Pod, f *translate.Files) (string, error) {
+	items := slices.DeleteFunc(slices.Clone(f.Items), func(it translate.Item) bool { return it.Token != nil })
+	values, _, err := w.resolve(ctx, pod, items, nil)
+	if err != nil {
+		return "", err
+	}
+	return w.sum(pod, f, values), nil
+}
+
+func (w *Writer) sum(pod *corev1.Pod, f *translate.Files, values map[string][]byte) string {
+	values = maps.Clone(values)
+	for _, it := range f.Items {
+		if it.Token != nil {
+			values[it.Key] = nil
+		}
+	}
+	return fmt.Sprintf("%x", sha256.Sum256(w.encode(pod, f, values, agentapi.Stamp{})))
+}
+
+func (w *Writer) encode(pod *corev1.Pod, f *translate.Files, values map[string][]byte, stamp agentapi.Stamp) []byte {
 	var buf bytes.Buffer
 	enc := json.NewEncoder(&buf)
 	put := func(e agentapi.Entry) { _ = enc.Encode(e) } // cannot fail for this type and a buffer
@@ -73,8 +105,8 @@ func (w *Writer) Files(ctx context.Context, pod *corev1.Pod, f *translate.Files,
 			putFiles(d.Files)
 		}
 	}
-	put(agentapi.Entry{End: true})
-	return buf.Bytes(), tokens, next, nil
+	put(agentapi.Entry{End: true, Stamp: stamp})
+	return buf.Bytes()
 }
 
 // newVM converts v to the agent's format. It looks up the registry user name and password in the values map.
@@ -121,4 +153,12 @@ func expand(v translate.Value, values map[string][]byte) []byte {
 		out = append(out, values[p.Item]...)
 	}
 	return out
+}
+
+// StampOf returns the stamp in a result of [Writer.Files].
+func StampOf(list []byte) (agentapi.Stamp, error) {
+	var last agentapi.Entry
+	list = bytes.TrimSpace(list)
+	err := json.Unmarshal(list[bytes.LastIndexByte(list, '\n')+1:], &last)
+	return last.Stamp, err
 }

@@ -42,13 +42,17 @@ func TestProgram(t *testing.T) {
 		}
 		got = append(got, e)
 	}
+	sum, err := r.Sum(background, pod, f)
+	if err != nil || sum == "" {
+		t.Fatalf("got the sum %q: %v", sum, err)
+	}
 	want := []agentapi.Entry{
 		{VM: &agentapi.VM{Task: "web", Image: &agentapi.Image{Source: "disks/a", Username: "one", Password: hidden}}},
 		{Disk: "d", Memory: true, SizeMB: 1, Archive: true, Process: &agentapi.Process{
 			Env:   []agentapi.Variable{{Name: "A", Value: []byte("at one")}, {Name: "C", Value: []byte("-")}},
 			Words: [][]byte{[]byte("serve"), []byte(hidden)}, Dir: "/srv", Message: "/dev/last",
 		}},
-		{File: "volumes/v/a", Data: []byte(hidden), Mode: 0o400}, {End: true},
+		{File: "volumes/v/a", Data: []byte(hidden), Mode: 0o400}, {End: true, Stamp: agentapi.Stamp{Sum: sum}},
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)

@@ -122,6 +122,7 @@ func start(ctx context.Context) error {
 		Out: os.Stdout, NomadKubelet: *program,
 		Configure: func(c *config.Config) {
 			c.Nomad.Address = cluster.proxy.address
+			c.Kubelet.NoDirectStreams = true // package kubelet measures the direct path
 			vn := &c.VirtualNodes[0]
 			vn.PodsPerClient = 2000
 			mock := vn.Runtimes[mockClass]
