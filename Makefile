@@ -125,6 +125,7 @@ MONITORING_TESTS := ^Test(AlertRules|Autoscaling|Monitoring|TopNodes)$$
 .PHONY: test-e2e
 test-e2e: programs ## Run the end-to-end tests with real components
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 60m ./test/e2e -skip '$(MONITORING_TESTS)'
+	$(GO) test -count=1 ./test/bench/scale
 
 .PHONY: test-dev
 test-dev: programs ## Test nomad-kubelet dev: go install, your own Nomad and Kubernetes, several clients
@@ -209,6 +210,18 @@ bench: programs ## Compare nomad-kubelet with Nomad alone (40 minutes; BENCH_FLA
 .PHONY: bench-fleet
 bench-fleet: programs ## Measure the loss and the drain of a Nomad client (as root, 2 minutes)
 	$(GO) test -count=1 -timeout 20m ./test/bench/fleet -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
+
+.PHONY: bench-kubelet
+bench-kubelet: programs network-programs ## Compare starts and streams with a real kubelet (as root, 7 minutes)
+	$(GO) test -count=1 -timeout 30m ./test/bench/kubelet -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
+
+.PHONY: bench-scale
+bench-scale: programs ## Measure 100 simulated clients with 5,000 pods (as root, 10 minutes)
+	$(GO) test -count=1 -timeout 60m ./test/bench/scale -run '^$$' -bench Scale -benchtime 1x $(BENCH_FLAGS)
+
+.PHONY: bench-churn
+bench-churn: programs ## Replace pods for an hour, and look for leaks (as root)
+	$(GO) test -count=1 -timeout 90m ./test/bench/scale -run '^$$' -bench Churn -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-burst
 bench-burst: programs network-programs ## Measure bursting (as root, 15 minutes)

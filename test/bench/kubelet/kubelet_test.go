@@ -1,0 +1,147 @@
+package kubelet
+
+import (
+	"bytes"
+	"crypto/rand"
+	"flag"
+	"fmt"
+	"maps"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/procfs"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/figures"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
+)
+
+var (
+	strict = flag.Bool("strict", false, "fail when a goal is missed")
+	rounds = flag.Int("rounds", 3, "number of rounds; single pods get three times as many")
+)
+
+// bridged is a virtual node without the pod network.
+const bridged = "nomad-bridge"
+
+type bench struct {
+	*testbed.Cluster
+	report *figures.Report
+}
+
+func BenchmarkKubelet(b *testing.B) {
+	c := bench{report: figures.New(*strict), Cluster: testbed.Up(b, devcluster.Options{
+		PortBase: 23120, PodNetwork: true,
+		Configure: func(c *config.Config) { c.VirtualNodes = append(c.VirtualNodes, config.VirtualNode{Name: bridged}) },
+	})}
+	pods := map[string]*corev1.Pod{}
+	for _, node := range []string{devcluster.OnPremNode, devcluster.VirtualNode, bridged} {
+		pods[node] = testbed.Pod(node)
+		c.Run(pods[node])
+	}
+	const size = 64 << 20
+	data := make([]byte, size)
+	rand.Read(data)
+	c.compare("64 MiB into a container", 2, *rounds, func(node string) time.Duration {
+		return c.exec(pods[node], data, nil, "cat >/dev/shm/data; exit") // containerd needs an open stdout
+	})
+	c.compare("64 MiB out of a container", 2, *rounds, func(node string) time.Duration {
+		return c.exec(pods[node], nil, data, "cat /dev/shm/data")
+	})
+	c.compare("exec of true", 2, 3**rounds, func(node string) time.Duration { return c.exec(pods[node], nil, nil, "true") })
+	c.compare("one pod, create to Ready", 0.9, 3**rounds, func(node string) time.Duration { return c.start(node, 1) })
+	c.compare("20 pods at once", 1, *rounds, func(node string) time.Duration { return c.start(node, 20) })
+	c.Must(c.report.Write("../../../.dev/bench-kubelet.json"))
+}
+
+// compare measures the nodes in turns, and reports the medians.
+func (c bench) compare(figure string, goal float64, rounds int, measure func(node string) time.Duration) {
+	var times [3][]time.Duration
+	for range rounds {
+		for i, node := range []string{devcluster.VirtualNode, bridged, devcluster.OnPremNode} {
+			times[i] = append(times[i], measure(node))
+		}
+	}
+	c.report.Detail(figure, times)
+	kubelet := figures.Median(times[2]).Seconds()
+	for i, network := range []string{"pod network", "bridge"} {
+		own := figures.Median(times[i]).Seconds()
+		c.report.Goal(c.TB, figure+", "+network, fmt.Sprintf("%.2f s, ratio %.2f", own, own/kubelet),
+			fmt.Sprintf("%.2f s", kubelet), fmt.Sprint(goal), own/kubelet <= goal)
+	}
+}
+
+// start removes all pods, and times the start of n new ones.
+func (c bench) start(node string, n int) time.Duration {
+	api := c.Kube.CoreV1().Pods(testbed.Namespace)
+	c.Must(api.DeleteCollection(c.TB.Context(), metav1.DeleteOptions{}, metav1.ListOptions{}))
+	c.Await("the pods and their jobs are gone", func() bool {
+		pods, err := api.List(c.TB.Context(), metav1.ListOptions{})
+		c.Must(err)
+		jobs, _, err := c.Nomad.Jobs().List(nil)
+		c.Must(err)
+		return len(pods.Items)+len(jobs) == 0
+	})
+	// A kubelet looks at its containers once a second. Without a random pause, each start would meet the same phase.
+	time.Sleep(wait.Jitter(time.Second, 1))
+	var pods []*corev1.Pod
+	for range n {
+		pods = append(pods, testbed.Pod(node))
+	}
+	before := c.cpu()
+	took := c.Run(pods...)
+	if used := c.cpu(); n > 1 {
+		var parts []string
+		for _, name := range slices.Sorted(maps.Keys(used)) {
+			parts = append(parts, fmt.Sprintf("%s %.1f", name, used[name]-before[name]))
+		}
+		c.report.Add(fmt.Sprintf("CPU seconds for %d pods on %s", n, node), strings.Join(parts, ", "), "")
+	}
+	return took
+}
+
+// cpu returns the CPU seconds of the whole machine, and of the main processes without their children.
+func (c bench) cpu() map[string]float64 {
+	fs, err := procfs.NewDefaultFS()
+	c.Must(err)
+	machine, err := fs.Stat()
+	c.Must(err)
+	used := map[string]float64{"all": machine.CPUTotal.User + machine.CPUTotal.System + machine.CPUTotal.SoftIRQ}
+	agent, err := c.AgentPID()
+	c.Must(err)
+	pids := map[string]int{"agent": agent}
+	for _, name := range []string{devcluster.NomadKubelet, devcluster.Netbridge, devcluster.Nomad, devcluster.Docker} {
+		pids[name] = c.PID(name)
+	}
+	for name, pid := range pids {
+		process, err := fs.Proc(pid)
+		c.Must(err)
+		stat, err := process.Stat()
+		c.Must(err)
+		used[name] = stat.CPUTime()
+	}
+	return used
+}
+
+// exec times kubectl exec of a script, and checks its output.
+func (c bench) exec(pod *corev1.Pod, in, want []byte, script string) time.Duration {
+	cmd := exec.CommandContext(c.TB.Context(), filepath.Join(testbed.Bin, "kubectl"), "--kubeconfig", c.KubeconfigFile(),
+		"exec", fmt.Sprint("--stdin=", in != nil), pod.Name, "--", "sh", "-c", script)
+	out := bytes.NewBuffer(make([]byte, 0, len(want)+bytes.MinRead))
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(in), out, c.TB.Output()
+	begin := time.Now()
+	c.Must(cmd.Run())
+	took := time.Since(begin)
+	if !bytes.Equal(out.Bytes(), want) {
+		c.TB.Errorf("%s on %s: got %d bytes, which differ from the expected %d", script, pod.Spec.NodeName, out.Len(), len(want))
+	}
+	return took
+}

@@ -1,0 +1,74 @@
+package scale
+
+import (
+	"flag"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/figures"
+)
+
+var (
+	strict   = flag.Bool("strict", false, "fail when a goal is missed")
+	clients  = flag.Int("clients", 100, "number of simulated clients")
+	pods     = flag.Int("pods", 5000, "number of pods, at least 1000")
+	idleTime = flag.Duration("idle", 3*time.Minute, "how long to measure idle pods; 3 minutes include one list of all jobs")
+)
+
+var components = []string{devcluster.NomadKubelet, devcluster.Nomad, devcluster.APIServer}
+
+// cpu returns the CPU seconds that each of the components uses during a call.
+func (f *fleet) cpu(during func()) (seconds [3]float64) {
+	for i, name := range components {
+		seconds[i] = -f.stat(name).CPUTime()
+	}
+	during()
+	for i, name := range components {
+		seconds[i] += f.stat(name).CPUTime()
+	}
+	return seconds
+}
+
+func (f *fleet) megabytes(component string) int { return f.stat(component).ResidentMemory() / 1e6 }
+
+func BenchmarkScale(b *testing.B) {
+	const base, sample = 50, 400
+	f, report := newFleet(b, 23060, *clients), figures.New(*strict)
+	f.grow(base)
+	few := f.newLeader()
+	f.grow(2 * base)
+	baseHeap := f.liveHeap()
+	// measure returns the CPU time and the memory for each pod, and the share of a core while the pods are idle.
+	measure := func(n int, window time.Duration) (milliseconds, kilobytes, percent float64) {
+		f.grow(n - sample)
+		start := f.cpu(func() { f.grow(n) })
+		idle := f.cpu(func() { time.Sleep(window) })
+		for i, name := range components {
+			report.Add(fmt.Sprintf("%d pods: %s", n, name), fmt.Sprintf("%.1f ms for a start; idle %.1f %% of a core; %d MB",
+				start[i]*1000/sample, 100*idle[i]/window.Seconds(), f.megabytes(name)), "")
+		}
+		return start[0] * 1000 / sample, (f.liveHeap() - baseHeap) / 1000 / float64(n-2*base), 100 * idle[0] / window.Seconds()
+	}
+	smallCPU, smallHeap, _ := measure(500, *idleTime/3)
+	cpu, heap, idle := measure(*pods, *idleTime)
+	ratio := func(figure string, large, small float64) {
+		report.Goal(b, figure, fmt.Sprintf("%.1f, ratio %.2f", large, large/small), fmt.Sprintf("%.1f at 500 pods", small),
+			"at most 1.2", large/small <= 1.2)
+	}
+	ratio("CPU for the start of a pod, ms", cpu, smallCPU)
+	ratio("live heap for each further pod, kB", heap, smallHeap)
+	report.Goal(b, "idle, % of a core", fmt.Sprintf("%.1f", idle), "", "5", idle <= 5)
+	resident := f.megabytes(devcluster.NomadKubelet)
+	report.Goal(b, "resident memory, MB", fmt.Sprint(resident), "", "300", resident <= 300)
+	many := f.newLeader()
+	report.Goal(b, "a new leader", many.String(), few.String()+" with 50 pods", "first pod at most 15 s later",
+		many.firstPod-few.firstPod <= 15*time.Second)
+	f.Must(report.Write("../../../.dev/bench-scale.json"))
+}
+
+func (t takeover) String() string {
+	return fmt.Sprintf("first pod %.1f s, caught up %.1f s, %d requests", t.firstPod.Seconds(), t.caughtUp.Seconds(),
+		t.requests)
+}
