@@ -88,7 +88,7 @@ func TestEphemeralNamespaces(t *testing.T) {
 		}, nil, pause, "host"},
 		"operator's configuration": {func(_ *corev1.Pod, ec *corev1.EphemeralContainer) { ec.TargetContainerName = "web" },
 			func(n *NodeProfile) {
-				n.Runtimes[""] = Runtime{Driver: DriverDocker, Config: map[string]any{"runtime": "runsc", "network_mode": "host"}}
+				n.Runtimes[""] = Runtime{Driver: DriverDocker, Config: map[string]any{"network_mode": "host"}}
 			}, pause, "container:web-a110c"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -144,6 +144,7 @@ func (b *builder) findRuntime() {
 	switch {
 	case ok:
 		b.runtime = runtime
+		b.checkRuntime(name)
 	case name == "":
 		b.runtime = Runtime{Driver: DriverDocker}
 	default:
@@ -304,7 +305,7 @@ func (b *builder) finishTask(c *container) {
 		b.setRuntime(c)
 	}
 	for _, k := range sortedKeys(b.runtime.Config) {
-		if b.runtime.Driver != DriverQemu || k != ConfigNetwork {
+		if b.runtime.Driver != DriverQemu || k != ConfigNetwork && k != ConfigMachineType {
 			c.config[k] = b.runtime.Config[k]
 		}
 	}

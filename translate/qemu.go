@@ -31,6 +31,10 @@ const (
 	vmMostMB = 4000000 - vmOverheadMB
 )
 
+// ConfigMachineType is the key for qemu's machine type in the configuration of a runtime. It becomes an argument of
+// qemu, because the driver of Nomad 1.6.3 has no such setting.
+const ConfigMachineType = "machine_type"
+
 // vmGuestMemory returns the guest's memory in MiB.
 func (b *builder) vmGuestMemory(c *container) int {
 	guest := b.memory(c.Container).reserve
@@ -88,6 +92,9 @@ func (b *builder) vm(c *container) {
 		"-device", "isa-debug-exit",
 		// The guest reports its memory usage through this device.
 		"-device", "virtio-balloon-pci,id=balloon",
+	}
+	if machine, set := b.runtime.Config[ConfigMachineType]; set {
+		args = append(args, "-machine", fmt.Sprint("type=", machine)) // overrides the driver's type
 	}
 	b.variables(c)
 	b.vmMounts(c)

@@ -13,6 +13,15 @@ import (
 // RuntimesAttribute is the client attribute with the runtimes of the Docker engine, separated by commas.
 const RuntimesAttribute = "driver.docker.runtimes"
 
+// checkRuntime rejects a pod whose configuration would replace nomad-kubelet's runtime.
+func (b *builder) checkRuntime(class string) {
+	if other, set := b.runtime.Config["runtime"]; set && b.runtime.Driver == DriverDocker && other != runtimespec.Runtime {
+		b.reject("spec.runtimeClassName", "virtualNodes[].runtimes[%q].config.runtime is %v, which would show Nomad's "+
+			"tokens to the pod and omit its volumes: remove the key. For a separate kernel, use the RuntimeClass nomad-vm",
+			class, other)
+	}
+}
+
 // setRuntime makes the container start with nomad-kubelet's runtime, and constrains the job to clients that have it.
 func (b *builder) setRuntime(c *container) {
 	c.config["runtime"] = runtimespec.Runtime

@@ -176,9 +176,6 @@ const (
 // often.
 const minLeaseDuration = time.Second
 
-// machineTypeKey is the qemu driver's setting for the machine type.
-const machineTypeKey = "machine_type"
-
 // machineType matches the qemu machine types that work with the arguments that we pass to qemu. These are PCs with
 // PCI, with or without a version (hw/i386/pc_piix.c and pc_q35.c in qemu).
 var machineType = regexp.MustCompile(`^(pc|q35|pc-(i440fx|q35)-[0-9]+\.[0-9]+)$`)
@@ -325,7 +322,7 @@ func validateVMRuntime(at string, r translate.Runtime, bad func(string, ...any))
 	if ok && v != translate.VMNetworkUser && v != translate.VMNetworkTap {
 		bad("%s.config.network: %q must be user or tap", at, v)
 	}
-	if v, ok := r.Config[machineTypeKey]; ok && !machineType.MatchString(fmt.Sprint(v)) {
+	if v, ok := r.Config[translate.ConfigMachineType]; ok && !machineType.MatchString(fmt.Sprint(v)) {
 		bad("%s.config.machine_type: \"%v\" must be pc, q35 or a version of them, such as pc-q35-7.2", at, v)
 	}
 }

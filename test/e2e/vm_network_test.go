@@ -37,7 +37,9 @@ const tapClass = "nomad-vm-tap"
 // addTapRuntime adds [tapClass] to the runtimes of a virtual node.
 func addTapRuntime(n *config.VirtualNode) {
 	runtimes := map[string]translate.Runtime{
-		tapClass: {Driver: "qemu", Config: map[string]any{translate.ConfigNetwork: translate.VMNetworkTap}},
+		tapClass: {Driver: "qemu", Config: map[string]any{
+			translate.ConfigNetwork: translate.VMNetworkTap, translate.ConfigMachineType: "q35",
+		}},
 	}
 	maps.Copy(runtimes, n.Runtimes)
 	n.Runtimes = runtimes
@@ -124,6 +126,7 @@ func TestVirtualMachineTap(t *testing.T) {
 	const addresses = `ip -4 -o addr show scope global | awk '{sub("/.*", "", $4); print $4}'`
 	eventually(t, 30*time.Second, "the guest agent responds", guestAgent)
 	check("addresses in the guest", inGuest(addresses), ip)
+	check("machine type", inGuest("grep -o Q35 /sys/class/dmi/id/product_name"), "Q35")
 	check("name servers", inGuest("cat /etc/resolv.conf"), "search one.example two.example\nnameserver "+resolver)
 	inGuest(whoami)
 	check("the client's address in the guest", inPeer(whoamiRequest(ip)), peer.Status.PodIP)

@@ -1,0 +1,1 @@
+Node: {Runtimes: {gvisor: {driver: docker, config: {runtime: runsc}}}}
