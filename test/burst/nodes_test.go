@@ -33,7 +33,13 @@ func TestLimitsWithNodePerClient(t *testing.T) {
 	}
 	s.await("a regular pod reaches the Service", answers)
 	s.apply("networking.k8s.io/v1", "NetworkPolicy", "deny", "spec: {podSelector: {matchLabels: {app: app}}}")
-	s.await("the policy stops the calls", func() bool { return !answers() && !answers() })
+	failures := 0
+	s.await("the policy stops two calls in a row", func() bool {
+		if failures++; answers() {
+			failures = 0
+		}
+		return failures == 2
+	})
 	s.kubectl("delete", "networkpolicy", "deny")
 	s.await("the calls work again", answers)
 

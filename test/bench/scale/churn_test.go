@@ -15,9 +15,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
-var churnTime = flag.Duration("churn", time.Hour, "how long BenchmarkChurn replaces pods")
+var (
+	churnTime  = flag.Duration("churn", time.Hour, "how long BenchmarkChurn replaces pods")
+	churnPause = flag.Duration("pause", 400*time.Millisecond, "time between two replacements")
+)
 
-// BenchmarkChurn replaces one of 100 pods each second. Each fifth pod has a Nomad Variable.
+// BenchmarkChurn replaces 100 pods, one after the other. Each fifth pod has a Nomad Variable.
 func BenchmarkChurn(b *testing.B) {
 	const size, samples = 100, 6
 	f, report := newFleet(b, 23140, 7), figures.New(*strict)
@@ -43,7 +46,7 @@ func BenchmarkChurn(b *testing.B) {
 	for range size {
 		add()
 	}
-	series, tick := map[string][]float64{}, time.Tick(time.Second)
+	series, tick := map[string][]float64{}, time.Tick(*churnPause)
 	for range samples {
 		for end := time.Now().Add(*churnTime / samples); time.Now().Before(end); <-tick {
 			f.Must(f.Kube.CoreV1().Pods(testbed.Namespace).Delete(b.Context(), running[0].Name, metav1.DeleteOptions{}))
@@ -63,7 +66,7 @@ func BenchmarkChurn(b *testing.B) {
 		}
 		fmt.Println(f.created-size, "pods replaced:", series)
 	}
-	// The first half fills client-go's caches of events, which have a fixed size.
+	// With the default flags, the first half fills client-go's caches of events, which hold 4,096 entries.
 	for figure, values := range series {
 		report.Goal(b, figure, fmt.Sprintf("%.1f", values), "", "at most 10 % more in the second half",
 			values[0] > 0 && values[samples-1] <= 1.1*values[samples/2-1])
