@@ -13,8 +13,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
-// An agent that can reach nomad-kubelet gets a second, direct connection; see package dialback. Only the streams of
-// users take it. So a fault of that network path never affects the state of pods.
+// An agent that can reach nomad-kubelet gets a second, direct connection; see package dialback. Only logs, exec,
+// attach and port-forward take it. So pods start, report and stop even if that network path fails.
 
 // maxInvitePause is the longest time between two attempts to get a direct connection.
 const maxInvitePause = 5 * time.Minute

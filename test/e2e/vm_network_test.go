@@ -34,10 +34,14 @@ import (
 // tapClass is the RuntimeClass of VMs whose guest has the address of the pod.
 const tapClass = "nomad-vm-tap"
 
-// addTapRuntime adds [tapClass] to the runtimes of a virtual node.
+// q35Class is like [tapClass], with another machine type.
+const q35Class = "nomad-vm-q35"
+
+// addTapRuntime adds [tapClass] and [q35Class] to the runtimes of a virtual node.
 func addTapRuntime(n *config.VirtualNode) {
 	runtimes := map[string]translate.Runtime{
-		tapClass: {Driver: "qemu", Config: map[string]any{
+		tapClass: {Driver: "qemu", Config: map[string]any{translate.ConfigNetwork: translate.VMNetworkTap}},
+		q35Class: {Driver: "qemu", Config: map[string]any{
 			translate.ConfigNetwork: translate.VMNetworkTap, translate.ConfigMachineType: "q35",
 		}},
 	}
@@ -73,13 +77,13 @@ func whoamiRequest(host string) string {
 // uses the name servers of the pod. Probes and port-forward work. All this also holds after a crash and after a reboot.
 func TestVirtualMachineTap(t *testing.T) {
 	t.Parallel()
-	createRuntimeClass(t, kube, tapClass)
+	createRuntimeClass(t, kube, q35Class)
 	ns := namespace(t, kube)
 	resolver, clients := nameServer(t)
 	peer := create(t, kube, ns, pod("peer", whoami+" && exec sleep 3600"))
 	start := time.Now()
 	p := create(t, kube, ns, vmPod("vm", restart(corev1.RestartPolicyAlways), func(p *corev1.Pod) {
-		p.Spec.RuntimeClassName = new(tapClass)
+		p.Spec.RuntimeClassName = new(q35Class)
 		p.Spec.DNSPolicy = corev1.DNSNone
 		c := &p.Spec.Containers[0]
 		c.Ports = nil

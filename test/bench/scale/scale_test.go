@@ -34,7 +34,7 @@ func (f *fleet) cpu(during func()) (seconds [3]float64) {
 func (f *fleet) megabytes(component string) int { return f.stat(component).ResidentMemory() / 1e6 }
 
 func BenchmarkScale(b *testing.B) {
-	const base, sample = 50, 400
+	const base = 50
 	f, report := newFleet(b, 23060, *clients), figures.New(*strict)
 	f.grow(base)
 	few := f.newLeader()
@@ -42,7 +42,8 @@ func BenchmarkScale(b *testing.B) {
 	baseHeap := f.liveHeap()
 	// measure returns the CPU time and the memory for each pod, and the share of a core while the pods are idle.
 	measure := func(n int, window time.Duration) (milliseconds, kilobytes, percent float64) {
-		f.grow(n - sample)
+		f.grow(n / 5)
+		sample := float64(n - f.created) // enough pods to include their share of the periodic lists
 		start := f.cpu(func() { f.grow(n) })
 		idle := f.cpu(func() { time.Sleep(window) })
 		for i, name := range components {
