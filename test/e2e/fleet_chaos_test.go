@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -22,6 +23,10 @@ import (
 
 // drainDeadline is the deadline of the drains in [fleet.testChaos].
 const drainDeadline = 40 * time.Second
+
+// damagedState is in the panic of a Nomad client that has stored an allocation without its job (hashicorp/nomad#19972).
+// The test then follows docs/clients.md.
+const damagedState = "client.(*Client).hasLocalState"
 
 // chaos is one run of [fleet.testChaos].
 type chaos struct {
@@ -88,7 +93,12 @@ func (c *chaos) inject(ctx context.Context, r *rand.Rand, faults []fault) {
 			}
 			c.t.Logf("%s: %s (%d) for %s", time.Now().Format(time.TimeOnly), faults[i].name, index+1, length)
 			c.count("faults: " + faults[i].name)
-			if err := faults[i].run(index, func() { timeutil.Sleep(ctx, length) }); err != nil {
+			err := faults[i].run(index, func() { timeutil.Sleep(ctx, length) })
+			if err != nil && strings.Contains(err.Error(), damagedState) {
+				c.count("repairs of a Nomad client that crashed at its start")
+				err = c.Machines()[index].ResetNomad(c.t.Context())
+			}
+			if err != nil {
 				c.t.Errorf("%s: %v", faults[i].name, err)
 			}
 		}
