@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sort"
 	"sync"
 	"time"
@@ -255,10 +254,11 @@ func (c *Clients) pingLoop(ctx context.Context) {
 	}
 }
 
-// dropPurged removes the unreachable clients that Nomad no longer has. Nomad 1.6 sends no event for a purge.
+// dropPurged removes the clients that Nomad no longer has. Nomad 1.6 sends no event for a purge. This includes ready
+// clients: an operator can turn a machine off and purge it before Nomad misses its heartbeats.
 func (c *Clients) dropPurged(ctx context.Context) {
-	unreachable := slices.DeleteFunc(c.List(), func(info ClientInfo) bool { return info.Status == api.NodeStatusReady })
-	if len(unreachable) == 0 {
+	known := c.List()
+	if len(known) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
@@ -267,11 +267,14 @@ func (c *Clients) dropPurged(ctx context.Context) {
 	if err != nil {
 		return // the next ping tries again
 	}
+	exists := make(map[string]bool, len(stubs))
+	for _, s := range stubs {
+		exists[s.ID] = true
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, info := range unreachable {
-		exists := slices.ContainsFunc(stubs, func(s *api.NodeListStub) bool { return s.ID == info.ID })
-		if !exists && c.byID[info.ID].index == info.index { // unless it has registered again since
+	for _, info := range known {
+		if !exists[info.ID] && c.byID[info.ID].index == info.index { // unless it has registered again since
 			delete(c.byID, info.ID)
 			c.notifyLocked()
 		}
