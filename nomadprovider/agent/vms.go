@@ -16,6 +16,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/hostdns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/imagepull"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/sourcefilter"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -179,6 +180,8 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 			_ = image.Close()
 			return nil, fmt.Errorf("connect the guest to the pod's network: %w", err)
 		}
+	} else if err := a.redirectDNS(ctx, pod{allocation, config.Host}); err != nil {
+		a.Log.Warn("VM cannot use the name servers of this client", "allocation", allocation, "error", err)
 	}
 	go m.Run(vmCtx, config.Command)
 	a.vms.mu.Lock()
@@ -188,6 +191,24 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 	}
 	a.vms.byAllocation[allocation] = m
 	return m, nil
+}
+
+// redirectDNS gives qemu's user network a name server on a client with systemd-resolved.
+func (a *Agent) redirectDNS(ctx context.Context, p pod) error {
+	file, stub := hostdns.File()
+	if !stub || p.host {
+		return nil
+	}
+	servers, _ := vmnet.Resolvers(file)
+	if len(servers) == 0 {
+		return fmt.Errorf("%s has no IPv4 name server: set virtualNodes[].clusterDNS", file)
+	}
+	network, err := a.network(ctx, p)
+	if err != nil {
+		return err
+	}
+	defer network.Close()
+	return network.Do(func() error { return hostdns.RedirectStub(servers[0]) })
 }
 
 // serveGuest connects the VM's guest OS to the pod's network. It also starts a DHCP server that gives the pod's IP
@@ -205,7 +226,8 @@ func (a *Agent) serveGuest(ctx, vmCtx context.Context, p pod, g *agentapi.Guest)
 	if err := sourcefilter.ChangeMAC(network, mac); err != nil {
 		return err
 	}
-	servers, searches := vmnet.Resolvers("/etc/resolv.conf")
+	file, _ := hostdns.File()
+	servers, searches := vmnet.Resolvers(file)
 	if len(g.Servers) > 0 {
 		servers, searches = nil, g.Searches
 		for _, s := range g.Servers {
