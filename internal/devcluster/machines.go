@@ -119,17 +119,8 @@ func (m *Machine) Kill(ctx context.Context) error {
 	return errors.Join(m.saveLastPID(), m.c.Kill(ctx, m.Name))
 }
 
-// ResetNomad reboots the machine, and deletes what its Nomad agent has stored about allocations. The client keeps its
-// ID and its volumes.
-func (m *Machine) ResetNomad(ctx context.Context) error {
-	if err := m.Stop(ctx); err != nil {
-		return err
-	}
-	if err := os.Remove(filepath.Join(m.dir(), "client", "state.db")); err != nil {
-		return err
-	}
-	return m.Start(ctx)
-}
+// NomadState returns the file in which the machine's Nomad agent stores its allocations.
+func (m *Machine) NomadState() string { return filepath.Join(m.dir(), "client", "state.db") }
 
 // saveLastPID makes the machine's next boot continue with unused process IDs. At its start, Nomad before 1.9.1 kills
 // whatever has the IDs of its former plugins (hashicorp/nomad#23969). With few processes, that can be Nomad itself.

@@ -96,7 +96,7 @@ func (c *chaos) inject(ctx context.Context, r *rand.Rand, faults []fault) {
 			err := faults[i].run(index, func() { timeutil.Sleep(ctx, length) })
 			if err != nil && strings.Contains(err.Error(), damagedState) {
 				c.count("repairs of a Nomad client that crashed at its start")
-				err = c.Machines()[index].ResetNomad(c.t.Context())
+				err = c.repair(c.t.Context(), c.Machines()[index])
 			}
 			if err != nil {
 				c.t.Errorf("%s: %v", faults[i].name, err)

@@ -50,6 +50,9 @@ func newFleet(t *testing.T, program string) fleet {
 			c.VirtualNodes[0].Runtimes["nomad-vm"] = translate.Runtime{
 				Driver: translate.DriverQemu, Config: map[string]any{"accelerator": "tcg"},
 			}
+			c.VirtualNodes[0].Runtimes[tapClass] = translate.Runtime{
+				Driver: translate.DriverQemu, Config: map[string]any{"accelerator": "tcg", "network": "tap"},
+			}
 		}
 	})}
 }
@@ -82,7 +85,7 @@ func TestFleet(t *testing.T) {
 	}{
 		{"spread", f.testSpread}, {"pods per client", f.testPodsPerClient}, {"drain", f.testDrain},
 		{"lost client", f.testLostClient}, {"client declared gone", f.testGone}, {"restarts", f.testRestarts},
-		{"chaos", f.testChaos},
+		{"systemd-resolved", f.testResolved}, {"lost state", f.testLostState}, {"chaos", f.testChaos},
 	} {
 		if !t.Run(step.name, func(t *testing.T) {
 			ns := namespace(t, f.kube)

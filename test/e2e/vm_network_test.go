@@ -27,6 +27,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -79,7 +80,7 @@ func TestVirtualMachineTap(t *testing.T) {
 	t.Parallel()
 	createRuntimeClass(t, kube, q35Class)
 	ns := namespace(t, kube)
-	resolver, clients := nameServer(t)
+	resolver, clients := nameServerOf(t, cluster)
 	peer := create(t, kube, ns, pod("peer", whoami+" && exec sleep 3600"))
 	start := time.Now()
 	p := create(t, kube, ns, vmPod("vm", restart(corev1.RestartPolicyAlways), func(p *corev1.Pod) {
@@ -292,10 +293,10 @@ func page(url string) (string, error) {
 	return string(body), err
 }
 
-// nameServer starts a DNS server at an address that pods can reach. clients returns the addresses of its clients.
-func nameServer(t *testing.T) (address string, clients func() []string) {
+// nameServerOf starts a DNS server that the pods of a cluster can reach. clients returns the addresses of its clients.
+func nameServerOf(t *testing.T, c *devcluster.Cluster) (address string, clients func() []string) {
 	t.Helper()
-	address, _, err := net.SplitHostPort(cluster.KubeletAddress())
+	address, _, err := net.SplitHostPort(c.KubeletAddress())
 	if err != nil {
 		t.Fatal(err)
 	}
