@@ -53,6 +53,10 @@ func (c *Controller) withRecords(p *pass) {
 		if k.run, k.found = runs[names[i]]; k.alloc != p.alloc || !k.found && p.driver == translate.DriverDocker {
 			continue
 		}
+		// Without an address from Nomad, the pod would be ready, but in no Service.
+		if n := alloc.NetworkStatus; n != nil && n.Address == "" && p.pod.Status.PodIP == "" && k.run.Running() {
+			alloc.NetworkStatus = &api.AllocNetworkStatus{Address: k.run.Address, DNS: n.DNS}
+		}
 		state := *k.state
 		if state.State == "running" || !k.run.Started.IsZero() {
 			state.StartedAt = k.run.Started
