@@ -56,7 +56,7 @@ func (f fleet) repair(ctx context.Context, m *devcluster.Machine) error {
 	err := wait.PollUntilContextTimeout(ctx, time.Second, time.Minute, true, func(context.Context) (bool, error) {
 		nodes, _, err := f.nomad.Nodes().List(&api.QueryOptions{Filter: fmt.Sprintf("Name == %q", m.Name)})
 		if len(nodes) > 0 {
-			_, _, _ = f.nomad.Nodes().Purge(nodes[0].ID, nil)
+			_, _, _ = f.nomad.Nodes().Purge(nodes[0].ID, nil) // the next list shows whether it has worked
 			return false, nil
 		}
 		pods, podsErr := f.kube.CoreV1().Pods("").List(ctx, metav1.ListOptions{FieldSelector: "status.phase=Running"})
