@@ -295,6 +295,7 @@ func TestEphemeralEndsWithThePod(t *testing.T) {
 	})
 	pod, _ = r.mustSyncAll(pod, withEphemeral(webRunning(), "running", running(0, epoch)))
 	r.nomad.take()
+	r.runs["web-a1"] = history(0)
 	e := withEphemeral(entry("complete", tasks{"web": ended(0, epoch, epoch)}), "running", running(0, epoch))
 	pod, _ = r.mustSyncAll(pod, e)
 	r.wantRequests("DELETE job/" + debugJob)

@@ -281,6 +281,7 @@ func TestSidecarsEndBeforeThePod(t *testing.T) {
 		p.Spec.InitContainers = []corev1.Container{{Name: "side", Image: "img", RestartPolicy: &always}}
 	})
 	r.mustSync(pod, entry("running", tasks{"side": running(0, epoch), "web": running(0, epoch)}))
+	r.runs["web-a1"] = history(0)
 	e := entry("running", tasks{"side": running(0, epoch), "web": ended(0, epoch, epoch)})
 	r.mustSync(pod, e)
 	r.wantAgentCalls("stop a1 by 30s")

@@ -56,7 +56,8 @@ func (c *Controller) record(p *pass, k *container, patient bool) translate.Recor
 		if r := k.status.State.Running; r != nil {
 			run.Started = r.StartedAt.Time
 		}
-		patient = patient && !p.reported
+		// The agent's report can be older than the container, and only the agent knows whether a success is real.
+		patient = patient && (!p.reported || translate.ExitCode(missed) == 0)
 	}
 	r := translate.Record{Run: int32(run.Restarts), Started: run.Started}
 	if run.Running() && missed != nil {
@@ -185,13 +186,30 @@ func (c *Controller) interrupted(p *pass) *corev1.Container {
 	}
 	for i := range p.containers {
 		k := &p.containers[i]
-		last := k.run.Last()
-		if last == nil || !last.Interrupted || k.alloc != p.alloc || translate.RestartsAfter(p.pod, k.spec, k.init, 0) {
+		if k.alloc != p.alloc || translate.RestartsAfter(p.pod, k.spec, k.init, 0) {
 			continue
 		}
-		if exit, known := p.exitOf(k, *last); known && exit.Code == 0 {
-			return k.spec
+		last := k.run.Last()
+		if last != nil && last.Interrupted {
+			if exit, known := p.exitOf(k, *last); known && exit.Code == 0 {
+				return k.spec
+			}
+		}
+		if (last == nil || k.run.Running()) && succeededAcrossRestart(k.state) {
+			// The machine may have shut down. That is assumed if the agent does not report in time.
+			if all, _ := c.records(p); len(all[k.task].Exits) > 0 && !all[k.task].Pending {
+				return k.spec
+			}
 		}
 	}
 	return nil
+}
+
+// succeededAcrossRestart reports whether Nomad has seen exit code 0 only after a restart of the Nomad client. A client
+// receives its tasks again at each start.
+func succeededAcrossRestart(ts *api.TaskState) bool {
+	exit := lastExit(ts, time.Time{})
+	return exit != nil && translate.ExitCode(exit) == 0 && slices.ContainsFunc(ts.Events, func(e *api.TaskEvent) bool {
+		return e.Type == api.TaskReceived && e.Time > ts.StartedAt.UnixNano() && e.Time <= exit.Time
+	})
 }

@@ -172,6 +172,36 @@ func TestExitWithoutAgent(t *testing.T) {
 	}
 }
 
+// The agent's last report is older than the container, and then the machine has shut down. The exit code 0 that Nomad
+// finds after the boot is no success, whether the agent returns or not.
+func TestShutdownAfterLastReport(t *testing.T) {
+	for _, agentReturns := range []bool{true, false} {
+		r := newFixture(t)
+		pod := r.pod(func(p *corev1.Pod) { p.Spec.RestartPolicy = corev1.RestartPolicyNever })
+		e := entry("complete", tasks{"web": {State: "dead", StartedAt: epoch, Events: []*api.TaskEvent{
+			{Type: api.TaskReceived, Time: after(20).UnixNano()}, terminated(0, after(21)),
+		}}})
+		for range 2 {
+			if d := r.disruptionOf(r.newPass(r.read(pod), e, true)); d.reason != "" {
+				t.Fatalf("got disruption %v before the agent could report", d)
+			}
+			r.mustSync(pod, e)
+			r.clock.Step(exitTimeout)
+		}
+		if finished(r.read(pod)) {
+			t.Fatalf("got %s without the agent", summary(r.read(pod)))
+		}
+		if agentReturns {
+			r.runs["web-a1"] = withEnd(history(0), func(e *podruns.End) { e.Interrupted = true })
+		} else {
+			r.clock.Step(agentTimeout)
+		}
+		if d := r.disruptionOf(r.newPass(r.read(pod), e, true)); d.reason != reasonInterrupted {
+			t.Errorf("the agent returns: %t: got disruption %v, want %s", agentReturns, d, reasonInterrupted)
+		}
+	}
+}
+
 // Nomad replaces an allocation that has succeeded while its client was disconnected. The pod still succeeds, and the
 // copy must not wait for its files.
 func TestCopyOfFinishedPod(t *testing.T) {

@@ -180,8 +180,8 @@ func TestRun(t *testing.T) {
 	if _, _, err := r.Find("n", "ns", "q"); err == nil {
 		t.Error("found a pod that does not exist")
 	}
-	alloc(23, "complete", ended(0, epoch, epoch.Add(time.Second)))
-	until("Succeeded", phase(corev1.PodSucceeded))
+	alloc(23, "failed", ended(1, epoch, epoch.Add(time.Second)))
+	until("Failed", phase(corev1.PodFailed))
 	if err := r.kube.CoreV1().Pods("ns").Delete(ctx, "p", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
