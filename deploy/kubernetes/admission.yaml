@@ -70,12 +70,15 @@ metadata:
 spec:
   matchConstraints:
     resourceRules:
-      - {apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [persistentvolumeclaims]}
+      - apiGroups: [""]
+        apiVersions: [v1]
+        operations: [UPDATE]
+        resources: [persistentvolumeclaims, persistentvolumeclaims/status]
   matchConditions:
     - name: nomad-kubelet
       expression: request.userInfo.username == "system:serviceaccount:kube-system:nomad-kubelet"
   validations:
-    - message: nomad-kubelet may change only the metadata of the claims that it provisions
+    - message: nomad-kubelet may change only the metadata and the status of the claims that it provisions
       expression: >-
         object.spec == oldObject.spec &&
         oldObject.metadata.?annotations[?"volume.kubernetes.io/storage-provisioner"].orValue("") ==

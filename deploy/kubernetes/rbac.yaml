@@ -50,6 +50,10 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get, list, watch, update]
+  # Report the new capacity of an expanded claim.
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims/status]
+    verbs: [update]
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [get, list, watch, create, patch, delete]

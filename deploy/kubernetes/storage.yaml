@@ -38,6 +38,7 @@ metadata:
     storageclass.kubernetes.io/is-default-class: "false"
 provisioner: host-volume.nomad-kubelet.io
 reclaimPolicy: Delete
+allowVolumeExpansion: true
 volumeBindingMode: WaitForFirstConsumer
 # Only virtual nodes support these volumes.
 allowedTopologies:

@@ -26,6 +26,8 @@ var permissions = []permission{
 		breaks: "kubectl logs and exec are rejected"},
 	{resource: "persistentvolumeclaims", verbs: []string{"get", "list", "watch", "update"},
 		breaks: "pods with claims do not start, and claims of StorageClass nomad-host-volume stay Pending"},
+	{resource: "persistentvolumeclaims", sub: "status", verbs: []string{"update"},
+		breaks: "expanded claims keep their old capacity"},
 	{resource: "persistentvolumes", verbs: []string{"get", "list", "watch", "create", "patch", "delete"},
 		breaks: "pods with claims do not start, and claims of StorageClass nomad-host-volume stay Pending"},
 	{group: "storage.k8s.io", resource: "storageclasses", verbs: []string{"get", "list", "watch"},

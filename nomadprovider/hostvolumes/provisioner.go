@@ -12,7 +12,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	coreinformers "k8s.io/client-go/informers/core/v1"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
 	"sigs.k8s.io/sig-storage-lib-external-provisioner/v13/controller"
 
@@ -74,14 +76,20 @@ func Run(ctx context.Context, o Options) {
 	if slices.ContainsFunc(o.Nodes, func(n Node) bool { return n.OneClient }) {
 		wg.Go(func() { migrate(ctx, o) })
 	}
-	controller.NewProvisionController(ctx, o.Kube, translate.CSIDriverHostVolume, &provisioner{o},
+	claims := coreinformers.NewPersistentVolumeClaimInformer(o.Kube, metav1.NamespaceAll, controller.DefaultResyncPeriod,
+		cache.Indexers{})
+	c := controller.NewProvisionController(ctx, o.Kube, translate.CSIDriverHostVolume, &provisioner{o},
+		controller.ClaimsInformer(claims),
 		controller.LeaderElection(false), controller.RateLimiter(limiter()), controller.CreateProvisionedPVLimiter(limiter()),
 		controller.FailedProvisionThreshold(0), controller.FailedDeleteThreshold(0),
 		// With the finalizer, a deleted PersistentVolume stays until its directory is deleted.
 		controller.AddFinalizer(true),
 		// Process one claim at a time, so that provisioner.choose sees the volumes of all earlier claims.
 		controller.Threadiness(1),
-	).Run(ctx)
+	)
+	wg.Go(func() { claims.RunWithContext(ctx) })
+	wg.Go(func() { expandClaims(ctx, o, claims, limiter()) })
+	c.Run(ctx)
 }
 
 type provisioner struct{ Options }
