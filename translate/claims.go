@@ -252,40 +252,55 @@ func (b *builder) mountClaim(c *container, m *corev1.VolumeMount, v *volume, tar
 	})
 }
 
-// vmClaim adds a persistent disk to a VM. The disk is a file in the volume.
-func (b *builder) vmClaim(v *volume) {
+// claimPlace is where the files of a VM's claim are on the Nomad client.
+type claimPlace struct {
+	// handle is the name of the volume on the client.
+	handle string
+	// persistent is the handle if the agent has created the volume. Otherwise, dir is the directory of the host volume.
+	persistent, dir string
+	sizeMB          int64
+}
+
+// vmClaimPlace places a VM on the client of a claim. It returns false if the claim is pending or rejected.
+func (b *builder) vmClaimPlace(v *volume) (p claimPlace, ok bool) {
 	c := b.claim(v)
 	if c == nil {
-		return
+		return p, false
 	}
-	if _, ok := HostVolumeName(c.Volume); !ok {
+	if p.handle, ok = HostVolumeName(c.Volume); !ok {
 		b.reject(v.field, "the claim of a VM requires a PersistentVolume of CSI driver %s (StorageClass nomad-host-volume)",
 			CSIDriverHostVolume)
-		return
+		return p, false
 	}
-	size := toMB(c.Volume.Capacity[corev1.ResourceStorage])
-	if size == 0 {
+	if p.sizeMB = toMB(c.Volume.Capacity[corev1.ResourceStorage]); p.sizeMB == 0 {
 		b.reject(v.field, "the PersistentVolume has no capacity: set it to the size of the VM's disk")
-		return
+		return p, false
 	}
 	v.readOnly = readOnlyClaim(v, c)
-	id, serial := "vol-"+v.Name, vmSerial(v.Name)
-	disk := Disk{SizeMB: size, Raw: true, ReadOnly: v.readOnly}
 	if b.placeWithVolume(v, c.Volume.CSI) {
-		disk.Path, disk.Persistent = "local/"+id+".img", c.Volume.CSI.VolumeHandle
-	} else {
-		b.hostVolume(v, c)
-		dir, ok := b.clientPath(v, "VM disks")
-		if !ok {
-			return
-		}
-		disk.Path = dir + "/" + claimDisk
+		p.persistent = p.handle
+		return p, true
+	}
+	b.hostVolume(v, c)
+	p.dir, ok = b.clientPath(v, "VM disks")
+	return p, ok
+}
+
+// vmClaim adds a persistent disk to a VM. The disk is a file in the volume.
+func (b *builder) vmClaim(v *volume) {
+	place, ok := b.vmClaimPlace(v)
+	if !ok {
+		return
+	}
+	id, serial := "vol-"+v.Name, vmSerial(v.Name)
+	disk := Disk{
+		Path: "local/" + id + ".img", Persistent: place.persistent, SizeMB: place.sizeMB, Raw: true, ReadOnly: v.readOnly,
+	}
+	if place.dir != "" {
+		disk.Path = place.dir + "/" + claimDisk
 	}
 	b.guest.disks = append(b.guest.disks, disk)
-	// With file.driver=file, qemu accepts only a regular file, and no device. Commas in the path are doubled to escape
-	// them.
-	drive := "driver=raw,file.driver=file,file.filename=" + strings.ReplaceAll(disk.Path, ",", ",,") +
-		",if=none,id=" + id + ",discard=unmap"
+	drive := volumeDrive("raw", disk.Path, id)
 	if v.readOnly {
 		drive += ",readonly=on"
 	}

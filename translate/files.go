@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // Files describes the files that a pod needs. The agent writes them before the containers start, and again when a
@@ -51,7 +52,10 @@ type VM struct {
 	Guest *Guest
 	// Image is the disk image to download, or nil if there is none.
 	Image *Image
-	Disks []Disk
+	// CDs are the CD images to download. The link to each is [vmspec.CD].
+	CDs     []Image
+	Disks   []Disk
+	Machine vmspec.Machine
 }
 
 // Guest is the network configuration that the guest receives by DHCP.

@@ -71,6 +71,7 @@ func (b *builder) vm(c *container) {
 		b.reject(c.path, "a VM pod must have one container and no init containers")
 	}
 	b.checkVM(c)
+	b.checkVMRoot()
 	b.machine = &VM{
 		Task: c.task.Name, Command: len(c.Command)+len(c.Args) > 0,
 		Log: runtimespec.LogName(b.pod.Namespace, b.pod.Name, string(b.pod.UID), c.Name), Lifecycle: c.runtimeSpec.Lifecycle,
@@ -104,6 +105,8 @@ func (b *builder) vm(c *container) {
 	}
 	args = append(args, b.vmDisks(c)...)
 	args = append(args, b.vmFirmware()...)
+	args = append(args, b.vmTPM()...)
+	args = append(args, b.vmScreen(c)...)
 	args = append(args, b.vmHugePages()...)
 	args = append(args, b.vmPCIDevices()...)
 	args = append(args, b.vmKernel(c)...)
@@ -115,7 +118,7 @@ func (b *builder) vm(c *container) {
 	c.config["graceful_shutdown"] = true
 	c.task.KillSignal = "SIGCONT"
 	c.config["guest_agent"] = true
-	c.config["args"] = escapeAll(args)
+	c.config["args"] = append(escapeAll(args), b.vmConfinement()...)
 }
 
 // vmAccelerator chooses between KVM and emulation (TCG). The first rule that applies wins:
@@ -215,8 +218,8 @@ func (b *builder) checkVM(c *container) {
 	}
 	for _, name := range sortedKeys(b.pod.Annotations) {
 		if strings.HasPrefix(name, annotationVM) && !vmAnnotations[name] {
-			b.reject("metadata.annotations["+name+"]", "is unknown: docs/vms.md lists the annotations for VMs. Live migration, "+
-				"snapshots and hot-plugged devices are not supported. "+
+			b.reject("metadata.annotations["+name+"]", "is unknown: docs/vms.md lists the annotations for VMs. Live migration "+
+				"and hot-plugged devices are not supported. "+
 				"For the machine type, set config.machine_type in virtualNodes[].runtimes")
 		}
 	}

@@ -45,7 +45,7 @@ func (b *builder) logName(c *container) string {
 // requireAgent constrains the job to clients whose agent knows its layout.
 func (b *builder) requireAgent() {
 	versions := ">= " + strconv.Itoa(OldestAgent)
-	if b.hasInputs() {
+	if b.hasInputs() || b.vmNeedsNewAgent() {
 		versions = ">= " + strconv.Itoa(InputsAgent)
 	}
 	b.constrain(api.Constraint{LTarget: "${meta." + AgentMeta + "}", Operand: "version", RTarget: versions})

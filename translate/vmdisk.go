@@ -22,23 +22,27 @@ const (
 	vmEmptyDiskMB = 1024
 )
 
-// vmDisks sets the VM's disks and returns qemu's options for them. The root disk is in the allocation's directory, so
-// Nomad deletes it with the allocation. The disk is a copy-on-write layer on top of the VM's image.
+// vmDisks sets the VM's disks and returns qemu's options for them. Without a root volume, the root disk is in the
+// allocation's directory, so Nomad deletes it with the allocation. It is then a copy-on-write layer on top of the image.
 func (b *builder) vmDisks(c *container) []string {
 	root := Disk{Path: vmRootDisk, SizeMB: b.vmRootSize(c)}
 	b.vmImage(c, &root)
-	b.machine.Disks = append([]Disk{{Path: vmUnusedDisk, SizeMB: 1}, root, b.vmSeed(), b.vmPodDisk(c)}, b.guest.disks...)
+	b.machine.Disks = []Disk{{Path: vmUnusedDisk, SizeMB: 1}}
+	args := []string{"-drive", "file=" + vmRootDisk + ",if=none,id=" + vmspec.RootDrive}
+	if b.guest.root != nil {
+		b.machine.Machine.Root, args = b.vmRoot(root)
+	} else {
+		b.machine.Disks = append(b.machine.Disks, root)
+	}
+	b.machine.Disks = slices.Concat(b.machine.Disks, []Disk{b.vmSeed(), b.vmPodDisk(c)}, b.guest.disks)
 	c.config["image_path"] = vmUnusedDisk
 	c.config["drive_interface"] = "none"
-	args := []string{
-		"-drive", "file=" + vmRootDisk + ",if=none,id=root",
-		"-device", "virtio-blk-pci,drive=root,serial=root,bootindex=1",
+	return slices.Concat(args, b.vmDrives(c), []string{
 		"-drive", "file=" + vmspec.SeedDisk + ",if=none,id=seed,format=raw,readonly=on",
 		"-device", "virtio-blk-pci,drive=seed,serial=seed",
 		"-drive", "file=" + vmspec.PodDisk + ",if=none,id=pod,format=raw,readonly=on",
 		"-device", "virtio-blk-pci,drive=pod,serial=" + vmPodSerial,
-	}
-	return append(args, b.guest.args...)
+	}, b.guest.args)
 }
 
 // vmRootSize returns the size of the root disk in MiB: the container's ephemeral-storage limit, or else its request.
@@ -67,16 +71,6 @@ func (b *builder) vmPath(field, file string) bool {
 	return false
 }
 
-// vmFirmware returns qemu's options for UEFI, if the pod sets [AnnotationVMFirmware]. The VM does not store UEFI
-// variables, such as boot entries. So it can boot only from the default path \EFI\BOOT or from a kernel file.
-func (b *builder) vmFirmware() []string {
-	file, given := b.pod.Annotations[AnnotationVMFirmware]
-	if !given || !b.vmPath("metadata.annotations["+AnnotationVMFirmware+"]", file) {
-		return nil
-	}
-	return []string{"-drive", "if=pflash,unit=0,format=raw,readonly=on,file=" + path.Clean(file)}
-}
-
 // vmKernel returns qemu's options for direct kernel boot, if the pod asks for it. The kernel is a file on the Nomad
 // client.
 func (b *builder) vmKernel(c *container) (args []string) {
@@ -99,8 +93,10 @@ func (b *builder) vmKernel(c *container) (args []string) {
 	case given:
 		args = append(args, "-append", line)
 	}
-	if kernel == "" && c.Image == vmNoImage {
-		b.reject(c.path+".image", "an empty disk cannot boot: set a kernel in annotation %s", AnnotationVMKernel)
+	_, hasRoot := b.pod.Annotations[AnnotationVMRootVolume] // an earlier pod may have installed a system
+	if kernel == "" && c.Image == vmNoImage && !hasRoot && strings.TrimSpace(b.pod.Annotations[AnnotationVMCDs]) == "" {
+		b.reject(c.path+".image", "an empty disk cannot boot: set a kernel in annotation %s, or a CD in %s",
+			AnnotationVMKernel, AnnotationVMCDs)
 	}
 	return args
 }

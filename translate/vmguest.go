@@ -31,12 +31,21 @@ type guest struct {
 	files  []VolumeFile
 	disks  []Disk
 	args   []string
+	// root is the root volume, and identity its name on the client. Both are zero if there is none.
+	root     *vmspec.Root
+	identity string
+	// hasToken is true if a volume has got the directory for the pod's token.
+	hasToken bool
 }
 
 // vmVolume adds a volume to a VM. Depending on its type, the volume becomes a disk, a tmpfs in the guest, or a set of
 // files that the guest unpacks (see vmPodDisk).
 func (b *builder) vmVolume(v *volume) {
 	v.source = v.Name
+	if v.Name == b.pod.Annotations[AnnotationVMRootVolume] {
+		b.vmRootVolume(v)
+		return
+	}
 	if len(b.mountsOf(v.Name)) == 0 {
 		return
 	}
@@ -44,12 +53,12 @@ func (b *builder) vmVolume(v *volume) {
 	case s.EmptyDir != nil:
 		b.vmEmptyDir(v)
 	case s.ConfigMap != nil, s.Secret != nil, s.DownwardAPI != nil, s.Projected != nil:
-		v.readOnly = true
+		v.readOnly, v.source = true, b.vmVolumeDir(v)
 		b.addProjectedFiles(v)
-		b.guest.script = append(b.guest.script, call("files", v.Name))
+		b.guest.script = append(b.guest.script, call("files", v.source))
 		for _, f := range v.files {
 			b.guest.files = append(b.guest.files, VolumeFile{
-				Path: "volumes/" + v.Name + "/" + f.path, Item: f.item, Data: f.data, Mode: f.mode & 0o777,
+				Path: "volumes/" + v.source + "/" + f.path, Item: f.item, Data: f.data, Mode: f.mode & 0o777,
 			})
 		}
 	case s.PersistentVolumeClaim != nil, s.Ephemeral != nil:

@@ -27,7 +27,7 @@ func (b *builder) vmImage(c *container, d *Disk) {
 		if d.SizeMB == 0 {
 			d.SizeMB = vmEmptyDiskMB
 		}
-	case strings.HasPrefix(c.Image, "https://"), strings.HasPrefix(c.Image, "http://"):
+	case isURL(c.Image):
 		if strings.ContainsAny(c.Image, " \t\n") {
 			b.reject(field, "%q is not a URL", c.Image)
 		}
@@ -45,6 +45,8 @@ func (b *builder) vmImage(c *container, d *Disk) {
 			"requires a container image, but the image is %s", c.Image)
 	}
 }
+
+func isURL(s string) bool { return strings.HasPrefix(s, "https://") || strings.HasPrefix(s, "http://") }
 
 // vmFetch makes the agent download the image before the VM starts.
 func (b *builder) vmFetch(c *container, d *Disk, i *Image) {

@@ -50,7 +50,7 @@ func (b *builder) vmNetwork(c *container) []string {
 	if b.machine.Guest == nil {
 		netdev = "user,id=net0" + b.vmForwards(c)
 	}
-	return []string{"-netdev", netdev, "-device", "virtio-net-pci,netdev=net0,mac=" + b.vmMAC().String()}
+	return []string{"-netdev", netdev, "-device", b.vmCard() + ",netdev=net0,mac=" + b.vmMAC().String()}
 }
 
 func (b *builder) vmForwards(c *container) (forwards string) {
@@ -73,9 +73,9 @@ func (b *builder) vmForwards(c *container) (forwards string) {
 	return forwards
 }
 
-// vmMAC derives the guest's MAC address from the pod's UID. The address is in the locally administered range.
+// vmMAC derives the guest's MAC address from its identity. The address is in the locally administered range.
 func (b *builder) vmMAC() net.HardwareAddr {
-	sum := sha256.Sum256([]byte(b.pod.UID))
+	sum := sha256.Sum256([]byte(b.vmIdentity()))
 	if b.machine.Guest != nil {
 		// With a tap device, the MAC address must be unique on the client's bridge. So most bytes come from the hash.
 		return append(net.HardwareAddr{0x02}, sum[:5]...)

@@ -50,6 +50,23 @@ const (
 	// AnnotationVMPCIDevices lists the addresses of the client's PCI devices that the VM uses, separated by commas.
 	// [HostAccess].PCIDevices must allow each of them.
 	AnnotationVMPCIDevices = annotationVM + "pci-devices"
+	// AnnotationVMRootVolume names the pod's volume that has the root disk. The volume must be a claim.
+	AnnotationVMRootVolume = annotationVM + "root-volume"
+	// AnnotationVMOnStop is "suspend" if the end of the pod saves the VM's memory in the root volume. The default is
+	// "shutdown".
+	AnnotationVMOnStop = annotationVM + "on-stop"
+	// AnnotationVMScreen is "true" if port-forward reaches the VM's screen (VNC) at port 5900.
+	AnnotationVMScreen = annotationVM + "screen"
+	// AnnotationVMFirmwareVars is a file on the Nomad client with the initial UEFI variables. The VM gets a copy.
+	AnnotationVMFirmwareVars = annotationVM + "firmware-vars"
+	// AnnotationVMTPM is "true" if the VM has a TPM 2.
+	AnnotationVMTPM = annotationVM + "tpm"
+	// AnnotationVMCDs lists CD images, one on each line: a file on the Nomad client, or a URL and an optional checksum.
+	AnnotationVMCDs = annotationVM + "cds"
+	// AnnotationVMDiskBus is the bus of the root disk: "virtio" or "sata".
+	AnnotationVMDiskBus = annotationVM + "disk-bus"
+	// AnnotationVMNetworkCard is the model of the network card: "virtio" or "e1000".
+	AnnotationVMNetworkCard = annotationVM + "network-card"
 )
 
 var vmAnnotations = map[string]bool{
@@ -57,7 +74,9 @@ var vmAnnotations = map[string]bool{
 	AnnotationVMNetwork: true, AnnotationVMSSHKeys: true,
 	AnnotationVMKernel: true, AnnotationVMInitrd: true, AnnotationVMCmdline: true, AnnotationVMFirmware: true,
 	AnnotationVMReady: true, AnnotationVMCPUTopology: true, AnnotationVMHugePages: true, AnnotationVMPCIDevices: true,
-	AnnotationVMImagePath: true,
+	AnnotationVMImagePath: true, AnnotationVMRootVolume: true, AnnotationVMOnStop: true, AnnotationVMScreen: true,
+	AnnotationVMFirmwareVars: true, AnnotationVMTPM: true, AnnotationVMCDs: true, AnnotationVMDiskBus: true,
+	AnnotationVMNetworkCard: true,
 }
 
 // The files of cloud-init's NoCloud data source.
@@ -126,7 +145,7 @@ func (b *builder) vmUserData() VolumeFile {
 
 // vmMetaData returns cloud-init's meta-data file. cloud-init expects YAML, but JSON is also valid YAML.
 func (b *builder) vmMetaData() string {
-	m := map[string]any{"instance-id": string(b.pod.UID), "local-hostname": b.hostname()}
+	m := map[string]any{"instance-id": b.vmIdentity(), "local-hostname": b.hostname()}
 	var keys []string
 	for _, line := range strings.Split(b.pod.Annotations[AnnotationVMSSHKeys], "\n") {
 		if line = strings.TrimSpace(line); line != "" {

@@ -34,13 +34,13 @@ func (a *Agent) Network(ctx context.Context, container string, host bool) (probe
 	return dialIn(in), nil
 }
 
-// Signal implements [lifecycle.Node]. For a VM, SIGKILL kills it, and any other signal presses its power button.
+// Signal implements [lifecycle.Node]. For a VM, SIGKILL kills it, and any other signal stops it.
 func (a *Agent) Signal(ctx context.Context, container, signal string) error {
 	if m := a.vmOf(container); m != nil {
 		if signal == "SIGKILL" {
 			return m.Kill(ctx)
 		}
-		return m.PressPowerButton(ctx)
+		return m.Stop(ctx, a.runs.Dir.StartsBlocked(container))
 	}
 	_, err := a.Docker.ContainerKill(ctx, container, client.ContainerKillOptions{Signal: signal})
 	if err != nil && (errdefs.IsNotFound(err) || assume.NotRunning.In(err.Error())) {

@@ -45,6 +45,8 @@ type session struct {
 	// stream, even if the caller did not ask for one.
 	stdin   bool
 	network *netdial.Namespace
+	// allocation is set for port-forward.
+	allocation string
 }
 
 var (
@@ -175,14 +177,17 @@ func (a *Agent) servePortForward(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	q := r.URL.Query()
-	s := &session{Agent: a, ctx: ctx, network: network}
+	s := &session{Agent: a, ctx: ctx, network: network, allocation: q.Get(agentapi.AllocationParam)}
 	portforward.ServePortForward(hangup.Writer(w, cancel), r.WithContext(ctx), s, q.Get(agentapi.NameParam),
 		q.Get(agentapi.UIDParam), o, streamIdle, streamCreation, portforward.SupportedProtocols)
 }
 
 // PortForward implements [portforward.PortForwarder]. It forwards one connection.
 func (s *session) PortForward(_ context.Context, _, _ string, port int32, stream io.ReadWriteCloser) error {
-	conn, err := s.network.Dial(func() (net.Conn, error) { return vmnet.DialLocal(s.ctx, int(port)) })
+	conn, err := s.dialScreen(s.ctx, s.allocation, port)
+	if conn == nil && err == nil {
+		conn, err = s.network.Dial(func() (net.Conn, error) { return vmnet.DialLocal(s.ctx, int(port)) })
+	}
 	if err != nil {
 		return err
 	}
@@ -192,7 +197,7 @@ func (s *session) PortForward(_ context.Context, _, _ string, port int32, stream
 	go func() {
 		defer close(sent)
 		_, _ = io.Copy(conn, stream) // only an error of the copy from conn is returned
-		_ = conn.(*net.TCPConn).CloseWrite()
+		_ = conn.(interface{ CloseWrite() error }).CloseWrite()
 	}()
 	if _, err := io.Copy(stream, conn); err != nil {
 		return err

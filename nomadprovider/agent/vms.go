@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"net/http"
 	"os"
@@ -17,7 +16,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/hostdns"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/imagepull"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/sourcefilter"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -47,10 +45,11 @@ type podVMs struct {
 // podVM is the VM of a pod.
 type podVM struct {
 	*vm.VM
-	dir   string // the directory of its task
-	stop  context.CancelFunc
-	image *os.File // the disk image, locked so that it stays in the cache; nil for none
-	log   string   // the name of its log
+	dir  string // the directory of its task
+	stop context.CancelFunc
+	// images has the disk image and the CDs by the path of their link. They are locked, so that they stay in the cache.
+	images map[string]*os.File
+	log    string // the name of its log
 }
 
 func (m *podVM) path(name string) string { return filepath.Join(m.dir, name) }
@@ -101,7 +100,8 @@ func (a *Agent) beginVM(ctx context.Context, p pod, v *agentapi.VM) (*podVM, err
 	if m == nil {
 		at := filepath.Join(dir, vmConfigFile)
 		config := vmConfig{VM: *v, Host: p.host}
-		config.Image = nil // do not save it, because it may contain a password
+		config.Image, config.CDs = nil, nil // do not save them, because they may contain a password
+		config.Machine = vmspec.Machine{}   // [vm.VM.Prepare] saves it
 		data, err := json.Marshal(config)
 		if err == nil {
 			err = os.MkdirAll(filepath.Dir(at), 0o755)
@@ -116,19 +116,7 @@ func (a *Agent) beginVM(ctx context.Context, p pod, v *agentapi.VM) (*podVM, err
 			return nil, err
 		}
 	}
-	if v.Image == nil || m.image != nil {
-		return m, nil
-	}
-	link := filepath.Join(dir, vmspec.Image)
-	events := a.runs.pullEvents(v.Log)
-	if err := a.fetchImage(ctx, v.Image, link, events); err != nil {
-		return nil, &imageError{err}
-	}
-	image, err := vmimage.OpenLocked(link)
-	a.vms.mu.Lock()
-	m.image = image
-	a.vms.mu.Unlock()
-	return m, err
+	return m, a.prepareMachine(ctx, m, v)
 }
 
 // resumeVMs calls runVM for each VM that already exists when the agent starts.
@@ -157,8 +145,9 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 	beginLog := func() (string, error) {
 		return a.Logs.Begin(config.Log, podlogs.Source{Allocation: filepath.Dir(dir)})
 	}
+	name := agentapi.ContainerName(allocation, filepath.Base(dir))
 	record := vm.Record{
-		Dir: a.runs.Dir, Name: agentapi.ContainerName(allocation, filepath.Base(dir)),
+		Dir: a.runs.Dir, Name: name, Event: func(e agentapi.Event) { a.runs.event(name, e) },
 		Log: config.Log, Lifecycle: config.Lifecycle, Address: config.Address,
 		Ready: func(ctx context.Context) error { return podfiles.Await(ctx, allocation) },
 	}
@@ -168,16 +157,14 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 	}
 	vmCtx, stop := context.WithCancel(a.vms.ctx)
 	m := &podVM{VM: v, dir: dir, stop: stop, log: config.Log}
-	image, err := vmimage.OpenLocked(filepath.Join(dir, vmspec.Image))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := m.lockImages(); err != nil {
 		stop()
 		return nil, err
 	}
-	m.image = image
 	if config.Guest != nil {
 		if err := a.serveGuest(ctx, vmCtx, pod{allocation, config.Host}, config.Guest); err != nil {
 			stop()
-			_ = image.Close()
+			m.unlockImages()
 			return nil, fmt.Errorf("connect the guest to the pod's network: %w", err)
 		}
 	} else if err := a.redirectDNS(ctx, pod{allocation, config.Host}); err != nil {
@@ -260,7 +247,7 @@ func (a *Agent) removeVM(allocation string) {
 	defer a.vms.mu.Unlock()
 	if m := a.vms.byAllocation[allocation]; m != nil {
 		m.stop()
-		_ = m.image.Close()
+		m.unlockImages()
 		delete(a.vms.byAllocation, allocation)
 	}
 }
@@ -308,30 +295,4 @@ func (a *Agent) serveKill(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 		}
 	}
-}
-
-// imageError means that the agent cannot fetch a disk image.
-type imageError struct{ error }
-
-func (e *imageError) Unwrap() error { return e.error }
-
-// fetchImage adds a VM's disk image to the cache if necessary, and creates a link to the cached file.
-func (a *Agent) fetchImage(ctx context.Context, i *agentapi.Image, link string, events imagepull.Events) error {
-	if _, err := os.Stat(link); err == nil {
-		return nil
-	}
-	var image *os.File
-	var err error
-	if strings.Contains(i.Source, "://") {
-		image, err = a.vms.images.Fetch(ctx, vmimage.URL{
-			Address: i.Source, Checksum: i.Checksum, Policy: i.Policy, PrivateHosts: i.PrivateHosts,
-		})
-	} else {
-		image, err = a.copyImage(ctx, i, events)
-	}
-	if err != nil {
-		return err
-	}
-	defer image.Close()
-	return vmimage.Link(image.Name(), link)
 }

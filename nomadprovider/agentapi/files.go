@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // Entry is one line in the body of a [VolumesPath] request, which lists a pod's volumes, disks and files. Each entry
@@ -78,6 +79,9 @@ type VM struct {
 	Guest *Guest `json:"guest,omitempty"`
 	// Image is the disk image to fetch, or nil if there is none.
 	Image *Image `json:"image,omitempty"`
+	// CDs are the CD images to fetch. They and Machine need [InputsProtocol].
+	CDs     []Image        `json:"cds,omitempty"`
+	Machine vmspec.Machine `json:"machine,omitzero"`
 }
 
 // Guest configures the network inside a VM that uses the pod's IP address.

@@ -39,6 +39,7 @@ func (d *Doctor) checkClient(ctx context.Context, r *report.Report, c poolClient
 	for _, s := range clientSettings {
 		s.check(r, where, agent)
 	}
+	qemuArguments(r, where, c, agent)
 	if slices.Contains(drivers(c), translate.DriverDocker) {
 		if !slices.Contains(agent.plugin("docker").list("allow_runtimes"), runtimespec.Runtime) {
 			r.Add(report.Check{Where: where, What: "docker allow_runtimes", Result: report.Fail,

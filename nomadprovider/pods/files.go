@@ -135,7 +135,7 @@ func (c *Controller) sendFiles(
 	if f.VM == nil {
 		return sooner(refreshAfter, send(ctx)), nil
 	}
-	return sooner(refreshAfter, c.sendVMFiles(p.pod, f.VM.Image != nil, send)), nil
+	return sooner(refreshAfter, c.sendVMFiles(p.pod, f.VM.Image != nil || len(f.VM.CDs) > 0, send)), nil
 }
 
 // sendVMFiles starts sending a VM's files in the background, unless a transfer is already running. After a failed

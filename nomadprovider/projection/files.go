@@ -112,6 +112,12 @@ func (w *Writer) encode(pod *corev1.Pod, f *translate.Files, values map[string][
 // newVM converts v to the agent's format. It looks up the registry user name and password in the values map.
 func newVM(v *translate.VM, values map[string][]byte) *agentapi.VM {
 	out := &agentapi.VM{Task: v.Task, Log: v.Log, Lifecycle: v.Lifecycle, Address: v.Address, Command: v.Command}
+	out.Machine = v.Machine
+	for _, cd := range v.CDs {
+		out.CDs = append(out.CDs, agentapi.Image{
+			Source: cd.Source, Checksum: cd.Checksum, Policy: cd.Policy, PrivateHosts: cd.PrivateHosts,
+		})
+	}
 	if g := v.Guest; g != nil {
 		out.Guest = &agentapi.Guest{MAC: g.MAC, Servers: g.Servers, Searches: g.Searches}
 	}

@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -129,10 +130,14 @@ func (a *archive) Abandon() error { return nil }
 // files.
 func outdatedMark(disk string) string { return disk + ".behind" }
 
+// resumedMark returns the path of a file that exists while a resumed guest has the clock and the address of an earlier
+// pod. It contains [vmspec.Suspend.DHCP].
+func resumedMark(disk string) string { return disk + ".resumed" }
+
 // liveScript updates the pod's files in a guest without a reboot. It unpacks the archive from standard input, and then
 // runs guest/apply.sh to replace the old files.
 const liveScript = `set -e; at=/run/nomad-kubelet/live.$$; trap 'rm -rf "$at"' EXIT; ` +
-	`(umask 077; mkdir -p "$at"); tar -xmf - -C "$at"; sh "$at/apply" "$at" live`
+	`(umask 077; mkdir -p "$at"); tar -xmf - -C "$at"; sh "$at/apply" "$at" live "$@"`
 
 const (
 	pingTimeout = 3 * time.Second
@@ -166,7 +171,11 @@ func updateGuest(ctx context.Context, disk, socket string) error {
 		return err
 	}
 	var stderr bytes.Buffer
-	code, err := guestCommand(ctx, socket, []string{"sh", "-c", liveScript}, nil, data[:used], io.Discard, &stderr)
+	argv := []string{"sh", "-c", liveScript, "sh"}
+	if card, err := os.ReadFile(resumedMark(disk)); err == nil {
+		argv = append(argv, strconv.FormatInt(time.Now().Round(time.Second).Unix(), 10), string(card))
+	}
+	code, err := guestCommand(ctx, socket, argv, nil, data[:used], io.Discard, &stderr)
 	switch {
 	case ctx.Err() != nil:
 		return errNoResponse
@@ -175,7 +184,7 @@ func updateGuest(ctx context.Context, disk, socket string) error {
 	case code != 0:
 		return fmt.Errorf("update the files in the guest: %s", strings.TrimSpace(stderr.String()))
 	}
-	return os.Remove(outdatedMark(disk))
+	return errors.Join(os.RemoveAll(resumedMark(disk)), os.Remove(outdatedMark(disk)))
 }
 
 // archiveLength returns the size in bytes of the tar file at the start of a disk's content. Zeros follow the tar file.

@@ -19,7 +19,14 @@ func makeRawDisk(e agentapi.Entry) error {
 	info, err := os.Lstat(e.Disk)
 	switch {
 	case err == nil:
-		return checkRegular(e.Disk, info)
+		if err := checkRegular(e.Disk, info); err != nil {
+			return err
+		}
+		// The claim has grown. The file in a Nomad host volume may be somebody's image, and keeps its size.
+		if e.Persistent != "" && !e.ReadOnly && info.Size() < e.SizeMB*mebibyte {
+			return os.Truncate(e.Disk, e.SizeMB*mebibyte)
+		}
+		return nil
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	case e.ReadOnly:

@@ -15,6 +15,7 @@ import (
 	"github.com/fsnotify/fsnotify"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -32,6 +33,8 @@ type Record struct {
 	Address string
 	// Ready waits until the agent has written all disk files of the VM.
 	Ready func(context.Context) error
+	// Event records an event of the pod. It may be nil.
+	Event func(agentapi.Event)
 }
 
 // manageStarts decides when the VM boots. Nomad launches qemu, but qemu does not open its disks or boot until the agent
@@ -98,7 +101,15 @@ func (v *VM) run(ctx context.Context, id string) error {
 		if v.record.Dir.StartsBlocked(v.record.Name) {
 			return nil // Nomad or the agent is about to stop qemu
 		}
+		if err := v.beforeStart(ctx); err != nil {
+			return err
+		}
 	}
+	defer func() {
+		if ctx.Err() == nil && !v.Running() {
+			v.stopTPM()
+		}
+	}()
 	conn, err := dial(ctx, v.path(vmspec.Start))
 	if err != nil {
 		return nil // qemu has ended
@@ -115,7 +126,9 @@ func (v *VM) run(ctx context.Context, id string) error {
 			return err
 		}
 	}
+	stop := v.afterStart(ctx, conn)
 	_, _ = io.Copy(io.Discard, conn) // returns when qemu ends
+	stop()
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/fsnotify/fsnotify"
@@ -29,6 +30,11 @@ type VM struct {
 	archive string // the path of the disk with the files for the guest
 	log     hclog.Logger
 	changed chan struct{}
+
+	// process is the running qemu, or nil.
+	process atomic.Pointer[process]
+	// startError is the message of the last event about a failed start.
+	startError string
 }
 
 // New returns a VM. Call Run to manage it. The argument `dir` is the directory of the Nomad task. The argument `memory`
@@ -102,6 +108,9 @@ func (v *VM) PressPowerButton(ctx context.Context) error {
 func (v *VM) Kill(ctx context.Context) error {
 	if killed, err := v.killWaiting(ctx); killed || err != nil {
 		return err
+	}
+	if p := v.process.Load(); p != nil && p.saving.Load() {
+		return v.killSaving(p)
 	}
 	return Kill(ctx, v.path(vmspec.Monitor))
 }
@@ -226,7 +235,7 @@ func replaceSocket(path string) (l *net.UnixListener, file fs.FileInfo, err erro
 // buttonTimeout is how long serveButton waits for the shutdown request, after Nomad's qemu driver has connected.
 const buttonTimeout = 5 * time.Second
 
-// serveButton accepts the shutdown requests of Nomad's qemu driver. For each one, it presses the VM's power button.
+// serveButton accepts the shutdown requests of Nomad's qemu driver. For each one, it stops the VM.
 func (v *VM) serveButton(ctx context.Context, l net.Listener) {
 	for {
 		conn, err := l.Accept()
@@ -239,7 +248,7 @@ func (v *VM) serveButton(ctx context.Context, l net.Listener) {
 		if !strings.Contains(string(line), powerButton) {
 			continue
 		}
-		if err := v.PressPowerButton(ctx); err != nil && ctx.Err() == nil {
+		if err := v.Stop(ctx, true); err != nil && ctx.Err() == nil {
 			v.log.Warn("pressing VM power button failed", "error", err)
 		}
 	}

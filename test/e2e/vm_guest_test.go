@@ -3,8 +3,6 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -13,7 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -225,23 +222,4 @@ func TestVirtualMachineCommand(t *testing.T) {
 		st.LastTerminationState.Terminated.ExitCode != 2 {
 		t.Errorf("got %+v, want 1 restart after exit code 2", st)
 	}
-}
-
-func TestVirtualMachineUEFI(t *testing.T) {
-	t.Parallel()
-	firmware, err := os.ReadFile("/usr/share/OVMF/OVMF_CODE_4M.fd")
-	if err != nil {
-		t.Skip("package ovmf is not installed")
-	}
-	ns := namespace(t, kube)
-	path := filepath.Join(devcluster.VMImageDir, ns+".fd")
-	if err := os.WriteFile(path, firmware, 0o644); err != nil {
-		t.Fatal(err)
-	}
-	defer os.Remove(path)
-	p := create(t, kube, ns, vmPod("vm", func(p *corev1.Pod) {
-		p.Annotations[translate.AnnotationVMFirmware] = path
-		p.Spec.Containers[0].ReadinessProbe.Exec.Command = []string{"test", "-d", "/sys/firmware/efi"}
-	}))
-	await(t, kube, p, 180*time.Second, "ready", ready)
 }

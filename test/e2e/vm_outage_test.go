@@ -88,6 +88,7 @@ func TestVirtualMachineSurvivesClientRestart(t *testing.T) {
 	if left := processesOf(allocOf(p)); len(left) > 0 {
 		t.Errorf("processes of the VM still run: %v", left)
 	}
+	t.Run("suspend", func(t *testing.T) { h.testSuspendFaults(t, ns) })
 }
 
 // execInVM runs a command with kubectl exec.

@@ -1,8 +1,9 @@
 #!/bin/sh
 # Applies the archive that was unpacked at $1. It updates the files of volumes. If
 # $2 is boot, it also mounts the volumes and disks, and starts the command. It
-# writes errors to stderr.
-from=$1 when=$2
+# writes errors to stderr. After a resume, $3 is the time, and $4 is the MAC of the
+# card that needs a new address, or empty.
+from=$1 when=$2 now=$3 mac=$4
 base=/run/nomad-kubelet
 status=0
 
@@ -55,7 +56,8 @@ disk() {
 			{ fail "volume $1: creating a file system on the disk failed"; return; }
 		mount_disk "$dev" "$at" && chmod 777 "$at" && rmdir "$at/lost+found" && return
 	else
-		mount_disk "$dev" "$at" && return
+		# The claim may have grown. resize2fs is optional, and fails for a read-only disk.
+		mount_disk "$dev" "$at" && { resize2fs "$dev" >/dev/null 2>&1; return; }
 	fi
 	fail "volume $1: mounting the disk failed"
 }
@@ -96,7 +98,23 @@ start() {
 	fi
 }
 
+# renew CARD makes the guest ask for its address again.
+renew() {
+	for pid in $(pidof udhcpc dhclient); do
+		grep -q -F "$1" "/proc/$pid/cmdline" || continue
+		cat "/proc/$pid/cmdline" >"$base/dhcp" && kill -9 "$pid" && ip -4 addr flush dev "$1"
+		setsid xargs -0 env <"$base/dhcp" &
+		return
+	done
+	networkctl reconfigure "$1" || nmcli --wait 0 device connect "$1" || dhcpcd --rebind "$1"
+}
+
 umask 022
+[ -z "$now" ] || date -s "@$now" >/dev/null || fail 'setting the clock failed'
+for card in /sys/class/net/*; do
+	[ -n "$mac" ] && [ -e "$card/device" ] && [ "$(cat "$card/address")" = "$mac" ] || continue
+	renew "${card##*/}" >/dev/null 2>&1 || echo 'nomad-kubelet: renewing the address failed' >/dev/console
+done
 mkdir -p "$base/volumes" "$base/disks"
 . "$from/mounts"
 for name in environ env command run; do

@@ -1,0 +1,41 @@
+package doctor
+
+import (
+	"testing"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+func TestQemuArguments(t *testing.T) {
+	released := []any{"-m", "-smp", "-device", "-action", "-chardev", "-serial", "-mon", "-drive", "-netdev",
+		"-kernel", "-initrd", "-append"}
+	const optional = "-S, -machine, -vnc, -tpmdev, -mem-path, -mem-prealloc"
+	for _, tc := range []struct {
+		qemu    string
+		allowed []any
+		result  report.Result
+		found   string
+	}{
+		{"7.2.22", nil, "", ""},
+		{"7.2.22", released, report.Fail, "missing: -sandbox, -chroot, -runas, " + optional},
+		{"9.0.2", released, report.Fail, "missing: -sandbox, -run-with, -runas, " + optional},
+		{"10.0.2", released, report.Fail, "missing: -sandbox, -run-with, " + optional},
+		{"10.0.2", append([]any{"-sandbox", "-run-with"}, released...), report.Warn, "missing: " + optional},
+	} {
+		c := poolClient{node: &api.Node{Attributes: map[string]string{"driver.qemu.version": tc.qemu}}}
+		c.vn.Runtimes = map[string]translate.Runtime{"nomad-vm": {Driver: translate.DriverQemu}}
+		plugin := map[string]any{"Name": "qemu", "Config": map[string]any{"args_allowlist": tc.allowed}}
+		var r report.Report
+		qemuArguments(&r, "client", c, &agentSelf{Config: values{"Plugins": []any{plugin}}})
+		var got report.Check
+		if len(r.Checks) > 0 {
+			got = r.Checks[0]
+		}
+		if got.Result != tc.result || got.Found != tc.found {
+			t.Errorf("qemu %s: got %s %q, want %s %q", tc.qemu, got.Result, got.Found, tc.result, tc.found)
+		}
+	}
+}

@@ -1,0 +1,179 @@
+package vm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
+)
+
+// The reasons of a VM's events.
+const (
+	reasonFailedStart   = "Failed" // as on a kubelet
+	reasonImageIgnored  = "ImageIgnored"
+	reasonFailedResize  = "VolumeResizeFailed" // as on a kubelet
+	reasonSuspended     = "Suspended"
+	reasonFailedSuspend = "FailedSuspend"
+	reasonResumed       = "Resumed"
+	reasonFailedResume  = "FailedResume"
+)
+
+// process is a qemu process whose start the agent has allowed.
+type process struct {
+	pid int
+	ctx context.Context // ends with the process or the agent
+	// control is held while the socket vmspec.Control is in use.
+	control sync.Mutex
+	// saving is true from the request to suspend until the end of the process, or the failure of the save.
+	saving atomic.Bool
+}
+
+func (v *VM) event(warning bool, reason, format string, args ...any) {
+	if v.record.Event != nil {
+		v.record.Event(agentapi.Event{Warning: warning, Reason: reason, Message: fmt.Sprintf(format, args...)})
+	}
+}
+
+// reportStart records an event for an error that prevents the start, unless the last one was the same.
+func (v *VM) reportStart(err error) error {
+	if err != nil && err.Error() != v.startError {
+		v.startError = err.Error()
+		v.event(true, reasonFailedStart, "Cannot start the VM: %v", err)
+	}
+	return err
+}
+
+// beforeStart creates what a waiting qemu needs beside its disks.
+func (v *VM) beforeStart(ctx context.Context) error {
+	m, err := v.machine()
+	if err == nil {
+		err = v.makeJail()
+	}
+	if err == nil && m.Root != nil {
+		err = errors.Join(checkQcow2(v.path(vmspec.RootDisk)), v.makeMemoryDisk(m.Root))
+	}
+	if err == nil && m.TPMUser != 0 {
+		err = v.startTPM(ctx, m.TPMUser)
+	}
+	return v.reportStart(err)
+}
+
+// makeJail creates the root directory of qemu. Its only file has the name servers for qemu's user network.
+func (v *VM) makeJail() error {
+	const resolvers = "/etc/resolv.conf"
+	data, err := os.ReadFile(resolvers)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	jail := v.path(vmspec.Jail)
+	file := filepath.Join(jail, resolvers)
+	if old, err := os.ReadFile(file); err == nil && string(old) == string(data) {
+		return nil // a VM can restart on a full disk
+	}
+	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+		return err
+	}
+	// Chmod, because of the umask.
+	return errors.Join(os.Chmod(jail, 0o755), os.Chmod(filepath.Dir(file), 0o755),
+		os.WriteFile(file, data, 0o644), os.Chmod(file, 0o644))
+}
+
+// afterStart takes over the qemu process behind a connection, also one that an earlier agent has started. Call the
+// returned function when the process has ended.
+func (v *VM) afterStart(ctx context.Context, conn net.Conn) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	p := &process{ctx: ctx}
+	var running sync.WaitGroup
+	stop = func() { v.process.Store(nil); cancel(); running.Wait() }
+	var err error
+	if p.pid, err = peer(conn); err != nil {
+		v.log.Warn("finding VM process failed", "error", err)
+	}
+	v.process.Store(p)
+	running.Go(func() {
+		// The pause also hides the errors of a qemu that is about to exit.
+		for err := v.runGuest(p); err != nil && timeutil.Sleep(ctx, retryPause); err = v.runGuest(p) {
+			v.log.Warn("starting guest failed, retrying", "error", v.reportStart(err))
+		}
+	})
+	return stop
+}
+
+// runGuest lets the guest of a VM with a root volume run. It asks qemu how far an earlier agent has come.
+func (v *VM) runGuest(p *process) error {
+	m, err := v.machine()
+	if err != nil || m.Root == nil {
+		return err
+	}
+	return v.control(p, func(q *qmp, status string) error {
+		switch {
+		case status == statusPaused && m.Root.Suspend != nil:
+			return v.suspend(p, q, status, m.Root)
+		case status != statusNew:
+			return nil
+		}
+		resumed, err := v.resume(p, q, m.Root)
+		if err != nil {
+			return err
+		}
+		v.checkRoot(q, m.Root)
+		if err := q.run("cont", nil, nil); err != nil {
+			return err
+		}
+		if resumed {
+			v.Changed()
+			v.event(false, reasonResumed, "Resumed the VM from the memory in claim %s", m.Root.Claim)
+		}
+		v.forgetMemory(q, m.Root)
+		return nil
+	})
+}
+
+// qemu's states of a guest (qapi/run-state.json).
+const (
+	statusNew     = "prelaunch"
+	statusRunning = "running"
+	statusPaused  = "paused"
+)
+
+// control calls f with a connection to qemu and the state of the guest.
+func (v *VM) control(p *process, f func(q *qmp, status string) error) error {
+	p.control.Lock()
+	defer p.control.Unlock()
+	q, err := dialQMP(p.ctx, v.path(vmspec.Control))
+	if err != nil {
+		return err
+	}
+	defer q.Close()
+	defer context.AfterFunc(p.ctx, func() { q.Close() })()
+	var guest struct{ Status string }
+	if err := q.run("query-status", nil, &guest); err != nil {
+		return err
+	}
+	return f(q, guest.Status)
+}
+
+// checkRoot grows the root disk to the size of its claim, and reports an image that the disk was not made from. The VM
+// starts in any case.
+func (v *VM) checkRoot(q *qmp, root *vmspec.Root) {
+	if image, err := readSmall(v.path(imageFile)); err == nil && string(image) != root.Image {
+		v.event(true, reasonImageIgnored, "The root disk in claim %s was made from image %.200q, and is kept. "+
+			"To start from image %q, use a new claim", root.Claim, image, root.Image)
+	}
+	_, size, err := inspect(v.path(vmspec.RootDisk))
+	if want := uint64(root.SizeMB) * mebibyte; err == nil && size < want {
+		err = q.run("block_resize", map[string]any{"device": vmspec.RootDrive, "size": want}, nil)
+	}
+	if err != nil {
+		v.event(true, reasonFailedResize, "Cannot grow the root disk to %d MiB: %v", root.SizeMB, err)
+	}
+}

@@ -1,0 +1,249 @@
+package vm
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"syscall"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
+)
+
+// A suspended VM is its disks, as they were when the guest stopped, and a snapshot of vmspec.MemoryDisk. The guest's
+// disks have no snapshot, so nothing can roll them back, and they can be raw.
+//
+// The memory is valid while savedFile exists. That file is written after the snapshot, and is renamed before any guest
+// runs with the volume. After a crash at any other moment, the VM boots from its disk, as after a power cut.
+
+const (
+	// savedFile has the [fingerprint] of a suspended VM.
+	savedFile = vmspec.State + "/suspended.json"
+	// unfinishedFile exists during a save and during a resume.
+	unfinishedFile = vmspec.State + "/suspended.unfinished"
+	// snapshotTag is the name of the snapshot.
+	snapshotTag = "suspended"
+	// suspendedCode is the exit code of a suspended VM whose command has not ended, as after SIGTERM.
+	suspendedCode = 143
+)
+
+// Stop begins to end the VM. If the pod ends, too, and has asked for it, the VM is suspended. Otherwise, Stop presses
+// the power button.
+func (v *VM) Stop(ctx context.Context, podEnds bool) error {
+	m, err := v.machine()
+	p := v.process.Load()
+	if err != nil || !podEnds || p == nil || m.Root == nil || m.Root.Suspend == nil {
+		return errors.Join(err, v.PressPowerButton(ctx))
+	}
+	if p.saving.Swap(true) {
+		return nil
+	}
+	go func() {
+		err := v.control(p, func(q *qmp, status string) error { return v.suspend(p, q, status, m.Root) })
+		if err != nil && p.ctx.Err() == nil {
+			v.log.Warn("suspending VM failed", "error", err)
+		}
+	}()
+	return nil
+}
+
+// suspend saves the memory and ends qemu. If the save fails, it shuts the guest down.
+func (v *VM) suspend(p *process, q *qmp, status string, root *vmspec.Root) error {
+	p.saving.Store(true)
+	exit, err := os.Stat(v.path(vmspec.Exit))
+	hasCommand := err == nil
+	switch {
+	case status == statusNew: // the guest has not run, so a saved memory stays valid
+	case hasCommand && exit.Size() > 0: // the command has ended, and the guest shuts down
+		p.saving.Store(false)
+		return nil
+	default:
+		if err := v.save(p, q, root); err != nil {
+			return v.giveUpSave(p, q, err)
+		}
+		v.event(false, reasonSuspended, "Saved the VM's memory in claim %s", root.Claim)
+	}
+	if hasCommand {
+		err = q.run("human-monitor-command", map[string]any{"command-line": exitCommand(suspendedCode)}, nil)
+	} else {
+		err = q.run("quit", nil, nil)
+	}
+	if disconnected(err) {
+		return nil
+	}
+	return err
+}
+
+// save stops the guest and saves its memory. It repeats an interrupted save.
+func (v *VM) save(p *process, q *qmp, root *vmspec.Root) error {
+	if err := q.run("stop", nil, nil); err != nil { // also flushes the disks
+		return err
+	}
+	if _, err := os.Lstat(v.path(savedFile)); err == nil {
+		return nil
+	}
+	if err := writeDurable(v.path(unfinishedFile), nil); err != nil {
+		return err
+	}
+	// The second stop flushes the snapshot. qemu then writes nothing more, so the fingerprint stays valid.
+	if err := errors.Join(q.snapshot("delete"), q.snapshot("save"), q.run("stop", nil, nil)); err != nil {
+		return err
+	}
+	f, err := v.fingerprint(p, q, root.Suspend)
+	if err != nil {
+		return err
+	}
+	data, err := json.Marshal(f)
+	if err != nil {
+		return err
+	}
+	if err := writeDurable(v.path(unfinishedFile), data); err != nil {
+		return err
+	}
+	return renameDurable(v.path(unfinishedFile), v.path(savedFile))
+}
+
+// giveUpSave lets the guest shut down after a failed save.
+func (v *VM) giveUpSave(p *process, q *qmp, cause error) error {
+	if disconnected(cause) || p.ctx.Err() != nil {
+		return nil // the next start finds unfinishedFile
+	}
+	p.saving.Store(false)
+	v.event(true, reasonFailedSuspend, "Cannot save the VM's memory, so the VM shuts down. The Nomad client needs as "+
+		"much free disk space as the VM has memory: %v", cause)
+	// The guest may need the space. qemu does not use this file again.
+	if err := errors.Join(os.RemoveAll(v.path(savedFile)), os.RemoveAll(v.path(unfinishedFile)),
+		os.Truncate(v.path(vmspec.MemoryDisk), 0)); err != nil {
+		return err
+	}
+	return errors.Join(q.run("cont", nil, nil), q.run(powerButton, nil, nil))
+}
+
+// killSaving kills qemu during a save, when its monitors do not respond.
+func (v *VM) killSaving(p *process) error {
+	if _, err := os.Lstat(v.path(savedFile)); err != nil {
+		v.event(true, reasonFailedSuspend, "The grace period has ended before the VM's memory was saved, so the next pod "+
+			"boots from the disk: raise terminationGracePeriodSeconds")
+	}
+	if p.pid <= 0 {
+		return errors.New("the VM's process is unknown")
+	}
+	return syscall.Kill(p.pid, syscall.SIGKILL)
+}
+
+// makeMemoryDisk gives qemu a valid vmspec.MemoryDisk. It keeps only one that may be resumed.
+func (v *VM) makeMemoryDisk(root *vmspec.Root) error {
+	disk := v.path(vmspec.MemoryDisk)
+	if checkFile(v.path(savedFile)) == nil && root.Suspend != nil && checkQcow2(disk) == nil {
+		return nil
+	}
+	if err := os.RemoveAll(disk); err != nil || root.Suspend == nil {
+		return err
+	}
+	data, err := overlay(mebibyte, "", "")
+	if err != nil {
+		return err
+	}
+	return atomicFile(disk, data, int64(len(data)))
+}
+
+// resume loads the saved memory, if there is one and it fits. Otherwise, the guest is ready to boot. In both cases, the
+// memory is no longer valid afterwards.
+func (v *VM) resume(p *process, q *qmp, root *vmspec.Root) (resumed bool, err error) {
+	if _, err := os.Lstat(v.path(savedFile)); err == nil {
+		saved, unfit := readSmall(v.path(savedFile))
+		if err := errors.Join(os.RemoveAll(v.path(unfinishedFile)),
+			renameDurable(v.path(savedFile), v.path(unfinishedFile))); err != nil {
+			return false, err
+		}
+		if unfit == nil {
+			unfit = v.load(p, q, root, saved)
+		}
+		if unfit == nil || disconnected(unfit) {
+			return unfit == nil, unfit
+		}
+		v.event(true, reasonFailedResume, "The VM boots from its disk, because its saved memory does not fit: %v", unfit)
+	} else if _, err := os.Lstat(v.path(unfinishedFile)); err == nil {
+		v.event(true, reasonFailedResume, "The VM boots from its disk, because its last save or resume was interrupted. "+
+			"If the save took too long, raise terminationGracePeriodSeconds")
+	} else {
+		return false, nil
+	}
+	// qemu may have a part of the memory.
+	return false, errors.Join(os.RemoveAll(resumedMark(v.archive)), q.run("system_reset", nil, nil))
+}
+
+// load loads the memory, and leaves marks with which [syncGuest] brings the guest up to date.
+func (v *VM) load(p *process, q *qmp, root *vmspec.Root, saved []byte) error {
+	if root.Suspend == nil {
+		return errors.New("the pod no longer asks for suspend")
+	}
+	now, err := v.fingerprint(p, q, root.Suspend)
+	if err != nil {
+		return err
+	}
+	var then fingerprint
+	if json.Unmarshal(saved, &then) != nil {
+		return errors.New("its description is damaged")
+	}
+	if err := then.compare(now); err != nil {
+		return err
+	}
+	if err := q.snapshot("load"); err != nil {
+		return err
+	}
+	return errors.Join(os.WriteFile(resumedMark(v.archive), []byte(root.Suspend.DHCP), 0o600),
+		os.WriteFile(outdatedMark(v.archive), nil, 0o600))
+}
+
+// forgetMemory deletes the snapshot while the guest runs, because it takes space and contains Secrets.
+func (v *VM) forgetMemory(q *qmp, root *vmspec.Root) {
+	err := os.RemoveAll(v.path(unfinishedFile))
+	if root.Suspend != nil {
+		err = errors.Join(err, q.snapshot("delete"))
+	}
+	if err != nil && !disconnected(err) {
+		v.log.Warn("deleting saved memory of VM failed", "error", err)
+	}
+}
+
+// snapshot saves, loads or deletes the snapshot of vmspec.MemoryDisk, and waits for the result. To delete a snapshot
+// that does not exist is no error.
+func (m *qmp) snapshot(action string) error {
+	id := "job-" + rand.Text() // an earlier agent may have left its job behind
+	arguments := map[string]any{"job-id": id, "tag": snapshotTag, "devices": []string{vmspec.MemoryNode}}
+	if action != "delete" {
+		arguments["vmstate"] = vmspec.MemoryNode
+	}
+	if err := m.run("snapshot-"+action, arguments, nil); err != nil {
+		return err
+	}
+	for {
+		var jobs []struct{ ID, Status, Error string }
+		if err := m.run("query-jobs", nil, &jobs); err != nil {
+			return err
+		}
+		for _, job := range jobs {
+			switch {
+			case job.ID != id || job.Status != "concluded":
+			case job.Error != "":
+				return fmt.Errorf("%s the snapshot: %s", action, job.Error)
+			default:
+				return nil
+			}
+		}
+		if err := m.await("JOB_STATUS_CHANGE"); err != nil {
+			return err
+		}
+	}
+}
+
+// disconnected reports whether an error means that qemu has ended.
+func disconnected(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) ||
+		errors.Is(err, syscall.EPIPE) || errors.Is(err, net.ErrClosed)
+}

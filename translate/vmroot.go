@@ -1,0 +1,124 @@
+package translate
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
+)
+
+// The values of [AnnotationVMOnStop].
+const (
+	vmShutDown = "shutdown"
+	vmSuspend  = "suspend"
+)
+
+func (b *builder) vmSuspends() bool { return b.pod.Annotations[AnnotationVMOnStop] == vmSuspend }
+
+// vmIdentity returns the text from which a VM gets its MAC, its user and cloud-init's instance ID. With a root volume,
+// it is the same for all pods.
+func (b *builder) vmIdentity() string {
+	if b.guest.identity != "" {
+		return b.guest.identity
+	}
+	return string(b.pod.UID)
+}
+
+// vmRootVolume translates the volume that [AnnotationVMRootVolume] names.
+func (b *builder) vmRootVolume(v *volume) {
+	claim := ClaimName(b.pod, v.Volume)
+	if claim == "" {
+		b.reject(vmField(AnnotationVMRootVolume), "volume %q is not a claim: use a persistentVolumeClaim", v.Name)
+		return
+	}
+	if len(b.mountsOf(v.Name)) > 0 {
+		b.reject(v.field, "is the VM's root disk, and cannot be mounted as well: remove it from volumeMounts")
+	}
+	place, ok := b.vmClaimPlace(v)
+	if !ok {
+		return
+	}
+	if v.readOnly {
+		b.reject(v.field, "is the VM's root disk, and must be writable: remove readOnly, and use ReadWriteOnce")
+	}
+	b.guest.root = &vmspec.Root{Claim: claim, Persistent: place.persistent, Dir: place.dir, SizeMB: place.sizeMB}
+	b.guest.identity = place.handle
+}
+
+// vmRoot returns the description of a root disk in a volume, and qemu's options for it.
+func (b *builder) vmRoot(image Disk) (*vmspec.Root, []string) {
+	root := b.guest.root
+	root.Image, root.Base = image.Image, image.Base
+	if b.machine.Image != nil {
+		root.Base = vmspec.Image
+	}
+	args := []string{
+		// The guest does not run until the agent has grown the disk and loaded the memory.
+		"-S", "-chardev", "socket,id=control,path=" + vmspec.Control + ",server=on,wait=off",
+		"-mon", "chardev=control,mode=control",
+		"-drive", volumeDrive("qcow2", vmspec.RootDisk, vmspec.RootDrive),
+	}
+	if !b.vmSuspends() {
+		return root, args
+	}
+	c := &b.pod.Spec.Containers[0]
+	guest := asJSON([]any{b.guest.script, c.Command, c.Args, c.WorkingDir})
+	root.Suspend = &vmspec.Suspend{Guest: fmt.Sprintf("%x", sha256.Sum256([]byte(guest)))}
+	for _, d := range b.guest.disks {
+		root.Suspend.Disks = append(root.Suspend.Disks, d.Path)
+	}
+	if b.machine.Guest != nil {
+		root.Suspend.DHCP = b.machine.Guest.MAC
+	}
+	return root, append(args, "-drive", volumeDrive("qcow2", vmspec.MemoryDisk, "saved")+",node-name="+vmspec.MemoryNode)
+}
+
+// volumeDrive returns the value of -drive for a file in a volume. With file.driver=file, qemu accepts only a regular
+// file, and no device. Commas in the path are doubled to escape them.
+func volumeDrive(format, file, id string) string {
+	return "driver=" + format + ",file.driver=file,file.filename=" + strings.ReplaceAll(file, ",", ",,") +
+		",if=none,id=" + id + ",discard=unmap"
+}
+
+// checkVMRoot rejects wrong uses of [AnnotationVMRootVolume] and [AnnotationVMOnStop].
+func (b *builder) checkVMRoot() {
+	name, hasRoot := b.pod.Annotations[AnnotationVMRootVolume]
+	if hasRoot && !slices.ContainsFunc(b.pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == name }) {
+		b.reject(vmField(AnnotationVMRootVolume), "the pod has no volume %q: name a claim in spec.volumes or in "+
+			"the StatefulSet's volumeClaimTemplates", name)
+	}
+	if b.vmChoice(AnnotationVMOnStop, vmShutDown, vmSuspend) != vmSuspend {
+		return
+	}
+	if !hasRoot {
+		b.reject(vmField(AnnotationVMOnStop), "suspend requires a claim for the memory: set annotation %s",
+			AnnotationVMRootVolume)
+	}
+	if _, given := b.pod.Annotations[AnnotationVMPCIDevices]; given {
+		b.reject(vmField(AnnotationVMOnStop), "qemu cannot save the state of PCI devices: remove this annotation or %s",
+			AnnotationVMPCIDevices)
+	}
+	for i := range b.pod.Spec.Volumes {
+		v := &b.pod.Spec.Volumes[i]
+		if e := v.EmptyDir; (e != nil && e.Medium == corev1.StorageMediumDefault || v.Ephemeral != nil) &&
+			(v.Name == name || len(b.mountsOf(v.Name)) > 0) {
+			b.reject("spec.volumes["+v.Name+"]", "is deleted with the pod, but a suspended VM still needs it: "+
+				"use a persistentVolumeClaim, or an emptyDir with medium: Memory")
+		}
+	}
+}
+
+// vmVolumeDir returns the name of a volume's directory in the guest. Kubernetes gives the volume with the pod's token a
+// random suffix, but a resumed guest has mounted the directory of an earlier pod.
+func (b *builder) vmVolumeDir(v *volume) string {
+	const token = "kube-api-access"
+	if b.vmSuspends() && v.Projected != nil && strings.HasPrefix(v.Name, token+"-") && !b.guest.hasToken {
+		b.guest.hasToken = true
+		return token + ".token" // no volume has a dot in its name
+	}
+	return v.Name
+}
