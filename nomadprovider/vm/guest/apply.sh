@@ -101,7 +101,7 @@ start() {
 # renew CARD makes the guest ask for its address again.
 renew() {
 	for pid in $(pidof udhcpc dhclient); do
-		grep -q -F "$1" "/proc/$pid/cmdline" || continue
+		tr '\0' '\n' <"/proc/$pid/cmdline" | grep -q -x -F "$1" || continue
 		cat "/proc/$pid/cmdline" >"$base/dhcp" && kill -9 "$pid" && ip -4 addr flush dev "$1"
 		setsid xargs -0 env <"$base/dhcp" &
 		return
