@@ -19,7 +19,7 @@ BUILD = $(COMPILE) $(GO) build -v
 DEMO_BINS := bin/nomad bin/kube-apiserver bin/kube-controller-manager bin/kube-scheduler bin/kubectl
 PINNED := $(DEMO_BINS) bin/etcd bin/kubelet bin/kube-proxy bin/helm
 # The modules in tools/ pin the versions of these:
-BUILT := $(addprefix bin/,consul coredns flanneld metrics-server cyclonedx-gomod otelcol prometheus promtool)
+BUILT := $(addprefix bin/,consul coredns flanneld metrics-server cyclonedx-gomod otelcol prometheus promtool runsc)
 # For the pod network:
 NET_BINS := bin/consul bin/kubelet bin/kube-proxy bin/coredns
 # For the conformance suite:
@@ -88,8 +88,9 @@ programs: $(DEMO_BINS)
 
 .PHONY: demo
 demo: COMMANDS = ./cmd/nomad-kubelet{,-agent,-runtime} $(if $(NET),./cmd/netbridge ./cmd/netbridge-ipam)
-demo: programs $(if $(NET),network-programs) ## Start a local cluster and run the examples [NET=1: with the pod network]
-	bin/nomad-kubelet dev demo $(if $(NET),--pod-network)
+demo: programs $(if $(NET),network-programs) $(if $(SANDBOX),bin/runsc)
+demo: ## Start a local cluster and run the examples [NET=1: with the pod network, SANDBOX=1: with gVisor]
+	bin/nomad-kubelet dev demo $(if $(NET),--pod-network) $(if $(SANDBOX),--sandbox)
 
 .PHONY: network-programs
 network-programs:
@@ -123,7 +124,7 @@ test-unit: ## Run the unit tests
 MONITORING_TESTS := ^Test(AlertRules|Autoscaling|Monitoring|TopNodes)$$
 
 .PHONY: test-e2e
-test-e2e: programs ## Run the end-to-end tests with real components
+test-e2e: programs bin/runsc ## Run the end-to-end tests with real components
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 60m ./test/e2e -skip '$(MONITORING_TESTS)'
 	$(GO) test -count=1 ./test/bench/scale
 
@@ -195,16 +196,16 @@ test-platforms: programs network-programs $(PLATFORMS) ## Test bursting with KED
 	$(GO) test -count=1 -timeout 30m ./test/burst -run TestPlatform
 
 .PHONY: test-netbridge
-test-netbridge: programs network-programs bin/flanneld ## Run the tests of the pod network (as root)
+test-netbridge: programs network-programs bin/runsc bin/flanneld ## Run the tests of the pod network (as root)
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 30m ./netbridge/... ./test/netbridge
 
 .PHONY: test-netbridge-short
-test-netbridge-short: programs network-programs ## Run only the main tests of the pod network
+test-netbridge-short: programs network-programs bin/runsc ## Run only the main tests of the pod network
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 20m ./test/netbridge \
 		-run 'Test(Netbridge|Demo$$|Spoof|NodeT|Taken|NAT)'
 
 .PHONY: bench
-bench: programs ## Compare nomad-kubelet with Nomad alone (40 minutes; BENCH_FLAGS=-strict fails on missed goals)
+bench: programs bin/runsc ## Compare nomad-kubelet with Nomad alone (40 minutes; BENCH_FLAGS=-strict fails on missed goals)
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 120m ./test/bench -run '^$$' -bench . $(BENCH_FLAGS)
 
 .PHONY: bench-fleet
@@ -356,6 +357,12 @@ bin/built/prometheus bin/built/promtool &: tools/prometheus/go.mod
 bin/monitoring-crds:
 	@dir=$$($(GO) mod download -json $(PROMETHEUS_OPERATOR) | awk -F '"' '$$2 == "Dir" { print $$4 }'); \
 	install -Dm644 -t $@ "$$dir"/example/prometheus-operator-crd/*_{podmonitors,prometheusrules,scrapeconfigs}.yaml
+
+# gVisor does not support this build. It is only for the demo and the tests.
+bin/built/runsc: tools/runsc/go.mod
+	@echo "Building gVisor's runsc (1 minute without a cache)"
+	@cd tools/runsc && $(BUILD) -ldflags "-s -w" -o ../../$@ gvisor.dev/gvisor/runsc $(PROGRESS)
+	@touch $@
 
 bin/built/coredns: tools/coredns/go.mod tools/coredns/main.go
 	@echo "Building CoreDNS (2 minutes without a cache)"

@@ -85,6 +85,7 @@ func Job(pod *corev1.Pod, in Inputs) (*Result, error) {
 	}
 	b.dropEmptyNetwork()
 	b.disk()
+	b.checkSandbox()
 	return b.result()
 }
 

@@ -106,9 +106,9 @@ func (b *builder) reserveOnce(c *container, limit int) {
 }
 
 // overheadFor reports whether the pod's spec.overhead is added to this container. It is added to the first entry of
-// spec.containers.
+// spec.containers. In a sandboxed pod, each container has the overhead of its own kernel.
 func (b *builder) overheadFor(c *container) bool {
-	return c.index == len(b.pod.Spec.InitContainers) && len(b.pod.Spec.Overhead) > 0
+	return (c.index == len(b.pod.Spec.InitContainers) || b.sandboxed()) && len(b.pod.Spec.Overhead) > 0
 }
 
 // milliCPU returns the container's CPU request in millicores. As in the API server, the request defaults to the limit.

@@ -15,17 +15,30 @@ const RuntimesAttribute = "driver.docker.runtimes"
 
 // checkRuntime rejects a pod whose configuration would replace nomad-kubelet's runtime.
 func (b *builder) checkRuntime(class string) {
-	if other, set := b.runtime.Config["runtime"]; set && b.runtime.Driver == DriverDocker && other != runtimespec.Runtime {
+	switch other, set := b.runtime.Config["runtime"]; {
+	case !set || b.runtime.Driver != DriverDocker || other == b.dockerRuntime():
+	case b.sandboxed():
+		b.reject("spec.runtimeClassName", "virtualNodes[].runtimes[%q].config.runtime is %v, which would replace the "+
+			"sandbox: remove the key", class, other)
+	default:
 		b.reject("spec.runtimeClassName", "virtualNodes[].runtimes[%q].config.runtime is %v, which would show Nomad's "+
-			"tokens to the pod and omit its volumes: remove the key. For a separate kernel, use the RuntimeClass nomad-vm",
-			class, other)
+			"tokens to the pod and omit its volumes: remove the key. For gVisor, use the RuntimeClass %s",
+			class, other, SandboxClass)
 	}
+}
+
+// dockerRuntime returns the name under which Docker knows the runtime for the pod.
+func (b *builder) dockerRuntime() string {
+	if b.sandboxed() {
+		return runtimespec.SandboxRuntime
+	}
+	return runtimespec.Runtime
 }
 
 // setRuntime makes the container start with nomad-kubelet's runtime, and constrains the job to clients that have it.
 func (b *builder) setRuntime(c *container) {
-	c.config["runtime"] = runtimespec.Runtime
-	c.runtimeSpec.Log = b.logName(c)
+	c.config["runtime"] = b.dockerRuntime()
+	c.runtimeSpec.Log, c.runtimeSpec.Offline = b.logName(c), b.sandboxed() && b.offline()
 	c.runtimeSpec.Processes, c.runtimeSpec.MeasureDisk = max(b.in.Node.ProcessLimit, 0), b.limitsDisk()
 	if c.task.Env == nil {
 		c.task.Env = map[string]string{}
@@ -33,7 +46,7 @@ func (b *builder) setRuntime(c *container) {
 	c.task.Env[runtimespec.Variable] = c.runtimeSpec.Encode()
 	b.constrain(api.Constraint{
 		LTarget: "${attr." + RuntimesAttribute + "}", Operand: "regexp",
-		RTarget: "(^|,)" + regexp.QuoteMeta(runtimespec.Runtime) + "(,|$)",
+		RTarget: "(^|,)" + regexp.QuoteMeta(b.dockerRuntime()) + "(,|$)",
 	})
 	b.requireAgent()
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // UnplacedReason returns why Nomad could not place an allocation, like the output of "nomad job status". [UnplacedKind]
@@ -24,7 +26,11 @@ func UnplacedReason(m *api.AllocationMetric) string {
 			fmt.Sprintf("no client of node pool %q is ready and eligible in the job's datacenters", m.NodePool))
 	}
 	for _, k := range sortedKeys(m.ConstraintFiltered) {
-		add(m.ConstraintFiltered[k], fmt.Sprintf("clients filtered by constraint %q", k))
+		what := fmt.Sprintf("clients filtered by constraint %q", k)
+		if strings.Contains(k, runtimespec.SandboxRuntime) {
+			what += " (they lack gVisor: install runsc there, and run nomad-kubelet client-setup)"
+		}
+		add(m.ConstraintFiltered[k], what)
 	}
 	for _, k := range sortedKeys(m.DimensionExhausted) {
 		add(m.DimensionExhausted[k], fmt.Sprintf("clients without enough %s", k))

@@ -2,7 +2,8 @@
 //
 // To reach the agent, nomad-kubelet runs "nomad-kubelet-agent pipe" through Nomad's exec API. That command connects
 // its standard input and output to the socket of the running agent. In the same way, doctor runs
-// "nomad-kubelet-agent check", which prints the problems of the machine as JSON.
+// "nomad-kubelet-agent check", which prints the problems of the machine as JSON. The runtime runs
+// "nomad-kubelet-agent connect-sandbox" for each container in gVisor.
 package main
 
 import (
@@ -13,10 +14,12 @@ import (
 	"syscall"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/buildversion"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/hostcheck/live"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/logging"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmnet"
 )
 
 // version is set by the linker.
@@ -40,6 +43,8 @@ func run(args []string) error {
 		return agent.Pipe(agentapi.Socket(), os.Stdin, os.Stdout)
 	case len(args) == 1 && args[0] == "check":
 		return live.Check(context.Background(), os.Stdout)
+	case len(args) == 3 && args[0] == gvisor.NetworkCommand:
+		return vmnet.ConnectSandbox(args[1], args[2])
 	}
 	return fmt.Errorf("unknown arguments %q; usage: nomad-kubelet-agent [pipe|check]", args)
 }

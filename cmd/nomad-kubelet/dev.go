@@ -90,6 +90,7 @@ func addDevFlags(cmd *cobra.Command, opts *devcluster.Options) {
 	f.IntVar(&opts.PortBase, "port-base", devcluster.DefaultPortBase, "first of 20 loopback ports")
 	f.BoolVar(&opts.NoTaints, "no-taints", false, "let pods without a toleration run on the virtual node")
 	f.BoolVar(&opts.MockRuntime, "mock", false, "add the RuntimeClass nomad-mock, which simulates pods")
+	f.BoolVar(&opts.Sandbox, "sandbox", false, "run pods with the RuntimeClass nomad-sandbox; requires gVisor's runsc")
 	f.BoolVar(&opts.VMImage, "vm-image", false, "build and install the disk image of examples/vm")
 	f.BoolVar(&opts.PodNetwork, "pod-network", false,
 		"add a Kubernetes node in a network namespace, and connect it and Nomad with a pod network")

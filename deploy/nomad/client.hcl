@@ -58,8 +58,8 @@ plugin "docker" {
     infra_image = "registry.k8s.io/pause:3.10.1"
 
     # nomad-kubelet is the runtime that starts the containers of pods (docs/install.md). It is
-    # required.
-    allow_runtimes = ["runc", "nvidia", "nomad-kubelet"]
+    # required. nomad-kubelet-sandbox is the same runtime with gVisor (docs/sandboxes.md).
+    allow_runtimes = ["runc", "nvidia", "nomad-kubelet", "nomad-kubelet-sandbox"]
 
     # Required for hostPath volumes. hostAccess in the configuration of nomad-kubelet lists the
     # paths that pods can use.

@@ -151,8 +151,8 @@ type VirtualNode struct {
 	// HostAccess lists what pods may use on their Nomad client. By default, it allows nothing. If nomad-kubelet
 	// rejects a pod, the error names the key that you must set to allow the pod.
 	HostAccess translate.HostAccess `json:"hostAccess,omitempty"`
-	// Runtimes maps names of RuntimeClasses to Nomad drivers. Two entries are built in, and you can override them:
-	// pods without a RuntimeClass use docker, and the RuntimeClass nomad-vm uses qemu.
+	// Runtimes maps names of RuntimeClasses to Nomad drivers. Three entries are built in, and you can override them:
+	// pods without a RuntimeClass use docker, nomad-sandbox uses docker with gVisor, and nomad-vm uses qemu.
 	Runtimes map[string]translate.Runtime `json:"runtimes,omitempty"`
 	// CompanionImage has no effect. VMs need no such image.
 	CompanionImage string `json:"companionImage,omitempty"`
@@ -227,6 +227,8 @@ func (n *VirtualNode) complete() {
 	runtimes := map[string]translate.Runtime{
 		"":         {Driver: translate.DriverDocker},
 		"nomad-vm": {Driver: translate.DriverQemu},
+
+		translate.SandboxClass: {Driver: translate.DriverDocker},
 	}
 	maps.Copy(runtimes, n.Runtimes)
 	n.Runtimes = runtimes

@@ -49,6 +49,11 @@ func Demo(ctx context.Context, opts Options, examples string) error {
 	if err := c.showConsole(ctx); err != nil {
 		return err
 	}
+	if c.opts.Sandbox {
+		if err := c.showSandbox(ctx, examples); err != nil {
+			return err
+		}
+	}
 	if c.opts.PodNetwork {
 		if err := c.showPodNetwork(ctx, examples); err != nil {
 			return err

@@ -11,8 +11,6 @@ import (
 
 	"github.com/moby/moby/api/types/jsonstream"
 	"github.com/moby/moby/client"
-
-	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // engine is the URL of a Docker engine.
@@ -142,13 +140,17 @@ func (c *Cluster) dockerd(file string, args ...string) (command, error) {
 	if err != nil {
 		return command{}, err
 	}
-	settings := fmt.Sprintf(`{"runtimes": {%q: {"path": %q}}}`, runtimespec.Runtime, podRuntime)
+	runtimes, err := c.dockerRuntimes(podRuntime)
+	if err != nil {
+		return command{}, err
+	}
+	settings, _ := json.Marshal(map[string]any{"runtimes": runtimes}) // it has only strings
 	if c.opts.NotInstalled {
-		settings = "{}"
+		settings = []byte("{}")
 	}
 	// Nomad creates the pods' networks, so Docker's bridge and firewall rules are not needed.
 	args = append(args, "--bridge=none", "--iptables=false", "--ip6tables=false", "--config-file="+file)
-	return command{path: path, args: args}, os.WriteFile(file, []byte(settings), 0o644)
+	return command{path: path, args: args}, os.WriteFile(file, settings, 0o644)
 }
 
 // engines returns the Docker engines that the cluster has started.

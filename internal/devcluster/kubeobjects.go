@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	deploykubernetes "github.com/nomad-kubelet/nomad-kubelet/deploy/kubernetes"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 const fieldManager = "nomad-kubelet-dev"
@@ -64,7 +65,7 @@ func (c *Cluster) runtimeClasses() []string {
 	if c.opts.NotInstalled {
 		return nil
 	}
-	classes := []string{"nomad-vm"}
+	classes := []string{"nomad-vm", translate.SandboxClass}
 	if c.opts.MockRuntime {
 		classes = append(classes, "nomad-mock")
 	}
@@ -78,8 +79,13 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 		return err
 	}
 	for _, name := range c.runtimeClasses() {
-		labels := map[string]string{managedBy: fieldManager}
-		class := &nodev1.RuntimeClass{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels}, Handler: name}
+		class := &nodev1.RuntimeClass{ObjectMeta: metav1.ObjectMeta{Name: name}, Handler: name}
+		if name == translate.SandboxClass {
+			if class, err = sandboxClass(); err != nil {
+				return err
+			}
+		}
+		class.Labels = map[string]string{managedBy: fieldManager}
 		_, err := client.NodeV1().RuntimeClasses().Create(ctx, class, metav1.CreateOptions{})
 		if err != nil && !apierrors.IsAlreadyExists(err) {
 			return fmt.Errorf("create RuntimeClass %s: %w", name, err)

@@ -115,6 +115,8 @@ type Options struct {
 	NodePerClient bool `json:"nodePerClient,omitempty"`
 	// MockRuntime adds the RuntimeClass nomad-mock, whose pods Nomad only simulates.
 	MockRuntime bool `json:"mockRuntime,omitempty"`
+	// Sandbox lets pods with the RuntimeClass nomad-sandbox run. It requires gVisor's runsc in BinDir or on PATH.
+	Sandbox bool `json:"sandbox,omitempty"`
 	// VMImage installs the image of the demo VM in [VMImageDir].
 	VMImage bool `json:"vmImage,omitempty"`
 
@@ -188,6 +190,9 @@ func (o *Options) complete() error {
 	}
 	if o.Clients > 0 && (o.NomadAddress != "" || o.PodNetwork || o.NoNomad || o.NoDocker) {
 		return errors.New("--clients does not work with --nomad-address or --pod-network: remove one of the flags")
+	}
+	if o.Sandbox && o.NomadAddress != "" {
+		return errors.New("--sandbox does not work with --nomad-address: remove one of the flags")
 	}
 	if o.NodePerClient && o.Kubeconfig != "" {
 		return errors.New("--node-per-client does not work with --kubeconfig: remove one of the flags")

@@ -7,14 +7,17 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -76,7 +79,12 @@ func (c Client) Setup() (p Plan, err error) {
 			"All Docker jobs get NET_RAW and larger logs, and can add NET_ADMIN.\n"+
 			"Nomad keeps their images and allocations longer.\n"+warning+
 			"Afterwards, run: systemctl restart nomad")
-	err = c.setRuntime(&p, map[string]any{"path": filepath.Join(c.ProgramDir, runtimeProgram)})
+	program := filepath.Join(c.ProgramDir, runtimeProgram)
+	entries := map[string]any{runtimespec.Runtime: map[string]any{"path": program}, runtimespec.SandboxRuntime: nil}
+	if runsc, _ := c.findRunsc(); runsc != "" { // WriteWarnings reports the error
+		entries[runtimespec.SandboxRuntime] = gvisor.DockerRuntime(program, runsc)
+	}
+	err = c.setRuntimes(&p, entries)
 	return p, err
 }
 
@@ -86,7 +94,7 @@ func (c Client) WriteWarnings(w io.Writer) error {
 	// Ignore both errors: the file is optional, and Setup reports one that is unreadable or invalid.
 	data, _ := os.ReadFile(c.DockerConfig)
 	_ = json.Unmarshal(data, &docker)
-	r := report.Report{Checks: hostcheck.Machine(os.DirFS("/"), docker)}
+	r := report.Report{Checks: append(hostcheck.Machine(os.DirFS("/"), docker), c.sandboxWarnings()...)}
 	if len(r.Checks) == 0 {
 		return nil
 	}
@@ -132,7 +140,7 @@ func (c Client) Remove() (p Plan, err error) {
 			return nil, errors.New("the agent still runs here: run nomad-kubelet uninstall, or drain this Nomad client")
 		}
 	}
-	if err := c.setRuntime(&p, nil); err != nil {
+	if err := c.setRuntimes(&p, map[string]any{runtimespec.Runtime: nil, runtimespec.SandboxRuntime: nil}); err != nil {
 		return nil, err
 	}
 	if data, err := os.ReadFile(c.networkFile()); err == nil && string(data) != dummyCNIConfig {
@@ -171,13 +179,13 @@ func DockerRuntime(file, program string) (p Plan, err error) {
 	if program != "" {
 		entry = map[string]any{"path": program}
 	}
-	err = Client{DockerConfig: file}.setRuntime(&p, entry)
+	err = Client{DockerConfig: file}.setRuntimes(&p, map[string]any{runtimespec.Runtime: entry})
 	return p, err
 }
 
-// setRuntime adds a step to p that registers nomad-kubelet's runtime in Docker's daemon.json. entry has the settings
-// of the runtime. If entry is nil, the step removes the runtime. All other settings stay the same.
-func (c Client) setRuntime(p *Plan, entry any) error {
+// setRuntimes adds a step to p that registers runtimes in Docker's daemon.json. entries has their settings, by name.
+// The step removes a runtime whose entry is nil. All other settings stay the same.
+func (c Client) setRuntimes(p *Plan, entries map[string]any) error {
 	settings, runtimes := map[string]json.RawMessage{}, map[string]any{}
 	data, err := os.ReadFile(c.DockerConfig)
 	if len(bytes.TrimSpace(data)) > 0 {
@@ -189,15 +197,21 @@ func (c Client) setRuntime(p *Plan, entry any) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read %s: %w: fix the file, or set --docker-config", c.DockerConfig, err)
 	}
-	if reflect.DeepEqual(runtimes[runtimespec.Runtime], entry) {
-		return nil
+	var changed []string
+	for _, name := range slices.Sorted(maps.Keys(entries)) {
+		if !reflect.DeepEqual(runtimes[name], entries[name]) {
+			changed = append(changed, name)
+		}
+		if runtimes[name] = entries[name]; entries[name] == nil {
+			delete(runtimes, name)
+		}
 	}
-	if runtimes[runtimespec.Runtime] = entry; entry == nil {
-		delete(runtimes, runtimespec.Runtime)
+	if len(changed) == 0 {
+		return nil
 	}
 	settings["runtimes"], _ = json.Marshal(runtimes) // all values were decoded from JSON
 	data, _ = json.MarshalIndent(settings, "", "  ") // cannot fail, for the same reason
 	p.writeFile(c.DockerConfig, append(data, '\n'), 0o644,
-		"Only the runtime nomad-kubelet changes. Afterwards, run: systemctl reload docker")
+		"Only these runtimes change: "+strings.Join(changed, ", ")+". Afterwards, run: systemctl reload docker")
 	return nil
 }

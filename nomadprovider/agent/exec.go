@@ -117,7 +117,7 @@ func (a *Agent) exec(
 	s.out = output
 	defer func() {
 		if err != nil && len(output.message) == 0 {
-			go a.terminate(context.WithoutCancel(ctx), created.ID, signal, s.tty)
+			go a.terminate(context.WithoutCancel(ctx), container, created.ID, signal, s.tty)
 		}
 	}()
 	engine, err := a.Docker.ExecAttach(ctx, created.ID, client.ExecAttachOptions{TTY: s.tty})
@@ -166,18 +166,18 @@ func (a *Agent) failedToStart(ctx context.Context, command string) bool {
 
 // terminate ends a command with the given signal. It first waits until the command has started. A command with a
 // terminal also gets SIGKILL after shellTimeout, because an interactive shell can ignore the first signal.
-func (a *Agent) terminate(ctx context.Context, command string, signal syscall.Signal, tty bool) {
+func (a *Agent) terminate(ctx context.Context, container, command string, signal syscall.Signal, tty bool) {
 	pid := a.pid(ctx, command)
 	if pid == 0 {
 		return
 	}
 	// Signal the whole process group. Each command in a container is the leader of its own session and process group
 	// (runc, libcontainer/nsenter/nsexec.c).
-	if err := syscall.Kill(-pid, signal); err != nil && !errors.Is(err, syscall.ESRCH) {
+	if err := signalCommand(ctx, container, command, -pid, signal); err != nil && !errors.Is(err, syscall.ESRCH) {
 		a.Log.Warn("sending signal to command failed", "pid", pid, "error", err)
 	}
 	if tty && timeutil.Sleep(ctx, shellTimeout) && a.pid(ctx, command) == pid {
-		_ = syscall.Kill(pid, syscall.SIGKILL) // fails if it has ended
+		_ = signalCommand(ctx, container, command, pid, syscall.SIGKILL) // fails if it has ended
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 	utilexec "k8s.io/utils/exec"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/execstream"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/hangup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/netdial"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -182,12 +183,26 @@ func (a *Agent) servePortForward(w http.ResponseWriter, r *http.Request) {
 		q.Get(agentapi.UIDParam), o, streamIdle, streamCreation, portforward.SupportedProtocols)
 }
 
-// PortForward implements [portforward.PortForwarder]. It forwards one connection.
-func (s *session) PortForward(_ context.Context, _, _ string, port int32, stream io.ReadWriteCloser) error {
+// dialLocal connects to a port on the pod's localhost, or to the screen of its VM.
+func (s *session) dialLocal(port int32) (halfCloser, error) {
+	if sandbox, err := gvisor.Of(s.allocation); err != nil {
+		return nil, err
+	} else if sandbox != nil {
+		return dialSandbox(s.ctx, sandbox, int(port))
+	}
 	conn, err := s.dialScreen(s.ctx, s.allocation, port)
 	if conn == nil && err == nil {
 		conn, err = s.network.Dial(func() (net.Conn, error) { return vmnet.DialLocal(s.ctx, int(port)) })
 	}
+	if err != nil {
+		return nil, err
+	}
+	return conn.(halfCloser), nil
+}
+
+// PortForward implements [portforward.PortForwarder]. It forwards one connection.
+func (s *session) PortForward(_ context.Context, _, _ string, port int32, stream io.ReadWriteCloser) error {
+	conn, err := s.dialLocal(port)
 	if err != nil {
 		return err
 	}
@@ -197,7 +212,7 @@ func (s *session) PortForward(_ context.Context, _, _ string, port int32, stream
 	go func() {
 		defer close(sent)
 		_, _ = io.Copy(conn, stream) // only an error of the copy from conn is returned
-		_ = conn.(interface{ CloseWrite() error }).CloseWrite()
+		_ = conn.CloseWrite()
 	}()
 	if _, err := io.Copy(stream, conn); err != nil {
 		return err

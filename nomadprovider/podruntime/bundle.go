@@ -26,10 +26,12 @@ type metadata struct {
 	Image string `json:"image,omitempty"`
 	// StopSignal is the signal with which Docker stops the container, or empty for SIGTERM.
 	StopSignal string `json:"stopSignal,omitempty"`
-	// PIDFile is where runc has written the process ID of the sleeper.
+	// PIDFile is where runc has written the process ID of the container.
 	PIDFile string `json:"pidFile,omitempty"`
 	// OOMCounter is the result of [call.oomCounter].
 	OOMCounter string `json:"oomCounter,omitempty"`
+	// NetworkError is why a container in gVisor has no network, and so must not start. It is usually empty.
+	NetworkError string `json:"networkError,omitempty"`
 }
 
 // The files in the bundle directory.

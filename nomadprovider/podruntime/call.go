@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -31,6 +32,12 @@ type call struct {
 	pidFile string
 	// next is the name of the underlying runtime: runc, or nvidia-container-runtime for a container with GPUs.
 	next string
+	// runsc is the path of gVisor's runtime. If it is set, it replaces next.
+	runsc string
+	// root is the state directory of the underlying runtime.
+	root string
+	// connected waits until the network of a container in gVisor is ready. It is nil if there is nothing to wait for.
+	connected func() error
 }
 
 // flags are the global and per-command flags of runc that take a value.
@@ -41,7 +48,8 @@ var flags = map[string]bool{
 }
 
 func parse(args []string) *call {
-	c := &call{args: args, next: "runc"}
+	runsc, args := gvisor.CutFlag(args)
+	c := &call{args: args, next: "runc", runsc: runsc}
 	for i := 0; i < len(args); i++ {
 		name, value, joined := strings.Cut(args[i], "=")
 		if !strings.HasPrefix(name, "-") {
@@ -57,6 +65,8 @@ func parse(args []string) *call {
 			value = args[i]
 		}
 		switch name {
+		case "--root":
+			c.root = value
 		case "--log":
 			c.log = value
 		case "--bundle", "-b":
@@ -89,9 +99,14 @@ func Run(args []string) error {
 	case "create":
 		err = c.create()
 	case "exec":
+		c.trackCommand()
 		err = c.exec()
 	case "start":
-		err = c.runNext(c.recordStart)
+		if c.runsc != "" {
+			err = c.startSandbox()
+		} else {
+			err = c.runNext(c.recordStart)
+		}
 	case "kill":
 		c.recordSignal()
 	case "delete":
@@ -105,11 +120,11 @@ func Run(args []string) error {
 
 // execNext replaces this process with the underlying runtime (c.next, usually runc). It returns only if that fails.
 func (c *call) execNext() error {
-	path, err := find(c.next)
+	path, args, err := c.underlying()
 	if err != nil {
 		return err
 	}
-	return syscall.Exec(path, append([]string{path}, c.args...), os.Environ())
+	return syscall.Exec(path, append([]string{path}, args...), os.Environ())
 }
 
 // find returns the path of a program. It also searches directories that may be missing in Docker's PATH.
@@ -148,11 +163,11 @@ func (c *call) write(level string, message error) error {
 // runNext runs runc, or NVIDIA's wrapper of runc, as a child process. On success, runNext calls onSuccess and ends this
 // process. On failure, it returns runc's error.
 func (c *call) runNext(onSuccess func()) error {
-	path, err := find(c.next)
+	path, args, err := c.underlying()
 	if err != nil {
 		return err
 	}
-	cmd := exec.Command(path, c.args...)
+	cmd := exec.Command(path, args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	err = cmd.Run()
 	if err == nil {
@@ -162,7 +177,7 @@ func (c *call) runNext(onSuccess func()) error {
 	if message := lastError(c.log); message != "" {
 		return errors.New(message)
 	}
-	return fmt.Errorf("%s %s: %w", c.next, c.command, err)
+	return fmt.Errorf("%s %s: %w", filepath.Base(path), c.command, err)
 }
 
 // lastError returns the message of the last error in runc's log, or "" if there is none.

@@ -153,10 +153,14 @@ func (c *call) create() error {
 	); err != nil {
 		return err
 	}
+	if err := c.enclose(spec, pod, want); err != nil {
+		return err
+	}
 	if err := spec.write(file); err != nil {
 		return err
 	}
 	created := func() {
+		meta.PIDFile, meta.NetworkError = c.pidFile, c.networkError()
 		meta.Log, meta.OOMCounter = c.beginLog(want.Log, logs), c.oomCounter()
 		c.warn(c.writeMetadata(meta))
 	}

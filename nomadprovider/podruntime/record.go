@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
@@ -59,7 +60,7 @@ func (c *call) recordStart() {
 	switch {
 	case err != nil:
 	case n.Sleeper:
-		awaitSleeper(n.PIDFile)
+		c.awaitSleeper(n.PIDFile)
 		err = n.change(func(r *podruns.Run) { r.Sleeper = c.id })
 	default:
 		if n.Log != "" {
@@ -111,6 +112,9 @@ func (c *call) recordEnd() {
 	n, err := c.readMetadata()
 	if err == nil && n.Log != "" {
 		err = podlogs.End(n.Log)
+	}
+	if c.runsc != "" && n.Name != "" {
+		c.warn(gvisor.Forget(podruns.Allocation(n.Name), c.id))
 	}
 	text, messageErr := podruns.Message(n.Message, true)
 	c.warn(errors.Join(err, messageErr, n.change(func(r *podruns.Run) {

@@ -69,6 +69,13 @@ func (c *call) createSleeper(name string, spec, process object, mounts []mount, 
 		until = strconv.FormatInt(p.at.Add(-restartTime).UnixMilli(), 10)
 	}
 	c.next = "runc"
+	if c.runsc != "" {
+		file := filepath.Join(c.bundle, sleeperName) // see awaitSleeper
+		if err := errors.Join(os.WriteFile(file, nil, 0o666), os.Chmod(file, 0o666), isolate(spec, "")); err != nil {
+			return err
+		}
+		mounts = append(mounts, bind(file, runtimespec.StagingDir+sleeperName, false))
+	}
 	return errors.Join(process.set("env", []string{}), c.replace(spec, process, mounts, waitCommand, until),
 		c.writeMetadata(metadata{Name: name, Sleeper: true, PIDFile: c.pidFile}))
 }

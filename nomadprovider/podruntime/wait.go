@@ -128,7 +128,11 @@ func wait(until string) {
 			signal.Notify(signals, s)
 		}
 	}
-	_ = os.WriteFile("/proc/self/comm", []byte(sleeperName), 0) // see awaitSleeper
+	// See awaitSleeper. The second file exists only in gVisor.
+	_ = os.WriteFile("/proc/self/comm", []byte(sleeperName), 0)
+	if f, err := os.OpenFile(runtimespec.StagingDir+sleeperName, os.O_WRONLY, 0); err == nil {
+		_, _ = f.WriteString(sleeperName + "\n")
+	}
 	var timer <-chan time.Time
 	if ms, err := strconv.ParseInt(until, 10, 64); err == nil && ms > 0 {
 		timer = time.After(time.Until(time.UnixMilli(ms)))
@@ -145,10 +149,14 @@ const sleeperName = "sleeper"
 
 // awaitSleeper waits a moment until the sleeper handles signals. Until then, it would miss Nomad's stop signal, and
 // delay the deletion of its pod for the whole grace period.
-func awaitSleeper(pidFile string) {
+func (c *call) awaitSleeper(pidFile string) {
 	pid, _ := os.ReadFile(pidFile) // after an error, there is nothing to wait for
+	file := "/proc/" + strings.TrimSpace(string(pid)) + "/comm"
+	if c.runsc != "" {
+		file = filepath.Join(filepath.Dir(c.log), sleeperName) // the client cannot see the processes in gVisor
+	}
 	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
-		name, err := os.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/comm")
+		name, err := os.ReadFile(file)
 		if err != nil || string(name) == sleeperName+"\n" {
 			return
 		}

@@ -204,11 +204,27 @@ func (v *VM) load(p *process, q *qmp, root *vmspec.Root, saved []byte) error {
 func (v *VM) forgetMemory(q *qmp, root *vmspec.Root) {
 	err := os.RemoveAll(v.path(unfinishedFile))
 	if root.Suspend != nil {
-		err = errors.Join(err, q.snapshot("delete"))
+		err = errors.Join(err, q.snapshot("delete"), v.emptyMemoryDisk(q))
 	}
 	if err != nil && !disconnected(err) {
 		v.log.Warn("deleting saved memory of VM failed", "error", err)
 	}
+}
+
+// emptyMemoryDisk frees the space of a memory that was loaded. qcow2 keeps it after the end of the disk, even without
+// the snapshot. So the disk grows over it, and shrinks again.
+func (v *VM) emptyMemoryDisk(q *qmp) error {
+	const gap = clusterSize / 8 * clusterSize // the memory begins with the next L2 table
+	disk := v.path(vmspec.MemoryDisk)
+	info, statErr := os.Stat(disk)
+	_, size, err := inspect(disk)
+	if err := errors.Join(statErr, err); err != nil {
+		return err
+	}
+	resize := func(size uint64) error {
+		return q.run("block_resize", map[string]any{"node-name": vmspec.MemoryNode, "size": size}, nil)
+	}
+	return errors.Join(resize((size+gap+uint64(info.Size()))/mebibyte*mebibyte), resize(mebibyte))
 }
 
 // snapshot saves, loads or deletes the snapshot of vmspec.MemoryDisk, and waits for the result. To delete a snapshot

@@ -113,7 +113,7 @@ func start(ctx context.Context) error {
 	}
 	var node config.VirtualNode
 	cluster.Cluster, err = devcluster.Up(ctx, devcluster.Options{
-		Dir: dir, BinDir: bin, PortBase: *portBase, MockRuntime: true, VMImage: true,
+		Dir: dir, BinDir: bin, PortBase: *portBase, MockRuntime: true, VMImage: true, Sandbox: true,
 		CacheDir: filepath.Join(bin, "..", ".dev", "bench-cache"),
 		// For debugging: Nomad's profiles show how many queries are waiting.
 		ExtraNomadHCL: "enable_debug = true\n" +

@@ -42,6 +42,7 @@ func TestAgentConnections(t *testing.T) {
 		p.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "v", MountPath: "/settings"}}
 	}))
 	p = await(t, h.kube, p, time.Minute, "ready", ready)
+	t.Run("no gVisor", h.testNoGVisor)
 	args := func(more ...string) []string {
 		return append([]string{"--kubeconfig", h.KubeconfigFile(), "-n", ns}, more...)
 	}

@@ -67,6 +67,8 @@ func run(m *testing.M) int {
 	defer os.RemoveAll(dir)
 	opts := options(dir, portBase())
 	opts.MockRuntime, opts.VMImage = true, true
+	_, err = os.Stat(filepath.Join(binDir(), "runsc"))
+	opts.Sandbox = err == nil // only TestSandbox needs it
 	static := filepath.Join(dir, staticVolume)
 	if err := os.Mkdir(static, 0o755); err != nil {
 		return fail(err)

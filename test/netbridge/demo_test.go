@@ -25,7 +25,7 @@ import (
 func TestDemo(t *testing.T) {
 	requireTools(t)
 	netlab.RequireRoot(t, "nomad", "dockerd", "containerd", "kube-apiserver", "kubelet", "nomad-kubelet", "kubectl",
-		"kube-proxy", "coredns", "consul", "netbridge", "unshare")
+		"kube-proxy", "coredns", "consul", "netbridge", "unshare", "runsc")
 	if os.Getenv(machineEnv) == "" {
 		runInNamespace(t)
 		return
@@ -66,6 +66,7 @@ func TestDemo(t *testing.T) {
 		return strings.HasPrefix(out, "this is "+onNomad.Name)
 	})
 	t.Run("NetworkPolicies", func(t *testing.T) { testPolicies(t, c, here) })
+	t.Run("sandbox", func(t *testing.T) { testSandbox(t, c) })
 	measureEndpoint(t, c, kube)
 	kill := func(names ...string) {
 		t.Helper()
@@ -109,7 +110,7 @@ func TestDemo(t *testing.T) {
 func startDemo(t *testing.T) (*devcluster.Cluster, *kubernetes.Clientset) {
 	t.Helper()
 	return startCluster(t, devcluster.Options{
-		PodNetwork: true, Configure: addSecondNode,
+		PodNetwork: true, Sandbox: true, Configure: addSecondNode,
 	}, devcluster.NomadKubelet, devcluster.Netbridge, devcluster.OnPremNetbridge, devcluster.Kubelet, devcluster.CoreDNS)
 }
 

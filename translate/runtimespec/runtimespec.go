@@ -14,6 +14,9 @@ import (
 // Runtime is the name of the runtime in the Docker engine and in jobs.
 const Runtime = "nomad-kubelet"
 
+// SandboxRuntime is the name under which Docker knows the runtime a second time. It then runs containers in gVisor.
+const SandboxRuntime = "nomad-kubelet-sandbox"
+
 // Variable is the environment variable that holds a [Container] as JSON. The runtime removes the variable. A container
 // without this variable does not belong to a pod, and the runtime starts it unchanged.
 const Variable = "K8S_RUNTIME"
@@ -89,6 +92,8 @@ type Container struct {
 	Resources *Resources `json:"resources,omitempty"`
 	// Inputs is true if the container gets its image, environment and arguments from the agent.
 	Inputs bool `json:"inputs,omitempty"`
+	// Offline is true if a container of [SandboxRuntime] gets only a loopback device.
+	Offline bool `json:"offline,omitempty"`
 }
 
 // AliasRepository is the repository of all aliases. Nothing can listen on port 0, so a pull from it fails at once.

@@ -11,8 +11,10 @@ import (
 
 	"github.com/moby/moby/client"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // Check writes the problems of this machine and of its running Docker engine as a JSON report.
@@ -30,5 +32,8 @@ func Check(ctx context.Context, out io.Writer) error {
 		SELinux:     slices.Contains(engine.Info.SecurityOptions, "name=selinux"),
 		LiveRestore: engine.Info.LiveRestoreEnabled, Effective: true,
 	})}
+	if runsc, _ := gvisor.CutFlag(engine.Info.Runtimes[runtimespec.SandboxRuntime].Args); runsc != "" {
+		r.Add(hostcheck.Runsc(gvisor.Check(ctx, runsc))...)
+	}
 	return r.WriteJSON(out)
 }

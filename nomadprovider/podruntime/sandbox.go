@@ -1,0 +1,205 @@
+package podruntime
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/gvisor"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+)
+
+// This file has what differs if a container runs in gVisor. runsc then replaces runc in all calls, even for a sleeper.
+//
+// gVisor's network stack takes the addresses away from the devices in its network namespace. So it must not join the
+// pod's namespace. Each container gets a new one, which package vmnet connects to the pod's, like the guest of a VM.
+
+// runscFlags precede the arguments of each call. Without an overlay, a container writes to Docker's layer, where the
+// agent measures its disk usage.
+var runscFlags = []string{"--network=sandbox", "--overlay2=none"}
+
+// agentProgram is in the directory of this program.
+const agentProgram = "nomad-kubelet-agent"
+
+// underlying returns the path and the arguments of the runtime that does the work.
+func (c *call) underlying() (path string, args []string, err error) {
+	if c.runsc == "" {
+		path, err = find(c.next)
+		return path, c.args, err
+	}
+	if _, err := os.Stat(c.runsc); err != nil {
+		return "", nil, fmt.Errorf("%s is missing: %s", c.runsc, gvisor.Install)
+	}
+	return c.runsc, slices.Concat(runscFlags, c.args), nil
+}
+
+// isolate makes a container join no namespace, except the network namespace at the given path. If the path is empty,
+// the container has no network.
+func isolate(spec object, network string) error {
+	linux := object{}
+	var namespaces []namespace
+	if err := errors.Join(spec.get("linux", &linux), linux.get("namespaces", &namespaces)); err != nil {
+		return err
+	}
+	own := []namespace{{Type: "network", Path: network}}
+	for _, n := range namespaces {
+		if n.Type != "network" {
+			own = append(own, namespace{Type: n.Type})
+		}
+	}
+	return errors.Join(linux.set("namespaces", own), spec.set("linux", linux))
+}
+
+// enclose gives a container in gVisor its own network namespace. It connects the namespace in the background, because
+// runsc needs the devices only for the start. It does nothing for runc.
+func (c *call) enclose(spec object, pod *pod, want *runtimespec.Container) error {
+	if c.runsc == "" {
+		return nil
+	}
+	if _, _, err := c.underlying(); err != nil {
+		return err
+	}
+	if pod.proc == "" {
+		return errors.New("a sandbox cannot use the network of the Nomad client")
+	}
+	network, err := newNetwork()
+	if err != nil {
+		return fmt.Errorf("create the sandbox's network namespace: %w", err)
+	}
+	if err := isolate(spec, network); err != nil || want.Offline {
+		return err
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	// This program cannot link package vmnet, which imports net.
+	cmd := exec.Command(filepath.Join(filepath.Dir(self), agentProgram), gvisor.NetworkCommand,
+		filepath.Join(pod.proc, "ns/net"), network)
+	var output bytes.Buffer
+	cmd.Stderr = &output
+	if err := cmd.Start(); err != nil {
+		return fmt.Errorf("connect the sandbox: %w", err)
+	}
+	c.connected = sync.OnceValue(func() error {
+		if err := cmd.Wait(); err != nil {
+			return fmt.Errorf("connect the sandbox: %w: %s", err, bytes.TrimSpace(output.Bytes()))
+		}
+		return nil
+	})
+	return nil
+}
+
+// newNetwork creates a network namespace with a working loopback device. The path is valid until this process ends.
+func newNetwork() (path string, err error) {
+	const own = "/proc/thread-self/ns/net"
+	err = within(own, "net", unix.CLONE_NEWNET, func() error {
+		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+			return err
+		}
+		fd, err := unix.Open(own, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+		if err != nil {
+			return err
+		}
+		path = fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd)
+		socket, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+		if err != nil {
+			return err
+		}
+		defer unix.Close(socket)
+		lo, _ := unix.NewIfreq("lo") // the name is valid
+		lo.SetUint16(unix.IFF_UP)
+		return unix.IoctlIfreq(socket, unix.SIOCSIFFLAGS, lo)
+	})
+	return path, err
+}
+
+// networkError waits for the connection that [call.enclose] has begun. It returns the error as a text, or "".
+func (c *call) networkError() string {
+	if c.connected == nil || c.connected() == nil {
+		return ""
+	}
+	return c.connected().Error()
+}
+
+// startSandbox handles `runsc start`. It returns only after a failure.
+func (c *call) startSandbox() error {
+	m, err := c.readMetadata()
+	if err != nil {
+		return err
+	}
+	if m.NetworkError != "" {
+		return errors.New(m.NetworkError)
+	}
+	if m.Name != "" && !m.Sleeper {
+		s := gvisor.Sandbox{Runsc: c.runsc, Root: c.root, ID: c.id, Bundle: filepath.Dir(c.log)}
+		if err := s.Store(podruns.Allocation(m.Name)); err != nil {
+			return err
+		}
+	}
+	err = c.runNext(c.recordStart)
+	// runsc notices a missing program only now. The sandbox then exits with runtimespec.StartErrorCode by itself. Nomad
+	// must see that as an ordinary exit; see [call.replaceFailed].
+	if m.Message == "" || !exits(m.PIDFile) {
+		return err
+	}
+	c.warn(os.WriteFile(m.Message, []byte(runtimespec.StartError+err.Error()), 0o666))
+	c.recordStart()
+	os.Exit(0)
+	return nil
+}
+
+// failedStartExit is how long a sandbox may take to exit after a failed start. gVisor waits two seconds.
+const failedStartExit = 10 * time.Second
+
+// exits reports whether the process in a PID file ends within [failedStartExit].
+func exits(pidFile string) bool {
+	data, _ := os.ReadFile(pidFile) // Atoi reports the error
+	pid, err := strconv.Atoi(strings.TrimSpace(string(data)))
+	if err != nil {
+		return false
+	}
+	fd, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		return errors.Is(err, unix.ESRCH)
+	}
+	defer unix.Close(fd)
+	for {
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(failedStartExit.Milliseconds()))
+		if !errors.Is(err, unix.EINTR) {
+			return n > 0
+		}
+	}
+}
+
+// trackCommand makes `runsc exec` write down the ID that the new process has inside the sandbox. The agent needs it for
+// [gvisor.Sandbox.Signal]. trackCommand also deletes these files for commands that have ended.
+func (c *call) trackCommand() {
+	const suffix = ".pid" // containerd names the PID file after the command, and deletes it at the end
+	name, ok := strings.CutSuffix(c.pidFile, suffix)
+	if c.runsc == "" || !ok {
+		return
+	}
+	c.args = slices.Insert(c.args, slices.Index(c.args, c.command)+1, "--internal-pid-file", name+gvisor.CommandSuffix)
+	files, _ := filepath.Glob(filepath.Join(filepath.Dir(name), "*"+gvisor.CommandSuffix)) // the pattern is valid
+	for _, file := range files {
+		_, err := os.Stat(strings.TrimSuffix(file, gvisor.CommandSuffix) + suffix)
+		// runsc writes the PID file last, so a young file can belong to a command that is starting.
+		info, _ := os.Stat(file)
+		if errors.Is(err, fs.ErrNotExist) && info != nil && time.Since(info.ModTime()) > time.Minute {
+			_ = os.Remove(file) // another call may have been faster
+		}
+	}
+}

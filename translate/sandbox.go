@@ -1,0 +1,115 @@
+package translate
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+)
+
+const (
+	// SandboxClass is the RuntimeClass whose containers run in gVisor.
+	SandboxClass = "nomad-sandbox"
+	// AnnotationSandboxNetwork with the value "none" leaves a pod of [SandboxClass] only its loopback device.
+	AnnotationSandboxNetwork = Domain + "/sandbox-network"
+)
+
+// sandboxed reports whether the pod's containers run in gVisor. It depends only on the name of the class, so that no
+// setting can make them run with runc.
+func (b *builder) sandboxed() bool {
+	return b.runtime.Driver == DriverDocker && ptr.Deref(b.pod.Spec.RuntimeClassName, "") == SandboxClass
+}
+
+// offline reports whether the pod asks for no network.
+func (b *builder) offline() bool { return b.pod.Annotations[AnnotationSandboxNetwork] == "none" }
+
+// oneAtATime is why a sandboxed pod cannot have containers that run at the same time.
+const oneAtATime = "each container has its own gVisor kernel, and only one kernel can have the pod's address"
+
+// checkSandbox rejects what a pod in gVisor cannot have. It must be the last check.
+func (b *builder) checkSandbox() {
+	if value, set := b.pod.Annotations[AnnotationSandboxNetwork]; set {
+		field := "metadata.annotations[" + AnnotationSandboxNetwork + "]"
+		if !b.sandboxed() {
+			b.reject(field, "works only in a sandbox: set runtimeClassName: %s", SandboxClass)
+		} else if !b.offline() {
+			b.reject(field, "%q is invalid: use none, or remove the annotation", value)
+		}
+	}
+	if !b.sandboxed() {
+		return
+	}
+	spec := &b.pod.Spec
+	if len(spec.Containers) > 1 {
+		b.reject("spec.containers", "a sandboxed pod can have only one, because %s: use separate pods", oneAtATime)
+	}
+	if b.in.Node.Network == NetworkHost {
+		b.reject("spec.runtimeClassName", "a sandbox requires its own address, but pods of virtual node %s use the "+
+			"client's network: set virtualNodes[].network to bridge", b.in.Node.Name)
+	}
+	b.notInSandbox(spec.HostNetwork, "spec.hostNetwork")
+	b.notInSandbox(spec.HostPID, "spec.hostPID")
+	b.notInSandbox(spec.HostIPC, "spec.hostIPC")
+	b.notInSandbox(isTrue(spec.ShareProcessNamespace), "spec.shareProcessNamespace")
+	for _, v := range b.pod.Spec.Volumes {
+		b.notInSandbox(v.HostPath != nil, "spec.volumes["+v.Name+"].hostPath")
+	}
+	pod := ptr.Deref(spec.SecurityContext, corev1.PodSecurityContext{})
+	for _, ctl := range pod.Sysctls {
+		b.notInSandbox(true, "spec.securityContext.sysctls["+ctl.Name+"]")
+	}
+	for _, c := range b.containers() {
+		b.checkSandboxed(c, &pod)
+	}
+}
+
+func (b *builder) checkSandboxed(c *container, pod *corev1.PodSecurityContext) {
+	if c.sidecar {
+		b.reject(c.path+".restartPolicy", "a sandboxed pod cannot have sidecars, because %s: use separate pods",
+			oneAtATime)
+	}
+	own, field := ptr.Deref(c.SecurityContext, corev1.SecurityContext{}), c.path+".securityContext."
+	b.notInSandbox(isTrue(own.Privileged), field+"privileged")
+	// gVisor does not apply profiles and labels of the client.
+	seccomp := firstSet(own.SeccompProfile, pod.SeccompProfile)
+	apparmor := firstSet(own.AppArmorProfile, pod.AppArmorProfile)
+	b.notInSandbox(seccomp.Type == corev1.SeccompProfileTypeLocalhost, field+"seccompProfile")
+	b.notInSandbox(apparmor.Type == corev1.AppArmorProfileTypeLocalhost, field+"appArmorProfile")
+	b.notInSandbox(own.SELinuxOptions != nil || pod.SELinuxOptions != nil, field+"seLinuxOptions")
+	for _, p := range c.Ports {
+		b.notInSandbox(p.HostPort != 0, fmt.Sprintf("%s.ports[%d].hostPort", c.path, p.ContainerPort))
+	}
+	for _, m := range c.VolumeMounts {
+		b.notInSandbox(ptr.Deref(m.MountPropagation, corev1.MountPropagationNone) != corev1.MountPropagationNone,
+			c.path+".volumeMounts["+m.MountPath+"].mountPropagation")
+	}
+	if len(b.devices(c)) > 0 {
+		b.reject(c.path+".resources.limits", "a sandbox cannot use GPUs or other devices: remove them")
+	}
+	for _, p := range c.probes() {
+		if b.offline() && p.Exec == nil {
+			b.reject(c.path+"."+p.name, "cannot reach a sandbox without a network: use an exec probe")
+		}
+	}
+	if l := c.Lifecycle; l != nil && b.offline() {
+		if firstSet(l.PostStart).HTTPGet != nil || firstSet(l.PreStop).HTTPGet != nil {
+			b.reject(c.path+".lifecycle", "httpGet cannot reach a sandbox without a network: use exec")
+		}
+	}
+}
+
+// firstSet returns the first value that is not nil, or the zero value.
+func firstSet[T any](values ...*T) T {
+	return ptr.Deref(cmp.Or(values...), *new(T))
+}
+
+// notInSandbox rejects a field if it is set. It replaces other rejections of the field, because no setting of the
+// virtual node would help.
+func (b *builder) notInSandbox(set bool, field string) {
+	if set {
+		b.rejections = slices.DeleteFunc(b.rejections, func(r Rejection) bool { return r.Field == field })
+		b.reject(field, "is not allowed with the RuntimeClass %s: remove it", SandboxClass)
+	}
+}

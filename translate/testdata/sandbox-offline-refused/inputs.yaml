@@ -1,0 +1,1 @@
+Node: {Runtimes: {nomad-sandbox: {driver: docker}}}

@@ -1,0 +1,2 @@
+Node: {Runtimes: {nomad-sandbox: {driver: docker}}}
+Layout: 2
