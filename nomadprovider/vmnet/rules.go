@@ -100,8 +100,9 @@ func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) e
 	}{
 		// This chain runs before the bridge decides where to send a frame.
 		{"prerouting", nftables.ChainHookPrerouting, nftables.ChainPriorityRaw, nftables.ChainPolicyAccept, []exprs{
-			// The network outside the pod can send the guest's own frames back (hairpin mode). Drop them.
-			all(from(up), ether(etherSource, eq, guest), drop()),
+			// The network outside the pod can send the guest's own frames back (hairpin mode). Drop them, unless they
+			// are now for the guest: it has then called itself through a Service.
+			all(from(up), ether(etherSource, eq, guest), ether(etherDestination, ne, guest), drop()),
 			// The guest must use its own MAC and the pod's address.
 			all(from(tapName), ether(etherSource, ne, guest), drop()),
 			all(from(tapName), arp(arpSender, ne, address), arp(arpSender, ne, none), drop()),
