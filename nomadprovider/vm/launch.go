@@ -118,6 +118,9 @@ func (v *VM) runGuest(p *process) error {
 		switch {
 		case status == statusPaused && m.Root.Suspend != nil:
 			return v.suspend(p, q, status, m.Root)
+		case status == statusRunning: // an earlier agent may have ended right after the resume
+			v.forgetMemory(q, m.Root)
+			return nil
 		case status != statusNew:
 			return nil
 		}

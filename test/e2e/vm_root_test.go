@@ -200,10 +200,7 @@ func TestVirtualMachineSuspend(t *testing.T) {
 		t.Errorf("both pods have address %s, so the test shows no change of it", first.Status.PodIP)
 	}
 	_, dir := volumeOf(t, ns, "root")
-	var memory syscall.Stat_t
-	if err := syscall.Stat(filepath.Join(dir, "memory.qcow2"), &memory); err != nil || memory.Blocks*512 > 4<<20 {
-		t.Errorf("the saved memory still takes %d blocks (error: %v)", memory.Blocks, err)
-	}
+	awaitMemoryDeleted(t, dir)
 	inGuest(t, second, fmt.Sprintf(writeNote, "second"))
 	deleteVM(t, second)
 

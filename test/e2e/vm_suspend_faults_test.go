@@ -99,10 +99,23 @@ func (h *testCluster) testSuspendFaults(t *testing.T, ns string) {
 				p = next()
 			}
 			p = check(p, "a kill of "+victim+" in a resume")
+			awaitMemoryDeleted(t, volumes[0])
 		}
 	}
 	remove(t, h.kube, p, nil)
 	awaitGone(t, h.kube, p, time.Minute)
+}
+
+// awaitMemoryDeleted waits until the root volume in dir no longer has the saved memory of its VM.
+func awaitMemoryDeleted(t *testing.T, dir string) {
+	t.Helper()
+	eventually(t, 30*time.Second, "the saved memory is deleted", func() error {
+		var memory syscall.Stat_t
+		if err := syscall.Stat(filepath.Join(dir, "memory.qcow2"), &memory); err != nil || memory.Blocks*512 <= 4<<20 {
+			return err
+		}
+		return fmt.Errorf("it still takes %d blocks", memory.Blocks)
+	})
 }
 
 func fileExists(path string) bool {
