@@ -10,17 +10,14 @@ import (
 )
 
 const (
-	// SandboxClass is the RuntimeClass whose containers run in gVisor.
+	// SandboxClass is the built-in RuntimeClass whose containers run in gVisor.
 	SandboxClass = "nomad-sandbox"
-	// AnnotationSandboxNetwork with the value "none" leaves a pod of [SandboxClass] only its loopback device.
+	// AnnotationSandboxNetwork with the value "none" leaves a sandboxed pod only its loopback device.
 	AnnotationSandboxNetwork = Domain + "/sandbox-network"
 )
 
-// sandboxed reports whether the pod's containers run in gVisor. It depends only on the name of the class, so that no
-// setting can make them run with runc.
-func (b *builder) sandboxed() bool {
-	return b.runtime.Driver == DriverDocker && ptr.Deref(b.pod.Spec.RuntimeClassName, "") == SandboxClass
-}
+// sandboxed reports whether the pod's containers run in gVisor.
+func (b *builder) sandboxed() bool { return b.runtime.Driver == DriverDocker && b.runtime.Sandbox }
 
 // offline reports whether the pod asks for no network.
 func (b *builder) offline() bool { return b.pod.Annotations[AnnotationSandboxNetwork] == "none" }
@@ -110,6 +107,6 @@ func firstSet[T any](values ...*T) T {
 func (b *builder) notInSandbox(set bool, field string) {
 	if set {
 		b.rejections = slices.DeleteFunc(b.rejections, func(r Rejection) bool { return r.Field == field })
-		b.reject(field, "is not allowed with the RuntimeClass %s: remove it", SandboxClass)
+		b.reject(field, "is not allowed in a sandbox: remove it")
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 func TestSandboxHasNoEphemeralContainers(t *testing.T) {
@@ -11,5 +13,27 @@ func TestSandboxHasNoEphemeralContainers(t *testing.T) {
 	_, err := EphemeralJob(pod, "debugger", runningAs("c"), in)
 	if !errors.As(err, new(*RejectedError)) || !strings.Contains(err.Error(), "use kubectl exec") {
 		t.Errorf("got error %v, want a rejection", err)
+	}
+}
+
+// A configuration of the first release can have its own runtime with the name of the built-in sandbox.
+func TestRuntimeDecidesOnSandbox(t *testing.T) {
+	for _, tc := range []struct {
+		class   string
+		sandbox bool
+		want    string
+	}{{SandboxClass, false, runtimespec.Runtime}, {"other", true, runtimespec.SandboxRuntime}} {
+		pod, in := readCase(t, "testdata/sandbox")
+		pod.Spec.RuntimeClassName, pod.Annotations = &tc.class, nil
+		in.Node.Runtimes = map[string]Runtime{tc.class: {Driver: DriverDocker, Sandbox: tc.sandbox}}
+		job, err := Job(pod, in)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, task := range job.Job.TaskGroups[0].Tasks {
+			if got := task.Config["runtime"]; got != tc.want {
+				t.Errorf("class %s, task %s: got runtime %v, want %s", tc.class, task.Name, got, tc.want)
+			}
+		}
 	}
 }

@@ -115,6 +115,8 @@ type Runtime struct {
 	Driver string `json:"driver"`
 	// Config is the operator's configuration of the task driver. It overrides the keys that nomad-kubelet sets.
 	Config map[string]any `json:"config,omitempty"`
+	// Sandbox runs the containers in gVisor. It requires the driver docker.
+	Sandbox bool `json:"sandbox,omitempty"`
 }
 
 // NodeProfile describes the virtual node of a pod.

@@ -228,7 +228,7 @@ func (n *VirtualNode) complete() {
 		"":         {Driver: translate.DriverDocker},
 		"nomad-vm": {Driver: translate.DriverQemu},
 
-		translate.SandboxClass: {Driver: translate.DriverDocker},
+		translate.SandboxClass: {Driver: translate.DriverDocker, Sandbox: true},
 	}
 	maps.Copy(runtimes, n.Runtimes)
 	n.Runtimes = runtimes
@@ -299,6 +299,9 @@ func (c *Config) Validate() error {
 			}
 		}
 		for class, r := range n.Runtimes {
+			if r.Sandbox && r.Driver != translate.DriverDocker {
+				bad("%s.runtimes[%q].sandbox: requires the driver docker, not %q", at, class, r.Driver)
+			}
 			switch r.Driver {
 			case translate.DriverDocker, translate.DriverMock:
 			case translate.DriverQemu:

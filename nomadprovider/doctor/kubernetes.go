@@ -138,6 +138,7 @@ func (d *Doctor) may(ctx context.Context, p permission, verb string) (bool, erro
 
 // runtimeClasses checks that each configured RuntimeClass exists.
 func (d *Doctor) runtimeClasses(ctx context.Context, r *report.Report) {
+	replacedSandbox(r, d.Config.VirtualNodes)
 	names := map[string]bool{}
 	for _, n := range d.Config.VirtualNodes {
 		for class := range n.Runtimes {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -30,4 +31,15 @@ func TestSandboxRuntime(t *testing.T) {
 		sandboxRuntime(r, "client", poolClient{node: node, vn: testConfig(nil).VirtualNodes[0]}, agent)
 		expect(t, r, "gVisor", tc.result, tc.in)
 	}
+}
+
+func TestReplacedSandbox(t *testing.T) {
+	r := &report.Report{}
+	if replacedSandbox(r, testConfig(nil).VirtualNodes); len(r.Checks) > 0 {
+		t.Errorf("got %v for the built-in runtime", r.Checks)
+	}
+	replacedSandbox(r, testConfig(func(n *config.VirtualNode) {
+		n.Runtimes[translate.SandboxClass] = translate.Runtime{Driver: translate.DriverDocker}
+	}).VirtualNodes)
+	expect(t, r, "runtime nomad-sandbox of nomad", report.Warn, "sandbox: true")
 }

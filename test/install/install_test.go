@@ -180,6 +180,11 @@ func (s *site) testBadInput(t *testing.T) {
 	s.expect(t, "! helm install x chart.tgz", "config.nomad.address is missing")
 	s.expect(t, "! helm install x chart.tgz --set config.nomad.adress=x", "'adress' not allowed")
 	s.expect(t, "! kubectl nomad status", "install the Helm chart")
+	for runtime, classes := range map[string]string{`{"driver": "docker"}`: "0", `{"driver": "docker", "sandbox": true}`: "1"} {
+		s.expect(t, `helm template chart.tgz --set config.nomad.address=x \
+			--set-json 'config.virtualNodes=[{"name": "n", "runtimes": {"nomad-sandbox": `+runtime+`}}]' >rendered.yaml
+			grep -c 'handler: nomad-sandbox' rendered.yaml || true`, "^"+classes+"$")
+	}
 }
 
 func (s *site) testInstall(t *testing.T) {

@@ -14,6 +14,11 @@
       {{- $users = append $users (print "system:node:" (last $nodes)) }}
     {{- end }}
   {{- end }}
+  {{- /* Without the class, no pod can ask for gVisor and get a runtime of the operator that has only its name. */}}
+  {{- $runtimes := .runtimes | default dict }}
+  {{- if and (hasKey $runtimes "nomad-sandbox") (not (dig "nomad-sandbox" "sandbox" false $runtimes)) }}
+    {{- $files = without $files "sandbox.yaml" }}
+  {{- end }}
   {{- if .burst }}
     {{- $files = append $files "burst/burst.yaml" }}
     {{- $images = append $images (get (.burst.home | default dict) "placeholderImage" | default $pause) }}

@@ -1,1 +1,1 @@
-Node: {Runtimes: {nomad-sandbox: {driver: docker}}}
+Node: {Runtimes: {nomad-sandbox: {driver: docker, sandbox: true}}}

@@ -1,3 +1,3 @@
 Node:
-  Runtimes: {nomad-sandbox: {driver: docker}}
+  Runtimes: {nomad-sandbox: {driver: docker, sandbox: true}}
   HostAccess: {hostPaths: [/srv], privileged: true, hostNetwork: true, hostPorts: true, unconfined: true}

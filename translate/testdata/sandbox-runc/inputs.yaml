@@ -1,1 +1,1 @@
-Node: {Runtimes: {nomad-sandbox: {driver: docker, config: {runtime: nomad-kubelet}}}, Network: host}
+Node: {Runtimes: {nomad-sandbox: {driver: docker, sandbox: true, config: {runtime: nomad-kubelet}}}, Network: host}

@@ -1,2 +1,2 @@
-Node: {Runtimes: {nomad-sandbox: {driver: docker}}}
+Node: {Runtimes: {nomad-sandbox: {driver: docker, sandbox: true}}}
 Layout: 2
