@@ -152,7 +152,9 @@ func await(t *testing.T, k kubernetes.Interface, p *corev1.Pod, limit time.Durat
 		return check(now), nil
 	})
 	if err != nil {
-		t.Fatalf("pod %s/%s: not %s within %s: %v\n%s", p.Namespace, p.Name, what, limit, err, describe(last))
+		log, _ := k.CoreV1().Pods(p.Namespace).GetLogs(p.Name, &corev1.PodLogOptions{TailLines: new(int64(30))}).
+			Timeout(10 * time.Second).DoRaw(t.Context()) // the pod may have no log
+		t.Fatalf("pod %s/%s: not %s within %s: %v\n%s\nlog: %s", p.Namespace, p.Name, what, limit, err, describe(last), log)
 	}
 	return last
 }
