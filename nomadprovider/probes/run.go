@@ -40,10 +40,11 @@ type worker struct {
 // The agent notices a container's start within milliseconds, while a kubelet needs up to a second (pkg/kubelet/pleg).
 // So the agent's first readiness probe can fail because the container's server does not listen yet. To avoid waiting a
 // whole probe period, the agent retries until the container has run for earlyTime. The pause between retries starts at
-// earlyPause and doubles.
+// earlyPause and doubles up to maxEarlyPause.
 const (
-	earlyTime  = time.Second
-	earlyPause = 20 * time.Millisecond
+	earlyTime     = time.Second
+	earlyPause    = 20 * time.Millisecond
+	maxEarlyPause = 50 * time.Millisecond
 )
 
 // readyEarly lets a new container become ready without waiting for a whole probe period. It repeats an HTTP, TCP or
@@ -52,7 +53,7 @@ func (w *worker) readyEarly(ctx context.Context) bool {
 	if w.Kind != Readiness || w.Exec != nil || w.Known != nil || w.InitialDelaySeconds > 0 {
 		return false
 	}
-	for pause := earlyPause; time.Since(w.StartedAt)+pause < earlyTime; pause *= 2 {
+	for pause := earlyPause; time.Since(w.StartedAt)+pause < earlyTime; pause = min(2*pause, maxEarlyPause) {
 		if r := w.try(ctx); r.Outcome == Success {
 			w.record(r)
 			return true

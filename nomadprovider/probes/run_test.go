@@ -254,10 +254,10 @@ func TestSlow(t *testing.T) {
 // A server that listens a moment after its start is ready without a warning, and before the next period.
 func TestReadyEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newTestSet(map[string][]answer{"c/Readiness": {bad, bad, good}})
+		b := newTestSet(map[string][]answer{"c/Readiness": {bad, bad, bad, bad, good}})
 		defer b.close()
 		b.run(probe(Readiness, func(p *Probe) { p.Exec, p.TCPSocket = nil, &corev1.TCPSocketAction{} }))
-		want(t, b.until(time.Second), "60ms c/Readiness success true")
+		want(t, b.until(time.Second), "160ms c/Readiness success true")
 	})
 }
 
