@@ -58,7 +58,14 @@ func BenchmarkKubelet(b *testing.B) {
 	})
 	c.compare("exec of true", 2, 3**rounds, func(node string) time.Duration { return c.exec(pods[node], nil, nil, "true") })
 	c.compare("one pod, create to Ready", 0.9, 3**rounds, func(node string) time.Duration { return c.start(node, 1) })
-	c.compare("20 pods at once", 1, *rounds, func(node string) time.Duration { return c.start(node, 20) })
+	var jobs []time.Duration
+	c.compare("20 pods at once", 1, *rounds, func(node string) time.Duration {
+		if node == bridged {
+			jobs = append(jobs, c.plainJobs(20))
+		}
+		return c.start(node, 20)
+	})
+	c.report.Add("20 plain Nomad jobs at once, bridge", fmt.Sprintf("%.2f s", figures.Median(jobs).Seconds()), "")
 	c.Must(c.report.Write("../../../.dev/bench-kubelet.json"))
 }
 
@@ -79,8 +86,8 @@ func (c bench) compare(figure string, goal float64, rounds int, measure func(nod
 	}
 }
 
-// start removes all pods, and times the start of n new ones.
-func (c bench) start(node string, n int) time.Duration {
+// clear removes all pods.
+func (c bench) clear() {
 	api := c.Kube.CoreV1().Pods(testbed.Namespace)
 	c.Must(api.DeleteCollection(c.TB.Context(), metav1.DeleteOptions{}, metav1.ListOptions{}))
 	c.Await("the pods and their jobs are gone", func() bool {
@@ -90,6 +97,11 @@ func (c bench) start(node string, n int) time.Duration {
 		c.Must(err)
 		return len(pods.Items)+len(jobs) == 0
 	})
+}
+
+// start removes all pods, and times the start of n new ones.
+func (c bench) start(node string, n int) time.Duration {
+	c.clear()
 	// A kubelet looks at its containers once a second. Without a random pause, each start would meet the same phase.
 	time.Sleep(wait.Jitter(time.Second, 1))
 	var pods []*corev1.Pod

@@ -1,0 +1,57 @@
+package kubelet
+
+import (
+	"crypto/rand"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
+)
+
+// plainJobs times the start of n jobs that use only Nomad, its bridge and Docker, without log collection. No pod on
+// Nomad's bridge can start with less work.
+func (c bench) plainJobs(n int) (took time.Duration) {
+	c.clear()
+	container := testbed.Pod("").Spec.Containers[0]
+	ids := make([]string, n)
+	begin := time.Now()
+	var g errgroup.Group
+	for i := range ids {
+		ids[i] = "plain-" + rand.Text()
+		task := api.NewTask("c", "docker").SetConfig("image", container.Image).SetConfig("entrypoint", container.Command).
+			Require(&api.Resources{CPU: new(20), MemoryMB: new(32)})
+		task.LogConfig = &api.LogConfig{Disabled: new(true)}
+		group := api.NewTaskGroup("g", 1).AddTask(task)
+		group.Networks = []*api.NetworkResource{{Mode: "bridge"}}
+		g.Go(func() error {
+			_, _, err := c.Nomad.Jobs().Register(&api.Job{ID: &ids[i], TaskGroups: []*api.TaskGroup{group}}, nil)
+			return err
+		})
+	}
+	c.Must(g.Wait())
+	await := func(id, status string) (task *api.TaskState) {
+		c.Await("job "+id+" is "+status, func() bool {
+			allocs, _, err := c.Nomad.Jobs().Allocations(id, false, nil)
+			c.Must(err)
+			if len(allocs) == 0 || allocs[0].ClientStatus != status {
+				return false
+			}
+			task = allocs[0].TaskStates["c"]
+			return true
+		})
+		return task
+	}
+	for _, id := range ids {
+		took = max(took, await(id, api.AllocClientStatusRunning).StartedAt.Sub(begin))
+	}
+	for _, id := range ids {
+		_, _, err := c.Nomad.Jobs().Deregister(id, true, nil)
+		c.Must(err)
+	}
+	for _, id := range ids {
+		await(id, api.AllocClientStatusComplete)
+	}
+	return took
+}
