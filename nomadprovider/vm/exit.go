@@ -116,6 +116,10 @@ func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
 			return err
 		}
 	}
+	// In qemu 10, the device requests a shutdown, which would only pause the guest again.
+	if err := m.run("set-action", map[string]any{"shutdown": "poweroff"}, nil); err != nil {
+		return err
+	}
 	err = m.run("human-monitor-command", map[string]any{"command-line": exitCommand(code)}, nil)
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
 		return nil // qemu has exited
