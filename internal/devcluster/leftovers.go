@@ -52,7 +52,7 @@ func otherClusters(dir string) []string {
 // environment, but containers do not. A container belongs to the cluster if its root file system is in the data
 // directory of the cluster's Docker or containerd.
 func (c *Cluster) owns(pid int) bool {
-	if inCluster(pid, c.opts.Dir) {
+	if inCluster(pid, c.opts.Dir) || c.ownsVM(pid) {
 		return true
 	}
 	docker, containerd := filepath.Join(c.opts.CacheDir, "docker"), c.onPremDir("containerd")
@@ -68,6 +68,13 @@ func (c *Cluster) owns(pid int) bool {
 		}
 	}
 	return false
+}
+
+// ownsVM reports whether a process is the qemu of a pod. Nomad does not pass its environment to qemu, but the socket of
+// qemu's monitor is in the cluster's directory.
+func (c *Cluster) ownsVM(pid int) bool {
+	args, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+	return err == nil && bytes.Contains(args, []byte("\x00-monitor\x00unix:"+c.opts.shortDir()+"/"))
 }
 
 // killLeftovers kills the remaining processes of the cluster.
@@ -109,8 +116,7 @@ func (c *Cluster) killTasks(ctx context.Context) {
 		return err
 	})
 	eachProcess(func(pid int) {
-		name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
-		if strings.HasPrefix(string(name), "qemu-system") && inCluster(pid, c.opts.Dir) {
+		if c.ownsVM(pid) {
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
 	})

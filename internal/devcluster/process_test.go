@@ -3,6 +3,7 @@ package devcluster
 import (
 	"context"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -81,5 +82,28 @@ func TestKillLeftovers(t *testing.T) {
 	case <-ch.done:
 	case <-time.After(5 * time.Second):
 		t.Error("a process without a PID file is still running")
+	}
+}
+
+// A VM lacks the cluster's environment, and may ignore its power button.
+func TestKillLeftoverVM(t *testing.T) {
+	own, other := testCluster(t), testCluster(t)
+	// A shell with the arguments that Nomad gives to qemu. It waits for its input.
+	vm := exec.CommandContext(t.Context(), "sh", "-c", "read line", "-monitor", "unix:"+own.nomadDir()+"/alloc/a/c/qm.sock")
+	if _, err := vm.StdinPipe(); err != nil {
+		t.Fatal(err)
+	}
+	if err := vm.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = vm.Wait() }) // it is killed
+	for end := time.Now().Add(5 * time.Second); !own.ownsVM(vm.Process.Pid) && time.Now().Before(end); {
+		time.Sleep(time.Millisecond) // Start can return before the kernel shows the arguments
+	}
+	if other.killLeftovers(t.Context()); !alive(vm.Process.Pid) {
+		t.Fatal("another cluster has killed the VM")
+	}
+	if own.killLeftovers(t.Context()); alive(vm.Process.Pid) {
+		t.Error("the VM is still running")
 	}
 }
