@@ -39,12 +39,11 @@ type worker struct {
 
 // The agent notices a container's start within milliseconds, while a kubelet needs up to a second (pkg/kubelet/pleg).
 // So the agent's first readiness probe can fail because the container's server does not listen yet. To avoid waiting a
-// whole probe period, the agent retries until the container has run for earlyTime. The pause between retries starts at
-// earlyPause and doubles up to maxEarlyPause.
+// whole probe period, the agent retries until the container has run for earlyTime. The pause between retries is
+// earlyPause.
 const (
-	earlyTime     = time.Second
-	earlyPause    = 20 * time.Millisecond
-	maxEarlyPause = 50 * time.Millisecond
+	earlyTime  = time.Second
+	earlyPause = 20 * time.Millisecond
 )
 
 // readyEarly lets a new container become ready without waiting for a whole probe period. It repeats an HTTP, TCP or
@@ -53,12 +52,12 @@ func (w *worker) readyEarly(ctx context.Context) bool {
 	if w.Kind != Readiness || w.Exec != nil || w.Known != nil || w.InitialDelaySeconds > 0 {
 		return false
 	}
-	for pause := earlyPause; time.Since(w.StartedAt)+pause < earlyTime; pause = min(2*pause, maxEarlyPause) {
+	for time.Since(w.StartedAt)+earlyPause < earlyTime {
 		if r := w.try(ctx); r.Outcome == Success {
 			w.record(r)
 			return true
 		}
-		if !timeutil.Sleep(ctx, pause) {
+		if !timeutil.Sleep(ctx, earlyPause) {
 			break
 		}
 	}

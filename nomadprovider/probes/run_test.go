@@ -257,7 +257,7 @@ func TestReadyEarly(t *testing.T) {
 		b := newTestSet(map[string][]answer{"c/Readiness": {bad, bad, bad, bad, good}})
 		defer b.close()
 		b.run(probe(Readiness, func(p *Probe) { p.Exec, p.TCPSocket = nil, &corev1.TCPSocketAction{} }))
-		want(t, b.until(time.Second), "160ms c/Readiness success true")
+		want(t, b.until(time.Second), "80ms c/Readiness success true")
 	})
 }
 
