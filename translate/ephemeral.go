@@ -52,7 +52,7 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 		b.reject(c.path, "ephemeral containers require driver docker, but the pod runs on driver %s", b.runtime.Driver)
 		return b.result()
 	}
-	if b.sandboxed() {
+	if b.sandboxed() || hasSandbox(alloc.Job) { // the configuration may have changed since the pod's start
 		b.reject(c.path, "a sandboxed pod cannot have ephemeral containers, because %s: use kubectl exec", oneAtATime)
 		return b.result()
 	}

@@ -5,8 +5,11 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 const (
@@ -18,6 +21,13 @@ const (
 
 // sandboxed reports whether the pod's containers run in gVisor.
 func (b *builder) sandboxed() bool { return b.runtime.Driver == DriverDocker && b.runtime.Sandbox }
+
+// hasSandbox reports whether a job runs a container in gVisor. job may be nil.
+func hasSandbox(job *api.Job) bool {
+	return job != nil && slices.ContainsFunc(job.TaskGroups, func(g *api.TaskGroup) bool {
+		return slices.ContainsFunc(g.Tasks, func(t *api.Task) bool { return t.Config["runtime"] == runtimespec.SandboxRuntime })
+	})
+}
 
 // offline reports whether the pod asks for no network.
 func (b *builder) offline() bool { return b.pod.Annotations[AnnotationSandboxNetwork] == "none" }

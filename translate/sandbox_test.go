@@ -16,6 +16,20 @@ func TestSandboxHasNoEphemeralContainers(t *testing.T) {
 	}
 }
 
+// A running sandbox gets no debug container with runc after its class has lost the setting.
+func TestRunningSandboxHasNoEphemeralContainers(t *testing.T) {
+	pod, in := readCase(t, "testdata/sandbox")
+	started, err := Job(pod, in)
+	if err != nil {
+		t.Fatal(err)
+	}
+	alloc := runningAs("c")
+	alloc.Job, in.Node.Runtimes = started.Job, map[string]Runtime{SandboxClass: {Driver: DriverDocker}}
+	if _, err := EphemeralJob(pod, "debugger", alloc, in); err == nil || !strings.Contains(err.Error(), "use kubectl exec") {
+		t.Errorf("got error %v, want a rejection", err)
+	}
+}
+
 // A configuration of the first release can have its own runtime with the name of the built-in sandbox.
 func TestRuntimeDecidesOnSandbox(t *testing.T) {
 	for _, tc := range []struct {

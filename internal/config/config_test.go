@@ -146,6 +146,7 @@ func TestErrors(t *testing.T) {
 		{node("network: overlay"), `virtualNodes[0].network: "overlay" must be bridge, host or cni/`},
 		{node("network: cni/"), `virtualNodes[0].network: "cni/" must be bridge`},
 		{node("runtimes: {x: {}}"), `virtualNodes[0].runtimes["x"].driver: "" must be docker or qemu`},
+		{node("runtimes: {x: {driver: qemu, sandbox: true}}"), `runtimes["x"].sandbox: requires the driver docker`},
 		{node("runtimes: {x: {driver: qemu, config: {network: bridge}}}"),
 			`virtualNodes[0].runtimes["x"].config.network: "bridge" must be user or tap`},
 		{node("runtimes: {x: {driver: qemu, config: {machine_type: microvm}}}"),

@@ -147,7 +147,12 @@ func (c *Controller) startEphemeral(
 		return state, err
 	}
 	namespace := p.profile.Namespace
-	result, err := translate.EphemeralJob(p.pod, ec.Name, p.alloc, in)
+	alloc := *p.alloc // the cache omits the job
+	q := (&api.QueryOptions{Namespace: alloc.Namespace}).WithContext(ctx)
+	if alloc.Job, _, err = c.Nomad.Jobs().Info(alloc.JobID, q); err != nil {
+		return state, fmt.Errorf("read job %s: %w", alloc.JobID, err)
+	}
+	result, err := translate.EphemeralJob(p.pod, ec.Name, &alloc, in)
 	if err == nil {
 		_, err = c.writer.Sync(ctx, c.Nomad, namespace, *result.Job.ID, p.pod, result.Items, projection.Fresh)
 	}

@@ -23,6 +23,7 @@ const (
 
 // createWithEphemeral creates a pod with an ephemeral container that targets web.
 func (r *fixture) createWithEphemeral(change func(*corev1.Pod, *corev1.EphemeralContainer)) *corev1.Pod {
+	r.nomad.jobs[jobID] = true
 	return r.pod(func(p *corev1.Pod) {
 		p.UID, p.Status.PodIP = debugUID, "172.26.64.9"
 		p.Spec.EphemeralContainers = make([]corev1.EphemeralContainer, 1)
@@ -103,14 +104,14 @@ func TestEphemeralIsRegisteredOnce(t *testing.T) {
 		ec.Env = []corev1.EnvVar{{Name: "UID", ValueFrom: &corev1.EnvVarSource{FieldRef: uid}}}
 	})
 	r.must(r.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
-	r.wantRequests("PUT jobs " + debugJob + " enforce=true@0")
+	r.wantRequests("GET job/"+jobID, "PUT jobs "+debugJob+" enforce=true@0")
 	if got, _ := r.jobs.Get(debugUID); got.Ephemeral["dbg"].Job.ID != debugJob {
 		t.Errorf("the job is not in the cache: %+v", got)
 	}
 	// A new process, before the event of the job.
 	r.restart()
 	r.must(r.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
-	r.wantRequests("PUT jobs " + debugJob + " enforce=true@0")
+	r.wantRequests("GET job/"+jobID, "PUT jobs "+debugJob+" enforce=true@0")
 	pod, _ = r.mustSyncAll(pod, withEphemeral(webRunning(), "", nil))
 	if w := r.ephemeralState(pod).Waiting; w == nil || w.Reason != "ContainerCreating" {
 		t.Errorf("%+v", w)
@@ -162,7 +163,7 @@ func TestEphemeralVariable(t *testing.T) {
 	r.wantEvent("Warning Failed Error: secret")
 	r.must(r.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
 	r.wantNoWarning() // once
-	r.wantRequests()
+	r.wantRequests("GET job/"+jobID, "GET job/"+jobID)
 	s := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "s", Namespace: "ns"},
 		Data: map[string][]byte{"k": []byte("v")}}
 	if _, err := r.kube.CoreV1().Secrets("ns").Create(ctx, s, metav1.CreateOptions{}); err != nil {
@@ -170,7 +171,7 @@ func TestEphemeralVariable(t *testing.T) {
 	}
 	waitForSecret(true)
 	r.must(r.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
-	r.wantRequests("PUT var/nomad/jobs/"+debugJob, "PUT jobs "+debugJob+" enforce=true@0")
+	r.wantRequests("GET job/"+jobID, "PUT var/nomad/jobs/"+debugJob, "PUT jobs "+debugJob+" enforce=true@0")
 }
 
 func TestEphemeralThatCannotRun(t *testing.T) {
@@ -212,7 +213,7 @@ func TestEphemeralThatCannotRun(t *testing.T) {
 				r.nomad.resetAnswers()
 				r.nomad.take()
 				r.must(r.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
-				r.wantRequests(register)
+				r.wantRequests("GET job/"+jobID, register)
 				return
 			}
 			if end == nil || end.Reason != c.reason || end.ExitCode != 128 {
