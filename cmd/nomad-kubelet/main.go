@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/buildversion"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/logging"
 )
 
 // version is set by the linker.
@@ -21,6 +22,7 @@ var version = "0.0.0-dev"
 
 func main() {
 	version = buildversion.Or(version)
+	logging.Discard()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := newRootCommand().ExecuteContext(ctx); err != nil {

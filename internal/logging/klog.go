@@ -3,7 +3,12 @@ package logging
 import (
 	"github.com/go-logr/logr"
 	"github.com/hashicorp/go-hclog"
+	"k8s.io/klog/v2"
 )
+
+// Discard drops the output of klog until [New] or [Named] is called. It is for commands that print a result and have
+// no log: client-go would print errors there that the command reports itself, or that are expected after Ctrl-C.
+func Discard() { klog.SetLogger(logr.Discard()) }
 
 // newLogr returns a logr.Logger for klog that writes to l.
 func newLogr(l hclog.Logger) logr.Logger { return logr.New(&sink{l: l}) }

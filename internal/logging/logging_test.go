@@ -68,6 +68,7 @@ func TestLevels(t *testing.T) {
 
 func TestKlog(t *testing.T) {
 	var b bytes.Buffer
+	Discard() // lasts only until New
 	New(&b, "info", "json")
 	klog.ErrorS(errors.New("boom"), "went wrong", "pod", "a/b")
 	var line map[string]any
