@@ -1,0 +1,42 @@
+package limits
+
+import (
+	"bytes"
+	"fmt"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// YAML returns an error if a document has more than most bytes, also with its aliases expanded. The YAML libraries limit
+// only the number of aliases, not the length of what they repeat.
+func YAML(data []byte, most int) error {
+	if len(data) > most {
+		return fmt.Errorf("the YAML exceeds the limit of %d KiB", most>>10)
+	}
+	if !bytes.ContainsRune(data, '&') || !bytes.ContainsRune(data, '*') {
+		return nil
+	}
+	var document yaml.Node
+	if err := yaml.Unmarshal(data, &document); err != nil {
+		return err
+	}
+	anchors := map[*yaml.Node]int{}
+	var size func(*yaml.Node) int
+	size = func(n *yaml.Node) int {
+		if n.Kind == yaml.AliasNode {
+			return anchors[n.Alias] // 0 inside of its own anchor, which no decoder accepts
+		}
+		sum := 1 + len(n.Value)
+		for _, child := range n.Content {
+			sum = min(sum+size(child), most+1)
+		}
+		if n.Anchor != "" {
+			anchors[n] = sum
+		}
+		return sum
+	}
+	if size(&document) > most {
+		return fmt.Errorf("with its aliases expanded, the YAML exceeds the limit of %d KiB", most>>10)
+	}
+	return nil
+}
