@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -18,7 +19,8 @@ import (
 //   - A container could replace the disk with another file, which qemu would open as root on the client.
 //
 // The controller must enforce this rule itself. In Kubernetes, ReadWriteOnce allows several pods on one node. Nomad's
-// access modes do not help either: Nomad frees a volume too early, while its pod is still terminating.
+// access modes do not help either: Nomad frees a volume too early, while its pod is still terminating. A lock on
+// the client enforces the rule, too.
 
 // claimUse is how a pod uses its claims.
 type claimUse struct {
@@ -53,6 +55,11 @@ func (c *Controller) useClaims(pod *corev1.Pod) (reason string) {
 	if len(own.readOnly) == 0 {
 		return ""
 	}
+	if own.vm {
+		if other := c.awaitOrphan(pod); other != "" {
+			return fmt.Sprintf("the VM's claims may be in use by deleted pod %s, whose Nomad job has not ended", other)
+		}
+	}
 	// First record the claims of the running pods, because c.claims is empty after a restart of nomad-kubelet.
 	for _, inf := range c.informers {
 		list, _ := inf.GetIndexer().ByIndex(cache.NamespaceIndex, pod.Namespace) // fails only without the index
@@ -80,6 +87,30 @@ func (c *Controller) useClaims(pod *corev1.Pod) (reason string) {
 	}
 	c.claims[pod.UID] = own
 	delete(c.waiting, pod.UID)
+	return ""
+}
+
+// awaitOrphan returns the name of a job in the pod's namespace that may run, and whose claims are unknown because its
+// Pod object is gone. The pod is requeued when that job is removed. It returns "" if there is none.
+func (c *Controller) awaitOrphan(pod *corev1.Pod) (name string) {
+	for _, uid := range c.jobs.UIDs() {
+		entry, _ := c.jobs.Get(uid)
+		ended := len(liveAll(entry)) == 0 && (entry.Job.Stopped || len(entry.Allocs) > 0)
+		if ended || !strings.HasPrefix(entry.Job.Name, pod.Namespace+"/") || c.pod(uid) != nil {
+			continue
+		}
+		c.mu.Lock()
+		unknown := len(c.claims[uid].readOnly) == 0
+		if unknown {
+			c.claims[uid], c.waiting[pod.UID] = claimUse{}, struct{}{}
+		}
+		c.mu.Unlock()
+		if _, exists := c.jobs.Get(uid); !exists { // it was removed before the pod began to wait
+			c.releaseClaims(uid)
+		} else if unknown {
+			return entry.Job.Name
+		}
+	}
 	return ""
 }
 

@@ -115,3 +115,28 @@ func TestClaimIsAwaited(t *testing.T) {
 		t.Errorf("the pod was not registered: %s", got)
 	}
 }
+
+// A new leader does not know the claims of a job without a pod. The VMs of its namespace wait for its end.
+func TestVMAwaitsOrphan(t *testing.T) {
+	r := newFixture(t)
+	vm := r.createWithClaim("vm", true, false)
+	r.addJob("far", "other/far")
+	if by := r.useClaims(vm); by != "" {
+		t.Errorf("the VM waits for another namespace: %s", by)
+	}
+	r.releaseClaims(vm.UID)
+	r.addJob("gone", "ns/gone")
+	if by := r.useClaims(vm); !strings.Contains(by, "deleted pod ns/gone") {
+		t.Errorf("got %q, want the VM to wait for the orphan", by)
+	}
+	if by := r.useClaims(r.createWithClaim("container", false, false)); by != "" {
+		t.Errorf("a container waits: %s", by)
+	}
+	for r.queue.Len() > 0 {
+		r.nextQueued("earlier changes")
+	}
+	r.forget("gone")
+	if n := r.queue.Len(); n != 1 {
+		t.Errorf("%d pods are requeued, want the VM", n)
+	}
+}
