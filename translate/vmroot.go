@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -26,6 +27,16 @@ func (b *builder) vmIdentity() string {
 		return b.guest.identity
 	}
 	return string(b.pod.UID)
+}
+
+// vmDefinition returns the version of the machine. A VM that may be resumed has that of its root volume.
+func (b *builder) vmDefinition() int {
+	if root := b.guest.root; root != nil && b.vmSuspends() {
+		if volume := b.in.Claims[root.Claim].Volume; volume != nil { // nil in a dry run
+			return vmdefinition.Of(volume.CSI.VolumeAttributes)
+		}
+	}
+	return vmdefinition.Latest
 }
 
 // vmRootVolume translates the volume that [AnnotationVMRootVolume] names.
@@ -67,7 +78,7 @@ func (b *builder) vmRoot(image Disk) (*vmspec.Root, []string) {
 	}
 	c := &b.pod.Spec.Containers[0]
 	guest := asJSON([]any{b.guest.script, c.Command, c.Args, c.WorkingDir})
-	root.Suspend = &vmspec.Suspend{Guest: fmt.Sprintf("%x", sha256.Sum256([]byte(guest)))}
+	root.Suspend = &vmspec.Suspend{Definition: b.vmDefinition(), Guest: fmt.Sprintf("%x", sha256.Sum256([]byte(guest)))}
 	for _, d := range b.guest.disks {
 		root.Suspend.Disks = append(root.Suspend.Disks, d.Path)
 	}

@@ -33,6 +33,8 @@ type Root struct {
 
 // Suspend has what decides whether a saved memory still fits, beside qemu's version and arguments.
 type Suspend struct {
+	// Definition is the version of the rules by which the machine was made from the pod. 0 means 1.
+	Definition int `json:"definition,omitempty"`
 	// Guest is a checksum of what the guest applies only when it boots: the command and the mounts.
 	Guest string `json:"guest"`
 	// Disks are the paths of the other claims' disks, absolute or relative to the task's directory.

@@ -1,0 +1,26 @@
+// Package vmdefinition numbers the definitions of a VM. A definition is what a saved memory relies on: the arguments of
+// qemu and the mount script that a pod is translated to, and the content of the memory's fingerprint.
+//
+// qemu's arguments are fixed in a job before the client is asked. So a PersistentVolume names the definition for all
+// VMs that are suspended in it. The agent also stores the version with the memory.
+//
+// A released definition never changes. To change the machine, raise [Latest], and make the change depend on the
+// version. TestVMDefinitions and TestFingerprintOfDefinitions have the results of each version.
+package vmdefinition
+
+import "strconv"
+
+const (
+	// First is also the version of a volume or a saved memory that names none.
+	First = 1
+	// Latest is the version for new volumes, and for VMs that are not suspended.
+	Latest = 1
+	// Attribute is the key of the version in the volumeAttributes of a PersistentVolume.
+	Attribute = "nomad-kubelet.io/vm-definition"
+)
+
+// Of returns the version for a volume with these attributes. A volume of a later release gets [Latest].
+func Of(attributes map[string]string) int {
+	version, _ := strconv.Atoi(attributes[Attribute]) // 0 if there is none
+	return min(max(version, First), Latest)
+}
