@@ -53,6 +53,8 @@ ttyS0::respawn:-/bin/sh
 mount -t proc proc /proc
 mount -t sysfs sys /sys
 mount -t devtmpfs dev /dev
+mkdir /dev/shm
+chmod 1777 /tmp /dev/shm
 for m in ` + strings.Join(vmModules, " ") + `; do insmod /lib/$m.ko 2>/dev/null; done
 hostname demo-vm
 for disk in /sys/block/vd*; do

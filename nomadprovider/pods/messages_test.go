@@ -127,7 +127,7 @@ func TestVMCommandEnds(t *testing.T) {
 		"even":              {7, "6\nlast words", true, 6, "last words"},
 		"odd":               {3, "3\n", true, 3, ""},
 		"success":           {0, "0\nall done", true, 0, "all done"},
-		"killed":            {137, "6\nlast words", true, 137, ""},
+		"killed":            {137, "6\nlast words", true, 6, "last words"},
 		"no report":         {1, "", true, 1, ""},
 		"without a command": {7, "", false, 7, ""},
 	} {

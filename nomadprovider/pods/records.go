@@ -101,10 +101,7 @@ func (p *pass) exitOf(k *container, end podruns.End) (exit translate.Exit, known
 		exit.Code = *end.Code
 	}
 	if vm {
-		var code *int32
-		if code, exit.Message = translate.ParseVMExit(exit.Code, end.Message); code != nil {
-			exit.Code = *code
-		}
+		exit.Code, exit.Message = vmExit(k.spec, exit.Code, end.Message)
 	}
 	// Only Docker reports an OOM kill to an old runtime. Nomad knows why it has interrupted a container.
 	complete := !vm && end.Code != nil && !end.Interrupted && (*end.Code != exitUnknown || end.OOMKilled)
@@ -116,6 +113,20 @@ func (p *pass) exitOf(k *container, end podruns.End) (exit translate.Exit, known
 		})
 	// Do not hide a new run if the exit code is known.
 	return exit, complete || i >= 0 || passed || !vm && k.run.Started.After(end.Started) && end.Code != nil
+}
+
+// vmExit returns the result of a VM from qemu's exit code and the guest's report. A command has succeeded only if both
+// say so, because qemu also exits with 0 after SIGTERM. A reported failure holds however qemu has ended.
+func vmExit(spec *corev1.Container, qemuCode int32, report string) (code int32, message string) {
+	for _, assumed := range []int32{qemuCode, qemuFailed} {
+		if code, message := translate.ParseVMExit(assumed, report); code != nil {
+			return *code, message
+		}
+	}
+	if qemuCode == 0 && len(spec.Command)+len(spec.Args) > 0 {
+		return exitUnknown, "The VM has ended without an exit code of its command"
+	}
+	return qemuCode, ""
 }
 
 // isExit reports whether an event is the exit of a container's real program after a given time.

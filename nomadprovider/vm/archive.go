@@ -182,7 +182,7 @@ func updateGuest(ctx context.Context, disk, socket string) error {
 	case err != nil:
 		return err
 	case code != 0:
-		return fmt.Errorf("update the files in the guest: %s", strings.TrimSpace(stderr.String()))
+		return fmt.Errorf("update the files in the guest: %.*s", maxGuestError, strings.TrimSpace(stderr.String()))
 	}
 	return errors.Join(os.RemoveAll(resumedMark(disk)), os.Remove(outdatedMark(disk)))
 }

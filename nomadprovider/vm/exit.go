@@ -9,17 +9,16 @@ import (
 	"io"
 	"net"
 	"os"
-	"strconv"
-	"strings"
-	"syscall"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// Exit configures [forwardExitCode], which makes qemu exit with a nonzero code if the command in the VM fails.
+// Exit has the paths through which the agent follows a VM's command, and sets the exit code of qemu.
 type Exit struct {
 	// Port is the Unix socket of a serial port. The guest writes the command's exit code to this port.
 	Port string
@@ -33,17 +32,20 @@ type Exit struct {
 // retryPause is the pause before the next try to connect to a VM.
 const retryPause = time.Second
 
-// forwardExitCode gives qemu a nonzero exit code if the container's command fails in the VM. By default, qemu exits
-// with 0 whenever the guest shuts down. forwardExitCode runs until ctx ends.
+// crashedCode is the exit code of qemu after a kernel panic in the guest.
+const crashedCode = 1
+
+// superviseCommand stops the container's command on request, and gives qemu the command's exit code, until ctx ends.
+// By itself, qemu exits with 0 whenever the guest shuts down, and Nomad would not restart an interrupted command.
 //
-// qemu's exit code is not always exact (see [Exit.end]), so the pod's status uses the exit code in [Exit.File].
-func forwardExitCode(ctx context.Context, e Exit) {
+// qemu's exit code is not always exact (see [exitCommand]), so the pod's status uses the exit code in [Exit.File].
+func (v *VM) superviseCommand(ctx context.Context) {
+	e := Exit{Port: v.path(vmspec.ExitPort), File: v.path(vmspec.Exit), Monitor: v.path(vmspec.QMPMonitor), Log: v.log}
 	for {
-		if conn, err := (&net.Dialer{}).DialContext(ctx, "unix", e.Port); err == nil {
-			if err := e.follow(ctx, conn); err != nil && ctx.Err() == nil {
+		if port, err := (&net.Dialer{}).DialContext(ctx, "unix", e.Port); err == nil {
+			if err := v.superviseProcess(ctx, e, port); err != nil && ctx.Err() == nil && !disconnected(err) {
 				e.Log.Warn("setting the exit code of a VM failed", "error", err)
 			}
-			conn.Close()
 		}
 		if !timeutil.Sleep(ctx, retryPause) {
 			return
@@ -51,80 +53,100 @@ func forwardExitCode(ctx context.Context, e Exit) {
 	}
 }
 
-// follow waits for a nonzero exit code from the guest, and then makes qemu exit with a failure. If qemu exits first,
-// follow returns nil.
-func (e Exit) follow(ctx context.Context, port net.Conn) error {
-	unblock := context.AfterFunc(ctx, func() { port.Close() })
-	defer unblock()
-	buf := make([]byte, 512)
+// superviseProcess is [VM.superviseCommand] for one qemu process. It closes the port.
+func (v *VM) superviseProcess(ctx context.Context, e Exit, port net.Conn) error {
+	var all sync.WaitGroup
+	defer all.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	context.AfterFunc(ctx, func() { port.Close() })
+	id := v.socketID()
+	m, err := dialQMP(ctx, e.Monitor)
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { m.Close() })
+	// From now on, qemu outlives its guest, even while the agent is down.
+	if err := m.run("set-action", map[string]any{"shutdown": "pause"}, nil); err != nil {
+		return err
+	}
+	all.Go(func() { v.forwardStop(ctx, id, port) })
+	all.Go(func() { e.receive(port) })
+	panicked, err := e.awaitEnd(m)
+	if err != nil {
+		return err
+	}
+	switch code := e.code(); {
+	case v.command.kill.Load() == id:
+		return m.exit(killedCode)
+	case panicked:
+		return m.exit(crashedCode)
+	case code == nil:
+		return m.exit(suspendedCode)
+	default:
+		return m.exit(int(*code))
+	}
+}
+
+// receive reads from the port, so that the guest can write its report. It stops after a multiple of the longest report.
+// That blocks the port, and so a guest cannot fill the disk through [Exit.File].
+//
+// After a failure, scripts of earlier releases wait for a line, and crash the guest if none comes.
+func (e Exit) receive(port net.Conn) {
+	limited, buf := io.LimitReader(port, 4*maxReport), make([]byte, 512)
 	var deadline time.Time // none
-	for {
-		// Look for a saved exit code before waiting. The guest may have reported the exit code while the agent was
-		// restarting.
-		if code := e.code(); code > 0 {
-			return e.end(ctx, port, code)
+	for answered := false; ; {
+		if code := e.code(); !answered && code != nil && *code != 0 {
+			_, _ = io.WriteString(port, "shut down\n") // if it fails, Read fails, too
+			answered = true
 		}
-		_ = port.SetReadDeadline(deadline) // if it fails, Read fails, too
-		switch _, err := port.Read(buf); {
+		_ = port.SetReadDeadline(deadline) // the same
+		switch _, err := limited.Read(buf); {
 		case err == nil:
 			deadline = time.Now().Add(retryPause) // check the file again soon: qemu writes it after the socket
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			deadline = time.Time{}
 		default:
-			return nil // the VM has ended
+			return
 		}
 	}
 }
 
-// code returns the exit code that the guest has reported, or 0 if it has not reported one.
-func (e Exit) code() int {
-	data, err := os.ReadFile(e.File)
-	if err != nil {
-		return 0
-	}
-	line, _, complete := strings.Cut(string(data), "\n")
-	code, err := strconv.Atoi(strings.TrimSpace(line))
-	if !complete || err != nil || code < 0 || code > 255 {
-		return 0
-	}
+// code returns the exit code that the guest has reported, or nil.
+func (e Exit) code() *int32 {
+	_, code, _ := readReport(e.File) // a report that cannot be read is no success
 	return code
 }
 
-// end shuts the guest down, and makes qemu exit with the given exit code. An even exit code is increased by 1, because
-// qemu's isa-debug-exit device cannot produce even numbers.
-func (e Exit) end(ctx context.Context, port io.Writer, code int) error {
-	m, err := dialQMP(ctx, e.Monitor)
-	if err != nil {
-		return err
-	}
-	defer m.Close()
-	unblock := context.AfterFunc(ctx, func() { m.Close() })
-	defer unblock()
-	// By default, qemu exits with 0 after the guest's shutdown. Keep qemu alive, so that we can choose its exit code.
-	if err := m.run("set-action", map[string]any{"shutdown": "pause"}, nil); err != nil {
-		return err
-	}
-	if _, err := io.WriteString(port, "shut down\n"); err != nil {
-		return err
-	}
-	var vm struct{ Status string }
-	for err = m.run("query-status", nil, &vm); vm.Status != "shutdown"; err = m.run("query-status", nil, &vm) {
-		if err == nil {
-			err = m.await("SHUTDOWN")
+// awaitEnd waits until the guest has ended, or reboots after the end of its command.
+func (e Exit) awaitEnd(m *qmp) (panicked bool, err error) {
+	for ended := false; ; {
+		var guest struct{ Status string }
+		err := m.run("query-status", nil, &guest)
+		if err != nil || ended || guest.Status == "shutdown" || guest.Status == "guest-panicked" {
+			return m.seen["GUEST_PANICKED"], err
 		}
-		if err != nil {
-			return err
+		for !m.seen["SHUTDOWN"] && !m.seen["RESET"] {
+			if err := m.readEvent(); err != nil {
+				return false, err
+			}
 		}
+		// In qemu 10, [exitCommand] also causes SHUTDOWN.
+		ended = m.seen["SHUTDOWN"] || e.code() != nil
+		delete(m.seen, "RESET")
+	}
+}
+
+// exit ends qemu with an exit code. An even code other than 0 is increased by 1.
+func (m *qmp) exit(code int) error {
+	if code == 0 {
+		return m.run("quit", nil, nil)
 	}
 	// In qemu 10, the device requests a shutdown, which would only pause the guest again.
 	if err := m.run("set-action", map[string]any{"shutdown": "poweroff"}, nil); err != nil {
 		return err
 	}
-	err = m.run("human-monitor-command", map[string]any{"command-line": exitCommand(code)}, nil)
-	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
-		return nil // qemu has exited
-	}
-	return err
+	return m.run("human-monitor-command", map[string]any{"command-line": exitCommand(code)}, nil)
 }
 
 // qmp is a connection to a qemu monitor (qemu, docs/interop/qmp-spec.txt).
@@ -190,12 +212,18 @@ func (m *qmp) run(command string, arguments map[string]any, result any) error {
 // await waits for an event.
 func (m *qmp) await(event string) error {
 	for !m.seen[event] {
-		var got qmpMessage
-		if err := m.dec.Decode(&got); err != nil {
+		if err := m.readEvent(); err != nil {
 			return err
 		}
-		m.seen[got.Event] = true
 	}
 	delete(m.seen, event)
 	return nil
+}
+
+// readEvent waits for the next event, and adds it to m.seen.
+func (m *qmp) readEvent() error {
+	var got qmpMessage
+	err := m.dec.Decode(&got)
+	m.seen[got.Event] = true
+	return err
 }

@@ -169,7 +169,9 @@ func resync(w io.Writer, r *bufio.Reader) error {
 		return connectionError(err)
 	}
 	for {
-		if _, err := r.ReadBytes(delimiter); err != nil {
+		if _, err := r.ReadSlice(delimiter); errors.Is(err, bufio.ErrBufferFull) {
+			continue
+		} else if err != nil {
 			return connectionError(err)
 		}
 		var got int64
@@ -179,8 +181,35 @@ func resync(w io.Writer, r *bufio.Reader) error {
 	}
 }
 
+// The limits for what a guest agent sends, in bytes.
+const (
+	maxResponse = 64 << 10
+	// maxOutputResponse has room for the two streams of a command, each 16 MiB in base64.
+	maxOutputResponse = 43 << 20
+	// maxGuestError limits a guest's text in an error, which can become an event.
+	maxGuestError = 512
+)
+
+// readLine reads a line of at most limit bytes.
+func readLine(r *bufio.Reader, limit int) ([]byte, error) {
+	var parts [][]byte
+	for size := 0; ; {
+		part, err := r.ReadSlice('\n')
+		if size += len(part); size > limit {
+			return nil, fmt.Errorf("the guest agent's response is longer than %d KiB", limit>>10)
+		}
+		if parts = append(parts, bytes.Clone(part)); !errors.Is(err, bufio.ErrBufferFull) {
+			return bytes.Join(parts, nil), err
+		}
+	}
+}
+
 func receive(r *bufio.Reader, result any) error {
-	line, err := r.ReadBytes('\n')
+	limit := maxResponse
+	if _, hasOutput := result.(*execStatus); hasOutput {
+		limit = maxOutputResponse
+	}
+	line, err := readLine(r, limit)
 	if err != nil {
 		return connectionError(err)
 	}
@@ -194,9 +223,12 @@ func receive(r *bufio.Reader, result any) error {
 		return fmt.Errorf("parse the guest agent's response: %w", err)
 	}
 	if response.Error != nil {
-		return errors.New(response.Error.Desc)
+		return fmt.Errorf("%.*s", maxGuestError, response.Error.Desc)
 	}
-	return json.Unmarshal(response.Return, result)
+	if err := json.Unmarshal(response.Return, result); err != nil {
+		return fmt.Errorf("parse the guest agent's result: %.*s", maxGuestError, err.Error()) // it can quote a number
+	}
+	return nil
 }
 
 // connectionError returns errNoResponse for a timeout or a closed connection, and other errors unchanged.

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // The files with the container's environment and command.
@@ -55,7 +57,16 @@ func programFiles(p *agentapi.Process) []agentapi.Entry {
 		return out
 	}
 	if p.Dir != "" {
-		command.WriteString("mkdir -p " + shellQuote(p.Dir) + " && cd " + shellQuote(p.Dir) + " || exit\n")
+		dir := shellQuote(p.Dir)
+		command.WriteString("mkdir -p " + dir + " && cd " + dir + orStartError(p, "cannot use workingDir %q", p.Dir))
+	}
+	if program := string(p.Words[0]); strings.Contains(program, "/") {
+		file := shellQuote(program)
+		command.WriteString("[ -f " + file + " ] && [ -x " + file + " ]" +
+			orStartError(p, "exec: %q: no such executable file", program))
+	} else {
+		command.WriteString("command -v " + shellQuote(program) + " >/dev/null" +
+			orStartError(p, "exec: %q: executable file not found in $PATH", program))
 	}
 	command.WriteString("exec")
 	if unsupported != "" {
@@ -66,6 +77,14 @@ func programFiles(p *agentapi.Process) []agentapi.Entry {
 	}
 	command.WriteString("\n")
 	return append(out, agentapi.Entry{File: commandFile, Data: []byte(command.String()), Mode: 0o500})
+}
+
+// orStartError returns the end of a line of shell script. If the line fails, the script ends like a container that
+// cannot start.
+func orStartError(p *agentapi.Process, format string, args ...any) string {
+	message := runtimespec.StartError + fmt.Sprintf(format, args...)
+	return fmt.Sprintf(" || { printf %%s %s >%s; exit %d; }\n",
+		shellQuote(message), shellQuote(oneLine(p.Message)), runtimespec.StartErrorCode)
 }
 
 func oneLine(s string) string { return strings.ReplaceAll(s, "\n", "") }

@@ -86,7 +86,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 	}
 	started := run.Running() && run.ID == id
 	if !started {
-		ended := v.recordExit(&run) // the previous qemu process may have exited while the agent was down
+		ended := v.endRun(&run) // the previous qemu process may have exited while the agent was down
 		run.Log, run.Lifecycle, run.Address, run.Sleeper = v.record.Log, v.record.Lifecycle, v.record.Address, id
 		run.Allocation = filepath.Dir(v.dir)
 		if err := errors.Join(ended, v.record.Dir.Write(v.record.Name, run)); err != nil {
@@ -132,25 +132,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return errors.Join(v.recordExit(&run), v.record.Dir.Write(v.record.Name, run))
-}
-
-// recordExit adds the VM's exit time and termination message to `run`. Call it before the next boot, because booting
-// erases the message (file vmspec.Exit).
-func (v *VM) recordExit(run *podruns.Run) error {
-	if !run.Running() {
-		return nil
-	}
-	message, err := podruns.Message(v.path(vmspec.Exit), false)
-	run.End(message, time.Now())
-	// Record whether the VM's command succeeded (0) or failed (1). ParseExit returns a result only for the code that
-	// matches the message, so try both.
-	for _, code := range []int32{0, 1} {
-		if ended, _ := vmspec.ParseExit(code, message); ended != nil {
-			run.Last().Code = &code
-		}
-	}
-	return err
+	return errors.Join(v.endRun(&run), v.record.Dir.Write(v.record.Name, run))
 }
 
 // killWaiting kills qemu if qemu is still waiting for the agent to start the VM. It reports whether qemu was waiting.

@@ -37,7 +37,7 @@ func (v *VM) Stop(ctx context.Context, podEnds bool) error {
 	m, err := v.machine()
 	p := v.process.Load()
 	if err != nil || !podEnds || p == nil || m.Root == nil || m.Root.Suspend == nil {
-		return errors.Join(err, v.PressPowerButton(ctx))
+		return errors.Join(err, v.shutDown(ctx))
 	}
 	if p.saving.Swap(true) {
 		return nil
@@ -120,7 +120,7 @@ func (v *VM) giveUpSave(p *process, q *qmp, cause error) error {
 		os.Truncate(v.path(vmspec.MemoryDisk), 0)); err != nil {
 		return err
 	}
-	return errors.Join(q.run("cont", nil, nil), q.run(powerButton, nil, nil))
+	return errors.Join(q.run("cont", nil, nil), v.shutDown(p.ctx))
 }
 
 // killSaving kills qemu during a save, when its monitors do not respond.

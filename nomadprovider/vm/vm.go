@@ -30,6 +30,7 @@ type VM struct {
 	archive string // the path of the disk with the files for the guest
 	log     hclog.Logger
 	changed chan struct{}
+	command commandState
 
 	// process is the running qemu, or nil.
 	process atomic.Pointer[process]
@@ -49,7 +50,7 @@ func New(dir, memory string, record Record, beginLog func() (string, error), log
 			state:  filepath.Join(dir, "local", ".k8s", "log"), begin: beginLog,
 		},
 		record: record, dir: dir, archive: filepath.Join(memory, filepath.Base(vmspec.PodDisk)), log: log,
-		changed: make(chan struct{}, 1),
+		changed: make(chan struct{}, 1), command: commandState{stopChanged: make(chan struct{}, 1)},
 	}
 	return v, v.console.resume()
 }
@@ -58,6 +59,7 @@ func (v *VM) path(name string) string { return filepath.Join(v.dir, name) }
 
 // Run manages the VM until ctx ends. If the VM has a command (hasCommand), Run forwards its exit code to Nomad.
 func (v *VM) Run(ctx context.Context, hasCommand bool) {
+	v.command.exists.Store(hasCommand)
 	var all sync.WaitGroup
 	defer all.Wait()
 	all.Go(func() {
@@ -67,11 +69,7 @@ func (v *VM) Run(ctx context.Context, hasCommand bool) {
 	})
 	all.Go(func() { syncGuest(ctx, v.changed, v.archive, v.path(vmspec.GuestAgent)) })
 	if hasCommand {
-		all.Go(func() {
-			forwardExitCode(ctx, Exit{
-				Port: v.path(vmspec.ExitPort), File: v.path(vmspec.Exit), Monitor: v.path(vmspec.QMPMonitor), Log: v.log,
-			})
-		})
+		all.Go(func() { v.superviseCommand(ctx) })
 	}
 	if err := v.watch(ctx); err != nil && ctx.Err() == nil {
 		v.log.Error("watching VM failed, it has no log and cannot be shut down by Nomad", "error", err)
@@ -112,6 +110,7 @@ func (v *VM) Kill(ctx context.Context) error {
 	if p := v.process.Load(); p != nil && p.saving.Load() {
 		return v.killSaving(p)
 	}
+	v.command.kill.Store(v.socketID())
 	return Kill(ctx, v.path(vmspec.Monitor))
 }
 
@@ -248,8 +247,8 @@ func (v *VM) serveButton(ctx context.Context, l net.Listener) {
 		if !strings.Contains(string(line), powerButton) {
 			continue
 		}
-		if err := v.Stop(ctx, true); err != nil && ctx.Err() == nil {
-			v.log.Warn("pressing VM power button failed", "error", err)
+		if err := errors.Join(v.markInterrupted(), v.Stop(ctx, true)); err != nil && ctx.Err() == nil {
+			v.log.Warn("stopping VM failed", "error", err)
 		}
 	}
 }

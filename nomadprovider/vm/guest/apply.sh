@@ -5,10 +5,10 @@
 # card that needs a new address, or empty.
 from=$1 when=$2 now=$3 mac=$4
 base=/run/nomad-kubelet
-status=0
+status=0 count=0 order= failure=
 
 fail() {
-	status=1
+	status=1 failure=${failure:-$*}
 	[ "$when" != boot ] || echo "nomad-kubelet: $*" >/dev/console
 	echo "$*" >&2
 }
@@ -71,30 +71,56 @@ memory() {
 	mounted "$base/disks/$1" || mount -t tmpfs -o "$2" tmpfs "$base/disks/$1" || fail "volume $1: mounting tmpfs failed"
 }
 
-# show SOURCE TARGET MODE mounts a volume, or a path in it, at the container's mount
+# show SOURCE TARGET MODE asks for a volume, or a path in it, at the container's mount
 # path.
 show() {
 	[ "$when" = boot ] || return
+	count=$((count + 1))
+	eval "source_$count=\$1 target_$count=\$2 mode_$count=\$3"
+	order="$order ${#2}:$count"
+}
+
+# each FUNCTION calls a function with the arguments of each show. Short paths come
+# first, because a parent that is mounted later would hide the mounts below it.
+each() {
+	for n in $(printf '%s\n' $order | sort -n); do
+		n=${n#*:}
+		eval "$1 \"\$source_$n\" \"\$target_$n\" \"\$mode_$n\""
+	done
+}
+
+attach() {
 	source=$base/$1
-	mounted "$2" && return
+	# cloud-init can run this script twice. A mount at /run would hide the pod's files.
+	[ "$2" -ef "$source" ] || [ "$2" -ef /run ] && return
 	case $1 in disks/*) [ -e "$source" ] || { mkdir -p "$source" && chmod 777 "$source"; } ;; esac
+	[ -e "$source" ] || mkdir -p "$source" # as the kubelet does for a subPath
 	if [ -d "$source" ]; then
 		mkdir -p "$2"
 	else
-		mkdir -p "${2%/*}/" && true >>"$2"
-	fi && mount -o bind "$source" "$2" || { fail "mounting at $2 failed"; return; }
-	[ "$3" != ro ] || mount -o remount,ro,bind "$2" || fail "making the mount at $2 read-only failed"
+		[ -e "$2" ] || { mkdir -p "${2%/*}/" && true >>"$2"; }
+	fi && mount -o bind "$source" "$2" && mount --make-private "$2" || fail "mounting at $2 failed"
+}
+
+# protect comes after all mounts, because attach creates paths in their parents.
+protect() {
+	[ "$3" = ro ] && [ "$2" -ef "$base/$1" ] || return
+	mount -o remount,ro,exec,bind "$2" || fail "making the mount at $2 read-only failed"
 }
 
 mounted() { grep -q -F " $1 " /proc/mounts; }
 
-# start runs the container's command after the guest has booted.
+# start runs the container's command after the guest has booted. Without its
+# volumes, the command fails instead.
 start() {
+	printf %s "$failure" >"$base/failed"
 	if [ -d /run/systemd/system ]; then
 		systemd-run --quiet --no-block --unit=nomad-kubelet-command --property=After=cloud-final.service \
-			--property=After=network-online.target sh "$base/run" || fail 'starting the command failed'
+			--property=After=network-online.target --property=IgnoreSIGPIPE=no sh "$base/run" ||
+			fail 'starting the command failed'
 	else
-		setsid sh "$base/run" </dev/null >/dev/null 2>&1 &
+		# The second setsid forks. With "&", the command would ignore SIGINT and SIGQUIT.
+		setsid setsid sh "$base/run" </dev/null >/dev/null 2>&1
 	fi
 }
 
@@ -117,6 +143,8 @@ for card in /sys/class/net/*; do
 done
 mkdir -p "$base/volumes" "$base/disks"
 . "$from/mounts"
+each attach
+each protect
 for name in environ env command run; do
 	if [ -e "$from/$name" ]; then mv -f "$from/$name" "$base/$name"; else rm -f "$base/$name"; fi
 done
