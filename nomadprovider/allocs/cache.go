@@ -23,6 +23,8 @@ type Job struct {
 	Stopped   bool
 	// Layout is the result of [translate.JobLayout].
 	Layout int
+	// Admission is the job's record of what its pod was admitted with, or empty.
+	Admission string
 	// CreateIndex distinguishes this job from an earlier, purged job with the same ID.
 	CreateIndex uint64
 	// ModifyIndex orders the versions of the job.

@@ -130,5 +130,5 @@ func (e *Entry) putJob(j Job) bool {
 
 func fromJobStub(j *nomadstream.JobStub) Job {
 	return Job{ID: j.ID, Name: j.Name, Namespace: j.Namespace, Stopped: j.Stop, CreateIndex: j.CreateIndex,
-		ModifyIndex: j.ModifyIndex, Layout: translate.JobLayout(j.Meta)}
+		ModifyIndex: j.ModifyIndex, Layout: translate.JobLayout(j.Meta), Admission: j.Meta["admission"]}
 }

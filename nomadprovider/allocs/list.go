@@ -89,7 +89,7 @@ func (c *Cache) listJobs(ctx context.Context, s *namespaceSync) (map[jobKey]Job,
 			}
 			for _, j := range stubs {
 				if k, ok := c.key(j.ID); ok {
-					out[k] = Job{ID: j.ID, Name: j.Name, Namespace: s.namespace, Stopped: j.Stop,
+					out[k] = Job{ID: j.ID, Name: j.Name, Namespace: s.namespace, Stopped: j.Stop, Admission: j.Meta["admission"],
 						CreateIndex: j.CreateIndex, ModifyIndex: j.ModifyIndex, Layout: translate.JobLayout(j.Meta)}
 				}
 			}
