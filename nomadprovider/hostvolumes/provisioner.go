@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"k8s.io/client-go/util/workqueue"
 	"sigs.k8s.io/sig-storage-lib-external-provisioner/v13/controller"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -209,7 +211,9 @@ func (p *provisioner) persistentVolume(o controller.ProvisionOptions, client Cli
 			Capacity: corev1.ResourceList{corev1.ResourceStorage: o.PVC.Spec.Resources.Requests[corev1.ResourceStorage]},
 			PersistentVolumeSource: corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{
 				Driver: translate.CSIDriverHostVolume, VolumeHandle: o.PVName,
-				VolumeAttributes: map[string]string{translate.AttributeClient: client.ID},
+				VolumeAttributes: map[string]string{
+					translate.AttributeClient: client.ID, vmdefinition.Attribute: strconv.Itoa(vmdefinition.Latest),
+				},
 			}},
 
 			NodeAffinity: &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -15,6 +16,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	"sigs.k8s.io/sig-storage-lib-external-provisioner/v13/controller"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -92,6 +94,9 @@ func TestPlaces(t *testing.T) {
 		last.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete ||
 		last.Spec.Capacity.Storage().String() != "1Gi" {
 		t.Errorf("%+v", last.Spec)
+	}
+	if got := last.Spec.CSI.VolumeAttributes[vmdefinition.Attribute]; got != strconv.Itoa(vmdefinition.Latest) {
+		t.Errorf("a new volume has the machine definition %q, want the latest", got)
 	}
 	if err := p.Delete(t.Context(), last); err != nil || slices.Contains(agents["1"], last.Name) {
 		t.Errorf("after the deletion: %v, %v", agents, err)
