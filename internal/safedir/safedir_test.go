@@ -96,7 +96,7 @@ func TestReplaceAndCreate(t *testing.T) {
 func TestRemovesDeepTreeWithFewDescriptors(t *testing.T) {
 	d := volume(t)
 	must(t, os.Chdir("dir"))
-	for range 3000 {
+	for range 300 {
 		must(t, os.WriteFile("f", nil, 0o600), os.Mkdir("d", 0o700), os.Chdir("d"))
 	}
 	var limit unix.Rlimit

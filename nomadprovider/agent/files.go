@@ -81,7 +81,7 @@ func (w *writer) open(ctx context.Context, e agentapi.Entry) (vm.Files, error) {
 		return newVolumeUpdate(filepath.Join(w.root, e.Volume), e.GID)
 	case e.Disk != "":
 		path, err := w.disk(e)
-		if err != nil {
+		if err != nil || path == "" { // qemu has no such disk
 			return nil, err
 		}
 		e.Disk = path
