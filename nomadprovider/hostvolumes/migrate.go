@@ -11,10 +11,12 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/util/retry"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
@@ -101,15 +103,20 @@ func needsClientTerm(pv *corev1.PersistentVolume, nodes []Node) bool {
 	return ours
 }
 
-// backupOf returns a PersistentVolume that no claim can get, and that holds the replacement for a volume.
-func backupOf(old *corev1.PersistentVolume) *corev1.PersistentVolume {
+// replacementOf returns a volume with the Node of its client. It still has the old UID.
+func replacementOf(old *corev1.PersistentVolume) corev1.PersistentVolume {
 	next := corev1.PersistentVolume{Spec: *old.Spec.DeepCopy(), ObjectMeta: metav1.ObjectMeta{
 		Name: old.Name, UID: old.UID, Labels: old.Labels, Annotations: old.Annotations,
 		Finalizers: old.Finalizers, OwnerReferences: old.OwnerReferences,
 	}}
 	required := next.Spec.NodeAffinity.Required
 	required.NodeSelectorTerms = append(required.NodeSelectorTerms, clientTerm(clientOf(old)))
-	data, _ := json.Marshal(next) // API types always marshal
+	return next
+}
+
+// backupOf returns a PersistentVolume that no claim can get, and that holds the replacement for a volume.
+func backupOf(old *corev1.PersistentVolume) *corev1.PersistentVolume {
+	data, _ := json.Marshal(replacementOf(old)) // API types always marshal
 	return &corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: old.Name + backupSuffix, Annotations: map[string]string{annBackup: string(data)},
@@ -137,16 +144,11 @@ func replace(
 		return fmt.Errorf("annotation %s: %w", annBackup, err)
 	}
 	old := next.UID
-	next.UID = ""
-	// The UID keeps both requests from a volume that is already replaced.
-	err := volumes.Delete(ctx, next.Name, *metav1.NewPreconditionDeleteOptions(string(old)))
-	if err == nil {
-		patch := fmt.Appendf(nil, `{"metadata":{"uid":%q,"finalizers":null}}`, old)
-		_, err = volumes.Patch(ctx, next.Name, types.MergePatchType, patch, metav1.PatchOptions{})
-	}
-	if err != nil && !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) {
+	err := retry.RetryOnConflict(retry.DefaultBackoff, func() error { return removeOld(ctx, volumes, &next) })
+	if err != nil {
 		return err
 	}
+	next.UID = ""
 	if _, err = volumes.Create(ctx, &next, metav1.CreateOptions{}); apierrors.IsAlreadyExists(err) {
 		var present *corev1.PersistentVolume
 		if present, err = volumes.Get(ctx, next.Name, metav1.GetOptions{}); err == nil && present.UID == old {
@@ -157,4 +159,41 @@ func replace(
 		return err
 	}
 	return volumes.Delete(ctx, backup.Name, metav1.DeleteOptions{})
+}
+
+// removeOld removes the volume with the name and UID of next, if it still exists. It first copies the volume's current
+// state to next and to the backup. Each request fails with a conflict if somebody has changed the volume since.
+func removeOld(
+	ctx context.Context, volumes typedcorev1.PersistentVolumeInterface, next *corev1.PersistentVolume,
+) error {
+	for range 2 { // the deletion, and then the finalizers
+		old, err := volumes.Get(ctx, next.Name, metav1.GetOptions{})
+		if apierrors.IsNotFound(err) || err == nil && old.UID != next.UID {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if old.DeletionTimestamp != nil {
+			old.Finalizers = next.Finalizers // their controllers remove them because of our deletion
+		}
+		if current := replacementOf(old); !equality.Semantic.DeepEqual(current, *next) {
+			backup := backupOf(old)
+			patch, _ := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": backup.Annotations}})
+			if _, err := volumes.Patch(ctx, backup.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+				return err
+			}
+			*next = current
+		}
+		if old.DeletionTimestamp == nil {
+			unchanged := &metav1.Preconditions{UID: &old.UID, ResourceVersion: &old.ResourceVersion}
+			err = volumes.Delete(ctx, old.Name, metav1.DeleteOptions{Preconditions: unchanged})
+		} else {
+			patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"finalizers":null}}`, old.ResourceVersion)
+			_, err = volumes.Patch(ctx, old.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+		}
+		if err != nil && !apierrors.IsNotFound(err) {
+			return err
+		}
+	}
+	return nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/fake"
@@ -15,9 +16,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// TestNodePerClient in test/e2e migrates a real volume. A real API server does not fail between two given requests.
-func TestMigrationContinuesAfterTheVolumeIsDeleted(t *testing.T) {
-	old := &corev1.PersistentVolume{
+func poolVolume() *corev1.PersistentVolume {
+	return &corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{Name: "pvc-1", UID: "old", Finalizers: []string{"example.com/keep"}},
 		Spec: corev1.PersistentVolumeSpec{
 			ClaimRef: &corev1.ObjectReference{Namespace: "shop", Name: "data", UID: "claim"},
@@ -32,6 +32,11 @@ func TestMigrationContinuesAfterTheVolumeIsDeleted(t *testing.T) {
 			}},
 		},
 	}
+}
+
+// TestNodePerClient in test/e2e migrates a real volume. A real API server does not fail between two given requests.
+func TestMigrationContinuesAfterTheVolumeIsDeleted(t *testing.T) {
+	old := poolVolume()
 	kube, down := fake.NewClientset(old), true
 	kube.PrependReactor("create", "persistentvolumes", func(a k8stesting.Action) (bool, runtime.Object, error) {
 		name := a.(k8stesting.CreateAction).GetObject().(metav1.Object).GetName()
@@ -55,5 +60,38 @@ func TestMigrationContinuesAfterTheVolumeIsDeleted(t *testing.T) {
 	if got.Name != old.Name || !reflect.DeepEqual(got.Spec, old.Spec) ||
 		!reflect.DeepEqual(got.Finalizers, old.Finalizers) {
 		t.Errorf("got %+v, want %+v", got, old)
+	}
+}
+
+// An administrator sets Retain just before the deletion, and the leader fails just after it.
+func TestMigrationKeepsALateChange(t *testing.T) {
+	old := poolVolume()
+	old.ResourceVersion, old.Spec.PersistentVolumeReclaimPolicy = "1", corev1.PersistentVolumeReclaimDelete
+	kube, down := fake.NewClientset(old), true
+	kube.PrependReactor("delete", "persistentvolumes", func(a k8stesting.Action) (bool, runtime.Object, error) {
+		want := a.(k8stesting.DeleteAction).GetDeleteOptions().Preconditions
+		if want == nil || !down {
+			return false, nil, nil
+		}
+		old.ResourceVersion, old.Spec.PersistentVolumeReclaimPolicy = "2", corev1.PersistentVolumeReclaimRetain
+		err := kube.Tracker().Update(a.GetResource(), old, "")
+		if want.ResourceVersion != nil && *want.ResourceVersion == "1" {
+			err = apierrors.NewConflict(a.GetResource().GroupResource(), old.Name, err)
+		}
+		return err != nil, nil, err
+	})
+	kube.PrependReactor("create", "persistentvolumes", func(k8stesting.Action) (bool, runtime.Object, error) {
+		return down && old.ResourceVersion != "1", nil, errors.New("down")
+	})
+	o := Options{Kube: kube, Nodes: []Node{{Name: "nomad"}}, Log: hclog.NewNullLogger()}
+	for _, down = range []bool{true, false} {
+		if err := migrateAll(t.Context(), o); (err != nil) != down {
+			t.Fatalf("down is %t, and the error is %v", down, err)
+		}
+	}
+	got, err := kube.CoreV1().PersistentVolumes().Get(t.Context(), old.Name, metav1.GetOptions{})
+	if err != nil || got.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimRetain ||
+		needsClientTerm(got, o.Nodes) {
+		t.Errorf("got %+v (error: %v), want a migrated volume with Retain", got, err)
 	}
 }
