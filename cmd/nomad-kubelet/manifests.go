@@ -20,7 +20,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
 	"sigs.k8s.io/yaml"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
@@ -32,10 +31,17 @@ type manifests struct {
 	pods []dryRunPod
 	// These maps list the keys of each ConfigMap and Secret, by namespace. `binary` has only the keys of binaryData.
 	configMaps, binary, secrets map[string]translate.Keys
-	services                    []corev1.Service
+	// services has the Services with a cluster IP, by namespace. apiService is the one of the API server, or nil.
+	services   map[string][]corev1.Service
+	apiService *corev1.Service
 	// skipped describes objects that the command does not use.
 	skipped []string
+	// These are the sums for the limits of the whole input. jsonBytes includes what aliases repeat.
+	textBytes, jsonBytes, objects, values int
 }
+
+// maxSkipped is the most notes about skipped kinds.
+const maxSkipped = 200
 
 // dryRunPod is a pod to translate: a Pod from the input, or the first pod that a workload would create.
 type dryRunPod struct {
@@ -47,23 +53,29 @@ type dryRunPod struct {
 func newManifests() *manifests {
 	return &manifests{
 		configMaps: map[string]translate.Keys{}, binary: map[string]translate.Keys{}, secrets: map[string]translate.Keys{},
+		services: map[string][]corev1.Service{},
 	}
 }
 
-// parse reads YAML or JSON documents with kubectl's decoders (k8s.io/cli-runtime/pkg/resource/visitor.go). An unknown
+// parse reads YAML or JSON documents as kubectl does (k8s.io/cli-runtime/pkg/resource/visitor.go). An unknown
 // field is an error. name is used in errors.
 func (m *manifests) parse(name string, r io.Reader) error {
 	// A byte order mark selects UTF-16, which PowerShell writes.
-	text := transform.NewReader(r, unicode.BOMOverride(unicode.UTF8.NewDecoder()))
-	docs := utilyaml.NewYAMLOrJSONDecoder(text, 4096)
+	r = transform.NewReader(r, unicode.BOMOverride(unicode.UTF8.NewDecoder()))
+	text, err := io.ReadAll(io.LimitReader(r, int64(inputBytes.most-m.textBytes+1)))
+	m.textBytes += len(text)
+	if err = cmp.Or(err, inputBytes.check(m.textBytes)); err != nil {
+		return fmt.Errorf("translate %s: %w", name, err)
+	}
+	docs := newDocuments(text)
 	for n := 1; ; n++ {
-		var doc runtime.RawExtension
-		err := docs.Decode(&doc)
+		doc, err := docs.next()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-		if err == nil {
-			err = m.add(doc.Raw, metav1.TypeMeta{})
+		m.jsonBytes += len(doc)
+		if err = cmp.Or(err, inputBytes.check(m.jsonBytes)); err == nil {
+			err = m.add(doc, metav1.TypeMeta{}, 0)
 		}
 		if err != nil {
 			return fmt.Errorf("translate %s: document %d: %w", name, n, err)
@@ -82,8 +94,9 @@ func decodeStrict(doc []byte, into any) error {
 	return err
 }
 
-// add adds a JSON document. inList is the kind of its list's items, if the list has only one kind.
-func (m *manifests) add(doc []byte, inList metav1.TypeMeta) error {
+// add adds a JSON document. inList is the kind of its list's items, if the list has only one kind. depth is the
+// number of lists around it.
+func (m *manifests) add(doc []byte, inList metav1.TypeMeta, depth int) error {
 	if len(doc) == 0 {
 		return nil
 	}
@@ -95,11 +108,20 @@ func (m *manifests) add(doc []byte, inList metav1.TypeMeta) error {
 		return errors.New("it is not a Kubernetes object with the strings apiVersion and kind")
 	}
 	kind := cmp.Or(head.TypeMeta, inList)
+	if err := nameBytes.check(max(len(kind.APIVersion), len(kind.Kind))); err != nil {
+		return err
+	}
 	if item, ok := strings.CutSuffix(kind.Kind, "List"); ok && head.Items != nil {
-		return m.addList(head.Items, metav1.TypeMeta{APIVersion: kind.APIVersion, Kind: item})
+		return m.addList(head.Items, metav1.TypeMeta{APIVersion: kind.APIVersion, Kind: item}, depth+1)
 	}
 	decode := func(into any) error {
-		if err := decodeStrict(doc, into); err != nil {
+		values := measureJSON(doc).values
+		m.objects, m.values = m.objects+1, m.values+values
+		err := cmp.Or(objectValues.check(values), inputObjects.check(m.objects), inputValues.check(m.values))
+		if err == nil {
+			err = decodeStrict(doc, into)
+		}
+		if err != nil {
 			return fmt.Errorf("%s: %w", kind.Kind, err)
 		}
 		return nil
@@ -132,20 +154,28 @@ func (m *manifests) add(doc []byte, inList metav1.TypeMeta) error {
 			return err
 		}
 		o.Namespace = namespaceOf(o.ObjectMeta)
-		m.services = append(m.services, o)
+		if o.Spec.ClusterIP != "" {
+			m.services[o.Namespace] = append(m.services[o.Namespace], o)
+		}
+		if o.Namespace == corev1.NamespaceDefault && o.Name == "kubernetes" {
+			m.apiService = &o
+		}
 	default:
 		return m.addWorkload(kind, decode)
 	}
 	return nil
 }
 
-func (m *manifests) addList(list []byte, kind metav1.TypeMeta) error {
+func (m *manifests) addList(list []byte, kind metav1.TypeMeta, depth int) error {
+	if err := listDepth.check(depth); err != nil {
+		return err
+	}
 	var items []runtime.RawExtension
 	if err := json.Unmarshal(list, &items); err != nil {
 		return errors.New("items must be a list")
 	}
 	for _, item := range items {
-		if err := m.add(item.Raw, kind); err != nil {
+		if err := m.add(item.Raw, kind, depth); err != nil {
 			return err
 		}
 	}
@@ -170,7 +200,7 @@ func (m *manifests) skip(kind metav1.TypeMeta) {
 				kind.Kind, cmp.Or(kind.APIVersion, `""`), name, version)
 		}
 	}
-	if !slices.Contains(m.skipped, note) {
+	if len(m.skipped) < maxSkipped && !slices.Contains(m.skipped, note) {
 		m.skipped = append(m.skipped, note)
 	}
 }
@@ -211,8 +241,11 @@ func (m *manifests) addWorkload(kind metav1.TypeMeta, decode func(any) error) er
 	if err := decode(object); err != nil {
 		return err
 	}
+	if err := nameBytes.check(len(meta.Name)); err != nil {
+		return err
+	}
 	prepare()
-	pod := &corev1.Pod{ObjectMeta: *template.ObjectMeta.DeepCopy(), Spec: *template.Spec.DeepCopy()}
+	pod := &corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec}
 	pod.Name, pod.Namespace = meta.Name+suffix, meta.Namespace
 	pod.OwnerReferences = []metav1.OwnerReference{{
 		APIVersion: kind.APIVersion, Kind: kind.Kind, Name: meta.Name, Controller: new(true),
@@ -227,8 +260,15 @@ func (m *manifests) addWorkload(kind metav1.TypeMeta, decode func(any) error) er
 func statefulPod(o *appsv1.StatefulSet) {
 	spec := &o.Spec.Template.Spec
 	spec.Hostname, spec.Subdomain = o.Name+"-0", o.Spec.ServiceName
-	for _, claim := range o.Spec.VolumeClaimTemplates {
-		spec.Volumes = slices.DeleteFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Name == claim.Name })
+	last := map[string]int{} // the position of each name, from 1
+	for i, claim := range o.Spec.VolumeClaimTemplates {
+		last[claim.Name] = i + 1
+	}
+	spec.Volumes = slices.DeleteFunc(spec.Volumes, func(v corev1.Volume) bool { return last[v.Name] > 0 })
+	for i, claim := range o.Spec.VolumeClaimTemplates {
+		if last[claim.Name] != i+1 {
+			continue
+		}
 		source := &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim.Name + "-" + o.Name + "-0"}
 		spec.Volumes = append(spec.Volumes, corev1.Volume{
 			Name: claim.Name, VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: source},
@@ -305,10 +345,12 @@ func addKeys(to map[string]translate.Keys, meta metav1.ObjectMeta, keys []string
 	to[ns][meta.Name] = slices.Compact(keys)
 }
 
-// inputs returns a copy of `in` with the ConfigMaps and Secrets of one namespace, and the Services of all namespaces.
+// inputs returns a copy of `in` with the ConfigMaps, Secrets and Services that the pods of a namespace can use.
 func (m *manifests) inputs(in translate.Inputs, namespace string) translate.Inputs {
 	in.ConfigMaps, in.BinaryKeys, in.Secrets = m.configMaps[namespace], m.binary[namespace], m.secrets[namespace]
-	in.Services = slices.Clone(m.services)
-	slices.SortFunc(in.Services, func(a, b corev1.Service) int { return strings.Compare(a.Name, b.Name) })
+	in.Services = m.services[namespace]
+	if m.apiService != nil && namespace != corev1.NamespaceDefault {
+		in.Services = append(in.Services, *m.apiService)
+	}
 	return in
 }
