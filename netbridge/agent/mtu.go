@@ -10,6 +10,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/routes"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/wireguard"
 )
 
 const (
@@ -19,6 +20,8 @@ const (
 	maxProbes = 5
 	// udpHeaders is the size of the IPv4 header and the UDP header.
 	udpHeaders = 28
+	// minPathMTU leaves the smallest MTU that a node record may have.
+	minPathMTU = 1280 + wireguard.Overhead
 )
 
 // underlayMTU returns the size of the largest packet that this machine can send to the others. It is the fabric's
@@ -35,7 +38,11 @@ func (a *Agent) underlayMTU(s fabric.Settings) (int, error) {
 	} else {
 		a.pathMTU = min(a.pathMTU, found)
 	}
-	return a.pathMTU, nil
+	if a.pathMTU < minPathMTU {
+		a.Log.Warn("the path to the relay is too narrow, packets are fragmented", "mtu", a.pathMTU, "needed", minPathMTU)
+		a.pathMTU = minPathMTU
+	}
+	return min(mtu, a.pathMTU), nil
 }
 
 // probeMTU returns the MTU of the path to the relay (RFC 1191). It sends packets that must not be fragmented, and reads
