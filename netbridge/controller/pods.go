@@ -36,6 +36,8 @@ type podPublisher struct {
 	log      hclog.Logger
 
 	trigger trigger
+	// cluster is the result of [clusterMark], or 0 before the first pass.
+	cluster uint64
 	// factory is nil until the fabric has podSubnets, so that other fabrics do not cost a watch of all pods.
 	factory informers.SharedInformerFactory
 	// refused has the reason for each pod whose address was not published in the last pass.
@@ -66,6 +68,11 @@ func (p *podPublisher) pass(ctx context.Context) error {
 	if err != nil || len(s.PodSubnets) == 0 {
 		return err
 	}
+	if p.cluster == 0 {
+		if p.cluster, err = clusterMark(ctx, p.kube); err != nil {
+			return err
+		}
+	}
 	if p.factory == nil {
 		p.watch(ctx)
 	}
@@ -79,15 +86,30 @@ func (p *podPublisher) pass(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return p.registry.UpdatePods(ctx, func(published fabric.Pods) fabric.Pods {
+	return p.registry.UpdatePodLists(ctx, func(have registry.PodLists) (registry.PodLists, error) {
+		published, lists := splitLists(have, p.cluster, records.Nodes, nodes)
 		want, refused := assignAddresses(s, records.Nodes, nodes, pods, published)
+		lost, err := p.settleConflicts(ctx, want, lists)
+		if err != nil {
+			return nil, err
+		}
+		for _, pod := range pods {
+			for _, a := range addressesOf(pod) {
+				if lost[a] != "" {
+					refused[pod.Namespace+"/"+pod.Name] = fmt.Sprintf("its address %s belongs to %s of another cluster", a, lost[a])
+				}
+			}
+		}
 		for pod, reason := range refused {
 			if p.refused[pod] != reason {
 				p.log.Warn("a pod is unreachable from Nomad", "pod", pod, "reason", reason)
 			}
 		}
 		p.refused = refused
-		return want
+		for id, addresses := range want {
+			lists[id] = registry.PodList{Addresses: addresses, Cluster: p.cluster}
+		}
+		return lists, nil
 	})
 }
 

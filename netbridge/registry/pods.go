@@ -19,16 +19,34 @@ const (
 	podsSentinel = podsDir + ".keep"
 )
 
+// PodList has the addresses of the pods on one node.
+type PodList struct {
+	Addresses []netip.Addr
+	// Cluster identifies the Kubernetes cluster that has written the list, or is 0. It is stored in the flags of the key.
+	Cluster uint64
+}
+
+// PodLists has the list of each node.
+type PodLists map[fabric.ID]PodList
+
+func (l PodLists) addresses() fabric.Pods {
+	pods := fabric.Pods{}
+	for id, list := range l {
+		pods[id] = list.Addresses
+	}
+	return pods
+}
+
 // parsePods returns the addresses in the keys below pods/. It also reports whether they are complete.
-func (r *Registry) parsePods(pairs []*api.KVPair) (pods fabric.Pods, complete bool) {
-	pods = fabric.Pods{}
+func (r *Registry) parsePods(pairs []*api.KVPair) (pods PodLists, complete bool) {
+	pods = PodLists{}
 	for _, p := range pairs {
 		key := strings.TrimPrefix(p.Key, r.prefix)
 		var addresses []netip.Addr
 		if key == podsSentinel {
 			complete = true
 		} else if json.Unmarshal(p.Value, &addresses) == nil {
-			pods[fabric.ID(strings.TrimPrefix(key, podsDir))] = addresses
+			pods[fabric.ID(strings.TrimPrefix(key, podsDir))] = PodList{addresses, p.Flags}
 		}
 	}
 	return pods, complete
@@ -40,19 +58,33 @@ func (r *Registry) WatchPods(ctx context.Context, handle func(fabric.Pods)) {
 	w := &Watcher{Registry: r, Health: func(error) {}} // the watch of the records reports outages
 	w.watch(ctx, podsDir, w.ping(ctx, 1)[0], func(a answer) {
 		if pods, complete := r.parsePods(a.pairs); complete && !a.meta.ResultsFilteredByACLs {
-			handle(pods)
+			handle(pods.addresses())
 		}
 	})
 }
 
 // UpdatePods reads the addresses of the pods, passes them to update, and writes the differences of the result.
 func (r *Registry) UpdatePods(ctx context.Context, update func(published fabric.Pods) fabric.Pods) error {
+	return r.UpdatePodLists(ctx, func(have PodLists) (PodLists, error) {
+		want := PodLists{}
+		for id, addresses := range update(have.addresses()) {
+			want[id] = PodList{addresses, have[id].Cluster}
+		}
+		return want, nil
+	})
+}
+
+// UpdatePodLists is like [Registry.UpdatePods], with the cluster of each list.
+func (r *Registry) UpdatePodLists(ctx context.Context, update func(published PodLists) (PodLists, error)) error {
 	keys, err := r.list(ctx, podsDir)
 	if err != nil {
 		return err
 	}
 	have, complete := r.parsePods(slices.Collect(maps.Values(keys)))
-	want := update(have)
+	want, err := update(have)
+	if err != nil {
+		return err
+	}
 	// Write the nodes that lose an address first. If the changes need several transactions, an address that moves
 	// should not be listed twice in between.
 	var losing, others api.KVTxnOps
@@ -61,13 +93,14 @@ func (r *Registry) UpdatePods(ctx context.Context, update func(published fabric.
 			losing = append(losing, &api.KVTxnOp{Verb: api.KVDelete, Key: r.prefix + podsDir + string(id)})
 		}
 	}
-	for id, addresses := range want {
-		if slices.Equal(have[id], addresses) {
+	for id, list := range want {
+		addresses := list.Addresses
+		if slices.Equal(have[id].Addresses, addresses) && have[id].Cluster == list.Cluster {
 			continue
 		}
 		value, _ := json.Marshal(addresses) // addresses always marshal
-		op := &api.KVTxnOp{Verb: api.KVSet, Key: r.prefix + podsDir + string(id), Value: value}
-		if slices.ContainsFunc(have[id], func(a netip.Addr) bool { return !slices.Contains(addresses, a) }) {
+		op := &api.KVTxnOp{Verb: api.KVSet, Key: r.prefix + podsDir + string(id), Value: value, Flags: list.Cluster}
+		if slices.ContainsFunc(have[id].Addresses, func(a netip.Addr) bool { return !slices.Contains(addresses, a) }) {
 			losing = append(losing, op)
 		} else {
 			others = append(others, op)
