@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -55,6 +56,9 @@ func printStatus(w io.Writer, st agent.Status) error {
 	}
 	if st.PodRoutes > 0 {
 		fmt.Fprintf(t, "routes to single pods\t%d\n", st.PodRoutes)
+	}
+	for _, a := range slices.SortedFunc(maps.Keys(st.RefusedPods), netip.Addr.Compare) {
+		fmt.Fprintf(t, "no route to the pod with %s\t%s\n", a, st.RefusedPods[a])
 	}
 	if st.Addresses > 0 {
 		fmt.Fprintf(t, "addresses used\t%d of %d\n", st.Used, st.Addresses)

@@ -110,6 +110,9 @@ Nomad's servers and clients, but does not change them.`,
 				}
 				fmt.Fprintln(out)
 			}
+			for _, warning := range c.Warnings {
+				fmt.Fprintf(out, "WARNING: %s\n\n", warning)
+			}
 			return plan.Run(out, apply)
 		},
 	}

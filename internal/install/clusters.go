@@ -31,6 +31,8 @@ type Clusters struct {
 	APIServer string
 	// Nomad is an API client with a management token.
 	Nomad *api.Client
+	// Warnings are the problems that [Clusters.Setup] has found, and that do not prevent the installation.
+	Warnings []string
 
 	kubectl Kubectl
 	kube    kubernetes.Interface

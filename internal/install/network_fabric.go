@@ -122,24 +122,9 @@ func (n *network) checkSettings(ctx context.Context, s fabric.Settings, nodes []
 	if len(s.DNS.Servers) == 0 {
 		return errors.New("dns.servers: the Service of the cluster's DNS was not found: set its address")
 	}
-	machines := map[string]string{} // names by address
-	for _, node := range nodes {
-		for _, a := range node.Status.Addresses {
-			machines[a.Address] = node.Name
-		}
-	}
-	clients, _, err := n.Nomad.Nodes().List(query(ctx, ""))
-	for _, c := range clients {
-		machines[c.Address] = c.Name
-	}
-	for text, name := range machines {
-		address, _ := netip.ParseAddr(text) // a host name gives the zero address, which no range contains
-		for _, r := range s.Overlay() {
-			if r.Contains(address) {
-				return fmt.Errorf("%s contains the address of machine %s: set other values for burstCIDR, hostCIDR "+
-					"or clusterCIDRs", r, name)
-			}
-		}
+	machines, err := n.readSite(ctx)
+	if err == nil {
+		n.Warnings, err = machines.check(s, nodes)
 	}
 	return err
 }

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/ownnetwork"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/cniconf"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
@@ -62,9 +63,10 @@ type Agent struct {
 	metrics  *metrics
 	consul   health
 
-	claims chan claimResult
-	lists  chan registry.List
-	pods   chan fabric.Pods
+	claims  chan claimResult
+	lists   chan registry.List
+	pods    chan fabric.Pods
+	servers chan ownnetwork.Servers
 
 	// The following channels wake a goroutine. The value is the reason, for the log.
 
@@ -107,6 +109,7 @@ type Agent struct {
 	// check is due.
 	recheckAt    time.Time
 	rejected     map[fabric.ID]string
+	refusedPods  map[netip.Addr]string
 	fenced       string
 	problems     map[string]string
 	resolver     *resolver.Resolver
@@ -234,6 +237,7 @@ func (a *Agent) loop(ctx context.Context) {
 		case l := <-a.lists:
 			a.handleList(l)
 		case a.state.Pods = <-a.pods:
+		case a.state.Servers = <-a.servers:
 		case reason := <-a.networkChanged:
 			a.Log.Debug("checking the network", "reason", reason)
 		case reason := <-a.rulesDrifted:
@@ -391,7 +395,7 @@ func (a *Agent) prepare(ctx context.Context) error {
 	a.registry = registry.New(a.Consul, c.Fabric)
 	a.metrics = newMetrics()
 	a.claims, a.lists = make(chan claimResult), make(chan registry.List)
-	a.pods = make(chan fabric.Pods)
+	a.pods, a.servers = make(chan fabric.Pods), make(chan ownnetwork.Servers)
 	for _, c := range []*chan string{
 		&a.networkChanged, &a.rulesChanged, &a.rulesDrifted, &a.claimSoon, &a.addressAssigned,
 	} {

@@ -61,6 +61,7 @@ func (a *Agent) reconcile(ctx context.Context, verifyRules bool) {
 	goal, err := goalOf(a.state)
 	goal.Prune = r.Prune
 	a.setProblem("relay", err)
+	a.setProblem("own network", a.keepOwnNetwork(&goal))
 	if a.store != nil {
 		a.ensureBridge()
 	}
@@ -144,6 +145,9 @@ func (a *Agent) watchPods(ctx context.Context) {
 	switch needed := len(s.PodSubnets) > 0 && (a.store != nil || s.Relay.ID == a.id); {
 	case needed && a.stopPods == nil:
 		ctx, a.stopPods = context.WithCancel(ctx)
+		if a.store != nil {
+			a.watchServers(ctx)
+		}
 		go a.registry.WatchPods(ctx, func(pods fabric.Pods) {
 			select {
 			case a.pods <- pods:

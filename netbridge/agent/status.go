@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"time"
@@ -44,6 +45,8 @@ type Status struct {
 	Drift []string `json:"drift,omitempty"`
 	// PodRoutes is the number of routes in the table for single pods on Kubernetes nodes.
 	PodRoutes int `json:"podRoutes,omitempty"`
+	// RefusedPods has the reason for each address of a pod that has no route, because this machine needs the address.
+	RefusedPods map[netip.Addr]string `json:"refusedPods,omitempty"`
 	// Used is the number of addresses that are assigned to pods.
 	Used int `json:"used"`
 	// Addresses is the total number of pod addresses on this node, used or free.
@@ -68,14 +71,15 @@ type snapshot struct {
 	rejected map[fabric.ID]string
 	fenced   string
 	// incomplete explains why the list of nodes is incomplete. It is "" if the list is complete.
-	incomplete string
+	incomplete  string
+	refusedPods map[netip.Addr]string
 }
 
 // publish stores a snapshot of the loop's state, and updates the metrics.
 func (a *Agent) publish(g overlay.Goal, r *peers.Result) {
 	s := &snapshot{
 		state: a.state, result: r, goal: g, backend: a.backend, problems: maps.Clone(a.problems),
-		rejected: a.rejected, fenced: a.fenced,
+		rejected: a.rejected, fenced: a.fenced, refusedPods: a.refusedPods,
 	}
 	switch {
 	case a.list == nil:
@@ -106,7 +110,7 @@ func (a *Agent) status(ctx context.Context) Status {
 		return st
 	}
 	st.Own, st.Refused, st.Fenced = s.state.Own, s.rejected, s.fenced
-	st.Problems, st.Incomplete = s.problems, s.incomplete
+	st.Problems, st.Incomplete, st.RefusedPods = s.problems, s.incomplete, s.refusedPods
 	if s.result != nil {
 		st.Peers, st.Held = s.result.Peers, s.result.Held
 	}

@@ -122,6 +122,9 @@ func (d *Doctor) Run(ctx context.Context) *report.Report {
 		}
 		r.Add(checkPodAddresses(ranges, h)...)
 	case fabric.KindNomad:
+		if n.settings != nil {
+			r.Add(checkOwnNetwork(*n.settings, d.inspectOwnNetwork(ctx, n), d.peers(c, n), st.RefusedPods))
+		}
 		r.Add(checkIsolation(d.Config.NetworkPolicies)...)
 		r.Add(checkNomad(nomad, d.Config, running)...)
 	}

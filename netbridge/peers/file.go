@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -22,6 +23,8 @@ type State struct {
 	Own      fabric.Node               `json:"own"`
 	Peers    map[fabric.ID]fabric.Node `json:"peers"`
 	Pods     fabric.Pods               `json:"pods,omitempty"`
+	// Servers are the addresses that a Nomad client needs outside the pod network, by role.
+	Servers map[string][]netip.Addr `json:"servers,omitempty"`
 }
 
 // Equal reports whether all fields are equal.
