@@ -307,3 +307,21 @@ func TestCollectedJob(t *testing.T) {
 	v.notified("u")
 	v.notExists("u")
 }
+
+// Refresh drops what Nomad has deleted without an event, and only for its pod.
+func TestRefresh(t *testing.T) {
+	n := newNomad(t)
+	n.jobs = []*api.JobListStub{jobStub(id("u"), 10), jobStub(id("other"), 10)}
+	n.allocs = []*api.AllocationListStub{allocStub(id("u"), "a", 50, "running")}
+	v := watch(t, n)
+	v.notified("u", "other")
+	for _, jobs := range []int{1, 0} {
+		n.change(func() { n.jobs, n.allocs = n.jobs[:jobs], nil })
+		found, err := v.Refresh(t.Context(), "default", "u")
+		v.notified("u")
+		if e, cached := v.Get("u"); err != nil || found != (jobs > 0) || cached != found || len(e.Allocs) > 0 {
+			t.Errorf("with %d jobs: found is %t (error: %v), and the entry is %+v", jobs, found, err, e)
+		}
+	}
+	v.entry("other")
+}

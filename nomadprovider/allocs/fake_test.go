@@ -65,7 +65,7 @@ func (n *nomad) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch path := r.URL.Path; {
 	case path == "/v1/jobs":
 		out = page(n.jobs, n.pageSize, w, r)
-	case path == "/v1/allocations":
+	case strings.HasSuffix(path, "/allocations"):
 		out = n.allocs
 	case strings.HasPrefix(path, "/v1/allocation/"):
 		a := n.infos[strings.TrimPrefix(path, "/v1/allocation/")]

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -18,7 +19,7 @@ const pageSize = 500
 // list reloads the cache entries of one Nomad namespace, and calls c.notify for each pod that has changed or
 // disappeared. It returns the Raft index of the job list.
 func (c *Cache) list(ctx context.Context, s *namespaceSync) (uint64, error) {
-	jobs, index, err := c.listJobs(ctx, s)
+	jobs, index, err := c.listJobs(ctx, s, translate.JobIDPrefixes(c.cluster)...)
 	if err != nil {
 		return 0, fmt.Errorf("list Nomad's jobs in namespace %q: %w", s.namespace, err)
 	}
@@ -42,17 +43,17 @@ func (c *Cache) list(ctx context.Context, s *namespaceSync) (uint64, error) {
 			return changed
 		})
 	}
-	c.dropMissing(s, jobs, index)
+	c.dropMissing(s, jobs, index, c.UIDs()...)
 	return index, nil
 }
 
-// dropMissing removes the cached jobs of a namespace that are missing from Nomad's job list. index is the Raft index
+// dropMissing removes the cached jobs of some pods that are missing from Nomad's job list. index is the Raft index
 // of that list.
-func (c *Cache) dropMissing(s *namespaceSync, jobs map[jobKey]Job, index uint64) {
+func (c *Cache) dropMissing(s *namespaceSync, jobs map[jobKey]Job, index uint64, pods ...types.UID) {
 	var gone []jobKey
 	c.mu.Lock()
-	for uid, known := range c.jobs {
-		for ephemeral, e := range known {
+	for _, uid := range pods {
+		for ephemeral, e := range c.jobs[uid] {
 			k := jobKey{uid, ephemeral}
 			if _, ok := jobs[k]; ok || e.Job.Namespace != s.namespace {
 				continue
@@ -72,12 +73,12 @@ func (c *Cache) dropMissing(s *namespaceSync, jobs map[jobKey]Job, index uint64)
 	}
 }
 
-// listJobs returns the jobs of all pods in one Nomad namespace. It also returns the Raft index (the version of Nomad's
+// listJobs returns the jobs with the ID prefixes in a namespace. It also returns the Raft index (the version of Nomad's
 // state) at the start of the listing. The list can lack changes after that index.
-func (c *Cache) listJobs(ctx context.Context, s *namespaceSync) (map[jobKey]Job, uint64, error) {
+func (c *Cache) listJobs(ctx context.Context, s *namespaceSync, prefixes ...string) (map[jobKey]Job, uint64, error) {
 	out := map[jobKey]Job{}
 	var index uint64
-	for _, prefix := range translate.JobIDPrefixes(c.cluster) {
+	for _, prefix := range prefixes {
 		q := (&api.QueryOptions{Namespace: s.namespace, Prefix: prefix, PerPage: pageSize}).WithContext(ctx)
 		for more := true; more; more = q.NextToken != "" {
 			stubs, meta, err := s.client.Jobs().ListOptions(&api.JobListOptions{Fields: &api.JobListFields{Meta: true}}, q)

@@ -30,6 +30,8 @@ type orphanGuard struct {
 	since time.Time
 	// orphans are the pods that the controller has waited for since then.
 	orphans map[types.UID]bool
+	// leftovers are the pods whose jobs get no delay.
+	leftovers leftovers
 }
 
 // checkOrphan returns how long a job without a pod must be kept, or 0 if it can be deleted now.
@@ -52,10 +54,15 @@ func (c *Controller) checkOrphan(ctx context.Context, uid types.UID, entry alloc
 	case err != nil && !apierrors.IsNotFound(err):
 		return 0, fmt.Errorf("read pod %s/%s: %w", namespace, name, err)
 	}
-	if entry.Job.Stopped {
+	if entry.Job.Stopped || c.guard.leftovers.has(uid) {
+		c.expectNoJob(uid, job.Namespace)
 		return 0, nil
 	}
-	return c.guardOrphans(), nil
+	wait := c.guardOrphans()
+	if wait == 0 {
+		c.expectNoJob(uid, job.Namespace)
+	}
+	return wait, nil
 }
 
 // guardOrphans returns how much longer to keep the jobs that have no pod (orphans). It returns 0 unless the API server
@@ -72,7 +79,7 @@ func (c *Controller) guardOrphans() time.Duration {
 		jobs++
 		var deleted bool
 		c.withState(uid, func(s *podState) { deleted = s.deleted })
-		if !deleted && c.pod(uid) == nil {
+		if !deleted && !c.guard.leftovers.has(uid) && c.pod(uid) == nil {
 			missing[uid] = true
 		}
 	}

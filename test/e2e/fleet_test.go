@@ -76,17 +76,20 @@ func TestFleetUpgrade(t *testing.T) {
 }
 
 // TestFleet checks that Nomad clients behave like Kubernetes nodes. Each step leaves all clients ready and empty.
+// E2E_FLEET_ROUNDS repeats the last step.
 func TestFleet(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "")
-	for _, step := range []struct {
+	type step struct {
 		name string
 		run  func(*testing.T, string)
-	}{
+	}
+	chaos := slices.Repeat([]step{{"chaos", f.testChaos}}, int(envNumber(t, "E2E_FLEET_ROUNDS", 1)))
+	for _, step := range append([]step{
 		{"spread", f.testSpread}, {"pods per client", f.testPodsPerClient}, {"drain", f.testDrain},
 		{"lost client", f.testLostClient}, {"client declared gone", f.testGone}, {"restarts", f.testRestarts},
-		{"systemd-resolved", f.testResolved}, {"lost state", f.testLostState}, {"chaos", f.testChaos},
-	} {
+		{"systemd-resolved", f.testResolved}, {"lost state", f.testLostState}, {"early deletions", f.testEarlyDeletions},
+	}, chaos...) {
 		if !t.Run(step.name, func(t *testing.T) {
 			ns := namespace(t, f.kube)
 			defer f.describeIfFailed(t, ns)
@@ -94,13 +97,28 @@ func TestFleet(t *testing.T) {
 		}) {
 			return
 		}
-		eventually(t, time.Minute, "all pods and their jobs are gone", func() error {
-			jobs, _, err := f.nomad.Jobs().PrefixList("k8s-")
-			if pods := f.pods(t, "", ""); len(jobs)+len(pods) > 0 {
-				return fmt.Errorf("%d jobs and %d pods are left", len(jobs), len(pods))
-			}
-			return err
-		})
+		f.awaitEmpty(t)
+	}
+}
+
+func (f fleet) awaitEmpty(t *testing.T) {
+	t.Helper()
+	eventually(t, time.Minute, "all pods and their jobs are gone", func() error {
+		jobs, _, err := f.nomad.Jobs().PrefixList("k8s-")
+		if pods := f.pods(t, "", ""); len(jobs)+len(pods) > 0 {
+			return fmt.Errorf("%d jobs and %d pods are left%s", len(jobs), len(pods), f.describeJobs(jobs))
+		}
+		return err
+	})
+}
+
+// testEarlyDeletions deletes pods by force at random moments of their start.
+func (f fleet) testEarlyDeletions(t *testing.T, ns string) {
+	r := newRand(t)
+	for i := range envNumber(t, "E2E_FLEET_DELETIONS", 15) {
+		p := create(t, f.kube, ns, pod(fmt.Sprint("p", i), obedient, restart(corev1.RestartPolicyAlways)))
+		time.Sleep(time.Duration(r.Int64N(int64(20*time.Millisecond) << r.IntN(8))))
+		remove(t, f.kube, p, new(int64(0)))
 	}
 }
 
@@ -109,13 +127,36 @@ func (f fleet) describeIfFailed(t *testing.T, ns string) {
 		return
 	}
 	for _, p := range f.pods(t, ns, "") {
-		t.Logf("pod %s on %s: %s", p.Name, clientOf(&p), describe(&p))
-		allocs, _, _ := f.nomad.Jobs().Allocations(jobID(f.Cluster, &p), true, nil) // none after an error
-		for _, a := range allocs {
-			t.Logf("  allocation on %s: %s, desired %s: %s", a.NodeName, a.ClientStatus, a.DesiredStatus, a.DesiredDescription)
-		}
+		t.Logf("pod %s on %s: %s%s", p.Name, clientOf(&p), describe(&p), f.describeAllocations(jobID(f.Cluster, &p)))
 	}
 }
+
+func (f fleet) describeJobs(jobs []*api.JobListStub) (text string) {
+	for _, j := range jobs {
+		text += fmt.Sprintf("\njob %s of pod %s: %s, stopped: %t, submitted at %s, indexes %d to %d%s", j.ID, j.Name,
+			j.Status, j.Stop, timeOfDay(j.SubmitTime), j.CreateIndex, j.ModifyIndex, f.describeAllocations(j.ID))
+	}
+	return text
+}
+
+func (f fleet) describeAllocations(job string) (text string) {
+	allocs, _, err := f.nomad.Jobs().Allocations(job, true, nil)
+	if err != nil {
+		return "\n  " + err.Error()
+	}
+	for _, a := range allocs {
+		text += fmt.Sprintf("\n  allocation %s on %s: %s, desired %s (%s), indexes %d to %d", a.ID, a.NodeName,
+			a.ClientStatus, a.DesiredStatus, a.DesiredDescription, a.CreateIndex, a.ModifyIndex)
+		for task, state := range a.TaskStates {
+			for _, e := range state.Events {
+				text += fmt.Sprintf("\n    %s task %s: %s: %s", timeOfDay(e.Time), task, e.Type, e.DisplayMessage)
+			}
+		}
+	}
+	return text
+}
+
+func timeOfDay(unixNano int64) string { return time.Unix(0, unixNano).Format(time.TimeOnly) }
 
 // onClient makes a pod run on a client.
 func onClient(name string) option {
