@@ -1,0 +1,147 @@
+// Package confine starts a small program of the client that reads a pod's data. The program has no privileges and no
+// network, and sees no other process. Its files are itself, the client's libraries, and one writable directory.
+package confine
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// Dir is where the program finds its writable directory.
+const Dir = "/state"
+
+// limits are the resource limits of the program.
+var limits = map[int]uint64{
+	unix.RLIMIT_DATA: 128 << 20, unix.RLIMIT_FSIZE: 16 << 20,
+	unix.RLIMIT_NOFILE: 64, unix.RLIMIT_NPROC: 16, unix.RLIMIT_CORE: 0,
+}
+
+// Start starts a command as the user, with dir at [Dir]. The resource limits apply when Start returns, so the program
+// must wait for a request before it reads the pod's data.
+func Start(cmd *exec.Cmd, user uint32, dir *os.File) error {
+	cmd.Dir, cmd.Env = "/", []string{}
+	cmd.SysProcAttr = &syscall.SysProcAttr{
+		Setsid: true, Credential: &syscall.Credential{Uid: user, Gid: user},
+		Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWPID | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS,
+	}
+	return onOwnThread(func() error {
+		if err := enterRoot(cmd.Path, dir); err != nil {
+			return fmt.Errorf("create the root directory: %w", err)
+		}
+		if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
+			return err
+		}
+		if err := cmd.Start(); err != nil {
+			return err
+		}
+		if err := limit(cmd.Process.Pid, user); err != nil {
+			return errors.Join(fmt.Errorf("set the limits: %w", err), cmd.Process.Kill(), cmd.Wait())
+		}
+		return nil
+	})
+}
+
+// limit lowers the limits of a user's process. The thread takes the user's real IDs, so that it does not need
+// CAP_SYS_RESOURCE. Go's functions would change all threads.
+func limit(pid int, user uint32) (err error) {
+	const keep = ^uintptr(0)
+	for _, call := range []uintptr{unix.SYS_SETRESGID, unix.SYS_SETRESUID} {
+		if _, _, errno := unix.RawSyscall(call, uintptr(user), keep, keep); errno != 0 {
+			return errno
+		}
+	}
+	for resource, most := range limits {
+		err = errors.Join(err, unix.Prlimit(pid, resource, &unix.Rlimit{Cur: most, Max: most}, nil))
+	}
+	return err
+}
+
+// onOwnThread calls f on a thread that ends afterwards.
+func onOwnThread(f func() error) error {
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread()
+		if unix.Gettid() != unix.Getpid() {
+			done <- f()
+			return
+		}
+		// The main thread never ends, and /proc/self shows its namespaces.
+		defer runtime.UnlockOSThread()
+		done <- onOwnThread(f)
+	}()
+	return <-done
+}
+
+// enterRoot gives the thread its own mounts, which its children inherit.
+func enterRoot(program string, dir *os.File) error {
+	const (
+		root  = "/proc" // any directory that exists and is not needed
+		inert = unix.MS_NOSUID | unix.MS_NODEV
+	)
+	if err := unix.Unshare(unix.CLONE_FS); err != nil {
+		return err
+	}
+	unix.Umask(0o022)
+	// The working directory moves to the new namespace. A descriptor does not, and could not be mounted.
+	if err := errors.Join(dir.Chdir(), unix.Unshare(unix.CLONE_NEWNS)); err != nil {
+		return err
+	}
+	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
+		return err
+	}
+	if err := unix.Mount("tmpfs", root, "tmpfs", inert, "mode=0755"); err != nil {
+		return err
+	}
+	err := bind(".", root+Dir, inert|unix.MS_NOEXEC)
+	for _, path := range []string{"/dev/null", "/dev/urandom"} {
+		err = errors.Join(err, bind(path, root+path, unix.MS_RDONLY))
+	}
+	for _, path := range []string{
+		program, filepath.Join(program, "../../lib"), filepath.Join(program, "../../lib64"),
+		"/lib", "/lib64", "/usr/lib", "/usr/lib64", "/etc/ld.so.cache",
+	} {
+		err = errors.Join(err, bind(path, root+path, inert|unix.MS_RDONLY))
+	}
+	if err := errors.Join(err, unix.Chdir(root)); err != nil {
+		return err
+	}
+	if err := unix.PivotRoot(".", "."); err != nil {
+		return err
+	}
+	if err := unix.Unmount(".", unix.MNT_DETACH); err != nil { // the old root
+		return err
+	}
+	return unix.Mount("", "/", "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY|inert, "")
+}
+
+// bind mounts a file or a directory, if it exists.
+func bind(from, to string, flags uintptr) error {
+	info, err := os.Stat(from)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+	case info.IsDir():
+		err = os.MkdirAll(to, 0o755)
+	default:
+		err = errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), unix.Mknod(to, unix.S_IFREG, 0))
+	}
+	if err == nil {
+		err = unix.Mount(from, to, "", unix.MS_BIND, "")
+	}
+	if err == nil {
+		err = unix.Mount("", to, "", unix.MS_REMOUNT|unix.MS_BIND|flags, "")
+	}
+	if err != nil {
+		return fmt.Errorf("mount %s: %w", from, err)
+	}
+	return nil
+}
