@@ -27,7 +27,7 @@ func (a *Agent) prepareMachine(ctx context.Context, m *podVM, v *agentapi.VM) er
 	for i := range v.CDs {
 		images[vmspec.CD(i)] = &v.CDs[i]
 	}
-	if root := v.Machine.Root; root != nil {
+	if root := v.Machine.Root; root != nil && m.Needs(vmspec.RootDisk) {
 		volume := root.Dir
 		if volume == "" {
 			if !validVolume.MatchString(root.Persistent) {
@@ -35,14 +35,14 @@ func (a *Agent) prepareMachine(ctx context.Context, m *podVM, v *agentapi.VM) er
 			}
 			volume = podfiles.Persistent(a.Allocations, root.Persistent)
 		}
-		if err := vmimage.Link(volume, m.path(vmspec.State)); err != nil {
+		if _, err := linkOnce(volume, m.path(vmspec.State)); err != nil {
 			return err
-		}
-		if _, err := os.Lstat(m.path(vmspec.RootDisk)); err == nil {
-			delete(images, vmspec.Image)
 		}
 	}
 	for link, image := range images {
+		if !m.Needs(link) {
+			continue
+		}
 		if err := a.fetchImage(ctx, image, m.path(link), a.runs.pullEvents(v.Log)); err != nil {
 			return &imageError{err}
 		}
@@ -54,6 +54,15 @@ func (a *Agent) prepareMachine(ctx context.Context, m *podVM, v *agentapi.VM) er
 		return err
 	}
 	return m.Prepare(ctx, v.Machine)
+}
+
+// linkOnce creates the link to a claim or its disk, and returns the target. A link that exists never moves, because
+// qemu may use its files.
+func linkOnce(target, link string) (string, error) {
+	if err := os.Symlink(target, link); !errors.Is(err, fs.ErrExist) {
+		return target, err
+	}
+	return os.Readlink(link)
 }
 
 // lockImages locks the cached images to which the VM has links.

@@ -6,12 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -55,14 +58,17 @@ type podVM struct {
 func (m *podVM) path(name string) string { return filepath.Join(m.dir, name) }
 
 // disk returns the path at which the caller must create a VM's disk. For an in-memory or persistent disk, it also adds
-// a symbolic link to that disk in the VM's task directory.
+// a symbolic link to that disk in the VM's task directory. The path is empty if nothing is left to do: qemu does not
+// have the disk, or it is in a claim, where the VM creates it under its lock.
 //
 // For an in-memory disk, the returned path is in createDir, and the link points into finalDir. If the two directories
 // differ, the caller must later rename createDir to finalDir.
 func (m *podVM) disk(e agentapi.Entry, createDir, finalDir string) (string, error) {
 	switch {
+	case (e.Raw || e.Base != "") && !m.Needs(e.Disk):
+		return "", nil
 	case filepath.IsAbs(e.Disk):
-		return e.Disk, nil // in a host volume of Nomad
+		return "", m.MakeClaimDisk(e) // in a host volume of Nomad
 	case !filepath.IsLocal(e.Disk):
 		return "", fmt.Errorf("the path of disk %q is outside of the VM's directory", e.Disk)
 	case e.Persistent != "":
@@ -70,7 +76,11 @@ func (m *podVM) disk(e agentapi.Entry, createDir, finalDir string) (string, erro
 			return "", fmt.Errorf("invalid volume name %q", e.Persistent)
 		}
 		at := filepath.Join(podfiles.Persistent(filepath.Dir(filepath.Dir(m.dir)), e.Persistent), persistentDisk)
-		return at, vmimage.Link(at, m.path(e.Disk))
+		var err error
+		if e.Disk, err = linkOnce(at, m.path(e.Disk)); err != nil {
+			return "", err
+		}
+		return "", m.MakeClaimDisk(e)
 	case !e.Memory:
 		return m.path(e.Disk), nil
 	}
@@ -125,6 +135,9 @@ func (a *Agent) resumeVMs() {
 	for _, at := range files {
 		dir := strings.TrimSuffix(at, "/"+vmConfigFile)
 		allocation := filepath.Base(filepath.Dir(dir))
+		if !isVMTask(dir) {
+			continue
+		}
 		data, err := os.ReadFile(at)
 		var config vmConfig
 		if err == nil {
@@ -140,6 +153,21 @@ func (a *Agent) resumeVMs() {
 	}
 }
 
+// isVMTask reports whether a directory of an allocation is that of a VM. The tasks of other Nomad jobs can write to
+// their own local directory and to alloc, so vmConfigFile proves nothing.
+func isVMTask(dir string) bool {
+	if filepath.Base(dir) == "alloc" {
+		return false
+	}
+	socket, err := os.Lstat(filepath.Join(dir, vmspec.DriverMonitor))
+	if err == nil && socket.Mode().Type() == fs.ModeSocket && socket.Sys().(*syscall.Stat_t).Uid == 0 {
+		return true
+	}
+	// qemu removes its sockets when it ends.
+	_, err = os.Lstat(filepath.Join(podfiles.Dir(filepath.Base(filepath.Dir(dir))), filepath.Base(vmspec.PodDisk)))
+	return err == nil
+}
+
 // runVM manages a VM in the background until its allocation is removed.
 func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmConfig) (*podVM, error) {
 	beginLog := func() (string, error) {
@@ -150,6 +178,11 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 		Dir: a.runs.Dir, Name: name, Event: func(e agentapi.Event) { a.runs.event(name, e) },
 		Log: config.Log, Lifecycle: config.Lifecycle, Address: config.Address,
 		Ready: func(ctx context.Context) error { return podfiles.Await(ctx, allocation) },
+		Deadline: func() time.Time {
+			a.runs.mu.Lock()
+			defer a.runs.mu.Unlock()
+			return a.runs.stopping[allocation]
+		},
 	}
 	v, err := vm.New(dir, podfiles.Dir(allocation), record, beginLog, a.Log.With("allocation", allocation))
 	if err != nil {

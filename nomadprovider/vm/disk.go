@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
@@ -28,6 +29,8 @@ const (
 	qcowDataFile = 1 << 2
 	// maxVersion is the highest qcow2 version that an image may have.
 	maxVersion = 3
+	// maxSize is the size of the largest disk.
+	maxSize = 1 << 50
 )
 
 type qcowHeader struct {
@@ -129,11 +132,15 @@ func CheckDisk(path string) error {
 // inspect returns an image's format and its size in bytes. It rejects images that refer to other files: qemu runs as
 // root on the client and would open them.
 func inspect(path string) (format string, size uint64, err error) {
-	f, err := os.Open(path)
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a FIFO would block
 	if err != nil {
 		return "", 0, errors.New("cannot be read")
 	}
 	defer f.Close()
+	return inspectFile(f)
+}
+
+func inspectFile(f *os.File) (format string, size uint64, err error) {
 	info, err := f.Stat()
 	switch {
 	case err != nil:
@@ -160,6 +167,8 @@ func inspect(path string) (format string, size uint64, err error) {
 		return "", 0, errors.New("is encrypted")
 	case h.Size == 0:
 		return "", 0, errors.New("is empty")
+	case h.Size > maxSize:
+		return "", 0, fmt.Errorf("exceeds the limit of %d TiB", maxSize>>40)
 	}
 	return "qcow2", h.Size, nil
 }
@@ -204,7 +213,6 @@ func overlay(size uint64, backing, format string) ([]byte, error) {
 	//   - from 3: the empty L1 table, an index of the disk's data with 8 bytes per entry
 	used := 3 + clusters(l1*8, clusterSize)
 	// We write only one qcow2 refcount block. One block is enough for a disk of maxSize bytes (1 PiB).
-	const maxSize = 1 << 50
 	if size == 0 || size > maxSize {
 		return nil, fmt.Errorf("invalid disk size of %d bytes: it must be between 1 byte and %d TiB",
 			size, uint64(maxSize)>>40)

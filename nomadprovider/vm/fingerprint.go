@@ -1,22 +1,24 @@
 package vm
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"github.com/prometheus/procfs"
-
+	"github.com/nomad-kubelet/nomad-kubelet/internal/qemuproc"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // A fingerprint has everything that must be the same for a saved memory to fit. It is stored in volumes.
 type fingerprint struct {
+	// Definition is [vmspec.Suspend.Definition]. It also selects how the other fields are computed.
+	Definition int `json:"definition,omitempty"`
 	// Qemu is qemu's version.
 	Qemu string `json:"qemu"`
 	// Devices is a checksum of qemu's arguments.
@@ -27,8 +29,9 @@ type fingerprint struct {
 	Disks map[string]string `json:"disks"`
 }
 
-// podOptions are the options of qemu whose values may change with the pod, because the guest does not see them.
-var podOptions = []string{"-name", "-netdev"}
+// podOptions are the options of qemu whose values may change with the pod, because the guest does not see them. The
+// key is the version of the definition.
+var podOptions = map[int][]string{1: {"-name", "-netdev"}}
 
 // fingerprint describes a VM whose guest does not run.
 func (v *VM) fingerprint(p *process, q *qmp, s *vmspec.Suspend) (f fingerprint, err error) {
@@ -38,37 +41,39 @@ func (v *VM) fingerprint(p *process, q *qmp, s *vmspec.Suspend) (f fingerprint, 
 	if err := q.run("query-version", nil, &version); err != nil {
 		return f, err
 	}
-	qemu, err := procfs.NewProc(p.pid)
-	if err != nil {
-		return f, err
-	}
-	args, err := qemu.CmdLine()
-	if err != nil {
-		return f, err
+	f, err = v.describe(p.Process, s)
+	f.Qemu = fmt.Sprintf("%d.%d.%d", version.Qemu.Major, version.Qemu.Minor, version.Qemu.Micro)
+	return f, err
+}
+
+// describe returns a fingerprint without qemu's version.
+func (v *VM) describe(qemu *qemuproc.Process, s *vmspec.Suspend) (fingerprint, error) {
+	f := fingerprint{Definition: cmp.Or(s.Definition, vmdefinition.First), Guest: s.Guest, Disks: map[string]string{}}
+	ignored, known := podOptions[f.Definition]
+	if !known {
+		return f, fmt.Errorf("the agent does not know version %d of the machine: upgrade the Nomad client", f.Definition)
 	}
 	devices := sha256.New()
-	for i := 1; i < len(args); i++ {
-		if !slices.Contains(podOptions, args[i-1]) {
-			fmt.Fprintf(devices, "%s\x00", strings.ReplaceAll(args[i], v.dir, ""))
+	for i := 1; i < len(qemu.Args); i++ {
+		if !slices.Contains(ignored, qemu.Args[i-1]) {
+			fmt.Fprintf(devices, "%s\x00", strings.ReplaceAll(qemu.Args[i], v.dir, ""))
 		}
 	}
-	f = fingerprint{
-		Qemu:    fmt.Sprintf("%d.%d.%d", version.Qemu.Major, version.Qemu.Minor, version.Qemu.Micro),
-		Devices: fmt.Sprintf("%x", devices.Sum(nil)), Guest: s.Guest, Disks: map[string]string{},
-	}
-	for _, disk := range append([]string{vmspec.RootDisk, vmspec.MemoryDisk}, s.Disks...) {
-		info, err := os.Stat(v.absolute(disk))
-		if err != nil {
-			return f, err
+	f.Devices = fmt.Sprintf("%x", devices.Sum(nil))
+	return f, v.forClaimFiles(qemu, func(path string, d qemuproc.Drive) error {
+		info, err := statFile(path)
+		if err == nil && d.File != vmspec.FirmwareVars { // the memory contains the variables
+			f.Disks[d.File] = fmt.Sprintf("%d %d", info.Size(), info.ModTime().UnixNano())
 		}
-		f.Disks[disk] = fmt.Sprintf("%d %d", info.Size(), info.ModTime().UnixNano())
-	}
-	return f, nil
+		return err
+	})
 }
 
 // compare returns why the memory with this fingerprint does not fit a VM, or nil.
 func (f fingerprint) compare(now fingerprint) error {
-	switch {
+	switch was, is := cmp.Or(f.Definition, vmdefinition.First), cmp.Or(now.Definition, vmdefinition.First); {
+	case was != is:
+		return fmt.Errorf("the machine had version %d, and now has %d", was, is)
 	case f.Qemu != now.Qemu:
 		return fmt.Errorf("qemu had version %.20s, and now has %s", f.Qemu, now.Qemu)
 	case f.Devices != now.Devices:

@@ -5,12 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -23,13 +24,14 @@ const (
 	reasonFailedResize  = "VolumeResizeFailed" // as on a kubelet
 	reasonSuspended     = "Suspended"
 	reasonFailedSuspend = "FailedSuspend"
+	reasonFailedFlush   = "FailedGuestSync"
 	reasonResumed       = "Resumed"
 	reasonFailedResume  = "FailedResume"
 )
 
 // process is a qemu process whose start the agent has allowed.
 type process struct {
-	pid int
+	*qemuproc.Process
 	ctx context.Context // ends with the process or the agent
 	// control is held while the socket vmspec.Control is in use.
 	control sync.Mutex
@@ -52,17 +54,20 @@ func (v *VM) reportStart(err error) error {
 	return err
 }
 
-// beforeStart creates what a waiting qemu needs beside its disks.
-func (v *VM) beforeStart(ctx context.Context) error {
+// beforeStart checks the disks of a waiting qemu, and creates what it needs beside them.
+func (v *VM) beforeStart(qemu *qemuproc.Process) error {
 	m, err := v.machine()
 	if err == nil {
-		err = v.makeJail()
+		err = errors.Join(v.lockClaims(qemu), v.makeJail())
 	}
 	if err == nil && m.Root != nil {
-		err = errors.Join(checkQcow2(v.path(vmspec.RootDisk)), v.makeMemoryDisk(m.Root))
+		err = v.makeMemoryDisk(qemu.Uses(vmspec.MemoryDisk))
 	}
-	if err == nil && m.TPMUser != 0 {
-		err = v.startTPM(ctx, m.TPMUser)
+	if err == nil {
+		err = v.checkDrives(qemu)
+	}
+	if err == nil && qemu.TPM {
+		err = v.startTPM(qemu.PID, m.TPMUser)
 	}
 	return v.reportStart(err)
 }
@@ -87,17 +92,13 @@ func (v *VM) makeJail() error {
 		os.WriteFile(file, data, 0o644), os.Chmod(file, 0o644))
 }
 
-// afterStart takes over the qemu process behind a connection, also one that an earlier agent has started. Call the
-// returned function when the process has ended.
-func (v *VM) afterStart(ctx context.Context, conn net.Conn) (stop func()) {
+// afterStart takes over a qemu process, also one that an earlier agent has started. Call the returned function
+// when the process has ended.
+func (v *VM) afterStart(ctx context.Context, qemu *qemuproc.Process) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	p := &process{ctx: ctx}
+	p := &process{Process: qemu, ctx: ctx}
 	var running sync.WaitGroup
 	stop = func() { v.process.Store(nil); cancel(); running.Wait() }
-	var err error
-	if p.pid, err = peer(conn); err != nil {
-		v.log.Warn("finding VM process failed", "error", err)
-	}
 	v.process.Store(p)
 	running.Go(func() {
 		// The pause also hides the errors of a qemu that is about to exit.
@@ -119,10 +120,13 @@ func (v *VM) runGuest(p *process) error {
 		case status == statusPaused && m.Root.Suspend != nil:
 			return v.suspend(p, q, status, m.Root)
 		case status == statusRunning: // an earlier agent may have ended right after the resume
-			v.forgetMemory(q, m.Root)
+			v.forgetMemory(p, q)
 			return nil
 		case status != statusNew:
 			return nil
+		}
+		if err := v.checkOpened(p.Process); err != nil {
+			return errors.Join(v.reportStart(err), syscall.Kill(p.PID, syscall.SIGKILL))
 		}
 		resumed, err := v.resume(p, q, m.Root)
 		if err != nil {
@@ -136,7 +140,7 @@ func (v *VM) runGuest(p *process) error {
 			v.Changed()
 			v.event(false, reasonResumed, "Resumed the VM from the memory in claim %s", m.Root.Claim)
 		}
-		v.forgetMemory(q, m.Root)
+		v.forgetMemory(p, q)
 		return nil
 	})
 }
@@ -168,11 +172,11 @@ func (v *VM) control(p *process, f func(q *qmp, status string) error) error {
 // checkRoot grows the root disk to the size of its claim, and reports an image that the disk was not made from. The VM
 // starts in any case.
 func (v *VM) checkRoot(q *qmp, root *vmspec.Root) {
-	if image, err := readSmall(v.path(imageFile)); err == nil && string(image) != root.Image {
+	if image, err := readSmall(v.path(imageFile)); err == nil && root.SizeMB > 0 && string(image) != root.Image {
 		v.event(true, reasonImageIgnored, "The root disk in claim %s was made from image %.200q, and is kept. "+
 			"To start from image %q, use a new claim", root.Claim, image, root.Image)
 	}
-	_, size, err := inspect(v.path(vmspec.RootDisk))
+	size, err := qcow2Size(v.path(vmspec.RootDisk))
 	if want := uint64(root.SizeMB) * mebibyte; err == nil && size < want {
 		err = q.run("block_resize", map[string]any{"device": vmspec.RootDrive, "size": want}, nil)
 	}

@@ -97,6 +97,9 @@ func runCommand(conn net.Conn, line string) ([]byte, error) {
 	var seen []byte
 	buf := make([]byte, 4096)
 	for !bytes.HasSuffix(seen, prompt) {
+		if len(seen) > mebibyte {
+			return nil, errors.New("the response of the VM's monitor exceeds the limit of 1 MiB")
+		}
 		n, err := conn.Read(buf)
 		if err != nil {
 			return nil, fmt.Errorf("read from the VM's monitor: %w", err)

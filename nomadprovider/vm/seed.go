@@ -12,6 +12,7 @@ import (
 	"github.com/diskfs/go-diskfs/filesystem/iso9660"
 	"sigs.k8s.io/yaml"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -89,6 +90,9 @@ var userDataPrefixes = []string{
 	"## template: jinja", "content-type:", "mime-version:", "\x1f\x8b",
 }
 
+// maxCloudInit is the size of the largest YAML file for cloud-init. A Secret holds half of it.
+const maxCloudInit = 2 * mebibyte
+
 // validateCloudInit checks the format of a cloud-init file. cloud-init would ignore an invalid file, and the guest
 // would boot without its user or network.
 func validateCloudInit(name string, data []byte) error {
@@ -104,6 +108,10 @@ func validateCloudInit(name string, data []byte) error {
 			}
 			return fmt.Errorf("the first line must be %q or another one that cloud-init supports", config)
 		}
+	}
+	if err := limits.YAML(data, maxCloudInit); err != nil {
+		return fmt.Errorf("it must be a YAML mapping within the limit of %d MiB, also with its aliases expanded%s",
+			maxCloudInit/mebibyte, errorLine(err))
 	}
 	var m map[string]any
 	if err := yaml.Unmarshal(data, &m); err != nil {

@@ -98,3 +98,10 @@ func TestSeedNotUnderstood(t *testing.T) {
 		}
 	}
 }
+
+func TestUserDataAliases(t *testing.T) {
+	data := "#cloud-config\na: &a " + strings.Repeat("x", 100_000) + "\nb: [" + strings.Repeat("*a,", 50) + "]"
+	if err := validateCloudInit("user-data", []byte(data)); err == nil || !strings.Contains(err.Error(), "2 MiB") {
+		t.Errorf("got error %v, want the limit", err)
+	}
+}

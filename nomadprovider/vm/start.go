@@ -14,6 +14,7 @@ import (
 
 	"github.com/fsnotify/fsnotify"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
@@ -35,6 +36,8 @@ type Record struct {
 	Ready func(context.Context) error
 	// Event records an event of the pod. It may be nil.
 	Event func(agentapi.Event)
+	// Deadline returns the end of the pod's grace period, or zero if it is unknown. It may be nil.
+	Deadline func() time.Time
 }
 
 // manageStarts decides when the VM boots. Nomad launches qemu, but qemu does not open its disks or boot until the agent
@@ -101,15 +104,27 @@ func (v *VM) run(ctx context.Context, id string) error {
 		if v.record.Dir.StartsBlocked(v.record.Name) {
 			return nil // Nomad or the agent is about to stop qemu
 		}
-		if err := v.beforeStart(ctx); err != nil {
-			return err
-		}
 	}
 	defer func() {
 		if ctx.Err() == nil && !v.Running() {
 			v.stopTPM()
 		}
 	}()
+	qemu, err := v.findQemu()
+	switch {
+	case errors.Is(err, qemuproc.ErrNotFound) || v.socketID() != id:
+		return nil // qemu has ended
+	case err != nil:
+		return err
+	case started || qemu.Jailed: // an earlier agent has started it, possibly one of an earlier release
+		if err := errors.Join(v.adoptClaims(qemu), v.checkOverlays(qemu)); err != nil {
+			v.log.Warn("taking over disks of running VM failed", "error", err)
+		}
+	default:
+		if err := v.beforeStart(qemu); err != nil {
+			return err
+		}
+	}
 	conn, err := dial(ctx, v.path(vmspec.Start))
 	if err != nil {
 		return nil // qemu has ended
@@ -126,7 +141,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 			return err
 		}
 	}
-	stop := v.afterStart(ctx, conn)
+	stop := v.afterStart(ctx, qemu)
 	_, _ = io.Copy(io.Discard, conn) // returns when qemu ends
 	stop()
 	if ctx.Err() != nil {
@@ -136,19 +151,16 @@ func (v *VM) run(ctx context.Context, id string) error {
 }
 
 // killWaiting kills qemu if qemu is still waiting for the agent to start the VM. It reports whether qemu was waiting.
-func (v *VM) killWaiting(ctx context.Context) (bool, error) {
+func (v *VM) killWaiting(context.Context) (bool, error) {
 	run, err := v.record.Dir.Read(v.record.Name)
 	if id := v.socketID(); err != nil || id == "" || run.Running() && run.ID == id {
 		return false, err
 	}
-	conn, err := dial(ctx, v.path(vmspec.Start))
-	if err != nil {
-		return false, nil // qemu has ended
-	}
-	defer conn.Close()
-	pid, err := peer(conn)
-	if err != nil {
+	qemu, err := v.findQemu() // a connection would make it open disks that nobody has checked
+	if errors.Is(err, qemuproc.ErrNotFound) {
+		return false, nil
+	} else if err != nil {
 		return false, err
 	}
-	return true, syscall.Kill(pid, syscall.SIGKILL)
+	return true, syscall.Kill(qemu.PID, syscall.SIGKILL)
 }

@@ -2,7 +2,6 @@ package vm
 
 import (
 	"context"
-	"net"
 	"os"
 	"path/filepath"
 	"testing"
@@ -31,12 +30,14 @@ func TestStart(t *testing.T) {
 			return ctx.Err()
 		}
 	}
+	var current *VM
 	run := func() (stop func()) {
 		v, err := New(dir, dir, record, func() (string, error) { return filepath.Join(dir, "log"), nil },
 			hclog.NewNullLogger())
 		if err != nil {
 			t.Fatal(err)
 		}
+		current = v
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan struct{})
 		go func() { v.Run(ctx, false); close(ended) }()
@@ -54,33 +55,21 @@ func TestStart(t *testing.T) {
 		return r
 	}
 	stop := run()
-	qemu, err := net.Listen("unix", filepath.Join(dir, vmspec.Start))
-	if err != nil {
-		t.Fatal(err)
-	}
+	qemu := launch(t, dir, "")
 	is(func(r podruns.Run) bool { return r.Sleeper != "" && r.Started.IsZero() })
 	close(ready)
-	first, err := qemu.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
 	began := is(func(r podruns.Run) bool { return r.Running() && r.Sleeper == "" }).Started
 	stop()
-	first.Close()
 	stop = run()
 	defer func() { stop() }()
-	second, err := qemu.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	waitUntil(t, "the agent has taken over", func() bool { return current.process.Load() != nil })
 	if r := is(func(r podruns.Run) bool { return r.Running() }); !r.Started.Equal(began) {
 		t.Errorf("the start time changed with the restart of the agent: %+v", r)
 	}
 	if err := os.WriteFile(filepath.Join(dir, vmspec.Exit), []byte("6\nbye"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	qemu.Close()
-	second.Close()
+	succeed(t, qemu.Process.Kill())
 	r := is(func(r podruns.Run) bool { return !r.Running() })
 	if r.Restarts != 0 || len(r.Ends) != 1 || r.Ends[0].Code == nil || *r.Ends[0].Code != 1 {
 		t.Errorf("%+v", r)

@@ -2,7 +2,6 @@ package vm
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -10,7 +9,10 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
+	"strings"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -18,38 +20,35 @@ import (
 // as root. So each file is checked before a VM uses it. No container can use the volume while the VM has it.
 
 const (
-	// machineFile has the VM's [vmspec.Machine].
-	machineFile = "local/.k8s/machine"
 	// imageFile has the name of the image from which the root disk was made.
 	imageFile = vmspec.State + "/image"
 	// dataDisk is the disk of a claim that a VM has mounted.
 	dataDisk = vmspec.State + "/disk.img"
-	// partialPattern is the name of the files that [durableFile] has not finished.
-	partialPattern = "..vm-*"
 )
 
-// machine returns what [VM.Prepare] has saved. It is zero for most VMs.
-func (v *VM) machine() (m vmspec.Machine, err error) {
-	data, err := os.ReadFile(v.path(machineFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return m, nil
-	} else if err != nil {
-		return m, err
-	}
-	return m, json.Unmarshal(data, &m)
-}
-
-// HasScreen reports whether the pod has asked for a screen.
-func (v *VM) HasScreen() bool {
-	m, _ := v.machine() // zero after an error
-	return m.Screen
-}
-
 // Prepare creates the root disk and the UEFI variables of a machine, unless they exist, and saves the description for
-// the next start. For a [vmspec.Root], [vmspec.State] must be a link to the volume.
+// the next start. For a [vmspec.Root], [vmspec.State] must be a link to the volume. A later description cannot
+// change the volume or the devices.
 func (v *VM) Prepare(ctx context.Context, m vmspec.Machine) error {
-	if old, err := v.machine(); err == nil && reflect.DeepEqual(old, m) {
+	var old vmspec.Machine
+	if err := readJSON(v.path(machineFile), &old); err != nil {
+		return err
+	}
+	if m = v.update(old, m); reflect.DeepEqual(old, m) {
 		return nil
+	}
+	if v.process.Load() == nil { // otherwise, the files are in use
+		if err := v.makeState(ctx, m); err != nil {
+			return err
+		}
+	}
+	return writeJSON(v.path(machineFile), m)
+}
+
+// makeState creates [vmspec.State] and its files.
+func (v *VM) makeState(ctx context.Context, m vmspec.Machine) error {
+	if m.Root != nil && !exists(v.path(vmspec.State)) {
+		return errNoRoot
 	}
 	if m.TPMUser != 0 {
 		if _, err := findSwtpm(); err != nil {
@@ -59,11 +58,12 @@ func (v *VM) Prepare(ctx context.Context, m vmspec.Machine) error {
 	if err := os.Mkdir(v.path(vmspec.State), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	left, _ := filepath.Glob(filepath.Join(v.path(vmspec.State), partialPattern)) // the pattern is valid
-	for _, partial := range left {
-		if err := os.RemoveAll(partial); err != nil {
-			return err
-		}
+	return v.withClaim(v.path(vmspec.RootDisk), false, func() error { return v.fillState(ctx, m) })
+}
+
+func (v *VM) fillState(ctx context.Context, m vmspec.Machine) error {
+	if err := inDir(v.path(vmspec.State), removePartial); err != nil {
+		return err
 	}
 	if m.Root != nil {
 		if err := v.makeRoot(ctx, m.Root); err != nil {
@@ -75,12 +75,20 @@ func (v *VM) Prepare(ctx context.Context, m vmspec.Machine) error {
 			return fmt.Errorf("UEFI variables: %w", err)
 		}
 	}
-	data, err := json.Marshal(m)
-	if err != nil {
-		return err
-	}
-	return writeDurable(v.path(machineFile), data)
+	return nil
 }
+
+// removePartial removes the files that an interrupted agent has not finished.
+func removePartial(d *safedir.Dir) error {
+	return d.Each(func(name string) error {
+		if !strings.HasPrefix(name, safedir.PartialPrefix) {
+			return nil
+		}
+		return d.RemoveAll(name)
+	})
+}
+
+var errNoRoot = errors.New("annotation nomad-kubelet.io/vm-root-volume has changed: restore it, or delete the pod")
 
 // makeRoot creates the root disk from its image. It never changes a disk that exists.
 func (v *VM) makeRoot(ctx context.Context, root *vmspec.Root) error {
@@ -88,13 +96,43 @@ func (v *VM) makeRoot(ctx context.Context, root *vmspec.Root) error {
 	if err := checkQcow2(disk); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if _, err := os.Lstat(v.path(dataDisk)); err == nil {
+	if root.SizeMB == 0 {
+		return errNoRoot
+	}
+	if err := v.checkUnused(root); err != nil {
+		return err
+	}
+	if err := v.copyRoot(ctx, root, disk); err != nil {
+		return err
+	}
+	return writeDurable(v.path(imageFile), []byte(root.Image))
+}
+
+// checkUnused returns an error if a claim without a root disk has files that are not a VM's.
+func (v *VM) checkUnused(root *vmspec.Root) error {
+	if exists(v.path(dataDisk)) {
 		return errors.New("the claim has the raw disk of a mounted volume, which is not converted: " +
 			"use a new claim for the root disk, and keep this one in volumeMounts")
 	}
-	if err := writeDurable(v.path(imageFile), []byte(root.Image)); err != nil {
-		return err
+	allowed := []string{vmspec.State + "/lost+found", vmspec.FirmwareVars, vmspec.TPMState}
+	if image, err := readSmall(v.path(imageFile)); err == nil && string(image) == root.Image {
+		allowed = append(allowed, imageFile) // an earlier release writes it before the disk
 	}
+	return inDir(v.path(vmspec.State), func(d *safedir.Dir) error {
+		return d.Each(func(name string) error {
+			file, kind := filepath.Join(vmspec.State, name), ""
+			if slices.Contains(allowed, file) {
+				return nil
+			}
+			if errors.Is(checkFile(v.path(file)), safedir.ErrNotRegular) {
+				kind = " (not a regular file)"
+			}
+			return fmt.Errorf("the claim has no root disk, but has %q%s: use a new claim, or empty this one", name, kind)
+		})
+	})
+}
+
+func (v *VM) copyRoot(ctx context.Context, root *vmspec.Root, disk string) error {
 	if root.Base == "" {
 		data, err := overlay(uint64(root.SizeMB)*mebibyte, "", "")
 		if err != nil {
@@ -138,69 +176,4 @@ func (v *VM) absolute(path string) string {
 		return path
 	}
 	return v.path(path)
-}
-
-// checkFile returns an error unless a path in a volume is a regular file of that volume.
-func checkFile(path string) error {
-	info, err := os.Lstat(path)
-	if err != nil {
-		return err
-	}
-	return checkRegular(path, info)
-}
-
-// checkQcow2 is [checkFile] for a qcow2 file, which must not refer to other files.
-func checkQcow2(path string) error {
-	if err := checkFile(path); err != nil {
-		return err
-	}
-	format, _, err := inspect(path)
-	if err == nil && format != "qcow2" {
-		err = errors.New("is not in qcow2 format: convert it with qemu-img convert")
-	}
-	if err != nil {
-		return fmt.Errorf("%s %w", filepath.Base(path), err)
-	}
-	return nil
-}
-
-// readSmall reads the beginning of a file in a volume.
-func readSmall(path string) ([]byte, error) {
-	if err := checkFile(path); err != nil {
-		return nil, err
-	}
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, 64<<10))
-}
-
-func writeDurable(path string, data []byte) error {
-	return durableFile(path, func(f *os.File) error { _, err := f.Write(data); return err })
-}
-
-// durableFile replaces a file. After a crash of the machine, the file is the old one or the complete new one.
-func durableFile(path string, fill func(*os.File) error) error {
-	f, err := os.CreateTemp(filepath.Dir(path), partialPattern)
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name()) // has no effect after the rename
-	if err := errors.Join(fill(f), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return renameDurable(f.Name(), path)
-}
-
-func renameDurable(from, to string) error {
-	if err := os.Rename(from, to); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(to))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }

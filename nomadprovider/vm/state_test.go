@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -17,7 +18,7 @@ func stateVM(t *testing.T) *VM {
 	if err := devcluster.Require(t.Context(), tool, true, os.Stdout); err != nil {
 		t.Fatal(err)
 	}
-	v := &VM{dir: t.TempDir()}
+	v := &VM{dir: t.TempDir(), locks: claimlock.Dir(t.TempDir())}
 	for _, dir := range []string{vmspec.State, filepath.Dir(machineFile)} {
 		if err := os.MkdirAll(v.path(dir), 0o755); err != nil {
 			t.Fatal(err)

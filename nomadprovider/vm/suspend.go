@@ -54,14 +54,27 @@ func (v *VM) Stop(ctx context.Context, podEnds bool) error {
 // suspend saves the memory and ends qemu. If the save fails, it shuts the guest down.
 func (v *VM) suspend(p *process, q *qmp, status string, root *vmspec.Root) error {
 	p.saving.Store(true)
-	exit, err := os.Stat(v.path(vmspec.Exit))
+	var unflushed error
+	if status == statusRunning {
+		unflushed = v.flushGuest(p.ctx, q)
+		var guest struct{ Status string }
+		if err := q.run("query-status", nil, &guest); err != nil {
+			return err
+		}
+		status = guest.Status
+	}
+	exit, err := statFile(v.path(vmspec.Exit))
 	hasCommand := err == nil
 	switch {
 	case status == statusNew: // the guest has not run, so a saved memory stays valid
-	case hasCommand && exit.Size() > 0: // the command has ended, and the guest shuts down
+	case hasCommand && exit.Size() > 0, status == "shutdown", status == "guest-panicked": // the guest ends by itself
 		p.saving.Store(false)
 		return nil
 	default:
+		if unflushed != nil {
+			v.event(true, reasonFailedFlush, "Cannot sync the guest's file systems. Its latest writes are lost if the VM "+
+				"cannot resume: %.200s", unflushed)
+		}
 		if err := v.save(p, q, root); err != nil {
 			return v.giveUpSave(p, q, err)
 		}
@@ -83,7 +96,7 @@ func (v *VM) save(p *process, q *qmp, root *vmspec.Root) error {
 	if err := q.run("stop", nil, nil); err != nil { // also flushes the disks
 		return err
 	}
-	if _, err := os.Lstat(v.path(savedFile)); err == nil {
+	if exists(v.path(savedFile)) {
 		return nil
 	}
 	if err := writeDurable(v.path(unfinishedFile), nil); err != nil {
@@ -97,11 +110,7 @@ func (v *VM) save(p *process, q *qmp, root *vmspec.Root) error {
 	if err != nil {
 		return err
 	}
-	data, err := json.Marshal(f)
-	if err != nil {
-		return err
-	}
-	if err := writeDurable(v.path(unfinishedFile), data); err != nil {
+	if err := writeJSON(v.path(unfinishedFile), f); err != nil {
 		return err
 	}
 	return renameDurable(v.path(unfinishedFile), v.path(savedFile))
@@ -115,48 +124,50 @@ func (v *VM) giveUpSave(p *process, q *qmp, cause error) error {
 	p.saving.Store(false)
 	v.event(true, reasonFailedSuspend, "Cannot save the VM's memory, so the VM shuts down. The Nomad client needs as "+
 		"much free disk space as the VM has memory: %v", cause)
-	// The guest may need the space. qemu does not use this file again.
-	if err := errors.Join(os.RemoveAll(v.path(savedFile)), os.RemoveAll(v.path(unfinishedFile)),
-		os.Truncate(v.path(vmspec.MemoryDisk), 0)); err != nil {
+	if err := errors.Join(remove(v.path(savedFile)), remove(v.path(unfinishedFile))); err != nil {
 		return err
+	}
+	// The guest may need the space. qemu does not use this file again.
+	if err := truncate(v.path(vmspec.MemoryDisk), 0); err != nil {
+		v.log.Warn("deleting saved memory of VM failed", "error", err)
 	}
 	return errors.Join(q.run("cont", nil, nil), v.shutDown(p.ctx))
 }
 
 // killSaving kills qemu during a save, when its monitors do not respond.
 func (v *VM) killSaving(p *process) error {
-	if _, err := os.Lstat(v.path(savedFile)); err != nil {
+	if !exists(v.path(savedFile)) {
 		v.event(true, reasonFailedSuspend, "The grace period has ended before the VM's memory was saved, so the next pod "+
 			"boots from the disk: raise terminationGracePeriodSeconds")
 	}
-	if p.pid <= 0 {
-		return errors.New("the VM's process is unknown")
-	}
-	return syscall.Kill(p.pid, syscall.SIGKILL)
+	return syscall.Kill(p.PID, syscall.SIGKILL)
 }
 
-// makeMemoryDisk gives qemu a valid vmspec.MemoryDisk. It keeps only one that may be resumed.
-func (v *VM) makeMemoryDisk(root *vmspec.Root) error {
+// makeMemoryDisk gives qemu a valid vmspec.MemoryDisk, if it needs one. It keeps only one that may be resumed.
+func (v *VM) makeMemoryDisk(needed bool) error {
+	if err := checkQcow2(v.path(vmspec.RootDisk)); err != nil {
+		return err // a claim that is refused stays as it is
+	}
 	disk := v.path(vmspec.MemoryDisk)
-	if checkFile(v.path(savedFile)) == nil && root.Suspend != nil && checkQcow2(disk) == nil {
+	if checkFile(v.path(savedFile)) == nil && needed && checkQcow2(disk) == nil {
 		return nil
 	}
-	if err := os.RemoveAll(disk); err != nil || root.Suspend == nil {
+	if err := remove(disk); err != nil || !needed {
 		return err
 	}
 	data, err := overlay(mebibyte, "", "")
 	if err != nil {
 		return err
 	}
-	return atomicFile(disk, data, int64(len(data)))
+	return writeDurable(disk, data)
 }
 
 // resume loads the saved memory, if there is one and it fits. Otherwise, the guest is ready to boot. In both cases, the
 // memory is no longer valid afterwards.
 func (v *VM) resume(p *process, q *qmp, root *vmspec.Root) (resumed bool, err error) {
-	if _, err := os.Lstat(v.path(savedFile)); err == nil {
+	if exists(v.path(savedFile)) {
 		saved, unfit := readSmall(v.path(savedFile))
-		if err := errors.Join(os.RemoveAll(v.path(unfinishedFile)),
+		if err := errors.Join(remove(v.path(unfinishedFile)),
 			renameDurable(v.path(savedFile), v.path(unfinishedFile))); err != nil {
 			return false, err
 		}
@@ -167,7 +178,7 @@ func (v *VM) resume(p *process, q *qmp, root *vmspec.Root) (resumed bool, err er
 			return unfit == nil, unfit
 		}
 		v.event(true, reasonFailedResume, "The VM boots from its disk, because its saved memory does not fit: %v", unfit)
-	} else if _, err := os.Lstat(v.path(unfinishedFile)); err == nil {
+	} else if exists(v.path(unfinishedFile)) {
 		v.event(true, reasonFailedResume, "The VM boots from its disk, because its last save or resume was interrupted. "+
 			"If the save took too long, raise terminationGracePeriodSeconds")
 	} else {
@@ -201,9 +212,9 @@ func (v *VM) load(p *process, q *qmp, root *vmspec.Root, saved []byte) error {
 }
 
 // forgetMemory deletes the snapshot while the guest runs, because it takes space and contains Secrets.
-func (v *VM) forgetMemory(q *qmp, root *vmspec.Root) {
-	err := os.RemoveAll(v.path(unfinishedFile))
-	if root.Suspend != nil {
+func (v *VM) forgetMemory(p *process, q *qmp) {
+	err := remove(v.path(unfinishedFile))
+	if p.Uses(vmspec.MemoryDisk) {
 		err = errors.Join(err, q.snapshot("delete"), v.emptyMemoryDisk(q))
 	}
 	if err != nil && !disconnected(err) {
@@ -216,8 +227,8 @@ func (v *VM) forgetMemory(q *qmp, root *vmspec.Root) {
 func (v *VM) emptyMemoryDisk(q *qmp) error {
 	const gap = clusterSize / 8 * clusterSize // the memory begins with the next L2 table
 	disk := v.path(vmspec.MemoryDisk)
-	info, statErr := os.Stat(disk)
-	_, size, err := inspect(disk)
+	info, statErr := statFile(disk)
+	size, err := qcow2Size(disk)
 	if err := errors.Join(statErr, err); err != nil {
 		return err
 	}

@@ -1,7 +1,6 @@
 package vm
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -12,11 +11,12 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/prometheus/procfs"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/confine"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -28,9 +28,12 @@ func findSwtpm() (string, error) {
 	return path, nil
 }
 
-// startTPM starts swtpm for a qemu that waits. swtpm runs as its own user, and ends with qemu. It outlives the agent,
+// startTPM starts swtpm for a qemu that waits. swtpm is confined, and ends with qemu. It outlives the agent,
 // because it joins the cgroups of qemu.
-func (v *VM) startTPM(ctx context.Context, user uint32) error {
+func (v *VM) startTPM(qemu int, user uint32) error {
+	if user == 0 {
+		return errors.New("annotation nomad-kubelet.io/vm-tpm has changed: restore it, or delete the pod")
+	}
 	program, err := findSwtpm()
 	if err != nil {
 		return err
@@ -51,12 +54,10 @@ func (v *VM) startTPM(ctx context.Context, user uint32) error {
 		return err
 	}
 	defer socket.Close()
-	// The user cannot reach the state by its path.
 	cmd := exec.Command(program, "socket", "--tpm2", "--terminate",
-		"--ctrl", "type=unixio,fd=3", "--tpmstate", "dir=/proc/self/fd/4,mode=0600")
-	cmd.ExtraFiles, cmd.Dir, cmd.Env = []*os.File{socket, state}, "/", []string{}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: &syscall.Credential{Uid: user, Gid: user}}
-	if err := cmd.Start(); err != nil {
+		"--ctrl", "type=unixio,fd=3", "--tpmstate", "dir="+confine.Dir+",mode=0600")
+	cmd.ExtraFiles = []*os.File{socket}
+	if err := confine.Start(cmd, user, state); err != nil {
 		return fmt.Errorf("start swtpm: %w", err)
 	}
 	go func() {
@@ -64,7 +65,7 @@ func (v *VM) startTPM(ctx context.Context, user uint32) error {
 			v.log.Warn("swtpm failed", "error", err)
 		}
 	}()
-	if err := v.joinQemu(ctx, cmd.Process.Pid); err != nil {
+	if err := joinQemu(qemu, cmd.Process.Pid); err != nil {
 		return errors.Join(fmt.Errorf("move swtpm to the cgroups of qemu: %w", err), cmd.Process.Kill())
 	}
 	return nil
@@ -87,42 +88,36 @@ func (v *VM) stopTPM() {
 
 // openTPMState opens the directory of swtpm, and gives it to the user. A restored volume may have another owner.
 func (v *VM) openTPMState(user int) (*os.File, error) {
-	dir := v.path(vmspec.TPMState)
-	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return nil, err
-	}
-	f, err := os.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY|syscall.O_NOFOLLOW, 0)
+	var state *safedir.Dir
+	err := withEntry(v.path(vmspec.TPMState), func(d *safedir.Dir, name string) (err error) {
+		if err = d.Mkdir(name, 0o700); err == nil || errors.Is(err, fs.ErrExist) {
+			state, err = d.Sub(name)
+		}
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	names, err := f.Readdirnames(0)
-	for _, name := range names {
-		if err == nil {
-			err = checkFile(filepath.Join(dir, name))
-		}
-		if err == nil {
-			err = os.Lchown(filepath.Join(dir, name), user, user)
-		}
-	}
-	if err := errors.Join(err, f.Chown(user, user)); err != nil {
-		f.Close()
+	defer state.Close()
+	dir, err := state.File()
+	if err != nil {
 		return nil, err
 	}
-	return f, nil
+	err = state.Each(func(name string) error {
+		f, err := state.OpenFile(name, os.O_RDONLY, 0)
+		if err != nil {
+			return err
+		}
+		return errors.Join(f.Chown(user, user), f.Close())
+	})
+	if err := errors.Join(err, dir.Chown(user, user)); err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	return dir, nil
 }
 
 // joinQemu moves a process to the cgroups of the qemu that waits for its start.
-func (v *VM) joinQemu(ctx context.Context, pid int) error {
-	// qemu creates this socket before vmspec.Start, where a connection would start the VM.
-	conn, err := dial(ctx, v.path(vmspec.GuestAgent))
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	id, err := peer(conn)
-	if err != nil {
-		return err
-	}
+func joinQemu(id, pid int) error {
 	qemu, err := procfs.NewProc(id)
 	if err != nil {
 		return err

@@ -17,6 +17,8 @@ import (
 	"github.com/fsnotify/fsnotify"
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -34,6 +36,10 @@ type VM struct {
 
 	// process is the running qemu, or nil.
 	process atomic.Pointer[process]
+	// lastQemu is the last result of findQemu.
+	lastQemu atomic.Pointer[qemuproc.Process]
+	// locks replaces claimlock.System in tests.
+	locks claimlock.Dir
 	// startError is the message of the last event about a failed start.
 	startError string
 }

@@ -96,11 +96,12 @@ func TestVirtualMachineUEFI(t *testing.T) {
 	})
 }
 
-// swtpmOf returns the processes that have the TPM state of a volume open.
+// swtpmOf returns the processes that have the TPM state of a volume.
 func swtpmOf(volume string) (out []string) {
-	files, _ := filepath.Glob("/proc/[0-9]*/fd/4") // the pattern is valid
+	state, _ := os.Stat(filepath.Join(volume, "tpm"))    // nil equals no file
+	files, _ := filepath.Glob("/proc/[0-9]*/root/state") // the pattern is valid
 	for _, file := range files {
-		if dir, _ := os.Readlink(file); dir == filepath.Join(volume, "tpm") {
+		if dir, err := os.Stat(file); err == nil && os.SameFile(dir, state) {
 			out = append(out, file)
 		}
 	}

@@ -158,7 +158,7 @@ func TestVirtualMachineRootVolume(t *testing.T) {
 }
 
 // A resumed VM has its processes and disks, and the clock, address and token of the new pod. If its memory does not
-// fit, or was not saved in time, it boots with the data that it has synced.
+// fit, it boots with all that it has written.
 func TestVirtualMachineSuspend(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -201,7 +201,7 @@ func TestVirtualMachineSuspend(t *testing.T) {
 	}
 	_, dir := volumeOf(t, ns, "root")
 	awaitMemoryDeleted(t, dir)
-	inGuest(t, second, fmt.Sprintf(writeNote, "second"))
+	inGuest(t, second, fmt.Sprintf(writeNote, "second")+"; echo unsynced >/data/late")
 	deleteVM(t, second)
 
 	more := func(p *corev1.Pod) {
@@ -209,7 +209,7 @@ func TestVirtualMachineSuspend(t *testing.T) {
 	}
 	third := boot("third", more)
 	awaitEventWith(t, kube, third, "FailedResume", "another amount of memory")
-	if got := inGuest(t, third, "ls /tmp; cat /data/file; "+readNote); got != "raw\nsecond" {
+	if got := inGuest(t, third, "ls /tmp; cat /data/file /data/late; "+readNote); got != "raw\nunsynced\nsecond" {
 		t.Errorf("after a boot: got %q, want the note of the second pod, and an empty /tmp", got)
 	}
 	if err := syscall.Kill(pidOf(t, qemuOf(t, third)), syscall.SIGSTOP); err != nil { // a save that takes too long

@@ -1,0 +1,215 @@
+package vm
+
+import (
+	"bytes"
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
+)
+
+// Arguments of qemu, as in a job.
+const (
+	asServer   = ",server=on,wait=off"
+	rootArgs   = " -S -qmp unix:" + vmspec.Control + asServer + qcow2Drive + vmspec.RootDisk + ",id=root"
+	memoryArgs = qcow2Drive + vmspec.MemoryDisk + ",node-name=memory"
+	qcow2Drive = " -drive if=none,driver=qcow2,file.filename="
+	varsArgs   = " -drive if=none,format=raw,file=" + vmspec.FirmwareVars
+	claimArgs  = " -drive if=none,driver=raw,file.filename=local/vol-a.img"
+)
+
+// A testVM has a real qemu without a guest system, and a claim at [vmspec.State].
+type testVM struct {
+	*VM
+	t      *testing.T
+	claim  string
+	events chan string
+}
+
+func succeed(t testing.TB, errs ...error) {
+	t.Helper()
+	for _, err := range errs {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func needProgram(t *testing.T, name, pkg string) {
+	t.Helper()
+	succeed(t, devcluster.Require(t.Context(), []devcluster.Prerequisite{devcluster.Program(name, pkg)}, true, os.Stdout))
+}
+
+func waitUntil(t *testing.T, what string, is func() bool) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); !is(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal("timeout: ", what)
+		}
+	}
+}
+
+func newTestVM(t *testing.T, claim string) *testVM {
+	t.Helper()
+	v, record := &testVM{t: t, claim: claim, events: make(chan string, 100)}, testRecord(t)
+	record.Event = func(e agentapi.Event) { v.events <- e.Reason + ": " + e.Message }
+	v.VM = &VM{dir: taskDir(t), record: record, log: hclog.NewNullLogger(), archive: t.TempDir() + "/pod.tar"}
+	v.locks = claimlock.Dir(t.TempDir())
+	succeed(t, os.Symlink(claim, v.path(vmspec.State)))
+	return v
+}
+
+// launch starts a qemu that waits for the agent.
+func launch(t *testing.T, dir, args string) *exec.Cmd {
+	t.Helper()
+	needProgram(t, "qemu-system-x86_64", "qemu-system-x86")
+	socket := filepath.Join(dir, vmspec.Start)
+	qemu := exec.CommandContext(t.Context(), "qemu-system-x86_64", strings.Fields("-m 16 -display none -nodefaults "+
+		"-chardev socket,id=start,server=on,path="+vmspec.Start+" -monitor unix:"+vmspec.Monitor+asServer+args)...)
+	qemu.Dir = dir
+	succeed(t, os.RemoveAll(socket), qemu.Start())
+	t.Cleanup(func() { _ = qemu.Wait() })
+	waitUntil(t, "qemu waits", func() bool { return exists(socket) })
+	return qemu
+}
+
+// manage lets the agent start qemu.
+func (v *testVM) manage() {
+	ctx, cancel := context.WithCancel(v.t.Context())
+	ended := make(chan error)
+	go func() { ended <- v.manageStarts(ctx) }()
+	v.t.Cleanup(func() { cancel(); succeed(v.t, <-ended) })
+}
+
+func (v *testVM) awaitGuest() {
+	v.t.Helper()
+	waitUntil(v.t, "the guest runs", func() (runs bool) {
+		if p := v.process.Load(); p != nil {
+			succeed(v.t, v.control(p, func(_ *qmp, status string) error { runs = status == statusRunning; return nil }))
+		}
+		return runs
+	})
+}
+
+func (v *testVM) wantEvent(want string) {
+	v.t.Helper()
+	waitUntil(v.t, "event "+want, func() bool { return len(v.events) > 0 })
+	if got := <-v.events; !strings.Contains(got, want) {
+		v.t.Fatalf("got event %q, want %q", got, want)
+	}
+}
+
+func suspendsIn(claim string) vmspec.Machine {
+	return vmspec.Machine{Root: &vmspec.Root{Claim: "a", Dir: claim, SizeMB: 1, Suspend: &vmspec.Suspend{Guest: "a"}}}
+}
+
+// writeOverlay writes a qcow2 file, and returns its path.
+func writeOverlay(t testing.TB, path, backing, format string) string {
+	t.Helper()
+	data, err := overlay(mebibyte, backing, format)
+	succeed(t, err, os.WriteFile(path, data, 0o600))
+	return path
+}
+
+// qemu's arguments decide which files are checked, whatever the description says. A qemu that is refused opens nothing.
+func TestDrivesAreChecked(t *testing.T) {
+	for _, name := range []string{"root.qcow2", "uefi-vars.fd", "disk.img"} {
+		t.Run(name, func(t *testing.T) {
+			v := newTestVM(t, t.TempDir())
+			for _, file := range []string{vmspec.RootDisk, vmspec.FirmwareVars, dataDisk} {
+				writeOverlay(t, v.path(file), "", "")
+			}
+			link, outside := filepath.Join(v.claim, name), filepath.Join(t.TempDir(), "outside")
+			succeed(t, os.Rename(link, outside), os.Symlink(outside, link),
+				os.Symlink(v.claim+"/disk.img", v.path("local/vol-a.img")), v.Prepare(t.Context(), vmspec.Machine{}))
+			qemu := launch(t, v.dir, rootArgs+varsArgs+claimArgs)
+			v.manage()
+			v.wantEvent("not a regular file")
+			succeed(t, v.Kill(t.Context()))
+			if qemu.Wait() == nil || exists(v.path(vmspec.Monitor)) {
+				t.Error("qemu was started")
+			}
+		})
+	}
+}
+
+// The guest never runs with a file that qemu has opened without the check.
+func TestOpenedDriveIsChecked(t *testing.T) {
+	v := newTestVM(t, t.TempDir())
+	disk := writeOverlay(t, v.path(vmspec.RootDisk), "", "")
+	launch(t, v.dir, rootArgs)
+	conn, err := dial(t.Context(), v.path(vmspec.Start))
+	succeed(t, err)
+	defer conn.Close()
+	opened, err := os.Stat(disk)
+	waitUntil(t, "qemu has the disk", func() bool { return v.qemu().HasOpen(opened) && exists(v.path(vmspec.Control)) })
+	q, dialErr := dialQMP(t.Context(), v.path(vmspec.Control))
+	succeed(t, err, dialErr)
+	succeed(t, q.Close(), os.Remove(disk))
+	writeOverlay(t, disk, "", "")
+	defer v.afterStart(t.Context(), v.qemu())()
+	v.wantEvent("root.qcow2 was replaced")
+}
+
+// A qemu can write the header of its disk. The next one must not follow it as root.
+func TestOverlayIsChecked(t *testing.T) {
+	needProgram(t, "qemu-img", "qemu-utils")
+	v := newTestVM(t, t.TempDir())
+	base := writeOverlay(t, v.path("base"), "", "")
+	disk := writeOverlay(t, v.path("local/root.qcow2"), base, "raw")
+	launch(t, v.dir, " -drive if=none,file=local/root.qcow2")
+	succeed(t, v.beforeStart(v.qemu()))
+	qemuImg(t, "rebase", "-u", "-b", base, "-F", "raw", disk) // rewrites the header in qemu's own way
+	succeed(t, v.beforeStart(v.qemu()))
+	for name, change := range map[string]func(){
+		"backing file":   func() { writeOverlay(t, disk, v.path("other"), "raw") },
+		"backing format": func() { writeOverlay(t, disk, base, "vmdk") },
+		"format":         func() { qemuImg(t, "create", "-f", "vmdk", disk, "1M") },
+		"data file": func() {
+			qemuImg(t, "create", "-f", "qcow2", "-b", base, "-F", "raw", "-o", "data_file="+v.path("data"), disk)
+		},
+	} {
+		change()
+		if err := v.beforeStart(v.qemu()); err == nil || !strings.Contains(err.Error(), "header") {
+			t.Errorf("another %s: got error %v", name, err)
+		}
+	}
+}
+
+// An image that is accepted refers to no other file, and has a size for which a disk can be made.
+func FuzzQcow2Header(f *testing.F) {
+	for _, backing := range []string{"", "/image"} {
+		data, err := overlay(mebibyte, backing, "raw")
+		succeed(f, err)
+		f.Add(data[:512])
+		for _, at := range []int{0, 7, 8, 16, 24, 35, 79, 100, 108} {
+			changed := bytes.Clone(data[:512])
+			changed[at] = 0xff
+			f.Add(changed)
+		}
+	}
+	path := filepath.Join(f.TempDir(), "image")
+	f.Fuzz(func(t *testing.T, data []byte) {
+		backing, _ := backingOf(bytes.NewReader(append(bytes.Clone(data), make([]byte, clusterSize)...)))
+		succeed(t, os.RemoveAll(path), os.WriteFile(path, data, 0o600))
+		switch format, size, err := inspect(path); {
+		case err != nil:
+		case size == 0 || size > maxSize || format == "raw" && size != uint64(len(data)):
+			t.Errorf("got %s with %d bytes", format, size)
+		case (format == "qcow2") != bytes.HasPrefix(data, []byte("QFI\xfb")):
+			t.Errorf("got format %s", format)
+		case format == "qcow2" && (backing != "" || [8]byte(data[8:]) != [8]byte{} || data[7] == 3 && data[79]&4 != 0):
+			t.Error("the image refers to another file")
+		}
+	})
+}

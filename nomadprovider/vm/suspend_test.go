@@ -1,0 +1,85 @@
+package vm
+
+import (
+	"bytes"
+	"encoding/json"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/qemuproc"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/vmdefinition"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
+)
+
+func runSuspending(t *testing.T, claim, args string) *testVM {
+	t.Helper()
+	v := newTestVM(t, claim)
+	v.record.Deadline = func() time.Time { return time.Now().Add(time.Second) }
+	launch(t, v.dir, rootArgs+memoryArgs+args)
+	succeed(t, v.Prepare(t.Context(), suspendsIn(claim)))
+	v.manage()
+	v.awaitGuest()
+	return v
+}
+
+// A guest that cannot sync is saved with a warning. A memory without a version has the first.
+func TestSuspendUnsynced(t *testing.T) {
+	for want, args := range map[string]string{
+		"no guest agent": "",
+		"sync took more": " -serial unix:" + vmspec.GuestAgent + asServer, // an open port that never answers
+	} {
+		v := runSuspending(t, t.TempDir(), args)
+		succeed(t, v.Stop(t.Context(), true))
+		v.wantEvent(want)
+		v.wantEvent(reasonSuspended)
+		waitUntil(t, "qemu ends", func() bool { _, err := v.findQemu(); return err != nil })
+		saved, err := os.ReadFile(v.path(savedFile))
+		rest, found := bytes.CutPrefix(saved, []byte(`{"definition":1,`))
+		if !found {
+			t.Fatalf("got %s, want a version", saved)
+		}
+		succeed(t, err, os.WriteFile(v.path(savedFile), append([]byte("{"), rest...), 0o600))
+		runSuspending(t, v.claim, args).wantEvent(reasonResumed)
+	}
+}
+
+// A failed save follows no link, and the guest gets to shut down.
+func TestFailedSave(t *testing.T) {
+	v := runSuspending(t, t.TempDir(), "")
+	outside := writeOverlay(t, t.TempDir()+"/outside", "", "")
+	succeed(t, os.Remove(v.path(vmspec.MemoryDisk)), os.Symlink(outside, v.path(vmspec.MemoryDisk)),
+		v.Stop(t.Context(), true))
+	v.wantEvent(reasonFailedFlush)
+	v.wantEvent(reasonFailedSuspend)
+	v.awaitGuest()
+	succeed(t, checkQcow2(outside))
+}
+
+// The fingerprint of a released definition never changes.
+func TestFingerprintOfDefinitions(t *testing.T) {
+	want := map[int]string{
+		1: `{"definition":1,"qemu":"","devices":"487ee2c20d8202f69fb5b0b70d753d63b75259d805ff3690048e54303cba65b5",` +
+			`"guest":"a","disks":{"local/state/memory.qcow2":"262144 7","local/state/root.qcow2":"262144 7",` +
+			`"local/vol-a.img":"262144 7"}}`,
+	}
+	v := newTestVM(t, t.TempDir())
+	for _, file := range []string{vmspec.RootDisk, vmspec.MemoryDisk, vmspec.FirmwareVars, dataDisk} {
+		succeed(t, os.Chtimes(writeOverlay(t, v.path(file), "", ""), time.Time{}, time.Unix(0, 7)))
+	}
+	succeed(t, os.Symlink(v.path(dataDisk), v.path("local/vol-a.img")))
+	qemu := qemuproc.Parse(strings.Fields("qemu -name a -netdev user -monitor " + v.path("qm.sock") +
+		qcow2Drive + vmspec.RootDisk + memoryArgs + varsArgs + claimArgs))
+	for version := vmdefinition.First; version <= vmdefinition.Latest; version++ {
+		f, err := v.describe(qemu, &vmspec.Suspend{Definition: version, Guest: "a"})
+		if got, _ := json.Marshal(f); string(got) != want[version] || err != nil {
+			t.Errorf("definition %d: got %s and error %v, want %s", version, got, err, want[version])
+		}
+		later := f
+		later.Definition++
+		if later.compare(f) == nil {
+			t.Errorf("the memory of a later definition fits definition %d", version)
+		}
+	}
+}
