@@ -114,7 +114,7 @@ func Parse(args []string) *Process {
 	return p
 }
 
-// properties splits the value of an option. Two commas stand for one in a value.
+// properties splits the value of an option. Two commas mean one in a value.
 func properties(list string) map[string]string {
 	out := map[string]string{}
 	for property := range strings.SplitSeq(strings.ReplaceAll(list, ",,", "\x00"), ",") {
