@@ -3,10 +3,15 @@ package main
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"reflect"
+	"regexp"
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+	"k8s.io/apimachinery/pkg/api/resource"
 )
 
 // inputLimit is a limit of translate -f. Together, the limits keep the command below 512 MiB.
@@ -24,18 +29,19 @@ var (
 	inputBytes = inputLimit{32 << 20, "32 MiB of input", fixInput}
 	// inputObjects and inputValues count only the kinds that the command uses.
 	inputObjects   = inputLimit{20_000, "20,000 objects", fixInput}
-	inputValues    = inputLimit{500_000, "500,000 values in all objects", fixInput}
+	inputValues    = inputLimit{300_000, "300,000 values in all objects", fixInput}
 	objectValues   = inputLimit{100_000, "100,000 values in an object", "remove some"}
 	documentBytes  = inputLimit{8 << 20, "8 MiB in a document", fixDocument}
 	documentValues = inputLimit{250_000, "250,000 values in a document", fixDocument}
 	documentDepth  = inputLimit{200, "200 levels of nesting", "flatten it"}
 	listDepth      = inputLimit{10, "10 levels of nested Lists", "put the items into one List"}
 	// nameBytes is for the names that each item of a List or each claim of a StatefulSet repeats.
-	nameBytes = inputLimit{512, "512 bytes in a kind, an apiVersion or the name of a workload", "shorten it"}
+	nameBytes      = inputLimit{512, "512 bytes in a kind, an apiVersion or the name of a workload", "shorten it"}
+	quantityDigits = inputLimit{64, "64 digits in a quantity, and 3 in its exponent", "use a suffix such as Gi"}
 )
 
 // translateMemory makes Go collect garbage before the heap has doubled.
-const translateMemory = 256 << 20
+const translateMemory = 192 << 20
 
 func (l inputLimit) Error() string {
 	return fmt.Sprintf("it exceeds the limit of %s: %s", l.what, l.fix)
@@ -85,6 +91,8 @@ func checkYAML(doc []byte) error {
 		inWord := i+1 < len(doc) && doc[i+1] > ' ' && doc[i+1] < utf8.RuneSelf
 		if c == ',' || c == '[' || c == '{' || c == ':' || (c == '-' || c == '?') && !inWord {
 			e.values++
+		} else if c == '<' || c == '>' || c == '&' {
+			e.bytes += len("u003c") // JSON escapes it
 		}
 	}
 	if err := e.check(); err != nil || !bytes.ContainsRune(doc, '&') || !bytes.ContainsRune(doc, '*') {
@@ -113,4 +121,23 @@ func (e *extent) expand(n *yaml.Node, depth int) error {
 		err = e.expand(n.Content[i], depth+1)
 	}
 	return err
+}
+
+var hugeNumber = regexp.MustCompile(fmt.Sprintf(`\d{%d,}|[eE][-+]?\d{4,}`, quantityDigits.most+1))
+
+// checkQuantities finds a quantity whose parsing would take minutes, such as 1e-999999999. Only the type of the object
+// tells it from a checksum. So it decodes a copy in which each such text is not a valid quantity.
+func checkQuantities(doc []byte, object any) error {
+	if !hugeNumber.Match(doc) {
+		return nil
+	}
+	marked := hugeNumber.ReplaceAllLiteral(doc, []byte("eeee"))
+	err := json.Unmarshal(marked, reflect.New(reflect.TypeOf(object).Elem()).Interface())
+	_, unquoted := errors.AsType[*json.SyntaxError](err)
+	if unquoted || errors.Is(err, resource.ErrSuffix) || errors.Is(err, resource.ErrFormatWrong) {
+		// The cause can also be an ordinary mistake in another quantity.
+		harmless := hugeNumber.ReplaceAllLiteral(doc, []byte("1111"))
+		return cmp.Or(decodeStrict(harmless, object), error(quantityDigits))
+	}
+	return nil
 }

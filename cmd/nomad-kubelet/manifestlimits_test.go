@@ -19,6 +19,9 @@ func TestInputLimits(t *testing.T) {
 	r := strings.Repeat
 	podWith := func(args int) string { return strings.Replace(smallPod, `"x"`, `"x","args":[""`+r(`,""`, args)+"]", 1) }
 	repeated := func(times int) string { return "a: &a " + r("x", 1<<16) + "\nb: [" + r("*a,", times) + "]\n---\n" }
+	withCPU := func(cpu string) string {
+		return strings.Replace(smallPod, `"x"`, `"x:1e234567","resources":{"limits":{"cpu":`+cpu+"}}", 1)
+	}
 	doubled := "a0: &a0 []\n"
 	for i := range 60 {
 		doubled += fmt.Sprintf("a%d: &a%[1]d [*a%d, *a%[2]d]\n", i+1, i)
@@ -45,6 +48,9 @@ func TestInputLimits(t *testing.T) {
 		"a large pod":            {podWith(100_000), objectValues},
 		"many large pods":        {r(podWith(90_000), 6), inputValues},
 		"a long kind":            {"kind: " + r("x", 513), nameBytes},
+		"a tag like a number":    {withCPU("1"), nil},
+		"a tiny quantity":        {withCPU(`"1e-999999999"`), quantityDigits},
+		"a long quantity":        {withCPU(r("9", 1000)), quantityDigits},
 		"many pods":              {r(smallPod, 20_001), inputObjects},
 	} {
 		if _, _, err := runTranslate(t, c.input, "-o", "notes"); !errors.Is(err, c.want) {

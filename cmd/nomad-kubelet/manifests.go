@@ -119,6 +119,9 @@ func (m *manifests) add(doc []byte, inList metav1.TypeMeta, depth int) error {
 		m.objects, m.values = m.objects+1, m.values+values
 		err := cmp.Or(objectValues.check(values), inputObjects.check(m.objects), inputValues.check(m.values))
 		if err == nil {
+			err = checkQuantities(doc, into)
+		}
+		if err == nil {
 			err = decodeStrict(doc, into)
 		}
 		if err != nil {
