@@ -59,12 +59,26 @@ func (c *Controller) cancelStarts(ctx context.Context, entry allocs.Entry) {
 		if started || a.DesiredStatus != api.AllocDesiredStatusStop || a.ClientStatus != api.AllocClientStatusPending {
 			continue
 		}
+		if c.agentSawStart(entry.Job, a) {
+			continue // the agent would take over Nomad's stop, and exit code 0 would then count as a success
+		}
 		// A container may just have started. Nomad's own stop is then in time, so the deadline is far away.
 		err := c.Agents.Stop(ctx, agents.Pod{Client: a.NodeID, Allocation: a.ID}, c.Clock.Now().Add(time.Hour))
 		if err != nil { // AgentConnected requeues the pod
 			c.Log.Debug("canceling the start of an allocation failed", "allocation", a.ID, "error", err)
 		}
 	}
+}
+
+// agentSawStart reports whether the agent has reported the start of a container. Nomad's report can be seconds later.
+func (c *Controller) agentSawStart(job allocs.Job, a *api.Allocation) bool {
+	uid, _, _ := translate.Owner(c.Cluster, job.ID)
+	pod := c.pod(uid)
+	return pod != nil && slices.ContainsFunc(containersOf(pod), func(ct *corev1.Container) bool {
+		name := agentapi.ContainerName(a.ID, translate.TaskName(ct.Name))
+		runs, _ := c.Agents.Runs(a.NodeID, []string{name})
+		return !runs[name].Started.IsZero()
+	})
 }
 
 // agentPatience is how long the controller tries to reach the agent to stop a pod. It covers a restart of the agent.

@@ -151,3 +151,14 @@ func TestStoppedWithoutAgent(t *testing.T) {
 	r.must(r.terminate(ctx, r.newPass(pod, e, true)))
 	r.wantRequests("DELETE job/" + jobID)
 }
+
+// If Nomad stops a container whose start it has not reported yet, that stays an interruption.
+func TestStartIsNotCanceledAfterwards(t *testing.T) {
+	r := newFixture(t)
+	pod := r.pod(func(p *corev1.Pod) { p.UID = "aaaaaaaa-dddd-4ddd-8ddd-dddddddddddd" })
+	e := entry("pending", nil)
+	e.Job.ID, e.Allocs[0].DesiredStatus = translate.JobID(r.Cluster, pod.UID), "stop"
+	r.runs["web-a1"] = history(stillRuns)
+	r.cancelStarts(t.Context(), e)
+	r.wantAgentCalls()
+}

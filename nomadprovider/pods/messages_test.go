@@ -152,6 +152,7 @@ func TestVMCommandEnds(t *testing.T) {
 			}
 			r.setRun(epoch, at, "", at.Add(second))
 			r.restart()
+			r.nodes["n"] = node
 			restarted := running(1, at.Add(second))
 			restarted.Events = crashed(tc.qemu, 1, epoch, at).Events
 			r.mustSync(pod, entry("running", tasks{"web": restarted}))
