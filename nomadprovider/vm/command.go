@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"regexp"
 	"strconv"
 	"strings"
@@ -42,7 +41,7 @@ func (v *VM) shutDown(ctx context.Context) error {
 	if !v.command.exists.Load() {
 		return v.PressPowerButton(ctx)
 	}
-	_, err := v.killWaiting(ctx)
+	_, err := v.killWaiting()
 	return err
 }
 
@@ -51,7 +50,7 @@ const listenPoll = 500 * time.Millisecond
 
 // forwardStop waits for [VM.shutDown], and sends the stop signal once. If the command has not begun, it presses the
 // power button. A guest that boots can miss the button, so its command still gets the signal when it begins.
-func (v *VM) forwardStop(ctx context.Context, id string, port io.Writer) {
+func (v *VM) forwardStop(ctx context.Context, id string, e Exit) {
 	for v.command.stop.Load() != id {
 		select {
 		case <-v.command.stopChanged:
@@ -62,8 +61,9 @@ func (v *VM) forwardStop(ctx context.Context, id string, port io.Writer) {
 	for pressed := false; ; {
 		listens, err := v.guestListens(ctx)
 		if listens {
-			_, _ = fmt.Fprintf(port, "\nsignal %s\n", v.stopSignal()) // fails if qemu has ended
-			return
+			if err = e.send(ctx, "signal "+v.stopSignal()); err == nil {
+				return
+			}
 		}
 		if err == nil && !pressed {
 			err = PressPowerButton(ctx, v.path(vmspec.Monitor))

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -42,8 +41,8 @@ const crashedCode = 1
 func (v *VM) superviseCommand(ctx context.Context) {
 	e := Exit{Port: v.path(vmspec.ExitPort), File: v.path(vmspec.Exit), Monitor: v.path(vmspec.QMPMonitor), Log: v.log}
 	for {
-		if port, err := (&net.Dialer{}).DialContext(ctx, "unix", e.Port); err == nil {
-			if err := v.superviseProcess(ctx, e, port); err != nil && ctx.Err() == nil && !disconnected(err) {
+		if v.process.Load() != nil {
+			if err := v.superviseProcess(ctx, e); err != nil && ctx.Err() == nil && !disconnected(err) {
 				e.Log.Warn("setting the exit code of a VM failed", "error", err)
 			}
 		}
@@ -53,25 +52,24 @@ func (v *VM) superviseCommand(ctx context.Context) {
 	}
 }
 
-// superviseProcess is [VM.superviseCommand] for one qemu process. It closes the port.
-func (v *VM) superviseProcess(ctx context.Context, e Exit, port net.Conn) error {
+// superviseProcess is [VM.superviseCommand] for one qemu process.
+func (v *VM) superviseProcess(ctx context.Context, e Exit) error {
 	var all sync.WaitGroup
 	defer all.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	context.AfterFunc(ctx, func() { port.Close() })
-	id := v.socketID()
 	m, err := dialQMP(ctx, e.Monitor)
 	if err != nil {
 		return err
 	}
 	context.AfterFunc(ctx, func() { m.Close() })
+	id := v.socketID()
 	// From now on, qemu outlives its guest, even while the agent is down.
 	if err := m.run("set-action", map[string]any{"shutdown": "pause"}, nil); err != nil {
 		return err
 	}
-	all.Go(func() { v.forwardStop(ctx, id, port) })
-	all.Go(func() { e.receive(port) })
+	all.Go(func() { v.forwardStop(ctx, id, e) })
+	all.Go(func() { e.watchReport(ctx) })
 	panicked, err := e.awaitEnd(m)
 	if err != nil {
 		return err
@@ -88,28 +86,39 @@ func (v *VM) superviseProcess(ctx context.Context, e Exit, port net.Conn) error 
 	}
 }
 
-// receive reads from the port, so that the guest can write its report. It stops after a multiple of the longest report.
-// That blocks the port, and so a guest cannot fill the disk through [Exit.File].
-//
-// After a failure, scripts of earlier releases wait for a line, and crash the guest if none comes.
-func (e Exit) receive(port net.Conn) {
-	limited, buf := io.LimitReader(port, 4*maxReport), make([]byte, 512)
-	var deadline time.Time // none
-	for answered := false; ; {
-		if code := e.code(); !answered && code != nil && *code != 0 {
-			_, _ = io.WriteString(port, "shut down\n") // if it fails, Read fails, too
-			answered = true
+// watchReport keeps a guest from filling the disk through [Exit.File], until ctx ends. It also answers the report of a
+// failure: scripts of earlier releases wait for a line, and crash the guest if none comes.
+func (e Exit) watchReport(ctx context.Context) {
+	for ctx.Err() == nil {
+		round, cancel := context.WithTimeout(ctx, retryPause)
+		// After an error, the next round tries again.
+		_ = withFile(e.File, os.O_WRONLY, func(f *os.File) error {
+			if info, err := f.Stat(); err != nil || info.Size() <= maxReport {
+				return err
+			}
+			return f.Truncate(maxReport)
+		})
+		if code := e.code(); code != nil && *code != 0 {
+			_ = e.send(round, "shut down")
 		}
-		_ = port.SetReadDeadline(deadline) // the same
-		switch _, err := limited.Read(buf); {
-		case err == nil:
-			deadline = time.Now().Add(retryPause) // check the file again soon: qemu writes it after the socket
-		case errors.Is(err, os.ErrDeadlineExceeded):
-			deadline = time.Time{}
-		default:
-			return
-		}
+		<-round.Done()
+		cancel()
 	}
+}
+
+// send writes a line to the guest. It stays connected until ctx ends, because qemu drops what the guest has not read.
+func (e Exit) send(ctx context.Context, line string) error {
+	port, err := net.DialUnix("unix", nil, &net.UnixAddr{Net: "unix", Name: e.Port})
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { port.Close() })
+	// If a reader falls behind, qemu repeats its write, and so stores a byte of the report twice (chardev/char.c).
+	if err := port.CloseRead(); err != nil {
+		return err
+	}
+	_, err = io.WriteString(port, line+"\n")
+	return err
 }
 
 // code returns the exit code that the guest has reported, or nil.

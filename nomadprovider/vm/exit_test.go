@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -41,6 +42,8 @@ var (
 	powersOff = []byte{0xba, 0x04, 0x06, 0xb8, 0x00, 0x20, 0xef}
 	reboots   = outByte(0xcf9, 0x06)
 	panics    = outByte(0x505, 1)
+	// floods is: mov dx, 0x2f8; mov cx, 20000; again: mov al, cl; out dx, al; loop again.
+	floods = []byte{0xba, 0xf8, 0x02, 0xb9, 0x20, 0x4e, 0x88, 0xc8, 0xee, 0xe2, 0xfb}
 	// halts is: again: hlt; jmp again.
 	halts = []byte{0xf4, 0xeb, 0xfd}
 	// isUp writes to the console. The test then acts.
@@ -49,9 +52,6 @@ var (
 
 // qemu exits with 0 only if the guest has reported that code.
 func TestEnds(t *testing.T) {
-	if _, err := exec.LookPath("qemu-system-x86_64"); err != nil {
-		t.Skip("qemu is not installed")
-	}
 	stop, kill := (*VM).shutDown, (*VM).Kill
 	for name, tc := range map[string]struct {
 		guest [][]byte
@@ -90,6 +90,26 @@ func TestEnds(t *testing.T) {
 	}
 }
 
+// A report stays exact although the agent reads nothing from the port, and the file does not keep the excess.
+func TestLongReport(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	v, qemu := bootSector(ctx, t, slices.Concat(listens, isUp, awaitsAgent, floods, halts))
+	defer func() { cancel(); _ = qemu.Wait() }()
+	go v.superviseCommand(ctx)
+	if err := v.shutDown(ctx); err != nil {
+		t.Fatal(err)
+	}
+	want := make([]byte, maxReport)
+	for i := range want {
+		want[i] = byte(20000 - i)
+	}
+	for got := []byte{}; !slices.Equal(got, want); got, _ = os.ReadFile(v.path(vmspec.Exit)) {
+		if !timeutil.Sleep(ctx, 50*time.Millisecond) {
+			t.Fatalf("got %d bytes, want the first %d that the guest has sent", len(got), len(want))
+		}
+	}
+}
+
 func commandVM(t *testing.T) *VM {
 	t.Helper()
 	dir := taskDir(t)
@@ -99,12 +119,16 @@ func commandVM(t *testing.T) *VM {
 		t.Fatal(err)
 	}
 	v.command.exists.Store(true)
+	v.process.Store(&process{})
 	return v
 }
 
 // bootSector runs a guest until its step isUp.
 func bootSector(ctx context.Context, t *testing.T, code []byte) (*VM, *exec.Cmd) {
 	t.Helper()
+	if _, err := exec.LookPath("qemu-system-x86_64"); err != nil {
+		t.Skip("qemu is not installed")
+	}
 	v, disk := commandVM(t), make([]byte, 1<<20)
 	copy(disk, code)
 	disk[510], disk[511] = 0x55, 0xaa

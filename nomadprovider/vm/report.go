@@ -16,16 +16,14 @@ const maxReport = int64(len("255\r\n") + 4096)
 
 // readReport returns what the guest has reported about its command. code is nil if that is not an exit code.
 func readReport(file string) (report string, code *int32, err error) {
-	f, err := os.Open(file)
+	err = withFile(file, os.O_RDONLY, func(f *os.File) error {
+		data, err := io.ReadAll(io.LimitReader(f, maxReport))
+		report = string(data)
+		return err
+	})
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil, nil
 	}
-	if err != nil {
-		return "", nil, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxReport))
-	report = string(data)
 	// ParseExit wants a matching exit code of qemu. That of a crash matches every failure.
 	if code, _ = vmspec.ParseExit(0, report); code == nil {
 		code, _ = vmspec.ParseExit(crashedCode, report)
@@ -46,7 +44,7 @@ func (v *VM) markInterrupted() error {
 	return os.WriteFile(v.path(interruptedFile), []byte(id), 0o600)
 }
 
-// endRun adds the VM's exit time and the guest's report to `run`. Call it before the next boot, which erases the report.
+// endRun adds the VM's exit time and the guest's report to `run`. The next boot erases the report.
 func (v *VM) endRun(run *podruns.Run) error {
 	if !run.Running() {
 		return nil

@@ -151,7 +151,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 }
 
 // killWaiting kills qemu if qemu is still waiting for the agent to start the VM. It reports whether qemu was waiting.
-func (v *VM) killWaiting(context.Context) (bool, error) {
+func (v *VM) killWaiting() (bool, error) {
 	run, err := v.record.Dir.Read(v.record.Name)
 	if id := v.socketID(); err != nil || id == "" || run.Running() && run.ID == id {
 		return false, err

@@ -102,7 +102,7 @@ func (v *VM) Changed() {
 
 // PressPowerButton presses the VM's power button. If the VM has not started yet, it kills qemu instead.
 func (v *VM) PressPowerButton(ctx context.Context) error {
-	if killed, err := v.killWaiting(ctx); killed || err != nil {
+	if killed, err := v.killWaiting(); killed || err != nil {
 		return err
 	}
 	return PressPowerButton(ctx, v.path(vmspec.Monitor))
@@ -110,7 +110,7 @@ func (v *VM) PressPowerButton(ctx context.Context) error {
 
 // Kill ends the VM at once.
 func (v *VM) Kill(ctx context.Context) error {
-	if killed, err := v.killWaiting(ctx); killed || err != nil {
+	if killed, err := v.killWaiting(); killed || err != nil {
 		return err
 	}
 	if p := v.process.Load(); p != nil && p.saving.Load() {

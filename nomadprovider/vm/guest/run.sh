@@ -26,7 +26,7 @@ if [ -s "$base/failed" ]; then
 	code=128
 else
 	# In the foreground, because a background command ignores SIGINT and SIGQUIT.
-	setsid sh -c 'echo $$ >"$0/pid"; exec sh "$0/command" >/dev/ttyS0 2>&1' "$base" </dev/null 3<&-
+	setsid sh -c 'echo $$ >"$0/pid"; exec sh "$0/command" 2>&1' "$base" </dev/null >/dev/ttyS0 3<&-
 	code=$?
 fi
 kill "$listener"
