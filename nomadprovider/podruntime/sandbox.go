@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -17,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/gvisor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -74,6 +76,9 @@ func (c *call) enclose(spec object, pod *pod, want *runtimespec.Container) error
 	if pod.proc == "" {
 		return errors.New("a sandbox cannot use the network of the Nomad client")
 	}
+	if err := c.keepTmpOnDisk(spec); err != nil {
+		return fmt.Errorf("prepare the sandbox's /tmp: %w", err)
+	}
 	network, err := newNetwork()
 	if err != nil {
 		return fmt.Errorf("create the sandbox's network namespace: %w", err)
@@ -100,6 +105,59 @@ func (c *call) enclose(spec object, pod *pod, want *runtimespec.Container) error
 		return nil
 	})
 	return nil
+}
+
+// keepTmpOnDisk mounts the /tmp of the container's writable layer over itself. Without a mount, gVisor replaces an
+// empty or missing /tmp by memory (runsc/boot/vfs.go, mountTmp). Like that memory, the mount is always writable.
+func (c *call) keepTmpOnDisk(spec object) error {
+	const name = "tmp"
+	var root struct{ Path string }
+	var mounts []mount
+	if err := errors.Join(spec.get("root", &root), spec.get("mounts", &mounts)); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(mounts, func(m mount) bool { return filepath.Clean(m.Destination) == "/"+name }) {
+		return nil
+	}
+	if !filepath.IsAbs(root.Path) {
+		root.Path = filepath.Join(c.bundle, root.Path)
+	}
+	if empty, err := emptyDirectory(root.Path, name); !empty {
+		return err
+	}
+	// No process has the layer yet, so the directory cannot become a link before runsc mounts it.
+	return spec.set("mounts", slices.Insert(mounts, 0, bind(filepath.Join(root.Path, name), "/"+name, false)))
+}
+
+// emptyDirectory reports whether an image has nothing at a name, except an empty directory. It then makes sure that the
+// directory exists, with the mode of /tmp.
+func emptyDirectory(image, name string) (bool, error) {
+	root, err := safedir.Open(image)
+	if err != nil {
+		return false, err
+	}
+	defer root.Close()
+	if err := root.Mkdir(name, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return false, err
+	}
+	if info, err := root.Lstat(name); err != nil || !info.IsDir() {
+		return false, err
+	}
+	sub, err := root.Sub(name)
+	if err != nil {
+		return false, err
+	}
+	defer sub.Close()
+	dir, err := sub.File()
+	if err != nil {
+		return false, err
+	}
+	defer dir.Close()
+	if _, err := dir.Readdirnames(1); !errors.Is(err, io.EOF) {
+		return false, err
+	}
+	err = dir.Chmod(fs.ModeSticky | 0o777)
+	return err == nil, err
 }
 
 // newNetwork creates a network namespace with a working loopback device. The path is valid until this process ends.

@@ -1,7 +1,9 @@
 package podruntime
 
 import (
+	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -28,5 +30,22 @@ func TestSandboxWithoutRunsc(t *testing.T) {
 				t.Errorf("got output %q and error %v, want the fix", out, err)
 			}
 		})
+	}
+}
+
+// An image cannot choose the source of the mount at /tmp.
+func TestSandboxTmp(t *testing.T) {
+	for script, want := range map[string]int{
+		"true": 1, "mkdir tmp": 1, "mkdir -p tmp/a": 0, "mkfifo tmp": 0, "mkdir a; ln -s a tmp": 0,
+		"ln -s " + t.TempDir() + " tmp": 0,
+	} {
+		build, spec := exec.Command("sh", "-c", script), object{}
+		build.Dir = t.TempDir()
+		var mounts []mount
+		err := errors.Join(build.Run(), spec.set("root", map[string]string{"path": build.Dir}),
+			(&call{}).keepTmpOnDisk(spec), spec.get("mounts", &mounts))
+		if err != nil || len(mounts) != want {
+			t.Errorf("%s: got the mounts %v and error %v, want %d", script, mounts, err, want)
+		}
 	}
 }
