@@ -42,9 +42,12 @@ func (c *Cluster) showSandbox(ctx context.Context, examples string) error {
 		{"kubectl", "apply", "-f", filepath.Join(examples, "sandbox")},
 		{"kubectl", "wait", "--for=condition=complete", "job/untrusted", "--timeout=120s"},
 		{"kubectl", "logs", "job/untrusted"},
+		{"kubectl", "wait", "--for=condition=ready", "pod/hello-sandbox", "--timeout=120s"},
+		{"kubectl", "get", "pods", "-o",
+			"custom-columns=NAME:.metadata.name,CLASS:.spec.runtimeClassName,PHASE:.status.phase"},
 	} {
 		if err := c.show(ctx, args...); err != nil {
-			_ = c.show(context.WithoutCancel(ctx), "kubectl", "describe", "pods", "--selector=job-name=untrusted")
+			_ = c.show(context.WithoutCancel(ctx), "kubectl", "describe", "pods")
 			return err
 		}
 	}
