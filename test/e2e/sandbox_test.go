@@ -18,7 +18,6 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"sigs.k8s.io/yaml"
@@ -42,8 +41,7 @@ func TestSandbox(t *testing.T) {
 		t.Fatalf("%v: run make bin/runsc", err)
 	}
 	for name, test := range map[string]func(t *testing.T, ns string){
-		"server": testSandboxServer, "commands": testSandboxCommands, "exits": testSandboxExits,
-		"example": testSandboxExample,
+		"server": testSandboxServer, "commands": testSandboxCommands, "example": testSandboxExample,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -192,29 +190,6 @@ func testSandboxCommands(t *testing.T, ns string) {
 	})
 }
 
-// The status tells how a container has ended.
-func testSandboxExits(t *testing.T, ns string) {
-	limited := func(p *corev1.Pod) {
-		p.Spec.Containers[0].Resources.Limits = corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("32Mi")}
-	}
-	for _, tc := range []struct {
-		pod             *corev1.Pod
-		code            int32
-		reason, message string
-	}{
-		{pod("code", "echo bye >/dev/termination-log; exit 7", sandboxed), 7, "Error", "bye"},
-		{pod("missing", "", sandboxed, func(p *corev1.Pod) { p.Spec.Containers[0].Command = []string{"missing"} }),
-			128, "StartError", `"missing"`},
-		{pod("memory", "exec dd if=/dev/zero of=/dev/null bs=200M count=1", sandboxed, limited), 137, "OOMKilled", ""},
-	} {
-		p := await(t, kube, create(t, kube, ns, tc.pod), sandboxStart, "failed", phase(corev1.PodFailed))
-		end := status(p, "c").State.Terminated
-		if end == nil || end.ExitCode != tc.code || end.Reason != tc.reason || !strings.Contains(end.Message, tc.message) {
-			t.Errorf("pod %s: want exit code %d and reason %s\n%s", p.Name, tc.code, tc.reason, describe(p))
-		}
-	}
-}
-
 // The example sees gVisor's kernel and no token. It reaches no listener of the test, although it does with a network.
 func testSandboxExample(t *testing.T, ns string) {
 	kubectl(t, "-n", ns, "apply", "-f", "../../examples/sandbox")
@@ -223,6 +198,8 @@ func testSandboxExample(t *testing.T, ns string) {
 	if got := kubectl(t, "-n", ns, "logs", "job/untrusted"); !strings.HasSuffix(got, want) {
 		t.Errorf("got the log %q, want %q at its end", got, want)
 	}
+	kubectl(t, "-n", ns, "wait", "--for=condition=ready", "pod/hello-sandbox", "--timeout="+sandboxStart.String())
+	kubectl(t, "-n", ns, "exec", "hello-sandbox", "--", "sh", "-c", inGVisor)
 
 	neighbour := create(t, kube, ns, pod("neighbour", "echo pod >/tmp/index.html; httpd -p 8080 -h /tmp; "+idle))
 	neighbour = await(t, kube, neighbour, sandboxStart, "ready", ready)

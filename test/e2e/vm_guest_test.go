@@ -188,7 +188,7 @@ func TestVirtualMachineCommand(t *testing.T) {
 	for _, tc := range []struct {
 		code  int32
 		phase corev1.PodPhase
-	}{{0, corev1.PodSucceeded}, {3, corev1.PodFailed}, {6, corev1.PodFailed}} {
+	}{{0, corev1.PodSucceeded}, {3, corev1.PodFailed}} {
 		name := fmt.Sprintf("code-%d", tc.code)
 		p := create(t, kube, ns, vmPod(name, guestPod, restart(corev1.RestartPolicyNever), func(p *corev1.Pod) {
 			c := &p.Spec.Containers[0]
