@@ -49,6 +49,8 @@ job "nomad-kubelet-agent" {
       env {
         DOCKER_HOST  = var.docker_host
         HOST_ADDRESS = "${attr.unique.network.ip-address}"
+        # If a client sets this to "true", its pods can use each other's private images (docs/pods.md).
+        SHARE_IMAGES = "${meta.nomad_kubelet_share_images}"
       }
 
       # From Nomad 1.7 on, this is also a limit. It includes the files of the pods' ConfigMap and

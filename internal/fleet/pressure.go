@@ -80,12 +80,23 @@ func (f *Fleet) HasDiskPressure(client string) bool {
 type Consumer struct {
 	Pod        *corev1.Pod
 	Containers []agentapi.DiskUsage
+	// Growth is how much [Shortage.Usage] has risen since the previous measurement.
+	Growth int64
+	Claims []Claim
+}
+
+func (c Consumer) unmeasured() bool {
+	return slices.ContainsFunc(c.Containers, func(u agentapi.DiskUsage) bool { return u.TimedOut })
 }
 
 // Usage returns how much of the short resource a pod uses, and how much it requests. Pods cannot request inodes.
 func (s *Shortage) Usage(c Consumer) (used, request int64) {
 	var volumes int64
 	for _, u := range c.Containers {
+		if u.Pod != nil { // an older agent reports only the parts below
+			used, volumes = s.Of(u.Pod[s.Device]), 0
+			break
+		}
 		own, shared := u.OwnInodes, u.EmptyDirInodes
 		if !s.OfInodes {
 			own, shared = u.Own, 0
@@ -119,7 +130,7 @@ func (s *Shortage) Rank(pods []Consumer) []Consumer {
 	for _, c := range pods {
 		used, request := s.Usage(c)
 		r := rank{2, used - request}
-		if slices.ContainsFunc(c.Containers, func(u agentapi.DiskUsage) bool { return u.TimedOut }) {
+		if c.unmeasured() {
 			r.group = 0
 		} else if used > request {
 			r.group = 1

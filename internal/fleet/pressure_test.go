@@ -21,9 +21,9 @@ func TestRank(t *testing.T) {
 	type usage = agentapi.DiskUsage
 	consumer := func(name string, priority int32, request int64, containers ...usage) Consumer {
 		requests := corev1.ResourceList{corev1.ResourceEphemeralStorage: *resource.NewQuantity(request, resource.BinarySI)}
-		return Consumer{&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PodSpec{
+		return Consumer{Pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PodSpec{
 			Priority: &priority, Containers: []corev1.Container{{Resources: corev1.ResourceRequirements{Requests: requests}}},
-		}}, containers}
+		}}, Containers: containers}
 	}
 	shared := usage{Own: 5, EmptyDirs: map[string]int64{"a": 20, "b": 20}, EmptyDirInodes: 3}
 	pods := []Consumer{

@@ -6,14 +6,17 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -32,8 +35,15 @@ type Puller struct {
 	OwnLogins func(ctx context.Context, image string) []inputs.Login
 	// Patience is how long a pull may make no progress. The default is containerd's 5 minutes.
 	Patience time.Duration
+	// Owner tells the agents that share one Docker apart. It must stay the same when an agent restarts.
+	Owner string
+	// Shared lets each pod use every image that Docker has. Pulls are still recorded.
+	Shared bool
 
 	placeholder sync.Mutex
+	dataRoot    atomic.Pointer[string]
+	// running has the keys in [record.Pulls] of this process's pulls.
+	running sync.Map
 }
 
 // Errors that another try does not fix.
@@ -59,7 +69,7 @@ func (p *Puller) Get(ctx context.Context, image inputs.Image, events Events) (id
 	if err != nil {
 		return "", err
 	}
-	switch id, err = p.Local(ctx, name); {
+	switch id, err = p.Usable(ctx, image); {
 	case err != nil:
 		return "", err
 	case id != "" && image.Policy != inputs.Always:
@@ -70,10 +80,7 @@ func (p *Puller) Get(ctx context.Context, image inputs.Image, events Events) (id
 	}
 	events("Pulling", fmt.Sprintf("Pulling image %q", image.Name))
 	begun := time.Now()
-	if err := p.pullWithLogins(ctx, name, image.Logins); err != nil {
-		return "", err
-	}
-	got, err := p.Docker.ImageInspect(ctx, name)
+	got, err := p.pullAndRecord(ctx, name, image.Logins)
 	if err == nil {
 		events("Pulled", fmt.Sprintf("Successfully pulled image %q in %s. Image size: %d bytes.",
 			image.Name, time.Since(begun).Round(time.Millisecond), got.Size))
@@ -93,23 +100,79 @@ func normalize(name string) (string, error) {
 	return ref.String(), nil
 }
 
-// Local returns the ID of an image that Docker has, or "".
+// Local returns the ID of an image that Docker has, or "". For a name that a pod has chosen, call [Puller.Usable].
 func (p *Puller) Local(ctx context.Context, name string) (id string, err error) {
-	if name, err = normalize(name); err != nil {
-		return "", nil // Docker has no image with an invalid name
-	}
-	image, err := p.Docker.ImageInspect(ctx, name)
-	if errdefs.IsNotFound(err) {
-		return "", nil
-	}
+	image, err := p.inspect(ctx, name)
 	return image.ID, err
 }
 
-// pullWithLogins tries the pod's logins, and then those of the client. Without any, it pulls anonymously.
-func (p *Puller) pullWithLogins(ctx context.Context, name string, logins []inputs.Login) error {
+// Usable returns the ID of an image that Docker has and that a pod with these logins may use without a pull, or "".
+func (p *Puller) Usable(ctx context.Context, image inputs.Image) (id string, err error) {
+	if IsAlias(image.Name) {
+		return "", nil
+	}
+	got, err := p.inspect(ctx, image.Name)
+	if got.ID == "" || err != nil || p.Shared {
+		return got.ID, err
+	}
+	// In this order, the record has either the image or the pull that has fetched it.
+	r, err := p.read(ctx)
+	if err != nil {
+		return "", err
+	}
+	r.adopt(localImages{got.ID: validNames(got.RepoTags, got.RepoDigests)})
+	if !r.allows(got.ID, image) {
+		return "", nil
+	}
+	return got.ID, nil
+}
+
+// inspect returns the zero value if Docker lacks the image.
+func (p *Puller) inspect(ctx context.Context, name string) (image client.ImageInspectResult, err error) {
+	if name, err = normalize(name); err != nil {
+		return image, nil // Docker has no image with an invalid name
+	}
+	if image, err = p.Docker.ImageInspect(ctx, name); errdefs.IsNotFound(err) {
+		err = nil
+	}
+	return image, err
+}
+
+// pullAndRecord pulls an image, and records who may use it.
+func (p *Puller) pullAndRecord(
+	ctx context.Context, name string, logins []inputs.Login,
+) (got client.ImageInspectResult, _ error) {
+	key := rand.Text()
+	p.running.Store(key, nil)
+	defer p.running.Delete(key)
+	if err := p.update(ctx, func(r *record, images localImages) {
+		r.Pulls[key] = intent{p.Owner, repository(name), slices.Sorted(maps.Keys(images))}
+	}); err != nil {
+		return got, fmt.Errorf("record the pull: %w", err)
+	}
+	login, err := p.pullWithLogins(ctx, name, logins)
+	if err == nil {
+		got, err = p.Docker.ImageInspect(ctx, name)
+	}
+	if ctx.Err() != nil || errors.Is(err, errStalled) {
+		return got, err // Docker may still finish, so the intent stays for [Puller.Tidy]
+	}
+	return got, cmp.Or(err, p.update(ctx, func(r *record, _ localImages) {
+		delete(r.Pulls, key)
+		if err == nil {
+			r.grant(got.ID, repository(name), login)
+		}
+	}))
+}
+
+var errStalled = errors.New("the pull has made no progress")
+
+// pullWithLogins tries the pod's logins, and then those of the client. Without any, it pulls anonymously. It returns
+// the login that has worked if that is one of the pod's.
+func (p *Puller) pullWithLogins(ctx context.Context, name string, logins []inputs.Login) (inputs.Login, error) {
 	var errs []error
-	try := func(logins []inputs.Login) bool {
-		return slices.ContainsFunc(logins, func(login inputs.Login) bool {
+	try := func(logins []inputs.Login) int {
+		return slices.IndexFunc(logins, func(login inputs.Login) bool {
 			err := p.pull(ctx, name, login)
 			if err != nil && !slices.ContainsFunc(errs, func(e error) bool { return e.Error() == err.Error() }) {
 				errs = append(errs, err)
@@ -117,10 +180,13 @@ func (p *Puller) pullWithLogins(ctx context.Context, name string, logins []input
 			return err == nil
 		})
 	}
-	if try(logins) || p.OwnLogins != nil && try(p.OwnLogins(ctx, name)) || errs == nil && try([]inputs.Login{{}}) {
-		return nil
+	if i := try(logins); i >= 0 {
+		return logins[i], nil
 	}
-	return errors.Join(errs...)
+	if p.OwnLogins != nil && try(p.OwnLogins(ctx, name)) >= 0 || errs == nil && try([]inputs.Login{{}}) >= 0 {
+		errs = nil
+	}
+	return inputs.Login{}, errors.Join(errs...)
 }
 
 func (p *Puller) pull(ctx context.Context, name string, login inputs.Login) error {
@@ -136,7 +202,7 @@ func (p *Puller) pull(ctx context.Context, name string, login inputs.Login) erro
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	patience := cmp.Or(p.Patience, 5*time.Minute)
-	stalled := time.AfterFunc(patience, func() { cancel(fmt.Errorf("the pull has made no progress for %s", patience)) })
+	stalled := time.AfterFunc(patience, func() { cancel(fmt.Errorf("%w for %s", errStalled, patience)) })
 	defer stalled.Stop()
 	stream, err := p.Docker.ImagePull(ctx, name, options)
 	if err != nil {

@@ -17,9 +17,14 @@ import (
 // A pull ends only if it stalls, however long it takes. The engine is a mock, because Docker has its own timeouts.
 func TestSlowPull(t *testing.T) {
 	const patience = 500 * time.Millisecond
+	root := t.TempDir()
 	engine := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/images/json") {
+			fmt.Fprint(w, "[]")
+			return
+		}
 		if !strings.HasSuffix(r.URL.Path, "/images/create") {
-			fmt.Fprint(w, `{"Id": "sha256:1"}`)
+			fmt.Fprintf(w, `{"Id": "sha256:1", "DockerRootDir": %q}`, root)
 			return
 		}
 		for begun := time.Now(); time.Since(begun) < 3*patience; time.Sleep(patience / 50) {
@@ -48,5 +53,15 @@ func TestSlowPull(t *testing.T) {
 	}
 	if _, err := get("a:stalls"); err == nil || !strings.Contains(err.Error(), "no progress") {
 		t.Errorf("a stalled pull: got %v", err)
+	}
+	// Docker may still finish the stalled pull, so it stays in the record for one round.
+	var stale map[string]bool
+	for _, want := range []int{1, 0} {
+		if stale, err = p.tidy(t.Context(), stale); err != nil {
+			t.Fatal(err)
+		}
+		if r, err := p.read(t.Context()); err != nil || len(r.Pulls) != want {
+			t.Errorf("got the record %+v and the error %v, want %d pulls", r, err, want)
+		}
 	}
 }

@@ -14,7 +14,6 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -42,13 +41,14 @@ type Agent struct {
 	Log         hclog.Logger
 
 	// writing maps an allocation ID to the *sync.Mutex that serializes writes to the allocation's files.
-	writing sync.Map
-	vms     podVMs
-	runs    *runs
-	// dataRoot is Docker's data-root, or nil until it is needed.
-	dataRoot atomic.Pointer[string]
+	writing  sync.Map
+	vms      podVMs
+	runs     *runs
 	identity dialback.Identity
 }
+
+// shareImages is the variable in which the agent's job passes the client's meta.nomad_kubelet_share_images.
+const shareImages = "SHARE_IMAGES"
 
 // Run runs the agent until ctx ends. It must run in the Nomad task of the agent.
 func Run(ctx context.Context, version string, log hclog.Logger) error {
@@ -77,6 +77,7 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 		runs: newRuns(podruns.System, allocations, docker, log),
 	}
 	a.runs.Images.OwnLogins = ownLogins(log)
+	a.runs.Images.Owner, a.runs.Images.Shared = allocations, os.Getenv(shareImages) == "true"
 	if a.identity, err = dialback.NewIdentity(); err != nil {
 		return err
 	}
@@ -95,6 +96,10 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 	g.Go(func() error { a.removeDiskContainers(ctx); return nil })
 	g.Go(func() error { return a.Serve(ctx, l) })
 	g.Go(func() error { return a.clean(ctx) })
+	g.Go(func() error {
+		a.runs.Images.Tidy(ctx, func(err error) { log.Warn("updating the record of pulled images failed", "error", err) })
+		return nil
+	})
 	g.Go(follow)
 	return g.Wait()
 }
@@ -158,6 +163,8 @@ func (a *Agent) handler() http.Handler {
 	mux.HandleFunc("DELETE "+agentapi.StoragePath, a.serveStorage)
 	mux.HandleFunc("POST "+agentapi.UsagePath, a.serveUsage)
 	mux.HandleFunc("GET "+agentapi.DisksPath, a.serveDisks)
+	mux.HandleFunc("POST "+agentapi.ClaimsPath, a.serveClaimUsage)
+	mux.HandleFunc("POST "+agentapi.RemoveImagesPath, a.serveRemoveImages)
 	mux.HandleFunc("GET "+agentapi.RunsPath, a.runs.serveRuns)
 	mux.HandleFunc("POST "+agentapi.DonePath, a.runs.serveDone)
 	mux.HandleFunc("PUT "+agentapi.ExitPath, a.runs.serveExit)

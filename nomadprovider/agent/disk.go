@@ -6,125 +6,199 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
+	"maps"
 	"net/http"
 	"os"
+	"path/filepath"
+	"reflect"
+	"sync"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/client"
-	"github.com/prometheus/procfs"
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
-	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/diskusage"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 const (
 	// diskInterval is the pause between two measurements. A kubelet checks the limits equally often.
 	diskInterval = 10 * time.Second
-	// diskTimeout limits the measurement of one container, so that a pod with very many files cannot hide the others.
-	diskTimeout = time.Minute
+	// dockerPatience limits one request to Docker during a measurement.
+	dockerPatience = time.Minute
+	// parallelPods is how many pods are measured at once, so that one with very many files does not delay the others.
+	parallelPods = 4
+	// answerTime limits the measurements for one request. nomad-kubelet must get an answer before it gives up.
+	answerTime = 2 * time.Minute
 )
 
-// measureDisks reports the disk usage of the running containers whose pods have a limit for it, until ctx ends.
-// nomad-kubelet compares it with the limits.
+// measureDisks reports the disk usage of VMs, and of the pods that have a limit for it, until ctx ends. nomad-kubelet
+// compares it with the limits.
 func (r *runs) measureDisks(ctx context.Context) {
+	var g errgroup.Group
+	g.SetLimit(parallelPods)
+	var busy sync.Map
 	for timeutil.Sleep(ctx, diskInterval) {
-		r.measure(ctx, false, func(name, id string, usage agentapi.DiskUsage) { r.setDisk(name, id, &usage) })
+		for uid, containers := range r.byPod() {
+			if !hasDiskLimit(containers) {
+				continue
+			}
+			if _, is := busy.LoadOrStore(uid, nil); is {
+				continue
+			}
+			g.Go(func() error {
+				defer busy.Delete(uid)
+				for name, usage := range r.measure(ctx, uid, containers, nil) {
+					r.setDisk(name, containers[name], &usage)
+				}
+				return nil
+			})
+		}
 	}
 }
 
-// measure calls report with the disk usage of each running container whose pod has a limit. With all, it measures every
-// container, and also counts the inodes of writable layers.
-func (r *runs) measure(ctx context.Context, all bool, report func(name, id string, usage agentapi.DiskUsage)) {
-	volumes := map[string]agentapi.DiskUsage{} // by allocation
-	for name, run := range r.toMeasure(all) {
-		if ctx.Err() != nil {
-			return
+// hasDiskLimit reports whether a pod may have a limit, and runs or waits for a restart.
+func hasDiskLimit(containers map[string]podruns.Run) bool {
+	for name, run := range containers {
+		if (run.Running() || run.Sleeper != "" && time.Now().Before(run.Next)) && (run.MeasureDisk || isVM(name, run)) {
+			return true
 		}
-		ctx, cancel := context.WithTimeout(ctx, diskTimeout)
-		var volumesErr, ownErr error
-		usage, known := volumes[run.Allocation]
-		if !known {
-			usage.EmptyDirs, usage.EmptyDirInodes, volumesErr = diskusage.OfEach(ctx, podfiles.EmptyDirs(run.Allocation))
-			volumes[run.Allocation] = usage
-		}
-		if run.Running() {
-			usage.Own, usage.OwnInodes, ownErr = r.ownUsage(ctx, run.ID, all)
-		}
-		usage.TimedOut = ctx.Err() != nil
-		cancel()
-		// After an error, the values are too low. That is enough to show that a limit is exceeded.
-		if err := errors.Join(ownErr, volumesErr); err != nil {
-			r.Log.Warn("measuring disk usage failed", "container", name, "error", err)
-		}
-		report(name, run.ID, usage)
 	}
+	return false
 }
 
-func (r *runs) toMeasure(all bool) map[string]podruns.Run {
+// measureAll returns the usage of all containers, by name. It also counts open files that were deleted. They do not
+// count for limits, because they may be in a claim, but an eviction frees them.
+func (r *runs) measureAll(ctx context.Context) map[string]agentapi.DiskUsage {
+	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	defer cancel()
+	all, processes := map[string]agentapi.DiskUsage{}, containerProcesses()
+	var mu sync.Mutex
+	var g errgroup.Group
+	g.SetLimit(parallelPods)
+	for uid, containers := range r.byPod() {
+		g.Go(func() error {
+			usage := r.measure(ctx, uid, containers, processes)
+			mu.Lock()
+			defer mu.Unlock()
+			maps.Copy(all, usage)
+			return nil
+		})
+	}
+	_ = g.Wait() // the functions return no errors
+	return all
+}
+
+func (r *runs) measure(
+	ctx context.Context, uid string, containers map[string]podruns.Run, processes map[string][]int,
+) map[string]agentapi.DiskUsage {
+	m := diskMeter{runs: r, processes: processes}
+	usage := m.measurePod(ctx, containers)
+	// After an error, the values are too low. That is enough to show that a limit is exceeded.
+	if m.err != nil {
+		r.Log.Warn("measuring disk usage failed", "pod", uid, "error", m.err)
+	}
+	return usage
+}
+
+// byPod returns the records of all containers, by the UID of their pod and by their name.
+func (r *runs) byPod() map[string]map[string]podruns.Run {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	out := map[string]podruns.Run{}
+	pods := map[string]map[string]podruns.Run{}
 	for name, c := range r.containers {
-		if all && c.Allocation != "" || c.MeasureDisk && c.Running() {
-			out[name] = c.Run.Run
+		uid, _ := runtimespec.ParseLogName(c.Log)
+		if c.Allocation == "" || uid == "" {
+			continue
 		}
+		if pods[uid] == nil {
+			pods[uid] = map[string]podruns.Run{}
+		}
+		pods[uid][name] = c.Run.Run
 	}
-	return out
+	return pods
 }
 
-// setDisk stores a measurement, unless the container has ended meanwhile.
-func (r *runs) setDisk(name, id string, usage *agentapi.DiskUsage) {
+// setDisk stores a changed measurement, unless the container has started or ended meanwhile.
+func (r *runs) setDisk(name string, measured podruns.Run, usage *agentapi.DiskUsage) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if c := r.containers[name]; c != nil && c.ID == id && c.Running() {
+	c := r.containers[name]
+	if c != nil && c.ID == measured.ID && c.Running() == measured.Running() && !reflect.DeepEqual(c.Disk, usage) {
 		c.Disk = usage
 		c.version++
 		r.notifyLocked()
 	}
 }
 
-// ownUsage returns the size of a container's writable layer and its logs, and on request the inodes of the layer. Both
-// are 0 for a container that is gone.
-func (r *runs) ownUsage(ctx context.Context, id string, countInodes bool) (size, inodes int64, _ error) {
-	c, err := r.Docker.ContainerInspect(ctx, id, client.ContainerInspectOptions{Size: true})
-	if errdefs.IsNotFound(err) {
-		return 0, 0, nil
+// serveClaimUsage measures claims. It omits one whose measurement fails without its fault, because a value that is too
+// low would look like growth the next time.
+func (a *Agent) serveClaimUsage(w http.ResponseWriter, r *http.Request) {
+	var want agentapi.ClaimsRequest
+	if err := readRequest(r, &want); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
 	}
-	if err != nil {
-		return 0, 0, err
-	}
-	size = max(ptr.Deref(c.Container.SizeRw, 0), 0) // Docker reports -1 if it fails
-	for _, log := range []string{c.Container.LogPath, c.Container.LogPath + ".1"} {
-		switch info, err := os.Stat(log); {
-		case err == nil:
-			size += info.Size()
-		case !errors.Is(err, fs.ErrNotExist):
-			return size, 0, err
+	ctx, cancel := context.WithTimeout(r.Context(), answerTime)
+	defer cancel()
+	all := map[string]agentapi.ClaimUsage{}
+	for _, dir := range want.Dirs {
+		path := dir
+		if validVolume.MatchString(dir) {
+			path = podfiles.Persistent(a.Allocations, dir)
+		}
+		var st unix.Stat_t
+		if !filepath.IsAbs(path) || unix.Stat(path, &st) != nil || st.Dev != want.Device {
+			continue
+		}
+		u, err := diskusage.Of(ctx, path)
+		if limit, beyond := errors.AsType[diskusage.LimitError](err); beyond || err == nil {
+			all[dir] = agentapi.ClaimUsage{Amount: agentapi.Amount{Bytes: u.Bytes, Inodes: u.Inodes}, Unmeasured: string(limit)}
+		} else {
+			a.Log.Warn("measuring a claim failed", "directory", path, "error", err)
 		}
 	}
-	if countInodes && c.Container.State != nil {
-		_, inodes, err = diskusage.OfEach(ctx, writableLayer(c.Container.State.Pid))
-	}
-	return size, inodes, err
+	_ = json.NewEncoder(w).Encode(all) // fails if the client has disconnected
 }
 
-// writableLayer returns the upper directory of a process's root file system, or "" if there is none. Docker does not
-// report it with the containerd image store.
-func writableLayer(pid int) string {
-	mounts, _ := procfs.GetProcMounts(pid) // none if the process has ended
-	for _, m := range mounts {
-		if m.MountPoint == "/" {
-			return m.SuperOptions["upperdir"]
+// serveRemoveImages deletes the unused images that the agent has fetched to a file system.
+func (a *Agent) serveRemoveImages(w http.ResponseWriter, r *http.Request) {
+	var on agentapi.FileSystem
+	if err := readRequest(r, &on); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	var removed int
+	if on.Layers {
+		ctx, cancel := context.WithTimeout(r.Context(), dockerPatience)
+		defer cancel()
+		a.runs.cleanAliases(ctx)
+		var err error
+		if removed, err = a.runs.Images.RemoveUnused(ctx); err != nil {
+			a.Log.Warn("deleting unused images failed", "error", err) // evictions must go on
 		}
 	}
-	return ""
+	if on.EmptyDirs {
+		removed += a.vms.images.RemoveUnused(a.linkedImages())
+	}
+	_ = json.NewEncoder(w).Encode(removed) // fails if the client has disconnected
+}
+
+// linkedImages returns the files to which VMs have links. A VM locks its images only when it has all of them.
+func (a *Agent) linkedImages() (paths []string) {
+	links, _ := filepath.Glob(filepath.Join(a.Allocations, "*", "*", filepath.Dir(vmspec.Image), "*")) // it is valid
+	for _, link := range links {
+		if path, err := os.Readlink(link); err == nil {
+			paths = append(paths, path)
+		}
+	}
+	return paths
 }
 
 // serveDisks reports the file systems that pods can fill, and on request the usage of all containers.
@@ -138,26 +212,25 @@ func (a *Agent) serveDisks(w http.ResponseWriter, r *http.Request) {
 }
 
 func (a *Agent) disks(ctx context.Context, containers bool) (d agentapi.Disks, err error) {
-	// Ask again before a measurement. Without Docker's answers, the wrong pod would seem to be the largest.
-	if a.dataRoot.Load() == nil || containers {
-		ctx, cancel := context.WithTimeout(ctx, diskTimeout)
-		defer cancel()
-		info, err := a.Docker.Info(ctx, client.InfoOptions{})
-		if err != nil {
-			return d, fmt.Errorf("ask Docker for its data-root: %w", err)
-		}
-		a.dataRoot.Store(&info.Info.DockerRootDir)
+	asking, cancel := context.WithTimeout(ctx, dockerPatience)
+	defer cancel()
+	dataRoot, err := a.runs.Images.DataRoot(asking)
+	if err != nil {
+		return d, err
 	}
 	if containers {
-		d.Containers = map[string]agentapi.DiskUsage{}
-		a.runs.measure(ctx, true, func(name, _ string, usage agentapi.DiskUsage) { d.Containers[name] = usage })
+		// Without Docker's answers, the wrong pod would seem to be the largest.
+		if _, err := a.Docker.Info(asking, client.InfoOptions{}); err != nil {
+			return d, fmt.Errorf("reach Docker: %w", err)
+		}
+		d.Containers = a.runs.measureAll(ctx)
 		// The logs of a pod that was just evicted must not cause the next eviction.
 		if err := a.Logs.Clean(); err != nil {
 			a.Log.Warn("deleting logs failed", "error", err)
 		}
 	}
 	// This comes last, because the measurement can take long.
-	d.FileSystems, err = fileSystems(a.Allocations, *a.dataRoot.Load())
+	d.FileSystems, err = fileSystems(a.Allocations, dataRoot)
 	return d, err
 }
 
@@ -178,7 +251,7 @@ func fileSystems(allocations, dataRoot string) (all []agentapi.FileSystem, _ err
 		}
 		block := int64(size.Bsize)
 		all = append(all, agentapi.FileSystem{
-			Path: path, EmptyDirs: i == 0, Layers: i == 1,
+			Path: path, Device: st.Dev, EmptyDirs: i == 0, Layers: i == 1,
 			Bytes:  agentapi.Space{Total: int64(size.Blocks) * block, Available: int64(size.Bavail) * block},
 			Inodes: agentapi.Space{Total: int64(size.Files), Available: int64(size.Ffree)},
 		})

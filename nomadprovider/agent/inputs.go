@@ -26,8 +26,9 @@ import (
 )
 
 // A job names each image by a local alias. When the inputs of a container arrive, the agent gives the alias to the
-// image if Docker has it, and otherwise to a placeholder. So Nomad can create the container. If the image needs a pull,
-// the runtime asks the agent for permission to start. The agent pulls, moves the alias, and then allows the start.
+// image if Docker has it and the pod may use it, and otherwise to a placeholder. So Nomad can create the container. If
+// the image needs a pull, the runtime asks the agent for permission to start. The agent pulls, moves the alias, and
+// then allows the start.
 
 // imageState is the state of a container's image. [runs.mu] guards all fields but the first.
 type imageState struct {
@@ -95,8 +96,8 @@ func (r *runs) createAlias(ctx context.Context, allocation string, in *inputs.Co
 	if id, err := r.Images.Local(ctx, runtimespec.Alias(allocation, in.Task)); id != "" || err != nil {
 		return err
 	}
-	id, err := r.Images.Local(ctx, in.Image.Name)
-	alias := inputs.Alias{ID: id, Placeholder: id == "" || imagepull.IsAlias(in.Image.Name)}
+	id, err := r.Images.Usable(ctx, in.Image)
+	alias := inputs.Alias{ID: id, Placeholder: id == ""}
 	switch {
 	case err != nil:
 	case alias.Placeholder:

@@ -63,6 +63,13 @@ const (
 	DeadlinePath = "/deadline" // PUT the podruns.Deadline of a pod; since protocol 3
 	DisksPath    = "/disks"    // GET the [Disks]; older agents answer 404
 
+	// ClaimsPath takes a POST of a [ClaimsRequest]. It returns a [ClaimUsage] for each directory that is on the device.
+	// An older agent answers with 404.
+	ClaimsPath = "/disks/claims"
+	// RemoveImagesPath takes a POST of a [FileSystem]. The agent deletes the unused images that it has fetched to it,
+	// and returns their number. An older agent answers with 404.
+	RemoveImagesPath = "/disks/remove-images"
+
 	// ExitPath takes a PUT of an [ExitCode] that the agent has missed. An older agent answers with 404.
 	ExitPath = "/exit"
 

@@ -98,7 +98,7 @@ type Run struct {
 	State
 	// Image is the image ID from the container's latest start. It is empty until Docker reports it.
 	Image string `json:"image,omitempty"`
-	// Disk is the latest measurement of a running container with [podruns.Run.MeasureDisk], or nil.
+	// Disk is the latest measurement of a VM or of a container with [podruns.Run.MeasureDisk], or nil.
 	Disk *DiskUsage `json:"disk,omitempty"`
 	// NextStart says why the container does not start.
 	NextStart Start `json:"nextStart,omitzero"`
@@ -109,16 +109,21 @@ type Run struct {
 
 // DiskUsage is the disk space that a container and its pod use, in bytes.
 type DiskUsage struct {
-	// Own is the size of the container's writable layer and its logs.
+	// Own is the size of the container's writable layer, logs and other own files, or of a VM's disks and logs.
 	Own int64 `json:"own"`
 	// EmptyDirs has the size of each of the pod's emptyDir volumes on disk, by name.
 	EmptyDirs map[string]int64 `json:"emptyDirs,omitempty"`
-	// OwnInodes counts the inodes of the writable layer. Only [Disks] has it, and only for an overlay file system.
+	// OwnInodes counts the inodes of those files. A writable layer counts only on an overlay file system.
 	OwnInodes int64 `json:"ownInodes,omitempty"`
 	// EmptyDirInodes counts the inodes of all volumes in EmptyDirs.
 	EmptyDirInodes int64 `json:"emptyDirInodes,omitempty"`
-	// TimedOut is true if there are too many files to measure. The other values are then too low.
+	// TimedOut is true if the files are too many or too deep to measure. The other values are then too low.
 	TimedOut bool `json:"timedOut,omitempty"`
+	// Unmeasured names the limit of the measurement that a directory of the pod exceeds. The key is the name of an
+	// emptyDir volume, or "" for all other directories.
+	Unmeasured map[string]string `json:"unmeasured,omitempty"`
+	// Pod is all that the pod uses except its claims, by [FileSystem.Device]. Older agents omit it.
+	Pod map[uint64]Amount `json:"pod,omitempty"`
 }
 
 // Change is one message in the response of [RunsPath]. It describes one container. If Run, Event and Attempts are all

@@ -11,6 +11,8 @@ type Disks struct {
 // FileSystem is a file system that pods can fill.
 type FileSystem struct {
 	Path string `json:"path"`
+	// Device is its device number. Older agents omit it.
+	Device uint64 `json:"device,omitempty"`
 	// EmptyDirs is true if it holds emptyDir volumes.
 	EmptyDirs bool `json:"emptyDirs,omitempty"`
 	// Layers is true if it holds the writable layers and logs of containers.
@@ -23,4 +25,24 @@ type FileSystem struct {
 type Space struct {
 	Total     int64 `json:"total"`
 	Available int64 `json:"available"`
+}
+
+// Amount is what files occupy on a file system.
+type Amount struct {
+	Bytes  int64 `json:"bytes"`
+	Inodes int64 `json:"inodes"`
+}
+
+// ClaimsRequest asks for the usage of claims on one file system.
+type ClaimsRequest struct {
+	Device uint64 `json:"device"`
+	// Dirs has absolute paths, and names of the PersistentVolumes that the agent has created.
+	Dirs []string `json:"dirs"`
+}
+
+// ClaimUsage is the usage of a claim.
+type ClaimUsage struct {
+	Amount
+	// Unmeasured names the limit of the measurement that the claim exceeds. The amount is then too low.
+	Unmeasured string `json:"unmeasured,omitempty"`
 }

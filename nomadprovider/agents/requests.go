@@ -106,16 +106,36 @@ func (a *Agents) Usage(
 // if the agent is too old to report them.
 func (a *Agents) Disks(ctx context.Context, client string, containers bool) (disks agentapi.Disks, err error) {
 	q := url.Values{agentapi.ContainersParam: {strconv.FormatBool(containers)}}
-	body, err := a.do(ctx, client, http.MethodGet, agentapi.DisksPath, q, nil)
+	return decodeIfServed[agentapi.Disks](a.do(ctx, client, http.MethodGet, agentapi.DisksPath, q, nil))
+}
+
+// MeasureClaims returns the usage of claims, by directory. The result is empty if the agent is too old.
+func (a *Agents) MeasureClaims(
+	ctx context.Context, client string, r agentapi.ClaimsRequest,
+) (map[string]agentapi.ClaimUsage, error) {
+	body, _ := json.Marshal(r) // the type always marshals
+	return decodeIfServed[map[string]agentapi.ClaimUsage](
+		a.do(ctx, client, http.MethodPost, agentapi.ClaimsPath, nil, bytes.NewReader(body)))
+}
+
+// RemoveImages deletes the unused images that the agent has fetched to a file system, and returns their number. That is
+// 0 if the agent is too old.
+func (a *Agents) RemoveImages(ctx context.Context, client string, on agentapi.FileSystem) (int, error) {
+	body, _ := json.Marshal(on) // the type always marshals
+	return decodeIfServed[int](a.do(ctx, client, http.MethodPost, agentapi.RemoveImagesPath, nil, bytes.NewReader(body)))
+}
+
+// decodeIfServed decodes an answer. It returns the zero value if the agent does not know the path.
+func decodeIfServed[T any](body io.ReadCloser, err error) (answer T, _ error) {
 	if e, ok := errors.AsType[*Error](err); ok && e.Status == http.StatusNotFound {
-		return disks, nil
+		return answer, nil
 	}
 	if err != nil {
-		return disks, err
+		return answer, err
 	}
 	defer body.Close()
-	err = json.NewDecoder(body).Decode(&disks)
-	return disks, err
+	err = json.NewDecoder(body).Decode(&answer)
+	return answer, err
 }
 
 // Errors returns the last part of qemu's standard error for a VM. It fails at once if the agent is not connected.

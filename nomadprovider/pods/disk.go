@@ -1,10 +1,13 @@
 package pods
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"math"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -21,30 +24,40 @@ import (
 const evictionGrace = time.Second
 
 // exceededDiskLimit says which limit of disk space a pod exceeds, in the kubelet's words. It returns "" if there is
-// none. runs has the agent's reports, by task. The agent measures no VMs.
+// none. runs has the agent's reports, by task. A directory that cannot be measured is above each limit that covers it.
 func exceededDiskLimit(pod *corev1.Pod, runs map[string]agentapi.Run) string {
 	if fleet.Critical(pod) {
 		return ""
 	}
-	var total int64
-	emptyDirs := map[string]int64{}
+	var total, whole int64 // an older agent reports only the parts of the total
+	emptyDirs, unmeasured := map[string]int64{}, map[string]string{}
 	for _, run := range runs {
-		if run.Disk != nil {
-			total += run.Disk.Own
-			for name, size := range run.Disk.EmptyDirs {
-				emptyDirs[name] = max(emptyDirs[name], size) // each container reports all volumes of the pod
-			}
+		if run.Disk == nil {
+			continue
 		}
+		total += run.Disk.Own
+		for name, size := range run.Disk.EmptyDirs {
+			emptyDirs[name] = max(emptyDirs[name], size) // each container reports all volumes of the pod
+		}
+		var sum int64
+		for _, amount := range run.Disk.Pod {
+			sum += amount.Bytes
+		}
+		whole = max(whole, sum)
+		maps.Copy(unmeasured, run.Disk.Unmeasured)
 	}
+	why := unmeasured[""]
 	for _, v := range pod.Spec.Volumes {
-		if v.EmptyDir != nil && exceeds(emptyDirs[v.Name], v.EmptyDir.SizeLimit) {
-			return fmt.Sprintf("Usage of EmptyDir volume %q exceeds the limit %q.", v.Name, v.EmptyDir.SizeLimit)
+		if v.EmptyDir != nil && exceeds(atWorst(emptyDirs[v.Name], unmeasured[v.Name]), v.EmptyDir.SizeLimit) {
+			return fmt.Sprintf("Usage of EmptyDir volume %q exceeds the limit %q.%s",
+				v.Name, v.EmptyDir.SizeLimit, cannotMeasure(unmeasured[v.Name]))
 		}
-		total += emptyDirs[v.Name]
+		total, why = total+emptyDirs[v.Name], cmp.Or(why, unmeasured[v.Name])
 	}
 	limits := resourcehelper.PodLimits(pod, resourcehelper.PodResourcesOptions{})
-	if limit := limits.StorageEphemeral(); exceeds(total, limit) {
-		return fmt.Sprintf("Pod ephemeral local storage usage exceeds the total limit of containers %s.", limit)
+	if limit := limits.StorageEphemeral(); exceeds(atWorst(max(total, whole), why), limit) {
+		return fmt.Sprintf("Pod ephemeral local storage usage exceeds the total limit of containers %s.%s",
+			limit, cannotMeasure(why))
 	}
 	for _, ct := range containersOf(pod) {
 		usage, limit := runs[translate.TaskName(ct.Name)].Disk, ct.Resources.Limits.StorageEphemeral()
@@ -53,6 +66,22 @@ func exceededDiskLimit(pod *corev1.Pod, runs map[string]agentapi.Run) string {
 		}
 	}
 	return ""
+}
+
+// atWorst returns the size with which a directory counts. why is the reason that it cannot be measured, or "".
+func atWorst(bytes int64, why string) int64 {
+	if why != "" {
+		return math.MaxInt64
+	}
+	return bytes
+}
+
+// cannotMeasure returns the sentence that adds such a reason to a message, or "".
+func cannotMeasure(why string) string {
+	if why == "" {
+		return ""
+	}
+	return " It cannot be measured: " + why + "."
 }
 
 // exceeds reports whether a size is above a limit. nil and 0 mean no limit.

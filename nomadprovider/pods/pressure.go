@@ -12,13 +12,15 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 )
 
-// When the disk of a client is almost full, the controller evicts one pod after the other, as a kubelet does. The agent
-// measures, and the Fleet decides. The chosen pod ends like one that exceeds a limit; see disruption.go.
+// When the disk of a client is almost full, the controller frees what nobody uses, and then evicts one pod after the
+// other while that helps. The agent measures, and the Fleet decides. The chosen pod ends like one that exceeds a limit;
+// see disruption.go.
 
 const (
 	// diskInterval is the pause between two checks of a client's disk, as on a kubelet.
@@ -26,8 +28,8 @@ const (
 	// diskRetry is the pause while the agent is not connected, or while an eviction is in progress.
 	diskRetry = time.Second
 	// diskTimeout limits one check, which may measure all pods of the client.
-	diskTimeout = 5 * time.Minute
-	// freeTimeout is how long an evicted pod that still has files delays the next eviction.
+	diskTimeout = 7 * time.Minute
+	// freeTimeout is how long an ended pod that still has files delays the next eviction.
 	freeTimeout = time.Minute
 )
 
@@ -46,9 +48,22 @@ func (d disruption) ownFault() bool {
 type diskWatch struct {
 	*Controller
 	client string
-	// freeing has the time at which the watch began to wait for the files of each evicted pod.
+	// freeing has the time at which the watch began to wait for the files of each evicted or finished pod.
 	freeing map[types.UID]time.Time
+	// measuredClaims has the latest result of [diskWatch.measureClaims], by pod.
+	measuredClaims map[types.UID][]fleet.Claim
+	last           diskSample
+	// warned is true if an event has said that evictions cannot end this shortage.
+	warned bool
 }
+
+// diskAgents has the requests against disk pressure that the released interface [Agents] lacks.
+type diskAgents interface {
+	RemoveImages(ctx context.Context, client string, on agentapi.FileSystem) (int, error)
+	MeasureClaims(ctx context.Context, client string, r agentapi.ClaimsRequest) (map[string]agentapi.ClaimUsage, error)
+}
+
+var _ diskAgents = (*agents.Agents)(nil)
 
 // watchDisk checks the disk of a client until the client is gone or ctx ends.
 func (c *Controller) watchDisk(ctx context.Context, client string) {
@@ -73,13 +88,19 @@ func (c *Controller) watchDisk(ctx context.Context, client string) {
 }
 
 // check takes the next step against a shortage, if there is one. It reports whether an eviction is in progress.
-func (w *diskWatch) check(ctx context.Context) (evicting bool, _ error) {
+func (w *diskWatch) check(ctx context.Context) (evicting bool, err error) {
+	defer panics.Recover(&err)
 	if !slices.ContainsFunc(w.Nodes, w.belongsTo) {
 		return false, nil
 	}
-	if s, _, err := w.observe(ctx, false); s == nil {
+	s, _, err := w.observe(ctx, false)
+	if s == nil {
 		clear(w.freeing)
+		w.last, w.warned = diskSample{}, false
 		return false, err
+	}
+	if removed, err := w.removeImages(ctx, s); removed || err != nil {
+		return removed, err
 	}
 	if w.reclaim(ctx, w.pods()) {
 		return true, nil
@@ -88,28 +109,42 @@ func (w *diskWatch) check(ctx context.Context) (evicting bool, _ error) {
 	if s == nil {
 		return false, err
 	}
+	if err := w.measureClaims(ctx, s, w.pods()); err != nil {
+		return false, err
+	}
 	return w.evictFirst(s, usage, w.pods()), nil
 }
 
-// evictFirst evicts the pod that ranks first. It returns false if no pod may be evicted.
+// removeImages lets the agent delete unused images. It reports whether there were any.
+func (w *diskWatch) removeImages(ctx context.Context, s *fleet.Shortage) (bool, error) {
+	agents, ok := w.Agents.(diskAgents)
+	if !ok {
+		return false, nil
+	}
+	n, err := agents.RemoveImages(ctx, w.client, s.FileSystem)
+	if n > 0 {
+		w.recordOnNodes(corev1.EventTypeNormal, "ClientDeletedImages", fmt.Sprintf("has deleted unused images: %d", n))
+	}
+	return n > 0, err
+}
+
+// evictFirst evicts the pod that must go first. It returns false if no eviction helps, or if only the next measurement
+// can tell.
 func (w *diskWatch) evictFirst(s *fleet.Shortage, usage map[string]agentapi.DiskUsage, pods []*pass) bool {
-	var consumers []fleet.Consumer
-	for _, p := range pods {
-		// A VM has disks of fixed sizes, and may fill them.
-		if p.driver != translate.DriverDocker || finished(p.pod) || p.alloc.ClientTerminalStatus() || w.evicted(p.pod) {
-			continue
-		}
-		consumer := fleet.Consumer{Pod: p.pod}
-		for _, name := range containerNames(p.alloc) {
-			consumer.Containers = append(consumer.Containers, usage[name])
-		}
-		consumers = append(consumers, consumer)
+	consumers, compared := w.consumers(s, usage, pods)
+	suspect := func(c fleet.Consumer) bool { return slices.ContainsFunc(c.Claims, s.Oversized) }
+	if !compared && slices.ContainsFunc(consumers, suspect) {
+		return false
 	}
-	ranked := s.Rank(consumers)
-	if len(ranked) > 0 {
-		w.evict(s, ranked[0])
+	victim, ok := s.Victim(consumers)
+	if ok {
+		w.evict(s, victim)
+	} else if compared && !w.warned {
+		w.warned = true
+		w.recordOnNodes(corev1.EventTypeWarning, "EvictionCannotHelp", fmt.Sprintf(
+			"keeps its pods, because they use too little of %s: make room there (docs/runbooks/disk-pressure.md)", s.Path))
 	}
-	return len(ranked) > 0
+	return ok
 }
 
 // observe passes the agent's report to the Fleet, and announces the start and the end of disk pressure.
@@ -133,14 +168,15 @@ func (w *diskWatch) observe(
 	return s, disks.Containers, nil
 }
 
-// reclaim deletes the files of the client's finished pods. It reports whether an evicted pod has yet to free its files.
+// reclaim deletes the files of the client's finished pods. It reports whether an ended pod has yet to free its files.
 func (w *diskWatch) reclaim(ctx context.Context, pods []*pass) (wait bool) {
 	for _, p := range pods {
 		hasFiles := len(w.runsOf(p.alloc)) > 0 // the agent forgets a container when its allocation's directory is gone
-		if hasFiles && finished(p.pod) && p.alloc.ClientTerminalStatus() {
+		leftOver := hasFiles && finished(p.pod) && p.alloc.ClientTerminalStatus()
+		if leftOver {
 			w.freeDisk(ctx, p.alloc)
 		}
-		if w.evicted(p.pod) && (hasFiles || !p.alloc.ClientTerminalStatus()) {
+		if leftOver || w.evicted(p.pod) && (hasFiles || !p.alloc.ClientTerminalStatus()) {
 			if w.freeing[p.pod.UID].IsZero() {
 				w.freeing[p.pod.UID] = w.Clock.Now()
 			}
@@ -158,6 +194,18 @@ func (w *diskWatch) evict(s *fleet.Shortage, c fleet.Consumer) {
 		usage = fmt.Sprintf("%dKi, request is %s", used>>10, resource.NewQuantity(request, resource.BinarySI))
 	}
 	message := fmt.Sprintf("%s%s The pod was using %s.", messageLowOn, s, usage)
+	var why string
+	for _, u := range c.Containers {
+		for _, reason := range u.Unmeasured {
+			why = max(why, reason)
+		}
+	}
+	message += cannotMeasure(why)
+	if claim, ok := s.Overflowing(c); ok {
+		message += fmt.Sprintf(" Its claim %q was above its size of %s with %dKi in %d inodes, and was still growing.%s",
+			claim.Name, resource.NewQuantity(claim.Size, resource.BinarySI), claim.Bytes>>10, claim.Inodes,
+			cannotMeasure(claim.Unmeasured))
+	}
 	w.withState(c.Pod.UID, func(s *podState) { s.shortage = message })
 	w.enqueue(c.Pod.UID)
 }

@@ -19,7 +19,7 @@ func (r *fixture) fullDisk() *fleet.Shortage {
 	return r.Fleet.ObserveDisks("client", []agentapi.FileSystem{{Layers: true, Bytes: agentapi.Space{Total: 1000}}})
 }
 
-// A VM stays, whatever it uses. A pod that does not free its files delays the next eviction only for a while.
+// A VM counts like any pod. A pod that does not free its files delays the next eviction only for a while.
 func TestEvictOneAtATime(t *testing.T) {
 	r := newFixture(t)
 	w := &diskWatch{Controller: r.Controller, client: "client", freeing: map[types.UID]time.Time{}}
@@ -38,7 +38,7 @@ func TestEvictOneAtATime(t *testing.T) {
 		pods = append(pods, r.newPass(pod, e, true))
 		usage[agentapi.ContainerName(name, "web")] = agentapi.DiskUsage{Own: int64(i+1) << 20}
 	}
-	for _, want := range []string{"", "terminating", "small terminating", "small terminating"} {
+	for _, want := range []string{"", "vm", "terminating vm", "small terminating vm"} {
 		var evicted []string
 		for _, p := range pods {
 			if d := r.disruptionOf(p); d.reason == reasonEvicted && !d.ownFault() {
@@ -53,6 +53,42 @@ func TestEvictOneAtATime(t *testing.T) {
 		}
 		if r.clock.Step(freeTimeout); w.reclaim(ctx, pods) {
 			t.Errorf("after %q: the next eviction still waits", want)
+		}
+	}
+}
+
+// A claim above its size needs two measurements. If it grows, its writer goes, and not a larger pod.
+func TestClaimGrowth(t *testing.T) {
+	const mi = 1 << 20
+	for name, c := range map[string]struct {
+		growth, loss     int64
+		unmeasured, want string
+	}{
+		"grows":                        {growth: 4096, want: "writer"},
+		"rests":                        {loss: mi, want: "large"},
+		"too deep, and the disk fills": {unmeasured: "deep", loss: mi, want: "writer"},
+		"too deep, and the disk rests": {unmeasured: "deep", want: "large"},
+	} {
+		r := newFixture(t)
+		w := &diskWatch{Controller: r.Controller, client: "client"}
+		var pods []*pass
+		for _, name := range []string{"writer", "large"} {
+			e := entry(api.AllocClientStatusRunning, tasks{"web": running(0, epoch)})
+			e.Allocs[0].ID = name
+			pods = append(pods, r.newPass(r.pod(func(p *corev1.Pod) { p.Name, p.UID = name, types.UID(name) }), e, true))
+		}
+		usage := map[string]agentapi.DiskUsage{agentapi.ContainerName("large", "web"): {Own: 100 * mi}}
+		for round := range int64(2) {
+			s, claim := r.fullDisk(), fleet.Claim{Name: "data", Size: mi}
+			s.Bytes.Available -= round * c.loss
+			claim.Bytes, claim.Unmeasured = 2*mi+round*c.growth, c.unmeasured
+			w.measuredClaims = map[types.UID][]fleet.Claim{"writer": {claim}}
+			w.evictFirst(s, usage, pods)
+		}
+		for _, p := range pods {
+			if got := w.evicted(p.pod); got != (p.pod.Name == c.want) {
+				t.Errorf("%s: %s is evicted: %v", name, p.pod.Name, got)
+			}
 		}
 	}
 }

@@ -17,9 +17,11 @@ import (
 
 	"github.com/google/go-containerregistry/pkg/registry"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/filelock"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -32,6 +34,8 @@ type testRegistry struct {
 	mu sync.Mutex
 	// misses has the times of the requests for the tag "none".
 	misses []time.Time
+	// paused delays all answers while it is locked.
+	paused sync.RWMutex
 }
 
 func newTestRegistry(t *testing.T) *testRegistry {
@@ -47,6 +51,8 @@ func newTestRegistry(t *testing.T) *testRegistry {
 			r.misses = append(r.misses, time.Now())
 			r.mu.Unlock()
 		}
+		r.paused.RLock()
+		defer r.paused.RUnlock()
 		r.store.ServeHTTP(w, q)
 	}))
 	t.Cleanup(web.Close)
@@ -97,6 +103,111 @@ func wantVersion(t *testing.T, p *corev1.Pod, version string) *corev1.Pod {
 
 func hasImage(t *testing.T, c *devcluster.Cluster, name string) bool {
 	return exec.CommandContext(t.Context(), "docker", "-H", c.DockerHost(), "image", "inspect", name).Run() == nil
+}
+
+func runDocker(t *testing.T, c *devcluster.Cluster, args ...string) string {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), "docker", append([]string{"-H", c.DockerHost()}, args...)...).Output()
+	if err != nil {
+		t.Fatalf("docker %s: %v", args, err)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+func neverPull(p *corev1.Pod) *corev1.Pod {
+	p.Spec.Containers[0].ImagePullPolicy = corev1.PullNever
+	return p
+}
+
+// A pod without the login gets a private image of the client by none of its names.
+func TestPrivateImageStaysPrivate(t *testing.T) {
+	t.Parallel()
+	ns, r := namespace(t, kube), newTestRegistry(t)
+	image := r.push(t, "private", "one")
+	putLogin(t, ns, "right", r.host, "right")
+	putLogin(t, ns, "wrong", r.host, "wrong")
+	host := create(t, kube, ns, pod("host", "sleep 600"))
+	owner := wantVersion(t, create(t, kube, ns, fromImage("owner", image, "wrong", "right")), "one")
+	id := runDocker(t, cluster, "image", "inspect", "-f", "{{.Id}}", image)
+	runDocker(t, cluster, "tag", image, ns+":renamed")
+	start := func(p *corev1.Pod) *corev1.Pod { return create(t, kube, ns, p) }
+	const noLogin, never = "no basic auth credentials", "policy of Never"
+	refused := map[*corev1.Pod]string{
+		start(fromImage("name", image)):                        noLogin,
+		start(fromImage("digest", status(owner, "c").ImageID)): noLogin,
+		start(fromImage("wrong", image, "wrong")):              "unauthorized",
+		start(neverPull(fromImage("never", image))):            never,
+		start(neverPull(fromImage("id", id))):                  never,
+		start(neverPull(fromImage("renamed", ns+":renamed"))):  never,
+		start(vmPod("vm", fromDisk(image), cpu("100m"))):       noLogin,
+	}
+	await(t, kube, host, time.Minute, "ready", ready)
+	kubectl(t, "-n", ns, "debug", "host", "--profile=baseline", "--image", image, "-c", "d", "--", "/sh")
+	for p, want := range refused {
+		remove(t, kube, await(t, kube, p, time.Minute, "refused", waits("Pull", want)), nil)
+	}
+	await(t, kube, host, time.Minute, "without its debug container", func(p *corev1.Pod) bool {
+		w := ephemeralState(p, "d").Waiting
+		return w != nil && strings.Contains(w.Message, noLogin)
+	})
+	wantVersion(t, start(neverPull(fromImage("again", image, "right"))), "one")
+}
+
+// testCrashDuringPull kills the agent after Docker has stored a private image, and before the agent has recorded that.
+// The image stays private until the client shares its images.
+func (h *testCluster) testCrashDuringPull(t *testing.T, ns string) {
+	r := newTestRegistry(t)
+	image := r.push(t, "crash", "one")
+	_, err := h.kube.CoreV1().Secrets(ns).Create(t.Context(), &corev1.Secret{
+		ObjectMeta: metav1.ObjectMeta{Name: "login"}, Type: corev1.SecretTypeDockerConfigJson,
+		StringData: map[string]string{corev1.DockerConfigJsonKey: dockerConfig(r.host, "right")},
+	}, metav1.CreateOptions{})
+	must(t, err)
+	dir := filepath.Join(runDocker(t, h.Cluster, "info", "-f", "{{.DockerRootDir}}"), "nomad-kubelet-pulls")
+	recorded := func(text string) bool {
+		data, err := os.ReadFile(filepath.Join(dir, "images.json"))
+		must(t, err)
+		return strings.Contains(string(data), text)
+	}
+	until := func(what string, done func() bool) {
+		eventually(t, time.Minute, what, func() error {
+			if !done() {
+				return os.ErrNotExist
+			}
+			return nil
+		})
+	}
+	r.paused.Lock()
+	resume := sync.OnceFunc(r.paused.Unlock)
+	defer resume()
+	owner := fromImage("owner", image, "login")
+	owner.Spec.Containers[0].Command = []string{"/sh", "-c", "sleep 600"}
+	owner = create(t, h.kube, ns, owner)
+	until("the pull has begun", func() bool { return recorded(r.host) })
+	lock, err := filelock.Exclusive(t.Context(), filepath.Join(dir, "lock"))
+	must(t, err)
+	defer lock.Close()
+	resume()
+	until("Docker has the image", func() bool { return hasImage(t, h.Cluster, image) })
+	must(t, h.KillAgent())
+	refused := func(name string) *corev1.Pod {
+		p := create(t, h.kube, ns, neverPull(fromImage(name, image)))
+		return await(t, h.kube, p, time.Minute, "refused", waits("ErrImageNeverPull", ""))
+	}
+	refused("early")
+	must(t, lock.Close())
+	await(t, h.kube, owner, time.Minute, "ready", ready)
+	late := refused("late")
+	if recorded("right") {
+		t.Error("the record has the password")
+	}
+
+	must(t, os.WriteFile(filepath.Join(h.NomadConfigDir(devcluster.Nomad), "share.hcl"),
+		[]byte(`client { meta { nomad_kubelet_share_images = "true" } }`), 0o644))
+	h.kill(t, devcluster.Nomad)
+	h.start(t, devcluster.Nomad)
+	must(t, h.KillAgent())
+	await(t, h.kube, late, 2*time.Minute, "succeeded", phase(corev1.PodSucceeded))
 }
 
 // Each try uses the current image and all current pull secrets, also after an init container. The job stays.
@@ -206,4 +317,5 @@ func TestImagesOfClient(t *testing.T) {
 		}
 		return nil
 	})
+	h.testCrashDuringPull(t, ns)
 }

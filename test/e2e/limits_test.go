@@ -24,26 +24,54 @@ const secondNodeProcesses = 64
 func TestDiskLimits(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
-	start := func(name, script string) *corev1.Pod {
-		return create(t, kube, ns, pod(name, script+"; sleep 600", restart(corev1.RestartPolicyAlways), func(p *corev1.Pod) {
+	start := func(name, script string, opts ...option) *corev1.Pod {
+		p := pod(name, script+"; sleep 600", restart(corev1.RestartPolicyAlways), func(p *corev1.Pod) {
 			p.Spec.TerminationGracePeriodSeconds = new(int64(600))
 			p.Spec.Volumes = []corev1.Volume{emptyDir("small"), emptyDir("free")}
 			p.Spec.Volumes[0].EmptyDir.SizeLimit = new(resource.MustParse("2Mi"))
 			c := &p.Spec.Containers[0]
 			c.VolumeMounts = []corev1.VolumeMount{{Name: "small", MountPath: "/small"}, {Name: "free", MountPath: "/free"}}
 			c.Resources.Limits = corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse("6Mi")}
-		}))
+		})
+		for _, change := range opts {
+			change(p)
+		}
+		return create(t, kube, ns, p)
 	}
 	const write = "dd if=/dev/zero bs=1M "
 	modest := start("modest", "trap exit TERM; "+write+"count=1 of=/small/f; "+write+"count=3 of=/f; sleep 600 & wait")
 	modest = await(t, kube, modest, time.Minute, "ready", ready)
 	// The writable layer, the log and the volume exceed the limit only together.
 	const together = write + "count=3 of=/f; " + write + "count=2 of=/free/f; yes $(seq 200) | head -c 2000000"
+	const total = "exceeds the total limit of containers 6Mi"
+	// The same holds for the files that Docker, Nomad and the runtime mount. Some may be read-only.
+	const mounts = `for f in /dev/termination-log /etc/hosts /etc/hostname /etc/resolv.conf; do
+		head -c 1800000 /dev/zero >>$f || head -c 1800000 /dev/zero >>/f; done`
+	const deep = `p=$(yes d/ | head -1100 | tr -d '\n'); mkdir a
+		for i in 1 2 3 4; do mkdir -p b/$p; mv a b/$p; mv b a; done`
+	withVolume := imageWithVolume(t, ns)
+	debugged := await(t, kube, start("debugged", "true"), time.Minute, "ready", ready)
+	debug(t, kube, debugged, "d", "", write+"count=7 of=/f; sleep 600", func(*corev1.EphemeralContainer) {})
+	vm := create(t, kube, ns, vmPod("vm", cpu("100m"), func(p *corev1.Pod) {
+		c := &p.Spec.Containers[0]
+		p.Spec.Volumes, c.VolumeMounts = []corev1.Volume{emptyDir("v")}, []corev1.VolumeMount{{Name: "v", MountPath: "/v"}}
+		c.Command, c.ReadinessProbe = []string{"sh", "-c", write + "count=16 of=/v/f; sync; sleep 600"}, nil
+		c.Resources.Limits = corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse("6Mi")}
+	}))
 	for p, want := range map[*corev1.Pod]string{
-		start("volume", write+"count=3 of=/small/f"): `Usage of EmptyDir volume "small" exceeds the limit "2Mi"`,
-		start("total", together):                     "exceeds the total limit of containers 6Mi",
+		start("volume", write+"count=3 of=/small/f"):           `Usage of EmptyDir volume "small" exceeds the limit "2Mi"`,
+		start("total", together):                               total,
+		start("mounts", mounts):                                total,
+		start("sandbox", mounts, sandboxed):                    total,
+		start("image", write+"count=7 of=/data/f", withVolume): total,
+		start("crashing", write+"count=3 >>/free/f; exit 1"):   total,
+		debugged: total,
+		vm:       total,
+		start("deep", deep, func(p *corev1.Pod) {
+			p.Spec.Containers[0].Resources.Limits[corev1.ResourceEphemeralStorage] = resource.MustParse("100Mi")
+		}): "the limit of 4096 levels",
 	} {
-		p = await(t, kube, p, 90*time.Second, "failed", phase(corev1.PodFailed))
+		p = await(t, kube, p, 3*time.Minute, "failed", phase(corev1.PodFailed))
 		if p.Status.Reason != "Evicted" || !strings.Contains(p.Status.Message, want) {
 			t.Errorf("%s: got reason %q and message %q, want Evicted and %q", p.Name, p.Status.Reason, p.Status.Message, want)
 		}
@@ -59,6 +87,14 @@ func TestDiskLimits(t *testing.T) {
 		t.Error("the pod within its limits has no files")
 	}
 	await(t, kube, modest, 5*time.Second, "still ready", ready)
+}
+
+// imageWithVolume gives a pod the usual image with VOLUME /data.
+func imageWithVolume(t *testing.T, name string) option {
+	runDocker(t, cluster, "create", "--name", name, container("", "").Image, "true")
+	runDocker(t, cluster, "commit", "--change", "VOLUME /data", name, name+":1")
+	runDocker(t, cluster, "rm", name)
+	return func(p *corev1.Pod) { p.Spec.Containers[0].Image = name + ":1" }
 }
 
 // filesGone returns nil if the client has no directory for the pod's allocation.

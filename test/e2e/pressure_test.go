@@ -1,9 +1,11 @@
 package e2e
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -57,8 +59,8 @@ func TestDiskPressure(t *testing.T) {
 			})...))
 	}
 	write := func(mb int, file string) string { return fmt.Sprintf("dd if=/dev/zero bs=1M count=%d of=%s", mb, file) }
-	// Only its writable layer and its volume together make "hog" larger than "files".
-	hog := start("hog", write(30, "/f")+"; "+write(30, "/v/f"))
+	// Only its writable layer, its volume and a deleted file together make "hog" larger than "files".
+	hog := start("hog", write(15, "/f")+"; "+write(15, "/v/f")+"; "+write(30, "/g")+"; exec 3</g; rm /g")
 	files := start("files", write(40, "/f")+"; seq 4000 | xargs touch")
 	done := start("done", write(60, "/v/f")+"; exit")
 	spared := []*corev1.Pod{
@@ -67,6 +69,12 @@ func TestDiskPressure(t *testing.T) {
 			p.Spec.Containers[0].Resources.Requests = corev1.ResourceList{"ephemeral-storage": resource.MustParse("100Mi")}
 		}),
 	}
+	r := newTestRegistry(t)
+	open := httptest.NewServer(r.store)
+	defer open.Close()
+	pulled := strings.Replace(r.push(t, "unused", "one"), r.host, open.Listener.Addr().String(), 1)
+	await(t, h.kube, create(t, h.kube, ns, fromImage("pulls", pulled)), 2*time.Minute, "done", phase(corev1.PodSucceeded))
+	must(t, h.ImportImage(t.Context(), "preloaded:1", bytes.NewReader(make([]byte, 1024))))
 	done = await(t, h.kube, done, 2*time.Minute, "succeeded", phase(corev1.PodSucceeded))
 	for _, p := range append(spared, hog, files) {
 		await(t, h.kube, p, 2*time.Minute, "ready", ready)
@@ -79,13 +87,19 @@ func TestDiskPressure(t *testing.T) {
 	}
 
 	// The bytes suffice again without "done" and "hog", and the inodes without "files".
-	var st unix.Statfs_t
-	must(t, unix.Statfs(disk, &st))
-	must(t, unix.Mount("", disk, "", unix.MS_REMOUNT, fmt.Sprintf("size=%d,nr_inodes=%d",
-		(st.Blocks-st.Bfree)*uint64(st.Bsize)+minFree-75*mi, st.Files-st.Ffree+minInodes-2000)))
+	leave := func(bytes, inodes uint64) {
+		var st unix.Statfs_t
+		must(t, unix.Statfs(disk, &st))
+		must(t, unix.Mount("", disk, "", unix.MS_REMOUNT, fmt.Sprintf("size=%d,nr_inodes=%d",
+			(st.Blocks-st.Bfree)*uint64(st.Bsize)+bytes, st.Files-st.Ffree+inodes)))
+	}
+	leave(minFree-75*mi, minInodes-2000)
 	shrunk := time.Now()
 	await(t, h.kube, hog, time.Minute, "being evicted", func(p *corev1.Pod) bool { return p.Status.Reason == "Evicted" })
 	t.Logf("the first eviction began after %.1f s", time.Since(shrunk).Seconds())
+	if hasImage(t, h.Cluster, pulled) || !hasImage(t, h.Cluster, "preloaded:1") {
+		t.Errorf("want only the pulled image deleted before an eviction:\n%s", runDocker(t, h.Cluster, "images"))
+	}
 	late := start("late", "true")
 	awaitEventWith(t, h.kube, late, "FailedPlacement", "has disk pressure")
 	must(t, h.hasMetric(`nomad_kubelet_clients_with_disk_pressure{node="nomad"} 1`))
@@ -124,6 +138,31 @@ func TestDiskPressure(t *testing.T) {
 		if _, err := os.Stat(dir); err == nil {
 			t.Errorf("the files of %s are still in %s", p.Name, dir)
 		}
+	}
+
+	// Now no eviction can end the shortage. Only the pod whose claim is too large and grows must go.
+	withClaim := func(name, size, script string) *corev1.Pod {
+		_, err := h.kube.CoreV1().PersistentVolumeClaims(ns).Create(t.Context(), newClaim(name, size), metav1.CreateOptions{})
+		must(t, err)
+		return create(t, h.kube, ns, pod(name, write(2, "/data/f")+"; "+script, mountClaim(name)))
+	}
+	const grow = "while sleep 1; do head -c 9000 /dev/zero >>/data/f; done"
+	writer := withClaim("writer", "1Mi", grow)
+	spared = append(spared, late, withClaim("rests", "1Mi", "sleep 600"), withClaim("within", "1Gi", grow))
+	for _, p := range append(spared, writer) {
+		await(t, h.kube, p, time.Minute, "ready", ready)
+	}
+	leave(minFree/2, 2*minInodes)
+	writer = await(t, h.kube, writer, 2*time.Minute, "failed", phase(corev1.PodFailed))
+	if !strings.Contains(writer.Status.Message, `Its claim "writer" was above its size of 1Mi`) {
+		t.Errorf("got the message %q", writer.Status.Message)
+	}
+	awaitEventWith(t, h.kube, node, "EvictionCannotHelp", "dev-client keeps its pods")
+	for _, p := range spared {
+		await(t, h.kube, p, 30*time.Second, "ready", ready)
+	}
+	if kept, _ := filepath.Glob(filepath.Join(h.ImageCache(), "../nomad-kubelet-volumes/*/f")); len(kept) != 3 {
+		t.Errorf("got the files %q, want one in each of 3 claims", kept)
 	}
 }
 

@@ -1,0 +1,51 @@
+package diskusage
+
+import (
+	"context"
+	"fmt"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// Deleted measures the files without a name that processes hold open, by file system. A file on an overlay counts for
+// the device upper.
+func Deleted(ctx context.Context, pids []int, upper uint64) map[uint64]Usage {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	type file struct{ device, inode uint64 }
+	all, counted := map[uint64]Usage{}, map[file]bool{}
+	add := func(path string) {
+		var st unix.Statx_t
+		if unix.Statx(unix.AT_FDCWD, path, statFlags, unix.STATX_BASIC_STATS, &st) != nil || st.Nlink > 0 {
+			return
+		}
+		f := file{device(&st), st.Ino}
+		if counted[f] {
+			return
+		}
+		if len(counted) < manyEntries {
+			counted[f] = true
+		}
+		var on unix.Statfs_t
+		if unix.Statfs(path, &on) == nil && on.Type == unix.OVERLAYFS_SUPER_MAGIC {
+			f.device = upper
+		}
+		all[f.device] = Usage{f.device, all[f.device].Bytes + int64(st.Blocks)*512, all[f.device].Inodes + 1}
+	}
+	for _, pid := range pids {
+		dir, err := os.Open(fmt.Sprintf("/proc/%d/fd/", pid))
+		if err != nil {
+			continue // the process has ended
+		}
+		for err == nil && ctx.Err() == nil {
+			var names []string
+			names, err = dir.Readdirnames(1024)
+			for _, name := range names {
+				add(dir.Name() + name)
+			}
+		}
+		dir.Close()
+	}
+	return all
+}

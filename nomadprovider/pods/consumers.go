@@ -1,0 +1,148 @@
+package pods
+
+import (
+	"context"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// diskSample is one measurement during a shortage, in the short resource. The next one shows who still writes.
+type diskSample struct {
+	shortage fleet.Shortage
+	pods     map[types.UID]int64
+	claims   map[types.NamespacedName]int64
+}
+
+// evictable reports whether an eviction would end the pod.
+func (w *diskWatch) evictable(p *pass) bool {
+	return !finished(p.pod) && !p.alloc.ClientTerminalStatus() && !w.evicted(p.pod)
+}
+
+// consumers returns the pods that can be evicted, with their growth since the previous call. compared is false for the
+// first call of a shortage.
+func (w *diskWatch) consumers(
+	s *fleet.Shortage, usage map[string]agentapi.DiskUsage, pods []*pass,
+) (all []fleet.Consumer, compared bool) {
+	last, now := w.last, diskSample{*s, map[types.UID]int64{}, map[types.NamespacedName]int64{}}
+	if compared = last.pods != nil && last.shortage.Path == s.Path && last.shortage.OfInodes == s.OfInodes; !compared {
+		last = diskSample{shortage: *s}
+	}
+	w.last = now
+	unexplained := s.Missing() - last.shortage.Missing()
+	var unmeasured []*fleet.Claim
+	for _, p := range pods {
+		if !w.evictable(p) {
+			continue
+		}
+		uid := p.pod.UID
+		c := fleet.Consumer{Pod: p.pod, Claims: slices.Clone(w.measuredClaims[uid])}
+		for _, name := range containerNames(p.alloc) {
+			c.Containers = append(c.Containers, usage[name])
+		}
+		now.pods[uid], _ = s.Usage(c)
+		c.Growth = growth(last.pods, now.pods, uid)
+		unexplained -= c.Growth
+		for i := range c.Claims {
+			claim := &c.Claims[i]
+			if claim.Unmeasured != "" {
+				unmeasured = append(unmeasured, claim)
+				continue
+			}
+			name := types.NamespacedName{Namespace: p.pod.Namespace, Name: claim.Name}
+			now.claims[name] = s.Of(claim.Amount)
+			claim.Growth = growth(last.claims, now.claims, name)
+			unexplained -= claim.Growth
+		}
+		all = append(all, c)
+	}
+	if s.Notable(unexplained) {
+		for _, claim := range unmeasured {
+			claim.Growth = unexplained
+		}
+	}
+	return all, compared
+}
+
+// growth returns 0 if the earlier sample lacks the key.
+func growth[K comparable](earlier, later map[K]int64, key K) int64 {
+	if before, ok := earlier[key]; ok {
+		return later[key] - before
+	}
+	return 0
+}
+
+// measureClaims asks the agent for the claims that the pods can write on the short file system.
+func (w *diskWatch) measureClaims(ctx context.Context, s *fleet.Shortage, pods []*pass) error {
+	type use struct {
+		pod   types.UID
+		claim fleet.Claim
+	}
+	uses := map[string][]use{} // by directory
+	request := agentapi.ClaimsRequest{Device: s.Device}
+	for _, p := range pods {
+		for name, c := range w.objects.Claims(p.pod) {
+			if c.Volume == nil || !w.evictable(p) || !writesClaim(p, name) {
+				continue
+			}
+			for _, dir := range w.claimDirs(p.pod, c.Volume) {
+				if uses[dir] == nil {
+					request.Dirs = append(request.Dirs, dir)
+				}
+				uses[dir] = append(uses[dir], use{p.pod.UID, fleet.Claim{Name: name, Size: c.Volume.Capacity.Storage().Value()}})
+			}
+		}
+	}
+	w.measuredClaims = map[types.UID][]fleet.Claim{}
+	agents, ok := w.Agents.(diskAgents)
+	if !ok || len(uses) == 0 {
+		return nil
+	}
+	measured, err := agents.MeasureClaims(ctx, w.client, request)
+	for dir, usage := range measured {
+		for _, u := range uses[dir] {
+			u.claim.ClaimUsage = usage
+			w.measuredClaims[u.pod] = append(w.measuredClaims[u.pod], u.claim)
+		}
+	}
+	return err
+}
+
+// writesClaim reports whether a pod can write to a claim. A VM needs no mount for that.
+func writesClaim(p *pass, claim string) bool {
+	var mounts []corev1.VolumeMount
+	for _, c := range containersOf(p.pod) {
+		mounts = append(mounts, c.VolumeMounts...)
+	}
+	for _, c := range p.pod.Spec.EphemeralContainers {
+		mounts = append(mounts, c.VolumeMounts...)
+	}
+	return slices.ContainsFunc(p.pod.Spec.Volumes, func(v corev1.Volume) bool {
+		if translate.ClaimName(p.pod, &v) != claim || v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly {
+			return false
+		}
+		return p.driver == translate.DriverQemu ||
+			slices.ContainsFunc(mounts, func(m corev1.VolumeMount) bool { return m.Name == v.Name && !m.ReadOnly })
+	})
+}
+
+// claimDirs returns where a volume can be on the client; see [agentapi.ClaimsRequest.Dirs].
+func (w *diskWatch) claimDirs(pod *corev1.Pod, v *corev1.PersistentVolumeSpec) []string {
+	switch name, onHost := translate.HostVolumeName(v); {
+	case v.HostPath != nil:
+		return []string{v.HostPath.Path}
+	case v.Local != nil:
+		return []string{v.Local.Path}
+	case !onHost:
+		return nil
+	case v.CSI.VolumeAttributes[translate.AttributeClient] != "":
+		return []string{name}
+	default:
+		return w.nodes[pod.Spec.NodeName].HostVolume(name)
+	}
+}
