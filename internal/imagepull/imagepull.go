@@ -204,6 +204,13 @@ func (p *Puller) pull(ctx context.Context, name string, login inputs.Login) erro
 	patience := cmp.Or(p.Patience, 5*time.Minute)
 	stalled := time.AfterFunc(patience, func() { cancel(fmt.Errorf("%w for %s", errStalled, patience)) })
 	defer stalled.Stop()
+	// If Docker has the manifest of a digest, the pull succeeds with any login. This request always asks the registry.
+	if strings.Contains(name, "@") {
+		ask := client.DistributionInspectOptions{EncodedRegistryAuth: options.RegistryAuth}
+		if _, err := p.Docker.DistributionInspect(ctx, name, ask); err != nil {
+			return cmp.Or(context.Cause(ctx), err)
+		}
+	}
 	stream, err := p.Docker.ImagePull(ctx, name, options)
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
