@@ -15,7 +15,7 @@ import (
 
 func main() {
 	if len(os.Args) == 2 && os.Args[1] == stdinrelay.Command {
-		if err := stdinrelay.Relay(); err != nil {
+		if stdinrelay.Limit() != nil || stdinrelay.Relay() != nil {
 			os.Exit(1) // print no message, because nobody reads standard error
 		}
 		return

@@ -54,25 +54,32 @@ type lock struct {
 	Holder
 	// Life is the result of [Holder.life].
 	Life string `json:"life"`
+	// Inodes has the inode of each claim's directory. It spares others a look at a file system that may hang.
+	Inodes map[string]uint64 `json:"inodes"`
 }
 
 // Acquire locks all claims of a holder, or none. It does not wait, but returns [ErrBusy]. A second call with an equal
 // holder yields the same lock. release ends the lock early, and need not be called.
-func (d Dir) Acquire(h Holder) (release func(), err error) { return d.add(h, h.conflict) }
+func (d Dir) Acquire(h Holder) (release func(), err error) { return d.add(h, conflict) }
 
 // Adopt locks the claims of a holder that is running already, even if another one has them, too.
 func (d Dir) Adopt(h Holder) error {
-	_, err := d.add(h, func(Holder) error { return nil })
+	_, err := d.add(h, func(_, _ lock) error { return nil })
 	return err
 }
 
-func (d Dir) add(h Holder, check func(other Holder) error) (release func(), err error) {
-	life, err := h.life()
-	if err != nil {
-		return nil, err
-	}
+func (d Dir) add(h Holder, check func(own, other lock) error) (release func(), err error) {
 	if len(h.Claims) == 0 {
 		return func() {}, nil
+	}
+	own := lock{Holder: h, Inodes: map[string]uint64{}}
+	if own.Life, err = h.life(); err != nil {
+		return nil, err
+	}
+	for _, c := range h.Claims {
+		if info, err := os.Stat(c.Dir); err == nil {
+			own.Inodes[c.Dir] = info.Sys().(*syscall.Stat_t).Ino
+		}
 	}
 	if err := os.MkdirAll(string(d), 0o700); err != nil {
 		return nil, err
@@ -82,10 +89,10 @@ func (d Dir) add(h Holder, check func(other Holder) error) (release func(), err 
 		return nil, err
 	}
 	defer guard.Close()
-	if err := d.each(check); err != nil {
+	if err := d.each(func(other lock) error { return check(own, other) }); err != nil {
 		return nil, err
 	}
-	data, _ := json.Marshal(lock{h, life}) // the type always marshals
+	data, _ := json.Marshal(own) // the type always marshals
 	file, next := filepath.Join(string(d), fmt.Sprintf("%x.json", sha256.Sum256(data))), filepath.Join(string(d), "next")
 	if err := os.WriteFile(next, data, 0o600); err != nil {
 		return nil, err
@@ -94,7 +101,7 @@ func (d Dir) add(h Holder, check func(other Holder) error) (release func(), err 
 }
 
 // each visits the valid locks, and deletes the others.
-func (d Dir) each(visit func(Holder) error) error {
+func (d Dir) each(visit func(lock) error) error {
 	entries, err := os.ReadDir(string(d))
 	if err != nil {
 		return err
@@ -113,7 +120,7 @@ func (d Dir) each(visit func(Holder) error) error {
 		switch {
 		case err != nil:
 		case life != "" && life == l.Life:
-			err = visit(l.Holder)
+			err = visit(l)
 		default:
 			err = os.Remove(file)
 		}
@@ -150,14 +157,15 @@ func (h Holder) life() (string, error) {
 	return string(boot) + fields[started], nil
 }
 
-func (h Holder) conflict(other Holder) error {
+func conflict(h, other lock) error {
 	if h.Allocation == other.Allocation || !h.VM && !other.VM {
 		return nil
 	}
 	for _, own := range h.Claims {
 		for _, theirs := range other.Claims {
-			if !(own.ReadOnly && theirs.ReadOnly) && sameDir(own.Dir, theirs.Dir) {
-				return fmt.Errorf("volume %s is in use by %s: %w", filepath.Base(own.Dir), other.nameFor(h), ErrBusy)
+			writes := !own.ReadOnly || !theirs.ReadOnly
+			if writes && h.Inodes[own.Dir] == other.Inodes[theirs.Dir] && sameDir(own.Dir, theirs.Dir) {
+				return fmt.Errorf("volume %s is in use by %s: %w", filepath.Base(own.Dir), other.nameFor(h.Holder), ErrBusy)
 			}
 		}
 	}
@@ -168,7 +176,7 @@ func (h Holder) conflict(other Holder) error {
 func sameDir(a, b string) bool {
 	first, _ := os.Stat(a) // SameFile accepts nil
 	second, _ := os.Stat(b)
-	return a == b || os.SameFile(first, second)
+	return os.SameFile(first, second)
 }
 
 // nameFor returns as much of the holder's name as the reader may know.

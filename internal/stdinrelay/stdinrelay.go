@@ -47,7 +47,8 @@ func Begin(container string) (*os.File, error) {
 	defer out.Close()
 	relay := exec.Command("/proc/self/exe", Command)
 	relay.ExtraFiles = []*os.File{socket, out}
-	relay.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	relay.Dir, relay.Env = "/", []string{"GOMAXPROCS=1"}
+	relay.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWIPC}
 	if err := relay.Start(); err != nil {
 		return nil, errors.Join(err, in.Close())
 	}
@@ -83,6 +84,9 @@ func Relay() error {
 	ended := unix.PollFd{Fd: inputFD}
 	events := []unix.PollFd{ended, {Fd: socketFD, Events: unix.POLLIN}}
 	if err := errors.Join(poll(events), os.Remove(address.Name)); err != nil || events[0].Revents != 0 {
+		return err
+	}
+	if err := dropPrivileges(); err != nil { // only root could remove the socket
 		return err
 	}
 	conn, _, err := unix.Accept(socketFD)

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 )
 
@@ -77,7 +78,7 @@ func (a *Agent) forget(allocation string) {
 	if unix.Unmount(namespace, unix.MNT_DETACH) == nil {
 		_ = os.Remove(namespace) // the mount point, an empty file
 	}
-	if err := os.RemoveAll(podfiles.Dir(allocation)); err != nil {
+	if err := safedir.RemoveAll(podfiles.Dir(allocation)); err != nil {
 		a.Log.Warn("deleting volumes failed", "allocation", allocation, "error", err)
 	}
 }

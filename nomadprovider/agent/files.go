@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vm"
 )
@@ -157,18 +158,23 @@ func (v *volumeUpdate) Add(e agentapi.Entry) error {
 		top = d
 	}
 	v.names[top] = true
-	v.same = v.same && sameFile(filepath.Join(v.dir, dataLink, e.File), e)
+	v.same = v.same && sameFile(filepath.Join(v.dir, dataLink), e)
 	return nil
 }
 
-// sameFile reports whether an existing file has the same content and mode as the entry.
-func sameFile(path string, e agentapi.Entry) bool {
-	info, err := os.Stat(path)
-	if err != nil || !info.Mode().IsRegular() || uint32(info.Mode().Perm()) != e.Mode&0o777 ||
-		info.Size() != int64(len(e.Data)) {
+// sameFile reports whether the entry's file in dir has the same content and mode. A pod cannot write the file, but it
+// can hold a lease on it, for which an ordinary open would wait.
+func sameFile(dir string, e agentapi.Entry) bool {
+	f, err := safedir.OpenFile(dir, e.File, os.O_RDONLY, 0)
+	if err != nil {
 		return false
 	}
-	have, err := os.ReadFile(path)
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil || uint32(info.Mode().Perm()) != e.Mode&0o777 || info.Size() != int64(len(e.Data)) {
+		return false
+	}
+	have, err := io.ReadAll(io.LimitReader(f, info.Size()))
 	return err == nil && string(have) == string(e.Data)
 }
 
@@ -179,7 +185,7 @@ func (v *volumeUpdate) Commit() error {
 		return v.Abandon()
 	}
 	link := filepath.Join(v.dir, nextLink)
-	if err := os.Remove(link); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := safedir.RemoveAll(link); err != nil { // a subPath can have made it a directory
 		return err
 	}
 	if err := os.Symlink(filepath.Base(v.next), link); err != nil {
@@ -232,7 +238,7 @@ func (v *volumeUpdate) updateLinks() error {
 		if !strings.HasPrefix(name, hiddenPrefix) && e.Type()&fs.ModeSymlink == 0 {
 			continue // not created by the agent
 		}
-		if err := os.RemoveAll(filepath.Join(v.dir, name)); err != nil {
+		if err := safedir.RemoveAll(filepath.Join(v.dir, name)); err != nil {
 			return err
 		}
 	}
@@ -240,4 +246,4 @@ func (v *volumeUpdate) updateLinks() error {
 }
 
 // Abandon implements [vm.Files].
-func (v *volumeUpdate) Abandon() error { return os.RemoveAll(v.next) }
+func (v *volumeUpdate) Abandon() error { return safedir.RemoveAll(v.next) }

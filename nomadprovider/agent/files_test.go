@@ -3,6 +3,7 @@ package agent
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -10,6 +11,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -203,5 +207,26 @@ func TestFailedWriteLeavesNothing(t *testing.T) {
 	for _, path := range left {
 		t.Errorf("%s remains", path)
 		_ = os.RemoveAll(path) // the test has already failed
+	}
+}
+
+// Without write access, a pod can still hold a lease, and have the runtime create a subPath.
+func TestPodCannotStallItsVolume(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "vol")
+	update := func(data string) error {
+		return write(t, agentapi.Entry{Volume: dir}, file("a", data), agentapi.Entry{End: true})
+	}
+	if err := errors.Join(update("1"), os.MkdirAll(filepath.Join(dir, nextLink, "sub"), 0o755)); err != nil {
+		t.Fatal(err)
+	}
+	f, err := os.Open(filepath.Join(dir, "a"))
+	if err == nil {
+		defer f.Close()
+		_, err = unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK)
+	}
+	begun := time.Now()
+	// The kernel breaks a lease after 45 s.
+	if err = errors.Join(err, update("2")); err != nil || time.Since(begun) > 40*time.Second || visible(t, dir) != "a=2" {
+		t.Errorf("got %s and error %v after %s", visible(t, dir), err, time.Since(begun))
 	}
 }

@@ -99,6 +99,7 @@ func (r *runs) begin(ctx context.Context, o lifecycle.Options) (follow func() er
 		r.Log.Warn("restoring container records failed", "error", err)
 	}
 	since := r.readAll()
+	r.adoptClaims(ctx)
 	r.resumeInputs()
 	close(r.loaded)
 	return func() error {
@@ -359,6 +360,9 @@ func (r *runs) changesSince(sent map[string]int) (out []agentapi.Change, changed
 		if sent[name] != c.version {
 			sent[name] = c.version
 			run := c.Run
+			if run.BusyClaim != "" && run.NextStart.Problem == "" {
+				run.NextStart.Problem, run.NextStart.Message = problemClaim, run.BusyClaim
+			}
 			if stamp, ok := r.stamps.Load(podruns.Allocation(name)); ok {
 				run.Files = stamp.(agentapi.Stamp)
 			}

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 )
@@ -26,7 +27,7 @@ func (a *Agent) serveStorage(w http.ResponseWriter, r *http.Request) {
 	at := podfiles.Persistent(a.Allocations, name)
 	var err error
 	if r.Method == http.MethodDelete {
-		err = os.RemoveAll(at)
+		err = safedir.RemoveAll(at)
 	} else {
 		err = makeVolume(at)
 	}

@@ -80,6 +80,18 @@ func parse(args []string) *call {
 	return c
 }
 
+// replacePath changes a field of c, and the argument from which [parse] has taken it.
+func (c *call) replacePath(field *string, to string) {
+	for i, arg := range c.args {
+		if arg == *field {
+			c.args[i] = to
+		} else if name, value, _ := strings.Cut(arg, "="); flags[name] && value != "" && value == *field {
+			c.args[i] = name + "=" + to
+		}
+	}
+	*field = to
+}
+
 // Run is the main function of the runtime. It takes the command-line arguments of runc.
 //
 // Run never returns on success: it exits, or replaces this process with runc. On failure, it writes the error to runc's
@@ -94,6 +106,7 @@ func Run(args []string) error {
 	// Stay on one thread. Namespaces belong to a thread, so the thread that enters them must also start runc.
 	runtime.LockOSThread()
 	c := parse(args)
+	c.findState()
 	var err error
 	switch c.command {
 	case "create":

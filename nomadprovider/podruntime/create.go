@@ -44,7 +44,7 @@ func (o object) write(path string) error {
 }
 
 func (o object) get(key string, into any) error {
-	if o[key] == nil {
+	if o[key] == nil || string(o[key]) == "null" {
 		return nil
 	}
 	if err := json.Unmarshal(o[key], into); err != nil {
@@ -102,22 +102,36 @@ func (c *call) create() error {
 	}
 	meta, logs := metadata{}, c.logSource(spec, mounts)
 	meta.Image, meta.StopSignal = dockerImage(logs)
-	var p permission
+	host, err := thisHost()
+	if err := errors.Join(
+		err, host.setResources(spec, process, want.Resources), limitProcesses(spec, want.Processes),
+	); err != nil {
+		return err
+	}
+	p := permission{start: true}
 	if want.Rule != nil {
 		task := taskDir(mounts)
 		meta.Name = assume.ContainerName(filepath.Base(filepath.Dir(task)), filepath.Base(task))
 		if p, err = c.await(meta.Name, filepath.Dir(task), meta.Image, want); err != nil {
 			return err
 		}
-		if !p.start {
-			return c.createSleeper(meta.Name, spec, process, mounts, p)
+	}
+	if p.start {
+		if err := c.lockClaims(&p, want, mounts); err != nil {
+			return err
 		}
+	}
+	if err := recordBusyClaim(meta.Name, p.busyClaim); err != nil {
+		return err
+	}
+	if !p.start {
+		return c.createSleeper(meta.Name, spec, process, p)
 	}
 	pod, err := findPod(spec)
 	if err != nil {
 		return err
 	}
-	meta.Address = pod.address
+	meta.Address, meta.Message = pod.address, messageFile(want, mounts)
 	if err := edit(process, want, pod.address, true); err != nil {
 		return err
 	}
@@ -125,7 +139,8 @@ func (c *call) create() error {
 		pids, err := pidNamespace(in, want, pod, logs.DataRoot)
 		dir, task := inputsOf(meta.Name, want)
 		if err := errors.Join(
-			err, join(spec, "pid", pids), applyInputs(in, process, want, pod.address), keepInMemory(file, dir, task),
+			err, join(spec, "pid", pids), applyInputs(in, process, want, pod.address),
+			c.keepInMemory(dir.Path(task, ".spec")),
 		); err != nil {
 			return err
 		}
@@ -142,14 +157,8 @@ func (c *call) create() error {
 	if mounts, err = c.mounts(mounts, want, pod, logs.Allocation); err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(mounts, func(m mount) bool { return m.Destination == want.Message }); i >= 0 {
-		meta.Message = mounts[i].Source
-	}
-	host, err := thisHost()
 	if err := errors.Join(
-		err, host.setResources(spec, process, want.Resources),
 		spec.set("process", process), spec.set("mounts", mounts), join(spec, "ipc", pod.ipcNamespace()),
-		limitProcesses(spec, want.Processes),
 	); err != nil {
 		return err
 	}
@@ -165,7 +174,7 @@ func (c *call) create() error {
 		c.warn(c.writeMetadata(meta))
 	}
 	err = c.runNext(created)
-	if c.replaceFailed(spec, process, mounts, want.Message, err) == nil {
+	if c.replaceFailed(spec, process, meta.Message, err) == nil {
 		_ = c.runNext(created) // exits on success; on failure, report the first error, which is more useful
 	}
 	return err
@@ -212,15 +221,18 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 		all = append(all, m)
 	}
 	if own := slices.Collect(maps.Values(want.Moved)); want.Hosts != "" && !slices.Contains(own, "/etc/hosts") {
-		hosts := filepath.Join(c.bundle, "hosts")
+		task := cmp.Or(taskDir(docker), c.bundle)
 		text := strings.ReplaceAll(want.Hosts, runtimespec.PodAddress, pod.address)
-		if err := os.WriteFile(hosts, []byte(text), 0o644); err != nil {
+		if err := writeTaskFile(task, hostsFile, text, 0o644); err != nil {
 			return nil, err
 		}
-		all = append(all, bind(hosts, "/etc/hosts", false))
+		all = append(all, bind(filepath.Join(task, hostsFile), "/etc/hosts", false))
 	}
-	if all, err = message(all, want.Message, taskDir(docker)); err != nil {
-		return nil, fmt.Errorf("create the file for the termination message: %w", err)
+	if file := messageFile(want, docker); file != "" {
+		if err := writeMessage(file, ""); err != nil {
+			return nil, fmt.Errorf("create the file for the termination message: %w", err)
+		}
+		all = append(all, bind(file, want.Message, false))
 	}
 	if all, err = c.volumes(all, want, pod, allocation); err != nil {
 		return nil, err

@@ -3,7 +3,6 @@ package podruntime
 import (
 	"errors"
 	"fmt"
-	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -62,12 +61,6 @@ func override(env, with []string) []string {
 		name, _, _ := strings.Cut(v, "=")
 		return names[name]
 	}), with...)
-}
-
-// keepInMemory replaces the container's specification by a link into the directory of the inputs, which is in memory.
-// The specification is about to contain the values of Secrets.
-func keepInMemory(spec string, dir inputs.Dir, task string) error {
-	return errors.Join(os.Remove(spec), os.Symlink(dir.Path(task, ".spec"), spec))
 }
 
 // inheritEnvironment gives a command in a container the environment with which the container has started.

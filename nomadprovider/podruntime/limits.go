@@ -31,13 +31,22 @@ func memoryLimit(spec object) int64 {
 	return linux.Resources.Memory.Limit
 }
 
-// dropSmallMemoryLimit removes a memory limit below [runcMemory].
-func dropSmallMemoryLimit(spec object) error {
-	if limit := memoryLimit(spec); limit <= 0 || limit >= runcMemory {
-		return nil
+// limitHelper sets the limits of a helper. The container's CPU limit stays, and so does a memory limit of at least the
+// given size. The helper gets none of the container's devices.
+func limitHelper(linux object, leastMemory, processes int64) error {
+	resources, memory := object{}, object{}
+	var limit int64
+	err := errors.Join(linux.get("resources", &resources), resources.get("memory", &memory), memory.get("limit", &limit))
+	memory.keep("swap", "swappiness")
+	return errors.Join(err, setMemoryLimit(memory, max(limit, leastMemory)), resources.set("memory", memory),
+		resources.set("pids", map[string]int64{"limit": processes}),
+		resources.set("devices", []map[string]any{{"allow": false, "access": "rwm"}}), linux.set("resources", resources))
+}
+
+func setMemoryLimit(memory object, limit int64) error {
+	err := memory.set("limit", limit)
+	if swap := memory["swap"]; swap != nil && string(swap) != "-1" { // it includes the memory
+		memory["swap"] = memory["limit"]
 	}
-	linux, resources := object{}, object{}
-	err := errors.Join(spec.get("linux", &linux), linux.get("resources", &resources))
-	delete(resources, "memory")
-	return errors.Join(err, linux.set("resources", resources), spec.set("linux", linux))
+	return err
 }

@@ -358,6 +358,15 @@ func TestPod(t *testing.T) {
 			t.Errorf("%q, %v, want %q", got, err, want)
 		}
 	}
+	// A container that shares the pod's processes can reach the directory. Its lock must not hold the runtime forever.
+	dir, err := os.Open(memoryDir)
+	if err := errors.Join(err, unix.Flock(int(dir.Fd()), unix.LOCK_EX)); err != nil {
+		t.Fatal(err)
+	}
+	defer dir.Close()
+	if _, err := memoryVolume(size); err == nil || !strings.Contains(err.Error(), "has locked") {
+		t.Errorf("with a locked directory: %v", err)
+	}
 	c := newContainer(t, `ls /dev/shm; readlink /proc/self/ns/ipc; echo $IP $0; cat /etc/hosts`)
 	c.args = append(c.args, "arg-"+runtimespec.PodAddress)
 	c.env = append(c.env, "IP=<"+runtimespec.PodAddress+">")
@@ -494,6 +503,9 @@ func TestVolumes(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(files) })
+	if err := os.MkdirAll(filepath.Join(allocation, "web"), 0o755); err != nil {
+		t.Fatal(err)
+	}
 	group := int64(3000)
 	want := runtimespec.Container{Message: "/dev/termination-log", Volumes: map[string]runtimespec.Volume{
 		"/disk": {Name: "disk", Group: &group}, "/files": {Name: "files", Kind: runtimespec.VolumeFiles, ReadOnly: true},

@@ -12,6 +12,13 @@ import (
 
 // exec handles `runc exec`. It gives the new process the same environment and group as the container.
 func (c *call) exec() error {
+	m, err := c.readMetadata()
+	if err != nil {
+		return err
+	}
+	if m.Sleeper {
+		return errors.New("the container has not started")
+	}
 	if c.process == "" {
 		return nil // somebody runs the runtime by hand; the shim always passes --process
 	}
@@ -23,13 +30,6 @@ func (c *call) exec() error {
 	if want == nil || err != nil {
 		return err
 	}
-	m, err := c.readMetadata()
-	if err != nil {
-		return err
-	}
-	if m.Sleeper {
-		return errors.New("the container has not started")
-	}
 	if err := edit(process, want, m.Address, false); err != nil {
 		return err
 	}
@@ -38,7 +38,7 @@ func (c *call) exec() error {
 			return err
 		}
 	}
-	return process.write(c.process)
+	return c.passInMemory(process)
 }
 
 // hasGPU reports whether Nomad assigned NVIDIA GPUs to the container.

@@ -116,7 +116,7 @@ func (c *call) recordEnd() {
 	if c.runsc != "" && n.Name != "" {
 		c.warn(gvisor.Forget(podruns.Allocation(n.Name), c.id))
 	}
-	text, messageErr := podruns.Message(n.Message, true)
+	text, messageErr := readMessage(n.Message)
 	c.warn(errors.Join(err, messageErr, n.change(func(r *podruns.Run) {
 		if n.Sleeper {
 			r.Sleeper, r.WaitingID = "", ""

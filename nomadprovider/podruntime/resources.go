@@ -60,11 +60,8 @@ func (h host) setResources(spec, process object, want *runtimespec.Resources) er
 	}
 	if want.MemoryLimit > 0 {
 		memory := object{}
-		err = errors.Join(err, resources.get("memory", &memory), memory.set("limit", want.MemoryLimit))
-		if swap := memory["swap"]; swap != nil && string(swap) != "-1" { // it includes the memory
-			memory["swap"] = memory["limit"]
-		}
-		err = errors.Join(err, resources.set("memory", memory))
+		err = errors.Join(err, resources.get("memory", &memory), setMemoryLimit(memory, want.MemoryLimit),
+			resources.set("memory", memory))
 	}
 	if h.cgroup2 {
 		// An OOM kill ends all processes of the container.

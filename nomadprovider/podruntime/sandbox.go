@@ -213,7 +213,7 @@ func (c *call) startSandbox() error {
 	if m.Message == "" || !exits(m.PIDFile) {
 		return err
 	}
-	c.warn(os.WriteFile(m.Message, []byte(runtimespec.StartError+err.Error()), 0o666))
+	c.warn(writeMessage(m.Message, runtimespec.StartError+err.Error()))
 	c.recordStart()
 	os.Exit(0)
 	return nil

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -17,20 +16,15 @@ import (
 // (internal/cri/server/container_start.go). runc's error becomes the termination message.
 //
 // Nomad must see an ordinary exit. After a runc error, Nomad would stop the pod's other containers, or retry forever.
-func (c *call) replaceFailed(spec, process object, mounts []mount, messagePath string, reason error) error {
-	i := slices.IndexFunc(mounts, func(m mount) bool { return m.Destination == messagePath })
-	if i < 0 {
+func (c *call) replaceFailed(spec, process object, messageFile string, reason error) error {
+	if messageFile == "" {
 		return errors.New("the container has no termination message")
 	}
-	message := runtimespec.StartError + explain(reason.Error(), memoryLimit(spec))
-	if err := os.WriteFile(mounts[i].Source, []byte(message), 0o666); err != nil {
+	if err := writeMessage(messageFile, runtimespec.StartError+explain(reason.Error(), memoryLimit(spec))); err != nil {
 		return err
 	}
-	return c.replace(spec, process, mounts, endCommand)
+	return c.becomeHelper(spec, process, nil, endCommand)
 }
-
-// runcMemory is enough memory for runc to create a container, in bytes.
-const runcMemory = 32 << 20
 
 // explain adds the probable cause to an error of runc. If the kernel kills runc's process in the container, the error
 // can be almost any. Only those about the program and the working directory certainly have another cause.
@@ -43,40 +37,22 @@ func explain(message string, memoryLimit int64) string {
 		"least %dMi: %s", memoryLimit>>20, runcMemory>>20, message)
 }
 
-// replace changes the container's command to the runtime's own binary, with the given arguments. It removes a memory
-// limit that is too small for that.
-func (c *call) replace(spec, process object, mounts []mount, args ...string) error {
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
-	const program = runtimespec.StagingDir + "program"
-	if err := errors.Join(
-		process.set("args", append([]string{program}, args...)), process.set("cwd", "/"), spec.set("process", process),
-		spec.set("mounts", append(mounts, bind(self, program, true))), dropSmallMemoryLimit(spec),
-	); err != nil {
-		return err
-	}
-	return spec.write(filepath.Join(c.bundle, specFile))
-}
-
 // createSleeper makes the container run the sleeper process instead of its real program. When the sleeper
 // exits, Nomad restarts the container. The runtime then checks again whether the real program may start.
-func (c *call) createSleeper(name string, spec, process object, mounts []mount, p permission) error {
-	mounts = slices.DeleteFunc(mounts, func(m mount) bool { return m.Type == "bind" })
+func (c *call) createSleeper(name string, spec, process object, p permission) error {
 	until := ""
 	if !p.at.IsZero() {
 		until = strconv.FormatInt(p.at.Add(-restartTime).UnixMilli(), 10)
 	}
-	c.next = "runc"
+	var mounts []mount
 	if c.runsc != "" {
 		file := filepath.Join(c.bundle, sleeperName) // see awaitSleeper
-		if err := errors.Join(os.WriteFile(file, nil, 0o666), os.Chmod(file, 0o666), isolate(spec, "")); err != nil {
+		if err := errors.Join(os.WriteFile(file, nil, 0o666), os.Chmod(file, 0o666)); err != nil {
 			return err
 		}
 		mounts = append(mounts, bind(file, runtimespec.StagingDir+sleeperName, false))
 	}
-	return errors.Join(process.set("env", []string{}), c.replace(spec, process, mounts, waitCommand, until),
+	return errors.Join(c.becomeHelper(spec, process, mounts, waitCommand, until),
 		c.writeMetadata(metadata{Name: name, Sleeper: true, PIDFile: c.pidFile}))
 }
 

@@ -3,14 +3,17 @@ package podruntime
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -38,27 +41,27 @@ func (c *call) subPaths(mounts []mount, wanted map[string]runtimespec.SubPath, a
 // A pod could create a symbolic link at any time to escape from the volume. So bindSubPath opens the path in a way that
 // cannot leave the volume, and mounts the open file descriptor instead of the path.
 func bindSubPath(volume string, sub runtimespec.SubPath, at string) error {
-	root, err := unix.Open(volume, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	root, err := safedir.Open(volume)
 	if err != nil {
 		return err
 	}
-	defer unix.Close(root)
-	fd, err := openBelow(root, sub.Path)
-	if errors.Is(err, unix.ENOENT) && !sub.Exists {
-		fd, err = makeBelow(root, sub.Path)
-	}
-	if errors.Is(err, unix.EXDEV) {
-		return errors.New("a symbolic link in the path points outside of the volume")
+	defer root.Close()
+	source, err := root.Resolve(sub.Path)
+	if errors.Is(err, fs.ErrNotExist) && !sub.Exists {
+		var like fs.FileInfo
+		if like, err = os.Stat(volume); err == nil {
+			source, err = makeBelow(root, path.Clean(sub.Path), like)
+		}
 	}
 	if err != nil {
 		return err
 	}
-	defer unix.Close(fd)
-	var st unix.Stat_t
-	if err := unix.Fstat(fd, &st); err != nil {
+	defer source.Close()
+	info, err := source.Stat()
+	if err != nil {
 		return err
 	}
-	if st.Mode&unix.S_IFMT == unix.S_IFDIR {
+	if info.IsDir() {
 		err = os.Mkdir(at, 0o700)
 	} else {
 		err = os.WriteFile(at, nil, 0o600)
@@ -66,53 +69,44 @@ func bindSubPath(volume string, sub runtimespec.SubPath, at string) error {
 	if err != nil {
 		return err
 	}
-	return unix.Mount("/proc/self/fd/"+strconv.Itoa(fd), at, "", unix.MS_BIND|unix.MS_REC, "")
+	return unix.Mount(safedir.Path(source), at, "", unix.MS_BIND|unix.MS_REC, "")
 }
 
-// openBelow opens a path inside dir. It returns EXDEV if a symbolic link points outside of dir.
-func openBelow(dir int, name string) (int, error) {
-	return unix.Openat2(dir, name, &unix.OpenHow{
-		Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS,
-	})
-}
-
-// makeBelow opens a path inside the given directory. It first creates any missing directories of that path.
-func makeBelow(root int, name string) (int, error) {
-	var st unix.Stat_t
-	if err := unix.Fstat(root, &st); err != nil {
-		return -1, err
+// makeBelow resolves a path in a volume. It first creates the missing directories, with the given owner and mode.
+func makeBelow(root *safedir.Dir, name string, like fs.FileInfo) (*os.File, error) {
+	if found, err := root.Resolve(name); !errors.Is(err, fs.ErrNotExist) || name == path.Dir(name) {
+		return found, err
 	}
-	parts := strings.Split(path.Clean(name), "/")
-	for i, part := range parts {
-		if fd, err := openBelow(root, path.Join(parts[:i+1]...)); err == nil {
-			_ = unix.Close(fd) // the directory exists
-			continue
-		}
-		parent, err := openBelow(root, path.Join(append([]string{"."}, parts[:i]...)...))
-		if err != nil {
-			return -1, err
-		}
-		err = unix.Mkdirat(parent, part, 0o700)
-		if err == nil {
-			err = setOwner(parent, part, &st)
-		}
-		_ = unix.Close(parent) // nothing was written
-		if err != nil && !errors.Is(err, unix.EEXIST) {
-			return -1, err
-		}
+	found, err := makeBelow(root, path.Dir(name), like)
+	if err != nil {
+		return nil, err
 	}
-	return openBelow(root, name)
+	defer found.Close()
+	parent, err := safedir.Open(safedir.Path(found))
+	if err != nil {
+		return nil, err
+	}
+	defer parent.Close()
+	if err = parent.Mkdir(path.Base(name), 0o700); err == nil {
+		owner := like.Sys().(*syscall.Stat_t)
+		err = setOwner(parent, path.Base(name), int(owner.Uid), int(owner.Gid), like.Mode())
+	}
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return nil, err
+	}
+	return root.Resolve(name)
 }
 
-// setOwner sets the owner and mode of a new directory to those of the volume.
-func setOwner(parent int, name string, like *unix.Stat_t) error {
-	fd, err := unix.Openat2(parent, name, &unix.OpenHow{
-		Flags:   unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC,
-		Resolve: unix.RESOLVE_NO_SYMLINKS | unix.RESOLVE_BENEATH,
-	})
+// setOwner sets the owner and the mode of a directory.
+func setOwner(parent *safedir.Dir, name string, uid, gid int, mode fs.FileMode) error {
+	dir, err := parent.Sub(name)
 	if err != nil {
 		return err
 	}
-	defer unix.Close(fd)
-	return errors.Join(unix.Fchown(fd, int(like.Uid), int(like.Gid)), unix.Fchmod(fd, like.Mode&0o7777))
+	defer dir.Close()
+	f, err := dir.File()
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Chown(uid, gid), f.Chmod(mode), f.Close())
 }

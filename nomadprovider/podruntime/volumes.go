@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -78,7 +79,7 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 		if err != nil {
 			return nil, fmt.Errorf("mount volume %s: %w", v.Name, err)
 		}
-		m := bind(at, target, v.ReadOnly)
+		m := bind(at, target, v.ReadOnly || v.Kind == runtimespec.VolumeFiles) // only the agent writes those
 		if v.Follow {
 			m.Options[1] = "rslave"
 		}
@@ -164,28 +165,16 @@ func shareWithGroup(path string, gid int64, allocation string) error {
 	if _, err := os.Stat(done); err == nil {
 		return nil
 	}
-	err = errors.Join(os.Lchown(path, -1, int(gid)), os.Chmod(path, info.Mode().Perm()|0o070|fs.ModeSetgid))
+	parent, err := safedir.Open(filepath.Dir(filepath.Clean(path)))
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	err = setOwner(parent, filepath.Base(path), -1, int(gid), info.Mode().Perm()|0o070|fs.ModeSetgid)
 	if err == nil && allocation != "" {
 		err = os.WriteFile(done, nil, 0o600)
 	}
 	return err
-}
-
-// message creates an empty file for the container's termination message, and adds a mount for that file. The file is in
-// the directory of the Nomad task, and is mounted at `target`. The runtime reads the file after the container has
-// exited.
-func message(mounts []mount, target, task string) ([]mount, error) {
-	if target == "" || task == "" {
-		return mounts, nil
-	}
-	at := filepath.Join(task, runtimespec.MessageFile)
-	if err := os.MkdirAll(filepath.Dir(at), 0o755); err != nil {
-		return nil, err
-	}
-	if err := os.WriteFile(at, nil, 0o666); err != nil {
-		return nil, err
-	}
-	return append(mounts, bind(at, target, false)), os.Chmod(at, 0o666)
 }
 
 // memoryVolume opens an in-memory volume in the pod's pause container (the sandbox). It first mounts a new tmpfs there,
@@ -202,7 +191,7 @@ func memoryVolume(m runtimespec.Volume) (int, error) {
 		return -1, err
 	}
 	defer unix.Close(dir) // also releases the lock
-	if err := unix.Flock(dir, unix.LOCK_EX); err != nil {
+	if err := lockBriefly(dir); err != nil {
 		return -1, err
 	}
 	if err := unix.Mkdirat(dir, m.Name, 0o755); err != nil && !errors.Is(err, unix.EEXIST) {
@@ -223,6 +212,17 @@ func memoryVolume(m runtimespec.Volume) (int, error) {
 		return -1, err
 	}
 	return openMemory(dir, m.Name)
+}
+
+// lockBriefly locks a file that a container can lock, too. A runtime that waited forever would block Docker.
+func lockBriefly(fd int) error {
+	for end := time.Now().Add(maxWait); ; time.Sleep(5 * time.Millisecond) {
+		if err := unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
+			return err
+		} else if time.Now().After(end) {
+			return errors.New("a process of the pod has locked " + memoryDir)
+		}
+	}
 }
 
 func openDir(parent int, path string) (int, error) {

@@ -100,7 +100,11 @@ func TestClosedAllocation(t *testing.T) {
 	done := make(chan string)
 	go func() { out, _ := c.run(""); done <- out }()
 	for record(t, name).Sleeper == "" {
-		time.Sleep(10 * time.Millisecond)
+		select {
+		case <-done:
+			t.Fatal("no sleeper has started")
+		case <-time.After(10 * time.Millisecond):
+		}
 	}
 	c.kill(t)
 	if out := <-done; out != "" {

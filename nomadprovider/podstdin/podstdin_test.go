@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strings"
 	"testing"
 	"time"
 
@@ -86,4 +87,20 @@ func TestNoClient(t *testing.T) {
 		time.Sleep(50 * time.Millisecond)
 	}
 	t.Error("the relay is still running")
+}
+
+// The relay has no privileges when it reads the first byte.
+func TestRelayIsConfined(t *testing.T) {
+	const script = `read line; for p in $(grep -ls "^PPid:.$PPID$" /proc/[0-9]*/status); do p=${p%/*}
+		grep -qs relay-[s]tdin $p/cmdline && echo $(grep -E '^(Uid|CapPrm)' $p/status) $(ls $p/root/); done; true`
+	container, output := begin(t, "sh", "-c", script)
+	conn, err := Dial(container)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	fmt.Fprintln(conn)
+	if got, want := output(), "Uid: 65534 65534 65534 65534 CapPrm: 0000000000000000\n"; !strings.Contains(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
 }

@@ -103,5 +103,7 @@ func TestAgentConnections(t *testing.T) {
 		t.Errorf("got the file %q, want new", got)
 	}
 	h.awaitMetric(t, direct+"0")
+	awaitLock := h.runWithoutClaimLock(t, ns)
 	breakStreams(func() { must(t, h.KillAgent()) })
+	awaitLock()
 }

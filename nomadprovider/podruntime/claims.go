@@ -1,0 +1,50 @@
+package podruntime
+
+import (
+	"errors"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+)
+
+// claimRetry is how long a container waits before it tries again to get a claim that a VM has.
+const claimRetry = 10 * time.Second
+
+// lockClaims keeps VMs out of the container's claims until containerd deletes the bundle. If a VM has one of them,
+// lockClaims withdraws the permission to start.
+func (c *call) lockClaims(p *permission, want *runtimespec.Container, mounts []mount) error {
+	var binds []claimlock.Claim
+	for _, m := range mounts {
+		if m.Type == "bind" {
+			readOnly := slices.Contains(m.Options, "ro") || slices.Contains(m.Options, "rro")
+			binds = append(binds, claimlock.Claim{Dir: m.Source, ReadOnly: readOnly})
+		}
+	}
+	holder := claimlock.Container(want, filepath.Dir(taskDir(mounts)), binds)
+	holder.Bundle = c.bundle
+	_, err := claimlock.System.Acquire(holder)
+	if !errors.Is(err, claimlock.ErrBusy) || want.Once || want.Rule == nil { // Nomad would not restart a sleeper
+		return err
+	}
+	*p = permission{at: time.Now().Add(claimRetry), busyClaim: err.Error()}
+	return nil
+}
+
+// recordBusyClaim tells the agent why a container waits, or that this reason is gone.
+func recordBusyClaim(name, reason string) error {
+	if name == "" {
+		return nil
+	}
+	run, err := podruns.System.Read(name)
+	if err != nil || run.BusyClaim == "" && reason == "" {
+		return err
+	}
+	if run.BusyClaim = reason; reason != "" {
+		run.WaitingID = "" // or the agent would end the sleeper at once
+	}
+	return podruns.System.Write(name, run)
+}

@@ -1,0 +1,60 @@
+package podruntime
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
+)
+
+// A specification with a container's environment has the values of Secrets. This file keeps all copies off the disk.
+
+// keepInMemory replaces the container's specification by a link to a file in memory.
+//
+// runsc copies the specification into its state directory. If that is on a disk, the container gets [memoryState].
+func (c *call) keepInMemory(file string) error {
+	spec := filepath.Join(c.bundle, specFile)
+	if err := errors.Join(os.Remove(spec), os.Symlink(file, spec)); err != nil || c.runsc == "" || inMemory(c.root) {
+		return err
+	}
+	err := errors.Join(os.MkdirAll(memoryState, 0o700), os.Symlink(memoryState, filepath.Join(c.bundle, stateLink)))
+	c.findState()
+	return err
+}
+
+const (
+	memoryState = podfiles.Root + "/.runsc"
+	// stateLink is a link in the bundle to the container's state directory, if that is not the one of Docker.
+	stateLink = "pod-state"
+)
+
+// findState applies the choice of [call.keepInMemory] to the arguments.
+func (c *call) findState() {
+	if dir, err := os.Readlink(filepath.Join(filepath.Dir(c.log), stateLink)); err == nil {
+		c.replacePath(&c.root, dir)
+	}
+}
+
+// inMemory reports whether a directory is on a tmpfs, or will be after its creation.
+func inMemory(dir string) bool {
+	var st unix.Statfs_t
+	for errors.Is(unix.Statfs(dir, &st), unix.ENOENT) && dir != filepath.Dir(dir) {
+		dir = filepath.Dir(dir)
+	}
+	return st.Type == unix.TMPFS_MAGIC
+}
+
+// passInMemory gives runc the specification of a command in a file without a name. containerd's own file is in /tmp.
+func (c *call) passInMemory(process object) error {
+	fd, err := unix.MemfdCreate("process", 0) // runc inherits it, and does not pass it on
+	if err != nil {
+		return fmt.Errorf("create a file in memory: %w", err)
+	}
+	c.replacePath(&c.process, "/proc/self/fd/"+strconv.Itoa(fd))
+	return process.write(c.process)
+}

@@ -1,0 +1,107 @@
+package e2e
+
+import (
+	"cmp"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/fsnotify/fsnotify"
+	corev1 "k8s.io/api/core/v1"
+)
+
+// withEachRuntime runs a test for a container and for a sandbox.
+func withEachRuntime(t *testing.T, test func(t *testing.T, ns string, runtime option)) {
+	t.Parallel()
+	for name, runtime := range map[string]option{"runc": func(*corev1.Pod) {}, "runsc": sandboxed} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, namespace(t, kube), runtime)
+		})
+	}
+}
+
+// onClientMachine runs a script that can use the cluster's Docker. It returns the words of the output.
+func onClientMachine(t *testing.T, script string, args ...string) string {
+	t.Helper()
+	cmd := exec.Command("sh", append([]string{"-ec", script, "sh"}, args...)...)
+	cmd.Env = append(os.Environ(), "DOCKER_HOST="+cluster.DockerHost())
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v: %s", script, err, out)
+	}
+	return strings.Join(strings.Fields(string(out)), " ")
+}
+
+// dockerIDOf waits until Docker runs the container c of a pod, or its sleeper.
+func dockerIDOf(t *testing.T, p *corev1.Pod) (id string) {
+	t.Helper()
+	const key = "nomad-kubelet.io/allocation"
+	p = await(t, kube, p, sandboxStart, "placed", func(p *corev1.Pod) bool { return p.Annotations[key] != "" })
+	eventually(t, sandboxStart, "Docker runs the container", func() error {
+		if id = onClientMachine(t, `docker ps --no-trunc -qf "name=c-$1"`, p.Annotations[key]); id == "" {
+			return fmt.Errorf("none of pod %s", p.Name)
+		}
+		return nil
+	})
+	return id
+}
+
+// The start, hooks, probes and exec get a Secret, but no file on a disk does.
+func TestSecretStaysInMemory(t *testing.T) {
+	withEachRuntime(t, func(t *testing.T, ns string, runtime option) {
+		secret := rand.Text()
+		putSecret(t, ns, "s", "", map[string]string{"WORD": secret})
+		commands := watchCommandFiles(t)
+		p := pod("p", idle, runtime, envFromSecret("s"))
+		c := &p.Spec.Containers[0]
+		c.Lifecycle = &corev1.Lifecycle{PostStart: execHook(`test -n "$WORD"`)}
+		c.StartupProbe = everySecond(execProbe(`test -n "$WORD"`))
+		c.StartupProbe.TimeoutSeconds = 60
+		p = await(t, kube, create(t, kube, ns, p), sandboxStart, "ready", ready)
+		if got := shellIn(t, p, `echo $WORD; ls -l /proc/$$/fd | grep memfd; true`); got != secret+"\n" {
+			t.Errorf("a command got %q", got)
+		}
+		if text := commands(); strings.Contains(text, secret) || !strings.Contains(text, string(p.UID)) {
+			t.Errorf("containerd's files for commands have the Secret, or nothing about the pod: %.2000s", text)
+		}
+		// These are the container's bundle, and its state in runc or runsc.
+		const search = `find "$1"/ /run/containerd -type f -path "*$2*" \
+			-exec grep -l "$3" {} + 2>/dev/null | while read f; do [ $(stat -fc %T $f) = tmpfs ] || echo $f; done`
+		run := filepath.Dir(strings.TrimPrefix(cluster.DockerHost(), "unix://"))
+		if files := onClientMachine(t, search, run, dockerIDOf(t, p), secret); files != "" {
+			t.Errorf("the Secret is in %s", files)
+		}
+		remove(t, kube, p, nil)
+		awaitGone(t, kube, p, sandboxStart)
+	})
+}
+
+// watchCommandFiles opens the short-lived files in which containerd describes commands. The result returns what they
+// had in the end.
+func watchCommandFiles(t *testing.T) func() string {
+	watcher, err := fsnotify.NewWatcher()
+	must(t, err)
+	t.Cleanup(func() { watcher.Close() })
+	must(t, watcher.Add(cmp.Or(os.Getenv("XDG_RUNTIME_DIR"), os.TempDir())))
+	result := make(chan string, 1)
+	go func() {
+		var files []io.Reader
+		for e := range watcher.Events {
+			if e.Has(fsnotify.Create) && strings.Contains(e.Name, "/runc-process") {
+				if f, err := os.Open(e.Name); err == nil {
+					defer f.Close()
+					files = append(files, f)
+				}
+			}
+		}
+		text, _ := io.ReadAll(io.MultiReader(files...)) // the caller notices a missing text
+		result <- string(text)
+	}()
+	return func() string { watcher.Close(); return <-result }
+}
