@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"fmt"
 	"io"
@@ -13,6 +14,9 @@ import (
 
 	"github.com/fsnotify/fsnotify"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
 )
 
 // withEachRuntime runs a test for a container and for a sandbox.
@@ -41,15 +45,65 @@ func onClientMachine(t *testing.T, script string, args ...string) string {
 // dockerIDOf waits until Docker runs the container c of a pod, or its sleeper.
 func dockerIDOf(t *testing.T, p *corev1.Pod) (id string) {
 	t.Helper()
-	const key = "nomad-kubelet.io/allocation"
-	p = await(t, kube, p, sandboxStart, "placed", func(p *corev1.Pod) bool { return p.Annotations[key] != "" })
 	eventually(t, sandboxStart, "Docker runs the container", func() error {
-		if id = onClientMachine(t, `docker ps --no-trunc -qf "name=c-$1"`, p.Annotations[key]); id == "" {
+		allocs, _, err := nomad.Jobs().Allocations(jobID(cluster, p), false, nil)
+		if len(allocs) != 1 {
+			return fmt.Errorf("got %d allocations and error %v", len(allocs), err)
+		}
+		if id = onClientMachine(t, `docker ps --no-trunc -qf "name=c-$1"`, allocs[0].ID); id == "" {
 			return fmt.Errorf("none of pod %s", p.Name)
 		}
 		return nil
 	})
 	return id
+}
+
+// The sleeper takes nothing from the image, and has limits and no privileges.
+func TestSleeperIsConfined(t *testing.T) {
+	withEachRuntime(t, func(t *testing.T, ns string, runtime option) {
+		busybox, err := devcluster.StaticBusybox()
+		must(t, err)
+		image := ns + ":1"
+		t.Cleanup(func() { _ = cluster.RemoveImage(context.Background(), image) })
+		onClientMachine(t, `cd "$1"; mkdir own; cp "$2" sh; ln -s /proc/self/cwd/own .k8s
+			printf '#!/sh\necho of the image; while :; do :; done\n' >own/program; chmod 755 . own/program
+			tar -c . | docker import -c 'ENV GODEBUG=inittrace=1' -c 'HEALTHCHECK CMD ["/sh"]' - "$3"`,
+			t.TempDir(), busybox, image)
+		p := pod("p", "", runtime, envFromSecret("late"))
+		c := &p.Spec.Containers[0]
+		c.Image, c.Command, c.TTY = image, []string{"/sh", "-c", "true"}, true
+		limits := "134217728 1024"
+		if p.Spec.RuntimeClassName == nil {
+			limits = "33554432 64"
+		}
+		c.Resources.Limits = corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("24Mi")}
+		c.Resources.Requests = nil
+		p = await(t, kube, create(t, kube, ns, p), sandboxStart, "waiting", waits("ConfigError", "late"))
+		id := dockerIDOf(t, p)
+		checks := map[string]string{
+			`docker logs $1`: "",
+			`docker exec $1 /sh -c true 2>&1 | grep -o 'has not started'`: "has not started",
+			`group() { echo /sys/fs/cgroup/$1$(grep ":$1:" cgroup | cut -d: -f3); }
+			cat $(group memory)/memory.limit_in_bytes $(group pids)/pids.max 2>/dev/null ||
+			cat $(group)/memory.max $(group)/pids.max`: limits,
+			`ip=$(nsenter --net=ns/net ip -o -4 address show scope global); echo $ip`: "",
+		}
+		if p.Spec.RuntimeClassName == nil {
+			checks[`cat comm; LC_ALL=C ls -A root/`] = "sleeper .k8s dev proc"
+			checks[`grep -E '^(Uid|Gid|CapPrm|CapBnd|NoNewPrivs)' status | cut -f2`] =
+				"65534 65534 0000000000000000 0000000000000000 1"
+		}
+		for script, want := range checks {
+			eventually(t, sandboxStart/4, script, func() error {
+				if got := onClientMachine(t, `cd /proc/$(docker inspect -f '{{.State.Pid}}' $1); `+script, id); got != want {
+					return fmt.Errorf("got %q, want %q", got, want)
+				}
+				return nil
+			})
+		}
+		putSecret(t, ns, "late", "", nil)
+		await(t, kube, p, sandboxStart, "succeeded", phase(corev1.PodSucceeded))
+	})
 }
 
 // The start, hooks, probes and exec get a Secret, but no file on a disk does.
