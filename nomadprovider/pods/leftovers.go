@@ -2,9 +2,12 @@ package pods
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/hashicorp/nomad/api"
 	"k8s.io/apimachinery/pkg/types"
 )
 
@@ -98,11 +101,36 @@ func (c *Controller) checkLeftovers(ctx context.Context) {
 			return
 		}
 		restored := c.pod(uid) != nil // from a backup of etcd
+		if found && !restored && c.Clock.Since(pod.since) >= leftoverInterval {
+			c.purgeEnded(ctx, uid)
+		}
 		l.mu.Lock()
 		pod.gone = !found && (pod.hadJob || c.Clock.Since(pod.since) > lateCommit)
 		if restored {
 			delete(l.pods, uid)
 		}
 		l.mu.Unlock()
+	}
+}
+
+// purgeEnded purges the stopped jobs of a deleted pod whose containers have ended, although Nomad does not say so.
+//
+// A server that was frozen can commit an old report of a client after the final one. The allocation is then "pending"
+// or "running" for good, because the client has nothing new to report. So the agent's records decide.
+func (c *Controller) purgeEnded(ctx context.Context, uid types.UID) {
+	entry, _ := c.jobs.Get(uid)
+	entry = c.withConfirmedEnds(entry)
+	unconfirmed := func(a *api.Allocation) bool {
+		return a.DesiredStatus != api.AllocDesiredStatusStop || a.ClientStatus == api.AllocClientStatusUnknown ||
+			len(c.runsOf(a)) == 0 || c.mayRun(a)
+	}
+	for _, job := range append(slices.Collect(maps.Values(entry.Ephemeral)), entry) {
+		if left := live(job); !job.Job.Stopped || len(left) == 0 || slices.ContainsFunc(left, unconfirmed) {
+			continue
+		}
+		c.Log.Info("purging a job whose end Nomad has missed", "job", job.Job.ID)
+		if err := c.purge(ctx, job); err != nil {
+			c.Log.Warn("purging a job failed, retrying", "job", job.Job.ID, "error", err)
+		}
 	}
 }

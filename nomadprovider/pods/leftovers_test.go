@@ -1,0 +1,40 @@
+package pods
+
+import (
+	"net/http"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+)
+
+// After a frozen server, an allocation that has ended can be "pending" again. A test cannot time that.
+func TestPurgeAfterAnOutdatedReport(t *testing.T) {
+	r, connected := newFixture(t), true
+	r.Fleet = fleet.New(&oneClient{status: api.NodeStatusReady}, func(string) bool { return connected }, r.clock)
+	r.nomad.answer("GET jobs", http.StatusOK, `[{"ID": "`+jobID+`", "Stop": true}]`)
+	r.nomad.answer("GET job/"+jobID+"/allocations", http.StatusOK, `[{"ID": "a1", "NodeID": "client",
+		"ClientStatus": "pending", "DesiredStatus": "stop", "TaskStates": {"web": {"State": "pending"}}}]`)
+	r.expectNoJob("u", "default")
+	check := func(when string, want bool) {
+		t.Helper()
+		r.clock.Step(leftoverInterval)
+		r.checkLeftovers(t.Context())
+		if got := r.nomad.take(); slices.Contains(got, "DELETE job/"+jobID+" purge") != want {
+			t.Errorf("%s: got the requests %q, want a purge: %t", when, got, want)
+		}
+	}
+	check("without a record", false)
+	r.runs["web-a1"] = agentapi.Run{Run: podruns.Run{ID: "id", Started: epoch}}
+	check("while the container runs", false)
+	r.setRun(epoch, epoch.Add(time.Second), "", time.Time{})
+	connected = false
+	check("without the agent", false)
+	connected = true
+	check("after the container's end", true)
+}
