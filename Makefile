@@ -34,8 +34,9 @@ KUBE := v1.37.2
 KUBE_PROGRAMS := kube-apiserver kube-controller-manager kube-scheduler kubectl kubelet kube-proxy
 NEWEST_BINS := $(KUBE_PROGRAMS:%=bin/newest/%)
 OLDEST_VERSIONS := -kubernetes=1.31.4 -helm=3.19.0
-# Programs and data that work with this commit must work with all later ones (docs/compatibility.md).
-RELEASED := 4a4fb34
+# Programs and data that work with these commits must work with all later ones (docs/compatibility.md).
+FIRST_RELEASE := 4a4fb34
+RELEASED := $(FIRST_RELEASE) 070bbc32
 CONSUL := 1.14.11
 METRICS_SERVER := v0.8.0
 PROMETHEUS_OPERATOR := github.com/prometheus-operator/prometheus-operator@v0.94.2
@@ -111,7 +112,7 @@ lint: ## Check licences, documentation, formatting, go vet, staticcheck, the Go 
 	@$(GO) -C tools/dashboard run . | cmp - $(DASHBOARD) || { echo "Run make dashboard"; exit 1; }
 	$(COMPILE) $(GO) vet ./...
 	$(COMPILE) $(GO) tool -modfile=tools/lint/go.mod staticcheck ./...
-	$(COMPILE) GO=$(GO) tools/lint/api.sh $(RELEASED)
+	for commit in $(RELEASED); do $(COMPILE) GO=$(GO) tools/lint/api.sh $$commit; done
 	$(COMPILE) $(GO) -C tools/lint run ./portable $(CURDIR)/cmd/nomad-kubelet $(CLI_PLATFORMS)
 
 .PHONY: test-unit
@@ -165,14 +166,19 @@ test-clusters: bin/konnectivity-server ## Follow docs/install.md on an emulation
 
 FROM ?= $(RELEASED)
 .PHONY: test-upgrade
-test-upgrade: $(NEWEST_BINS) ## Install the released commit, and upgrade it (not in CI) [FROM=COMMIT]
+test-upgrade: $(NEWEST_BINS) ## Install each released commit, and upgrade it (not in CI) [FROM=COMMIT]
+	@for commit in $(FROM); do $(MAKE) --no-print-directory upgrade-from FROM=$$commit; done
+
+# The first release cannot suspend a VM.
+.PHONY: upgrade-from
+upgrade-from:
 	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS='-run TestUpgradeFrom -from=$(FROM) -bin=bin/newest'
 	rm -rf bin/released && mkdir bin/released && git archive $(FROM) | tar -xC bin/released
-	$(COMPILE) $(GO) -C bin/released build -buildvcs=false -o bin/ ./cmd/nomad-kubelet ./cmd/netbridge{,-ipam}
+	$(COMPILE) $(GO) -C bin/released build -buildvcs=false -o bin/ ./cmd/...
 	PATH="$(CURDIR)/bin:$$PATH" OLD_NETBRIDGE=$(CURDIR)/bin/released/bin/netbridge \
 		$(GO) test -count=1 ./test/netbridge -run TestUpgrade
 	PATH="$(CURDIR)/bin:$$PATH" E2E_RELEASED=$(CURDIR)/bin/released/bin/nomad-kubelet \
-		$(GO) test -count=1 ./test/e2e -run TestFleetUpgrade
+		$(GO) test -count=1 ./test/e2e -run 'TestFleetUpgrade$(if $(filter $(FIRST_RELEASE),$(FROM)),,|TestVirtualMachineUpgrade)'
 
 .PHONY: test-oldest
 test-oldest: ## Run test-install with the oldest supported Kubernetes and with Helm 3 (not in CI)
