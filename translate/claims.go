@@ -67,7 +67,7 @@ func (b *builder) claim(v *volume) *Claim {
 		}}
 	case !ok:
 		b.addPendingClaim("persistentvolumeclaim %q not found", name)
-	case c.Pending != "" || c.Volume == nil:
+	case c.Pending != "" && !b.admitted || c.Volume == nil:
 		// Use the same message as the kubelet (desired_state_of_world_populator.go).
 		b.addPendingClaim("error processing PVC %s/%s: %s", b.pod.Namespace, name, c.Pending)
 	case c.Volume.VolumeMode != nil && *c.Volume.VolumeMode == corev1.PersistentVolumeBlock:

@@ -17,6 +17,8 @@ type environment struct {
 	// names has an entry for each variable whose name Nomad does not accept. The value is the encoded name that the
 	// job uses instead; see encodeName.
 	names map[string]string
+	// references caches the results of [environment.reference].
+	references map[string]text
 }
 
 // lookup resolves $(NAME). As in the kubelet, the container's own variables take precedence over the variables that
@@ -42,8 +44,18 @@ func (b *builder) environment(c *container) {
 
 // variables collects the container's environment variables from services, envFrom and env, and stores them in c.env.
 func (b *builder) variables(c *container) {
-	e := &environment{values: map[string]text{}, services: b.serviceEnv(), names: map[string]string{}}
+	e := &environment{values: map[string]text{}, names: map[string]string{}, references: map[string]text{}}
 	c.env = e
+	if b.services == nil {
+		b.services = b.serviceEnv()
+	}
+	used := &b.used.variables
+	for name, value := range b.services {
+		if !used.count(len(name)+len(value), 0) {
+			return
+		}
+	}
+	e.services = b.services
 	for i := range c.EnvFrom {
 		b.envFrom(c, e, &c.EnvFrom[i])
 	}
@@ -51,6 +63,9 @@ func (b *builder) variables(c *container) {
 		v := &c.Env[i]
 		field := c.path + ".env[" + v.Name + "]"
 		value, ok := b.envValue(c, e, v, field)
+		if !used.count(len(v.Name), 0) || v.Value == "" && !used.countText(value) {
+			return
+		}
 		if !ok {
 			continue
 		}
@@ -75,7 +90,7 @@ func (b *builder) envItems() *items {
 
 func (b *builder) envValue(c *container, e *environment, v *corev1.EnvVar, field string) (text, bool) {
 	if v.Value != "" {
-		return expand(v.Value, e.lookup), true
+		return b.used.variables.expand(v.Value, e.lookup), true
 	}
 	from := v.ValueFrom
 	switch {
@@ -133,7 +148,10 @@ func (b *builder) envFrom(c *container, e *environment, from *corev1.EnvFromSour
 		b.note(c.path+".envFrom", "the keys of %s %q are unknown in a dry run, so its variables are left out", kind, name)
 	}
 	for _, key := range keys {
-		if kind == kindConfigMap && slices.Contains(b.in.BinaryKeys[name], key) {
+		if !b.used.variables.count(len(from.Prefix)+len(key), 1) {
+			return
+		}
+		if b.isBinary(kind, name, key) {
 			continue // as the kubelet does
 		}
 		variable := from.Prefix + key
@@ -219,9 +237,29 @@ func (b *builder) objectKeys(kind objectKind, name string, optional bool) (keys 
 		}
 		return nil, false
 	}
-	keys = slices.Clone(have)
-	slices.Sort(keys)
-	return slices.Compact(keys), true
+	id := objectName{kind, name}
+	if _, cached := b.objects[id]; !cached {
+		sorted := func(keys []string) []string { return slices.Compact(slices.Sorted(slices.Values(keys))) }
+		b.objects[id] = objectKeys{all: sorted(have), binary: sorted(b.in.BinaryKeys[name])}
+	}
+	return b.objects[id].all, true
+}
+
+type objectName struct {
+	kind objectKind
+	name string
+}
+
+type objectKeys struct{ all, binary []string }
+
+// isBinary reports whether a key from [builder.objectKeys] is in the binaryData of a ConfigMap.
+func (b *builder) isBinary(kind objectKind, name, key string) bool {
+	return kind == kindConfigMap && inSorted(b.objects[objectName{kind, name}].binary, key)
+}
+
+func inSorted(keys []string, key string) bool {
+	_, found := slices.BinarySearch(keys, key)
+	return found
 }
 
 // hasKey reports whether a ConfigMap or Secret has a key. If a required key does not exist, hasKey records the key as
@@ -231,8 +269,7 @@ func (b *builder) hasKey(kind objectKind, name, key string, optional bool) bool 
 	if !known {
 		return b.in.Offline
 	}
-	binary := kind == kindConfigMap && slices.Contains(b.in.BinaryKeys[name], key)
-	if slices.Contains(keys, key) && !binary {
+	if inSorted(keys, key) && !b.isBinary(kind, name, key) {
 		return true
 	}
 	if !optional {

@@ -2,12 +2,14 @@ package translate
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -47,6 +49,12 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	c := &container{Container: Ephemeral(pod, name), path: "spec.ephemeralContainers[" + name + "]"}
 	c.runtimeSpec.Once, c.runtimeSpec.Allocation = true, alloc.ID
 	c.runtimeSpec.Rule = &runtimespec.Rule{} // an empty rule: start at once, but record the exit
+	if all := pod.Spec.EphemeralContainers; len(all) > limits.Containers.Most {
+		named := func(other corev1.EphemeralContainer) bool { return other.Name == name }
+		if !b.within(c.path, limits.Containers, slices.IndexFunc(all, named)+1) {
+			return b.result()
+		}
+	}
 	b.findRuntime()
 	if b.runtime.Driver != DriverDocker {
 		b.reject(c.path, "ephemeral containers require driver docker, but the pod runs on driver %s", b.runtime.Driver)
@@ -66,6 +74,7 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	}
 	b.dockerTask(c)
 	b.finishTask(c)
+	b.checkTask(c)
 	b.joinNamespaces(c, ec.TargetContainerName, alloc.ID)
 	if mountsHostPath {
 		// Mounting a host path requires the Docker driver's option volumes.enabled. Add a constraint, so that the user

@@ -109,10 +109,11 @@ func roundUp(f float64) string {
 }
 
 func (b *builder) containerNamed(name string) *container {
-	for _, c := range b.containers() {
-		if c.Name == name {
-			return c
+	if b.byName == nil {
+		b.byName = map[string]*container{}
+		for _, c := range b.containers() {
+			b.byName[c.Name] = c
 		}
 	}
-	return nil
+	return b.byName[name]
 }

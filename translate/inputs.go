@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -72,6 +73,9 @@ func (b *builder) withInputs(c *container, translate func(*container)) {
 	in.Invalid, b.missing = strings.Join(b.missing, "; "), others
 	in.Task, in.Log = TaskName(c.Name), b.logName(c)
 	in.Image, in.Policy, in.Program = b.image(c), c.ImagePullPolicy, b.program(c)
+	if err := b.used.variables.err; err != nil {
+		in.Invalid, in.Program, in.SubPaths = err.Error(), &Program{}, nil
+	}
 	in.SharePID = b.sharesPID()
 	b.inputs = append(b.inputs, *in)
 }
@@ -90,7 +94,8 @@ func (b *builder) image(c *container) string {
 // rejections and notes.
 func (b *builder) ephemeralInputs() {
 	rejections, notes := b.rejections, b.notes
-	for _, ec := range b.pod.Spec.EphemeralContainers {
+	all := b.pod.Spec.EphemeralContainers
+	for _, ec := range all[:min(len(all), limits.Containers.Most)] {
 		if s := EphemeralStatus(b.pod, ec.Name); s.ContainerID != "" || s.State.Terminated != nil {
 			continue
 		}
@@ -122,7 +127,7 @@ func (b *builder) aliasTask(c *container, allocation string) {
 
 // subPathInput adds the subPathExpr of a mount to the container's inputs.
 func (b *builder) subPathInput(c *container, m *corev1.VolumeMount, target string) {
-	expanded := expand(m.SubPathExpr, func(name string) (text, bool) {
+	expanded := b.used.variables.expand(m.SubPathExpr, func(name string) (text, bool) {
 		value, ok := c.env.lookup(name)
 		if s, static := value.static(); !ok || static && s == "" {
 			b.addMissing("failed to expand subPath for volumeMount %q: missing value for %s", m.Name, name)
@@ -138,6 +143,9 @@ func (b *builder) subPathInput(c *container, m *corev1.VolumeMount, target strin
 // program returns the environment and the command of a container.
 func (b *builder) program(c *container) *Program {
 	p := &Program{}
+	if b.used.variables.err != nil {
+		return p
+	}
 	for _, name := range sortedKeys(c.env.services) {
 		if _, own := c.env.values[name]; !own {
 			p.Env = append(p.Env, Variable{Name: name, Value: Value{{Text: c.env.services[name]}}})
@@ -147,7 +155,7 @@ func (b *builder) program(c *container) *Program {
 		p.Env = append(p.Env, Variable{Name: name, Value: c.env.values[name].value()})
 	}
 	for _, word := range slices.Concat(c.Command, c.Args) {
-		p.Words = append(p.Words, expand(word, c.env.lookup).value())
+		p.Words = append(p.Words, b.used.variables.expand(word, c.env.lookup).value())
 	}
 	return p
 }

@@ -11,28 +11,22 @@ import (
 // items collects references to values that are resolved later, such as Secret keys; see [Item]. It contains no
 // duplicates.
 type items struct {
-	list []Item
-	keys map[string]string
+	list  []Item
+	index map[string]int // positions in list, by ID
 }
 
 // add appends an item, unless it is a duplicate. It returns the key under which the value will be stored.
 func (s *items) add(it Item) string {
 	kind, id, label := it.identity()
-	if key, ok := s.keys[id]; ok {
+	if i, ok := s.index[id]; ok {
 		// The item is required if any reference to it is required.
-		if !it.Optional {
-			for i := range s.list {
-				if s.list[i].Key == key {
-					s.list[i].Optional = false
-				}
-			}
-		}
-		return key
+		s.list[i].Optional = s.list[i].Optional && it.Optional
+		return s.list[i].Key
 	}
 	// The key depends only on what the item refers to. So the key stays the same when the pod is translated again.
 	sum := sha256.Sum256([]byte(id))
 	it.Key = fmt.Sprintf("%s_%s_%s", kind, sanitize(label), hex.EncodeToString(sum[:8]))
-	s.keys[id] = it.Key
+	s.index[id] = len(s.list)
 	s.list = append(s.list, it)
 	return it.Key
 }

@@ -43,6 +43,17 @@ type builder struct {
 	machine *VM // nil unless the pod is a VM
 	guest   guest
 	inputs  []ContainerInputs
+
+	// admitted is true for [Upkeep].
+	admitted bool
+	boot     bootProblems
+	used     usage
+
+	// Caches that keep the time linear.
+	mountsByVolume map[string][]corev1.VolumeMount
+	byName         map[string]*container
+	objects        map[objectName]objectKeys
+	services       map[string]string
 }
 
 // container holds the translation state for one container of the pod.
@@ -68,6 +79,9 @@ type container struct {
 // supported but must wait for ConfigMaps, Secrets or claims, Job returns a [*MissingError].
 func Job(pod *corev1.Pod, in Inputs) (*Result, error) {
 	b := newBuilder(pod, in)
+	if !b.checkSize() {
+		return b.result()
+	}
 	b.findRuntime()
 	b.newJob()
 	b.checkPod()
@@ -76,6 +90,9 @@ func Job(pod *corev1.Pod, in Inputs) (*Result, error) {
 	b.collectVolumes()
 	for _, c := range b.containers() {
 		b.task(c)
+		if b.finishTask(c); !b.checkTask(c) {
+			return b.result()
+		}
 	}
 	if b.runtime.Driver == DriverQemu {
 		b.requireAgent()
@@ -91,7 +108,7 @@ func Job(pod *corev1.Pod, in Inputs) (*Result, error) {
 
 func newBuilder(pod *corev1.Pod, in Inputs) *builder {
 	b := &builder{pod: pod, in: in}
-	b.items.keys, b.fileItems.keys = map[string]string{}, map[string]string{}
+	b.items.index, b.fileItems.index, b.objects = map[string]int{}, map[string]int{}, map[objectName]objectKeys{}
 	return b
 }
 
@@ -103,36 +120,6 @@ func (b *builder) result() (*Result, error) {
 		return nil, &MissingError{Messages: b.missing, Claims: b.pendingClaims, Files: b.completeFiles()}
 	}
 	return &Result{Job: b.job, Items: b.items.list, Files: b.files(), Notes: b.notes}, nil
-}
-
-func (b *builder) addMissing(format string, args ...any) {
-	if b.collecting != nil {
-		b.collecting.incomplete = true
-	}
-	m := fmt.Sprintf(format, args...)
-	if !slices.Contains(b.missing, m) {
-		b.missing = append(b.missing, m)
-	}
-}
-
-// addPendingClaim records why a volume cannot be mounted yet.
-func (b *builder) addPendingClaim(format string, args ...any) {
-	m := fmt.Sprintf(format, args...)
-	if !slices.Contains(b.pendingClaims, m) {
-		b.pendingClaims = append(b.pendingClaims, m)
-	}
-}
-
-func (b *builder) note(field, format string, args ...any) {
-	n := Note{Field: field, Message: fmt.Sprintf(format, args...)}
-	if !slices.Contains(b.notes, n) {
-		b.notes = append(b.notes, n)
-	}
-}
-
-// noteCommon adds a note that applies to all pods of the virtual node or RuntimeClass; see [Note.Common].
-func (b *builder) noteCommon(field, format string, args ...any) {
-	b.notes = append(b.notes, Note{Field: field, Message: fmt.Sprintf(format, args...), Common: true})
 }
 
 // findRuntime sets b.runtime to the entry of virtualNodes[].runtimes for the pod's RuntimeClass.
@@ -286,7 +273,6 @@ func (b *builder) task(c *container) {
 		b.noteCommon(c.path, "driver %s runs no process: image, command, volumes and security context have no effect",
 			DriverMock)
 	}
-	b.finishTask(c)
 }
 
 func (b *builder) newTask(c *container) {

@@ -72,7 +72,7 @@ func TestExpand(t *testing.T) {
 		"日本$(VAR_A)$日":              "日本A$日",
 		"--flag=${NAME} %{ if }$$$": "--flag=${NAME} %{ if }$$",
 	} {
-		got, ok := expand(in, lookup).static()
+		got, ok := new(expander).expand(in, lookup).static()
 		if !ok || got != want {
 			t.Errorf("expand(%q) = %q, want %q", in, got, want)
 		}

@@ -29,7 +29,7 @@ func (b *builder) command(c *container) {
 		}
 		out := make([]string, len(f.list))
 		for i, s := range f.list {
-			out[i] = expand(s, c.env.reference).config()
+			out[i] = b.used.variables.expand(s, c.env.reference).config()
 		}
 		c.config[f.key] = out
 	}
@@ -68,14 +68,18 @@ func (b *builder) login(image string, config map[string]any) map[string]text {
 // translation, it returns that value. Otherwise it returns a reference to the variable, which Nomad replaces when the
 // task starts.
 func (e *environment) reference(name string) (text, bool) {
+	if known, ok := e.references[name]; ok {
+		return known, true
+	}
 	v, ok := e.lookup(name)
 	if !ok {
 		return nil, false
 	}
+	e.references[name] = text{{env: cmp.Or(e.names[name], name)}}
 	if s, ok := v.static(); ok {
-		return literal(s), true
+		e.references[name] = literal(s)
 	}
-	return text{{env: cmp.Or(e.names[name], name)}}, true
+	return e.references[name], true
 }
 
 // nomadVariableName matches the names that Nomad accepts in environment templates (github.com/hashicorp/go-envparse).
@@ -200,29 +204,27 @@ func (t text) plainEnv() (value string, ok bool) {
 
 // config formats t for a driver's config block, where Nomad evaluates HCL templates.
 func (t text) config() string {
-	var b strings.Builder
-	lit := ""
+	var b, lit strings.Builder
 	for _, s := range t {
 		if s.attribute == "" && s.env == "" {
-			lit += s.lit
+			lit.WriteString(s.lit)
 			continue
 		}
-		b.WriteString(escapeHCL(lit))
+		v := escapeHCL(lit.String())
 		// The code below appends "${...}". A $ or % directly before it would turn off the interpolation. So write that
 		// sign as an HCL expression, such as ${"$"}.
-		if strings.HasSuffix(lit, "$") || strings.HasSuffix(lit, "%") {
-			v := b.String()
-			b.Reset()
-			b.WriteString(v[:len(v)-1] + `${"` + v[len(v)-1:] + `"}`)
+		if strings.HasSuffix(v, "$") || strings.HasSuffix(v, "%") {
+			v = v[:len(v)-1] + `${"` + v[len(v)-1:] + `"}`
 		}
-		lit = ""
+		b.WriteString(v)
+		lit.Reset()
 		if s.env != "" {
 			b.WriteString(`${env[` + hclString(s.env) + `]}`)
 		} else {
 			b.WriteString("${" + s.attribute + "}")
 		}
 	}
-	b.WriteString(escapeHCL(lit))
+	b.WriteString(escapeHCL(lit.String()))
 	return b.String()
 }
 

@@ -106,9 +106,6 @@ func (b *builder) forAgent(c *container) json.RawMessage {
 		Restarts:    RestartsAfter(b.pod, c.Container, c.init, 1),
 		HostNetwork: b.pod.Spec.HostNetwork || b.in.Node.Network == NetworkHost,
 	}
-	if b.runtime.Driver == DriverQemu {
-		out.StopSignal = ""
-	}
 	if l := c.Lifecycle; l != nil {
 		if HookRuns(l.PostStart, b.runtime.Driver) {
 			out.PostStart = l.PostStart
@@ -143,7 +140,7 @@ func (b *builder) probe(c *corev1.Container, p *corev1.Probe) *corev1.Probe {
 	}
 	if p.Exec != nil {
 		p = p.DeepCopy()
-		p.Exec.Command = probeCommand(c, p.Exec.Command)
+		p.Exec.Command = b.probeCommand(c, p.Exec.Command)
 	}
 	return p
 }

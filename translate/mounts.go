@@ -30,14 +30,21 @@ func (b *builder) mounts(c *container) {
 			continue
 		}
 		target, ok := b.mountTarget(c, m, field)
-		if !ok || v.source == "" && v.mounted == nil && !v.requested {
+		if !ok {
 			continue
 		}
+		// The job of an admitted pod mounts a volume even if it would be refused now, so it still needs its subPathExpr.
 		sub, late := "", m.SubPathExpr != "" && b.hasInputs()
 		if late {
 			b.subPathInput(c, m, target)
-		} else if sub, ok = b.subPath(c, m); !ok {
+		}
+		if b.admitted || v.source == "" && v.mounted == nil && !v.requested {
 			continue
+		}
+		if !late {
+			if sub, ok = b.subPath(c, m); !ok {
+				continue
+			}
 		}
 		if sub = path.Join(v.subdir, sub); sub != "" || late {
 			if c.runtimeSpec.SubPaths == nil {
@@ -108,7 +115,7 @@ func (b *builder) mountByRuntime(c *container, m *corev1.VolumeMount, v *volume,
 func (b *builder) subPath(c *container, m *corev1.VolumeMount) (sub string, ok bool) {
 	sub = m.SubPath
 	if m.SubPathExpr != "" {
-		s, ok := expand(m.SubPathExpr, c.env.lookup).static()
+		s, ok := b.used.variables.expand(m.SubPathExpr, c.env.lookup).static()
 		if !ok {
 			b.reject(c.path+".volumeMounts["+m.MountPath+"].subPathExpr",
 				"must not refer to a value that is known only when the container starts")

@@ -7,6 +7,8 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	"sigs.k8s.io/yaml"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/limits"
 )
 
 // The range and the default of Nomad's job priorities.
@@ -77,6 +79,10 @@ func (b *builder) placementRules(annotation string) []placementRule {
 		return nil
 	}
 	field := "metadata.annotations[" + annotation + "]"
+	if err := limits.YAML([]byte(raw), limits.AnnotationBytes.Most); err != nil {
+		b.reject(field, "%v", err)
+		return nil
+	}
 	var out []placementRule
 	if err := yaml.UnmarshalStrict([]byte(raw), &out); err != nil {
 		b.reject(field, "must be a YAML list of {attribute, operator, value}: %v", err)

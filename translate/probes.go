@@ -50,16 +50,15 @@ func WithVMStartupProbe(pod *corev1.Pod, c *corev1.Container) *corev1.Container 
 
 // probeCommand returns the command of an exec probe. It expands $(NAME) only for variables with a literal value, as the
 // kubelet does (pkg/kubelet/container/helpers.go, ExpandContainerCommandOnlyStatic).
-func probeCommand(c *corev1.Container, command []string) []string {
+func (b *builder) probeCommand(c *corev1.Container, command []string) []string {
 	env := map[string]text{}
 	for i := range c.Env {
 		env[c.Env[i].Name] = literal(c.Env[i].Value)
 	}
 	out := make([]string, len(command))
+	lookup := func(name string) (text, bool) { v, ok := env[name]; return v, ok }
 	for i, s := range command {
-		for _, seg := range expand(s, func(name string) (text, bool) { v, ok := env[name]; return v, ok }) {
-			out[i] += seg.lit
-		}
+		out[i], _ = b.used.variables.expand(s, lookup).static() // all values are literals
 	}
 	return out
 }

@@ -189,7 +189,6 @@ func (b *builder) checkVM(c *container) {
 		{len(c.RestartPolicyRules) > 0, "restartPolicyRules"},
 		// Reject postStart, because the hook would run before the guest has booted.
 		{c.Lifecycle != nil && c.Lifecycle.PostStart != nil, "lifecycle.postStart"},
-		{c.Lifecycle != nil && c.Lifecycle.StopSignal != nil, "lifecycle.stopSignal"},
 		{c.SecurityContext != nil && *c.SecurityContext != corev1.SecurityContext{}, "securityContext"},
 	} {
 		if f.set {
@@ -206,6 +205,9 @@ func (b *builder) checkVM(c *container) {
 	}
 	if c.WorkingDir != "" && len(c.Command)+len(c.Args) == 0 {
 		b.reject(c.path+".workingDir", "requires command or args")
+	}
+	if c.Lifecycle != nil && c.Lifecycle.StopSignal != nil && len(c.Command)+len(c.Args) == 0 {
+		b.reject(c.path+".lifecycle.stopSignal", "requires command or args")
 	}
 	if when, given := b.pod.Annotations[AnnotationVMReady]; given {
 		field := "metadata.annotations[" + AnnotationVMReady + "]"

@@ -2,7 +2,6 @@ package translate
 
 import (
 	"fmt"
-	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 )
@@ -11,10 +10,7 @@ import (
 // is translated, for example in mounts.go. List each field in docs/pod-fields.md, too.
 
 func (b *builder) reject(field, format string, args ...any) {
-	r := Rejection{Field: field, Reason: fmt.Sprintf(format, args...)}
-	if !slices.Contains(b.rejections, r) {
-		b.rejections = append(b.rejections, r)
-	}
+	b.rejections = addFinding(b.rejections, Rejection{Field: field, Reason: fmt.Sprintf(format, args...)})
 }
 
 // checkPod checks the pod-level fields.

@@ -74,16 +74,17 @@ func escapeAll(in []string) []string {
 
 // expand replaces $(NAME) in s. $$ becomes $, and unknown names stay as they are, as in
 // k8s.io/kubernetes/third_party/forked/golang/expansion.
-func expand(s string, lookup func(name string) (text, bool)) text {
+func (x *expander) expand(s string, lookup func(name string) (text, bool)) text {
 	var out text
 	var lit strings.Builder
 	flush := func() {
-		if lit.Len() > 0 {
+		if lit.Len() > 0 && x.count(lit.Len(), 1) {
 			out = append(out, segment{lit: lit.String()})
 			lit.Reset()
 		}
 	}
-	for i := 0; i < len(s); {
+	lastEnd := strings.LastIndexByte(s, ')')
+	for i := 0; i < len(s) && x.err == nil; {
 		if s[i] != '$' || i+1 == len(s) {
 			lit.WriteByte(s[i])
 			i++
@@ -95,16 +96,17 @@ func expand(s string, lookup func(name string) (text, bool)) text {
 			lit.WriteByte('$')
 			i += 2
 		case '(':
-			end := strings.IndexByte(rest, ')')
-			if end < 0 {
+			if lastEnd < i {
 				lit.WriteString("$(")
 				i += 2
 				continue
 			}
+			end := strings.IndexByte(rest, ')')
 			name := rest[1:end]
 			if v, ok := lookup(name); ok {
-				flush()
-				out = append(out, v...)
+				if flush(); x.countText(v) {
+					out = append(out, v...)
+				}
 			} else {
 				lit.WriteString("$(" + name + ")")
 			}
@@ -116,7 +118,7 @@ func expand(s string, lookup func(name string) (text, bool)) text {
 		}
 	}
 	flush()
-	if out == nil {
+	if out == nil || x.err != nil {
 		out = literal("")
 	}
 	return out

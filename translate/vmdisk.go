@@ -26,7 +26,7 @@ const (
 // allocation's directory, so Nomad deletes it with the allocation. It is then a copy-on-write layer on top of the image.
 func (b *builder) vmDisks(c *container) []string {
 	root := Disk{Path: vmRootDisk, SizeMB: b.vmRootSize(c)}
-	b.vmImage(c, &root)
+	b.boot.image = b.problemsOf(c.path+".image", func() { b.vmImage(c, &root) })
 	b.machine.Disks = []Disk{{Path: vmUnusedDisk, SizeMB: 1}}
 	args := []string{"-drive", "file=" + vmRootDisk + ",if=none,id=" + vmspec.RootDrive}
 	if b.guest.root != nil {

@@ -127,3 +127,22 @@ func TestVMAnnotations(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 }
+
+// The stop signal goes to the command through the agent. qemu must not get it.
+func TestVMStopSignal(t *testing.T) {
+	pod, in := readCase(t, "testdata/vm-kernel")
+	c := &pod.Spec.Containers[0]
+	c.Lifecycle = &corev1.Lifecycle{StopSignal: new(corev1.SIGINT)}
+	if _, err := Job(pod, in); err == nil || !strings.Contains(err.Error(), "stopSignal: requires command") {
+		t.Errorf("without a command: got error %v", err)
+	}
+	c.Command = []string{"serve"}
+	r, err := Job(pod, in)
+	if err != nil {
+		t.Fatal(err)
+	}
+	forAgent, forQemu := string(r.Files.VM.Lifecycle), r.Job.TaskGroups[0].Tasks[0].KillSignal
+	if !strings.Contains(forAgent, `"stopSignal":"SIGINT"`) || forQemu != "SIGCONT" {
+		t.Errorf("got %s for the agent, and %s for qemu", forAgent, forQemu)
+	}
+}

@@ -108,7 +108,7 @@ func (b *builder) vmSeed() Disk {
 		f.Path, f.Mode = name, 0o400
 		d.Files = append(d.Files, f)
 	}
-	add(seedUserData, b.vmUserData())
+	b.boot.userData = b.problemsOf(vmField(AnnotationVMUserDataFrom), func() { add(seedUserData, b.vmUserData()) })
 	add(seedMetaData, VolumeFile{Data: b.vmMetaData()})
 	network := b.pod.Annotations[AnnotationVMNetworkConfig]
 	if network == "" {

@@ -1,6 +1,7 @@
 package translate
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -108,15 +109,16 @@ func (b *builder) emptyDir(v *volume) {
 }
 
 // mountsOf returns the mounts of a volume in all containers.
-func (b *builder) mountsOf(name string) (out []corev1.VolumeMount) {
-	for _, c := range b.containers() {
-		for _, m := range c.VolumeMounts {
-			if m.Name == name {
-				out = append(out, m)
+func (b *builder) mountsOf(name string) []corev1.VolumeMount {
+	if b.mountsByVolume == nil {
+		b.mountsByVolume = map[string][]corev1.VolumeMount{}
+		for _, c := range b.containers() {
+			for _, m := range c.VolumeMounts {
+				b.mountsByVolume[m.Name] = append(b.mountsByVolume[m.Name], m)
 			}
 		}
 	}
-	return out
+	return b.mountsByVolume[name]
 }
 
 // hostPath translates a hostPath volume. It rejects paths that the virtual node does not allow.
@@ -228,6 +230,9 @@ func (b *builder) objectFiles(
 	v *volume, kind objectKind, name string, list []corev1.KeyToPath, optional bool, mode int32,
 ) {
 	keys, known := b.objectKeys(kind, name, optional)
+	if !b.roomForFiles(v, cmp.Or(len(list), len(keys))) {
+		return
+	}
 	if len(list) == 0 {
 		if !known && b.in.Offline {
 			b.note(v.field, "the keys of %s %q are unknown in a dry run, so its files are left out", kind, name)
@@ -239,7 +244,7 @@ func (b *builder) objectFiles(
 	}
 	for _, i := range list {
 		switch {
-		case known && slices.Contains(keys, i.Key), !known && b.in.Offline:
+		case known && inSorted(keys, i.Key), !known && b.in.Offline:
 		case known && !optional:
 			if kind == kindSecret {
 				b.addMissing("references non-existent secret key: %s", i.Key)
@@ -259,6 +264,9 @@ func (b *builder) objectFiles(
 }
 
 func (b *builder) downwardFiles(v *volume, list []corev1.DownwardAPIVolumeFile, mode int32) {
+	if !b.roomForFiles(v, len(list)) {
+		return
+	}
 	for i := range list {
 		d := &list[i]
 		f := file{mode: mode}

@@ -22,6 +22,8 @@ var (
 	Files         = Limit{20_000, "20,000 files in its volumes", "mount fewer keys"}
 	FileBytes     = Limit{32 << 20, "32 MiB of files in its volumes", "mount fewer keys, or use a claim"}
 	Tokens        = Limit{256, "256 service account tokens", "use fewer audiences"}
+	// VMBytes is for all that a VM gets. The agent has a lower limit for the part that goes on the guest's pod disk.
+	VMBytes = Limit{8 << 20, "8 MiB of files, variables and user-data for a VM", "mount fewer keys, or use a claim"}
 	// JobBytes is for the settings of the pod that each task of its job repeats, such as hostAliases.
 	JobBytes = Limit{16 << 20, "16 MiB of container settings", "use fewer containers or hostAliases"}
 	// AnnotationBytes is for the annotations that are stored with the job. Nomad passes them to each task in a variable,

@@ -23,6 +23,8 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
 	"k8s.io/utils/clock"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/panics"
 )
 
 const (
@@ -111,7 +113,7 @@ func (p *Controller) Run(ctx context.Context) {
 		if quit {
 			return
 		}
-		err := p.reconcile(ctx, uid)
+		err := panics.Catch(func() error { return p.reconcile(ctx, uid) })
 		p.queue.Done(uid)
 		if err != nil && ctx.Err() == nil {
 			p.Log.Debug("recording the event of a NetworkPolicy failed, retrying", "pod", uid, "error", err)

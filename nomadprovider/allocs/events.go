@@ -5,6 +5,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadstream"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -130,5 +131,5 @@ func (e *Entry) putJob(j Job) bool {
 
 func fromJobStub(j *nomadstream.JobStub) Job {
 	return Job{ID: j.ID, Name: j.Name, Namespace: j.Namespace, Stopped: j.Stop, CreateIndex: j.CreateIndex,
-		ModifyIndex: j.ModifyIndex, Layout: translate.JobLayout(j.Meta), Admission: j.Meta["admission"]}
+		ModifyIndex: j.ModifyIndex, Layout: translate.JobLayout(j.Meta), Admission: j.Meta[admission.Meta]}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -90,7 +91,7 @@ func (c *Cache) listJobs(ctx context.Context, s *namespaceSync, prefixes ...stri
 			}
 			for _, j := range stubs {
 				if k, ok := c.key(j.ID); ok {
-					out[k] = Job{ID: j.ID, Name: j.Name, Namespace: s.namespace, Stopped: j.Stop, Admission: j.Meta["admission"],
+					out[k] = Job{ID: j.ID, Name: j.Name, Namespace: s.namespace, Stopped: j.Stop, Admission: j.Meta[admission.Meta],
 						CreateIndex: j.CreateIndex, ModifyIndex: j.ModifyIndex, Layout: translate.JobLayout(j.Meta)}
 				}
 			}

@@ -30,6 +30,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cnipolicy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -159,7 +160,7 @@ func (c *controller) work(
 			return
 		}
 		pass, cancel := context.WithTimeout(ctx, passTimeout)
-		err := reconcile(pass, key)
+		err := panics.Catch(func() error { return reconcile(pass, key) })
 		cancel()
 		queue.Done(key)
 		if err == nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
+	"golang.org/x/sync/semaphore"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/version"
@@ -101,6 +102,10 @@ type Controller struct {
 	// informerOf has the informers by the name of their Node. homes remembers the informer of each pod, by UID.
 	informerOf map[string]cache.SharedIndexInformer
 	homes      sync.Map
+	// admissions has the [jobRecord] of each pod, by UID.
+	admissions sync.Map
+	// encoding limits the bytes of large file lists that exist at the same time.
+	encoding *semaphore.Weighted
 	// synced is true after the caches are complete.
 	synced  atomic.Bool
 	backlog backlog
@@ -125,6 +130,9 @@ type Controller struct {
 // answering, until the kernel closes the connection.
 const passTimeout = time.Minute
 
+// cleanUpTimeout limits a pass for a deleted pod. Its requests are small, and the next pass may reach another server.
+const cleanUpTimeout = 15 * time.Second
+
 // New returns a Controller. Its work starts with [Controller.Run].
 func New(o Options) *Controller {
 	if o.Fleet == nil {
@@ -132,6 +140,7 @@ func New(o Options) *Controller {
 	}
 	c := &Controller{
 		Options:  o,
+		encoding: semaphore.NewWeighted(mostEncoded),
 		nodes:    map[string]Node{},
 		state:    map[types.UID]*podState{},
 		starting: map[types.UID]struct{}{},
@@ -213,6 +222,7 @@ func (c *Controller) Run(ctx context.Context) {
 	for _, uid := range uids {
 		c.enqueue(uid)
 	}
+	wg.Go(func() { c.watchLeftovers(ctx) })
 	wg.Go(func() { c.policies.Run(ctx) })
 	if err := c.findLeftoverVariables(ctx); err != nil {
 		c.Log.Warn("listing Variables of deleted pods failed", "error", err)

@@ -97,11 +97,14 @@ func neverStarted(alloc *api.Allocation, name string) bool {
 	return alloc.ClientTerminalStatus() && (ts == nil || ts.StartedAt.IsZero())
 }
 
-// endEphemeral stops the job of an ephemeral container. If the pod is being deleted, endEphemeral also kills the
+// endEphemeral stops the job of an ephemeral container. If the pod is deleted or evicted, endEphemeral also kills the
 // container when the pod's grace period ends, because Nomad might kill it too late.
 func (c *Controller) endEphemeral(ctx context.Context, p *pass, job allocs.Entry) (time.Duration, error) {
 	if err := c.stopJob(ctx, job.Job); err != nil {
 		return 0, err
+	}
+	if left := live(job); len(left) > 0 && p.pod.Status.Reason == reasonEvicted {
+		return c.killAt(ctx, p.driver, left[0], c.endBy(p.pod, evictionGrace))
 	}
 	if left := live(job); len(left) > 0 && p.pod.DeletionTimestamp != nil {
 		return c.killAt(ctx, p.driver, left[0], deletionDeadline(p.pod))

@@ -424,7 +424,9 @@ func TestTroubleOfEphemeralIsNotThePods(t *testing.T) {
 	r := newFixture(t)
 	pod := r.createWithEphemeral(nil)
 	own := translate.JobID("c1", debugUID)
-	r.jobs.Registered(debugUID, allocs.Job{ID: own, Name: "ns/p", Namespace: "default", CreateIndex: 20, ModifyIndex: 20})
+	r.jobs.Registered(debugUID, allocs.Job{
+		ID: own, Name: "ns/p", Namespace: "default", CreateIndex: 20, ModifyIndex: 20, Admission: dockerRecord,
+	})
 	r.jobs.Registered(debugUID, allocs.Job{
 		ID: debugJob, Name: "ns/p/dbg", Namespace: "default", CreateIndex: 20, ModifyIndex: 20,
 	})

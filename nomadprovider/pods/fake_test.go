@@ -366,7 +366,7 @@ func (r *fixture) read(pod *corev1.Pod) *corev1.Pod {
 	return got
 }
 
-const jobID = "k8s-c1-u"
+const jobID, dockerRecord = "k8s-c1-u", `{"driver":"docker"}`
 
 func podJob() allocs.Job {
 	return allocs.Job{ID: jobID, Name: "ns/p", Namespace: "default", CreateIndex: 20, ModifyIndex: 20}
@@ -484,6 +484,10 @@ func (r *fixture) mustSync(pod *corev1.Pod, e allocs.Entry) time.Duration {
 func (r *fixture) addJob(uid types.UID, name string) allocs.Entry {
 	j := podJob()
 	j.ID, j.Name = translate.JobID("c1", uid), name
+	j.Admission = dockerRecord
+	if pod := r.Controller.pod(uid); pod != nil {
+		j.Admission = fmt.Sprintf(`{"driver":%q}`, r.driver(pod))
+	}
 	r.jobs.Registered(uid, j)
 	return allocs.Entry{Job: j}
 }

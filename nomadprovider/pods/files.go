@@ -8,6 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/limits"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
@@ -60,6 +62,9 @@ const (
 	reasonFailedMount = "FailedMount"
 	// filesRetry is the delay between attempts to send a pod's files or its deadline to the agent.
 	filesRetry = 2 * time.Second
+	// Lists of files above largeList bytes take turns, so that all workers together need at most mostEncoded for them.
+	largeList, mostEncoded = 1 << 20, 64 << 20
+	encodingRetry          = 200 * time.Millisecond
 )
 
 // filesTarget returns the ID of the allocation that needs the pod's files, or "" if no allocation can use them now.
@@ -107,6 +112,23 @@ func (c *Controller) sendFiles(
 			f.VM.Guest.Servers, f.VM.Guest.Searches = network.DNS.Servers, network.DNS.Searches
 		}
 	}
+	f, size, err := c.writer.Fit(ctx, p.pod, f)
+	if _, excess := errors.AsType[*limits.Error](err); excess {
+		c.recordMountFailure(p.pod, err.Error())
+		if f == nil || !anyStarted(p.pod, p.alloc) { // the first start needs all volumes
+			return 0, nil
+		}
+	} else if err != nil {
+		return 0, err
+	}
+	if size > largeList {
+		weight := int64(min(size, mostEncoded))
+		if !c.encoding.TryAcquire(weight) {
+			c.withState(p.pod.UID, func(s *podState) { s.dirty = true })
+			return encodingRetry, nil
+		}
+		defer c.encoding.Release(weight)
+	}
 	sum, err := c.writer.Sum(ctx, p.pod, f)
 	if err != nil {
 		return 0, err
@@ -130,7 +152,8 @@ func (c *Controller) sendFiles(
 		return 0, err
 	}
 	send := func(ctx context.Context) time.Duration {
-		return c.filesSent(p.pod, now, c.Agents.WriteVolumes(ctx, p.agentPod(), list))
+		write := func() error { return c.Agents.WriteVolumes(ctx, p.agentPod(), list) }
+		return c.filesSent(p.pod, now, panics.Catch(write))
 	}
 	if f.VM == nil {
 		return sooner(refreshAfter, send(ctx)), nil

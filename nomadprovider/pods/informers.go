@@ -67,6 +67,7 @@ func (c *Controller) podDeleted(x any) {
 	case *corev1.Pod:
 		c.policies.Enqueue(x.UID)
 		namespace, driver := c.profile(x).Namespace, c.driver(x)
+		c.expectNoJob(x.UID, namespace)
 		c.withState(x.UID, func(s *podState) {
 			s.deleted, s.grace, s.namespace, s.driver = true, x.DeletionGracePeriodSeconds, namespace, driver
 			s.hadEphemeral = len(x.Spec.EphemeralContainers) > 0

@@ -5,8 +5,8 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -22,6 +22,10 @@ type pass struct {
 	registered bool
 	// alloc is the pod's allocation, or nil if there is none.
 	alloc *api.Allocation
+	// admitted is what the pod was admitted with. If the pod has a job, pod and profile agree with it.
+	admitted admission.Record
+	// current is the pod with its current annotations.
+	current *corev1.Pod
 	// profile describes the pod's virtual node.
 	profile translate.NodeProfile
 	// driver is the Nomad task driver of the pod's containers.
@@ -42,8 +46,12 @@ type pass struct {
 
 func (c *Controller) newPass(pod *corev1.Pod, entry allocs.Entry, registered bool) *pass {
 	p := &pass{
-		pod: pod, entry: entry, registered: registered, alloc: podAlloc(pod, entry),
-		profile: c.profile(pod), driver: c.driver(pod),
+		current: pod, entry: entry, registered: registered, alloc: podAlloc(pod, entry),
+		profile: c.profile(pod), admitted: c.admitted(pod, entry.Job),
+	}
+	p.pod, p.driver = p.admitted.Pod(pod), p.admitted.Driver
+	if registered {
+		p.profile = p.admitted.Node(pod, p.profile)
 	}
 	c.withRecords(p)
 	return p
@@ -65,7 +73,8 @@ func (c *Controller) profile(pod *corev1.Pod) translate.NodeProfile {
 
 // driver returns the Nomad task driver of a pod's containers.
 func (c *Controller) driver(pod *corev1.Pod) string {
-	return c.profile(pod).Runtimes[ptr.Deref(pod.Spec.RuntimeClassName, "")].Driver
+	entry, _ := c.jobs.Get(pod.UID)
+	return c.admitted(pod, entry.Job).Driver
 }
 
 // podAlloc returns the allocation that runs the pod. It looks for the allocation ID from the pod's status, and falls

@@ -39,13 +39,17 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 		c.withState(p.pod.UID, func(s *podState) { s.dirty = true })
 		return 0, err
 	}
-	result, ready, err := c.translate(p)
+	c.recordIgnored(p)
+	in, ready, err := c.inputs(p)
+	if err != nil {
+		return retry(err)
+	}
 	if !ready {
 		c.backlog.keep(p.pod.UID)
 		return retry(nil) // c.objects requeues the pod when it has read the pod's objects
 	}
+	result, err := p.admitted.Upkeep(p.pod, in)
 	var missing *translate.MissingError
-	var rejected *translate.RejectedError
 	// If a ConfigMap or Secret is missing, the running pod keeps its old values, as on a kubelet. Still update
 	// everything else. Otherwise the service account token, which is also in a volume, would expire.
 	mode := projection.Partial
@@ -57,7 +61,11 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 		if p.alloc != nil && anyStarted(p.pod, p.alloc) {
 			volumes = missing.Files
 		}
-	case !errors.As(err, &rejected):
+		c.recordMountFailure(p.pod, missing.Error())
+		if volumes == nil {
+			c.withState(p.pod.UID, func(s *podState) { s.dirty = true }) // a start or another image can end the wait
+		}
+	default:
 		return retry(err)
 	}
 	job := p.entry.Job
@@ -77,10 +85,10 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	return refreshAfter, nil
 }
 
-// withAddresses returns a copy of p whose pod status has the IP addresses of the current allocation. The status in p
-// may still have the addresses of an earlier allocation.
+// withAddresses returns a copy of p for the downward API. Its pod has the current annotations, and the IP addresses of
+// the current allocation. The status in p may still have the addresses of an earlier allocation.
 func (c *Controller) withAddresses(p *pass) *pass {
-	out, pod := *p, *p.pod
+	out, pod := *p, *p.current
 	out.pod = &pod
 	pod.Status.PodIP, pod.Status.HostIP = "", ""
 	if p.alloc != nil {

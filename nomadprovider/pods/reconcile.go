@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -28,7 +29,13 @@ const (
 
 // reconcile takes the next step for a pod. If requeueAfter is not 0, the pod needs another pass after that time.
 func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter time.Duration, err error) {
+	defer panics.Recover(&err)
 	pod := c.pod(uid)
+	if pod == nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, cleanUpTimeout)
+		defer cancel()
+	}
 	entry, registered := c.jobs.Get(uid)
 	if pod != nil || !registered || entry.Job.Stopped {
 		c.notOrphan(uid)
@@ -39,6 +46,11 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	if pod == nil {
 		c.releaseSeat(uid)
 		return c.cleanUp(ctx, uid, entry, registered)
+	}
+	if registered {
+		if err := c.loadRecord(ctx, pod, entry.Job); err != nil {
+			return 0, err
+		}
 	}
 	p := c.newPass(pod, entry, registered)
 	p.lost = lost

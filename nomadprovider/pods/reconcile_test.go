@@ -211,7 +211,7 @@ func TestStoppedBeforeItRan(t *testing.T) {
 	r := newFixture(t)
 	pod := r.pod(nil)
 	j := podJob()
-	j.Stopped = true
+	j.Stopped, j.Admission = true, dockerRecord
 	r.jobs.Registered("u", j)
 	r.mustReconcile(pod)
 	if s := r.read(pod).Status; s.Phase != corev1.PodFailed || s.Reason != reasonLost {

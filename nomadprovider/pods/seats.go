@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -37,7 +38,8 @@ func (c *Controller) countSeats(uids []types.UID) {
 	for _, uid := range uids {
 		if pod := c.pod(uid); pod != nil {
 			entry, registered := c.jobs.Get(uid)
-			c.updateSeat(c.newPass(pod, entry, registered))
+			// The pod's first pass has the same panic, and reports it.
+			_ = panics.Catch(func() error { c.updateSeat(c.newPass(pod, entry, registered)); return nil })
 		}
 	}
 }

@@ -13,8 +13,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -31,7 +33,7 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 		c.Recorder.Event(p.pod, corev1.EventTypeWarning, reasonNodePorts, messagePorts)
 		return 0, c.fail(ctx, p, reasonNodePorts, "Pod was rejected: "+messagePorts)
 	}
-	result, ready, err := c.translate(p)
+	result, ready, err := c.translate(ctx, p)
 	if err != nil {
 		return 0, c.handleStartError(ctx, p, err)
 	}
@@ -92,7 +94,7 @@ func (c *Controller) register(
 	}
 	c.jobs.Registered(uid, allocs.Job{
 		ID: *job.ID, Name: *job.Name, Namespace: namespace, Layout: translate.JobLayout(job.Meta),
-		CreateIndex: resp.JobModifyIndex, ModifyIndex: resp.JobModifyIndex,
+		CreateIndex: resp.JobModifyIndex, ModifyIndex: resp.JobModifyIndex, Admission: job.Meta[admission.Meta],
 	})
 	return true, nil
 }
@@ -132,12 +134,17 @@ func truncate(s string, n int) string {
 }
 
 // translate converts the pod to a Nomad job. ready is false until the pod's ConfigMaps, Secrets and claims are cached.
-func (c *Controller) translate(p *pass) (result *translate.Result, ready bool, err error) {
+func (c *Controller) translate(ctx context.Context, p *pass) (result *translate.Result, ready bool, err error) {
 	in, ready, err := c.inputs(p)
 	if err != nil || !ready {
 		return nil, ready, err
 	}
-	result, err = translate.Job(p.pod, in)
+	if result, err = admission.Admit(p.pod, in); err == nil && result.Files != nil {
+		// Upkeep reports the other errors.
+		if _, _, excess := c.writer.Fit(ctx, p.pod, result.Files); errors.As(excess, new(*limits.Error)) {
+			err = excess
+		}
+	}
 	return result, true, err
 }
 
@@ -172,7 +179,10 @@ func (c *Controller) handleStartError(ctx context.Context, p *pass, err error) e
 	var rejected *translate.RejectedError
 	var missing *translate.MissingError
 	var large *projection.TooLargeError
+	var excess *limits.Error
 	switch {
+	case errors.As(err, &excess):
+		return c.reject(ctx, p, reasonTooLarge, err.Error())
 	case errors.As(err, &rejected):
 		return c.reject(ctx, p, reasonUnsupported, rejected.Error())
 	case errors.As(err, &large):

@@ -65,6 +65,8 @@ type podState struct {
 	// exitPending is since when the details of an exit are missing, or zero; see records.go.
 	exitPending time.Time
 
+	// annotations has those of the pod's annotations that [Controller.recordIgnored] has seen.
+	annotations map[string]string
 	// projected is true after this process has brought the job's Nomad Variable up to date.
 	projected bool
 	// dirty is true if the job's Variable or the pod's files might be out of date.
@@ -103,6 +105,7 @@ func (c *Controller) forget(uid types.UID) {
 	delete(c.state, uid)
 	delete(c.starting, uid)
 	c.mu.Unlock()
+	c.admissions.Delete(uid)
 	c.releaseClaims(uid)
 	c.objects.Release(uid)
 	c.probes.forget(uid)

@@ -49,7 +49,10 @@ func (o *Objects) Claims(pod *corev1.Pod) map[string]translate.Claim {
 		if obj := o.watched[refOf(pod, volume, obj.claim.Spec.VolumeName)]; obj != nil {
 			pv = obj.volume
 		}
-		if c.Pending = pendingReason(pod, v, obj.claim, pv); c.Pending == "" {
+		// A claim that is being deleted keeps its volume for the pods that already use it.
+		kept := *obj.claim
+		kept.DeletionTimestamp = nil
+		if c.Pending = pendingReason(pod, v, obj.claim, pv); pendingReason(pod, v, &kept, pv) == "" {
 			c.Volume = &pv.Spec
 		}
 		out[name] = c

@@ -43,7 +43,7 @@ func TestClaims(t *testing.T) {
 		r.eventually("pending: "+want, func() bool {
 			r.ready(pod)
 			c, ok := r.objects.Claims(pod)["data"]
-			return ok && c.Pending == want && (c.Volume != nil) == (want == "")
+			return ok && c.Pending == want && (c.Volume != nil) == (want == "" || want == "PVC is being deleted")
 		})
 	}
 	r.ready(pod)

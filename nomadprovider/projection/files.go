@@ -6,8 +6,8 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"io"
 	"maps"
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -22,13 +22,17 @@ import (
 type Tokens map[string][]byte
 
 // Files encodes the files of a pod for the agent, as a list of [agentapi.Entry] in JSON. It returns a
-// [translate.MissingError] if a required object or key does not exist.
+// [translate.MissingError] if a required object or key does not exist, and the error of [Writer.Fit].
 //
 // Pass the tokens from the previous call as `old`. They are reused until they need a refresh. `next` is the time until
 // the next refresh, or 0 if the pod has no tokens.
 func (w *Writer) Files(ctx context.Context, pod *corev1.Pod, f *translate.Files, old Tokens) (
 	list []byte, tokens Tokens, next time.Duration, err error) {
 	values, next, err := w.resolve(ctx, pod, f.Items, old)
+	if err != nil {
+		return nil, nil, 0, err
+	}
+	_, size, err := w.fit(pod, f, values)
 	if err != nil {
 		return nil, nil, 0, err
 	}
@@ -42,13 +46,17 @@ func (w *Writer) Files(ctx context.Context, pod *corev1.Pod, f *translate.Files,
 	if next > 0 {
 		stamp.Refresh = w.clock.Now().Add(next)
 	}
-	return w.encode(pod, f, values, stamp), tokens, next, nil
+	buf := bytes.NewBuffer(make([]byte, 0, size+size/16))
+	w.encode(buf, pod, f, values, stamp)
+	return buf.Bytes(), tokens, next, nil
 }
 
 // Sum returns the checksum that [Writer.Files] would put into the [agentapi.Stamp]. It requests no tokens.
 func (w *Writer) Sum(ctx context.Context, pod *corev1.Pod, f *translate.Files) (string, error) {
-	items := slices.DeleteFunc(slices.Clone(f.Items), func(it translate.Item) bool { return it.Token != nil })
-	values, _, err := w.resolve(ctx, pod, items, nil)
+	values, err := w.withoutTokens(ctx, pod, f)
+	if err == nil {
+		_, _, err = w.fit(pod, f, values)
+	}
 	if err != nil {
 		return "", err
 	}
@@ -62,13 +70,16 @@ func (w *Writer) sum(pod *corev1.Pod, f *translate.Files, values map[string][]by
 			values[it.Key] = nil
 		}
 	}
-	return fmt.Sprintf("%x", sha256.Sum256(w.encode(pod, f, values, agentapi.Stamp{})))
+	sum := sha256.New()
+	w.encode(sum, pod, f, values, agentapi.Stamp{})
+	return fmt.Sprintf("%x", sum.Sum(nil))
 }
 
-func (w *Writer) encode(pod *corev1.Pod, f *translate.Files, values map[string][]byte, stamp agentapi.Stamp) []byte {
-	var buf bytes.Buffer
-	enc := json.NewEncoder(&buf)
-	put := func(e agentapi.Entry) { _ = enc.Encode(e) } // cannot fail for this type and a buffer
+func (w *Writer) encode(
+	to io.Writer, pod *corev1.Pod, f *translate.Files, values map[string][]byte, stamp agentapi.Stamp,
+) {
+	enc := json.NewEncoder(to)
+	put := func(e agentapi.Entry) { _ = enc.Encode(e) } // cannot fail for this type and a buffer or a hash
 	if f.VM != nil {
 		vm := newVM(f.VM, values)
 		if vm.Image != nil {
@@ -106,7 +117,6 @@ func (w *Writer) encode(pod *corev1.Pod, f *translate.Files, values map[string][
 		}
 	}
 	put(agentapi.Entry{End: true, Stamp: stamp})
-	return buf.Bytes()
 }
 
 // newVM converts v to the agent's format. It looks up the registry user name and password in the values map.

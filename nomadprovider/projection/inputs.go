@@ -20,9 +20,13 @@ func (w *Writer) containerInputs(
 ) *inputs.Container {
 	in := &inputs.Container{
 		Task: c.Task, Log: c.Log, Invalid: c.Invalid, SharePID: c.SharePID, Ephemeral: c.Ephemeral, Target: c.Target,
-		Image:    inputs.Image{Name: c.Image, Policy: inputs.Policy(c.Policy), Logins: w.podLogins(pod, c.Image)},
+		Image:    inputs.Image{Name: c.Image, Policy: inputs.Policy(c.Policy)},
 		SubPaths: map[string]string{},
 	}
+	if c.Program == nil {
+		return in // see [Writer.Fit]
+	}
+	in.Image.Logins = w.podLogins(pod, c.Image)
 	process := newProcess(c.Program, values)
 	for _, v := range process.Env {
 		if bytes.IndexByte(v.Value, 0) >= 0 {

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/registrylogin"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -38,6 +39,9 @@ func (w *Writer) registry(pod *corev1.Pod, r *translate.RegistryRef) (string, er
 
 // logins returns the logins for an image from the valid secrets, and an error for the others.
 func (w *Writer) logins(pod *corev1.Pod, secrets []string, image string) (_ []inputs.Login, err error) {
+	if err := limits.VariableBytes.Check(w.pullSecretBytes(pod)); err != nil {
+		return nil, fmt.Errorf("spec.imagePullSecrets: %w", err)
+	}
 	var all []registrylogin.Auths
 	for _, name := range secrets {
 		auths, invalid := w.auths(refOf(pod, secret, name))

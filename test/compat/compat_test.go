@@ -1,5 +1,5 @@
-// Package compat checks that the configuration keys and chart values of the released commit still exist. The files in
-// testdata describe that commit, so never remove or change a line. The tests of the flags are in cmd.
+// Package compat checks that the configuration keys and chart values of the released commits still exist. The files in
+// testdata describe these commits, so never remove or change a line. The tests of the flags are in cmd.
 package compat
 
 import (

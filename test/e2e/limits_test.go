@@ -51,7 +51,7 @@ func TestDiskLimits(t *testing.T) {
 		for i in 1 2 3 4; do mkdir -p b/$p; mv a b/$p; mv b a; done`
 	withVolume := imageWithVolume(t, ns)
 	debugged := await(t, kube, start("debugged", "true"), time.Minute, "ready", ready)
-	debug(t, kube, debugged, "d", "", "trap exit TERM; "+write+"count=7 of=/f; sleep 600 & wait",
+	debug(t, kube, debugged, "d", "", write+"count=7 of=/f; sleep 600 & wait",
 		func(*corev1.EphemeralContainer) {})
 	vm := create(t, kube, ns, vmPod("vm", cpu("100m"), func(p *corev1.Pod) {
 		c := &p.Spec.Containers[0]

@@ -1,0 +1,84 @@
+package pods
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/admission"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/annotations"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+)
+
+// A pod is admitted once, when it gets its job. The job has the record of that; see package admission.
+
+const reasonIgnored = "AnnotationIgnored"
+
+// jobRecord is the record of the job with a CreateIndex.
+type jobRecord struct {
+	admission.Record
+	job uint64
+}
+
+// lastRecord returns the record of the pod's latest job, which may have been purged.
+func (c *Controller) lastRecord(uid types.UID) (r jobRecord, ok bool) {
+	stored, _ := c.admissions.Load(uid)
+	r, ok = stored.(jobRecord)
+	return r, ok
+}
+
+// loadRecord reads the record of a job once. That costs a request only for the job of an earlier release.
+func (c *Controller) loadRecord(ctx context.Context, pod *corev1.Pod, job allocs.Job) error {
+	if r, ok := c.lastRecord(pod.UID); ok && r.job == job.CreateIndex {
+		return nil
+	}
+	r, err := admission.Parse(job.Admission)
+	if job.Admission == "" {
+		var stored *api.Job
+		stored, _, err = c.Nomad.Jobs().Info(job.ID, (&api.QueryOptions{Namespace: job.Namespace}).WithContext(ctx))
+		if err == nil {
+			r = admission.FromJob(pod, new(c.profile(pod)), stored)
+		}
+	}
+	switch {
+	case err == nil:
+		c.admissions.Store(pod.UID, jobRecord{r, job.CreateIndex})
+	case !connect.NotFound(err) || pod.DeletionTimestamp == nil && !finished(pod): // nothing is left to keep up
+		return fmt.Errorf("read job %s: %w", job.ID, err)
+	}
+	return nil
+}
+
+// admitted returns what a pod was admitted with, or what it would be admitted with now. The latter also applies to the
+// job of an earlier release before its first pass.
+func (c *Controller) admitted(pod *corev1.Pod, job allocs.Job) admission.Record {
+	last, known := c.lastRecord(pod.UID)
+	if known && last.job == job.CreateIndex {
+		return last.Record
+	}
+	if r, err := admission.Parse(job.Admission); err == nil {
+		return r
+	}
+	if known {
+		pod = last.Pod(pod) // a job that replaces another one keeps its annotations
+	}
+	return admission.New(pod, new(c.profile(pod)))
+}
+
+// recordIgnored records an event for each change of annotations that has no effect.
+func (c *Controller) recordIgnored(p *pass) {
+	var names []string
+	c.withState(p.pod.UID, func(s *podState) {
+		names = p.admitted.Ignored(p.current, s.annotations)
+		s.annotations = annotations.Free.Replace(p.current.Annotations, nil)
+	})
+	if len(names) > 0 {
+		c.Recorder.Eventf(p.pod, corev1.EventTypeWarning, reasonIgnored,
+			"The change of %s has no effect on this pod: recreate the pod", truncate(strings.Join(names, ", "), 800))
+	}
+}
