@@ -149,7 +149,7 @@ func watchCommandFiles(t *testing.T) func() string {
 		for e := range watcher.Events {
 			if e.Has(fsnotify.Create) && strings.Contains(e.Name, "/runc-process") {
 				if f, err := os.Open(e.Name); err == nil {
-					defer f.Close()
+					t.Cleanup(func() { f.Close() })
 					files = append(files, f)
 				}
 			}
