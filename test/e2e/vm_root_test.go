@@ -136,7 +136,7 @@ func TestVirtualMachineRootVolume(t *testing.T) {
 	p = await(t, kube, p, 180*time.Second, "ready", ready)
 	checkConfined(t, p)
 	const identity = `grep -o '"instance-id":"[^"]*"' /seed/meta-data; cat /sys/class/net/eth0/address; ` +
-		`head -c 33554432 /dev/vda | tail -c 32505856 | head -c 11 | tail -c 8`
+		`dd if=/dev/vda bs=4k skip=256 count=1 2>/dev/null | head -c 11 | tail -c 8`
 	before := inGuest(t, p, fmt.Sprintf(writeNote, "kept")+"; "+identity)
 	if !strings.HasSuffix(before, "SYSLINUX") || strings.Contains(before, string(p.UID)) {
 		t.Errorf("got %q, want the image on the disk, and an ID that is not the pod's", before)
