@@ -361,9 +361,11 @@ func (b *builder) disk() {
 // limitsDisk reports whether the pod has a limit of ephemeral-storage, or an emptyDir volume on disk with a size limit.
 func (b *builder) limitsDisk() bool {
 	spec := &b.pod.Spec
-	return slices.ContainsFunc(slices.Concat(spec.InitContainers, spec.Containers), func(c corev1.Container) bool {
-		return c.Resources.Limits.StorageEphemeral().Sign() > 0
-	}) || slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool {
+	limited := func(c corev1.Container) bool { return c.Resources.Limits.StorageEphemeral().Sign() > 0 }
+	if slices.ContainsFunc(spec.InitContainers, limited) || slices.ContainsFunc(spec.Containers, limited) {
+		return true
+	}
+	return slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool {
 		e := v.EmptyDir
 		return e != nil && e.Medium == corev1.StorageMediumDefault && e.SizeLimit != nil && e.SizeLimit.Sign() > 0
 	})
