@@ -22,6 +22,9 @@ func (r *runs) serveStop(w http.ResponseWriter, q *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
+	if q.URL.Query().Get(agentapi.StartsOnlyParam) == "true" {
+		return
+	}
 	r.mu.Lock()
 	r.stopping[p.allocation] = time.UnixMilli(ms)
 	r.mu.Unlock()

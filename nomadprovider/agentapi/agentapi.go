@@ -106,6 +106,8 @@ const (
 	UIDParam = "uid"
 	// DeadlineParam is the time by which the containers must have ended, in milliseconds since 1970.
 	DeadlineParam = "deadline"
+	// StartsOnlyParam is "true" if [StopPath] must leave running containers alone. Older agents ignore it.
+	StartsOnlyParam = "startsOnly"
 )
 
 // Version describes an agent.

@@ -178,10 +178,21 @@ func (a *Agents) SetExitCode(ctx context.Context, client string, code agentapi.E
 // Stop asks the agent to stop the containers of a pod in order, and to kill those that still run at the deadline. The
 // containers do not start again. Stop does not wait for them to exit. It fails at once if the agent is not connected.
 func (a *Agents) Stop(ctx context.Context, p Pod, deadline time.Time) error {
+	return a.stop(ctx, p, deadline, false)
+}
+
+// BlockStarts makes the agent start no more containers of a pod. An agent of an earlier release also stops the running
+// ones, with a deadline that is far away. The call fails at once if the agent is not connected.
+func (a *Agents) BlockStarts(ctx context.Context, p Pod) error {
+	return a.stop(ctx, p, time.Now().Add(time.Hour), true)
+}
+
+func (a *Agents) stop(ctx context.Context, p Pod, deadline time.Time, startsOnly bool) error {
 	if err := a.connected(p.Client); err != nil {
 		return err
 	}
 	q := p.query()
+	q.Set(agentapi.StartsOnlyParam, strconv.FormatBool(startsOnly))
 	q.Set(agentapi.DeadlineParam, strconv.FormatInt(deadline.UnixMilli(), 10))
 	return a.discard(a.do(ctx, p.Client, http.MethodPost, agentapi.StopPath, q, nil))
 }

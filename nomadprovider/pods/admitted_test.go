@@ -36,6 +36,27 @@ func TestTooManyBytesOfFiles(t *testing.T) {
 	r.wantRequests()
 }
 
+// A volume of a running pod grows above the limit. Its other volumes are still sent.
+func TestFilesGrowAboveTheLimit(t *testing.T) {
+	r, pod := newFilesFixture(t)
+	r.configMap(strings.Repeat("x", 40<<10))
+	large := pod.Spec.Volumes[0].DeepCopy()
+	large.Name = "large"
+	for i := range 1000 {
+		large.ConfigMap.Items = append(large.ConfigMap.Items, corev1.KeyToPath{Key: "key", Path: fmt.Sprint(i)})
+	}
+	c := &pod.Spec.Containers[0]
+	pod.Spec.Volumes = append(pod.Spec.Volumes, *large)
+	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "large", MountPath: "/large"})
+	r.waitForObjects(pod)
+	r.runs["web-a1"] = history(stillRuns)
+	r.must(r.sync(ctx, r.newPass(pod, entry("running", tasks{"web": running(0, epoch)}), true)))
+	r.wantEvent("Warning FailedMount spec.volumes[large]: the pod exceeds the limit of 32 MiB")
+	if got := r.sentFiles(); got != "a1 key="+strings.Repeat("x", 40<<10) {
+		t.Errorf("sent %d bytes of files, want only the small volume", len(got))
+	}
+}
+
 func TestPanicFailsOnePass(t *testing.T) {
 	r := newFixture(t)
 	pod := r.pod(nil)

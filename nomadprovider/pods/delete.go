@@ -34,7 +34,8 @@ func (c *Controller) terminate(ctx context.Context, p *pass) (time.Duration, err
 	_, _ = c.readOutputs(ctx, p) // a missing message must not delay the deletion
 	facts := c.facts(p)
 	status := translate.Status(p.pod, p.alloc, facts)
-	if err == nil && len(liveAll(p.entry)) == 0 {
+	overdue := c.Clock.Since(deletionDeadline(p.pod)) >= leftoverInterval
+	if left := liveAll(p.entry); err == nil && len(left) == 0 || overdue && c.endMissed(left) {
 		return 0, c.removePod(ctx, p, translate.FinalStatus(p.pod, status, facts))
 	}
 	if delay, _ := c.exitDelay(p); delay > 0 {

@@ -283,6 +283,11 @@ func (a fakeAgents) Stop(_ context.Context, p agents.Pod, by time.Time) error {
 	return a.r.agentError
 }
 
+func (a fakeAgents) BlockStarts(_ context.Context, p agents.Pod) error {
+	a.r.sent = append(a.r.sent, "block "+p.Allocation)
+	return a.r.agentError
+}
+
 func (a fakeAgents) SetDeadline(_ context.Context, _ agents.Pod, d podruns.Deadline) error {
 	a.r.sent = append(a.r.sent, fmt.Sprintf("deadline %s", d.Stop.Sub(epoch)))
 	return a.r.agentError

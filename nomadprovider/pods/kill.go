@@ -48,6 +48,13 @@ func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.T
 	return left, nil
 }
 
+// startBlocker is an optional method of [Agents].
+type startBlocker interface {
+	BlockStarts(ctx context.Context, p agents.Pod) error
+}
+
+var _ startBlocker = (*agents.Agents)(nil)
+
 // cancelStarts cancels the start of allocations that Nomad is to stop before any container has run. The runtime may be
 // waiting for files that will not come, and Nomad cannot stop a task during its start.
 func (c *Controller) cancelStarts(ctx context.Context, entry allocs.Entry) {
@@ -59,11 +66,11 @@ func (c *Controller) cancelStarts(ctx context.Context, entry allocs.Entry) {
 		if started || a.DesiredStatus != api.AllocDesiredStatusStop || a.ClientStatus != api.AllocClientStatusPending {
 			continue
 		}
-		if c.agentSawStart(entry.Job, a) {
-			continue // the agent would take over Nomad's stop, and exit code 0 would then count as a success
+		blocker, ok := c.Agents.(startBlocker)
+		if !ok || c.agentSawStart(entry.Job, a) {
+			continue // an old agent would take over Nomad's stop, and exit code 0 would then count as a success
 		}
-		// A container may just have started. Nomad's own stop is then in time, so the deadline is far away.
-		err := c.Agents.Stop(ctx, agents.Pod{Client: a.NodeID, Allocation: a.ID}, c.Clock.Now().Add(time.Hour))
+		err := blocker.BlockStarts(ctx, agents.Pod{Client: a.NodeID, Allocation: a.ID})
 		if err != nil { // AgentConnected requeues the pod
 			c.Log.Debug("canceling the start of an allocation failed", "allocation", a.ID, "error", err)
 		}

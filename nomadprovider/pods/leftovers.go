@@ -113,19 +113,23 @@ func (c *Controller) checkLeftovers(ctx context.Context) {
 	}
 }
 
-// purgeEnded purges the stopped jobs of a deleted pod whose containers have ended, although Nomad does not say so.
+// endMissed reports whether the containers of stopped allocations have ended, although Nomad does not say so.
 //
 // A server that was frozen can commit an old report of a client after the final one. The allocation is then "pending"
 // or "running" for good, because the client has nothing new to report. So the agent's records decide.
+func (c *Controller) endMissed(left []*api.Allocation) bool {
+	return len(left) > 0 && !slices.ContainsFunc(left, func(a *api.Allocation) bool {
+		return a.DesiredStatus != api.AllocDesiredStatusStop || a.ClientStatus == api.AllocClientStatusUnknown ||
+			len(c.runsOf(a)) == 0 || c.mayRun(a)
+	})
+}
+
+// purgeEnded purges the stopped jobs of a deleted pod whose end Nomad has missed.
 func (c *Controller) purgeEnded(ctx context.Context, uid types.UID) {
 	entry, _ := c.jobs.Get(uid)
 	entry = c.withConfirmedEnds(entry)
-	unconfirmed := func(a *api.Allocation) bool {
-		return a.DesiredStatus != api.AllocDesiredStatusStop || a.ClientStatus == api.AllocClientStatusUnknown ||
-			len(c.runsOf(a)) == 0 || c.mayRun(a)
-	}
 	for _, job := range append(slices.Collect(maps.Values(entry.Ephemeral)), entry) {
-		if left := live(job); !job.Job.Stopped || len(left) == 0 || slices.ContainsFunc(left, unconfirmed) {
+		if !job.Job.Stopped || !c.endMissed(live(job)) {
 			continue
 		}
 		c.Log.Info("purging a job whose end Nomad has missed", "job", job.Job.ID)

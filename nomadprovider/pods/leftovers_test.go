@@ -38,3 +38,21 @@ func TestPurgeAfterAnOutdatedReport(t *testing.T) {
 	connected = true
 	check("after the container's end", true)
 }
+
+// The same fault does not leave a pod Terminating.
+func TestRemovalAfterAnOutdatedReport(t *testing.T) {
+	for _, code := range []int32{stillRuns, 0} {
+		r := newFixture(t)
+		r.Fleet = fleet.New(&oneClient{status: api.NodeStatusReady}, func(string) bool { return true }, r.clock)
+		pod, e := r.pod(deleting(30)), entry("running", tasks{"web": running(0, epoch)})
+		e.Job.Stopped, e.Allocs[0].DesiredStatus = true, api.AllocDesiredStatusStop
+		r.runs["web-a1"] = history(code)
+		for _, want := range []bool{false, code == 0} {
+			r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
+			if r.removed() != want {
+				t.Errorf("code %d, after %s: want a removal: %t", code, r.clock.Since(epoch), want)
+			}
+			r.clock.Step(time.Minute)
+		}
+	}
+}

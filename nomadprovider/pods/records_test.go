@@ -219,7 +219,7 @@ func TestCopyOfFinishedPod(t *testing.T) {
 	r.wantAgentCalls()
 	second.DesiredStatus = api.AllocDesiredStatusStop
 	r.cancelStarts(t.Context(), e)
-	r.wantAgentCalls("stop a2 by 1h0m0s")
+	r.wantAgentCalls("block a2")
 }
 
 // A client without Docker must not leave its pods with a long back-off.
