@@ -15,7 +15,7 @@ COMPILE := GOGC=400
 BUILD = $(COMPILE) $(GO) build -v
 
 # Third-party programs are links in bin/. Make never replaces a file or link that you have put there.
-# internal/programs pins the versions of these:
+# internal/cli/programs pins the versions of these:
 DEMO_BINS := bin/nomad bin/kube-apiserver bin/kube-controller-manager bin/kube-scheduler bin/kubectl
 PINNED := $(DEMO_BINS) bin/etcd bin/kubelet bin/kube-proxy bin/helm
 # The modules in tools/ pin the versions of these:
@@ -45,7 +45,7 @@ DASHBOARD := deploy/kubernetes/monitoring/dashboard.json
 # The packages that test-unit also tests with the race detector.
 CONCURRENT := ./nomadprovider/pods ./nomadprovider/probes ./nomadprovider/podruns ./nomadprovider/lifecycle \
 	./nomadprovider/allocs ./nomadprovider/projection ./nomadprovider/vm ./nomadprovider/vmimage \
-	./nomadprovider/agent ./nomadprovider/agents ./internal/nomadstream ./netbridge/registry ./netbridge/resolver \
+	./nomadprovider/agent ./nomadprovider/agents ./internal/cluster/nomadstream ./netbridge/registry ./netbridge/resolver \
 	./netbridge/consulwatch ./nomadprovider/hostvolumes
 
 # Prints one line for each 100 packages that go build -v compiles.

@@ -21,14 +21,14 @@ import (
 	"k8s.io/client-go/tools/record"
 	"k8s.io/utils/clock"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/clientnodes"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/election"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientnodes"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/dialback"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/election"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/burst"
@@ -108,7 +108,7 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 	if err != nil {
 		return fmt.Errorf("read the version of the API server: %w", err)
 	}
-	version := kubeversion.Kubelet(p.Version, apiServer.GitVersion)
+	version := versions.Kubelet(p.Version, apiServer.GitVersion)
 	clients := nomadclients.New(p.Nomad, p.Log.Named("clients"), clock.RealClock{})
 	region := p.region(clients)
 	agentConns := agents.New(p.Nomad, p.Config.Nomad, clients, p.Log.Named("agents"))

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/limits"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 

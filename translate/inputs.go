@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/limits"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 

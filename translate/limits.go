@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/annotations"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/limits"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/annotations"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 )
 
 // usage counts what has been derived from a pod.

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	"sigs.k8s.io/yaml"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/limits"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 )
 
 // The range and the default of Nomad's job priorities.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/nomad/api"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	corev1 "k8s.io/api/core/v1"
 )
 

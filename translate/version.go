@@ -1,6 +1,6 @@
 package translate
 
-import "github.com/nomad-kubelet/nomad-kubelet/internal/nomadversion"
+import "github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 
 // OldestNomad is the oldest supported version of Nomad. Older versions could run a second copy of a pod when its client
 // disconnects. The job setting max_client_disconnect should prevent that, but is not reliable in those versions.
@@ -27,7 +27,7 @@ func (p *NodeProfile) NomadHas(f Feature) bool {
 
 // OlderNomad reports whether the first version is older than the second. An empty or invalid version is older than all
 // others.
-func OlderNomad(a, b string) bool { return nomadversion.Older(a, b) }
+func OlderNomad(a, b string) bool { return versions.Older(a, b) }
 
 // LowestNomad returns the older of two versions. An empty version is unknown and is ignored.
-func LowestNomad(a, b string) string { return nomadversion.Lowest(a, b) }
+func LowestNomad(a, b string) string { return versions.Lowest(a, b) }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/vmdefinition"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 )
 
 // machinesOf returns what the saved memories of a plain VM and of one with all devices rely on.

@@ -3,11 +3,11 @@
 package main
 
 import (
-	"github.com/nomad-kubelet/nomad-kubelet/internal/buildversion"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
 )
 
 // version is set by the linker.
 var version = "0.0.0-dev"
 
-func main() { ipam.Main("netbridge-ipam " + buildversion.Or(version)) }
+func main() { ipam.Main("netbridge-ipam " + versions.Own(version)) }

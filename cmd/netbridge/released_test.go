@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/released"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/released"
 )
 
 func TestReleasedFlags(t *testing.T) {

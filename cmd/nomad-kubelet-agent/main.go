@@ -13,10 +13,10 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/buildversion"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/gvisor"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/hostcheck/live"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/logging"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/logging"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck/live"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmnet"
@@ -26,7 +26,7 @@ import (
 var version = "dev"
 
 func main() {
-	version = buildversion.Or(version)
+	version = versions.Own(version)
 	if err := run(os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, "nomad-kubelet-agent:", err)
 		os.Exit(1)

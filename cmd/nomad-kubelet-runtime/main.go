@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/stdinrelay"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/stdinrelay"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruntime"
 )
 

@@ -6,9 +6,9 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/approver"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/logging"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/logging"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/approver"
 )
 
 func newApproveCommand() *cobra.Command {

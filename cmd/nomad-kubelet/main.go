@@ -13,15 +13,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/buildversion"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/logging"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/logging"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 )
 
 // version is set by the linker.
 var version = "0.0.0-dev"
 
 func main() {
-	version = buildversion.Or(version)
+	version = versions.Own(version)
 	logging.Discard()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

@@ -14,10 +14,10 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/logging"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/tracing"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/logging"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/tracing"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )

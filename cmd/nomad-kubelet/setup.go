@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/install"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/install"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/doctor"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 )
 
 func newVersionCommand() *cobra.Command {
@@ -15,7 +15,7 @@ func newVersionCommand() *cobra.Command {
 		Args:  cobra.NoArgs,
 		Run: func(cmd *cobra.Command, _ []string) {
 			fmt.Fprintf(cmd.OutOrStdout(), "nomad-kubelet %s\nkubelet version on nodes: %s\n",
-				version, kubeversion.Kubelet(version, ""))
+				version, versions.Kubelet(version, ""))
 		},
 	}
 }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/ownnetwork"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ownnetwork"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/routes"
 )

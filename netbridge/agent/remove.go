@@ -12,7 +12,7 @@ import (
 	nomadapi "github.com/hashicorp/nomad/api"
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/bridge"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/cniconf"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/netlab"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 )
 
 func config() Config {

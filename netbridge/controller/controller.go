@@ -18,7 +18,7 @@ import (
 	discoverylisters "k8s.io/client-go/listers/discovery/v1"
 	"k8s.io/client-go/tools/record"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/election"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/election"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/removal"

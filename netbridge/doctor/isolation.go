@@ -8,8 +8,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/sourcefilter"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/sourcefilter"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policy"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
 )

@@ -10,8 +10,8 @@ import (
 
 	nomadapi "github.com/hashicorp/nomad/api"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/cniconf"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/ownnetwork"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ownnetwork"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/netlab"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 )
 
 // flow opens a UDP flow. The function sends a packet, and returns the source address that the receiver sees.

@@ -12,8 +12,8 @@ import (
 	current "github.com/containernetworking/cni/pkg/types/100"
 	"github.com/containernetworking/cni/pkg/version"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/netdial"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/sourcefilter"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/netdial"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/sourcefilter"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
 )

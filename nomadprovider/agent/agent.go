@@ -20,8 +20,8 @@ import (
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/dialback"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -87,7 +87,7 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 	g, ctx := errgroup.WithContext(ctx)
 	a.vms.ctx = ctx
 	follow, err := a.runs.begin(ctx, lifecycle.Options{
-		Node: a, HostAddress: os.Getenv(agentapi.HostAddress), Agent: kubeversion.ProbeUserAgent(),
+		Node: a, HostAddress: os.Getenv(agentapi.HostAddress), Agent: versions.ProbeUserAgent(),
 	})
 	if err != nil {
 		return err

@@ -14,8 +14,8 @@ import (
 	"github.com/prometheus/procfs"
 	"k8s.io/utils/ptr"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/diskusage"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskusage"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"

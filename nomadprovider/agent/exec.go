@@ -16,7 +16,7 @@ import (
 	"github.com/moby/moby/client"
 	"k8s.io/cri-streaming/pkg/streaming/remotecommand"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/inputs"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vm"
 )

@@ -16,8 +16,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/client"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/netdial"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/netdial"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"

@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/moby/moby/client"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/imagepull"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/gvisor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 

@@ -4,7 +4,7 @@ import (
 	"net"
 	"net/http"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/dialback"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/podtime"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 

@@ -17,10 +17,9 @@ import (
 	crirc "k8s.io/cri-streaming/pkg/streaming/remotecommand"
 	utilexec "k8s.io/utils/exec"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/execstream"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/gvisor"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/hangup"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/netdial"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/execstream"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/netdial"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podstdin"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmnet"
@@ -102,7 +101,7 @@ func (a *Agent) serveStreams(w http.ResponseWriter, r *http.Request,
 	}
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
-	serve(hangup.Writer(w, cancel), r.WithContext(ctx), &session{Agent: a, ctx: ctx, stdin: o.Stdin}, o)
+	serve(execstream.OnHangup(w, cancel), r.WithContext(ctx), &session{Agent: a, ctx: ctx, stdin: o.Stdin}, o)
 }
 
 // ExecInContainer implements [crirc.Executor]. It reports a non-zero exit code as a CodeExitError. Do not wrap this
@@ -179,7 +178,7 @@ func (a *Agent) servePortForward(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	q := r.URL.Query()
 	s := &session{Agent: a, ctx: ctx, network: network, allocation: q.Get(agentapi.AllocationParam)}
-	portforward.ServePortForward(hangup.Writer(w, cancel), r.WithContext(ctx), s, q.Get(agentapi.NameParam),
+	portforward.ServePortForward(execstream.OnHangup(w, cancel), r.WithContext(ctx), s, q.Get(agentapi.NameParam),
 		q.Get(agentapi.UIDParam), o, streamIdle, streamCreation, portforward.SupportedProtocols)
 }
 

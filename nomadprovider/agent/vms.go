@@ -18,8 +18,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/hostdns"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/sourcefilter"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/hostdns"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/sourcefilter"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/yamux"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/dialback"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 )
 
 // Protocol is the version of this API in the first release; see also [InputsProtocol]. The metadata of each Nomad

@@ -4,7 +4,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadstream"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadstream"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 

@@ -5,8 +5,8 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/admission"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadstream"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadstream"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )

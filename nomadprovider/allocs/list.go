@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/nomad/api"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/admission"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 

@@ -3,7 +3,7 @@ package burst
 import (
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 )
 
 // kube-scheduler enforces the limits of a virtual node only if it has one Node. With a Node for each client, a pod

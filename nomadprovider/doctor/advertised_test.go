@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node/nomadtest"
 )
 

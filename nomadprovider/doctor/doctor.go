@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/nomad/api"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
 )
 
 // callTimeout is the timeout for one request to Nomad or Kubernetes.

@@ -7,7 +7,7 @@ import (
 
 	utilversion "k8s.io/apimachinery/pkg/util/version"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 

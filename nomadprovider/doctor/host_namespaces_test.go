@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node/nomadtest"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )

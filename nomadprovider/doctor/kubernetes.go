@@ -12,8 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utilversion "k8s.io/apimachinery/pkg/util/version"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 )
 
 const (
@@ -31,7 +31,7 @@ func (d *Doctor) kubernetes(ctx context.Context, r *report.Report) {
 		d.noAPIServer(r, err)
 		return
 	}
-	r.Add(skew(kubeversion.Kubelet("", ""), v.GitVersion))
+	r.Add(skew(versions.Kubelet("", ""), v.GitVersion))
 	d.permissions(ctx, r, "permissions", slices.Concat(permissions, d.configuredPermissions()))
 	d.foreignTaints(ctx, r)
 	d.daemonSets(ctx, r)
@@ -62,9 +62,9 @@ func skew(kubelet, server string) report.Check {
 		return c
 	}
 	newest := utilversion.MustParseMajorMinor(kubelet).AddMinor(3)
-	if v.LessThan(utilversion.MustParse(kubeversion.Oldest)) || v.GreaterThan(newest) {
+	if v.LessThan(utilversion.MustParse(versions.OldestKubernetes)) || v.GreaterThan(newest) {
 		c.Result = report.Warn
-		c.Breaks = fmt.Sprintf("this nomad-kubelet supports only API servers %s to %s", kubeversion.Oldest, newest)
+		c.Breaks = fmt.Sprintf("this nomad-kubelet supports only API servers %s to %s", versions.OldestKubernetes, newest)
 		c.Remedy = "install a release of nomad-kubelet for Kubernetes " + v.String()
 	}
 	return c

@@ -3,7 +3,7 @@ package doctor
 import (
 	"strings"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 

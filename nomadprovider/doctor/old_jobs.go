@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 )
 
 // The versions of Nomad that know the disconnect block are not open source, so this test has a fake API.

@@ -8,10 +8,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/nodelabels"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/taints"
 )
 
 // stateTaints follow from a cordon or from the condition Ready, which kubectl get nodes shows.
@@ -44,12 +43,12 @@ func (d *Doctor) foreignTaints(ctx context.Context, r *report.Report) {
 				Remedy: "rename the virtual node, or that Node"})
 			continue
 		}
-		_, foreign := taints.Split(node.Spec.Taints, node.Annotations[taints.Annotation])
+		_, foreign := nodelabels.SplitTaints(node.Spec.Taints, node.Annotations[nodelabels.AppliedTaints])
 		for _, t := range foreign {
 			if t.Effect == corev1.TaintEffectPreferNoSchedule || slices.Contains(stateTaints, t.Key) {
 				continue
 			}
-			remedy := fmt.Sprintf("kubectl taint node %s %s-", node.Name, taints.Name(t))
+			remedy := fmt.Sprintf("kubectl taint node %s %s-", node.Name, nodelabels.TaintName(t))
 			if cause := taintCauses[t.Key]; cause != "" {
 				remedy = cause + ", then run:\n" + remedy
 			} else {

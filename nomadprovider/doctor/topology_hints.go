@@ -9,8 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/report"
 )
 
 // topologyHints warns about the Services that lose Topology Aware Routing because of a virtual node. One ready Node

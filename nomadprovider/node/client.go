@@ -10,10 +10,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/nodelabels"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 

@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	"k8s.io/utils/clock"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 )
 
 // The names in this file remain for other programs (docs/compatibility.md).

@@ -17,8 +17,8 @@ import (
 	"k8s.io/client-go/tools/record"
 	"k8s.io/utils/clock"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -72,7 +72,7 @@ type Options struct {
 	Cluster string
 	// Port is the port of this node's kubelet API.
 	Port int32
-	// Version is the kubelet version to report, from package kubeversion.
+	// Version is the kubelet version to report, from package versions.
 	Version  string
 	Recorder record.EventRecorder
 	Log      hclog.Logger

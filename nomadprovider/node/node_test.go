@@ -15,9 +15,9 @@ import (
 	"k8s.io/utils/clock"
 	clocktesting "k8s.io/utils/clock/testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/kubeversion"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node/nomadtest"
 )
 
@@ -68,7 +68,7 @@ func newTestNode(kube *fake.Clientset, src ClientSource, clk clock.WithTicker) (
 	return New(Options{
 		Config: testConfig("burst"), Clients: src, Kube: kube, AsNode: kube, Region: "global",
 		NodeIP: "192.0.2.1", Port: 10250, Cluster: "c1",
-		Version: kubeversion.Kubelet("0.1.0", ""), Recorder: rec, Log: hclog.NewNullLogger(), Clock: clk,
+		Version: versions.Kubelet("0.1.0", ""), Recorder: rec, Log: hclog.NewNullLogger(), Clock: clk,
 	}), rec
 }
 

@@ -13,7 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/taints"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -29,7 +29,7 @@ const (
 	annotationProvider = translate.Domain + "/provider"
 	// annotationTaints lists the taints that nomad-kubelet added to the Node. nomad-kubelet removes a listed taint when
 	// the taint is no longer in the configuration.
-	annotationTaints = taints.Annotation
+	annotationTaints = nodelabels.AppliedTaints
 )
 
 // managed reports whether the Node is a virtual node. nomad-kubelet must not change other Nodes.
@@ -73,15 +73,15 @@ func labels(
 // added, such as Kubernetes' not-ready taint. It drops taints that nomad-kubelet added earlier, but that are no longer
 // configured.
 func mergeTaints(present, configured []corev1.Taint, applied string) []corev1.Taint {
-	_, foreign := taints.Split(present, applied)
-	_, foreign = taints.Split(foreign, taintNames(configured))
+	_, foreign := nodelabels.SplitTaints(present, applied)
+	_, foreign = nodelabels.SplitTaints(foreign, taintNames(configured))
 	return slices.Concat(configured, foreign)
 }
 
 func taintNames(list []corev1.Taint) string {
 	names := make([]string, 0, len(list))
 	for _, t := range list {
-		names = append(names, taints.Name(t))
+		names = append(names, nodelabels.TaintName(t))
 	}
 	b, _ := json.Marshal(names) // cannot fail for strings
 	return string(b)
@@ -94,10 +94,10 @@ func sameTaints(a, b []corev1.Taint) bool {
 	}
 	in := map[string]bool{}
 	for _, t := range a {
-		in[taints.Name(t)+"="+t.Value] = true
+		in[nodelabels.TaintName(t)+"="+t.Value] = true
 	}
 	for _, t := range b {
-		if !in[taints.Name(t)+"="+t.Value] {
+		if !in[nodelabels.TaintName(t)+"="+t.Value] {
 			return false
 		}
 	}

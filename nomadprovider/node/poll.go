@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 )
 
 // poll reads the data that Nomad's node events do not contain; see [Node.pollServers] and [Node.pollPool]. It limits

@@ -10,7 +10,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/nodelabels"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 )
 
 // Kubernetes force-deletes the pods of a missing Node. So a Node that is no longer needed is first retired: it gets a

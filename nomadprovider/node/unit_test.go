@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 )
 
 func TestReadinessHysteresis(t *testing.T) {

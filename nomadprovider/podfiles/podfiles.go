@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 )
 
 // Root is the parent directory of the in-memory volumes. The path of a volume is Root/ALLOCATION/VOLUME.

@@ -3,7 +3,7 @@ package podruns
 import (
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/podtime"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 )
 
 // The names in this file remain for other programs (docs/compatibility.md).

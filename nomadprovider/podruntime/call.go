@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/gvisor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/gvisor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )

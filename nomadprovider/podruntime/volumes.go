@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"

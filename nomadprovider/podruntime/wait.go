@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/assume"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"

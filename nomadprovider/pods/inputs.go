@@ -5,12 +5,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// A container gets its image and its environment from the agent; see package internal/inputs. The controller sends them
+// A container gets its image and its environment from the agent; see package inputs. The controller sends them
 // with the pod's files, and keeps them up to date while the container waits for a start.
 
 // layout returns the layout of the pod's job, or that of a new job.

@@ -9,7 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/panics"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 

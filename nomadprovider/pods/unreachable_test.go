@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"

@@ -9,7 +9,7 @@ import (
 	"net"
 	"os"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/stdinrelay"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/stdinrelay"
 )
 
 // Command is the subcommand that runs [Relay]. [Begin] starts the current executable with this subcommand.

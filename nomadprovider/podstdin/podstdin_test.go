@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/stdinrelay"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/stdinrelay"
 )
 
 func TestMain(m *testing.M) {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 )
 
 // maxTries is how many times in a row a [Prober] is called if it keeps returning errors (maxProbeRetries in

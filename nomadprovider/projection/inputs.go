@@ -10,7 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 

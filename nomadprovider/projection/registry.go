@@ -7,9 +7,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/inputs"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/limits"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/registrylogin"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/registrylogin"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 

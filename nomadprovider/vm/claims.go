@@ -6,8 +6,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/claimlock"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/qemuproc"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 )
 
 // qemu opens the files of a claim by their paths. A check of them holds only while no other pod has the claim.

@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 

@@ -9,7 +9,7 @@ import (
 	"os"
 	"sync"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/filelock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
 )
 
 // Console connects `kubectl attach` sessions to a VM's serial console. qemu accepts one connection at a time, so a new

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/qemuproc"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/vmdefinition"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 

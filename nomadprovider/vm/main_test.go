@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 )
 
 // The tests also run the guest scripts with busybox's shell.

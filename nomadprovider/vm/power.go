@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 )
 
 // prompt is the prompt of qemu's human monitor (HMP), which accepts text commands.

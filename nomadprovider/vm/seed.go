@@ -12,7 +12,7 @@ import (
 	"github.com/diskfs/go-diskfs/filesystem/iso9660"
 	"sigs.k8s.io/yaml"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/limits"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 

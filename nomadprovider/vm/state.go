@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 

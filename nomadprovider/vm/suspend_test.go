@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/qemuproc"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/vmdefinition"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 

@@ -15,8 +15,8 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/confine"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/confine"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 

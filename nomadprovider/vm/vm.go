@@ -17,8 +17,8 @@ import (
 	"github.com/fsnotify/fsnotify"
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/claimlock"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/qemuproc"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 

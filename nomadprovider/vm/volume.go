@@ -8,7 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 )
 
 // These functions are for the files that a container, qemu or swtpm can write. The directory in a path is the agent's

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/filelock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
 )
 
 // Check returns an error if a file is not a valid disk image.

@@ -21,7 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/filelock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
 )
 
 // checkDisk accepts all files except those that begin with "no disk".

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/filelock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
 )
 
 const (

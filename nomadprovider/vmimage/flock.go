@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/filelock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
 )
 
 // lockUnused opens a file with an exclusive lock. It returns nil if the file is in use. A file is in use if it has a

@@ -12,8 +12,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/netdial"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/sourcefilter"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/netdial"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/sourcefilter"
 )
 
 // sandboxDevice is the name of the device in the network namespace of a gVisor sandbox.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 )
 
 // tick is the unit of CPU times in /proc in seconds (USER_HZ). It is the same on all architectures.

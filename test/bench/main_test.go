@@ -14,9 +14,9 @@ import (
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/figures"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/figures"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 

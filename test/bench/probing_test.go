@@ -16,7 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/figures"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/figures"
 )
 
 const (

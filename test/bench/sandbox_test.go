@@ -6,7 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/figures"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/figures"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/figures"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/figures"
 )
 
 func ms(d time.Duration) string {

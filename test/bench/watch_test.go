@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/nomadstream"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadstream"
 )
 
 // podTimes has the times when the API server first reported a pod as bound, running and ready.

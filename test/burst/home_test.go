@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
 )
 
 // moveBehindService moves n real pods home, while a client calls their Service without a pause.

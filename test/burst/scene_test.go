@@ -19,8 +19,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 	"sigs.k8s.io/yaml"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
 )
 
 // scene is the namespace of one test. Its pods can burst.

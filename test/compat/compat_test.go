@@ -13,7 +13,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/released"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/released"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/controller"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"cmp"
 	"os/exec"
 	"slices"
 	"strings"
@@ -21,8 +22,46 @@ func TestImportsKeepSidesApart(t *testing.T) {
 		case strings.HasPrefix(path, "github.com/hashicorp/nomad/"):
 			t.Errorf("a program on the client imports %s", path)
 		case ours && slices.Contains(cluster, path) && !slices.Contains(shared, name) &&
-			!strings.HasPrefix(name, "internal/"):
+			group(name) != "contract" && group(name) != "base":
 			t.Errorf("both sides import %s", name)
+		}
+	}
+}
+
+// group returns the directory of internal that has a package, or "".
+func group(name string) string {
+	if parts := strings.Split(name, "/"); parts[0] == "internal" {
+		return parts[1]
+	}
+	return ""
+}
+
+// The path of an internal package says where it runs, and so which others it may depend on.
+func TestImportsFollowThePath(t *testing.T) {
+	const common = " base config contract"
+	mayUse := map[string]string{
+		"base": common, "config": common, "contract": common, "cluster": "cluster" + common, "client": "client" + common,
+		"cli": "cli cluster client" + common, "testing": "testing cli cluster client" + common,
+	}
+	programs := map[string]string{
+		"nomadprovider": "cluster", "translate": "contract", "cmd/nomad-kubelet": "cli", "cmd/netbridge": "client",
+		"cmd/netbridge-ipam": "client", "cmd/nomad-kubelet-agent": "client", "cmd/nomad-kubelet-runtime": "client",
+	}
+	for _, line := range dependencies(t, "-f", `{{.ImportPath}},{{join .Deps ","}}`, "./cmd/...", "./internal/...") {
+		if !strings.HasPrefix(line, module) {
+			continue
+		}
+		paths := strings.Split(line, ",")
+		name := strings.TrimPrefix(paths[0], module)
+		own := cmp.Or(group(name), programs[name])
+		if own != "" && mayUse[own] == "" {
+			t.Errorf("move %s into one of the directories of internal (docs/architecture.md)", name)
+		}
+		for _, path := range paths[1:] {
+			other, ours := strings.CutPrefix(path, module)
+			if own != "" && ours && group(other) != "" && !slices.Contains(strings.Fields(mayUse[own]), group(other)) {
+				t.Errorf("%s depends on %s", name, other)
+			}
 		}
 	}
 }
@@ -30,8 +69,8 @@ func TestImportsKeepSidesApart(t *testing.T) {
 // A package does not depend on the packages that build on it, or on a large one for the sake of a helper.
 func TestImportsPointDown(t *testing.T) {
 	for name, forbidden := range map[string][]string{
-		"internal/fleet":            {"nomadprovider/node"},
-		"internal/install":          {"nomadprovider"},
+		"internal/cluster/fleet":    {"nomadprovider/node"},
+		"internal/cli/install":      {"nomadprovider"},
 		"nomadprovider/accelerator": {"nomadprovider/node"},
 		"nomadprovider/agentapi":    {"nomadprovider/lifecycle", "nomadprovider/probes"},
 		"nomadprovider/agents":      {"nomadprovider/lifecycle", "nomadprovider/node", "nomadprovider/probes"},
@@ -48,7 +87,7 @@ func TestImportsPointDown(t *testing.T) {
 // The program in the container image has neither the local cluster nor Docker's client.
 func TestImageHasNoDevCluster(t *testing.T) {
 	for _, path := range dependencies(t, "-tags=nodev", "./cmd/nomad-kubelet") {
-		if path == module+"internal/devcluster" || path == "github.com/moby/moby/client" {
+		if path == module+"internal/cli/devcluster" || path == "github.com/moby/moby/client" {
 			t.Errorf("the program in the image imports %s", path)
 		}
 	}

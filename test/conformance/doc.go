@@ -4,7 +4,7 @@
 //	go run ./test/conformance -node both
 //	go run ./test/conformance -docs
 //
-// The command uses [github.com/nomad-kubelet/nomad-kubelet/internal/devcluster] to start a separate cluster for each
+// The command uses [github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster] to start a cluster for each
 // node in .dev/conformance. It stops the cluster at the end, even after an interrupt.
 //
 // images.go builds the suite's images under their upstream names, because the machine may not have access to a

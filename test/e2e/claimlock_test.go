@@ -11,7 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 )
 
 // The client keeps a VM and a container apart by itself. Here, the controller cannot: their claims differ, but have the

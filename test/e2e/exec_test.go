@@ -22,7 +22,7 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/tools/remotecommand"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 )
 
 // parallelSessions is the number of exec sessions that are open at the same time.
@@ -269,7 +269,7 @@ func apiGoroutines(t *testing.T) (n int, stacks string) {
 	all := kubectl(t, "get", "--raw", "/api/v1/nodes/nomad/proxy/debug/pprof/goroutine?debug=2")
 	var found []string
 	for _, stack := range strings.Split(all, "\n\n") {
-		for _, name := range []string{"nomadprovider/kubelet.", "nomadprovider/agents.", "internal/nomadstream."} {
+		for _, name := range []string{"nomadprovider/kubelet.", "nomadprovider/agents.", "internal/cluster/nomadstream."} {
 			if strings.Contains(stack, "nomad-kubelet/"+name) {
 				found = append(found, stack)
 				break

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/ownnetwork"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ownnetwork"
 )
 
 // The pod network keeps the routes to the servers that it finds.

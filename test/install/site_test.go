@@ -27,7 +27,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	"github.com/vishvananda/netns"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/emulation"
 )
 

@@ -15,8 +15,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/netlab"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 )
 
 // TestDemo tests the cluster of make demo NET=1. It has a node with a kubelet and containerd, kube-proxy on both nodes,

@@ -14,7 +14,7 @@ import (
 	nomadapi "github.com/hashicorp/nomad/api"
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/netlab"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 )
 
 // localService has one endpoint on the virtual node, and one on another node. Its port is the argument.

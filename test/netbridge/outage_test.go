@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/netlab"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 )
 
 // testSandbox puts a pod in gVisor beside examples/pod-network, and the pods "home" and "friend" of [testPolicies].

@@ -17,9 +17,9 @@ import (
 	"github.com/containernetworking/cni/libcni"
 	types "github.com/containernetworking/cni/pkg/types/100"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/consultest"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/netlab"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/consultest"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"

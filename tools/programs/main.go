@@ -16,7 +16,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/programs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/programs"
 )
 
 func main() {

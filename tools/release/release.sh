@@ -44,7 +44,7 @@ add_plugin() {
 
 # etcd is for `nomad-kubelet dev`.
 add_etcd() {
-	local module=go.etcd.io/etcd/server/v3 pin=-modfile=internal/programs/etcd.mod
+	local module=go.etcd.io/etcd/server/v3 pin=-modfile=internal/cli/programs/etcd.mod
 	GOOS=linux GOARCH=$1 go build $pin $RELEASE_FLAGS -ldflags "-s -w" -o "$dir/etcd" $module
 	describe etcd "$(go list $pin -m -f '{{.Version}}' $module)"
 	install -m644 "$(go list $pin -m -f '{{.Dir}}' $module)/LICENSE" "$dir/LICENSE.etcd"

@@ -17,10 +17,10 @@ import (
 	"github.com/hashicorp/consul/api"
 	"github.com/vishvananda/netlink"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/figures"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/figures"
 )
 
 // manyPeersBench has one agent with many peers, which exist only as records in Consul.

@@ -12,7 +12,7 @@ import (
 	"k8s.io/cloud-provider/controllers/nodelifecycle"
 	controllermetrics "k8s.io/component-base/metrics/prometheus/controllers"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 )
 
 // Cloud reports whether a Node that is not one of the cloud's machines exists. "No" without an error deletes the Node.

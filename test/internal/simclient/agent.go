@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/dialback"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )

@@ -2,8 +2,8 @@
 //
 //	api OLD-DIRECTORY NEW-DIRECTORY
 //
-// It differs from the command apidiff in one point: a type may move to another package of the module if an alias keeps
-// its old name.
+// It differs from the command apidiff in two points: a type may move to another package of the module if an alias keeps
+// its old name, and an internal package may move if it keeps its name.
 package main
 
 import (
@@ -43,6 +43,7 @@ func breaks(oldDir, newDir string) (changes []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+	undoInternalMoves(old, current)
 	changes = undoMoves(old, current)
 	for _, change := range apidiff.ModuleChanges(old, current).Changes {
 		if !change.Compatible {
@@ -70,6 +71,33 @@ func load(dir string) (*apidiff.Module, error) {
 		}
 	}
 	return module, nil
+}
+
+// undoInternalMoves gives the types of each internal package that has moved their old package. Other modules can get
+// such a type from an exported name, but cannot write its path.
+func undoInternalMoves(old, current *apidiff.Module) {
+	before := internalImports(old)
+	for name, p := range internalImports(current) {
+		for _, object := range p.Scope().Names() {
+			t, ok := p.Scope().Lookup(object).(*types.TypeName)
+			if was := before[name]; ok && was != nil && was.Path() != p.Path() {
+				*t = *types.NewTypeName(t.Pos(), was, object, t.Type())
+			}
+		}
+	}
+}
+
+// internalImports returns the internal packages that the other packages of a module use, by name.
+func internalImports(m *apidiff.Module) map[string]*types.Package {
+	found := map[string]*types.Package{}
+	for _, p := range m.Packages {
+		for _, used := range p.Imports() {
+			if strings.HasPrefix(used.Path(), m.Path+"/internal/") {
+				found[used.Name()] = used
+			}
+		}
+	}
+	return found
 }
 
 // undoMoves gives each type that has moved behind an alias its old package and name, in all places that use it. apidiff

@@ -37,6 +37,20 @@ func TestMovedType(t *testing.T) {
 	}
 }
 
+func TestMovedInternalPackage(t *testing.T) {
+	const home = "type T struct{}\ntype U struct{}\n"
+	old := module(t, "", home, "import \"m/internal/home\"\nfunc F(home.T) {}\n")
+	for name, want := range map[string]int{"T": 0, "U": 1} {
+		current := module(t, "", home, "import \"m/internal/moved\"\nfunc F(home."+name+") {}\n")
+		if err := os.Rename(current+"/internal/home", current+"/internal/moved"); err != nil {
+			t.Fatal(err)
+		}
+		if changes, err := breaks(old, current); err != nil || len(changes) != want {
+			t.Errorf("F takes %s: got %q, %v; want %d changes", name, changes, err, want)
+		}
+	}
+}
+
 // module writes a module with three packages, and returns its directory.
 func module(t *testing.T, a, home, user string) string {
 	dir := t.TempDir()

@@ -1,0 +1,117 @@
+package devcluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/programs"
+)
+
+// linkDir returns the directory with links to the programs that the cluster has installed.
+func (c *Cluster) linkDir() string { return filepath.Join(c.opts.Dir, "run", "bin") }
+
+// find looks for a program in BinDir, in the directory of this program, among the installed programs, and in PATH.
+func (c *Cluster) find(name string) (string, error) {
+	if path := findIn(name, append(c.ownDirs(), c.linkDir())); path != "" {
+		return filepath.Abs(path)
+	}
+	if path := lookPath(name); path != "" {
+		return path, nil
+	}
+	return "", fmt.Errorf("%s is not beside nomad-kubelet or on PATH: put it there, or set --bin-dir", name)
+}
+
+// ownDirs returns the directories whose programs take precedence over all others.
+func (c *Cluster) ownDirs() []string {
+	dirs := filepath.SplitList(c.opts.BinDir)
+	if self, err := os.Executable(); err == nil {
+		dirs = append(dirs, filepath.Dir(self))
+	}
+	return dirs
+}
+
+// findIn returns the path of a program in the first directory that has it, or "".
+func findIn(name string, dirs []string) string {
+	for _, dir := range dirs {
+		if path := filepath.Join(dir, name); dir != "" && exists(path) {
+			return path
+		}
+	}
+	return ""
+}
+
+// lookPath looks for a program in PATH and in the system directories. It returns "" if there is none.
+func lookPath(name string) string {
+	if path, err := exec.LookPath(name); err == nil {
+		return path
+	}
+	return findIn(name, filepath.SplitList(searchPath()))
+}
+
+// neededPrograms returns the programs that the cluster runs, except those from the machine's packages.
+func (c *Cluster) neededPrograms() []string {
+	var names []string
+	for _, name := range c.enabledComponents() {
+		if slices.Contains(components, name) && name != Docker && name != NomadClient && name != NomadKubelet {
+			names = append(names, cmp.Or(programNames[name], name))
+		}
+	}
+	if c.hasAgent() {
+		names = append(names, agentProgram, runtimeProgram)
+	}
+	if c.opts.PodNetwork {
+		names = append(names, netbridgeIPAM)
+	}
+	// Building etcd takes longest, so report all other problems first.
+	if i := slices.Index(names, Etcd); i >= 0 {
+		names = append(slices.Delete(names, i, i+1), Etcd)
+	}
+	return names
+}
+
+// providePrograms checks the versions of the cluster's programs, and installs the missing ones.
+func (c *Cluster) providePrograms(ctx context.Context) error {
+	for _, name := range c.neededPrograms() {
+		if err := c.provide(ctx, name); err != nil {
+			return err
+		}
+	}
+	if exists(filepath.Join(c.linkDir(), APIServer)) {
+		return c.provide(ctx, "kubectl") // part of the same download
+	}
+	return nil
+}
+
+// provide installs a program if it is missing, or if the one on PATH is unusable.
+func (c *Cluster) provide(ctx context.Context, name string) error {
+	path, problem := c.find(name)
+	if problem == nil {
+		problem = programs.Check(ctx, name, path)
+	}
+	if problem == nil || !programs.Provides(name) || findIn(name, c.ownDirs()) != "" {
+		return problem
+	}
+	store := programs.Store{Dir: filepath.Join(c.opts.CacheDir, "programs"), Out: cmp.Or(c.opts.Out, io.Discard)}
+	installed, err := store.Install(ctx, name)
+	if path != "" && errors.Is(err, programs.ErrNoConda) {
+		return problem
+	}
+	if err != nil {
+		return err
+	}
+	if path != "" {
+		c.printf("Using %s, because %v", installed, problem)
+	}
+	link := filepath.Join(c.linkDir(), name)
+	if err := errors.Join(os.MkdirAll(c.linkDir(), 0o755), os.RemoveAll(link)); err != nil {
+		return err
+	}
+	return os.Symlink(installed, link)
+}

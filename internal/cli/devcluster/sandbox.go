@@ -1,0 +1,55 @@
+package devcluster
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+
+	nodev1 "k8s.io/api/node/v1"
+	"sigs.k8s.io/yaml"
+
+	deploykubernetes "github.com/nomad-kubelet/nomad-kubelet/deploy/kubernetes"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+)
+
+// dockerRuntimes returns Docker's setting "runtimes". program is the path of nomad-kubelet's runtime.
+func (c *Cluster) dockerRuntimes(program string) (map[string]any, error) {
+	runtimes := map[string]any{runtimespec.Runtime: map[string]any{"path": program}}
+	if !c.opts.Sandbox {
+		return runtimes, nil
+	}
+	runsc, err := c.find("runsc")
+	if err == nil {
+		err = gvisor.Check(context.Background(), runsc)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w; install gVisor's latest release, or run make bin/runsc", err)
+	}
+	runtimes[runtimespec.SandboxRuntime] = gvisor.DockerRuntime(program, runsc)
+	return runtimes, nil
+}
+
+// sandboxClass returns the RuntimeClass nomad-sandbox of the Helm chart.
+func sandboxClass() (*nodev1.RuntimeClass, error) {
+	class := &nodev1.RuntimeClass{}
+	return class, yaml.UnmarshalStrict([]byte(deploykubernetes.Sandbox), class)
+}
+
+// showSandbox runs examples/sandbox.
+func (c *Cluster) showSandbox(ctx context.Context, examples string) error {
+	for _, args := range [][]string{
+		{"kubectl", "apply", "-f", filepath.Join(examples, "sandbox")},
+		{"kubectl", "wait", "--for=condition=complete", "job/untrusted", "--timeout=120s"},
+		{"kubectl", "logs", "job/untrusted"},
+		{"kubectl", "wait", "--for=condition=ready", "pod/hello-sandbox", "--timeout=120s"},
+		{"kubectl", "get", "pods", "-o",
+			"custom-columns=NAME:.metadata.name,CLASS:.spec.runtimeClassName,PHASE:.status.phase"},
+	} {
+		if err := c.show(ctx, args...); err != nil {
+			_ = c.show(context.WithoutCancel(ctx), "kubectl", "describe", "pods")
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,217 @@
+package install
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+
+	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+)
+
+const (
+	agentProgram   = "nomad-kubelet-agent"
+	runtimeProgram = "nomad-kubelet-runtime"
+	// settingsFile has the prefix 00, so that the user's own files override it: Nomad reads its configuration files in
+	// alphabetical order.
+	settingsFile = "00-nomad-kubelet.hcl"
+)
+
+var clientPrograms = []string{agentProgram, runtimeProgram, netbridge, "netbridge-ipam"}
+
+// dummyCNIConfig is the content of the CNI configuration file until the pod network is installed. A running Nomad
+// client notices changes to a file, but does not notice a new file. So creating the file in advance avoids a later
+// restart of Nomad.
+const dummyCNIConfig = `{"cniVersion": "1.0.0", "name": "netbridge", "plugins": [{"type": "netbridge-is-not-running"}]}`
+
+// Client installs and removes nomad-kubelet's files on a Nomad client.
+type Client struct {
+	// Source is the directory of the unpacked release.
+	Source string
+	// ProgramDir is where the agent and the runtime are installed.
+	ProgramDir string
+	// DockerConfig is Docker's daemon.json.
+	DockerConfig string
+	// NomadConfigDir is the directory with the configuration of the Nomad client.
+	NomadConfigDir string
+	// CNIConfigDir is the cni_config_dir of the Nomad client.
+	CNIConfigDir string
+}
+
+func (c Client) networkFile() string { return filepath.Join(c.CNIConfigDir, "netbridge.conflist") }
+
+// Setup returns the steps that install or upgrade the agent, the runtime and their settings.
+func (c Client) Setup() (p Plan, err error) {
+	if !filepath.IsAbs(c.ProgramDir) {
+		return nil, fmt.Errorf("--program-dir: %q must be an absolute path", c.ProgramDir)
+	}
+	warning, err := c.checkNomadConfig()
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range clientPrograms {
+		data, err := os.ReadFile(filepath.Join(c.Source, name))
+		if err != nil {
+			return nil, fmt.Errorf("%w: run the nomad-kubelet in the unpacked release", err)
+		}
+		p.writeFile(filepath.Join(c.ProgramDir, name), data, 0o755, "")
+	}
+	if _, err := os.Stat(c.networkFile()); errors.Is(err, fs.ErrNotExist) {
+		p.writeFile(c.networkFile(), []byte(dummyCNIConfig), 0o644, "It has no effect until you install the pod network.")
+	}
+	p.writeFile(filepath.Join(c.NomadConfigDir, settingsFile), []byte(deploynomad.Client), 0o644,
+		"It is a copy of deploy/nomad/client.hcl. The settings in your own files take precedence.\n"+
+			"It enables raw_exec and Docker volumes: everybody who can submit jobs gets root on this machine.\n"+
+			"All Docker jobs get NET_RAW and larger logs, and can add NET_ADMIN.\n"+
+			"Nomad keeps their images and allocations longer.\n"+warning+
+			"Afterwards, run: systemctl restart nomad")
+	program := filepath.Join(c.ProgramDir, runtimeProgram)
+	entries := map[string]any{runtimespec.Runtime: map[string]any{"path": program}, runtimespec.SandboxRuntime: nil}
+	if runsc, _ := c.findRunsc(); runsc != "" { // WriteWarnings reports the error
+		entries[runtimespec.SandboxRuntime] = gvisor.DockerRuntime(program, runsc)
+	}
+	err = c.setRuntimes(&p, entries)
+	return p, err
+}
+
+// WriteWarnings prints the problems of this machine that [Client.Setup] does not fix, if there are any.
+func (c Client) WriteWarnings(w io.Writer) error {
+	var docker hostcheck.Docker
+	// Ignore both errors: the file is optional, and Setup reports one that is unreadable or invalid.
+	data, _ := os.ReadFile(c.DockerConfig)
+	_ = json.Unmarshal(data, &docker)
+	r := report.Report{Checks: append(hostcheck.Machine(os.DirFS("/"), docker), c.sandboxWarnings()...)}
+	if len(r.Checks) == 0 {
+		return nil
+	}
+	fmt.Fprintln(w)
+	return r.WriteText(w)
+}
+
+var (
+	dockerBlock   = regexp.MustCompile(`(?m)^\s*plugin\s+"?docker\b`)
+	dockerOptions = regexp.MustCompile(`(?m)^[^#/\n]*"docker\.[a-z_.]+"\s*[=:]`)
+)
+
+// checkNomadConfig looks for existing Docker settings in Nomad's configuration. They can conflict with our
+// [settingsFile].
+func (c Client) checkNomadConfig() (warning string, err error) {
+	files, err := os.ReadDir(c.NomadConfigDir)
+	if err != nil {
+		return "", fmt.Errorf("%w: run this on a Nomad client, or set --nomad-config-dir", err)
+	}
+	for _, f := range files {
+		if ext := filepath.Ext(f.Name()); f.Name() == settingsFile || ext != ".hcl" && ext != ".json" {
+			continue
+		}
+		path := filepath.Join(c.NomadConfigDir, f.Name())
+		switch data, err := os.ReadFile(path); {
+		case err != nil:
+			return "", err
+		case dockerOptions.Match(data):
+			return "", fmt.Errorf(`%s has "docker.*" options, which Nomad would ignore after this setup: `+
+				`move them to a plugin "docker" block`, path)
+		case dockerBlock.Match(data):
+			warning = "WARNING: " + path + ` has a plugin "docker" block. Copy our Docker settings into it.` + "\n"
+		}
+	}
+	return warning, nil
+}
+
+// Remove returns the steps that undo [Client.Setup].
+func (c Client) Remove() (p Plan, err error) {
+	processes, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
+	for _, path := range processes {
+		if line, _ := os.ReadFile(path); string(line) == filepath.Join(c.ProgramDir, agentProgram)+"\x00" {
+			return nil, errors.New("the agent still runs here: run nomad-kubelet uninstall, or drain this Nomad client")
+		}
+	}
+	if err := c.setRuntimes(&p, map[string]any{runtimespec.Runtime: nil, runtimespec.SandboxRuntime: nil}); err != nil {
+		return nil, err
+	}
+	if data, err := os.ReadFile(c.networkFile()); err == nil && string(data) != dummyCNIConfig {
+		p.add("delete the devices and firewall rules of netbridge and kube-proxy", "", c.leaveNetwork)
+	}
+	paths := []string{filepath.Join(c.NomadConfigDir, settingsFile), c.networkFile()}
+	for _, name := range clientPrograms {
+		paths = append(paths, filepath.Join(c.ProgramDir, name))
+	}
+	for _, path := range paths {
+		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+			p.add("delete "+path, "", func() error { return os.Remove(path) })
+		}
+	}
+	return p, nil
+}
+
+func (c Client) leaveNetwork() error {
+	// /nonexistent keeps `netbridge remove` from deleting the CNI configuration file. If this cleanup fails, the next
+	// [Client.Remove] needs that file to know that it must try again.
+	remove := exec.Command(filepath.Join(c.Source, netbridge), "remove", "--config=/dev/stdin")
+	remove.Stdin = strings.NewReader("node: {kind: nomad}\nnomad: {disabled: true}\ncni: {configDir: /nonexistent}\n")
+	if out, err := remove.CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %s", err, out)
+	}
+	for _, family := range []string{"ip", "ip6"} {
+		_ = exec.Command("nft", "delete", "table", family, kubeProxy).Run() // fails if the table does not exist
+	}
+	return nil
+}
+
+// DockerRuntime returns the steps that register a program as nomad-kubelet's runtime in Docker's configuration file. If
+// program is "", they remove the runtime.
+func DockerRuntime(file, program string) (p Plan, err error) {
+	var entry any
+	if program != "" {
+		entry = map[string]any{"path": program}
+	}
+	err = Client{DockerConfig: file}.setRuntimes(&p, map[string]any{runtimespec.Runtime: entry})
+	return p, err
+}
+
+// setRuntimes adds a step to p that registers runtimes in Docker's daemon.json. entries has their settings, by name.
+// The step removes a runtime whose entry is nil. All other settings stay the same.
+func (c Client) setRuntimes(p *Plan, entries map[string]any) error {
+	settings, runtimes := map[string]json.RawMessage{}, map[string]any{}
+	data, err := os.ReadFile(c.DockerConfig)
+	if len(bytes.TrimSpace(data)) > 0 {
+		err = json.Unmarshal(data, &settings)
+	}
+	if old := settings["runtimes"]; err == nil && old != nil && string(old) != "null" {
+		err = json.Unmarshal(old, &runtimes)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("read %s: %w: fix the file, or set --docker-config", c.DockerConfig, err)
+	}
+	var changed []string
+	for _, name := range slices.Sorted(maps.Keys(entries)) {
+		if !reflect.DeepEqual(runtimes[name], entries[name]) {
+			changed = append(changed, name)
+		}
+		if runtimes[name] = entries[name]; entries[name] == nil {
+			delete(runtimes, name)
+		}
+	}
+	if len(changed) == 0 {
+		return nil
+	}
+	settings["runtimes"], _ = json.Marshal(runtimes) // all values were decoded from JSON
+	data, _ = json.MarshalIndent(settings, "", "  ") // cannot fail, for the same reason
+	p.writeFile(c.DockerConfig, append(data, '\n'), 0o644,
+		"Only these runtimes change: "+strings.Join(changed, ", ")+". Afterwards, run: systemctl reload docker")
+	return nil
+}

@@ -1,0 +1,193 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	consulapi "github.com/hashicorp/consul/api"
+	"github.com/hashicorp/nomad/api"
+	"k8s.io/apimachinery/pkg/util/version"
+	"sigs.k8s.io/yaml"
+
+	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+)
+
+const (
+	// netbridge is the name of the pod network's program. We also use it as a Nomad namespace, a job ID and a metadata
+	// key.
+	netbridge = "netbridge"
+	kubeProxy = "kube-proxy"
+	// fabricName is the name of the pod network in Consul.
+	fabricName = "default"
+	// localDNS is the name server on each client. It must match deploy/kubernetes/templates/config.yaml.
+	localDNS = "169.254.20.53"
+)
+
+// network sets up and removes the pod network.
+type network struct {
+	*Clusters
+	values   config.PodNetwork
+	consul   *consulapi.Client
+	registry *registry.Registry
+	// excluded lists the virtual nodes that do not use the pod network, according to the values file.
+	excluded []string
+	// consulACLs reports whether Consul has ACLs enabled.
+	consulACLs bool
+	// consulTokens are the ACL tokens that already exist in Consul.
+	consulTokens []*consulapi.ACLTokenListEntry
+	// installed reports whether the pod network is installed for this Kubernetes cluster, at least partly. It is true
+	// if the Nomad namespace "netbridge" has this cluster's ID. Setup creates that namespace first, and Uninstall
+	// deletes it last.
+	installed bool
+}
+
+// connectNetwork reads the Helm values file at path, and connects to the Consul server that the file names. It returns
+// nil if the file does not enable the pod network.
+func (c *Clusters) connectNetwork(ctx context.Context, path string) (*network, error) {
+	n := &network{Clusters: c}
+	var values struct {
+		PodNetwork json.RawMessage
+		Config     config.Config
+	}
+	data, _ := os.ReadFile(path) // the file is missing on the first run; the caller has handled other errors
+	if err := yaml.Unmarshal(data, &values); err != nil {
+		return nil, err
+	}
+	if err := config.Decode(values.PodNetwork, &n.values); err != nil {
+		return nil, fmt.Errorf("%s: podNetwork: %w", path, err)
+	}
+	for _, vn := range values.Config.VirtualNodes {
+		if vn.Network != "" && vn.Network != translate.NetworkNetbridge {
+			n.excluded = append(n.excluded, vn.Name)
+		}
+	}
+	ns, _, err := c.Nomad.Namespaces().Info(netbridge, query(ctx, ""))
+	found, err := exists(err)
+	n.installed = found && ns.Meta["cluster"] == c.id
+	address := n.values.ConsulAddress
+	switch {
+	case address == "" && n.installed:
+		return nil, fmt.Errorf("%s: the pod network is installed: set podNetwork.consulAddress again", path)
+	case address == "" || err != nil:
+		return nil, err
+	case found && !n.installed:
+		return nil, fmt.Errorf("%s: the Nomad namespace %s was not created for this cluster: remove podNetwork",
+			path, netbridge)
+	case !isRemote(address):
+		return nil, fmt.Errorf("podNetwork.consulAddress: %q is not a URL that other machines can reach", address)
+	}
+	if n.consul, err = connect.Consul(config.Consul{Address: address}); err == nil {
+		ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+		defer cancel()
+		n.consulTokens, _, err = n.consul.ACL().TokenList((&consulapi.QueryOptions{}).WithContext(ctx))
+	}
+	if err != nil && !strings.Contains(err.Error(), "ACL support disabled") {
+		return nil, fmt.Errorf("consul at %s: %w: check podNetwork.consulAddress and CONSUL_CACERT, "+
+			"and set CONSUL_HTTP_TOKEN to a management token", address, err)
+	}
+	n.consulACLs, n.registry = err == nil, registry.New(n.consul, fabricName)
+	return n, nil
+}
+
+// planNetwork adds the steps that install the pod network, except for the parts that the Helm chart installs.
+func (c *Clusters) planNetwork(ctx context.Context, p *Plan, cfg *config.Config, o SetupOptions) error {
+	n, err := c.connectNetwork(ctx, o.Values)
+	if n == nil {
+		return err
+	}
+	if !n.installed {
+		ns := &api.Namespace{Name: netbridge, Description: "The pod network", Meta: map[string]string{"cluster": c.id}}
+		p.add("create Nomad namespace "+netbridge, "",
+			func() error { return errorOf(c.Nomad.Namespaces().Register(ns, write(ctx, ""))) })
+	}
+	err = n.planFabric(ctx, p)
+	for _, a := range accounts {
+		err = cmp.Or(err, n.planPolicies(ctx, p, a), n.planCredentials(ctx, p, a, o.Rotate))
+	}
+	err = cmp.Or(err, n.planServiceAccount(ctx, p, kubeProxyAccount, o.Rotate))
+	if !n.values.IgnoreNetworkPolicies {
+		err = cmp.Or(err, n.planServiceAccount(ctx, p, policyAccount, o.Rotate))
+	}
+	return cmp.Or(err, n.planJobs(ctx, p, cfg, o))
+}
+
+// nodeTokens reports whether each machine has its own Consul token.
+func (n *network) nodeTokens() bool { return n.values.Fabric["nodeTokens"] == true }
+
+// kubeProxyImage returns the official image for a version of Kubernetes, such as v1.35 or v1.35.2-eks-1.
+func kubeProxyImage(kubernetes string) string {
+	v, err := version.ParseGeneric(kubernetes)
+	if err != nil {
+		return "registry.k8s.io/kube-proxy:" + kubernetes
+	}
+	return fmt.Sprintf("registry.k8s.io/kube-proxy:v%d.%d.%d", v.Major(), v.Minor(), v.Patch())
+}
+
+func (n *network) planJobs(ctx context.Context, p *Plan, cfg *config.Config, o SetupOptions) error {
+	var nodes, pools []string
+	hostPorts := false
+	for _, vn := range cfg.VirtualNodes {
+		if !slices.Contains(n.excluded, vn.Name) {
+			nodes, pools, hostPorts = append(nodes, vn.Name), append(pools, vn.NodePool), hostPorts || vn.HostAccess.HostPorts
+		}
+	}
+	if len(nodes) == 0 {
+		return errors.New("podNetwork: no virtual node uses the network cni/netbridge: remove config.virtualNodes[].network")
+	}
+	where := []*api.Constraint{api.NewConstraint("${attr.driver.docker.runtimes}", "set_contains", runtimespec.Runtime)}
+	if pools = slices.Compact(slices.Sorted(slices.Values(pools))); !slices.Contains(pools, api.NodePoolAll) {
+		where = append(where, api.NewConstraint("${node.pool}", "set_contains_any", strings.Join(pools, ",")))
+	}
+	plan := func(hcl string, variables map[string]string, reason string) error {
+		request := &api.JobsParseRequest{JobHCL: hcl, Variables: "node_pool = \"all\"\n"}
+		for _, name := range slices.Sorted(maps.Keys(variables)) {
+			request.Variables += fmt.Sprintf("%s = %q\n", name, variables[name])
+		}
+		job, err := n.Nomad.Jobs().ParseHCLOpts(request)
+		if err != nil {
+			return fmt.Errorf("podNetwork.jobVariables: %w", err)
+		}
+		job.Namespace, job.Constraints = new(netbridge), where
+		job.Meta = map[string]string{"version": o.Version, "variables": request.Variables, "pools": fmt.Sprint(pools)}
+		old, _, err := n.Nomad.Jobs().Info(*job.ID, query(ctx, netbridge))
+		if ok, err := exists(err); err != nil || ok && maps.Equal(job.Meta, old.Meta) && !*old.Stop {
+			return err
+		}
+		p.add("run Nomad job "+*job.ID, reason, func() error {
+			_, _, err := n.Nomad.Jobs().Register(job, write(ctx, netbridge))
+			return err
+		})
+		return nil
+	}
+	scheme, _, _ := strings.Cut(n.Nomad.Address(), ":")
+	variables := map[string]string{
+		"consul_address": n.values.ConsulAddress, "nomad_address": scheme + "://127.0.0.1:4646",
+		"program_dir": o.ProgramDir, "dns_address": localDNS, "host_ports": strconv.FormatBool(hostPorts),
+		"network_policies": fmt.Sprint(!n.values.IgnoreNetworkPolicies), "node_tokens": fmt.Sprint(n.nodeTokens()),
+	}
+	if n.values.Fabric["relay"] != nil {
+		variables["site"] = `{{ env "node.datacenter" }}`
+	}
+	maps.Copy(variables, n.values.JobVariables)
+	image := cmp.Or(n.values.KubeProxyImage, kubeProxyImage(n.version))
+	return cmp.Or(
+		plan(deploynomad.Netbridge, variables, "It adds routes and firewall rules for the pods' addresses to each client."),
+		plan(deploynomad.KubeProxy, map[string]string{
+			"image": image, "virtual_node": nodes[0], "program_dir": variables["program_dir"],
+		},
+			"All jobs on these clients can then reach Kubernetes Services. NodePorts stay closed on the clients."))
+}

@@ -1,0 +1,130 @@
+package install
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/platform"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
+)
+
+// planFabric adds a step to p that writes the pod network's settings to Consul. The values file has the highest
+// priority, then the current settings in Consul, then the values detected in Kubernetes.
+func (n *network) planFabric(ctx context.Context, p *Plan) error {
+	s, err := n.registry.Settings(ctx)
+	switch {
+	case err == nil && !n.installed:
+		return errors.New("this Consul has a pod network that nomad-setup has not created: use another Consul")
+	case err != nil && !errors.Is(err, registry.ErrNoSettings):
+		return err
+	}
+	old, _ := yaml.Marshal(s) // settings and values always marshal
+	overrides, _ := yaml.Marshal(n.values.Fabric)
+	nodes, err := n.regularNodes(ctx)
+	if err != nil {
+		return err
+	}
+	pods, err := n.regularPods(ctx, nodes)
+	if err != nil {
+		return err
+	}
+	// Ignore these values in Consul: the chart and the jobs depend only on the values file, and all must agree.
+	s.NodeTokens, s.Relay, s.MTU = false, fabric.Relay{}, 0
+	n.detect(ctx, &s)
+	detectRanges(&s, nodes, pods, n.calicoPools(ctx))
+	if err = config.Decode(overrides, &s); err == nil {
+		err = completeSettings(&s, nodes)
+	}
+	if err == nil {
+		err = cmp.Or(s.Validate(), checkRanges(s, nodes, pods), n.checkSettings(ctx, s, nodes))
+	}
+	if err != nil {
+		return fmt.Errorf("podNetwork.fabric: %w", err)
+	}
+	if now, _ := yaml.Marshal(s); !bytes.Equal(old, now) {
+		p.add("write the settings of the pod network to Consul", string(now),
+			func() error { return n.registry.SetSettings(ctx, s) })
+	}
+	return nil
+}
+
+// regularNodes returns the nodes that run netbridge's DaemonSet.
+func (n *network) regularNodes(ctx context.Context) ([]corev1.Node, error) {
+	const selector = "type!=virtual-kubelet,kubernetes.io/os=linux,eks.amazonaws.com/compute-type!=fargate"
+	list, err := n.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{LabelSelector: selector})
+	return list.Items, err
+}
+
+// completeSettings sets the defaults, and derives the relay's ID and endpoint from its Node.
+func completeSettings(s *fabric.Settings, nodes []corev1.Node) error {
+	if s.Relay == (fabric.Relay{}) {
+		s.Complete()
+		return nil
+	}
+	s.Backend = cmp.Or(s.Backend, fabric.BackendWireGuard)
+	s.Complete()
+	i := slices.IndexFunc(nodes, func(node corev1.Node) bool { return node.Name == s.Relay.Node })
+	if i < 0 {
+		return fmt.Errorf("relay.node: %q is not a regular Linux node: set it to one that the Nomad clients can reach",
+			s.Relay.Node)
+	}
+	s.Relay.ID = fabric.ID(fabric.KindK8s + "/" + nodes[i].UID)
+	address := cmp.Or(nodeAddress(nodes[i], corev1.NodeExternalIP), nodeAddress(nodes[i], corev1.NodeInternalIP))
+	s.Relay.Endpoint = cmp.Or(s.Relay.Endpoint, netip.AddrPortFrom(address, uint16(s.Port)))
+	return nil
+}
+
+// nodeAddress returns the node's first IPv4 address of a type, or the zero value.
+func nodeAddress(node corev1.Node, kind corev1.NodeAddressType) netip.Addr {
+	for _, a := range node.Status.Addresses {
+		if address, _ := netip.ParseAddr(a.Address); a.Type == kind && address.Is4() {
+			return address
+		}
+	}
+	return netip.Addr{}
+}
+
+// detect fills in the Service range and the DNS server from Kubernetes.
+func (n *network) detect(ctx context.Context, s *fabric.Settings) {
+	if found, err := n.kube.NetworkingV1().ServiceCIDRs().Get(ctx, "kubernetes", metav1.GetOptions{}); err == nil {
+		s.ServiceCIDR = cmp.Or(s.ServiceCIDR, firstIPv4(found.Spec.CIDRs))
+	}
+	dns, _ := platform.ClusterDNS(ctx, n.kube) // checkSettings reports a missing server
+	if server, err := netip.ParseAddr(dns); err == nil && len(s.DNS.Servers) == 0 {
+		s.DNS.Servers = []netip.Addr{server}
+	}
+}
+
+func firstIPv4(ranges []string) netip.Prefix {
+	for _, text := range ranges {
+		if p, err := netip.ParsePrefix(text); err == nil && p.Addr().Is4() {
+			return p
+		}
+	}
+	return netip.Prefix{}
+}
+
+// checkSettings validates the pod network's settings. It returns an error in these cases:
+//   - The settings have no DNS servers.
+//   - A range of the pod network other than podSubnets contains the address of a machine.
+func (n *network) checkSettings(ctx context.Context, s fabric.Settings, nodes []corev1.Node) error {
+	if len(s.DNS.Servers) == 0 {
+		return errors.New("dns.servers: the Service of the cluster's DNS was not found: set its address")
+	}
+	machines, err := n.readSite(ctx)
+	if err == nil {
+		n.Warnings, err = machines.check(s, nodes)
+	}
+	return err
+}

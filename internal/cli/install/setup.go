@@ -1,0 +1,214 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/platform"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// description marks the Nomad namespaces and policies that [Clusters.Setup] has created.
+const description = "Created by nomad-kubelet nomad-setup"
+
+// SetupOptions configures [Clusters.Setup].
+type SetupOptions struct {
+	// Values is the path of the chart's values file.
+	Values string
+	// ProgramDir is the directory of the agent on the clients. If it is empty, the previous setting is kept.
+	ProgramDir string
+	// DockerHost is the URL of Docker on the clients. If it is empty, the previous setting is kept.
+	DockerHost string
+	// PodNomadAddress is the URL at which pods reach Nomad. It is written to a new values file. Default: NOMAD_ADDR.
+	PodNomadAddress string
+	// Version is the version of nomad-kubelet. A new version restarts the agents.
+	Version string
+	// Rotate replaces the token and the certificates in the Secret.
+	Rotate bool
+}
+
+// Setup returns a plan that creates the Nomad namespaces, the Nomad ACL policy, the agent's job, and the Kubernetes
+// Secret with a Nomad token. It also returns the configuration from the values file.
+func (c *Clusters) Setup(ctx context.Context, o SetupOptions) (p Plan, cfg *config.Config, err error) {
+	cluster, err := platform.Read(ctx, c.kube)
+	if err != nil {
+		return nil, nil, err
+	}
+	v, err := c.planValues(ctx, &p, o, cluster)
+	if err != nil {
+		return nil, nil, err
+	}
+	cfg = v.config
+	account := "system:serviceaccount:" + c.kubectl.Namespace + ":" + Name
+	if err := cluster.CheckSupport(ctx, c.kube, account, cfg.VirtualNodes[0].Name); err != nil {
+		return nil, nil, err
+	}
+	pods := podNamespaces(cfg)
+	if slices.Contains(pods, agentapi.Namespace) || slices.Contains(pods, netbridge) {
+		return nil, nil, fmt.Errorf("%s: the Nomad namespaces %s and %s are reserved: use another one for pods",
+			o.Values, agentapi.Namespace, netbridge)
+	}
+	for _, name := range pods {
+		err = cmp.Or(err, c.planNamespace(ctx, &p, name, "pods", translate.DriverDocker, translate.DriverQemu))
+	}
+	err = cmp.Or(err, c.planNamespace(ctx, &p, agentapi.Namespace, "agents", "raw_exec"),
+		c.planPolicy(ctx, &p, cfg), c.planAgent(ctx, &p, &o), c.planSecret(ctx, &p, o.Rotate),
+		c.planPodSecurity(ctx, &p, v), c.planNetwork(ctx, &p, cfg, o))
+	return p, cfg, err
+}
+
+func (c *Clusters) planNamespace(ctx context.Context, p *Plan, name, users string, drivers ...string) error {
+	_, _, err := c.Nomad.Namespaces().Info(name, query(ctx, ""))
+	if ok, err := exists(err); ok || err != nil {
+		return err
+	}
+	ns := &api.Namespace{
+		Name: name, Description: description, Capabilities: &api.NamespaceCapabilities{EnabledTaskDrivers: drivers},
+	}
+	p.add("create Nomad namespace "+name, "It separates the "+users+" from your other jobs.",
+		func() error { return errorOf(c.Nomad.Namespaces().Register(ns, write(ctx, ""))) })
+	return nil
+}
+
+// podRules matches the block `namespace "default"` in deploy/nomad/policy.hcl. planPolicy copies this block once for
+// each Nomad namespace that runs pods.
+var podRules = regexp.MustCompile(`(?ms)^namespace "default" \{.*?^\}\n`)
+
+func (c *Clusters) planPolicy(ctx context.Context, p *Plan, cfg *config.Config) error {
+	namespaces := podNamespaces(cfg)
+	rules := podRules.ReplaceAllStringFunc(deploynomad.Policy, func(block string) (blocks string) {
+		for _, name := range namespaces {
+			blocks += strings.Replace(block, `"default"`, strconv.Quote(name), 1)
+		}
+		return blocks
+	})
+	reason := "It has the rules of deploy/nomad/policy.hcl, for these namespaces: " + strings.Join(namespaces, ", ")
+	if slices.ContainsFunc(cfg.VirtualNodes, func(n config.VirtualNode) bool { return n.NodePerClient }) {
+		rules, reason = rules+deploynomad.OtherJobsPolicy, reason+". For nodePerClient, it can also read all other jobs."
+	}
+	return c.planNomadPolicy(ctx, p, &api.ACLPolicy{Name: c.aclName(), Description: description, Rules: rules}, reason)
+}
+
+func (c *Clusters) planNomadPolicy(ctx context.Context, p *Plan, policy *api.ACLPolicy, reason string) error {
+	old, _, err := c.Nomad.ACLPolicies().Info(policy.Name, query(ctx, ""))
+	if ok, err := exists(err); err != nil || ok && old.Rules == policy.Rules {
+		return err
+	}
+	p.add("write Nomad policy "+policy.Name, reason,
+		func() error { return errorOf(c.Nomad.ACLPolicies().Upsert(policy, write(ctx, ""))) })
+	return nil
+}
+
+// DefaultProgramDir is the default directory of the agent and the runtime.
+const DefaultProgramDir = "/usr/local/bin"
+
+// planAgent adds a step that registers the agent's Nomad job. The job's metadata has the version and the options. If
+// they change, Nomad replaces the running agents. planAgent also fills in the default of o.ProgramDir.
+func (c *Clusters) planAgent(ctx context.Context, p *Plan, o *SetupOptions) error {
+	old, _, err := c.Nomad.Jobs().Info(agentapi.Job, query(ctx, agentapi.Namespace))
+	if ok, err := exists(err); err != nil {
+		return err
+	} else if !ok {
+		old = &api.Job{}
+	}
+	meta := map[string]string{
+		"version":     o.Version,
+		"program_dir": cmp.Or(o.ProgramDir, old.Meta["program_dir"], DefaultProgramDir),
+		"docker_host": cmp.Or(o.DockerHost, old.Meta["docker_host"], "unix:///var/run/docker.sock"),
+	}
+	o.ProgramDir = meta["program_dir"]
+	if maps.Equal(meta, old.Meta) && !*old.Stop {
+		return nil
+	}
+	program := filepath.Join(meta["program_dir"], agentProgram)
+	variables := fmt.Sprintf("program = %q\ndocker_host = %q\n", program, meta["docker_host"])
+	job, err := c.Nomad.Jobs().ParseHCLOpts(&api.JobsParseRequest{JobHCL: deploynomad.Agent, Variables: variables})
+	if err != nil {
+		return fmt.Errorf("parse the job of the agent: %w", err)
+	}
+	job.Meta = meta
+	p.add("run Nomad job "+agentapi.Job,
+		"It runs "+program+" as root on each client that has the runtime.\n"+
+			"It reserves 50 MHz and 256 MB. On a full client, Nomad can preempt other jobs for it.",
+		func() error {
+			_, _, err := c.Nomad.Jobs().Register(job, write(ctx, agentapi.Namespace))
+			return err
+		})
+	return nil
+}
+
+// planSecret adds a step that creates a Nomad token. It keeps an existing token, unless the user asks for a rotation.
+func (c *Clusters) planSecret(ctx context.Context, p *Plan, rotate bool) error {
+	secret, err := c.kube.CoreV1().Secrets(c.kubectl.Namespace).Get(ctx, secretName, metav1.GetOptions{})
+	if _, err := exists(err); err != nil {
+		return err
+	}
+	token := &api.ACLToken{Name: c.aclName(), Type: "client", Policies: []string{c.aclName()}}
+	reason := "nomad-kubelet connects to Nomad with it."
+	data, env := map[string][]byte{}, api.DefaultConfig().TLSConfig
+	for _, f := range [][2]string{{caKey, env.CACert}, {certKey, env.ClientCert}, {keyKey, env.ClientKey}} {
+		if key, path := f[0], f[1]; path != "" {
+			if data[key], err = os.ReadFile(path); err != nil {
+				return err
+			}
+			reason += "\nThe Secret also gets a copy of " + path
+		}
+	}
+	q := query(ctx, "")
+	if q.AuthToken = strings.TrimSpace(string(secret.Data[tokenKey])); q.AuthToken != "" {
+		old, _, err := c.Nomad.ACLTokens().Self(q)
+		switch {
+		case !rotate && err != nil:
+			return fmt.Errorf("check the token in Secret %s: %w: to replace it, add --rotate", secretName, err)
+		case !rotate:
+			return nil
+		case err == nil:
+			token.Policies = slices.Compact(slices.Sorted(slices.Values(append(old.Policies, c.aclName()))))
+			token.Roles = old.Roles
+			reason += "\nTwo minutes after this step has succeeded, run: nomad acl token delete " + old.AccessorID
+		}
+	}
+	p.add("create a Nomad token, and write it to Secret "+c.kubectl.Namespace+"/"+secretName, reason, func() error {
+		created, _, err := c.Nomad.ACLTokens().Create(token, write(ctx, ""))
+		if err != nil {
+			return err
+		}
+		data[tokenKey] = []byte(created.SecretID)
+		return c.writeSecret(ctx, secretName, data)
+	})
+	return nil
+}
+
+// writeSecret sets keys of the Secret, and keeps its other keys. It creates the namespace and the Secret if necessary.
+func (c *Clusters) writeSecret(ctx context.Context, name string, data map[string][]byte) error {
+	ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: c.kubectl.Namespace}}
+	_, err := c.kube.CoreV1().Namespaces().Create(ctx, ns, metav1.CreateOptions{})
+	if err != nil && !apierrors.IsAlreadyExists(err) {
+		return err
+	}
+	secrets := c.kube.CoreV1().Secrets(ns.Name)
+	secret := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: name}, Data: data}
+	if _, err = secrets.Create(ctx, secret, metav1.CreateOptions{}); !apierrors.IsAlreadyExists(err) {
+		return err
+	}
+	patch, _ := json.Marshal(secret) // API types always marshal
+	return errorOf(secrets.Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{}))
+}

@@ -1,0 +1,184 @@
+package install
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/rand"
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// Test runs pods on the virtual nodes, as a user would.
+type Test struct {
+	// Image is an image with busybox.
+	Image string
+	// VMImage is the image of a test VM, as written in a pod spec. If it is empty, no VM is started.
+	VMImage string
+	// Timeout limits each step.
+	Timeout time.Duration
+	// Node is the only virtual node to test. If it is empty, all are tested.
+	Node string
+	// Thorough also runs the [probes], and tests all nodes at the same time.
+	Thorough bool
+}
+
+// Run tests each virtual node in a temporary namespace.
+func (t Test) Run(ctx context.Context, k Kubectl) *report.Report {
+	r := &report.Report{}
+	nodes, err := k.nodes(ctx)
+	if err == nil && t.Node != "" {
+		if nodes = slices.DeleteFunc(nodes, func(n corev1.Node) bool { return n.Name != t.Node }); len(nodes) == 0 {
+			err = fmt.Errorf("there is no virtual node %q", t.Node)
+		}
+	}
+	if err != nil {
+		r.Add(check(Name, "Nodes", "", err, ""))
+	}
+	var tests errgroup.Group
+	if !t.Thorough {
+		tests.SetLimit(1)
+	}
+	results := make([]report.Report, len(nodes))
+	for i, n := range nodes {
+		k.Namespace = Name + "-test-" + rand.String(5)
+		test := &nodeTest{Test: t, kubectl: k, results: &results[i], node: n.Name, tolerations: tolerations(&n)}
+		tests.Go(func() error { test.run(ctx); return nil })
+	}
+	_ = tests.Wait() // the errors are in the results
+	for _, result := range results {
+		r.Add(result.Checks...)
+	}
+	return r
+}
+
+type nodeTest struct {
+	Test
+	kubectl Kubectl
+	results *report.Report
+	node    string
+	// tolerations match the configured taints of the node.
+	tolerations []corev1.Toleration
+}
+
+// tolerations returns what a user's pod needs for a virtual node. A taint of somebody else must fail the test.
+func tolerations(n *corev1.Node) (list []corev1.Toleration) {
+	own, _ := nodelabels.SplitTaints(n.Spec.Taints, n.Annotations[nodelabels.AppliedTaints])
+	for _, t := range own {
+		list = append(list, corev1.Toleration{Key: t.Key, Operator: corev1.TolerationOpExists, Effect: t.Effect})
+	}
+	return list
+}
+
+// run tests one virtual node.
+func (t *nodeTest) run(ctx context.Context) {
+	ns := t.kubectl.Namespace
+	if ctx.Err() != nil {
+		return
+	}
+	// An interrupted request can still have created the namespace.
+	if !t.step(ctx, "create namespace", "", "create", "namespace", ns) && ctx.Err() == nil {
+		return
+	}
+	defer t.step(context.WithoutCancel(ctx), "delete namespace", "",
+		"delete", "namespace", ns, "--wait=false", "--ignore-not-found")
+	t.step(ctx, "label namespace", "", "label", "namespace", ns, "pod-security.kubernetes.io/enforce=baseline")
+	web := corev1.PodSpec{Containers: []corev1.Container{{Name: "web", Image: t.Image,
+		Command: []string{"sh", "-c", "echo hello | tee /tmp/index.html; httpd -p 8080 -h /tmp; sleep 3600"}}}}
+	if !t.start(ctx, "on-nomad", t.node, web) {
+		return
+	}
+	if t.Thorough { // only now, because all probes would fail if no pod can start
+		probed := make(chan []report.Check)
+		go func() { probed <- t.runProbes(ctx) }()
+		defer func() { t.results.Add(<-probed...) }()
+	}
+	t.step(ctx, "logs", "hello", "logs", "on-nomad")
+	t.step(ctx, "exec", "hello", "exec", "on-nomad", "--", "cat", "/tmp/index.html")
+	if t.hasPodNetwork(ctx) && t.start(ctx, "in-cluster", "", web) {
+		t.call(ctx, "on-nomad", "in-cluster")
+		t.call(ctx, "in-cluster", "on-nomad")
+	}
+	if t.VMImage != "" {
+		t.start(ctx, "vm", t.node, corev1.PodSpec{
+			RuntimeClassName: new("nomad-vm"), Containers: []corev1.Container{{Name: "vm", Image: t.VMImage}},
+		})
+	}
+}
+
+// hasPodNetwork reports whether the node's pods use the pod network, according to a Node label. Right after an upgrade,
+// the label can be outdated. So call hasPodNetwork after a pod has run, which gives nomad-kubelet time to update the
+// label.
+func (t *nodeTest) hasPodNetwork(ctx context.Context) bool {
+	nodes, err := t.kubectl.nodes(ctx)
+	if err != nil && ctx.Err() == nil {
+		t.results.Add(check(Name, "Nodes", "", err, ""))
+	}
+	return slices.ContainsFunc(nodes, func(n corev1.Node) bool {
+		return n.Name == t.node && n.Labels[translate.Domain+"/network"] == "cni-netbridge"
+	})
+}
+
+// start runs a pod through the scheduler, and reports whether it has become ready. Without a node name, the
+// pod runs on a regular node.
+func (t *nodeTest) start(ctx context.Context, pod, nodeName string, spec corev1.PodSpec) bool {
+	spec.TerminationGracePeriodSeconds = new(int64(1))
+	if nodeName != "" {
+		spec.NodeSelector, spec.Tolerations = map[string]string{corev1.LabelHostname: nodeName}, t.tolerations
+	}
+	overrides, _ := json.Marshal(map[string]any{"spec": spec}) // cannot fail
+	return t.step(ctx, "create pod "+pod, "", "run", pod, "--image=overridden", "--overrides="+string(overrides)) &&
+		t.step(ctx, "pod "+pod+" is ready", "Ready=True", "get", "pod", pod, "-o=jsonpath={.status.phase} {.status.message}"+
+			"{range .status.conditions[?(@.type=='Ready')]}Ready={.status}{end} {..waiting.reason} {..waiting.message}"+
+			" {.status.conditions[?(@.type=='PodScheduled')].message}")
+}
+
+// call sends a request from a pod to the cluster IP of a Service.
+func (t *nodeTest) call(ctx context.Context, pod, service string) {
+	t.step(ctx, "create Service "+service, "", "expose", "pod", service, "--port=8080")
+	ip, _ := t.kubectl.Output(ctx, "get", "service", service, "-o=jsonpath={.spec.clusterIP}") // errors show below
+	t.step(ctx, "pod "+pod+" calls Service "+service, "hello",
+		"exec", pod, "--", "sh", "-c", `printf 'GET / HTTP/1.0\r\n\r\n' | nc -w 3 "$0" 8080`, string(ip))
+}
+
+// step repeats a kubectl command until it succeeds and its output contains want. It reports whether that happened.
+func (t *nodeTest) step(ctx context.Context, what, want string, args ...string) bool {
+	begin := time.Now()
+	var last error
+	err := wait.PollUntilContextTimeout(ctx, time.Second, t.Timeout, true, func(ctx context.Context) (bool, error) {
+		out, err := t.kubectl.Output(ctx, args...)
+		if err == nil && !strings.Contains(string(out), want) {
+			err = fmt.Errorf("got %q, want %q", bytes.TrimSpace(out), want)
+		}
+		if ctx.Err() == nil {
+			last = err
+		}
+		return err == nil, nil
+	})
+	if err != nil {
+		err = cmp.Or(last, err)
+	}
+	t.results.Add(t.result(ctx, what, begin, err))
+	return err == nil
+}
+
+// result returns the check for a step that has just ended. An interrupted step has not failed.
+func (t *nodeTest) result(ctx context.Context, what string, begin time.Time, err error) report.Check {
+	where := "test of node " + t.node
+	if err != nil && ctx.Err() != nil {
+		return report.Check{Where: where, What: what, Result: report.Unknown, Found: "interrupted"}
+	}
+	took := time.Since(begin).Round(100 * time.Millisecond)
+	return check(where, what, took.String(), err, "see docs/troubleshooting.md")
+}

@@ -1,0 +1,128 @@
+package install
+
+import (
+	"archive/zip"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+const (
+	virtualNodeLabel = translate.Domain + "/provided-by"
+	virtualNodes     = "--selector=" + virtualNodeLabel
+)
+
+// get decodes the result of kubectl get.
+func (k Kubectl) get(ctx context.Context, into any, args ...string) error {
+	out, err := k.Output(ctx, append([]string{"get", "-o=json", "--request-timeout=30s"}, args...)...)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(out, into)
+}
+
+func (k Kubectl) nodes(ctx context.Context) ([]corev1.Node, error) {
+	var list corev1.NodeList
+	err := k.get(ctx, &list, "nodes", virtualNodes)
+	if err == nil && len(list.Items) == 0 {
+		err = errors.New("no virtual node is registered")
+	}
+	return list.Items, err
+}
+
+// check returns a failed check if err is not nil, and otherwise a passed check.
+func check(where, what, found string, err error, remedy string) report.Check {
+	if err != nil {
+		return report.Check{Where: where, What: what, Result: report.Fail, Found: err.Error(), Remedy: remedy}
+	}
+	return report.Check{Where: where, What: what, Result: report.OK, Found: found}
+}
+
+// Status checks the Deployment, the Nodes and their kubelet API, and runs doctor in a pod of the Deployment.
+func (k Kubectl) Status(ctx context.Context) *report.Report {
+	r, logs := &report.Report{}, "kubectl -n "+k.Namespace+" logs -l "+Selector
+	var d appsv1.Deployment
+	err := k.get(ctx, &d, "deployment", Name)
+	if err != nil {
+		r.Add(check(Name, "Deployment", "", err, "install the Helm chart, or select its namespace with -n"))
+		return r
+	}
+	found := fmt.Sprintf("%d of %d replicas are ready", d.Status.ReadyReplicas, d.Status.Replicas)
+	if d.Status.ReadyReplicas < max(1, d.Status.Replicas) {
+		err = errors.New(found)
+	}
+	r.Add(check(Name, "Deployment", found, err, "kubectl -n "+k.Namespace+" describe pods\n"+logs))
+	nodes, err := k.nodes(ctx)
+	if err != nil {
+		r.Add(check(Name, "Nodes", "", err, logs))
+	}
+	for _, n := range nodes {
+		r.Add(check(Name, "Node "+n.Name, "Ready", nodeReady(&n), logs))
+		if d.Status.ReadyReplicas > 0 {
+			r.Add(k.kubeletAPI(ctx, &n))
+		}
+	}
+	out, err := k.Output(ctx, "exec", "deployment/"+Name, "--pod-running-timeout=1s", "--",
+		"/nomad-kubelet", "doctor", "--config=/etc/nomad-kubelet/config/config.yaml", "--output=json")
+	var inPod report.Report
+	if invalid := json.Unmarshal(out, &inPod); invalid != nil {
+		r.Add(check(Name, "doctor", "", cmp.Or(err, invalid), logs))
+	}
+	r.Add(inPod.Checks...)
+	return r
+}
+
+func nodeReady(n *corev1.Node) error {
+	message := ""
+	for _, c := range n.Status.Conditions {
+		if c.Type == corev1.NodeReady {
+			if message = c.Message; c.Status == corev1.ConditionTrue {
+				return nil
+			}
+		}
+	}
+	return errors.New("not Ready: " + message)
+}
+
+// envValue matches the value of an environment variable in kubectl's JSON output. It also matches the annotation in
+// which kubectl apply stores a copy of the object.
+var envValue = regexp.MustCompile(`("name": "[^"]*",\s+"value": |/last-applied-configuration": )"(?:[^"\\]|\\.)*"`)
+
+// Bundle writes a zip archive with the status, the configuration and the logs of the installation. It reads no Secrets.
+// It omits the specs of users' pods and the values of environment variables, because they can contain passwords. If
+// kubectl fails, Bundle writes the error output into the archive and continues.
+func (k Kubectl) Bundle(ctx context.Context, to io.Writer) error {
+	archive := zip.NewWriter(to)
+	w, err := archive.Create("status.txt")
+	if err == nil {
+		err = k.Status(ctx).WriteText(w)
+	}
+	commands := map[string][]string{
+		"version.txt":  {"version"},
+		"nodes.txt":    {"describe", "nodes", virtualNodes},
+		"objects.json": {"get", "deployments,configmaps,pods", "--selector=" + Selector, "-o=json"},
+		"netbridge.txt": {"logs", "--selector=app.kubernetes.io/name=" + netbridge, "--prefix", "--ignore-errors",
+			"--tail=1000"},
+		"logs.txt": {"logs", "--selector=" + Selector, "--prefix", "--ignore-errors", "--tail=10000"},
+	}
+	for file, args := range commands {
+		if err == nil {
+			w, err = archive.Create(file)
+		}
+		if err == nil {
+			out, _ := k.Command(ctx, args...).CombinedOutput()
+			_, err = w.Write(envValue.ReplaceAll(out, []byte(`$1"hidden"`)))
+		}
+	}
+	return errors.Join(err, archive.Close())
+}

@@ -1,0 +1,169 @@
+package install
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/nomad/api"
+	"sigs.k8s.io/yaml"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/platform"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+)
+
+const (
+	// The name of the Secret with Nomad's credentials, and the directory where the chart mounts it.
+	secretName = Name + "-nomad"
+	secretDir  = "/etc/nomad-kubelet/nomad/"
+	// The keys of the Secret.
+	tokenKey, caKey, certKey, keyKey = "token", "ca.crt", "tls.crt", "tls.key"
+)
+
+// values are the parts of the chart's values file that the commands need.
+type values struct {
+	AdminNomadAddress string
+	HostNetwork       bool
+	PodNetwork        struct{ ConsulAddress string }
+	Config            json.RawMessage
+	// config is the decoded Config, with its defaults.
+	config *config.Config
+}
+
+// readValues reads the chart's values file. It fails if the Nomad address or region in the file differs from the
+// environment variables NOMAD_ADDR and NOMAD_REGION.
+func (c *Clusters) readValues(path string) (*values, error) {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("%w: set --values, or restore the file with: helm get values -o yaml", err)
+	}
+	v, err := parseValues(path, data)
+	if err != nil {
+		return nil, err
+	}
+	env, nomad := api.DefaultConfig(), v.config.Nomad
+	if env.Address != nomad.Address && env.Address != v.AdminNomadAddress || env.Region != nomad.Region {
+		return nil, fmt.Errorf("%s is for another Nomad: set NOMAD_ADDR=%s NOMAD_REGION=%s, or if it is the same Nomad, "+
+			"add adminNomadAddress: %s to the file", path, cmp.Or(v.AdminNomadAddress, nomad.Address), nomad.Region, env.Address)
+	}
+	return v, nil
+}
+
+func parseValues(path string, data []byte) (*values, error) {
+	v := &values{config: &config.Config{}}
+	if err := yaml.Unmarshal(data, v); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	err := config.Decode(v.Config, v.config)
+	if err == nil && v.config.Nomad.Address == "" {
+		err = errors.New("nomad.address is missing: set it, or name another file with --values")
+	}
+	if err == nil {
+		v.config.Complete()
+		err = v.config.Validate()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: config: %w", path, err)
+	}
+	return v, nil
+}
+
+// planValues reads the values file. If the file is missing and the chart is not installed, it plans to create the file
+// from Nomad's environment variables and the platform.
+func (c *Clusters) planValues(ctx context.Context, p *Plan, o SetupOptions, on *platform.Cluster) (*values, error) {
+	installed, err := c.deployment(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if v, err := c.readValues(o.Values); installed != nil || !errors.Is(err, fs.ErrNotExist) {
+		if err == nil && o.PodNomadAddress != "" && o.PodNomadAddress != v.config.Nomad.Address {
+			err = fmt.Errorf("--pod-nomad-address: %s exists: change config.nomad.address there", o.Values)
+		}
+		return v, err
+	}
+	nomad, err := nomadFromEnvironment(o.PodNomadAddress)
+	if err != nil {
+		return nil, err
+	}
+	needs := on.Values()
+	data, err := firstValues(nomad, needs)
+	if err != nil {
+		return nil, err
+	}
+	reasons := append([]string{"It has the values for the Helm chart. You can edit it: later runs only read it.",
+		"Platform: " + string(on.Kind())}, needs.Reasons...)
+	p.writeFile(o.Values, data, 0o644, strings.Join(reasons, "\n"))
+	return parseValues(o.Values, data)
+}
+
+// nomadFromEnvironment returns the connection to Nomad for the chart's pods. The default of address is NOMAD_ADDR.
+func nomadFromEnvironment(address string) (config.Nomad, error) {
+	env := api.DefaultConfig()
+	nomad := config.Nomad{
+		Address: cmp.Or(address, env.Address), Region: env.Region, TLSServerName: env.TLSConfig.TLSServerName,
+		TokenFile: secretDir + tokenKey,
+	}
+	switch {
+	case strings.Contains(address, "@"):
+		return nomad, errors.New("--pod-nomad-address has a user or password, which would appear in a ConfigMap: remove it")
+	case !isRemote(nomad.Address):
+		return nomad, fmt.Errorf("pods in Kubernetes cannot reach %s: set NOMAD_ADDR or --pod-nomad-address to a URL "+
+			"with a network address", nomad.Address)
+	case env.TLSConfig.Insecure || env.TLSConfig.CAPath != "":
+		return nomad, errors.New("NOMAD_SKIP_VERIFY and NOMAD_CAPATH are not supported: set NOMAD_CACERT instead")
+	}
+	if env.TLSConfig.CACert != "" {
+		nomad.CAFile = secretDir + caKey
+	}
+	if env.TLSConfig.ClientCert != "" {
+		nomad.CertFile, nomad.KeyFile = secretDir+certKey, secretDir+keyKey
+	}
+	return nomad, nil
+}
+
+// firstValues returns a new values file. It ends with the virtual node, so that a user can append settings to that.
+func firstValues(nomad config.Nomad, needs platform.Values) ([]byte, error) {
+	chart := struct {
+		platform.ChartValues
+		AdminNomadAddress string `json:"adminNomadAddress,omitempty"`
+	}{ChartValues: needs.Chart}
+	if admin := api.DefaultConfig().Address; admin != nomad.Address {
+		chart.AdminNomadAddress = admin
+	}
+	type settings struct {
+		Kubelet      config.Kubelet      `json:"kubelet,omitzero"`
+		NodeLabels   map[string]string   `json:"nodeLabels,omitempty"`
+		Nomad        config.Nomad        `json:"nomad"`
+		VirtualNodes []map[string]string `json:"virtualNodes"`
+	}
+	first, firstErr := yaml.Marshal(chart)
+	last, lastErr := yaml.Marshal(map[string]settings{"config": {needs.Kubelet, needs.Labels, nomad, []map[string]string{
+		{"name": config.DefaultVirtualNode, "nodePool": config.DefaultNodePool, "namespace": "kubernetes"},
+	}}})
+	const header = "# Values for the Helm chart. docs/configuration.md describes the keys of config.\n"
+	return slices.Concat([]byte(header), bytes.TrimPrefix(first, []byte("{}\n")), last), cmp.Or(firstErr, lastErr)
+}
+
+// podNamespaces returns the Nomad namespaces in which pods run.
+func podNamespaces(cfg *config.Config) (names []string) {
+	for _, n := range cfg.VirtualNodes {
+		names = append(names, n.Namespace)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// isRemote reports whether address is a URL that other machines could reach.
+func isRemote(address string) bool {
+	u, err := url.Parse(address)
+	return err == nil && u.Host != "" && u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()
+}

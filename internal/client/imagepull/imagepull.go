@@ -1,0 +1,253 @@
+// Package imagepull gets images for the agent, as a kubelet does.
+package imagepull
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/registry"
+	"github.com/moby/moby/client"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+)
+
+// Puller gets images from Docker and from registries.
+type Puller struct {
+	Docker client.APIClient
+	// OwnLogins returns the logins of the Nomad client for an image. It can be nil.
+	OwnLogins func(ctx context.Context, image string) []inputs.Login
+	// Patience is how long a pull may make no progress. The default is containerd's 5 minutes.
+	Patience time.Duration
+	// Owner tells the agents that share one Docker apart. It must stay the same when an agent restarts.
+	Owner string
+	// Shared lets each pod use every image that Docker has. Pulls are still recorded.
+	Shared bool
+
+	placeholder sync.Mutex
+	dataRoot    atomic.Pointer[string]
+	// running has the keys in [record.Pulls] of this process's pulls.
+	running sync.Map
+}
+
+// Errors that another try does not fix.
+var (
+	ErrInvalidName = errors.New("invalid image name")
+	ErrNeverPull   = errors.New("image is not present with pull policy of Never")
+)
+
+// Events receives the kubelet's events Pulling and Pulled.
+type Events func(reason, message string)
+
+// Present records the event for an image that needs no pull.
+func (e Events) Present(name string) {
+	e("Pulled", fmt.Sprintf("Container image %q already present on machine", name))
+}
+
+// Get follows the pull policy of an image, and returns Docker's ID of the result.
+func (p *Puller) Get(ctx context.Context, image inputs.Image, events Events) (id string, err error) {
+	if IsAlias(image.Name) {
+		return "", fmt.Errorf("%w %q: the name is reserved for the images of other pods", ErrInvalidName, image.Name)
+	}
+	name, err := normalize(image.Name)
+	if err != nil {
+		return "", err
+	}
+	switch id, err = p.Usable(ctx, image); {
+	case err != nil:
+		return "", err
+	case id != "" && image.Policy != inputs.Always:
+		events.Present(image.Name)
+		return id, nil
+	case image.Policy == inputs.Never:
+		return "", ErrNeverPull
+	}
+	events("Pulling", fmt.Sprintf("Pulling image %q", image.Name))
+	begun := time.Now()
+	got, err := p.pullAndRecord(ctx, name, image.Logins)
+	if err == nil {
+		events("Pulled", fmt.Sprintf("Successfully pulled image %q in %s. Image size: %d bytes.",
+			image.Name, time.Since(begun).Round(time.Millisecond), got.Size))
+	}
+	return got.ID, err
+}
+
+// IsAlias reports whether a name is in the repository of the aliases. A pod must not name another pod's image that way.
+func IsAlias(name string) bool { return strings.HasPrefix(name, runtimespec.AliasRepository+":") }
+
+// normalize adds the default registry and tag to a name. It removes the tag if there is a digest.
+func normalize(name string) (string, error) {
+	ref, err := reference.ParseDockerRef(name)
+	if err != nil {
+		return "", fmt.Errorf("%w %q: %w", ErrInvalidName, name, err)
+	}
+	return ref.String(), nil
+}
+
+// Local returns the ID of an image that Docker has, or "". For a name that a pod has chosen, call [Puller.Usable].
+func (p *Puller) Local(ctx context.Context, name string) (id string, err error) {
+	image, err := p.inspect(ctx, name)
+	return image.ID, err
+}
+
+// Usable returns the ID of an image that Docker has and that a pod with these logins may use without a pull, or "".
+func (p *Puller) Usable(ctx context.Context, image inputs.Image) (id string, err error) {
+	if IsAlias(image.Name) {
+		return "", nil
+	}
+	got, err := p.inspect(ctx, image.Name)
+	if got.ID == "" || err != nil || p.Shared {
+		return got.ID, err
+	}
+	// In this order, the record has either the image or the pull that has fetched it.
+	r, err := p.read(ctx)
+	if err != nil {
+		return "", err
+	}
+	r.adopt(localImages{got.ID: validNames(got.RepoTags, got.RepoDigests)})
+	if !r.allows(got.ID, image) {
+		return "", nil
+	}
+	return got.ID, nil
+}
+
+// inspect returns the zero value if Docker lacks the image.
+func (p *Puller) inspect(ctx context.Context, name string) (image client.ImageInspectResult, err error) {
+	if name, err = normalize(name); err != nil {
+		return image, nil // Docker has no image with an invalid name
+	}
+	if image, err = p.Docker.ImageInspect(ctx, name); errdefs.IsNotFound(err) {
+		err = nil
+	}
+	return image, err
+}
+
+// pullAndRecord pulls an image, and records who may use it.
+func (p *Puller) pullAndRecord(
+	ctx context.Context, name string, logins []inputs.Login,
+) (got client.ImageInspectResult, _ error) {
+	key := rand.Text()
+	p.running.Store(key, nil)
+	defer p.running.Delete(key)
+	if err := p.update(ctx, func(r *record, images localImages) {
+		r.Pulls[key] = intent{p.Owner, repository(name), slices.Sorted(maps.Keys(images))}
+	}); err != nil {
+		return got, fmt.Errorf("record the pull: %w", err)
+	}
+	login, err := p.pullWithLogins(ctx, name, logins)
+	if err == nil {
+		got, err = p.Docker.ImageInspect(ctx, name)
+	}
+	if ctx.Err() != nil || errors.Is(err, errStalled) {
+		return got, err // Docker may still finish, so the intent stays for [Puller.Tidy]
+	}
+	return got, cmp.Or(err, p.update(ctx, func(r *record, _ localImages) {
+		delete(r.Pulls, key)
+		if err == nil {
+			r.grant(got.ID, repository(name), login)
+		}
+	}))
+}
+
+var errStalled = errors.New("the pull has made no progress")
+
+// pullWithLogins tries the pod's logins, and then those of the client. Without any, it pulls anonymously. It returns
+// the login that has worked if that is one of the pod's.
+func (p *Puller) pullWithLogins(ctx context.Context, name string, logins []inputs.Login) (inputs.Login, error) {
+	var errs []error
+	try := func(logins []inputs.Login) int {
+		return slices.IndexFunc(logins, func(login inputs.Login) bool {
+			err := p.pull(ctx, name, login)
+			if err != nil && !slices.ContainsFunc(errs, func(e error) bool { return e.Error() == err.Error() }) {
+				errs = append(errs, err)
+			}
+			return err == nil
+		})
+	}
+	if i := try(logins); i >= 0 {
+		return logins[i], nil
+	}
+	if p.OwnLogins != nil && try(p.OwnLogins(ctx, name)) >= 0 || errs == nil && try([]inputs.Login{{}}) >= 0 {
+		errs = nil
+	}
+	return inputs.Login{}, errors.Join(errs...)
+}
+
+func (p *Puller) pull(ctx context.Context, name string, login inputs.Login) error {
+	var options client.ImagePullOptions
+	if login != (inputs.Login{}) {
+		auth := registry.AuthConfig{Username: login.Username, Password: login.Password}
+		if login.Username == "<token>" { // a credential helper's mark for an identity token
+			auth = registry.AuthConfig{IdentityToken: login.Password}
+		}
+		data, _ := json.Marshal(auth) // the type always marshals
+		options.RegistryAuth = base64.URLEncoding.EncodeToString(data)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	patience := cmp.Or(p.Patience, 5*time.Minute)
+	stalled := time.AfterFunc(patience, func() { cancel(fmt.Errorf("%w for %s", errStalled, patience)) })
+	defer stalled.Stop()
+	// If Docker has the manifest of a digest, the pull succeeds with any login. This request always asks the registry.
+	if strings.Contains(name, "@") {
+		ask := client.DistributionInspectOptions{EncodedRegistryAuth: options.RegistryAuth}
+		if _, err := p.Docker.DistributionInspect(ctx, name, ask); err != nil {
+			return cmp.Or(context.Cause(ctx), err)
+		}
+	}
+	stream, err := p.Docker.ImagePull(ctx, name, options)
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	for message, err := range stream.JSONMessages(ctx) {
+		if err == nil && message.Error != nil {
+			err = message.Error
+		}
+		if err != nil {
+			return cmp.Or(context.Cause(ctx), err)
+		}
+		stalled.Reset(patience)
+	}
+	return context.Cause(ctx)
+}
+
+const placeholderName = runtimespec.AliasRepository + ":placeholder"
+
+// Placeholder returns the ID of an empty image, in which the runtime can run the sleeper.
+func (p *Puller) Placeholder(ctx context.Context) (id string, err error) {
+	p.placeholder.Lock()
+	defer p.placeholder.Unlock()
+	if id, err = p.Local(ctx, placeholderName); id != "" || err != nil {
+		return id, err
+	}
+	var empty bytes.Buffer
+	_ = tar.NewWriter(&empty).Close() // a buffer takes all data
+	// Docker needs a command to create a container. This one never runs.
+	answer, err := p.Docker.ImageImport(ctx, client.ImageImportSource{Source: &empty, SourceName: "-"}, placeholderName,
+		client.ImageImportOptions{Changes: []string{`CMD ["none"]`}})
+	if err == nil {
+		_, err = io.Copy(io.Discard, answer)
+		err = errors.Join(err, answer.Close())
+	}
+	if err != nil {
+		return "", fmt.Errorf("create the placeholder image: %w", err)
+	}
+	image, err := p.Docker.ImageInspect(ctx, placeholderName)
+	return image.ID, err
+}

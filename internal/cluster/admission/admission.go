@@ -1,0 +1,122 @@
+// Package admission records what a pod was admitted with. The record is stored in the pod's job. From then on it
+// replaces the pod's annotations and the configuration, which can both change.
+package admission
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/annotations"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// Meta is the key of the record in a job's metadata.
+const Meta = "admission"
+
+// Record is a stored format. It has no URL and no user-data, because many users of Nomad can read jobs.
+type Record struct {
+	Driver      string `json:"driver"`
+	Sandbox     bool   `json:"sandbox,omitempty"`
+	HostNetwork bool   `json:"hostNetwork,omitempty"`
+	// Annotations has the pod's [annotations.Fixed].
+	Annotations map[string]string `json:"annotations,omitempty"`
+
+	// The other fields are for VMs.
+
+	// Tap is true if the runtime has allowed a tap device.
+	Tap bool `json:"tap,omitempty"`
+	// Paths are the files of the client that the agent may read for the VM.
+	Paths []string `json:"paths,omitempty"`
+	// CDs is the number of CD images from URLs.
+	CDs int `json:"cds,omitempty"`
+	// Volumes has the volume of each claim, by the name of the claim.
+	Volumes map[string]Volume `json:"volumes,omitempty"`
+
+	// rootMAC is set for a VM with a root volume whose job has no record; see [FromJob].
+	rootMAC []byte
+}
+
+// Volume is a PersistentVolume on a Nomad client.
+type Volume struct {
+	Handle string `json:"handle"`
+	// Attributes has our own attributes of the volume, such as its client.
+	Attributes map[string]string `json:"attributes,omitempty"`
+	// Dirs has the directory of a Nomad host volume.
+	Dirs     []string `json:"dirs,omitempty"`
+	Bytes    int64    `json:"bytes"`
+	ReadOnly bool     `json:"readOnly,omitempty"`
+}
+
+// New returns what a pod would be admitted with now.
+func New(pod *corev1.Pod, node *translate.NodeProfile) Record {
+	runtime := node.Runtimes[class(pod)]
+	return Record{
+		Driver: cmp.Or(runtime.Driver, translate.DriverDocker), Sandbox: runtime.Sandbox,
+		HostNetwork: node.Network == translate.NetworkHost, Annotations: annotations.Fixed.Of(pod.Annotations),
+		Tap: runtime.Config[translate.ConfigNetwork] == translate.VMNetworkTap,
+	}
+}
+
+func class(pod *corev1.Pod) string { return ptr.Deref(pod.Spec.RuntimeClassName, "") }
+
+// Admit is [translate.Job] for a job that has its record.
+func Admit(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
+	result, err := translate.Job(pod, in)
+	if err != nil {
+		return nil, err
+	}
+	r := New(pod, &in.Node)
+	if r.Driver == translate.DriverQemu {
+		r.CDs, r.Volumes = len(result.Files.VM.CDs), volumesOf(in.Claims)
+		for _, file := range []string{pod.Spec.Containers[0].Image, result.Files.VM.Machine.FirmwareVars} {
+			if path.IsAbs(file) {
+				r.Paths = append(r.Paths, file)
+			}
+		}
+	}
+	r.store(result.Job)
+	return result, nil
+}
+
+func volumesOf(claims map[string]translate.Claim) map[string]Volume {
+	volumes := map[string]Volume{}
+	writable := func(m corev1.PersistentVolumeAccessMode) bool { return m != corev1.ReadOnlyMany }
+	for name, c := range claims {
+		if c.Volume == nil {
+			continue
+		}
+		if handle, ours := translate.HostVolumeName(c.Volume); ours {
+			attributes := maps.Clone(c.Volume.CSI.VolumeAttributes)
+			maps.DeleteFunc(attributes, func(key, _ string) bool { return !strings.HasPrefix(key, translate.Domain+"/") })
+			volumes[name] = Volume{
+				Handle: handle, Attributes: attributes,
+				Dirs: slices.Compact(slices.Sorted(slices.Values(c.Paths))), Bytes: c.Volume.Capacity.Storage().Value(),
+				ReadOnly: c.Volume.CSI.ReadOnly || len(c.AccessModes) > 0 && !slices.ContainsFunc(c.AccessModes, writable),
+			}
+		}
+	}
+	return volumes
+}
+
+func (r Record) store(job *api.Job) {
+	data, _ := json.Marshal(r) // cannot fail for this type
+	// Nomad would expand ${...} when it passes the metadata to the tasks.
+	job.SetMeta(Meta, strings.ReplaceAll(string(data), "$", `\u0024`))
+}
+
+// Parse reads the value of [Meta].
+func Parse(meta string) (r Record, err error) {
+	if err := json.Unmarshal([]byte(meta), &r); err != nil {
+		return Record{}, fmt.Errorf("read the job's metadata %q: %w", Meta, err)
+	}
+	return r, nil
+}

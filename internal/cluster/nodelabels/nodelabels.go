@@ -1,0 +1,21 @@
+// Package nodelabels has the labels and taints that come with a Node for each Nomad client (docs/nodes.md). It also
+// tells the configured taints of a virtual node from those that others have added.
+package nodelabels
+
+import "github.com/nomad-kubelet/nomad-kubelet/translate"
+
+// The labels of a client's Node. ClientID is the only record of which client has the Node.
+const (
+	VirtualNode      = translate.Domain + "/virtual-node"
+	ClientID         = translate.Domain + "/client-id"
+	ClientName       = translate.Domain + "/client"
+	Class            = translate.Domain + "/node-class"
+	HostVolumePrefix = translate.CSIDriverHostVolume + "/"
+)
+
+// The keys of the taints that follow from the state of a Node.
+const (
+	TaintRetired    = translate.Domain + "/retired"
+	TaintIneligible = translate.Domain + "/ineligible"
+	TaintRefused    = translate.Domain + "/refused"
+)

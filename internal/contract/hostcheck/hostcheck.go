@@ -1,0 +1,73 @@
+// Package hostcheck checks whether the operating system of a Nomad client can run pods.
+package hostcheck
+
+import (
+	"fmt"
+	"io/fs"
+	"strconv"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/version"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+)
+
+const (
+	// oldestKernel is the first version of Linux with openat2(2), which the runtime needs.
+	oldestKernel = "5.6"
+	// inotifyInstances is enough for 250 pods with three containers. With cgroup v2, each container holds an instance,
+	// and so does each pod's sandbox.
+	inotifyInstances = 1024
+)
+
+// Kernel returns a warning if a release of Linux, as uname -r prints it, is too old. It is only a warning, because
+// distributions add newer system calls to old kernels.
+func Kernel(where, release string) []report.Check {
+	v, err := version.ParseGeneric(release)
+	if err != nil || v.AtLeast(version.MustParseGeneric(oldestKernel)) {
+		return nil
+	}
+	return []report.Check{{Where: where, What: "kernel", Result: report.Warn, Found: release,
+		Breaks: "containers may fail to start", Remedy: "upgrade to Linux " + oldestKernel + " or later"}}
+}
+
+// Docker has the settings of Docker that affect pods, with their keys in daemon.json.
+type Docker struct {
+	SELinux     bool `json:"selinux-enabled"`
+	LiveRestore bool `json:"live-restore"`
+	// Effective is true if the running engine has reported the settings. daemon.json lacks those that are set by flags.
+	Effective bool `json:"-"`
+}
+
+// Machine returns the problems of the machine with the given root directory.
+func Machine(root fs.FS, docker Docker) []report.Check {
+	const where = "this machine"
+	read := func(path string) string {
+		data, _ := fs.ReadFile(root, path) // a missing file means that the kernel lacks the feature
+		return strings.TrimSpace(string(data))
+	}
+	problems := Kernel(where, read("proc/sys/kernel/osrelease"))
+	n, err := strconv.Atoi(read("proc/sys/fs/inotify/max_user_instances"))
+	if cgroupV2 := read("sys/fs/cgroup/cgroup.controllers") != ""; cgroupV2 && err == nil && n < inotifyInstances {
+		problems = append(problems, report.Check{Where: where, What: "inotify instances", Result: report.Warn,
+			Found:  strconv.Itoa(n),
+			Breaks: fmt.Sprintf("with about %d pods, the agent cannot restart, and VMs cannot start", n/2),
+			Remedy: fmt.Sprintf("echo fs.inotify.max_user_instances=%d > /etc/sysctl.d/90-nomad-kubelet.conf\n"+
+				"sysctl --system", inotifyInstances)})
+	}
+	if read("sys/fs/selinux/enforce") == "1" && (docker.SELinux || !docker.Effective) {
+		c := report.Check{Where: where, What: "SELinux", Result: report.Warn, Found: "enforcing",
+			Breaks: "if Docker uses SELinux, containers cannot use their volumes",
+			Remedy: "if docker info lists selinux, remove selinux-enabled from Docker's settings and flags"}
+		if docker.SELinux {
+			c.Found += ", and Docker has selinux-enabled"
+		}
+		problems = append(problems, c)
+	}
+	if docker.LiveRestore {
+		problems = append(problems, report.Check{Where: where, What: "Docker's live-restore", Result: report.Warn,
+			Found: "on", Breaks: "Nomad stops the containers anyway when Docker restarts",
+			Remedy: "drain this client before you restart Docker (docs/clients.md)"})
+	}
+	return problems
+}

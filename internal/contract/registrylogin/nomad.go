@@ -1,0 +1,185 @@
+package registrylogin
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/distribution/reference"
+	"github.com/hashicorp/hcl/v2"
+	"github.com/hashicorp/hcl/v2/hclparse"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
+)
+
+// Nomad is a Nomad client. The block "auth" of its docker plugin can name a Docker configuration and a credential
+// helper. The zero value has no logins.
+type Nomad struct {
+	// Configs are the values of its flag -config.
+	Configs []string
+	// Dir and Env are its working directory and its environment.
+	Dir string
+	Env []string
+}
+
+// FindNomad returns the Nomad client that has started this process as a task.
+func FindNomad() (Nomad, error) {
+	for pid := fmt.Sprint(os.Getppid()); pid != "0"; {
+		proc := filepath.Join("/proc", pid)
+		if args := fields(filepath.Join(proc, "cmdline")); len(args) > 1 && args[1] == "agent" {
+			dir, err := os.Readlink(filepath.Join(proc, "cwd"))
+			return Nomad{Configs: configFlags(args[2:]), Dir: dir, Env: fields(filepath.Join(proc, "environ"))}, err
+		}
+		status, _ := os.ReadFile(filepath.Join(proc, "status")) // empty if the process has ended
+		_, parent, _ := strings.Cut(string(status), "\nPPid:\t")
+		parent, _, _ = strings.Cut(parent, "\n")
+		pid = cmp.Or(parent, "0")
+	}
+	return Nomad{}, errors.New("no parent process is a Nomad agent")
+}
+
+// fields returns the strings in a file of /proc, or nothing if it is unreadable.
+func fields(file string) []string {
+	data, _ := os.ReadFile(file)
+	return strings.FieldsFunc(string(data), func(r rune) bool { return r == 0 })
+}
+
+func configFlags(args []string) (values []string) {
+	for i, arg := range args {
+		switch name, value, joined := strings.Cut(arg, "="); {
+		case name != "-config" && name != "--config":
+		case joined:
+			values = append(values, value)
+		case i+1 < len(args):
+			values = append(values, args[i+1])
+		}
+	}
+	return values
+}
+
+// Logins returns the client's own logins for an image. It reads the configuration at each call. If a source fails, it
+// returns the logins of the others with the error.
+func (n *Nomad) Logins(ctx context.Context, image string) ([]inputs.Login, error) {
+	ref, err := reference.ParseNormalizedNamed(image)
+	if err != nil {
+		return nil, err
+	}
+	auth, err := n.auth()
+	var config struct {
+		Auths       Auths
+		CredHelpers map[string]string
+		CredsStore  string
+	}
+	if file := auth["config"]; file != "" {
+		data, readErr := os.ReadFile(n.path(file))
+		if readErr == nil && json.Unmarshal(data, &config) != nil {
+			readErr = fmt.Errorf("%s is not a valid Docker configuration", file) // the parser's error can quote a secret
+		}
+		err = errors.Join(err, readErr)
+	}
+	logins, server := Match(image, config.Auths), reference.Domain(ref)
+	if server == dockerHub {
+		server = "https://index.docker.io/v1/"
+	}
+	for _, helper := range slices.Compact([]string{config.CredHelpers[server], config.CredsStore, auth["helper"]}) {
+		if helper == "" {
+			continue
+		}
+		login, helperErr := n.ask(ctx, helper, server)
+		if err = errors.Join(err, helperErr); helperErr == nil {
+			logins = append(logins, login)
+		}
+	}
+	return logins, err
+}
+
+func (n *Nomad) path(name string) string {
+	if filepath.IsAbs(name) {
+		return name
+	}
+	return filepath.Join(n.Dir, name)
+}
+
+// ask runs a credential helper with Nomad's environment, of which a task gets only a part.
+func (n *Nomad) ask(ctx context.Context, helper, server string) (inputs.Login, error) {
+	cmd := exec.CommandContext(ctx, "docker-credential-"+helper, "get")
+	cmd.Env, cmd.Stdin = n.Env, strings.NewReader(server)
+	out, err := cmd.Output()
+	if err != nil {
+		return inputs.Login{}, fmt.Errorf("run docker-credential-%s: %w", helper, err)
+	}
+	var answer struct{ Username, Secret string }
+	if json.Unmarshal(out, &answer) != nil {
+		return inputs.Login{}, fmt.Errorf("the answer of docker-credential-%s is not JSON", helper)
+	}
+	return inputs.Login{Username: answer.Username, Password: answer.Secret}, nil
+}
+
+// option matches the older form of the settings, in the client's block "options".
+var option = regexp.MustCompile(`(?m)^[^#/\n]*"docker\.auth\.(config|helper)"\s*[=:]\s*"([^"]*)"`)
+
+// auth returns the settings of the block "auth". A later file overrides an earlier one.
+func (n *Nomad) auth() (settings map[string]string, err error) {
+	settings = map[string]string{}
+	for _, file := range n.files() {
+		data, readErr := os.ReadFile(file)
+		err = errors.Join(err, readErr)
+		for _, m := range option.FindAllSubmatch(data, -1) {
+			settings[string(m[1])] = string(m[2])
+		}
+		parse := hclparse.NewParser().ParseHCL
+		if bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) {
+			parse = hclparse.NewParser().ParseJSON
+		}
+		// Nomad accepts an older HCL, such as keys in quotes. The parser skips the blocks that have them.
+		parsed, _ := parse(data, file)
+		for _, block := range blocks(blocks(blocks([]hcl.Body{parsed.Body}, "plugin", "docker"), "config"), "auth") {
+			attributes, _ := block.JustAttributes()
+			for name, a := range attributes {
+				if v, problems := a.Expr.Value(nil); !problems.HasErrors() && v.Type().FriendlyName() == "string" {
+					settings[name] = v.AsString()
+				}
+			}
+		}
+	}
+	return settings, err
+}
+
+// files returns the configuration files in the order in which Nomad reads them.
+func (n *Nomad) files() (files []string) {
+	for _, config := range n.Configs {
+		entries, err := os.ReadDir(n.path(config))
+		if err != nil {
+			files = append(files, n.path(config))
+		}
+		for _, e := range entries {
+			if ext := filepath.Ext(e.Name()); !e.IsDir() && (ext == ".hcl" || ext == ".json") {
+				files = append(files, filepath.Join(n.path(config), e.Name()))
+			}
+		}
+	}
+	return files
+}
+
+// blocks returns the bodies of the blocks with a type and labels.
+func blocks(in []hcl.Body, kind string, labels ...string) (out []hcl.Body) {
+	schema := &hcl.BodySchema{Blocks: []hcl.BlockHeaderSchema{{Type: kind, LabelNames: labels}}}
+	for _, body := range in {
+		content, _, _ := body.PartialContent(schema)
+		for _, b := range content.Blocks {
+			if slices.Equal(b.Labels, labels) {
+				out = append(out, b.Body)
+			}
+		}
+	}
+	return out
+}
