@@ -19,6 +19,8 @@ type environment struct {
 	names map[string]string
 	// references caches the results of [environment.reference].
 	references map[string]text
+	// partial is true if a dry run lacks the keys of an envFrom.
+	partial bool
 }
 
 // lookup resolves $(NAME). As in the kubelet, the container's own variables take precedence over the variables that
@@ -145,6 +147,7 @@ func (b *builder) envFrom(c *container, e *environment, from *corev1.EnvFromSour
 	}
 	keys, known := b.objectKeys(kind, name, optional)
 	if !known && b.in.Offline {
+		e.partial = true
 		b.note(c.path+".envFrom", "the keys of %s %q are unknown in a dry run, so its variables are left out", kind, name)
 	}
 	for _, key := range keys {

@@ -127,13 +127,25 @@ func (b *builder) aliasTask(c *container, allocation string) {
 
 // subPathInput adds the subPathExpr of a mount to the container's inputs.
 func (b *builder) subPathInput(c *container, m *corev1.VolumeMount, target string) {
+	complete := true
 	expanded := b.used.variables.expand(m.SubPathExpr, func(name string) (text, bool) {
 		value, ok := c.env.lookup(name)
-		if s, static := value.static(); !ok || static && s == "" {
+		if s, static := value.static(); ok && (!static || s != "") {
+			return value, true
+		}
+		complete = false
+		if b.in.Offline && (ok || c.env.partial) { // for example a label that a controller adds
+			b.note(c.path+".volumeMounts["+m.MountPath+"].subPathExpr",
+				"%s has no value in a dry run: the container starts only if it has one in the cluster", name)
+		} else {
 			b.addMissing("failed to expand subPath for volumeMount %q: missing value for %s", m.Name, name)
 		}
 		return value, ok
 	})
+	// Outside a dry run, the path is checked when its references have been resolved.
+	if sub, static := expanded.static(); b.in.Offline && static && complete {
+		b.checkSubPath(m, sub)
+	}
 	if c.inputs.SubPaths == nil {
 		c.inputs.SubPaths = map[string]Value{}
 	}

@@ -129,8 +129,7 @@ func (b *builder) subPath(c *container, m *corev1.VolumeMount) (sub string, ok b
 		}
 		sub = s
 	}
-	if path.IsAbs(sub) || slices.Contains(strings.Split(sub, "/"), "..") {
-		b.addMissing("subPath %q of volumeMount %q must be relative and without '..'", sub, m.Name)
+	if !b.checkSubPath(m, sub) {
 		return "", false
 	}
 	if sub == "" {
@@ -207,4 +206,13 @@ func (b *builder) terminationMessage(c *container) {
 		}
 	}
 	c.runtimeSpec.Message = target
+}
+
+// checkSubPath reports whether a path stays inside its volume. Otherwise the container must wait.
+func (b *builder) checkSubPath(m *corev1.VolumeMount, sub string) bool {
+	if path.IsAbs(sub) || slices.Contains(strings.Split(sub, "/"), "..") {
+		b.addMissing("subPath %q of volumeMount %q must be relative and without '..'", sub, m.Name)
+		return false
+	}
+	return true
 }

@@ -14,6 +14,8 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	"golang.org/x/text/encoding/unicode"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // runTranslate runs the command with the input as standard input.
@@ -250,5 +252,55 @@ func TestTranslateSources(t *testing.T) {
 		if err != nil || strings.Join(got, " ") != want {
 			t.Errorf("%q: got pods %q and error %v, want %s", args, got, err, want)
 		}
+	}
+}
+
+// The verdict and the notes are those of the real job, whichever job is printed.
+func TestTranslateJudgesRealJob(t *testing.T) {
+	const mount = `volumeMounts: [{name: v, mountPath: /v, subPathExpr: "$(A)/x"}], `
+	from := func(source string) string { return "env: [{name: A, valueFrom: {" + source + "}}]" }
+	forcePull := t.TempDir() + "/config.yaml"
+	const settings = `virtualNodes: [{name: nomad, runtimes: {"": {driver: docker, config: {force_pull: true}}}}]`
+	if err := os.WriteFile(forcePull, []byte(settings), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		fields, flag string
+		layout       int // of the output; 0 if the command fails
+		want, not    string
+	}{
+		"Never":    {fields: "imagePullPolicy: Never", layout: 1, not: "Never"},
+		"real job": {fields: "imagePullPolicy: Never", flag: "--real-job", layout: 2, not: "Never"},
+		"node with layout 1": {fields: "imagePullPolicy: Never", flag: "--config=" + forcePull, layout: 1,
+			want: "Never is not supported"},
+		"no limit": {fields: from("resourceFieldRef: {resource: limits.cpu}"), layout: 1, not: "resourceFieldRef"},
+		"path from a ConfigMap": {fields: mount + from("configMapKeyRef: {name: conf, key: A}"), layout: 2,
+			want: "printed as with --real-job"},
+		"path from unknown keys": {fields: mount + "envFrom: [{secretRef: {name: other}}]", layout: 2,
+			want: "A has no value in a dry run"},
+		"path from a later label": {fields: mount + from(`fieldRef: {fieldPath: "metadata.labels['a']"}`), layout: 2,
+			want: "A has no value in a dry run"},
+		"path without a variable": {fields: mount + "env: []", want: "missing value for A"},
+		"path outside the volume": {fields: mount + "env: [{name: A, value: ..}]", want: "must be relative"},
+		"missing key": {fields: from("configMapKeyRef: {name: conf, key: B}"),
+			want: "container c cannot start: couldn't find key B"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			input := "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: conf}\ndata: {A: a}\n---\n" +
+				"apiVersion: v1\nkind: Pod\nmetadata: {name: p}\n" +
+				"spec: {volumes: [{name: v, emptyDir: {}}], containers: [{name: c, image: 'c:1', " + c.fields + "}]}"
+			out, errOut, err := runTranslate(t, input, append(strings.Fields(c.flag), "-o", "json")...)
+			var printed struct{ Job api.Job }
+			layout := 0
+			if json.Unmarshal([]byte(out), &printed) == nil {
+				layout = translate.JobLayout(printed.Job.Meta)
+			}
+			if layout != c.layout || (err != nil) != (c.layout == 0) {
+				t.Errorf("got layout %d and error %v, want layout %d", layout, err, c.layout)
+			}
+			if !strings.Contains(errOut, c.want) || c.not != "" && strings.Contains(errOut, c.not) {
+				t.Errorf("want %q and not %q in:\n%s", c.want, c.not, errOut)
+			}
+		})
 	}
 }

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -23,7 +24,7 @@ const (
 	planTimeout = 10 * time.Second
 )
 
-// checkNomad checks that the pod translates to a job, and that Nomad would place the job now. It reads no ConfigMaps or
+// checkNomad checks that the pod would be admitted, and that Nomad would place its job now. It reads no ConfigMaps or
 // Secrets, because they do not affect the placement.
 func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *refusal {
 	in := translate.Inputs{Cluster: c.Cluster, Node: n.Profile(), Offline: true, Claims: map[string]translate.Claim{}}
@@ -44,7 +45,7 @@ func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *
 			in.Claims[name] = claim
 		}
 	}
-	result, err := translate.Job(pod, in)
+	result, err := admission.Admit(pod, in)
 	if err != nil {
 		return refuse("unsupported", "%v", err)
 	}

@@ -68,13 +68,19 @@ func New(pod *corev1.Pod, node *translate.NodeProfile) Record {
 
 func class(pod *corev1.Pod) string { return ptr.Deref(pod.Spec.RuntimeClassName, "") }
 
-// Admit is [translate.Job] for a job that has its record.
+// Admit returns the job that a new pod gets, with its record. The controller and all dry runs call it, so that they
+// agree. It sets in.Layout and in.Allocatable itself. The errors are those of [translate.Job].
 func Admit(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
+	r := New(pod, &in.Node)
+	in.Layout, in.Allocatable = translate.Layout(pod, &in.Node), nil
+	if r.Driver == translate.DriverDocker && in.Layout >= translate.LayoutInputs {
+		// The pod has no client yet. Its containers get the real amounts from [Record.Upkeep].
+		in.Allocatable = corev1.ResourceList{corev1.ResourceCPU: {}, corev1.ResourceMemory: {}}
+	}
 	result, err := translate.Job(pod, in)
 	if err != nil {
 		return nil, err
 	}
-	r := New(pod, &in.Node)
 	if r.Driver == translate.DriverQemu {
 		r.CDs, r.Volumes = len(result.Files.VM.CDs), volumesOf(in.Claims)
 		for _, file := range []string{pod.Spec.Containers[0].Image, result.Files.VM.Machine.FirmwareVars} {
