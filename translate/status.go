@@ -22,6 +22,8 @@ type Facts struct {
 	Records map[string]Record
 	// StartFailures counts, by task, the failed attempts before the first successful start, such as failed image
 	// pulls. Nomad counts these attempts as restarts, but Status does not.
+	//
+	// Deprecated: Set Records.
 	StartFailures map[string]uint64
 	// Backoff is the current back-off of a task that waits for its next start.
 	Backoff map[string]time.Duration
@@ -31,6 +33,8 @@ type Facts struct {
 	// Images has the image IDs of the running containers, by task, as far as they are known.
 	Images map[string]string
 	// Messages are the termination messages, by task.
+	//
+	// Deprecated: Set Records.
 	Messages map[string]Message
 	// Probes are the results of the probes, by task. A running container without an entry counts as started and ready.
 	Probes map[string]ProbeState
@@ -55,14 +59,6 @@ type Addresses struct {
 	HostIP string
 	// HostNetwork is true if the virtual node has the setting "network: host".
 	HostNetwork bool
-}
-
-// Message is the termination message of a container.
-type Message struct {
-	End  int64 // time of Nomad's Terminated event, in nanoseconds
-	Text string
-	// Code is the exit code of a VM's command. If it is nil, Status uses the exit code of Nomad's Terminated event.
-	Code *int32
 }
 
 const (

@@ -1,7 +1,6 @@
 package translate
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/hashicorp/nomad/api"
@@ -65,52 +64,7 @@ func (v *view) container(c *corev1.Container, prev corev1.ContainerStatus, init 
 		st.State.Waiting = v.notStarted(init)
 		return st
 	}
-	if !ts.StartedAt.IsZero() && !(v.facts.Starting[task] && prev.ContainerID == "") {
-		st.ContainerID = ContainerID(v.alloc.ID, task)
-		if n := int32(v.restarts(task, ts)); n > st.RestartCount {
-			st.RestartCount = n
-		}
-	}
-	st.State = v.state(c, ts, st.ContainerID, init)
-	last := v.pastTermination(c, ts, endBeforeRun(ts), st.ContainerID, prev)
-	switch {
-	case st.State.Terminated != nil:
-		if st.State.Terminated.ContainerID == "" {
-			st.State.Terminated.ContainerID = st.ContainerID
-		}
-		keepTermination(&st, prev, ts)
-		// st.State holds the newest exit, so st.LastTerminationState gets the second newest. Use Nomad's events,
-		// because the previous status may have missed an exit.
-		if former := v.pastTermination(c, ts, secondLastEnd(ts), st.ContainerID, prev); former != nil {
-			st.LastTerminationState = corev1.ContainerState{Terminated: former}
-		}
-	case last != nil:
-		st.LastTerminationState = corev1.ContainerState{Terminated: last}
-	case prev.State.Terminated != nil:
-		st.LastTerminationState = prev.State
-	}
-	if st.State.Running != nil {
-		p, probed := v.facts.Probes[task]
-		*st.Started = !probed || p.Started
-		st.Ready = (!init || Sidecar(c)) && (!probed || p.Started && p.Ready)
-		st.ImageID = cmp.Or(v.facts.Images[task], st.ImageID, st.Image)
-	}
-	// The kubelet sets Ready to true for an init container that has exited with code 0. Sidecars are an exception
-	// (pkg/kubelet/prober/prober_manager.go, UpdatePodStatus).
-	if init && !Sidecar(c) && st.State.Terminated != nil && st.State.Terminated.ExitCode == 0 {
-		st.Ready = true
-	}
-	return st
-}
-
-// restarts returns the container's restart count, as the kubelet counts it. Nomad's count is higher: it includes a
-// restart that is only planned, and the failed attempts before the first start.
-func (v *view) restarts(task string, ts *api.TaskState) uint64 {
-	n := v.restartedExits(task, ts)
-	if n > 0 && (ts.State == taskPending || ts.State == taskDead && RestartDue(ts)) {
-		n--
-	}
-	return n
+	return v.fromEvents(c, st, prev, ts, init)
 }
 
 // RestartDue reports whether Nomad has planned a restart that has not happened yet.
@@ -126,47 +80,6 @@ func RestartDue(ts *api.TaskState) bool {
 	return false
 }
 
-// restartedExits counts the container's exits that led to a restart. Failed starts do not count.
-func (v *view) restartedExits(task string, ts *api.TaskState) uint64 {
-	return ts.Restarts - min(ts.Restarts, v.facts.StartFailures[task])
-}
-
-// keepTermination reuses State.Terminated of the previous status, if the new status describes the same exit. The
-// previous status can have more details, because Nomad keeps only the last ten events.
-func keepTermination(st *corev1.ContainerStatus, prev corev1.ContainerStatus, ts *api.TaskState) {
-	was, is := prev.State.Terminated, st.State.Terminated
-	sameRun := was != nil && prev.RestartCount == st.RestartCount && was.StartedAt.Equal(&is.StartedAt)
-	if sameRun && was.ContainerID == is.ContainerID && (LastEnd(ts) == nil || sameCode(was, is)) {
-		st.State.Terminated = was
-	}
-}
-
-// sameCode reports whether an earlier status and a Nomad event have matching exit codes.
-func sameCode(status, event *corev1.ContainerStateTerminated) bool {
-	// When a VM's command fails, qemu rounds the exit code up to an odd number. For example, the status has 2, but
-	// Nomad's event has 3. See [ParseVMExit].
-	return status.ExitCode == event.ExitCode || status.ExitCode != 0 && status.ExitCode|1 == event.ExitCode
-}
-
-// pastTermination converts a Nomad exit event into a value for LastTerminationState. It returns nil if e is nil.
-func (v *view) pastTermination(
-	c *corev1.Container, ts *api.TaskState, e *api.TaskEvent, id string, prev corev1.ContainerStatus,
-) *corev1.ContainerStateTerminated {
-	t := v.terminationBy(c, ts, e, id)
-	if t == nil || ts.State != taskRunning && v.facts.Messages[TaskName(c.Name)].End == e.Time {
-		return t // no exit, or the latest exit, whose message is known
-	}
-	// Nomad's event lacks the termination message and a VM's exact exit code. Copy both from the previous status, if
-	// that status describes the same exit.
-	for _, was := range []*corev1.ContainerStateTerminated{prev.State.Terminated, prev.LastTerminationState.Terminated} {
-		sameExit := was != nil && was.FinishedAt.Equal(&t.FinishedAt) && was.ContainerID == id && sameCode(was, t)
-		if sameExit && t.Message == "" {
-			t.Message, t.ExitCode = was.Message, was.ExitCode
-		}
-	}
-	return t
-}
-
 func (v *view) notStarted(init bool) *corev1.ContainerStateWaiting {
 	if v.facts.Waiting != nil {
 		return v.facts.Waiting.DeepCopy()
@@ -175,46 +88,6 @@ func (v *view) notStarted(init bool) *corev1.ContainerStateWaiting {
 		return &corev1.ContainerStateWaiting{Reason: reasonInitializing}
 	}
 	return &corev1.ContainerStateWaiting{Reason: reasonCreating}
-}
-
-func (v *view) state(c *corev1.Container, ts *api.TaskState, id string, init bool) corev1.ContainerState {
-	if v.facts.Retrying {
-		if e := lastEvent(ts, startFailures...); e != nil {
-			return corev1.ContainerState{Waiting: startFailure(c, e, v.facts.FailedStarts)}
-		}
-		return corev1.ContainerState{Waiting: v.notStarted(init)}
-	}
-	switch ts.State {
-	case taskRunning:
-		if v.facts.Starting[TaskName(c.Name)] {
-			return corev1.ContainerState{Waiting: v.notStarted(init)}
-		}
-		return corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: metaTime(ts.StartedAt)}}
-	case taskDead:
-		return corev1.ContainerState{Terminated: v.ended(c, ts, id)}
-	}
-	// The task is "pending". If the container has exited, report the exit or the back-off. Otherwise, report why it has
-	// not started.
-	failure := lastEvent(ts, append([]string{api.TaskTerminated}, startFailures...)...)
-	if t := v.termination(c, ts, id); t != nil && failure.Type == api.TaskTerminated {
-		if v.pod.DeletionTimestamp != nil || !RestartsAfter(v.pod, c, init, t.ExitCode) ||
-			v.restartedExits(TaskName(c.Name), ts) <= 1 {
-			return corev1.ContainerState{Terminated: t}
-		}
-		return v.crashLoop(c)
-	}
-	if failure != nil {
-		return corev1.ContainerState{Waiting: startFailure(c, failure, ts.Restarts)}
-	}
-	return corev1.ContainerState{Waiting: v.notStarted(init)}
-}
-
-// ended returns the terminated state of a task that Nomad will not restart.
-func (v *view) ended(c *corev1.Container, ts *api.TaskState, id string) *corev1.ContainerStateTerminated {
-	if t := v.termination(c, ts, id); t != nil {
-		return t
-	}
-	return neverRan(ts, id)
 }
 
 // neverRan returns the terminated state of a task that has ended without an exit.

@@ -49,35 +49,30 @@ func ephemeralStatus(
 	st := corev1.ContainerStatus{
 		Name: c.Name, Image: c.Image, ImageID: prev.ImageID, ContainerID: prev.ContainerID, State: f.State,
 	}
-	var ts *api.TaskState
+	ts, over := &api.TaskState{}, false
 	if f.Alloc != nil {
-		ts = f.Alloc.TaskStates[task]
+		ts, over = cmp.Or(f.Alloc.TaskStates[task], ts), f.Alloc.ClientTerminalStatus()
 	}
 	v := view{pod: pod, alloc: f.Alloc, facts: facts}
-	switch r := facts.Records[task]; {
-	case ts != nil && !r.Started.IsZero() && (r.ExitOf(r.Run) != nil || r.Pending || !f.Alloc.ClientTerminalStatus()):
+	switch r, recorded := facts.Records[task]; {
+	case !recorded && !ts.StartedAt.IsZero():
+		v.ephemeralFromEvents(c, &st, ts)
+	case f.Alloc != nil && !r.Started.IsZero() && (r.ExitOf(r.Run) != nil || r.Pending || !over):
 		st.ContainerID, st.ImageID = ContainerID(f.Alloc.ID, task), cmp.Or(facts.Images[task], c.Image)
 		if st.State = (corev1.ContainerState{Terminated: v.exit(c, prev, r.ExitOf(r.Run))}); st.State.Terminated == nil {
 			st.State.Running = &corev1.ContainerStateRunning{StartedAt: metaTime(r.Started)}
 		}
-	case ts == nil && st.State == (corev1.ContainerState{}) && prev.ContainerID != "":
+	case over && (prev.ContainerID != "" || !ts.StartedAt.IsZero()):
+		st.ContainerID = ContainerID(f.Alloc.ID, task)
+		st.State = corev1.ContainerState{Terminated: neverRan(ts, st.ContainerID)}
+	case st.State != (corev1.ContainerState{}):
+	case prev.ContainerID != "":
 		return prev // keep the last status if nothing is known
-	case ts == nil && st.State == (corev1.ContainerState{}):
-		st.State = waiting(reasonCreating, "")
-	case ts == nil:
-	case ts.StartedAt.IsZero():
+	default:
 		st.State = waiting(reasonCreating, "")
 		if e := lastEvent(ts, startFailures...); e != nil {
 			st.State = corev1.ContainerState{Waiting: startFailure(c, e, f.FailedStarts)}
 		}
-	default:
-		st.ContainerID = ContainerID(f.Alloc.ID, task)
-		if ts.State == taskRunning && !f.Alloc.ClientTerminalStatus() {
-			st.ImageID = cmp.Or(facts.Images[task], c.Image)
-			st.State = corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: metaTime(ts.StartedAt)}}
-			break
-		}
-		st.State = corev1.ContainerState{Terminated: v.ended(c, ts, st.ContainerID)}
 	}
 	return st
 }

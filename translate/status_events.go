@@ -13,7 +13,6 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
-	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // nonRootRule is the start of the runtime's error for an image that would run as root.
@@ -65,62 +64,6 @@ func lastEvent(ts *api.TaskState, kinds ...string) *api.TaskEvent {
 // LastEnd returns the event of the task's last exit, or nil if Nomad has none.
 func LastEnd(ts *api.TaskState) *api.TaskEvent { return lastEvent(ts, api.TaskTerminated) }
 
-// endBeforeRun returns the task's latest exit event, or nil. For a running task, it returns the last exit before the
-// current run.
-func endBeforeRun(ts *api.TaskState) *api.TaskEvent {
-	for _, e := range slices.Backward(ts.Events) {
-		if e.Type == api.TaskTerminated && (ts.State != taskRunning || e.Time < ts.StartedAt.UnixNano()) {
-			return e
-		}
-	}
-	return nil
-}
-
-// secondLastEnd returns the event of the exit before the last one, or nil if there is none.
-func secondLastEnd(ts *api.TaskState) *api.TaskEvent {
-	last := LastEnd(ts)
-	for _, e := range slices.Backward(ts.Events) {
-		if e.Type == api.TaskTerminated && e != last {
-			return e
-		}
-	}
-	return nil
-}
-
-// termination returns the last termination of a container.
-func (v *view) termination(c *corev1.Container, ts *api.TaskState, id string) *corev1.ContainerStateTerminated {
-	return v.terminationBy(c, ts, LastEnd(ts), id)
-}
-
-// terminationBy converts the Nomad exit event e into the container's terminated state. It returns nil if e is nil.
-func (v *view) terminationBy(
-	c *corev1.Container, ts *api.TaskState, e *api.TaskEvent, id string,
-) *corev1.ContainerStateTerminated {
-	if e == nil {
-		return nil
-	}
-	t := &corev1.ContainerStateTerminated{
-		ExitCode:    ExitCode(e),
-		FinishedAt:  metaTime(time.Unix(0, e.Time)),
-		ContainerID: id,
-	}
-	// Prefer ts.StartedAt, because the status showed that time while the container was running. The Started event has a
-	// slightly different time.
-	if !ts.StartedAt.IsZero() && ts.StartedAt.UnixNano() <= e.Time {
-		t.StartedAt = metaTime(ts.StartedAt)
-	} else if start := startBefore(ts, e.Time); start != nil {
-		t.StartedAt = metaTime(time.Unix(0, start.Time))
-	}
-	if m := v.facts.Messages[TaskName(c.Name)]; m.End == e.Time {
-		t.Message = m.Text
-		if m.Code != nil {
-			t.ExitCode = *m.Code
-		}
-	}
-	t.Reason = exitReason(t, e.Details[assume.DetailOOMKilled] == "true")
-	return t
-}
-
 func exitReason(t *corev1.ContainerStateTerminated, oomKilled bool) string {
 	switch {
 	case oomKilled:
@@ -131,15 +74,6 @@ func exitReason(t *corev1.ContainerStateTerminated, oomKilled bool) string {
 		return reasonStartError
 	}
 	return reasonError
-}
-
-func startBefore(ts *api.TaskState, when int64) *api.TaskEvent {
-	for i := len(ts.Events) - 1; i >= 0; i-- {
-		if e := ts.Events[i]; e.Type == api.TaskStarted && e.Time <= when {
-			return e
-		}
-	}
-	return nil
 }
 
 // ExitCode returns the exit code in a Terminated event.
@@ -155,11 +89,6 @@ func ExitCode(e *api.TaskEvent) int32 {
 		return 137
 	}
 	return code
-}
-
-// ParseVMExit is [vmspec.ParseExit].
-func ParseVMExit(qemuCode int32, report string) (code *int32, message string) {
-	return vmspec.ParseExit(qemuCode, report)
 }
 
 func metaTime(t time.Time) metav1.Time {

@@ -207,7 +207,7 @@ func TestFailed(t *testing.T) {
 	}
 	ran := statusPod(mains("web", "b"))
 	alloc := allocOf("complete", tasks{"web": task("dead", 0, 1, exit(143, 9)), "b": task("dead", 0, 1, exit(0, 9))})
-	s = FailedStatus(ran, alloc, "DeadlineExceeded", "late", f)
+	s = FailedStatus(ran, alloc, "DeadlineExceeded", "late", withRecords(f, alloc))
 	if got, want := summary(&s), "Failed/DeadlineExceeded; web:Error(143); b:Completed(0)"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -233,7 +233,7 @@ func TestOver(t *testing.T) {
 		{task("dead", 0, 1, exit(0, 2)), true},
 		{task("pending", 1, 1, exit(1, 2)), true},
 	} {
-		s := Status(pod, allocOf("running", tasks{"s": task("running", 0, 1), "web": r.web}), f)
+		s := stable(t, pod, allocOf("running", tasks{"s": task("running", 0, 1), "web": r.web}), f)
 		if isTerminal(s.Phase) || Finished(pod, &s) != r.want {
 			t.Errorf("%s: finished %v, want %v", summary(&s), Finished(pod, &s), r.want)
 		}

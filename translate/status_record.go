@@ -48,7 +48,7 @@ func (v *view) recorded(
 	c *corev1.Container, st, prev corev1.ContainerStatus, r Record, ts *api.TaskState, init bool,
 ) corev1.ContainerStatus {
 	task := TaskName(c.Name)
-	switch {
+	switch was := prev.State.Terminated; {
 	case r.Started.IsZero() && prev.ContainerID == "":
 		st.State = v.beforeStart(c, ts, init)
 		return st
@@ -56,6 +56,10 @@ func (v *view) recorded(
 		return prev
 	case r.Pending && prev.ContainerID != "" && prev.RestartCount >= r.Run && prev.State.Running == nil:
 		return prev // an earlier process has reported the exit
+	case r.ExitOf(r.Run) == nil && r.Run <= prev.RestartCount && was != nil && was.StartedAt.Unix() == r.Started.Unix():
+		return prev // the record is older than the status
+	case r.Run > prev.RestartCount && was != nil:
+		st.LastTerminationState = prev.State
 	}
 	st.ContainerID, st.RestartCount = v.runID(task, prev, r.Run, r.Started), max(prev.RestartCount, r.Run)
 	st.ImageID = cmp.Or(v.facts.Images[task], st.ImageID, st.Image)
@@ -77,8 +81,8 @@ func (v *view) recorded(
 		st.Ready = !r.Pending && (!init || Sidecar(c)) && (!probed || p.Started && p.Ready)
 		return st
 	}
-	restarts := ts != nil && ts.State != taskDead && v.pod.DeletionTimestamp == nil &&
-		RestartsAfter(v.pod, c, init, exit.ExitCode)
+	dead := ts == nil && v.alloc.ClientTerminalStatus() || ts != nil && ts.State == taskDead
+	restarts := !dead && v.pod.DeletionTimestamp == nil && RestartsAfter(v.pod, c, init, exit.ExitCode)
 	switch failure := failedStart(ts, r.Started); {
 	case restarts && v.facts.Held[task] != nil:
 		st.State.Waiting = v.facts.Held[task]

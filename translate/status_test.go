@@ -3,6 +3,7 @@ package translate
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -169,10 +170,38 @@ func statusFacts(now time.Time) Facts {
 		Backoff: map[string]time.Duration{"web": 20 * time.Second}}
 }
 
+// withRecords adds the records of an agent that has seen the same runs as Nomad, unless f has records.
+func withRecords(f Facts, allocs ...*api.Allocation) Facts {
+	if f.Records != nil {
+		return f
+	}
+	f.Records, f.Backoff = map[string]Record{}, map[string]time.Duration{}
+	for _, a := range slices.DeleteFunc(allocs, func(a *api.Allocation) bool { return a == nil }) {
+		for name, ts := range a.TaskStates {
+			r := Record{Run: int32((&view{facts: f}).restarts(name, ts)), Started: ts.StartedAt}
+			for _, e := range slices.Backward(ts.Events) {
+				x := Exit{
+					Run: r.Run, Started: r.Started, Ended: time.Unix(0, e.Time), Code: ExitCode(e),
+					OOMKilled: e.Details["oom_killed"] == "true",
+				}
+				if x.Ended.Before(r.Started) {
+					x.Run, x.Started = r.Run-1, x.Ended
+				}
+				if e.Type == api.TaskTerminated && (x.Run < r.Run || ts.State != taskRunning) {
+					r.Exits = slices.Insert(r.Exits, 0, x)
+				}
+			}
+			f.Records[name], f.Backoff[name] = r, time.Duration(r.Run)*10*time.Second
+		}
+	}
+	return f
+}
+
 // stable checks that translating a reported status again gives the same status, because every difference causes another
 // patch. It also checks that the inputs are not changed.
 func stable(t *testing.T, pod *corev1.Pod, alloc *api.Allocation, f Facts) corev1.PodStatus {
 	t.Helper()
+	f = withRecords(f, alloc)
 	compute := func(pod *corev1.Pod, f Facts) corev1.PodStatus {
 		before, was := pod.DeepCopy(), dump(t, alloc)
 		s := Status(pod, alloc, f)
@@ -232,7 +261,12 @@ func (r *statusRow) run(t *testing.T) {
 	if r.facts != nil {
 		r.facts(&f)
 	}
-	s := stable(t, r.pod, alloc, f)
+	r.check(t, stable(t, r.pod, alloc, f))
+	f.Records = map[string]Record{}
+	t.Run("without records", func(t *testing.T) { r.check(t, stable(t, r.pod, alloc, f)) })
+}
+
+func (r *statusRow) check(t *testing.T, s corev1.PodStatus) {
 	if got := summary(&s); got != r.want {
 		t.Errorf("got  %s\nwant %s", got, r.want)
 	}
@@ -267,14 +301,14 @@ func TestStatusByProbes(t *testing.T) {
 	alloc := &api.Allocation{ID: "a", ClientStatus: "running", TaskStates: map[string]*api.TaskState{"side": up()}}
 	f := statusFacts(now)
 	f.Probes = map[string]ProbeState{"side": {Ready: true}}
-	s := Status(pod, alloc, f)
+	s := stable(t, pod, alloc, f)
 	if st := s.InitContainerStatuses[0]; *st.Started || st.Ready || s.Phase != corev1.PodPending ||
 		conditionStatus(&s, corev1.PodInitialized) != corev1.ConditionFalse {
 		t.Errorf("not started: %+v, phase %s", st, s.Phase)
 	}
 	alloc.TaskStates["web"], alloc.TaskStates["plain"] = up(), up()
 	f.Probes = map[string]ProbeState{"side": {Started: true, Ready: true}, "web": {Started: true}}
-	s = Status(pod, alloc, f)
+	s = stable(t, pod, alloc, f)
 	if st := s.ContainerStatuses[0]; !*st.Started || st.Ready || !s.ContainerStatuses[1].Ready ||
 		s.Phase != corev1.PodRunning ||
 		conditionStatus(&s, corev1.PodInitialized) != corev1.ConditionTrue ||
@@ -282,7 +316,7 @@ func TestStatusByProbes(t *testing.T) {
 		t.Errorf("not ready: %+v", s)
 	}
 	f.Probes["web"] = ProbeState{Started: true, Ready: true}
-	if s = Status(pod, alloc, f); conditionStatus(&s, corev1.PodReady) != corev1.ConditionTrue {
+	if s = stable(t, pod, alloc, f); conditionStatus(&s, corev1.PodReady) != corev1.ConditionTrue {
 		t.Errorf("ready: %+v", s.Conditions)
 	}
 }

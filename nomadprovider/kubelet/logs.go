@@ -130,9 +130,6 @@ func (s *Server) logsAvailable(t *target, o *corev1.PodLogOptions) error {
 	if o.Previous && (t.status == nil || t.status.LastTerminationState.Terminated == nil) {
 		return fmt.Errorf("previous terminated container %q in pod %q not found", name, pod)
 	}
-	if ts := t.tasks[translate.TaskName(name)]; ts != nil && !ts.StartedAt.IsZero() {
-		return nil // Nomad has started the task, even if the pod status does not show that yet
-	}
 	if t.allocID == "" && t.status != nil && t.status.State.Terminated != nil {
 		// Nomad may have removed the job of a finished pod. Take the allocation ID from the container status, so that
 		// the check below does not report "waiting to start".

@@ -96,15 +96,13 @@ type target struct {
 	// client and allocID are the IDs of the Nomad client and the allocation, or empty if there is no allocation.
 	client, allocID string
 	container       string
-	// tasks are the states of the allocation's tasks, by name.
-	tasks  map[string]*api.TaskState
-	status *corev1.ContainerStatus
+	status          *corev1.ContainerStatus
 }
 
 func newTarget(pod *corev1.Pod, alloc *api.Allocation) *target {
 	t := &target{pod: pod}
 	if alloc != nil {
-		t.client, t.allocID, t.tasks = alloc.NodeID, alloc.ID, alloc.TaskStates
+		t.client, t.allocID = alloc.NodeID, alloc.ID
 	}
 	return t
 }
@@ -162,7 +160,7 @@ func (t *target) locate() bool {
 	}
 	if ephemeral {
 		// An ephemeral container has its own allocation.
-		t.allocID, t.tasks = "", nil
+		t.allocID = ""
 		if t.status != nil {
 			t.allocID = translate.ContainerAlloc(t.status.ContainerID)
 		}

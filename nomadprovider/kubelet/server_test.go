@@ -32,7 +32,6 @@ type pods struct {
 	mu            sync.Mutex
 	pod           *corev1.Pod
 	alloc, client string
-	tasks         map[string]*api.TaskState
 }
 
 func (p *pods) Find(ns, name string) (*corev1.Pod, *api.Allocation, error) {
@@ -44,7 +43,7 @@ func (p *pods) Find(ns, name string) (*corev1.Pod, *api.Allocation, error) {
 	if p.alloc == "" {
 		return p.pod, nil, nil
 	}
-	return p.pod, &api.Allocation{ID: p.alloc, NodeID: p.client, TaskStates: p.tasks}, nil
+	return p.pod, &api.Allocation{ID: p.alloc, NodeID: p.client}, nil
 }
 
 func (p *pods) state(s corev1.ContainerState) {

@@ -128,7 +128,7 @@ func Start(path string) error {
 	return os.WriteFile(filepath.Join(filepath.Dir(path), started), nil, 0o600)
 }
 
-// Number returns N for a log path that ends in N.log. N equals the container's restart count.
+// Number returns N for a log path that ends in N.log. N is the container's restart count, unless a start has failed.
 func Number(path string) int {
 	n, _ := strconv.Atoi(strings.TrimSuffix(filepath.Base(path), ".log")) // cannot fail for a path from Begin
 	return n

@@ -63,15 +63,27 @@ func (c *call) recordStart() {
 		c.awaitSleeper(n.PIDFile)
 		err = n.change(func(r *podruns.Run) { r.Sleeper = c.id })
 	default:
-		if n.Log != "" {
-			err = podlogs.Start(n.Log)
-		}
-		err = errors.Join(err, n.change(func(r *podruns.Run) {
+		err = n.change(func(r *podruns.Run) {
 			r.Address, r.DockerImage, r.ImageStopSignal = n.Address, n.Image, n.StopSignal
-			r.Start(c.id, podlogs.Number(n.Log), time.Now())
-		}))
+			r.Start(c.id, nextRun(r, podlogs.System, n.Log), time.Now())
+		})
+		if n.Log != "" {
+			err = errors.Join(err, podlogs.Start(n.Log))
+		}
 	}
 	c.warn(err)
+}
+
+// nextRun returns the restart count of a container that starts with a new log. A failed start can also leave a log, so
+// the logs count only if the record is lost.
+func nextRun(r *podruns.Run, logs podlogs.Dir, log string) int {
+	switch {
+	case !r.Started.IsZero():
+		return r.Restarts + 1
+	case logs.Started(r.Log):
+		return podlogs.Number(log)
+	}
+	return 0
 }
 
 // signalFile is a file in the bundle directory. Its modification time is that of the container's latest signal.

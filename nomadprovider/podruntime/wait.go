@@ -47,7 +47,7 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 	}
 	run.Allocation = allocationDir
 	first := run.Started.IsZero()
-	if want.Rule.Once && podlogs.System.Started(want.Log) {
+	if want.Rule.Once && (!first || podlogs.System.Started(want.Log)) {
 		if first { // an older runtime has lost the record in a reboot
 			run.Start("", 0, time.Now())
 			run.End("", time.Now())

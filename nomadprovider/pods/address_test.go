@@ -35,7 +35,7 @@ func TestAddressFromRecord(t *testing.T) {
 			pod:   &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c"}}}},
 			alloc: a, entry: allocs.Entry{Allocs: []*api.Allocation{a}}, driver: translate.DriverDocker,
 		}
-		c.withRecords(p)
+		c.observe(p)
 		if got := p.alloc.NetworkStatus.Address; got != want {
 			t.Errorf("with %q from Nomad: got %q, want %q", fromNomad, got, want)
 		}

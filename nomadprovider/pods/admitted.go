@@ -7,7 +7,6 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
@@ -22,19 +21,13 @@ const reasonIgnored = "AnnotationIgnored"
 // jobRecord is the record of the job with a CreateIndex.
 type jobRecord struct {
 	admission.Record
-	job uint64
-}
-
-// lastRecord returns the record of the pod's latest job, which may have been purged.
-func (c *Controller) lastRecord(uid types.UID) (r jobRecord, ok bool) {
-	stored, _ := c.admissions.Load(uid)
-	r, ok = stored.(jobRecord)
-	return r, ok
+	job   uint64
+	known bool
 }
 
 // loadRecord reads the record of a job once. That costs a request only for the job of an earlier release.
 func (c *Controller) loadRecord(ctx context.Context, pod *corev1.Pod, job allocs.Job) error {
-	if r, ok := c.lastRecord(pod.UID); ok && r.job == job.CreateIndex {
+	if r := c.admissions.get(pod.UID); r.known && r.job == job.CreateIndex {
 		return nil
 	}
 	r, err := admission.Parse(job.Admission)
@@ -47,7 +40,7 @@ func (c *Controller) loadRecord(ctx context.Context, pod *corev1.Pod, job allocs
 	}
 	switch {
 	case err == nil:
-		c.admissions.Store(pod.UID, jobRecord{r, job.CreateIndex})
+		c.admissions.swap(pod.UID, jobRecord{r, job.CreateIndex, true})
 	case !connect.NotFound(err) || pod.DeletionTimestamp == nil && !finished(pod): // nothing is left to keep up
 		return fmt.Errorf("read job %s: %w", job.ID, err)
 	}
@@ -57,14 +50,14 @@ func (c *Controller) loadRecord(ctx context.Context, pod *corev1.Pod, job allocs
 // admitted returns what a pod was admitted with, or what it would be admitted with now. The latter also applies to the
 // job of an earlier release before its first pass.
 func (c *Controller) admitted(pod *corev1.Pod, job allocs.Job) admission.Record {
-	last, known := c.lastRecord(pod.UID)
-	if known && last.job == job.CreateIndex {
+	last := c.admissions.get(pod.UID) // its job may have been purged
+	if last.known && last.job == job.CreateIndex {
 		return last.Record
 	}
 	if r, err := admission.Parse(job.Admission); err == nil {
 		return r
 	}
-	if known {
+	if last.known {
 		pod = last.Pod(pod) // a job that replaces another one keeps its annotations
 	}
 	return admission.New(pod, new(c.profile(pod)))
@@ -72,12 +65,8 @@ func (c *Controller) admitted(pod *corev1.Pod, job allocs.Job) admission.Record 
 
 // recordIgnored records an event for each change of annotations that has no effect.
 func (c *Controller) recordIgnored(p *pass) {
-	var names []string
-	c.withState(p.pod.UID, func(s *podState) {
-		names = p.admitted.Ignored(p.current, s.annotations)
-		s.annotations = annotations.Free.Replace(p.current.Annotations, nil)
-	})
-	if len(names) > 0 {
+	seen := c.annotated.swap(p.pod.UID, annotations.Free.Replace(p.current.Annotations, nil))
+	if names := p.admitted.Ignored(p.current, seen); len(names) > 0 {
 		c.Recorder.Eventf(p.pod, corev1.EventTypeWarning, reasonIgnored,
 			"The change of %s has no effect on this pod: recreate the pod", truncate(strings.Join(names, ", "), 800))
 	}

@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -42,8 +43,8 @@ func (w *diskWatch) consumers(
 		}
 		uid := p.pod.UID
 		c := fleet.Consumer{Pod: p.pod, Claims: slices.Clone(w.measuredClaims[uid])}
-		for _, name := range containerNames(p.alloc) {
-			c.Containers = append(c.Containers, usage[name])
+		for _, task := range podview.Tasks(p.alloc) {
+			c.Containers = append(c.Containers, usage[agentapi.ContainerName(p.alloc.ID, task)])
 		}
 		now.pods[uid], _ = s.Usage(c)
 		c.Growth = growth(last.pods, now.pods, uid)

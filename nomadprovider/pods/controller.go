@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -88,6 +89,7 @@ type Options struct {
 // Controller reconciles the pods of the virtual nodes.
 type Controller struct {
 	Options
+	steps
 	queue      workqueue.TypedRateLimitingInterface[types.UID]
 	jobs       *allocs.Cache
 	objects    *projection.Objects
@@ -102,8 +104,6 @@ type Controller struct {
 	// informerOf has the informers by the name of their Node. homes remembers the informer of each pod, by UID.
 	informerOf map[string]cache.SharedIndexInformer
 	homes      sync.Map
-	// admissions has the [jobRecord] of each pod, by UID.
-	admissions sync.Map
 	// encoding limits the bytes of large file lists that exist at the same time.
 	encoding *semaphore.Weighted
 	// synced is true after the caches are complete.
@@ -116,10 +116,7 @@ type Controller struct {
 	transfers sync.WaitGroup
 
 	mu    sync.Mutex
-	state map[types.UID]*podState
 	guard orphanGuard
-	// starting has the pods whose job is registered and whose first status update is delayed; see reportdelay.go.
-	starting map[types.UID]struct{}
 	// claims has the PersistentVolumeClaims that each pod uses; see claims.go.
 	claims map[types.UID]claimUse
 	// waiting has the pods that wait for a claim, or for a Nomad client with their host volume or with room.
@@ -142,8 +139,6 @@ func New(o Options) *Controller {
 		Options:  o,
 		encoding: semaphore.NewWeighted(mostEncoded),
 		nodes:    map[string]Node{},
-		state:    map[types.UID]*podState{},
-		starting: map[types.UID]struct{}{},
 		claims:   map[types.UID]claimUse{},
 		waiting:  map[types.UID]struct{}{},
 	}
@@ -177,7 +172,7 @@ func (c *Controller) enqueue(uid types.UID) { c.queue.Add(uid) }
 
 // objectsChanged handles a change to a pod's metadata or to an object that the pod refers to.
 func (c *Controller) objectsChanged(uid types.UID) {
-	c.withState(uid, func(s *podState) { s.dirty = true })
+	c.markDirty(uid)
 	c.enqueue(uid)
 }
 
@@ -271,12 +266,9 @@ func (c *Controller) Find(node, namespace, name string) (*corev1.Pod, *api.Alloc
 		return nil, nil, fmt.Errorf("pod %s/%s is not on node %s", namespace, name, node)
 	}
 	pod := *cached
-	c.withState(pod.UID, func(s *podState) {
-		if s.status != nil {
-			pod.Status = *s.status
-		}
-	})
-	return &pod, podAlloc(&pod, c.entry(&pod)), nil
+	pod.Status = *cmp.Or(c.statuses.get(pod.UID), &pod.Status)
+	entry, _ := c.jobs.Get(pod.UID)
+	return &pod, podAlloc(&pod, entry), nil
 }
 
 // Pods returns the pods of a node.

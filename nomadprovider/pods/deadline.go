@@ -29,14 +29,12 @@ func (c *Controller) activeDeadline(p *pass, s *corev1.PodStatus) (left time.Dur
 	if deadline.IsZero() {
 		return 0, false
 	}
-	var stopping bool
-	c.withState(p.pod.UID, func(state *podState) { stopping = state.expired })
 	ended := p.alloc != nil && p.alloc.ClientTerminalStatus() || translate.Finished(p.pod, s)
-	if end := lastEnd(p.pod, s); ended && !stopping && !end.IsZero() {
+	if end := lastEnd(p.pod, s); ended && !c.expired.get(p.pod.UID) && !end.IsZero() {
 		return 0, !end.Before(deadline)
 	}
 	left = deadline.Sub(c.Clock.Now())
-	c.withState(p.pod.UID, func(state *podState) { state.expired = left <= 0 })
+	c.expired.swap(p.pod.UID, left <= 0)
 	return max(left, 0), left <= 0
 }
 
@@ -74,9 +72,7 @@ func lastEnd(pod *corev1.Pod, s *corev1.PodStatus) (end time.Time) {
 // It returns the retry delay after a failure, or else 0.
 func (c *Controller) sendDeadline(ctx context.Context, p *pass, s *corev1.PodStatus) (retryAfter time.Duration) {
 	deadline := sentDeadline{filesTarget(p), deadlineOf(p.pod, s).UTC()}
-	var sent sentDeadline
-	c.withState(p.pod.UID, func(state *podState) { sent = state.deadline })
-	if deadline.at.IsZero() || deadline.alloc == "" || deadline == sent {
+	if deadline.at.IsZero() || deadline.alloc == "" || deadline == c.deadlines.get(p.pod.UID) {
 		return 0
 	}
 	d := podtime.Deadline{Stop: deadline.at, Kill: deadline.at.Add(gracePeriod(p.pod))}
@@ -84,7 +80,7 @@ func (c *Controller) sendDeadline(ctx context.Context, p *pass, s *corev1.PodSta
 		c.Log.Debug("sending pod deadline failed, retrying", "pod", p.pod.UID, "error", err)
 		return filesRetry
 	}
-	c.withState(p.pod.UID, func(state *podState) { state.deadline = deadline })
+	c.deadlines.swap(p.pod.UID, deadline)
 	return 0
 }
 

@@ -38,7 +38,7 @@ func (c *Controller) terminate(ctx context.Context, p *pass) (time.Duration, err
 	if left := liveAll(p.entry); err == nil && len(left) == 0 || overdue && c.endMissed(left) {
 		return 0, c.removePod(ctx, p, translate.FinalStatus(p.pod, status, facts))
 	}
-	if delay, _ := c.exitDelay(p); delay > 0 {
+	if _, delay, _ := c.statusView(p); delay > 0 {
 		return sooner(requeueAfter, delay), err
 	}
 	return requeueAfter, errors.Join(err, c.patchStatus(ctx, p, status))
@@ -88,12 +88,26 @@ func (c *Controller) stopJob(ctx context.Context, job allocs.Job) error {
 	return nil
 }
 
+// deletion is what [Controller.cleanUp] needs to know of a pod whose deletion the watch has reported.
+type deletion struct {
+	deleted, forced, hadEphemeral bool
+	namespace, driver             string // in Nomad
+}
+
+func (c *Controller) markDeleted(pod *corev1.Pod) {
+	grace, namespace := pod.DeletionGracePeriodSeconds, c.profile(pod).Namespace
+	c.expectNoJob(pod.UID, namespace)
+	c.deletions.swap(pod.UID, deletion{
+		deleted: true, forced: grace != nil && *grace == 0, hadEphemeral: len(pod.Spec.EphemeralContainers) > 0,
+		namespace: namespace, driver: c.driver(pod),
+	})
+}
+
 // cleanUp stops and purges the jobs of a pod that no longer exists, and deletes their Variables.
 func (c *Controller) cleanUp(
 	ctx context.Context, uid types.UID, entry allocs.Entry, registered bool,
 ) (time.Duration, error) {
-	var s podState
-	c.withState(uid, func(state *podState) { s = *state })
+	s := c.deletions.get(uid)
 	prefix := translate.EphemeralJobPrefix(c.Cluster, uid)
 	if !registered && len(entry.Ephemeral) == 0 {
 		// Delete the Variables even though the job is gone. Nomad garbage-collects stopped jobs, but not their
@@ -127,7 +141,7 @@ func (c *Controller) cleanUp(
 		return 0, err
 	}
 	if left := liveAll(entry); len(left) > 0 {
-		if s.deleted && s.grace != nil && *s.grace == 0 { // a forced deletion
+		if s.forced {
 			for _, a := range left {
 				if a.ClientStatus == api.AllocClientStatusUnknown {
 					continue // the request would block this worker
@@ -253,7 +267,7 @@ func (c *Controller) findLeftoverVariablesIn(ctx context.Context, namespace, pre
 		if !ok || registered || len(entry.Ephemeral) > 0 || c.pod(uid) != nil {
 			continue
 		}
-		c.withState(uid, func(s *podState) {
+		c.deletions.update(uid, func(s *deletion) {
 			s.deleted, s.namespace = true, namespace
 			s.hadEphemeral = s.hadEphemeral || ephemeral != ""
 		})

@@ -61,9 +61,9 @@ func TestGracefulDelete(t *testing.T) {
 	r.wantRequests()
 	e.Allocs[0] = newAlloc("a1", "complete", tasks{"web": ended(143, epoch, epoch)})
 	r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
-	last := r.patches()[len(r.patches())-1]
-	if !strings.Contains(last, `"phase":"Failed"`) || !strings.Contains(last, `"exitCode":143`) {
-		t.Errorf("the end is not reported: %s", last)
+	all := strings.Join(r.patches(), "\n")
+	if !strings.Contains(all, `"phase":"Failed"`) || !strings.Contains(all, `"exitCode":143`) {
+		t.Errorf("the end is not reported: %s", all)
 	}
 	if !r.removed() {
 		t.Error("the pod was not removed")
@@ -156,9 +156,7 @@ func TestReap(t *testing.T) {
 		t.Errorf("deleted allocations: %v", got)
 	}
 	r.must(r.cleanUp(ctx, "u", e, false))
-	if len(r.state) != 0 {
-		t.Errorf("state left: %v", r.state)
-	}
+	r.wantNoState()
 }
 
 func TestForceDeleteKills(t *testing.T) {
@@ -333,7 +331,7 @@ func TestStartAgain(t *testing.T) {
 	}
 	// If a container has started once, the job is not recreated.
 	started := newAlloc("a3", "failed", tasks{"web": ended(5, epoch, epoch.Add(time.Second))})
-	if failedToStart(pod, started) {
+	if r.newPass(pod, allocs.Entry{Allocs: []*api.Allocation{started}}, true).failedToStart() {
 		t.Error("a pod that has run would run again")
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -13,9 +12,9 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
-	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // A disruption ends a pod that would otherwise go on. The controller first writes the reason into the pod's status, so
@@ -46,8 +45,7 @@ func (d disruption) deletes() bool { return d.reason == reasonClientLost || d.re
 
 // disruptionOf returns the disruption of a pod that has an allocation, if any.
 func (c *Controller) disruptionOf(p *pass) (d disruption) {
-	var shortage string
-	c.withState(p.pod.UID, func(s *podState) { d, shortage = s.disruption, s.shortage })
+	d, shortage := c.disruptions.get(p.pod.UID), c.shortages.get(p.pod.UID)
 	if s := &p.pod.Status; d.reason == "" && slices.Contains(disruptionReasons, s.Reason) {
 		d = disruption{s.Reason, s.Message}
 	}
@@ -71,7 +69,7 @@ func (c *Controller) disruptionOf(p *pass) (d disruption) {
 	case shortage != "": // also for a Terminating pod, which could fill the disk during its grace period
 		return disruption{reasonEvicted, shortage}
 	case p.pod.DeletionTimestamp != nil:
-	case p.networkLost() && !failedToStart(p.pod, a): // otherwise, the pod can get a new job
+	case p.containers.Any((*podview.Container).NetworkLost) && !p.failedToStart(): // otherwise, it can get a new job
 		return disruption{reasonNetworkLost, fmt.Sprintf(
 			"The pod has lost its network, because Docker or the machine of client %s has restarted", a.NodeName)}
 	case p.surplus:
@@ -89,6 +87,18 @@ func (c *Controller) disruptionOf(p *pass) (d disruption) {
 		}
 	}
 	return disruption{}
+}
+
+// interrupted returns a container whose interruption would count as a success, or nil.
+func (c *Controller) interrupted(p *pass) *corev1.Container {
+	deadline := deadlineOf(p.pod, &p.pod.Status)
+	view, _, _ := c.statusView(p)
+	for _, k := range view {
+		if k.Interrupted && !k.Ephemeral && k.Final(0) && (deadline.IsZero() || p.now.Before(deadline)) {
+			return k.Spec
+		}
+	}
+	return nil
 }
 
 // replacement returns the allocation that Nomad has created to replace p.alloc, or nil. Even with rescheduling off,
@@ -115,27 +125,10 @@ func (p *pass) migrated() bool {
 		p.alloc.DesiredStatus == api.AllocDesiredStatusStop && assume.Migrated.In(p.alloc.DesiredDescription)
 }
 
-// networkLost reports whether a container cannot start, because the pod's sandbox has no address or has ended. That is
-// also the case if Nomad cannot give a VM its address again after a reboot.
-func (p *pass) networkLost() bool {
-	for _, ts := range p.alloc.TaskStates {
-		if slices.ContainsFunc(ts.Events, func(e *api.TaskEvent) bool {
-			return translate.IsStartFailure(e) && (strings.Contains(e.DisplayMessage, runtimespec.NoNetwork) ||
-				assume.SandboxEnded.In(e.DisplayMessage) ||
-				assume.NetworkHookFailed.In(e.DisplayMessage) && !ts.StartedAt.IsZero())
-		}) {
-			return true
-		}
-	}
-	return false
-}
-
 // disrupt takes the next step to end a disrupted pod.
 func (c *Controller) disrupt(ctx context.Context, p *pass, d disruption) (time.Duration, error) {
 	p.disrupted = true
-	var known bool
-	c.withState(p.pod.UID, func(s *podState) { known, s.disruption = s.disruption == d, d })
-	if !known && p.pod.Status.Reason != d.reason {
+	if c.disruptions.swap(p.pod.UID, d) != d && p.pod.Status.Reason != d.reason {
 		c.Recorder.Event(p.pod, corev1.EventTypeWarning, d.reason, d.message)
 	}
 	// Stop the job even if the API server is unreachable, because Nomad may be starting a second copy.

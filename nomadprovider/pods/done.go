@@ -30,34 +30,23 @@ func (c *Controller) reportDone(ctx context.Context, p *pass) (time.Duration, er
 	}
 	var errs []error
 	once := func(key string, send func() error) {
-		var sent bool
-		if c.withState(p.pod.UID, func(s *podState) { sent = s.done[key] }); sent {
+		if slices.Contains(c.done.get(p.pod.UID), key) {
 			return
 		}
 		err := send()
-		c.withState(p.pod.UID, func(s *podState) { s.done[key] = err == nil })
-		errs = append(errs, err)
+		if errs = append(errs, err); err == nil {
+			c.done.update(p.pod.UID, func(sent *[]string) { *sent = append(*sent, key) })
+		}
 	}
-	all := containersOf(p.pod)
-	for _, k := range p.containers {
-		name, last := agentapi.ContainerName(k.alloc.ID, k.task), k.run.Last()
-		if setter, ok := c.Agents.(exitCodeSetter); ok && last != nil && last.Code == nil {
-			if exit, known := p.exitOf(&k, *last); known {
-				once(last.ID, func() error {
-					return setter.SetExitCode(ctx, k.alloc.NodeID, agentapi.ExitCode{Container: name, ID: last.ID, Code: exit.Code})
-				})
-			}
+	setter, canSet := c.Agents.(exitCodeSetter)
+	last := len(containersOf(p.pod)) - 1
+	for i, k := range p.containers {
+		if exit, known := k.LastExit(); canSet && known && k.Run.Last().Code == nil {
+			code := agentapi.ExitCode{Container: k.Name(), ID: k.Run.Last().ID, Code: exit.Code}
+			once(code.ID, func() error { return setter.SetExitCode(ctx, k.Alloc.NodeID, code) })
 		}
-		i := slices.Index(all[:len(all)-1], k.spec)
-		if i < 0 {
-			continue
-		}
-		missed := k.init && !translate.Sidecar(k.spec) && k.state.State == "dead" && !k.state.Failed &&
-			(last == nil || last.Code == nil)
-		failed := !k.init && translate.BlocksNext(p.pod, i, translate.DriverDocker) && k.state.StartedAt.IsZero() &&
-			slices.ContainsFunc(k.state.Events, translate.IsStartFailure)
-		if missed || failed {
-			once(k.task, func() error { return c.Agents.Done(ctx, k.alloc.NodeID, name) })
+		if i < last && (k.SucceededUnseen() || !k.Init && translate.BlocksNext(p.pod, i, p.driver) && k.StartFailed()) {
+			once(k.Task, func() error { return c.Agents.Done(ctx, k.Alloc.NodeID, k.Name()) })
 		}
 	}
 	return 0, errors.Join(errs...)

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -27,24 +29,21 @@ const (
 	reasonUnknown  = "ContainerStatusUnknown"
 	// exitCannotRun is the kubelet's exit code for a container that could not be started.
 	exitCannotRun = 128
-	// exitUnknown is the exit code that the kubelet reports if the real one is unknown.
-	exitUnknown = 137
 )
 
 // syncEphemeral takes the next step for every ephemeral container of the pod.
 func (c *Controller) syncEphemeral(ctx context.Context, p *pass) (requeueAfter time.Duration, err error) {
-	facts := map[string]translate.EphemeralFacts{}
+	p.ephemeral = map[string]translate.EphemeralFacts{}
 	var errs []error
 	for i := range p.pod.Spec.EphemeralContainers {
 		ec := &p.pod.Spec.EphemeralContainers[i]
 		f, wait, err := c.syncEphemeralContainer(ctx, p, ec)
-		facts[ec.Name], requeueAfter, errs = f, sooner(requeueAfter, wait), append(errs, err)
+		p.ephemeral[ec.Name], requeueAfter, errs = f, sooner(requeueAfter, wait), append(errs, err)
 	}
-	c.withState(p.pod.UID, func(s *podState) { s.ephemeral = facts })
 	if finished(p.pod) {
 		// The rest of the pass does not update the status of a finished pod. So report the ephemeral containers here.
 		_, err := c.readOutputs(ctx, p)
-		_, wait := c.exitDelay(p)
+		_, _, wait := c.statusView(p)
 		requeueAfter, errs = sooner(requeueAfter, wait), append(errs, err)
 		status := *p.pod.Status.DeepCopy()
 		status.EphemeralContainerStatuses = translate.EphemeralStatuses(p.pod, c.facts(p))
@@ -79,8 +78,8 @@ func (c *Controller) syncEphemeralContainer(
 		f.State, err = c.startEphemeral(ctx, p, ec)
 	case f.Alloc == nil && job.Unplaced != "":
 		f.State = waitingFor(reasonCreating, "no Nomad client can run the container: "+job.Unplaced)
-	case f.Alloc != nil && neverStarted(f.Alloc, ec.Name):
-		f.FailedStarts, requeueAfter, err = c.recreateEphemeral(ctx, p, ec.Name, job)
+	case f.Alloc != nil && f.Alloc.ClientTerminalStatus() && podview.Untouched(f.Alloc) && status.ContainerID == "":
+		f.FailedStarts, requeueAfter, err = c.recreateEphemeral(ctx, p, job)
 	case f.Alloc != nil && f.Alloc.ClientTerminalStatus():
 		err = c.stopJob(ctx, job.Job)
 	}
@@ -89,12 +88,6 @@ func (c *Controller) syncEphemeralContainer(
 
 func waitingFor(reason, message string) corev1.ContainerState {
 	return corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason, Message: message}}
-}
-
-// neverStarted reports whether the allocation has ended before the container ever started.
-func neverStarted(alloc *api.Allocation, name string) bool {
-	ts := alloc.TaskStates[translate.TaskName(name)]
-	return alloc.ClientTerminalStatus() && (ts == nil || ts.StartedAt.IsZero())
 }
 
 // endEphemeral stops the job of an ephemeral container. If the pod is deleted or evicted, endEphemeral also kills the
@@ -121,7 +114,7 @@ func (c *Controller) lostEphemeral(
 		return corev1.ContainerState{}, err
 	}
 	state := c.terminated(reasonUnknown, "Nomad no longer has job "+id)
-	state.Terminated.ExitCode, state.Terminated.ContainerID = exitUnknown, containerID
+	state.Terminated.ExitCode, state.Terminated.ContainerID = podview.ExitUnknown, containerID
 	return state, nil
 }
 
@@ -137,11 +130,11 @@ func (c *Controller) terminated(reason, message string) corev1.ContainerState {
 func (c *Controller) startEphemeral(
 	ctx context.Context, p *pass, ec *corev1.EphemeralContainer,
 ) (state corev1.ContainerState, err error) {
-	if p.alloc == nil || !anyStarted(p.pod, p.alloc) {
+	if !p.anyStarted() { // the container joins the pod's namespaces
 		return waitingFor(reasonCreating, "no container of the pod has started yet"), nil
 	}
 	if target := ec.TargetContainerName; target != "" {
-		if ts := p.alloc.TaskStates[translate.TaskName(target)]; ts == nil || ts.State != "running" {
+		if !slices.ContainsFunc(p.runs(), func(r Run) bool { return r.Container == target }) {
 			return waitingFor(reasonCreating, fmt.Sprintf("target container %q is not running", target)), nil
 		}
 	}
@@ -179,17 +172,6 @@ func (c *Controller) startEphemeral(
 	return state, nil
 }
 
-// anyStarted reports whether a container of the pod has started. After that, an ephemeral container can join the pod's
-// namespaces.
-func anyStarted(pod *corev1.Pod, alloc *api.Allocation) bool {
-	for _, ct := range containersOf(pod) {
-		if ts := alloc.TaskStates[translate.TaskName(ct.Name)]; ts != nil && !ts.StartedAt.IsZero() {
-			return true
-		}
-	}
-	return false
-}
-
 // ephemeralStartError returns the state of an ephemeral container whose job could not be created. If a ConfigMap or
 // Secret is missing, the state is waiting. If the container cannot run on Nomad, the state is terminated. Any other
 // error is returned, so that the pass is retried.
@@ -221,16 +203,9 @@ func (c *Controller) failEphemeral(pod *corev1.Pod, name, reason, message string
 // recreateEphemeral retries an ephemeral container that failed to start. It waits for a back-off, and then purges the
 // job. The purge requeues the pod, and the next pass registers a new job.
 func (c *Controller) recreateEphemeral(
-	ctx context.Context, p *pass, name string, job allocs.Entry,
+	ctx context.Context, p *pass, job allocs.Entry,
 ) (failures uint64, requeueAfter time.Duration, err error) {
-	var r retry
-	c.withState(p.pod.UID, func(s *podState) {
-		if s.ephemeralRetry == nil {
-			s.ephemeralRetry = map[string]retry{}
-		}
-		r = s.ephemeralRetry[name].withFailure(job.Allocs[0].ID, c.Clock.Now())
-		s.ephemeralRetry[name] = r
-	})
+	r := c.countFailure(p.pod.UID, job.Job.ID, job.Allocs[0].ID, false)
 	if left := r.at.Sub(c.Clock.Now()); left > 0 {
 		return uint64(r.failures), left, c.stopJob(ctx, job.Job)
 	}

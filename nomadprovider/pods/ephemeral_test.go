@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	clienttesting "k8s.io/client-go/testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -24,6 +25,7 @@ const (
 // createWithEphemeral creates a pod with an ephemeral container that targets web.
 func (r *fixture) createWithEphemeral(change func(*corev1.Pod, *corev1.EphemeralContainer)) *corev1.Pod {
 	r.nomad.jobs[jobID] = true
+	r.runs["dbg-a1"] = agentapi.Run{NextStart: agentapi.Start{Ready: true}}
 	return r.pod(func(p *corev1.Pod) {
 		p.UID, p.Status.PodIP = debugUID, "172.26.64.9"
 		p.Spec.EphemeralContainers = make([]corev1.EphemeralContainer, 1)
@@ -53,8 +55,8 @@ func withEphemeral(e allocs.Entry, status string, ts *api.TaskState) allocs.Entr
 // mustSyncAll syncs the ephemeral containers and the pod.
 func (r *fixture) mustSyncAll(pod *corev1.Pod, e allocs.Entry) (*corev1.Pod, time.Duration) {
 	r.t.Helper()
-	delay := r.must(r.syncEphemeral(r.t.Context(), r.newPass(r.read(pod), e, true)))
-	delay = sooner(delay, r.mustSync(pod, e))
+	p := r.newPass(r.read(pod), e, true)
+	delay := sooner(r.must(r.syncEphemeral(ctx, p)), r.must(r.sync(ctx, p)))
 	return r.read(pod), delay
 }
 
@@ -140,9 +142,10 @@ func TestEphemeralIsRegisteredOnce(t *testing.T) {
 	}
 }
 
-// Values of Secrets are in the Variable of the container's own job.
+// In the first layout, values of Secrets are in the Variable of the container's own job.
 func TestEphemeralVariable(t *testing.T) {
-	r := newFixture(t)
+	r, e := newFixture(t), webRunning()
+	e.Job.Layout = translate.LayoutVersion
 	env := []corev1.EnvVar{{Name: "X", ValueFrom: &corev1.EnvVarSource{SecretKeyRef: &corev1.SecretKeySelector{
 		LocalObjectReference: corev1.LocalObjectReference{Name: "s"}, Key: "k"}}}}
 	pod := r.createWithEphemeral(func(_ *corev1.Pod, ec *corev1.EphemeralContainer) { ec.Env = env })
@@ -155,13 +158,13 @@ func TestEphemeralVariable(t *testing.T) {
 		})
 	}
 	waitForSecret(false)
-	pod, _ = r.mustSyncAll(pod, webRunning())
+	pod, _ = r.mustSyncAll(pod, e)
 	if w := r.ephemeralState(pod).Waiting; w == nil || w.Reason != "CreateContainerConfigError" ||
 		w.Message != `secret "s" not found` {
 		t.Errorf("%+v", w)
 	}
 	r.wantEvent("Warning Failed Error: secret")
-	r.must(r.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
+	r.must(r.syncEphemeral(ctx, r.newPass(pod, e, true)))
 	r.wantNoWarning() // once
 	r.wantRequests("GET job/"+jobID, "GET job/"+jobID)
 	s := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "s", Namespace: "ns"},
@@ -170,7 +173,7 @@ func TestEphemeralVariable(t *testing.T) {
 		t.Fatal(err)
 	}
 	waitForSecret(true)
-	r.must(r.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
+	r.must(r.syncEphemeral(ctx, r.newPass(pod, e, true)))
 	r.wantRequests("GET job/"+jobID, "PUT var/nomad/jobs/"+debugJob, "PUT jobs "+debugJob+" enforce=true@0")
 }
 
@@ -195,11 +198,12 @@ func TestEphemeralThatCannotRun(t *testing.T) {
 			if c.status != 0 {
 				r.nomad.answer("PUT jobs", c.status, c.body)
 			}
-			_, err := r.syncEphemeral(ctx, r.newPass(pod, webRunning(), true))
+			p := r.newPass(pod, webRunning(), true)
+			_, err := r.syncEphemeral(ctx, p)
 			if (err == nil) != (c.reason != "") {
 				t.Errorf("%v", err)
 			}
-			r.mustSync(pod, webRunning())
+			r.must(r.sync(ctx, p))
 			pod = r.read(pod)
 			if pod.Status.Phase != corev1.PodRunning {
 				t.Errorf("phase %s", pod.Status.Phase)

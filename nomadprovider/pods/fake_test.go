@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -237,6 +238,9 @@ type fixture struct {
 	// runs are the records of containers by agentapi.ContainerName. unreported is set if the agent has not reported yet.
 	runs       map[string]agentapi.Run
 	unreported bool
+	// mirrored has the records of the other containers, from [fixture.mirror]. There are none if behind is set.
+	mirrored sync.Map
+	behind   bool
 	// errors is the standard error of qemu. errorsError is the error of a request for it.
 	errors      string
 	errorsError error
@@ -264,8 +268,37 @@ func (a fakeAgents) WriteVolumes(_ context.Context, p agents.Pod, list []byte) e
 	return a.r.agentError
 }
 
-func (a fakeAgents) Runs(string, []string) (map[string]agentapi.Run, bool) {
-	return a.r.runs, !a.r.unreported
+func (a fakeAgents) Runs(_ string, names []string) (map[string]agentapi.Run, bool) {
+	runs := map[string]agentapi.Run{}
+	for _, name := range names {
+		if run, ok := a.r.mirrored.Load(name); ok && !a.r.behind && !a.r.unreported {
+			runs[name] = run.(agentapi.Run)
+		}
+	}
+	maps.Copy(runs, a.r.runs)
+	return runs, !a.r.unreported
+}
+
+// mirror makes the agent report the runs that an allocation shows.
+func (r *fixture) mirror(a *api.Allocation) {
+	for task, ts := range a.TaskStates {
+		run := agentapi.Run{Image: "sha256:1"}
+		run.Start("1", int(ts.Restarts), ts.StartedAt)
+		if e := translate.LastEnd(ts); e != nil && ts.State != "running" {
+			run.End("", time.Unix(0, e.Time))
+			run.Restarts, run.Last().Code = max(0, run.Restarts-1), new(translate.ExitCode(e))
+		}
+		r.mirrored.Store(agentapi.ContainerName(a.ID, task), run)
+	}
+}
+
+func (r *fixture) newPass(pod *corev1.Pod, e allocs.Entry, registered bool) *pass {
+	for _, job := range append(slices.Collect(maps.Values(e.Ephemeral)), e) {
+		for _, a := range job.Allocs {
+			r.mirror(a)
+		}
+	}
+	return r.Controller.newPass(pod, e, registered)
 }
 
 func (a fakeAgents) Done(_ context.Context, _, container string) error {
@@ -374,7 +407,9 @@ func (r *fixture) read(pod *corev1.Pod) *corev1.Pod {
 const jobID, dockerRecord = "k8s-c1-u", `{"driver":"docker"}`
 
 func podJob() allocs.Job {
-	return allocs.Job{ID: jobID, Name: "ns/p", Namespace: "default", CreateIndex: 20, ModifyIndex: 20}
+	return allocs.Job{
+		ID: jobID, Name: "ns/p", Namespace: "default", CreateIndex: 20, ModifyIndex: 20, Layout: translate.LayoutInputs,
+	}
 }
 
 // entry returns an entry with the pod's job and one allocation.
@@ -497,9 +532,10 @@ func (r *fixture) addJob(uid types.UID, name string) allocs.Entry {
 	return allocs.Entry{Job: j}
 }
 
-// wantAgentCalls checks the requests to agents since the last call.
+// wantAgentCalls checks the requests to agents since the last call, without lists of files.
 func (r *fixture) wantAgentCalls(want ...string) {
 	r.t.Helper()
+	r.sent = slices.DeleteFunc(r.sent, func(s string) bool { return strings.Contains(s, " {") })
 	if !slices.Equal(r.sent, want) {
 		r.t.Errorf("sent to agents: %q, want %q", r.sent, want)
 	}

@@ -27,10 +27,8 @@ type files struct {
 	alloc  string
 	stamp  agentapi.Stamp // of the list that the agent has
 	tokens projection.Tokens
-	// aliasMissed is the result of [pass.aliasMissed] at that time.
+	// aliasMissed is the result of [podview.View.AliasMissed] at that time.
 	aliasMissed int64
-	// failure is the message of the last FailedMount event.
-	failure string
 	// cancel ends the transfer of a VM's files, which includes the download of the disk image. It is nil if none runs.
 	cancel context.CancelFunc
 	// retryAt is when to send the files again after a failure.
@@ -45,9 +43,9 @@ func (f *files) adopt(p *pass) {
 		return
 	}
 	for _, k := range p.containers {
-		stamp := k.run.Files
-		if k.alloc == p.alloc && k.run.Running() && stamp.Sum != "" && cmp.Or(f.stamp.Sum, stamp.Sum) == stamp.Sum {
-			f.alloc, f.stamp, f.aliasMissed = p.alloc.ID, stamp, p.aliasMissed()
+		stamp := k.Run.Files
+		if !k.Ephemeral && k.Run.Running() && stamp.Sum != "" && cmp.Or(f.stamp.Sum, stamp.Sum) == stamp.Sum {
+			f.alloc, f.stamp, f.aliasMissed = p.alloc.ID, stamp, p.containers.AliasMissed()
 		}
 	}
 }
@@ -87,9 +85,10 @@ func (c *Controller) AgentConnected(client string) {
 		entry, _ := c.jobs.Get(uid)
 		for _, a := range entry.Allocs {
 			if a.NodeID == client && (!a.ClientTerminalStatus() || isLost(a)) {
-				c.withState(uid, func(s *podState) {
-					s.files.alloc, s.done, s.stopBy, s.deadline = "", map[string]bool{}, time.Time{}, sentDeadline{}
-				})
+				c.files.update(uid, func(f *files) { f.alloc = "" })
+				c.done.forget(uid)
+				c.stops.forget(uid)
+				c.deadlines.forget(uid)
 			}
 			if a.NodeID == client {
 				c.enqueue(uid) // the status of an allocation that has ended may wait for the agent's records
@@ -115,7 +114,7 @@ func (c *Controller) sendFiles(
 	f, size, err := c.writer.Fit(ctx, p.pod, f)
 	if _, excess := errors.AsType[*limits.Error](err); excess {
 		c.recordMountFailure(p.pod, err.Error())
-		if f == nil || !anyStarted(p.pod, p.alloc) { // the first start needs all volumes
+		if f == nil || !p.anyStarted() { // the first start needs all volumes
 			return 0, nil
 		}
 	} else if err != nil {
@@ -124,7 +123,7 @@ func (c *Controller) sendFiles(
 	if size > largeList {
 		weight := int64(min(size, mostEncoded))
 		if !c.encoding.TryAcquire(weight) {
-			c.withState(p.pod.UID, func(s *podState) { s.dirty = true })
+			c.markDirty(p.pod.UID)
 			return encodingRetry, nil
 		}
 		defer c.encoding.Release(weight)
@@ -133,9 +132,8 @@ func (c *Controller) sendFiles(
 	if err != nil {
 		return 0, err
 	}
-	var was files
-	c.withState(p.pod.UID, func(s *podState) { s.files.adopt(p); was = s.files })
-	if was.alloc == target && was.stamp.Sum == sum && p.aliasMissed() <= was.aliasMissed {
+	was := c.files.update(p.pod.UID, func(f *files) { f.adopt(p) })
+	if was.alloc == target && was.stamp.Sum == sum && p.containers.AliasMissed() <= was.aliasMissed {
 		if was.stamp.Refresh.IsZero() {
 			return 0, nil
 		}
@@ -147,13 +145,16 @@ func (c *Controller) sendFiles(
 	if err != nil {
 		return 0, err
 	}
-	now := files{alloc: target, tokens: tokens, aliasMissed: p.aliasMissed()}
+	now := files{alloc: target, tokens: tokens, aliasMissed: p.containers.AliasMissed()}
 	if now.stamp, err = projection.StampOf(list); err != nil {
 		return 0, err
 	}
 	send := func(ctx context.Context) time.Duration {
 		write := func() error { return c.Agents.WriteVolumes(ctx, p.agentPod(), list) }
-		return c.filesSent(p.pod, now, panics.Catch(write))
+		if err := panics.Catch(write); !errors.Is(ctx.Err(), context.Canceled) { // otherwise, the pod is forgotten
+			return c.filesSent(p.pod, now, err)
+		}
+		return 0
 	}
 	if f.VM == nil {
 		return sooner(refreshAfter, send(ctx)), nil
@@ -168,14 +169,14 @@ func (c *Controller) sendVMFiles(
 ) (wait time.Duration) {
 	var ctx context.Context
 	var cancel context.CancelFunc
-	c.withState(pod.UID, func(s *podState) {
-		s.dirty = true // keep checking until the agent has these files
-		wait = max(0, s.files.retryAt.Sub(c.Clock.Now()))
-		if wait == 0 && s.files.cancel == nil {
+	c.markDirty(pod.UID) // keep checking until the agent has these files
+	c.files.update(pod.UID, func(f *files) {
+		wait = max(0, f.retryAt.Sub(c.Clock.Now()))
+		if wait == 0 && f.cancel == nil {
 			ctx, cancel = context.WithCancel(c.runCtx)
-			s.files.cancel = cancel
-			if hasImage && s.files.image.waiting == nil {
-				s.files.image.waiting = translate.ImageFetching()
+			f.cancel = cancel
+			if hasImage && f.image.waiting == nil {
+				f.image.waiting = translate.ImageFetching()
 			}
 		}
 	})
@@ -192,43 +193,29 @@ func (c *Controller) sendVMFiles(
 
 // filesSent records the result of sending files. It returns the retry delay after a failure, or else 0.
 func (c *Controller) filesSent(pod *corev1.Pod, sent files, err error) (wait time.Duration) {
-	c.mu.Lock()
-	forgotten := c.state[pod.UID] == nil
-	c.mu.Unlock()
-	if forgotten {
-		return 0
-	}
 	if err == nil && c.driver(pod) == translate.DriverQemu {
 		c.reach(pod.UID, podHasImage)
 	}
-	var answer *agents.Error
-	noImage := errors.As(err, &answer) && answer.Status == agentapi.StatusNoImage
-	if err != nil && !noImage {
+	if err == nil {
+		c.files.swap(pod.UID, sent)
+		return 0
+	}
+	image, wait := c.files.get(pod.UID).image, filesRetry
+	if answer, ok := errors.AsType[*agents.Error](err); ok && answer.Status == agentapi.StatusNoImage {
+		image.failures++
+		image.waiting = translate.PullFailure(&pod.Spec.Containers[0], answer.Message, uint64(image.failures))
+		wait = podtime.Backoff(image.failures + 1) // the kubelet's image pull back-off
+	} else {
 		c.recordMountFailure(pod, "write the pod's volumes: "+err.Error())
 	}
-	c.withState(pod.UID, func(s *podState) {
-		switch {
-		case err == nil:
-			sent.failure = s.files.failure
-			s.files = sent
-			return
-		case noImage:
-			failures := s.files.image.failures + 1
-			s.files.image = diskImage{failures, translate.PullFailure(&pod.Spec.Containers[0], answer.Message, uint64(failures))}
-			wait = podtime.Backoff(failures + 1) // the kubelet's image pull back-off
-		default:
-			wait = filesRetry
-		}
-		s.dirty, s.files.cancel, s.files.retryAt = true, nil, c.Clock.Now().Add(wait)
-	})
+	c.files.update(pod.UID, func(f *files) { f.image, f.cancel, f.retryAt = image, nil, c.Clock.Now().Add(wait) })
+	c.markDirty(pod.UID)
 	return wait
 }
 
 // recordMountFailure records a FailedMount event, unless the pod's last such event had the same message.
 func (c *Controller) recordMountFailure(pod *corev1.Pod, message string) {
-	var known bool
-	c.withState(pod.UID, func(s *podState) { known, s.files.failure = s.files.failure == message, message })
-	if !known {
+	if c.mountEvents.swap(pod.UID, message) != message {
 		c.Recorder.Event(pod, corev1.EventTypeWarning, reasonFailedMount, truncate(message, 900))
 	}
 }

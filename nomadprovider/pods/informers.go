@@ -65,14 +65,8 @@ func (c *Controller) podUpdated(old, pod *corev1.Pod) {
 func (c *Controller) podDeleted(x any) {
 	switch x := x.(type) {
 	case *corev1.Pod:
-		c.policies.Enqueue(x.UID)
-		namespace, driver := c.profile(x).Namespace, c.driver(x)
-		c.expectNoJob(x.UID, namespace)
-		c.withState(x.UID, func(s *podState) {
-			s.deleted, s.grace, s.namespace, s.driver = true, x.DeletionGracePeriodSeconds, namespace, driver
-			s.hadEphemeral = len(x.Spec.EphemeralContainers) > 0
-		})
-		c.enqueue(x.UID)
+		c.markDeleted(x)
+		c.enqueueWithPolicies(x.UID)
 	case cache.DeletedFinalStateUnknown:
 		// The pod is missing, but the watch has reported no deletion. The API server may have lost data, so do not mark
 		// the pod as deleted. The checks in orphans.go then decide when to delete the pod's job.

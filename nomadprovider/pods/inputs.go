@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -27,29 +28,8 @@ func (p *pass) hasInputs() bool {
 
 // awaitsInputs reports whether a container of the pod may start soon.
 func (p *pass) awaitsInputs() bool {
-	idle := func(k container) bool {
-		return !k.run.Running() && (k.run.Started.IsZero() || k.state.State != "dead")
-	}
-	return p.hasInputs() && (slices.ContainsFunc(p.containers, idle) ||
+	return p.hasInputs() && (slices.ContainsFunc(p.containers, (*podview.Container).MayStart) ||
 		len(p.containers) < len(containersOf(p.pod))+len(p.pod.Spec.EphemeralContainers))
-}
-
-// aliasMissed returns when Nomad has last missed the image of a container, or 0. The agent creates the alias again when
-// it gets the files, for example after `docker image prune`.
-func (p *pass) aliasMissed() (at int64) {
-	for _, job := range p.entry.Ephemeral {
-		for _, a := range job.Allocs {
-			at = max(at, a.CreateTime) // the job may have failed for that reason
-		}
-	}
-	for _, ts := range p.alloc.TaskStates {
-		for _, e := range ts.Events {
-			if translate.IsAliasMissing(e) {
-				at = max(at, e.Time)
-			}
-		}
-	}
-	return at
 }
 
 // allocatable returns [translate.Inputs.Allocatable]. Before the placement, the values are 0, and no container gets

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
@@ -19,31 +20,33 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
+// stopRequest has the deadline that the agent has got, or the time since when it fails to take one.
+type stopRequest struct{ by, failed time.Time }
+
 // endContainers stops all containers of a pod. Containers that still run at the deadline are killed.
 //
 // The agent stops the containers, with their hooks and in order. Afterwards, Nomad stops the job, and with it the
 // sleepers. Nomad meets a running container only if the agent is down, or if the job was stopped for another reason.
 func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.Time) (time.Duration, error) {
 	left := deadline.Sub(c.Clock.Now())
-	running := slices.ContainsFunc(p.containers, func(k container) bool {
-		return k.alloc == p.alloc && k.state.State == "running" && k.run.Sleeper == ""
-	})
-	if p.entry.Job.Stopped || left <= 0 || !running || c.agentGivenUp(p) {
+	sent := c.stops.get(p.pod.UID)
+	// Without the agent, the hooks do not run, but the containers get their signal and the rest of the grace period.
+	agentDown := !sent.failed.IsZero() && c.Clock.Since(sent.failed) >= agentPatience
+	if p.entry.Job.Stopped || left <= 0 || agentDown || p.vmWaits() || !p.containers.Any((*podview.Container).MayRun) {
 		if err := c.stopJob(ctx, p.entry.Job); err != nil {
 			return 0, err
 		}
-		if c.vmWaits(p) {
+		if p.vmWaits() {
 			deadline = c.Clock.Now()
 		}
 		return c.killAt(ctx, p.driver, p.alloc, deadline)
 	}
-	var requested time.Time
-	if c.withState(p.pod.UID, func(s *podState) { requested = s.stopBy }); !requested.Equal(deadline) {
+	if !sent.by.Equal(deadline) {
 		if err := c.Agents.Stop(ctx, p.agentPod(), deadline); err != nil {
-			c.withState(p.pod.UID, func(s *podState) { s.stopFailed = cmp.Or(s.stopFailed, c.Clock.Now()) })
+			c.stops.swap(p.pod.UID, stopRequest{failed: cmp.Or(sent.failed, c.Clock.Now())})
 			return 0, err
 		}
-		c.withState(p.pod.UID, func(s *podState) { s.stopBy, s.stopFailed = deadline, time.Time{} })
+		c.stops.swap(p.pod.UID, stopRequest{by: deadline})
 	}
 	return left, nil
 }
@@ -59,11 +62,8 @@ var _ startBlocker = (*agents.Agents)(nil)
 // waiting for files that will not come, and Nomad cannot stop a task during its start.
 func (c *Controller) cancelStarts(ctx context.Context, entry allocs.Entry) {
 	for _, a := range live(entry) {
-		started := false
-		for _, ts := range a.TaskStates {
-			started = started || !ts.StartedAt.IsZero()
-		}
-		if started || a.DesiredStatus != api.AllocDesiredStatusStop || a.ClientStatus != api.AllocClientStatusPending {
+		stopped := a.DesiredStatus == api.AllocDesiredStatusStop && a.ClientStatus == api.AllocClientStatusPending
+		if !stopped || !podview.Untouched(a) {
 			continue
 		}
 		blocker, ok := c.Agents.(startBlocker)
@@ -91,24 +91,11 @@ func (c *Controller) agentSawStart(job allocs.Job, a *api.Allocation) bool {
 // agentPatience is how long the controller tries to reach the agent to stop a pod. It covers a restart of the agent.
 const agentPatience = 5 * time.Second
 
-// agentGivenUp reports whether Nomad must stop the containers, because the agent is down. The hooks then do not run,
-// but the containers get their signal and the rest of the grace period.
-func (c *Controller) agentGivenUp(p *pass) (is bool) {
-	c.withState(p.pod.UID, func(s *podState) {
-		is = !s.stopFailed.IsZero() && c.Clock.Since(s.stopFailed) >= agentPatience
-	})
-	return is
-}
-
 // vmWaits reports whether the pod's qemu is waiting for the agent to start the VM, for example because the disk image
 // is still being downloaded. A waiting qemu ignores a graceful shutdown, so the caller must kill it.
-func (c *Controller) vmWaits(p *pass) bool {
-	if p.driver != translate.DriverQemu {
-		return false
-	}
-	runs, reported := c.Agents.Runs(p.alloc.NodeID, containerNames(p.alloc))
-	vm, known := runs[agentapi.ContainerName(p.alloc.ID, translate.TaskName(p.pod.Spec.Containers[0].Name))]
-	return reported && (!known || vm.Sleeper != "")
+func (p *pass) vmWaits() bool {
+	waits := func(k *podview.Container) bool { return k.Run.Started.IsZero() || k.Run.Sleeper != "" }
+	return p.driver == translate.DriverQemu && p.seen.Reported && p.containers.Any(waits)
 }
 
 // killRetry is the delay between two attempts to kill a container.
@@ -131,8 +118,8 @@ func (c *Controller) killAt(
 // kill kills all running tasks of an allocation.
 func (c *Controller) kill(ctx context.Context, driver string, alloc *api.Allocation) error {
 	var errs []error
-	for task, ts := range alloc.TaskStates {
-		if ts.State == "running" || driver == translate.DriverQemu && ts.State == "pending" {
+	for _, task := range podview.Tasks(alloc) {
+		if podview.HasProcess(alloc, task, driver) {
 			errs = append(errs, c.killTask(ctx, driver, alloc, task))
 		}
 	}

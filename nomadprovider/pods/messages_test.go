@@ -212,7 +212,7 @@ func TestVMEndUnread(t *testing.T) {
 	r.nodes["n"] = node
 	pod := r.pod(func(p *corev1.Pod) { p.Spec.RuntimeClassName = new("vm") })
 	r.errorsError = errors.New("unreachable")
-	end := entry("pending", tasks{"web": crashed(qemuFailed, 1, epoch, epoch.Add(second))})
+	end := entry("pending", tasks{"web": crashed(1, 1, epoch, epoch.Add(second))})
 	r.setRun(epoch, epoch.Add(second), "", time.Time{})
 	r.clock.Step(2 * second)
 	if _, err := r.sync(t.Context(), r.newPass(r.read(pod), end, true)); err == nil ||
@@ -225,7 +225,7 @@ func TestVMEndUnread(t *testing.T) {
 	r.wantEvent("Warning FailedSync read the termination message")
 	r.clock.Step(agentTimeout)
 	_, _ = r.sync(t.Context(), r.newPass(r.read(pod), end, true)) // the error stays
-	if got := r.read(pod).Status.ContainerStatuses[0].State.Terminated; got == nil || got.ExitCode != qemuFailed {
+	if got := r.read(pod).Status.ContainerStatuses[0].State.Terminated; got == nil || got.ExitCode != 1 {
 		t.Errorf("state %+v", got)
 	}
 }

@@ -72,11 +72,16 @@ func (c *Controller) Collect(s metrics.Scrape) {
 	}
 }
 
+type counted struct {
+	restarts int32
+	rejected bool
+}
+
 // countChanges counts container restarts and pod rejections after a status patch. The next pass may still see the old
 // status in the informer's cache. So countChanges remembers what it has counted, and counts nothing twice.
 func (c *Controller) countChanges(pod *corev1.Pod, status *corev1.PodStatus) {
 	node := c.virtualNode(pod.Spec.NodeName)
-	c.withState(pod.UID, func(s *podState) {
+	c.counts.update(pod.UID, func(s *counted) {
 		if before, now := max(s.restarts, restarts(&pod.Status)), restarts(status); now > before {
 			s.restarts = now
 			metrics.ContainerRestarts.WithLabelValues(node).Add(float64(now - before))

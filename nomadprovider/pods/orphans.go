@@ -77,9 +77,7 @@ func (c *Controller) guardOrphans() time.Duration {
 			continue
 		}
 		jobs++
-		var deleted bool
-		c.withState(uid, func(s *podState) { deleted = s.deleted })
-		if !deleted && !c.guard.leftovers.has(uid) && c.pod(uid) == nil {
+		if !c.deletions.get(uid).deleted && !c.guard.leftovers.has(uid) && c.pod(uid) == nil {
 			missing[uid] = true
 		}
 	}

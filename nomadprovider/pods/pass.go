@@ -1,12 +1,15 @@
 package pods
 
 import (
+	"cmp"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -15,8 +18,8 @@ import (
 // pass is the input of one reconcile pass: a snapshot of a pod and its Nomad job.
 type pass struct {
 	pod *corev1.Pod
-	// entry has the pod's jobs and allocations. The agent's records decide which tasks of alloc run; see
-	// taskstates.go.
+	now time.Time
+	// entry has the pod's jobs and allocations.
 	entry allocs.Entry
 	// registered is true if Nomad has the pod's job.
 	registered bool
@@ -30,10 +33,11 @@ type pass struct {
 	profile translate.NodeProfile
 	// driver is the Nomad task driver of the pod's containers.
 	driver string
-	// containers are those that Nomad has a task for. The list is empty for a driver without records.
-	containers []container
-	// reported is false while the agent on the pod's client has not sent its records.
-	reported bool
+	// containers is the view of the containers, and seen its input.
+	containers podview.View
+	seen       podview.Input
+	// ephemeral is the result of [Controller.syncEphemeral].
+	ephemeral map[string]translate.EphemeralFacts
 	// disrupted is true if the pod must end; see disruption.go.
 	disrupted bool
 	// lost is true if Nomad has given up an allocation of the pod. Its containers may still run; see unreachable.go.
@@ -47,15 +51,17 @@ type pass struct {
 func (c *Controller) newPass(pod *corev1.Pod, entry allocs.Entry, registered bool) *pass {
 	p := &pass{
 		current: pod, entry: entry, registered: registered, alloc: podAlloc(pod, entry),
-		profile: c.profile(pod), admitted: c.admitted(pod, entry.Job),
+		profile: c.profile(pod), admitted: c.admitted(pod, entry.Job), now: c.Clock.Now(),
 	}
 	p.pod, p.driver = p.admitted.Pod(pod), p.admitted.Driver
 	if registered {
 		p.profile = p.admitted.Node(pod, p.profile)
 	}
-	c.withRecords(p)
+	c.observe(p)
 	return p
 }
+
+func (p *pass) anyStarted() bool { return p.containers.Any((*podview.Container).HasStarted) }
 
 // agentPod returns the value that identifies the pod in requests to the agent.
 func (p *pass) agentPod() agents.Pod {
@@ -115,7 +121,7 @@ func liveAll(entry allocs.Entry) []*api.Allocation {
 // knowsAddress reports whether the pod's status has the current address of its allocation, if there is one.
 func (p *pass) knowsAddress() bool {
 	s := &p.pod.Status
-	differs := func(k container) bool { return k.run.Running() && k.run.Address != "" && k.run.Address != s.PodIP }
+	differs := func(k *podview.Container) bool { return k.Run.Running() && cmp.Or(k.Run.Address, s.PodIP) != s.PodIP }
 	return translate.AllocID(s) == p.alloc.ID && (s.PodIP != "" || p.driver == translate.DriverMock) &&
 		!slices.ContainsFunc(p.containers, differs)
 }

@@ -206,15 +206,14 @@ func (w *diskWatch) evict(s *fleet.Shortage, c fleet.Consumer) {
 			claim.Name, resource.NewQuantity(claim.Size, resource.BinarySI), claim.Bytes>>10, claim.Inodes,
 			cannotMeasure(claim.Unmeasured))
 	}
-	w.withState(c.Pod.UID, func(s *podState) { s.shortage = message })
+	w.shortages.swap(c.Pod.UID, message)
 	w.enqueue(c.Pod.UID)
 }
 
 // evicted reports whether a pod is evicted or about to be, because of a shortage or a limit.
 func (w *diskWatch) evicted(pod *corev1.Pod) bool {
-	is := pod.Status.Reason == reasonEvicted
-	w.withState(pod.UID, func(s *podState) { is = is || s.shortage != "" || s.disruption.reason == reasonEvicted })
-	return is
+	return pod.Status.Reason == reasonEvicted || w.shortages.get(pod.UID) != "" ||
+		w.disruptions.get(pod.UID).reason == reasonEvicted
 }
 
 // pods returns the pods that have an allocation on the client.

@@ -105,7 +105,7 @@ func TestPlacedDespiteDiskPressure(t *testing.T) {
 	} {
 		r := newFixture(t)
 		p := r.newPass(r.pod(c.change), entry(api.AllocClientStatusPending, nil), true)
-		r.withState(p.pod.UID, func(s *podState) { s.registeredAt = epoch })
+		r.registrations.swap(p.pod.UID, epoch)
 		r.fullDisk()
 		r.updateSeat(p)
 		if got := r.disruptionOf(p); got != c.want {

@@ -11,6 +11,18 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
+// projected is the state of the job's Nomad Variable and of the pod's files.
+type projected struct {
+	once      bool             // this process has brought them up to date
+	dirty     bool             // they might be out of date
+	items     []translate.Item // the keys of the Variable, and the source of each value
+	refreshAt time.Time        // of the next update, for example to replace a token
+}
+
+func (c *Controller) markDirty(uid types.UID) {
+	c.projections.update(uid, func(s *projected) { s.dirty = true })
+}
+
 // syncProjection updates the Nomad Variable and the volume files of a running pod. It does this only in these cases:
 //   - The pod's metadata, or an object that the pod refers to (such as a Secret), has changed.
 //   - A token must be replaced.
@@ -20,23 +32,16 @@ import (
 func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration, error) {
 	p = c.withAddresses(p)
 	target := filesTarget(p)
-	var due bool
-	var left time.Duration
-	var items []translate.Item
-	c.withState(p.pod.UID, func(s *podState) {
-		items = s.items
-		if !s.refreshAt.IsZero() {
-			left = s.refreshAt.Sub(c.Clock.Now())
-		}
-		due = s.dirty || !s.projected || !s.refreshAt.IsZero() && left <= 0 ||
-			target != "" && (target != s.files.alloc || p.awaitsInputs())
-		s.dirty = false
-	})
+	var was projected
+	c.projections.update(p.pod.UID, func(s *projected) { was = *s; s.dirty = false })
+	items, left := was.items, max(0, was.refreshAt.Sub(c.Clock.Now()))
+	due := was.dirty || !was.once || !was.refreshAt.IsZero() && left == 0 ||
+		target != "" && (target != c.files.get(p.pod.UID).alloc || p.awaitsInputs())
 	if !due {
 		return left, nil
 	}
 	retry := func(err error) (time.Duration, error) {
-		c.withState(p.pod.UID, func(s *podState) { s.dirty = true })
+		c.markDirty(p.pod.UID)
 		return 0, err
 	}
 	c.recordIgnored(p)
@@ -58,12 +63,12 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	case err == nil:
 		items, volumes, mode = result.Items, result.Files, projection.Complete
 	case errors.As(err, &missing):
-		if p.alloc != nil && anyStarted(p.pod, p.alloc) {
+		if p.anyStarted() {
 			volumes = missing.Files
 		}
 		c.recordMountFailure(p.pod, missing.Error())
 		if volumes == nil {
-			c.withState(p.pod.UID, func(s *podState) { s.dirty = true }) // a start or another image can end the wait
+			c.markDirty(p.pod.UID) // a start or another image can end the wait
 		}
 	default:
 		return retry(err)
@@ -105,8 +110,8 @@ func (c *Controller) withAddresses(p *pass) *pass {
 // markProjected records that the pod's Nomad Variable is up to date. `items` lists what the Nomad Variable holds, such
 // as entries of Secrets. The next refresh is due after refreshAfter; 0 schedules no refresh.
 func (c *Controller) markProjected(uid types.UID, items []translate.Item, refreshAfter time.Duration) {
-	c.withState(uid, func(s *podState) {
-		s.projected, s.items, s.refreshAt = true, items, time.Time{}
+	c.projections.update(uid, func(s *projected) {
+		s.once, s.items, s.refreshAt = true, items, time.Time{}
 		if refreshAfter > 0 {
 			s.refreshAt = c.Clock.Now().Add(refreshAfter)
 		}

@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -103,7 +104,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		return 0, c.fail(ctx, p, reasonLost, "the pod's Nomad job was stopped before Nomad placed it")
 	}
 	retryDrain := c.drain(ctx, p)
-	if !p.reported && !p.alloc.ClientTerminalStatus() {
+	if !p.seen.Reported && !p.alloc.ClientTerminalStatus() {
 		c.backlog.keep(uid)
 		return retryDrain, nil // wait for the agent's first report; AgentConnected then requeues the pod
 	}
@@ -118,7 +119,7 @@ func finished(pod *corev1.Pod) bool {
 // sync reconciles a pod that has a Nomad job. It runs all steps even if one fails, and writes the status last, so that
 // no error can hide the state of the containers.
 func (c *Controller) sync(ctx context.Context, p *pass) (requeueAfter time.Duration, err error) {
-	if p.alloc != nil && failedToStart(p.pod, p.alloc) {
+	if p.failedToStart() {
 		return c.unlessExpired(ctx, p, c.recreateJob)
 	}
 	c.recordPlacement(p)
@@ -130,7 +131,7 @@ func (c *Controller) sync(ctx context.Context, p *pass) (requeueAfter time.Durat
 	step(c.reportDone(ctx, p))
 	step(c.readOutputs(ctx, p))
 
-	delay, exitPending := c.exitDelay(p)
+	_, delay, exitPending := c.statusView(p)
 	step(exitPending, nil)
 	facts := c.facts(p)
 	facts.Unplaced = p.entry.Unplaced
@@ -163,26 +164,19 @@ func (c *Controller) sync(ctx context.Context, p *pass) (requeueAfter time.Durat
 
 // recordSyncError records an event for the error of a pass, unless the previous pass had the same error.
 func (c *Controller) recordSyncError(pod *corev1.Pod, err error) {
-	message, known := "", false
+	message := ""
 	if err != nil {
 		message = truncate(err.Error(), 900)
 	}
-	c.withState(pod.UID, func(s *podState) { known, s.syncError = s.syncError == message, message })
-	if !known && err != nil {
+	if c.syncErrors.swap(pod.UID, message) != message && err != nil {
 		c.Recorder.Event(pod, corev1.EventTypeWarning, reasonFailedSync, message)
 	}
 }
 
 // endBy returns the deadline for killing a pod's remaining containers. The deadline is one grace period after the first
 // call for the pod. Later calls return the same time.
-func (c *Controller) endBy(pod *corev1.Pod, grace time.Duration) (deadline time.Time) {
-	c.withState(pod.UID, func(s *podState) {
-		if s.endBy.IsZero() {
-			s.endBy = c.Clock.Now().Add(grace)
-		}
-		deadline = s.endBy
-	})
-	return deadline
+func (c *Controller) endBy(pod *corev1.Pod, grace time.Duration) time.Time {
+	return c.endings.update(pod.UID, func(t *time.Time) { *t = cmp.Or(*t, c.Clock.Now().Add(grace)) })
 }
 
 // recordPlacement records a warning event if Nomad cannot place the pod, and again whenever the reason changes. If

@@ -82,7 +82,7 @@ func TestRegisterTrouble(t *testing.T) {
 			t.Errorf("%v: %s %s %q", a, s.Phase, s.Reason, s.Message)
 		}
 		r.wantEvent("Warning " + reasonJobRejected)
-		if len(r.starting) != 0 {
+		if r.starting.len() != 0 {
 			t.Errorf("%v: the rejected pod counts as starting", a)
 		}
 	}
@@ -245,9 +245,7 @@ func TestDeadline(t *testing.T) {
 	}
 	r.clock.Step(time.Minute)
 	r.mustSync(pod, e)
-	if len(r.sent) != 2 || r.sent[0] != "deadline 1m0s" || !strings.HasPrefix(r.sent[1], "stop ") {
-		t.Errorf("the agent got %q, want one deadline and one stop", r.sent)
-	}
+	r.wantAgentCalls("deadline 1m0s", "stop a1 by 1m30s")
 	if s := r.read(pod).Status; s.Phase != corev1.PodRunning {
 		t.Errorf("phase %s while the container runs", s.Phase)
 	}
@@ -381,6 +379,7 @@ func TestRunningPodOutlivesItsConfigMap(t *testing.T) {
 	})
 	r.wantRequests("PUT var/"+translate.VariablePath(jobID), register)
 	e := entry("running", tasks{"web": running(0, epoch)})
+	e.Job.Layout = translate.LayoutVersion
 	r.mustSync(pod, e)
 	if err := r.kube.CoreV1().ConfigMaps("ns").Delete(ctx, "c", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)

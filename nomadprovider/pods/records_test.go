@@ -177,6 +177,7 @@ func TestExitWithoutAgent(t *testing.T) {
 func TestShutdownAfterLastReport(t *testing.T) {
 	for _, agentReturns := range []bool{true, false} {
 		r := newFixture(t)
+		r.behind = true
 		pod := r.pod(func(p *corev1.Pod) { p.Spec.RestartPolicy = corev1.RestartPolicyNever })
 		e := entry("complete", tasks{"web": {State: "dead", StartedAt: epoch, Events: []*api.TaskEvent{
 			{Type: api.TaskReceived, Time: after(20).UnixNano()}, terminated(0, after(21)),

@@ -2,13 +2,11 @@ package pods
 
 import (
 	"context"
-	"slices"
 	"time"
 
-	"github.com/hashicorp/nomad/api"
-	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -24,59 +22,34 @@ type retry struct {
 	at       time.Time // when to create the next job
 }
 
-// withFailure returns the back-off state after the given allocation has failed. If that failure is already counted, it
-// returns r unchanged.
-func (r retry) withFailure(alloc string, now time.Time) retry {
+// countFailure returns the back-off of a job after an allocation has failed. It counts each allocation once. If the
+// client is at fault, the back-off does not grow, so that the pod starts soon after the client has recovered.
+func (c *Controller) countFailure(uid types.UID, job, alloc string, clientAtFault bool) retry {
+	r := c.retries.get(uid)[job]
 	if r.alloc == alloc {
 		return r
 	}
+	if clientAtFault {
+		r.failures = 0
+	}
 	// Wait 10 s after the first failure, as a kubelet does after a failed image pull. Backoff(0) and Backoff(1) return
 	// no delay, so start with Backoff(2).
-	delay := podtime.Backoff(r.failures + 2)
-	return retry{alloc: alloc, failures: r.failures + 1, at: now.Add(delay)}
+	r = retry{alloc: alloc, failures: r.failures + 1, at: c.Clock.Now().Add(podtime.Backoff(r.failures + 2))}
+	c.retries.swap(uid, with(c.retries.get(uid), job, r))
+	return r
 }
 
 // failedToStart reports whether the allocation has ended with a start failure before any container of the pod has run.
-func failedToStart(pod *corev1.Pod, alloc *api.Allocation) bool {
-	failed := false
-	for _, ct := range containersOf(pod) {
-		ts := alloc.TaskStates[translate.TaskName(ct.Name)]
-		if ts == nil {
-			continue
-		}
-		if !ts.StartedAt.IsZero() {
-			return false
-		}
-		failed = failed || alloc.ClientTerminalStatus() && slices.ContainsFunc(ts.Events, translate.IsStartFailure)
-	}
-	return failed
-}
-
-// clientAtFault reports whether an allocation has failed because its client had no Docker, or no network for it. The
-// back-off then does not grow, so that the pod starts soon after the client has recovered.
-func clientAtFault(alloc *api.Allocation) bool {
-	for _, ts := range alloc.TaskStates {
-		for _, e := range ts.Events {
-			if e.Type == api.TaskSetupFailure || assume.NoDocker.In(e.DisplayMessage) {
-				return true
-			}
-		}
-	}
-	return false
+func (p *pass) failedToStart() bool {
+	return p.containers.Any((*podview.Container).StartFailed) && p.alloc.ClientTerminalStatus() &&
+		!p.containers.Any((*podview.Container).MayHaveStarted)
 }
 
 // recreateJob replaces a job that failed to start. It reports the failure in the pod's status, waits for the back-off,
 // and purges the job. Nomad's event for the purge requeues the pod, and the next pass registers a new job.
 func (c *Controller) recreateJob(ctx context.Context, p *pass) (time.Duration, error) {
-	var r retry
-	c.withState(p.pod.UID, func(s *podState) {
-		delete(c.starting, p.pod.UID)
-		if s.jobRetry.alloc != p.alloc.ID && clientAtFault(p.alloc) {
-			s.jobRetry.failures = 0
-		}
-		s.jobRetry = s.jobRetry.withFailure(p.alloc.ID, c.Clock.Now())
-		r = s.jobRetry
-	})
+	c.starting.forget(p.pod.UID)
+	r := c.countFailure(p.pod.UID, p.entry.Job.ID, p.alloc.ID, p.containers.Any((*podview.Container).ClientAtFault))
 	left := r.at.Sub(c.Clock.Now())
 	ended := len(live(p.entry)) == 0
 	if ended || left <= 0 {
@@ -95,8 +68,6 @@ func (c *Controller) recreateJob(ctx context.Context, p *pass) (time.Duration, e
 	if !ended {
 		return 0, nil // the pod is requeued when the allocation ends
 	}
-	c.withState(p.pod.UID, func(s *podState) {
-		s.projected, s.items, s.refreshAt = false, nil, time.Time{}
-	})
+	c.projections.forget(p.pod.UID)
 	return 0, c.purge(ctx, p.entry)
 }

@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -27,14 +28,8 @@ func (p *pass) failsIfRefused() bool {
 // refuse takes the next step for a pod that does not fit on the client of its Node.
 func (c *Controller) refuse(ctx context.Context, p *pass, why string) (time.Duration, error) {
 	now := c.Clock.Now()
-	var since time.Time
-	c.withState(p.pod.UID, func(s *podState) {
-		if s.refusedAt.IsZero() {
-			s.refusedAt = now
-		}
-		since = s.refusedAt
-		delete(c.starting, p.pod.UID)
-	})
+	since := c.refusals.update(p.pod.UID, func(t *time.Time) { *t = cmp.Or(*t, now) })
+	c.starting.forget(p.pod.UID)
 	if c.Refused != nil {
 		c.Refused(p.pod.Spec.NodeName)
 	}

@@ -3,6 +3,7 @@ package pods
 import (
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -19,28 +20,16 @@ const (
 // reportDelay returns how much longer to delay the first status update of a new pod (see firstReportDelay). It returns
 // 0 if a container has started or failed, or if Nomad cannot place the pod.
 func (c *Controller) reportDelay(p *pass) time.Duration {
-	news := p.entry.Unplaced != "" || p.pod.Status.StartTime != nil
-	if p.alloc != nil {
-		for _, ts := range p.alloc.TaskStates {
-			news = news || !ts.StartedAt.IsZero() || ts.Restarts > 0 || ts.Failed
-		}
+	news := p.entry.Unplaced != "" || p.pod.Status.StartTime != nil || p.containers.Any((*podview.Container).Attempted)
+	delay := firstReportDelay
+	if c.starting.len() > manyStarts {
+		delay = firstReportDelayLong
 	}
-	for _, k := range p.containers {
-		news = news || k.run.NextStart.Problem != ""
+	if left := c.registrations.get(p.pod.UID).Add(delay).Sub(c.Clock.Now()); left > 0 && !news {
+		return left
 	}
-	var left time.Duration
-	c.withState(p.pod.UID, func(s *podState) {
-		delay := firstReportDelay
-		if len(c.starting) > manyStarts {
-			delay = firstReportDelayLong
-		}
-		left = max(0, s.registeredAt.Add(delay).Sub(c.Clock.Now()))
-		if news || left == 0 {
-			delete(c.starting, p.pod.UID)
-			left = 0
-		}
-	})
-	return left
+	c.starting.forget(p.pod.UID)
+	return 0
 }
 
 // imageTimeout limits the wait for the image ID of a new container.
@@ -50,8 +39,8 @@ const imageTimeout = time.Second
 // is that a kubelet always reports a running container with its image ID.
 func (c *Controller) imageDelay(p *pass) (left time.Duration) {
 	for _, k := range p.containers {
-		if p.driver == translate.DriverDocker && (k.run.Running() || k.run.DockerImage != "") && k.run.Image == "" {
-			left = max(left, k.run.Started.Add(imageTimeout).Sub(c.Clock.Now()))
+		if p.driver == translate.DriverDocker && (k.Run.Running() || k.Run.DockerImage != "") && k.Run.Image == "" {
+			left = max(left, k.Run.Started.Add(imageTimeout).Sub(c.Clock.Now()))
 		}
 	}
 	return left

@@ -15,10 +15,8 @@ func TestNotYet(t *testing.T) {
 	r := newFixture(t)
 	pod := r.pod(nil)
 	registered := func(uid types.UID) {
-		r.withState(uid, func(s *podState) {
-			s.registeredAt = r.clock.Now()
-			r.starting[uid] = struct{}{}
-		})
+		r.registrations.swap(uid, r.clock.Now())
+		r.starting.swap(uid, struct{}{})
 	}
 	registered(pod.UID)
 	delay := func(e allocs.Entry) time.Duration { return r.reportDelay(r.newPass(pod, e, true)) }
@@ -34,8 +32,8 @@ func TestNotYet(t *testing.T) {
 	if left := delay(entry("pending", tasks{"web": {State: "pending", Restarts: 1}})); left != 0 {
 		t.Errorf("delay %s after a crash", left)
 	}
-	if len(r.starting) != manyStarts {
-		t.Errorf("%d pods are starting", len(r.starting))
+	if r.starting.len() != manyStarts {
+		t.Errorf("%d pods are starting", r.starting.len())
 	}
 	registered(pod.UID)
 	r.clock.Step(firstReportDelayLong + time.Second)

@@ -31,9 +31,10 @@ func TestRuns(t *testing.T) {
 	}))
 	debug := newAlloc("a3", "running", tasks{"debug": running(0, epoch)})
 	e.Ephemeral = map[string]allocs.Entry{"debug": {Allocs: []*api.Allocation{debug}}}
+	e.Job.Admission = dockerRecord
 	list := func() string {
 		var out []string
-		for _, r := range runs(pod, e) {
+		for _, r := range newFixture(t).newPass(pod, e, true).runs() {
 			out = append(out, fmt.Sprintf("%s in %s since %s", r.Container, r.Alloc.ID, r.StartedAt.Sub(epoch)))
 		}
 		return strings.Join(out, ", ")

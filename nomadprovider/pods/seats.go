@@ -20,8 +20,7 @@ func (c *Controller) updateSeat(p *pass) {
 		c.releaseSeat(p.pod.UID)
 	case p.alloc != nil:
 		// Reject only a new pod. A client can have more pods from before the limit was lowered.
-		isNew := translate.AllocID(&p.pod.Status) == ""
-		c.withState(p.pod.UID, func(s *podState) { isNew = isNew && !s.registeredAt.IsZero() })
+		isNew := translate.AllocID(&p.pod.Status) == "" && !c.registrations.get(p.pod.UID).IsZero()
 		p.surplus = !c.Fleet.Placed(p.pod, p.alloc.NodeID, &p.profile) && isNew
 		p.pressured = isNew && c.Fleet.HasDiskPressure(p.alloc.NodeID) && !fleet.Critical(p.pod)
 	}
@@ -45,9 +44,9 @@ func (c *Controller) countSeats(uids []types.UID) {
 }
 
 // withdrawn reports whether [Controller.withdrawIfRoom] has purged the job. The cache lags behind.
-func (c *Controller) withdrawn(p *pass) (is bool) {
-	c.withState(p.pod.UID, func(s *podState) { is = s.withdrawn != 0 && p.entry.Job.CreateIndex <= s.withdrawn })
-	return is && p.alloc == nil
+func (c *Controller) withdrawn(p *pass) bool {
+	last := c.withdrawals.get(p.pod.UID)
+	return last != 0 && p.entry.Job.CreateIndex <= last && p.alloc == nil
 }
 
 // withdrawIfRoom purges an unplaced job that avoids a client which is no longer full. A job never changes, so the pod
@@ -65,11 +64,11 @@ func (c *Controller) withdrawIfRoom(ctx context.Context, p *pass) error {
 
 func (c *Controller) withdraw(ctx context.Context, p *pass) error {
 	job := p.entry.Job
-	c.withState(p.pod.UID, func(s *podState) { s.withdrawn = job.CreateIndex })
+	c.withdrawals.swap(p.pod.UID, job.CreateIndex)
 	if placed, err := c.stopUnplaced(ctx, job); err != nil || placed {
 		return err // two jobs must never run for one pod
 	}
-	c.withState(p.pod.UID, func(s *podState) { s.projected, s.items = false, nil })
+	c.projections.forget(p.pod.UID)
 	return c.purge(ctx, allocs.Entry{Job: job})
 }
 

@@ -58,17 +58,15 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	if err != nil {
 		return 0, c.handleStartError(ctx, p, err)
 	}
-	c.withState(p.pod.UID, func(s *podState) {
-		s.registeredAt = c.Clock.Now()
-		c.starting[p.pod.UID] = struct{}{}
-	})
+	c.registrations.swap(p.pod.UID, c.Clock.Now())
+	c.starting.swap(p.pod.UID, struct{}{})
 	created, err := c.register(ctx, p.pod.UID, namespace, result.Job)
 	switch {
 	case created:
 		c.reach(p.pod.UID, podRegistered)
 		c.markProjected(p.pod.UID, result.Items, refreshAfter)
 	case jobRejected(err):
-		c.withState(p.pod.UID, func(*podState) { delete(c.starting, p.pod.UID) })
+		c.starting.forget(p.pod.UID)
 		msg := fmt.Sprintf("Nomad rejected the pod's job: %v", err)
 		c.Recorder.Event(p.pod, corev1.EventTypeWarning, reasonJobRejected, msg)
 		return 0, c.fail(ctx, p, reasonJobRejected, msg)

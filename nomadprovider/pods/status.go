@@ -1,12 +1,10 @@
 package pods
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"strings"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -16,40 +14,19 @@ import (
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 	"k8s.io/apimachinery/pkg/util/version"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // facts collects the data that [translate.Status] needs besides the pod and the allocation.
 func (c *Controller) facts(p *pass) translate.Facts {
-	f := translate.Facts{
-		Now:      c.Clock.Now(),
-		Backoff:  map[string]time.Duration{},
-		Images:   map[string]string{},
-		Starting: map[string]bool{},
-		Held:     map[string]*corev1.ContainerStateWaiting{},
+	view, _, _ := c.statusView(p)
+	f := view.Facts()
+	f.Now, f.Ephemeral, f.Held = c.Clock.Now(), p.ephemeral, map[string]*corev1.ContainerStateWaiting{}
+	for _, k := range view {
+		f.Held[k.Task] = held(k.Run.NextStart)
 	}
-	c.withState(p.pod.UID, func(s *podState) {
-		f.Ephemeral = s.ephemeral
-		if p.alloc != nil {
-			f.Waiting = s.files.image.waiting
-		}
-	})
-	if p.alloc == nil {
-		return f
-	}
-	f.Addresses = c.addresses(p)
-	f.Records, _ = c.records(p)
-	f.Probes = map[string]translate.ProbeState{}
-	for _, k := range p.containers {
-		r := &k.run
-		f.Starting[k.task], f.Backoff[k.task] = r.Running() && r.Starting, podtime.Backoff(r.Crashes)
-		f.Held[k.task] = held(r.NextStart)
-		f.Images[k.task] = cmp.Or(r.Image, k.status.ImageID, r.DockerImage)
-		ct := translate.WithVMStartupProbe(p.pod, k.spec)
-		if translate.ProbeRuns(ct.StartupProbe, p.driver) || translate.ProbeRuns(ct.ReadinessProbe, p.driver) {
-			f.Probes[k.task] = translate.ProbeState{Started: r.Running() && r.Passed, Ready: r.Running() && r.Ready}
-		}
+	if p.alloc != nil {
+		f.Addresses, f.Waiting = c.addresses(p), c.files.get(p.pod.UID).image.waiting
 	}
 	return f
 }
@@ -91,10 +68,10 @@ func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.Pod
 	pod := p.pod
 	c.dropNewFields(&status)
 	if equality.Semantic.DeepEqual(pod.Status, status) {
-		c.withState(pod.UID, func(s *podState) { s.status = &pod.Status }) // saves the memory of a copy
+		c.statuses.swap(pod.UID, &pod.Status) // saves the memory of a copy
 		return nil
 	}
-	c.withState(pod.UID, func(s *podState) { s.status = &status })
+	c.statuses.swap(pod.UID, &status)
 	// Send the annotations together with the status, to avoid a second request.
 	patch, err := statusPatch(pod, status, c.nomadAnnotations(p, &status))
 	if err != nil {

@@ -166,6 +166,7 @@ func TestRun(t *testing.T) {
 		"ID": jobID, "Name": "ns/p", "Namespace": "default", "CreateIndex": 20, "ModifyIndex": 21,
 	})
 	alloc := func(index uint64, status string, ts *api.TaskState) {
+		r.mirror(newAlloc("a1", status, tasks{"web": ts}))
 		r.nomad.send(api.TopicAllocation, "a1", index, map[string]any{
 			"ID": "a1", "JobID": jobID, "CreateIndex": 22, "ModifyIndex": index,
 			"ClientStatus": status, "DesiredStatus": "run", "TaskStates": tasks{"web": ts},

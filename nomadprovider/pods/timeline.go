@@ -13,7 +13,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -49,8 +48,8 @@ type timeline struct {
 
 // beginTimeline begins measuring a pod's startup time. Only the first call has an effect.
 func (c *Controller) beginTimeline(pod *corev1.Pod) {
-	c.withState(pod.UID, func(s *podState) {
-		if t := &s.timeline; t.seen.IsZero() {
+	c.timelines.update(pod.UID, func(t *timeline) {
+		if t.seen.IsZero() {
 			t.pod, t.seen = pod, c.Clock.Now()
 			// Kubernetes rounds creationTimestamp down to seconds, which would make the startup look slower. So add one
 			// second, but do not go past the current time.
@@ -61,12 +60,12 @@ func (c *Controller) beginTimeline(pod *corev1.Pod) {
 
 // reach records when a pod first reaches a milestone.
 func (c *Controller) reach(uid types.UID, m milestone) {
-	c.withState(uid, func(s *podState) { s.timeline.at[m] = cmp.Or(s.timeline.at[m], c.Clock.Now()) })
+	c.timelines.update(uid, func(t *timeline) { t.at[m] = cmp.Or(t.at[m], c.Clock.Now()) })
 }
 
 // takeTimeline returns the timeline of a pod, and makes sure that it is not reported again.
 func (c *Controller) takeTimeline(uid types.UID) (t timeline) {
-	c.withState(uid, func(s *podState) { t, s.timeline.pod = s.timeline, nil })
+	c.timelines.update(uid, func(s *timeline) { t = *s; s.pod = nil })
 	return t
 }
 
@@ -86,13 +85,10 @@ func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
 	}
 	// Estimate when the images were ready: the time when the pull began, plus the pull's duration.
 	pullBegan := t.at[podPlaced]
-	c.withState(p.pod.UID, func(s *podState) {
-		if s.registeredAt.After(pullBegan) {
-			// The controller has replaced the pod's job, for example after a failed pull. Measure from the new job.
-			pullBegan = s.registeredAt
-		}
-	})
-	t.at[podHasImage] = cmp.Or(t.at[podHasImage], earlier(now, pullBegan.Add(pullDuration(p))))
+	if registered := c.registrations.get(p.pod.UID); registered.After(pullBegan) {
+		pullBegan = registered // the controller has replaced the pod's job, for example after a failed pull
+	}
+	t.at[podHasImage] = cmp.Or(t.at[podHasImage], earlier(now, pullBegan.Add(p.containers.PullTime(!p.hasInputs()))))
 	t.at[podRunning] = now
 	node := c.virtualNode(p.pod.Spec.NodeName)
 	metrics.PodStart.WithLabelValues(node).Observe(now.Sub(t.at[podCreated]).Seconds())
@@ -106,28 +102,6 @@ func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
 func hasRun(s corev1.ContainerStatus) bool {
 	ended := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated)
 	return s.State.Running != nil || ended != nil && ended.StartedAt.Unix() > 0
-}
-
-// pullDuration returns how long the image pulls took, or 0 if there were none.
-//
-// If Nomad pulls, it does not report the end, so the container's start time is used instead. All timestamps come from
-// the Nomad client's clock.
-func pullDuration(p *pass) (longest time.Duration) {
-	if p.hasInputs() {
-		for _, k := range p.containers {
-			longest = max(longest, k.run.NextStart.PullTime)
-		}
-		return longest
-	}
-	var begin, end time.Time
-	for _, task := range p.alloc.TaskStates {
-		for _, e := range task.Events {
-			if assume.Pulling.In(e.DriverMessage) && !task.StartedAt.IsZero() {
-				begin, end = earlier(begin, time.Unix(0, e.Time)), earlier(end, task.StartedAt)
-			}
-		}
-	}
-	return max(0, end.Sub(begin))
 }
 
 // earlier returns the earlier of two times. If the first time is zero, it returns the second.

@@ -119,9 +119,7 @@ func (c *Controller) evictWhenDue(ctx context.Context, p *pass) (time.Duration, 
 
 // recordOnce records an event about the pod's client, unless it repeats the last one.
 func (c *Controller) recordOnce(pod *corev1.Pod, kind, reason, message string) {
-	var known bool
-	c.withState(pod.UID, func(s *podState) { known, s.clientEvent = s.clientEvent == message, message })
-	if !known {
+	if c.clientEvents.swap(pod.UID, message) != message {
 		c.Recorder.Event(pod, kind, reason, message)
 	}
 }
@@ -129,7 +127,7 @@ func (c *Controller) recordOnce(pod *corev1.Pod, kind, reason, message string) {
 // clientChanged requeues the pods on a client.
 func (c *Controller) clientChanged(client string) {
 	for _, uid := range c.jobs.OnClient(client) {
-		c.withState(uid, func(s *podState) { s.clientEvent = "" })
+		c.clientEvents.forget(uid)
 		c.enqueue(uid)
 	}
 }

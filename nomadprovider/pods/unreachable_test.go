@@ -34,6 +34,7 @@ func TestLostWhileRunning(t *testing.T) {
 
 func testLostWhileRunning(t *testing.T, status string) {
 	r := newFixture(t)
+	r.behind = true
 	client, connected := &oneClient{status: api.NodeStatusDown}, false
 	pod := r.pod(combine(withStatus, func(p *corev1.Pod) {
 		p.Status.Phase = corev1.PodRunning

@@ -1,6 +1,9 @@
 package pods
 
 import (
+	"os"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -43,6 +46,7 @@ func TestRunsUnreported(t *testing.T) {
 // If the agent has missed the end of an init container, it gets a report. Otherwise it would not start the next one.
 func TestDoneIsReported(t *testing.T) {
 	r := newFixture(t)
+	r.behind = true
 	pod := r.pod(func(p *corev1.Pod) {
 		p.Spec.InitContainers = []corev1.Container{{Name: "i1", Image: "img"}, {Name: "i2", Image: "img"}}
 	})
@@ -54,4 +58,31 @@ func TestDoneIsReported(t *testing.T) {
 		r.mustSync(pod, entry("pending", all))
 	}
 	r.wantAgentCalls("done i1-a1")
+}
+
+// Nomad counts failed pulls of the alias as restarts, and takes the sleeper for the container.
+func TestLateRecord(t *testing.T) {
+	r := newFixture(t)
+	pod := r.pod(nil)
+	r.behind = true
+	for _, want := range []string{"Pending,  #0: ContainerCreating; -", "Running, web #0: ready true; -"} {
+		r.mustSync(pod, entry("running", tasks{"web": running(3, epoch)}))
+		if got := summary(r.read(pod)); got != want {
+			t.Errorf("got  %s\nwant %s", got, want)
+		}
+		r.runs["web-a1"] = history(stillRuns)
+	}
+}
+
+func TestOnlyPodviewReadsTaskStates(t *testing.T) {
+	files, err := filepath.Glob("*.go")
+	if len(files) == 0 {
+		t.Fatal("no files: ", err)
+	}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil || !strings.HasSuffix(file, "_test.go") && regexp.MustCompile("Task(State|Event)").Match(text) {
+			t.Errorf("%s reads Nomad's task states (error: %v)", file, err)
+		}
+	}
 }

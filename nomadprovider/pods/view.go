@@ -1,0 +1,113 @@
+package pods
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+const (
+	// exitTimeout limits how long the pod's status waits for the details of an exit. The container is then reported as
+	// running, but not ready.
+	exitTimeout = 3 * time.Second
+	// agentTimeout limits the wait for details that only the agent has. They cannot be added to a status later.
+	agentTimeout = time.Minute
+)
+
+// observe adds the state of the containers to a pass, and the pod's address if only the agent has reported it.
+func (c *Controller) observe(p *pass) {
+	p.seen = podview.Input{Pod: p.pod, Driver: p.driver, Allocs: map[string]*api.Allocation{}, Reported: true}
+	for name, job := range p.entry.Ephemeral {
+		if len(job.Allocs) > 0 {
+			p.seen.Allocs[name] = job.Allocs[0]
+		}
+	}
+	for _, ct := range containersOf(p.pod) {
+		p.seen.Allocs[ct.Name] = p.alloc
+	}
+	if p.alloc != nil && p.driver != translate.DriverMock {
+		var names []string
+		for name, a := range p.seen.Allocs {
+			names = append(names, agentapi.ContainerName(a.ID, translate.TaskName(name)))
+		}
+		p.seen.Runs, p.seen.Reported = c.Agents.Runs(p.alloc.NodeID, names)
+	}
+	p.seen.Outputs = c.outputs.get(p.pod.UID)
+	p.containers = podview.Of(p.seen)
+	for _, k := range p.containers {
+		a, n := *k.Alloc, k.Alloc.NetworkStatus
+		missing := n == nil && a.ClientStatus == api.AllocClientStatusPending || n != nil && n.Address == ""
+		if missing && !k.Ephemeral && k.Run.Address != "" && !p.knowsAddress() {
+			a.NetworkStatus, p.alloc = &api.AllocNetworkStatus{Address: k.Run.Address}, &a
+		}
+	}
+}
+
+// statusView returns the containers for the pod's status. If the details of an exit are missing, it also returns how
+// long the status must wait for them, and when to look again afterwards.
+func (c *Controller) statusView(p *pass) (v podview.View, delay, requeueAfter time.Duration) {
+	in, uid := p.seen, p.pod.UID
+	if v = podview.Of(in); !v.Pending() {
+		c.pendingExits.forget(uid)
+		return v, 0, 0
+	}
+	// All calls in a pass use the same time. Otherwise, the status could have an exit that no earlier step has judged.
+	since := p.now.Sub(c.pendingExits.update(uid, func(t *time.Time) { *t = cmp.Or(*t, p.now) }))
+	// The end of a deletion or a disruption does not wait for the agent.
+	in.Impatient = since >= agentTimeout ||
+		p.alloc != nil && p.alloc.ClientTerminalStatus() && (p.pod.DeletionTimestamp != nil || p.disrupted)
+	if v = podview.Of(in); !v.Pending() {
+		return v, 0, 0
+	}
+	return v, max(0, exitTimeout-since), max(exitTimeout, agentTimeout-since)
+}
+
+// RunChanged requeues a pod after the state of one of its containers has changed.
+func (c *Controller) RunChanged(pod types.UID) {
+	if _, ours := c.jobs.Get(pod); ours {
+		c.enqueue(pod)
+	}
+}
+
+// runsOf returns the agent's records of an allocation's containers, by task. The pod may be gone.
+func (c *Controller) runsOf(alloc *api.Allocation) map[string]agentapi.Run {
+	out := map[string]agentapi.Run{}
+	for _, task := range podview.Tasks(alloc) {
+		name := agentapi.ContainerName(alloc.ID, task)
+		runs, _ := c.Agents.Runs(alloc.NodeID, []string{name})
+		if r, ok := runs[name]; ok {
+			out[task] = r
+		}
+	}
+	return out
+}
+
+// Run is a running container.
+type Run struct {
+	Container string
+	// Alloc is the container's allocation. Each ephemeral container has its own.
+	Alloc     *api.Allocation
+	StartedAt time.Time
+}
+
+// Runs returns the running containers of a pod, including ephemeral ones.
+func (c *Controller) Runs(pod *corev1.Pod) []Run {
+	entry, registered := c.jobs.Get(pod.UID)
+	return c.newPass(pod, entry, registered).runs()
+}
+
+func (p *pass) runs() (out []Run) {
+	for _, k := range p.containers {
+		if k.State == podview.Running && !k.Alloc.ClientTerminalStatus() {
+			out = append(out, Run{k.Spec.Name, k.Alloc, k.Run.Started})
+		}
+	}
+	return out
+}
