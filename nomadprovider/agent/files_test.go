@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 )
@@ -195,8 +196,9 @@ func TestBrokenOffChangesNothing(t *testing.T) {
 
 // The files may contain Secrets, so a failed write must leave nothing behind.
 func TestFailedWriteLeavesNothing(t *testing.T) {
-	if err := os.MkdirAll(podfiles.Root, 0o700); err != nil || os.Geteuid() != 0 {
-		t.Skip("requires root")
+	need.Root(t)
+	if err := os.MkdirAll(podfiles.Root, 0o700); err != nil {
+		t.Fatal(err)
 	}
 	a := &Agent{Allocations: t.TempDir(), runs: &runs{}}
 	p := pod{allocation: fmt.Sprint("failed-write-", os.Getpid())}

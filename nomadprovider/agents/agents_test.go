@@ -28,6 +28,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node/nomadtest"
@@ -67,9 +68,7 @@ func (f *failMeta) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // This test connects to a real agent through a real Nomad.
 func TestAgents(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("the agent requires root")
-	}
+	need.Root(t)
 	nomad := nomadtest.Start(t, "")
 	if _, err := nomad.Client.Namespaces().Register(&api.Namespace{Name: agentapi.Namespace}, nil); err != nil {
 		t.Fatal(err)

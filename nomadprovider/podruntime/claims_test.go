@@ -12,6 +12,7 @@ import (
 
 // A Nomad host volume is an ordinary mount of Docker. A container shares it with a VM only if both are read-only.
 func TestHostVolumeOfVM(t *testing.T) {
+	needRunc(t)
 	volume := t.TempDir()
 	vm := claimlock.Holder{
 		Allocation: "vm", VM: true, PID: os.Getpid(), Claims: []claimlock.Claim{{Dir: volume, ReadOnly: true}},

@@ -6,15 +6,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
 // With cgroup v2, each containerd shim holds an inotify instance, and the usual limit ends at about 58 pods.
 func TestWaitsWithoutInotify(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("requires root, for a user namespace")
-	}
+	need.Root(t)
 	if os.Getenv("WITHOUT_INOTIFY") == "" {
 		cmd := exec.Command("unshare", "--map-root-user", "--mount", "sh", "-ec",
 			`echo 0 >/proc/sys/user/max_inotify_instances; mount -t tmpfs run /run; WITHOUT_INOTIFY=1 "$@"`,

@@ -3,7 +3,6 @@ package podruntime
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -32,18 +32,19 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, Run(os.Args[1:]))
 		os.Exit(1)
 	}
-	if os.Geteuid() != 0 {
-		fmt.Println("skipped: these tests require root to start containers")
-		os.Exit(0)
-	}
-	if err := devcluster.Require(context.Background(), []devcluster.Prerequisite{
+	os.Exit(m.Run())
+}
+
+// needRunc is for the tests that start containers.
+func needRunc(t *testing.T) {
+	t.Helper()
+	need.Root(t)
+	if err := devcluster.Require(t.Context(), []devcluster.Prerequisite{
 		devcluster.Program("runc", "runc"), {What: "static busybox", Package: "busybox-static",
 			Present: func() bool { _, err := devcluster.StaticBusybox(); return err == nil }},
 	}, true, os.Stdout); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
+		t.Fatal(err)
 	}
-	os.Exit(m.Run())
 }
 
 // container is a container that runs a shell script.
@@ -86,6 +87,7 @@ func (c *container) call(args ...string) *exec.Cmd {
 
 func newContainer(t *testing.T, script string) *container {
 	t.Helper()
+	needRunc(t)
 	c := &container{t: t, id: strings.ToLower(filepath.Base(t.TempDir()) + "-" +
 		strings.NewReplacer("/", "-", "_", "-").Replace(t.Name())), bundle: t.TempDir()}
 	bin := filepath.Join(c.bundle, "rootfs", "bin")
@@ -329,6 +331,7 @@ func TestMounts(t *testing.T) {
 
 // The containers of a pod share the IPC namespace and /dev/shm, and get the pod's address.
 func TestPod(t *testing.T) {
+	needRunc(t)
 	sandbox := exec.Command("sh", "-c", "ip link set lo up && ip addr add 10.9.8.7/24 dev lo && "+
 		"mount -t tmpfs shm /dev/shm && touch /dev/shm/of-the-pod && echo ready && exec sleep 60")
 	sandbox.SysProcAttr = &syscall.SysProcAttr{
@@ -396,6 +399,7 @@ func TestGPU(t *testing.T) {
 
 // A mount that a privileged container creates in a volume with bidirectional propagation appears on the client.
 func TestPropagation(t *testing.T) {
+	needRunc(t)
 	volume := t.TempDir()
 	if out, err := exec.Command("sh", "-ec", "mount -t tmpfs v $0; mount --make-shared $0; mkdir $0/sub",
 		volume).CombinedOutput(); err != nil {
@@ -461,6 +465,7 @@ func TestTinyMemoryLimit(t *testing.T) {
 
 // Docker's log is kept when its container is deleted.
 func TestLog(t *testing.T) {
+	needRunc(t)
 	c := newContainer(t, "true")
 	allocation, name := t.TempDir(), "default_"+c.id+"_1/c"
 	c.bind(filepath.Join(allocation, "alloc"), "/alloc")
@@ -497,6 +502,7 @@ func TestLog(t *testing.T) {
 
 // Volumes are created once for each pod. Containers wait for volumes with files.
 func TestVolumes(t *testing.T) {
+	needRunc(t)
 	allocation := filepath.Join(t.TempDir(), "0a1b")
 	files := podfiles.Dir("0a1b")
 	if err := os.MkdirAll(podfiles.Root, 0o700); err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/stdinrelay"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 )
 
 func TestMain(m *testing.M) {
@@ -27,9 +28,7 @@ func TestMain(m *testing.M) {
 // begin runs a program with an input from Begin.
 func begin(t *testing.T, program string, args ...string) (container string, output func() string) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("requires root, for the directory of the sockets")
-	}
+	need.Root(t)
 	container = rand.Text()
 	in, err := Begin(container)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -147,9 +148,8 @@ func TestArchiveBehind(t *testing.T) {
 // inGuest runs a script as root in a mount namespace with an empty /run and /mnt.
 func inGuest(t *testing.T, script string, args ...string) string {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("requires root for mounts")
-	}
+	need.Root(t)
+	needProgram(t, "busybox", "busybox-static")
 	full := "set -e; mount -t tmpfs run /run; mount -t tmpfs tmp /mnt; " + script
 	out, err := exec.Command("unshare", append([]string{"-m", "sh", "-c", full, "sh"}, args...)...).CombinedOutput()
 	if err != nil {

@@ -15,9 +15,7 @@ import (
 // qemuImg runs qemu-img, the reference implementation of the format.
 func qemuImg(t *testing.T, args ...string) []byte {
 	t.Helper()
-	if _, err := exec.LookPath("qemu-img"); err != nil {
-		t.Skip("qemu-img is not installed")
-	}
+	needProgram(t, "qemu-img", "qemu-utils")
 	out, err := exec.Command("qemu-img", args...).Output()
 	if err != nil {
 		t.Fatalf("qemu-img %s: %v\n%s", strings.Join(args, " "), err, out)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -47,7 +48,11 @@ func succeed(t testing.TB, errs ...error) {
 
 func needProgram(t *testing.T, name, pkg string) {
 	t.Helper()
-	succeed(t, devcluster.Require(t.Context(), []devcluster.Prerequisite{devcluster.Program(name, pkg)}, true, os.Stdout))
+	program := []devcluster.Prerequisite{devcluster.Program(name, pkg)}
+	if err := devcluster.Require(t.Context(), program, !testing.Short(), os.Stdout); err != nil {
+		t.Log(err)
+	}
+	need.Programs(t, name)
 }
 
 func waitUntil(t *testing.T, what string, is func() bool) {

@@ -126,9 +126,7 @@ func commandVM(t *testing.T) *VM {
 // bootSector runs a guest until its step isUp.
 func bootSector(ctx context.Context, t *testing.T, code []byte) (*VM, *exec.Cmd) {
 	t.Helper()
-	if _, err := exec.LookPath("qemu-system-x86_64"); err != nil {
-		t.Skip("qemu is not installed")
-	}
+	needProgram(t, "qemu-system-x86_64", "qemu-system-x86")
 	v, disk := commandVM(t), make([]byte, 1<<20)
 	copy(disk, code)
 	disk[510], disk[511] = 0x55, 0xaa

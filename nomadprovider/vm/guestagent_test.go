@@ -17,13 +17,10 @@ import (
 // realAgent runs qemu-guest-agent on this machine. Like qemu, it accepts one client at a time.
 func realAgent(t *testing.T) (socket string) {
 	t.Helper()
-	program, err := exec.LookPath("qemu-ga")
-	if err != nil {
-		t.Skip("qemu-ga is not installed")
-	}
+	needProgram(t, "qemu-ga", "qemu-guest-agent")
 	dir := t.TempDir()
 	socket = filepath.Join(dir, "qa.sock")
-	cmd := exec.Command(program, "-m", "unix-listen", "-p", socket, "-t", dir, "-f", filepath.Join(dir, "pid"))
+	cmd := exec.Command("qemu-ga", "-m", "unix-listen", "-p", socket, "-t", dir, "-f", filepath.Join(dir, "pid"))
 	cmd.Stderr = os.Stderr
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -87,12 +84,19 @@ func TestGuestCommandsAtOnce(t *testing.T) {
 // A command is killed when its context ends.
 func TestGuestCommandCancelled(t *testing.T) {
 	socket := realAgent(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	pidFile := filepath.Join(t.TempDir(), "pid")
-	_, err := guestCommand(ctx, socket, []string{"sh", "-c", "echo $$ >" + pidFile + "; exec sleep 1000"}, nil, nil,
-		&bytes.Buffer{}, &bytes.Buffer{})
-	if !errors.Is(err, context.DeadlineExceeded) {
+	go func() {
+		for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+			if pid, _ := os.ReadFile(pidFile); len(pid) > 0 {
+				cancel()
+			}
+		}
+	}()
+	_, err := guestCommand(ctx, socket, []string{"sh", "-c", "sleep 1; echo $$ >" + pidFile + "; exec sleep 1000"},
+		nil, nil, &bytes.Buffer{}, &bytes.Buffer{})
+	if !errors.Is(err, context.Canceled) {
 		t.Errorf("%v", err)
 	}
 	pid, err := os.ReadFile(pidFile)

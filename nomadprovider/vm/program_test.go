@@ -20,6 +20,7 @@ func words(list ...string) (out [][]byte) {
 
 // Shells pass the environment and arguments to the command unchanged.
 func TestProgram(t *testing.T) {
+	needProgram(t, "busybox", "busybox-static")
 	special := "a 'b' \"c\" $d `e` \\ \n$(false)\nend "
 	dir := t.TempDir()
 	p := &agentapi.Process{

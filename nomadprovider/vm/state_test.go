@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -14,10 +13,7 @@ import (
 // stateVM returns a VM that has only its directories.
 func stateVM(t *testing.T) *VM {
 	t.Helper()
-	tool := []devcluster.Prerequisite{devcluster.Program("qemu-img", "qemu-utils")}
-	if err := devcluster.Require(t.Context(), tool, true, os.Stdout); err != nil {
-		t.Fatal(err)
-	}
+	needProgram(t, "qemu-img", "qemu-utils")
 	v := &VM{dir: t.TempDir(), locks: claimlock.Dir(t.TempDir())}
 	for _, dir := range []string{vmspec.State, filepath.Dir(machineFile)} {
 		if err := os.MkdirAll(v.path(dir), 0o755); err != nil {

@@ -7,14 +7,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // swtpm works in its own namespaces, without privileges and with limits.
 func TestTPMIsConfined(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("requires root")
-	}
+	need.Root(t)
 	needProgram(t, "swtpm", "swtpm")
 	v := newTestVM(t, t.TempDir())
 	m := suspendsIn(v.claim)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -15,6 +14,7 @@ import (
 	"github.com/containernetworking/cni/libcni"
 	"github.com/vishvananda/netlink"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 )
 
@@ -203,9 +203,7 @@ func TestSources(t *testing.T) {
 // The tap stays when the process that has opened it ends.
 func TestTapStays(t *testing.T) {
 	b := newTestbed(t)
-	if _, err := os.Stat("/dev/net/tun"); err != nil {
-		t.Skip(err)
-	}
+	need.File(t, "/dev/net/tun")
 	p := b.pod(t, 11)
 	mac := net.HardwareAddr{2, 0, 0, 0, 0, 11}
 	p.Must(func() error { return Connect(mac) })
@@ -244,9 +242,8 @@ func TestCNI(t *testing.T) {
 			plugins = dir
 		}
 	}
-	if _, err := exec.LookPath("iptables"); plugins == "" || err != nil {
-		t.Skip("requires the CNI plugins and iptables")
-	}
+	need.Programs(t, "iptables")
+	need.That(t, plugins != "", "the CNI plugins")
 	list, err := libcni.ConfListFromBytes(fmt.Appendf(nil,
 		`{"cniVersion": "1.0.0", "name": "testbed", "plugins": [{"type": "bridge", "bridge": "cni9",
 		"isGateway": true, "ipMasq": true, "hairpinMode": true, "ipam": {"type": "host-local", "dataDir": %q,

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
@@ -42,9 +43,7 @@ func TestWireGuard(t *testing.T) {
 func newWireGuardTestbed(t *testing.T) *testbed {
 	t.Helper()
 	b := newEmptyTestbed(t)
-	if _, err := os.Stat("/dev/net/tun"); err != nil {
-		t.Skip("needs /dev/net/tun")
-	}
+	need.File(t, "/dev/net/tun")
 	b.settings.Backend = fabric.BackendWireGuard
 	b.set()
 	for i, id := range []fabric.ID{"nomad/nom1", "nomad/nom2", "k8s/k8s1"} {

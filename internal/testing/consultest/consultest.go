@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 )
 
@@ -84,17 +85,12 @@ func Start(t testing.TB, ns *netlab.NS, acls bool) *Server {
 // findConsul searches PATH, then bin/ in the directories above the test.
 func findConsul(t testing.TB) string {
 	t.Helper()
-	if p, err := exec.LookPath("consul"); err == nil {
-		return p
+	path, err := exec.LookPath("consul")
+	for dir, _ := os.Getwd(); err != nil && dir != "/"; dir = filepath.Dir(dir) {
+		path, err = exec.LookPath(filepath.Join(dir, "bin/consul"))
 	}
-	dir, _ := os.Getwd()
-	for ; dir != "/"; dir = filepath.Dir(dir) {
-		if p, err := exec.LookPath(filepath.Join(dir, "bin/consul")); err == nil {
-			return p
-		}
-	}
-	t.Skip("needs consul: make bin/consul")
-	return ""
+	need.That(t, err == nil, "consul: make bin/consul")
+	return path
 }
 
 // Up starts the server with its existing data, and waits until it has a leader.

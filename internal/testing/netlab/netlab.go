@@ -13,6 +13,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 )
 
 // NS is a network namespace. It has a dedicated OS thread that runs functions inside the namespace.
@@ -24,17 +26,11 @@ type NS struct {
 	work chan func()
 }
 
-// RequireRoot skips the test unless it runs as root and the programs are installed.
+// RequireRoot ends the test unless it runs as root and the programs are installed.
 func RequireRoot(t testing.TB, programs ...string) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root for network namespaces")
-	}
-	for _, p := range programs {
-		if _, err := exec.LookPath(p); err != nil {
-			t.Skipf("needs %s", p)
-		}
-	}
+	need.Root(t)
+	need.Programs(t, programs...)
 }
 
 // New creates a namespace whose loopback device is up. It exists until the test ends.
@@ -47,6 +43,7 @@ func Current(t testing.TB, name string) *NS { return start(t, name, 0) }
 // one.
 func start(t testing.TB, name string, flags int) *NS {
 	t.Helper()
+	need.Root(t)
 	n := &NS{Name: name, t: t, work: make(chan func())}
 	ready := make(chan error)
 	ended := make(chan struct{})

@@ -13,6 +13,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/overlaytest"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/wireguard/userspace"
 )
@@ -33,9 +34,7 @@ var device = fmt.Sprint("nbt", os.Getpid())
 
 func host(t *testing.T) (*overlaytest.Host, *Backend) {
 	t.Helper()
-	if _, err := os.Stat("/dev/net/tun"); err != nil {
-		t.Skip("needs /dev/net/tun")
-	}
+	need.File(t, "/dev/net/tun")
 	n := overlaytest.NewHost(t)
 	private, err := wgtypes.GeneratePrivateKey()
 	if err != nil {

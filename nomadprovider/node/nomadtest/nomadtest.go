@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -201,13 +202,11 @@ func binary(t testing.TB) string {
 	for dir := filepath.Dir(file); dir != "/"; dir = filepath.Dir(dir) {
 		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
 			bin := filepath.Join(dir, "bin", "nomad")
-			if _, err := os.Stat(bin); err != nil {
-				t.Skip("bin/nomad is not built")
-			}
+			need.Programs(t, bin)
 			return bin
 		}
 	}
-	t.Skip("no module root")
+	need.That(t, false, "the root of the module")
 	return ""
 }
 
