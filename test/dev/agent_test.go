@@ -24,7 +24,7 @@ func onOwnMachine(t *testing.T) {
 		ip link set lo up; ip link add lan type bridge; ip address add 10.99.0.1/24 dev lan; ip link set lan up
 		"$@"; exit`
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--mount", "--pid", "--fork", "--kill-child",
-		"--mount-proc", "sh", "-ec", boot, "init", os.Args[0], "-test.run=^"+t.Name()+"$", "-test.timeout=10m")
+		"--mount-proc", "sh", "-ec", boot, "init", os.Args[0], "-test.run=^"+t.Name()+"$", "-test.timeout=15m")
 	cmd.Env = append(os.Environ(), ownMachine+"=1", "TMPDIR="+newShell(t, "").dir)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

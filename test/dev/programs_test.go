@@ -28,7 +28,7 @@ func TestGoInstall(t *testing.T) {
 	s.env = append(s.env, "GOBIN="+bin, "GOPRIVATE="+module, "GIT_CONFIG_COUNT=1",
 		"GIT_CONFIG_KEY_0=url.file://"+s.dir+"/repository.insteadOf", "GIT_CONFIG_VALUE_0=https://"+module)
 	// With cgo, which is Go's default, all programs would be compiled again. It matters only for the runtime.
-	s.run("CGO_ENABLED=0 go install " + module + "/cmd/...@main")
+	s.run("CGO_ENABLED=0 go install -ldflags=-s " + module + "/cmd/...@main")
 	s.run("CGO_ENABLED=1 go install " + module + "/cmd/nomad-kubelet-runtime@main; rm -rf repository")
 	s.await("echo $(ls "+bin+")", "^netbridge netbridge-ipam nomad-kubelet nomad-kubelet-agent nomad-kubelet-runtime$")
 	s.await("nomad-kubelet version", `^nomad-kubelet v0\.0\.0-\d{14}-`)

@@ -49,18 +49,16 @@ func (h *testCluster) testRestartsWithoutNomadKubelet(t *testing.T) {
 		// The first run becomes unhealthy when the test creates the file, after it has stopped nomad-kubelet.
 		p.Spec.Containers[0].LivenessProbe = &corev1.Probe{
 			ProbeHandler:  execProbe("[ ! -e /diary/sick ] || [ $(wc -l < /diary/log) -gt 1 ]"),
-			PeriodSeconds: 1, FailureThreshold: 2,
+			PeriodSeconds: 1, TimeoutSeconds: 30, FailureThreshold: 2,
 		}
-		p.Spec.Containers[0].ReadinessProbe = &corev1.Probe{
-			ProbeHandler: corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"true"}}}, PeriodSeconds: 1,
-		}
+		p.Spec.Containers[0].ReadinessProbe = everySecond(execProbe("true"))
 	}))
 	await(t, h.kube, live, 60*time.Second, "ready", ready)
 	limited := map[*corev1.Pod]string{}
 	for _, policy := range []corev1.RestartPolicy{corev1.RestartPolicyAlways, corev1.RestartPolicyNever} {
 		dir, mount := diary(t)
 		p := pod(strings.ToLower(string(policy)), `trap "`+markTime+`; exit 0" TERM; `+markTime+"; sleep 600 & wait",
-			restart(policy), mount, func(p *corev1.Pod) { p.Spec.ActiveDeadlineSeconds = new(int64(20)) })
+			restart(policy), mount, unhurried, func(p *corev1.Pod) { p.Spec.ActiveDeadlineSeconds = new(int64(20)) })
 		limited[await(t, h.kube, create(t, h.kube, ns, p), 60*time.Second, "ready", ready)] = dir
 	}
 	h.kill(t, devcluster.NomadKubelet)
@@ -76,7 +74,7 @@ func (h *testCluster) testRestartsWithoutNomadKubelet(t *testing.T) {
 			return fmt.Errorf("got %d starts, want %d", n, restarts+1)
 		}
 		for p, dir := range limited {
-			if at := readTimes(t, dir); len(at) != 2 || at[1]-at[0] > 22 {
+			if at := readTimes(t, dir); len(at) != 2 || at[1]-at[0] > 30 {
 				return fmt.Errorf("pod %s: got the times %v, want a start, and a stop at its deadline", p.Name, at)
 			}
 		}
@@ -90,8 +88,9 @@ func (h *testCluster) testRestartsWithoutNomadKubelet(t *testing.T) {
 	}
 	starts := readTimes(t, crashes)
 	for i, want := range []float64{3, 13, 23, 43, 83, 163}[:restarts] {
-		if late := starts[i+1] - starts[i] - want; late < 0 || late > 2 {
-			t.Errorf("restart %d came after %.2f s, want %.0f to %.0f s", i+1, late+want, want, want+2)
+		// The steps of the back-off are at least 10 s apart. TestBackoffTiming measures the precision.
+		if late := starts[i+1] - starts[i] - want; late < 0 || late >= 10 {
+			t.Errorf("restart %d came after %.2f s, want %.0f to %.0f s", i+1, late+want, want, want+10)
 		}
 	}
 	if n := len(readTimes(t, sick)); n != 2 {

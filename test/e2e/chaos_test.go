@@ -30,7 +30,8 @@ import (
 // (docs/troubleshooting.md, "Stop Nomad clients gracefully"). So the test first stops the client gracefully, and kills it
 // only when no container starts or ends any more.
 func TestChaos(t *testing.T) {
-	h := newTestCluster(t, portBase()+200, func(o *devcluster.Options) {
+	t.Parallel()
+	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
 		o.NoDocker, o.CacheDir, o.SplitNomad = false, "", true
 		o.Configure = allowDiaries
 	})
@@ -257,14 +258,14 @@ var steadyKinds = map[string]option{
 	// One failure would restart the container, but a probe that an outage prevents has not failed.
 	"probes": func(p *corev1.Pod) {
 		c := &p.Spec.Containers[0]
-		probe := lenientProbe(execProbe("true"))
+		probe := everySecond(execProbe("true"))
 		c.StartupProbe, c.LivenessProbe, c.ReadinessProbe = probe, probe, probe
 	},
 	"web": func(p *corev1.Pod) {
 		c := &p.Spec.Containers[0]
 		c.Command[2] = "mkdir /www; echo ok > /www/ok; httpd -p 8080 -h /www; " + c.Command[2]
 		get := corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Path: "/ok", Port: intstr.FromInt32(8080)}}
-		c.LivenessProbe, c.ReadinessProbe = lenientProbe(get), lenientProbe(get)
+		c.LivenessProbe, c.ReadinessProbe = everySecond(get), everySecond(get)
 		c.LivenessProbe.InitialDelaySeconds = 5
 	},
 	"config": func(p *corev1.Pod) {
@@ -287,13 +288,6 @@ var steadyKinds = map[string]option{
 // steadyScript writes a name to the diary, and does not end.
 func steadyScript(name string) string {
 	return fmt.Sprintf("echo %s >> /diary/log; %s", name, idle)
-}
-
-// lenientProbe returns a probe like [everySecond], with a timeout that is long enough on a busy machine.
-func lenientProbe(h corev1.ProbeHandler) *corev1.Probe {
-	p := everySecond(h)
-	p.TimeoutSeconds = 10
-	return p
 }
 
 func createSteadyPods(t *testing.T, h *testCluster, ns string, r *rand.Rand) *steadyPods {

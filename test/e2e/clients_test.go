@@ -145,10 +145,11 @@ func TestWatchByNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Stop()
-	p := create(t, kube, ns, pod("p", "sleep 3; exit 0"))
+	dir, mount := diary(t)
+	p := create(t, kube, ns, pod("p", untilLetGo+"exit 0", mount))
 	var seen []string
 	version := uint64(0)
-	limit := time.After(60 * time.Second)
+	limit := time.After(patient(60 * time.Second))
 	for deleted := false; !deleted; {
 		select {
 		case e, ok := <-w.ResultChan():
@@ -168,6 +169,9 @@ func TestWatchByNode(t *testing.T) {
 			event := string(e.Type) + " " + string(got.Status.Phase)
 			if !slices.Contains(seen, event) {
 				seen = append(seen, event)
+			}
+			if got.Status.Phase == corev1.PodRunning {
+				letGo(t, dir)
 			}
 			if got.Status.Phase == corev1.PodSucceeded && got.DeletionTimestamp == nil {
 				remove(t, kube, p, nil)
@@ -196,7 +200,7 @@ func TestKubectlWait(t *testing.T) {
 	kubectl(t, "-n", ns, "wait", "pod/p", "--for=condition=Ready", "--timeout=60s")
 	kubectl(t, "-n", ns, "wait", "pod/p",
 		"--for=jsonpath={.status.containerStatuses[0].state.running.startedAt}", "--timeout=10s")
-	deleted := startKubectl(t, nil, "-n", ns, "wait", "pod/p", "--for=delete", "--timeout=60s")
+	deleted := startKubectl(t, nil, "-n", ns, "wait", "pod/p", "--for=delete", "--timeout=1h")
 	if err := never.awaitExit(t, 20*time.Second); err == nil {
 		t.Error("kubectl wait succeeded, but the pod has not failed")
 	}
@@ -244,7 +248,7 @@ func TestKubectlRunInTerminal(t *testing.T) {
 		if !errors.As(err, &exit) || exit.ExitCode() != 3 {
 			t.Errorf("kubectl run: got error %v, want exit code 3", err)
 		}
-	case <-time.After(60 * time.Second):
+	case <-time.After(patient(60 * time.Second)):
 		t.Fatalf("kubectl run has not ended after 60s; the terminal shows %q", term.shown.String())
 	}
 	term.awaitOutput(t, `pod "shell" deleted`, 10*time.Second)

@@ -4,6 +4,7 @@
 // TestRandomPods and TestChaos select pods and outages at random, from a fixed seed. Environment variables:
 //
 //	E2E_PORT_BASE  the first port of the clusters (default 21000)
+//	E2E_CACHE      the directory for the images of the shared cluster (default .dev/test-cache)
 //	E2E_SEED       another seed; the log of the test shows the seed
 //	E2E_CHAOS      the number of rounds of TestChaos (default 1)
 //	E2E_PODS       the number of random pods in a round of TestChaos (default 8)

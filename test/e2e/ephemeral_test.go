@@ -194,7 +194,8 @@ func TestEphemeralContainersThatCannotRun(t *testing.T) {
 // If nomad-kubelet is killed while an ephemeral container is registered, runs, or ends, the container nevertheless runs
 // exactly once. It counts its runs in a volume.
 func TestEphemeralContainersAndKill(t *testing.T) {
-	h := newTestCluster(t, portBase()+400, func(o *devcluster.Options) { o.NoDocker, o.MockRuntime = false, false })
+	t.Parallel()
+	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) { o.NoDocker, o.MockRuntime = false, false })
 	ns := namespace(t, h.kube)
 	data := func(p *corev1.Pod) {
 		p.Spec.Volumes = []corev1.Volume{emptyDir("data")}

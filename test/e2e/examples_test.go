@@ -14,7 +14,7 @@ import (
 // kubectl runs kubectl as the administrator of the shared cluster, and returns its output.
 func kubectl(t *testing.T, args ...string) string {
 	t.Helper()
-	out, err := tryKubectl(t, "", args...)
+	out, err := tryKubectl(t, "", patientArgs(args)...)
 	if err != nil {
 		t.Fatalf("kubectl %s: %v\n%s", strings.Join(args, " "), err, out)
 	}
@@ -92,12 +92,12 @@ func TestExampleVMPersistent(t *testing.T) {
 		kubectl(t, "-n", ns, "rollout", "status", "statefulset/vm-persistent", "--timeout=180s")
 		want := fmt.Sprintf("start number %d with this disk", n)
 		eventually(t, 60*time.Second, fmt.Sprintf("the log has %q", want), func() error {
-			if out := kubectl(t, "-n", ns, "logs", "vm-persistent-0"); !strings.Contains(out, want) {
+			if out, _ := tryKubectl(t, "", "-n", ns, "logs", "vm-persistent-0"); !strings.Contains(out, want) {
 				return fmt.Errorf("got log %q", out[max(0, len(out)-500):])
 			}
 			return nil
 		})
-		kubectl(t, "-n", ns, "delete", "pod", "vm-persistent-0", "--wait", "--timeout=60s")
+		deleteVM(t, &podsOf(t, ns, "vm-persistent")[0])
 	}
 	kubectl(t, "-n", ns, "delete", "--wait", "--timeout=90s", "-f", "../../examples/vm-persistent")
 	kubectl(t, "-n", ns, "delete", "pvc", "data-vm-persistent-0", "--wait", "--timeout=90s")

@@ -33,7 +33,7 @@ func TestParallelExec(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
 	p := await(t, kube, create(t, kube, ns, pod("p", idle)), 60*time.Second, "ready", ready)
-	ctx, cancel := context.WithTimeout(t.Context(), 120*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), patient(120*time.Second))
 	defer cancel()
 	// No session ends before all have started.
 	begun, all := make(chan struct{}, parallelSessions), make(chan struct{})
@@ -99,7 +99,8 @@ func TestExecCannotStart(t *testing.T) {
 	p := create(t, kube, ns, pod("p", idle))
 	probed := create(t, kube, ns, pod("probed", idle, func(p *corev1.Pod) {
 		p.Spec.Containers[0].ReadinessProbe = &corev1.Probe{
-			ProbeHandler: corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"nosuch"}}},
+			ProbeHandler:   corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"nosuch"}}},
+			TimeoutSeconds: 30,
 		}
 	}))
 	p = await(t, kube, p, 60*time.Second, "ready", ready)

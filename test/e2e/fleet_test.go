@@ -32,11 +32,11 @@ type fleet struct{ *testCluster }
 
 // newFleet starts a fleet. program is the path of nomad-kubelet, or empty for the one in bin.
 func newFleet(t *testing.T, program string) fleet {
-	ports := portBase() + 500
+	ports := nextPorts()
 	server := func(i int) string { return fmt.Sprintf("127.0.0.%d:%d", i, ports+6) }
 	address := balance(t, server(1), server(2), server(3))
 	return fleet{newTestCluster(t, ports, func(o *devcluster.Options) {
-		o.Clients, o.Servers, o.NoDocker, o.NomadKubelet = 3, 3, false, program
+		o.Clients, o.Servers, o.NoDocker, o.NomadKubelet, o.VMImage = 3, 3, false, program, !*sharedCluster
 		// By default, a new leader waits five minutes before it misses a client.
 		o.ExtraNomadHCL = "server {\n min_heartbeat_ttl = \"2s\"\n failover_heartbeat_ttl = \"20s\"\n}"
 		o.Configure = func(c *config.Config) {
@@ -97,13 +97,13 @@ func TestFleet(t *testing.T) {
 		}) {
 			return
 		}
-		f.awaitEmpty(t)
+		f.awaitEmpty(t, time.Minute)
 	}
 }
 
-func (f fleet) awaitEmpty(t *testing.T) {
+func (f fleet) awaitEmpty(t *testing.T, limit time.Duration) {
 	t.Helper()
-	eventually(t, time.Minute, "all pods and their jobs are gone", func() error {
+	eventually(t, limit, "all pods and their jobs are gone", func() error {
 		jobs, _, err := f.nomad.Jobs().PrefixList("k8s-")
 		if pods := f.pods(t, "", ""); len(jobs)+len(pods) > 0 {
 			return fmt.Errorf("%d jobs and %d pods are left%s", len(jobs), len(pods), f.describeJobs(jobs))

@@ -30,7 +30,7 @@ func TestFleetUpgradeKeepsStopSignal(t *testing.T) {
 	programs := t.TempDir()
 	sh(`cp "$1" "$2"; cd "${1%/*}"; CGO_ENABLED=0 go build -buildvcs=false -o "$2" ./cmd/nomad-kubelet-*`,
 		released, programs)
-	h := newTestCluster(t, portBase()+900, func(o *devcluster.Options) {
+	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
 		o.NoDocker, o.BinDir = false, programs+string(filepath.ListSeparator)+o.BinDir
 		o.Configure = func(c *config.Config) {
 			allowDiaries(c)

@@ -22,7 +22,6 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/scheme"
@@ -96,6 +95,9 @@ func restart(policy corev1.RestartPolicy) option {
 	return func(p *corev1.Pod) { p.Spec.RestartPolicy = policy }
 }
 
+// unhurried gives a pod that ends by itself a grace period that no busy machine uses up.
+func unhurried(p *corev1.Pod) { p.Spec.TerminationGracePeriodSeconds = new(int64(300)) }
+
 // mock selects Nomad's mock driver, which only simulates containers.
 func mock(p *corev1.Pod) {
 	class := "nomad-mock"
@@ -124,6 +126,7 @@ func create(t *testing.T, k kubernetes.Interface, ns string, p *corev1.Pod) *cor
 func await(t *testing.T, k kubernetes.Interface, p *corev1.Pod, limit time.Duration, what string,
 	check func(*corev1.Pod) bool) *corev1.Pod {
 	t.Helper()
+	limit = patient(limit)
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	selectPod := func(o *metav1.ListOptions) {
@@ -210,20 +213,6 @@ func running(name string) func(*corev1.Pod) bool {
 	return func(p *corev1.Pod) bool { return status(p, name).State.Running != nil }
 }
 
-// eventually polls until check returns nil, for state that cannot be watched.
-func eventually(t *testing.T, limit time.Duration, what string, check func() error) {
-	t.Helper()
-	var last error
-	err := wait.PollUntilContextTimeout(t.Context(), 100*time.Millisecond, limit, true,
-		func(context.Context) (bool, error) {
-			last = check()
-			return last == nil, nil
-		})
-	if err != nil {
-		t.Fatalf("%s: not within %s: %v", what, limit, last)
-	}
-}
-
 func remove(t *testing.T, k kubernetes.Interface, p *corev1.Pod, grace *int64) {
 	t.Helper()
 	err := k.CoreV1().Pods(p.Namespace).Delete(t.Context(), p.Name, metav1.DeleteOptions{GracePeriodSeconds: grace})
@@ -267,6 +256,17 @@ func logs(t *testing.T, k kubernetes.Interface, p *corev1.Pod, opts *corev1.PodL
 	return string(data)
 }
 
+// awaitLog waits until the log of container c is want. A container runs before it has written anything.
+func awaitLog(t *testing.T, p *corev1.Pod, want string) {
+	t.Helper()
+	eventually(t, 20*time.Second, "the log of "+p.Name+" is complete", func() error {
+		if got := logs(t, kube, p, &corev1.PodLogOptions{Container: "c"}); got != want {
+			return fmt.Errorf("got %q, want %q", got, want)
+		}
+		return nil
+	})
+}
+
 // execIn runs a command in a container, and returns its output and exit code.
 func execIn(t *testing.T, p *corev1.Pod, ctr string, stdin io.Reader, command ...string) (
 	stdout, stderr string, code int) {
@@ -280,7 +280,7 @@ func execIn(t *testing.T, p *corev1.Pod, ctr string, stdin io.Reader, command ..
 		t.Fatal(err)
 	}
 	// In a VM, the command waits for earlier requests. TestVirtualMachineVolumes blocks those for 40 seconds.
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), patient(time.Minute))
 	defer cancel()
 	var out, errOut bytes.Buffer
 	err = ex.StreamWithContext(ctx, remotecommand.StreamOptions{Stdin: stdin, Stdout: &out, Stderr: &errOut})
@@ -354,7 +354,7 @@ func touch(t *testing.T, p *corev1.Pod) {
 // runNomadKubelet runs nomad-kubelet without KUBECONFIG and other settings in the environment of the user.
 func runNomadKubelet(t *testing.T, args ...string) (output string, err error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), patient(30*time.Second))
 	defer cancel()
 	cmd := exec.CommandContext(ctx, filepath.Join(binDir(), "nomad-kubelet"), args...)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME")}

@@ -294,9 +294,10 @@ func TestImagePolicies(t *testing.T) {
 
 // The agent pulls with the logins of Nomad's docker plugin, and Nomad collects the image afterwards.
 func TestImagesOfClient(t *testing.T) {
+	t.Parallel()
 	r, file := newTestRegistry(t), filepath.Join(t.TempDir(), "docker.json")
 	must(t, os.WriteFile(file, []byte(dockerConfig(r.host, "right")), 0o600))
-	h := newTestCluster(t, portBase()+600, func(o *devcluster.Options) {
+	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
 		o.NoDocker = false
 		o.ClientHCL = strings.NewReplacer(`"24h"`, `"2s"`,
 			"    gc {", fmt.Sprintf("    auth {\n      config = %q\n    }\n    gc {", file)).Replace(deploynomad.Client)

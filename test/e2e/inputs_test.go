@@ -95,7 +95,7 @@ func TestEnvironmentFromSecret(t *testing.T) {
 	if len(variables) > 0 || err != nil {
 		t.Errorf("got the Variables %s, %v", toJSON(t, variables), err)
 	}
-	nomadDir, dockerDir := filepath.Dir(cluster.ImageCache()), binDir()+"/../.dev/test-cache/docker/containers"
+	nomadDir, dockerDir := filepath.Dir(cluster.ImageCache()), cacheDir()+"/docker/containers"
 	for _, dir := range []string{nomadDir, dockerDir} {
 		searched := 0
 		_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error { // other tests delete files

@@ -67,7 +67,7 @@ func (b *background) awaitExit(t *testing.T, limit time.Duration) error {
 	select {
 	case err := <-b.done:
 		return err
-	case <-time.After(limit):
+	case <-time.After(patient(limit)):
 		t.Errorf("kubectl %s has not ended within %s", strings.Join(b.args, " "), limit)
 		return nil
 	}

@@ -94,7 +94,7 @@ func (n *lossyNomad) drop(p *corev1.Pod, topic api.Topic) {
 // The job of a deleted pod goes, although Nomad loses events and requests, or commits a failed registration.
 func TestNoJobOutlivesItsPod(t *testing.T) {
 	t.Parallel()
-	ports := portBase() + 1700
+	ports := nextPorts()
 	target := &url.URL{Scheme: "http", Host: fmt.Sprint("127.0.0.1:", ports+6)}
 	lossy := &lossyNomad{proxy: httputil.NewSingleHostReverseProxy(target)}
 	lossy.proxy.ModifyResponse = lossy.filterEvents
@@ -151,5 +151,5 @@ func TestNoJobOutlivesItsPod(t *testing.T) {
 		})
 	}
 	commits.Wait()
-	f.awaitEmpty(t)
+	f.awaitEmpty(t, strictly(time.Minute))
 }

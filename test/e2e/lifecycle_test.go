@@ -38,6 +38,14 @@ func diary(t *testing.T) (dir string, mount option) {
 	}
 }
 
+// untilLetGo is the start of a script that waits for [letGo]. It holds a container in a state that a test must see.
+const untilLetGo = "until [ -e /diary/go ]; do sleep 0.1; done; "
+
+func letGo(t *testing.T, dir string) {
+	t.Helper()
+	must(t, os.WriteFile(filepath.Join(dir, "go"), nil, 0o644))
+}
+
 // readDiary returns the words in /diary/log.
 func readDiary(t *testing.T, dir string) string {
 	t.Helper()
@@ -71,8 +79,7 @@ func TestHooksAndTerminationOrder(t *testing.T) {
 	}
 	restartAlways := restart(corev1.RestartPolicyAlways)
 	p := create(t, kube, ns, pod("ordered", untilSIGTERM("main"), restartAlways, func(p *corev1.Pod) {
-		grace := int64(20)
-		p.Spec.TerminationGracePeriodSeconds = &grace
+		unhurried(p)
 		p.Spec.InitContainers = []corev1.Container{sidecar("one"), sidecar("two")}
 		p.Spec.Containers[0].Lifecycle = &corev1.Lifecycle{
 			PostStart: execHook("sleep 2; echo post >> /diary/log"),
@@ -101,7 +108,7 @@ func TestSidecarsOfFinishedPod(t *testing.T) {
 		"never": corev1.RestartPolicyNever, "on-failure": corev1.RestartPolicyOnFailure,
 	} {
 		p := create(t, kube, ns, pod(name, "sleep 1; echo main >> /diary/log", restart(policy), func(p *corev1.Pod) {
-			p.Spec.TerminationGracePeriodSeconds = new(int64(20)) // for both sidecars together
+			unhurried(p)
 			for _, name := range []string{"one", "two"} {
 				c := container(name, untilSIGTERM(name))
 				c.RestartPolicy = &always
@@ -184,14 +191,15 @@ func TestHTTPHook(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
 	server := create(t, kube, ns, pod("server",
-		`mkdir /www && echo hi > /www/post && echo hi > /www/pre && exec httpd -f -vv -p 8080 -h /www`))
+		`mkdir /www && touch /www/up /www/post /www/pre && exec httpd -f -vv -p 8080 -h /www`))
 	server = await(t, kube, server, 40*time.Second, "ready", ready)
+	awaitPage(t, server, 8080, "/up")
 	get := func(path string) *corev1.LifecycleHandler {
 		return &corev1.LifecycleHandler{HTTPGet: &corev1.HTTPGetAction{
 			Host: server.Status.PodIP, Path: path, Port: intstr.FromInt32(8080),
 		}}
 	}
-	p := create(t, kube, ns, pod("caller", "sleep 600", func(p *corev1.Pod) {
+	p := create(t, kube, ns, pod("caller", idle, unhurried, func(p *corev1.Pod) {
 		p.Spec.Containers[0].Lifecycle = &corev1.Lifecycle{PostStart: get("/post"), PreStop: get("/pre")}
 	}))
 	p = await(t, kube, p, 40*time.Second, "ready", ready)
@@ -256,7 +264,7 @@ func TestMemoryVolume(t *testing.T) {
 	p = await(t, kube, p, 60*time.Second, "restarted and ready", func(p *corev1.Pod) bool {
 		return status(p, "c").RestartCount == 1 && ready(p)
 	})
-	got, _, _ := execIn(t, p, "other", nil, "cat", "/m/log")
+	got, _, _ := execIn(t, p, "other", nil, "sh", "-c", "until [ $(wc -l </m/log) -ge 2 ]; do sleep 0.1; done; cat /m/log")
 	lines := strings.Split(strings.TrimSpace(got), "\n")
 	if len(lines) != 2 || !strings.HasPrefix(lines[0], "tmpfs /m tmpfs") {
 		t.Errorf("the other container reads %q, want a line for each of two starts", got)

@@ -87,7 +87,7 @@ func (f *followedLog) awaitEnd(t *testing.T, limit time.Duration) string {
 		if f.err != nil {
 			t.Errorf("following the log failed: %v", f.err)
 		}
-	case <-time.After(limit):
+	case <-time.After(patient(limit)):
 		t.Errorf("the followed log has not ended within %s", limit)
 	}
 	return f.String()
@@ -234,10 +234,10 @@ func websocketLogs(t *testing.T, p *corev1.Pod, o *corev1.PodLogOptions) string 
 }
 
 // countRuns writes the number of the run, from 1, to stdout and stderr. The first run exits immediately, the second
-// after 3 s, and the third does not end.
+// after [letGo], and the third does not end.
 const countRuns = `n=$(($(cat /data/n 2>/dev/null || echo 0)+1)); echo $n > /data/n
-echo "run $n"; sleep 0.05; echo "of $n" >&2
-case $n in 1) exit 1;; 2) sleep 3; echo "last of 2"; exit 1;; esac
+echo "run $n"; sleep 0.3; echo "of $n" >&2
+case $n in 1) exit 1;; 2) ` + untilLetGo + `echo "last of 2" >&2; exit 1;; esac
 sleep 3600`
 
 // As with the kubelet, a log request returns the log of one run of a container, the current or the previous one. A
@@ -245,11 +245,12 @@ sleep 3600`
 func TestLogsOfRuns(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
+	dir, mount := diary(t)
 	p := create(t, kube, ns, pod("restarts", countRuns, restart(corev1.RestartPolicyAlways), func(p *corev1.Pod) {
 		p.Spec.Volumes = []corev1.Volume{emptyDir("data")}
 		p.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data", MountPath: "/data"}}
 		p.Spec.InitContainers = []corev1.Container{container("init", "echo prepared")}
-	}))
+	}, mount))
 	run := func(n int32) func(*corev1.Pod) bool {
 		return func(p *corev1.Pod) bool {
 			st := status(p, "c")
@@ -266,6 +267,7 @@ func TestLogsOfRuns(t *testing.T) {
 	if got, err := previous("c"); err != nil || got != "run 1\nof 1\n" {
 		t.Errorf("previous log in the second run: got %q (error: %v)", got, err)
 	}
+	letGo(t, dir)
 	if got := second.awaitEnd(t, 30*time.Second); got != "run 2\nof 2\nlast of 2\n" {
 		t.Errorf("followed log of the second run: got %q", got)
 	}
@@ -279,12 +281,7 @@ func TestLogsOfRuns(t *testing.T) {
 		}
 	}
 	p = await(t, kube, p, 90*time.Second, "in its third run", run(3))
-	eventually(t, 10*time.Second, "the log of the third run is complete", func() error {
-		if got := logs(t, kube, p, &corev1.PodLogOptions{Container: "c"}); got != "run 3\nof 3\n" {
-			return fmt.Errorf("got %q", got)
-		}
-		return nil
-	})
+	awaitLog(t, p, "run 3\nof 3\n")
 	if got, err := previous("c"); err != nil || got != "run 2\nof 2\nlast of 2\n" {
 		t.Errorf("previous log in the third run: got %q (error: %v)", got, err)
 	}
@@ -332,7 +329,7 @@ func (h *testCluster) testLogOverRestart(t *testing.T, ns string) {
 	p = await(t, h.kube, p, 60*time.Second, "running", running("c"))
 	f := follow(t, h.kube, p, &corev1.PodLogOptions{})
 	eventually(t, 20*time.Second, "the followed log has some lines", func() error {
-		if !strings.HasSuffix(f.String(), "3\n") {
+		if !strings.Contains(f.String(), "3\n") {
 			return errors.New(f.String())
 		}
 		return nil

@@ -1,11 +1,14 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -47,6 +50,16 @@ func portBase() int {
 	return 21000
 }
 
+var ownClusters atomic.Int32
+
+// nextPorts returns the first of 20 ports that no other cluster of this process has. They also select its subnet.
+func nextPorts() int { return portBase() + 80 + 20*int(ownClusters.Add(1)) }
+
+// cacheDir returns the directory with the images of the shared cluster.
+func cacheDir() string {
+	return cmp.Or(os.Getenv("E2E_CACHE"), filepath.Join(binDir(), "..", ".dev", "test-cache"))
+}
+
 // binDir returns the repository's bin/.
 func binDir() string {
 	dir, err := filepath.Abs("../../bin")
@@ -56,7 +69,12 @@ func binDir() string {
 	return dir
 }
 
-func TestMain(m *testing.M) { os.Exit(run(m)) }
+var sharedCluster = flag.Bool("shared", true, "start the shared cluster; tests with their own cluster do not need it")
+
+func TestMain(m *testing.M) {
+	flag.Parse()
+	os.Exit(run(m))
+}
 
 func run(m *testing.M) int {
 	ctx := context.Background()
@@ -75,10 +93,11 @@ func run(m *testing.M) int {
 	}
 	opts.PolicyHCL = deploynomad.Policy + fmt.Sprintf("host_volume %q {\n  policy = \"write\"\n}\n", staticVolume)
 	opts.ExtraNomadHCL = fmt.Sprintf("client {\n  host_volume %q {\n    path = %q\n  }\n}\n", staticVolume, static)
-	opts.CacheDir = filepath.Join(binDir(), "..", ".dev", "test-cache")
+	opts.CacheDir = cacheDir()
 	opts.Out = os.Stdout
 	opts.Configure = func(c *config.Config) {
 		allowDiaries(c)
+		c.LeaderElection.LeaseDuration.Duration = patient(devcluster.LeaseDuration)
 		c.VirtualNodes[0].HostAccess.HostPorts = true
 		c.VirtualNodes[0].HostAccess.ImageHosts = []string{"127.0.0.1"}
 		addTapRuntime(&c.VirtualNodes[0])
@@ -104,6 +123,14 @@ func run(m *testing.M) int {
 	if err := devcluster.Require(ctx, nft, true, os.Stdout); err != nil {
 		return fail(err)
 	}
+	if !*sharedCluster {
+		cluster = &devcluster.Cluster{} // the helpers read their defaults from it
+		return m.Run()
+	}
+	if err := installClientPrograms(dir, ""); err != nil {
+		return fail(err)
+	}
+	opts.BinDir = filepath.Join(dir, "bin") + string(filepath.ListSeparator) + opts.BinDir
 	start := time.Now()
 	cluster, err = devcluster.Up(ctx, opts)
 	if err != nil {
@@ -140,7 +167,7 @@ func fail(err error) int {
 
 // options returns the options that all clusters of the tests have.
 func options(dir string, ports int) devcluster.Options {
-	return devcluster.Options{Dir: dir, BinDir: binDir(), PortBase: ports}
+	return devcluster.Options{Dir: dir, BinDir: binDir(), PortBase: ports, Timeout: patient(90 * time.Second)}
 }
 
 func clients(c *devcluster.Cluster) (*rest.Config, *kubernetes.Clientset, *api.Client, error) {

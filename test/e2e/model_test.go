@@ -109,9 +109,6 @@ func (p *randomPod) predict() {
 	}
 }
 
-// startFile is the file in the diary for which the containers of some pods wait.
-const startFile = "go"
-
 // script returns a shell script that counts its runs in the diary, and then exits as planned.
 func (c containerPlan) script(waits bool) string {
 	var cases strings.Builder
@@ -120,7 +117,7 @@ func (c containerPlan) script(waits bool) string {
 	}
 	wait := ""
 	if waits {
-		wait = "while [ ! -e /diary/" + startFile + " ]; do sleep 0.1; done; "
+		wait = untilLetGo
 	}
 	return wait + fmt.Sprintf(
 		`f=/diary/%s; n=$(cat $f 2>/dev/null || echo 0); echo $((n+1)) > $f; case $n in %s*) %s;; esac`,
@@ -233,9 +230,7 @@ func createRandomPods(t *testing.T, h *testCluster, ns string, r *rand.Rand, n i
 func (s *randomPods) start(t *testing.T) {
 	t.Helper()
 	for _, dir := range s.dirs {
-		if err := os.WriteFile(filepath.Join(dir, startFile), nil, 0o644); err != nil {
-			t.Fatal(err)
-		}
+		letGo(t, dir)
 	}
 }
 

@@ -46,7 +46,7 @@ func TestMonitoring(t *testing.T) {
 	store := newOTLPStore(t)
 	t.Setenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", store.URL+"/v1/traces")
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "100")
-	h := newTestCluster(t, portBase()+300, func(o *devcluster.Options) {
+	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
 		o.NoDocker = false
 		o.Configure = func(c *config.Config) {
 			c.HealthAddress = healthAddress(*o)

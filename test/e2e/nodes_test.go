@@ -47,7 +47,7 @@ func newClientNodes(t *testing.T, ports int, on bool) clientNodes {
 // TestNodePerClient turns nodePerClient on, and then uses the Nodes. Each step leaves all clients ready.
 func TestNodePerClient(t *testing.T) {
 	t.Parallel()
-	f := newClientNodes(t, portBase()+1000, false)
+	f := newClientNodes(t, nextPorts(), false)
 	for _, step := range []struct {
 		name string
 		run  func(*testing.T, string)
@@ -69,7 +69,7 @@ func TestNodePerClient(t *testing.T) {
 
 // TestTopNodes checks with metrics-server that each Node reports its own client.
 func TestTopNodes(t *testing.T) {
-	f := newClientNodes(t, portBase()+1000, true)
+	f := newClientNodes(t, nextPorts(), true)
 	ns, nodes := namespace(t, f.kube), f.nodes(t, 3)
 	f.run(t, ns, pod("busy", "while :; do :; done", onNode(nodes["client-2"])))
 	must(t, f.StartMetricsServer(t.Context()))

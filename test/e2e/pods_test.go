@@ -18,7 +18,7 @@ func TestRunLogsExecDelete(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
 	const script = `trap 'echo bye; exit 0' TERM; echo hello; httpd -p 8080; while true; do sleep 0.1; done`
-	p := create(t, kube, ns, pod("web", script, restart(corev1.RestartPolicyAlways)))
+	p := create(t, kube, ns, pod("web", script, unhurried, restart(corev1.RestartPolicyAlways)))
 	p = await(t, kube, p, 30*time.Second, "ready", ready)
 	switch {
 	case p.Status.PodIP == "" || p.Status.HostIP == "":
@@ -39,12 +39,7 @@ func TestRunLogsExecDelete(t *testing.T) {
 	if !strings.Contains(st.ImageID, "sha256:") {
 		t.Errorf("got image ID %q, want a digest", st.ImageID)
 	}
-	eventually(t, 10*time.Second, "the log is complete", func() error {
-		if got := logs(t, kube, p, &corev1.PodLogOptions{}); got != "hello\n" {
-			return fmt.Errorf("got %q", got)
-		}
-		return nil
-	})
+	awaitLog(t, p, "hello\n")
 	out, errOut, code := execIn(t, p, "c", strings.NewReader("from stdin"),
 		"sh", "-c", "cat; echo err >&2; sleep 0.3; exit 7")
 	if out != "from stdin" || errOut != "err\n" || code != 7 {
@@ -171,7 +166,7 @@ func TestEnvironmentAndVolumes(t *testing.T) {
 }
 
 func TestFinishedPods(t *testing.T) {
-	t.Parallel()
+	// Not parallel: Nomad's garbage collection would delete the logs of other tests.
 	ns := namespace(t, kube)
 	p := create(t, kube, ns, pod("both", "", func(p *corev1.Pod) {
 		p.Spec.Containers = []corev1.Container{
@@ -221,7 +216,7 @@ func TestCrashLoop(t *testing.T) {
 	}))
 	p = await(t, kube, p, 60*time.Second, "in back-off", func(p *corev1.Pod) bool {
 		w := status(p, "boom").State.Waiting
-		return w != nil && w.Reason == "CrashLoopBackOff"
+		return w != nil && w.Reason == "CrashLoopBackOff" && running("ok")(p)
 	})
 	st := status(p, "boom")
 	if l := st.LastTerminationState.Terminated; l == nil || l.ExitCode != 7 {
@@ -467,13 +462,8 @@ func TestConditionsOfOthersStay(t *testing.T) {
 	if ready(p) {
 		t.Fatal("the pod is ready, but the condition of its readiness gate is missing")
 	}
-	p = p.DeepCopy()
-	p.Status.Conditions = append(p.Status.Conditions,
-		corev1.PodCondition{Type: "example.com/gate", Status: corev1.ConditionTrue})
-	eventually(t, 10*time.Second, "the condition of the gate is written", func() error {
-		_, err := kube.CoreV1().Pods(ns).UpdateStatus(t.Context(), p, metav1.UpdateOptions{})
-		return err
-	})
+	kubectl(t, "-n", ns, "patch", "pod", p.Name, "--subresource=status", "-p",
+		`{"status": {"conditions": [{"type": "example.com/gate", "status": "True"}]}}`)
 	p = await(t, kube, p, 20*time.Second, "ready", ready)
 	if conditionOf(p, "example.com/gate").Status != corev1.ConditionTrue {
 		t.Error("the condition of the gate was removed")

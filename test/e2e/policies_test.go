@@ -14,6 +14,7 @@ import (
 // This node does not enforce NetworkPolicies. A pod gets one event for each policy that selects it, and none for
 // other policies.
 func TestNetworkPolicyEvents(t *testing.T) {
+	t.Parallel()
 	ns := namespace(t, kube)
 	createPolicy := func(name string, labels map[string]string) {
 		np := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Name: name}}

@@ -32,7 +32,7 @@ func TestDiskPressure(t *testing.T) {
 	must(t, err)
 	t.Cleanup(func() { _, _ = unix.Unmount(disk, unix.MNT_DETACH), os.Remove(disk) })
 	must(t, unix.Mount("tmpfs", disk, "tmpfs", 0, "size=8g,nr_inodes=1m,mode=755"))
-	h := newTestCluster(t, portBase()+700, func(o *devcluster.Options) {
+	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
 		o.Dir, o.NoDocker = filepath.Join(disk, "c"), false
 		o.Configure = func(c *config.Config) {
 			c.HealthAddress = healthAddress(*o)

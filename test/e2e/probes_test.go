@@ -19,7 +19,7 @@ func execProbe(script string) corev1.ProbeHandler {
 
 // everySecond returns a probe that runs every second and fails at the first failure.
 func everySecond(h corev1.ProbeHandler) *corev1.Probe {
-	return &corev1.Probe{ProbeHandler: h, PeriodSeconds: 1, TimeoutSeconds: 2, FailureThreshold: 1}
+	return &corev1.Probe{ProbeHandler: h, PeriodSeconds: 1, TimeoutSeconds: 30, FailureThreshold: 1}
 }
 
 // conditionOf returns the pod's condition of that type, or an empty one.
@@ -81,9 +81,10 @@ func TestReadinessProbe(t *testing.T) {
 
 // TestLivenessProbe has a container that ignores SIGTERM. A failed liveness probe kills it.
 func TestLivenessProbe(t *testing.T) {
-	p := pod("sick", `touch /tmp/well; sleep 3; rm /tmp/well; while :; do sleep 1; done`,
+	t.Parallel()
+	p := pod("sick", `sleep 3; touch /tmp/sick; while :; do sleep 1; done`,
 		restart(corev1.RestartPolicyAlways))
-	p.Spec.Containers[0].LivenessProbe = everySecond(execProbe("test -e /tmp/well || { echo sick; exit 1; }"))
+	p.Spec.Containers[0].LivenessProbe = everySecond(execProbe("test ! -e /tmp/sick || { echo sick; exit 1; }"))
 	p = create(t, kube, namespace(t, kube), p)
 	p = await(t, kube, p, time.Minute, "restarted", func(p *corev1.Pod) bool {
 		return status(p, "c").RestartCount == 1
@@ -106,47 +107,45 @@ func TestLivenessProbe(t *testing.T) {
 // TestStartupProbe checks that the liveness probe, which would kill the container, waits for the startup probe. Until
 // the startup probe succeeds, the container is not ready.
 func TestStartupProbe(t *testing.T) {
-	p := pod("slow", `sleep 4; touch /tmp/up; trap 'exit 0' TERM; while :; do sleep 1; done`,
-		restart(corev1.RestartPolicyAlways))
+	t.Parallel()
+	p := pod("slow", idle, restart(corev1.RestartPolicyAlways))
 	c := &p.Spec.Containers[0]
 	c.StartupProbe, c.LivenessProbe = everySecond(execProbe("test -e /tmp/up")), everySecond(execProbe("test -e /tmp/up"))
-	c.StartupProbe.FailureThreshold = 30
+	c.StartupProbe.FailureThreshold = 600
 	p = create(t, kube, namespace(t, kube), p)
 	p = await(t, kube, p, time.Minute, "running", phase(corev1.PodRunning))
+	awaitEventWith(t, kube, p, "Unhealthy", "Startup probe failed")
+	pause(t, 3*time.Second) // three periods of the liveness probe
+	p = await(t, kube, p, time.Minute, "running", running("c"))
 	if st := status(p, "c"); *st.Started || st.Ready {
 		t.Errorf("before the startup probe succeeded: got started=%v, ready=%v, want false", *st.Started, st.Ready)
 	}
+	execIn(t, p, "c", nil, "touch", "/tmp/up")
 	p = await(t, kube, p, 30*time.Second, "ready", ready)
-	st := status(p, "c")
-	took := conditionOf(p, corev1.PodReady).LastTransitionTime.Sub(st.State.Running.StartedAt.Time)
-	if !*st.Started || st.RestartCount != 0 || took < 4*time.Second {
-		t.Errorf("got started=%v after %s with %d restarts, want true after at least 4s without restarts",
-			*st.Started, took, st.RestartCount)
+	if st := status(p, "c"); !*st.Started || st.RestartCount != 0 {
+		t.Errorf("got started=%v with %d restarts, want true without restarts", *st.Started, st.RestartCount)
 	}
 }
 
 // TestSidecarProbes checks that the main container does not start before the startup probe of a sidecar, a TCP probe,
 // succeeds.
 func TestSidecarProbes(t *testing.T) {
-	p := pod("served", `date +%s; sleep 1000`)
+	t.Parallel()
+	p := pod("served", `nc 127.0.0.1 9000 </dev/null && echo served; sleep 1000`)
 	always := corev1.ContainerRestartPolicyAlways
-	side := container("side", `sleep 3; date +%s; exec busybox httpd -f -p 9000`)
+	side := container("side", `sleep 3; exec busybox httpd -f -p 9000`)
 	side.RestartPolicy = &always
 	side.StartupProbe = everySecond(corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt32(9000)}})
 	side.StartupProbe.FailureThreshold = 30
 	p.Spec.InitContainers = []corev1.Container{side}
 	p = create(t, kube, namespace(t, kube), p)
 	p = await(t, kube, p, time.Minute, "ready", ready)
-	at := func(c string) string {
-		return strings.TrimSpace(logs(t, kube, p, &corev1.PodLogOptions{Container: c}))
-	}
-	if up, main := at("side"), at("c"); up == "" || main < up {
-		t.Errorf("the main container started at %s, before the server of the sidecar at %s", main, up)
-	}
+	awaitLog(t, p, "served\n")
 }
 
 // TestProbeTimeout checks that a probe command that does not end in time fails, and that it is killed.
 func TestProbeTimeout(t *testing.T) {
+	t.Parallel()
 	p := pod("late", `sleep 1000`)
 	p.Spec.Containers[0].ReadinessProbe = everySecond(execProbe("exec sleep 4711"))
 	p.Spec.Containers[0].ReadinessProbe.TimeoutSeconds = 1

@@ -27,7 +27,7 @@ type prometheus struct {
 	started time.Time
 }
 
-func healthAddress(o devcluster.Options) string { return fmt.Sprint("127.0.0.1:", o.PortBase+50) }
+func healthAddress(o devcluster.Options) string { return fmt.Sprint("127.0.0.1:", o.PortBase+19) }
 
 // startPrometheus applies the monitoring objects of the chart, and starts a Prometheus that uses them.
 func (h *testCluster) startPrometheus(t *testing.T) *prometheus {
@@ -65,7 +65,7 @@ scrape_configs:
 	}
 	must(t, os.WriteFile(dir+"/config.yaml", []byte(conf), 0o600))
 	shell(t, h.Cluster, "promtool check config "+dir+"/config.yaml")
-	p := &prometheus{address: fmt.Sprint("127.0.0.1:", h.opts.PortBase+51), started: time.Now()}
+	p := &prometheus{address: fmt.Sprint("127.0.0.1:", h.opts.PortBase+18), started: time.Now()}
 	cmd := exec.CommandContext(t.Context(), binDir()+"/prometheus", "--config.file="+dir+"/config.yaml",
 		"--storage.tsdb.path="+dir+"/data", "--web.listen-address="+p.address, "--log.level=warn")
 	cmd.Stderr = t.Output()

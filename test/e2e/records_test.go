@@ -135,7 +135,7 @@ func TestStopSignalOfImage(t *testing.T) {
 	time.Sleep(2 * time.Second) // the sleeper starts, and would wait for 20 seconds
 	for _, p := range []*corev1.Pod{crashing, hooked} {
 		remove(t, kube, p, nil)
-		awaitGone(t, kube, p, 12*time.Second)
+		awaitGone(t, kube, p, strictly(12*time.Second))
 	}
 	if got := readDiary(t, dir); got != "WINCH" {
 		t.Errorf("the container got %q, want WINCH", got)

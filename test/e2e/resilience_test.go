@@ -82,7 +82,8 @@ const (
 
 // TestResilience stops one component after another while pods run.
 func TestResilience(t *testing.T) {
-	h := newTestCluster(t, portBase()+100, func(o *devcluster.Options) {
+	t.Parallel()
+	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
 		o.Configure = func(c *config.Config) {
 			c.VirtualNodes[0].UnreachableAfter.Duration = shortOutage
 			c.OrphanGuard.Duration = orphanGuard

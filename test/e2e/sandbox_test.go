@@ -152,7 +152,7 @@ func testSandboxServer(t *testing.T, ns string) {
 	}
 
 	remove(t, kube, p, nil)
-	awaitGone(t, kube, p, 50*time.Second)
+	awaitGone(t, kube, p, strictly(50*time.Second))
 	if s, err := gvisor.Of(translate.AllocID(&p.Status)); s != nil || err != nil {
 		t.Errorf("the client still has the sandbox %+v (error: %v)", s, err)
 	}

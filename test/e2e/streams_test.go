@@ -35,7 +35,7 @@ func attachTo(
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), patient(60*time.Second))
 	defer cancel()
 	return ex.StreamWithContext(ctx, s)
 }

@@ -20,7 +20,7 @@ import (
 
 // Two Kubernetes clusters on one Nomad do not change each other's jobs, or jobs that users have registered.
 func TestTwoClustersOnOneNomad(t *testing.T) {
-	other := newTestCluster(t, portBase()+200, func(o *devcluster.Options) {
+	other := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
 		o.NomadAddress, o.NomadTokenFile = cluster.NomadAddress(), cluster.ManagementTokenFile()
 	})
 	ns, otherNS := namespace(t, kube), namespace(t, other.kube)
@@ -77,7 +77,8 @@ func TestTwoClustersOnOneNomad(t *testing.T) {
 
 // The Nomad policy and the roles in deploy/ allow all that pods require, and nothing else.
 func TestAccessControl(t *testing.T) {
-	h := newTestCluster(t, portBase()+300, func(o *devcluster.Options) {
+	t.Parallel()
+	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
 		o.PolicyHCL, o.NoDocker = deploynomad.Policy, false
 	})
 	ns := namespace(t, h.kube)

@@ -21,7 +21,7 @@ import (
 // Nomad. doctor names the Service, and its remedy brings the hints back.
 func TestTopologyHints(t *testing.T) {
 	t.Parallel()
-	h := newTestCluster(t, portBase()+800, func(*devcluster.Options) {})
+	h := newTestCluster(t, nextPorts(), func(*devcluster.Options) {})
 	ctx, ns := t.Context(), namespace(t, h.kube)
 	must(t, h.Stop(ctx, devcluster.NomadKubelet))
 	must(t, h.kube.CoreV1().Nodes().Delete(ctx, devcluster.VirtualNode, metav1.DeleteOptions{}))

@@ -1,10 +1,13 @@
 package e2e
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -18,24 +21,12 @@ import (
 // restart, and its log is complete. The test is not parallel, because it breaks the streams of other tests.
 func TestClientUpgrade(t *testing.T) {
 	ns := namespace(t, kube)
-	const lines = 4000
-	p := create(t, kube, ns, pod("p", fmt.Sprintf(
-		"i=0; while [ $i -lt %d ]; do echo line $i; i=$((i+1)); usleep 1000; done", lines)))
+	dir, mount := diary(t)
+	p := create(t, kube, ns, pod("p",
+		"i=0; until [ -e /diary/go ]; do echo $i; i=$((i+1)); usleep 5000; done; echo $i >/diary/log", mount))
 	p = await(t, kube, p, 60*time.Second, "running", phase(corev1.PodRunning))
 
-	for _, name := range []string{"nomad-kubelet-runtime", "nomad-kubelet-agent"} {
-		path := filepath.Join(binDir(), name)
-		program, err := os.ReadFile(path)
-		if err == nil {
-			err = os.WriteFile(path+".new", program, 0o755)
-		}
-		if err == nil {
-			err = os.Rename(path+".new", path)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
+	must(t, installClientPrograms(cluster.Dir(), ns))
 	restart := exec.Command(filepath.Join(binDir(), "nomad"), "job", "restart",
 		"-namespace", agentapi.Namespace, "-on-error", "fail", agentapi.Job)
 	restart.Env = nomadEnv(t)
@@ -46,17 +37,46 @@ func TestClientUpgrade(t *testing.T) {
 	if out, errOut, code := execIn(t, p, "c", nil, "echo", "there"); out != "there\n" || code != 0 {
 		t.Errorf("exec: got %q, exit code %d, stderr %q", out, code, errOut)
 	}
+	letGo(t, dir)
 	p = await(t, kube, p, 60*time.Second, "succeeded", phase(corev1.PodSucceeded))
 	if n := status(p, "c").RestartCount; n != 0 {
 		t.Errorf("got %d restarts, want 0", n)
 	}
-	got := strings.Split(strings.TrimSpace(logs(t, kube, p, &corev1.PodLogOptions{})), "\n")
-	if len(got) != lines {
-		t.Errorf("got %d lines of the log, want %d", len(got), lines)
+	lines, err := strconv.Atoi(readDiary(t, dir))
+	must(t, err)
+	if got := logs(t, kube, p, &corev1.PodLogOptions{}); lines == 0 || got != numbers(lines) {
+		t.Errorf("got a log of %d lines, want the first %d numbers", strings.Count(got, "\n"), lines)
 	}
-	for i, line := range got {
-		if want := fmt.Sprintf("line %d", i); line != want {
-			t.Fatalf("got %q in the log, want %q", line, want)
+
+	// The sleeper of a waiting container is the runtime's program.
+	waiting := create(t, kube, ns, pod("waiting", "true", envFromSecret("missing")))
+	sleeper := onClientMachine(t, "docker inspect -f '{{.State.Pid}}' $1", dockerIDOf(t, waiting))
+	agent, err := cluster.AgentPID()
+	must(t, err)
+	for name, pid := range map[string]string{"runtime": sleeper, "agent": strconv.Itoa(agent)} {
+		eventually(t, 10*time.Second, "the new "+name+" runs", func() error {
+			program, err := os.ReadFile("/proc/" + pid + "/exe")
+			if err == nil && !bytes.HasSuffix(program, []byte(ns)) {
+				err = errors.New("its program lacks the mark")
+			}
+			return err
+		})
+	}
+}
+
+// installClientPrograms copies the programs of a Nomad client to dir/bin. A mark at their end tells versions apart.
+func installClientPrograms(dir, mark string) error {
+	for _, name := range []string{"nomad-kubelet-runtime", "nomad-kubelet-agent"} {
+		program, err := os.ReadFile(filepath.Join(binDir(), name))
+		if err != nil {
+			return fmt.Errorf("%w: run make programs", err)
+		}
+		path := filepath.Join(dir, "bin", name)
+		err = errors.Join(os.MkdirAll(filepath.Dir(path), 0o755),
+			os.WriteFile(path+".new", append(program, mark...), 0o755), os.Rename(path+".new", path))
+		if err != nil {
+			return err
 		}
 	}
+	return nil
 }

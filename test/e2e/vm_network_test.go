@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"os"
 	"os/exec"
 	"slices"
 	"strconv"
@@ -60,6 +61,20 @@ func createRuntimeClass(t *testing.T, k kubernetes.Interface, name string) {
 	}
 }
 
+// reserveAddress keeps other pods from getting the address of a pod that ends. All clusters of a machine share the
+// position of CNI's host-local plugin, so it can give out a free address again at once.
+func reserveAddress(t *testing.T, ip string) {
+	t.Helper()
+	for _, file := range []string{"/var/run/cni/nomad/" + ip, "/var/lib/cni/networks/nomad/" + ip} {
+		if fileExists(file) {
+			must(t, os.WriteFile(file, []byte(t.Name()), 0o600))
+			t.Cleanup(func() { must(t, os.Remove(file)) })
+			return
+		}
+	}
+	t.Fatalf("host-local has no file for %s", ip)
+}
+
 // whoamiPort is the port of [whoami], in guests and containers. No pod spec lists it.
 const whoamiPort = 9090
 
@@ -90,7 +105,7 @@ func TestVirtualMachineTap(t *testing.T) {
 		c.Ports = nil
 		c.ReadinessProbe = &corev1.Probe{PeriodSeconds: 1, TimeoutSeconds: 5, ProbeHandler: corev1.ProbeHandler{
 			HTTPGet: &corev1.HTTPGetAction{Port: intstr.FromInt32(8080)}}}
-		c.LivenessProbe = &corev1.Probe{PeriodSeconds: 2, TimeoutSeconds: 5, FailureThreshold: 30,
+		c.LivenessProbe = &corev1.Probe{PeriodSeconds: 2, TimeoutSeconds: 5, FailureThreshold: int32(30 * *patience),
 			ProbeHandler: corev1.ProbeHandler{
 				TCPSocket: &corev1.TCPSocketAction{Host: "127.0.0.1", Port: intstr.FromInt32(8080)}}}
 		p.Spec.DNSConfig = &corev1.PodDNSConfig{
@@ -102,6 +117,7 @@ func TestVirtualMachineTap(t *testing.T) {
 	p = await(t, kube, p, 120*time.Second, "ready", ready)
 	t.Logf("the readiness probe, HTTP in the guest, succeeded after %.1f s", time.Since(start).Seconds())
 	ip := p.Status.PodIP
+	reserveAddress(t, ip)
 
 	inGuest := func(script string) string {
 		t.Helper()
@@ -284,7 +300,7 @@ func TestVirtualMachineNetworkAnnotation(t *testing.T) {
 
 // page returns the body at a URL.
 func page(url string) (string, error) {
-	resp, err := (&http.Client{Timeout: 10 * time.Second}).Get(url)
+	resp, err := (&http.Client{Timeout: patient(10 * time.Second)}).Get(url)
 	if err != nil {
 		return "", err
 	}

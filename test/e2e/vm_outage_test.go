@@ -27,8 +27,9 @@ import (
 // The first stop is a clean one, because Nomad saves the networks of its allocations only when it stops, or once a
 // minute (docs/troubleshooting.md, "Stop Nomad clients gracefully").
 func TestVirtualMachineSurvivesClientRestart(t *testing.T) {
-	h := newTestCluster(t, portBase()+300, func(o *devcluster.Options) {
-		// The image is that of the shared cluster.
+	t.Parallel()
+	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
+		o.VMImage = !*sharedCluster // otherwise, that cluster has installed it
 		o.NoDocker, o.CacheDir, o.SplitNomad = false, "", true
 		o.Configure = func(c *config.Config) { addTapRuntime(&c.VirtualNodes[0]) }
 	})

@@ -173,6 +173,7 @@ func TestVirtualMachineSuspend(t *testing.T) {
 	}
 	first := boot("first")
 	checkConfined(t, first)
+	reserveAddress(t, first.Status.PodIP)
 	state := readBoot + "; pidof httpd; cat /tmp/memory /data/file; " + readNote
 	before := inGuest(t, first, "echo memory >/tmp/memory; echo raw >/data/file; sync; date -s @1000000000 >/dev/null; "+
 		fmt.Sprintf(writeNote, "first")+"; "+state)

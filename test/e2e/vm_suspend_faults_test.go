@@ -29,7 +29,7 @@ func (h *testCluster) testSuspendFaults(t *testing.T, ns string) {
 	next := func() *corev1.Pod {
 		pods++
 		return create(t, h.kube, ns, vmPod(fmt.Sprint("vm-", pods), suspending, func(p *corev1.Pod) {
-			p.Spec.RestartPolicy, p.Spec.TerminationGracePeriodSeconds = corev1.RestartPolicyAlways, new(int64(10))
+			p.Spec.RestartPolicy, p.Spec.TerminationGracePeriodSeconds = corev1.RestartPolicyAlways, new(int64(20))
 		}))
 	}
 	// check returns the pod when its guest runs, and has written a new note.
@@ -67,7 +67,7 @@ func (h *testCluster) testSuspendFaults(t *testing.T, ns string) {
 	strike := func(victim string, round int) {
 		t.Helper()
 		busy := filepath.Join(volumes[0], "suspended.unfinished")
-		for end := time.Now().Add(time.Minute); !fileExists(busy); time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(patient(time.Minute)); !fileExists(busy); time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatal("the agent neither saves nor resumes")
 			}

@@ -86,14 +86,7 @@ func TestVirtualMachine(t *testing.T) {
 		return err
 	})
 	start := time.Now()
-	remove(t, kube, p, nil)
-	eventually(t, 30*time.Second, "the guest shuts down", func() error {
-		if out := console(); !strings.Contains(out, "demo-vm powers off") {
-			return fmt.Errorf("console: %q", out[max(0, len(out)-200):])
-		}
-		return nil
-	})
-	awaitGone(t, kube, p, 45*time.Second)
+	shutDownVM(t, p)
 	t.Logf("the pod was removed after %.1f s", time.Since(start).Seconds())
 	awaitNoJob(t, nomad, jobID(cluster, p), 20*time.Second)
 }
@@ -195,15 +188,22 @@ func TestVirtualMachinePodFeatures(t *testing.T) {
 	if st := status(await(t, kube, p, time.Minute, "ready again", ready), "c"); st.RestartCount != 0 {
 		t.Errorf("got %d restarts after a reboot in the guest, want 0", st.RestartCount)
 	}
-	remove(t, kube, p, nil)
-	eventually(t, 30*time.Second, "the preStop hook has run and the guest shuts down", func() error {
-		out := logs(t, kube, p, &corev1.PodLogOptions{})
-		if !strings.Contains(out, "the hook ran") || !strings.Contains(out, "demo-vm powers off") {
-			return fmt.Errorf("console: %q", out[max(0, len(out)-200):])
-		}
-		return nil
-	})
-	awaitGone(t, kube, p, 60*time.Second)
+	if out := shutDownVM(t, p); !strings.Contains(out, "the hook ran") {
+		t.Errorf("the preStop hook has not run: console %q", out)
+	}
+}
+
+// shutDownVM deletes a pod, whose guest must power off within the grace period. It returns the end of the console.
+func shutDownVM(t *testing.T, p *corev1.Pod) string {
+	t.Helper()
+	console := follow(t, kube, p, &corev1.PodLogOptions{TailLines: new(int64(5))}) // the log goes with the pod
+	remove(t, kube, p, new(int64(300)))
+	out := console.awaitEnd(t, time.Minute)
+	if !strings.Contains(out, "demo-vm powers off") {
+		t.Errorf("the guest has not shut down: console %q", out)
+	}
+	awaitGone(t, kube, p, 30*time.Second)
+	return out
 }
 
 // The container of a VM fails when the guest crashes, and succeeds when it powers off.

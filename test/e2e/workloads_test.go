@@ -144,12 +144,10 @@ func TestStatefulSet(t *testing.T) {
 	first := awaitRollout()
 	checkOrder(first)
 	for i := range first {
-		if out := logs(t, kube, &first[i], &corev1.PodLogOptions{}); out != first[i].Name+"\n" {
-			t.Errorf("got host name %q, want %q", out, first[i].Name)
-		}
+		awaitLog(t, &first[i], first[i].Name+"\n")
 	}
 	// The controller replaces a deleted pod under the same name, and only that pod.
-	kubectl(t, "-n", ns, "delete", "pod", "db-1", "--wait")
+	kubectl(t, "-n", ns, "delete", "pod", "db-1", "--wait=false")
 	eventually(t, 60*time.Second, "db-1 is replaced", func() error {
 		p, err := kube.CoreV1().Pods(ns).Get(t.Context(), "db-1", metav1.GetOptions{})
 		if err == nil && (p.UID == first[1].UID || !ready(p)) {
@@ -275,8 +273,8 @@ func TestIdleExecAndCronJob(t *testing.T) {
 	ns := namespace(t, kube)
 	await(t, kube, create(t, kube, ns, pod("p", idle)), 60*time.Second, "ready", ready)
 	session := startKubectl(t, nil, "-n", ns, "exec", "p", "--", "sh", "-c", "echo begun; sleep 40; echo over; exit 9")
-	session.awaitOutput(t, "begun", 30*time.Second)
 	start := time.Now()
+	session.awaitOutput(t, "begun", 30*time.Second)
 
 	tmpl := template("tick", "date +%s")
 	tmpl.Spec.RestartPolicy = corev1.RestartPolicyNever

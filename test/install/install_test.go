@@ -28,7 +28,9 @@ const nomadState = `nomad namespace list; nomad acl policy list; nomad acl token
 
 // TestInstall follows all of docs/install.md, on the platform with the hardest settings.
 func TestInstall(t *testing.T) {
-	s := newRelease(t, "").on(t, emulation.Hardest)
+	release := newRelease(t, "")
+	t.Run("demo", release.testDemo)
+	s := release.on(t, emulation.Hardest)
 	s.sh(t, "kubectl label namespace default pod-security.kubernetes.io/enforce=privileged")
 	step := func(name string, f func(*testing.T)) {
 		if !t.Run(name, f) {
@@ -79,9 +81,8 @@ func TestInstall(t *testing.T) {
 	})
 }
 
-// TestDemoFromRelease runs the demo in an unpacked release, without Go and without the programs of the checkout.
-func TestDemoFromRelease(t *testing.T) {
-	s := newRelease(t, "")
+// testDemo runs the demo in an unpacked release, without Go and without the programs of the checkout.
+func (s *site) testDemo(t *testing.T) {
 	var path []string
 	for _, dir := range filepath.SplitList(os.Getenv("PATH")) {
 		if _, err := os.Stat(dir + "/go"); err != nil && !strings.HasPrefix(dir, s.root) {
@@ -220,7 +221,7 @@ func (s *site) testDaemonSets(t *testing.T) {
 	}
 	s.sh(t, patches[0])
 	s.expect(t, pods+"-o jsonpath='{..spec.nodeName}'", "^on-prem$")
-	s.sh(t, "! kubectl nomad status | grep 'patch daemonset'")
+	s.lacks(t, "kubectl nomad status", "patch daemonset")
 }
 
 // testRotate replaces the token, the CA and all certificates, so that nothing old works any more.

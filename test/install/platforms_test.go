@@ -141,7 +141,8 @@ func (s *site) testLeaders(t *testing.T) {
 	must(t, s.Signal(devcluster.APIServer, syscall.SIGSTOP))
 	time.Sleep(7 * time.Second)
 	must(t, s.Signal(devcluster.APIServer, syscall.SIGCONT))
-	s.sh(t, "kubectl nomad status --wait; ! "+ownPods("logs --tail=-1")+" | grep 'lost leadership'")
+	s.sh(t, "kubectl nomad status --wait")
+	s.lacks(t, ownPods("logs --tail=-1"), "lost leadership")
 	for range 2 {
 		old := s.sh(t, leader)
 		pod, _, _ := strings.Cut(old, "_")

@@ -205,7 +205,9 @@ func (s *site) try(script string) (string, error) {
 	if s.Cluster != nil {
 		script = strings.NewReplacer("sudo ", "",
 			"client-setup", fmt.Sprintf("client-setup --program-dir=%s --docker-config=%s --nomad-config-dir=%s",
-				s.programDir, s.DockerConfigFile(), s.NomadConfigDir(devcluster.Nomad))+" --cni-config-dir="+s.CNIConfigDir(),
+				s.programDir, s.DockerConfigFile(), s.NomadConfigDir(devcluster.Nomad))+" --cni-config-dir="+s.CNIConfigDir()+
+				// Earlier releases lack this flag.
+				" $(./nomad-kubelet client-setup --help | grep -q etc-dir && echo --etc-dir="+s.Dir()+"/etc)",
 			"nomad-setup", fmt.Sprintf("nomad-setup --program-dir=%s --docker-host=%s", s.programDir, s.DockerHost())+
 				s.setupFlags,
 		).Replace(script)
@@ -229,13 +231,21 @@ func (s *site) sh(t *testing.T, script string) string {
 	return out
 }
 
+// lacks waits until a script succeeds with some output, which must not contain a text.
+func (s *site) lacks(t *testing.T, script, text string) {
+	t.Helper()
+	if out := s.expect(t, script, "."); strings.Contains(out, text) {
+		t.Errorf("%s: the output contains %q:\n%s", script, text, out)
+	}
+}
+
 // expect runs a script until it succeeds and its output matches a regular expression.
-func (s *site) expect(t *testing.T, script, want string) {
+func (s *site) expect(t *testing.T, script, want string) string {
 	t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(time.Second) {
 		out, err := s.try(script)
 		if err == nil && regexp.MustCompile(want).MatchString(out) {
-			return
+			return out
 		}
 		if time.Now().After(deadline) {
 			t.Fatalf("%s: got error %v, want %q:\n%s", script, err, want, out)

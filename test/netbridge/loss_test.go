@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,6 +22,7 @@ type stream struct {
 	stop        chan struct{}
 	done        sync.WaitGroup
 	sent        uint64
+	newest      atomic.Uint64 // the number of the last packet that has arrived
 	failed      int
 	mu          sync.Mutex
 	got         map[uint64]time.Duration
@@ -76,12 +78,13 @@ func (s *stream) send() {
 			return
 		case <-tick.C:
 		}
-		// On a busy machine, the ticker skips ticks. Send the missing packets now.
-		for due := uint64(time.Since(s.began) / time.Millisecond); s.sent < due; s.sent++ {
-			binary.BigEndian.PutUint64(buf[:], s.sent)
-			if _, err := s.out.Write(buf[:]); err != nil {
-				s.failed++
-			}
+		binary.BigEndian.PutUint64(buf[:], s.sent)
+		if _, err := s.out.Write(buf[:]); err != nil {
+			s.failed++
+		}
+		// A WireGuard in user space can wait for the CPU. Its queue must not overflow meanwhile.
+		if s.sent++; s.sent-s.newest.Load() > 32 {
+			time.Sleep(100 * time.Millisecond)
 		}
 	}
 }
@@ -94,6 +97,7 @@ func (s *stream) receive() {
 			return
 		}
 		n := binary.BigEndian.Uint64(buf)
+		s.newest.Store(n)
 		s.mu.Lock()
 		s.got[n] = time.Since(s.began)
 		if from.(*net.UDPAddr).IP.String() != s.from {
@@ -138,7 +142,7 @@ func (s *stream) end() (sent, lost uint64, text string) {
 	text = fmt.Sprintf("%s: %d of %d packets lost, %d in a row, %d with a wrong source, %d not sent", s.name, lost, s.sent,
 		longest, s.wrongSource, s.failed)
 	if lost > 0 {
-		text += fmt.Sprintf(", the first after %d ms", first)
+		text += fmt.Sprintf(", the first after %d packets", first)
 	}
 	return s.sent, lost, text
 }
