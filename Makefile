@@ -14,12 +14,16 @@ export CGO_ENABLED := 0
 COMPILE := GOGC=400
 BUILD = $(COMPILE) $(GO) build -v
 
+# make lint runs go vet, so the tests need not.
+GOTEST ?= $(GO) test
+TEST = $(GOTEST) -vet=off
+
 # Third-party programs are links in bin/. Make never replaces a file or link that you have put there.
 # internal/cli/programs pins the versions of these:
 DEMO_BINS := bin/nomad bin/kube-apiserver bin/kube-controller-manager bin/kube-scheduler bin/kubectl
 PINNED := $(DEMO_BINS) bin/etcd bin/kubelet bin/kube-proxy bin/helm
 # The modules in tools/ pin the versions of these:
-BUILT := $(addprefix bin/,consul coredns flanneld metrics-server cyclonedx-gomod otelcol prometheus promtool runsc)
+BUILT := $(addprefix bin/,consul coredns flanneld metrics-server cyclonedx-gomod gotestsum otelcol prometheus promtool runsc)
 # For the pod network:
 NET_BINS := bin/consul bin/kubelet bin/kube-proxy bin/coredns
 # For the conformance suite:
@@ -42,7 +46,7 @@ METRICS_SERVER := v0.8.0
 PROMETHEUS_OPERATOR := github.com/prometheus-operator/prometheus-operator@v0.94.2
 DASHBOARD := deploy/kubernetes/monitoring/dashboard.json
 
-# The packages that test-unit also tests with the race detector.
+# The packages that test-unit tests with the race detector.
 CONCURRENT := ./nomadprovider/pods ./nomadprovider/probes ./nomadprovider/podruns ./nomadprovider/lifecycle \
 	./nomadprovider/allocs ./nomadprovider/projection ./nomadprovider/vm ./nomadprovider/vmimage \
 	./nomadprovider/agent ./nomadprovider/agents ./internal/cluster/nomadstream ./netbridge/registry ./netbridge/resolver \
@@ -102,36 +106,81 @@ demo-down: ## Stop the demo, and delete everything except its cache and logs
 	@[ -x bin/nomad-kubelet ] || $(MAKE) --no-print-directory build
 	bin/nomad-kubelet dev down
 
-.PHONY: lint
-lint: ## Check licences, documentation, formatting, go vet, staticcheck, the Go API, macOS and Windows
+UNIT = $$($(GO) list ./... | grep -vE '/test/(bench|burst|dev|e2e|host|install|netbridge)')
+
+.PHONY: check
+check: lint-quick ## Check formatting, go vet and documentation, and run the unit tests that need no root and no programs
+	$(COMPILE) $(TEST) -short -p 4 $(UNIT)
+
+.PHONY: lint-quick
+lint-quick:
 	@tools/lint/licences.sh
 	@tools/lint/docs.sh
 	@tools/lint/words.sh
 	@bad=$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null | grep . || find . -name '*.go' -not -path './.dev/*')); \
 	if [ -n "$$bad" ]; then echo "Not formatted, run gofmt -w:"; echo "$$bad"; exit 1; fi
-	@$(GO) -C tools/dashboard run . | cmp - $(DASHBOARD) || { echo "Run make dashboard"; exit 1; }
 	$(COMPILE) $(GO) vet ./...
+
+.PHONY: lint
+lint: export GOMEMLIMIT := 5GiB
+lint: lint-quick ## Check licences, documentation, formatting, go vet, staticcheck, the Go API, macOS and Windows
+	@$(GO) -C tools/dashboard run . | cmp - $(DASHBOARD) || { echo "Run make dashboard"; exit 1; }
 	$(COMPILE) $(GO) tool -modfile=tools/lint/go.mod staticcheck ./...
 	for commit in $(RELEASED); do $(COMPILE) GO=$(GO) tools/lint/api.sh $$commit; done
 	$(COMPILE) $(GO) -C tools/lint run ./portable $(CURDIR)/cmd/nomad-kubelet $(CLI_PLATFORMS)
 
-.PHONY: test-unit
-test-unit: ## Run the unit tests
-	$(COMPILE) $(GO) test $$($(GO) list ./... | grep -vE '/test/(bench|burst|dev|e2e|host|install|netbridge)')
-	$(COMPILE) CGO_ENABLED=1 $(GO) test -race $(CONCURRENT)
+.PHONY: test-unit unit-plain unit-race compile-race
+test-unit: unit-plain unit-race ## Run all unit tests, also those that need root or third-party programs
+unit-plain:
+	$(COMPILE) tools/test/apart.sh $(TEST) -p 3 $$(printf '%s\n' $(UNIT) | grep -vxF "$$($(GO) list $(CONCURRENT))")
 	$(COMPILE) $(GO) -C tools/lint test ./...
+unit-race:
+	$(COMPILE) CGO_ENABLED=1 tools/test/apart.sh $(TEST) -race $(CONCURRENT)
+compile-race:
+	$(COMPILE) CGO_ENABLED=1 $(GO) list -race -test -export $(CONCURRENT) >/dev/null
 
 # These end-to-end tests require more third-party programs, which take long to build.
 MONITORING_TESTS := ^Test(AlertRules|Autoscaling|Monitoring|TopNodes)$$
 
-.PHONY: test-e2e
-test-e2e: programs bin/runsc ## Run the end-to-end tests with real components
-	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 60m ./test/e2e -skip '$(MONITORING_TESTS)'
-	$(GO) test -count=1 ./test/bench/scale
+# The other end-to-end tests have five parts. A test that no list names is in e2e-pods.
+# These measure time, memory or connections, or disturb the shared cluster:
+QUIET_TESTS := BackoffTiming ClientUpgrade ContainerStartDelay ExecBulk FinishedPods HangingPreStopHook KilledClients \
+	Logs LogsOfRuns ProbeTimeout ReadinessProbe RemoteCommand ShortSecondRun StopSignalOfImage TwoClustersOnOneNomad
+# These use only their own clusters:
+FLEET_TESTS := Chaos Fleet
+CLUSTER_TESTS := AccessControl AgentConnections DiskPressure EphemeralContainersAndKill ImagesOfClient \
+	NoJobOutlivesItsPod NodePerClient Resilience TopologyHints VirtualMachineSurvivesClientRestart
+# These emulate a VM, or start many pods at once:
+HEAVY_TESTS := ClaimLock DiskLimits Example.* PrivateRegistry RuntimesAgree Thorough.* VirtualMachine.*
+
+named = ^Test($(subst $() ,|,$(strip $1)))$$
+# The factor for the time limits of waits.
+PATIENCE ?= 3
+E2E = PATH="$(CURDIR)/bin:$$PATH" tools/test/apart.sh $(TEST) -count=1 -timeout 40m ./test/e2e -patience=$(PATIENCE)
+E2E_PARTS := e2e-quiet e2e-pods e2e-heavy e2e-fleet e2e-clusters e2e-scale
+
+.PHONY: test-e2e $(E2E_PARTS)
+test-e2e: $(E2E_PARTS) ## Run the end-to-end tests with real components
+$(E2E_PARTS): programs bin/runsc
+e2e-quiet:
+	$(E2E) -parallel 2 -run '$(call named,$(QUIET_TESTS))'
+e2e-pods:
+	$(E2E) -parallel 5 -skip '$(MONITORING_TESTS)|$(call named,$(QUIET_TESTS) $(FLEET_TESTS) $(CLUSTER_TESTS) $(HEAVY_TESTS))'
+e2e-heavy:
+	$(E2E) -parallel 2 -run '$(call named,$(HEAVY_TESTS))' -skip '$(call named,$(QUIET_TESTS) $(CLUSTER_TESTS))'
+e2e-fleet:
+	E2E_PORT_BASE=21100 $(E2E) -shared=false -parallel 1 -run '$(call named,$(FLEET_TESTS))'
+e2e-clusters:
+	E2E_PORT_BASE=21200 $(E2E) -shared=false -parallel 1 -run '$(call named,$(CLUSTER_TESTS))'
+e2e-scale:
+	$(TEST) -count=1 ./test/bench/scale
+
+# All components are written in Go, and these parts measure no memory. So trade memory for CPU time.
+e2e-pods e2e-heavy e2e-fleet e2e-clusters test-dev test-install: export GOGC := 250
 
 .PHONY: test-dev
 test-dev: programs ## Test nomad-kubelet dev: go install, your own Nomad and Kubernetes, several clients
-	$(GO) test -count=1 -timeout 20m ./test/dev
+	$(TEST) -count=1 -timeout 30m ./test/dev
 
 .PHONY: test-monitoring
 test-monitoring: programs bin/metrics-server $(MONITORING) ## Test with Prometheus, OpenTelemetry and metrics-server
@@ -150,6 +199,11 @@ test-chaos: programs ## Break three Nomad clients and three servers for 30 minut
 test-host: programs ## Test a client with Debian 13, systemd and cgroup v2 in an emulated VM (as root, not in CI)
 	$(GO) test -count=1 -timeout 60m -v ./test/host
 
+.PHONY: test-cloud-init
+test-cloud-init: programs ## Boot Debian with its cloud-init in a pod (as root, not in CI)
+	PATH="$(CURDIR)/bin:$$PATH" E2E_DEBIAN=1 $(GO) test -count=1 -timeout 40m ./test/e2e -v \
+		-run '^Test(VirtualMachine|ExampleVM)CloudInit$$'
+
 .PHONY: dashboard
 dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw docs/dashboard.png from the test's data
 	$(GO) -C tools/dashboard run . >$(DASHBOARD)
@@ -158,7 +212,7 @@ dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw d
 
 .PHONY: test-install
 test-install: programs network-programs bin/helm bin/cyclonedx-gomod ## Build a release, and follow docs/install.md
-	$(GO) test -count=1 -timeout 30m ./test/install $(INSTALL_FLAGS)
+	$(TEST) -count=1 -timeout 40m ./test/install $(INSTALL_FLAGS)
 
 .PHONY: test-clusters
 test-clusters: bin/konnectivity-server ## Follow docs/install.md on an emulation of each platform (not in CI) [ONLY=gke]
@@ -195,7 +249,7 @@ test-burst: programs network-programs bin/promtool ## Run the tests of bursting 
 
 .PHONY: test-burst-short
 test-burst-short: programs network-programs ## Run only the main tests of bursting
-	$(GO) test -count=1 -timeout 20m ./test/burst -run 'Test(Pages|Limits|Refusals|Admission|NeverMoved|Killed)'
+	$(TEST) -count=1 -timeout 20m ./test/burst -run 'Test(Pages|Limits|Refusals|Admission|NeverMoved|Killed)'
 
 .PHONY: test-platforms
 test-platforms: programs network-programs $(PLATFORMS) ## Test bursting with KEDA, Knative and Kueue (not in CI)
@@ -207,7 +261,7 @@ test-netbridge: programs network-programs bin/runsc bin/flanneld ## Run the test
 
 .PHONY: test-netbridge-short
 test-netbridge-short: programs network-programs bin/runsc ## Run only the main tests of the pod network
-	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 20m ./test/netbridge \
+	PATH="$(CURDIR)/bin:$$PATH" NETBRIDGE=$(CURDIR)/bin $(TEST) -count=1 -timeout 20m ./test/netbridge \
 		-run 'Test(Netbridge|Demo$$|Spoof|NodeT|Taken|NAT)'
 
 .PHONY: bench
@@ -273,20 +327,19 @@ suite:
 	@$(MAKE) --no-print-directory -j2 $(NEWEST_BINS)
 	@$(MAKE) --no-print-directory -j2 $(SUITE_BINS)
 
-# The end-to-end tests mostly wait. So lint and the builds for the later tests run beside them, with a low priority.
-# The tests with a real kubelet run one after the other, because two kubelets kill each other's pods.
-AGAIN = $(MAKE) --no-print-directory -o programs -o network-programs
-.PHONY: test
-test: programs ## Run lint and all tests of CI
-	+@$(AGAIN) -j2 test-e2e beside-e2e
-	+@$(AGAIN) test-unit
-	+@$(AGAIN) -j2 test-install test-dev
-	+@$(AGAIN) test-burst-short test-netbridge-short
+# The plan of make test; tools/test/lanes.sh explains the notation. The first stage has the tests that a busy machine
+# would disturb. In a stage, only one lane may have the shared cluster of test/e2e. Only one may have real kubelets
+# (install, burst, netbridge), which kill each other's pods. e2e-quiet installs Debian packages for the unit tests.
+BACKGROUND := compile-race,lint
+QUIET_STAGE := e2e-quiet,unit-plain,unit-race test-netbridge-short,test-burst-short,e2e-scale
+BUSY_STAGE := e2e-pods,e2e-heavy e2e-fleet,test-dev e2e-clusters test-install
 
-.PHONY: beside-e2e
-beside-e2e:
-	@nice -n 19 $(MAKE) --no-print-directory lint $(NET_BINS) bin/helm bin/cyclonedx-gomod
-	@$(COMPILE) CGO_ENABLED=1 nice -n 19 $(GO) build -race $(CONCURRENT)
+.PHONY: test
+test: programs ## Run lint and all tests of CI (as root)
+	@$(MAKE) --no-print-directory -j2 $(NET_BINS) bin/runsc bin/helm bin/cyclonedx-gomod bin/gotestsum
+	@TEST_EVERYTHING=1 GOTEST='bin/gotestsum --format=testname --hide-summary=skipped --' \
+		PART_MAKE='$(MAKE_COMMAND) --no-print-directory -o programs -o network-programs' \
+		tools/test/lanes.sh '$(BACKGROUND)' '$(QUIET_STAGE)' '$(BUSY_STAGE)'
 
 .PHONY: test-long
 test-long: ## Run the tests of monitoring, and a few conformance specs (not in CI)
@@ -370,6 +423,10 @@ bin/built/runsc: tools/runsc/go.mod
 	@cd tools/runsc && $(BUILD) -ldflags "-s -w" -o ../../$@ gvisor.dev/gvisor/runsc $(PROGRESS)
 	@touch $@
 
+bin/built/gotestsum: tools/gotestsum/go.mod
+	@cd tools/gotestsum && $(BUILD) -ldflags "-s -w" -o ../../bin/built/ tool $(PROGRESS)
+	@touch $@
+
 bin/built/coredns: tools/coredns/go.mod tools/coredns/main.go
 	@echo "Building CoreDNS (2 minutes without a cache)"
 	@cd tools/coredns && $(BUILD) -ldflags "-s -w" -o ../../$@ . $(PROGRESS)
@@ -410,3 +467,5 @@ bin/pause: tools/kubernetes/go.mod
 	@source=$$(cd tools/kubernetes && $(GO) list -mod=mod -m -f '{{.Dir}}' k8s.io/kubernetes); \
 	$(CC) -Os -static -DVERSION=3.10.1 -o $@ "$$source/build/pause/linux/pause.c"
 	@touch $@
+
+-include tools/docker/docker.mk

@@ -1,0 +1,14 @@
+#!/bin/sh
+# apart.sh COMMAND... runs a command with its own, empty directories for the state that all clusters of a machine
+# share. Otherwise, one cluster would replace the VM image of another one, or clean up after a unit test.
+set -eu
+[ "$(id -u)" = 0 ] || exec "$@"
+own=$(mktemp -d)
+trap 'rm -rf "$own"' EXIT
+unshare --mount --propagation slave sh -ec '
+	for dir in /run/netns /run/nomad-kubelet /var/lib/nomad-kubelet /var/log/pods; do
+		mkdir -p $dir "$0$dir"
+		mount --bind "$0$dir" $dir
+	done
+	mount --make-rshared /
+	exec "$@"' "$own" "$@"
