@@ -42,9 +42,7 @@ func TestGoldenEphemeral(t *testing.T) {
 			if diff := cmp.Diff(before, pod); diff != "" {
 				t.Errorf("the pod was changed:\n%s", diff)
 			}
-			for _, name := range []string{"job.json", "notes.txt", "items.yaml", "error.txt"} {
-				compareGolden(t, filepath.Join(dir, "ephemeral-"+ec.Name+"-"+name), got[name])
-			}
+			compareGoldens(t, filepath.Join(dir, "ephemeral-"+ec.Name+"-"), got)
 		})
 	}
 }
@@ -96,16 +94,31 @@ func TestEphemeralNamespaces(t *testing.T) {
 			if c.node != nil {
 				c.node(&in.Node)
 			}
-			res, err := EphemeralJob(debugged(c.change), "dbg", runningAs("web"), in)
-			if err != nil {
-				t.Fatal(err)
-			}
-			config := res.Job.TaskGroups[0].Tasks[0].Config
-			if config["network_mode"] != c.net || config["pid_mode"] != c.pid {
-				t.Errorf("network_mode %v, pid_mode %v", config["network_mode"], config["pid_mode"])
-			}
-			if res.Job.TaskGroups[0].Networks != nil && res.Job.TaskGroups[0].Networks[0].Mode != "host" {
-				t.Error("the job has a network of its own")
+			in.Node.HostAccess = HostAccess{HostNetwork: true, HostPID: true}
+			pod := debugged(c.change)
+			for _, in.Layout = range []int{LayoutInputs, LayoutVersion} {
+				res, err := EphemeralJob(pod, "dbg", runningAs("web"), in)
+				if err != nil {
+					t.Fatal(err)
+				}
+				config := res.Job.TaskGroups[0].Tasks[0].Config
+				pid := config["pid_mode"]
+				if in.Layout == LayoutInputs && pid != "host" {
+					if pid != nil {
+						t.Errorf("got pid_mode %v, but the runtime must join the namespace", pid)
+					}
+					if inputs := mustInputs(t, pod, in)[1]; inputs.SharePID {
+						pid = pause
+					} else if inputs.Target != "" {
+						pid = "container:" + inputs.Target + "-a110c"
+					}
+				}
+				if config["network_mode"] != c.net || pid != c.pid {
+					t.Errorf("layout %d: network_mode %v, PID namespace %v", in.Layout, config["network_mode"], pid)
+				}
+				if res.Job.TaskGroups[0].Networks != nil && res.Job.TaskGroups[0].Networks[0].Mode != "host" {
+					t.Error("the job has a network of its own")
+				}
 			}
 		})
 	}
@@ -186,7 +199,7 @@ func TestEphemeralRefusals(t *testing.T) {
 			add := []corev1.Capability{"NET_ADMIN"}
 			ec.SecurityContext = &corev1.SecurityContext{Capabilities: &corev1.Capabilities{Add: add}}
 		}, "add it to virtualNodes[].hostAccess.capabilities"},
-		"long name with a value": {func(_ *corev1.Pod, ec *corev1.EphemeralContainer) {
+		"layout 1: long name with a value": {func(_ *corev1.Pod, ec *corev1.EphemeralContainer) {
 			ec.Name = long
 			ec.Env = []corev1.EnvVar{{Name: "X",
 				ValueFrom: &corev1.EnvVarSource{SecretKeyRef: &corev1.SecretKeySelector{
@@ -205,6 +218,9 @@ func TestEphemeralRefusals(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			in := testInputs()
+			if strings.HasPrefix(name, "layout 1:") {
+				in.Layout = LayoutVersion
+			}
 			in.Cluster = "c123456789012345678x"
 			in.Secrets["s"] = []string{"k"}
 			pod := debugged(c.change)

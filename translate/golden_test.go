@@ -14,15 +14,17 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	"sigs.k8s.io/yaml"
 )
 
 var update = flag.Bool("update", false, "write the golden files")
 
-// testInputs returns the default inputs of the tests. The inputs.yaml of a case changes them.
+// testInputs returns the default inputs of the tests, with the layout of new containers. The inputs.yaml of a case
+// changes them.
 func testInputs() Inputs {
 	return Inputs{
-		Cluster: "c1",
+		Cluster: "c1", Layout: LayoutInputs,
 		Node: NodeProfile{
 			Name: "nomad", Region: "global", Namespace: "default", NodePool: "default", Network: NetworkBridge,
 			MHzPerCore: 1000, MemoryOversubscription: true, DefaultMemoryMB: 128,
@@ -49,6 +51,9 @@ func readCase(t testing.TB, dir string) (*corev1.Pod, Inputs) {
 		if err := yaml.UnmarshalStrict(data, &in); err != nil {
 			t.Fatal(err)
 		}
+	}
+	if in.Layout = Layout(pod, &in.Node); in.Layout == LayoutInputs {
+		in.Allocatable = corev1.ResourceList{"cpu": resource.MustParse("4"), "memory": resource.MustParse("8Gi")}
 	}
 	return pod, in
 }
@@ -83,9 +88,7 @@ func TestGolden(t *testing.T) {
 					}
 				}
 			}
-			for _, name := range []string{"job.json", "notes.txt", "items.yaml", "error.txt"} {
-				compareGolden(t, filepath.Join(dir, name), got[name])
-			}
+			compareGoldens(t, dir+"/", got)
 		})
 	}
 }
@@ -126,7 +129,7 @@ func renderResult(t *testing.T, res *Result, err error) map[string]string {
 	for _, n := range res.Notes {
 		out["notes.txt"] += n.Field + ": " + n.Message + "\n"
 	}
-	if len(res.Items) > 0 {
+	if len(res.Items) > 0 || res.Files != nil && len(res.Files.Containers) > 0 {
 		data, err := yaml.Marshal(prune(t, map[string]any{"items": res.Items, "files": res.Files}))
 		if err != nil {
 			t.Fatal(err)
@@ -175,6 +178,14 @@ func pruneValue(v any) any {
 		}
 	}
 	return v
+}
+
+// compareGoldens compares the result of [render] with the files whose paths start with prefix.
+func compareGoldens(t *testing.T, prefix string, got map[string]string) {
+	t.Helper()
+	for _, name := range []string{"job.json", "notes.txt", "items.yaml", "error.txt"} {
+		compareGolden(t, prefix+name, got[name])
+	}
 }
 
 func compareGolden(t *testing.T, path, got string) {

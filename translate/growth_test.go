@@ -63,7 +63,6 @@ func mountedSecret(p *corev1.Pod) *corev1.SecretVolumeSource {
 // translation returns a function that translates a pod with n items of a kind.
 func translation(t testing.TB, kind string, n int) func() {
 	pod, in := podWith(func(*corev1.Pod, *corev1.Container) {}), testInputs()
-	in.Layout = LayoutInputs
 	for i := range n {
 		growing[kind].add(pod, &in, fmt.Sprint("n", i))
 	}

@@ -30,6 +30,11 @@ func TestHCLRoundTrip(t *testing.T) {
 				t.Skip("refused")
 			}
 			roundTrip(t, res.Job)
+			// The command translate prints the first layout, which has templates for Secrets.
+			in.Layout = LayoutVersion
+			if first, err := Job(pod, in); err == nil && len(first.Items) > 0 {
+				roundTrip(t, first.Job)
+			}
 		})
 	}
 }
@@ -105,9 +110,19 @@ func TestHCLKeepsText(t *testing.T) {
 				"<<EOT\n${a}\nEOT\n")
 		}
 	})
-	res, err := Job(pod, testInputs())
-	if err != nil {
-		t.Fatal(err)
+	for _, in := range []Inputs{testInputs(), firstLayoutInputs()} {
+		res, err := Job(pod, in)
+		if err != nil {
+			t.Fatal(err)
+		}
+		roundTrip(t, res.Job)
 	}
-	roundTrip(t, res.Job)
+}
+
+// nasty contains values that could be changed on their way to the process.
+var nasty = map[string]string{
+	"EMPTY": "", "QUOTES": `"a" 'b' \c`, "LINES": "a\nb\r\n\tc", "HCL": "${HOME} $${X} %{ if true } $$",
+	"TEMPLATE": `{{ "x" }} }} {{`,
+	"MARKUP":   "<a>&</a>", "UNICODE": "grüße \u2028 日本 😀", "HASH": " a # b ", "EQUALS": "a=b=c", "DOLLARS": "a$",
+	"CONTROL": "\x01\x7f",
 }

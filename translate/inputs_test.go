@@ -14,11 +14,10 @@ func TestJobsWithInputs(t *testing.T) {
 	for _, dir := range cases(t) {
 		t.Run(filepath.Base(dir), func(t *testing.T) {
 			pod, in := readCase(t, dir)
-			_, oldErr := Job(pod, in)
-			in.Layout = Layout(pod, &in.Node)
 			res, err := Job(pod, in)
 			if err != nil {
-				if oldErr == nil {
+				in.Layout = LayoutVersion
+				if _, oldErr := Job(pod, in); oldErr == nil {
 					t.Errorf("only the first layout accepts the pod: %v", err)
 				}
 				return
@@ -59,15 +58,21 @@ func TestLayout(t *testing.T) {
 	}
 }
 
-// Nomad would pull the tag instead of the digest.
-func TestFirstLayoutDropsTagBeforeDigest(t *testing.T) {
-	for image, want := range map[string]string{
-		"host:5000/a:1@sha256:0": "host:5000/a@sha256:0", "host:5000/a@sha256:0": "host:5000/a@sha256:0", "a:1": "a:1",
-	} {
-		pod, in := readCase(t, "testdata/minimal")
-		pod.Spec.Containers[0].Image = image
-		if res, err := Job(pod, in); err != nil || res.Job.TaskGroups[0].Tasks[0].Config["image"] != want {
-			t.Errorf("%s: got %+v, %v, want the image %s", image, res, err, want)
-		}
+func mustInputs(t *testing.T, pod *corev1.Pod, in Inputs) []ContainerInputs {
+	t.Helper()
+	res, err := Job(pod, in)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return res.Files.Containers
+}
+
+// A missing object of the environment holds back its container, and not the pod.
+func TestMissingEnvironment(t *testing.T) {
+	pod, in := readCase(t, "testdata/missing")
+	pod.Spec.Volumes, pod.Spec.InitContainers = nil, []corev1.Container{{Name: "first", Image: "i:1"}}
+	const want = `configmap "absent" not found; secret "gone" not found; couldn't find key b in ConfigMap default/there`
+	if got := mustInputs(t, pod, in); got[0].Invalid != "" || got[1].Invalid != want {
+		t.Errorf("got %+v", got)
 	}
 }

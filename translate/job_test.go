@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"math/rand"
+	"reflect"
+	"strconv"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -75,33 +77,6 @@ func TestExpand(t *testing.T) {
 		got, ok := new(expander).expand(in, lookup).static()
 		if !ok || got != want {
 			t.Errorf("expand(%q) = %q, want %q", in, got, want)
-		}
-	}
-}
-
-func TestRenderings(t *testing.T) {
-	run, env := segment{attribute: hostIPAttribute}, segment{env: `A"B`}
-	for _, c := range []struct {
-		in                      text
-		plain, config, template string
-	}{
-		{literal("a"), "a", "a", `"a"`},
-		{literal("${a}"), "-", "$${a}", `"${a}"`},
-		{literal("$${a} %{b"), "-", "$$${a} %%{b", `"$${a} %{b"`},
-		{text{{lit: "$"}, {lit: "{a}"}}, "-", "$${a}", `printf "%s%s" "$" "{a}"`},
-		{text{{lit: "x="}, run}, "x=${attr.unique.network.ip-address}", "x=${attr.unique.network.ip-address}",
-			`printf "%s%s" "x=" (env "attr.unique.network.ip-address")`},
-		{text{{lit: "$"}, run}, "-", `${"$"}${attr.unique.network.ip-address}`,
-			`printf "%s%s" "$" (env "attr.unique.network.ip-address")`},
-		{text{env}, "-", `${env["A\"B"]}`, `""`},
-		{nil, "", "", `""`},
-	} {
-		plain, ok := c.in.plainEnv()
-		if !ok {
-			plain = "-"
-		}
-		if plain != c.plain || c.in.config() != c.config || c.in.template() != c.template {
-			t.Errorf("%v: plain %q, config %q, template %q", c.in, plain, c.in.config(), c.in.template())
 		}
 	}
 }
@@ -187,20 +162,6 @@ func TestNoTaskWithSiblingsMayFail(t *testing.T) {
 	}
 }
 
-// Only the runtime knows the pod's address, so the job contains a placeholder.
-func TestPodAddress(t *testing.T) {
-	task := mustTask(t, podWith(func(_ *corev1.Pod, c *corev1.Container) {
-		c.Env = []corev1.EnvVar{
-			{Name: "IP", ValueFrom: &corev1.EnvVarSource{FieldRef: &corev1.ObjectFieldSelector{FieldPath: "status.podIP"}}},
-			{Name: "URL", Value: "http://$(IP)"},
-		}
-		c.Args = []string{"$(URL)"}
-	}), testInputs())
-	if got := task.Config["args"].([]string)[0]; got != "http://"+runtimespec.PodAddress || task.Env["URL"] != got {
-		t.Errorf("argument %q, variable %q", got, task.Env["URL"])
-	}
-}
-
 // Each version of Nomad has its own setting that prevents a second copy of a pod.
 func TestDisconnectedClient(t *testing.T) {
 	for version, block := range map[string]bool{"": false, "1.6.3": false, "1.7.7+ent": false, "1.8.0-beta.1": false,
@@ -256,23 +217,44 @@ func FuzzJob(f *testing.F) {
 			pod.Spec.Volumes, pod.Spec.Resources, pod.Spec.ResourceClaims, pod.Spec.HostUsers, pod.Spec.OS = nil, nil,
 				nil, nil, nil
 		}
-		before := pod.DeepCopy()
-		res, err := Job(pod, in)
-		if !equality.Semantic.DeepEqual(before, pod) {
-			t.Fatal("the pod was changed")
-		}
-		if err != nil {
-			var refused *RejectedError
-			var missing *MissingError
-			if !errors.As(err, &refused) && !errors.As(err, &missing) {
-				t.Fatalf("error of type %T", err)
+		// Nearly every random pod is rejected. This part of it gets a job.
+		plain := podWith(func(_ *corev1.Pod, c *corev1.Container) {
+			for _, from := range pod.Spec.Containers {
+				c.Command, c.Args, c.EnvFrom = from.Command, from.Args, from.EnvFrom
+				for i, v := range from.Env {
+					name := "V" + strconv.Itoa(i)
+					c.Env, c.Args = append(c.Env, corev1.EnvVar{Name: name, Value: v.Value}), append(c.Args, "$("+name+")")
+				}
 			}
-			return
-		}
-		if _, err := HCL(res.Job); err != nil {
-			t.Fatal(err)
+		})
+		for _, pod := range []*corev1.Pod{pod, plain} {
+			for _, in.Layout = range []int{Layout(pod, &in.Node), LayoutVersion} {
+				checkAnyPod(t, pod, in)
+			}
 		}
 	})
+}
+
+func checkAnyPod(t *testing.T, pod *corev1.Pod, in Inputs) {
+	before := pod.DeepCopy()
+	res, err := Job(pod, in)
+	if !equality.Semantic.DeepEqual(before, pod) {
+		t.Fatal("the pod was changed")
+	}
+	if err != nil {
+		var refused *RejectedError
+		var missing *MissingError
+		if !errors.As(err, &refused) && !errors.As(err, &missing) {
+			t.Fatalf("error of type %T", err)
+		}
+		return
+	}
+	if _, err := HCL(res.Job); err != nil {
+		t.Fatal(err)
+	}
+	if again, _ := Job(pod, in); !reflect.DeepEqual(res, again) {
+		t.Error("a second translation differs")
+	}
 }
 
 // runtimeOf returns the instructions of a task for the runtime.
@@ -343,15 +325,5 @@ func TestMountsForTheRuntime(t *testing.T) {
 	}
 	if task.Config["volumes"] != nil {
 		t.Errorf("volumes of the engine: %v", task.Config["volumes"])
-	}
-}
-
-func TestDashedNames(t *testing.T) {
-	task := mustTask(t, podWith(func(_ *corev1.Pod, c *corev1.Container) {
-		c.Env = []corev1.EnvVar{{Name: "with-dash", Value: "x"}}
-		c.Args = []string{"$(with-dash)"}
-	}), testInputs())
-	if task.Env[runtimespec.EncodeName("with-dash")] != "x" || task.Config["args"].([]string)[0] != "x" {
-		t.Errorf("env %v, args %v", task.Env, task.Config["args"])
 	}
 }

@@ -1,2 +1,1 @@
 Node: {Runtimes: {nomad-sandbox: {driver: docker, sandbox: true}}}
-Layout: 2

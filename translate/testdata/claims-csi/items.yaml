@@ -1,0 +1,5 @@
+files:
+  Containers:
+  - Image: web:1
+    Log: default_web_bbbbbbbb-2222-4222-8222-222222222222/web
+    Task: web

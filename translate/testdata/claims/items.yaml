@@ -1,0 +1,8 @@
+files:
+  Containers:
+  - Image: db:1
+    Log: data_db-0_bbbbbbbb-1111-4111-8111-111111111111/db
+    Task: db
+  - Image: backup:1
+    Log: data_db-0_bbbbbbbb-1111-4111-8111-111111111111/backup
+    Task: backup

@@ -1,0 +1,11 @@
+files:
+  Containers:
+  - Image: perl:5.34
+    Log: default_pi-x7_44444444-4444-4444-8444-444444444444/pi
+    Program:
+      Words:
+      - - Text: perl
+      - - Text: -Mbignum=bpi
+      - - Text: -wle
+      - - Text: print bpi(2000)
+    Task: pi

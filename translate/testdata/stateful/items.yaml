@@ -1,0 +1,25 @@
+files:
+  Containers:
+  - Image: db:1
+    Log: data_db-0_66666666-6666-4666-8666-666666666666/db
+    Program:
+      Env:
+      - Name: CPU
+        Value:
+        - Text: "100"
+      - Name: HOST_IP
+        Value:
+        - Item: fld_status_hostIP_0a6bd94346436fa9
+      - Name: MEM
+        Value:
+        - Text: "287"
+      - Name: NODE
+        Value:
+        - Text: nomad
+      - Name: ROLE
+        Value:
+        - null
+    Task: db
+  Items:
+  - Field: status.hostIP
+    Key: fld_status_hostIP_0a6bd94346436fa9
