@@ -1,9 +1,13 @@
 package burst
 
 import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"sigs.k8s.io/yaml"
@@ -12,13 +16,40 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
+// planWithoutDocker returns a client whose plans Nomad judges by their size, as if it had Docker and our runtime.
+func planWithoutDocker(t *testing.T, nomad *api.Client) *api.Client {
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var request api.JobPlanRequest
+		if err := json.NewDecoder(r.Body).Decode(&request); err != nil {
+			t.Error(err)
+			return
+		}
+		request.Job.Constraints = nil
+		for _, task := range request.Job.TaskGroups[0].Tasks {
+			task.Driver = translate.DriverMock
+		}
+		plan, _, err := nomad.Jobs().Plan(request.Job, false, nil)
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		_ = json.NewEncoder(w).Encode(plan)
+	}))
+	t.Cleanup(proxy.Close)
+	client, err := api.NewClient(&api.Config{Address: proxy.URL})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return client
+}
+
 // The dry run judges and sizes the job that the pod would get, whose layout depends on the agents.
 func TestPlanHasRealJob(t *testing.T) {
-	nomad := nomadtest.Start(t, "client { memory_total_mb = 1000 }")
+	nomad := planWithoutDocker(t, nomadtest.Start(t, "client { memory_total_mb = 1000 }").Client)
 	c := &controller{
-		Options: Options{Nomad: nomad.Client, Cluster: "c1", Log: hclog.NewNullLogger()}, plans: utilcache.NewExpiring(),
+		Options: Options{Nomad: nomad, Cluster: "c1", Log: hclog.NewNullLogger()}, plans: utilcache.NewExpiring(),
 	}
-	const twoInits = `{runtimeClassName: mock, containers: [{name: c, image: i}], initContainers: [
+	const twoInits = `{containers: [{name: c, image: i}], initContainers: [
   {name: a, image: i, resources: {limits: {memory: 600Mi}}}, {name: b, image: i, resources: {limits: {memory: 600Mi}}}]}`
 	const subPath = `{volumes: [{name: v, emptyDir: {}}], containers: [{name: c, image: i,
   env: [{name: A, valueFrom: {configMapKeyRef: {name: m, key: k}}}],
@@ -30,7 +61,7 @@ func TestPlanHasRealJob(t *testing.T) {
 	}{
 		{twoInits, translate.InputsAgent, ""},
 		{twoInits, translate.InputsAgent - 1, "no_client"},
-		{subPath, translate.InputsAgent, "no_client"}, // admitted, but this client lacks our runtime
+		{subPath, translate.InputsAgent, ""},
 		{subPath, translate.InputsAgent - 1, "unsupported"},
 	} {
 		pod := &corev1.Pod{}
@@ -41,7 +72,6 @@ func TestPlanHasRealJob(t *testing.T) {
 		node := &Node{Profile: func() translate.NodeProfile {
 			return translate.NodeProfile{
 				Name: "nomad", Namespace: "default", Network: translate.NetworkHost, Agent: tc.agent,
-				Runtimes: map[string]translate.Runtime{"mock": {Driver: translate.DriverMock}},
 			}
 		}}
 		var got refusal
