@@ -77,6 +77,9 @@ func Prerequisites(ctx context.Context, opts Options, install bool, out io.Write
 // is running.
 const installLock = "/run/lock/nomad-kubelet-install"
 
+// installLog has the output of the last package installation.
+const installLog = "/var/log/nomad-kubelet-apt.log"
+
 // Require checks that the listed programs are installed. If install is true, Require tries to install the missing ones,
 // which needs root and apt-get.
 func Require(ctx context.Context, list []Prerequisite, install bool, out io.Writer) error {
@@ -94,19 +97,32 @@ func Require(ctx context.Context, list []Prerequisite, install bool, out io.Writ
 		return nil
 	}
 	packages := missingPackages(list)
-	fmt.Fprintf(out, "Installing Debian packages: %s\n", strings.Join(packages, " "))
+	fmt.Fprintf(out, "Installing Debian packages: %s\n  log: %s\n", strings.Join(packages, " "), installLog)
+	if err := aptInstall(ctx, packages, installLog); err != nil {
+		return fmt.Errorf("%w\n%w", err, missing)
+	}
+	return missingError(list)
+}
+
+// aptInstall installs packages, and writes apt's output to a file. An error has the end of that output.
+func aptInstall(ctx context.Context, packages []string, logFile string) error {
+	log, err := os.Create(logFile)
+	if err != nil {
+		return fmt.Errorf("create the log of apt-get: %w", err)
+	}
+	defer log.Close()
 	for _, args := range [][]string{
 		{"update", "-q"},
 		append([]string{"install", "-q", "-y", "--no-install-recommends"}, packages...),
 	} {
 		cmd := exec.CommandContext(ctx, "apt-get", args...)
 		cmd.Env = append(os.Environ(), "DEBIAN_FRONTEND=noninteractive")
-		cmd.Stdout, cmd.Stderr = out, out
+		cmd.Stdout, cmd.Stderr = log, log
 		if err := cmd.Run(); err != nil {
-			return fmt.Errorf("apt-get %s: %w\n%w", args[0], err, missing)
+			return fmt.Errorf("apt-get %s: %w\n  log: %s\n%s", args[0], err, logFile, indent(tailFile(logFile, 12)))
 		}
 	}
-	return missingError(list)
+	return nil
 }
 
 // missingPackages returns the packages of the missing prerequisites.

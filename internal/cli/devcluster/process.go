@@ -199,8 +199,10 @@ func waitExit(ctx context.Context, pid int) error {
 }
 
 // tail returns the last lines of a component's log.
-func (c *Cluster) tail(name string, lines int) string {
-	f, err := os.Open(c.LogFile(name))
+func (c *Cluster) tail(name string, lines int) string { return tailFile(c.LogFile(name), lines) }
+
+func tailFile(path string, lines int) string {
+	f, err := os.Open(path)
 	if err != nil {
 		return ""
 	}
