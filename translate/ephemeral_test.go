@@ -302,7 +302,11 @@ func TestEphemeralStatus(t *testing.T) {
 			pod := debugged(nil)
 			c.prev.Name = "dbg"
 			pod.Status.EphemeralContainerStatuses = []corev1.ContainerStatus{c.prev}
-			s := Status(pod, nil, Facts{Now: debugNow, Ephemeral: map[string]EphemeralFacts{"dbg": c.facts}})
+			f := Facts{Now: debugNow, Ephemeral: map[string]EphemeralFacts{"dbg": c.facts}}
+			s := Status(pod, nil, withRecords(f, c.facts.Alloc))
+			if old := Status(pod, nil, f); line(&old.EphemeralContainerStatuses[0]) != line(&s.EphemeralContainerStatuses[0]) {
+				t.Errorf("without records: %+v", old.EphemeralContainerStatuses)
+			}
 			if len(s.EphemeralContainerStatuses) != 1 {
 				t.Fatalf("%+v", s.EphemeralContainerStatuses)
 			}
@@ -333,6 +337,7 @@ func TestEphemeralHoldsTheEnd(t *testing.T) {
 			Events: []*api.TaskEvent{{Type: api.TaskTerminated, Time: debugNow.UnixNano()}}}}}
 	f := Facts{Now: debugNow, Ephemeral: map[string]EphemeralFacts{"dbg": {Alloc: &api.Allocation{ID: "e",
 		ClientStatus: "running", TaskStates: map[string]*api.TaskState{"dbg": {State: taskRunning, StartedAt: debugNow}}}}}}
+	f = withRecords(f, own, f.Ephemeral["dbg"].Alloc)
 	if s := Status(pod, own, f); s.Phase != corev1.PodRunning {
 		t.Errorf("phase %s", s.Phase)
 	}
