@@ -11,6 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 )
 
 // nomadBinary is the nomad program that the repository builds.
@@ -18,9 +20,7 @@ const nomadBinary = "../bin/nomad"
 
 // TestHCLRoundTrip checks that Nomad's parser reads the same job from the HCL of every golden job.
 func TestHCLRoundTrip(t *testing.T) {
-	if _, err := os.Stat(nomadBinary); err != nil {
-		t.Skip("no ../bin/nomad")
-	}
+	need.Programs(t, nomadBinary)
 	for _, dir := range cases(t) {
 		t.Run(filepath.Base(dir), func(t *testing.T) {
 			t.Parallel()
@@ -98,9 +98,7 @@ func generic(t *testing.T, v any) any {
 
 // TestHCLKeepsText checks that values with special characters of HCL are escaped.
 func TestHCLKeepsText(t *testing.T) {
-	if _, err := os.Stat(nomadBinary); err != nil {
-		t.Skip("no ../bin/nomad")
-	}
+	need.Programs(t, nomadBinary)
 	pod := podWith(func(_ *corev1.Pod, c *corev1.Container) {
 		c.Env = []corev1.EnvVar{{Name: "IP",
 			ValueFrom: &corev1.EnvVarSource{FieldRef: &corev1.ObjectFieldSelector{FieldPath: "status.podIP"}}}}

@@ -14,6 +14,7 @@ import (
 // newRecorded returns a container that has a record, and the name of the record.
 func newRecorded(t *testing.T, script string, rule runtimespec.Rule) (c *container, name string) {
 	t.Helper()
+	needRunc(t)
 	if err := podruns.System.Prepare(); err != nil {
 		t.Fatal(err)
 	}

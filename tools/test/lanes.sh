@@ -14,7 +14,8 @@ clock() { printf '%2d:%02d' $(($1 / 60)) $(($1 % 60)); }
 part() {
 	local begin=$SECONDS result=ok
 	echo "$(clock $begin) start  $2"
-	GOTESTSUM_JSONFILE=$logs/$2.json setsid --wait sh -c '
+	# bash makes its background jobs ignore two signals, and the clusters would inherit that.
+	env --default-signal=INT,QUIT GOTESTSUM_JSONFILE="$logs/$2.json" setsid --wait sh -c '
 		echo $$ >"$0"
 		[ ! -w /proc/self/autogroup ] || echo "$1" >/proc/self/autogroup
 		exec nice -n "$1" $PART_MAKE "$2"' "$logs/$2.pid" "$@" >"$logs/$2.log" 2>&1 && touch "$logs/$2.ok" || result=FAILED
