@@ -14,6 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/hostvolumes"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/kubelet"
@@ -124,7 +125,9 @@ func (v view) volumeNode(machines *fleet.Fleet) hostvolumes.Node {
 		for _, c := range v.clients.List() {
 			if v.has(c) {
 				ready := c.Ready() && c.Agent != "" && !machines.HasDiskPressure(c.ID)
-				list = append(list, hostvolumes.Client{ID: c.ID, Name: c.Name, Ready: ready})
+				list = append(list, hostvolumes.Client{
+					ID: c.ID, Name: c.Name, Ready: ready, CPUModel: c.Meta[vmdefinition.CPUMeta],
+				})
 			}
 		}
 		return list

@@ -3,6 +3,7 @@ package translate
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -88,7 +89,7 @@ func (b *builder) vm(c *container) {
 		"-m", strconv.Itoa(b.vmGuestMemory(c)),
 		"-smp", b.vmCPUs(c),
 		// If the guest crashes, qemu ends with an exit code other than 0.
-		"-device", "pvpanic", "-action", "panic=exit-failure",
+		"-device", "pvpanic", "-action", vmPanicAction,
 		// This device lets the agent end qemu with a chosen exit code, such as 137.
 		"-device", "isa-debug-exit",
 		// The guest reports its memory usage through this device.
@@ -118,7 +119,7 @@ func (b *builder) vm(c *container) {
 	c.config["graceful_shutdown"] = true
 	c.task.KillSignal = "SIGCONT"
 	c.config["guest_agent"] = true
-	c.config["args"] = append(escapeAll(args), b.vmConfinement()...)
+	c.config["args"] = slices.Concat(monitorsByVersion(escapeAll(args)), b.vmCPUModel(), b.vmConfinement())
 }
 
 // vmAccelerator chooses between KVM and emulation (TCG). The first rule that applies wins:

@@ -38,11 +38,9 @@ func (b *builder) vmConfinement() []string {
 	return append(args, runWith("9.1", "-runas", "user=", fmt.Sprintf("%[1]d:%[1]d", b.vmUser()))...)
 }
 
-// runWith returns an option that has become a key of -run-with in a version of qemu. The clients of a pool can have
-// different versions, so the Nomad client evaluates the choice. The first three characters of a version are a number,
-// such as "7.2" or "10.".
+// runWith returns an option that has become a key of -run-with in a version of qemu.
 func runWith(since, oldOption, key, value string) []string {
-	older := "substr(attr.driver.qemu.version, 0, 3) < " + since
+	older := qemuBefore(since)
 	return []string{
 		fmt.Sprintf(`${%s ? %q : "-run-with"}`, older, oldOption),
 		fmt.Sprintf(`${%s ? "" : %q}%s`, older, key, value),

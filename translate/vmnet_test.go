@@ -45,6 +45,7 @@ func TestVMNetwork(t *testing.T) {
 		if tc.asked != "" {
 			pod.Annotations = map[string]string{AnnotationVMNetwork: tc.asked}
 		}
+		in.Layout = Layout(pod, &in.Node)
 		res, err := Job(pod, in)
 		if tc.rejected != "" {
 			var rejected *RejectedError
@@ -82,6 +83,7 @@ func TestHostPortInClientNetwork(t *testing.T) {
 				Name: "c", Image: "/img/a", Ports: []corev1.ContainerPort{{ContainerPort: 22, HostPort: tc.hostPort}},
 			}}}}
 			pod.Name, pod.Namespace, pod.UID = "p", "default", "1"
+			in.Layout = Layout(pod, &in.Node)
 			_, err := Job(pod, in)
 			if tc.rejected != (err != nil) || tc.rejected && !strings.Contains(err.Error(), "set hostPort to 22") {
 				t.Errorf("VM %v, %+v: %v", class != nil, tc, err)

@@ -29,12 +29,20 @@ func (b *builder) vmIdentity() string {
 	return string(b.pod.UID)
 }
 
-// vmDefinition returns the version of the machine. A VM that may be resumed has that of its root volume.
-func (b *builder) vmDefinition() int {
+// vmSavedIn returns the attributes of the root volume, if the VM may be resumed from it.
+func (b *builder) vmSavedIn() (attributes map[string]string, ok bool) {
 	if root := b.guest.root; root != nil && b.vmSuspends() {
 		if volume := b.in.Claims[root.Claim].Volume; volume != nil { // nil in a dry run
-			return vmdefinition.Of(volume.CSI.VolumeAttributes)
+			return volume.CSI.VolumeAttributes, true
 		}
+	}
+	return nil, false
+}
+
+// vmDefinition returns the version of the machine. A VM that may be resumed has that of its root volume.
+func (b *builder) vmDefinition() int {
+	if attributes, ok := b.vmSavedIn(); ok {
+		return vmdefinition.Of(attributes)
 	}
 	return vmdefinition.Latest
 }

@@ -42,6 +42,12 @@ func machinesOf(t *testing.T, attribute string) string {
 			t.Fatal(err)
 		}
 		task, s := result.Job.TaskGroups[0].Tasks[0], result.Files.VM.Machine.Root.Suspend
+		args := task.Config["args"].([]string)
+		for i, arg := range args {
+			if strings.Contains(arg, qemuBefore("12")) { // a memory fits only one version of qemu
+				args[i] = onClient(t, arg, "11.2.0", nil)
+			}
+		}
 		// Nomad makes further arguments from the task's memory and configuration.
 		fmt.Fprintf(&out, "definition: %d\nguest: %s\nmemory: %d\n", s.Definition, s.Guest, *task.Resources.MemoryMB)
 		for _, key := range sortedKeys(task.Config) {

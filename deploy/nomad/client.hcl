@@ -29,6 +29,12 @@ client {
   # Let a pod connect to itself through its host port.
   bridge_network_hairpin_mode = true
 
+  meta {
+    # The CPU model of VMs (docs/vms.md). qemu's default is too old for RHEL 9 and its relatives.
+    # If the qemu plugin has an args_allowlist without -cpu, this must be empty.
+    qemu_cpu = "max"
+  }
+
   template {
     # This is Nomad's default, but Nomad 1.6 drops it if there is a template block. These functions
     # would let every job run programs and write files as root, or recurse without end.

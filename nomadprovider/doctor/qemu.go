@@ -7,19 +7,22 @@ import (
 	versions "k8s.io/apimachinery/pkg/util/version"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // qemuOptions returns the options that each VM has with a version of qemu.
 func qemuOptions(qemu string) []string {
-	options := []string{"-m", "-smp", "-device", "-action", "-chardev", "-serial", "-mon", "-drive", "-netdev", "-sandbox"}
+	options := []string{"-m", "-smp", "-device", "-action", "-chardev", "-serial", "-drive", "-netdev", "-sandbox"}
 	switch v, err := versions.ParseGeneric(qemu); {
 	case err != nil || v.LessThan(versions.MajorMinor(9, 0)):
-		return append(options, "-chroot", "-runas")
+		return append(options, "-mon", "-chroot", "-runas")
 	case v.LessThan(versions.MajorMinor(9, 1)):
-		return append(options, "-run-with", "-runas")
+		return append(options, "-mon", "-run-with", "-runas")
+	case v.LessThan(versions.MajorMinor(12, 0)):
+		return append(options, "-mon", "-run-with")
 	}
-	return append(options, "-run-with")
+	return append(options, "-monitor", "-qmp", "-run-with")
 }
 
 // optionalQemuOptions are those of annotations and of machine_type.
@@ -38,6 +41,11 @@ func qemuArguments(r *report.Report, where string, c poolClient, agent *agentSel
 		return slices.DeleteFunc(slices.Clone(options), func(o string) bool { return slices.Contains(allowed, o) })
 	}
 	required, optional := missing(qemuOptions(c.node.Attributes["driver.qemu.version"])), missing(optionalQemuOptions)
+	if cpu := missing([]string{"-cpu"}); c.node.Meta[vmdefinition.CPUMeta] != "" {
+		required = append(required, cpu...)
+	} else {
+		optional = append(optional, cpu...)
+	}
 	check := report.Check{Where: where, What: what, Result: report.Fail,
 		Found:      "missing: " + strings.Join(slices.Concat(required, optional), ", "),
 		Breaks:     "VMs fail to start on this client",

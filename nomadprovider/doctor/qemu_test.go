@@ -12,7 +12,7 @@ import (
 func TestQemuArguments(t *testing.T) {
 	released := []any{"-m", "-smp", "-device", "-action", "-chardev", "-serial", "-mon", "-drive", "-netdev",
 		"-kernel", "-initrd", "-append"}
-	const optional = "-S, -machine, -vnc, -tpmdev, -mem-path, -mem-prealloc"
+	const optional = "-S, -machine, -vnc, -tpmdev, -mem-path, -mem-prealloc, -cpu"
 	for _, tc := range []struct {
 		qemu    string
 		allowed []any
@@ -24,6 +24,8 @@ func TestQemuArguments(t *testing.T) {
 		{"9.0.2", released, report.Fail, "missing: -sandbox, -run-with, -runas, " + optional},
 		{"10.0.2", released, report.Fail, "missing: -sandbox, -run-with, " + optional},
 		{"10.0.2", append([]any{"-sandbox", "-run-with"}, released...), report.Warn, "missing: " + optional},
+		{"11.2.0", released, report.Fail, "missing: -sandbox, -run-with, " + optional},
+		{"12.0.0", released, report.Fail, "missing: -sandbox, -monitor, -qmp, -run-with, " + optional},
 	} {
 		c := poolClient{node: &api.Node{Attributes: map[string]string{"driver.qemu.version": tc.qemu}}}
 		c.vn.Runtimes = map[string]translate.Runtime{"nomad-vm": {Driver: translate.DriverQemu}}
@@ -36,6 +38,13 @@ func TestQemuArguments(t *testing.T) {
 		}
 		if got.Result != tc.result || got.Found != tc.found {
 			t.Errorf("qemu %s: got %s %q, want %s %q", tc.qemu, got.Result, got.Found, tc.result, tc.found)
+		}
+		if tc.result == report.Warn {
+			c.node.Meta = map[string]string{"qemu_cpu": "max"}
+			qemuArguments(&r, "client", c, &agentSelf{Config: values{"Plugins": []any{plugin}}})
+			if got := r.Checks[1]; got.Result != report.Fail {
+				t.Errorf("with a CPU model: got %+v, want a failure", got)
+			}
 		}
 	}
 }

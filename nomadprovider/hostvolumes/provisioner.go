@@ -37,6 +37,8 @@ type Client struct {
 	ID, Name string
 	// Ready reports whether the client accepts new allocations.
 	Ready bool
+	// CPUModel is the CPU model of the client's VMs, or empty for qemu's default.
+	CPUModel string
 }
 
 // Agents creates and deletes the directories of volumes on Nomad clients.
@@ -162,6 +164,11 @@ func (p *provisioner) choose(ctx context.Context, node *Node, claim *corev1.Pers
 		if r := pv.Spec.ClaimRef; r != nil && r.Namespace == claim.Namespace && r.Name != claim.Name && together[r.Name] {
 			// One pod mounts both this volume and the new volume, so both must be on the same client. Use this client
 			// even if it is not ready.
+			for _, c := range node.Clients() {
+				if c.ID == client {
+					return c, nil
+				}
+			}
 			return Client{ID: client, Name: client}, nil
 		}
 	}
@@ -213,6 +220,7 @@ func (p *provisioner) persistentVolume(o controller.ProvisionOptions, client Cli
 				Driver: translate.CSIDriverHostVolume, VolumeHandle: o.PVName,
 				VolumeAttributes: map[string]string{
 					translate.AttributeClient: client.ID, vmdefinition.Attribute: strconv.Itoa(vmdefinition.Latest),
+					vmdefinition.CPUAttribute: client.CPUModel,
 				},
 			}},
 

@@ -66,6 +66,7 @@ func TestPlaces(t *testing.T) {
 		}},
 	})
 	list := []Client{{ID: "0", Name: "drained"}, {ID: "1", Name: "b", Ready: true}, {ID: "2", Name: "a", Ready: true}}
+	list[1].CPUModel = "Nehalem"
 	all := func() []Client { return slices.Clone(list) }
 	p := &provisioner{Options{Kube: kube, Agents: agents, Log: hclog.NewNullLogger(), Nodes: []Node{
 		{Name: "a", Clients: all}, {Name: "b", Clients: all}, {Name: "empty", Clients: func() []Client { return nil }},
@@ -97,6 +98,9 @@ func TestPlaces(t *testing.T) {
 	}
 	if got := last.Spec.CSI.VolumeAttributes[vmdefinition.Attribute]; got != strconv.Itoa(vmdefinition.Latest) {
 		t.Errorf("a new volume has the machine definition %q, want the latest", got)
+	}
+	if got := last.Spec.CSI.VolumeAttributes[vmdefinition.CPUAttribute]; got != "Nehalem" {
+		t.Errorf("a new volume has the CPU model %q, want that of its client", got)
 	}
 	if err := p.Delete(t.Context(), last); err != nil || slices.Contains(agents["1"], last.Name) {
 		t.Errorf("after the deletion: %v, %v", agents, err)

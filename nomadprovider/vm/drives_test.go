@@ -22,7 +22,8 @@ import (
 // Arguments of qemu, as in a job.
 const (
 	asServer   = ",server=on,wait=off"
-	rootArgs   = " -S -qmp unix:" + vmspec.Control + asServer + qcow2Drive + vmspec.RootDisk + ",id=root"
+	qmpArgs    = " -chardev socket,id=control,path=" + vmspec.Control + asServer + " -qmp chardev:control"
+	rootArgs   = " -S" + qmpArgs + qcow2Drive + vmspec.RootDisk + ",id=root"
 	memoryArgs = qcow2Drive + vmspec.MemoryDisk + ",node-name=memory"
 	qcow2Drive = " -drive if=none,driver=qcow2,file.filename="
 	varsArgs   = " -drive if=none,format=raw,file=" + vmspec.FirmwareVars
@@ -80,7 +81,8 @@ func launch(t *testing.T, dir, args string) *exec.Cmd {
 	needProgram(t, "qemu-system-x86_64", "qemu-system-x86")
 	socket := filepath.Join(dir, vmspec.Start)
 	qemu := exec.CommandContext(t.Context(), "qemu-system-x86_64", strings.Fields("-m 16 -display none -nodefaults "+
-		"-chardev socket,id=start,server=on,path="+vmspec.Start+" -monitor unix:"+vmspec.Monitor+asServer+args)...)
+		"-chardev socket,id=start,server=on,path="+vmspec.Start+
+		" -chardev socket,id=monitor,path="+vmspec.Monitor+asServer+" -monitor chardev:monitor"+args)...)
 	qemu.Dir = dir
 	succeed(t, os.RemoveAll(socket), qemu.Start())
 	t.Cleanup(func() { _ = qemu.Wait() })

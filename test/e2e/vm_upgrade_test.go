@@ -9,17 +9,29 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
+const releasedAllowlist = `
+plugin "qemu" {
+  config {
+    args_allowlist = ["-m", "-smp", "-device", "-action", "-chardev", "-serial", "-mon", "-drive", "-netdev", "-sandbox",
+      "-chroot", "-runas", "-run-with", "-kernel", "-initrd", "-append", "-S"]
+  }
+}
+`
+
 // A VM that an earlier release has suspended resumes. One that it has started keeps running, gets its files, and keeps
-// its root volume, also while only the client is upgraded.
+// its root volume, also while only the client is upgraded. New VMs start with the Nomad settings of that release.
 func TestVirtualMachineUpgrade(t *testing.T) {
 	released := os.Getenv("E2E_RELEASED")
 	if released == "" {
@@ -38,6 +50,8 @@ func TestVirtualMachineUpgrade(t *testing.T) {
 	install(filepath.Dir(released), "nomad-kubelet", "nomad-kubelet-agent", "nomad-kubelet-runtime")
 	h := newTestCluster(t, portBase()+900, func(o *devcluster.Options) {
 		o.NoDocker, o.CacheDir, o.BinDir = false, "", programs+string(filepath.ListSeparator)+o.BinDir
+		o.ClientHCL = strings.Replace(deploynomad.Client, vmdefinition.CPUMeta, "#", 1)
+		o.ExtraNomadHCL += releasedAllowlist
 	})
 	ns := namespace(t, h.kube)
 	for _, name := range []string{"saved", "data", "running", "other"} {
@@ -113,6 +127,15 @@ func TestVirtualMachineUpgrade(t *testing.T) {
 	must(t, h.Stop(t.Context(), devcluster.NomadKubelet))
 	install(binDir(), "nomad-kubelet")
 	h.start(t, devcluster.NomadKubelet)
+	await(t, h.kube, create(t, h.kube, ns, vmPod("new")), 3*time.Minute, "ready", ready)
+	// The client's CPU model does not apply to a saved memory. The refusal shows that the allowlist is in force.
+	_, err = h.nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{
+		Meta: map[string]*string{vmdefinition.CPUMeta: new("max")},
+	}, nil)
+	must(t, err)
+	await(t, h.kube, create(t, h.kube, ns, vmPod("refused")), time.Minute, "refused", func(p *corev1.Pod) bool {
+		return strings.Contains(p.Status.String(), "args_allowlist")
+	})
 	resumed := start("resumed", "saved", mountClaim("data"))
 	change("new-controller")
 	if bootAt(resumed, "resumed") != savedBoot {

@@ -17,6 +17,11 @@ const (
 	Latest = 1
 	// Attribute is the key of the version in the volumeAttributes of a PersistentVolume.
 	Attribute = "nomad-kubelet.io/vm-definition"
+	// CPUMeta is the key of a Nomad client's metadata with the value for qemu's option -cpu. Without a value, VMs do not
+	// get the option, which the client's args_allowlist may lack.
+	CPUMeta = "qemu_cpu"
+	// CPUAttribute is the key of the volumeAttributes with the value that [CPUMeta] had at the volume's creation.
+	CPUAttribute = "nomad-kubelet.io/vm-cpu"
 )
 
 // Of returns the version for a volume with these attributes. A volume of a later release gets [Latest].

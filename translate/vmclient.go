@@ -1,0 +1,55 @@
+package translate
+
+import (
+	"fmt"
+	"regexp"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
+)
+
+// The clients of a pool can differ. So the arguments in this file are expressions that the Nomad client evaluates. They
+// must not be escaped.
+
+// vmPanicAction is the value of qemu's option -action.
+const vmPanicAction = "panic=exit-failure"
+
+// qemuBefore returns a condition on the client's version of qemu. The first three characters of a version are a number,
+// such as "7.2" or "10.".
+func qemuBefore(version string) string { return "substr(attr.driver.qemu.version, 0, 3) < " + version }
+
+// vmCPUModel returns qemu's option for the CPU model that the client names. A saved memory fits only one model, so a VM
+// that may be resumed has that of its root volume.
+func (b *builder) vmCPUModel() []string {
+	if attributes, ok := b.vmSavedIn(); ok {
+		if model := attributes[vmdefinition.CPUAttribute]; model != "" {
+			return []string{"-cpu", escapeHCL(model)}
+		}
+		return nil
+	}
+	// Reading a missing key is an error, and Nomad has no function that tests for one.
+	named := fmt.Sprintf(`length([for k, v in meta : k if k == %q && v != ""]) > 0`, vmdefinition.CPUMeta)
+	// An expression cannot omit its argument. So without a model, another option is repeated.
+	return []string{
+		fmt.Sprintf(`${%s ? "-cpu" : "-action"}`, named),
+		fmt.Sprintf(`${%s ? meta.%s : %q}`, named, vmdefinition.CPUMeta, vmPanicAction),
+	}
+}
+
+var (
+	monValue = regexp.MustCompile(`^chardev=(\w+),mode=(readline|control)$`)
+	// monitorOptions has the option for each mode of -mon. Unlike -object, they allow a job nothing but a monitor.
+	monitorOptions = map[string]string{"readline": "-monitor", "control": "-qmp"}
+)
+
+// monitorsByVersion replaces each -mon in args for qemu 12 and later. qemu 11.1 has deprecated the option, so 12.0 is the
+// first version that may lack it. Earlier ones keep it, because allowlists and saved memories rely on it.
+func monitorsByVersion(args []string) []string {
+	older := qemuBefore("12")
+	for i := 1; i < len(args); i++ {
+		if m := monValue.FindStringSubmatch(args[i]); m != nil && args[i-1] == "-mon" {
+			args[i-1] = fmt.Sprintf(`${%s ? "-mon" : %q}`, older, monitorOptions[m[2]])
+			args[i] = fmt.Sprintf(`${%s ? %q : "chardev:%s"}`, older, m[0], m[1])
+		}
+	}
+	return args
+}
