@@ -63,6 +63,7 @@ func newClientSetupCommand() *cobra.Command {
 	cmd.Flags().StringVar(&c.ProgramDir, "program-dir", install.DefaultProgramDir, "where to install the programs")
 	cmd.Flags().BoolVar(&remove, "remove", false, "undo the setup; run nomad-kubelet uninstall first")
 	cmd.Flags().StringVar(&c.DockerConfig, "docker-config", "/etc/docker/daemon.json", "configuration file of Docker")
+	cmd.Flags().StringVar(&c.EtcDir, "etc-dir", "/etc", "directory with modules-load.d, sysctl.d and apparmor.d")
 	cmd.Flags().StringVar(&c.CNIConfigDir, "cni-config-dir", "/opt/cni/config", "cni_config_dir of Nomad")
 	cmd.Flags().StringVar(&c.NomadConfigDir, "nomad-config-dir", "/etc/nomad.d", "configuration directory of Nomad")
 	return cmd

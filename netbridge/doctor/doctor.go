@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/peers"
@@ -97,6 +98,7 @@ func (d *Doctor) Run(ctx context.Context) *report.Report {
 
 	r.Add(checkEndpoint(n.endpoint, endpointErr, h, overhead(n.settings))...)
 	m := inspectMachine(d.Config.Device, n)
+	m.firewalld = hostcheck.Firewalld(atMachine, d.ownDevices()...)
 	r.Add(checkMachine(m, configured, n.kind)...)
 	if n.settings != nil && d.Config.DNS.Address.IsValid() {
 		r.Add(checkDNSServers(*n.settings, m.kubeProxy)...)

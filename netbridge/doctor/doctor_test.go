@@ -75,7 +75,10 @@ func TestMachine(t *testing.T) {
 		"Docker":      {func(m *machine) { m.iptablesDrops = true }, true, ""},
 		"Docker without iptables": {func(m *machine) { m.iptablesDrops, m.iptables = true, false }, true,
 			"fail forwarded packets"},
-		"firewalld": {func(m *machine) { m.dropChains = []string{"firewalld filter_FORWARD"} }, true,
+		"firewalld": {func(m *machine) {
+			m.firewalld = []report.Check{{What: "firewalld", Result: report.Warn, Found: "a", Breaks: "b", Remedy: "c"}}
+		}, true, "warn firewalld"},
+		"own firewall": {func(m *machine) { m.dropChains = []string{"filter forward"} }, true,
 			"warn forwarded packets"},
 		"no VXLAN":                {func(m *machine) { m.vxlanErr = syscall.EOPNOTSUPP }, true, "fail VXLAN"},
 		"another backend":         {func(m *machine) { m.vxlanTested, m.vxlanErr = false, syscall.EOPNOTSUPP }, true, ""},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/sourcefilter"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policy"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
 )
@@ -27,8 +28,7 @@ func checkIsolation(policies bool) (checks []report.Check) {
 	if policies {
 		const breaks = "the client cannot enforce NetworkPolicies, and gets no pods"
 		add("packet queue", policyrules.Try(), breaks, "as root: modprobe -a nft_compat xt_NFQUEUE || modprobe nft_queue")
-		add("policies between local pods", policy.CheckBridgeFilter(), breaks,
-			"modprobe br_netfilter && sysctl -w net.bridge.bridge-nf-call-iptables=1")
+		add("policies between local pods", policy.CheckBridgeFilter(), breaks, hostcheck.BridgeFilterRemedy)
 	}
 	return checks
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
@@ -28,6 +29,8 @@ type machine struct {
 	nftablesErr error
 	// dropChains are the nftables chains that drop forwarded packets by default, except the FORWARD chain of iptables.
 	dropChains []string
+	// firewalld has a warning if firewalld rejects the packets from the agent's devices.
+	firewalld []report.Check
 	// iptables reports whether the program iptables is installed.
 	iptables bool
 	// iptablesDrops reports whether iptables' FORWARD chain drops packets by default.
@@ -231,7 +234,7 @@ func checkNFT(version string) report.Check {
 
 func checkForward(m machine) []report.Check {
 	const what = "forwarded packets"
-	var r report.Report
+	r := report.Report{Checks: m.firewalld}
 	switch {
 	case m.iptablesDrops && !m.iptables:
 		r.Add(report.Check{
@@ -242,7 +245,7 @@ func checkForward(m machine) []report.Check {
 		})
 	case m.iptablesDrops:
 		r.OK(atMachine, what, "the FORWARD chain of iptables drops them, but the agent adds rules that accept them")
-	case len(m.dropChains) == 0:
+	case len(m.dropChains)+len(m.firewalld) == 0:
 		r.OK(atMachine, what, "no chain drops them by default")
 	}
 	for _, c := range m.dropChains {
@@ -252,8 +255,7 @@ func checkForward(m machine) []report.Check {
 			Where: atMachine, What: what, Result: report.Warn,
 			Found:  "the nftables chain " + c + " drops them by default",
 			Breaks: "no packets pass between pods and the overlay, unless this chain accepts them",
-			Remedy: "accept packets from and to the overlay device and the pod bridge in this chain " +
-				"(firewalld: add both devices to the zone trusted)",
+			Remedy: "accept packets from and to the overlay device and the pod bridge in this chain",
 		})
 	}
 	return r.Checks
@@ -311,7 +313,7 @@ func checkBridgeNF(value string) report.Check {
 	if value != "1" {
 		c.Result, c.Found = report.Warn, "off, but kube-proxy requires it"
 		c.Breaks = "a pod that calls a Service gets no response from a pod on the same client"
-		c.Remedy = "modprobe br_netfilter && sysctl -w net.bridge.bridge-nf-call-iptables=1"
+		c.Remedy = hostcheck.BridgeFilterRemedy
 	}
 	return c
 }

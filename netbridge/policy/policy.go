@@ -36,6 +36,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"sigs.k8s.io/kube-network-policies/pkg/networkpolicy"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
 )
@@ -107,7 +108,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 // CheckBridgeFilter returns an error if packets between the pods of this machine bypass the firewall.
 func CheckBridgeFilter() error {
 	if value, _ := os.ReadFile("/proc/sys/net/bridge/bridge-nf-call-iptables"); string(value) != "1\n" {
-		return errors.New("br_netfilter is off: run modprobe br_netfilter, and set net.bridge.bridge-nf-call-iptables=1")
+		return errors.New("br_netfilter is off: " + hostcheck.BridgeFilterRemedy)
 	}
 	return nil
 }

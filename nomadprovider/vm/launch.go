@@ -25,6 +25,7 @@ const (
 	reasonSuspended     = "Suspended"
 	reasonFailedSuspend = "FailedSuspend"
 	reasonFailedFlush   = "FailedGuestSync"
+	reasonFailedTPM     = "FailedTPM"
 	reasonResumed       = "Resumed"
 	reasonFailedResume  = "FailedResume"
 )

@@ -17,6 +17,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/confine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/swtpmprofile"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -57,18 +58,52 @@ func (v *VM) startTPM(qemu int, user uint32) error {
 	cmd := exec.Command(program, "socket", "--tpm2", "--terminate",
 		"--ctrl", "type=unixio,fd=3", "--tpmstate", "dir="+confine.Dir+",mode=0600")
 	cmd.ExtraFiles = []*os.File{socket}
-	if err := confine.Start(cmd, user, state); err != nil {
+	output := &tpmOutput{report: v.reportTPM}
+	cmd.Stderr = output
+	if err := confine.Start(cmd, user, state, swtpmprofile.Name); err != nil {
 		return fmt.Errorf("start swtpm: %w", err)
 	}
 	go func() {
 		if err := cmd.Wait(); err != nil {
 			v.log.Warn("swtpm failed", "error", err)
+			if cmd.ProcessState.Exited() { // a signal also ends the swtpm of a VM that is killed
+				fmt.Fprintln(output, err)
+			}
 		}
 	}()
 	if err := joinQemu(qemu, cmd.Process.Pid); err != nil {
 		return errors.Join(fmt.Errorf("move swtpm to the cgroups of qemu: %w", err), cmd.Process.Kill())
 	}
 	return nil
+}
+
+// tpmOutput reports the first error that swtpm prints. swtpm keeps running after most errors, and a guest can cause
+// any number of them.
+type tpmOutput struct {
+	report   func(line string)
+	line     []byte
+	reported bool
+}
+
+func (o *tpmOutput) Write(data []byte) (int, error) {
+	const longest = 300
+	for i := 0; i < len(data) && !o.reported; i++ {
+		if o.line = append(o.line, data[i]); data[i] != '\n' && len(o.line) < longest {
+			continue
+		}
+		// Newer versions also print the regular end of qemu.
+		if line := strings.TrimSpace(string(o.line)); line != "" && !strings.Contains(line, "client disconnected") {
+			o.reported = true
+			o.report(line)
+		}
+		o.line = nil
+	}
+	return len(data), nil
+}
+
+func (v *VM) reportTPM(line string) {
+	v.event(true, reasonFailedTPM, "swtpm reports %q. If AppArmor denies it access, run nomad-kubelet client-setup "+
+		"on the Nomad client", line)
 }
 
 // stopTPM ends a swtpm to which no qemu has connected.

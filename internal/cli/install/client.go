@@ -20,6 +20,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -50,6 +51,8 @@ type Client struct {
 	NomadConfigDir string
 	// CNIConfigDir is the cni_config_dir of the Nomad client.
 	CNIConfigDir string
+	// EtcDir has the settings of the operating system.
+	EtcDir string
 }
 
 func (c Client) networkFile() string { return filepath.Join(c.CNIConfigDir, "netbridge.conflist") }
@@ -59,7 +62,7 @@ func (c Client) Setup() (p Plan, err error) {
 	if !filepath.IsAbs(c.ProgramDir) {
 		return nil, fmt.Errorf("--program-dir: %q must be an absolute path", c.ProgramDir)
 	}
-	warning, err := c.checkNomadConfig()
+	settings, warning, err := c.nomadSettings()
 	if err != nil {
 		return nil, err
 	}
@@ -70,15 +73,14 @@ func (c Client) Setup() (p Plan, err error) {
 		}
 		p.writeFile(filepath.Join(c.ProgramDir, name), data, 0o755, "")
 	}
-	if _, err := os.Stat(c.networkFile()); errors.Is(err, fs.ErrNotExist) {
-		p.writeFile(c.networkFile(), []byte(dummyCNIConfig), 0o644, "It has no effect until you install the pod network.")
-	}
-	p.writeFile(filepath.Join(c.NomadConfigDir, settingsFile), []byte(deploynomad.Client), 0o644,
+	p.createFile(c.networkFile(), dummyCNIConfig, "It has no effect until you install the pod network.")
+	p.writeFile(filepath.Join(c.NomadConfigDir, settingsFile), []byte(settings), 0o644,
 		"It is a copy of deploy/nomad/client.hcl. The settings in your own files take precedence.\n"+
 			"It enables raw_exec and Docker volumes: everybody who can submit jobs gets root on this machine.\n"+
 			"All Docker jobs get NET_RAW and larger logs, and can add NET_ADMIN.\n"+
 			"Nomad keeps their images and allocations longer.\n"+warning+
 			"Afterwards, run: systemctl restart nomad")
+	c.setUpSystem(&p)
 	program := filepath.Join(c.ProgramDir, runtimeProgram)
 	entries := map[string]any{runtimespec.Runtime: map[string]any{"path": program}, runtimespec.SandboxRuntime: nil}
 	if runsc, _ := c.findRunsc(); runsc != "" { // WriteWarnings reports the error
@@ -95,6 +97,7 @@ func (c Client) WriteWarnings(w io.Writer) error {
 	data, _ := os.ReadFile(c.DockerConfig)
 	_ = json.Unmarshal(data, &docker)
 	r := report.Report{Checks: append(hostcheck.Machine(os.DirFS("/"), docker), c.sandboxWarnings()...)}
+	r.Add(hostcheck.Firewalld("this machine", hostcheck.NomadBridge)...)
 	if len(r.Checks) == 0 {
 		return nil
 	}
@@ -105,31 +108,50 @@ func (c Client) WriteWarnings(w io.Writer) error {
 var (
 	dockerBlock   = regexp.MustCompile(`(?m)^\s*plugin\s+"?docker\b`)
 	dockerOptions = regexp.MustCompile(`(?m)^[^#/\n]*"docker\.[a-z_.]+"\s*[=:]`)
+	comment       = regexp.MustCompile(`(?s:/\*.*?\*/)|(#|//).*`)
+	qemuAllowlist = regexp.MustCompile(`(?m)^(?:[^#/"\n]|"[^"\n]*")*?"?args_allowlist"?\s*[=:]\s*\[((?:#.*|//.*|[^\]])*)`)
+	cpuModel      = regexp.MustCompile(vmdefinition.CPUMeta + ` = ".*"`)
 )
 
-// checkNomadConfig looks for existing Docker settings in Nomad's configuration. They can conflict with our
-// [settingsFile].
-func (c Client) checkNomadConfig() (warning string, err error) {
+// forbidsCPUModel reports whether a configuration of Nomad, in HCL or JSON, keeps the option -cpu from qemu. An empty
+// list allows everything.
+func forbidsCPUModel(config []byte) bool {
+	return slices.ContainsFunc(qemuAllowlist.FindAllSubmatch(config, -1), func(match [][]byte) bool {
+		list := bytes.TrimSpace(comment.ReplaceAll(match[1], nil))
+		return len(list) > 0 && !bytes.Contains(list, []byte(`"-cpu"`))
+	})
+}
+
+// nomadSettings returns the content of our [settingsFile]. It looks for settings in Nomad's other files that conflict
+// with it.
+func (c Client) nomadSettings() (settings, warning string, err error) {
+	settings = deploynomad.Client
 	files, err := os.ReadDir(c.NomadConfigDir)
 	if err != nil {
-		return "", fmt.Errorf("%w: run this on a Nomad client, or set --nomad-config-dir", err)
+		return "", "", fmt.Errorf("%w: run this on a Nomad client, or set --nomad-config-dir", err)
 	}
 	for _, f := range files {
 		if ext := filepath.Ext(f.Name()); f.Name() == settingsFile || ext != ".hcl" && ext != ".json" {
 			continue
 		}
 		path := filepath.Join(c.NomadConfigDir, f.Name())
-		switch data, err := os.ReadFile(path); {
+		data, err := os.ReadFile(path)
+		switch {
 		case err != nil:
-			return "", err
+			return "", "", err
 		case dockerOptions.Match(data):
-			return "", fmt.Errorf(`%s has "docker.*" options, which Nomad would ignore after this setup: `+
+			return "", "", fmt.Errorf(`%s has "docker.*" options, which Nomad would ignore after this setup: `+
 				`move them to a plugin "docker" block`, path)
 		case dockerBlock.Match(data):
-			warning = "WARNING: " + path + ` has a plugin "docker" block. Copy our Docker settings into it.` + "\n"
+			warning += "WARNING: " + path + ` has a plugin "docker" block. Copy our Docker settings into it.` + "\n"
+		}
+		if forbidsCPUModel(data) {
+			settings = cpuModel.ReplaceAllString(settings, vmdefinition.CPUMeta+` = ""`)
+			warning += "WARNING: The args_allowlist in " + path + " lacks -cpu, so emulated VMs cannot boot RHEL 9 or later.\n" +
+				"For such guests, add -cpu, and run client-setup again.\n"
 		}
 	}
-	return warning, nil
+	return settings, warning, nil
 }
 
 // Remove returns the steps that undo [Client.Setup].
@@ -147,6 +169,9 @@ func (c Client) Remove() (p Plan, err error) {
 		p.add("delete the devices and firewall rules of netbridge and kube-proxy", "", c.leaveNetwork)
 	}
 	paths := []string{filepath.Join(c.NomadConfigDir, settingsFile), c.networkFile()}
+	for _, name := range []string{hostcheck.ModulesFile, hostcheck.SysctlFile, swtpmProfileFile} {
+		paths = append(paths, filepath.Join(c.EtcDir, name))
+	}
 	for _, name := range clientPrograms {
 		paths = append(paths, filepath.Join(c.ProgramDir, name))
 	}

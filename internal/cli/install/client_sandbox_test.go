@@ -12,17 +12,12 @@ import (
 
 // client-setup registers the runtime for sandboxes exactly if the machine has a usable runsc.
 func TestClientSetupFindsRunsc(t *testing.T) {
-	dir, bin := t.TempDir(), t.TempDir()
+	c, bin := testClient(t), t.TempDir()
 	must := func(err error) {
 		if t.Helper(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for _, name := range clientPrograms {
-		must(os.WriteFile(filepath.Join(dir, name), nil, 0o755))
-	}
-	c := Client{Source: dir, ProgramDir: t.TempDir(), DockerConfig: filepath.Join(dir, "daemon.json"),
-		NomadConfigDir: t.TempDir(), CNIConfigDir: t.TempDir()}
 	runsc := filepath.Join(bin, "runsc")
 	install := func(version string) {
 		must(os.WriteFile(runsc, []byte("#!/bin/sh\necho runsc version "+version+"\n"), 0o755))

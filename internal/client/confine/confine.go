@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -25,14 +26,17 @@ var limits = map[int]uint64{
 }
 
 // Start starts a command as the user, with dir at [Dir]. The resource limits apply when Start returns, so the program
-// must wait for a request before it reads the pod's data.
-func Start(cmd *exec.Cmd, user uint32, dir *os.File) error {
+// must wait for a request before it reads the pod's data. The program gets the AppArmor profile, if that is loaded.
+func Start(cmd *exec.Cmd, user uint32, dir *os.File, profile string) error {
 	cmd.Dir, cmd.Env = "/", []string{}
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Setsid: true, Credential: &syscall.Credential{Uid: user, Gid: user},
 		Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWPID | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS,
 	}
 	return onOwnThread(func() error {
+		if err := useProfile(profile); err != nil {
+			return fmt.Errorf("select the AppArmor profile %s: %w", profile, err)
+		}
 		if err := enterRoot(cmd.Path, dir); err != nil {
 			return fmt.Errorf("create the root directory: %w", err)
 		}
@@ -47,6 +51,16 @@ func Start(cmd *exec.Cmd, user uint32, dir *os.File) error {
 		}
 		return nil
 	})
+}
+
+// useProfile selects the AppArmor profile of the next program that the thread starts. If the kernel lacks that profile,
+// the client's own policy applies.
+func useProfile(name string) error {
+	loaded, _ := os.ReadFile("/sys/kernel/security/apparmor/profiles") // missing without AppArmor
+	if !strings.Contains("\n"+string(loaded), "\n"+name+" (") {
+		return nil
+	}
+	return os.WriteFile("/proc/thread-self/attr/apparmor/exec", []byte("exec "+name), 0)
 }
 
 // limit lowers the limits of a user's process. The thread takes the user's real IDs, so that it does not need

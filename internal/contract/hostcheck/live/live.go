@@ -32,6 +32,7 @@ func Check(ctx context.Context, out io.Writer) error {
 		SELinux:     slices.Contains(engine.Info.SecurityOptions, "name=selinux"),
 		LiveRestore: engine.Info.LiveRestoreEnabled, Effective: true,
 	})}
+	r.Add(hostcheck.Firewalld("this machine", hostcheck.NomadBridge)...)
 	if runsc, _ := gvisor.CutFlag(engine.Info.Runtimes[runtimespec.SandboxRuntime].Args); runsc != "" {
 		r.Add(hostcheck.Runsc(gvisor.Check(ctx, runsc))...)
 	}

@@ -1,0 +1,46 @@
+package hostcheck
+
+import (
+	"os/exec"
+	"regexp"
+	"strings"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+)
+
+const (
+	// NomadBridge is the default name of the bridge for pods outside the pod network.
+	NomadBridge = "nomad"
+	// ModulesFile and SysctlFile turn on br_netfilter at each boot. They are relative to /etc.
+	ModulesFile = "modules-load.d/nomad-kubelet.conf"
+	SysctlFile  = "sysctl.d/90-nomad-kubelet-bridge.conf"
+	// BridgeFilterRemedy turns on br_netfilter for good.
+	BridgeFilterRemedy = "run modprobe br_netfilter && sysctl -w net.bridge.bridge-nf-call-iptables=1; for the next boot, " +
+		"nomad-kubelet client-setup writes /etc/" + ModulesFile + " and /etc/" + SysctlFile
+)
+
+// Firewalld returns a warning if firewalld runs, and one of the devices is not in its zone "trusted". Its chains accept
+// by default, but end with a rule that rejects. Only root can read them.
+func Firewalld(where string, devices ...string) []report.Check {
+	rules, err := exec.Command("nft", "list", "table", "inet", "firewalld").Output()
+	if err != nil {
+		return nil // no such table
+	}
+	var untrusted []string
+	for _, device := range devices {
+		// Before firewalld 1.0, the chain's name has FWDI.
+		if !regexp.MustCompile(`iifname "` + regexp.QuoteMeta(device) + `" .*filter_FWDI?_trusted\b`).Match(rules) {
+			untrusted = append(untrusted, device)
+		}
+	}
+	if len(untrusted) == 0 {
+		return nil
+	}
+	// A reload would also apply the permanent settings, but can delete the rules of running pods.
+	trust := "firewall-cmd --zone=trusted --add-interface=" + strings.Join(untrusted, " --add-interface=")
+	return []report.Check{{Where: where, What: "firewalld", Result: report.Warn,
+		Found:      "not in the zone trusted: " + strings.Join(untrusted, ", "),
+		Breaks:     "pods cannot reach other machines, unless your own rules allow it",
+		Remedy:     trust + "\n" + trust + " --permanent",
+		SideEffect: "pods can reach all ports of this machine"}}
+}
