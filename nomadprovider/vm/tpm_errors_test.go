@@ -10,13 +10,13 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/confine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/swtpmprofile"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // The pod's event says why swtpm cannot use its state.
 func TestTPMErrorIsReported(t *testing.T) {
-	netlab.RequireRoot(t)
+	need.Root(t)
 	needProgram(t, "swtpm", "swtpm")
 	v := newTestVM(t, t.TempDir())
 	launch(t, v.dir, " -chardev socket,id=a,path="+vmspec.TPM+" -tpmdev emulator,id=b,chardev=a -device tpm-crb,tpmdev=b")
@@ -44,7 +44,7 @@ func TestTPMOutput(t *testing.T) {
 
 // AppArmor accepts the profile, which has the directory that swtpm sees. Nothing is loaded into the kernel.
 func TestTPMProfile(t *testing.T) {
-	needProgram(t, "swtpm", "swtpm")
+	need.Programs(t, "apt-get")
 	// Installing the package would turn on AppArmor for the whole machine.
 	parser := exec.Command("sh", "-ec", `
 		if command -v apparmor_parser; then exec apparmor_parser --skip-kernel-load --skip-cache; fi
