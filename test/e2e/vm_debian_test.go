@@ -20,17 +20,15 @@ import (
 )
 
 // buildDebian builds a Debian guest with cloud-init and the guest agent: a disk with the root file system, the kernel
-// and the initial RAM disk. It mounts nothing.
+// and the initial RAM disk.
 const buildDebian = `set -e
-mirror=$(cat /etc/apt/sources.list /etc/apt/sources.list.d/* 2>/dev/null |
-  awk '/^deb /{for(i=2;i<=NF;i++) if($i ~ /^http/){print $i; exit}} /^URIs:/{print $2; exit}')
 packages=systemd-sysv,dbus,udev,python3-cffi-backend,cloud-init,qemu-guest-agent
 packages=$packages,openssh-server,iproute2,locales,linux-image-cloud-amd64
-debootstrap --variant=minbase --include=$packages bookworm root "$mirror"
-chroot root apt-get clean
+mmdebstrap --variant=apt --include=$packages,e2fsprogs,mount --dpkgopt=force-unsafe-io bookworm root
 chroot root systemctl enable systemd-networkd
 : >root/etc/machine-id
-rm -f root/etc/ssh/ssh_host_*
+rm -f root/etc/ssh/ssh_host_* root/etc/hostname
+: >root/etc/resolv.conf
 mkdir made
 cp root/boot/vmlinuz-* made/vmlinuz
 cp root/boot/initrd.img-* made/initrd
@@ -39,16 +37,23 @@ mkfs.ext4 -q -d root -L root made/disk
 `
 
 // debianGuest copies the files of the guest to the directory from which VMs may boot. It builds them only once, because
-// that takes about 10 minutes on two busy cores.
+// that takes minutes.
 func debianGuest(t *testing.T, name string) (disk, kernel, initrd string) {
 	t.Helper()
 	if os.Getenv("E2E_DEBIAN") == "" {
-		t.Skip("Debian takes minutes to boot without KVM: set E2E_DEBIAN=1")
+		t.Skip("Debian takes minutes to boot without KVM: run make test-cloud-init")
 	}
-	cached := filepath.Join(binDir(), "..", ".dev", "test-cache", "debian")
+	must(t, devcluster.Require(t.Context(), []devcluster.Prerequisite{
+		devcluster.Program("mmdebstrap", "mmdebstrap"), devcluster.Program("mkfs.ext4", "e2fsprogs"),
+		devcluster.Program("ssh", "openssh-client"),
+	}, true, t.Output()))
+	cached := filepath.Join(cacheDir(), "cloud-init-guest")
 	if _, err := os.Stat(cached); err != nil {
-		work := t.TempDir()
-		cmd := exec.CommandContext(t.Context(), "sh", "-c", buildDebian)
+		work := cached + ".new" // on the file system of the cache
+		must(t, os.RemoveAll(work))
+		must(t, os.MkdirAll(work, 0o755))
+		defer os.RemoveAll(work)
+		cmd := exec.CommandContext(t.Context(), "unshare", "--mount", "sh", "-c", buildDebian) // it mounts /proc
 		cmd.Dir = work
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("build the Debian guest: %v\n%s", err, out[max(0, len(out)-2000):])
@@ -71,6 +76,7 @@ func debianGuest(t *testing.T, name string) (disk, kernel, initrd string) {
 func TestVirtualMachineCloudInit(t *testing.T) {
 	ns := namespace(t, kube)
 	disk, kernel, initrd := debianGuest(t, ns)
+	t.Parallel() // only now, so that the guest is built once
 	createGuestObjects(t, ns)
 	if _, err := kube.CoreV1().Secrets(ns).Create(t.Context(), &corev1.Secret{
 		ObjectMeta: metav1.ObjectMeta{Name: "seed"},
@@ -106,9 +112,10 @@ func TestVirtualMachineCloudInit(t *testing.T) {
 	out, errOut, _ := execIn(t, p, "c", nil, "sh", "-c",
 		"cloud-init status; hostname; cat /root/secret /root/ran ~debian/.ssh/authorized_keys; "+
 			"ip -br -4 addr show eth0; grep -h DNS= /run/systemd/network/* /etc/systemd/network/*; "+
-			"blockdev --getsize64 /dev/vda; df -t ext4 -t tmpfs --output=target,size")
+			"blockdev --getsize64 /dev/vda; df -t ext4 -t tmpfs --output=target,size; /lib64/ld-linux-x86-64.so.2 --help")
 	for _, want := range []string{
 		"status: done", "debian-guest\n", "s3cret", "seeded", "me@e2e", "10.0.2.15", fmt.Sprint(3 << 30), "/data ", "/mem ",
+		"x86-64-v2 (supported", "x86-64-v3 (supported", // what RHEL 9 and 10 require
 	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the guest: got %q, want it to contain %q (stderr: %s)", out, want, errOut)
@@ -152,6 +159,7 @@ func TestVirtualMachineCloudInit(t *testing.T) {
 func TestExampleVMCloudInit(t *testing.T) {
 	ns := namespace(t, kube)
 	disk, kernel, initrd := debianGuest(t, ns)
+	t.Parallel() // only now, so that the guest is built once
 	key, public := sshKey(t)
 	manifest, err := os.ReadFile("../../examples/vm-cloud-init/vm.yaml")
 	if err != nil {
