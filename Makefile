@@ -23,7 +23,7 @@ TEST = $(GOTEST) -vet=off
 DEMO_BINS := bin/nomad bin/kube-apiserver bin/kube-controller-manager bin/kube-scheduler bin/kubectl
 PINNED := $(DEMO_BINS) bin/etcd bin/kubelet bin/kube-proxy bin/helm
 # The modules in tools/ pin the versions of these:
-BUILT := $(addprefix bin/,consul coredns flanneld metrics-server cyclonedx-gomod gotestsum otelcol prometheus promtool runsc)
+BUILT := $(addprefix bin/,consul coredns flanneld metrics-server cyclonedx-gomod otelcol prometheus promtool runsc)
 # For the pod network:
 NET_BINS := bin/consul bin/kubelet bin/kube-proxy bin/coredns
 # For the conformance suite:
@@ -336,8 +336,8 @@ BUSY_STAGE := e2e-pods,e2e-heavy e2e-fleet,test-dev e2e-clusters test-install
 
 .PHONY: test
 test: programs ## Run lint and all tests of CI (as root)
-	@$(MAKE) --no-print-directory -j2 $(NET_BINS) bin/runsc bin/helm bin/cyclonedx-gomod bin/gotestsum
-	@TEST_EVERYTHING=1 GOTEST='bin/gotestsum --format=testname --hide-summary=skipped --' \
+	@$(MAKE) --no-print-directory -j2 $(NET_BINS) bin/runsc bin/helm bin/cyclonedx-gomod bin/built/gotestsum
+	@TEST_EVERYTHING=1 GOTEST='bin/built/gotestsum --format=testname --hide-summary=skipped --' \
 		PART_MAKE='$(MAKE_COMMAND) --no-print-directory -o programs -o network-programs' \
 		tools/test/lanes.sh '$(BACKGROUND)' '$(QUIET_STAGE)' '$(BUSY_STAGE)'
 
@@ -423,6 +423,7 @@ bin/built/runsc: tools/runsc/go.mod
 	@cd tools/runsc && $(BUILD) -ldflags "-s -w" -o ../../$@ gvisor.dev/gvisor/runsc $(PROGRESS)
 	@touch $@
 
+# It gets no link in bin. With the pod network, Nomad runs each program there as a CNI plugin.
 bin/built/gotestsum: tools/gotestsum/go.mod
 	@cd tools/gotestsum && $(BUILD) -ldflags "-s -w" -o ../../bin/built/ tool $(PROGRESS)
 	@touch $@

@@ -46,7 +46,8 @@ done
 wait
 
 printf '\nThe slowest tests:\n'
-cat "$logs"/*.json | bin/gotestsum tool slowest | awk '$2 !~ "/" && ++n <= 25 { sub(".*nomad-kubelet/", ""); print }'
+cat "$logs"/*.json | bin/built/gotestsum tool slowest |
+	awk '$2 !~ "/" && ++n <= 25 { sub(".*nomad-kubelet/", ""); print }'
 printf '\nThe parts:\n'
 cat "$logs/times"
 failed=
