@@ -55,5 +55,6 @@ func testCase(b *testing.B, name string) (*corev1.Pod, translate.Inputs) {
 		err = nil
 	}
 	must(b, err)
+	in.Layout = translate.Layout(pod, &in.Node)
 	return pod, in
 }
