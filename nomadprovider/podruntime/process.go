@@ -30,7 +30,8 @@ func (c *call) exec() error {
 	if want == nil || err != nil {
 		return err
 	}
-	if err := edit(process, want, m.Address, false); err != nil {
+	host, err := thisHost()
+	if err := errors.Join(err, host.setOpenFiles(process), edit(process, want, m.Address, false)); err != nil {
 		return err
 	}
 	if want.Inputs {

@@ -3,6 +3,7 @@ package podruntime
 import (
 	"errors"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -23,13 +24,19 @@ type host struct {
 	cgroup2 bool
 	// allowedScore returns the given OOM score adjustment, or the lowest one that runc may set.
 	allowedScore func(int) int
+	// openFiles is the hard limit that a container inherits from containerd.
+	openFiles uint64
 }
 
 func thisHost() (host, error) {
 	var info unix.Sysinfo_t
 	var cgroups unix.Statfs_t
-	err := errors.Join(unix.Sysinfo(&info), unix.Statfs(cgroupRoot, &cgroups))
-	return host{int64(info.Totalram) * int64(info.Unit), cgroups.Type == unix.CGROUP2_SUPER_MAGIC, allowedScore}, err
+	var files unix.Rlimit
+	err := errors.Join(unix.Sysinfo(&info), unix.Statfs(cgroupRoot, &cgroups), unix.Getrlimit(unix.RLIMIT_NOFILE, &files))
+	return host{
+		memory: int64(info.Totalram) * int64(info.Unit), cgroup2: cgroups.Type == unix.CGROUP2_SUPER_MAGIC,
+		allowedScore: allowedScore, openFiles: files.Max,
+	}, err
 }
 
 // allowedScore tries a negative adjustment on this process. It needs CAP_SYS_RESOURCE, which a nested Docker can lack.
@@ -45,8 +52,8 @@ func allowedScore(want int) int {
 
 // setResources sets what a kubelet sets for a container, and Nomad does not.
 func (h host) setResources(spec, process object, want *runtimespec.Resources) error {
-	if want == nil {
-		return nil
+	if err := h.setOpenFiles(process); err != nil || want == nil {
+		return err
 	}
 	linux, resources, cpu, unified := object{}, object{}, object{}, object{}
 	err := errors.Join(spec.get("linux", &linux), linux.get("resources", &resources), resources.get("cpu", &cpu),
@@ -68,6 +75,28 @@ func (h host) setResources(spec, process object, want *runtimespec.Resources) er
 		err = errors.Join(err, unified.set("memory.oom.group", "1"), resources.set("unified", unified))
 	}
 	return errors.Join(err, resources.set("cpu", cpu), linux.set("resources", resources), spec.set("linux", linux))
+}
+
+// maxOpenFiles is the highest soft limit. Some programs allocate memory for each possible file, or close each.
+const maxOpenFiles = 1 << 20
+
+// rlimit is a limit of a process; see the OCI runtime specification, config.md.
+type rlimit struct {
+	Type string `json:"type"`
+	Hard uint64 `json:"hard"`
+	Soft uint64 `json:"soft"`
+}
+
+// setOpenFiles sets the soft limit of open files to the hard one, unless Docker sets a limit. The systemd unit of
+// containerd 2 leaves it at 1,024, and a pod cannot ask for more.
+func (h host) setOpenFiles(process object) error {
+	files := rlimit{"RLIMIT_NOFILE", h.openFiles, min(h.openFiles, maxOpenFiles)}
+	var limits []rlimit
+	err := process.get("rlimits", &limits)
+	if err != nil || slices.ContainsFunc(limits, func(l rlimit) bool { return l.Type == files.Type }) {
+		return err
+	}
+	return process.set("rlimits", append(limits, files))
 }
 
 // oomScore returns the kubelet's OOM score adjustment (pkg/kubelet/qos/policy.go).

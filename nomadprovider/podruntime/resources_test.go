@@ -31,6 +31,24 @@ func TestSetResources(t *testing.T) {
 	}
 }
 
+func TestOpenFiles(t *testing.T) {
+	const core, own = `{"type":"RLIMIT_CORE","hard":0,"soft":0}`, `{"type":"RLIMIT_NOFILE","hard":99,"soft":9}`
+	for _, c := range []struct {
+		hard         uint64
+		docker, want string
+	}{
+		{524288, "", `{"type":"RLIMIT_NOFILE","hard":524288,"soft":524288}`},
+		{1 << 30, core, core + `,{"type":"RLIMIT_NOFILE","hard":1073741824,"soft":1048576}`},
+		{524288, own, own},
+	} {
+		process := object{"rlimits": json.RawMessage("[" + c.docker + "]")}
+		err := host{openFiles: c.hard}.setResources(object{}, process, nil)
+		if got := string(process["rlimits"]); got != "["+c.want+"]" || err != nil {
+			t.Errorf("%+v: got %s (error: %v)", c, got, err)
+		}
+	}
+}
+
 func TestOOMCounter(t *testing.T) {
 	for cgroups, want := range map[string]string{
 		"0::/nomad.slice/docker-1.scope\n":                       "/sys/fs/cgroup/nomad.slice/docker-1.scope/memory.events",
