@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"sync"
 	"time"
 
@@ -218,6 +219,10 @@ func (a *Agent) disks(ctx context.Context, containers bool) (d agentapi.Disks, e
 	if err != nil {
 		return d, err
 	}
+	store, err := a.runs.Images.StoreDirs(asking)
+	if err != nil {
+		a.Log.Warn("finding containerd's image store failed", "error", err) // the other file systems still count
+	}
 	if containers {
 		// Without Docker's answers, the wrong pod would seem to be the largest.
 		if _, err := a.Docker.Info(asking, client.InfoOptions{}); err != nil {
@@ -230,28 +235,25 @@ func (a *Agent) disks(ctx context.Context, containers bool) (d agentapi.Disks, e
 		}
 	}
 	// This comes last, because the measurement can take long.
-	d.FileSystems, err = fileSystems(a.Allocations, dataRoot)
+	d.FileSystems, err = fileSystems(a.Allocations, append([]string{dataRoot}, store...)...)
 	return d, err
 }
 
-// fileSystems returns the file systems of Nomad's allocations and of Docker's data-root, or one if they are the same.
-func fileSystems(allocations, dataRoot string) (all []agentapi.FileSystem, _ error) {
-	var first unix.Stat_t
-	for i, path := range []string{allocations, dataRoot} {
+// fileSystems returns the file systems of Nomad's allocations and of Docker's directories, each only once.
+func fileSystems(allocations string, docker ...string) (all []agentapi.FileSystem, _ error) {
+	for i, path := range append([]string{allocations}, docker...) {
 		var st unix.Stat_t
 		var size unix.Statfs_t
 		if err := cmp.Or(unix.Stat(path, &st), unix.Statfs(path, &size)); err != nil {
 			return nil, fmt.Errorf("read the size of the file system at %s: %w", path, err)
 		}
-		if i == 0 {
-			first = st
-		} else if st.Dev == first.Dev {
-			all[0].Layers = true
-			break
+		if same := slices.IndexFunc(all, func(f agentapi.FileSystem) bool { return f.Device == st.Dev }); same >= 0 {
+			all[same].Layers = true
+			continue
 		}
 		block := int64(size.Bsize)
 		all = append(all, agentapi.FileSystem{
-			Path: path, Device: st.Dev, EmptyDirs: i == 0, Layers: i == 1,
+			Path: path, Device: st.Dev, EmptyDirs: i == 0, Layers: i > 0,
 			Bytes:  agentapi.Space{Total: int64(size.Blocks) * block, Available: int64(size.Bavail) * block},
 			Inodes: agentapi.Space{Total: int64(size.Files), Available: int64(size.Ffree)},
 		})

@@ -206,7 +206,7 @@ func (r *runs) stopSignal(ctx context.Context, id string) string {
 // readImage stores the image ID of a container that has just started. dockerImage is used if the container is
 // already gone. It is empty for a VM, or if the runtime is old.
 func (r *runs) readImage(ctx context.Context, name, id, dockerImage string) {
-	image, err := imageID(ctx, r.Docker, id, dockerImage)
+	image, err := imageID(ctx, r.Docker, name, id, dockerImage)
 	if errdefs.IsNotFound(err) {
 		image = dockerImage // Nomad has deleted the image or the container
 	} else if err != nil {

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,6 +13,8 @@ import (
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -80,12 +83,18 @@ func (a *Agent) usage(ctx context.Context, target agentapi.UsageTarget) (u agent
 }
 
 // imageID returns the ID of a container's image for the pod's status. As in the kubelet, the ID is the image's
-// repository digest. If the image has none, the ID is the digest of the image's configuration.
-func imageID(ctx context.Context, docker client.APIClient, container, dockerImage string) (string, error) {
+// repository digest. If the image has none, it is Docker's ID of the image.
+func imageID(ctx context.Context, docker client.APIClient, name, container, dockerImage string) (string, error) {
+	allocation, task := assume.SplitContainerName(name)
+	in, _ := inputsOf(allocation).Read(task) // after an error, any of the image's repositories will do
+	imageName := in.Alias.Name
 	// Docker answers only after it has finished the start. So the pod is not ready before Docker says that it runs.
 	switch c, err := docker.ContainerInspect(ctx, container, client.ContainerInspectOptions{}); {
 	case err == nil:
 		dockerImage = c.Container.Image
+		if imageName == "" && c.Container.Config != nil { // a job of the first layout has no alias
+			imageName = c.Container.Config.Image
+		}
 	case dockerImage == "":
 		return "", err
 	}
@@ -93,10 +102,7 @@ func imageID(ctx context.Context, docker client.APIClient, container, dockerImag
 	if err != nil {
 		return "", err
 	}
-	if len(image.RepoDigests) > 0 {
-		return image.RepoDigests[0], nil
-	}
-	return image.ID, nil
+	return cmp.Or(imagepull.Digest(image.RepoDigests, imageName), image.ID), nil
 }
 
 // engineStats are Docker's statistics of a container.

@@ -2,7 +2,7 @@ package agentapi
 
 // Disks is the response of [DisksPath].
 type Disks struct {
-	// FileSystems has the file system of Nomad's allocations, and that of Docker if it is another one.
+	// FileSystems has the file system of Nomad's allocations, and those of Docker and containerd if they differ.
 	FileSystems []FileSystem `json:"fileSystems"`
 	// Containers has the usage of all containers, by [ContainerName], if the request has [ContainersParam].
 	Containers map[string]DiskUsage `json:"containers,omitempty"`
@@ -15,7 +15,7 @@ type FileSystem struct {
 	Device uint64 `json:"device,omitempty"`
 	// EmptyDirs is true if it holds emptyDir volumes.
 	EmptyDirs bool `json:"emptyDirs,omitempty"`
-	// Layers is true if it holds the writable layers and logs of containers.
+	// Layers is true if it holds images, or the writable layers or logs of containers.
 	Layers bool  `json:"layers,omitempty"`
 	Bytes  Space `json:"bytes"`
 	Inodes Space `json:"inodes"`

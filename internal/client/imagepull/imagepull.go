@@ -21,6 +21,7 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/jsonstream"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/client"
 
@@ -42,6 +43,7 @@ type Puller struct {
 
 	placeholder sync.Mutex
 	dataRoot    atomic.Pointer[string]
+	storeDirs   atomic.Pointer[[]string]
 	// running has the keys in [record.Pulls] of this process's pulls.
 	running sync.Map
 }
@@ -90,6 +92,21 @@ func (p *Puller) Get(ctx context.Context, image inputs.Image, events Events) (id
 
 // IsAlias reports whether a name is in the repository of the aliases. A pod must not name another pod's image that way.
 func IsAlias(name string) bool { return strings.HasPrefix(name, runtimespec.AliasRepository+":") }
+
+// Digest chooses one of an image's repository digests for the status of a pod that knows the image by a name. It returns
+// "" if there is none. The containerd image store derives a digest from each tag, and so also from the aliases.
+func Digest(digests []string, name string) (other string) {
+	for _, digest := range digests {
+		switch repository(digest) {
+		case "", runtimespec.AliasRepository:
+		case repository(name):
+			return digest
+		default:
+			other = cmp.Or(other, digest)
+		}
+	}
+	return other
+}
 
 // normalize adds the default registry and tag to a name. It removes the tag if there is a digest.
 func normalize(name string) (string, error) {
@@ -215,6 +232,7 @@ func (p *Puller) pull(ctx context.Context, name string, login inputs.Login) erro
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
+	seen := progress{}
 	for message, err := range stream.JSONMessages(ctx) {
 		if err == nil && message.Error != nil {
 			err = message.Error
@@ -222,9 +240,29 @@ func (p *Puller) pull(ctx context.Context, name string, login inputs.Login) erro
 		if err != nil {
 			return cmp.Or(context.Cause(ctx), err)
 		}
-		stalled.Reset(patience)
+		if seen.advances(message) {
+			stalled.Reset(patience)
+		}
 	}
 	return context.Cause(ctx)
+}
+
+// progress has the latest count of each step of a pull.
+type progress map[step]int64
+
+type step struct{ layer, status string }
+
+// advances records a message, and reports whether it has news. The containerd image store repeats the count of a
+// download ten times a second, also if nothing arrives.
+func (p progress) advances(m jsonstream.Message) bool {
+	var count int64
+	if m.Progress != nil {
+		count = m.Progress.Current
+	}
+	s := step{m.ID, m.Status}
+	before, known := p[s]
+	p[s] = count
+	return !known || count != before
 }
 
 const placeholderName = runtimespec.AliasRepository + ":placeholder"

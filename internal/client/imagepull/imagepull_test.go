@@ -28,7 +28,12 @@ func TestSlowPull(t *testing.T) {
 			return
 		}
 		for begun := time.Now(); time.Since(begun) < 3*patience; time.Sleep(patience / 50) {
-			fmt.Fprintln(w, `{"status": "Downloading"}`)
+			count := time.Since(begun)
+			if r.FormValue("tag") == "repeats" {
+				count = 1
+			}
+			fmt.Fprintln(w, `{"id": "a", "status": "Downloading", "progressDetail": {"current": 7}}`)
+			fmt.Fprintf(w, `{"id": "b", "status": "Downloading", "progressDetail": {"current": %d}}`, count)
 			_ = http.NewResponseController(w).Flush()
 			if r.FormValue("tag") == "stalls" {
 				<-r.Context().Done()
@@ -51,17 +56,35 @@ func TestSlowPull(t *testing.T) {
 	if _, err := get("localhost:0/pod:other"); !errors.Is(err, ErrInvalidName) {
 		t.Errorf("the alias of another pod: got %v", err)
 	}
-	if _, err := get("a:stalls"); err == nil || !strings.Contains(err.Error(), "no progress") {
-		t.Errorf("a stalled pull: got %v", err)
+	for _, name := range []string{"a:stalls", "a:repeats"} {
+		if _, err := get(name); !errors.Is(err, errStalled) {
+			t.Errorf("%s: got %v", name, err)
+		}
 	}
-	// Docker may still finish the stalled pull, so it stays in the record for one round.
+	// Docker may still finish a stalled pull, so it stays in the record for one round.
 	var stale map[string]bool
-	for _, want := range []int{1, 0} {
+	for _, want := range []int{2, 0} {
 		if stale, err = p.tidy(t.Context(), stale); err != nil {
 			t.Fatal(err)
 		}
 		if r, err := p.read(t.Context()); err != nil || len(r.Pulls) != want {
 			t.Errorf("got the record %+v and the error %v, want %d pulls", r, err, want)
 		}
+	}
+}
+
+func TestDigest(t *testing.T) {
+	sum := "@sha256:" + strings.Repeat("a", 64)
+	all := []string{"localhost:0/pod" + sum, "quay.io/web" + sum, "web" + sum}
+	for name, want := range map[string]string{
+		"docker.io/library/web:1": all[2], "web" + sum: all[2], "quay.io/web": all[1], "renamed": all[1], "": all[1],
+		"localhost:0/pod:alias": all[1],
+	} {
+		if got := Digest(all, name); got != want {
+			t.Errorf("%q: got %q, want %q", name, got, want)
+		}
+	}
+	if got := Digest(all[:1], "web"); got != "" {
+		t.Errorf("got %q for an image that has only an alias", got)
 	}
 }
