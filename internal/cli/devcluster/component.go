@@ -13,6 +13,7 @@ const (
 	ControllerManager = "kube-controller-manager"
 	Scheduler         = "kube-scheduler"
 	Docker            = "dockerd"
+	DockerContainerd  = "docker-containerd"
 	Nomad             = "nomad"
 	NomadClient       = "nomad-client"
 	NomadKubelet      = "nomad-kubelet"
@@ -29,8 +30,8 @@ const (
 
 // components lists all components. [Cluster.Down] stops them in reverse order.
 var components = []string{
-	Etcd, APIServer, ControllerManager, Scheduler, Consul, Docker, Nomad, NomadClient, NomadKubelet, Containerd, Kubelet,
-	OnPremNetbridge, OnPremKubeProxy, CoreDNS, Netbridge, KubeProxy, MetricsServer,
+	Etcd, APIServer, ControllerManager, Scheduler, Consul, DockerContainerd, Docker, Nomad, NomadClient, NomadKubelet,
+	Containerd, Kubelet, OnPremNetbridge, OnPremKubeProxy, CoreDNS, Netbridge, KubeProxy, MetricsServer,
 }
 
 // programNames maps the name of a component to the name of its program, if the two differ.
@@ -65,6 +66,8 @@ func (c *Cluster) component(name string) (component, error) {
 		return component{c.controllerManagerCommand, c.controllersReady, ""}, nil
 	case Scheduler:
 		return component{c.schedulerCommand, local("https", c.Ports.Scheduler, "/readyz"), ""}, nil
+	case DockerContainerd:
+		return component{c.dockerContainerdCommand, c.dockerContainerdReady, ""}, nil
 	case Docker:
 		return component{c.dockerdCommand, c.engine().ping, c.ownDockerHost()}, nil
 	case NomadKubelet:

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"time"
@@ -110,7 +111,7 @@ func (c *Cluster) startDocker(ctx context.Context) error {
 	if err := os.MkdirAll(filepath.Join(c.opts.shortDir(), "run"), 0o755); err != nil {
 		return err
 	}
-	if err := c.Start(ctx, Docker); err != nil {
+	if err := c.startEngine(ctx); err != nil {
 		return err
 	}
 	if exists(filepath.Join(c.nomadDir(), "client")) {
@@ -120,12 +121,52 @@ func (c *Cluster) startDocker(ctx context.Context) error {
 	return c.removeContainers(ctx)
 }
 
+// startEngine starts dockerd with its own containerd. By default, dockerd would use the machine's containerd, and share
+// the images in it with the machine's Docker. A [Machine] cannot see that containerd.
+func (c *Cluster) startEngine(ctx context.Context) error {
+	if err := c.Start(ctx, DockerContainerd); err != nil {
+		return err
+	}
+	return c.Start(ctx, Docker)
+}
+
+// DockerContainerdSocket returns the path of the socket of [DockerContainerd].
+func (c *Cluster) DockerContainerdSocket() string {
+	return filepath.Join(c.opts.shortDir(), "run", DockerContainerd+".sock")
+}
+
+// DockerContainerdRoot returns the directory in which [DockerContainerd] keeps its data, for an [Options.CacheDir].
+func DockerContainerdRoot(cache string) string {
+	return filepath.Join(cache, DockerContainerd)
+}
+
+func (c *Cluster) dockerContainerdCommand() (command, error) {
+	path, err := c.find("containerd")
+	if err != nil {
+		return command{}, err
+	}
+	const config = "version = 2\ndisabled_plugins = ['io.containerd.grpc.v1.cri']\n"
+	state := filepath.Join(c.opts.shortDir(), "run", DockerContainerd)
+	return command{path: path, args: []string{
+		"--config=" + state + ".toml", "--root=" + DockerContainerdRoot(c.opts.CacheDir), "--state=" + state,
+		"--address=" + c.DockerContainerdSocket(),
+	}}, os.WriteFile(state+".toml", []byte(config), 0o644)
+}
+
+func (c *Cluster) dockerContainerdReady(ctx context.Context) error {
+	conn, err := new(net.Dialer).DialContext(ctx, "unix", c.DockerContainerdSocket())
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}
+
 // runtimeProgram is the file name of our wrapper around runc.
 const runtimeProgram = "nomad-kubelet-runtime"
 
 func (c *Cluster) dockerdCommand() (command, error) {
 	run := filepath.Join(c.opts.shortDir(), "run")
-	return c.dockerd(c.DockerConfigFile(),
+	return c.dockerd(c.DockerConfigFile(), "--containerd="+c.DockerContainerdSocket(),
 		"--host="+c.ownDockerHost(), "--data-root="+filepath.Join(c.opts.CacheDir, "docker"),
 		"--exec-root="+filepath.Join(run, "docker"), "--pidfile="+filepath.Join(run, "docker.pid"))
 }

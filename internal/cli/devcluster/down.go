@@ -105,7 +105,7 @@ func (c *Cluster) stopJobs(ctx context.Context) error {
 		}
 		c.printf("  starting nomad to stop its jobs")
 		if !c.opts.NoDocker {
-			if err := c.Start(ctx, Docker); err != nil {
+			if err := c.startEngine(ctx); err != nil {
 				return nil // Down kills the processes later
 			}
 		}

@@ -55,7 +55,9 @@ func (c *Cluster) owns(pid int) bool {
 	if inCluster(pid, c.opts.Dir) || c.ownsVM(pid) {
 		return true
 	}
-	docker, containerd := filepath.Join(c.opts.CacheDir, "docker"), c.onPremDir("containerd")
+	dirs := []string{
+		filepath.Join(c.opts.CacheDir, "docker"), DockerContainerdRoot(c.opts.CacheDir), c.onPremDir("containerd"),
+	}
 	mounts, err := os.ReadFile(fmt.Sprintf("/proc/%d/mountinfo", pid))
 	if err != nil {
 		return false
@@ -64,7 +66,7 @@ func (c *Cluster) owns(pid int) bool {
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
 		if f := strings.Fields(lines.Text()); len(f) > 4 && f[4] == "/" {
-			return strings.Contains(lines.Text(), docker+"/") || strings.Contains(lines.Text(), containerd+"/")
+			return slices.ContainsFunc(dirs, func(dir string) bool { return strings.Contains(lines.Text(), dir+"/") })
 		}
 	}
 	return false

@@ -59,7 +59,8 @@ func lookPath(name string) string {
 func (c *Cluster) neededPrograms() []string {
 	var names []string
 	for _, name := range c.enabledComponents() {
-		if slices.Contains(components, name) && name != Docker && name != NomadClient && name != NomadKubelet {
+		if slices.Contains(components, name) &&
+			!slices.Contains([]string{DockerContainerd, Docker, NomadClient, NomadKubelet}, name) {
 			names = append(names, cmp.Or(programNames[name], name))
 		}
 	}

@@ -23,8 +23,8 @@ func (c *Cluster) enabledComponents() []string {
 		_, agent := c.agent(name)
 		switch {
 		case !c.ownKubernetes() && slices.Contains([]string{Etcd, APIServer, ControllerManager, Scheduler}, name),
-			(name == Nomad || name == NomadClient) && !agent, name == Docker && !c.ownNomad(),
-			name == Docker && (c.opts.NoDocker || c.opts.Clients > 0),
+			(name == Nomad || name == NomadClient) && !agent,
+			(name == DockerContainerd || name == Docker) && (!c.ownNomad() || c.opts.NoDocker || c.opts.Clients > 0),
 			name == NomadKubelet && (c.opts.NoNomadKubelet || c.opts.NoNomad),
 			(name == Containerd || name == Kubelet) && !c.opts.OnPremNode,
 			slices.Contains(podNetworkComponents, name) && !c.opts.PodNetwork,
