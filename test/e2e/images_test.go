@@ -26,6 +26,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
+// wrongLogin is in Docker's error for a wrong password. The case of the first letter depends on the image store.
+const wrongLogin = "nauthorized"
+
 // testRegistry is a registry that accepts the password "right".
 type testRegistry struct {
 	host  string
@@ -135,7 +138,7 @@ func TestPrivateImageStaysPrivate(t *testing.T) {
 	refused := map[*corev1.Pod]string{
 		start(fromImage("name", image)):                        noLogin,
 		start(fromImage("digest", status(owner, "c").ImageID)): noLogin,
-		start(fromImage("wrong", image, "wrong")):              "unauthorized",
+		start(fromImage("wrong", image, "wrong")):              wrongLogin,
 		start(neverPull(fromImage("never", image))):            never,
 		start(neverPull(fromImage("id", id))):                  never,
 		start(neverPull(fromImage("renamed", ns+":renamed"))):  never,
@@ -218,11 +221,11 @@ func TestImageRepairs(t *testing.T) {
 	putLogin(t, ns, "expired", r.host, "old")
 	p := fromImage("repairs", r.host+"/repairs:none", "expired", "late")
 	p.Spec.InitContainers = []corev1.Container{container("first", "true")}
-	p = await(t, kube, create(t, kube, ns, p), time.Minute, "refused", waits("ImagePull", "unauthorized"))
+	p = await(t, kube, create(t, kube, ns, p), time.Minute, "refused", waits("ImagePull", wrongLogin))
 	allocation := p.Annotations[translate.AnnotationAllocation]
 
 	putLogin(t, ns, "late", strings.Replace(r.host, "127.0.0.1", "127.*.0.1", 1), "right")
-	await(t, kube, p, time.Minute, "missing the tag", waits("ImagePullBackOff", "manifest"))
+	await(t, kube, p, time.Minute, "missing the tag", waits("ImagePullBackOff", "not found"))
 	eventually(t, time.Minute, "the next try has come", func() error {
 		r.mu.Lock()
 		defer r.mu.Unlock()

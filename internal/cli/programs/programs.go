@@ -29,6 +29,8 @@ const (
 	Nomad      = "1.6.3"
 	Kubernetes = "1.34.3"
 	Helm       = "4.2.0"
+	// Runc is only for the tests with Docker 29, whose containers have a time namespace.
+	Runc = "1.4.1"
 )
 
 // Store is a directory with installed programs.
@@ -59,6 +61,8 @@ func (s Store) product(program string) (product, bool) {
 		return product{"Nomad", Nomad, Nomad, []string{"version"}, fromConda("nomad")}, true
 	case "helm":
 		return product{"Helm", cmp.Or(s.Helm, Helm), "3.0", []string{"version"}, fromConda("kubernetes-helm")}, true
+	case "runc":
+		return product{"runc", Runc, "1.2", []string{"--version"}, fromConda("runc")}, true
 	case "etcd":
 		return product{"etcd", etcdVersion(), "3.5", []string{"--version"}, buildEtcd}, true
 	case "kubectl":

@@ -3,14 +3,17 @@ package testbed
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -57,6 +60,7 @@ func Up(tb testing.TB, o devcluster.Options) *Cluster {
 		})
 	}
 	c.Must(err)
+	c.printEngine()
 	config, err := c.RESTConfig()
 	c.Must(err)
 	config.QPS, config.ContentType = -1, runtime.ContentTypeProtobuf
@@ -68,6 +72,21 @@ func Up(tb testing.TB, o devcluster.Options) *Cluster {
 	c.Must(err)
 	go pods.RunWithContext(tb.Context())
 	return c
+}
+
+// printEngine prints the versions of Docker, containerd and runc, because the results depend on them.
+func (c *Cluster) printEngine() {
+	if !c.Running(devcluster.Docker) {
+		return
+	}
+	docker, err := client.New(client.WithHost(c.DockerHost()))
+	c.Must(err)
+	defer docker.Close()
+	version, err := docker.ServerVersion(c.TB.Context(), client.ServerVersionOptions{})
+	c.Must(err)
+	for _, part := range version.Components {
+		fmt.Printf("%s: %s\n", strings.ToLower(part.Name), part.Version)
+	}
 }
 
 func (c *Cluster) see(x any) {
