@@ -28,8 +28,7 @@ func TestFleetUpgradeKeepsStopSignal(t *testing.T) {
 		}
 	}
 	programs := t.TempDir()
-	sh(`cp "$1" "$2"; cd "${1%/*}"; CGO_ENABLED=0 go build -buildvcs=false -o "$2" ./cmd/nomad-kubelet-*`,
-		released, programs)
+	sh(`cp "$1"* "$2"`, released, programs)
 	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
 		o.NoDocker, o.BinDir = false, programs+string(filepath.ListSeparator)+o.BinDir
 		o.Configure = func(c *config.Config) {
