@@ -15,7 +15,7 @@ DOCKER_TESTS_ELSEWHERE := Test(ContainerMetrics|ExecCannotStart|PrivateRegistry|
 .PHONY: test-docker
 test-docker: programs bin/runsc $(NEW_DOCKER_BINS) ## Run the pod tests on Docker 29 (as root, not in CI) [ONLY=TestLogs]
 	@ulimit -Sn 1024; PATH="$(CURDIR)/$(NEW_DOCKER):$(CURDIR)/bin:$$PATH" E2E_DOCKER=29 \
-		E2E_CACHE="$(CURDIR)/.dev/docker-29-cache" $(GO) test -count=1 -timeout 30m -parallel 12 ./test/e2e -v -patience=2 \
+		E2E_CACHE="$(CURDIR)/.dev/docker-29-cache" $(GO) test -count=1 -timeout 30m -parallel 5 ./test/e2e -v -patience=2 \
 		-run '^(TestEngineIsCurrent|$(or $(ONLY),$(DOCKER_TESTS)|$(DOCKER_TESTS_ELSEWHERE)))$$'
 
 ifeq ($(DOCKER),29)
