@@ -190,7 +190,7 @@ func (b *builder) checkVM(c *container) {
 		{len(c.RestartPolicyRules) > 0, "restartPolicyRules"},
 		// Reject postStart, because the hook would run before the guest has booted.
 		{c.Lifecycle != nil && c.Lifecycle.PostStart != nil, "lifecycle.postStart"},
-		{c.SecurityContext != nil && *c.SecurityContext != corev1.SecurityContext{}, "securityContext"},
+		{asksForSecurity(c.SecurityContext), "securityContext"},
 	} {
 		if f.set {
 			b.reject(c.path+"."+f.name, "is not supported for VMs")
@@ -198,7 +198,7 @@ func (b *builder) checkVM(c *container) {
 	}
 	if s := b.pod.Spec.SecurityContext; s != nil && (s.RunAsUser != nil || s.RunAsGroup != nil || s.FSGroup != nil ||
 		len(s.SupplementalGroups) > 0 || len(s.Sysctls) > 0 ||
-		s.SeccompProfile != nil || s.AppArmorProfile != nil || s.SELinuxOptions != nil) {
+		s.SeccompProfile != nil || s.AppArmorProfile != nil || nonZero(s.SELinuxOptions)) {
 		b.reject("spec.securityContext", "is not supported for VMs")
 	}
 	if len(b.pod.Spec.HostAliases) > 0 {

@@ -36,9 +36,9 @@ func (b *builder) rejectAlphaContainer(field string, c *corev1.Container) {
 	probe := func(name string, p *corev1.Probe) {
 		switch {
 		case p == nil:
-		case p.HTTPGet != nil && p.HTTPGet.Protocol != nil && *p.HTTPGet.Protocol != corev1.HTTPProtocolHTTP1:
+		case p.HTTPGet != nil && nonDefault(p.HTTPGet.Protocol, corev1.HTTPProtocolHTTP1):
 			b.reject(field+name+".httpGet.protocol", textAlpha)
-		case p.GRPC != nil && p.GRPC.Mode != nil && *p.GRPC.Mode != corev1.GRPCProbeModePlaintext:
+		case p.GRPC != nil && nonDefault(p.GRPC.Mode, corev1.GRPCProbeModePlaintext):
 			b.reject(field+name+".grpc.mode", textAlpha)
 		}
 	}

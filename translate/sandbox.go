@@ -84,12 +84,12 @@ func (b *builder) checkSandboxed(c *container, pod *corev1.PodSecurityContext) {
 	apparmor := firstSet(own.AppArmorProfile, pod.AppArmorProfile)
 	b.notInSandbox(seccomp.Type == corev1.SeccompProfileTypeLocalhost, field+"seccompProfile")
 	b.notInSandbox(apparmor.Type == corev1.AppArmorProfileTypeLocalhost, field+"appArmorProfile")
-	b.notInSandbox(own.SELinuxOptions != nil || pod.SELinuxOptions != nil, field+"seLinuxOptions")
+	b.notInSandbox(b.asksForSELinux(c), field+"seLinuxOptions")
 	for _, p := range c.Ports {
 		b.notInSandbox(p.HostPort != 0, fmt.Sprintf("%s.ports[%d].hostPort", c.path, p.ContainerPort))
 	}
 	for _, m := range c.VolumeMounts {
-		b.notInSandbox(ptr.Deref(m.MountPropagation, corev1.MountPropagationNone) != corev1.MountPropagationNone,
+		b.notInSandbox(nonDefault(m.MountPropagation, corev1.MountPropagationNone),
 			c.path+".volumeMounts["+m.MountPath+"].mountPropagation")
 	}
 	if len(b.devices(c)) > 0 {

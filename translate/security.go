@@ -103,10 +103,10 @@ func (b *builder) security(c *container) {
 		if s.AllowPrivilegeEscalation != nil && !*s.AllowPrivilegeEscalation {
 			opts = append(opts, "no-new-privileges")
 		}
-		if s.ProcMount != nil && *s.ProcMount != corev1.DefaultProcMount {
+		if nonDefault(s.ProcMount, corev1.DefaultProcMount) {
 			b.reject(c.path+".securityContext.procMount", "%s is not supported on Nomad: use Default", *s.ProcMount)
 		}
-		if s.WindowsOptions != nil {
+		if asksForWindows(s.WindowsOptions) {
 			b.reject(c.path+".securityContext.windowsOptions", "Windows containers are not supported")
 		}
 	}
@@ -202,7 +202,7 @@ func (b *builder) profiles(c *container) (opts []string) {
 			opts = append(opts, "apparmor=unconfined")
 		}
 	}
-	if selinux != nil && b.unconfined(field+"seLinuxOptions") {
+	if b.asksForSELinux(c) && b.unconfined(field+"seLinuxOptions") {
 		for _, o := range []struct{ key, value string }{
 			{"user", selinux.User}, {"role", selinux.Role}, {"type", selinux.Type}, {"level", selinux.Level},
 		} {
@@ -268,7 +268,7 @@ func (b *builder) checkPodSecurity() {
 		b.reject("spec.securityContext.supplementalGroupsPolicy",
 			"Strict is not supported: Docker always adds the image's groups")
 	}
-	if s.WindowsOptions != nil {
+	if asksForWindows(s.WindowsOptions) {
 		b.reject("spec.securityContext.windowsOptions", "Windows containers are not supported")
 	}
 	for _, ctl := range s.Sysctls {
