@@ -20,10 +20,11 @@ func newDevCommand() *cobra.Command {
 		Use:   "dev",
 		Short: devSummary,
 		Long: `Run a local cluster for development: etcd, kube-apiserver, kube-controller-manager,
-kube-scheduler, a Docker engine, a Nomad agent, and nomad-kubelet. The programs
-come from --bin-dir, the directory of this program, or PATH. If Nomad or Kubernetes
-is missing, the command downloads it from conda-forge with micromamba, mamba or
-conda. If etcd is missing, the command builds it with Go.
+kube-scheduler, kube-proxy, CoreDNS, a Docker engine, a Nomad agent, and
+nomad-kubelet. The programs come from --bin-dir, the directory of this program, or
+PATH. If Nomad, Kubernetes or CoreDNS is missing, the command downloads it from
+conda-forge with micromamba, mamba or conda. If etcd is missing, the command builds
+it with Go.
 
 --dir contains the state, the logs and the kubeconfig. The command requires root.`,
 	}
@@ -95,6 +96,9 @@ func addDevFlags(cmd *cobra.Command, opts *devcluster.Options) {
 	f.BoolVar(&opts.PodNetwork, "pod-network", false,
 		"add a Kubernetes node in a network namespace, and connect it and Nomad with a pod network")
 	f.BoolVar(&opts.NoNomadKubelet, "no-nomad-kubelet", false, "start everything except nomad-kubelet")
+	noServices := f.Bool("no-services", false, "start no kube-proxy and no CoreDNS")
+	cmd.MarkFlagsMutuallyExclusive("no-services", "pod-network")
+	cmd.PreRun = func(*cobra.Command, []string) { opts.Services, opts.ServicesOptional = !*noServices, true }
 }
 
 func newDevDownCommand(dir *string) *cobra.Command {

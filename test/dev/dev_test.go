@@ -22,7 +22,8 @@ var root string
 func TestMain(m *testing.M) {
 	var err error
 	if root, err = filepath.Abs("../.."); err == nil {
-		err = devcluster.Prerequisites(context.Background(), devcluster.Options{Dir: root, Clients: 1}, true, os.Stdout)
+		opts := devcluster.Options{Dir: root, Clients: 1, Services: true}
+		err = devcluster.Prerequisites(context.Background(), opts, true, os.Stdout)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "dev:", err)
@@ -102,7 +103,7 @@ func (s *shell) await(script, want string) {
 func (s *shell) downAtEnd() {
 	s.t.Cleanup(func() {
 		if s.t.Failed() {
-			out, _ := s.try("tail -n 15 .dev/logs/*nomad*.log; kubectl --kubeconfig .dev/kubeconfig describe pods")
+			out, _ := s.try("tail -n 15 .dev/logs/*{nomad,proxy,dns}*.log; kubectl --kubeconfig .dev/kubeconfig describe pods")
 			s.t.Log(out)
 		}
 		s.run("nomad-kubelet dev down")

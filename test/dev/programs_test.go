@@ -42,7 +42,8 @@ func TestGoInstall(t *testing.T) {
 	s.downAtEnd()
 	// dev up must replace a program on PATH that is too old.
 	s.run(`mkdir old; printf '#!/bin/sh\necho Nomad v1.5.6\n' >old/nomad; chmod +x old/nomad`)
-	out := s.run("PATH=$PWD/old:$PATH nomad-kubelet dev up --port-base 28020 --no-taints")
+	// With --clients, kube-proxy stays out of this network namespace, where other tests run theirs.
+	out := s.run("PATH=$PWD/old:$PATH nomad-kubelet dev up --port-base 28020 --no-taints --clients 1")
 	if !strings.Contains(out, "old/nomad has version 1.5.6") {
 		t.Errorf("dev up does not name the old Nomad:\n%s", out)
 	}
@@ -51,6 +52,7 @@ func TestGoInstall(t *testing.T) {
 	s.run("kubectl run hello --image=busybox:1.36 -- sh -c 'echo hello; sleep 1d'")
 	s.run("kubectl run missing --image=busybox:1.36 --restart=Never --command -- /missing")
 	s.await("kubectl logs hello; kubectl exec hello -- hostname", "^hello\nhello$")
+	s.await("kubectl exec hello -- nslookup kubernetes.default.svc.cluster.local", `10\.96\.0\.1\b`)
 	// The runtime's own program produces this exit code in the container.
 	s.await("kubectl get pod missing -o jsonpath={..terminated.exitCode}", "^128$")
 }

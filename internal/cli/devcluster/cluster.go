@@ -25,6 +25,9 @@ type Cluster struct {
 	// dockerHost is the URL of the cluster's own Docker engine on this machine.
 	dockerHost string
 	changes    changes
+	// services is true if the cluster has [Options.Services]. noServices says why it has gone on without them.
+	services   bool
+	noServices string
 
 	mu       sync.Mutex // guards children, opts.Out and state.json
 	children map[string]*child
@@ -35,6 +38,8 @@ type state struct {
 	Options    Options `json:"options"`
 	DockerHost string  `json:"dockerHost,omitempty"`
 	Changes    changes `json:"changes,omitzero"`
+	Services   bool    `json:"services,omitempty"`
+	NoServices string  `json:"noServices,omitempty"`
 }
 
 // changes lists what the cluster has added to a user's Nomad and Docker, so that [Cluster.Down] can remove it.
@@ -66,7 +71,7 @@ func Open(dir string) (*Cluster, error) {
 	}
 	s.Options.Dir = dir
 	c := newCluster(s.Options)
-	c.dockerHost, c.changes = s.DockerHost, s.Changes
+	c.dockerHost, c.changes, c.services, c.noServices = s.DockerHost, s.Changes, s.Services, s.NoServices
 	return c, nil
 }
 
@@ -77,7 +82,7 @@ func (c *Cluster) record(edit func(*changes)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	edit(&c.changes)
-	data, err := json.MarshalIndent(state{c.opts, c.dockerHost, c.changes}, "", "  ")
+	data, err := json.MarshalIndent(state{c.opts, c.dockerHost, c.changes, c.services, c.noServices}, "", "  ")
 	if err != nil {
 		return err
 	}
@@ -123,7 +128,9 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 		return nil, errors.New("root is required, because Nomad creates network namespaces and mounts: use sudo")
 	}
 	if opts.NomadAddress == "" || opts.OnPremNode {
-		if err := Prerequisites(ctx, opts, false, io.Discard); err != nil {
+		required := opts
+		required.Services = false // prepareServices reports what they lack
+		if err := Prerequisites(ctx, required, false, io.Discard); err != nil {
 			return nil, err
 		}
 	}
@@ -137,6 +144,9 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 	userClient, err := c.preflight(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if err := c.prepareServices(ctx); err != nil {
+		return c, err
 	}
 	if opts.PodNetwork {
 		if err := c.startConsul(ctx); err != nil {
@@ -178,15 +188,13 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 	if err := c.awaitAgents(ctx, userClient != nil); err != nil {
 		return c, err
 	}
+	if err := c.startServices(ctx); err != nil {
+		return c, err
+	}
 	if userClient != nil || c.hasAgent() && !c.ownKubernetes() {
 		return c, c.step("first pod", func() (string, error) { return "ran, and has a log", c.runFirstPod(ctx) })
 	}
-	if !opts.PodNetwork {
-		return c, nil
-	}
-	// Start kube-proxy last, after nomad-kubelet has registered the virtual node. kube-proxy watches that Node, and
-	// exits if the Node is created or changes its address.
-	return c, c.Start(ctx, KubeProxy)
+	return c, nil
 }
 
 // resume takes over the state of an earlier start in the same directory. It fails if that cluster has other settings,
@@ -203,10 +211,11 @@ func (c *Cluster) resume() error {
 	}
 	a, b := old.opts, c.opts
 	if a.PortBase != b.PortBase || a.Kubeconfig != b.Kubeconfig || a.SplitNomad != b.SplitNomad ||
+		old.services && (!b.Services || b.PodNetwork) ||
 		a.NomadAddress != b.NomadAddress || a.Clients != b.Clients || changedNomad && a.DockerHost != b.DockerHost {
 		return fmt.Errorf("a cluster with other settings is running in %s: stop it with nomad-kubelet dev down", b.Dir)
 	}
-	c.dockerHost, c.changes = old.dockerHost, old.changes
+	c.dockerHost, c.changes, c.services = old.dockerHost, old.changes, old.services
 	return nil
 }
 

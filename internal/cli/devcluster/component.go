@@ -86,13 +86,13 @@ func (c *Cluster) component(name string) (component, error) {
 	case OnPremNetbridge:
 		return component{c.onPremNetbridgeCommand, c.netbridgeReady(name), ""}, nil
 	case KubeProxy:
-		cmd := func() (command, error) { return c.kubeProxyCommand(c.firstNode()) }
-		return component{cmd, c.kubeProxyReady(VirtualNode), ""}, nil
+		node := func() (string, error) { return c.firstNode(), nil }
+		return c.kubeProxy(name, node, func(cmd command) (command, error) { return cmd, nil }), nil
 	case OnPremKubeProxy:
-		cmd := func() (command, error) { return c.kubeProxyCommand(OnPremNode) }
-		return component{cmd, c.kubeProxyReady(OnPremNode), ""}, nil
+		node := func() (string, error) { return OnPremNode, nil }
+		return c.kubeProxy(name, node, func(cmd command) (command, error) { return c.inNode(cmd), nil }), nil
 	case CoreDNS:
-		return component{c.coreDNSCommand, c.coreDNSReady, c.onPremAddress().String()}, nil
+		return component{c.coreDNSCommand, c.coreDNSReady, c.coreDNSAddress().String()}, nil
 	}
 	return component{}, fmt.Errorf("unknown component %q", name)
 }

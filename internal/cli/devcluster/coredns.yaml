@@ -1,5 +1,5 @@
-# The objects of CoreDNS without the Deployment, because CoreDNS runs as a process of the
-# real node. From https://github.com/coredns/deployment, kubernetes/coredns.yaml.sed.
+# The objects of CoreDNS without the Deployment, because CoreDNS runs as a process outside
+# the cluster. From https://github.com/coredns/deployment, kubernetes/coredns.yaml.sed.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -45,8 +45,8 @@ metadata:
     kubernetes.io/service-name: kube-dns
 addressType: IPv4
 ports:
-  - {name: dns, port: 53, protocol: UDP}
-  - {name: dns-tcp, port: 53, protocol: TCP}
+  - {name: dns, port: PORT, protocol: UDP}
+  - {name: dns-tcp, port: PORT, protocol: TCP}
 endpoints:
   - addresses: [ADDRESS]
     conditions:

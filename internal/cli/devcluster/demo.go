@@ -49,6 +49,17 @@ func Demo(ctx context.Context, opts Options, examples string) error {
 	if err := c.showConsole(ctx); err != nil {
 		return err
 	}
+	if c.services {
+		// kube-proxy can lag behind the pods.
+		wait, cancel := context.WithTimeout(ctx, 30*time.Second)
+		defer cancel()
+		err := poll(wait, time.Second, func(ctx context.Context) error {
+			return c.show(ctx, "kubectl", "exec", "deploy/hello", "--", "wget", "-qO-", "http://hello")
+		})
+		if err != nil {
+			return err
+		}
+	}
 	if c.opts.Sandbox {
 		if err := c.showSandbox(ctx, examples); err != nil {
 			return err

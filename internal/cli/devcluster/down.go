@@ -49,6 +49,7 @@ func (c *Cluster) Down(ctx context.Context) error {
 		try(c.stopComponent(ctx, name))
 	}
 	c.killLeftovers(ctx)
+	try(c.clearServices(ctx))
 	if c.ownNomad() {
 		try(c.clearNetwork())
 	} else {

@@ -110,20 +110,30 @@ func (c *Cluster) etcdCommand() (command, error) {
 	}}, err
 }
 
+// advertiseAddress returns the endpoint of the Service "kubernetes".
+func (c *Cluster) advertiseAddress() string {
+	switch ips := globalAddresses(); {
+	case c.opts.PodNetwork:
+		return c.underlayAddress().String()
+	case c.services:
+		return c.nodeIP()
+	case len(ips) > 0:
+		return ips[0]
+	}
+	return "192.0.2.1" // a documentation address, because the API server rejects loopback
+}
+
 func (c *Cluster) apiServerCommand() (command, error) {
 	path, err := c.find("kube-apiserver")
 	p := c.pki()
-	advertise := "192.0.2.1" // a documentation address, because the API server rejects loopback
-	if ips := globalAddresses(); len(ips) > 0 {
-		advertise = ips[0]
-	}
-	if c.opts.PodNetwork {
-		advertise = c.underlayAddress().String()
+	bind := c.opts.BindAddress
+	if c.widensAPIServer() {
+		bind = "0.0.0.0"
 	}
 	return command{path: path, args: append([]string{
 		fmt.Sprintf("--etcd-servers=http://127.0.0.1:%d", c.Ports.Etcd),
-		"--bind-address=" + c.opts.BindAddress, "--secure-port=" + strconv.Itoa(c.Ports.APIServer),
-		"--advertise-address=" + advertise,
+		"--bind-address=" + bind, "--secure-port=" + strconv.Itoa(c.Ports.APIServer),
+		"--advertise-address=" + c.advertiseAddress(),
 		"--tls-cert-file=" + p.path("apiserver.crt"), "--tls-private-key-file=" + p.path("apiserver.key"),
 		"--client-ca-file=" + p.path("ca.crt"),
 		"--authorization-mode=Node,RBAC", "--enable-admission-plugins=NodeRestriction",

@@ -85,10 +85,38 @@ func (m *Machine) cable() string { return fmt.Sprintf("nkc%d-%d", m.c.opts.PortB
 // share one.
 func (m *Machine) cgroup() string { return fmt.Sprintf("nkdev%dc%d.slice", m.c.opts.PortBase, m.index) }
 
-func (m *Machine) components() []string { return []string{m.Name, m.Docker(), m.Nomad()} }
+func (m *Machine) components() []string {
+	names := []string{m.Name, m.Docker(), m.Nomad()}
+	if m.c.services {
+		names = append(names, m.KubeProxy())
+	}
+	return names
+}
 
 // Start boots the machine if it is off, and connects it if it is cut off. It waits until Nomad can place pods there.
 func (m *Machine) Start(ctx context.Context) error {
+	if err := m.boot(ctx); err != nil {
+		return err
+	}
+	if !m.c.services {
+		return m.c.Start(ctx, m.Nomad())
+	}
+	// After a cut, kube-proxy would take long to connect again. Its rules stay while it restarts.
+	if err := m.c.Kill(ctx, m.KubeProxy()); err != nil {
+		return err
+	}
+	// Start kube-proxy before the pods, unless the client must first get a new Node.
+	if _, err := m.node(); err == nil {
+		return errors.Join(m.startKubeProxy(ctx), m.c.Start(ctx, m.Nomad()))
+	}
+	if err := m.c.Start(ctx, m.Nomad()); err != nil {
+		return err
+	}
+	return m.startKubeProxy(ctx)
+}
+
+// boot starts the machine with its network and Docker.
+func (m *Machine) boot(ctx context.Context) error {
 	if !m.c.Running(m.Name) {
 		_ = ip(ctx, "link", "delete", m.cable()) // usually gone with the network namespace
 	}
@@ -101,10 +129,8 @@ func (m *Machine) Start(ctx context.Context) error {
 	if err := m.c.Start(ctx, m.Docker()); err != nil {
 		return err
 	}
-	if _, err := m.c.prepareImages(ctx, engine(m.DockerHost())); err != nil {
-		return err
-	}
-	return m.c.Start(ctx, m.Nomad())
+	_, err := m.c.prepareImages(ctx, engine(m.DockerHost()))
+	return err
 }
 
 // Stop shuts the machine down in order: Nomad, then Docker with its containers, then all other processes.
@@ -167,14 +193,27 @@ func (m *Machine) connect(ctx context.Context) error {
 	}
 	inside := "nsenter --net --target " + pid + " ip "
 	address := netip.PrefixFrom(m.Address, netip.MustParsePrefix(m.c.podSubnet()).Bits())
-	for _, line := range []string{
+	lines := []string{
 		"ip link set " + m.cable() + " master " + m.c.bridge() + " up",
 		inside + "link set lo up",
 		inside + "link set eth0 up",
 		inside + "address replace " + address.String() + " dev eth0",
 		inside + "route replace default via " + m.c.nodeIP(),
 		"ip route replace " + m.Pods.String() + " via " + m.Address.String(),
-	} {
+	}
+	if m.c.services {
+		// As in Kubernetes, pods reach the pods of other clients without NAT.
+		rule := "POSTROUTING -t nat -d " + m.c.machinePods() + " -o eth0 -j ACCEPT"
+		if err := insertRules(ctx, "nsenter --net --target "+pid+" iptables", rule); err != nil {
+			return err
+		}
+		for _, other := range m.c.Machines() {
+			if other.index != m.index {
+				lines = append(lines, inside+"route replace "+other.Pods.String()+" via "+other.Address.String())
+			}
+		}
+	}
+	for _, line := range lines {
 		if err := run(ctx, "", strings.Fields(line)...); err != nil {
 			return err
 		}
@@ -208,6 +247,8 @@ func (m *Machine) component(name string) (component, bool) {
 		return component{m.bootCommand, m.booted, m.Address.String() + " in " + m.Datacenter}, true
 	case m.Docker():
 		return component{m.dockerdCommand, engine(m.DockerHost()).ping, ""}, true
+	case m.KubeProxy():
+		return m.c.kubeProxy(name, m.node, m.enter), true
 	}
 	return component{}, false
 }
@@ -260,21 +301,22 @@ func (c *Cluster) startMachines(ctx context.Context) error {
 		return err
 	}
 	// Each rule contains the subnet. [Cluster.clearFirewall] recognizes it by that.
-	for _, rule := range []string{
-		"POSTROUTING -t nat -s " + c.podSubnet() + " ! -d " + c.podSubnet() + " ! -o " + c.bridge() + " -j MASQUERADE",
-		"FORWARD -s " + c.podSubnet() + " -j ACCEPT",
-		"FORWARD -d " + c.podSubnet() + " -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
-	} {
-		if run(ctx, "", strings.Fields("iptables -w -C "+rule)...) == nil {
-			continue
-		}
-		if err := run(ctx, "", strings.Fields("iptables -w -I "+rule)...); err != nil {
-			return err
-		}
+	err := insertRules(ctx, "iptables",
+		"POSTROUTING -t nat -s "+c.podSubnet()+" ! -d "+c.podSubnet()+" ! -o "+c.bridge()+" -j MASQUERADE",
+		"FORWARD -s "+c.podSubnet()+" -j ACCEPT",
+		"FORWARD -d "+c.podSubnet()+" -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
+	)
+	if err != nil {
+		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	for _, m := range c.Machines() {
-		g.Go(func() error { return m.Start(ctx) })
+		g.Go(func() error {
+			if err := m.boot(ctx); err != nil {
+				return err
+			}
+			return c.Start(ctx, m.Nomad())
+		})
 	}
 	return g.Wait()
 }

@@ -61,6 +61,19 @@ func (c *Cluster) KubeletAddress() string {
 	return net.JoinHostPort(c.nodeIP(), strconv.Itoa(c.Ports.Kubelet))
 }
 
+// insertRules inserts the iptables rules that are missing. iptables is the command line that runs the program.
+func insertRules(ctx context.Context, iptables string, rules ...string) error {
+	for _, rule := range rules {
+		if run(ctx, "", strings.Fields(iptables+" -w -C "+rule)...) == nil {
+			continue
+		}
+		if err := run(ctx, "", strings.Fields(iptables+" -w -I "+rule)...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // clearNetwork removes the pods' bridge, and the addresses and firewall rules that CNI created for the pods. It keeps
 // the machine-wide iptables chains ([sharedChains]) if other pods use them.
 func (c *Cluster) clearNetwork() error {

@@ -61,6 +61,12 @@ type Options struct {
 	// Servers is the number of Nomad servers, at most 5. More than one requires Clients. See [Cluster.Servers].
 	Servers int `json:"servers,omitempty"`
 
+	// Services makes Services and cluster DNS work in pods, with kube-proxy and CoreDNS. PodNetwork always has both.
+	// Without Clients, kube-proxy runs in this machine's network namespace, which has room for only one.
+	Services bool `json:"services,omitempty"`
+	// ServicesOptional makes [Up] go on if Services are not possible. [Cluster.Hints] then says why.
+	ServicesOptional bool `json:"servicesOptional,omitempty"`
+
 	// NoDocker starts no Docker engine and loads no images. Pods then need the mock
 	// driver.
 	NoDocker bool `json:"noDocker,omitempty"`
@@ -140,6 +146,10 @@ type Ports struct {
 	// MetricsServer is the port of metrics-server, which listens on the address of the pods' bridge instead of
 	// loopback. See [Cluster.StartMetricsServer].
 	MetricsServer int
+	// DNS is the port of CoreDNS on the address of the pods' bridge. etcd has the same number on loopback.
+	DNS int
+	// Webhook is the port of nomad-kubelet's admission webhook.
+	Webhook int
 }
 
 func portsFrom(base int) Ports {
@@ -147,6 +157,7 @@ func portsFrom(base int) Ports {
 		Etcd: base, EtcdPeer: base + 1, APIServer: base + 2, ControllerManager: base + 3, Scheduler: base + 4,
 		NomadHTTP: base + 6, NomadRPC: base + 7, NomadSerf: base + 8,
 		KubeletHealth: base + 9, NomadClientHTTP: base + 10, MetricsServer: base + 5, Kubelet: base + 12,
+		DNS: base, Webhook: base + 11,
 	}
 }
 
@@ -238,9 +249,14 @@ func (o *Options) shortDir() string {
 	if len(o.Dir) <= 32 {
 		return o.Dir
 	}
+	return "/var/lib/nomad-kubelet-dev/" + o.dirHash()
+}
+
+// dirHash returns a short name for the state directory.
+func (o *Options) dirHash() string {
 	h := fnv.New32a()
 	h.Write([]byte(o.Dir))
-	return fmt.Sprintf("/var/lib/nomad-kubelet-dev/%08x", h.Sum32())
+	return fmt.Sprintf("%08x", h.Sum32())
 }
 
 func exists(path string) bool {

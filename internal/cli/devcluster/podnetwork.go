@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 )
 
@@ -19,7 +18,6 @@ const (
 	nodeLocalDNS  = "169.254.20.53" // the name server of pods on Nomad
 	clusterDomain = "cluster.local"
 	overlayDevice = "nb0"
-	kubeProxyMode = "nftables"
 	netbridgeMeta = "netbridge"
 	consulHTTP    = 8500
 	consulDNS     = 8600
@@ -48,10 +46,6 @@ func (c *Cluster) startConsul(ctx context.Context) error {
 
 // joinOnPremNode adds the regular node to the pod network. Its kubelet must be running.
 func (c *Cluster) joinOnPremNode(ctx context.Context) error {
-	dns := strings.NewReplacer("CLUSTERIP", clusterDNS, "ADDRESS", c.onPremAddress().String()).Replace(coreDNSManifests)
-	if err := c.apply(ctx, "coredns.yaml", dns); err != nil {
-		return err
-	}
 	if c.opts.NAT && !c.opts.NotInstalled {
 		uid, err := c.onPremUID()
 		if err == nil {
@@ -61,7 +55,7 @@ func (c *Cluster) joinOnPremNode(ctx context.Context) error {
 			return err
 		}
 	}
-	for _, name := range []string{OnPremNetbridge, OnPremKubeProxy, CoreDNS} {
+	for _, name := range []string{OnPremNetbridge, OnPremKubeProxy} {
 		if name == OnPremNetbridge && c.opts.NotInstalled {
 			continue
 		}
@@ -69,7 +63,7 @@ func (c *Cluster) joinOnPremNode(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	return c.startCoreDNS(ctx)
 }
 
 // joinNomad adds the Nomad client to the pod network.

@@ -46,7 +46,7 @@ func (c *Cluster) createUnderlay(ctx context.Context) error {
 	if hasDevice(c.underlayDevice()) {
 		return nil
 	}
-	if err := checkNoPodNetwork(ctx); err != nil {
+	if err := c.reservePodNetwork(ctx); err != nil {
 		return err
 	}
 	node, device, bits := c.onPremNetns(), c.underlayDevice(), c.underlay().Bits()
@@ -76,22 +76,17 @@ func (c *Cluster) createUnderlay(ctx context.Context) error {
 	return c.StartWireGuard()
 }
 
-// checkNoPodNetwork returns an error if this machine already has a pod network or a
+// reservePodNetwork returns an error if this machine already has a pod network or a
 // kube-proxy.
-func checkNoPodNetwork(ctx context.Context) error {
+func (c *Cluster) reservePodNetwork(ctx context.Context) error {
 	if hasDevice(overlayDevice) {
 		return fmt.Errorf("this machine already has a pod network (device %s): "+
 			"remove it with nomad-kubelet dev down or netbridge remove", overlayDevice)
 	}
-	tables, err := exec.CommandContext(ctx, lookPath("nft"), "list", "tables", "ip").Output()
-	if err != nil {
-		return fmt.Errorf("list nftables tables: %w", err)
+	if c.opts.NotInstalled {
+		return c.checkNoKubeProxy(ctx) // the installation brings its own
 	}
-	if strings.Contains(string(tables), "table ip kube-proxy\n") {
-		return errors.New("this machine already has a kube-proxy (nftables table ip kube-proxy): " +
-			"a second one would overwrite its rules")
-	}
-	return nil
+	return c.claimKubeProxyTables(ctx)
 }
 
 // clearPodNetwork removes the pod network from this machine.
@@ -110,7 +105,7 @@ func (c *Cluster) clearPodNetwork(ctx context.Context) error {
 	}
 	if c.opts.OnPremNode && hasDevice(c.underlayDevice()) {
 		for _, family := range []string{"ip", "ip6"} {
-			// Delete kube-proxy's nftables table. This is safe: checkNoPodNetwork has made sure that the machine has no
+			// Delete kube-proxy's nftables table. This is safe: reservePodNetwork has made sure that the machine has no
 			// other kube-proxy.
 			_ = exec.CommandContext(ctx, lookPath("nft"), "delete", "table", family, "kube-proxy").Run()
 		}

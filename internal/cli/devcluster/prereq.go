@@ -38,7 +38,7 @@ func prerequisites(ctx context.Context, o Options) []Prerequisite {
 	if o.OnPremNode {
 		list = append(list, Program("containerd", "containerd"), Program("runc", "runc"))
 	}
-	if o.PodNetwork {
+	if o.PodNetwork || o.Services {
 		list = append(list, Program("nft", "nftables"), Program("nsenter", "util-linux"))
 	}
 	if o.Clients > 0 {

@@ -22,6 +22,8 @@ func (c *Cluster) enabledComponents() []string {
 	for _, name := range components {
 		_, agent := c.agent(name)
 		switch {
+		case c.services && (name == CoreDNS || name == KubeProxy && c.opts.Clients == 0):
+			out = append(out, name)
 		case !c.ownKubernetes() && slices.Contains([]string{Etcd, APIServer, ControllerManager, Scheduler}, name),
 			(name == Nomad || name == NomadClient) && !agent,
 			(name == DockerContainerd || name == Docker) && (!c.ownNomad() || c.opts.NoDocker || c.opts.Clients > 0),
@@ -75,6 +77,9 @@ func (c *Cluster) Status(ctx context.Context, w io.Writer) error {
 // Hints returns shell commands with which a user can access the cluster.
 func (c *Cluster) Hints() string {
 	var b strings.Builder
+	if c.noServices != "" {
+		fmt.Fprintf(&b, "# Pods have no Services and no cluster DNS: %s\n", strings.Join(strings.Fields(c.noServices), " "))
+	}
 	fmt.Fprintf(&b, "export KUBECONFIG=%s\nexport NOMAD_ADDR=%s\n", c.KubeconfigFile(), c.NomadAddress())
 	if exists(c.ManagementTokenFile()) {
 		fmt.Fprintf(&b, "export NOMAD_TOKEN=$(cat %s)\n", c.ManagementTokenFile())

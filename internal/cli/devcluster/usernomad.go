@@ -124,11 +124,16 @@ func hasAgentJob(ctx context.Context, nomad *api.Client) bool {
 	return err == nil && (job.Stop == nil || !*job.Stop)
 }
 
+func onlyThisMachine(clients []*api.Node) bool {
+	hostname, _ := os.Hostname()
+	return len(clients) == 1 && clients[0].Attributes["unique.hostname"] == hostname
+}
+
 // localClient returns the only client of a Nomad on this machine. The error names the first step that is missing for
 // pods to run there.
 func (c *Cluster) localClient(nomad *api.Client, clients []*api.Node) (*api.Node, error) {
 	n := clients[0]
-	if hostname, _ := os.Hostname(); len(clients) > 1 || n.Attributes["unique.hostname"] != hostname {
+	if !onlyThisMachine(clients) {
 		return nil, fmt.Errorf("the clients of %s lack nomad-kubelet's runtime or agent: "+
 			"run client-setup and nomad-setup (docs/install.md), or use a dev agent on this machine", c.NomadAddress())
 	}

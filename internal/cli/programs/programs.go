@@ -1,5 +1,5 @@
-// Package programs provides the third-party programs of a development cluster. Nomad, Kubernetes and Helm come from
-// conda-forge. etcd is built from its Go module, because the package on conda-forge is too old for Kubernetes.
+// Package programs provides the third-party programs of a development cluster. Nomad, Kubernetes, CoreDNS and Helm come
+// from conda-forge. etcd is built from its Go module, because the package on conda-forge is too old for Kubernetes.
 //
 // The Makefile compiles this package before everything else, so keep its imports small.
 package programs
@@ -29,6 +29,8 @@ const (
 	Nomad      = "1.6.3"
 	Kubernetes = "1.34.3"
 	Helm       = "4.2.0"
+	// CoreDNS is the only version on conda-forge. Building a newer one takes two minutes.
+	CoreDNS = "1.8.4"
 	// Runc is only for the tests with Docker 29, whose containers have a time namespace.
 	Runc = "1.4.1"
 )
@@ -61,6 +63,8 @@ func (s Store) product(program string) (product, bool) {
 		return product{"Nomad", Nomad, Nomad, []string{"version"}, fromConda("nomad")}, true
 	case "helm":
 		return product{"Helm", cmp.Or(s.Helm, Helm), "3.0", []string{"version"}, fromConda("kubernetes-helm")}, true
+	case "coredns":
+		return product{"CoreDNS", CoreDNS, CoreDNS, []string{"-version"}, fromConda("coredns")}, true
 	case "runc":
 		return product{"runc", Runc, "1.2", []string{"--version"}, fromConda("runc")}, true
 	case "etcd":

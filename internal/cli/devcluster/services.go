@@ -1,0 +1,184 @@
+package devcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+	utilversion "k8s.io/apimachinery/pkg/util/version"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+)
+
+// prepareServices decides whether the cluster gets [Options.Services], before the API server starts.
+func (c *Cluster) prepareServices(ctx context.Context) error {
+	if !c.opts.Services || c.opts.PodNetwork {
+		c.services, c.noServices = false, ""
+		return c.save()
+	}
+	err := c.reserveServices(ctx)
+	if err != nil && (!c.opts.ServicesOptional || ctx.Err() != nil) {
+		return fmt.Errorf("cannot start Services: %w", err)
+	}
+	if c.services, c.noServices = err == nil, ""; err != nil {
+		c.noServices = err.Error()
+		return errors.Join(c.Stop(ctx, KubeProxy), c.save())
+	}
+	configure := c.opts.Configure
+	c.opts.Configure = func(cfg *config.Config) {
+		if configure != nil {
+			configure(cfg)
+		}
+		for i := range cfg.VirtualNodes {
+			if n := &cfg.VirtualNodes[i]; n.ClusterDNS == nil {
+				n.ClusterDNS = []string{clusterDNS}
+			}
+		}
+	}
+	if err := c.save(); err != nil {
+		return err
+	}
+	return c.addServiceRules(ctx)
+}
+
+// reserveServices gets the programs and the nftables tables for Services. The error says why there can be none.
+func (c *Cluster) reserveServices(ctx context.Context) error {
+	release, _ := os.ReadFile("/proc/sys/kernel/osrelease")
+	kernel, err := utilversion.ParseGeneric(strings.TrimSpace(string(release)))
+	switch {
+	case !c.ownKubernetes():
+		return errors.New("the cluster of --kubeconfig needs the pod network for them (docs/networking.md)")
+	case c.opts.NoNomadKubelet || c.opts.NotInstalled || c.opts.NoNomad:
+		return errors.New("kube-proxy needs the Node that nomad-kubelet registers")
+	case c.Running(APIServer) && !c.services:
+		return errors.New("the cluster was started without them: run nomad-kubelet dev down first")
+	case err == nil && kernel.LessThan(utilversion.MajorMinor(5, 13)):
+		return errors.New("kube-proxy needs Linux 5.13 or later")
+	case lookPath("nft") == "":
+		return errors.New("nft is missing: install the package nftables")
+	case listing(ctx, "ip", "route", "show", "root", serviceCIDR) != "":
+		return fmt.Errorf("this machine has a route into their range %s", serviceCIDR)
+	}
+	if !c.ownNomad() {
+		nomad, err := c.NomadClient()
+		if err != nil {
+			return err
+		}
+		clients, err := readyClients(ctx, nomad)
+		if err != nil {
+			return err
+		}
+		if !onlyThisMachine(clients) {
+			return errors.New("clients on other machines need the pod network for them (docs/networking.md)")
+		}
+	}
+	for _, name := range []string{KubeProxy, CoreDNS} {
+		if err := c.provide(ctx, name); err != nil {
+			return err
+		}
+	}
+	if c.opts.Clients > 0 {
+		return nil
+	}
+	if err = c.claimKubeProxyTables(ctx); err != nil && c.ownNomad() {
+		return fmt.Errorf("%w: with --clients 1, the cluster has its own network namespace for them", err)
+	}
+	return err
+}
+
+// startServices starts CoreDNS, and a kube-proxy for each Nomad client. The virtual node must exist.
+func (c *Cluster) startServices(ctx context.Context) error {
+	if c.services {
+		if err := c.startCoreDNS(ctx); err != nil {
+			return err
+		}
+	} else if !c.opts.PodNetwork {
+		return nil
+	}
+	if c.opts.Clients == 0 {
+		return c.Start(ctx, KubeProxy)
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	for _, m := range c.Machines() {
+		g.Go(func() error { return m.startKubeProxy(ctx) })
+	}
+	return g.Wait()
+}
+
+// apiClientCommand returns the command of a component without its arguments, and a kubeconfig of the user
+// system:PROGRAM. The kubeconfig works in all network namespaces of the cluster.
+func (c *Cluster) apiClientCommand(name, program string) (cmd command, kubeconfig string, err error) {
+	path, err := c.find(program)
+	if err != nil {
+		return command{}, "", err
+	}
+	if err := c.pki().issue("ca", name, subject{name: "system:" + program}); err != nil {
+		return command{}, "", err
+	}
+	kubeconfig = c.pki().path(name + ".kubeconfig")
+	server := fmt.Sprintf("https://%s:%d", c.advertiseAddress(), c.Ports.APIServer)
+	return command{path: path, env: []string{"NO_PROXY=*"}}, kubeconfig, c.writeKubeconfig(kubeconfig, name, server)
+}
+
+// widensAPIServer reports whether the API server listens on all addresses only because it cannot listen on two:
+// loopback for the user, and the bridge for pods.
+func (c *Cluster) widensAPIServer() bool { return c.services && c.opts.BindAddress == "127.0.0.1" }
+
+// machinePods returns the subnet that contains [Machine.Pods] of all machines.
+func (c *Cluster) machinePods() string {
+	return netip.PrefixFrom(c.Machines()[0].Pods.Addr(), 21).String()
+}
+
+// serviceRules returns the iptables rules that let the traffic of Services pass a firewall of this machine.
+func (c *Cluster) serviceRules() []string {
+	input := "INPUT -d " + c.nodeIP() + " -i " + c.bridge()
+	if !c.ownNomad() {
+		input = "INPUT -d " + c.nodeIP() + " -i nomad"
+	}
+	rules := []string{
+		fmt.Sprintf("%s -p tcp --dport %d -j ACCEPT", input, c.Ports.APIServer),
+		fmt.Sprintf("%s -p tcp --dport %d -j ACCEPT", input, c.Ports.DNS),
+		fmt.Sprintf("%s -p udp --dport %d -j ACCEPT", input, c.Ports.DNS),
+	}
+	if c.opts.Clients > 0 {
+		rules = append(rules, fmt.Sprintf("FORWARD -i %s -o %[1]s -j ACCEPT", c.bridge()))
+	}
+	return rules
+}
+
+// guardTable returns the nftables table that keeps other machines away from the API server.
+func (c *Cluster) guardTable() string { return "inet nkdev" + c.opts.dirHash() }
+
+func (c *Cluster) addServiceRules(ctx context.Context) error {
+	script := fmt.Sprintf("add table %s; flush table %[1]s;", c.guardTable())
+	if c.widensAPIServer() {
+		script += fmt.Sprintf(`add chain %s input { type filter hook input priority 0; };
+			add rule %[1]s input ip daddr %s accept;
+			add rule %[1]s input iifname != "lo" tcp dport %[3]d reject with tcp reset`,
+			c.guardTable(), c.nodeIP(), c.Ports.APIServer)
+	}
+	if err := run(ctx, "", "nft", script); err != nil {
+		return err
+	}
+	return insertRules(ctx, "iptables", c.serviceRules()...)
+}
+
+// clearServices removes the cluster's rules for Services from this machine. It goes by the marks in the kernel, so it
+// also works after an interrupted start.
+func (c *Cluster) clearServices(ctx context.Context) error {
+	err := c.releaseKubeProxyTables(ctx)
+	if listing(ctx, "nft", "list table "+c.guardTable()) == "" {
+		return err
+	}
+	for _, rule := range c.serviceRules() {
+		_ = run(ctx, "", strings.Fields("iptables -w -D "+rule)...) // fails if the rule is missing
+	}
+	if err = errors.Join(err, run(ctx, "", "nft", "delete table "+c.guardTable())); err == nil {
+		c.printf("  removed the rules of Services")
+	}
+	return err
+}
