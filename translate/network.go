@@ -81,10 +81,11 @@ func (b *builder) hostPort(n *api.NetworkResource, taken map[int32]int32, p core
 		b.reject(field+".hostPort",
 			"ports of the Nomad client are not allowed: set virtualNodes[].hostAccess.hostPorts")
 	}
-	if p.Protocol == corev1.ProtocolSCTP {
+	mapped := !b.pod.Spec.HostNetwork // otherwise, the API server has filled in hostPort
+	if mapped && p.Protocol == corev1.ProtocolSCTP {
 		b.reject(field+".protocol", "Nomad maps only TCP and UDP ports")
 	}
-	if p.HostIP != "" && p.HostIP != "0.0.0.0" && p.HostIP != "::" {
+	if mapped && p.HostIP != "" && p.HostIP != "0.0.0.0" && p.HostIP != "::" {
 		b.reject(field+".hostIP", "Nomad reserves a port on all addresses of the client: remove hostIP")
 	}
 	if !b.ownAddress() && p.HostPort != p.ContainerPort { // Kubernetes has the same rule for hostNetwork

@@ -189,7 +189,7 @@ func (b *builder) checkVM(c *container) {
 		{len(c.VolumeDevices) > 0, "volumeDevices"},
 		{len(c.RestartPolicyRules) > 0, "restartPolicyRules"},
 		// Reject postStart, because the hook would run before the guest has booted.
-		{c.Lifecycle != nil && c.Lifecycle.PostStart != nil, "lifecycle.postStart"},
+		{c.Lifecycle != nil && nonZero(c.Lifecycle.PostStart), "lifecycle.postStart"},
 		{asksForSecurity(c.SecurityContext), "securityContext"},
 	} {
 		if f.set {
@@ -198,7 +198,7 @@ func (b *builder) checkVM(c *container) {
 	}
 	if s := b.pod.Spec.SecurityContext; s != nil && (s.RunAsUser != nil || s.RunAsGroup != nil || s.FSGroup != nil ||
 		len(s.SupplementalGroups) > 0 || len(s.Sysctls) > 0 ||
-		s.SeccompProfile != nil || s.AppArmorProfile != nil || nonZero(s.SELinuxOptions)) {
+		nonZero(s.SeccompProfile) || nonZero(s.AppArmorProfile) || nonZero(s.SELinuxOptions)) {
 		b.reject("spec.securityContext", "is not supported for VMs")
 	}
 	if len(b.pod.Spec.HostAliases) > 0 {
@@ -207,7 +207,7 @@ func (b *builder) checkVM(c *container) {
 	if c.WorkingDir != "" && len(c.Command)+len(c.Args) == 0 {
 		b.reject(c.path+".workingDir", "requires command or args")
 	}
-	if c.Lifecycle != nil && c.Lifecycle.StopSignal != nil && len(c.Command)+len(c.Args) == 0 {
+	if c.Lifecycle != nil && nonZero(c.Lifecycle.StopSignal) && len(c.Command)+len(c.Args) == 0 {
 		b.reject(c.path+".lifecycle.stopSignal", "requires command or args")
 	}
 	if when, given := b.pod.Annotations[AnnotationVMReady]; given {

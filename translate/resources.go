@@ -1,6 +1,7 @@
 package translate
 
 import (
+	"fmt"
 	"math"
 	"strings"
 
@@ -186,8 +187,8 @@ func (b *builder) memory(c *corev1.Container) memoryPlan {
 			note: "is also the limit, because Nomad's memory oversubscription is off"}
 	}
 	return memoryPlan{reserve: reserve, limit: reserve, field: "limits.memory",
-		note: "the container has no request and no limit: its limit is virtualNodes[].defaultMemoryMB, " +
-			"because Nomad's memory oversubscription is off"}
+		note: fmt.Sprintf("the container has no request and no limit: it gets a hard limit of %d MiB "+
+			"(virtualNodes[].defaultMemoryMB), because Nomad's memory oversubscription is off", reserve)}
 }
 
 func mib(q resource.Quantity) int { return clampInt(max(minMemoryMB, toMB(q))) }

@@ -137,6 +137,10 @@ func (b *builder) capabilities(c *container, caps *corev1.Capabilities) {
 		return
 	}
 	allowed := b.in.Node.HostAccess.Capabilities
+	dropped := map[string]bool{}
+	for _, d := range caps.Drop {
+		dropped[capability(d)] = true
+	}
 	var add []corev1.Capability
 	for _, a := range caps.Add {
 		name := capability(a)
@@ -146,6 +150,8 @@ func (b *builder) capabilities(c *container, caps *corev1.Capabilities) {
 			ok = ok || h == name || h == "ALL"
 		}
 		switch {
+		case ok && dropped[name]:
+			// containerd drops a capability that is in both lists, and Docker would add it.
 		case ok:
 			add = append(add, a)
 		case name == "SYS_PTRACE" && ephemeral(b.pod, c.Name) != nil:
@@ -182,11 +188,16 @@ func (b *builder) profiles(c *container) (opts []string) {
 		seccomp, apparmor, selinux = s.SeccompProfile, s.AppArmorProfile, s.SELinuxOptions
 	}
 	if s := c.SecurityContext; s != nil {
-		seccomp, apparmor = cmp.Or(s.SeccompProfile, seccomp), cmp.Or(s.AppArmorProfile, apparmor)
+		if nonZero(s.SeccompProfile) {
+			seccomp = s.SeccompProfile
+		}
+		if nonZero(s.AppArmorProfile) {
+			apparmor = s.AppArmorProfile
+		}
 		selinux = cmp.Or(s.SELinuxOptions, selinux)
 	}
 	field := c.path + ".securityContext."
-	if seccomp != nil && seccomp.Type != corev1.SeccompProfileTypeRuntimeDefault && b.unconfined(field+"seccompProfile") {
+	if nonZero(seccomp) && seccomp.Type != corev1.SeccompProfileTypeRuntimeDefault && b.unconfined(field+"seccompProfile") {
 		if seccomp.LocalhostProfile != nil && seccomp.Type == corev1.SeccompProfileTypeLocalhost {
 			b.note(field+"seccompProfile", "the profile is read from /var/lib/kubelet/seccomp on the Nomad client")
 			opts = append(opts, "seccomp=/var/lib/kubelet/seccomp/"+*seccomp.LocalhostProfile)
@@ -194,7 +205,7 @@ func (b *builder) profiles(c *container) (opts []string) {
 			opts = append(opts, "seccomp=unconfined")
 		}
 	}
-	if apparmor != nil && apparmor.Type != corev1.AppArmorProfileTypeRuntimeDefault &&
+	if nonZero(apparmor) && apparmor.Type != corev1.AppArmorProfileTypeRuntimeDefault &&
 		b.unconfined(field+"appArmorProfile") {
 		if apparmor.LocalhostProfile != nil && apparmor.Type == corev1.AppArmorProfileTypeLocalhost {
 			opts = append(opts, "apparmor="+*apparmor.LocalhostProfile)

@@ -127,7 +127,7 @@ func (b *builder) vmMounts(c *container) {
 			b.reject(field, "mount path %q is not valid", m.MountPath)
 			continue
 		}
-		if m.MountPropagation != nil && *m.MountPropagation != corev1.MountPropagationNone {
+		if nonDefault(m.MountPropagation, corev1.MountPropagationNone) {
 			b.reject(field+".mountPropagation", "is not supported for VMs")
 		}
 		if m.RecursiveReadOnly != nil && *m.RecursiveReadOnly == corev1.RecursiveReadOnlyEnabled {
