@@ -30,6 +30,7 @@ func (d *Doctor) Run(ctx context.Context) *report.Report {
 	r := &report.Report{}
 	d.kubernetes(ctx, r)
 	d.topologyHints(ctx, r)
+	d.traps(ctx, r)
 	if !d.checkNomad(ctx, r) {
 		return r
 	}

@@ -162,6 +162,8 @@ func TestNomadFaults(t *testing.T) {
 		"no pool": {"/v1/nodes", []any{}, "clients", report.Fail, `node_pool = "default"`},
 		"no oversubscription": {"/v1/operator/scheduler/configuration", object{"SchedulerConfig": object{}},
 			"memory oversubscription", report.Warn, "-memory-oversubscription=true"},
+		"default memory": {"/v1/operator/scheduler/configuration", object{"SchedulerConfig": object{}},
+			"memory oversubscription", report.Warn, "hard limit of 128 MiB"},
 		"old agent": {"/v1/agent/self", object{"config": object{"Version": object{"Version": "1.5.6"}}},
 			"Nomad version", report.Fail, "second copy"},
 		"agent denied": {"/v1/agent/self", httpError{403, "Permission denied"},
@@ -176,6 +178,10 @@ func TestNomadFaults(t *testing.T) {
 			expect(t, run(t, responses, testConfig(nil)), tc.what, tc.result, tc.in)
 		})
 	}
+	t.Run("oversubscription off in the configuration", func(t *testing.T) {
+		cfg := testConfig(func(n *config.VirtualNode) { n.MemoryOversubscription, n.DefaultMemoryMB = new(false), 64 })
+		expect(t, run(t, healthyNomad(), cfg), "memory oversubscription", report.Warn, "hard limit of 64 MiB")
+	})
 	t.Run("unknown pool", func(t *testing.T) {
 		responses := healthyNomad()
 		responses["/v1/nodes"], responses["/v1/node/pool/default"] = []any{}, httpError{404, "node pool not found"}

@@ -94,20 +94,28 @@ func (d *Doctor) pool(ctx context.Context, r *report.Report, where string, vn co
 
 func (d *Doctor) oversubscription(ctx context.Context, r *report.Report, where string, vn config.VirtualNode) {
 	const what = "memory oversubscription"
-	if vn.MemoryOversubscription != nil {
-		r.OK(where, what, fmt.Sprintf("set to %t in the configuration", *vn.MemoryOversubscription))
+	const turnOn = "nomad operator scheduler set-config -memory-oversubscription=true"
+	breaks := fmt.Sprintf("a container without a memory limit is OOMKilled above its request, or above a hard limit of "+
+		"%d MiB (defaultMemoryMB) if it has none; pods reserve their memory limit instead of their request, and VMs "+
+		"have no extra memory for qemu", vn.DefaultMemoryMB)
+	if set := vn.MemoryOversubscription; set != nil && *set {
+		r.OK(where, what, "set to true in the configuration")
+		return
+	} else if set != nil {
+		r.Add(report.Check{Where: where, What: what, Result: report.Warn, Found: "set to false in the configuration",
+			Breaks: breaks, Remedy: "remove memoryOversubscription from the virtual node, and run: " + turnOn})
 		return
 	}
 	on, err := node.MemoryOversubscription(ctx, d.Nomad, vn.NodePool)
 	switch {
 	case err != nil:
 		r.Add(report.Check{Where: where, What: what, Result: report.Unknown, Found: err.Error(),
-			Breaks: "pods reserve their memory limit instead of their request",
+			Breaks: breaks,
 			Remedy: "set memoryOversubscription of the virtual node to the value from: nomad operator scheduler get-config"})
 	case !on:
 		r.Add(report.Check{Where: where, What: what, Result: report.Warn, Found: "off",
-			Breaks:     "pods reserve their memory limit instead of their request, and VMs have no extra memory for qemu",
-			Remedy:     "nomad operator scheduler set-config -memory-oversubscription=true",
+			Breaks:     breaks,
+			Remedy:     turnOn,
 			SideEffect: "all jobs can use memory up to their memory_max"})
 	default:
 		r.OK(where, what, "on")

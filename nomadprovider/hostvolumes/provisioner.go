@@ -3,7 +3,6 @@ package hostvolumes
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -19,6 +18,7 @@ import (
 	"k8s.io/client-go/util/workqueue"
 	"sigs.k8s.io/sig-storage-lib-external-provisioner/v13/controller"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -268,18 +268,12 @@ const parameterNode = "virtualNode"
 // nodeOf returns the virtual node for a claim: the node that the scheduler has selected, or else the node that the
 // StorageClass names. It also rejects unsupported settings. Its errors appear as events of the claim.
 func (p *provisioner) nodeOf(o controller.ProvisionOptions) (*Node, error) {
-	claim, class := o.PVC, o.StorageClass
-	switch {
-	case claim.Spec.Selector != nil:
-		return nil, errors.New("the claim has a selector, which a new volume cannot match")
-	case len(class.MountOptions) > 0:
-		return nil, fmt.Errorf("StorageClass %s has mountOptions: volumes on a Nomad client have none", class.Name)
+	class := o.StorageClass
+	if err := claimcheck.Provisionable(&o.PVC.Spec); err != nil {
+		return nil, err
 	}
-	for _, m := range claim.Spec.AccessModes {
-		if m == corev1.ReadWriteMany {
-			return nil, fmt.Errorf("access mode %s is not supported, because a volume is on one Nomad client: "+
-				"use ReadWriteOnce, with which any number of pods of the virtual node can use it", m)
-		}
+	if len(class.MountOptions) > 0 {
+		return nil, fmt.Errorf("StorageClass %s has mountOptions: volumes on a Nomad client have none", class.Name)
 	}
 	for name := range class.Parameters {
 		if name != parameterNode {

@@ -129,7 +129,7 @@ func TestNodeOf(t *testing.T) {
 	one := &provisioner{Options{Nodes: two.Nodes[:1]}}
 	const rwo, rox, rwx = corev1.ReadWriteOnce, corev1.ReadOnlyMany, corev1.ReadWriteMany
 	selecting := optionsFor("v", "", nil, rwo)
-	selecting.PVC.Spec.Selector = &metav1.LabelSelector{}
+	selecting.PVC.Spec.Selector = &metav1.LabelSelector{MatchLabels: map[string]string{"a": "b"}}
 	mounted := optionsFor("v", "", nil, rwo)
 	mounted.StorageClass.MountOptions = []string{"noatime"}
 	for _, tc := range []struct {

@@ -51,7 +51,9 @@ func (c *Controller) portsTaken(pod *corev1.Pod) bool {
 			if other.UID == pod.UID || other.Spec.NodeName != pod.Spec.NodeName || finished(other) {
 				continue
 			}
-			if _, registered := c.jobs.Get(other.UID); registered || createdBefore(other, pod) {
+			reason := rejection(&other.Status)
+			mayStart := reason == "" || reason == reasonNodePorts
+			if _, registered := c.jobs.Get(other.UID); registered || mayStart && createdBefore(other, pod) {
 				return true
 			}
 		}

@@ -27,6 +27,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/policywarn"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/traps"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
@@ -219,6 +220,11 @@ func (c *Controller) Run(ctx context.Context) {
 	}
 	wg.Go(func() { c.watchLeftovers(ctx) })
 	wg.Go(func() { c.policies.Run(ctx) })
+	warner := &traps.Warner{
+		Finder: traps.Finder{Kube: c.Kube, Ours: func(node string) bool { return c.nodes[node] != nil }},
+		Pods:   c.informers, Services: c.services, Recorder: c.Recorder, Log: c.Log,
+	}
+	wg.Go(func() { warner.Run(ctx) })
 	if err := c.findLeftoverVariables(ctx); err != nil {
 		c.Log.Warn("listing Variables of deleted pods failed", "error", err)
 	}

@@ -105,7 +105,7 @@ func rejection(status *corev1.PodStatus) string {
 	if slices.Contains(rejections, status.Reason) {
 		return status.Reason
 	}
-	// A rejected DaemonSet pod stays Pending, and has the reason in the state of a waiting container.
+	// A rejected pod that stays Pending has the reason in the state of a waiting container.
 	for _, s := range slices.Concat(status.InitContainerStatuses, status.ContainerStatuses) {
 		if w := s.State.Waiting; w != nil && slices.Contains(rejections, w.Reason) {
 			return w.Reason

@@ -10,7 +10,6 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
@@ -28,10 +27,12 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	if alloc := translate.AllocID(&p.pod.Status); alloc != "" {
 		return 0, c.failLost(ctx, p, alloc)
 	}
+	if c.jobWasRejected(p.pod) {
+		return 0, nil
+	}
 	c.beginTimeline(p.pod)
 	if c.portsTaken(p.pod) {
-		c.Recorder.Event(p.pod, corev1.EventTypeWarning, reasonNodePorts, messagePorts)
-		return 0, c.fail(ctx, p, reasonNodePorts, "Pod was rejected: "+messagePorts)
+		return c.rejectPorts(ctx, p)
 	}
 	result, ready, err := c.translate(ctx, p)
 	if err != nil {
@@ -66,10 +67,7 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 		c.reach(p.pod.UID, podRegistered)
 		c.markProjected(p.pod.UID, result.Items, refreshAfter)
 	case jobRejected(err):
-		c.starting.forget(p.pod.UID)
-		msg := fmt.Sprintf("Nomad rejected the pod's job: %v", err)
-		c.Recorder.Event(p.pod, corev1.EventTypeWarning, reasonJobRejected, msg)
-		return 0, c.fail(ctx, p, reasonJobRejected, msg)
+		return 0, c.rejectJob(ctx, p, err)
 	case err != nil:
 		return 0, fmt.Errorf("register job %s: %w", id, err)
 	}
@@ -171,7 +169,7 @@ func (c *Controller) inputs(p *pass) (in translate.Inputs, ready bool, err error
 }
 
 // handleStartError handles an error that prevents the registration of the pod's job. If an object is missing, the pod
-// waits, and the pod status shows the reason. A pod that cannot run on Nomad fails. Other errors are returned, so that
+// waits, and the pod status shows the reason. An unsupported pod is rejected. Other errors are returned, so that
 // the pass is retried.
 func (c *Controller) handleStartError(ctx context.Context, p *pass, err error) error {
 	var rejected *translate.RejectedError
@@ -196,18 +194,6 @@ func (c *Controller) handleStartError(ctx context.Context, p *pass, err error) e
 		return c.reportWaiting(ctx, p, reason, missing.Error())
 	}
 	return err
-}
-
-// reject fails a pod that cannot run on Nomad. The pod of a DaemonSet stays Pending instead, because the DaemonSet
-// would replace a failed pod on the same node forever.
-func (c *Controller) reject(ctx context.Context, p *pass, reason, message string) error {
-	if rejection(&p.pod.Status) != reason {
-		c.Recorder.Event(p.pod, corev1.EventTypeWarning, reason, truncate(message, 1000))
-	}
-	if owner := metav1.GetControllerOf(p.pod); owner != nil && owner.Kind == "DaemonSet" && !p.registered {
-		return c.reportWaiting(ctx, p, reason, truncate(message, 2000))
-	}
-	return c.fail(ctx, p, reason, message)
 }
 
 // reportWaiting writes into the pod's status why the pod has no job yet.

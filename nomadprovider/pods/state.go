@@ -68,6 +68,7 @@ type steps struct {
 	annotated     perPod[map[string]string]         // admitted.go: the annotations that it has seen
 	registrations perPod[time.Time]                 // start.go: when this process began to register the job
 	starting      perPod[struct{}]                  // start.go: the pods whose first status is delayed
+	invalidJobs   perPod[bool]                      // reject.go
 	refusals      perPod[time.Time]                 // refused.go: when the client first refused the pod
 	withdrawals   perPod[uint64]                    // seats.go: the CreateIndex of a job that was purged unplaced
 	retries       perPod[map[string]retry]          // recreate.go: by job ID
@@ -101,7 +102,7 @@ func (c *Controller) forget(uid types.UID) {
 		&c.admissions, &c.annotated, &c.registrations, &c.starting, &c.refusals, &c.withdrawals, &c.retries,
 		&c.projections, &c.files, &c.mountEvents, &c.done, &c.outputs, &c.pendingExits, &c.deadlines, &c.expired,
 		&c.shortages, &c.disruptions, &c.clientEvents, &c.endings, &c.syncErrors, &c.stops, &c.statuses, &c.counts,
-		&c.timelines, &c.deletions, c.probes,
+		&c.timelines, &c.deletions, &c.invalidJobs, c.probes,
 	} {
 		step.forget(uid)
 	}

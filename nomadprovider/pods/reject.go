@@ -1,0 +1,62 @@
+package pods
+
+import (
+	"context"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// portRetry is how often a pod that waits for a host port tries again.
+const portRetry = 10 * time.Second
+
+// replacedAtOnce reports whether the pod's owner may answer its failure with an equal pod, without a delay and without
+// an end. A Job has both. Its pods must fail, or else a CronJob would pile up Jobs that never end.
+func replacedAtOnce(pod *corev1.Pod) bool {
+	return len(pod.OwnerReferences) > 0 && !controlledBy(pod, "batch/v1", "Job")
+}
+
+func controlledBy(pod *corev1.Pod, apiVersion, kind string) bool {
+	owner := metav1.GetControllerOfNoCopy(pod)
+	return owner != nil && owner.APIVersion == apiVersion && owner.Kind == kind
+}
+
+// reject fails a pod that has no job and cannot get one. If its owner would flood the cluster with replacements, the
+// pod stays Pending instead.
+func (c *Controller) reject(ctx context.Context, p *pass, reason, message string) error {
+	if rejection(&p.pod.Status) != reason {
+		c.Recorder.Event(p.pod, corev1.EventTypeWarning, reason, truncate(message, 1000))
+	}
+	if replacedAtOnce(p.pod) {
+		return c.reportWaiting(ctx, p, reason, truncate(message, 2000))
+	}
+	return c.fail(ctx, p, reason, message)
+}
+
+// rejectPorts rejects a pod whose host port is in use. The pod of a StatefulSet fails after a delay, because
+// Kubernetes' conformance suite requires its replacement. A StatefulSet leaves no failed pods behind.
+func (c *Controller) rejectPorts(ctx context.Context, p *pass) (time.Duration, error) {
+	const message = "Pod was rejected: " + messagePorts
+	if controlledBy(p.pod, "apps/v1", "StatefulSet") && rejection(&p.pod.Status) == reasonNodePorts &&
+		c.Clock.Since(p.pod.CreationTimestamp.Time) >= portRetry {
+		return 0, c.fail(ctx, p, reasonNodePorts, message)
+	}
+	return portRetry, c.reject(ctx, p, reasonNodePorts, message)
+}
+
+// jobWasRejected reports whether Nomad has rejected the job that this process made for the pod. Only a restart, which
+// can bring another configuration, is worth another try.
+func (c *Controller) jobWasRejected(pod *corev1.Pod) bool { return c.invalidJobs.get(pod.UID) }
+
+// rejectJob rejects a pod whose job Nomad finds invalid. The pod gives up its room and its claims.
+func (c *Controller) rejectJob(ctx context.Context, p *pass, cause error) error {
+	c.starting.forget(p.pod.UID)
+	if err := c.reject(ctx, p, reasonJobRejected, "Nomad rejected the pod's job: "+cause.Error()); err != nil {
+		return err
+	}
+	c.invalidJobs.swap(p.pod.UID, true)
+	c.releaseSeat(p.pod.UID)
+	c.releaseClaims(p.pod.UID)
+	return nil
+}
