@@ -30,7 +30,7 @@ it with Go.
 	}
 	cmd.PersistentFlags().StringVar(&dir, "dir", ".dev", "state directory")
 	cmd.AddCommand(newDevUpCommand(&dir), newDevDownCommand(&dir), newDevStatusCommand(&dir), newDevDemoCommand(&dir))
-	cmd.AddCommand(newDevClientCommand(&dir), newDevNomadConfigCommand(&dir))
+	cmd.AddCommand(newDevClientCommand(&dir), newDevNomadConfigCommand(&dir), newDevLoadCommand(&dir))
 	return cmd
 }
 
@@ -205,4 +205,21 @@ func newDevClientCommand(dir *string) *cobra.Command {
 		})
 	}
 	return cmd
+}
+
+func newDevLoadCommand(dir *string) *cobra.Command {
+	return &cobra.Command{
+		Use:     "load ARCHIVE",
+		Short:   "Load the images of an archive from docker save into all clients",
+		Example: "  docker save -o app.tar app:1\n  nomad-kubelet dev load app.tar",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			cmd.SilenceUsage = true
+			c, err := openRunning(*dir)
+			if err != nil {
+				return err
+			}
+			return c.LoadImages(cmd.Context(), args[0])
+		},
+	}
 }

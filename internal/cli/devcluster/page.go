@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// userEnv returns an environment in which kubectl and nomad connect to the cluster.
+// userEnv returns an environment in which kubectl, nomad and helm connect to the cluster.
 func (c *Cluster) userEnv() []string {
 	env := append(cleanEnv(),
 		"KUBECONFIG="+c.KubeconfigFile(), "NOMAD_ADDR="+c.NomadAddress(), "NOMAD_CLI_SHOW_HINTS=false")
@@ -21,14 +21,14 @@ func (c *Cluster) userEnv() []string {
 	return env
 }
 
-// RunPage runs the commands of a Markdown file: each indented line that starts with kubectl or nomad. The file's path
+// RunPage runs the commands of a Markdown file: each indented line that starts with kubectl, nomad or helm. The file's path
 // is relative to the repository root. If a command fails, the error contains the output.
 func (c *Cluster) RunPage(ctx context.Context, root, page string) error {
 	text, err := os.ReadFile(filepath.Join(root, page))
 	if err != nil {
 		return err
 	}
-	commands := regexp.MustCompile(`(?m)^ {4,}(kubectl|nomad) .*$`).FindAllString(string(text), -1)
+	commands := regexp.MustCompile(`(?m)^ {4,}(kubectl|nomad|helm) .*$`).FindAllString(string(text), -1)
 	if len(commands) == 0 {
 		return fmt.Errorf("%s has no commands", page)
 	}

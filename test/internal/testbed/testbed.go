@@ -2,6 +2,7 @@
 package testbed
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -48,7 +49,7 @@ func Up(tb testing.TB, o devcluster.Options) *Cluster {
 	c := &Cluster{TB: tb}
 	dir, err := os.MkdirTemp("", "nkbench")
 	c.Must(err)
-	o.Dir, o.BinDir = dir, Bin
+	o.Dir, o.BinDir = dir, cmp.Or(o.BinDir, Bin)
 	c.Must(devcluster.Prerequisites(tb.Context(), o, true, os.Stdout))
 	if c.Cluster, err = devcluster.Up(tb.Context(), o); c.Cluster != nil {
 		tb.Cleanup(func() {
