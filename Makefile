@@ -21,9 +21,9 @@ TEST = $(GOTEST) -vet=off
 # Third-party programs are links in bin/. Make never replaces a file or link that you have put there.
 # internal/cli/programs pins the versions of these:
 DEMO_BINS := bin/nomad bin/kube-apiserver bin/kube-controller-manager bin/kube-scheduler bin/kubectl
-PINNED := $(DEMO_BINS) bin/etcd bin/kubelet bin/kube-proxy bin/helm
+PINNED := $(DEMO_BINS) bin/etcd bin/kubelet bin/kube-proxy bin/coredns bin/helm
 # The modules in tools/ pin the versions of these:
-BUILT := $(addprefix bin/,consul coredns flanneld metrics-server cyclonedx-gomod otelcol prometheus promtool runsc)
+BUILT := $(addprefix bin/,consul flanneld metrics-server cyclonedx-gomod otelcol prometheus promtool runsc)
 # For the pod network:
 NET_BINS := bin/consul bin/kubelet bin/kube-proxy bin/coredns
 # For the conformance suite:
@@ -83,12 +83,13 @@ release: bin/helm bin/cyclonedx-gomod ## Build programs, image and chart into di
 	@$(foreach v,VERSION IMAGE PUSH ARCHS CLI_PLATFORMS DIST RELEASE_FLAGS,$v='$($v)') $(COMPILE) tools/release/release.sh
 
 .PHONY: third-party
-third-party: $(DEMO_BINS) bin/etcd ## Get the third-party programs of the demo into bin/
+third-party: $(DEMO_BINS) bin/etcd bin/kube-proxy bin/coredns ## Get the third-party programs of the demo into bin/
 
 # The downloads come first, so that a missing tool is reported at once. Then build two programs at a time, because
 # linking and some large packages use only one core.
 .PHONY: programs
 programs: $(DEMO_BINS)
+	@$(MAKE) --no-print-directory bin/kube-proxy bin/coredns || echo "Development clusters will have no Services."
 	@$(MAKE) --no-print-directory -j2 build bin/etcd COMMANDS='$(COMMANDS)'
 
 .PHONY: demo
@@ -179,7 +180,7 @@ e2e-scale:
 e2e-pods e2e-heavy e2e-fleet e2e-clusters test-dev test-install: export GOGC := 250
 
 .PHONY: test-dev
-test-dev: programs ## Test nomad-kubelet dev: go install, your own Nomad and Kubernetes, several clients
+test-dev: programs bin/runsc ## Test nomad-kubelet dev: go install, your own Nomad and Kubernetes, several clients
 	$(TEST) -count=1 -timeout 30m ./test/dev
 
 .PHONY: test-monitoring
@@ -426,11 +427,6 @@ bin/built/runsc: tools/runsc/go.mod
 # It gets no link in bin. With the pod network, Nomad runs each program there as a CNI plugin.
 bin/built/gotestsum: tools/gotestsum/go.mod
 	@cd tools/gotestsum && $(BUILD) -ldflags "-s -w" -o ../../bin/built/ tool $(PROGRESS)
-	@touch $@
-
-bin/built/coredns: tools/coredns/go.mod tools/coredns/main.go
-	@echo "Building CoreDNS (2 minutes without a cache)"
-	@cd tools/coredns && $(BUILD) -ldflags "-s -w" -o ../../$@ . $(PROGRESS)
 	@touch $@
 
 # flannel's UDP backend requires cgo. This is not the latest release, because the module proxy lacks a dependency of it.
