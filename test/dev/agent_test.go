@@ -80,7 +80,8 @@ func TestDevAgent(t *testing.T) {
 	const state = `cat /etc/docker/daemon.json; docker info | sed -n /nomad-kubelet/p
 		docker images -q; docker ps -aq; nomad namespace list; nomad var list -namespace '*'
 		nomad job status -namespace '*'; nomad job allocs -t '{{range .}}{{.ID}} {{.ClientStatus}}{{end}}' mine
-		nomad node meta read; ls /var/log/pods; pgrep -l 'kube|etcd' -r R,S || true`
+		nomad node meta read; ls /var/log/pods; iptables -S INPUT; nft list tables | sed -n '/kube\|nkdev/p'
+		pgrep -l 'kube|etcd|coredns' -r R,S || true`
 	before := "^" + regexp.QuoteMeta(s.run(state)) + "$"
 
 	s.run(steps[1] + "\n" + steps[2])
@@ -91,6 +92,7 @@ func TestDevAgent(t *testing.T) {
 	s.await("stat -c %u .dev/kubeconfig", "^1234$")
 	s.run(steps[1]) // can be repeated
 	s.fails("nomad-kubelet dev up", "other settings.*dev down")
+	testServicesOnThisMachine(s)
 	s.follow("Clean up")
 	s.await(state, before)
 
@@ -103,10 +105,16 @@ func TestDevAgent(t *testing.T) {
 		t.Errorf("the script has not run the manifests and cleaned up:\n%s", out)
 	}
 
-	// dev down also works after the user has stopped the agent.
-	s.run(steps[1] + "; pkill -INT -f '^nomad agent'")
+	// The rules of another kube-proxy stay. dev down also works after the user has stopped the agent.
+	const foreign = "nft list table ip kube-proxy"
+	rules := s.run("nft 'add table ip kube-proxy; add chain ip kube-proxy theirs'; " + foreign)
+	if out := s.run(steps[1]); !regexp.MustCompile("no Services.*already has a kube-proxy").MatchString(out) {
+		t.Errorf("dev up does not say why there are no Services:\n%s", out)
+	}
+	s.run("pkill -INT -f '^nomad agent'; ! grep clusterDNS .dev/nomad-kubelet.yaml")
 	s.await("! pgrep -r R,S -f '^nomad agent'", "")
 	s.follow("Clean up")
+	s.await(foreign, "^"+regexp.QuoteMeta(rules)+"$")
 	s.await("cat /etc/docker/daemon.json; ls .dev", "^"+regexp.QuoteMeta(settings)+"\ncache\nlogs\nnomad-dev-agent$")
 }
 

@@ -3,7 +3,6 @@ package dev
 import (
 	"fmt"
 	"os"
-	"strings"
 	"testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
@@ -13,7 +12,7 @@ import (
 func podOn(client string) string {
 	return fmt.Sprintf(`kubectl run %[1]s --image=busybox:1.36 --overrides='{"spec": {"nodeName": "nomad"}, "metadata":
 		{"annotations": {"nomad-kubelet.io/constraints": "[{attribute: \"${node.unique.name}\", value: %[1]s}]"}}}' \
-		-- sh -c 'trap exit TERM; hostname | tee /tmp/index.html; httpd -h /tmp; sleep 1d & wait'`, client)
+		`, client) + webServer
 }
 
 func TestClients(t *testing.T) {
@@ -23,7 +22,7 @@ func TestClients(t *testing.T) {
 	s.fails("nomad-kubelet dev client cut client-1", "nothing is running")
 	s.downAtEnd()
 	steps := commands(t, "Test failures with several clients")
-	s.run(steps[0] + " --port-base 28000")
+	s.run(steps[0] + " --port-base 28000 --sandbox")
 	s.fails("nomad-kubelet dev client cut client-4", "choose one of client-1, client-2, client-3")
 	c, err := devcluster.Open(s.dir + "/.dev")
 	must(t, err)
@@ -56,10 +55,15 @@ func TestClients(t *testing.T) {
 		s.await("docker -H "+m.DockerHost()+" ps --format '{{.Names}}' | grep -v nomad_init", "^"+m.Name+"-[0-9a-f-]+$")
 		s.await("ls "+m.Path("/var/log/pods/"), "^default_"+m.Name+"_[0-9a-f-]+$")
 	}
-	s.await("kubectl exec client-1 -- "+strings.Replace(get("client-2"), "timeout 2 ", "", 1), "^client-2$")
+	s.run(`kubectl run sandbox --image=busybox:1.36 --overrides='{"spec": {"runtimeClassName": "nomad-sandbox"}}' ` +
+		webServer)
+	s.expose("client-1", "client-2", "sandbox")
+	s.checkServices("sandbox", "client-2")
+	s.run("kubectl delete pod sandbox --timeout=90s")
+	s.checkServices("client-1", "client-2")
 
 	// All three faults happen at once, because Nomad needs half a minute to notice them.
-	containers := "docker -H " + machines[1].DockerHost() + " ps -q"
+	containers := "docker -H " + machines[1].DockerHost() + " ps -q --filter name=client-2"
 	running := s.run(containers)
 	usedPID := s.run(fmt.Sprintf("nsenter --pid --target %d sh -c 'echo $$'", c.PID(machines[2].Name)))
 	s.run("touch " + machines[0].Path("/run/before") + " " + machines[2].Path("/run/before"))
@@ -81,8 +85,11 @@ func TestClients(t *testing.T) {
 	s.await(containers+"; "+get("client-2"), "^"+running+"\nclient-2$")
 	s.run("kubectl delete pod client-1 --timeout=90s\n" + podOn("client-1"))
 	s.await("kubectl exec client-1 -- hostname", "^client-1$")
+	s.checkServices("client-1", "client-2")
+	s.checkServices("client-2", "client-1")
+	s.checkAPI("client-1")
 
 	s.run("nomad-kubelet dev down")
-	s.await("{ ip -br link; ip route; iptables-save; ls -d /sys/fs/cgroup/*/*; } | grep -c 'nk.*28000' || ls .dev",
-		"^0\ncache\nlogs$")
+	s.await("{ ip -br link; ip route; iptables-save; nft list ruleset 2>&1; ls -d /sys/fs/cgroup/*/*; } | "+
+		"grep -c 'nk.*28000\\|dport 28002' || ls .dev", "^0\ncache\nlogs$")
 }

@@ -89,6 +89,9 @@ func prepareImage(ctx context.Context, e engine, name string) (string, error) {
 // LoadImages loads an archive from `docker save` into the Docker of each Nomad client. If the cluster has a regular
 // Kubernetes node, that node gets the images, too.
 func (c *Cluster) LoadImages(ctx context.Context, archive string) error {
+	if c.opts.NomadAddress != "" {
+		return fmt.Errorf("the agent of --nomad-address uses your own Docker: run docker load -i %s", archive)
+	}
 	if c.opts.OnPremNode {
 		if err := c.ctr(ctx, "images", "import", archive); err != nil {
 			return err

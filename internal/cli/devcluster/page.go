@@ -21,8 +21,8 @@ func (c *Cluster) userEnv() []string {
 	return env
 }
 
-// RunPage runs the commands of a Markdown file: each indented line that starts with kubectl, nomad or helm. The file's path
-// is relative to the repository root. If a command fails, the error contains the output.
+// RunPage runs the commands of a Markdown file: each indented line that starts with kubectl, nomad or helm.
+// The file's path is relative to the repository root. If a command fails, the error contains the output.
 func (c *Cluster) RunPage(ctx context.Context, root, page string) error {
 	text, err := os.ReadFile(filepath.Join(root, page))
 	if err != nil {

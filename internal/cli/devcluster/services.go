@@ -60,7 +60,7 @@ func (c *Cluster) reserveServices(ctx context.Context) error {
 		return errors.New("kube-proxy needs Linux 5.13 or later")
 	case lookPath("nft") == "":
 		return errors.New("nft is missing: install the package nftables")
-	case listing(ctx, "ip", "route", "show", "root", serviceCIDR) != "":
+	case c.opts.Clients == 0 && listing(ctx, "ip", "route", "show", "root", serviceCIDR) != "":
 		return fmt.Errorf("this machine has a route into their range %s", serviceCIDR)
 	}
 	if !c.ownNomad() {
