@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"sync/atomic"
@@ -124,8 +125,26 @@ func reply(w dns.ResponseWriter, req, m *dns.Msg) {
 	if _, udp := w.LocalAddr().(*net.UDPAddr); !udp {
 		size = dns.MaxMsgSize
 	}
+	shuffle(m.Answer)
+	shuffle(m.Extra)
 	m.Truncate(size)
 	_ = w.WriteMsg(m) // the client retries if it gets no answer
+}
+
+// shuffle gives the addresses and mail servers of each name a random order, like CoreDNS's plugin loadbalance. Most
+// programs use the first address, so a cached order would send all of them to one pod. Other records keep their place.
+func shuffle(records []dns.RR) {
+	first := 0 // of the records with the current name and type
+	for i, rr := range records {
+		h, set := rr.Header(), records[first].Header()
+		if h.Rrtype != set.Rrtype || h.Name != set.Name {
+			first = i
+		}
+		if h.Rrtype == dns.TypeA || h.Rrtype == dns.TypeAAAA || h.Rrtype == dns.TypeMX {
+			other := first + rand.IntN(i-first+1)
+			records[i], records[other] = records[other], rr
+		}
+	}
 }
 
 func questionOf(req *dns.Msg) question {

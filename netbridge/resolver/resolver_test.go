@@ -381,3 +381,29 @@ func TestWhatIsNotAnswered(t *testing.T) {
 		t.Error(m)
 	}
 }
+
+// Each address comes first in some answers from the cache, and an alias stays before them.
+func TestAddressesTakeTurns(t *testing.T) {
+	b := newTestbed(t)
+	pool := serve(t, func(q dns.Question, m *dns.Msg) {
+		m.Answer = []dns.RR{rr(t, "%s 30 CNAME pool.", q.Name)}
+		for i := range 3 {
+			text := map[uint16]string{dns.TypeA: "A 192.0.2.", dns.TypeAAAA: "AAAA 2001:db8::"}[q.Qtype]
+			m.Answer = append(m.Answer, rr(t, "pool. 30 %s%d", text, i))
+		}
+	})
+	b.r.SetZones([]Zone{{Name: "upstream", Domains: []string{"."}, Servers: []string{pool.address}}})
+	for _, qtype := range []uint16{dns.TypeA, dns.TypeAAAA} {
+		firsts := map[string]int{}
+		for range 100 {
+			got := dns.Dedup(b.ask("alias.", qtype).Answer, nil)
+			if len(got) != 4 || got[0].Header().Rrtype != dns.TypeCNAME {
+				t.Fatalf("got %v, want the alias and three addresses", got)
+			}
+			firsts[got[1].String()]++
+		}
+		if len(firsts) != 3 {
+			t.Errorf("the first addresses are %v, want all three", firsts)
+		}
+	}
+}
