@@ -38,9 +38,6 @@ type streams struct {
 	// tty is true for a process with a terminal. Such a process has a single output stream.
 	tty   bool
 	sizes <-chan remotecommand.TerminalSize
-	// startError is true if a command that cannot start gives an error. Otherwise, it gives Docker's message as its
-	// output, and Docker's exit code.
-	startError bool
 }
 
 // copy connects the streams to the Docker engine, and blocks until the engine's output ends. If endInput is true, an
@@ -112,7 +109,7 @@ func (a *Agent) exec(
 		return 0, err
 	}
 	output := &startFilter{out: orDiscard(s.out), failed: sync.OnceValue(func() bool {
-		return s.startError && a.failedToStart(ctx, created.ID)
+		return a.failedToStart(ctx, created.ID)
 	})}
 	s.out = output
 	defer func() {

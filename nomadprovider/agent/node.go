@@ -20,7 +20,11 @@ func (a *Agent) Exec(
 	ctx context.Context, container string, argv []string, limit int,
 ) (code int, output []byte, err error) {
 	out := &limitedBuffer{left: limit}
-	code, err = a.exec(ctx, container, argv, streams{out: out, errOut: out}, syscall.SIGKILL)
+	if m := a.vmOf(container); m != nil {
+		code, err = m.Probe(ctx, argv, out)
+	} else {
+		code, err = a.exec(ctx, container, argv, streams{out: out, errOut: out}, syscall.SIGKILL)
+	}
 	return code, out.data, err
 }
 

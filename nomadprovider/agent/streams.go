@@ -111,7 +111,7 @@ func (s *session) ExecInContainer(ctx context.Context, _, _, container string, a
 	if !s.stdin {
 		in = nil
 	}
-	all := streams{in: in, out: out, errOut: errOut, tty: tty, sizes: resize, startError: true}
+	all := streams{in: in, out: out, errOut: errOut, tty: tty, sizes: resize}
 	// Send SIGHUP to the command if kubectl disconnects. To keep running, a command can ignore SIGHUP (nohup).
 	code, err := s.exec(ctx, container, argv, all, syscall.SIGHUP)
 	if err == nil && code != 0 {

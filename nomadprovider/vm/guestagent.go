@@ -204,6 +204,11 @@ func readLine(r *bufio.Reader, limit int) ([]byte, error) {
 	}
 }
 
+// refusal is the error message of a guest agent that works, for example about a missing program.
+type refusal string
+
+func (r refusal) Error() string { return string(r) }
+
 func receive(r *bufio.Reader, result any) error {
 	limit := maxResponse
 	if _, hasOutput := result.(*execStatus); hasOutput {
@@ -223,7 +228,7 @@ func receive(r *bufio.Reader, result any) error {
 		return fmt.Errorf("parse the guest agent's response: %w", err)
 	}
 	if response.Error != nil {
-		return fmt.Errorf("%.*s", maxGuestError, response.Error.Desc)
+		return refusal(fmt.Sprintf("%.*s", maxGuestError, response.Error.Desc))
 	}
 	if err := json.Unmarshal(response.Return, result); err != nil {
 		return fmt.Errorf("parse the guest agent's result: %.*s", maxGuestError, err.Error()) // it can quote a number

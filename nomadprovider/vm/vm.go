@@ -146,6 +146,21 @@ func (v *VM) Exec(ctx context.Context, argv []string, in io.Reader, out, errOut 
 	if err == nil {
 		code, err = v.exec(ctx, argv, input, out, errOut)
 	}
+	return exitCodeOf(ctx, code, err, errOut)
+}
+
+// Probe is [VM.Exec] for a probe or a hook. It returns an error if the guest agent cannot start the program. A guest
+// that does not respond still gives an exit code, so that its liveness probe fails.
+func (v *VM) Probe(ctx context.Context, argv []string, out io.Writer) (int, error) {
+	code, err := v.exec(ctx, argv, nil, out, out)
+	if _, refused := errors.AsType[refusal](err); refused {
+		return 0, err
+	}
+	return exitCodeOf(ctx, code, err, out)
+}
+
+// exitCodeOf turns the error of a command into output and an exit code.
+func exitCodeOf(ctx context.Context, code int, err error, errOut io.Writer) (int, error) {
 	if err == nil || ctx.Err() != nil {
 		return code, ctx.Err()
 	}

@@ -92,7 +92,7 @@ func TestParallelExec(t *testing.T) {
 }
 
 // The error of a command that cannot start goes to the error stream of the protocol, as with containerd. The same text
-// from a command is ordinary output. For a probe, a command that cannot start is a failure.
+// from a command is ordinary output. For a probe, a command that cannot start is an error, too.
 func TestExecCannotStart(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -141,7 +141,7 @@ func TestExecCannotStart(t *testing.T) {
 		}
 	}
 
-	if got := awaitEvent(t, kube, probed, "Unhealthy"); !strings.HasPrefix(got, "Readiness probe failed: ") ||
+	if got := awaitEvent(t, kube, probed, "Unhealthy"); !strings.HasPrefix(got, "Readiness probe errored") ||
 		!strings.Contains(got, reason) {
 		t.Errorf("the probe: got event %q", got)
 	}
