@@ -155,6 +155,7 @@ func (v view) activePods(ctrl *pods.Controller) []stats.Pod {
 			continue
 		}
 		p := stats.Pod{Object: pod, HostNetwork: pod.Spec.HostNetwork || v.of.config.Network == translate.NetworkHost}
+		p.Claims = ctrl.Claims(pod)
 		for _, r := range ctrl.Runs(pod) {
 			p.Containers = append(p.Containers, stats.Container{
 				Name: r.Container, AllocID: r.Alloc.ID, Client: r.Alloc.NodeID, StartedAt: r.StartedAt,

@@ -43,6 +43,7 @@ type Agent struct {
 	// writing maps an allocation ID to the *sync.Mutex that serializes writes to the allocation's files.
 	writing  sync.Map
 	vms      podVMs
+	claims   claimMeter
 	runs     *runs
 	identity dialback.Identity
 }

@@ -22,7 +22,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskusage"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -150,10 +149,7 @@ func (a *Agent) serveClaimUsage(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	all := map[string]agentapi.ClaimUsage{}
 	for _, dir := range want.Dirs {
-		path := dir
-		if validVolume.MatchString(dir) {
-			path = podfiles.Persistent(a.Allocations, dir)
-		}
+		path := a.claimPath(dir)
 		var st unix.Stat_t
 		if !filepath.IsAbs(path) || unix.Stat(path, &st) != nil || st.Dev != want.Device {
 			continue

@@ -21,7 +21,7 @@ import (
 // usageConcurrency limits how many containers and VMs the agent measures in parallel for one usage request.
 const usageConcurrency = 16
 
-// serveUsage returns the usage of the machine and of the requested containers and VMs that are running.
+// serveUsage returns the usage of the machine and of the requested claims, running containers and VMs.
 func (a *Agent) serveUsage(w http.ResponseWriter, r *http.Request) {
 	var want []agentapi.UsageTarget
 	if err := readRequest(r, &want); err != nil {
@@ -34,15 +34,26 @@ func (a *Agent) serveUsage(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var mu sync.Mutex
-	answer := agentapi.Usages{Machine: machine, Containers: map[string]agentapi.Usage{}}
+	answer := agentapi.Usages{
+		Machine: machine, Containers: map[string]agentapi.Usage{}, Claims: map[string]agentapi.ClaimStats{},
+	}
 	var g errgroup.Group
 	g.SetLimit(usageConcurrency)
 	for _, c := range want {
+		if c.Claim != "" {
+			if stats := a.claims.latest(a.claimPath(c.Claim)); stats != nil {
+				answer.Claims[c.Claim] = *stats
+			}
+			continue
+		}
 		g.Go(func() error {
 			u, err := a.usage(r.Context(), c)
 			if err != nil {
 				a.Log.Debug("reading container usage failed", "container", c.Container, "error", err)
 				return nil
+			}
+			if u.Cgroup != nil && u.Cgroup.MemoryLimit >= machine.Memory {
+				u.Cgroup.MemoryLimit = 0 // Docker reports the machine's memory if there is no limit
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -75,7 +86,7 @@ func (a *Agent) usage(ctx context.Context, target agentapi.UsageTarget) (u agent
 		return u, err
 	}
 	u = stats.usage()
-	u.ID = c.Container.ID
+	u.ID, u.Cgroup = c.Container.ID, stats.cgroupUsage(c.Container.State.Pid)
 	if target.Network {
 		u.Interfaces, err = interfacesOf(c.Container.State.Pid)
 	}

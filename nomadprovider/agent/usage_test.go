@@ -64,7 +64,7 @@ func TestUsage(t *testing.T) {
 		if ifs, _ := net.Interfaces(); err != nil || len(got.Interfaces) == 0 && len(ifs) > 1 {
 			t.Errorf("%s: %v, traffic %v", name, err, got.Interfaces)
 		}
-		if got.Interfaces = nil; !reflect.DeepEqual(got, want) {
+		if got.Interfaces, got.Cgroup = nil, nil; !reflect.DeepEqual(got, want) {
 			t.Errorf("got  %+v\nwant %+v", got, want)
 		}
 	}

@@ -8,12 +8,14 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
-// UsageTarget is a container or a VM whose resource usage is requested.
+// UsageTarget is a container, a VM or a claim whose resource usage is requested.
 type UsageTarget struct {
 	Container string `json:"container"` // its [ContainerName]
 	// Network is true if the response must include the network traffic. All containers of a pod report the same
 	// traffic.
 	Network bool `json:"network,omitempty"`
+	// Claim is set instead of Container, and is like an entry of [ClaimsRequest.Dirs]. Older agents skip such a target.
+	Claim string `json:"claim,omitempty"`
 }
 
 // Usages is the resource usage of a client's machine and of the requested containers and VMs. It omits containers and
@@ -21,6 +23,8 @@ type UsageTarget struct {
 type Usages struct {
 	Machine    Machine          `json:"machine"`
 	Containers map[string]Usage `json:"containers,omitempty"` // by [ContainerName]
+	// Claims has the claims that the agent has measured so far, by [UsageTarget.Claim].
+	Claims map[string]ClaimStats `json:"claims,omitempty"`
 }
 
 // Usage is the resource usage of a container or a VM. The counters come from the kernel. The memory values are
@@ -48,6 +52,36 @@ type Usage struct {
 	// MajorFaults counts the major page faults since the start.
 	MajorFaults uint64      `json:"majorFaults"`
 	Interfaces  []Interface `json:"interfaces,omitempty"`
+	// Cgroup is nil for a VM. Older agents omit it.
+	Cgroup *CgroupUsage `json:"cgroup,omitempty"`
+}
+
+// CgroupUsage is the part of the usage that only containers have. Times are in nanoseconds, and sizes in bytes. A limit
+// of 0 means that there is none.
+type CgroupUsage struct {
+	UserCPU     uint64 `json:"userCPU,omitempty"`
+	SystemCPU   uint64 `json:"systemCPU,omitempty"`
+	MemoryLimit uint64 `json:"memoryLimit,omitempty"`
+	PeakMemory  uint64 `json:"peakMemory,omitempty"`
+	MappedFiles uint64 `json:"mappedFiles,omitempty"`
+	LimitHits   uint64 `json:"limitHits,omitempty"`
+	OOMKills    uint64 `json:"oomKills,omitempty"`
+	Processes   uint64 `json:"processes,omitempty"`
+	Threads     uint64 `json:"threads,omitempty"`
+	ThreadLimit uint64 `json:"threadLimit,omitempty"`
+	OpenFiles   uint64 `json:"openFiles,omitempty"`
+	// The keys of these maps are paths of block devices.
+	Reads        map[string]uint64 `json:"reads,omitempty"`
+	Writes       map[string]uint64 `json:"writes,omitempty"`
+	ReadBytes    map[string]uint64 `json:"readBytes,omitempty"`
+	WrittenBytes map[string]uint64 `json:"writtenBytes,omitempty"`
+}
+
+// ClaimStats is a measurement of a claim, and of the file system that it is on.
+type ClaimStats struct {
+	At   time.Time  `json:"at"`
+	Used Amount     `json:"used"`
+	On   FileSystem `json:"on"`
 }
 
 // Machine is the resource usage of a client's machine.

@@ -19,7 +19,7 @@ func (s *Server) metricsRoutes(mux *routeMux) {
 		mux.HandleFunc("POST /stats/summary", s.summary)
 	}
 	counts := prometheus.NewRegistry()
-	counts.MustRegister(running{s})
+	counts.MustRegister(running{s}, volumeStats{s})
 	for path, g := range map[string]prometheus.Gatherer{
 		// The default gatherer has the metrics of this process, which all virtual nodes share.
 		"/metrics":          prometheus.Gatherers{legacyregistry.DefaultGatherer, counts},

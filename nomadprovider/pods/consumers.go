@@ -133,7 +133,7 @@ func writesClaim(p *pass, claim string) bool {
 }
 
 // claimDirs returns where a volume can be on the client; see [agentapi.ClaimsRequest.Dirs].
-func (w *diskWatch) claimDirs(pod *corev1.Pod, v *corev1.PersistentVolumeSpec) []string {
+func (c *Controller) claimDirs(pod *corev1.Pod, v *corev1.PersistentVolumeSpec) []string {
 	switch name, onHost := translate.HostVolumeName(v); {
 	case v.HostPath != nil:
 		return []string{v.HostPath.Path}
@@ -144,6 +144,6 @@ func (w *diskWatch) claimDirs(pod *corev1.Pod, v *corev1.PersistentVolumeSpec) [
 	case v.CSI.VolumeAttributes[translate.AttributeClient] != "":
 		return []string{name}
 	default:
-		return w.nodes[pod.Spec.NodeName].HostVolume(name)
+		return c.nodes[pod.Spec.NodeName].HostVolume(name)
 	}
 }

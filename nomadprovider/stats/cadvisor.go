@@ -38,6 +38,8 @@ var (
 	machineCores  = prometheus.NewDesc("machine_cpu_cores", "Number of logical CPU cores.", machineLabels, nil)
 	machineMemory = prometheus.NewDesc("machine_memory_bytes", "Amount of memory installed on the machine.",
 		machineLabels, nil)
+	cadFaults = prometheus.NewDesc("container_memory_failures_total", "Page faults.",
+		append(slices.Clone(cadvisorLabels), "failure_type", "scope"), nil)
 
 	cadNetwork = []struct {
 		desc  *prometheus.Desc
@@ -80,12 +82,19 @@ type cadvisorMetrics struct{ g *Gatherer }
 func (cadvisorMetrics) Describe(to chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		cadCPU, cadPeriods, cadThrottledPeriods, cadThrottled, cadMemory, cadWorkingSet, cadRSS, cadCache, cadSwap,
-		cadStart, cadSeen, cadError, machineCores, machineMemory,
+		cadStart, cadSeen, cadError, machineCores, machineMemory, cadFaults,
+		cadMemoryLimit, cadCPUPeriod, cadCPUQuota, cadCPUShares,
 	} {
 		to <- d
 	}
 	for _, n := range cadNetwork {
 		to <- n.desc
+	}
+	for _, c := range cadCgroup {
+		to <- c.desc
+	}
+	for d := range cadDisk {
+		to <- d
 	}
 }
 
@@ -140,6 +149,13 @@ func collectContainer(m metrics, pod *corev1.Pod, c *containerUsage) {
 	}
 	m.send(c.At, cadStart, prometheus.GaugeValue, seconds(c.StartedAt), labels...)
 	m.send(c.At, cadSeen, prometheus.GaugeValue, float64(c.At.Unix()), labels...)
+	for kind, n := range map[string]uint64{"pgfault": c.Faults, "pgmajfault": c.MajorFaults} {
+		for _, scope := range []string{"container", "hierarchy"} {
+			m.send(c.At, cadFaults, prometheus.CounterValue, float64(n), append(slices.Clone(labels), kind, scope)...)
+		}
+	}
+	collectLimits(m, pod, c, labels)
+	collectCgroup(m, c, labels)
 	// Network metrics belong to the pod, so the container labels are empty.
 	for i := range c.Interfaces {
 		for _, n := range cadNetwork {

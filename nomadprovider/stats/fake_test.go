@@ -74,6 +74,9 @@ func (b *fixture) Usage(_ context.Context, client string, of []agentapi.UsageTar
 			Cache: 45, Periods: 10, ThrottledPeriods: 4, Throttled: 5e9}
 		if strings.Contains(w.Container, "vm") {
 			u.Periods, u.Swap = 0, new(uint64(5))
+		} else {
+			disk := func(n uint64) map[string]uint64 { return map[string]uint64{"/dev/sda": n} }
+			u.Cgroup = &agentapi.CgroupUsage{Reads: disk(1), Writes: disk(2), ReadBytes: disk(3), WrittenBytes: disk(4)}
 		}
 		if w.Network {
 			u.Interfaces = []agentapi.Interface{{Name: "eth0", Rx: agentapi.Traffic{Bytes: 7, Packets: 1},

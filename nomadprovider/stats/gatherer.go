@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -29,6 +30,7 @@ type Pod struct {
 	HostNetwork bool
 	// Containers are the running containers.
 	Containers []Container
+	Claims     []Claim
 }
 
 // Container is a running container.
@@ -64,8 +66,9 @@ type Gatherer struct {
 	o       Options
 	started time.Time
 
-	mu   sync.Mutex
-	last *snapshot
+	mu     sync.Mutex
+	last   *snapshot
+	claims map[claimDir]claimRecord
 	// The following fields remember the CPU counters of the previous reading.
 	runs  map[run]*runRecord
 	pods  map[types.UID]*total
@@ -112,7 +115,7 @@ func (t *total) add(p *part, current uint64) {
 // New returns a Gatherer. It makes no calls until the first request.
 func New(o Options) *Gatherer {
 	return &Gatherer{
-		o: o, started: o.Clock.Now(),
+		o: o, started: o.Clock.Now(), claims: map[claimDir]claimRecord{},
 		runs: map[run]*runRecord{}, pods: map[types.UID]*total{}, hosts: map[string]*hostRecord{},
 	}
 }
@@ -131,6 +134,7 @@ type podUsage struct {
 	Pod
 	cpu        cpuUsage
 	containers []containerUsage
+	volumes    []statsapi.VolumeStats
 }
 
 // containerUsage is the usage of a container.
@@ -177,6 +181,7 @@ func (g *Gatherer) get(ctx context.Context) *snapshot {
 func (g *Gatherer) update(pods []Pod, clients []Client, r *readings) *snapshot {
 	now := g.o.Clock.Now()
 	s := &snapshot{at: now, err: errors.Join(r.errs...), node: g.updateHosts(now, clients, r)}
+	g.updateClaims(now, r)
 	runs, totals := make(map[run]*runRecord, len(g.runs)), make(map[types.UID]*total, len(pods))
 	for _, p := range pods {
 		t := g.pods[p.Object.UID]
@@ -201,7 +206,7 @@ func (g *Gatherer) update(pods []Pod, clients []Client, r *readings) *snapshot {
 			}
 		}
 		if len(u.containers) > 0 {
-			u.cpu = t.usage(u.containers)
+			u.cpu, u.volumes = t.usage(u.containers), g.volumeStats(p)
 			s.pods = append(s.pods, u)
 		}
 	}

@@ -136,6 +136,8 @@ machine_cpu_cores{boot_id="burst",machine_id="burst",system_uuid="burst"} 4
 		"container_cpu_cfs_periods_total": 10, "container_cpu_cfs_throttled_periods_total": 4,
 		"container_cpu_cfs_throttled_seconds_total": 5,
 		"container_start_time_seconds":              1777636800, "container_last_seen": 1777636810,
+		"container_fs_reads_total": 1, "container_fs_writes_total": 2, "container_fs_reads_bytes_total": 3,
+		"container_fs_writes_bytes_total": 4, "container_spec_memory_limit_bytes": 80,
 	} {
 		if values[name] != want {
 			t.Errorf("%s{%s} is %g, want %g", name, a, values[name], want)

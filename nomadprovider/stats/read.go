@@ -25,6 +25,7 @@ type readings struct {
 	mu         sync.Mutex
 	containers map[run]agentapi.Usage
 	machines   map[string]agentapi.Machine // by client
+	claims     map[claimDir]agentapi.ClaimStats
 	errs       []error
 }
 
@@ -33,12 +34,15 @@ type readings struct {
 func (g *Gatherer) read(ctx context.Context, pods []Pod, clients []Client) *readings {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	f := &readings{containers: map[run]agentapi.Usage{}, machines: map[string]agentapi.Machine{}}
-	on := byClient(pods)
+	f := &readings{
+		containers: map[run]agentapi.Usage{}, machines: map[string]agentapi.Machine{},
+		claims: map[claimDir]agentapi.ClaimStats{},
+	}
+	on, claims := byClient(pods), claimTargets(pods)
 	var wg sync.WaitGroup
 	for _, c := range clients {
 		if c.InCapacity || len(on[c.ID]) > 0 {
-			wg.Go(func() { g.readClient(ctx, c.ID, on[c.ID], f) })
+			wg.Go(func() { g.readClient(ctx, c.ID, on[c.ID], claims[c.ID], f) })
 		}
 	}
 	wg.Wait()
@@ -63,12 +67,14 @@ func byClient(pods []Pod) map[string][]request {
 	return out
 }
 
-func (g *Gatherer) readClient(ctx context.Context, client string, list []request, f *readings) {
+func (g *Gatherer) readClient(
+	ctx context.Context, client string, list []request, claims []agentapi.UsageTarget, f *readings,
+) {
 	want := make([]agentapi.UsageTarget, len(list))
 	for i, c := range list {
 		want[i] = agentapi.UsageTarget{Container: containerName(c.AllocID, c.Name), Network: c.network}
 	}
-	usages, err := g.o.Agents.Usage(ctx, client, want)
+	usages, err := g.o.Agents.Usage(ctx, client, append(want, claims...))
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err != nil {
@@ -76,6 +82,9 @@ func (g *Gatherer) readClient(ctx context.Context, client string, list []request
 		return
 	}
 	f.machines[client] = usages.Machine
+	for dir, s := range usages.Claims {
+		f.claims[claimDir{client, dir}] = s
+	}
 	for i, c := range list {
 		if u, ok := usages.Containers[want[i].Container]; ok {
 			f.containers[c.run()] = u

@@ -67,6 +67,9 @@ func podStats(p *podUsage, all bool) statsapi.PodStats {
 	if pod.Status.StartTime != nil {
 		out.StartTime = *pod.Status.StartTime
 	}
+	if all {
+		out.VolumeStats = p.volumes
+	}
 	var swap sumOf[uint64]
 	for i := range p.containers {
 		c := &p.containers[i]
@@ -132,14 +135,18 @@ func networkStats(at time.Time, list []agentapi.Interface) *statsapi.NetworkStat
 
 // limitOf returns the memory limit of a container in bytes, or 0 if it has none.
 func limitOf(pod *corev1.Pod, container string) uint64 {
+	return uint64(max(resourcesOf(pod, container).Limits.Memory().Value(), 0))
+}
+
+func resourcesOf(pod *corev1.Pod, container string) *corev1.ResourceRequirements {
 	for _, list := range [][]corev1.Container{pod.Spec.Containers, pod.Spec.InitContainers} {
 		for i := range list {
-			if q, ok := list[i].Resources.Limits[corev1.ResourceMemory]; ok && list[i].Name == container && q.Value() > 0 {
-				return uint64(q.Value())
+			if list[i].Name == container {
+				return &list[i].Resources
 			}
 		}
 	}
-	return 0
+	return &corev1.ResourceRequirements{}
 }
 
 // sumOf adds values. The sum is unknown if one of the values is nil.
