@@ -1,6 +1,9 @@
 package translate
 
-import "cmp"
+import (
+	"cmp"
+	"slices"
+)
 
 // ownAllocation is replaced by Nomad with the ID of the task's allocation.
 const ownAllocation = "${NOMAD_ALLOC_ID}"
@@ -37,6 +40,12 @@ func (b *builder) dockerTask(c *container) {
 	}
 	b.setHosts(c)
 	b.security(c)
+	if s := b.pod.Spec.SecurityContext; s != nil && c.runtimeSpec.Group != nil {
+		c.runtimeSpec.OtherGroups = slices.Clone(s.SupplementalGroups)
+		if s.FSGroup != nil {
+			c.runtimeSpec.OtherGroups = append(c.runtimeSpec.OtherGroups, *s.FSGroup)
+		}
+	}
 	b.mounts(c)
 }
 

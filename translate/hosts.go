@@ -26,7 +26,8 @@ func (b *builder) domainName() string {
 // managedHostsFileContent).
 func (b *builder) setHosts(c *container) {
 	if !b.ownAddress() {
-		// We do not write /etc/hosts for this pod. Just pass the host aliases to the driver.
+		c.runtimeSpec.HostAliases = aliasLines(b.pod)
+		// An older runtime ignores that field, and mounts the file of Docker.
 		if hosts := hostAliases(b.pod); len(hosts) > 0 {
 			c.config["extra_hosts"] = hosts
 		}
@@ -38,14 +39,18 @@ func (b *builder) setHosts(c *container) {
 	if fqdn := b.domainName(); fqdn != "" {
 		names = fqdn + "\t" + b.shortHostname()
 	}
-	tail := "\t" + names + "\n"
-	if len(b.pod.Spec.HostAliases) > 0 {
-		tail += "\n# Entries added by HostAliases.\n"
+	c.runtimeSpec.Hosts = head + runtimespec.PodAddress + "\t" + names + "\n" + aliasLines(b.pod)
+}
+
+// aliasLines returns the part of /etc/hosts with the pod's host aliases.
+func aliasLines(pod *corev1.Pod) (text string) {
+	if len(pod.Spec.HostAliases) > 0 {
+		text = "\n# Entries added by HostAliases.\n"
 	}
-	for _, a := range b.pod.Spec.HostAliases {
-		tail += a.IP + "\t" + strings.Join(a.Hostnames, "\t") + "\n"
+	for _, a := range pod.Spec.HostAliases {
+		text += a.IP + "\t" + strings.Join(a.Hostnames, "\t") + "\n"
 	}
-	c.runtimeSpec.Hosts = head + runtimespec.PodAddress + tail
+	return text
 }
 
 // hostAliases returns the pod's host aliases as name:address, for the docker driver's extra_hosts. All containers must

@@ -132,7 +132,10 @@ func (c *call) create() error {
 		return err
 	}
 	meta.Address, meta.Message = pod.address, messageFile(want, mounts)
-	if err := edit(process, want, pod.address, true); err != nil {
+	root := c.rootOf(spec)
+	if err := errors.Join(
+		edit(process, want, pod.address, true), setGroups(process, want, root.Path), c.maskPaths(spec),
+	); err != nil {
 		return err
 	}
 	if in := p.inputs; in != nil {
@@ -154,7 +157,7 @@ func (c *call) create() error {
 			return fmt.Errorf("create the container's standard input: %w", err)
 		}
 	}
-	if mounts, err = c.mounts(mounts, want, pod, logs.Allocation); err != nil {
+	if mounts, err = c.mounts(mounts, want, pod, logs.Allocation, root); err != nil {
 		return err
 	}
 	if err := errors.Join(
@@ -194,7 +197,9 @@ func unshareMounts() error {
 
 // mounts returns the container's mounts: the Docker engine's mounts and the pod's volumes. It omits Nomad's mounts.
 // allocation is the directory of the Nomad allocation.
-func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, allocation string) ([]mount, error) {
+func (c *call) mounts(
+	docker []mount, want *runtimespec.Container, pod *pod, allocation string, root rootFS,
+) ([]mount, error) {
 	docker = slices.Clone(docker)
 	attachShared, err := c.cloneShared(docker)
 	if err != nil {
@@ -220,13 +225,8 @@ func (c *call) mounts(docker []mount, want *runtimespec.Container, pod *pod, all
 		}
 		all = append(all, m)
 	}
-	if own := slices.Collect(maps.Values(want.Moved)); want.Hosts != "" && !slices.Contains(own, "/etc/hosts") {
-		task := cmp.Or(taskDir(docker), c.bundle)
-		text := strings.ReplaceAll(want.Hosts, runtimespec.PodAddress, pod.address)
-		if err := writeTaskFile(task, hostsFile, text, 0o644); err != nil {
-			return nil, err
-		}
-		all = append(all, bind(filepath.Join(task, hostsFile), "/etc/hosts", false))
+	if all, err = shareEtc(all, want, pod, podAllocation(cmp.Or(allocation, c.bundle), want), root.ReadOnly); err != nil {
+		return nil, fmt.Errorf("prepare the pod's files in /etc: %w", err)
 	}
 	if file := messageFile(want, docker); file != "" {
 		if err := writeMessage(file, ""); err != nil {

@@ -353,7 +353,7 @@ func TestPod(t *testing.T) {
 	t.Cleanup(func() { _ = os.RemoveAll(memoryDir) })
 	// The next container gets the same memory volume. Its size is limited.
 	size := runtimespec.Volume{Name: "m", Kind: runtimespec.VolumeMemory, Bytes: 1 << 20}
-	for _, want := range []string{"777 0\n", "777 1\n"} {
+	for _, want := range []string{"1777 0\n", "1777 1\n"} {
 		c := newContainer(t, `stat -c %a /m | tr '\n' ' '; ls /m | wc -l; head -c 2000000 /dev/zero >/m/file 2>/dev/null
 			[ $(stat -c %s /m/file) = 1048576 ] || echo too large`)
 		c.want(runtimespec.Container{Volumes: map[string]runtimespec.Volume{"/m": size}})

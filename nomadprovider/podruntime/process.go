@@ -10,7 +10,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// exec handles `runc exec`. It gives the new process the same environment and group as the container.
+// exec handles `runc exec`. It gives the new process the same environment and groups as the container.
 func (c *call) exec() error {
 	m, err := c.readMetadata()
 	if err != nil {
@@ -31,7 +31,9 @@ func (c *call) exec() error {
 		return err
 	}
 	host, err := thisHost()
-	if err := errors.Join(err, host.setOpenFiles(process), edit(process, want, m.Address, false)); err != nil {
+	if err := errors.Join(
+		err, host.setOpenFiles(process), edit(process, want, m.Address, false), c.inheritGroups(process),
+	); err != nil {
 		return err
 	}
 	if want.Inputs {
@@ -76,7 +78,7 @@ func wanted(process object) (*runtimespec.Container, error) {
 	return nil, nil
 }
 
-// edit applies the pod's environment variables and runAsGroup to a process. For a container's main process, it also
+// edit applies the pod's environment variables to a process. For a container's main process, it also
 // enforces runAsNonRoot, and replaces [runtimespec.PodAddress] in the arguments with the pod's IP address.
 func edit(process object, want *runtimespec.Container, address string, first bool) error {
 	var env, args []string
@@ -90,20 +92,6 @@ func edit(process object, want *runtimespec.Container, address string, first boo
 	if first && want.NonRoot != "" && uid == 0 {
 		// The kubelet's message (pkg/kubelet/kuberuntime/security_context_others.go).
 		return fmt.Errorf("container has runAsNonRoot and image will run as root (%s)", want.NonRoot)
-	}
-	if want.Group != nil {
-		var old int64
-		var others []int64
-		if err := errors.Join(user.get("gid", &old), user.get("additionalGids", &others)); err != nil {
-			return err
-		}
-		// Docker has copied the image's primary group to the additional groups. Remove this copy.
-		others = slices.DeleteFunc(others, func(gid int64) bool { return gid == old })
-		if err := errors.Join(
-			user.set("gid", *want.Group), user.set("additionalGids", others), process.set("user", user),
-		); err != nil {
-			return err
-		}
 	}
 	if first {
 		for i := range args {

@@ -111,16 +111,13 @@ func (c *call) enclose(spec object, pod *pod, want *runtimespec.Container) error
 // empty or missing /tmp by memory (runsc/boot/vfs.go, mountTmp). Like that memory, the mount is always writable.
 func (c *call) keepTmpOnDisk(spec object) error {
 	const name = "tmp"
-	var root struct{ Path string }
+	root := c.rootOf(spec)
 	var mounts []mount
-	if err := errors.Join(spec.get("root", &root), spec.get("mounts", &mounts)); err != nil {
+	if err := spec.get("mounts", &mounts); err != nil {
 		return err
 	}
 	if slices.ContainsFunc(mounts, func(m mount) bool { return filepath.Clean(m.Destination) == "/"+name }) {
 		return nil
-	}
-	if !filepath.IsAbs(root.Path) {
-		root.Path = filepath.Join(c.bundle, root.Path)
 	}
 	if empty, err := emptyDirectory(root.Path, name); !empty {
 		return err

@@ -11,17 +11,14 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// hostsFile is the container's /etc/hosts in the directory of its task. In the bundle, the container could fill /run.
-const hostsFile = "local/.k8s/hosts"
-
-// writeTaskFile resets a file that an earlier run of the container may have changed.
-func writeTaskFile(task, name, text string, mode fs.FileMode) error {
-	f, err := safedir.OpenFile(task, name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)
+// resetFile resets a file that a container may have changed. A running container never finds it empty meanwhile.
+func resetFile(dir, name, text string, mode fs.FileMode) error {
+	f, err := safedir.OpenFile(dir, name, os.O_WRONLY|os.O_CREATE, mode)
 	if err != nil {
 		return err
 	}
 	_, err = f.WriteString(text)
-	return errors.Join(err, f.Chown(0, 0), f.Chmod(mode), f.Close())
+	return errors.Join(err, f.Truncate(int64(len(text))), f.Chown(0, 0), f.Chmod(mode), f.Close())
 }
 
 // messageFile returns the path of a container's termination message on the client, or "" if it has none. The container
@@ -38,7 +35,7 @@ func messageFile(want *runtimespec.Container, docker []mount) string {
 func taskOf(file string) string { return strings.TrimSuffix(file, runtimespec.MessageFile) }
 
 func writeMessage(file, text string) error {
-	return writeTaskFile(taskOf(file), runtimespec.MessageFile, text, 0o666)
+	return resetFile(taskOf(file), runtimespec.MessageFile, text, 0o666)
 }
 
 // readMessage returns the end of the file, or "" if there is no file.

@@ -250,9 +250,9 @@ func openMemory(parent int, path string) (int, error) {
 
 // memoryOptions returns the mount options of the tmpfs. All users can write to it, as in every emptyDir.
 func memoryOptions(m runtimespec.Volume) string {
-	options := "mode=0777"
+	options := "mode=01777"
 	if m.Group != nil {
-		options = "mode=02777,gid=" + strconv.FormatInt(*m.Group, 10)
+		options = "mode=03777,gid=" + strconv.FormatInt(*m.Group, 10)
 	}
 	if m.Bytes > 0 {
 		options += ",size=" + strconv.FormatInt(m.Bytes, 10)

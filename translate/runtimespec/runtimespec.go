@@ -64,6 +64,9 @@ type Container struct {
 	// Group is the primary group of the container's process. It is set only if the pod has runAsGroup without
 	// runAsUser. The user then comes from the image.
 	Group *int64 `json:"group,omitempty"`
+	// OtherGroups has the pod's supplementalGroups and fsGroup if Group is set. One of them can be the image's primary
+	// group, which the runtime removes otherwise.
+	OtherGroups []int64 `json:"otherGroups,omitempty"`
 	// GPU is true for a container that requests NVIDIA GPUs.
 	GPU bool `json:"gpu,omitempty"`
 	// Moved maps a volume's temporary path in [StagingDir] to its final path. It is needed for paths that already have
@@ -82,8 +85,10 @@ type Container struct {
 	Groups map[string]int64 `json:"groups,omitempty"`
 	// Message is the path of the termination message file, or empty if there is none.
 	Message string `json:"message,omitempty"`
-	// Hosts is the content of /etc/hosts. If it is empty, the container gets Nomad's file.
+	// Hosts is the content of /etc/hosts. If it is empty, the pod gets a copy of the client's file.
 	Hosts string `json:"hosts,omitempty"`
+	// HostAliases is the text that follows that copy.
+	HostAliases string `json:"hostAliases,omitempty"`
 	// Processes is the maximum number of the container's processes and threads, or 0 for no limit.
 	Processes int64 `json:"processes,omitempty"`
 	// MeasureDisk is true if the pod has a limit of disk space. The agent then reports the container's usage.
