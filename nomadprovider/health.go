@@ -72,6 +72,11 @@ func cachedMetrics() prometheus.GathererFunc {
 // registered. A standby replica accepts a missing Node, because that could block a rollout: if the new configuration
 // adds a virtual node, the old leader never registers that node.
 func (p *Provider) ready(ctx context.Context) error {
+	if p.webhook != nil {
+		if err := p.webhook.Ready(); err != nil {
+			return err
+		}
+	}
 	standby := p.sawOtherLeader.Load() && !p.leading.Load()
 	for _, vn := range p.Config.VirtualNodes {
 		q := (&api.QueryOptions{Namespace: vn.Namespace, PerPage: 1}).WithContext(ctx)

@@ -27,6 +27,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientnodes"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
@@ -59,6 +60,8 @@ type Provider struct {
 	leading, sawOtherLeader atomic.Bool
 	// controller is nil unless this process leads.
 	controller atomic.Pointer[pods.Controller]
+	// webhook is nil without webhookAddress.
+	webhook *offload.Server
 }
 
 // Run runs the virtual nodes while this process is the leader. It returns when ctx ends, or with an error that a
@@ -70,6 +73,15 @@ func (p *Provider) Run(ctx context.Context) error {
 		s.Set(metrics.BuildInfo, 1, p.Version)
 		s.SetBool(metrics.Leader, p.leading.Load())
 	})()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if p.Config.WebhookAddress != "" {
+		var err error
+		if p.webhook, err = offload.New(p.Kube, p.Config, p.NodeIP, p.Log.Named("webhook")); err != nil {
+			return err
+		}
+		go p.webhook.Run(ctx)
+	}
 	if address := p.Config.HealthAddress; address != "" {
 		l, err := net.Listen("tcp", address)
 		if err != nil {
@@ -79,8 +91,6 @@ func (p *Provider) Run(ctx context.Context) error {
 		go p.serveHealth(l)
 	}
 	// Each replica gets its certificates at once and keeps them, so that a new leader does not wait for an approval.
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	certificates := map[string]kubelet.Certificate{}
 	for _, vn := range p.Config.VirtualNodes {
 		o := kubelet.Options{Node: vn.Name, Config: p.Config.Kubelet, NodeIP: p.NodeIP, AsNode: p.AsNode[vn.Name]}

@@ -3,15 +3,12 @@ package main
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"reflect"
-	"regexp"
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
-	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/jsonguard"
 )
 
 // inputLimit is a limit of translate -f. Together, the limits keep the command below 512 MiB.
@@ -63,24 +60,8 @@ func (e extent) check() error {
 
 // measureJSON measures a valid document.
 func measureJSON(doc []byte) extent {
-	e, depth, quoted := extent{bytes: len(doc)}, 0, false
-	for i := 0; i < len(doc); i++ {
-		switch c := doc[i]; {
-		case c == '\\':
-			i++
-		case c == '"':
-			quoted = !quoted
-		case quoted:
-		case c == ',':
-			e.values++
-		case c == '{', c == '[':
-			depth++
-			e.values, e.depth = e.values+1, max(e.depth, depth)
-		case c == '}', c == ']':
-			depth--
-		}
-	}
-	return e
+	values, depth := jsonguard.Measure(doc)
+	return extent{len(doc), values, depth}
 }
 
 // checkYAML checks a document before its conversion to JSON, which takes some hundred bytes for each value.
@@ -123,20 +104,11 @@ func (e *extent) expand(n *yaml.Node, depth int) error {
 	return err
 }
 
-var hugeNumber = regexp.MustCompile(fmt.Sprintf(`\d{%d,}|[eE][-+]?\d{4,}`, quantityDigits.most+1))
-
-// checkQuantities finds a quantity whose parsing would take minutes, such as 1e-999999999. Only the type of the object
-// tells it from a checksum. So it decodes a copy in which each such text is not a valid quantity.
+// checkQuantities finds a quantity whose parsing would take minutes.
 func checkQuantities(doc []byte, object any) error {
-	if !hugeNumber.Match(doc) {
-		return nil
-	}
-	marked := hugeNumber.ReplaceAllLiteral(doc, []byte("eeee"))
-	err := json.Unmarshal(marked, reflect.New(reflect.TypeOf(object).Elem()).Interface())
-	_, unquoted := errors.AsType[*json.SyntaxError](err)
-	if unquoted || errors.Is(err, resource.ErrSuffix) || errors.Is(err, resource.ErrFormatWrong) {
+	if jsonguard.HasHugeQuantity(doc, object) {
 		// The cause can also be an ordinary mistake in another quantity.
-		harmless := hugeNumber.ReplaceAllLiteral(doc, []byte("1111"))
+		harmless := jsonguard.HugeNumber.ReplaceAllLiteral(doc, []byte("1111"))
 		return cmp.Or(decodeStrict(harmless, object), error(quantityDigits))
 	}
 	return nil

@@ -17,4 +17,6 @@ var (
 	Sandbox string
 	//go:embed burst/burst.yaml
 	Burst string
+	//go:embed webhook.yaml
+	Webhook string
 )

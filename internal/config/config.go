@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"net/netip"
 	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -37,6 +39,9 @@ type Config struct {
 	NodeLabels map[string]string `json:"nodeLabels,omitempty"`
 	// HealthAddress is the HOST:PORT that serves /readyz and /metrics. The Helm chart sets it. Default: none.
 	HealthAddress string `json:"healthAddress,omitempty"`
+	// WebhookAddress is the HOST:PORT of the admission webhook for labelled namespaces (docs/namespaces.md). The Helm
+	// chart sets it to :9443, or to :10349 with hostNetwork. Default: none.
+	WebhookAddress string `json:"webhookAddress,omitempty"`
 	// LogLevel is one of trace, debug, info, warn, error.
 	LogLevel string `json:"logLevel,omitempty"`
 	// LogFormat is text or json.
@@ -263,6 +268,11 @@ func (c *Config) Validate() error {
 	}
 	if d := c.LeaderElection.LeaseDuration.Duration; d < minLeaseDuration {
 		bad("leaderElection.leaseDuration: %s must be at least %s", d, minLeaseDuration)
+	}
+	if _, port, _ := net.SplitHostPort(c.WebhookAddress); c.WebhookAddress != "" {
+		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+			bad("webhookAddress: %q must be HOST:PORT or :PORT", c.WebhookAddress)
+		}
 	}
 	c.Kubelet.validate(bad)
 	c.DiskPressure.validate(bad)

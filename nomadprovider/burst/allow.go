@@ -18,6 +18,7 @@ import (
 	schedulinghelper "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -233,7 +234,7 @@ func topologyKeys(pod *corev1.Pod) (keys []string) {
 func (c *controller) checkPolicies(pod *corev1.Pod, n *Node) *refusal {
 	policies, _ := c.policies.NetworkPolicies(pod.Namespace).List(labels.Everything()) // a cache does not fail
 	for _, p := range policies {
-		if !n.NetworkPolicies && !n.Burst.IgnoreNetworkPolicies && matches(&p.Spec.PodSelector, pod.Labels) {
+		if !n.NetworkPolicies && !n.Burst.IgnoreNetworkPolicies && podfit.NetworkPolicy(p, pod) {
 			return refuse("network_policy", "NetworkPolicy %s selects the pod, and the node does not enforce it: "+
 				"add the pod network, or set burst.ignoreNetworkPolicies", p.Name)
 		}

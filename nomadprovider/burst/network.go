@@ -7,6 +7,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -23,8 +24,7 @@ func (c *controller) checkServices(pod *corev1.Pod, n *Node) *refusal {
 	}
 	services, _ := c.services.Services(pod.Namespace).List(labels.Everything()) // a cache does not fail
 	for _, s := range services {
-		if s.Spec.Type != corev1.ServiceTypeExternalName && len(s.Spec.Selector) > 0 &&
-			labels.SelectorFromValidatedSet(s.Spec.Selector).Matches(labels.Set(pod.Labels)) {
+		if podfit.Service(s, pod) {
 			return refuse("service", "Service %s selects the pod, and the node has no pod network: add the pod network, "+
 				"or set burst.ignoreServices if the cluster can reach the addresses of pods on Nomad", s.Name)
 		}

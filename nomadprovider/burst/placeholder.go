@@ -1,7 +1,6 @@
 package burst
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -15,6 +14,7 @@ import (
 	resourcehelper "k8s.io/component-helpers/resource"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -146,15 +146,10 @@ func (c *controller) placeholder(pod *corev1.Pod) *corev1.Pod {
 // homeAffinity returns the affinity for the placeholder pod of the given pod. It copies the pod's required affinity
 // terms, and adds a requirement that excludes virtual nodes.
 func homeAffinity(pod *corev1.Pod) *corev1.Affinity {
-	from := cmp.Or(pod.Spec.Affinity.DeepCopy(), &corev1.Affinity{})
-	nodes := cmp.Or(cmp.Or(from.NodeAffinity, &corev1.NodeAffinity{}).RequiredDuringSchedulingIgnoredDuringExecution,
-		&corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{}}})
-	for i := range nodes.NodeSelectorTerms {
-		term := &nodes.NodeSelectorTerms[i]
-		term.MatchExpressions = append(term.MatchExpressions, corev1.NodeSelectorRequirement{
-			Key: typeLabel, Operator: corev1.NodeSelectorOpNotIn, Values: []string{virtualType},
-		})
-	}
+	from := nodelabels.Require(pod.Spec.Affinity, corev1.NodeSelectorRequirement{
+		Key: typeLabel, Operator: corev1.NodeSelectorOpNotIn, Values: []string{virtualType},
+	})
+	nodes := from.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution
 	adapt := func(terms []corev1.PodAffinityTerm) []corev1.PodAffinityTerm {
 		for i := range terms {
 			t := &terms[i]

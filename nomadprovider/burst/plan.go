@@ -10,10 +10,9 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -34,8 +33,8 @@ func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *
 		if name == "" {
 			continue
 		}
-		switch claim, err := c.claim(ctx, pod.Namespace, name); {
-		case errors.Is(err, errForeignClaim):
+		switch claim, err := podfit.Claim(ctx, c.Kube, pod.Namespace, name); {
+		case errors.Is(err, podfit.ErrForeignClaim):
 			return refuse("unsupported", "spec.volumes[%s]: %v", v.Name, err)
 		case err != nil:
 			return refuseForNow("claim", "spec.volumes[%s]: %v", v.Name, err)
@@ -53,43 +52,6 @@ func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *
 		delete(result.Job.TaskGroups[0].Volumes, name) // any client can create the volume
 	}
 	return c.cachedPlan(ctx, n, result.Job)
-}
-
-var errForeignClaim = errors.New("the claim cannot be mounted on Nomad: use the StorageClass nomad-host-volume")
-
-// claim reads a PersistentVolumeClaim and, if the claim is bound, its PersistentVolume. It returns an error if Nomad
-// cannot mount the claim.
-func (c *controller) claim(ctx context.Context, namespace, name string) (claim translate.Claim, err error) {
-	pvc, err := c.Kube.CoreV1().PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
-	if err != nil {
-		return claim, err
-	}
-	driver := ""
-	switch className := ptr.Deref(pvc.Spec.StorageClassName, ""); {
-	case pvc.Spec.VolumeName != "":
-		pv, err := c.Kube.CoreV1().PersistentVolumes().Get(ctx, pvc.Spec.VolumeName, metav1.GetOptions{})
-		if err != nil {
-			return claim, err
-		}
-		claim = translate.Claim{AccessModes: pvc.Spec.AccessModes, Volume: &pv.Spec}
-		if pv.Spec.CSI != nil {
-			driver = pv.Spec.CSI.Driver
-		}
-	case className != "":
-		class, err := c.Kube.StorageV1().StorageClasses().Get(ctx, className, metav1.GetOptions{})
-		if err != nil {
-			return claim, err
-		}
-		driver = class.Provisioner
-	default:
-		return claim, errors.New("the claim is not bound")
-	}
-	// Nomad can mount only volumes of these two drivers. kube-scheduler accepts some unbound claims of other drivers
-	// (pkg/scheduler/framework/plugins/volumebinding/binder.go).
-	if driver != translate.CSIDriverHostVolume && driver != translate.CSIDriverNomad {
-		return claim, errForeignClaim
-	}
-	return claim, nil
 }
 
 // cachedPlan calls plan and caches the result by the job's requirements. So all pods of a Deployment share one dry run.

@@ -36,6 +36,7 @@ func (d *Doctor) kubernetes(ctx context.Context, r *report.Report) {
 	d.foreignTaints(ctx, r)
 	d.daemonSets(ctx, r)
 	d.burst(ctx, r)
+	d.webhook(ctx, r)
 	d.topologySpread(ctx, r)
 	d.runtimeClasses(ctx, r)
 	d.storage(ctx, r)

@@ -11,8 +11,9 @@ type permission struct {
 }
 
 const (
-	noPods  = "pods do not start"
-	noNodes = "virtual nodes are not registered or not updated"
+	noPods    = "pods do not start"
+	noNodes   = "virtual nodes are not registered or not updated"
+	noCallers = "nothing warns if the API server calls a Service whose pods are all on Nomad"
 )
 
 // permissions are the rules of deploy/kubernetes/rbac.yaml.
@@ -47,6 +48,12 @@ var permissions = []permission{
 	{group: "node.k8s.io", resource: "runtimeclasses", verbs: []string{"get"},
 		breaks: "doctor cannot check RuntimeClasses"},
 	{group: "apps", resource: "daemonsets", verbs: []string{"list"}, breaks: "doctor cannot check DaemonSets"},
+	{group: "admissionregistration.k8s.io", resource: "mutatingwebhookconfigurations", verbs: []string{"list"},
+		breaks: noCallers},
+	{group: "admissionregistration.k8s.io", resource: "validatingwebhookconfigurations", verbs: []string{"list"},
+		breaks: noCallers},
+	{group: "apiregistration.k8s.io", resource: "apiservices", verbs: []string{"list"}, breaks: noCallers},
+	{group: "apiextensions.k8s.io", resource: "customresourcedefinitions", verbs: []string{"list"}, breaks: noCallers},
 }
 
 // configuredPermissions returns the permissions that depend on the configuration.

@@ -103,7 +103,7 @@ func (c *Client) describe(node *corev1.Node, vn *config.VirtualNode, previous []
 		return configured || value == "" || len(validation.IsQualifiedName(key))+len(validation.IsValidLabelValue(value)) > 0
 	})
 	maps.Copy(node.Labels, own)
-	node.Labels[nodelabels.VirtualNode], node.Labels[nodelabels.ClientID] = vn.Name, c.ID
+	node.Labels[nodelabels.ClientID] = c.ID
 	// metrics-server adds no name of a Node to its requests, and all these Nodes have one address.
 	node.Annotations["metrics.k8s.io/resource-metrics-path"] = "/nodes/" + c.Node + "/metrics/resource"
 	node.Status.NodeInfo.MachineID, node.Status.NodeInfo.OSImage = c.ID, cmp.Or(info.OSImage, "unknown")

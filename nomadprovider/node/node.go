@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/tools/record"
 	"k8s.io/utils/clock"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -267,6 +268,12 @@ func (n *Node) build() (node *corev1.Node, recheck time.Duration) {
 			Annotations: map[string]string{annotationProvider: "nomad"},
 		},
 		Status: status,
+	}
+	node.Labels[nodelabels.VirtualNode], node.Labels[nodelabels.Sandbox] = c.Name, "false"
+	for _, r := range c.Runtimes {
+		if r.Sandbox {
+			node.Labels[nodelabels.Sandbox] = "true"
+		}
 	}
 	if n.o.Client != nil {
 		n.o.Client.describe(node, &c, n.conditions, now)

@@ -122,6 +122,7 @@ func start(ctx context.Context) error {
 		Out: os.Stdout, NomadKubelet: *program,
 		Configure: func(c *config.Config) {
 			c.Nomad.Address = cluster.proxy.address
+			c.WebhookAddress = ""            // an earlier release in -program lacks this key
 			c.Kubelet.NoDirectStreams = true // package kubelet measures the direct path
 			vn := &c.VirtualNodes[0]
 			vn.PodsPerClient = 2000

@@ -43,7 +43,7 @@ func newFleet(t *testing.T, program string) fleet {
 			allowDiaries(c)
 			c.Nomad.Address = address
 			if program != "" {
-				c.DiskPressure = config.DiskPressure{} // the first release lacks this key
+				c.DiskPressure, c.WebhookAddress = config.DiskPressure{}, "" // the first release lacks these keys
 			}
 			c.VirtualNodes[0].PodsPerClient = podsPerClient
 			// With a fixed accelerator, nomad-kubelet starts no VM to test KVM.

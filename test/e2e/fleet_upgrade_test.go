@@ -33,7 +33,7 @@ func TestFleetUpgradeKeepsStopSignal(t *testing.T) {
 		o.NoDocker, o.BinDir = false, programs+string(filepath.ListSeparator)+o.BinDir
 		o.Configure = func(c *config.Config) {
 			allowDiaries(c)
-			c.DiskPressure = config.DiskPressure{} // the first release lacks this key
+			c.DiskPressure, c.WebhookAddress = config.DiskPressure{}, "" // the first release lacks these keys
 		}
 	})
 	sh(`docker -H "$1" commit "$(docker -H "$1" create --stop-signal SIGWINCH "$2" true)" winch:1`, h.DockerHost(), image)

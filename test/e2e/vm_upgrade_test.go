@@ -16,6 +16,7 @@ import (
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -52,6 +53,7 @@ func TestVirtualMachineUpgrade(t *testing.T) {
 		o.NoDocker, o.CacheDir, o.BinDir = false, "", programs+string(filepath.ListSeparator)+o.BinDir
 		o.ClientHCL = strings.Replace(deploynomad.Client, vmdefinition.CPUMeta, "#", 1)
 		o.ExtraNomadHCL += releasedAllowlist
+		o.Configure = func(c *config.Config) { c.WebhookAddress = "" } // the release lacks this key
 	})
 	ns := namespace(t, h.kube)
 	for _, name := range []string{"saved", "data", "running", "other"} {

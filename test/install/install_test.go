@@ -39,6 +39,7 @@ func TestInstall(t *testing.T) {
 	}
 	s.sh(t, `echo '{"labels": ["mine=1"], "runtimes": {"mine": {"path": "/bin/true"}}}' >`+s.DockerConfigFile())
 	state := nomadState + "; kubectl get nodes,clusterroles,clusterrolebindings,validatingadmissionpolicies -o name" +
+		"; kubectl get mutatingwebhookconfigurations -o name" +
 		"; kubectl -n nomad-kubelet get secrets,leases,pods -o name; tr -d ' \n' <" + s.DockerConfigFile() +
 		"; ls " + s.programDir + " " + s.NomadConfigDir(devcluster.Nomad) + " " + s.CNIConfigDir() + "; " + networkState
 	before := "^" + regexp.QuoteMeta(s.sh(t, state)) + "$"
@@ -56,9 +57,10 @@ func TestInstall(t *testing.T) {
 	unharmed := s.startWorkloads(t)
 	step("idle pods", s.testIdle)
 	step("least privilege", s.testLeastPrivilege)
+	step("labelled namespace", s.testLabel)
 	step("approver", s.testApprover)
 	step("a cloud deletes a Node without a provider ID", s.testCloudDeletes)
-	step("our Node survives", s.testNodeSurvives)
+	step("our Node survives", func(t *testing.T) { s.testNodeSurvives(t, s.testWebhookDown) })
 	step("leaders", s.testLeaders)
 	step("DaemonSets", s.testDaemonSets)
 	step("pod network", s.testPodNetwork)
@@ -66,6 +68,7 @@ func TestInstall(t *testing.T) {
 	step("export a Service", s.testExport)
 	step("change the configuration", s.testChange)
 	step("upgrade", s.testUpgrade)
+	step("the webhook after the upgrade", func(t *testing.T) { s.expect(t, newPod, "^virtual-kubelet$") })
 	step("pods are unharmed", unharmed)
 	step("bundle", s.testBundle)
 	step("uninstall", func(t *testing.T) {
@@ -131,6 +134,7 @@ func TestUpgradeFrom(t *testing.T) {
 	unharmed(t)
 	s.expect(t, data+"\n"+calls+"\n"+pods, before)
 	s.sh(t, "kubectl nomad test")
+	s.testLabel(t)
 	s.expect(t, "kubectl get node nomad -o jsonpath='{.spec.providerID}'", "^nomad:[^/]+/nodes/nomad$")
 	// New pods find the data that the old release has stored.
 	s.sh(t, "kubectl delete pod vm-persistent-0 diary-0")
@@ -309,7 +313,9 @@ func (s *site) testUninstall(t *testing.T) {
 		"metadata": {"name": "former", "labels": {"nomad-kubelet.io/provided-by": "nomad"}}}' | kubectl create -f -`)
 	s.expect(t, "! nomad-kubelet uninstall --apply", "kubectl delete node former")
 	s.sh(t, "kubectl delete node former")
-	s.expect(t, "nomad-kubelet uninstall", "Nothing was changed")
+	s.sh(t, "kubectl label namespace shop --overwrite nomad-kubelet.io/run=sandbox")
+	s.expect(t, "nomad-kubelet uninstall",
+		`(?s)- delete mutatingwebhookconfiguration.*shop run without gVisor.*- drain.*Nothing was changed`)
 	// This pod gets a replacement on the same node during the drain.
 	s.sh(t, `kubectl create deployment stubborn --image=busybox:1.36 --replicas=0 -- sleep 1000
 		kubectl patch deployment stubborn -p '{"spec": {"replicas": 1, "template": {"spec": {"nodeName": "nomad",

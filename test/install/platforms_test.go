@@ -31,7 +31,8 @@ func TestPlatforms(t *testing.T) {
 				s.helmTemplate = true
 			}
 			s.follow(t, "Install")
-			s.testNodeSurvives(t)
+			s.testLabel(t)
+			s.testNodeSurvives(t, s.testWebhookDown)
 			s.configurePodNetwork(t)
 			s.addPodNetwork(t)
 			s.expect(t, "kubectl -n nomad-kubelet get configmap nomad-kubelet -o yaml", `169\.254\.20\.53\s+- 10\.96\.0\.10`)
@@ -108,7 +109,7 @@ func (s *site) testWrongValues(t *testing.T) {
 const leader = "kubectl -n nomad-kubelet get lease nomad-kubelet -o jsonpath='{.spec.holderIdentity}'"
 
 // testNodeSurvives stops nomad-kubelet, and lets the cloud controller see that the Node is not ready.
-func (s *site) testNodeSurvives(t *testing.T) {
+func (s *site) testNodeSurvives(t *testing.T, meanwhile func(*testing.T)) {
 	if s.platform.Cloud == nil {
 		return
 	}
@@ -127,6 +128,7 @@ func (s *site) testNodeSurvives(t *testing.T) {
 		}
 	}
 	s.expect(t, uid, "^"+before+"$")
+	meanwhile(t)
 	s.sh(t, scale+replicas+"; kubectl nomad status --wait")
 }
 
@@ -146,7 +148,10 @@ func (s *site) testLeaders(t *testing.T) {
 	for range 2 {
 		old := s.sh(t, leader)
 		pod, _, _ := strings.Cut(old, "_")
-		s.sh(t, "kubectl -n nomad-kubelet delete pod "+pod)
+		// The other replica serves the webhook, so no call may fail.
+		s.sh(t, "kubectl -n nomad-kubelet rollout status deployment/nomad-kubelet --timeout=2m; "+
+			"kubectl -n nomad-kubelet delete --wait=false pod "+pod+"\n"+
+			"while kubectl -n nomad-kubelet get pod "+pod+"; do "+newPod+"; sleep 0.2; done")
 		s.expect(t, leader+" | grep -v "+old, "_")
 		s.expect(t, "kubectl logs deployment/counter --tail=1; kubectl exec deployment/counter -- echo ok", `\d\nok$`)
 		s.expect(t, "kubectl get --raw /api/v1/nodes/nomad/proxy/metrics/resource", "pod_memory_working_set_bytes")

@@ -48,6 +48,18 @@ func (s *site) testLeastPrivilege(t *testing.T) {
 	} {
 		forbidden = append(forbidden, account+command, node+command)
 	}
+	const webhook = "mutatingwebhookconfiguration nomad-kubelet "
+	for _, change := range []string{
+		`"replace", "path": "/webhooks/0/rules/0/resources/0", "value": "secrets"`,
+		`"replace", "path": "/webhooks/0/clientConfig/service/name", "value": "other"`,
+		`"remove", "path": "/webhooks/0/namespaceSelector"`, `"remove", "path": "/webhooks/1/matchConditions"`,
+		`"remove", "path": "/webhooks/1"`,
+	} {
+		forbidden = append(forbidden, "kubectl patch "+webhook+`--dry-run=server -o json --type=json -p '[{"op": `+change+
+			"}]' | "+account+"replace --raw /apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/nomad-kubelet -f -")
+	}
+	forbidden = append(forbidden, account+"delete "+webhook)
+	s.expect(t, "! "+account+"auth can-i update mutatingwebhookconfigurations/other", "no$")
 	s.sh(t, `kubectl patch pvc unbound --dry-run=server -o json -p '{"spec": {"volumeName": "x"}}' >claim.json`)
 	for _, command := range forbidden {
 		out, err := s.try(command)

@@ -9,6 +9,10 @@
 {{- dig "kubelet" "port" 0 .Values.config | default (ternary 10350 10250 (not (not .Values.hostNetwork))) }}
 {{- end }}
 
+{{- define "nomad-kubelet.webhookAddress" }}
+{{- .Values.config.webhookAddress | default (ternary ":10349" ":9443" (not (not .Values.hostNetwork))) }}
+{{- end }}
+
 {{- /* A change of the configuration replaces the pods. */}}
 {{- define "nomad-kubelet.podAnnotations" }}
 {{- $checksum := include (print .Template.BasePath "/config.yaml") . | sha256sum }}

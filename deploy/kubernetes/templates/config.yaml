@@ -1,6 +1,7 @@
 {{- $_ := required "config.nomad.address is missing: use the values file of nomad-kubelet nomad-setup"
   .Values.config.nomad.address }}
 {{- $fixed := dict "healthAddress" (print ":" (include "nomad-kubelet.healthPort" .))
+  "webhookAddress" (include "nomad-kubelet.webhookAddress" .)
   "leaderElection" (dict "namespace" .Release.Namespace) }}
 {{- if .Values.hostNetwork }}
   {{- $_ := set $fixed "kubelet" (dict "port" (include "nomad-kubelet.kubeletPort" . | int)) }}

@@ -52,6 +52,11 @@ spec:
             # The kubelet API of the first virtual node. The second node has the next port.
             - name: kubelet
               containerPort: {{ include "nomad-kubelet.kubeletPort" . }}
+            - name: webhook
+              containerPort: {{ include "nomad-kubelet.webhookAddress" . | splitList ":" | last }}
+          # The API server calls the webhook until it has learned that the pod ends.
+          lifecycle:
+            preStop: {sleep: {seconds: 2}}
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5
@@ -73,3 +78,16 @@ spec:
             secretName: nomad-kubelet-nomad
             # The pod may have no fsGroup. It has only this one container.
             defaultMode: 0444
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: nomad-kubelet-webhook
+  namespace: {{ quote .Release.Namespace }}
+  labels:
+    app.kubernetes.io/name: nomad-kubelet
+spec:
+  selector:
+    app.kubernetes.io/name: nomad-kubelet
+  ports:
+    - {name: webhook, port: 443, targetPort: webhook}

@@ -1,5 +1,6 @@
 {{- /* These manifests are not templates, because the development cluster applies them without Helm. */}}
-{{- $files := list "serviceaccount.yaml" "rbac.yaml" "admission.yaml" "runtimeclass.yaml" "sandbox.yaml" "storage.yaml" }}
+{{- $files := list "serviceaccount.yaml" "rbac.yaml" "admission.yaml" "runtimeclass.yaml" "sandbox.yaml" "storage.yaml"
+  "webhook.yaml" }}
 {{- $nodes := list }}
 {{- $users := list }}
 {{- $pause := "registry.k8s.io/pause:3.10.1" }}
@@ -29,9 +30,11 @@
 ---
 {{ $.Files.Get .
   | replace `["kubernetes.io/kubelet-serving"]` (include "nomad-kubelet.signer" $ | list | toJson)
-  | replace "[nomad]" (toJson $nodes)
   | replace `["system:node:nomad"]` (toJson $users)
   | replace (toJson (list $pause)) (toJson (uniq $images))
+  | replace `["nomad"]` (toJson $nodes)
+  | replace "[nomad]" (toJson $nodes)
+  | replace `[kube-system, nomad-kubelet-burst]` (list "kube-system" "nomad-kubelet-burst" $namespace | uniq | toJson)
   | replace "namespace: kube-system" (printf "namespace: %q" $namespace)
   | replace "serviceaccount:kube-system:" (printf "serviceaccount:%s:" $namespace) }}
 {{- end }}

@@ -92,7 +92,7 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 		}
 	}
 	if !c.ownKubernetes() {
-		return c.addStorage(ctx, client)
+		return errors.Join(c.addStorage(ctx, client), c.addWebhook(ctx, client))
 	}
 	binding := &rbacv1.ClusterRoleBinding{
 		ObjectMeta: metav1.ObjectMeta{Name: apiserverGroup},
@@ -133,9 +133,11 @@ func (c *Cluster) AllowNodes(ctx context.Context, additional ...string) error {
 		nodes = append(nodes, n.NodeNames()...)
 	}
 	nodes = append(nodes, additional...)
-	names := strings.NewReplacer("[nomad]", `["`+strings.Join(nodes, `", "`)+`"]`,
+	list := `["` + strings.Join(nodes, `", "`) + `"]`
+	names := strings.NewReplacer("[nomad]", list, `["nomad"]`, list,
 		"system:node:nomad", "system:node:"+strings.Join(nodes, `", "system:node:`))
-	return c.apply(ctx, "rbac.yaml", names.Replace(deploykubernetes.RBAC+"---\n"+deploykubernetes.Admission))
+	return c.apply(ctx, "rbac.yaml",
+		names.Replace(deploykubernetes.RBAC+"---\n"+deploykubernetes.Admission+"---\n"+c.webhookManifests()))
 }
 
 // apply applies manifests, like kubectl apply --server-side. name is used in errors.

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -84,6 +86,9 @@ func (c *Cluster) Config() *config.Config {
 	}
 	if c.ownKubernetes() {
 		cfg.Kubelet.Address, cfg.Kubelet.NodeIP = c.nodeIP(), c.nodeIP()
+	}
+	if cfg.Kubelet.NodeIP != "" {
+		cfg.WebhookAddress = net.JoinHostPort(cfg.Kubelet.Address, strconv.Itoa(c.webhookPort()))
 	}
 	return cfg
 }

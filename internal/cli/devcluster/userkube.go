@@ -111,6 +111,9 @@ func (c *Cluster) restoreUserKubernetes(ctx context.Context) error {
 	election.Complete()
 	errs := []error{
 		err,
+		client.AdmissionregistrationV1().MutatingWebhookConfigurations().DeleteCollection(ctx, now, own),
+		client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings().DeleteCollection(ctx, now, own),
+		client.AdmissionregistrationV1().ValidatingAdmissionPolicies().DeleteCollection(ctx, now, own),
 		client.NodeV1().RuntimeClasses().DeleteCollection(ctx, now, own),
 		client.StorageV1().StorageClasses().DeleteCollection(ctx, now, own),
 		client.StorageV1().CSIDrivers().DeleteCollection(ctx, now, own),

@@ -44,6 +44,7 @@ func (k Kubectl) Client() (_ kubernetes.Interface, address string, err error) {
 	if err != nil {
 		return nil, "", fmt.Errorf("find the API server: %w: set KUBECONFIG or --kubeconfig", err)
 	}
+	cfg.QPS, cfg.Burst = 100, 200
 	kube, err := kubernetes.NewForConfig(cfg)
 	return kube, cfg.Host, err
 }

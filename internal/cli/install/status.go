@@ -72,6 +72,7 @@ func (k Kubectl) Status(ctx context.Context) *report.Report {
 			r.Add(k.kubeletAPI(ctx, &n))
 		}
 	}
+	r.Add(k.namespaces(ctx, nodes)...)
 	out, err := k.Output(ctx, "exec", "deployment/"+Name, "--pod-running-timeout=1s", "--",
 		"/nomad-kubelet", "doctor", "--config=/etc/nomad-kubelet/config/config.yaml", "--output=json")
 	var inPod report.Report

@@ -35,7 +35,8 @@ func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p 
 	cfg := v.config
 	running, err := c.isRunning(ctx, cfg)
 	cluster := cmp.Or(cfg.Cluster, c.id)
-	err = cmp.Or(err, c.planDrain(ctx, &p, cfg, running && !force), c.planAccessRemoval(ctx, &p, c.aclName()),
+	err = cmp.Or(err, c.planWebhookRemoval(ctx, &p), c.planDrain(ctx, &p, cfg, running && !force),
+		c.planAccessRemoval(ctx, &p, c.aclName()),
 		c.planJobRemoval(ctx, &p, cluster, running || force), c.planNetworkRemoval(ctx, &p, cluster, values, force))
 	return p, err
 }

@@ -80,7 +80,7 @@ func (s *Set) Get(name string) *node.Node {
 func (s *Set) Adopt(ctx context.Context, pods Pods) error {
 	s.pods = pods
 	list, err := s.Node.Kube.CoreV1().Nodes().List(ctx,
-		metav1.ListOptions{LabelSelector: nodelabels.VirtualNode + "=" + s.Pool.Name()})
+		metav1.ListOptions{LabelSelector: nodelabels.VirtualNode + "=" + s.Pool.Name() + "," + nodelabels.ClientID})
 	if err != nil {
 		return fmt.Errorf("list the Nodes of virtual node %q: %w", s.Pool.Name(), err)
 	}

@@ -4,9 +4,16 @@ package nodelabels
 
 import "github.com/nomad-kubelet/nomad-kubelet/translate"
 
+// The labels of the Nodes of both pools and clients.
+const (
+	// VirtualNode is the name in the configuration.
+	VirtualNode = translate.Domain + "/virtual-node"
+	// Sandbox is "true" if a runtime of the node uses gVisor. A pod that selects it never gets a job without gVisor.
+	Sandbox = translate.Domain + "/sandbox"
+)
+
 // The labels of a client's Node. ClientID is the only record of which client has the Node.
 const (
-	VirtualNode      = translate.Domain + "/virtual-node"
 	ClientID         = translate.Domain + "/client-id"
 	ClientName       = translate.Domain + "/client"
 	Class            = translate.Domain + "/node-class"

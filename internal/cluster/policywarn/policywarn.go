@@ -25,6 +25,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 )
 
 const (
@@ -145,8 +146,7 @@ func (p *Controller) reconcile(ctx context.Context, uid types.UID) error {
 		if _, ok := p.recorded[uid][np.UID]; ok {
 			continue
 		}
-		selector, err := metav1.LabelSelectorAsSelector(&np.Spec.PodSelector)
-		if err != nil || !selector.Matches(labels.Set(pod.Labels)) { // the API server rejects invalid selectors
+		if !podfit.NetworkPolicy(np, pod) {
 			continue
 		}
 		if err := p.createEvent(ctx, pod, np); err != nil {

@@ -1,0 +1,136 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
+)
+
+var labelled = metav1.ListOptions{
+	LabelSelector: offload.LabelRun + "," + offload.LabelRun + "!=" + string(offload.Never),
+	FieldSelector: "status.phase=Active",
+}
+
+// planWebhookRemoval must come before the drain. Otherwise, the replacements of the pods could run nowhere.
+func (c *Clusters) planWebhookRemoval(ctx context.Context, p *Plan) error {
+	namespaces, err := c.kube.CoreV1().Namespaces().List(ctx, labelled)
+	if err != nil {
+		return err
+	}
+	before := len(*p)
+	if err := c.planDelete(ctx, p, "mutatingwebhookconfiguration/"+offload.Configuration); len(*p) == before {
+		return err
+	}
+	for _, ns := range namespaces.Items {
+		effect := "New pods of namespace %s then run on the regular nodes.\n"
+		if offload.Mode(ns.Labels[offload.LabelRun]) == offload.Sandbox {
+			effect = "WARNING: after helm uninstall, new pods of namespace %s run without gVisor: delete its workloads.\n"
+		}
+		(*p)[before].Reason += fmt.Sprintf(effect, ns.Name)
+	}
+	return nil
+}
+
+// namespaces checks the namespaces whose pods must run on Nomad.
+func (k Kubectl) namespaces(ctx context.Context, nodes []corev1.Node) (checks []report.Check) {
+	var list *corev1.NamespaceList
+	kube, _, err := k.Client()
+	if err == nil {
+		list, err = kube.CoreV1().Namespaces().List(ctx, labelled)
+	}
+	if err != nil {
+		return []report.Check{{Where: Name, What: "labelled namespaces", Result: report.Unknown, Found: err.Error()}}
+	}
+	called := false
+	for _, ns := range list.Items {
+		c := report.Check{Where: Name, What: "namespace " + ns.Name, Result: report.Warn}
+		switch mode := offload.Mode(ns.Labels[offload.LabelRun]); {
+		case mode != offload.Always && mode != offload.Sandbox:
+			c.Found, c.Remedy = fmt.Sprintf("%s=%s has no effect", offload.LabelRun, mode), "use always or sandbox"
+		case strings.HasPrefix(ns.Name, "kube-") || ns.Name == k.Namespace:
+			c.Found, c.Remedy = offload.LabelRun+" has no effect in this namespace", "remove the label"
+		default:
+			if !called {
+				checks, called = append(checks, callWebhook(ctx, kube, ns.Name)), true
+			}
+			c.Result, c.Found, c.Remedy = inspectNamespace(ctx, kube, &ns, nodes)
+		}
+		checks = append(checks, c)
+	}
+	return checks
+}
+
+// callWebhook makes the API server call the webhook, with the dry run of a claim.
+func callWebhook(ctx context.Context, kube kubernetes.Interface, namespace string) report.Check {
+	_, err := kube.AdmissionregistrationV1().MutatingWebhookConfigurations().
+		Get(ctx, offload.Configuration, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return check(Name, "webhook", "", err, "upgrade the Helm chart")
+	}
+	_, err = kube.CoreV1().PersistentVolumeClaims(namespace).Create(ctx, &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{GenerateName: "status-"},
+		Spec: corev1.PersistentVolumeClaimSpec{
+			AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
+			Resources: corev1.VolumeResourceRequirements{
+				Requests: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")},
+			},
+		},
+	}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+	if err != nil && !apierrors.IsInternalError(err) { // for example a quota
+		return report.Check{Where: Name, What: "webhook", Result: report.Unknown, Found: err.Error()}
+	}
+	return check(Name, "webhook", "the API server reaches it", err,
+		"open the port of the webhook for the API server (docs/install.md#ports), or set hostNetwork: true")
+}
+
+// inspectNamespace lists the pods and claims that the label has not changed, because they are older.
+func inspectNamespace(ctx context.Context, kube kubernetes.Interface, ns *corev1.Namespace, nodes []corev1.Node) (
+	result report.Result, found, remedy string) {
+	chosen, mode := ns.Labels[offload.LabelNode], offload.Mode(ns.Labels[offload.LabelRun])
+	if chosen != "" &&
+		!slices.ContainsFunc(nodes, func(n corev1.Node) bool { return n.Labels[nodelabels.VirtualNode] == chosen }) {
+		return report.Warn, "virtual node " + chosen + " has no Node", "correct the label " + offload.LabelNode
+	}
+	pods, podsErr := kube.CoreV1().Pods(ns.Name).List(ctx,
+		metav1.ListOptions{FieldSelector: "status.phase!=Succeeded,status.phase!=Failed,spec.nodeName!="})
+	claims, claimsErr := kube.CoreV1().PersistentVolumeClaims(ns.Name).List(ctx, metav1.ListOptions{})
+	if err := cmp.Or(podsErr, claimsErr); err != nil {
+		return report.Unknown, err.Error(), ""
+	}
+	exempt := func(o metav1.Object) bool {
+		owner := metav1.GetControllerOf(o)
+		return mode == offload.Always &&
+			(offload.Mode(o.GetLabels()[offload.LabelRun]) == offload.Never || owner != nil && owner.Kind == "DaemonSet")
+	}
+	var others []string
+	for _, p := range pods.Items {
+		onNomad := slices.ContainsFunc(nodes, func(n corev1.Node) bool { return n.Name == p.Spec.NodeName })
+		if !exempt(&p) && (!onNomad || mode == offload.Sandbox && p.Spec.NodeSelector[nodelabels.Sandbox] != "true") {
+			others = append(others, "pod "+p.Name)
+		}
+	}
+	for _, c := range claims.Items {
+		if _, err := podfit.Claim(ctx, kube, ns.Name, c.Name); !exempt(&c) && errors.Is(err, podfit.ErrForeignClaim) {
+			others = append(others, "claim "+c.Name)
+		}
+	}
+	if len(others) == 0 {
+		return report.OK, "run=" + string(mode), ""
+	}
+	return report.Warn, fmt.Sprintf("run=%s does not apply to %.600s", mode, strings.Join(others, ", ")),
+		"copy the data of the claims to new ones, and then recreate the pods"
+}

@@ -1,0 +1,38 @@
+package offload
+
+import (
+	"encoding/json"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// reviewClaim gives our class to a claim whose author has chosen neither a class nor a volume. Another class must stay:
+// the field is immutable, so the author's next kubectl apply would fail.
+func reviewClaim(c *corev1.PersistentVolumeClaim) (v verdict) {
+	if c.Spec.VolumeName == "" && c.Spec.Selector == nil && !namesClass(c) {
+		v.set("storageClassName", StorageClass)
+	}
+	return v
+}
+
+// namesClass reports whether the author has set the class. The API server has already filled in the default class, but
+// only the author's fields have a manager.
+func namesClass(c *corev1.PersistentVolumeClaim) bool {
+	if metav1.HasAnnotation(c.ObjectMeta, corev1.BetaStorageClassAnnotation) {
+		return true
+	}
+	if c.Spec.StorageClassName == nil || len(c.ManagedFields) == 0 {
+		return c.Spec.StorageClassName != nil
+	}
+	return slices.ContainsFunc(c.ManagedFields, func(m metav1.ManagedFieldsEntry) bool {
+		var fields struct {
+			Spec struct {
+				Class *struct{} `json:"f:storageClassName"`
+			} `json:"f:spec"`
+		}
+		data, err := json.Marshal(m.FieldsV1)
+		return err != nil || json.Unmarshal(data, &fields) != nil || fields.Spec.Class != nil
+	})
+}

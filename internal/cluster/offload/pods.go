@@ -1,0 +1,170 @@
+package offload
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// reviewPod sends a pod to the virtual nodes that would run it, or returns why none would. It changes the pod.
+func (s *Server) reviewPod(ctx context.Context, pod *corev1.Pod, mode Mode) (v verdict, err error) {
+	if name := pod.Spec.NodeName; name != "" &&
+		!slices.ContainsFunc(s.config.VirtualNodes, func(n config.VirtualNode) bool { return n.HasNode(name) }) {
+		if mode == Sandbox {
+			return v, fmt.Errorf("spec.nodeName: the pod must run in gVisor, and %s is not a virtual node: remove it", name)
+		}
+		return verdict{warnings: []string{"spec.nodeName: the pod does not run on Nomad, because it names another node"}}, nil
+	}
+	around, err := s.lookAround(ctx, pod)
+	if err != nil {
+		return v, err
+	}
+	if mode == Sandbox {
+		pod.Spec.RuntimeClassName = new(cmp.Or(ptr.Deref(pod.Spec.RuntimeClassName, ""), translate.SandboxClass))
+		v.set("runtimeClassName", pod.Spec.RuntimeClassName)
+		if err := selectLabel(pod, nodelabels.Sandbox, "true"); err != nil {
+			return v, err
+		}
+	}
+	nodes, err := candidates(pod, s.config.VirtualNodes, around.namespace.Labels[LabelNode])
+	if err != nil {
+		return v, err
+	}
+	var reasons []string
+	nodes = slices.DeleteFunc(nodes, func(n config.VirtualNode) bool {
+		err := errors.Join(s.translate(ctx, pod, n), around.checkPolicies(n))
+		if err != nil {
+			reasons = append(reasons, fmt.Sprintf("virtual node %s cannot run the pod: %v", n.Name, err))
+		}
+		return err != nil
+	})
+	if len(nodes) == 0 {
+		return v, errors.New(strings.Join(reasons, "\n"))
+	}
+	if err := s.checkClaims(ctx, pod); err != nil {
+		return v, err
+	}
+	if around.service != "" && slices.ContainsFunc(nodes, lacksServices) {
+		v.warnings = append(v.warnings, fmt.Sprintf(
+			"Service %s selects the pod, but cannot reach it on Nomad: add the pod network", around.service))
+	}
+	err = v.place(pod, nodes)
+	return v, err
+}
+
+// translate returns the fields for which a node would reject the pod.
+func (s *Server) translate(ctx context.Context, pod *corev1.Pod, n config.VirtualNode) error {
+	if err := s.translating.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer s.translating.Release(1)
+	pod.Name, pod.UID = cmp.Or(pod.Name, fmt.Sprintf("%.58sxxxxx", pod.GenerateName)), "00000000-0000-0000-0000-000000000000"
+	err := panics.Catch(func() error {
+		_, err := admission.Admit(pod, translate.Inputs{Cluster: "dryrun", Node: config.Profile(n), Offline: true})
+		return err
+	})
+	if _, rejected := errors.AsType[*translate.RejectedError](err); err == nil || rejected {
+		return err
+	}
+	// The pod is not validated yet, and the API server has the better message. The controller translates it again.
+	s.log.Debug("the translation of a new pod failed", "namespace", pod.Namespace, "error", err)
+	return nil
+}
+
+// checkClaims refuses a pod that would wait forever for a claim. A claim may also be created or bound later.
+func (s *Server) checkClaims(ctx context.Context, pod *corev1.Pod) error {
+	for _, v := range pod.Spec.Volumes {
+		if c := v.PersistentVolumeClaim; c != nil {
+			_, err := podfit.Claim(ctx, s.kube, pod.Namespace, c.ClaimName)
+			if errors.Is(err, podfit.ErrForeignClaim) && !errors.Is(err, podfit.ErrHostClaim) {
+				return fmt.Errorf("spec.volumes[%s].persistentVolumeClaim (%s): %w", v.Name, c.ClaimName, err)
+			}
+		}
+	}
+	return nil
+}
+
+// surroundings has a pod's namespace, and the names of objects that select the pod.
+type surroundings struct {
+	namespace                  *corev1.Namespace
+	policy, cniPolicy, service string
+}
+
+func (s *Server) lookAround(ctx context.Context, pod *corev1.Pod) (a surroundings, err error) {
+	if a.namespace, err = s.kube.CoreV1().Namespaces().Get(ctx, pod.Namespace, metav1.GetOptions{}); err != nil {
+		return a, fmt.Errorf("read the namespace: %w", err)
+	}
+	// Tell a caller nothing about the objects of other namespaces.
+	if mode := Mode(a.namespace.Labels[LabelRun]); mode != Always && mode != Sandbox {
+		return a, fmt.Errorf("the label %s of the namespace has just changed: try again", LabelRun)
+	}
+	if pod.Spec.HostNetwork {
+		return a, nil
+	}
+	var g errgroup.Group
+	policies := a.namespace.Labels[LabelPolicies] != "ignore"
+	if policies {
+		g.Go(func() (err error) {
+			a.cniPolicy, err = s.cniPolicies.Find(ctx, pod, a.namespace)
+			return err
+		})
+	}
+	if policies && slices.ContainsFunc(s.config.VirtualNodes, func(n config.VirtualNode) bool { return !n.NetworkPolicies }) {
+		g.Go(func() error {
+			list, err := s.kube.NetworkingV1().NetworkPolicies(pod.Namespace).List(ctx, metav1.ListOptions{})
+			for i := 0; err == nil && i < len(list.Items); i++ {
+				if podfit.NetworkPolicy(&list.Items[i], pod) {
+					a.policy = list.Items[i].Name
+				}
+			}
+			return err
+		})
+	}
+	if slices.ContainsFunc(s.config.VirtualNodes, lacksServices) {
+		// This is only for a warning, so an old answer or none is enough.
+		list, err := s.kube.CoreV1().Services(pod.Namespace).List(ctx, metav1.ListOptions{ResourceVersion: "0"})
+		for i := 0; err == nil && i < len(list.Items); i++ {
+			if podfit.Service(&list.Items[i], pod) {
+				a.service = list.Items[i].Name
+			}
+		}
+	}
+	if err := g.Wait(); err != nil {
+		return a, fmt.Errorf("read the network policies: %w", err)
+	}
+	return a, nil
+}
+
+// checkPolicies refuses a pod that would lose a policy on a node.
+func (a surroundings) checkPolicies(n config.VirtualNode) error {
+	const ignore = "or label the namespace " + LabelPolicies + "=ignore"
+	switch {
+	case a.policy != "" && !n.NetworkPolicies:
+		return fmt.Errorf("NetworkPolicy %s selects the pod, and the node does not enforce it: add the pod network, %s",
+			a.policy, ignore)
+	case a.cniPolicy != "":
+		return fmt.Errorf("%s may select the pod, and Nomad clients do not enforce it: "+
+			"replace it with a Kubernetes NetworkPolicy, %s", a.cniPolicy, ignore)
+	}
+	return nil
+}
+
+// lacksServices reports whether nothing in a node's settings shows that Services work there.
+func lacksServices(n config.VirtualNode) bool {
+	return n.Network != translate.NetworkNetbridge && len(n.ClusterDNS) == 0 && (n.Burst == nil || !n.Burst.IgnoreServices)
+}

@@ -1,0 +1,186 @@
+package offload
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"golang.org/x/net/netutil"
+	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
+	admissionv1 "k8s.io/api/admission/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/jsonguard"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+)
+
+// The API server does not authenticate itself to webhooks, so any pod can call. These limits bound the memory.
+const (
+	maxBytes       = 4 << 20 // of one request; four times as much for all
+	maxValues      = 100_000 // of one request, and of all
+	maxReviews     = 16
+	maxConnections = 1024
+	timeout        = 10 * time.Second // as that of the API server
+)
+
+// Server serves the webhook.
+type Server struct {
+	kube        kubernetes.Interface
+	config      *config.Config
+	log         hclog.Logger
+	cniPolicies *cnipolicy.Finder
+	certificate tls.Certificate
+	// publishing slows down a fight with another writer of the caBundle.
+	publishing *rate.Limiter
+
+	bytes, values *semaphore.Weighted
+	// translating admits one translation at a time, because a small pod can expand to many megabytes.
+	translating        *semaphore.Weighted
+	listening, trusted atomic.Bool
+}
+
+// New returns a server with a new certificate for the chart's Service and for nodeIP.
+func New(kube kubernetes.Interface, c *config.Config, nodeIP string, log hclog.Logger) (*Server, error) {
+	certificate, err := newCertificate(service+"."+c.LeaderElection.Namespace+".svc", nodeIP)
+	if err != nil {
+		return nil, fmt.Errorf("create the certificate of the webhook: %w", err)
+	}
+	return &Server{
+		kube: kube, config: c, log: log, cniPolicies: cnipolicy.New(kube.CoreV1().RESTClient()), certificate: certificate,
+		bytes: semaphore.NewWeighted(4 * maxBytes), values: semaphore.NewWeighted(maxValues),
+		translating: semaphore.NewWeighted(1), publishing: rate.NewLimiter(1, 5),
+	}, nil
+}
+
+// Ready returns nil if the API server can call this replica.
+func (s *Server) Ready() error {
+	if !s.listening.Load() {
+		return fmt.Errorf("the webhook does not listen on %s", s.config.WebhookAddress)
+	}
+	if !s.trusted.Load() {
+		return fmt.Errorf("MutatingWebhookConfiguration %s lacks the certificate of this replica", Configuration)
+	}
+	return nil
+}
+
+// Run serves until ctx ends. It waits for a port that is in use, because the leader may run on the same machine.
+func (s *Server) Run(ctx context.Context) {
+	go s.keepTrusted(ctx)
+	seldom := rate.Sometimes{Interval: time.Minute}
+	wait.UntilWithContext(ctx, func(ctx context.Context) {
+		if err := s.serve(ctx); ctx.Err() == nil {
+			seldom.Do(func() { s.log.Warn("serving failed, retrying: check webhookAddress", "error", err) })
+		}
+	}, time.Second)
+}
+
+func (s *Server) serve(ctx context.Context) error {
+	l, err := net.Listen("tcp", s.config.WebhookAddress)
+	if err != nil {
+		return err
+	}
+	s.listening.Store(true)
+	defer s.listening.Store(false)
+	server := &http.Server{
+		Handler: s.handler(), ReadTimeout: timeout, WriteTimeout: timeout, MaxHeaderBytes: 8 << 10,
+		// Longer than that of the API server, which does not repeat a request on a connection that we have just closed.
+		IdleTimeout: 2 * time.Minute,
+		ErrorLog:    s.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
+	}
+	defer context.AfterFunc(ctx, func() { server.Close() })()
+	return server.Serve(tls.NewListener(netutil.LimitListener(l, maxConnections),
+		&tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{s.certificate}}))
+}
+
+func (s *Server) handler() http.Handler {
+	mux := http.NewServeMux()
+	for _, mode := range []Mode{Always, Sandbox} {
+		mux.HandleFunc("POST /"+string(mode), func(w http.ResponseWriter, r *http.Request) {
+			if err := s.answer(w, r, mode); err != nil {
+				http.Error(w, err.Error(), http.StatusBadRequest)
+			}
+		})
+	}
+	return mux
+}
+
+var errTooLarge = errors.New("the object is too large for nomad-kubelet: see docs/limits.md")
+
+func (s *Server) answer(w http.ResponseWriter, r *http.Request, mode Mode) error {
+	ctx, cancel := context.WithTimeout(r.Context(), timeout)
+	defer cancel()
+	if r.ContentLength < 0 || r.ContentLength > maxBytes {
+		return errTooLarge
+	}
+	if err := s.bytes.Acquire(ctx, r.ContentLength); err != nil {
+		return err
+	}
+	defer s.bytes.Release(r.ContentLength)
+	body := make([]byte, r.ContentLength)
+	if _, err := io.ReadFull(r.Body, body); err != nil {
+		return err
+	}
+	values, _ := jsonguard.Measure(body)
+	if values > maxValues {
+		return errTooLarge
+	}
+	weight := int64(max(values, maxValues/maxReviews))
+	if err := s.values.Acquire(ctx, weight); err != nil {
+		return err
+	}
+	defer s.values.Release(weight)
+
+	var review admissionv1.AdmissionReview
+	if err := json.Unmarshal(body, &review); err != nil || review.Request == nil {
+		return errors.New("the request is not an AdmissionReview")
+	}
+	v, refused := s.review(ctx, review.Request, mode)
+	response := &admissionv1.AdmissionResponse{UID: review.Request.UID, Allowed: refused == nil, Warnings: v.warnings}
+	if refused != nil {
+		response.Result = &metav1.Status{
+			Code: http.StatusForbidden, Reason: metav1.StatusReasonForbidden, Message: fmt.Sprintf("%.4000s", refused),
+		}
+	} else if len(v.patch) > 0 {
+		response.Patch, _ = json.Marshal(v.patch) // cannot fail for API types
+		response.PatchType = new(admissionv1.PatchTypeJSONPatch)
+	}
+	w.Header().Set("Content-Type", "application/json")
+	return json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response})
+}
+
+func (s *Server) review(ctx context.Context, r *admissionv1.AdmissionRequest, mode Mode) (verdict, error) {
+	if r.Kind.Kind == "PersistentVolumeClaim" {
+		claim, err := decode[corev1.PersistentVolumeClaim](r.Object.Raw)
+		if err != nil || s.config.Volumes.NoProvisioning {
+			return verdict{}, err
+		}
+		return reviewClaim(claim), nil
+	}
+	pod, err := decode[corev1.Pod](r.Object.Raw)
+	if err != nil {
+		return verdict{}, err
+	}
+	pod.Namespace = r.Namespace
+	return s.reviewPod(ctx, pod, mode)
+}
+
+func decode[T corev1.Pod | corev1.PersistentVolumeClaim](data []byte) (*T, error) {
+	object := new(T)
+	if jsonguard.HasHugeQuantity(data, object) {
+		return nil, errors.New("a quantity has too many digits: use a suffix such as Gi")
+	}
+	return object, json.Unmarshal(data, object)
+}
