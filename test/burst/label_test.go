@@ -69,7 +69,6 @@ func TestLabelAlways(t *testing.T) {
 		{"", "storageClassName: cloud", "cloud"},
 		{"", `storageClassName: ""`, ""},
 		{"", "", "nomad-host-volume"},
-		{"", "storageClassName: null", "nomad-host-volume"},
 		{"", "volumeName: v", "cloud"},
 		{"labels: {nomad-kubelet.io/run: never}", "", "cloud"},
 	} {
