@@ -88,7 +88,7 @@ func (c *Cluster) Config() *config.Config {
 		cfg.Kubelet.Address, cfg.Kubelet.NodeIP = c.nodeIP(), c.nodeIP()
 	}
 	if cfg.Kubelet.NodeIP != "" {
-		cfg.WebhookAddress = net.JoinHostPort(cfg.Kubelet.Address, strconv.Itoa(c.webhookPort()))
+		cfg.WebhookAddress = net.JoinHostPort(cfg.Kubelet.Address, strconv.Itoa(c.Ports.Webhook))
 	}
 	return cfg
 }

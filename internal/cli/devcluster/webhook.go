@@ -15,13 +15,11 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
 )
 
-func (c *Cluster) webhookPort() int { return c.Ports.Kubelet - 1 }
-
 var webhookService = regexp.MustCompile(`service: \{.*path: (/\w+)\}`)
 
 // webhookManifests returns webhook.yaml with the address of this machine in place of the Service.
 func (c *Cluster) webhookManifests() string {
-	address := net.JoinHostPort(c.Config().Kubelet.NodeIP, strconv.Itoa(c.webhookPort()))
+	address := net.JoinHostPort(c.Config().Kubelet.NodeIP, strconv.Itoa(c.Ports.Webhook))
 	return webhookService.ReplaceAllString(deploykubernetes.Webhook, "url: https://"+address+"$1")
 }
 
