@@ -250,7 +250,7 @@ test-burst: programs network-programs bin/promtool ## Run the tests of bursting 
 
 .PHONY: test-burst-short
 test-burst-short: programs network-programs ## Run only the main tests of bursting
-	$(TEST) -count=1 -timeout 20m ./test/burst -run 'Test(Pages|Limits|Refusals|Admission|NeverMoved|Killed|Parity)'
+	$(TEST) -count=1 -timeout 20m ./test/burst -run 'Test(Pages|Limits|Refusals|Admission|NeverMoved|Killed|Parity|Label)'
 
 .PHONY: test-platforms
 test-platforms: programs network-programs $(PLATFORMS) ## Test bursting with KEDA, Knative and Kueue (not in CI)
