@@ -6,13 +6,18 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 )
 
 // reviewClaim gives our class to a claim whose author has chosen neither a class nor a volume. Another class must stay:
 // the field is immutable, so the author's next kubectl apply would fail.
 func reviewClaim(c *corev1.PersistentVolumeClaim) (v verdict) {
-	if c.Spec.VolumeName == "" && c.Spec.Selector == nil && !namesClass(c) {
-		v.set("storageClassName", StorageClass)
+	if c.Spec.VolumeName == "" && !claimcheck.Selects(&c.Spec) && !namesClass(c) {
+		v.set("storageClassName", claimcheck.Class)
+		if err := claimcheck.Provisionable(&c.Spec); err != nil {
+			v.warnings = append(v.warnings, "the claim gets no volume on Nomad: "+err.Error())
+		}
 	}
 	return v
 }

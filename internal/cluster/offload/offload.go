@@ -31,8 +31,6 @@ const (
 const (
 	// Configuration is the MutatingWebhookConfiguration.
 	Configuration = "nomad-kubelet"
-	// StorageClass is the class that claims get.
-	StorageClass = "nomad-host-volume"
 
 	service = "nomad-kubelet-webhook"
 )

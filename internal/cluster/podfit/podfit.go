@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -66,9 +67,9 @@ func Claim(ctx context.Context, kube kubernetes.Interface, namespace, name strin
 	default:
 		return claim, errors.New("the claim is not bound")
 	}
-	// Nomad can mount only volumes of these two drivers. kube-scheduler accepts some unbound claims of other drivers
+	// Nomad can mount only volumes of our drivers. kube-scheduler accepts some unbound claims of other drivers
 	// (pkg/scheduler/framework/plugins/volumebinding/binder.go).
-	if driver != translate.CSIDriverHostVolume && driver != translate.CSIDriverNomad {
+	if !claimcheck.OurDriver(driver) {
 		return claim, ErrForeignClaim
 	}
 	return claim, nil
