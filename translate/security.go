@@ -197,7 +197,8 @@ func (b *builder) profiles(c *container) (opts []string) {
 		selinux = cmp.Or(s.SELinuxOptions, selinux)
 	}
 	field := c.path + ".securityContext."
-	if nonZero(seccomp) && seccomp.Type != corev1.SeccompProfileTypeRuntimeDefault && b.unconfined(field+"seccompProfile") {
+	if nonZero(seccomp) && seccomp.Type != corev1.SeccompProfileTypeRuntimeDefault &&
+		b.unconfined(field+"seccompProfile") {
 		if seccomp.LocalhostProfile != nil && seccomp.Type == corev1.SeccompProfileTypeLocalhost {
 			b.note(field+"seccompProfile", "the profile is read from /var/lib/kubelet/seccomp on the Nomad client")
 			opts = append(opts, "seccomp=/var/lib/kubelet/seccomp/"+*seccomp.LocalhostProfile)

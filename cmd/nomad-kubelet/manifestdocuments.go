@@ -36,6 +36,12 @@ func newDocuments(text []byte) *documents {
 }
 
 func (d *documents) startYAML(text []byte) {
+	// A lone CR ends a line in YAML, but not for the reader, which would silently lose the next documents.
+	for i, c := range text {
+		if c == '\r' && !bytes.HasPrefix(text[i+1:], []byte("\n")) {
+			text[i] = '\n'
+		}
+	}
 	d.json, d.yaml = nil, utilyaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(text)))
 }
 

@@ -22,13 +22,18 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // manifests has the Kubernetes objects that the translate command read from its input.
 type manifests struct {
-	pods []dryRunPod
+	// namespace is that of the objects that name none.
+	namespace string
+	pods      []dryRunPod
+	storage   *dryRunStorage
+	// policies and ignoresPolicies are by namespace.
+	policies        map[string][]dryRunPolicy
+	ignoresPolicies map[string]bool
 	// These maps list the keys of each ConfigMap and Secret, by namespace. `binary` has only the keys of binaryData.
 	configMaps, binary, secrets map[string]translate.Keys
 	// services has the Services with a cluster IP, by namespace. apiService is the one of the API server, or nil.
@@ -36,6 +41,8 @@ type manifests struct {
 	apiService *corev1.Service
 	// skipped describes objects that the command does not use.
 	skipped []string
+	// unchecked counts those of them that may have pods.
+	unchecked int
 	// These are the sums for the limits of the whole input. jsonBytes includes what aliases repeat.
 	textBytes, jsonBytes, objects, values int
 }
@@ -50,10 +57,11 @@ type dryRunPod struct {
 	pod    *corev1.Pod
 }
 
-func newManifests() *manifests {
+func newManifests(namespace string) *manifests {
 	return &manifests{
 		configMaps: map[string]translate.Keys{}, binary: map[string]translate.Keys{}, secrets: map[string]translate.Keys{},
-		services: map[string][]corev1.Service{},
+		services: map[string][]corev1.Service{}, namespace: namespace, storage: newDryRunStorage(),
+		policies: map[string][]dryRunPolicy{}, ignoresPolicies: map[string]bool{},
 	}
 }
 
@@ -115,18 +123,15 @@ func (m *manifests) add(doc []byte, inList metav1.TypeMeta, depth int) error {
 		return m.addList(head.Items, metav1.TypeMeta{APIVersion: kind.APIVersion, Kind: item}, depth+1)
 	}
 	decode := func(into any) error {
-		values := measureJSON(doc).values
-		m.objects, m.values = m.objects+1, m.values+values
-		err := cmp.Or(objectValues.check(values), inputObjects.check(m.objects), inputValues.check(m.values))
-		if err == nil {
-			err = checkQuantities(doc, into)
-		}
+		err := m.count(doc, into)
 		if err == nil {
 			err = decodeStrict(doc, into)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", kind.Kind, err)
 		}
+		o := into.(metav1.Object)
+		o.SetNamespace(cmp.Or(o.GetNamespace(), m.namespace))
 		return nil
 	}
 	switch kind.APIVersion + "/" + kind.Kind {
@@ -156,7 +161,6 @@ func (m *manifests) add(doc []byte, inList metav1.TypeMeta, depth int) error {
 		if err := decode(&o); err != nil {
 			return err
 		}
-		o.Namespace = namespaceOf(o.ObjectMeta)
 		if o.Spec.ClusterIP != "" {
 			m.services[o.Namespace] = append(m.services[o.Namespace], o)
 		}
@@ -164,9 +168,25 @@ func (m *manifests) add(doc []byte, inList metav1.TypeMeta, depth int) error {
 			m.apiService = &o
 		}
 	default:
+		if known, err := m.addContext(kind, decode); known {
+			return err
+		}
+		if mayHaveTemplates(kind) {
+			return m.addCustom(kind, doc)
+		}
 		return m.addWorkload(kind, decode)
 	}
 	return nil
+}
+
+// count checks the limits before a document is decoded into an object.
+func (m *manifests) count(doc []byte, into any) error {
+	values := measureJSON(doc).values
+	m.objects, m.values = m.objects+1, m.values+values
+	if err := cmp.Or(objectValues.check(values), inputObjects.check(m.objects), inputValues.check(m.values)); err != nil {
+		return err
+	}
+	return checkQuantities(doc, into)
 }
 
 func (m *manifests) addList(list []byte, kind metav1.TypeMeta, depth int) error {
@@ -197,12 +217,21 @@ func (m *manifests) skip(kind metav1.TypeMeta) {
 	if kind.Kind == "" {
 		note = "a document has no kind"
 	}
+	mayHavePods := kind.APIVersion == "apps/v1" || kind.APIVersion == "batch/v1"
 	for name, version := range workloadVersions {
 		if strings.EqualFold(name, kind.Kind) {
+			mayHavePods = true
 			note = fmt.Sprintf("kind: %s with apiVersion: %s is unknown, write kind: %s and apiVersion: %s",
 				kind.Kind, cmp.Or(kind.APIVersion, `""`), name, version)
 		}
 	}
+	if mayHavePods {
+		m.unchecked++
+	}
+	m.noteSkipped(note)
+}
+
+func (m *manifests) noteSkipped(note string) {
 	if len(m.skipped) < maxSkipped && !slices.Contains(m.skipped, note) {
 		m.skipped = append(m.skipped, note)
 	}
@@ -230,7 +259,7 @@ func (m *manifests) addWorkload(kind metav1.TypeMeta, decode func(any) error) er
 	case "apps/v1/StatefulSet":
 		o := &appsv1.StatefulSet{}
 		object, meta, template, suffix = o, &o.ObjectMeta, &o.Spec.Template, "-0"
-		prepare = func() { statefulPod(o) }
+		prepare = func() { m.statefulPod(o) }
 	case "batch/v1/Job":
 		o := &batchv1.Job{}
 		object, meta, template = o, &o.ObjectMeta, &o.Spec.Template
@@ -259,8 +288,8 @@ func (m *manifests) addWorkload(kind metav1.TypeMeta, decode func(any) error) er
 }
 
 // statefulPod sets the hostname, subdomain and claim volumes in the pod template, as the StatefulSet controller
-// does for its first pod.
-func statefulPod(o *appsv1.StatefulSet) {
+// does for its first pod. It adds the claims of that pod.
+func (m *manifests) statefulPod(o *appsv1.StatefulSet) {
 	spec := &o.Spec.Template.Spec
 	spec.Hostname, spec.Subdomain = o.Name+"-0", o.Spec.ServiceName
 	last := map[string]int{} // the position of each name, from 1
@@ -276,12 +305,13 @@ func statefulPod(o *appsv1.StatefulSet) {
 		spec.Volumes = append(spec.Volumes, corev1.Volume{
 			Name: claim.Name, VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: source},
 		})
+		claim.Namespace, claim.Name = o.Namespace, source.ClaimName
+		m.storage.claims[claimKey(&claim)] = &claim
 	}
 }
 
 // addPod adds the pod, with the fields that the API server would set.
 func (m *manifests) addPod(kind string, pod *corev1.Pod) {
-	pod.Namespace = namespaceOf(pod.ObjectMeta)
 	if pod.Name == "" {
 		pod.Name = pod.GenerateName + "x"
 	}
@@ -294,53 +324,8 @@ func (m *manifests) addPod(kind string, pod *corev1.Pod) {
 	m.pods = append(m.pods, dryRunPod{source: kind + " " + pod.Namespace + "/" + pod.Name, pod: pod})
 }
 
-// setPodDefaults applies the API server's defaults for the fields that translate uses
-// (k8s.io/kubernetes/pkg/apis/core/v1/defaults.go).
-func setPodDefaults(spec *corev1.PodSpec) {
-	config.SetDefault(&spec.RestartPolicy, corev1.RestartPolicyAlways)
-	config.SetDefault(&spec.DNSPolicy, corev1.DNSClusterFirst)
-	if spec.TerminationGracePeriodSeconds == nil {
-		spec.TerminationGracePeriodSeconds = new(int64(corev1.DefaultTerminationGracePeriodSeconds))
-	}
-	for _, list := range [][]corev1.Container{spec.InitContainers, spec.Containers} {
-		for i := range list {
-			setContainerDefaults(&list[i], spec.HostNetwork)
-		}
-	}
-}
-
-func setContainerDefaults(c *corev1.Container, hostNetwork bool) {
-	config.SetDefault(&c.TerminationMessagePath, corev1.TerminationMessagePathDefault)
-	config.SetDefault(&c.TerminationMessagePolicy, corev1.TerminationMessageReadFile)
-	if c.ImagePullPolicy == "" {
-		c.ImagePullPolicy = corev1.PullIfNotPresent
-		name := c.Image[strings.LastIndexByte(c.Image, '/')+1:]
-		if !strings.Contains(name, "@") && (!strings.Contains(name, ":") || strings.HasSuffix(name, ":latest")) {
-			c.ImagePullPolicy = corev1.PullAlways
-		}
-	}
-	for i := range c.Ports {
-		config.SetDefault(&c.Ports[i].Protocol, corev1.ProtocolTCP)
-		if hostNetwork {
-			config.SetDefault(&c.Ports[i].HostPort, c.Ports[i].ContainerPort)
-		}
-	}
-	for name, limit := range c.Resources.Limits {
-		if _, ok := c.Resources.Requests[name]; !ok {
-			if c.Resources.Requests == nil {
-				c.Resources.Requests = corev1.ResourceList{}
-			}
-			c.Resources.Requests[name] = limit.DeepCopy()
-		}
-	}
-}
-
-func namespaceOf(meta metav1.ObjectMeta) string {
-	return cmp.Or(meta.Namespace, corev1.NamespaceDefault)
-}
-
 func addKeys(to map[string]translate.Keys, meta metav1.ObjectMeta, keys []string) {
-	ns := namespaceOf(meta)
+	ns := meta.Namespace
 	if to[ns] == nil {
 		to[ns] = translate.Keys{}
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -20,14 +21,19 @@ import (
 // needs neither Kubernetes nor Nomad.
 func newTranslateCommand() *cobra.Command {
 	var files []string
-	var recursive, realJob bool
-	var output, configFile, node string
+	var recursive bool
+	var configFile, node, namespace string
+	var o dryRunOptions
 	cmd := &cobra.Command{
 		Use:   "translate -f FILE|DIRECTORY|URL|-",
 		Short: "Show the Nomad jobs of manifests",
 		Long: `Show the Nomad jobs of Pods, Deployments, StatefulSets, DaemonSets, ReplicaSets, Jobs
-and CronJobs. This works without a cluster. ConfigMaps, Secrets and Services in the
-same input are used. The output never contains values of Secrets.
+and CronJobs, and of pod templates in custom resources. This works without a cluster.
+ConfigMaps, Secrets, Services, claims and NetworkPolicies in the same input are used.
+The output never contains values of Secrets.
+
+-o notes reports whether a chart will run. It ends with a summary and the smallest
+hostAccess that the chart needs.
 
 Notes on fields that work differently on Nomad go to standard error. The exit code is
 1 if a field is rejected, or if a container could not start.
@@ -36,7 +42,7 @@ The notes and the exit code are those of the job that really runs. That job usua
 its images and variables from the agent. So the output has layout 1 instead, which shows
 them, unless you set --real-job or that layout cannot express the pod.`,
 		Example: `  nomad-kubelet translate -f pod.yaml > pod.nomad.hcl
-  kubectl get deploy web -o yaml | nomad-kubelet translate -f - -o notes`,
+  helm template ./chart | nomad-kubelet translate -f - -o notes --run always`,
 		Args:          cobra.NoArgs,
 		SilenceUsage:  true,
 		SilenceErrors: true,
@@ -44,29 +50,35 @@ them, unless you set --real-job or that layout cannot express the pod.`,
 			if len(files) == 0 {
 				return errors.New("translate: set -f to a file, or to - for standard input")
 			}
-			if _, ok := jobWriters[output]; !ok && output != outputNotes {
-				return fmt.Errorf("translate: --output: %q must be hcl, json or notes", output)
+			if _, ok := jobWriters[o.output]; !ok && o.output != outputNotes {
+				return fmt.Errorf("translate: --output: %q must be hcl, json or notes", o.output)
+			}
+			if o.run != "" && o.run != offload.Always && o.run != offload.Sandbox {
+				return fmt.Errorf("translate: --run: %q must be always or sandbox", o.run)
 			}
 			in, err := dryRunInputs(configFile, node)
 			if err != nil {
 				return err
 			}
 			defer debug.SetMemoryLimit(debug.SetMemoryLimit(translateMemory))
-			set := newManifests()
+			set := newManifests(cmp.Or(namespace, corev1.NamespaceDefault))
 			for _, file := range files {
 				if err := set.read(cmd.Context(), file, cmd.InOrStdin(), recursive); err != nil {
 					return err
 				}
 			}
-			return translateAll(set, in, output, realJob, cmd.OutOrStdout(), cmd.ErrOrStderr())
+			return translateAll(set, in, o, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
 	cmd.Flags().StringArrayVarP(&files, "file", "f", nil, "file, directory or URL with manifests, or - for standard input")
 	cmd.Flags().BoolVarP(&recursive, "recursive", "R", false, "also read subdirectories")
-	cmd.Flags().StringVarP(&output, "output", "o", "hcl", "hcl, json or notes")
-	cmd.Flags().BoolVar(&realJob, "real-job", false, "print the job that really runs, instead of layout 1")
+	cmd.Flags().StringVarP(&o.output, "output", "o", "hcl", "hcl, json or notes")
+	cmd.Flags().BoolVar(&o.realJob, "real-job", false, "print the job that really runs, instead of layout 1")
 	cmd.Flags().StringVar(&configFile, "config", "", "configuration file of nomad-kubelet run")
 	cmd.Flags().StringVar(&node, "node", "", "virtual node of the configuration (default: the first)")
+	cmd.Flags().StringVar((*string)(&o.run), "run", "",
+		"always or sandbox: the label "+offload.LabelRun+" of the namespace (default: judge all workloads)")
+	cmd.Flags().StringVarP(&namespace, "namespace", "n", "", "namespace of the objects that name none")
 	return cmd
 }
 
@@ -118,51 +130,43 @@ var jobWriters = map[string]func(io.Writer, *translate.Result) error{
 	},
 }
 
-// judge admits a pod as the controller does. It also fails if a container would wait with CreateContainerConfigError.
-func judge(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
-	res, err := admission.Admit(pod, in)
-	if err != nil || res.Files == nil {
-		return res, err
-	}
-	var waiting []string
-	for _, c := range res.Files.Containers {
-		if c.Invalid != "" && !c.Ephemeral {
-			waiting = append(waiting, fmt.Sprintf("container %s cannot start: %s", c.Task, c.Invalid))
-		}
-	}
-	if len(waiting) > 0 {
-		return nil, &translate.MissingError{Messages: waiting}
-	}
-	return res, nil
+// dryRunOptions are flags of the command.
+type dryRunOptions struct {
+	output  string
+	realJob bool
+	run     offload.Mode
 }
 
 // translateAll writes the jobs of all pods, except those with rejected fields.
-func translateAll(set *manifests, in translate.Inputs, output string, realJob bool, out, errOut io.Writer) error {
-	if len(set.pods) == 0 && len(set.skipped) > 0 {
+func translateAll(set *manifests, in translate.Inputs, o dryRunOptions, out, errOut io.Writer) error {
+	empty := len(set.pods)+len(set.storage.separate) == 0
+	if empty && len(set.skipped) > 0 {
 		return fmt.Errorf("translate: the input has no pods or workloads; skipped: %s", strings.Join(set.skipped, "; "))
 	}
-	if len(set.pods) == 0 {
+	if empty {
 		return errors.New("translate: the input has no pods or workloads")
 	}
 	notes := errOut
-	if output == outputNotes {
+	if o.output == outputNotes {
 		notes = out
 	}
 	for _, s := range set.skipped {
 		fmt.Fprintln(errOut, "skipped:", s)
 	}
-	rejected := 0
+	summary := dryRunSummary{node: in.Node, run: o.run, unchecked: set.unchecked, access: smallestAccess(in.Node.HostAccess)}
 	for i, p := range set.pods {
-		in := set.inputs(in, p.pod.Namespace)
-		res, err := judge(p.pod, in)
-		if err != nil {
-			rejected++
-			var r *translate.RejectedError
-			if !errors.As(err, &r) {
+		if o.run == offload.Always && exempt(p.pod) {
+			summary.leftOut++
+			fmt.Fprintf(errOut, "skipped: %s stays on the regular nodes\n", p.source)
+			continue
+		}
+		c := set.newCase(p.pod, in, o.run)
+		res, err := c.judge()
+		if summary.add(c, err == nil); err != nil {
+			if rejectionsIn(err) == nil {
 				fmt.Fprintf(errOut, "%s: %v\n", p.source, err)
-				continue
 			}
-			for _, f := range r.Rejections {
+			for _, f := range rejectionsIn(err) {
 				fmt.Fprintf(errOut, "%s: rejected: %s: %s\n", p.source, f.Field, f.Reason)
 			}
 			continue
@@ -170,12 +174,12 @@ func translateAll(set *manifests, in translate.Inputs, output string, realJob bo
 		for _, n := range res.Notes {
 			fmt.Fprintf(notes, "%s: note: %s: %s\n", p.source, n.Field, n.Message)
 		}
-		if output == outputNotes {
+		if o.output == outputNotes {
 			continue
 		}
-		if !realJob {
-			in.Layout = translate.LayoutVersion
-			if first, err := translate.Job(p.pod, in); err == nil {
+		if !o.realJob {
+			c.in.Layout = translate.LayoutVersion
+			if first, err := translate.Job(p.pod, c.in); err == nil {
 				res = first
 			} else {
 				fmt.Fprintf(errOut, "%s: the pod is supported, but printed as with --real-job, because of a limit of "+
@@ -185,12 +189,22 @@ func translateAll(set *manifests, in translate.Inputs, output string, realJob bo
 		if i > 0 {
 			fmt.Fprintln(out)
 		}
-		if err := jobWriters[output](out, res); err != nil {
+		if err := jobWriters[o.output](out, res); err != nil {
 			return err
 		}
 	}
-	if rejected > 0 {
-		return fmt.Errorf("translate: %d of %d pods cannot run on virtual node %s", rejected, len(set.pods), in.Node.Name)
+	for _, c := range set.storage.unused(set.pods) {
+		switch _, note, err := set.storage.bind(c.claim, o.run); {
+		case o.run == offload.Always && exempt(c.claim):
+		case err != nil:
+			summary.rejectedClaims++
+			fmt.Fprintf(errOut, "%s: rejected: spec: %v\n", c.source, err)
+		case note != "":
+			fmt.Fprintf(notes, "%s: note: spec: the claim %s\n", c.source, note)
+		}
 	}
-	return nil
+	if o.output == outputNotes {
+		return cmp.Or(summary.write(out), summary.err())
+	}
+	return summary.err()
 }

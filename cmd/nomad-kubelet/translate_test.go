@@ -184,6 +184,7 @@ func TestTranslateBadInput(t *testing.T) {
 		"wrong type":     {input: "{apiVersion: v1, kind: Pod, spec: {containers: 1}}", want: "spec.containers"},
 		"no YAML":        {input: "{", want: "translate -"},
 		"output":         {input: workloads, args: []string{"-o", "xml"}, want: "xml"},
+		"run":            {input: workloads, args: []string{"--run", "never"}, want: "always or sandbox"},
 		"missing config": {input: workloads, args: []string{"--config", "/none"}, want: "/none"},
 		"unknown node":   {input: workloads, args: []string{"--node", "none"}, want: "none"},
 	} {

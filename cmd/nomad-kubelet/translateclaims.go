@@ -1,0 +1,140 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/component-helpers/storage/volume"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// dryRunClaim is a claim, and the name of its input object for messages.
+type dryRunClaim struct {
+	source string
+	claim  *corev1.PersistentVolumeClaim
+}
+
+// dryRunStorage has the claims, volumes and StorageClasses of the input.
+type dryRunStorage struct {
+	// claims are those that a pod can name. separate are those that are not a part of a workload.
+	claims   map[types.NamespacedName]*corev1.PersistentVolumeClaim
+	separate []dryRunClaim
+	// These have the PersistentVolumes by their name, by their class if they are free, and by their claimRef.
+	named, free map[string]*corev1.PersistentVolume
+	reserved    map[types.NamespacedName]*corev1.PersistentVolume
+	// provisioners has the provisioner of each StorageClass.
+	provisioners map[string]string
+}
+
+func newDryRunStorage() *dryRunStorage {
+	return &dryRunStorage{
+		claims: map[types.NamespacedName]*corev1.PersistentVolumeClaim{},
+		named:  map[string]*corev1.PersistentVolume{}, free: map[string]*corev1.PersistentVolume{},
+		reserved:     map[types.NamespacedName]*corev1.PersistentVolume{},
+		provisioners: map[string]string{claimcheck.Class: translate.CSIDriverHostVolume},
+	}
+}
+
+func claimKey(c *corev1.PersistentVolumeClaim) types.NamespacedName {
+	return types.NamespacedName{Namespace: c.Namespace, Name: c.Name}
+}
+
+func (s *dryRunStorage) addVolume(pv *corev1.PersistentVolume) {
+	s.named[pv.Name] = pv
+	if r := pv.Spec.ClaimRef; r != nil {
+		s.reserved[types.NamespacedName{Namespace: r.Namespace, Name: r.Name}] = pv
+	} else {
+		s.free[volume.GetPersistentVolumeClass(pv)] = pv
+	}
+}
+
+// claimOf returns the claim of a pod's volume, or nil if the input has none.
+func (s *dryRunStorage) claimOf(pod *corev1.Pod, v *corev1.Volume) *corev1.PersistentVolumeClaim {
+	name := translate.ClaimName(pod, v)
+	if name == "" {
+		return nil
+	}
+	if v.Ephemeral != nil && v.Ephemeral.VolumeClaimTemplate != nil {
+		t := v.Ephemeral.VolumeClaimTemplate
+		claim := &corev1.PersistentVolumeClaim{ObjectMeta: t.ObjectMeta, Spec: t.Spec}
+		claim.Namespace, claim.Name = pod.Namespace, name
+		return claim
+	}
+	return s.claims[types.NamespacedName{Namespace: pod.Namespace, Name: name}]
+}
+
+// bind returns the volume that a claim would get in a labelled namespace. If only the cluster can tell, the volume is
+// one of ours, and the note says what it takes.
+func (s *dryRunStorage) bind(
+	c *corev1.PersistentVolumeClaim, run offload.Mode,
+) (pv *corev1.PersistentVolumeSpec, note string, err error) {
+	class := volume.GetPersistentVolumeClaimClass(c)
+	if !volume.PersistentVolumeClaimHasClass(c) {
+		class = claimcheck.Class
+	}
+	existing := cmp.Or(s.reserved[claimKey(c)], s.free[class])
+	if c.Spec.VolumeName != "" {
+		existing = s.named[c.Spec.VolumeName]
+	}
+	const fix = "remove storageClassName, or set it to " + claimcheck.Class
+	switch provisioner, known := s.provisioners[class]; {
+	case existing != nil:
+		return &existing.Spec, "", nil
+	case c.Spec.VolumeName != "", class == "", provisioner == volume.NotSupportedProvisioner,
+		provisioner == translate.CSIDriverNomad:
+		note = "gets no new volume: it waits for a PersistentVolume that a Nomad client can mount (docs/storage.md)"
+	case exempt(c) && run == offload.Always && !volume.PersistentVolumeClaimHasClass(c):
+		err = fmt.Errorf("it gets the cluster's default class: remove its label %s", offload.LabelRun)
+	case !known:
+		err = fmt.Errorf("StorageClass %.253s is not known to have volumes on Nomad: %s; "+
+			"if its provisioner is %s, add the class to the input", class, fix, translate.CSIDriverHostVolume)
+	case !claimcheck.OurDriver(provisioner):
+		err = fmt.Errorf("no Nomad client can mount the volumes of StorageClass %.253s: %s", class, fix)
+	default:
+		err = claimcheck.Provisionable(&c.Spec)
+	}
+	return &corev1.PersistentVolumeSpec{
+		Capacity: c.Spec.Resources.Requests, VolumeMode: c.Spec.VolumeMode,
+		PersistentVolumeSource: corev1.PersistentVolumeSource{
+			CSI: &corev1.CSIPersistentVolumeSource{Driver: translate.CSIDriverHostVolume, VolumeHandle: c.Name},
+		},
+	}, note, err
+}
+
+// bindClaims gives a case the volumes of its claims, and the findings about them.
+func (s *dryRunStorage) bindClaims(c *dryRunCase, run offload.Mode) {
+	c.in.Claims = map[string]translate.Claim{}
+	for _, v := range c.pod.Spec.Volumes {
+		claim, field := s.claimOf(c.pod, &v), "spec.volumes["+v.Name+"]"
+		if claim == nil {
+			continue
+		}
+		pv, note, err := s.bind(claim, run)
+		if err != nil {
+			c.rejections = append(c.rejections,
+				translate.Rejection{Field: field, Reason: fmt.Sprintf("claim %q: %v", claim.Name, err)})
+			continue
+		}
+		if note != "" {
+			c.notes = append(c.notes, translate.Note{Field: field, Message: fmt.Sprintf("claim %q %s", claim.Name, note)})
+		}
+		c.in.Claims[claim.Name] = translate.Claim{AccessModes: claim.Spec.AccessModes, Volume: pv}
+	}
+}
+
+// unused returns the claims that none of the pods uses. An operator or another chart may use them.
+func (s *dryRunStorage) unused(pods []dryRunPod) []dryRunClaim {
+	used := map[*corev1.PersistentVolumeClaim]bool{}
+	for _, p := range pods {
+		for _, v := range p.pod.Spec.Volumes {
+			used[s.claimOf(p.pod, &v)] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(s.separate), func(c dryRunClaim) bool { return used[c.claim] })
+}

@@ -1,0 +1,111 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"reflect"
+	"slices"
+
+	"k8s.io/utils/ptr"
+	"sigs.k8s.io/yaml"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// dryRunSummary adds up the verdicts of the translate command.
+type dryRunSummary struct {
+	node translate.NodeProfile
+	run  offload.Mode
+	// These count workloads. Those that are leftOut are not judged. helped ones would run with access.
+	accepted, rejected, helped, needBoth, leftOut, rejectedButExempt, losePolicy int
+	// smallMemory counts the containers whose hard limit is the node's default.
+	smallMemory int
+	// rejectedClaims counts only the claims that no workload of the input uses.
+	rejectedClaims int
+	// unchecked counts the skipped objects that may have pods.
+	unchecked int
+	// access is the node's host access, and what the helped workloads need beyond it.
+	access translate.HostAccess
+}
+
+func (s *dryRunSummary) add(c dryRunCase, accepted bool) {
+	if c.losesPolicy {
+		s.losePolicy++
+	}
+	spec := &c.pod.Spec
+	isVM := s.node.Runtimes[ptr.Deref(spec.RuntimeClassName, "")].Driver == translate.DriverQemu
+	for _, ct := range slices.Concat(spec.InitContainers, spec.Containers) {
+		if r := ct.Resources; !s.node.MemoryOversubscription && !isVM && r.Requests.Memory().IsZero() &&
+			r.Limits.Memory().IsZero() {
+			s.smallMemory++
+		}
+	}
+	if accepted {
+		s.accepted++
+		return
+	}
+	s.rejected++
+	if s.run == "" && exempt(c.pod) {
+		s.rejectedButExempt++
+	}
+	if resolved, runs := c.neededAccess(); runs {
+		s.helped++
+		for _, r := range resolved {
+			grant(&s.access, r)
+		}
+	} else if len(resolved) > 0 {
+		s.needBoth++
+	}
+}
+
+func (s *dryRunSummary) write(w io.Writer) error {
+	all := s.accepted + s.rejected
+	fmt.Fprintf(w, "\nSummary: %d of %d workloads can run on virtual node %s.\n", s.accepted, all, s.node.Name)
+	for _, line := range []struct {
+		count     int
+		what, fix string
+	}{
+		{s.helped, "Workloads that need only more host access", ""},
+		{s.needBoth, "Workloads that need other changes, and then host access", ""},
+		{s.rejected - s.helped - s.needBoth, "Workloads that need other changes", ""},
+		{s.rejectedButExempt, "Of these, run=always leaves on the regular nodes", " (see --run always)"},
+		{s.leftOut, "Other workloads, which stay on the regular nodes", ""},
+		{s.unchecked, "Skipped objects whose pods, if any, are not checked", ""},
+		{s.rejectedClaims, "Other claims that get no volume", ""},
+		{s.losePolicy, "Workloads that a labelled namespace refuses for their NetworkPolicy", "; " + fixPolicy},
+		{s.smallMemory, fmt.Sprintf("Containers with a hard limit of %d MiB", s.node.DefaultMemoryMB),
+			"; set their memory, or turn on Nomad's memory oversubscription"},
+	} {
+		if line.count > 0 {
+			fmt.Fprintf(w, "- %s: %d%s\n", line.what, line.count, line.fix)
+		}
+	}
+	access := smallestAccess(s.access)
+	if reflect.DeepEqual(access, smallestAccess(s.node.HostAccess)) {
+		verdict := "is needed"
+		if s.needBoth > 0 {
+			verdict = "helps before these changes"
+		}
+		_, err := fmt.Fprintf(w, "No additional hostAccess %s.\n", verdict)
+		return err
+	}
+	text, err := yaml.Marshal(map[string]translate.HostAccess{"hostAccess": access})
+	if err == nil {
+		_, err = fmt.Fprintf(w, "With this smallest setting of the virtual node, %d of %d can run:\n%s",
+			s.accepted+s.helped, all, text)
+	}
+	return err
+}
+
+// err returns the result of the command.
+func (s *dryRunSummary) err() error {
+	switch {
+	case s.rejected > 0:
+		return fmt.Errorf("translate: %d of %d pods cannot run on virtual node %s",
+			s.rejected, s.accepted+s.rejected, s.node.Name)
+	case s.rejectedClaims > 0:
+		return fmt.Errorf("translate: %d of the claims cannot get a volume on virtual node %s", s.rejectedClaims, s.node.Name)
+	}
+	return nil
+}
