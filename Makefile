@@ -107,7 +107,7 @@ demo-down: ## Stop the demo, and delete everything except its cache and logs
 	@[ -x bin/nomad-kubelet ] || $(MAKE) --no-print-directory build
 	bin/nomad-kubelet dev down
 
-UNIT = $$($(GO) list ./... | grep -vE '/test/(bench|burst|dev|e2e|host|install|netbridge)')
+UNIT = $$($(GO) list ./... | grep -vE '/test/(apps|bench|burst|dev|e2e|host|install|netbridge)')
 
 .PHONY: check
 check: lint-quick ## Check formatting, go vet and documentation, and run the unit tests that need no root and no programs
@@ -177,11 +177,18 @@ e2e-scale:
 	$(TEST) -count=1 ./test/bench/scale
 
 # All components are written in Go, and these parts measure no memory. So trade memory for CPU time.
-e2e-pods e2e-heavy e2e-fleet e2e-clusters test-dev test-install: export GOGC := 250
+e2e-pods e2e-heavy e2e-fleet e2e-clusters test-apps-short test-dev test-install: export GOGC := 250
 
 .PHONY: test-dev
 test-dev: programs bin/runsc ## Test nomad-kubelet dev: go install, your own Nomad and Kubernetes, several clients
 	$(TEST) -count=1 -timeout 30m ./test/dev
+
+.PHONY: test-apps test-apps-short
+test-apps: ## Install charts of PostgreSQL with Patroni, nginx and Redis, and disrupt them (as root)
+test-apps-short: ## Only install Patroni, and turn off the client of its primary
+test-apps-short: APPS_FLAGS = -run TestPatroni/death
+test-apps test-apps-short: programs bin/helm
+	tools/test/apart.sh $(TEST) -count=1 -timeout 40m ./test/apps $(APPS_FLAGS)
 
 .PHONY: test-monitoring
 test-monitoring: programs bin/metrics-server $(MONITORING) ## Test with Prometheus, OpenTelemetry and metrics-server
@@ -333,7 +340,7 @@ suite:
 # (install, burst, netbridge), which kill each other's pods. e2e-quiet installs Debian packages for the unit tests.
 BACKGROUND := compile-race,lint
 QUIET_STAGE := e2e-quiet,unit-plain,unit-race test-netbridge-short,test-burst-short,e2e-scale
-BUSY_STAGE := e2e-pods,e2e-heavy e2e-fleet,test-dev e2e-clusters test-install
+BUSY_STAGE := e2e-pods,e2e-heavy e2e-fleet,test-dev e2e-clusters,test-apps-short test-install
 
 .PHONY: test
 test: programs ## Run lint and all tests of CI (as root)
