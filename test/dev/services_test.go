@@ -49,7 +49,7 @@ func (s *shell) checkAPI(pod string) {
 		done`, in, address), "system:serviceaccount:default:default")
 }
 
-// testServicesOnThisMachine tests a cluster without separate clients, in [onOwnMachine]. It kills kube-proxy at the end.
+// testServicesOnThisMachine tests a cluster without separate clients, in [onOwnMachine]. It then kills kube-proxy.
 func testServicesOnThisMachine(s *shell) {
 	s.run("for pod in one two; do kubectl run $pod --image=busybox:1.36 " + webServer + "; done")
 	s.expose("one", "two")

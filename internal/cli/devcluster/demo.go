@@ -50,13 +50,7 @@ func Demo(ctx context.Context, opts Options, examples string) error {
 		return err
 	}
 	if c.services {
-		// kube-proxy can lag behind the pods.
-		wait, cancel := context.WithTimeout(ctx, 30*time.Second)
-		defer cancel()
-		err := poll(wait, time.Second, func(ctx context.Context) error {
-			return c.show(ctx, "kubectl", "exec", "deploy/hello", "--", "wget", "-qO-", "http://hello")
-		})
-		if err != nil {
+		if err := c.showServices(ctx); err != nil {
 			return err
 		}
 	}
@@ -90,6 +84,22 @@ func findExamples(dir string) (string, error) {
 		return filepath.Join(filepath.Dir(self), dir), nil
 	}
 	return "", fmt.Errorf("%s has no example hello: set --examples to the examples of a release or a checkout", dir)
+}
+
+// showServices calls the Service hello from a container and from the VM.
+func (c *Cluster) showServices(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
+	defer cancel()
+	for _, pod := range []string{"deploy/hello", "hello-vm"} {
+		// kube-proxy and the guest agent can lag behind the pods.
+		err := poll(ctx, 2*time.Second, func(ctx context.Context) error {
+			return c.show(ctx, "kubectl", "exec", pod, "--", "wget", "-qO-", "http://hello")
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // showPodNetwork applies examples/pod-network. A pod on the regular node and a pod on Nomad

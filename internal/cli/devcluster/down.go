@@ -45,6 +45,9 @@ func (c *Cluster) Down(ctx context.Context) error {
 		try(c.stopNomad(ctx))
 		try(c.removeContainers(ctx))
 	}
+	if c.services {
+		try(c.Kill(ctx, APIServer)) // after SIGTERM, it would wait for the watches of killed machines and pods
+	}
 	for _, name := range slices.Backward(components) {
 		try(c.stopComponent(ctx, name))
 	}

@@ -91,7 +91,7 @@ func (m *Machine) startKubeProxy(ctx context.Context) error {
 }
 
 // A network namespace has room for only one kube-proxy: its tables have a fixed name, and it deletes the rules of the
-// other proxy modes when it starts. So a cluster creates the tables itself, with a comment that names it as their owner.
+// other proxy modes when it starts. So a cluster creates the tables itself, with a comment that names the owner.
 
 var kubeProxyTables = []string{"ip kube-proxy", "ip6 kube-proxy"}
 
@@ -170,7 +170,7 @@ func (c *Cluster) claimKubeProxyTables(ctx context.Context) error {
 	return nil
 }
 
-// releaseKubeProxyTables deletes the tables that the cluster has claimed, unless another kube-proxy has taken them over.
+// releaseKubeProxyTables deletes the tables that the cluster has claimed, unless another kube-proxy now uses them.
 func (c *Cluster) releaseKubeProxyTables(ctx context.Context) error {
 	var errs []error
 	for _, table := range kubeProxyTables {

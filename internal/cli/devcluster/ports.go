@@ -52,7 +52,7 @@ func (c *Cluster) componentPorts() []componentPort {
 		}
 	}
 	if !c.opts.NoNomadKubelet && !c.opts.NoNomad {
-		out = append(out, componentPort{NomadKubelet, c.Ports.Kubelet})
+		out = append(out, componentPort{NomadKubelet, c.Ports.Kubelet}, componentPort{NomadKubelet, c.Ports.Webhook})
 	}
 	if c.opts.OnPremNode {
 		out = append(out, componentPort{Kubelet, c.Ports.KubeletHealth})
