@@ -260,7 +260,7 @@ test-burst-short: programs network-programs ## Run only the main tests of bursti
 	$(TEST) -count=1 -timeout 20m ./test/burst -run 'Test(Pages|Limits|Refusals|Admission|NeverMoved|Killed|Parity|Label)'
 
 .PHONY: test-platforms
-test-platforms: programs network-programs $(PLATFORMS) ## Test bursting with KEDA, Knative and Kueue (not in CI)
+test-platforms: programs network-programs $(PLATFORMS) bin/fission bin/helm ## Test KEDA, Knative, Kueue and Fission (not in CI)
 	$(GO) test -count=1 -timeout 30m ./test/burst -run TestPlatform
 
 .PHONY: test-netbridge
@@ -401,6 +401,12 @@ bin/built/metrics-server: tools/metrics-server/go.mod
 $(PLATFORMS): bin/%: tools/%/go.mod
 	@echo "Building $* (up to 15 minutes without a cache)"
 	@cd tools/$* && $(BUILD) -gcflags "all=-N -l -dwarf=false" -ldflags "-s -w" -o ../../$@/ tool $(PROGRESS)
+	@touch $@
+
+# It has our flags and our versions of Kubernetes' libraries, so most of its packages are already compiled.
+bin/fission: tools/fission/go.mod tools/fission/environment/main.go
+	@echo "Building Fission (4 minutes without a cache)"
+	@cd tools/fission && $(BUILD) -ldflags "-s -w" -o ../../$@/ tool $(PROGRESS)
 	@touch $@
 
 bin/built/cyclonedx-gomod bin/built/otelcol: bin/built/%: tools/%/go.mod
