@@ -281,7 +281,7 @@ bench-fleet: programs ## Measure the loss and the drain of a Nomad client (as ro
 	$(GO) test -count=1 -timeout 20m ./test/bench/fleet -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-kubelet
-bench-kubelet: programs network-programs ## Compare starts and streams with a real kubelet (as root, 8 minutes)
+bench-kubelet: programs network-programs ## Compare starts, streams and pgbench with a real kubelet (as root, 11 minutes)
 	$(GO) test -count=1 -timeout 30m ./test/bench/kubelet -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-scale
