@@ -87,5 +87,9 @@ func (c *call) emptyRoot(files []mount) (root string, err error) {
 	for _, m := range files {
 		err = errors.Join(err, os.WriteFile(filepath.Join(root, m.Destination), nil, 0o644))
 	}
-	return root, err
+	if err != nil {
+		return "", err
+	}
+	// runc refuses links in this path. If dockerd starts containerd itself, bundles are below the link /var/run.
+	return filepath.EvalSymlinks(root)
 }
