@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
@@ -73,6 +74,8 @@ func (p *Provider) Run(ctx context.Context) error {
 		s.Set(metrics.BuildInfo, 1, p.Version)
 		s.SetBool(metrics.Leader, p.leading.Load())
 	})()
+	var serving sync.WaitGroup
+	defer serving.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if p.Config.WebhookAddress != "" {
@@ -80,7 +83,7 @@ func (p *Provider) Run(ctx context.Context) error {
 		if p.webhook, err = offload.New(p.Kube, p.Config, p.NodeIP, p.Log.Named("webhook")); err != nil {
 			return err
 		}
-		go p.webhook.Run(ctx)
+		serving.Go(func() { p.webhook.Run(ctx) })
 	}
 	if address := p.Config.HealthAddress; address != "" {
 		l, err := net.Listen("tcp", address)

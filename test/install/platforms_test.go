@@ -149,11 +149,11 @@ func (s *site) testLeaders(t *testing.T) {
 		old := s.sh(t, leader)
 		pod, _, _ := strings.Cut(old, "_")
 		// The other replica serves the webhook, so no call may fail.
-		s.sh(t, "kubectl -n nomad-kubelet rollout status deployment/nomad-kubelet --timeout=2m; "+
-			"kubectl -n nomad-kubelet delete --wait=false pod "+pod+"\n"+
+		s.sh(t, "kubectl -n nomad-kubelet delete --wait=false pod "+pod+"\n"+
 			"while kubectl -n nomad-kubelet get pod "+pod+"; do "+newPod+"; sleep 0.2; done")
 		s.expect(t, leader+" | grep -v "+old, "_")
 		s.expect(t, "kubectl logs deployment/counter --tail=1; kubectl exec deployment/counter -- echo ok", `\d\nok$`)
 		s.expect(t, "kubectl get --raw /api/v1/nodes/nomad/proxy/metrics/resource", "pod_memory_working_set_bytes")
+		s.sh(t, "kubectl -n nomad-kubelet rollout status deployment/nomad-kubelet --timeout=2m")
 	}
 }

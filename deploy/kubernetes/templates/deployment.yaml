@@ -54,9 +54,6 @@ spec:
               containerPort: {{ include "nomad-kubelet.kubeletPort" . }}
             - name: webhook
               containerPort: {{ include "nomad-kubelet.webhookAddress" . | splitList ":" | last }}
-          # The API server calls the webhook until it has learned that the pod ends.
-          lifecycle:
-            preStop: {sleep: {seconds: 2}}
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5

@@ -36,6 +36,10 @@ const (
 	timeout        = 10 * time.Second // as that of the API server
 )
 
+// linger is how long a replica still answers after its context has ended. The API server calls it until the Service has
+// dropped it. A preStop hook would also keep the old leader, with its old configuration.
+const linger = 5 * time.Second
+
 // Server serves the webhook.
 type Server struct {
 	kube        kubernetes.Interface
@@ -48,8 +52,8 @@ type Server struct {
 
 	bytes, values *semaphore.Weighted
 	// translating admits one translation at a time, because a small pod can expand to many megabytes.
-	translating        *semaphore.Weighted
-	listening, trusted atomic.Bool
+	translating                       *semaphore.Weighted
+	listening, trusted, behindService atomic.Bool
 }
 
 // New returns a server with a new certificate for the chart's Service and for nodeIP.
@@ -100,7 +104,12 @@ func (s *Server) serve(ctx context.Context) error {
 		IdleTimeout: 2 * time.Minute,
 		ErrorLog:    s.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
 	}
-	defer context.AfterFunc(ctx, func() { server.Close() })()
+	defer context.AfterFunc(ctx, func() {
+		if server.SetKeepAlivesEnabled(false); s.behindService.Load() {
+			time.Sleep(linger)
+		}
+		server.Close()
+	})()
 	return server.Serve(tls.NewListener(netutil.LimitListener(l, maxConnections),
 		&tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{s.certificate}}))
 }

@@ -104,6 +104,7 @@ func (s *Server) publish(ctx context.Context, c *registrationv1.MutatingWebhookC
 		if s.certificate.Leaf.VerifyHostname(host(client)) != nil {
 			continue // another installation serves it
 		}
+		s.behindService.Store(client.Service != nil)
 		bundle := withCertificate(client.CABundle, s.certificate.Leaf)
 		client.CABundle, complete = bundle, complete && bytes.Equal(bundle, client.CABundle)
 	}
