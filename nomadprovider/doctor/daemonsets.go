@@ -13,6 +13,7 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"k8s.io/apimachinery/pkg/labels"
 )
 
@@ -75,16 +76,9 @@ func toleratesAll(t corev1.Toleration) bool {
 // avoidPatch returns a patch that keeps a workload off virtual nodes. Kubernetes combines the terms of a node affinity
 // with OR, so the patch adds the requirement to every term.
 func avoidPatch(spec *corev1.PodSpec) string {
-	required := &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{}}}
-	if a := spec.Affinity; a != nil && a.NodeAffinity != nil {
-		required = cmp.Or(a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.DeepCopy(), required)
-	}
-	for i := range required.NodeSelectorTerms {
-		term := &required.NodeSelectorTerms[i]
-		term.MatchExpressions = append(term.MatchExpressions, corev1.NodeSelectorRequirement{
-			Key: "type", Operator: corev1.NodeSelectorOpNotIn, Values: []string{"virtual-kubelet"},
-		})
-	}
+	required := nodelabels.Require(spec.Affinity, corev1.NodeSelectorRequirement{
+		Key: "type", Operator: corev1.NodeSelectorOpNotIn, Values: []string{"virtual-kubelet"},
+	}).NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution
 	data, _ := json.Marshal(corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: required}) // cannot fail
 	// Escape single quotes, because the patch is printed as a single-quoted shell argument. The DaemonSet's node
 	// affinity can contain quotes.
