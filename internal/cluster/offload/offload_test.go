@@ -73,4 +73,10 @@ func TestOtherCallers(t *testing.T) {
 			t.Errorf("%.80s: got %s, want %q", c.body, got, c.want)
 		}
 	}
+	s.bytes.TryAcquire(4 * maxBytes)
+	w := httptest.NewRecorder()
+	s.handler().ServeHTTP(w, httptest.NewRequest("POST", "/always", strings.NewReader(pod(""))))
+	if !strings.Contains(w.Body.String(), LabelRun) {
+		t.Errorf("beside large requests: got %s", w.Body)
+	}
 }

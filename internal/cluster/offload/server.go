@@ -29,8 +29,9 @@ import (
 
 // The API server does not authenticate itself to webhooks, so any pod can call. These limits bound the memory.
 const (
-	maxBytes       = 4 << 20 // of one request; four times as much for all
-	maxValues      = 100_000 // of one request, and of all
+	maxBytes       = 4 << 20  // of one request; four times as much for all
+	smallBytes     = 64 << 10 // such a request does not wait for slow senders of large ones
+	maxValues      = 100_000  // of one request, and of all
 	maxReviews     = 16
 	maxConnections = 1024
 	timeout        = 10 * time.Second // as that of the API server
@@ -134,10 +135,12 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, mode Mode) error
 	if r.ContentLength < 0 || r.ContentLength > maxBytes {
 		return errTooLarge
 	}
-	if err := s.bytes.Acquire(ctx, r.ContentLength); err != nil {
-		return err
+	if r.ContentLength > smallBytes {
+		if err := s.bytes.Acquire(ctx, r.ContentLength); err != nil {
+			return err
+		}
+		defer s.bytes.Release(r.ContentLength)
 	}
-	defer s.bytes.Release(r.ContentLength)
 	body := make([]byte, r.ContentLength)
 	if _, err := io.ReadFull(r.Body, body); err != nil {
 		return err
