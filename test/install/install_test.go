@@ -98,6 +98,9 @@ func (s *site) testDemo(t *testing.T) {
 	if !strings.Contains(out, "Hello from Nomad") || !strings.Contains(out, "demo-vm is up") {
 		t.Errorf("the output lacks the greetings of the containers and the VM:\n%s", out)
 	}
+	if !strings.Contains(out, "hello-vm -- wget") {
+		t.Errorf("the demo has no Services:\n%s", out)
+	}
 }
 
 var from = flag.String("from", "", "Git revision for TestUpgradeFrom")
@@ -316,6 +319,7 @@ func (s *site) testUninstall(t *testing.T) {
 	s.sh(t, "kubectl label namespace shop --overwrite nomad-kubelet.io/run=sandbox")
 	s.expect(t, "nomad-kubelet uninstall",
 		`(?s)- delete mutatingwebhookconfiguration.*shop run without gVisor.*- drain.*Nothing was changed`)
+	s.sh(t, "kubectl label namespace shop --overwrite nomad-kubelet.io/run=always")
 	// This pod gets a replacement on the same node during the drain.
 	s.sh(t, `kubectl create deployment stubborn --image=busybox:1.36 --replicas=0 -- sleep 1000
 		kubectl patch deployment stubborn -p '{"spec": {"replicas": 1, "template": {"spec": {"nodeName": "nomad",
