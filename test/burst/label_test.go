@@ -63,14 +63,14 @@ func TestLabelAlways(t *testing.T) {
   volumes: [{name: v, persistentVolumeClaim: {claimName: later}}]}`)
 
 	s.apply("storage.k8s.io/v1", "StorageClass",
-		`cloud, annotations: {storageclass.kubernetes.io/is-default-class: "true"}`, "provisioner: disk.example.com")
-	defer s.kubectl("delete", "storageclass", "cloud")
+		`foreign, annotations: {storageclass.kubernetes.io/is-default-class: "true"}`, "provisioner: disk.example.com")
+	defer s.kubectl("delete", "storageclass", "foreign")
 	for i, c := range []struct{ meta, spec, want string }{
-		{"", "storageClassName: cloud", "cloud"},
+		{"", "storageClassName: foreign", "foreign"},
 		{"", `storageClassName: ""`, ""},
 		{"", "", "nomad-host-volume"},
-		{"", "volumeName: v", "cloud"},
-		{"labels: {nomad-kubelet.io/run: never}", "", "cloud"},
+		{"", "volumeName: v", "foreign"},
+		{"labels: {nomad-kubelet.io/run: never}", "", "foreign"},
 	} {
 		for _, side := range []string{"false", "true"} {
 			got, err := kubectl(fmt.Sprintf(`apiVersion: v1
@@ -85,6 +85,14 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}, %s}`
 	}
 	s.wantNew(`volumes\[v\].*c0-true.*nomad-host-volume`,
 		"spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: c0-true}}]}")
+	// hostAccess can allow an administrator's path, but not one that a provisioner has made on a regular node.
+	const path = "spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: c3-true}}]}"
+	s.apply("v1", "PersistentVolume", "v", `spec: {accessModes: [ReadWriteOnce], capacity: {storage: 1Mi},
+  hostPath: {path: /v}, nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: a, operator: Exists}]}]}}}`)
+	defer s.kubectl("delete", "pv", "v", "--wait=false")
+	s.wantNew("virtual-kubelet", path)
+	s.kubectl("annotate", "pv", "v", "pv.kubernetes.io/provisioned-by=path.example.com")
+	s.wantNew("c3-true.*nomad-host-volume", path)
 
 	s.apply("networking.k8s.io/v1", "NetworkPolicy", "deny", "spec: {podSelector: {matchLabels: {locked: x}}}")
 	const locked = "metadata: {labels: {locked: x}}"

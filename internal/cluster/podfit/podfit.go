@@ -50,7 +50,7 @@ func Claim(ctx context.Context, kube kubernetes.Interface, namespace, name strin
 			return claim, err
 		}
 		claim = translate.Claim{AccessModes: pvc.Spec.AccessModes, Volume: &pv.Spec}
-		if pv.Spec.HostPath != nil || pv.Spec.Local != nil {
+		if pv.Spec.CSI == nil && claimcheck.Mountable(pv) {
 			return claim, ErrHostClaim
 		}
 		if pv.Spec.CSI != nil {

@@ -92,7 +92,7 @@ func (f *Finder) foreign(
 		if apierrors.IsNotFound(err) {
 			return "", nil
 		}
-		if err != nil || mountable(pv) {
+		if err != nil || claimcheck.Mountable(pv) {
 			return "", err
 		}
 		return fmt.Sprintf("is bound to volume %s of StorageClass %q", pv.Name, name), nil
@@ -104,13 +104,4 @@ func (f *Finder) foreign(
 		return "", nil // an administrator creates the volumes, which can be ours
 	}
 	return "has StorageClass " + name + " of provisioner " + classes[i].Provisioner, nil
-}
-
-// mountable reports whether a volume is ours, or a path that no provisioner has tied to a regular node.
-func mountable(pv *corev1.PersistentVolume) bool {
-	if pv.Spec.CSI != nil {
-		return claimcheck.OurDriver(pv.Spec.CSI.Driver)
-	}
-	tied := pv.Spec.NodeAffinity != nil && pv.Annotations[volume.AnnDynamicallyProvisioned] != ""
-	return (pv.Spec.HostPath != nil || pv.Spec.Local != nil) && !tied
 }
