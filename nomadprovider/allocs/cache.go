@@ -204,9 +204,7 @@ func (c *Cache) OnClient(id string) (uids []types.UID) {
 func (c *Cache) Registered(uid types.UID, j Job) {
 	_, ephemeral, _ := translate.Owner(c.cluster, j.ID)
 	c.update(jobKey{uid, ephemeral}, func(e *Entry) bool {
-		if j.ModifyIndex >= e.Job.ModifyIndex {
-			e.Job = j
-		}
+		e.putJob(j)
 		return false
 	})
 }

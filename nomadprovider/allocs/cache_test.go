@@ -179,6 +179,36 @@ func TestPurgeOfAFormerJob(t *testing.T) {
 	}
 }
 
+// With the reason of its predecessor, a job that Nomad is about to place would be withdrawn.
+func TestUnplacedOfAFormerJob(t *testing.T) {
+	n := newNomad(t)
+	v := watch(t, n)
+	check := func(when string, want bool) {
+		t.Helper()
+		if got := v.entry("u").Unplaced; (got != "") != want {
+			t.Errorf("%s: unplaced %q", when, got)
+		}
+	}
+	register := func(index uint64) {
+		v.Registered("u", Job{ID: id("u"), Namespace: "default", CreateIndex: index, ModifyIndex: index})
+	}
+	fail := func(index, job uint64) {
+		n.send(api.TopicEvaluation, "e", index, []string{id("u")}, map[string]any{"Evaluation": map[string]any{
+			"JobID": id("u"), "JobModifyIndex": job, "FailedTGAllocs": map[string]any{"pod": map[string]any{"NodesEvaluated": 3}},
+		}})
+	}
+	register(150)
+	fail(151, 150)
+	v.notified("u")
+	check("the first job", true)
+	register(200)
+	check("its successor", false)
+	fail(201, 150)
+	n.sendJob(id("v"), 202, false)
+	v.notified("v")
+	check("after a late evaluation", false)
+}
+
 func TestUnplaced(t *testing.T) {
 	n := newNomad(t)
 	v := watch(t, n)

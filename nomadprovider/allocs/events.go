@@ -86,8 +86,13 @@ func (c *Cache) handleEval(ev nomadstream.Event) error {
 	if m == nil {
 		return nil
 	}
-	c.updateExisting(k, func(e *Entry) bool { return e.setUnplaced(translate.UnplacedReason(m)) })
+	c.updateExisting(k, func(e *Entry) bool { return !ofFormerJob(v, e.Job) && e.setUnplaced(translate.UnplacedReason(m)) })
 	return nil
+}
+
+// ofFormerJob reports whether an evaluation was made for a purged job with the same ID. Nomad can still update it.
+func ofFormerJob(v *api.Evaluation, j Job) bool {
+	return v.JobModifyIndex != 0 && v.JobModifyIndex < j.CreateIndex
 }
 
 // setUnplaced stores the reason why Nomad cannot place the job, and reports whether the entry has changed. It does
@@ -125,6 +130,9 @@ func (e *Entry) putJob(j Job) bool {
 		return false
 	}
 	changed := e.Job.Stopped != j.Stopped || e.Job.ID != j.ID
+	if e.Job.CreateIndex < j.CreateIndex {
+		e.Unplaced = ""
+	}
 	e.Job = j
 	return changed
 }

@@ -181,7 +181,8 @@ func (c *Cache) listUnplaced(ctx context.Context, s *namespaceSync, jobs map[job
 	err := each(s.client, "/v1/evaluations", q, func(e *api.Evaluation) {
 		k, _ := c.key(e.JobID)
 		index, unplaced := latest[k]
-		if m := e.FailedTGAllocs[translate.GroupName]; m != nil && unplaced && e.ModifyIndex >= index {
+		m := e.FailedTGAllocs[translate.GroupName]
+		if m != nil && unplaced && e.ModifyIndex >= index && !ofFormerJob(e, jobs[k]) {
 			latest[k], out[k] = e.ModifyIndex, translate.UnplacedReason(m)
 		}
 	})
