@@ -177,7 +177,7 @@ e2e-scale:
 	$(TEST) -count=1 ./test/bench/scale
 
 # All components are written in Go, and these parts measure no memory. So trade memory for CPU time.
-e2e-pods e2e-heavy e2e-fleet e2e-clusters test-apps-short test-dev test-install: export GOGC := 250
+e2e-pods e2e-heavy e2e-fleet e2e-clusters test-apps-short test-dev install-steps: export GOGC := 250
 
 .PHONY: test-dev
 test-dev: programs bin/runsc ## Test nomad-kubelet dev: go install, your own Nomad and Kubernetes, several clients
@@ -218,8 +218,12 @@ dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw d
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 ./test/e2e -run TestMonitoring -panels=$(CURDIR)/bin/panels.json
 	$(GO) -C tools/dashboard run ./draw <bin/panels.json >docs/dashboard.png
 
-.PHONY: test-install
-test-install: programs network-programs bin/helm bin/cyclonedx-gomod ## Build a release, and follow docs/install.md
+.PHONY: test-install install-demo install-steps
+test-install: ## Build a release, and follow docs/install.md
+# The demo has the time limits of a user's machine. So make test runs it while its emulated VM can get a core.
+install-demo: INSTALL_FLAGS = -run TestDemo
+install-steps: INSTALL_FLAGS = -skip TestDemo
+test-install install-demo install-steps: programs network-programs bin/helm bin/cyclonedx-gomod
 	$(TEST) -count=1 -timeout 40m ./test/install $(INSTALL_FLAGS)
 
 .PHONY: test-clusters
@@ -339,8 +343,8 @@ suite:
 # would disturb. In a stage, only one lane may have the shared cluster of test/e2e. Only one may have real kubelets
 # (install, burst, netbridge), which kill each other's pods. e2e-quiet installs Debian packages for the unit tests.
 BACKGROUND := compile-race,lint
-QUIET_STAGE := e2e-quiet,unit-plain,unit-race test-netbridge-short,test-burst-short,e2e-scale
-BUSY_STAGE := e2e-pods,e2e-heavy e2e-fleet,test-dev e2e-clusters,test-apps-short test-install
+QUIET_STAGE := e2e-quiet,unit-plain,unit-race,e2e-scale test-netbridge-short,test-burst-short,install-demo
+BUSY_STAGE := e2e-pods,e2e-heavy e2e-fleet,test-dev e2e-clusters,test-apps-short install-steps
 
 .PHONY: test
 test: programs ## Run lint and all tests of CI (as root)

@@ -28,9 +28,7 @@ const nomadState = `nomad namespace list; nomad acl policy list; nomad acl token
 
 // TestInstall follows all of docs/install.md, on the platform with the hardest settings.
 func TestInstall(t *testing.T) {
-	release := newRelease(t, "")
-	t.Run("demo", release.testDemo)
-	s := release.on(t, emulation.Hardest)
+	s := newRelease(t, "").on(t, emulation.Hardest)
 	s.sh(t, "kubectl label namespace default pod-security.kubernetes.io/enforce=privileged")
 	step := func(name string, f func(*testing.T)) {
 		if !t.Run(name, f) {
@@ -84,8 +82,9 @@ func TestInstall(t *testing.T) {
 	})
 }
 
-// testDemo runs the demo in an unpacked release, without Go and without the programs of the checkout.
-func (s *site) testDemo(t *testing.T) {
+// TestDemo runs the demo in an unpacked release, without Go and without the programs of the checkout.
+func TestDemo(t *testing.T) {
+	s := newRelease(t, "")
 	var path []string
 	for _, dir := range filepath.SplitList(os.Getenv("PATH")) {
 		if _, err := os.Stat(dir + "/go"); err != nil && !strings.HasPrefix(dir, s.root) {
