@@ -2,7 +2,7 @@
 // (docs/namespaces.md). Every replica serves it.
 //
 // deploy/kubernetes/webhook.yaml selects the objects, so that the exempt ones do not depend on this program. The
-// webhook asks the API server instead of a cache, because a chart creates its namespace, policies and pods at once.
+// webhook asks the API server for each pod, because a chart creates its namespace, policies and pods at once.
 package offload
 
 import "github.com/nomad-kubelet/nomad-kubelet/translate"

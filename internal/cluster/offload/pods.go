@@ -105,6 +105,9 @@ type surroundings struct {
 	policy, cniPolicy, service string
 }
 
+// cached selects the API server's own cache. A consistent list waits up to 100 ms for a progress report of etcd.
+var cached = metav1.ListOptions{ResourceVersion: "0"}
+
 func (s *Server) lookAround(ctx context.Context, pod *corev1.Pod) (a surroundings, err error) {
 	if a.namespace, err = s.kube.CoreV1().Namespaces().Get(ctx, pod.Namespace, metav1.GetOptions{}); err != nil {
 		return a, fmt.Errorf("read the namespace: %w", err)
@@ -126,7 +129,7 @@ func (s *Server) lookAround(ctx context.Context, pod *corev1.Pod) (a surrounding
 	}
 	if policies && slices.ContainsFunc(s.config.VirtualNodes, func(n config.VirtualNode) bool { return !n.NetworkPolicies }) {
 		g.Go(func() error {
-			list, err := s.kube.NetworkingV1().NetworkPolicies(pod.Namespace).List(ctx, metav1.ListOptions{})
+			list, err := s.kube.NetworkingV1().NetworkPolicies(pod.Namespace).List(ctx, cached)
 			for i := 0; err == nil && i < len(list.Items); i++ {
 				if podfit.NetworkPolicy(&list.Items[i], pod) {
 					a.policy = list.Items[i].Name
@@ -136,8 +139,8 @@ func (s *Server) lookAround(ctx context.Context, pod *corev1.Pod) (a surrounding
 		})
 	}
 	if slices.ContainsFunc(s.config.VirtualNodes, lacksServices) {
-		// This is only for a warning, so an old answer or none is enough.
-		list, err := s.kube.CoreV1().Services(pod.Namespace).List(ctx, metav1.ListOptions{ResourceVersion: "0"})
+		// This is only for a warning, so an error does not count.
+		list, err := s.kube.CoreV1().Services(pod.Namespace).List(ctx, cached)
 		for i := 0; err == nil && i < len(list.Items); i++ {
 			if podfit.Service(&list.Items[i], pod) {
 				a.service = list.Items[i].Name
