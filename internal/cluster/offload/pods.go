@@ -7,10 +7,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	nodev1 "k8s.io/api/node/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
@@ -37,6 +41,7 @@ func (s *Server) reviewPod(ctx context.Context, pod *corev1.Pod, mode Mode) (v v
 	if mode == Sandbox {
 		pod.Spec.RuntimeClassName = new(cmp.Or(ptr.Deref(pod.Spec.RuntimeClassName, ""), translate.SandboxClass))
 		v.set("runtimeClassName", pod.Spec.RuntimeClassName)
+		s.addOverhead(ctx, pod, &v)
 		if err := selectLabel(pod, nodelabels.Sandbox, "true"); err != nil {
 			return v, err
 		}
@@ -65,6 +70,20 @@ func (s *Server) reviewPod(ctx context.Context, pod *corev1.Pod, mode Mode) (v v
 	}
 	err = v.place(pod, nodes)
 	return v, err
+}
+
+// addOverhead saves a second call of the webhook, which follows if the API server adds the overhead of the pod's class.
+// The API server checks the value, and reports a missing class.
+func (s *Server) addOverhead(ctx context.Context, pod *corev1.Pod, v *verdict) {
+	name := *pod.Spec.RuntimeClassName
+	class, err := recent(s.answers, "classes/"+name,
+		func() (*nodev1.RuntimeClass, error) {
+			return s.kube.NodeV1().RuntimeClasses().Get(ctx, name, metav1.GetOptions{})
+		})
+	if err == nil && class.Overhead != nil && len(pod.Spec.Overhead) == 0 {
+		pod.Spec.Overhead = class.Overhead.PodFixed.DeepCopy()
+		v.set("overhead", pod.Spec.Overhead)
+	}
 }
 
 // translate returns the fields for which a node would reject the pod.
@@ -109,8 +128,17 @@ type surroundings struct {
 var cached = metav1.ListOptions{ResourceVersion: "0"}
 
 func (s *Server) lookAround(ctx context.Context, pod *corev1.Pod) (a surroundings, err error) {
-	if a.namespace, err = s.kube.CoreV1().Namespaces().Get(ctx, pod.Namespace, metav1.GetOptions{}); err != nil {
-		return a, fmt.Errorf("read the namespace: %w", err)
+	var g errgroup.Group
+	policies := &networkingv1.NetworkPolicyList{}
+	if slices.ContainsFunc(s.config.VirtualNodes, func(n config.VirtualNode) bool { return !n.NetworkPolicies }) {
+		g.Go(func() (err error) {
+			policies, err = s.kube.NetworkingV1().NetworkPolicies(pod.Namespace).List(ctx, cached)
+			return err
+		})
+	}
+	a.namespace, err = s.kube.CoreV1().Namespaces().Get(ctx, pod.Namespace, metav1.GetOptions{})
+	if err := cmp.Or(err, g.Wait()); err != nil {
+		return a, fmt.Errorf("read the namespace and its NetworkPolicies: %w", err)
 	}
 	// Tell a caller nothing about the objects of other namespaces.
 	if mode := Mode(a.namespace.Labels[LabelRun]); mode != Always && mode != Sandbox {
@@ -119,38 +147,40 @@ func (s *Server) lookAround(ctx context.Context, pod *corev1.Pod) (a surrounding
 	if pod.Spec.HostNetwork {
 		return a, nil
 	}
-	var g errgroup.Group
-	policies := a.namespace.Labels[LabelPolicies] != "ignore"
-	if policies {
-		g.Go(func() (err error) {
-			a.cniPolicy, err = s.cniPolicies.Find(ctx, pod, a.namespace)
-			return err
-		})
-	}
-	if policies && slices.ContainsFunc(s.config.VirtualNodes, func(n config.VirtualNode) bool { return !n.NetworkPolicies }) {
-		g.Go(func() error {
-			list, err := s.kube.NetworkingV1().NetworkPolicies(pod.Namespace).List(ctx, cached)
-			for i := 0; err == nil && i < len(list.Items); i++ {
-				if podfit.NetworkPolicy(&list.Items[i], pod) {
-					a.policy = list.Items[i].Name
-				}
-			}
-			return err
-		})
-	}
 	if slices.ContainsFunc(s.config.VirtualNodes, lacksServices) {
 		// This is only for a warning, so an error does not count.
-		list, err := s.kube.CoreV1().Services(pod.Namespace).List(ctx, cached)
+		list, err := recent(s.answers, "services/"+pod.Namespace,
+			func() (*corev1.ServiceList, error) { return s.kube.CoreV1().Services(pod.Namespace).List(ctx, cached) })
 		for i := 0; err == nil && i < len(list.Items); i++ {
 			if podfit.Service(&list.Items[i], pod) {
 				a.service = list.Items[i].Name
 			}
 		}
 	}
-	if err := g.Wait(); err != nil {
-		return a, fmt.Errorf("read the network policies: %w", err)
+	if a.namespace.Labels[LabelPolicies] == "ignore" {
+		return a, nil
+	}
+	for _, p := range policies.Items {
+		if podfit.NetworkPolicy(&p, pod) {
+			a.policy = p.Name
+		}
+	}
+	if a.cniPolicy, err = s.cniPolicies.Find(ctx, pod, a.namespace); err != nil {
+		return a, fmt.Errorf("read the policies of Cilium or Calico: %w", err)
 	}
 	return a, nil
+}
+
+// recent reuses an answer of the API server for a second.
+func recent[T any](answers *utilcache.Expiring, key string, read func() (T, error)) (T, error) {
+	if found, ok := answers.Get(key); ok {
+		return found.(T), nil
+	}
+	answer, err := read()
+	if err == nil {
+		answers.Set(key, answer, time.Second)
+	}
+	return answer, err
 }
 
 // checkPolicies refuses a pod that would lose a policy on a node.

@@ -19,6 +19,7 @@ import (
 	admissionv1 "k8s.io/api/admission/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
 
@@ -47,6 +48,7 @@ type Server struct {
 	config      *config.Config
 	log         hclog.Logger
 	cniPolicies *cnipolicy.Finder
+	answers     *utilcache.Expiring // see [recent]
 	certificate tls.Certificate
 	// publishing slows down a fight with another writer of the caBundle.
 	publishing *rate.Limiter
@@ -66,7 +68,7 @@ func New(kube kubernetes.Interface, c *config.Config, nodeIP string, log hclog.L
 	return &Server{
 		kube: kube, config: c, log: log, cniPolicies: cnipolicy.New(kube.CoreV1().RESTClient()), certificate: certificate,
 		bytes: semaphore.NewWeighted(4 * maxBytes), values: semaphore.NewWeighted(maxValues),
-		translating: semaphore.NewWeighted(1), publishing: rate.NewLimiter(1, 5),
+		translating: semaphore.NewWeighted(1), publishing: rate.NewLimiter(1, 5), answers: utilcache.NewExpiring(),
 	}, nil
 }
 

@@ -10,14 +10,22 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/figures"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // BenchmarkWebhook creates pods in turns in namespaces with and without the label. No scheduler takes them. Without the
 // pod network, the webhook also reads the NetworkPolicies and Services.
 func BenchmarkWebhook(b *testing.B) {
-	c, report := testbed.Up(b, devcluster.Options{PortBase: 23120, NoDocker: true}), figures.New(*strict)
+	c := testbed.Up(b, devcluster.Options{PortBase: 23120, NoDocker: true, Configure: func(c *config.Config) {
+		// The test of KVM can fill a core for the first 20 seconds.
+		c.VirtualNodes[0].Runtimes = map[string]translate.Runtime{
+			"nomad-vm": {Driver: translate.DriverQemu, Config: map[string]any{"accelerator": "tcg"}},
+		}
+	}})
+	report := figures.New(*strict)
 	modes, core := []offload.Mode{offload.Never, offload.Always, offload.Sandbox}, c.Kube.CoreV1()
 	pod := testbed.Pod("")
 	pod.Spec.SchedulerName = "none"
