@@ -102,6 +102,12 @@ demo: ## Start a local cluster and run the examples [NET=1: with the pod network
 network-programs:
 	@$(MAKE) --no-print-directory -j2 $(NET_BINS)
 
+# SeaweedFS and the CSI driver of the tests. They are not in bin, where Nomad would run them as CNI plugins.
+.PHONY: storage-programs
+storage-programs:
+	@$(COMPILE) $(GO) run ./tools/programs bin/storage/weed
+	@$(BUILD) -ldflags "-s -w" -o bin/storage/ ./test/internal/storagelab/testcsi $(PROGRESS)
+
 .PHONY: demo-down
 demo-down: ## Stop the demo, and delete everything except its cache and logs
 	@[ -x bin/nomad-kubelet ] || $(MAKE) --no-print-directory build
@@ -143,7 +149,7 @@ compile-race:
 # These end-to-end tests require more third-party programs, which take long to build.
 MONITORING_TESTS := ^Test(AlertRules|Autoscaling|Monitoring|TopNodes)$$
 
-# The other end-to-end tests have five parts. A test that no list names is in e2e-pods.
+# The other end-to-end tests have six parts. A test that no list names is in e2e-pods.
 # These measure time, memory or connections, or disturb the shared cluster:
 QUIET_TESTS := BackoffTiming ClientUpgrade ContainerStartDelay ExecBulk FinishedPods HangingPreStopHook KilledClients \
 	Logs LogsOfRuns ProbeTimeout ReadinessProbe RemoteCommand ShortSecondRun StopSignalOfImage TwoClustersOnOneNomad
@@ -153,12 +159,14 @@ CLUSTER_TESTS := AccessControl AgentConnections DiskPressure EphemeralContainers
 	NoJobOutlivesItsPod NodePerClient Resilience TopologyHints VirtualMachineSurvivesClientRestart
 # These emulate a VM, or start many pods at once:
 HEAVY_TESTS := ClaimLock DiskLimits Example.* PrivateRegistry RuntimesAgree Thorough.* VirtualMachine.*
+# These share a cluster with two clients and a storage server:
+STORAGE_TESTS := Storage.*
 
 named = ^Test($(subst $() ,|,$(strip $1)))$$
 # The factor for the time limits of waits.
 PATIENCE ?= 3
 E2E = PATH="$(CURDIR)/bin:$$PATH" tools/test/apart.sh $(TEST) -count=1 -timeout 40m ./test/e2e -patience=$(PATIENCE)
-E2E_PARTS := e2e-quiet e2e-pods e2e-heavy e2e-fleet e2e-clusters e2e-scale
+E2E_PARTS := e2e-quiet e2e-pods e2e-heavy e2e-fleet e2e-clusters e2e-storage e2e-scale
 
 .PHONY: test-e2e $(E2E_PARTS)
 test-e2e: $(E2E_PARTS) ## Run the end-to-end tests with real components
@@ -166,18 +174,25 @@ $(E2E_PARTS): programs bin/runsc
 e2e-quiet:
 	$(E2E) -parallel 2 -run '$(call named,$(QUIET_TESTS))'
 e2e-pods:
-	$(E2E) -parallel 5 -skip '$(MONITORING_TESTS)|$(call named,$(QUIET_TESTS) $(FLEET_TESTS) $(CLUSTER_TESTS) $(HEAVY_TESTS))'
+	$(E2E) -parallel 5 \
+		-skip '$(MONITORING_TESTS)|$(call named,$(QUIET_TESTS) $(FLEET_TESTS) $(CLUSTER_TESTS) $(HEAVY_TESTS) $(STORAGE_TESTS))'
 e2e-heavy:
 	$(E2E) -parallel 2 -run '$(call named,$(HEAVY_TESTS))' -skip '$(call named,$(QUIET_TESTS) $(CLUSTER_TESTS))'
 e2e-fleet:
 	E2E_PORT_BASE=21100 $(E2E) -shared=false -parallel 1 -run '$(call named,$(FLEET_TESTS))'
 e2e-clusters:
 	E2E_PORT_BASE=21200 $(E2E) -shared=false -parallel 1 -run '$(call named,$(CLUSTER_TESTS))'
+e2e-storage: storage-programs
+	E2E_PORT_BASE=21600 $(E2E) -shared=false -parallel 4 -run '$(call named,$(STORAGE_TESTS))' $(STORAGE_FLAGS)
 e2e-scale:
 	$(TEST) -count=1 ./test/bench/scale
 
 # All components are written in Go, and these parts measure no memory. So trade memory for CPU time.
-e2e-pods e2e-heavy e2e-fleet e2e-clusters test-apps-short test-dev install-steps: export GOGC := 250
+e2e-pods e2e-heavy e2e-fleet e2e-clusters e2e-storage test-apps-short test-dev install-steps: export GOGC := 250
+
+.PHONY: test-storage
+test-storage: ## Run the tests of volumes with their long cases (as root, not in CI)
+	@$(MAKE) --no-print-directory e2e-storage STORAGE_FLAGS=-long
 
 .PHONY: test-dev
 test-dev: programs bin/runsc ## Test nomad-kubelet dev: go install, your own Nomad and Kubernetes, several clients
@@ -256,11 +271,11 @@ test-newest: $(NEWEST_BINS) ## Run test-install with the newest Kubernetes, buil
 	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS=-bin=bin/newest
 
 .PHONY: test-burst
-test-burst: programs network-programs bin/promtool ## Run the tests of bursting (as root)
+test-burst: programs network-programs storage-programs bin/promtool ## Run the tests of bursting (as root)
 	$(GO) test -count=1 -timeout 30m ./test/burst -skip TestPlatform
 
 .PHONY: test-burst-short
-test-burst-short: programs network-programs ## Run only the main tests of bursting
+test-burst-short: programs network-programs storage-programs ## Run only the main tests of bursting
 	$(TEST) -count=1 -timeout 20m ./test/burst -run 'Test(Pages|Limits|Refusals|Admission|NeverMoved|Killed|Parity|Label)'
 
 .PHONY: test-platforms
@@ -285,6 +300,7 @@ bench-fleet: programs ## Measure the loss and the drain of a Nomad client (as ro
 	$(GO) test -count=1 -timeout 20m ./test/bench/fleet -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-kubelet
+bench-kubelet: storage-programs
 bench-kubelet: programs network-programs ## Compare starts, streams and pgbench with a real kubelet (as root, 11 minutes)
 	$(GO) test -count=1 -timeout 30m ./test/bench/kubelet -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
@@ -344,13 +360,14 @@ suite:
 # (install, burst, netbridge), which kill each other's pods. e2e-quiet installs Debian packages for the unit tests.
 BACKGROUND := compile-race,lint
 QUIET_STAGE := e2e-quiet,unit-plain,unit-race,e2e-scale test-netbridge-short,test-burst-short,install-demo
-BUSY_STAGE := e2e-pods,e2e-heavy e2e-fleet,test-dev e2e-clusters,test-apps-short install-steps
+BUSY_STAGE := e2e-pods,e2e-heavy e2e-fleet,test-dev e2e-clusters,test-apps-short install-steps,e2e-storage
 
 .PHONY: test
 test: programs ## Run lint and all tests of CI (as root)
-	@$(MAKE) --no-print-directory -j2 $(NET_BINS) bin/runsc bin/helm bin/cyclonedx-gomod bin/built/gotestsum
+	@$(MAKE) --no-print-directory -j2 $(NET_BINS) bin/runsc bin/helm bin/cyclonedx-gomod bin/built/gotestsum \
+		storage-programs
 	@TEST_EVERYTHING=1 GOTEST='bin/built/gotestsum --format=testname --hide-summary=skipped --' \
-		PART_MAKE='$(MAKE_COMMAND) --no-print-directory -o programs -o network-programs' \
+		PART_MAKE='$(MAKE_COMMAND) --no-print-directory -o programs -o network-programs -o storage-programs' \
 		tools/test/lanes.sh '$(BACKGROUND)' '$(QUIET_STAGE)' '$(BUSY_STAGE)'
 
 .PHONY: test-long

@@ -101,7 +101,7 @@ func stop(dir string, keepLogs bool) (err error) {
 			return err
 		}
 	}
-	return errors.Join(err, os.RemoveAll(dir))
+	return errors.Join(err, devcluster.RemoveAll(dir))
 }
 
 func defaults(c *config.Config) {

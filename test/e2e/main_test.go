@@ -73,7 +73,7 @@ var sharedCluster = flag.Bool("shared", true, "start the shared cluster; tests w
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	os.Exit(run(m))
+	os.Exit(stopStorage(run(m)))
 }
 
 func run(m *testing.M) int {
@@ -82,7 +82,7 @@ func run(m *testing.M) int {
 	if err != nil {
 		return fail(err)
 	}
-	defer os.RemoveAll(dir)
+	defer devcluster.RemoveAll(dir)
 	opts := options(dir, portBase())
 	opts.MockRuntime, opts.VMImage = true, true
 	_, err = os.Stat(filepath.Join(binDir(), "runsc"))

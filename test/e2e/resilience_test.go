@@ -31,34 +31,44 @@ type testCluster struct {
 
 func newTestCluster(t *testing.T, ports int, change func(*devcluster.Options)) *testCluster {
 	t.Helper()
+	h, err := startTestCluster(t.Context(), ports, change)
+	must(t, err)
+	t.Cleanup(func() {
+		if err := h.discard(t.Failed()); err != nil {
+			t.Errorf("stop the cluster: %v", err)
+		}
+	})
+	return h
+}
+
+func startTestCluster(ctx context.Context, ports int, change func(*devcluster.Options)) (*testCluster, error) {
 	dir, err := os.MkdirTemp("", "nke2e")
 	if err != nil {
-		t.Fatal(err)
+		return nil, err
 	}
-	opts := options(dir, ports)
-	opts.MockRuntime = true
-	opts.NoDocker = true
-	change(&opts)
-	c, err := devcluster.Up(t.Context(), opts)
-	if c != nil {
-		t.Cleanup(func() {
-			if t.Failed() {
-				saveLogs(c)
-			}
-			if err := c.Down(context.Background()); err != nil {
-				t.Errorf("stop the cluster: %v", err)
-			}
-			_ = os.RemoveAll(dir) // only logs are left
-		})
+	h := &testCluster{opts: options(dir, ports)}
+	h.opts.MockRuntime, h.opts.NoDocker = true, true
+	change(&h.opts)
+	if h.Cluster, err = devcluster.Up(ctx, h.opts); h.Cluster == nil {
+		return nil, err
+	}
+	if err == nil {
+		_, h.kube, h.nomad, err = clients(h.Cluster)
 	}
 	if err != nil {
-		t.Fatal(err)
+		return nil, errors.Join(err, h.discard(true))
 	}
-	h := &testCluster{Cluster: c, opts: opts}
-	if _, h.kube, h.nomad, err = clients(c); err != nil {
-		t.Fatal(err)
+	return h, nil
+}
+
+// discard stops the cluster, and deletes its directory.
+func (h *testCluster) discard(keepLogs bool) error {
+	if keepLogs {
+		saveLogs(h.Cluster)
 	}
-	return h
+	err := h.Down(context.Background())
+	_ = devcluster.RemoveAll(h.Dir()) // only logs are left
+	return err
 }
 
 func (h *testCluster) start(t *testing.T, name string) {

@@ -154,7 +154,7 @@ func (c *Cluster) stopJobs(ctx context.Context) error {
 	c.eachUserAllocation(client, jobs, func(a *api.Allocation, q *api.QueryOptions) {
 		_ = client.Allocations().GC(a, q) // after an error, Nomad deletes the directory later
 		if c.changes.AgentJob {
-			os.RemoveAll(podfiles.Dir(a.ID))
+			RemoveAll(podfiles.Dir(a.ID))
 		}
 	})
 	for _, j := range jobs {
@@ -240,7 +240,7 @@ func (c *Cluster) allocations() []string {
 // clearFiles deletes the files that the cluster created, both in the state directory and elsewhere on the machine.
 func (c *Cluster) clearFiles() error {
 	for _, id := range c.allocations() {
-		os.RemoveAll(podfiles.Dir(id))
+		RemoveAll(podfiles.Dir(id))
 	}
 	if c.opts.VMImage && len(otherClusters(c.opts.Dir)) == 0 {
 		for file := range vmImageFiles {
@@ -254,7 +254,7 @@ func (c *Cluster) clearFiles() error {
 	}
 	var errs []error
 	if short := c.opts.shortDir(); short != c.opts.Dir {
-		errs = append(errs, os.RemoveAll(short))
+		errs = append(errs, RemoveAll(short))
 		os.Remove(filepath.Dir(short))
 	}
 	// Remove only the cluster's own files. The user chooses the state directory (--dir), and may have other files in
@@ -265,7 +265,7 @@ func (c *Cluster) clearFiles() error {
 	} {
 		paths, _ := filepath.Glob(filepath.Join(c.opts.Dir, pattern))
 		for _, path := range paths {
-			errs = append(errs, os.RemoveAll(path))
+			errs = append(errs, RemoveAll(path))
 		}
 	}
 	if c.hasAgent() || c.changes.AgentJob {

@@ -149,30 +149,15 @@ func (c *Cluster) removeContainers(ctx context.Context) error {
 // clearMounts unmounts everything in the cluster's directories. It also unmounts the network namespaces of the
 // cluster's VMs.
 func (c *Cluster) clearMounts() error {
-	data, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return err
-	}
 	dirs := []string{c.opts.Dir, c.opts.CacheDir, c.opts.shortDir()}
 	allocs := c.allocations()
-	n := 0
-	lines := strings.Split(string(data), "\n")
-	for _, line := range slices.Backward(lines) {
-		f := strings.Fields(line)
-		if len(f) < 5 {
-			continue
-		}
-		path := strings.ReplaceAll(f[4], `\040`, " ")
+	n, err := unmount(func(path string) bool {
 		netns := filepath.Dir(path) == "/run/netns" || filepath.Dir(path) == "/var/run/netns"
-		own := netns && slices.Contains(allocs, filepath.Base(path)) ||
-			slices.ContainsFunc(dirs, func(dir string) bool { return path == dir || strings.HasPrefix(path, dir+"/") })
-		if !own {
-			continue
-		}
-		if err := unix.Unmount(path, unix.MNT_DETACH); err != nil {
-			return fmt.Errorf("unmount %s: %w", path, err)
-		}
-		n++
+		return netns && slices.Contains(allocs, filepath.Base(path)) ||
+			slices.ContainsFunc(dirs, func(dir string) bool { return within(path, dir) })
+	})
+	if err != nil {
+		return err
 	}
 	for _, id := range allocs {
 		os.Remove(filepath.Join("/var/run/netns", id))

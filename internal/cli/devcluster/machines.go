@@ -78,6 +78,9 @@ func (m *Machine) dir() string {
 	return filepath.Join(m.c.opts.shortDir(), fmt.Sprintf("nkc%d", m.index))
 }
 
+// DataDir returns Nomad's data_dir on the machine. Only [Machine.Path] shows what the machine has mounted there.
+func (m *Machine) DataDir() string { return m.dir() }
+
 // cable returns the name of the device that connects the machine to the cluster's bridge.
 func (m *Machine) cable() string { return fmt.Sprintf("nkc%d-%d", m.c.opts.PortBase, m.index) }
 
@@ -281,6 +284,16 @@ func (m *Machine) enter(cmd command) (command, error) {
 	return cmd, nil
 }
 
+// Command returns a command that runs on the machine. It fails if the machine is off.
+func (m *Machine) Command(ctx context.Context, path string, args ...string) *exec.Cmd {
+	inside, err := m.enter(command{path: path, args: args})
+	cmd := exec.CommandContext(ctx, inside.path, inside.args...)
+	if err != nil {
+		cmd.Err = err
+	}
+	return cmd
+}
+
 func (m *Machine) dockerdCommand() (command, error) {
 	cmd, err := m.c.dockerd(filepath.Join(m.dir(), "docker.json"), "--host="+m.DockerHost(), "--host="+defaultDockerHost,
 		"--data-root="+filepath.Join(m.dir(), "docker"),
@@ -335,7 +348,7 @@ func (c *Cluster) removeMachines(ctx context.Context) error {
 		for _, dir := range slices.Concat(v1, v2) {
 			removeCgroup(dir)
 		}
-		errs = append(errs, os.RemoveAll(m.dir()))
+		errs = append(errs, RemoveAll(m.dir()))
 		c.printf("  removed %s", m.Name)
 	}
 	return errors.Join(errs...)

@@ -26,6 +26,9 @@ func (c *Cluster) onPremDir(elem ...string) string {
 	return filepath.Join(append([]string{c.opts.shortDir(), "on-prem"}, elem...)...)
 }
 
+// KubeletDir returns the root directory of the real kubelet.
+func (c *Cluster) KubeletDir() string { return c.onPremDir("kubelet") }
+
 // onPremBridge returns the name of the pod bridge on the regular Kubernetes node.
 func (c *Cluster) onPremBridge() string { return fmt.Sprintf("nknode%d", c.opts.PortBase) }
 
@@ -229,7 +232,7 @@ func (c *Cluster) kubeletCommand() (command, error) {
 		return command{}, err
 	}
 	return c.inNode(command{path: path, args: []string{
-		"--config=" + file, "--kubeconfig=" + kubeconfig, "--root-dir=" + c.onPremDir("kubelet"),
+		"--config=" + file, "--kubeconfig=" + kubeconfig, "--root-dir=" + c.KubeletDir(),
 		"--hostname-override=" + OnPremNode, "--node-ip=" + c.onPremAddress().String(),
 		"--tls-cert-file=" + p.path(cert+"-serving.crt"), "--tls-private-key-file=" + p.path(cert+"-serving.key"),
 		"--node-labels=kubernetes.io/arch=" + runtime.GOARCH,

@@ -18,7 +18,7 @@ func (c *Cluster) clearOnPremNode() error {
 	if err != nil {
 		return err
 	}
-	errs := []error{c.deleteBridge(c.onPremBridge()), os.RemoveAll(c.onPremDir())}
+	errs := []error{c.deleteBridge(c.onPremBridge()), RemoveAll(c.onPremDir())}
 	c.clearFirewall(subnet)
 	// Remove the links to the pods' logs. The kubelet creates them in this directory even if PodLogsDir is set.
 	links, _ := filepath.Glob("/var/log/containers/*.log")

@@ -78,6 +78,12 @@ func (c *Cluster) spawn(name string, cmd command) (*child, error) {
 	return ch, nil
 }
 
+// Spawn starts another program as a component. [Cluster.Down] kills it with its children.
+func (c *Cluster) Spawn(name, path string, args ...string) error {
+	_, err := c.spawn(name, command{path: path, args: args})
+	return err
+}
+
 // childOf waits until a process has a child, and returns the child. It returns pid if the process ends first.
 func childOf(pid int) int {
 	for ; alive(pid); time.Sleep(time.Millisecond) {

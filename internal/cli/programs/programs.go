@@ -33,6 +33,8 @@ const (
 	CoreDNS = "1.8.4"
 	// Runc is only for the tests with Docker 29, whose containers have a time namespace.
 	Runc = "1.4.1"
+	// SeaweedFS is only for the tests of shared volumes.
+	SeaweedFS = "4.18"
 )
 
 // Store is a directory with installed programs.
@@ -67,6 +69,8 @@ func (s Store) product(program string) (product, bool) {
 		return product{"CoreDNS", CoreDNS, CoreDNS, []string{"-version"}, fromConda("coredns")}, true
 	case "runc":
 		return product{"runc", Runc, "1.2", []string{"--version"}, fromConda("runc")}, true
+	case "weed":
+		return product{"SeaweedFS", SeaweedFS, SeaweedFS, []string{"version"}, fromConda("seaweedfs")}, true
 	case "etcd":
 		return product{"etcd", etcdVersion(), "3.5", []string{"--version"}, buildEtcd}, true
 	case "kubectl":
@@ -116,7 +120,7 @@ func (s Store) Install(ctx context.Context, program string) (string, error) {
 	return path, os.WriteFile(complete, nil, 0o644)
 }
 
-var versionNumber = regexp.MustCompile(`\d+\.\d+\.\d+`)
+var versionNumber = regexp.MustCompile(`\d+\.\d+(\.\d+)?`)
 
 // Check returns an error if a user's own copy of a program does not run, or is too old. It accepts all programs that
 // this package does not provide.

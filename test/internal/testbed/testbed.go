@@ -56,7 +56,7 @@ func Up(tb testing.TB, o devcluster.Options) *Cluster {
 			if c.Must(c.Down(context.Background())); tb.Failed() {
 				tb.Log("the logs are in", filepath.Join(dir, "logs"))
 			} else {
-				c.Must(os.RemoveAll(dir))
+				c.Must(devcluster.RemoveAll(dir))
 			}
 		})
 	}
