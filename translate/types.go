@@ -6,6 +6,9 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/sharedvolume"
 )
 
 const (
@@ -107,6 +110,18 @@ type HostAccess struct {
 	ImageHosts []string `json:"imageHosts,omitempty"`
 	// ImageCache has no effect. The agent always caches disk images, next to Nomad's allocations.
 	ImageCache string `json:"imageCache,omitempty"`
+	// NFSServers are the names and addresses of the NFS servers whose volumes clients may mount.
+	NFSServers []string `json:"nfsServers,omitempty"`
+	// NFSPaths are the directories, as SERVER:/PATH, that an nfs volume in a pod's own spec may be in.
+	NFSPaths []string `json:"nfsPaths,omitempty"`
+	// CSIDrivers are the cluster's CSI drivers whose volumes clients may mount. Each needs its node plugin on the
+	// clients.
+	CSIDrivers []string `json:"csiDrivers,omitempty"`
+}
+
+// Shared returns the part that is about the cluster's volumes.
+func (h HostAccess) Shared() sharedvolume.Access {
+	return sharedvolume.Access{NFSServers: h.NFSServers, NFSPaths: h.NFSPaths, CSIDrivers: h.CSIDrivers}
 }
 
 // Runtime defines what a RuntimeClass means on a virtual node. It is an entry of virtualNodes[].runtimes.
@@ -200,6 +215,8 @@ type Claim struct {
 	Volume *corev1.PersistentVolumeSpec
 	// Paths has one entry for each client that has the Nomad host volume: the directory of the volume on that client.
 	Paths []string
+	// Driver is the spec of the CSIDriver object of a volume of the cluster, or nil if there is none.
+	Driver *storagev1.CSIDriverSpec
 }
 
 // Item is a reference to a value that is looked up later, such as an entry of a Secret, or a token. Key is the item's

@@ -303,6 +303,9 @@ func (c *Config) Validate() error {
 		if dir := n.HostAccess.HugePages; dir != "" && !path.IsAbs(dir) {
 			bad("%s.hostAccess.hugePages: %q must be an absolute path", at, dir)
 		}
+		for _, err := range n.HostAccess.Shared().Validate() {
+			bad("%s.hostAccess.%v", at, err)
+		}
 		for _, a := range n.HostAccess.PCIDevices {
 			if !translate.ValidPCIAddress(a) {
 				bad("%s.hostAccess.pciDevices: %q must be a PCI address in lower case, such as 0000:3b:00.0", at, a)
