@@ -39,7 +39,9 @@ func (h *testCluster) testSuspendFaults(t *testing.T, ns string) {
 		run := func(script string) {
 			eventually(t, 2*time.Minute, "the guest runs after "+after, func() (err error) {
 				if out, err = h.execInVM(t, p, "sh", "-c", script); err != nil {
-					err = fmt.Errorf("%w: %s", err, out)
+					console, _ := h.kube.CoreV1().Pods(ns).GetLogs(p.Name, &corev1.PodLogOptions{TailLines: new(int64(10))}).
+						DoRaw(t.Context()) // the pod may have no log
+					err = fmt.Errorf("%w: %s\nconsole: %q", err, out, console)
 				}
 				return err
 			})
