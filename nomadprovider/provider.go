@@ -25,6 +25,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/election"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientnodes"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
@@ -221,7 +222,10 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 	if !p.Config.Volumes.NoProvisioning {
 		g.Go(func() error {
 			hostvolumes.Run(ctx, hostvolumes.Options{
-				Kube: p.Kube, Agents: agentConns, Nodes: volumeNodes, Log: p.Log.Named("volumes"),
+				Kube: p.Kube, Agents: agentConns, Nodes: volumeNodes, Log: p.Log.Named("volumes"), Recorder: recorder,
+				Abandoned: &abandoned.List{
+					Nomad: p.Nomad, Namespace: nodes[0].config.Namespace, Cluster: p.Cluster, Connected: agentConns.IsConnected,
+				},
 			})
 			return nil
 		})

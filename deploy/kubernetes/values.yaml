@@ -7,6 +7,9 @@ config:
 podNetwork:
   consulAddress: ""
 
+# Add the StorageClass nomad-sized-volume, which enforces the size of its claims (docs/storage.md).
+sizedVolumes: false
+
 # Objects for the Prometheus Operator and Grafana (docs/monitoring.md).
 monitoring:
   enabled: false

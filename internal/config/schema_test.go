@@ -38,6 +38,7 @@ type chartValues struct {
 		FSGroup    any `json:"fsGroup"`
 	} `json:"podSecurityContext"`
 	ApproveCertificates       bool     `json:"approveCertificates"`
+	SizedVolumes              bool     `json:"sizedVolumes"`
 	HostNetwork               bool     `json:"hostNetwork"`
 	ResourceQuota             bool     `json:"resourceQuota"`
 	SecurityContextConstraint string   `json:"securityContextConstraint"`

@@ -94,6 +94,7 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 		return err
 	}
 	a.resumeVMs()
+	a.tidyStore(ctx)
 	g.Go(func() error { a.removeDiskContainers(ctx); return nil })
 	g.Go(func() error { return a.Serve(ctx, l) })
 	g.Go(func() error { return a.clean(ctx) })
@@ -162,6 +163,9 @@ func (a *Agent) handler() http.Handler {
 	mux.HandleFunc("PUT "+agentapi.VolumesPath, a.writeVolumes)
 	mux.HandleFunc("PUT "+agentapi.StoragePath, a.serveStorage)
 	mux.HandleFunc("DELETE "+agentapi.StoragePath, a.serveStorage)
+	mux.HandleFunc("PUT "+agentapi.SizedPath, a.serveStorage)
+	mux.HandleFunc("PATCH "+agentapi.SizedPath, a.serveStorage)
+	mux.HandleFunc("DELETE "+agentapi.SizedPath, a.serveStorage)
 	mux.HandleFunc("POST "+agentapi.UsagePath, a.serveUsage)
 	mux.HandleFunc("GET "+agentapi.DisksPath, a.serveDisks)
 	mux.HandleFunc("POST "+agentapi.ClaimsPath, a.serveClaimUsage)

@@ -1,51 +1,58 @@
 package agent
 
 import (
+	"context"
 	"errors"
-	"fmt"
-	"io/fs"
 	"net/http"
-	"os"
-	"path/filepath"
 	"regexp"
+	"strconv"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumestore"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 )
 
 // validVolume matches the names of PersistentVolumes.
 var validVolume = regexp.MustCompile(`^[a-z0-9-]+$`)
 
-// serveStorage creates or deletes a PersistentVolume.
+func (a *Agent) store() volumestore.Store { return volumestore.Beside(a.Allocations) }
+
+// serveStorage creates, grows or deletes a PersistentVolume.
 func (a *Agent) serveStorage(w http.ResponseWriter, r *http.Request) {
 	name := r.URL.Query().Get(agentapi.VolumeParam)
-	if !validVolume.MatchString(name) {
-		http.Error(w, fmt.Sprintf("invalid volume name %q", name), http.StatusBadRequest)
-		return
-	}
-	at := podfiles.Persistent(a.Allocations, name)
+	var size int64
 	var err error
-	if r.Method == http.MethodDelete {
-		err = safedir.RemoveAll(at)
-	} else {
-		err = makeVolume(at)
+	if r.URL.Path == agentapi.SizedPath && r.Method != http.MethodDelete {
+		if size, err = strconv.ParseInt(r.URL.Query().Get(agentapi.SizeParam), 10, 64); err != nil || size <= 0 {
+			http.Error(w, "size: want a positive number of bytes", http.StatusBadRequest)
+			return
+		}
 	}
-	if err != nil {
+	switch r.Method {
+	case http.MethodPut:
+		err = a.store().Make(r.Context(), name, size)
+	case http.MethodPatch:
+		err = a.store().Grow(r.Context(), name, size, func() bool { return false })
+	case http.MethodDelete:
+		err = a.store().Delete(r.Context(), name)
+	}
+	switch {
+	case errors.Is(err, volumestore.ErrName):
+		http.Error(w, err.Error(), http.StatusBadRequest)
+	case errors.Is(err, volumestore.ErrNoSpace):
+		http.Error(w, err.Error(), http.StatusInsufficientStorage)
+	case errors.Is(err, volumestore.ErrInUse):
+		http.Error(w, err.Error(), http.StatusConflict)
+	case err != nil:
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 	}
 }
 
-// makeVolume creates a directory that is writable for all users. It does not change an existing directory.
-func makeVolume(at string) error {
-	if err := os.MkdirAll(filepath.Dir(at), 0o700); err != nil {
-		return err
-	}
-	if err := os.Mkdir(at, 0o777); err != nil {
-		if errors.Is(err, fs.ErrExist) {
-			return nil
+// tidyStore begins to delete what an earlier agent has left unfinished. Call it before the agent serves requests.
+func (a *Agent) tidyStore(ctx context.Context) {
+	remove := a.store().Leftovers()
+	go func() {
+		if err := remove(ctx); err != nil {
+			a.Log.Warn("deleting unfinished volumes failed", "error", err)
 		}
-		return err
-	}
-	return os.Chmod(at, 0o777) // Mkdir applies the umask
+	}()
 }

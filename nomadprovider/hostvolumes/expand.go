@@ -2,16 +2,28 @@ package hostvolumes
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
+
+// annMoving marks a volume that is being copied to another client, at its present size.
+const annMoving = translate.Domain + "/moving"
+
+// errResizePending is the message of the claim's condition FileSystemResizePending.
+var errResizePending = errors.New("the Nomad client cannot grow a mounted file system, because its agent lacks " +
+	"CAP_SYS_RESOURCE: the volume grows when all of its pods have ended")
 
 // annProvisioner is the annotation with the provisioner of a claim.
 const annProvisioner = "volume.kubernetes.io/storage-provisioner"
@@ -38,7 +50,9 @@ func expandClaims(
 			err = expand(ctx, o, x.(*corev1.PersistentVolumeClaim))
 		}
 		if err != nil && ctx.Err() == nil {
-			o.Log.Warn("expanding claim failed, retrying", "claim", key, "error", err)
+			if !errors.Is(err, errResizePending) {
+				o.Log.Warn("expanding claim failed, retrying", "claim", key, "error", err)
+			}
 			queue.AddRateLimited(key)
 		} else {
 			queue.Forget(key)
@@ -61,14 +75,71 @@ func expand(ctx context.Context, o Options, claim *corev1.PersistentVolumeClaim)
 	if err != nil || clientOf(pv) == "" || pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID {
 		return err
 	}
-	if want := claim.Spec.Resources.Requests.Storage(); want.Cmp(*pv.Spec.Capacity.Storage()) > 0 {
-		patch := fmt.Appendf(nil, `{"spec":{"capacity":{"storage":%q}}}`, want)
-		if pv, err = volumes.Patch(ctx, pv.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+	want := *claim.Spec.Resources.Requests.Storage()
+	if want.Cmp(*pv.Spec.Capacity.Storage()) < 0 {
+		want = *pv.Spec.Capacity.Storage()
+	}
+	var pending bool
+	if volumesize.Enforced(&pv.Spec) > 0 {
+		if want, pending, err = grow(ctx, o, pv, want); err != nil {
+			if o.Recorder != nil && o.owns(pv) {
+				o.Recorder.Event(claim, corev1.EventTypeWarning, "VolumeResizeFailed", err.Error())
+			}
 			return err
 		}
 	}
-	claim = claim.DeepCopy()
-	claim.Status.Capacity = pv.Spec.Capacity
-	_, err = o.Kube.CoreV1().PersistentVolumeClaims(claim.Namespace).UpdateStatus(ctx, claim, metav1.UpdateOptions{})
+	if !want.Equal(*pv.Spec.Capacity.Storage()) {
+		patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q},"spec":{"capacity":{"storage":%q}}}`,
+			pv.ResourceVersion, &want)
+		if _, err = volumes.Patch(ctx, pv.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+			return err
+		}
+	}
+	if next := withCapacity(claim, want, pending); !equality.Semantic.DeepEqual(next.Status, claim.Status) {
+		_, err = o.Kube.CoreV1().PersistentVolumeClaims(claim.Namespace).UpdateStatus(ctx, next, metav1.UpdateOptions{})
+	}
+	if err == nil && pending {
+		return errResizePending
+	}
 	return err
+}
+
+// grow grows the file system of a volume with an enforced size, and returns its new size.
+func grow(
+	ctx context.Context, o Options, pv *corev1.PersistentVolume, want resource.Quantity,
+) (_ resource.Quantity, pending bool, _ error) {
+	if metav1.HasAnnotation(pv.ObjectMeta, annMoving) {
+		return want, false, errors.New("the volume grows when its move has ended")
+	}
+	size, err := volumesize.For(want)
+	if err != nil {
+		return want, false, err
+	}
+	a, err := o.sized()
+	if err == nil {
+		pending, err = a.GrowSizedVolume(ctx, clientOf(pv), pv.Spec.CSI.VolumeHandle, size)
+	}
+	if err != nil {
+		return want, false, fmt.Errorf("grow the volume on Nomad client %s: %w", clientOf(pv), err)
+	}
+	return *resource.NewQuantity(size, resource.BinarySI), pending, nil
+}
+
+// withCapacity returns a claim with the status of a finished or a pending expansion.
+func withCapacity(c *corev1.PersistentVolumeClaim, size resource.Quantity, pending bool) *corev1.PersistentVolumeClaim {
+	const resizePending = corev1.PersistentVolumeClaimFileSystemResizePending
+	isPending := func(c corev1.PersistentVolumeClaimCondition) bool { return c.Type == resizePending }
+	c = c.DeepCopy()
+	s := &c.Status
+	// A quota counts this value, even if the user lowers the request again.
+	s.AllocatedResources = corev1.ResourceList{corev1.ResourceStorage: size}
+	if !pending {
+		s.Capacity, s.Conditions = s.AllocatedResources, slices.DeleteFunc(s.Conditions, isPending)
+	} else if !slices.ContainsFunc(s.Conditions, isPending) {
+		s.Conditions = append(s.Conditions, corev1.PersistentVolumeClaimCondition{
+			Type: resizePending, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now(),
+			Message: errResizePending.Error(),
+		})
+	}
+	return c
 }

@@ -3,7 +3,9 @@ package hostvolumes
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strconv"
 	"sync"
@@ -11,15 +13,20 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coreinformers "k8s.io/client-go/informers/core/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/tools/record"
 	"k8s.io/client-go/util/workqueue"
 	"sigs.k8s.io/sig-storage-lib-external-provisioner/v13/controller"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -49,13 +56,17 @@ type Agents interface {
 	DeleteVolume(ctx context.Context, client, name string) error
 }
 
-// Options configure [Run]. All fields are required.
+// Options configure [Run]. Only Recorder and Abandoned are optional.
 type Options struct {
 	Kube   kubernetes.Interface
 	Agents Agents
 	// Nodes begins with the Node of a pool.
 	Nodes []Node
 	Log   hclog.Logger
+	// Recorder gets the events about the expansion of claims.
+	Recorder record.EventRecorder
+	// Abandoned lets the volumes of clients that are gone disappear.
+	Abandoned *abandoned.List
 }
 
 const (
@@ -80,6 +91,9 @@ func Run(ctx context.Context, o Options) {
 	if slices.ContainsFunc(o.Nodes, func(n Node) bool { return n.OneClient }) {
 		wg.Go(func() { migrate(ctx, o) })
 	}
+	if o.Abandoned != nil {
+		wg.Go(func() { sweepAbandoned(ctx, o) })
+	}
 	claims := coreinformers.NewPersistentVolumeClaimInformer(o.Kube, metav1.NamespaceAll, controller.DefaultResyncPeriod,
 		cache.Indexers{})
 	c := controller.NewProvisionController(ctx, o.Kube, translate.CSIDriverHostVolume, &provisioner{o},
@@ -88,7 +102,7 @@ func Run(ctx context.Context, o Options) {
 		controller.FailedProvisionThreshold(0), controller.FailedDeleteThreshold(0),
 		// With the finalizer, a deleted PersistentVolume stays until its directory is deleted.
 		controller.AddFinalizer(true),
-		// Process one claim at a time, so that provisioner.choose sees the volumes of all earlier claims.
+		// Process one claim at a time, so that provisioner.candidates sees the volumes of all earlier claims.
 		controller.Threadiness(1),
 	)
 	wg.Go(func() { claims.RunWithContext(ctx) })
@@ -132,27 +146,71 @@ func (p *provisioner) Provision(ctx context.Context, o controller.ProvisionOptio
 	if err != nil {
 		return nil, controller.ProvisioningFinished, err
 	}
-	client, err := p.choose(ctx, node, o.PVC)
+	size, err := enforcedSize(o)
 	if err != nil {
 		return nil, controller.ProvisioningFinished, err
 	}
-	if err := p.Agents.MakeVolume(ctx, client.ID, o.PVName); err != nil {
-		return nil, controller.ProvisioningFinished, fmt.Errorf("create the volume on Nomad client %s: %w", client.Name, err)
+	clients, err := p.candidates(ctx, node, o.PVC)
+	if err != nil {
+		return nil, controller.ProvisioningFinished, err
+	}
+	client, refused, err := p.makeOnFirst(ctx, clients, o.PVName, size)
+	if refused && node.OneClient {
+		return nil, controller.ProvisioningReschedule, err // only the scheduler can choose another client
+	} else if err != nil {
+		return nil, controller.ProvisioningFinished, err
 	}
 	p.Log.Info("volume created", "volume", o.PVName, "client", client.Name)
 	return p.persistentVolume(o, client), controller.ProvisioningFinished, nil
 }
 
-// choose selects the Nomad client for a new volume. If the claim's pod already has a volume on a client, choose returns
-// that client. Otherwise it returns the ready client with the fewest volumes.
-func (p *provisioner) choose(ctx context.Context, node *Node, claim *corev1.PersistentVolumeClaim) (Client, error) {
+// makeOnFirst creates a volume on the first client that can, and otherwise reports whether all have refused. It does
+// not go past a client that gives no answer, because that one may have the volume now.
+func (p *provisioner) makeOnFirst(
+	ctx context.Context, clients []Client, name string, size int64,
+) (_ Client, refused bool, _ error) {
+	const shown = 3
+	var errs []error
+	for _, c := range clients {
+		err := p.makeVolume(ctx, c.ID, name, size)
+		if err == nil {
+			return c, false, nil
+		}
+		err = fmt.Errorf("create the volume on Nomad client %s: %w", c.Name, err)
+		if answer, ok := errors.AsType[*agents.Error](err); !ok || answer.Status == http.StatusServiceUnavailable {
+			return Client{}, false, err
+		}
+		errs = append(errs, err)
+	}
+	if len(errs) > shown {
+		errs = append(errs[:shown], fmt.Errorf("and on %d more clients", len(errs)-shown))
+	}
+	return Client{}, true, errors.Join(errs...)
+}
+
+func (p *provisioner) makeVolume(ctx context.Context, client, name string, size int64) error {
+	if size == 0 {
+		return p.Agents.MakeVolume(ctx, client, name)
+	}
+	a, err := p.sized()
+	if err != nil {
+		return err
+	}
+	return a.MakeSizedVolume(ctx, client, name, size)
+}
+
+// candidates returns at least one Nomad client for a new volume. If the claim's pod already has a volume on a client,
+// that is the only one. Otherwise they are the ready clients, beginning with the one that has the fewest volumes.
+func (p *provisioner) candidates(
+	ctx context.Context, node *Node, claim *corev1.PersistentVolumeClaim,
+) ([]Client, error) {
 	volumes, err := p.Kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return Client{}, fmt.Errorf("list PersistentVolumes: %w", err)
+		return nil, fmt.Errorf("list PersistentVolumes: %w", err)
 	}
 	together, err := p.mountedWith(ctx, claim)
 	if err != nil {
-		return Client{}, err
+		return nil, err
 	}
 	count := map[string]int{}
 	for _, pv := range volumes.Items {
@@ -166,17 +224,17 @@ func (p *provisioner) choose(ctx context.Context, node *Node, claim *corev1.Pers
 			// even if it is not ready.
 			for _, c := range node.Clients() {
 				if c.ID == client {
-					return c, nil
+					return []Client{c}, nil
 				}
 			}
-			return Client{ID: client, Name: client}, nil
+			return []Client{{ID: client, Name: client}}, nil
 		}
 	}
 	clients := slices.DeleteFunc(node.Clients(), func(c Client) bool { return !c.Ready })
 	if len(clients) == 0 {
-		return Client{}, fmt.Errorf("no Nomad client of virtual node %s is ready", node.Name)
+		return nil, fmt.Errorf("no Nomad client of virtual node %s is ready", node.Name)
 	}
-	return slices.MinFunc(clients, func(a, b Client) int {
+	return slices.SortedFunc(slices.Values(clients), func(a, b Client) int {
 		return cmp.Or(cmp.Compare(count[a.ID], count[b.ID]), cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	}), nil
 }
@@ -231,6 +289,10 @@ func (p *provisioner) persistentVolume(o controller.ProvisionOptions, client Cli
 			}},
 		},
 	}
+	if size, _ := enforcedSize(o); size > 0 { // Provision has reported the error
+		pv.Spec.CSI.VolumeAttributes[volumesize.Attribute] = "true"
+		pv.Spec.Capacity[corev1.ResourceStorage] = *resource.NewQuantity(size, resource.BinarySI)
+	}
 	if r := o.StorageClass.ReclaimPolicy; r != nil {
 		pv.Spec.PersistentVolumeReclaimPolicy = *r
 	}
@@ -248,20 +310,7 @@ func (p *provisioner) nodesWith(client Client) (names []string) {
 	return names
 }
 
-// Delete implements [controller.Provisioner]. It deletes a volume that [provisioner.Provision] has created.
-func (p *provisioner) Delete(ctx context.Context, pv *corev1.PersistentVolume) error {
-	client := clientOf(pv)
-	if client == "" {
-		return &controller.IgnoredError{Reason: "nomad-kubelet deletes only the volumes that it has created"}
-	}
-	if err := p.Agents.DeleteVolume(ctx, client, pv.Spec.CSI.VolumeHandle); err != nil {
-		return fmt.Errorf("delete the volume on Nomad client %s: %w", client, err)
-	}
-	p.Log.Info("volume deleted", "volume", pv.Name, "client", client)
-	return nil
-}
-
-// parameterNode is the only StorageClass parameter. With volumeBindingMode Immediate, it selects the virtual node of
+// parameterNode is a StorageClass parameter. With volumeBindingMode Immediate, it selects the virtual node of
 // new volumes.
 const parameterNode = "virtualNode"
 
@@ -276,7 +325,7 @@ func (p *provisioner) nodeOf(o controller.ProvisionOptions) (*Node, error) {
 		return nil, fmt.Errorf("StorageClass %s has mountOptions: volumes on a Nomad client have none", class.Name)
 	}
 	for name := range class.Parameters {
-		if name != parameterNode {
+		if name != parameterNode && name != volumesize.Parameter {
 			return nil, fmt.Errorf("StorageClass %s has the unknown parameter %s: remove it", class.Name, name)
 		}
 	}

@@ -168,6 +168,9 @@ func (c Client) Remove() (p Plan, err error) {
 	if data, err := os.ReadFile(c.networkFile()); err == nil && string(data) != dummyCNIConfig {
 		p.add("delete the devices and firewall rules of netbridge and kube-proxy", "", c.leaveNetwork)
 	}
+	if err := unmountSizedVolumes(&p); err != nil {
+		return nil, err
+	}
 	paths := []string{filepath.Join(c.NomadConfigDir, settingsFile), c.networkFile()}
 	for _, name := range []string{hostcheck.ModulesFile, hostcheck.SysctlFile, swtpmProfileFile} {
 		paths = append(paths, filepath.Join(c.EtcDir, name))

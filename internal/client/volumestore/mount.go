@@ -2,12 +2,12 @@ package volumestore
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -111,24 +111,25 @@ func (d lockedDisk) unmount() error {
 		return err
 	}
 	if device != "" {
-		if err := unix.Unmount(d.mountPoint(), 0); errors.Is(err, unix.EBUSY) {
-			return fmt.Errorf("unmount %s: %w", d.mountPoint(), ErrInUse)
-		} else if err != nil {
-			return &fs.PathError{Op: "unmount", Path: d.mountPoint(), Err: err}
+		// The setting would outlast this use of the device. If that stays so, its next user only has no discards.
+		if limit, err := os.ReadFile(device.queue("discard_max_hw_bytes")); err == nil {
+			_ = os.WriteFile(device.queue("discard_max_bytes"), limit, 0)
+		}
+		if err := unmountSoon(d.mountPoint()); err != nil {
+			return errors.Join(&fs.PathError{Op: "unmount", Path: d.mountPoint(), Err: err}, device.keepBlocks())
 		}
 	}
 	// This also ends the copies of the mount that other mount namespaces have inherited.
 	return removeIfExists(d.mountPoint())
 }
 
-// UnmountAll unmounts the sized volumes. They keep their data.
-func (s Store) UnmountAll(ctx context.Context) error {
-	entries, err := os.ReadDir(s.path(disksDir))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+// unmountSoon outwaits brief uses. Each child of this process has our open files until it executes its program.
+func unmountSoon(path string) error {
+	for range 20 {
+		if err := unix.Unmount(path, 0); !errors.Is(err, unix.EBUSY) {
+			return err
+		}
+		time.Sleep(50 * time.Millisecond)
 	}
-	for _, e := range entries {
-		err = errors.Join(err, disk(filepath.Join(s.path(disksDir), e.Name())).locked(ctx, lockedDisk.unmount))
-	}
-	return err
+	return ErrInUse
 }

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// keepFreePercent is the part of the client's disk that sized volumes leave free. Below it, pods are evicted.
-const keepFreePercent = 10
+// keepFree returns how much of a disk sized volumes leave free. It is well above the default threshold for evictions.
+func keepFree(total int64) int64 { return min(total/100*15, 8<<30) }
 
 // reserving keeps two volumes from counting on the same free space.
 var reserving sync.Mutex
@@ -28,9 +28,10 @@ func (d lockedDisk) extend(size int64) error {
 	if err := unix.Statfs(d.image(), &st); err != nil {
 		return os.NewSyscallError("statfs", err)
 	}
-	if room := (int64(st.Bavail) - int64(st.Blocks)*keepFreePercent/100) * int64(st.Bsize); size-old > room {
-		return fmt.Errorf("%w: %d MiB are needed, and %d MiB are left above the %d %% that stay free",
-			ErrNoSpace, (size-old)>>20, max(room, 0)>>20, keepFreePercent)
+	free, keep := int64(st.Bavail)*int64(st.Bsize), keepFree(int64(st.Blocks)*int64(st.Bsize))
+	if size-old > free-keep {
+		return fmt.Errorf("%w: the volume needs %d MiB, and %d of the free %d MiB must stay free",
+			ErrNoSpace, (size-old)>>20, min(keep, free)>>20, free>>20)
 	}
 	if err := d.allocate(old, size); err != nil {
 		return errors.Join(err, os.Truncate(d.image(), old))

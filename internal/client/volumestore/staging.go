@@ -57,14 +57,12 @@ func (st *Staging) Commit(ctx context.Context, replace bool) error {
 	if err := unix.Syncfs(int(st.watch.Fd())); err != nil {
 		return os.NewSyscallError("syncfs", err)
 	}
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	return st.publish(replace)
+	return st.publish(ctx, replace)
 }
 
-func (st *Staging) publish(replace bool) error {
-	if err := st.watch.Sync(); err != nil {
+func (st *Staging) publish(ctx context.Context, replace bool) error {
+	// A caller that has given up would never delete the volume.
+	if err := errors.Join(st.watch.Sync(), ctx.Err()); err != nil {
 		return err
 	}
 	from, to := st.store.path(st.entry), st.store.path(st.name)

@@ -94,7 +94,7 @@ func (s Store) Make(ctx context.Context, name string, size int64) error {
 	if err != nil {
 		return err
 	}
-	if err = st.publish(false); errors.Is(err, fs.ErrExist) {
+	if err = st.publish(ctx, false); errors.Is(err, fs.ErrExist) {
 		err = nil // a concurrent call was faster
 	}
 	return errors.Join(err, st.Discard())
