@@ -1,0 +1,166 @@
+// Package reservation decides which pods on Nomad may use a volume at the same time:
+//   - A ReadWriteOnce volume that several clients can reach belongs to one client.
+//   - A ReadWriteOncePod volume belongs to one pod.
+//   - A VM shares a volume only if both pods read it. Two VMs would corrupt the disk, and a container could replace it
+//     with another file, which qemu opens as root.
+//
+// Nobody else enforces this. Kubernetes sees one Node for many clients, and checks access modes only for volumes that
+// it attaches. Nomad frees a volume while its pod may still run. File locks do not reach other clients.
+//
+// The package has no side effects. Package pods stores the reservations, and finds out when they end.
+package reservation
+
+import (
+	"slices"
+
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/sharedvolume"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// Scope says who else may use a volume.
+type Scope string
+
+// The values of Scope.
+const (
+	Anybody   Scope = "anybody"
+	OneClient Scope = "client"
+	OnePod    Scope = "pod"
+)
+
+// Kind says where a volume is.
+type Kind string
+
+// The values of Kind.
+const (
+	// Local is a directory that no other client has.
+	Local Kind = "local"
+	// Host is a host volume of Nomad. The operator may have mounted shared storage there.
+	Host Kind = "host"
+	// NomadCSI is mounted by Nomad.
+	NomadCSI Kind = "nomadCSI"
+	// Mounted is mounted by the agent.
+	Mounted Kind = "mounted"
+)
+
+// Use is how a pod uses a volume.
+type Use struct {
+	// Claim is in the namespace of the pod. It is empty if only the job is known.
+	Claim string `json:"claim,omitempty"`
+	// Volume is the same for all PersistentVolumes that name the same shared storage.
+	Volume   string `json:"volume"`
+	Kind     Kind   `json:"kind"`
+	Scope    Scope  `json:"scope"`
+	ReadOnly bool   `json:"readOnly,omitempty"`
+	// Client is the ID of the only client that has the volume, or empty.
+	Client string `json:"client,omitempty"`
+}
+
+// Holder is a pod with its volumes. Its JSON form is stored.
+type Holder struct {
+	UID       types.UID `json:"uid"`
+	Namespace string    `json:"namespace"`
+	Name      string    `json:"name"`
+	VM        bool      `json:"vm,omitempty"`
+	Uses      []Use     `json:"uses"`
+	// Incomplete is true if the pod may also use any Local or Host volume of its namespace.
+	Incomplete bool `json:"incomplete,omitempty"`
+	// Client is the ID of the pod's client. It is empty while Nomad is free to choose.
+	Client string `json:"client"`
+	// Allocation is empty until the pod is allowed to start.
+	Allocation string `json:"allocation"`
+}
+
+// Pod returns the name of the pod.
+func (h Holder) Pod() types.NamespacedName {
+	return types.NamespacedName{Namespace: h.Namespace, Name: h.Name}
+}
+
+// Has reports whether one of the volumes has one of the kinds.
+func (h Holder) Has(kinds ...Kind) bool {
+	return slices.ContainsFunc(h.Uses, func(u Use) bool { return slices.Contains(kinds, u.Kind) })
+}
+
+// Portable reports whether another client may reach one of the volumes.
+func (h Holder) Portable() bool {
+	return slices.ContainsFunc(h.Uses, func(u Use) bool { return u.Kind != Local })
+}
+
+// HasClaims reports whether a pod needs a reservation.
+func HasClaims(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return translate.ClaimName(pod, &v) != "" })
+}
+
+// OfPod returns a pod with those of its claims that have a volume. usable is true if a new pod may use all claims.
+func OfPod(pod *corev1.Pod, vm bool, claims map[string]translate.Claim) (h Holder, usable bool) {
+	h, usable = Holder{UID: pod.UID, Namespace: pod.Namespace, Name: pod.Name, VM: vm}, true
+	for _, v := range pod.Spec.Volumes {
+		name := translate.ClaimName(pod, &v)
+		if name == "" {
+			continue
+		}
+		c := claims[name]
+		bound := c.Volume != nil && c.Volume.ClaimRef != nil
+		if usable = usable && bound && c.Pending == ""; bound {
+			h.Uses = append(h.Uses, useOf(name, c, v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly))
+		}
+	}
+	return h, usable
+}
+
+func useOf(name string, c translate.Claim, readOnly bool) Use {
+	has := func(m corev1.PersistentVolumeAccessMode) bool { return slices.Contains(c.AccessModes, m) }
+	csi := c.Volume.CSI
+	u := Use{
+		Claim: name, Volume: "claim." + string(c.Volume.ClaimRef.UID), Kind: Local, Scope: Anybody,
+		ReadOnly: readOnly || csi != nil && csi.ReadOnly || has(corev1.ReadOnlyMany) && len(c.AccessModes) == 1,
+	}
+	switch {
+	case sharedvolume.Is(c.Volume):
+		u.Kind, u.Volume = Mounted, sharedvolume.ID(c.Volume)
+	case csi == nil:
+	case csi.Driver == translate.CSIDriverNomad:
+		u.Kind, u.Volume = NomadCSI, nomadVolume(csi.VolumeHandle)
+	default:
+		if u.Client = csi.VolumeAttributes[translate.AttributeClient]; u.Client == "" {
+			u.Kind = Host
+		}
+	}
+	switch {
+	case has(corev1.ReadWriteOncePod):
+		u.Scope = OnePod
+	case has(corev1.ReadWriteMany), has(corev1.ReadOnlyMany) && u.ReadOnly:
+	case u.Kind == Mounted || u.Kind == NomadCSI:
+		u.Scope = OneClient
+	}
+	return u
+}
+
+func nomadVolume(id string) string { return "nomad." + id }
+
+// UsesOfJob returns the CSI volumes that a job requests from Nomad. A job does not show its other claims.
+func UsesOfJob(job *api.Job) (uses []Use) {
+	for _, group := range job.TaskGroups {
+		for _, v := range group.Volumes {
+			if v.Type != api.CSIVolumeTypeCSI {
+				continue
+			}
+			u := Use{Volume: nomadVolume(v.Source), Kind: NomadCSI, Scope: Anybody, ReadOnly: v.ReadOnly}
+			if v.AccessMode == string(api.CSIVolumeAccessModeSingleNodeWriter) {
+				u.Scope = OneClient
+			}
+			uses = append(uses, u)
+		}
+	}
+	return uses
+}
+
+// Prefix returns how the paths of the Nomad Variables with a cluster's reservations begin. The Nomad policies of all
+// releases allow these paths, and no job has access to them.
+func Prefix(cluster string) string { return translate.VariablePath("k8s-volumes-" + cluster + "/") }
+
+// Path returns the path of the Nomad Variable with the reservation.
+func (h Holder) Path(cluster string) string { return Prefix(cluster) + h.Client + "/" + string(h.UID) }

@@ -1,0 +1,88 @@
+package reservation
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
+
+// Verdict says whether and where a pod may run.
+type Verdict struct {
+	// Wait is true if the pod may not run now.
+	Wait bool
+	// Client is the only client on which it may run, or empty.
+	Client string
+	// Reason says why the pod must wait, or why it must join Other.
+	Reason string
+	// Other is the pod that Reason is about, if any.
+	Other Holder
+}
+
+// judge applies the rules to a pod and the other holders.
+func judge(h Holder, others []Holder) Verdict {
+	v := Verdict{Client: h.Client}
+	for _, u := range h.Uses {
+		if v.Client = cmp.Or(v.Client, u.Client); u.Client != "" && u.Client != v.Client {
+			return Verdict{Wait: true, Reason: fmt.Sprintf("claim %s/%s is on another Nomad client", h.Namespace, u.Claim)}
+		}
+	}
+	for _, other := range others {
+		if mayCollide(h, other) {
+			return Verdict{Wait: true, Other: other, Reason: "the VM's claims may be in use by deleted " + nameFor(h, other)}
+		}
+		for _, u := range h.Uses {
+			scope, rule := between(h, u, other)
+			if scope == Anybody {
+				continue
+			}
+			reason := fmt.Sprintf("claim %s/%s is %s and in use by %s", h.Namespace, u.Claim, rule, nameFor(h, other))
+			switch {
+			case scope == OnePod || other.Client == "" || v.Client != "" && v.Client != other.Client:
+				return Verdict{Wait: true, Other: other, Reason: reason}
+			case v.Client == "":
+				v = Verdict{Client: other.Client, Other: other, Reason: reason}
+			}
+		}
+	}
+	return v
+}
+
+// between returns the strictest rule between one use of h and another pod. An unknown scope counts as OnePod.
+func between(h Holder, u Use, other Holder) (scope Scope, rule string) {
+	scope = Anybody
+	for _, o := range other.Uses {
+		switch {
+		case o.Volume != u.Volume:
+		case (h.VM || other.VM) && !(u.ReadOnly && o.ReadOnly):
+			return OnePod, "a VM's disk"
+		case u.Scope == OnePod || o.Scope != Anybody && o.Scope != OneClient:
+			return OnePod, "ReadWriteOncePod"
+		case u.Scope == OneClient || o.Scope == OneClient:
+			scope, rule = OneClient, "ReadWriteOnce"
+		}
+	}
+	return scope, rule
+}
+
+// mayCollide reports whether a VM needs a volume that an incomplete holder may have.
+func mayCollide(h, other Holder) bool {
+	return h.VM && other.Incomplete && other.Namespace == h.Namespace && slices.ContainsFunc(h.Uses, func(u Use) bool {
+		return u.Kind == Host || u.Kind == Local && u.Client == other.Client
+	})
+}
+
+// concerns reports whether [judge] needs the other holder.
+func concerns(h, other Holder) bool {
+	return other.UID != h.UID && (mayCollide(h, other) || slices.ContainsFunc(h.Uses, func(u Use) bool {
+		scope, _ := between(h, u, other)
+		return scope != Anybody
+	}))
+}
+
+// nameFor names the other pod, as far as the users of h's namespace may know it.
+func nameFor(h, other Holder) string {
+	if other.Namespace != h.Namespace {
+		return "a pod of another namespace (UID " + string(other.UID) + ")"
+	}
+	return "pod " + other.Pod().String()
+}
