@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 )
 
@@ -18,9 +19,9 @@ const vmPanicAction = "panic=exit-failure"
 func qemuBefore(version string) string { return "substr(attr.driver.qemu.version, 0, 3) < " + version }
 
 // vmCPUModel returns qemu's option for the CPU model that the client names. A saved memory fits only one model, so a VM
-// that may be resumed has that of its root volume.
+// that may be resumed has that of its local root volume. With a shared one, the agent compares the models.
 func (b *builder) vmCPUModel() []string {
-	if attributes, ok := b.vmSavedIn(); ok {
+	if attributes, ok := b.vmSavedIn(); ok && !podmount.IsShared(b.guest.root.Persistent) {
 		if model := attributes[vmdefinition.CPUAttribute]; model != "" {
 			return []string{"-cpu", escapeHCL(model)}
 		}

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -29,9 +30,13 @@ func (b *builder) vmIdentity() string {
 	return string(b.pod.UID)
 }
 
-// vmSavedIn returns the attributes of the root volume, if the VM may be resumed from it.
+// vmSavedIn returns the attributes of the root volume, if the VM may be resumed from it. A shared volume has none,
+// because another provisioner has made it.
 func (b *builder) vmSavedIn() (attributes map[string]string, ok bool) {
 	if root := b.guest.root; root != nil && b.vmSuspends() {
+		if podmount.IsShared(root.Persistent) {
+			return nil, true
+		}
 		if volume := b.in.Claims[root.Claim].Volume; volume != nil { // nil in a dry run
 			return volume.CSI.VolumeAttributes, true
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -42,6 +43,29 @@ func TestSuspendUnsynced(t *testing.T) {
 		}
 		succeed(t, err, os.WriteFile(v.path(savedFile), append([]byte("{"), rest...), 0o600))
 		runSuspending(t, v.claim, args).wantEvent(reasonResumed)
+	}
+}
+
+// The memory fits a copy of its volume that has only whole seconds, but no other CPU and no disk that was written.
+func TestResumeElsewhere(t *testing.T) {
+	const args = " -cpu Nehalem"
+	v := runSuspending(t, t.TempDir(), args)
+	succeed(t, v.Stop(t.Context(), true))
+	waitUntil(t, "qemu ends", func() bool { _, err := v.findQemu(); return err != nil })
+	for name, c := range map[string]struct{ args, change, want string }{
+		"copy":            {args, "true", reasonResumed},
+		"earlier release": {args, `sed -i 's/"cpu":/"unknown":/' suspended.json`, reasonResumed},
+		"other model":     {" -cpu core2duo", "true", "the CPU model was"},
+		"fewer features":  {args + ",popcnt=off", "true", "the CPU lacks features"},
+		"written in the second of the save": {
+			args, "touch -r suspended.json root.qcow2", "disk root.qcow2 has changed"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cmd := exec.Command("sh", "-ec", `tar -C "$0" --format=ustar -c . | tar -x; `+c.change, v.claim)
+			cmd.Dir = t.TempDir()
+			succeed(t, cmd.Run())
+			runSuspending(t, cmd.Dir, c.args).wantEvent(c.want)
+		})
 	}
 }
 
