@@ -9,6 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/sharedvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -105,27 +107,18 @@ func (b *builder) claimVolume(v *volume) {
 		}
 	case s.CSI != nil && s.CSI.Driver == CSIDriverNomad:
 		b.csiVolume(v, c)
+	case sharedvolume.Is(c.Volume):
+		b.sharedClaim(v, c)
 	default:
-		b.reject(v.field, "%s", unsupportedPersistentVolume(s))
+		b.reject(v.field, "a PersistentVolume of this type cannot be mounted by a Nomad client: "+
+			"use StorageClass nomad-host-volume, NFS, or a CSI driver without an attach step")
 	}
-}
-
-// unsupportedPersistentVolume returns why a PersistentVolume is rejected, and the fix.
-func unsupportedPersistentVolume(s *corev1.PersistentVolumeSource) string {
-	what := "a PersistentVolume of this type"
-	switch {
-	case s.CSI != nil:
-		what = "a PersistentVolume of CSI driver " + s.CSI.Driver
-	case s.NFS != nil:
-		what = "an NFS PersistentVolume"
-	}
-	return what + " cannot be mounted by a Nomad client: use one of CSI driver " + CSIDriverHostVolume +
-		" (StorageClass nomad-host-volume)"
 }
 
 // readOnlyClaim reports whether the claim allows only reading.
 func readOnlyClaim(v *volume, c *Claim) bool {
-	if v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly || c.Volume.CSI != nil && c.Volume.CSI.ReadOnly {
+	if v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly || c.Volume.CSI != nil && c.Volume.CSI.ReadOnly ||
+		c.Volume.NFS != nil && c.Volume.NFS.ReadOnly {
 		return true
 	}
 	writable := func(m corev1.PersistentVolumeAccessMode) bool { return m != corev1.ReadOnlyMany }
@@ -237,7 +230,7 @@ func (b *builder) mountClaim(c *container, m *corev1.VolumeMount, v *volume, tar
 type claimPlace struct {
 	// handle is the name of the volume on the client.
 	handle string
-	// persistent is the handle if the agent has created the volume. Otherwise, dir is the directory of the host volume.
+	// persistent is the handle if the agent creates or mounts the volume. Otherwise, dir is that of the host volume.
 	persistent, dir string
 	sizeMB          int64
 }
@@ -248,9 +241,9 @@ func (b *builder) vmClaimPlace(v *volume) (p claimPlace, ok bool) {
 	if c == nil {
 		return p, false
 	}
-	if p.handle, ok = HostVolumeName(c.Volume); !ok {
-		b.reject(v.field, "the claim of a VM requires a PersistentVolume of CSI driver %s (StorageClass nomad-host-volume)",
-			CSIDriverHostVolume)
+	if p.handle, ok = HostVolumeName(c.Volume); !ok && !sharedvolume.Is(c.Volume) {
+		b.reject(v.field, "the claim of a VM requires a PersistentVolume of CSI driver %s "+
+			"(StorageClass nomad-host-volume), on NFS, or of a CSI driver in hostAccess.csiDrivers", CSIDriverHostVolume)
 		return p, false
 	}
 	if p.sizeMB = toMB(c.Volume.Capacity[corev1.ResourceStorage]); p.sizeMB == 0 {
@@ -258,7 +251,13 @@ func (b *builder) vmClaimPlace(v *volume) (p claimPlace, ok bool) {
 		return p, false
 	}
 	v.readOnly = readOnlyClaim(v, c)
-	if b.placeWithVolume(v, c.Volume.CSI) {
+	if sharedvolume.Is(c.Volume) {
+		p.handle = b.sharedClaim(v, c)
+		p.persistent = p.handle
+		return p, p.handle != ""
+	}
+	// The record of an admitted VM has the ID of a shared volume as its handle.
+	if b.admitted && podmount.IsShared(p.handle) || b.placeWithVolume(v, c.Volume.CSI) {
 		p.persistent = p.handle
 		return p, true
 	}

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -34,6 +35,8 @@ type builder struct {
 	pendingClaims []string
 
 	volumes map[string]*volume
+	// awaited has the volumes that the agent prepares before any container starts.
+	awaited []podmount.Volume
 	// collecting is the volume that is being translated right now, or nil. If a required ConfigMap, Secret or key is
 	// missing, this volume is marked as incomplete.
 	collecting *volume
@@ -119,7 +122,7 @@ func (b *builder) result() (*Result, error) {
 	if len(b.missing)+len(b.pendingClaims) > 0 {
 		return nil, &MissingError{Messages: b.missing, Claims: b.pendingClaims, Files: b.completeFiles()}
 	}
-	return &Result{Job: b.job, Items: b.items.list, Files: b.files(), Notes: b.notes}, nil
+	return &Result{Job: b.job, Items: b.items.list, Files: b.files(), Mounts: b.awaited, Notes: b.notes}, nil
 }
 
 // findRuntime sets b.runtime to the entry of virtualNodes[].runtimes for the pod's RuntimeClass.

@@ -158,8 +158,9 @@ func (b *builder) restart(c *container) {
 	}
 	c.runtimeSpec.Rule, c.runtimeSpec.Lifecycle = b.rule(c), b.forAgent(c)
 	never := len(c.RestartPolicyRules) == 0 && !RestartsAfter(b.pod, c.Container, c.init, 1)
-	// With inputs, a sleeper may have to wait for the image first.
-	if never && len(b.pod.Spec.InitContainers) == 0 && len(b.pod.Spec.Containers) == 1 && !b.sleepsForInputs() {
+	// A sleeper may have to wait for the image or the volumes first.
+	sleeps := b.sleepsForInputs() || len(b.awaited) > 0 && b.runtime.Driver == DriverDocker
+	if never && len(b.pod.Spec.InitContainers) == 0 && len(b.pod.Spec.Containers) == 1 && !sleeps {
 		// The pod's only container must not restart, so turn off Nomad's restarts. This works only for a single task,
 		// because Nomad stops all tasks when one has failed.
 		c.task.RestartPolicy = &api.RestartPolicy{Attempts: new(0), Mode: new(api.RestartPolicyModeFail)}

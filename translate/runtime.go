@@ -40,6 +40,7 @@ func (b *builder) setRuntime(c *container) {
 	c.config["runtime"] = b.dockerRuntime()
 	c.runtimeSpec.Log, c.runtimeSpec.Offline = b.logName(c), b.sandboxed() && b.offline()
 	c.runtimeSpec.Processes, c.runtimeSpec.MeasureDisk = max(b.in.Node.ProcessLimit, 0), b.limitsDisk()
+	c.runtimeSpec.Mounts = len(b.awaited) > 0
 	if c.task.Env == nil {
 		c.task.Env = map[string]string{}
 	}

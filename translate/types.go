@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/sharedvolume"
 )
 
@@ -270,7 +271,9 @@ type Result struct {
 	Items []Item
 	// Files describes what the agent writes on the client. It is nil if the pod needs no files.
 	Files *Files
-	Notes []Note
+	// Mounts are the volumes for which the job waits; see [Mounts].
+	Mounts []podmount.Volume
+	Notes  []Note
 }
 
 // Rejection is a field that the virtual node does not support. Reason contains the fix, if there is one.

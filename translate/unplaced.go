@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -29,6 +30,11 @@ func UnplacedReason(m *api.AllocationMetric) string {
 		what := fmt.Sprintf("clients filtered by constraint %q", k)
 		if strings.Contains(k, runtimespec.SandboxRuntime) {
 			what += " (they lack gVisor: install runsc there, and run nomad-kubelet client-setup)"
+		}
+		if strings.Contains(k, podmount.Attribute) && strings.HasSuffix(k, " "+podmount.NFSDriver) {
+			what += " (they lack mount.nfs: install nfs-common or nfs-utils there)"
+		} else if strings.Contains(k, podmount.Attribute) {
+			what += " (they have no healthy node plugin of that driver: see docs/shared-storage.md)"
 		}
 		add(m.ConstraintFiltered[k], what)
 	}

@@ -80,11 +80,15 @@ func (b *builder) vmRoot(image Disk) (*vmspec.Root, []string) {
 	if b.machine.Image != nil {
 		root.Base = vmspec.Image
 	}
+	alone := ""
+	if podmount.IsShared(root.Persistent) {
+		alone = ",backing=" // another machine can name a backing file in the header after the agent's check
+	}
 	args := []string{
 		// The guest does not run until the agent has grown the disk and loaded the memory.
 		"-S", "-chardev", "socket,id=control,path=" + vmspec.Control + ",server=on,wait=off",
 		"-mon", "chardev=control,mode=control",
-		"-drive", volumeDrive("qcow2", vmspec.RootDisk, vmspec.RootDrive),
+		"-drive", volumeDrive("qcow2", vmspec.RootDisk, vmspec.RootDrive) + alone,
 	}
 	if !b.vmSuspends() {
 		return root, args
@@ -98,7 +102,8 @@ func (b *builder) vmRoot(image Disk) (*vmspec.Root, []string) {
 	if b.machine.Guest != nil {
 		root.Suspend.DHCP = b.machine.Guest.MAC
 	}
-	return root, append(args, "-drive", volumeDrive("qcow2", vmspec.MemoryDisk, "saved")+",node-name="+vmspec.MemoryNode)
+	memory := volumeDrive("qcow2", vmspec.MemoryDisk, "saved") + ",node-name=" + vmspec.MemoryNode
+	return root, append(args, "-drive", memory+alone)
 }
 
 // volumeDrive returns the value of -drive for a file in a volume. With file.driver=file, qemu accepts only a regular

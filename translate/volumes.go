@@ -66,6 +66,8 @@ func (b *builder) collectVolumes() {
 			b.hostPath(v, v.field+".hostPath", s.HostPath)
 		case s.PersistentVolumeClaim != nil, s.Ephemeral != nil:
 			b.claimVolume(v)
+		case s.NFS != nil:
+			b.inlineNFS(v)
 		case s.ConfigMap != nil, s.Secret != nil, s.DownwardAPI != nil, s.Projected != nil:
 			v.readOnly = true
 			v.mounted = &runtimespec.Volume{Name: v.Name, Kind: runtimespec.VolumeFiles}
@@ -85,7 +87,7 @@ func unsupportedVolume(s *corev1.VolumeSource) string {
 	case s.Image != nil:
 		return "image volumes are not supported"
 	case s.NFS != nil:
-		return "NFS volumes are not supported"
+		return "a VM cannot mount a directory of its client: use a claim for a disk on NFS, or mount it in the guest"
 	case s.GitRepo != nil:
 		return "gitRepo volumes were removed from Kubernetes"
 	}

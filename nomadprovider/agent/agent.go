@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mounter"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
@@ -44,6 +45,7 @@ type Agent struct {
 	writing  sync.Map
 	vms      podVMs
 	claims   claimMeter
+	mounts   mounter.Manager
 	runs     *runs
 	identity dialback.Identity
 }
@@ -91,6 +93,9 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 		Node: a, HostAddress: os.Getenv(agentapi.HostAddress), Agent: versions.ProbeUserAgent(),
 	})
 	if err != nil {
+		return err
+	}
+	if err := a.startMounts(ctx); err != nil {
 		return err
 	}
 	a.resumeVMs()
@@ -155,7 +160,7 @@ func (a *Agent) handler() http.Handler {
 	mux.HandleFunc("GET "+agentapi.VersionPath, func(w http.ResponseWriter, _ *http.Request) {
 		// Ignore the error: it only means that the caller has disconnected.
 		_ = json.NewEncoder(w).Encode(agentapi.Version{
-			Protocol: agentapi.InputsProtocol, Version: a.Version, Key: a.identity.Public,
+			Protocol: agentapi.MountsProtocol, Version: a.Version, Key: a.identity.Public,
 		})
 	})
 	mux.HandleFunc("POST "+agentapi.DialPath, a.serveDial)
@@ -166,6 +171,9 @@ func (a *Agent) handler() http.Handler {
 	mux.HandleFunc("PUT "+agentapi.SizedPath, a.serveStorage)
 	mux.HandleFunc("PATCH "+agentapi.SizedPath, a.serveStorage)
 	mux.HandleFunc("DELETE "+agentapi.SizedPath, a.serveStorage)
+	mux.HandleFunc("PUT "+agentapi.MountsPath, a.serveMount)
+	mux.HandleFunc("DELETE "+agentapi.MountsPath, a.serveUnmount)
+	mux.HandleFunc("GET "+agentapi.DriversPath, a.serveDrivers)
 	mux.HandleFunc("POST "+agentapi.UsagePath, a.serveUsage)
 	mux.HandleFunc("GET "+agentapi.DisksPath, a.serveDisks)
 	mux.HandleFunc("POST "+agentapi.ClaimsPath, a.serveClaimUsage)

@@ -55,6 +55,8 @@ type runs struct {
 	stops map[string]*time.Timer
 	// stopping has the deadlines of the allocations that nomad-kubelet has asked to stop.
 	stopping map[string]time.Time
+	// lostMounts has the [agentapi.Run.LostMount] of allocations.
+	lostMounts map[string]string
 	// loaded is closed when the record files of all containers have been read once.
 	loaded chan struct{}
 	// stamps maps an allocation ID to the [agentapi.Stamp] of its files.
@@ -76,7 +78,7 @@ type podContainer struct {
 func newRuns(dir podruns.Dir, allocations string, docker client.APIClient, log hclog.Logger) *runs {
 	return &runs{
 		Dir: dir, Allocations: allocations, Docker: docker, Images: &imagepull.Puller{Docker: docker}, Log: log,
-		stops: map[string]*time.Timer{}, stopping: map[string]time.Time{},
+		stops: map[string]*time.Timer{}, stopping: map[string]time.Time{}, lostMounts: map[string]string{},
 		loaded: make(chan struct{}), ctx: context.Background(),
 		containers: map[string]*podContainer{}, changed: make(chan struct{}), subscribers: map[chan agentapi.Change]bool{},
 	}
@@ -297,6 +299,7 @@ func (r *runs) forget(allocation string) {
 	r.notifyLocked()
 	r.cancelStopLocked(allocation)
 	delete(r.stopping, allocation)
+	delete(r.lostMounts, allocation)
 	r.stamps.Delete(allocation)
 	if err := r.Dir.DeleteAllocation(allocation); err != nil {
 		r.Log.Warn("deleting allocation record failed", "allocation", allocation, "error", err)
@@ -360,6 +363,7 @@ func (r *runs) changesSince(sent map[string]int) (out []agentapi.Change, changed
 		if sent[name] != c.version {
 			sent[name] = c.version
 			run := c.Run
+			run.LostMount = r.lostMounts[podruns.Allocation(name)]
 			if run.BusyClaim != "" && run.NextStart.Problem == "" {
 				run.NextStart.Problem, run.NextStart.Message = problemClaim, run.BusyClaim
 			}

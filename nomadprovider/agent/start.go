@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mountdirs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -23,7 +24,8 @@ func (r *runs) allowStarts(ctx context.Context, allocation string) {
 		case podruns.Allocation(name) != allocation:
 		case c.ephemeral:
 			r.preparedLocked(name, c)
-		case c.WaitingID != "" && r.mayStartLocked(c, allocation) && (!c.Inputs || r.preparedLocked(name, c)):
+		case c.WaitingID != "" && r.mayStartLocked(c, allocation) && (!c.Inputs || r.preparedLocked(name, c)) &&
+			(!c.Mounts || mountdirs.System.Ready(allocation)):
 			ready[name] = waiting{c.WaitingID, c.Sleeper}
 			c.WaitingID = "" // do not allow this start again; the next read of the record overwrites the field
 		}

@@ -41,7 +41,7 @@ func (a *Agent) serveUsage(w http.ResponseWriter, r *http.Request) {
 	g.SetLimit(usageConcurrency)
 	for _, c := range want {
 		if c.Claim != "" {
-			if stats := a.claims.latest(a.claimPath(c.Claim)); stats != nil {
+			if stats := a.claimStats(c.Claim); stats != nil {
 				answer.Claims[c.Claim] = *stats
 			}
 			continue

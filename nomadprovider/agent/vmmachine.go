@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"net"
 	"os"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmimage"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -30,10 +28,10 @@ func (a *Agent) prepareMachine(ctx context.Context, m *podVM, v *agentapi.VM) er
 	if root := v.Machine.Root; root != nil && m.Needs(vmspec.RootDisk) {
 		volume := root.Dir
 		if volume == "" {
-			if !validVolume.MatchString(root.Persistent) {
-				return fmt.Errorf("invalid volume name %q", root.Persistent)
+			var err error
+			if volume, err = m.volumeDir(root.Persistent); err != nil {
+				return err
 			}
-			volume = podfiles.Persistent(a.Allocations, root.Persistent)
 		}
 		if _, err := linkOnce(volume, m.path(vmspec.State)); err != nil {
 			return err

@@ -72,12 +72,11 @@ func (m *podVM) disk(e agentapi.Entry, createDir, finalDir string) (string, erro
 	case !filepath.IsLocal(e.Disk):
 		return "", fmt.Errorf("the path of disk %q is outside of the VM's directory", e.Disk)
 	case e.Persistent != "":
-		if !validVolume.MatchString(e.Persistent) {
-			return "", fmt.Errorf("invalid volume name %q", e.Persistent)
+		volume, err := m.volumeDir(e.Persistent)
+		if err != nil {
+			return "", err
 		}
-		at := filepath.Join(podfiles.Persistent(filepath.Dir(filepath.Dir(m.dir)), e.Persistent), persistentDisk)
-		var err error
-		if e.Disk, err = linkOnce(at, m.path(e.Disk)); err != nil {
+		if e.Disk, err = linkOnce(filepath.Join(volume, persistentDisk), m.path(e.Disk)); err != nil {
 			return "", err
 		}
 		return "", m.MakeClaimDisk(e)
@@ -125,6 +124,9 @@ func (a *Agent) beginVM(ctx context.Context, p pod, v *agentapi.VM) (*podVM, err
 		if m, err = a.runVM(ctx, p.allocation, dir, &config); err != nil {
 			return nil, err
 		}
+	}
+	if err := a.mounts.Await(ctx, p.allocation); err != nil {
+		return m, err
 	}
 	return m, a.prepareMachine(ctx, m, v)
 }

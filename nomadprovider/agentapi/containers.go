@@ -136,6 +136,8 @@ type Run struct {
 	Disk *DiskUsage `json:"disk,omitempty"`
 	// NextStart says why the container does not start.
 	NextStart Start `json:"nextStart,omitzero"`
+	// LostMount says which mount of the pod has died. It is usually empty.
+	LostMount string `json:"lostMount,omitempty"`
 	// Files is the stamp of the pod's files. It is zero if the last write has failed, or was before the agent's start.
 	// A new stamp alone does not count as a change.
 	Files Stamp `json:"files,omitzero"`

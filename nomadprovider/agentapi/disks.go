@@ -36,7 +36,7 @@ type Amount struct {
 // ClaimsRequest asks for the usage of claims on one file system.
 type ClaimsRequest struct {
 	Device uint64 `json:"device"`
-	// Dirs has absolute paths, and names of the PersistentVolumes that the agent has created.
+	// Dirs has absolute paths, names of the PersistentVolumes that the agent has created, and IDs of shared volumes.
 	Dirs []string `json:"dirs"`
 }
 

@@ -2,7 +2,7 @@ package agentapi
 
 import "time"
 
-// InputsProtocol is the version of this API that today's agent has. It adds [Entry.Container] to [Protocol].
+// InputsProtocol is the version of this API that adds [Entry.Container] to [Protocol].
 const InputsProtocol = 4
 
 // Start is how far the agent has prepared the next start of a container whose job has translate.LayoutInputs. It

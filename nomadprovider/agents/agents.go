@@ -3,6 +3,7 @@ package agents
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -24,6 +26,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -73,6 +76,8 @@ type connection struct {
 	// close ends the connection. [Agents.stayConnected] then opens a new one.
 	close  func() error
 	closed <-chan struct{}
+	// drivers is the value for [podmount.Meta], or nil until the agent has reported it.
+	drivers atomic.Pointer[string]
 }
 
 // newConnection starts a session on conn.
@@ -224,6 +229,7 @@ func (a *Agents) connect(ctx context.Context, alloc *api.AllocationListStub, log
 		log.Info("connected to agent", "version", c.version.Version)
 		a.set(alloc.NodeID, c)
 		defer a.unset(alloc.NodeID, c)
+		go a.followDrivers(ctx, c)
 		if a.Connected != nil {
 			a.Connected(alloc.NodeID)
 		}
@@ -288,25 +294,29 @@ func (a *Agents) connection(client string) (c *connection, changed <-chan struct
 // metaRetryPause is the time between two attempts to write the metadata of a client.
 const metaRetryPause = 10 * time.Second
 
-// updateMeta writes the protocol version of each agent into the metadata of its Nomad client. The version stays while
-// the agent restarts. It is removed only if the client is no longer in `assigned`, the set of clients that should run
-// an agent. updateMeta returns false if the caller must retry a failed write.
+// updateMeta writes the protocol version and the drivers of each agent into the metadata of its Nomad client. They stay
+// while the agent restarts, and are removed only if the client is no longer in `assigned`, the set of clients that
+// should run an agent. updateMeta returns false if the caller must retry a failed write.
 func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) (ok bool) {
 	ok = true
 	for _, client := range a.clients.List() {
 		c, _ := a.connection(client.ID)
-		var version *string // nil removes the key
+		var version, drivers *string // nil removes the key
 		switch {
 		case c != nil:
-			version = new(strconv.Itoa(c.version.Protocol))
-			if client.Agent == *version {
+			have := client.Meta[podmount.Meta]
+			version, drivers = new(strconv.Itoa(c.version.Protocol)), cmp.Or(c.drivers.Load(), &have)
+			if client.Agent == *version && have == *drivers {
 				continue
+			}
+			if *drivers == "" {
+				drivers = nil
 			}
 		case client.Agent == "" || assigned[client.ID]:
 			continue
 		}
 		_, err := a.nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{
-			NodeID: client.ID, Meta: map[string]*string{translate.AgentMeta: version},
+			NodeID: client.ID, Meta: map[string]*string{translate.AgentMeta: version, podmount.Meta: drivers},
 		}, (&api.QueryOptions{}).WithContext(ctx))
 		// Retry a failed write only if the agent is connected. Otherwise, the machine is probably down.
 		ok = ok && (err == nil || c == nil)

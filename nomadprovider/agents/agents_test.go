@@ -114,7 +114,7 @@ func TestAgents(t *testing.T) {
 		}
 	}
 	nomadtest.Eventually(t, 60*time.Second, "the client has the agent's version",
-		marked(strconv.Itoa(agentapi.InputsProtocol)))
+		marked(strconv.Itoa(agentapi.MountsProtocol)))
 	client := clients.List()[0].ID
 
 	// Create a log for the agent to read.

@@ -40,6 +40,8 @@ type Run struct {
 	MeasureDisk bool `json:"measureDisk,omitempty"`
 	// Inputs is true if the container needs its image and environment from the agent.
 	Inputs bool `json:"inputs,omitempty"`
+	// Mounts is true if the container waits until the agent has prepared the volumes of its pod.
+	Mounts bool `json:"mounts,omitempty"`
 	// Address is the pod's IP address.
 	Address string `json:"address,omitempty"`
 	// ID is the Docker container ID from the latest start. It changes with each restart.

@@ -90,6 +90,9 @@ func makeBelow(root *safedir.Dir, name string, like fs.FileInfo) (*os.File, erro
 	if err = parent.Mkdir(path.Base(name), 0o700); err == nil {
 		owner := like.Sys().(*syscall.Stat_t)
 		err = setOwner(parent, path.Base(name), int(owner.Uid), int(owner.Gid), like.Mode())
+		if errors.Is(err, unix.EPERM) {
+			err = nil // an NFS server with root_squash refuses the owner, but has taken the mode
+		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, err

@@ -14,7 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mountdirs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -40,9 +42,14 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 	if want.Allocation != "" && !validAllocation.MatchString(want.Allocation) {
 		return nil, fmt.Errorf("invalid allocation ID %q", want.Allocation)
 	}
+	own := allocationDir
 	allocationDir = podAllocation(allocationDir, want)
 	for target, v := range want.Volumes {
-		if !validVolume.MatchString(v.Name) {
+		valid := validVolume.MatchString
+		if v.Kind == runtimespec.VolumeShared {
+			valid = podmount.IsShared
+		}
+		if !valid(v.Name) {
 			return nil, fmt.Errorf("%q is not the name of a volume", v.Name)
 		}
 		var at string
@@ -60,6 +67,9 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 			} else if err == nil && v.Group != nil {
 				err = shareWithGroup(at, *v.Group, allocationDir)
 			}
+		case runtimespec.VolumeShared:
+			at = filepath.Join(c.bundle, "volume-"+strconv.Itoa(len(mounts)))
+			err = sharedVolume(mountdirs.System, allocationDir, own, v.Name, at)
 		case runtimespec.VolumeMemory:
 			if pod.proc == "" {
 				// The pod uses the client's network, so it has no sandbox container that could hold a shared volume.

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mountdirs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
@@ -61,6 +62,8 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 		return permission{at: run.Next}, writeRecord(name, run, want, "")
 	}
 	agentDecides := (first || run.Rebooted) && len(want.Rule.After) > 0 || !first && len(want.Rule.Final) > 0
+	lacksVolumes := func() bool { return want.Mounts && !mountdirs.System.Ready(podruns.Allocation(name)) }
+	agentDecides = agentDecides || lacksVolumes()
 	patience := maxWait
 	dir, task := inputsOf(name, want)
 	if want.Inputs {
@@ -89,6 +92,9 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 		}
 	}
 	time.Sleep(time.Until(run.Next))
+	if lacksVolumes() {
+		return permission{at: time.Now()}, nil // the next attempt asks the agent
+	}
 	if p.start = !podruns.System.StartsBlocked(name); !p.start || !want.Inputs {
 		return p, nil
 	}
@@ -103,7 +109,7 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 // permission, pass the container's Docker ID as waitingID. Otherwise pass "".
 func writeRecord(name string, run podruns.Run, want *runtimespec.Container, waitingID string) error {
 	run.Log, run.Rule, run.Lifecycle, run.WaitingID, run.Sleeper = want.Log, *want.Rule, want.Lifecycle, waitingID, ""
-	run.MeasureDisk, run.Inputs = want.MeasureDisk, want.Inputs
+	run.MeasureDisk, run.Inputs, run.Mounts = want.MeasureDisk, want.Inputs, want.Mounts
 	return podruns.System.Write(name, run)
 }
 

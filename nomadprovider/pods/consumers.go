@@ -9,6 +9,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/sharedvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -139,6 +140,8 @@ func (c *Controller) claimDirs(pod *corev1.Pod, v *corev1.PersistentVolumeSpec) 
 		return []string{v.HostPath.Path}
 	case v.Local != nil:
 		return []string{v.Local.Path}
+	case sharedvolume.ID(v) != "":
+		return []string{sharedvolume.ID(v)}
 	case !onHost:
 		return nil
 	case v.CSI.VolumeAttributes[translate.AttributeClient] != "":

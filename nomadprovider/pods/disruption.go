@@ -27,6 +27,7 @@ const (
 	reasonDrained     = "NomadClientDrained"
 	reasonAllocLost   = "NomadAllocationLost"
 	reasonNetworkLost = "NetworkLost"
+	reasonMountLost   = "VolumeMountLost"
 	reasonInterrupted = "ContainerInterrupted"
 	reasonOutOfPods   = "OutOfpods" // as on a kubelet
 	reasonEvicted     = "Evicted"   // as on a kubelet
@@ -34,7 +35,7 @@ const (
 
 var disruptionReasons = []string{
 	reasonClientLost, reasonDrained, reasonAllocLost, reasonNetworkLost, reasonOutOfPods, reasonEvicted, reasonReplaced,
-	reasonInterrupted,
+	reasonInterrupted, reasonMountLost,
 }
 
 // disruption is why a pod must end. The zero value means that it need not.
@@ -72,6 +73,8 @@ func (c *Controller) disruptionOf(p *pass) (d disruption) {
 	case p.containers.Any((*podview.Container).NetworkLost) && !p.failedToStart(): // otherwise, it can get a new job
 		return disruption{reasonNetworkLost, fmt.Sprintf(
 			"The pod has lost its network, because Docker or the machine of client %s has restarted", a.NodeName)}
+	case p.lostMount() != "":
+		return disruption{reasonMountLost, p.lostMount()}
 	case p.surplus:
 		return disruption{reasonOutOfPods, fmt.Sprintf(
 			"Pod was rejected: Nomad client %s already has %d pods (podsPerClient)", a.NodeName, p.profile.PodsPerClient)}

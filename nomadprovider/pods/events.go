@@ -56,6 +56,9 @@ func (c *Controller) RecordEvent(uid types.UID, container string, e agentapi.Eve
 // containerRef returns a reference to a container for an event, as the kubelet writes it.
 func containerRef(pod *corev1.Pod, container string) *corev1.ObjectReference {
 	field := "spec.containers{" + container + "}"
+	if container == "" {
+		field = "" // the event is about the whole pod
+	}
 	for i := range pod.Spec.InitContainers {
 		if pod.Spec.InitContainers[i].Name == container {
 			field = "spec.initContainers{" + container + "}"

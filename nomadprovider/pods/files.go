@@ -86,6 +86,7 @@ func (c *Controller) AgentConnected(client string) {
 		for _, a := range entry.Allocs {
 			if a.NodeID == client && (!a.ClientTerminalStatus() || isLost(a)) {
 				c.files.update(uid, func(f *files) { f.alloc = "" })
+				c.mounts.forget(uid)
 				c.done.forget(uid)
 				c.stops.forget(uid)
 				c.deadlines.forget(uid)

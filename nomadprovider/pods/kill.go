@@ -33,6 +33,9 @@ func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.T
 	// Without the agent, the hooks do not run, but the containers get their signal and the rest of the grace period.
 	agentDown := !sent.failed.IsZero() && c.Clock.Since(sent.failed) >= agentPatience
 	if p.entry.Job.Stopped || left <= 0 || agentDown || p.vmWaits() || !p.containers.Any((*podview.Container).MayRun) {
+		if !p.entry.Job.Stopped && left > 0 && !agentDown && c.unmountsFirst(p) {
+			return left, nil
+		}
 		if err := c.stopJob(ctx, p.entry.Job); err != nil {
 			return 0, err
 		}

@@ -36,7 +36,7 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	c.projections.update(p.pod.UID, func(s *projected) { was = *s; s.dirty = false })
 	items, left := was.items, max(0, was.refreshAt.Sub(c.Clock.Now()))
 	due := was.dirty || !was.once || !was.refreshAt.IsZero() && left == 0 ||
-		target != "" && (target != c.files.get(p.pod.UID).alloc || p.awaitsInputs())
+		target != "" && (target != c.files.get(p.pod.UID).alloc || p.awaitsInputs()) || c.mountsDue(p)
 	if !due {
 		return left, nil
 	}
@@ -52,6 +52,11 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	if !ready {
 		c.backlog.keep(p.pod.UID)
 		return retry(nil) // c.objects requeues the pod when it has read the pod's objects
+	}
+	if err := c.sendMounts(ctx, p, in); err != nil { // before the files, some of which a VM has in its volumes
+		c.recordMountFailure(p.pod, err.Error())
+		c.markDirty(p.pod.UID)
+		return filesRetry, nil
 	}
 	result, err := p.admitted.Upkeep(p.pod, in)
 	var missing *translate.MissingError

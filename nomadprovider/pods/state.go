@@ -74,6 +74,8 @@ type steps struct {
 	retries       perPod[map[string]retry]          // recreate.go: by job ID
 	projections   perPod[projected]                 // projection.go
 	files         perPod[files]                     // files.go
+	mounts        perPod[sentMounts]                // mounts.go
+	unmounts      perPod[unmounts]                  // mounts.go
 	mountEvents   perPod[string]                    // files.go: the last message
 	done          perPod[[]string]                  // done.go: the tasks and Docker IDs that it has sent
 	outputs       perPod[map[string]podview.Output] // messages.go: by task
@@ -98,11 +100,12 @@ func (c *Controller) forget(uid types.UID) {
 	if cancel := c.files.get(uid).cancel; cancel != nil {
 		cancel()
 	}
+	c.unmounts.get(uid).cancel()
 	for _, step := range []interface{ forget(types.UID) }{
 		&c.admissions, &c.annotated, &c.registrations, &c.starting, &c.refusals, &c.withdrawals, &c.retries,
 		&c.projections, &c.files, &c.mountEvents, &c.done, &c.outputs, &c.pendingExits, &c.deadlines, &c.expired,
 		&c.shortages, &c.disruptions, &c.clientEvents, &c.endings, &c.syncErrors, &c.stops, &c.statuses, &c.counts,
-		&c.timelines, &c.deletions, &c.invalidJobs, c.probes,
+		&c.timelines, &c.deletions, &c.invalidJobs, &c.mounts, &c.unmounts, c.probes,
 	} {
 		step.forget(uid)
 	}

@@ -2,14 +2,15 @@ package projection
 
 import (
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// setStorage stores x if x is a PersistentVolumeClaim or a PersistentVolume. Otherwise it clears obj.claim and
-// obj.volume. It reports whether the change affects pods.
+// setStorage stores x if x is a PersistentVolumeClaim, a PersistentVolume or a CSIDriver. Otherwise it clears these
+// fields. It reports whether the change affects pods.
 func (obj *object) setStorage(x any) (changed bool) {
 	c, _ := x.(*corev1.PersistentVolumeClaim)
 	v, _ := x.(*corev1.PersistentVolume)
@@ -24,7 +25,9 @@ func (obj *object) setStorage(x any) (changed bool) {
 	} else {
 		changed = changed || v != obj.volume
 	}
-	obj.claim, obj.volume = c, v
+	d, _ := x.(*storagev1.CSIDriver)
+	changed = changed || d != obj.driver
+	obj.claim, obj.volume, obj.driver = c, v, d
 	return changed
 }
 
@@ -54,6 +57,9 @@ func (o *Objects) Claims(pod *corev1.Pod) map[string]translate.Claim {
 		kept.DeletionTimestamp = nil
 		if c.Pending = pendingReason(pod, v, obj.claim, pv); pendingReason(pod, v, &kept, pv) == "" {
 			c.Volume = &pv.Spec
+		}
+		if r, ok := driverOf(pod, pv); ok && o.watched[r] != nil && o.watched[r].driver != nil {
+			c.Driver = &o.watched[r].driver.Spec
 		}
 		out[name] = c
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
@@ -31,6 +32,7 @@ const (
 	secret    kind = "secret"
 	claim     kind = "persistentvolumeclaim"
 	volume    kind = "persistentvolume"
+	csiDriver kind = "csidriver"
 )
 
 // ref identifies a watched object. The namespace of a PersistentVolume is empty. ref includes the virtual node,
@@ -57,6 +59,8 @@ type Objects struct {
 	mu      sync.Mutex
 	watched map[ref]*object
 	pods    map[types.UID][]ref
+	// mountSecrets has the Secrets of each pod's PersistentVolumes. The pod itself must not get them.
+	mountSecrets map[types.UID][]ref
 }
 
 type object struct {
@@ -71,12 +75,17 @@ type object struct {
 	claim *corev1.PersistentVolumeClaim
 	// volume is nil unless the object is an existing PersistentVolume.
 	volume *corev1.PersistentVolume
+	// driver is nil unless the object is an existing CSIDriver.
+	driver *storagev1.CSIDriver
 }
 
 // NewObjects returns an Objects. When an object changes, Objects calls notify for each pod that uses the object. It
 // holds no lock during that call.
 func NewObjects(kube kubernetes.Interface, asNode connect.NodeClients, notify func(types.UID)) *Objects {
-	return &Objects{kube: kube, asNode: asNode, notify: notify, watched: map[ref]*object{}, pods: map[types.UID][]ref{}}
+	return &Objects{
+		kube: kube, asNode: asNode, notify: notify, watched: map[ref]*object{}, pods: map[types.UID][]ref{},
+		mountSecrets: map[types.UID][]ref{},
+	}
 }
 
 // Watch starts to watch all objects that a pod refers to. It reports whether each object has been read at least once.
@@ -89,7 +98,7 @@ func (o *Objects) Watch(ctx context.Context, pod *corev1.Pod) (ready bool) {
 	refs := references(pod)
 	// Keep the PersistentVolumes that earlier calls found through the pod's claims. The pod spec does not name them.
 	for _, r := range o.pods[pod.UID] {
-		if r.kind == volume {
+		if r.kind == volume || r.kind == csiDriver {
 			refs = append(refs, r)
 		}
 	}
@@ -102,6 +111,9 @@ func (o *Objects) Watch(ctx context.Context, pod *corev1.Pod) (ready bool) {
 		}
 		obj.users[pod.UID] = struct{}{}
 		ready = ready && obj.synced
+		if d, ok := driverOf(pod, obj.volume); ok && !slices.Contains(refs, d) {
+			refs = append(refs, d)
+		}
 		if c := obj.claim; c != nil && c.Spec.VolumeName != "" {
 			if v := refOf(pod, volume, c.Spec.VolumeName); !slices.Contains(refs, v) {
 				refs = append(refs, v)
@@ -116,17 +128,19 @@ func (o *Objects) Watch(ctx context.Context, pod *corev1.Pod) (ready bool) {
 func (o *Objects) Release(uid types.UID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, r := range o.pods[uid] {
+	for _, r := range slices.Concat(o.pods[uid], o.mountSecrets[uid]) {
 		obj := o.watched[r]
 		if obj == nil {
 			continue
 		}
-		if delete(obj.users, uid); len(obj.users) == 0 {
+		// There are few drivers, and the next pod starts sooner if their watches stay.
+		if delete(obj.users, uid); len(obj.users) == 0 && obj.driver == nil {
 			obj.stop()
 			delete(o.watched, r)
 		}
 	}
 	delete(o.pods, uid)
+	delete(o.mountSecrets, uid)
 }
 
 // Keys returns the keys of the ConfigMaps and Secrets of a pod, by object name. Objects that do not exist have no
@@ -232,6 +246,8 @@ func (o *Objects) listWatch(r ref) (cache.ListerWatcher, runtime.Object) {
 		return listWatch(o.kube, core.PersistentVolumeClaims(r.namespace), r.name), &corev1.PersistentVolumeClaim{}
 	case volume:
 		return listWatch(o.kube, core.PersistentVolumes(), r.name), &corev1.PersistentVolume{}
+	case csiDriver:
+		return listWatch(o.kube, o.asNode[r.node].StorageV1().CSIDrivers(), r.name), &storagev1.CSIDriver{}
 	}
 	return listWatch(o.kube, asNode.Secrets(r.namespace), r.name), &corev1.Secret{}
 }

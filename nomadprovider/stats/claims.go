@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -57,6 +58,9 @@ func (g *Gatherer) volumeStats(p Pod) (all []statsapi.VolumeStats) {
 	for _, c := range p.Claims {
 		for _, dir := range c.Dirs {
 			if found, ok := g.claims[claimDir{p.Containers[0].Client, dir}]; ok {
+				if podmount.IsShared(dir) {
+					c.Size = found.last.On.Bytes.Total // as on a kubelet, the file system says how large it is
+				}
 				all = append(all, statsapi.VolumeStats{
 					Name: c.Volume, PVCRef: &statsapi.PVCReference{Name: c.Name, Namespace: p.Object.Namespace},
 					FsStats: claimStats(c.Size, found.last),

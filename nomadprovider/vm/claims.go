@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mountdirs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 )
 
@@ -21,6 +22,9 @@ func (v *VM) holder(pid int) claimlock.Holder {
 // addClaim adds the claim in which a file is.
 func addClaim(h *claimlock.Holder, file string, readOnly bool) error {
 	dir, err := filepath.EvalSymlinks(filepath.Dir(file))
+	if volume, shared := mountdirs.VolumeOf(dir); shared {
+		dir, err = volume, mountdirs.RequireMount(dir)
+	}
 	if err == nil {
 		h.Claims = append(h.Claims, claimlock.Claim{Dir: dir, ReadOnly: readOnly})
 	}

@@ -126,7 +126,7 @@ func (v *VM) runGuest(p *process) error {
 		case status != statusNew:
 			return nil
 		}
-		if err := v.checkOpened(p.Process); err != nil {
+		if err := errors.Join(v.checkOpened(p.Process), checkReferences(q, m.Root)); err != nil {
 			return errors.Join(v.reportStart(err), syscall.Kill(p.PID, syscall.SIGKILL))
 		}
 		resumed, err := v.resume(p, q, m.Root)

@@ -97,6 +97,8 @@ type Container struct {
 	Resources *Resources `json:"resources,omitempty"`
 	// Inputs is true if the container gets its image, environment and arguments from the agent.
 	Inputs bool `json:"inputs,omitempty"`
+	// Mounts is true if the container waits until the agent has prepared the volumes of its pod.
+	Mounts bool `json:"mounts,omitempty"`
 	// Offline is true if a container of [SandboxRuntime] gets only a loopback device.
 	Offline bool `json:"offline,omitempty"`
 }
@@ -225,6 +227,8 @@ const (
 	VolumeFiles VolumeKind = "files"
 	// VolumePersistent is a directory that the agent has created for a PersistentVolume.
 	VolumePersistent VolumeKind = "persistent"
+	// VolumeShared is what the agent has mounted for the pod's allocation. Its name means nothing in another one.
+	VolumeShared VolumeKind = "shared"
 )
 
 // Encode returns the value of [Variable]. It escapes "$", so that Nomad finds no reference (${...}) in it.

@@ -19,6 +19,7 @@ import (
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -223,7 +224,7 @@ func (c *Cluster) restoreUserNomad(ctx context.Context) error {
 		return nil
 	}
 	errs := []error{err}
-	remove := map[string]*string{translate.AgentMeta: nil, translate.AcceleratorMeta: nil}
+	remove := map[string]*string{translate.AgentMeta: nil, translate.AcceleratorMeta: nil, podmount.Meta: nil}
 	for _, n := range clients {
 		_, err := nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{NodeID: n.ID, Meta: remove}, nil)
 		errs = append(errs, err)

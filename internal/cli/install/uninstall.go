@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -189,7 +190,9 @@ func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cluster string, 
 	}
 	if rest.hasAgent {
 		p.add("delete Nomad job "+agentapi.Job, "No other Kubernetes cluster uses it.",
-			func() error { return c.removeAgents(ctx, agentapi.Namespace, agentapi.Job, translate.AgentMeta) })
+			func() error {
+				return c.removeAgents(ctx, agentapi.Namespace, agentapi.Job, translate.AgentMeta, podmount.Meta)
+			})
 	}
 	namespaces, _, err := c.Nomad.Namespaces().List(query(ctx, ""))
 	for _, ns := range namespaces {

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mountdirs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -14,6 +16,10 @@ import (
 func Container(want *runtimespec.Container, allocation string, binds []Claim) Holder {
 	h := Holder{Allocation: filepath.Base(allocation), Log: want.Log}
 	for _, v := range want.Volumes {
+		if v.Kind == runtimespec.VolumeShared && podmount.IsShared(v.Name) {
+			dir := mountdirs.Beside(filepath.Dir(allocation)).Volume(v.Name)
+			h.Claims = append(h.Claims, Claim{Dir: dir, ReadOnly: v.ReadOnly})
+		}
 		if v.Kind == runtimespec.VolumePersistent {
 			h.Claims = append(h.Claims, Claim{podfiles.Persistent(filepath.Dir(allocation), v.Name), v.ReadOnly})
 		}

@@ -32,12 +32,10 @@ func (r Root) Volume(id string) string { return filepath.Join(string(r), "volume
 // Staging returns the directory at which a CSI plugin mounts a volume once for all pods.
 func (r Root) Staging(id string) string { return filepath.Join(r.Volume(id), "staging") }
 
-// LockDir returns the [Root.Volume] of a [Root.Target], and any other directory as it is.
-func LockDir(dir string) string {
-	if id := filepath.Base(dir); podmount.IsShared(id) {
-		return Root(filepath.Join(dir, "../../..")).Volume(id)
-	}
-	return dir
+// VolumeOf returns the [Root.Volume] of a directory, if that is a [Root.Target].
+func VolumeOf(dir string) (volume string, ok bool) {
+	id := filepath.Base(dir)
+	return Root(filepath.Join(dir, "../../..")).Volume(id), podmount.IsShared(id)
 }
 
 // IsMount reports whether a path is a mount point. A missing path is none.
@@ -56,4 +54,13 @@ func IsMount(path string) (bool, error) {
 		return errors.Is(err, unix.EXDEV), nil
 	}
 	return false, &fs.PathError{Op: "open", Path: path, Err: err}
+}
+
+// RequireMount returns an error unless a path is a mount point.
+func RequireMount(path string) error {
+	mounted, err := IsMount(path)
+	if err == nil && !mounted {
+		err = errors.New("the volume is not mounted on this Nomad client")
+	}
+	return err
 }

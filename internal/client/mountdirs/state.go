@@ -16,7 +16,8 @@ const System States = "/run/nomad-kubelet/mounts"
 
 // State is how far the agent has come with the volumes of an allocation.
 type State struct {
-	// Prepared has the IDs of the volumes that are mounted, and have their group.
+	// Wanted has the IDs of all volumes, and Prepared of those that are mounted and have their group.
+	Wanted   []string `json:"wanted,omitempty"`
 	Prepared []string `json:"prepared,omitempty"`
 	// Ready is true if containers may start: all volumes are prepared, and their servers answer.
 	Ready bool `json:"ready,omitempty"`

@@ -16,6 +16,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/annotations"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/sharedvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -29,6 +30,10 @@ type Record struct {
 	HostNetwork bool   `json:"hostNetwork,omitempty"`
 	// Annotations has the pod's [annotations.Fixed].
 	Annotations map[string]string `json:"annotations,omitempty"`
+	// Mounts has the IDs of the volumes that the agent prepares.
+	Mounts []string `json:"mounts,omitempty"`
+	// NFSPaths has the entries of hostAccess.nfsPaths that the pod mounts.
+	NFSPaths []string `json:"nfsPaths,omitempty"`
 
 	// The other fields are for VMs.
 
@@ -47,6 +52,7 @@ type Record struct {
 
 // Volume is a PersistentVolume on a Nomad client.
 type Volume struct {
+	// Handle is the ID for a shared volume.
 	Handle string `json:"handle"`
 	// Attributes has our own attributes of the volume, such as its client.
 	Attributes map[string]string `json:"attributes,omitempty"`
@@ -92,6 +98,7 @@ func Admit(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
 			}
 		}
 	}
+	r.addMounts(pod, in, result.Mounts)
 	r.store(result.Job)
 	return result, nil
 }
@@ -103,13 +110,18 @@ func volumesOf(claims map[string]translate.Claim) map[string]Volume {
 		if c.Volume == nil {
 			continue
 		}
+		readOnly := c.Volume.CSI != nil && c.Volume.CSI.ReadOnly || c.Volume.NFS != nil && c.Volume.NFS.ReadOnly ||
+			len(c.AccessModes) > 0 && !slices.ContainsFunc(c.AccessModes, writable)
+		if id := sharedvolume.ID(c.Volume); id != "" {
+			volumes[name] = Volume{Handle: id, Bytes: c.Volume.Capacity.Storage().Value(), ReadOnly: readOnly}
+		}
 		if handle, ours := translate.HostVolumeName(c.Volume); ours {
 			attributes := maps.Clone(c.Volume.CSI.VolumeAttributes)
 			maps.DeleteFunc(attributes, func(key, _ string) bool { return !strings.HasPrefix(key, translate.Domain+"/") })
 			volumes[name] = Volume{
 				Handle: handle, Attributes: attributes,
 				Dirs: slices.Compact(slices.Sorted(slices.Values(c.Paths))), Bytes: c.Volume.Capacity.Storage().Value(),
-				ReadOnly: c.Volume.CSI.ReadOnly || len(c.AccessModes) > 0 && !slices.ContainsFunc(c.AccessModes, writable),
+				ReadOnly: readOnly,
 			}
 		}
 	}

@@ -36,6 +36,7 @@ func (r Record) Node(pod *corev1.Pod, node translate.NodeProfile) translate.Node
 	}
 	node.Runtimes = map[string]translate.Runtime{class(pod): runtime}
 	node.HostAccess.ImagePaths = slices.Concat(node.HostAccess.ImagePaths, r.Paths)
+	node.HostAccess.NFSPaths = r.NFSPaths
 	if r.HostNetwork {
 		node.Network = translate.NetworkHost
 	} else if node.Network == translate.NetworkHost {

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -129,6 +130,7 @@ func (f *Fleet) Steer(pod *corev1.Pod, job *api.Job, n *translate.NodeProfile) (
 func suits(c nomadclients.ClientInfo, job *api.Job) bool {
 	for _, k := range job.Constraints {
 		if k.LTarget == clientID && k.Operand == "=" && k.RTarget != c.ID ||
+			k.LTarget == podmount.Attribute && !slices.Contains(strings.Split(c.Meta[podmount.Meta], ","), k.RTarget) ||
 			k.LTarget == "${meta."+translate.AgentMeta+"}" && c.Agent == "" {
 			return false
 		}

@@ -4,6 +4,7 @@ package podmount
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"path"
 	"strings"
@@ -14,6 +15,9 @@ const Protocol = 5
 
 // Meta is the key of the Nomad client metadata that lists the drivers that work on the client, separated by commas.
 const Meta = "nomad_kubelet_mounts"
+
+// Attribute is [Meta] in a constraint.
+const Attribute = "${meta." + Meta + "}"
 
 // NFSDriver is the CSI driver whose volumes the agent mounts without a plugin. It stands for all NFS volumes.
 const NFSDriver = "nfs.csi.k8s.io"
@@ -38,6 +42,26 @@ type Request struct {
 	Ephemeral []string `json:"ephemeral,omitempty"`
 }
 
+// Check returns an error unless each volume has an ID that fits its source.
+func (r *Request) Check() error {
+	if r.Pod == "" || len(r.Volumes) == 0 {
+		return errors.New("the request has no pod or no volumes")
+	}
+	for _, v := range r.Volumes {
+		valid := v.Local && !IsShared(v.ID) || v.Pending != ""
+		if v.NFS != nil {
+			clean, err := NewNFS(v.NFS.Server, v.NFS.Path)
+			valid = err == nil && v.ID == clean.ID() && v.ID == v.NFS.ID()
+		} else if v.CSI != nil {
+			valid = v.ID == v.CSI.ID() && !strings.Contains(v.CSI.Driver, "/")
+		}
+		if !valid {
+			return fmt.Errorf("volume %q has an invalid source", v.Name)
+		}
+	}
+	return nil
+}
+
 // Volume is a volume of a pod. Exactly one of Local, NFS and CSI is set, unless it is Pending.
 type Volume struct {
 	// ID is the result of [NFS.ID] or [CSI.ID], or the name of a local volume.
@@ -53,6 +77,8 @@ type Volume struct {
 	Options  []string `json:"options,omitempty"`
 	ReadOnly bool     `json:"readOnly,omitempty"`
 	Group    *Group   `json:"group,omitempty"`
+	// Dirs are relative paths that must exist in an NFS volume.
+	Dirs []string `json:"dirs,omitempty"`
 }
 
 // Driver returns the entry of [Meta] that a client needs for the volume, or "".

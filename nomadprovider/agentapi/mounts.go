@@ -1,0 +1,14 @@
+package agentapi
+
+import "github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+
+// MountsProtocol is the version of this API that today's agent has. It adds the following paths to [InputsProtocol].
+const MountsProtocol = podmount.Protocol
+
+const (
+	// MountsPath takes a PUT of the podmount.Request of an allocation, and answers before the volumes are ready. A DELETE
+	// with [UIDParam] unmounts all volumes of a pod, and answers afterwards.
+	MountsPath = "/mounts"
+	// A GET request to DriversPath returns a stream with one line for each new value of the metadata podmount.Meta.
+	DriversPath = "/mounts/drivers"
+)
