@@ -30,6 +30,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
@@ -160,11 +161,12 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 			n.Refused()
 		}
 	}
+	ledger := &reservation.Ledger{}
 	ctrl = pods.New(pods.Options{
 		Kube: p.Kube, AsNode: p.AsNode, Nomad: p.Nomad, Agents: agentConns, Cluster: p.Cluster, Nodes: views,
 		Recorder: podRecorder, Clock: clock.RealClock{}, Log: p.Log.Named("pods"),
 		OrphanGuard: p.Config.OrphanGuard.Duration, Workers: workers, APIServer: serverVersion,
-		Fleet: machines, Disks: agentConns.Disks, Refused: refused,
+		Fleet: machines, Disks: agentConns.Disks, Refused: refused, Ledger: ledger,
 	})
 	p.controller.Store(ctrl)
 	defer p.controller.Store(nil)

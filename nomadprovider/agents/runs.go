@@ -30,6 +30,18 @@ func (a *Agents) Runs(client string, containers []string) (runs map[string]agent
 	return runs, known
 }
 
+// PodRuns reports whether a container or the VM of a pod runs on a client, according to the agent's last report.
+func (a *Agents) PodRuns(client string, pod types.UID) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, run := range a.runs[client] {
+		if uid, _ := runtimespec.ParseLogName(run.Log); types.UID(uid) == pod && run.Running() {
+			return true
+		}
+	}
+	return false
+}
+
 // forgetRuns deletes the states of the clients that Nomad no longer has. A client stays while it is a key of `agents`,
 // which has the clients with an allocation of the agent, because the list of clients can lag behind.
 func (a *Agents) forgetRuns(agents map[string]bool) {

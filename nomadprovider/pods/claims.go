@@ -1,140 +1,145 @@
 package pods
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
+	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/tools/cache"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// A VM uses a PersistentVolumeClaim as a disk. A VM and another pod can share a claim only if both use it read-only.
-// Otherwise, the later pod waits until the claim is free. Sharing a writable claim would have two dangers:
-//   - Two VMs would corrupt the file system. As a second protection, qemu locks the disk file.
-//   - A container could replace the disk with another file, which qemu would open as root on the client.
+// A pod reserves its claims in two steps, by the rules of package reservation:
+//  1. Before it gets a job. This step is only in memory, and gives the job the right client.
+//  2. When Nomad has placed the job. This step is stored (claimstore.go), and only then does the agent get the pod's
+//     files, without which nothing starts. It is undone only in claimrelease.go.
 //
-// The controller must enforce this rule itself. In Kubernetes, ReadWriteOnce allows several pods on one node. Nomad's
-// access modes do not help either: Nomad frees a volume too early, while its pod is still terminating. A lock on
-// the client enforces the rule, too.
+// The second step alone keeps writers apart. If it fails, the pod gets a new job.
 
-// claimUse is how a pod uses its claims.
-type claimUse struct {
-	pod string // namespace/name
-	vm  bool
-	// readOnly has an entry for each claim, by namespace/name. The value is true if the pod only reads the claim.
-	readOnly map[string]bool
+// claimRetry is how often the controller looks at a reservation whose end causes no event.
+const claimRetry = 2 * time.Second
+
+// holder returns the reservation that a pod needs.
+func (c *Controller) holder(p *pass) (h reservation.Holder, usable bool) {
+	return reservation.OfPod(p.pod, p.driver == translate.DriverQemu, c.objects.Claims(p.pod))
 }
 
-func (c *Controller) claimUseOf(pod *corev1.Pod) claimUse {
-	u := claimUse{
-		pod: pod.Namespace + "/" + pod.Name, vm: c.driver(pod) == translate.DriverQemu, readOnly: map[string]bool{},
+// checkClaims returns whether and where a pod without an allocation may run. It is requeued when that can change.
+func (c *Controller) checkClaims(p *pass) (reservation.Holder, reservation.Verdict) {
+	if !reservation.HasClaims(p.pod) {
+		return reservation.Holder{}, reservation.Verdict{}
 	}
-	for i := range pod.Spec.Volumes {
-		v := &pod.Spec.Volumes[i]
-		if name := translate.ClaimName(pod, v); name != "" {
-			key := pod.Namespace + "/" + name
-			other, twice := u.readOnly[key]
-			readOnly := v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly
-			u.readOnly[key] = readOnly && (other || !twice)
-		}
+	c.waitForClients(p.pod.UID)
+	h, _ := c.holder(p)
+	v := c.Ledger.Check(h)
+	if !v.Wait && v.Other.UID != "" {
+		v.Wait = !c.Fleet.Takes(v.Client, &p.profile)
 	}
-	return u
+	if h.Client = v.Client; v.Client == "" {
+		h.Client = p.profile.Client
+	}
+	return h, v
 }
 
-// useClaims reserves the pod's claims and returns "". If a claim is not free, it reserves nothing and returns why the
-// pod must wait. A VM can share a claim with another pod only if both use it read-only.
-//
-// Call [Controller.releaseClaims] to free the claims.
-func (c *Controller) useClaims(pod *corev1.Pod) (reason string) {
-	own := c.claimUseOf(pod)
-	if len(own.readOnly) == 0 {
+// reserveClaims takes the first step with the result of [Controller.checkClaims]. It fails if another pod was faster.
+func (c *Controller) reserveClaims(h reservation.Holder) bool {
+	if h.UID == "" {
+		return true
+	}
+	c.pins.swap(h.UID, &h.Client)
+	v := c.Ledger.Reserve(h)
+	return !v.Wait && v.Client == h.Client
+}
+
+// awaitClaims reports why a pod gets no job.
+func (c *Controller) awaitClaims(ctx context.Context, p *pass, v reservation.Verdict) (time.Duration, error) {
+	var retry time.Duration
+	if _, gone := c.Fleet.Client(v.Other.Client); gone && v.Other.Allocation != "" && v.Other.UID != p.pod.UID {
+		c.enqueue(v.Other.UID) // an operator may have deleted its record
+		retry = claimRetry
+	}
+	message := v.Reason + c.whereabouts(v.Other)
+	c.recordMountFailure(p.pod, message)
+	return retry, c.reportWaiting(ctx, p, reasonCreating, message)
+}
+
+// whereabouts continues a sentence about a holder with its client, and with what an operator can do.
+func (c *Controller) whereabouts(h reservation.Holder) string {
+	switch client, gone := c.Fleet.Client(h.Client); {
+	case h.UID == "":
 		return ""
+	case h.Client == "":
+		return ", which Nomad has not placed yet"
+	case gone && !c.Fleet.Purged(h.Client) && h.Portable() && h.Allocation != "":
+		return fmt.Sprintf(" on client %s, which Nomad no longer has. If the machine is off for good, run: "+
+			"nomad var purge -namespace=%s %s", h.Client, c.records.get(h.UID).namespace, h.Path(c.Cluster))
+	case client.ID == "":
+		return ""
+	case fleet.Unreachable(client):
+		return fmt.Sprintf(" on Nomad client %s, which is unreachable. If the machine is off for good, run: %s",
+			client.Name, declareGone(client.ID))
+	case client.Agent == "" && !client.Eligible:
+		return fmt.Sprintf(" on Nomad client %s, where no agent runs that could release it. To start the agent, run: "+
+			"nomad node eligibility -enable %s", client.Name, client.ID)
+	default:
+		return " on Nomad client " + client.Name
 	}
-	if own.vm {
-		if other := c.awaitOrphan(pod); other != "" {
-			return fmt.Sprintf("the VM's claims may be in use by deleted pod %s, whose Nomad job has not ended", other)
-		}
-	}
-	// First record the claims of the running pods, because c.claims is empty after a restart of nomad-kubelet.
-	for _, inf := range c.informers {
-		list, _ := inf.GetIndexer().ByIndex(cache.NamespaceIndex, pod.Namespace) // fails only without the index
-		for _, x := range list {
-			other := x.(*corev1.Pod)
-			entry, registered := c.jobs.Get(other.UID)
-			ended := (finished(other) || other.DeletionTimestamp != nil) && len(liveAll(entry)) == 0
-			if registered && other.UID != pod.UID && !ended {
-				c.recordClaims(other)
-			}
-		}
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for uid, other := range c.claims {
-		if uid == pod.UID || !own.vm && !other.vm {
-			continue
-		}
-		for _, name := range slices.Sorted(maps.Keys(own.readOnly)) {
-			if readOnly, both := other.readOnly[name]; both && !(readOnly && own.readOnly[name]) {
-				c.waiting[pod.UID] = struct{}{}
-				return fmt.Sprintf("claim %s is a VM's disk and in use by pod %s", name, other.pod)
-			}
-		}
-	}
-	c.claims[pod.UID] = own
-	delete(c.waiting, pod.UID)
-	return ""
 }
 
-// awaitOrphan returns the name of a job in the pod's namespace that may run, and whose claims are unknown because its
-// Pod object is gone. The pod is requeued when that job is removed. It returns "" if there is none.
-func (c *Controller) awaitOrphan(pod *corev1.Pod) (name string) {
-	for _, uid := range c.jobs.UIDs() {
-		entry, _ := c.jobs.Get(uid)
-		ended := len(liveAll(entry)) == 0 && (entry.Job.Stopped || len(entry.Allocs) > 0)
-		if ended || !strings.HasPrefix(entry.Job.Name, pod.Namespace+"/") || c.pod(uid) != nil {
-			continue
-		}
-		c.mu.Lock()
-		unknown := len(c.claims[uid].readOnly) == 0
-		if unknown {
-			c.claims[uid], c.waiting[pod.UID] = claimUse{}, struct{}{}
-		}
-		c.mu.Unlock()
-		if _, exists := c.jobs.Get(uid); !exists { // it was removed before the pod began to wait
-			c.releaseClaims(uid)
-		} else if unknown {
-			return entry.Job.Name
-		}
+// syncClaims takes the second step for a pod with a job. If proceed is false, the pod must not get its files.
+func (c *Controller) syncClaims(ctx context.Context, p *pass) (proceed bool, err error) {
+	uid := p.pod.UID
+	if !reservation.HasClaims(p.pod) {
+		return true, nil
 	}
-	return ""
+	if p.alloc == nil {
+		if p.entry.Unplaced != "" && c.pinOutdated(p) {
+			return false, c.withdraw(ctx, p)
+		}
+		return true, nil
+	}
+	started := p.anyStarted() || translate.AllocID(&p.pod.Status) == p.alloc.ID
+	h, _ := c.Ledger.Get(uid)
+	switch {
+	case h.Allocation == p.alloc.ID:
+		return started || c.records.get(uid).stored, nil // otherwise, keepClaims has failed, and is retried
+	case p.alloc.ClientTerminalStatus():
+		return true, nil
+	case h.Allocation != "" || !c.objects.Watch(c.runCtx, p.pod):
+		return false, nil // keepClaims or c.objects requeues the pod
+	}
+	h, usable := c.holder(p)
+	h.Client, h.Allocation = p.alloc.NodeID, p.alloc.ID
+	if started {
+		c.Ledger.Adopt(h)
+	} else if !usable || c.Ledger.Reserve(h).Wait {
+		return false, c.withdraw(ctx, p)
+	}
+	c.records.swap(uid, claimRecord{namespace: p.entry.Job.Namespace})
+	err = c.storeClaims(ctx, h)
+	return err == nil, err
 }
 
-// recordClaims marks the claims of a running pod as in use, so that conflicting pods must wait.
-func (c *Controller) recordClaims(pod *corev1.Pod) {
-	u := c.claimUseOf(pod)
-	if len(u.readOnly) == 0 {
-		return
+// pinOutdated reports whether a job that Nomad cannot place requires another client than a new job would. A new leader
+// does not know, and so replaces the job once.
+func (c *Controller) pinOutdated(p *pass) bool {
+	if !c.objects.Watch(c.runCtx, p.pod) {
+		return false
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.claims[pod.UID] = u
-}
-
-// releaseClaims releases the claims of a pod whose containers have all ended, and requeues the waiting pods.
-func (c *Controller) releaseClaims(uid types.UID) {
-	c.mu.Lock()
-	_, used := c.claims[uid]
-	delete(c.claims, uid)
-	delete(c.waiting, uid)
-	c.mu.Unlock()
-	if used {
-		c.RequeueWaiting()
+	h, v := c.checkClaims(p)
+	if v.Reason != "" {
+		c.recordMountFailure(p.pod, v.Reason+c.whereabouts(v.Other))
 	}
+	if _, usable := c.holder(p); v.Wait || !usable || p.profile.Client != "" {
+		return false
+	}
+	pin := c.pins.get(p.pod.UID)
+	return pin == nil || *pin != h.Client
 }
 
 // waitForClients marks the pod as waiting for a suitable Nomad client. The next call of [Controller.RequeueWaiting]

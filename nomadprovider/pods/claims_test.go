@@ -26,42 +26,6 @@ func (r *fixture) createWithClaim(name string, vm, readOnly bool) *corev1.Pod {
 	})
 }
 
-// Only one pod at a time can use the claim of a VM, unless all of them only read it.
-func TestClaimsAreHeld(t *testing.T) {
-	for _, tc := range []struct {
-		firstVM, firstReads, secondVM, secondReads, waits bool
-	}{
-		{true, false, true, false, true},
-		{true, false, false, false, true},
-		{false, false, true, false, true},
-		{true, false, true, true, true},
-		{true, true, true, true, false},
-		{false, false, false, false, false},
-	} {
-		r := newFixture(t)
-		first := r.createWithClaim("first", tc.firstVM, tc.firstReads)
-		second := r.createWithClaim("second", tc.secondVM, tc.secondReads)
-		if by := r.useClaims(first); by != "" {
-			t.Errorf("%+v: the first pod waits: %s", tc, by)
-		}
-		by := r.useClaims(second)
-		if waits := by != ""; waits != tc.waits || waits &&
-			!strings.Contains(by, "claim ns/data is a VM's disk and in use by pod ns/first") {
-			t.Errorf("%+v: %q", tc, by)
-		}
-		if !tc.waits {
-			continue
-		}
-		r.releaseClaims(first.UID)
-		if n := r.queue.Len(); n != 1 {
-			t.Errorf("%+v: %d pods are requeued", tc, n)
-		}
-		if by := r.useClaims(second); by != "" {
-			t.Errorf("%+v: the second pod still waits: %s", tc, by)
-		}
-	}
-}
-
 // The status of a pod says that it waits for its claim. The pod is requeued when a client has the claim's host volume.
 func TestClaimIsAwaited(t *testing.T) {
 	r := newFixture(t)
@@ -113,30 +77,5 @@ func TestClaimIsAwaited(t *testing.T) {
 	step()
 	if got := strings.Join(r.nomad.take(), "\n"); !strings.Contains(got, "PUT jobs") {
 		t.Errorf("the pod was not registered: %s", got)
-	}
-}
-
-// A new leader does not know the claims of a job without a pod. The VMs of its namespace wait for its end.
-func TestVMAwaitsOrphan(t *testing.T) {
-	r := newFixture(t)
-	vm := r.createWithClaim("vm", true, false)
-	r.addJob("far", "other/far")
-	if by := r.useClaims(vm); by != "" {
-		t.Errorf("the VM waits for another namespace: %s", by)
-	}
-	r.releaseClaims(vm.UID)
-	r.addJob("gone", "ns/gone")
-	if by := r.useClaims(vm); !strings.Contains(by, "deleted pod ns/gone") {
-		t.Errorf("got %q, want the VM to wait for the orphan", by)
-	}
-	if by := r.useClaims(r.createWithClaim("container", false, false)); by != "" {
-		t.Errorf("a container waits: %s", by)
-	}
-	for r.queue.Len() > 0 {
-		r.nextQueued("earlier changes")
-	}
-	r.forget("gone")
-	if n := r.queue.Len(); n != 1 {
-		t.Errorf("%d pods are requeued, want the VM", n)
 	}
 }

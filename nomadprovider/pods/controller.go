@@ -27,6 +27,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/policywarn"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/traps"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -61,7 +62,7 @@ type Agents interface {
 	KillVM(ctx context.Context, client, vm string) error
 }
 
-// Options configures a [Controller]. All fields except APIServer, Fleet, Disks and Refused are required.
+// Options configures a [Controller]. All fields except APIServer, Fleet, Ledger, Disks and Refused are required.
 type Options struct {
 	Kube   kubernetes.Interface
 	AsNode connect.NodeClients
@@ -71,6 +72,8 @@ type Options struct {
 	Agents    Agents
 	// Fleet knows the state of the Nomad clients. Without it, the controller ignores lost, drained and full clients.
 	Fleet *fleet.Fleet
+	// Ledger gets the reservations of claims. It must be empty.
+	Ledger *reservation.Ledger
 	// Disks is [agents.Agents.Disks]. Without it, the controller ignores full disks.
 	Disks func(ctx context.Context, client string, containers bool) (agentapi.Disks, error)
 	// Cluster is the ID of the Kubernetes cluster, which is part of each job's ID.
@@ -118,8 +121,6 @@ type Controller struct {
 
 	mu    sync.Mutex
 	guard orphanGuard
-	// claims has the PersistentVolumeClaims that each pod uses; see claims.go.
-	claims map[types.UID]claimUse
 	// waiting has the pods that wait for a claim, or for a Nomad client with their host volume or with room.
 	waiting map[types.UID]struct{}
 }
@@ -140,9 +141,10 @@ func New(o Options) *Controller {
 		Options:  o,
 		encoding: semaphore.NewWeighted(mostEncoded),
 		nodes:    map[string]Node{},
-		claims:   map[types.UID]claimUse{},
 		waiting:  map[types.UID]struct{}{},
 	}
+	c.Ledger = cmp.Or(o.Ledger, &reservation.Ledger{})
+	c.Ledger.Changed = c.RequeueWaiting
 	c.queue = newQueue(o.Clock, c.urgent)
 	c.informerOf = map[string]cache.SharedIndexInformer{}
 	var indexers []cache.Indexer
@@ -218,6 +220,7 @@ func (c *Controller) Run(ctx context.Context) {
 	for _, uid := range uids {
 		c.enqueue(uid)
 	}
+	wg.Go(func() { c.loadLedger(ctx) })
 	wg.Go(func() { c.watchLeftovers(ctx) })
 	wg.Go(func() { c.policies.Run(ctx) })
 	warner := &traps.Warner{

@@ -69,7 +69,9 @@ func (c *Controller) removePod(ctx context.Context, p *pass, last corev1.PodStat
 	if err := c.patchStatus(ctx, p, last); err != nil {
 		return err
 	}
-	c.releaseClaims(pod.UID)
+	if !c.unmounted(pod.UID, p.entry) {
+		return nil
+	}
 	return c.deletePod(ctx, pod, new(int64(0)))
 }
 
@@ -78,7 +80,7 @@ func (c *Controller) removePod(ctx context.Context, p *pass, last corev1.PodStat
 // Call stopJob even if the allocation has ended. Nomad 1.7.6 and older could otherwise run the job again
 // (hashicorp/nomad#19564).
 func (c *Controller) stopJob(ctx context.Context, job allocs.Job) error {
-	if job.Stopped {
+	if job.Stopped || c.anchorsClient(job) {
 		return nil
 	}
 	w := (&api.WriteOptions{Namespace: job.Namespace}).WithContext(ctx)
@@ -110,6 +112,10 @@ func (c *Controller) cleanUp(
 	s := c.deletions.get(uid)
 	prefix := translate.EphemeralJobPrefix(c.Cluster, uid)
 	if !registered && len(entry.Ephemeral) == 0 {
+		if _, held := c.Ledger.Get(uid); held {
+			c.objects.Release(uid)
+			return 0, nil
+		}
 		// Delete the Variables even though the job is gone. Nomad garbage-collects stopped jobs, but not their
 		// Variables.
 		if s.deleted {
@@ -152,6 +158,9 @@ func (c *Controller) cleanUp(
 			}
 		}
 		return 0, nil // the pod is requeued when the allocations end
+	}
+	if !c.unmounted(uid, entry) {
+		return 0, nil
 	}
 	for _, job := range entry.Ephemeral {
 		if err := c.purge(ctx, job); err != nil {

@@ -42,6 +42,7 @@ type fakeNomad struct {
 	vars    map[string]api.VariableItems // by path
 	jobs    map[string]bool
 	events  chan string
+	index   uint64 // counts the calls of [fixture.place]
 	// collected are the paths of the requests to delete an allocation.
 	collected []string
 }
@@ -163,7 +164,7 @@ func (n *fakeNomad) list(prefix string) any {
 	out := []api.VariableMetadata{}
 	for path := range n.vars {
 		if strings.HasPrefix(path, prefix) {
-			out = append(out, api.VariableMetadata{Path: path})
+			out = append(out, api.VariableMetadata{Namespace: "default", Path: path})
 		}
 	}
 	slices.SortFunc(out, func(a, b api.VariableMetadata) int { return strings.Compare(a.Path, b.Path) })
@@ -362,6 +363,7 @@ func (r *fixture) restart() {
 		Recorder: r.events, Clock: r.clock, Log: hclog.NewNullLogger(), OrphanGuard: 10 * time.Minute, Workers: 2,
 	})
 	r.runCtx = r.t.Context()
+	r.Ledger.Load(nil)
 }
 
 // pod creates a pod in the API server and in the cache.

@@ -28,7 +28,7 @@ type stopRequest struct{ by, failed time.Time }
 // The agent stops the containers, with their hooks and in order. Afterwards, Nomad stops the job, and with it the
 // sleepers. Nomad meets a running container only if the agent is down, or if the job was stopped for another reason.
 func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.Time) (time.Duration, error) {
-	left := deadline.Sub(c.Clock.Now())
+	left := deadline.Sub(c.Clock.Now()) + c.timeToRelease(p)
 	sent := c.stops.get(p.pod.UID)
 	// Without the agent, the hooks do not run, but the containers get their signal and the rest of the grace period.
 	agentDown := !sent.failed.IsZero() && c.Clock.Since(sent.failed) >= agentPatience

@@ -41,6 +41,11 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	if pod != nil || !registered || entry.Job.Stopped {
 		c.notOrphan(uid)
 	}
+	if c.awaitsLedger(uid, pod) {
+		return 0, nil
+	}
+	retryClaims, claimsErr := c.keepClaims(ctx, uid, pod, entry)
+	defer func() { requeueAfter, err = sooner(requeueAfter, retryClaims), errors.Join(err, claimsErr) }()
 	lost := slices.ContainsFunc(entry.Allocs, isLost)
 	c.cancelStarts(ctx, entry)
 	entry = c.withConfirmedEnds(entry)
@@ -102,6 +107,10 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		return 0, c.withdraw(ctx, p)
 	case entry.Job.Stopped && len(entry.Allocs) == 0:
 		return 0, c.fail(ctx, p, reasonLost, "the pod's Nomad job was stopped before Nomad placed it")
+	}
+	if proceed, err := c.syncClaims(ctx, p); !proceed {
+		c.recordSyncError(pod, cmp.Or(err, claimsErr))
+		return 0, err
 	}
 	retryDrain := c.drain(ctx, p)
 	if !p.seen.Reported && !p.alloc.ClientTerminalStatus() {
@@ -201,9 +210,6 @@ func (c *Controller) recordPlacement(p *pass) {
 // because a purge deletes the logs.
 func (c *Controller) stopFinished(ctx context.Context, p *pass) error {
 	c.objects.Release(p.pod.UID)
-	if len(liveAll(p.entry)) == 0 {
-		c.releaseClaims(p.pod.UID)
-	}
 	if !p.registered {
 		return nil
 	}

@@ -57,6 +57,6 @@ func (c *Controller) rejectJob(ctx context.Context, p *pass, cause error) error 
 	}
 	c.invalidJobs.swap(p.pod.UID, true)
 	c.releaseSeat(p.pod.UID)
-	c.releaseClaims(p.pod.UID)
+	c.Ledger.Cancel(p.pod.UID)
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -43,10 +44,12 @@ func (c *Controller) countSeats(uids []types.UID) {
 	}
 }
 
-// withdrawn reports whether [Controller.withdrawIfRoom] has purged the job. The cache lags behind.
+// withdrawn reports whether [Controller.withdraw] has begun to remove the job. If Nomad has placed the job meanwhile,
+// it can be replaced only if it cannot have started without the pod's files.
 func (c *Controller) withdrawn(p *pass) bool {
 	last := c.withdrawals.get(p.pod.UID)
-	return last != 0 && p.entry.Job.CreateIndex <= last && p.alloc == nil
+	needsFiles := p.entry.Job.Layout >= translate.LayoutInputs || reservation.HasClaims(p.pod)
+	return last != 0 && p.entry.Job.CreateIndex <= last && (p.alloc == nil || needsFiles && !p.anyStarted())
 }
 
 // withdrawIfRoom purges an unplaced job that avoids a client which is no longer full. A job never changes, so the pod
@@ -62,14 +65,16 @@ func (c *Controller) withdrawIfRoom(ctx context.Context, p *pass) error {
 	return c.withdraw(ctx, p)
 }
 
+// withdraw takes the next step to remove a job that never got the pod's files. Nomad's events requeue the pod.
 func (c *Controller) withdraw(ctx context.Context, p *pass) error {
 	job := p.entry.Job
 	c.withdrawals.swap(p.pod.UID, job.CreateIndex)
-	if placed, err := c.stopUnplaced(ctx, job); err != nil || placed {
+	placed, err := c.stopUnplaced(ctx, job)
+	if err != nil || placed && p.alloc == nil || len(liveAll(p.entry)) > 0 {
 		return err // two jobs must never run for one pod
 	}
 	c.projections.forget(p.pod.UID)
-	return c.purge(ctx, allocs.Entry{Job: job})
+	return c.purge(ctx, p.entry)
 }
 
 // stopUnplaced stops a job that seems to have no allocation. It reports whether Nomad has placed the job just before.

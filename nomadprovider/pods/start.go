@@ -14,6 +14,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
@@ -23,7 +24,12 @@ import (
 
 // start creates and registers a pod's job.
 func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) {
-	namespace := p.profile.Namespace
+	namespace, reserved := p.profile.Namespace, false
+	defer func() {
+		if !reserved {
+			c.Ledger.Cancel(p.pod.UID)
+		}
+	}()
 	if alloc := translate.AllocID(&p.pod.Status); alloc != "" {
 		return 0, c.failLost(ctx, p, alloc)
 	}
@@ -41,9 +47,12 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	if !ready {
 		return 0, nil
 	}
-	if reason := c.useClaims(p.pod); reason != "" {
-		c.recordMountFailure(p.pod, reason)
-		return 0, c.reportWaiting(ctx, p, reasonCreating, reason)
+	holder, verdict := c.checkClaims(p)
+	if verdict.Wait {
+		return c.awaitClaims(ctx, p, verdict)
+	}
+	if verdict.Other.UID != "" {
+		fleet.Pin(result.Job, verdict.Client)
 	}
 	if msg := c.Fleet.Admit(p.pod, &p.profile); msg != "" {
 		return c.awaitRoom(ctx, p, msg)
@@ -58,6 +67,11 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	refreshAfter, err := c.writer.Sync(ctx, c.Nomad, namespace, id, p.pod, result.Items, projection.Fresh)
 	if err != nil {
 		return 0, c.handleStartError(ctx, p, err)
+	}
+	if reserved = c.reserveClaims(holder); !reserved {
+		c.releaseSeat(p.pod.UID)
+		c.enqueue(p.pod.UID)
+		return 0, nil
 	}
 	c.registrations.swap(p.pod.UID, c.Clock.Now())
 	c.starting.swap(p.pod.UID, struct{}{})

@@ -69,8 +69,10 @@ type steps struct {
 	registrations perPod[time.Time]                 // start.go: when this process began to register the job
 	starting      perPod[struct{}]                  // start.go: the pods whose first status is delayed
 	invalidJobs   perPod[bool]                      // reject.go
+	pins          perPod[*string]                   // claims.go: the client that the claims had when the job was made
+	records       perPod[claimRecord]               // claim*.go
 	refusals      perPod[time.Time]                 // refused.go: when the client first refused the pod
-	withdrawals   perPod[uint64]                    // seats.go: the CreateIndex of a job that was purged unplaced
+	withdrawals   perPod[uint64]                    // seats.go, claims.go: the CreateIndex of a job that never ran
 	retries       perPod[map[string]retry]          // recreate.go: by job ID
 	projections   perPod[projected]                 // projection.go
 	files         perPod[files]                     // files.go
@@ -94,14 +96,18 @@ type steps struct {
 	deletions     perPod[deletion]                  // delete.go
 }
 
-// forget deletes everything that the controller knows of a pod.
+// forget deletes everything that the controller knows of a pod, unless the pod still holds claims.
 func (c *Controller) forget(uid types.UID) {
+	if _, held := c.Ledger.Get(uid); held {
+		return
+	}
 	c.trace(c.takeTimeline(uid), "Deleted")
 	if cancel := c.files.get(uid).cancel; cancel != nil {
 		cancel()
 	}
 	c.unmounts.get(uid).cancel()
 	for _, step := range []interface{ forget(types.UID) }{
+		&c.pins, &c.records,
 		&c.admissions, &c.annotated, &c.registrations, &c.starting, &c.refusals, &c.withdrawals, &c.retries,
 		&c.projections, &c.files, &c.mountEvents, &c.done, &c.outputs, &c.pendingExits, &c.deadlines, &c.expired,
 		&c.shortages, &c.disruptions, &c.clientEvents, &c.endings, &c.syncErrors, &c.stops, &c.statuses, &c.counts,
@@ -109,7 +115,9 @@ func (c *Controller) forget(uid types.UID) {
 	} {
 		step.forget(uid)
 	}
-	c.releaseClaims(uid)
+	c.mu.Lock()
+	delete(c.waiting, uid)
+	c.mu.Unlock()
 	c.objects.Release(uid)
 	c.queue.Forget(uid)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -128,6 +129,7 @@ func (c *Cluster) stopJobs(ctx context.Context) error {
 		}
 		return fmt.Errorf("list Nomad jobs: %w", err)
 	}
+	defer c.removeVariables(client, api.AllNamespacesNamespace, reservation.Prefix(c.opts.ClusterID))
 	if len(jobs) == 0 {
 		return nil
 	}
@@ -159,7 +161,7 @@ func (c *Cluster) stopJobs(ctx context.Context) error {
 	})
 	for _, j := range jobs {
 		_, _, _ = client.Jobs().Deregister(j.ID, true, &api.WriteOptions{Namespace: j.JobSummary.Namespace})
-		c.removeVariables(client, j)
+		c.removeVariables(client, j.JobSummary.Namespace, translate.VariablePath(j.ID))
 	}
 	c.printf("  stopped %d Nomad jobs", len(jobs))
 	return nil
@@ -189,19 +191,18 @@ func jobPurged(client *api.Client, j *api.JobListStub) bool {
 	return connect.NotFound(err)
 }
 
-// removeVariables deletes the Nomad Variables of a job. It does nothing if this package started Nomad, because Down
+// removeVariables deletes the Nomad Variables by prefix. It does nothing if this package started Nomad, because Down
 // then deletes Nomad's whole data directory.
-func (c *Cluster) removeVariables(client *api.Client, j *api.JobListStub) {
+func (c *Cluster) removeVariables(client *api.Client, ns, prefix string) {
 	if c.ownNomad() {
 		return
 	}
-	ns := j.JobSummary.Namespace
-	vars, _, err := client.Variables().PrefixList(translate.VariablePath(j.ID), &api.QueryOptions{Namespace: ns})
+	vars, _, err := client.Variables().PrefixList(prefix, &api.QueryOptions{Namespace: ns})
 	if err != nil {
 		return
 	}
 	for _, v := range vars {
-		_, _ = client.Variables().Delete(v.Path, &api.WriteOptions{Namespace: ns})
+		_, _ = client.Variables().Delete(v.Path, &api.WriteOptions{Namespace: v.Namespace})
 	}
 }
 

@@ -71,11 +71,17 @@ func (noClients) Subscribe() (<-chan struct{}, func()) { return nil, func() {} }
 // Synced reports whether the Fleet has all the clients that it will get at the start.
 func (f *Fleet) Synced() bool { return f.clients == Clients(noClients{}) || f.clients.Synced() }
 
-// Client returns a client. gone is true if Nomad no longer has it, which means that an operator has declared it gone.
+// Client returns a client. gone is true if Nomad no longer has it: it was declared gone, or garbage-collected.
 func (f *Fleet) Client(id string) (c nomadclients.ClientInfo, gone bool) {
 	synced := f.clients.Synced()
 	c, ok := f.clients.Client(id)
 	return c, synced && !ok
+}
+
+// Purged is [nomadclients.Clients.Purged].
+func (f *Fleet) Purged(id string) bool {
+	witness, ok := f.clients.(interface{ Purged(string) bool })
+	return ok && witness.Purged(id)
 }
 
 // Unreachable reports whether Nomad misses the heartbeats of a client.

@@ -54,6 +54,17 @@ func full(pods int, n *translate.NodeProfile) bool {
 	return n.PodsPerClient > 0 && pods >= n.PodsPerClient
 }
 
+// Pin makes a job require a client.
+func Pin(job *api.Job, client string) {
+	job.Constraints = append(job.Constraints, &api.Constraint{LTarget: clientID, Operand: "=", RTarget: client})
+}
+
+// Takes reports whether a client belongs to a Node, and is open for new jobs.
+func (f *Fleet) Takes(client string, n *translate.NodeProfile) bool {
+	c, _ := f.clients.Client(client)
+	return !f.clients.Synced() || c.Ready() && Member(c, n) && cmp.Or(n.Client, client) == client
+}
+
 // candidate is a client that can get a pod. The lowest values are the best.
 type candidate struct {
 	nomadclients.ClientInfo

@@ -41,6 +41,7 @@ type Clients struct {
 	mu     sync.Mutex
 	byID   map[string]ClientInfo
 	synced bool
+	purges purges
 
 	pinged    bool
 	pingErr   error
@@ -147,7 +148,7 @@ func (c *Clients) notifyLocked() {
 // list reads all clients and returns the Raft index. It also reads the details of each new or changed client, because
 // Nomad's list API omits attributes.
 func (c *Clients) list(ctx context.Context) (uint64, error) {
-	stubs, meta, err := c.nomad.Nodes().List((&api.QueryOptions{}).WithContext(ctx))
+	stubs, meta, err := c.listStubs(ctx)
 	if err != nil {
 		return 0, fmt.Errorf("list Nomad's clients: %w", err)
 	}
@@ -212,7 +213,11 @@ func (c *Clients) handle(e nomadstream.Event) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if n.Status == api.NodeStatusDown {
+		c.purges.sawDown(n.ID)
+	}
 	if e.Type == "NodeDeregistration" {
+		c.purges.removed(n.ID, n.Status != api.NodeStatusDown)
 		delete(c.byID, n.ID)
 	} else if known, ok := c.byID[n.ID]; !ok || known.index <= n.ModifyIndex {
 		c.byID[n.ID] = clientInfo(n)
@@ -263,7 +268,7 @@ func (c *Clients) dropPurged(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
-	stubs, _, err := c.nomad.Nodes().List((&api.QueryOptions{}).WithContext(ctx))
+	stubs, _, err := c.listStubs(ctx)
 	if err != nil {
 		return // the next ping tries again
 	}
