@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/storagelab"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -41,7 +43,11 @@ func stopStorage(code int) int {
 	if storageCluster == nil {
 		return code
 	}
-	if err := storageCluster.discard(code != 0); err != nil {
+	var err error
+	if storageLab != nil {
+		err = storageLab.Close()
+	}
+	if err := errors.Join(err, storageCluster.discard(code != 0)); err != nil {
 		return fail(err)
 	}
 	return code
@@ -54,6 +60,7 @@ func storageOptions(o *devcluster.Options) {
 	o.ExtraNomadHCL = "server {\n min_heartbeat_ttl = \"2s\"\n}"
 	o.Configure = func(c *config.Config) {
 		allowDiaries(c)
+		storagelab.Allow(c)
 		c.LeaderElection.LeaseDuration.Duration = patient(devcluster.LeaseDuration)
 		// With a fixed accelerator, nomad-kubelet starts no VM to test KVM.
 		c.VirtualNodes[0].Runtimes["nomad-vm"] = translate.Runtime{
