@@ -344,15 +344,21 @@ conformance-short: NODE = virtual
 conformance-short: programs suite ## Run a few specs on a virtual node, which must all pass (4 minutes)
 	$(CONFORMANCE) -short
 
+CLASS ?= nomad-host-volume shared
+.PHONY: conformance-storage
+conformance-storage: programs storage-programs suite-programs ## Run the external storage suite (as root) [CLASS= FOCUS=]
+	code=0; for class in $(CLASS); do tools/test/apart.sh $(CONFORMANCE) -class=$$class || code=1; done; exit $$code
+
 .PHONY: conformance-docs
 conformance-docs: ## Write docs/conformance.md from the results in test/conformance/results
 	$(GO) run ./test/conformance -docs
 
-.PHONY: suite
-suite:
+.PHONY: suite suite-programs
+suite: suite-programs
+	@$(MAKE) --no-print-directory -j2 $(NEWEST_BINS)
+suite-programs:
 	@mkdir -p bin
 	@$(GO) build -ldflags "-s -w" -o bin/shellenv ./test/conformance/shellenv
-	@$(MAKE) --no-print-directory -j2 $(NEWEST_BINS)
 	@$(MAKE) --no-print-directory -j2 $(SUITE_BINS)
 
 # The plan of make test; tools/test/lanes.sh explains the notation. The first stage has the tests that a busy machine

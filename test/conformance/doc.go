@@ -2,6 +2,7 @@
 // with containerd (the control). It writes docs/conformance.md from the results.
 //
 //	go run ./test/conformance -node both
+//	go run ./test/conformance -class shared
 //	go run ./test/conformance -docs
 //
 // The command uses [github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster] to start a cluster for each

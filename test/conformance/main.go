@@ -26,6 +26,7 @@ func main() {
 
 type flags struct {
 	node, sig     string
+	class         string
 	focus, skip   string
 	procs         int
 	serial, short bool
@@ -38,6 +39,7 @@ func command(ctx context.Context, args []string, out io.Writer) error {
 	set := flag.NewFlagSet("conformance", flag.ContinueOnError)
 	set.StringVar(&f.node, "node", "both", "virtual, kubelet (the control) or both")
 	set.StringVar(&f.sig, "sig", "node", "special interest group whose specs to run: node, storage, apps, network, ...")
+	set.StringVar(&f.class, "class", "", "run the external storage suite for this class: nomad-host-volume or shared")
 	set.StringVar(&f.focus, "focus", "", "regular expression of specs to run instead of the default; results are not kept")
 	set.StringVar(&f.skip, "skip", "", "regular expression of specs to skip instead of the default; results are not kept")
 	set.IntVar(&f.procs, "procs", 6, "number of specs that run at the same time")
@@ -59,6 +61,9 @@ func command(ctx context.Context, args []string, out io.Writer) error {
 	}
 	if f.docs {
 		return w.writeDocs(out)
+	}
+	if f.class != "" {
+		f.node = virtualNode
 	}
 	nodes := []string{f.node}
 	switch f.node {
@@ -92,6 +97,9 @@ func findWorkspace() (workspace, error) {
 }
 
 func (w workspace) selection(f flags) (selection, error) {
+	if f.class != "" {
+		return storageSelection(f)
+	}
 	s := selection{focus: f.focus, skip: f.skip, procs: f.procs, policies: f.sig == netpolSIG}
 	s.network = s.policies || f.sig == networkSIG
 	switch {
@@ -157,7 +165,7 @@ func (w workspace) runOn(
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
-	c, err := w.start(ctx, node, sel.network, images, out)
+	c, err := w.start(ctx, node, sel, images, out)
 	if c != nil && !leave {
 		defer func() {
 			c.SetOutput(out)
@@ -171,6 +179,13 @@ func (w workspace) runOn(
 	}
 	if sel.policies && node == controlNode {
 		stop, err := startControlPolicies(ctx, c)
+		if err != nil {
+			return nil, err
+		}
+		defer stop()
+	}
+	if sel.class != "" {
+		stop, err := w.startStorage(ctx, c, sel.class)
 		if err != nil {
 			return nil, err
 		}

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -96,9 +98,13 @@ func allowPrivileged(hcl string) (string, error) {
 // start starts the cluster of a node and loads the suite's images. It first stops any cluster that an earlier run has
 // left behind. If the returned cluster is not nil, the caller must stop it, even after an error.
 func (w workspace) start(
-	ctx context.Context, node string, network bool, images *archive, out io.Writer,
+	ctx context.Context, node string, sel selection, images *archive, out io.Writer,
 ) (*devcluster.Cluster, error) {
+	network := sel.network
 	opts, err := w.clusterOptions(node, network, out)
+	if sel.class != "" {
+		opts = w.storageOptions(sel.class, out)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -181,11 +187,16 @@ func softwareOf(ctx context.Context, c *devcluster.Cluster, node string) (softwa
 	if err != nil {
 		return software{}, err
 	}
-	n, err := kube.CoreV1().Nodes().Get(ctx, nodeNames[node], metav1.GetOptions{})
+	nodes, err := kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return software{}, err
 	}
-	info := n.Status.NodeInfo
+	// The name of a client's Node begins with that of its virtual node.
+	i := slices.IndexFunc(nodes.Items, func(n corev1.Node) bool { return strings.HasPrefix(n.Name, nodeNames[node]) })
+	if i < 0 {
+		return software{}, fmt.Errorf("the cluster has no Node %s", nodeNames[node])
+	}
+	info := nodes.Items[i].Status.NodeInfo
 	return software{
 		Kubelet: info.KubeletVersion, Runtime: info.ContainerRuntimeVersion,
 		Kernel: info.KernelVersion, OS: info.OSImage, Cores: runtime.NumCPU(),

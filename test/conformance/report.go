@@ -34,6 +34,7 @@ alone in the cluster. For the NetworkPolicy specs, the control runs kube-network
 	writeReasons(&b, "Failed because of the test machine", "", v, reasons, kindMachine, nil)
 	writeUnexplained(&b, v, reasons)
 	writeControl(&b, byNode, reasons)
+	writeStorage(&b, v)
 	writeTable(&b, byNode)
 	return b.String()
 }

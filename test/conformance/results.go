@@ -108,7 +108,9 @@ func readJUnit(data []byte) ([]result, error) {
 				}
 				continue
 			}
-			if r.State == "" {
+			if why := whyLeftOut(spec); r.State == "" && why != "" {
+				r.State, r.Failure = skipped, why
+			} else if r.State == "" {
 				continue
 			}
 			r.Spec = specLabels.ReplaceAllString(spec, "")

@@ -24,6 +24,7 @@ type selection struct {
 	procs       int    // the number of specs that run at the same time
 	network     bool   // the specs need the pod network
 	policies    bool   // the specs need NetworkPolicies
+	class       string // the StorageClass, for the external storage suite
 }
 
 // networkSIG is the special interest group whose specs need the pod network.
@@ -61,7 +62,11 @@ func (s selection) command() string {
 		}
 		quoted = append(quoted, name+"="+value)
 	}
-	return "ginkgo " + strings.Join(quoted, " ") + " e2e.test -- --provider=skeleton"
+	quoted = append(quoted, "e2e.test -- --provider=skeleton")
+	if s.class != "" {
+		quoted = append(quoted, driverFlag("", s.class))
+	}
+	return "ginkgo " + strings.Join(quoted, " ")
 }
 
 // runSuite runs ginkgo against a cluster, and writes junit.xml and e2e.log to dir. Failed specs are not an error. It
@@ -79,8 +84,12 @@ func (w workspace) runSuite(ctx context.Context, s selection, kubeconfig, dir st
 	args := append(s.ginkgoArgs(), "--no-color", "--timeout=4h", "--output-dir="+dir, "--junit-report=junit.xml",
 		filepath.Join(w.binDir, "e2e.test"), "--",
 		"--kubeconfig="+kubeconfig, "--provider=skeleton",
-		"--kubectl-path="+filepath.Join(w.kubernetesDir(), "kubectl"),
 		"--num-nodes=1", "--non-blocking-taints="+notMeasured.Key)
+	programs := w.kubernetesDir()
+	if s.class != "" {
+		programs, args = w.binDir, append(args, driverFlag(w.root, s.class))
+	}
+	args = append(args, "--kubectl-path="+filepath.Join(programs, "kubectl"))
 	cmd := exec.CommandContext(ctx, filepath.Join(w.binDir, "ginkgo"), args...)
 	// Cancel with SIGTERM and then wait, so that ginkgo has time to stop its child processes.
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
