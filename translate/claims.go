@@ -11,6 +11,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/sharedvolume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -94,17 +95,14 @@ func (b *builder) claimVolume(v *volume) {
 		kind := corev1.HostPathDirectory
 		b.hostPath(v, v.field+".persistentVolume.local", &corev1.HostPathVolumeSource{Path: s.Local.Path, Type: &kind})
 	case s.CSI != nil && s.CSI.Driver == CSIDriverHostVolume:
-		if b.fsGroup() != nil && !v.readOnly {
-			b.note(v.field, "fsGroup is applied to the directory of the volume, but not to the files in it")
-		}
-		if !b.placeWithVolume(v, s.CSI) {
-			b.hostVolume(v, c)
+		if b.placeWithVolume(v, s.CSI) {
+			b.localClaim(v, c)
 			return
 		}
-		v.mounted = &runtimespec.Volume{Name: s.CSI.VolumeHandle, Kind: runtimespec.VolumePersistent}
-		if !v.readOnly {
-			v.mounted.Group = b.fsGroup()
+		if b.fsGroup() != nil && !v.readOnly {
+			b.note(v.field, "fsGroup is applied to the directory of a Nomad host volume, but not to the files in it")
 		}
+		b.hostVolume(v, c)
 	case s.CSI != nil && s.CSI.Driver == CSIDriverNomad:
 		b.csiVolume(v, c)
 	case sharedvolume.Is(c.Volume):
@@ -112,6 +110,18 @@ func (b *builder) claimVolume(v *volume) {
 	default:
 		b.reject(v.field, "a PersistentVolume of this type cannot be mounted by a Nomad client: "+
 			"use StorageClass nomad-host-volume, NFS, or a CSI driver without an attach step")
+	}
+}
+
+// localClaim mounts a volume that the agent has created. Only a pod that needs more than a plain directory waits for it.
+func (b *builder) localClaim(v *volume, c *Claim) {
+	m := podmount.Volume{ID: c.Volume.CSI.VolumeHandle, Name: v.Name, Local: true, ReadOnly: v.readOnly}
+	if !v.readOnly {
+		m.Group = b.volumeGroup(v)
+	}
+	v.mounted = &runtimespec.Volume{Name: m.ID, Kind: runtimespec.VolumePersistent}
+	if m.Group != nil || volumesize.Enforced(c.Volume) > 0 {
+		b.awaitVolume(m)
 	}
 }
 
@@ -244,6 +254,12 @@ func (b *builder) vmClaimPlace(v *volume) (p claimPlace, ok bool) {
 	if p.handle, ok = HostVolumeName(c.Volume); !ok && !sharedvolume.Is(c.Volume) {
 		b.reject(v.field, "the claim of a VM requires a PersistentVolume of CSI driver %s "+
 			"(StorageClass nomad-host-volume), on NFS, or of a CSI driver in hostAccess.csiDrivers", CSIDriverHostVolume)
+		return p, false
+	}
+	if volumesize.Enforced(c.Volume) > 0 && !b.admitted {
+		b.reject(v.field, "the StorageClass of claim %q has %s, which leaves no room for a VM's disk of the claim's size: "+
+			"use StorageClass nomad-host-volume, where the disk itself limits the size",
+			ClaimName(b.pod, v.Volume), volumesize.Parameter)
 		return p, false
 	}
 	if p.sizeMB = toMB(c.Volume.Capacity[corev1.ResourceStorage]); p.sizeMB == 0 {

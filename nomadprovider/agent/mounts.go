@@ -12,7 +12,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mountdirs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mounter"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumestore"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -27,7 +26,7 @@ func (a *Agent) startMounts(ctx context.Context) error {
 	a.mounts = mounter.Manager{
 		Allocations: a.Allocations, States: mountdirs.System, Plugins: podmount.Plugins, Interval: mountInterval,
 		Log: a.Log, Changed: a.runs.mountsChanged,
-		Local: volumestore.Beside(a.Allocations).Open,
+		Local: a.openForPod,
 		Warn: func(pod, reason, message string) {
 			a.runs.publish(agentapi.Change{
 				Log: runtimespec.LogName("", "", pod, ""), Event: &agentapi.Event{Warning: true, Reason: reason, Message: message},
@@ -93,6 +92,9 @@ func (r *runs) mountsChanged(allocation string) {
 
 // claimStats returns the latest measurement of an [agentapi.UsageTarget.Claim], or nil.
 func (a *Agent) claimStats(claim string) *agentapi.ClaimStats {
+	if size, _ := a.store().Size(claim); size > 0 { // other kinds of claims yield an error
+		return measureSized(a.claimPath(claim))
+	}
 	if !podmount.IsShared(claim) {
 		return a.claims.latest(a.claimPath(claim))
 	}

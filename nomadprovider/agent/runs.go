@@ -365,7 +365,7 @@ func (r *runs) changesSince(sent map[string]int) (out []agentapi.Change, changed
 			run := c.Run
 			run.LostMount = r.lostMounts[podruns.Allocation(name)]
 			if run.BusyClaim != "" && run.NextStart.Problem == "" {
-				run.NextStart.Problem, run.NextStart.Message = problemClaim, run.BusyClaim
+				run.NextStart.Problem, run.NextStart.Message = claimProblem(run.BusyClaim), run.BusyClaim
 			}
 			if stamp, ok := r.stamps.Load(podruns.Allocation(name)); ok {
 				run.Files = stamp.(agentapi.Stamp)

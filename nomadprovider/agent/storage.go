@@ -4,11 +4,18 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"os"
 	"regexp"
+	"slices"
 	"strconv"
+	"time"
 
+	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mountdirs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumestore"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
 // validVolume matches the names of PersistentVolumes.
@@ -31,7 +38,7 @@ func (a *Agent) serveStorage(w http.ResponseWriter, r *http.Request) {
 	case http.MethodPut:
 		err = a.store().Make(r.Context(), name, size)
 	case http.MethodPatch:
-		err = a.store().Grow(r.Context(), name, size, func() bool { return false })
+		err = a.store().Grow(r.Context(), name, size, func() bool { return a.volumeIdle(name) })
 	case http.MethodDelete:
 		err = a.store().Delete(r.Context(), name)
 	}
@@ -45,6 +52,38 @@ func (a *Agent) serveStorage(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 	}
+}
+
+// openForPod returns the directory of a local volume. The moment between two pods is the chance for a pending growth.
+func (a *Agent) openForPod(ctx context.Context, name string) (string, error) {
+	if size, _ := a.store().Size(name); size > 0 { // Open reports the error
+		err := a.store().Grow(ctx, name, 0, func() bool { return a.volumeIdle(name) })
+		if err != nil && !errors.Is(err, volumestore.ErrInUse) {
+			a.Log.Warn("growing a volume failed", "volume", name, "error", err)
+		}
+	}
+	return a.store().Open(ctx, name)
+}
+
+// volumeIdle reports whether no pod may start a container with a sized volume.
+func (a *Agent) volumeIdle(name string) bool {
+	allocations, err := os.ReadDir(a.Allocations)
+	return err == nil && !slices.ContainsFunc(allocations, func(e os.DirEntry) bool {
+		state, err := mountdirs.System.Read(e.Name())
+		return err != nil || slices.Contains(state.Prepared, name) && !podruns.System.StartsBlocked(e.Name())
+	})
+}
+
+// measureSized asks the file system of a sized volume. It returns nil if that is not mounted.
+func measureSized(dir string) *agentapi.ClaimStats {
+	var st unix.Statfs_t
+	on, err := fileSystems(dir)
+	if err != nil || unix.Statfs(dir, &st) != nil {
+		return nil
+	}
+	return &agentapi.ClaimStats{At: time.Now(), On: on[0], Whole: true, Used: agentapi.Amount{
+		Bytes: int64(st.Blocks-st.Bfree) * int64(st.Bsize), Inodes: int64(st.Files - st.Ffree),
+	}}
 }
 
 // tidyStore begins to delete what an earlier agent has left unfinished. Call it before the agent serves requests.

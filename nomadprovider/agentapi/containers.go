@@ -82,6 +82,8 @@ type ClaimStats struct {
 	At   time.Time  `json:"at"`
 	Used Amount     `json:"used"`
 	On   FileSystem `json:"on"`
+	// Whole is true if the claim is all of that file system.
+	Whole bool `json:"whole,omitempty"`
 }
 
 // Machine is the resource usage of a client's machine.

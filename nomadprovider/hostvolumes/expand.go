@@ -23,7 +23,7 @@ const annMoving = translate.Domain + "/moving"
 
 // errResizePending is the message of the claim's condition FileSystemResizePending.
 var errResizePending = errors.New("the Nomad client cannot grow a mounted file system, because its agent lacks " +
-	"CAP_SYS_RESOURCE: the volume grows when all of its pods have ended")
+	"CAP_SYS_RESOURCE: the volume grows when its present pods are deleted")
 
 // annProvisioner is the annotation with the provisioner of a claim.
 const annProvisioner = "volume.kubernetes.io/storage-provisioner"

@@ -69,7 +69,7 @@ type Run struct {
 	// Sleeper is the Docker ID of the running sleeper, or empty if there is none. A VM that waits to boot also sets
 	// this field, to an ID of its qemu process.
 	Sleeper string `json:"standIn,omitempty"`
-	// BusyClaim says which VM has a claim for which the container waits. It is usually empty.
+	// BusyClaim says why the container waits for a claim, such as which VM has it. It is usually empty.
 	BusyClaim string `json:"busyClaim,omitempty"`
 }
 

@@ -15,8 +15,13 @@ import (
 const claimRetry = 10 * time.Second
 
 // lockClaims keeps VMs out of the container's claims until containerd deletes the bundle. If a VM has one of them,
-// lockClaims withdraws the permission to start.
+// or if one is unusable, lockClaims withdraws the permission to start.
 func (c *call) lockClaims(p *permission, want *runtimespec.Container, mounts []mount) error {
+	canWait := !want.Once && want.Rule != nil // otherwise, Nomad would not restart a sleeper
+	if err := unusableClaim(want, filepath.Dir(taskDir(mounts))); err != nil && canWait {
+		*p = permission{at: time.Now().Add(claimRetry), busyClaim: err.Error()}
+		return nil
+	}
 	var binds []claimlock.Claim
 	for _, m := range mounts {
 		if m.Type == "bind" {
@@ -27,7 +32,7 @@ func (c *call) lockClaims(p *permission, want *runtimespec.Container, mounts []m
 	holder := claimlock.Container(want, filepath.Dir(taskDir(mounts)), binds)
 	holder.Bundle = c.bundle
 	_, err := claimlock.System.Acquire(holder)
-	if !errors.Is(err, claimlock.ErrBusy) || want.Once || want.Rule == nil { // Nomad would not restart a sleeper
+	if !errors.Is(err, claimlock.ErrBusy) || !canWait {
 		return err
 	}
 	*p = permission{at: time.Now().Add(claimRetry), busyClaim: err.Error()}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -27,12 +28,15 @@ func (c *call) subPaths(mounts []mount, wanted map[string]runtimespec.SubPath, a
 		at := filepath.Join(c.bundle, "sub-path-"+strconv.Itoa(i))
 		sub.Path = strings.ReplaceAll(sub.Path, runtimespec.PodAddress, address)
 		if err := bindSubPath(mounts[i].Source, sub, at); err != nil {
-			// The kubelet's message (pkg/kubelet/kubelet_pods.go, makeMounts).
-			return fmt.Errorf("failed to prepare subPath for volumeMount at %q: %w", mounts[i].Destination, err)
+			return subPathError(mounts[i].Destination, err)
 		}
 		mounts[i].Source = at
 	}
 	return nil
+}
+
+func subPathError(target string, err error) error {
+	return fmt.Errorf("%s at %q: %w", podmount.SubPathFailure, target, err)
 }
 
 // bindSubPath bind-mounts sub.Path, a file or directory inside the volume, on the mount point "at". It creates missing

@@ -58,7 +58,7 @@ func (g *Gatherer) volumeStats(p Pod) (all []statsapi.VolumeStats) {
 	for _, c := range p.Claims {
 		for _, dir := range c.Dirs {
 			if found, ok := g.claims[claimDir{p.Containers[0].Client, dir}]; ok {
-				if podmount.IsShared(dir) {
+				if podmount.IsShared(dir) || found.last.Whole {
 					c.Size = found.last.On.Bytes.Total // as on a kubelet, the file system says how large it is
 				}
 				all = append(all, statsapi.VolumeStats{

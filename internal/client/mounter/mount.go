@@ -54,8 +54,10 @@ type mount struct {
 }
 
 func (t *mount) run() {
-	if (t.mounted || t.prepare()) && podmount.IsShared(t.id) {
+	if prepared := t.mounted || t.prepare(); prepared && podmount.IsShared(t.id) {
 		t.watch()
+	} else if prepared {
+		t.keepLocal()
 	}
 	<-t.pod.ctx.Done()
 	for pause := firstRetry; t.ctx.Err() == nil; pause = min(2*pause, lastRetry) {

@@ -47,6 +47,9 @@ func RemoveAll(entry string) error {
 	return d.RemoveAll(path.Base(entry))
 }
 
+// ErrOutside is an error of [Dir.Resolve].
+var ErrOutside = errors.New("a symbolic link in the path points outside of the volume")
+
 // Resolve finds the source of a mount. Unlike the other methods, it takes a path, and follows the links that stay in
 // the directory. The result can have any type, so it is not open for reading or writing. Mount its [Path].
 func (d *Dir) Resolve(name string) (*os.File, error) {
@@ -60,7 +63,7 @@ func (d *Dir) Resolve(name string) (*os.File, error) {
 		Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS,
 	})
 	if errors.Is(err, unix.EXDEV) {
-		return nil, errors.New("a symbolic link in the path points outside of the volume")
+		return nil, ErrOutside
 	} else if err != nil {
 		return nil, err
 	}
