@@ -1,12 +1,15 @@
 package agent
 
 import (
+	"encoding/json"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 )
@@ -47,5 +50,35 @@ func TestStorage(t *testing.T) {
 	}
 	if _, err := os.Stat(at); !os.IsNotExist(err) {
 		t.Errorf("after the deletion: %v", err)
+	}
+}
+
+// The files of a sized volume take no more of the client's disk, so disk pressure must not blame them.
+func TestSizedVolumeCausesNoPressure(t *testing.T) {
+	need.Root(t)
+	need.File(t, "/dev/loop-control")
+	need.Programs(t, "mkfs.ext4", "losetup")
+	dir := t.TempDir()
+	a := &Agent{Allocations: filepath.Join(dir, "alloc")}
+	call := func(method, target, body string, want int) string {
+		w := httptest.NewRecorder()
+		if a.handler().ServeHTTP(w, httptest.NewRequest(method, target, strings.NewReader(body))); w.Code != want {
+			t.Errorf("%s %s: %d %s", method, target, w.Code, w.Body)
+		}
+		return w.Body.String()
+	}
+	const sized = agentapi.SizedPath + "?" + agentapi.VolumeParam + "=sized&" + agentapi.SizeParam + "="
+	defer call(http.MethodDelete, sized, "", http.StatusOK)
+	call(http.MethodPut, sized+"0", "", http.StatusBadRequest)
+	call(http.MethodPut, sized+"16777216", "", http.StatusOK)
+	call(http.MethodPut, agentapi.StoragePath+"?"+agentapi.VolumeParam+"=plain", "", http.StatusOK)
+	on, err := fileSystems(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	request, _ := json.Marshal(agentapi.ClaimsRequest{Device: on[0].Device, Dirs: []string{"sized", "plain"}})
+	got := call(http.MethodPost, agentapi.ClaimsPath, string(request), http.StatusOK)
+	if !strings.Contains(got, "plain") || strings.Contains(got, "sized") {
+		t.Errorf("the client's disk has the claims %s", got)
 	}
 }

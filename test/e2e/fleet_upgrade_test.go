@@ -14,9 +14,14 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
-// A pod that the first release has started gets the STOPSIGNAL of its image after the upgrade, although the runtime
-// of that release did not record the signal.
-func TestFleetUpgradeKeepsStopSignal(t *testing.T) {
+// releasedCluster begins with the programs of the first release.
+type releasedCluster struct {
+	*testCluster
+	programs string
+	sh       func(script string, args ...string)
+}
+
+func newReleasedCluster(t *testing.T) releasedCluster {
 	released := os.Getenv("E2E_RELEASED")
 	if released == "" {
 		t.Skip("run make test-upgrade")
@@ -36,7 +41,25 @@ func TestFleetUpgradeKeepsStopSignal(t *testing.T) {
 			c.DiskPressure, c.WebhookAddress = config.DiskPressure{}, "" // the first release lacks these keys
 		}
 	})
-	sh(`docker -H "$1" commit "$(docker -H "$1" create --stop-signal SIGWINCH "$2" true)" winch:1`, h.DockerHost(), image)
+	return releasedCluster{h, programs, sh}
+}
+
+// install replaces the programs that match a pattern by the current ones.
+func (h releasedCluster) install(pattern string) {
+	h.sh(`cd "$2"; for name in $3; do cp "$1/$name" new; mv new "$name"; done`, binDir(), h.programs, pattern)
+}
+
+func (h releasedCluster) restartAgent() {
+	h.sh(`NOMAD_ADDR=$2 NOMAD_TOKEN=$(cat "$3") "$1/nomad" job restart -namespace "$4" -on-error fail "$5"`,
+		binDir(), h.NomadAddress(), h.ManagementTokenFile(), agentapi.Namespace, agentapi.Job)
+}
+
+// A pod that the first release has started gets the STOPSIGNAL of its image after the upgrade, although the runtime
+// of that release did not record the signal.
+func TestFleetUpgradeKeepsStopSignal(t *testing.T) {
+	h := newReleasedCluster(t)
+	h.sh(`docker -H "$1" commit "$(docker -H "$1" create --stop-signal SIGWINCH "$2" true)" winch:1`,
+		h.DockerHost(), image)
 	dir, mount := diary(t)
 	p := create(t, h.kube, namespace(t, h.kube), pod("p",
 		"trap 'echo WINCH >/diary/log; exit' WINCH; trap 'echo TERM >/diary/log; exit' TERM; sleep 1d & wait", mount,
@@ -46,9 +69,8 @@ func TestFleetUpgradeKeepsStopSignal(t *testing.T) {
 	await(t, h.kube, p, time.Minute, "ready", ready)
 
 	must(t, h.Stop(t.Context(), devcluster.NomadKubelet))
-	sh(`cd "$2"; for name in *; do cp "$1/$name" new; mv new "$name"; done`, binDir(), programs)
-	sh(`NOMAD_ADDR=$2 NOMAD_TOKEN=$(cat "$3") "$1/nomad" job restart -namespace "$4" -on-error fail "$5"`,
-		binDir(), h.NomadAddress(), h.ManagementTokenFile(), agentapi.Namespace, agentapi.Job)
+	h.install("*")
+	h.restartAgent()
 	h.start(t, devcluster.NomadKubelet)
 	// This pod needs the new agent. Without the agent, Nomad would stop the old pod.
 	await(t, h.kube, create(t, h.kube, p.Namespace, pod("new", obedient)), time.Minute, "ready", ready)

@@ -75,12 +75,7 @@ func newStorage(t *testing.T) storage {
 	t.Helper()
 	must(t, startStorage())
 	s := storage{fleet{storageCluster}}
-	t.Setenv("KUBECONFIG", s.KubeconfigFile()) // this also forbids t.Parallel
-	cfg, err := s.RESTConfig()
-	must(t, err)
-	c, k, r, n := cluster, kube, restCfg, nomad
-	t.Cleanup(func() { cluster, kube, restCfg, nomad = c, k, r, n })
-	cluster, kube, restCfg, nomad = s.Cluster, s.kube, cfg, s.nomad
+	s.replaceShared(t)
 	// An earlier test may have failed while something was off.
 	for _, m := range s.Machines() {
 		if !s.Running(m.Nomad()) {
@@ -89,6 +84,16 @@ func newStorage(t *testing.T) storage {
 	}
 	s.start(t, devcluster.NomadKubelet)
 	return s
+}
+
+// replaceShared puts a cluster in the place of the shared one until the test ends.
+func (s storage) replaceShared(t *testing.T) {
+	t.Setenv("KUBECONFIG", s.KubeconfigFile()) // this also forbids t.Parallel
+	cfg, err := s.RESTConfig()
+	must(t, err)
+	c, k, r, n := cluster, kube, restCfg, nomad
+	t.Cleanup(func() { cluster, kube, restCfg, nomad = c, k, r, n })
+	cluster, kube, restCfg, nomad = s.Cluster, s.kube, cfg, s.nomad
 }
 
 func (f fleet) machine(t *testing.T, name string) *devcluster.Machine {

@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
@@ -149,7 +150,7 @@ func (c *Clusters) planOwnJobRemoval(ctx context.Context, p *Plan, cluster strin
 	}
 	for _, v := range variables {
 		if !ours(strings.TrimPrefix(v.Path, translate.VariablePath(""))) &&
-			!strings.HasPrefix(v.Path, reservation.Prefix(cluster)) {
+			!strings.HasPrefix(v.Path, reservation.Prefix(cluster)) && !strings.HasPrefix(v.Path, abandoned.Prefix(cluster)) {
 			rest.namespaces[v.Namespace] = true
 			continue
 		}
