@@ -1,0 +1,62 @@
+package volumetar
+
+import (
+	"errors"
+
+	"golang.org/x/sync/semaphore"
+	"golang.org/x/sys/unix"
+)
+
+// linkMemory is what all tables of the process may take together, in bytes.
+var linkMemory = semaphore.NewWeighted(64 << 20)
+
+var errLinks = errors.New("too many files have several hard links: see the limits in docs/volume-command.md")
+
+// links has the files of which a walk has seen some names, but not all.
+type links map[inode]*linked
+
+// inode has the time of the last change, because a writer can delete a file and get its number for another.
+type inode struct {
+	device, number uint64
+	changed        unix.Timespec
+}
+
+type linked struct {
+	name   string
+	digest digest
+	unseen uint64
+}
+
+func (l *linked) cost() int64 { return int64(len(l.name)) + 96 }
+
+func inodeOf(st *unix.Stat_t) inode { return inode{uint64(st.Dev), st.Ino, st.Ctim} }
+
+func (all links) add(st *unix.Stat_t, name string, d digest) error {
+	if st.Nlink < 2 || st.Mode&unix.S_IFMT == unix.S_IFDIR {
+		return nil
+	}
+	l := &linked{name, d, uint64(st.Nlink) - 1}
+	if !linkMemory.TryAcquire(l.cost()) {
+		return errLinks
+	}
+	all[inodeOf(st)] = l
+	return nil
+}
+
+// take counts a name of a file. It returns nil for the first one.
+func (all links) take(st *unix.Stat_t) *linked {
+	l := all[inodeOf(st)]
+	if l != nil {
+		if l.unseen--; l.unseen == 0 {
+			delete(all, inodeOf(st))
+			linkMemory.Release(l.cost())
+		}
+	}
+	return l
+}
+
+func (all links) release() {
+	for _, l := range all {
+		linkMemory.Release(l.cost())
+	}
+}
