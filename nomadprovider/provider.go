@@ -31,6 +31,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeaccess"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeops"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
@@ -65,6 +67,8 @@ type Provider struct {
 	controller atomic.Pointer[pods.Controller]
 	// webhook is nil without webhookAddress.
 	webhook *offload.Server
+	// door is where `nomad-kubelet volume` arrives, on the port of the webhook.
+	door volumeaccess.Door
 }
 
 // Run runs the virtual nodes while this process is the leader. It returns when ctx ends, or with an error that a
@@ -85,6 +89,7 @@ func (p *Provider) Run(ctx context.Context) error {
 		if p.webhook, err = offload.New(p.Kube, p.Config, p.NodeIP, p.Log.Named("webhook")); err != nil {
 			return err
 		}
+		p.webhook.Handle("GET "+volumeaccess.Prefix, &p.door)
 		serving.Go(func() { p.webhook.Run(ctx) })
 	}
 	if address := p.Config.HealthAddress; address != "" {
@@ -221,10 +226,14 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 	g.Go(func() error { ctrl.Run(ctx); return nil })
 	g.Go(func() error { vms.Run(ctx); return nil })
 	g.Go(func() error { p.runBurst(ctx, nodes, recorder); return nil })
+	copies := p.startVolumeOps(ctx, nodes, volumeops.Options{
+		Clients: clients, Ledger: ledger, Dial: agentConns.DialTransfer, Recorder: recorder,
+	})
 	if !p.Config.Volumes.NoProvisioning {
 		g.Go(func() error {
 			hostvolumes.Run(ctx, hostvolumes.Options{
 				Kube: p.Kube, Agents: agentConns, Nodes: volumeNodes, Log: p.Log.Named("volumes"), Recorder: recorder,
+				Copies: copies,
 				Abandoned: &abandoned.List{
 					Nomad: p.Nomad, Namespace: nodes[0].config.Namespace, Cluster: p.Cluster, Connected: agentConns.IsConnected,
 				},

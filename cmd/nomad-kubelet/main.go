@@ -15,6 +15,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/logging"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/volume"
 )
 
 // version is set by the linker.
@@ -51,7 +52,7 @@ func newRootCommand() *cobra.Command {
 	}
 	root.AddCommand(newRunCommand(), newTranslateCommand(), newDevCommand(), newDoctorCommand(), newVersionCommand())
 	root.AddCommand(newClientSetupCommand(), newNomadSetupCommand(), newUninstallCommand())
-	root.AddCommand(newStatusCommand(), newTestCommand(), newBundleCommand(), newApproveCommand())
+	root.AddCommand(newStatusCommand(), newTestCommand(), newBundleCommand(), newApproveCommand(), volume.Command())
 	if strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe") == "kubectl-nomad" {
 		root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl nomad"}
 	}

@@ -77,12 +77,25 @@ spec:
   matchConditions:
     - name: nomad-kubelet
       expression: request.userInfo.username == "system:serviceaccount:kube-system:nomad-kubelet"
+  variables:
+    - {name: now, expression: "object.metadata.?annotations.orValue({})"}
+    - {name: old, expression: "oldObject.metadata.?annotations.orValue({})"}
+    # For an import, nomad-kubelet selects a virtual node for a new claim, as the scheduler would.
+    - name: selectsNode
+      expression: >-
+        !has(oldObject.spec.volumeName) && object.status == oldObject.status &&
+        object.metadata.?labels == oldObject.metadata.?labels &&
+        object.metadata.?finalizers == oldObject.metadata.?finalizers &&
+        object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
+        variables.old.all(k, k in variables.now && variables.now[k] == variables.old[k]) &&
+        variables.now.all(k, k in variables.old ||
+        k == "volume.kubernetes.io/selected-node" && variables.now[k] in ["nomad"])
   validations:
     - message: nomad-kubelet may change only the metadata and the status of the claims that it provisions
       expression: >-
         object.spec == oldObject.spec &&
-        oldObject.metadata.?annotations[?"volume.kubernetes.io/storage-provisioner"].orValue("") ==
-        "host-volume.nomad-kubelet.io"
+        (variables.old[?"volume.kubernetes.io/storage-provisioner"].orValue("") == "host-volume.nomad-kubelet.io" ||
+        variables.selectsNode)
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -92,6 +105,37 @@ metadata:
     app.kubernetes.io/name: nomad-kubelet
 spec:
   policyName: nomad-kubelet-claims
+  validationActions: [Deny]
+---
+# RBAC cannot limit requests to those of one signer.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: nomad-kubelet-requests
+  labels:
+    app.kubernetes.io/name: nomad-kubelet
+spec:
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [certificates.k8s.io]
+        apiVersions: [v1]
+        operations: [UPDATE, DELETE]
+        resources: [certificatesigningrequests, certificatesigningrequests/status]
+  matchConditions:
+    - name: nomad-kubelet
+      expression: request.userInfo.username == "system:serviceaccount:kube-system:nomad-kubelet"
+  validations:
+    - message: nomad-kubelet may change only the requests of kubectl nomad volume
+      expression: oldObject.spec.signerName == "nomad-kubelet.io/volume"
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: nomad-kubelet-requests
+  labels:
+    app.kubernetes.io/name: nomad-kubelet
+spec:
+  policyName: nomad-kubelet-requests
   validationActions: [Deny]
 ---
 # A kubelet may also create mirror pods, which can attract the traffic of Services, and may request a client

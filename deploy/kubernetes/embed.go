@@ -19,4 +19,6 @@ var (
 	Burst string
 	//go:embed webhook.yaml
 	Webhook string
+	//go:embed volumeroles.yaml
+	VolumeRoles string
 )

@@ -96,6 +96,25 @@ rules:
   - apiGroups: [authorization.k8s.io]
     resources: [subjectaccessreviews]
     verbs: [create]
+  # `kubectl nomad volume` proves its user with a request for this signer, which issues no certificates. admission.yaml
+  # protects the requests for other signers.
+  - apiGroups: [certificates.k8s.io]
+    resources: [certificatesigningrequests]
+    verbs: [list, watch, delete]
+  - apiGroups: [certificates.k8s.io]
+    resources: [certificatesigningrequests/status]
+    verbs: [update]
+  - apiGroups: [certificates.k8s.io]
+    resources: [signers]
+    resourceNames: [nomad-kubelet.io/volume]
+    verbs: [sign]
+  # A move keeps the claims of a workload together, even while it has no pod.
+  - apiGroups: [apps]
+    resources: [statefulsets, deployments]
+    verbs: [list]
+  - apiGroups: [batch]
+    resources: [cronjobs]
+    verbs: [list]
   # Read the UID of kube-system, which is the cluster ID in the IDs of Nomad jobs.
   - apiGroups: [""]
     resources: [namespaces]

@@ -23,6 +23,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mounter"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -169,7 +170,9 @@ func (a *Agent) handler() http.Handler {
 	mux.HandleFunc("PUT "+agentapi.StoragePath, a.serveStorage)
 	mux.HandleFunc("DELETE "+agentapi.StoragePath, a.serveStorage)
 	mux.HandleFunc("PUT "+agentapi.SizedPath, a.serveStorage)
-	mux.HandleFunc("PATCH "+agentapi.SizedPath, a.serveStorage)
+	transfers := a.newTransfers()
+	mux.Handle("POST "+volumeapi.AgentPath, transfers)
+	mux.HandleFunc("PATCH "+agentapi.SizedPath, unlessCopied(transfers, a.serveStorage))
 	mux.HandleFunc("DELETE "+agentapi.SizedPath, a.serveStorage)
 	mux.HandleFunc("PUT "+agentapi.MountsPath, a.serveMount)
 	mux.HandleFunc("DELETE "+agentapi.MountsPath, a.serveUnmount)

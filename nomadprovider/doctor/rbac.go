@@ -13,6 +13,7 @@ type permission struct {
 const (
 	noPods    = "pods do not start"
 	noNodes   = "virtual nodes are not registered or not updated"
+	noVolumes = "kubectl nomad volume fails"
 	noCallers = "nothing warns if the API server calls a Service whose pods are all on Nomad"
 )
 
@@ -43,6 +44,15 @@ var permissions = []permission{
 		breaks: "kubectl logs and exec are rejected"},
 	{group: "authorization.k8s.io", resource: "subjectaccessreviews", verbs: []string{"create"},
 		breaks: "kubectl logs and exec are rejected"},
+	{group: "certificates.k8s.io", resource: "certificatesigningrequests", verbs: []string{"list", "watch", "delete"},
+		breaks: noVolumes},
+	{group: "certificates.k8s.io", resource: "certificatesigningrequests", sub: "status", verbs: []string{"update"},
+		breaks: noVolumes},
+	{group: "certificates.k8s.io", resource: "signers", name: "nomad-kubelet.io/volume", verbs: []string{"sign"},
+		breaks: noVolumes},
+	{group: "apps", resource: "statefulsets", verbs: []string{"list"}, breaks: noVolumes},
+	{group: "apps", resource: "deployments", verbs: []string{"list"}, breaks: noVolumes},
+	{group: "batch", resource: "cronjobs", verbs: []string{"list"}, breaks: noVolumes},
 	{resource: "namespaces", name: "kube-system", verbs: []string{"get"},
 		breaks: "the cluster ID is unknown, unless the configuration sets cluster"},
 	{group: "node.k8s.io", resource: "runtimeclasses", verbs: []string{"get"},

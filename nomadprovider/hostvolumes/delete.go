@@ -12,6 +12,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 )
 
@@ -20,7 +21,7 @@ const sweepInterval = 2 * time.Second
 
 // Delete implements [controller.Provisioner]. It deletes a volume that [provisioner.Provision] has created.
 func (p *provisioner) Delete(ctx context.Context, pv *corev1.PersistentVolume) error {
-	client := clientOf(pv)
+	client := localpv.Client(pv)
 	if client == "" {
 		return &controller.IgnoredError{Reason: "nomad-kubelet deletes only the volumes that it has created"}
 	}
@@ -83,7 +84,7 @@ func sweepAbandoned(ctx context.Context, o Options) {
 func (o Options) deleteAbandoned(ctx context.Context, v abandoned.Volume) error {
 	all, err := o.Kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil || slices.ContainsFunc(all.Items, func(pv corev1.PersistentVolume) bool {
-		return clientOf(&pv) != "" && pv.Spec.CSI.VolumeHandle == v.Name && (pv.Status.Phase != corev1.VolumeReleased ||
+		return localpv.Client(&pv) != "" && pv.Spec.CSI.VolumeHandle == v.Name && (pv.Status.Phase != corev1.VolumeReleased ||
 			pv.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete)
 	}) {
 		return err

@@ -14,12 +14,10 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
-
-// annMoving marks a volume that is being copied to another client, at its present size.
-const annMoving = translate.Domain + "/moving"
 
 // errResizePending is the message of the claim's condition FileSystemResizePending.
 var errResizePending = errors.New("the Nomad client cannot grow a mounted file system, because its agent lacks " +
@@ -72,7 +70,7 @@ func expand(ctx context.Context, o Options, claim *corev1.PersistentVolumeClaim)
 	}
 	volumes := o.Kube.CoreV1().PersistentVolumes()
 	pv, err := volumes.Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
-	if err != nil || clientOf(pv) == "" || pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID {
+	if err != nil || localpv.Client(pv) == "" || pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID {
 		return err
 	}
 	want := *claim.Spec.Resources.Requests.Storage()
@@ -108,7 +106,7 @@ func expand(ctx context.Context, o Options, claim *corev1.PersistentVolumeClaim)
 func grow(
 	ctx context.Context, o Options, pv *corev1.PersistentVolume, want resource.Quantity,
 ) (_ resource.Quantity, pending bool, _ error) {
-	if metav1.HasAnnotation(pv.ObjectMeta, annMoving) {
+	if metav1.HasAnnotation(pv.ObjectMeta, localpv.Moving) {
 		return want, false, errors.New("the volume grows when its move has ended")
 	}
 	size, err := volumesize.For(want)
@@ -117,10 +115,10 @@ func grow(
 	}
 	a, err := o.sized()
 	if err == nil {
-		pending, err = a.GrowSizedVolume(ctx, clientOf(pv), pv.Spec.CSI.VolumeHandle, size)
+		pending, err = a.GrowSizedVolume(ctx, localpv.Client(pv), pv.Spec.CSI.VolumeHandle, size)
 	}
 	if err != nil {
-		return want, false, fmt.Errorf("grow the volume on Nomad client %s: %w", clientOf(pv), err)
+		return want, false, fmt.Errorf("grow the volume on Nomad client %s: %w", localpv.Client(pv), err)
 	}
 	return *resource.NewQuantity(size, resource.BinarySI), pending, nil
 }

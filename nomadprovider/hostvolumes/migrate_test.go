@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	k8stesting "k8s.io/client-go/testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -55,7 +56,7 @@ func TestMigrationContinuesAfterTheVolumeIsDeleted(t *testing.T) {
 		t.Fatalf("got %v (error: %v), want one volume", list, err)
 	}
 	required := old.Spec.NodeAffinity.Required
-	required.NodeSelectorTerms = append(required.NodeSelectorTerms, clientTerm("a"))
+	required.NodeSelectorTerms = append(required.NodeSelectorTerms, localpv.ClientTerm("a"))
 	got := list.Items[0]
 	if got.Name != old.Name || !reflect.DeepEqual(got.Spec, old.Spec) ||
 		!reflect.DeepEqual(got.Finalizers, old.Finalizers) {

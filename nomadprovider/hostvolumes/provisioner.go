@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	coreinformers "k8s.io/client-go/informers/core/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
@@ -24,6 +25,8 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeops"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
@@ -56,7 +59,7 @@ type Agents interface {
 	DeleteVolume(ctx context.Context, client, name string) error
 }
 
-// Options configure [Run]. Only Recorder and Abandoned are optional.
+// Options configure [Run]. Only Recorder, Abandoned and Copies are optional.
 type Options struct {
 	Kube   kubernetes.Interface
 	Agents Agents
@@ -67,6 +70,8 @@ type Options struct {
 	Recorder record.EventRecorder
 	// Abandoned lets the volumes of clients that are gone disappear.
 	Abandoned *abandoned.List
+	// Copies makes clones.
+	Copies *volumeops.Service
 }
 
 const (
@@ -154,6 +159,9 @@ func (p *provisioner) Provision(ctx context.Context, o controller.ProvisionOptio
 	if err != nil {
 		return nil, controller.ProvisioningFinished, err
 	}
+	if o.PVC.Spec.DataSource != nil {
+		return p.clone(ctx, o, node, clients, size)
+	}
 	client, refused, err := p.makeOnFirst(ctx, clients, o.PVName, size)
 	if refused && node.OneClient {
 		return nil, controller.ProvisioningReschedule, err // only the scheduler can choose another client
@@ -214,7 +222,7 @@ func (p *provisioner) candidates(
 	}
 	count := map[string]int{}
 	for _, pv := range volumes.Items {
-		client := clientOf(&pv)
+		client := localpv.Client(&pv)
 		if client == "" {
 			continue
 		}
@@ -222,12 +230,13 @@ func (p *provisioner) candidates(
 		if r := pv.Spec.ClaimRef; r != nil && r.Namespace == claim.Namespace && r.Name != claim.Name && together[r.Name] {
 			// One pod mounts both this volume and the new volume, so both must be on the same client. Use this client
 			// even if it is not ready.
-			for _, c := range node.Clients() {
-				if c.ID == client {
-					return []Client{c}, nil
-				}
-			}
-			return []Client{{ID: client, Name: client}}, nil
+			return []Client{node.client(client)}, nil
+		}
+	}
+	together[claim.Name] = true
+	for name := range together {
+		if id := p.Copies.Promised(types.NamespacedName{Namespace: claim.Namespace, Name: name}); id != "" {
+			return []Client{node.client(id)}, nil
 		}
 	}
 	clients := slices.DeleteFunc(node.Clients(), func(c Client) bool { return !c.Ready })
@@ -260,12 +269,14 @@ func (p *provisioner) mountedWith(ctx context.Context, claim *corev1.PersistentV
 	return together, nil
 }
 
-// clientOf returns the ID of the Nomad client whose agent has created the volume, or "" for other volumes.
-func clientOf(pv *corev1.PersistentVolume) string {
-	if s := pv.Spec.CSI; s != nil && s.Driver == translate.CSIDriverHostVolume {
-		return s.VolumeAttributes[translate.AttributeClient]
+// client also returns a client that has left the node.
+func (n *Node) client(id string) Client {
+	for _, c := range n.Clients() {
+		if c.ID == id {
+			return c
+		}
 	}
-	return ""
+	return Client{ID: id, Name: id}
 }
 
 func (p *provisioner) persistentVolume(o controller.ProvisionOptions, client Client) *corev1.PersistentVolume {
@@ -282,11 +293,7 @@ func (p *provisioner) persistentVolume(o controller.ProvisionOptions, client Cli
 				},
 			}},
 
-			NodeAffinity: &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{
-				NodeSelectorTerms: []corev1.NodeSelectorTerm{{MatchExpressions: []corev1.NodeSelectorRequirement{{
-					Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: p.nodesWith(client),
-				}}}, clientTerm(client.ID)},
-			}},
+			NodeAffinity: localpv.Affinity(client.ID, p.nodesWith(client)),
 		},
 	}
 	if size, _ := enforcedSize(o); size > 0 { // Provision has reported the error

@@ -6,6 +6,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -21,7 +22,8 @@ func (obj *object) setStorage(x any) (changed bool) {
 		changed = c != obj.claim
 	}
 	if v != nil && obj.volume != nil {
-		changed = changed || !equality.Semantic.DeepEqual(v.Spec, obj.volume.Spec)
+		changed = changed || !equality.Semantic.DeepEqual(v.Spec, obj.volume.Spec) ||
+			v.Annotations[localpv.Moving] != obj.volume.Annotations[localpv.Moving]
 	} else {
 		changed = changed || v != obj.volume
 	}
@@ -56,7 +58,9 @@ func (o *Objects) Claims(pod *corev1.Pod) map[string]translate.Claim {
 		kept := *obj.claim
 		kept.DeletionTimestamp = nil
 		if c.Pending = pendingReason(pod, v, obj.claim, pv); pendingReason(pod, v, &kept, pv) == "" {
-			c.Volume = &pv.Spec
+			if c.Volume = &pv.Spec; pv.Annotations[localpv.Moving] != "" {
+				c.Pending = "PVC is being moved to another Nomad client"
+			}
 		}
 		if r, ok := driverOf(pod, pv); ok && o.watched[r] != nil && o.watched[r].driver != nil {
 			c.Driver = &o.watched[r].driver.Spec

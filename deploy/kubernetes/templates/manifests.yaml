@@ -1,6 +1,6 @@
 {{- /* These manifests are not templates, because the development cluster applies them without Helm. */}}
 {{- $files := list "serviceaccount.yaml" "rbac.yaml" "admission.yaml" "runtimeclass.yaml" "sandbox.yaml" "storage.yaml"
-  "webhook.yaml" }}
+  "webhook.yaml" "volumeroles.yaml" }}
 {{- $nodes := list }}
 {{- $users := list }}
 {{- $pause := "registry.k8s.io/pause:3.10.1" }}

@@ -137,7 +137,8 @@ func (c *Cluster) AllowNodes(ctx context.Context, additional ...string) error {
 	names := strings.NewReplacer("[nomad]", list, `["nomad"]`, list,
 		"system:node:nomad", "system:node:"+strings.Join(nodes, `", "system:node:`))
 	return c.apply(ctx, "rbac.yaml",
-		names.Replace(deploykubernetes.RBAC+"---\n"+deploykubernetes.Admission+"---\n"+c.webhookManifests()))
+		names.Replace(deploykubernetes.RBAC+"---\n"+deploykubernetes.Admission+"---\n"+c.webhookManifests())+
+			"---\n"+c.volumeRoles(nodes))
 }
 
 // apply applies manifests, like kubectl apply --server-side. name is used in errors.

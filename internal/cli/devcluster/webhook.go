@@ -23,6 +23,14 @@ func (c *Cluster) webhookManifests() string {
 	return webhookService.ReplaceAllString(deploykubernetes.Webhook, "url: https://"+address+"$1")
 }
 
+// volumeRoles returns volumeroles.yaml with the webhook's port on the virtual nodes in place of the Service. These names
+// do not allow the kubelet API.
+func (c *Cluster) volumeRoles(nodes []string) string {
+	port := ":" + strconv.Itoa(c.Ports.Webhook)
+	return strings.NewReplacer("services/proxy", "nodes/proxy",
+		"nomad-kubelet-webhook:webhook", strings.Join(nodes, port+`", "https:`)+port).Replace(deploykubernetes.VolumeRoles)
+}
+
 // addWebhook creates the webhook in a user's Kubernetes, unless an installation has created it.
 func (c *Cluster) addWebhook(ctx context.Context, client kubernetes.Interface) error {
 	found, err := client.AdmissionregistrationV1().MutatingWebhookConfigurations().

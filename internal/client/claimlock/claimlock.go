@@ -29,6 +29,12 @@ const System Dir = "/run/nomad-kubelet/claims"
 // ErrBusy means that another pod has a claim. The complete error names that pod.
 var ErrBusy = errors.New("a VM shares its claim only if both pods use it read-only")
 
+// copyError is the [ErrBusy] of a conflict with a copy.
+type copyError string
+
+func (e copyError) Error() string { return string(e) }
+func (copyError) Unwrap() error   { return ErrBusy }
+
 // Claim is the use of a volume.
 type Claim struct {
 	// Dir is the volume's directory on the client.
@@ -44,7 +50,10 @@ type Holder struct {
 	Log    string  `json:"log"`
 	VM     bool    `json:"vm,omitempty"`
 	Claims []Claim `json:"claims"`
-	// The lock ends with the process PID. If PID is 0, it ends when the OCI bundle at the path Bundle is deleted.
+	// Copy is true if the holder is the agent, which copies the volume. VM is then true, too, so that the runtimes of
+	// all releases stay out.
+	Copy bool `json:"copy,omitempty"`
+	// The lock ends with the process PID. If PID is 0, it ends when the path Bundle, usually an OCI bundle, is deleted.
 	PID    int    `json:"pid,omitempty"`
 	Bundle string `json:"bundle,omitempty"`
 }
@@ -165,6 +174,11 @@ func conflict(h, other lock) error {
 		for _, theirs := range other.Claims {
 			writes := !own.ReadOnly || !theirs.ReadOnly
 			if writes && h.Inodes[own.Dir] == other.Inodes[theirs.Dir] && sameDir(own.Dir, theirs.Dir) {
+				if other.Copy {
+					return copyError("a claim is being moved, cloned, exported or imported")
+				} else if h.Copy {
+					return copyError("a container or VM of Nomad allocation " + other.Allocation + " uses the volume")
+				}
 				return fmt.Errorf("volume %s is in use by %s: %w", filepath.Base(own.Dir), other.nameFor(h.Holder), ErrBusy)
 			}
 		}

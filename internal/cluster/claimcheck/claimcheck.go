@@ -37,9 +37,9 @@ func Selects(claim *corev1.PersistentVolumeClaimSpec) bool {
 // Provisionable returns why our provisioner cannot create a volume for a claim, or nil.
 func Provisionable(claim *corev1.PersistentVolumeClaimSpec) error {
 	switch {
-	case claim.DataSource != nil && claim.DataSource.Name != "",
-		claim.DataSourceRef != nil && claim.DataSourceRef.Name != "":
-		return errors.New("a volume on a Nomad client cannot be cloned or restored: remove dataSource and dataSourceRef")
+	case foreignSource(claim):
+		return errors.New("the dataSource of a volume on a Nomad client must be a local claim of the same namespace: " +
+			"remove dataSource and dataSourceRef, and restore a backup with kubectl nomad volume import")
 	case Selects(claim):
 		return errors.New("the claim has a selector, which a new volume cannot match: remove it")
 	case claim.VolumeMode != nil && *claim.VolumeMode == corev1.PersistentVolumeBlock:

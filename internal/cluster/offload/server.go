@@ -52,6 +52,8 @@ type Server struct {
 	certificate tls.Certificate
 	// publishing slows down a fight with another writer of the caBundle.
 	publishing *rate.Limiter
+	// others has the routes that share the port.
+	others http.ServeMux
 
 	bytes, values *semaphore.Weighted
 	// translating admits one translation at a time, because a small pod can expand to many megabytes.
@@ -117,8 +119,12 @@ func (s *Server) serve(ctx context.Context) error {
 		&tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{s.certificate}}))
 }
 
+// Handle adds a route for GET to the port of the webhook. Any pod can call it.
+func (s *Server) Handle(pattern string, h http.Handler) { s.others.Handle(pattern, h) }
+
 func (s *Server) handler() http.Handler {
 	mux := http.NewServeMux()
+	mux.Handle("GET /{prefix}/{rest}", &s.others)
 	for _, mode := range []Mode{Always, Sandbox} {
 		mux.HandleFunc("POST /"+string(mode), func(w http.ResponseWriter, r *http.Request) {
 			if err := s.answer(w, r, mode); err != nil {

@@ -1,0 +1,105 @@
+// Package transfer is the part of the agent that sends and receives the data of local volumes.
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskusage"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumestore"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+)
+
+// Server carries out orders.
+type Server struct {
+	Store volumestore.Store
+	Locks claimlock.Dir
+	// Disk describes the file system at a path.
+	Disk func(path string) (agentapi.FileSystem, error)
+
+	mu      sync.Mutex
+	running []*job
+	// ended has the marks of the latest moves that have ended. An order can arrive after the end of its move.
+	ended []string
+}
+
+// ServeHTTP serves [volumeapi.AgentPath].
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	conn, _, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\n\r\n") // Serve sees a broken connection
+	s.Serve(r.Context(), conn)
+}
+
+// Serve carries out one order, and closes the connection.
+func (s *Server) Serve(ctx context.Context, conn net.Conn) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	j := &job{conn: volumeapi.NewConn(ctx, conn, ""), cancel: cancel, done: make(chan struct{})}
+	if m, err := j.conn.Next(); err == nil && m.Order != nil {
+		j.Order = *m.Order
+		_ = j.conn.Finish(s.do(ctx, j)) // nobody is left to tell
+	}
+}
+
+// A job is an order that is being carried out.
+type job struct {
+	volumeapi.Order
+	conn   *volumeapi.Conn
+	cancel func()
+	done   chan struct{}
+}
+
+func (s *Server) do(ctx context.Context, j *job) (r volumeapi.Result, err error) {
+	if !validNames.MatchString(j.Volume + j.Move) {
+		return r, volumestore.ErrName
+	}
+	if j.Action != volumeapi.Receive {
+		go func() { _, _ = j.conn.Wait(); j.cancel() }()
+	}
+	switch j.Action {
+	case volumeapi.Inspect:
+		return s.inspect(ctx, j.Volume)
+	case volumeapi.Send:
+		return s.exclusively(ctx, j, s.send)
+	case volumeapi.Receive:
+		return s.exclusively(ctx, j, s.receive)
+	case volumeapi.Keep, volumeapi.Drop:
+		return r, s.endMove(ctx, j)
+	}
+	return r, fmt.Errorf("the agent does not know the action %q: upgrade it", j.Action)
+}
+
+func (s *Server) inspect(ctx context.Context, volume string) (r volumeapi.Result, err error) {
+	path := string(s.Store)
+	if _, err := os.Stat(path); err != nil { // there was no volume yet
+		path = filepath.Dir(path)
+	}
+	if r.Disk, err = s.Disk(path); err != nil || volume == "" {
+		return r, err
+	}
+	dir, err := s.Store.Open(ctx, volume)
+	if errors.Is(err, fs.ErrNotExist) {
+		return r, nil
+	} else if err != nil {
+		return r, err
+	}
+	used, _ := diskusage.Of(ctx, dir) // an estimate is enough
+	r.Exists, r.Bytes, r.Entries = true, used.Bytes, used.Inodes
+	r.Size, err = s.Store.Size(volume)
+	return r, cmp.Or(err, ctx.Err())
+}

@@ -1,0 +1,121 @@
+package volumeops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
+)
+
+// A volume is a local claim with its PersistentVolume.
+type volume struct {
+	claim *corev1.PersistentVolumeClaim
+	pv    *corev1.PersistentVolume
+	// found and problem are set by [Service.inspect].
+	found   volumeapi.Result
+	problem error
+}
+
+func keyOf(o metav1.Object) types.NamespacedName {
+	return types.NamespacedName{Namespace: o.GetNamespace(), Name: o.GetName()}
+}
+
+func (v *volume) key() types.NamespacedName { return keyOf(v.claim) }
+func (v *volume) client() string            { return localpv.Client(v.pv) }
+func (v *volume) handle() string            { return v.pv.Spec.CSI.VolumeHandle }
+
+// bound looks at the PersistentVolume, because a user can name any volume in a claim.
+func (v *volume) bound() bool {
+	ref := v.pv.Spec.ClaimRef
+	return v.claim != nil && ref != nil && ref.UID == v.claim.UID && v.claim.Spec.VolumeName == v.pv.Name
+}
+
+func (s *Service) getClaim(ctx context.Context, key types.NamespacedName) (*corev1.PersistentVolumeClaim, error) {
+	claim, err := s.Kube.CoreV1().PersistentVolumeClaims(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("namespace %s: %w", key.Namespace, err)
+	}
+	return claim, nil
+}
+
+func (s *Service) volume(ctx context.Context, key types.NamespacedName) (v *volume, err error) {
+	v = &volume{}
+	if v.claim, err = s.getClaim(ctx, key); err != nil {
+		return nil, err
+	} else if v.claim.Spec.VolumeName == "" {
+		return nil, fmt.Errorf("claim %s has no volume yet: it gets one with its first pod", key)
+	}
+	switch v.pv, err = s.Kube.CoreV1().PersistentVolumes().Get(ctx, v.claim.Spec.VolumeName, metav1.GetOptions{}); {
+	case err != nil:
+		return nil, err
+	case !v.bound():
+		return nil, fmt.Errorf("claim %s is not bound to the volume that it names", key)
+	case v.client() == "":
+		return nil, fmt.Errorf("claim %s is not a local claim of a Nomad client: use the tools of its storage system", key)
+	}
+	return v, nil
+}
+
+// An inventory has the local volumes of one namespace, or of all.
+type inventory struct {
+	// volumes are sorted by the names of their claims. unclaimed have no claim.
+	volumes   []*volume
+	unclaimed []*corev1.PersistentVolume
+	// count has the number of all volumes, by client.
+	count map[string]int
+}
+
+func (s *Service) inventory(ctx context.Context, namespace string) (*inventory, error) {
+	var claims *corev1.PersistentVolumeClaimList
+	var pvs *corev1.PersistentVolumeList
+	var g errgroup.Group
+	core, all := s.Kube.CoreV1(), metav1.ListOptions{}
+	g.Go(func() (err error) { claims, err = core.PersistentVolumeClaims(namespace).List(ctx, all); return err })
+	g.Go(func() (err error) { pvs, err = core.PersistentVolumes().List(ctx, all); return err })
+	if err := g.Wait(); err != nil {
+		return nil, err
+	}
+	byUID := map[types.UID]*corev1.PersistentVolumeClaim{}
+	for _, claim := range claims.Items {
+		byUID[claim.UID] = &claim
+	}
+	in := &inventory{count: map[string]int{}}
+	for _, pv := range pvs.Items {
+		ref := cmp.Or(pv.Spec.ClaimRef, &corev1.ObjectReference{})
+		v := &volume{claim: byUID[ref.UID], pv: &pv}
+		switch in.count[v.client()]++; {
+		case v.client() == "":
+		case v.bound():
+			in.volumes = append(in.volumes, v)
+		case namespace == "" || namespace == ref.Namespace:
+			in.unclaimed = append(in.unclaimed, &pv)
+		}
+	}
+	slices.SortFunc(in.volumes, func(a, b *volume) int { return cmp.Compare(a.key().String(), b.key().String()) })
+	return in, nil
+}
+
+// inspect asks the agents about volumes.
+func (s *Service) inspect(ctx context.Context, volumes ...*volume) {
+	var g errgroup.Group
+	g.SetLimit(8)
+	for _, v := range volumes {
+		g.Go(func() error {
+			v.found, v.problem = s.ask(ctx, v.client(), volumeapi.Order{Action: volumeapi.Inspect, Volume: v.handle()})
+			if v.problem == nil && !v.found.Exists {
+				v.problem = fmt.Errorf("client %s lacks the volume %s: check that its disk is mounted",
+					s.clientName(v.client()), v.handle())
+			}
+			return nil
+		})
+	}
+	_ = g.Wait()
+}

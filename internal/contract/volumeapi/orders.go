@@ -1,0 +1,53 @@
+package volumeapi
+
+import "github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+
+// AgentPath is the route of an agent that turns a POST into a [Conn] for one [Order]. An older agent answers with 404.
+const AgentPath = "/storage/transfer"
+
+// Action is what an agent does with a volume.
+type Action string
+
+const (
+	// Inspect describes the disk, and the volume if the order has one.
+	Inspect Action = "inspect"
+	// Send answers with Ready, the archive and Done.
+	Send Action = "send"
+	// Receive answers with Ready, and takes the archive and Done. The volume then appears whole, or not at all.
+	Receive Action = "receive"
+	// Keep and Drop end a move on a client, and Drop deletes the volume. They do nothing unless the volume has the mark of
+	// that move. So they can be repeated, and can be late.
+	Keep Action = "keep"
+	Drop Action = "drop"
+)
+
+// Order is a request to an agent.
+type Order struct {
+	Action Action `json:"action"`
+	// Volume is the handle, and Size is the size that the client enforces, or 0.
+	Volume string `json:"volume,omitempty"`
+	Size   int64  `json:"size,omitempty"`
+	// Move is the ID of a move. With it, Send and Receive mark the volume, and Send leaves it locked until Keep or Drop.
+	Move string `json:"move,omitempty"`
+	// Live lets Send run beside a writer.
+	Live bool `json:"live,omitempty"`
+	// Import makes Receive take a user's archive in place of an empty volume, or with Overwrite in place of any.
+	// Otherwise, the volume must not exist.
+	Import    bool `json:"import,omitempty"`
+	Overwrite bool `json:"overwrite,omitempty"`
+	// Reserve is what Receive must leave free on the disk.
+	Reserve agentapi.Amount `json:"reserve,omitzero"`
+}
+
+// Result ends an order or a request.
+type Result struct {
+	// Entries and Bytes count the files and their data.
+	Entries int64 `json:"entries,omitempty"`
+	Bytes   int64 `json:"bytes,omitempty"`
+	// Omitted describes what a copy lacks.
+	Omitted string `json:"omitted,omitempty"`
+	// Exists, Size and Disk answer [Inspect]. Size is as in [Order].
+	Size   int64               `json:"size,omitempty"`
+	Exists bool                `json:"exists,omitempty"`
+	Disk   agentapi.FileSystem `json:"disk,omitzero"`
+}

@@ -1,0 +1,30 @@
+package agent
+
+import (
+	"net/http"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/transfer"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+)
+
+func (a *Agent) newTransfers() *transfer.Server {
+	return &transfer.Server{Store: a.store(), Locks: claimlock.System, Disk: func(at string) (agentapi.FileSystem, error) {
+		on, err := fileSystems(at)
+		if err != nil {
+			return agentapi.FileSystem{}, err
+		}
+		return on[0], nil
+	}}
+}
+
+// unlessCopied refuses a request about a volume that is being copied. The copy would have the old size.
+func unlessCopied(transfers *transfer.Server, next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if err := transfers.CheckIdle(r.URL.Query().Get(agentapi.VolumeParam)); err != nil {
+			http.Error(w, err.Error(), http.StatusLocked)
+			return
+		}
+		next(w, r)
+	}
+}

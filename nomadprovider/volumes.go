@@ -1,0 +1,32 @@
+package nomadprovider
+
+import (
+	"context"
+	"errors"
+	"net"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeaccess"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeops"
+)
+
+// startVolumeOps starts the service behind clones and `nomad-kubelet volume`. It adds to o what the provider has.
+func (p *Provider) startVolumeOps(ctx context.Context, nodes []*virtualNode, o volumeops.Options) *volumeops.Service {
+	o.Kube, o.Evict, o.DiskPressure, o.Log = p.Kube, p.AsNode.Evict, p.Config.DiskPressure, p.Log.Named("volumes")
+	for _, v := range nodes {
+		for _, n := range v.views {
+			o.Nodes = append(o.Nodes, volumeops.Node{Name: n.name, Pool: v.config.Name, Has: n.has})
+		}
+	}
+	service := volumeops.Start(ctx, o)
+	go p.door.Run(ctx, volumeaccess.Options{
+		Kube: p.Kube, Log: o.Log,
+		Serve: func(conn net.Conn, user volumeaccess.User) { service.Serve(conn, user) },
+		Proxy: func(ctx context.Context) (string, error) {
+			if p.webhook == nil {
+				return "", errors.New("the command needs the port of the webhook: set webhookAddress for nomad-kubelet")
+			}
+			return p.webhook.ProxyPath(ctx)
+		},
+	})
+	return service
+}
