@@ -23,6 +23,7 @@ func (d *Doctor) checkClient(ctx context.Context, r *report.Report, c poolClient
 	securityFixes(r, where, c.node.Attributes["nomad.version"])
 	r.Add(hostcheck.Kernel(where, c.node.Attributes["kernel.version"])...)
 	d.drivers(r, where, c)
+	sharedMounts(r, where, c)
 	d.cni(r, where, c)
 	d.podNetwork(r, where, c)
 	d.accelerator(r, where, c)

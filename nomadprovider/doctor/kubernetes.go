@@ -40,6 +40,7 @@ func (d *Doctor) kubernetes(ctx context.Context, r *report.Report) {
 	d.topologySpread(ctx, r)
 	d.runtimeClasses(ctx, r)
 	d.storage(ctx, r)
+	d.sharedDrivers(ctx, r)
 }
 
 func (d *Doctor) noAPIServer(r *report.Report, err error) {

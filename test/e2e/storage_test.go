@@ -62,6 +62,7 @@ func storageOptions(o *devcluster.Options) {
 		allowDiaries(c)
 		storagelab.Allow(c)
 		c.LeaderElection.LeaseDuration.Duration = patient(devcluster.LeaseDuration)
+		c.VirtualNodes[0].HostAccess.HostNetwork = true
 		// With a fixed accelerator, nomad-kubelet starts no VM to test KVM.
 		c.VirtualNodes[0].Runtimes["nomad-vm"] = translate.Runtime{
 			Driver: translate.DriverQemu, Config: map[string]any{"accelerator": "tcg"},

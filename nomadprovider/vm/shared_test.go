@@ -1,0 +1,44 @@
+package vm
+
+import (
+	"testing"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
+)
+
+// Here qemu opens files that nobody has checked, as if another machine had changed them after the check.
+func TestReferencesOfSharedDisks(t *testing.T) {
+	const backing, dataFile = "backing_fmt=raw,backing_file=", "data_file="
+	for name, tc := range map[string]struct {
+		file, header, args string
+		refused            bool
+	}{
+		"data file of root":   {vmspec.RootDisk, dataFile, ",backing=", true},
+		"data file of memory": {vmspec.MemoryDisk, dataFile, ",backing=", true},
+		"backing file":        {vmspec.RootDisk, backing, "", true},
+		"as in a job":         {vmspec.RootDisk, backing, ",backing=", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			v, outside := newTestVM(t, t.TempDir()), writeOverlay(t, t.TempDir()+"/outside", "", "")
+			writeOverlay(t, v.path(vmspec.RootDisk), "", "")
+			writeOverlay(t, v.path(vmspec.MemoryDisk), "", "")
+			qemuImg(t, "create", "-f", "qcow2", "-o", tc.header+outside, v.path(tc.file), "1M")
+			launch(t, v.dir, rootArgs+tc.args+memoryArgs+tc.args)
+			waitUntil(t, "qemu starts", func() bool {
+				conn, err := dial(t.Context(), v.path(vmspec.Start))
+				return err == nil && conn.Close() == nil
+			})
+			var q *qmp
+			waitUntil(t, "qemu answers", func() bool {
+				var err error
+				q, err = dialQMP(t.Context(), v.path(vmspec.Control))
+				return err == nil
+			})
+			defer q.Close()
+			if err := checkReferences(q, &vmspec.Root{Persistent: podmount.NFS{}.ID()}); (err != nil) != tc.refused {
+				t.Errorf("got %v", err)
+			}
+		})
+	}
+}
