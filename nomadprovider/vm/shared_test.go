@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"syscall"
 	"testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
@@ -41,4 +42,12 @@ func TestReferencesOfSharedDisks(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A stopped qemu is like one that waits for its storage server.
+func TestKillBlockedQemu(t *testing.T) {
+	t.Parallel()
+	v := runSuspending(t, t.TempDir(), "")
+	succeed(t, syscall.Kill(v.process.Load().PID, syscall.SIGSTOP), v.Kill(t.Context()))
+	waitUntil(t, "qemu has ended", func() bool { return v.process.Load() == nil })
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/fsnotify/fsnotify"
@@ -117,12 +118,20 @@ func (v *VM) Kill(ctx context.Context) error {
 		return v.killSaving(p)
 	}
 	v.command.kill.Store(v.socketID())
-	return Kill(ctx, v.path(vmspec.Monitor))
+	asking, cancel := context.WithTimeout(ctx, monitorPatience)
+	defer cancel()
+	err := Kill(asking, v.path(vmspec.Monitor))
+	if p := v.process.Load(); err != nil && ctx.Err() == nil && p != nil && blocked(asking, err) {
+		return syscall.Kill(p.PID, syscall.SIGKILL)
+	}
+	return err
 }
 
 // Inspect returns qemu's process ID and the guest's memory statistics. The statistics are nil if the guest reports
 // none.
 func (v *VM) Inspect(ctx context.Context) (pid int, m *Memory, err error) {
+	ctx, cancel := context.WithTimeout(ctx, monitorPatience)
+	defer cancel()
 	return inspectVM(ctx, v.path(vmspec.Monitor))
 }
 
