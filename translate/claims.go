@@ -127,8 +127,8 @@ func (b *builder) localClaim(v *volume, c *Claim) {
 
 // readOnlyClaim reports whether the claim allows only reading.
 func readOnlyClaim(v *volume, c *Claim) bool {
-	if v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly || c.Volume.CSI != nil && c.Volume.CSI.ReadOnly ||
-		c.Volume.NFS != nil && c.Volume.NFS.ReadOnly {
+	if v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly ||
+		c.Volume.CSI != nil && c.Volume.CSI.ReadOnly || c.Volume.NFS != nil && c.Volume.NFS.ReadOnly {
 		return true
 	}
 	writable := func(m corev1.PersistentVolumeAccessMode) bool { return m != corev1.ReadOnlyMany }

@@ -21,7 +21,7 @@ func (a *Agents) Mount(ctx context.Context, p Pod, request []byte) error {
 	return a.discard(a.do(ctx, p.Client, http.MethodPut, agentapi.MountsPath, p.query(), bytes.NewReader(request)))
 }
 
-// Unmount returns when the agent has unmounted the volumes of a pod. That can take for ever. The call fails at once if
+// Unmount returns when the agent has unmounted the volumes of a pod. That can take forever. The call fails at once if
 // the agent is not connected, and does nothing for an agent that cannot mount.
 func (a *Agents) Unmount(ctx context.Context, client string, pod types.UID) error {
 	c, _ := a.connection(client)

@@ -102,8 +102,8 @@ func (c *Controller) sendMounts(ctx context.Context, p *pass, in translate.Input
 	return nil
 }
 
-// unmounted reports whether the shared volumes of a pod are unmounted. If not, it asks for that, and the pod is requeued
-// afterwards. Call it only when no container of the pod runs.
+// unmounted reports whether the shared volumes of a pod are unmounted. If not, it asks for that, and the pod is
+// requeued afterwards. Call it only when no container of the pod runs.
 func (c *Controller) unmounted(uid types.UID, entry allocs.Entry) bool {
 	record, _ := admission.Parse(entry.Job.Admission) // a job without a record has no mounts
 	if !slices.ContainsFunc(record.Mounts, podmount.IsShared) {

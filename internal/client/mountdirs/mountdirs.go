@@ -26,7 +26,7 @@ func (r Root) Pod(allocation string) string { return filepath.Join(string(r), "p
 // Target returns the mount point of a volume for one allocation.
 func (r Root) Target(allocation, id string) string { return filepath.Join(r.Pod(allocation), id) }
 
-// Volume returns a local directory that exists while any pod has the volume. It stands for the volume in claim locks.
+// Volume returns a local directory that exists while any pod has the volume. It represents the volume in claim locks.
 func (r Root) Volume(id string) string { return filepath.Join(string(r), "volumes", id) }
 
 // Staging returns the directory at which a CSI plugin mounts a volume once for all pods.

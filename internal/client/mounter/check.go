@@ -118,7 +118,8 @@ func (t *mount) info() (*mountinfo.Info, error) {
 // or devices after any check.
 func (t *mount) forbidLinks(info *mountinfo.Info) error {
 	has := func(option string) bool { return slices.Contains(strings.Split(info.Options, ","), option) }
-	flags := uintptr(unix.MS_REMOUNT | unix.MS_BIND | unix.MS_NOSYMFOLLOW | unix.MS_NODEV | unix.MS_NOSUID | unix.MS_NOEXEC)
+	const onlyData = unix.MS_NOSYMFOLLOW | unix.MS_NODEV | unix.MS_NOSUID | unix.MS_NOEXEC
+	flags := uintptr(unix.MS_REMOUNT | unix.MS_BIND | onlyData)
 	if has("ro") {
 		flags |= unix.MS_RDONLY
 	}

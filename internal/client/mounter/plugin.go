@@ -102,8 +102,8 @@ func inProgress(err error) bool {
 
 func notFound(err error) bool { return hasCode(err, codes.NotFound) }
 
-// redact removes the values of a volume's Secrets from the error of a call. It becomes an event, which can be in another
-// namespace than they are.
+// redact removes the values of a volume's Secrets from the error of a call. It becomes an event, which can be in
+// another namespace than they are.
 func redact(err error, v *podmount.CSI) error {
 	if e, ok := errors.AsType[*pluginError](err); ok {
 		values := slices.AppendSeq(slices.Collect(maps.Values(v.StageSecret.Data)), maps.Values(v.PublishSecret.Data))

@@ -19,7 +19,7 @@ const Meta = "nomad_kubelet_mounts"
 // Attribute is [Meta] in a constraint.
 const Attribute = "${meta." + Meta + "}"
 
-// NFSDriver is the CSI driver whose volumes the agent mounts without a plugin. It stands for all NFS volumes.
+// NFSDriver is the CSI driver whose volumes the agent mounts without a plugin. It represents all NFS volumes.
 const NFSDriver = "nfs.csi.k8s.io"
 
 // Plugins has a directory for each CSI node plugin of a client.
