@@ -213,6 +213,9 @@ func (c *Controller) stopFinished(ctx context.Context, p *pass) error {
 	if !p.registered {
 		return nil
 	}
+	if len(liveAll(p.entry)) == 0 {
+		c.unmounted(p.pod.UID, p.entry) // an nfs volume in the pod's own spec has no reservation that asks for it
+	}
 	return c.stopJob(ctx, p.entry.Job)
 }
 
