@@ -1,5 +1,4 @@
 Node:
-  Agent: 3
   HostAccess: {nfsServers: [nas.example.com], nfsPaths: ["nas.example.com:/exports/team"], csiDrivers: [fs.example.com]}
 Claims:
   results:

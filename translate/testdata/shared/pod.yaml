@@ -1,4 +1,4 @@
-# The job has only the IDs of shared volumes. With an old agent in the pool, it has the first layout, and still waits.
+# The job has only the IDs of shared volumes.
 apiVersion: v1
 kind: Pod
 metadata: {name: report, namespace: default, uid: 5d0c3c0e-7f4b-4a55-9a57-0c1f4b1f6a10}
