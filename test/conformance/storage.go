@@ -24,7 +24,7 @@ const (
 
 // cannotRun has the specs of the external storage suite that are left out. The first match counts.
 var cannotRun = []struct{ specs, why string }{
-	{`kubelet is down|disruptive|SELinux`, "It restarts the node's kubelet through SSH, or needs SELinux."},
+	{`kubelet is down|disruptive`, "It stops the node's kubelet through SSH."},
 	{`unused volumes|stale subpath`, "It works in the kubelet's directories on the host, from a privileged pod."},
 	{`any volume data source`, "It needs the images of a volume populator, which the test does not build."},
 }
@@ -113,9 +113,9 @@ local cluster. There is no control. For nomad-host-volume, the clients share a N
 the CSI driver of our tests, and there each client has a Node. A webhook makes the suite's privileged containers
 unprivileged, because the test machine cannot run them.
 
-The suite defines only the specs for what a class [declares](../test/conformance/drivers). So it has none for block
-volumes, a choice of file system, inline and pre-provisioned volumes, snapshots, attribute classes, topology, capacity
-tracking, volume limits and performance, and for shared none for expansion. Of the defined specs, %d did not run:
+The suite leaves out the groups of specs for what a class does not [declare](../test/conformance/drivers): block
+volumes, a choice of file system, inline and pre-provisioned volumes, snapshots, SELinux, topology, capacity tracking,
+volume limits, and for shared expansion. Of the other specs, %d did not run:
 
 | spec | reason |
 |---|---|
