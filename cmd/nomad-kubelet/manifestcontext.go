@@ -25,7 +25,11 @@ func (m *manifests) addContext(kind metav1.TypeMeta, decode func(any) error) (kn
 	case "storage.k8s.io/v1/StorageClass":
 		o := &storagev1.StorageClass{}
 		err = decode(o)
-		s.provisioners[o.Name] = o.Provisioner
+		s.classes[o.Name] = o
+	case "storage.k8s.io/v1/CSIDriver":
+		o := &storagev1.CSIDriver{}
+		err = decode(o)
+		s.drivers[o.Name] = &o.Spec
 	case "v1/Namespace":
 		o := &corev1.Namespace{}
 		err = decode(o)

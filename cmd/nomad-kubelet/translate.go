@@ -194,7 +194,7 @@ func translateAll(set *manifests, in translate.Inputs, o dryRunOptions, out, err
 		}
 	}
 	for _, c := range set.storage.unused(set.pods) {
-		switch _, note, err := set.storage.bind(c.claim, o.run); {
+		switch _, note, err := set.storage.bind(c.claim, o.run, in.Node.HostAccess); {
 		case o.run == offload.Always && exempt(c.claim):
 		case err != nil:
 			summary.rejectedClaims++

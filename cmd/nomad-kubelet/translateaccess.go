@@ -14,8 +14,8 @@ import (
 // Package translate alone decides what needs host access. This file follows the advice of its rejections.
 var (
 	// accessAdvice matches the subject of a rejection, if it has one, and the key of hostAccess that allows it.
-	accessAdvice = regexp.MustCompile(`(?s)^(?:capability (.+) is not allowed|(?:path|device) (.+) of the Nomad client)?` +
-		`[^"]*virtualNodes\[\]\.hostAccess\.(\w+)[\w ]*$`)
+	accessAdvice = regexp.MustCompile(`(?s)^(?:(?:capability|NFS server|NFS path|CSI driver) (.+) is not allowed|` +
+		`(?:path|device) (.+) of the Nomad client)?[^"]*virtualNodes\[\]\.hostAccess\.(\w+)[\w ]*$`)
 	sysctlField = regexp.MustCompile(`(?s)^spec\.securityContext\.sysctls\[(.*)\]$`)
 )
 
@@ -71,6 +71,7 @@ func accessLists(h *translate.HostAccess) map[string]*[]string {
 	return map[string]*[]string{
 		"hostPaths": &h.HostPaths, "capabilities": &h.Capabilities, "sysctls": &h.Sysctls,
 		"imagePaths": &h.ImagePaths, "pciDevices": &h.PCIDevices,
+		"nfsServers": &h.NFSServers, "nfsPaths": &h.NFSPaths, "csiDrivers": &h.CSIDrivers,
 	}
 }
 

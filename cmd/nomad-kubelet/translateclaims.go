@@ -6,11 +6,13 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/component-helpers/storage/volume"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -20,7 +22,7 @@ type dryRunClaim struct {
 	claim  *corev1.PersistentVolumeClaim
 }
 
-// dryRunStorage has the claims, volumes and StorageClasses of the input.
+// dryRunStorage has the claims, volumes, StorageClasses and CSIDrivers of the input.
 type dryRunStorage struct {
 	// claims are those that a pod can name. separate are those that are not a part of a workload.
 	claims   map[types.NamespacedName]*corev1.PersistentVolumeClaim
@@ -28,16 +30,17 @@ type dryRunStorage struct {
 	// These have the PersistentVolumes by their name, by their class if they are free, and by their claimRef.
 	named, free map[string]*corev1.PersistentVolume
 	reserved    map[types.NamespacedName]*corev1.PersistentVolume
-	// provisioners has the provisioner of each StorageClass.
-	provisioners map[string]string
+	classes     map[string]*storagev1.StorageClass
+	drivers     map[string]*storagev1.CSIDriverSpec
 }
 
 func newDryRunStorage() *dryRunStorage {
 	return &dryRunStorage{
 		claims: map[types.NamespacedName]*corev1.PersistentVolumeClaim{},
 		named:  map[string]*corev1.PersistentVolume{}, free: map[string]*corev1.PersistentVolume{},
-		reserved:     map[types.NamespacedName]*corev1.PersistentVolume{},
-		provisioners: map[string]string{claimcheck.Class: translate.CSIDriverHostVolume},
+		reserved: map[types.NamespacedName]*corev1.PersistentVolume{},
+		classes:  map[string]*storagev1.StorageClass{claimcheck.Class: {Provisioner: translate.CSIDriverHostVolume}},
+		drivers:  map[string]*storagev1.CSIDriverSpec{podmount.NFSDriver: {AttachRequired: new(false)}},
 	}
 }
 
@@ -70,10 +73,11 @@ func (s *dryRunStorage) claimOf(pod *corev1.Pod, v *corev1.Volume) *corev1.Persi
 }
 
 // bind returns the volume that a claim would get in a labelled namespace. If only the cluster can tell, the volume is
-// one of ours, and the note says what it takes.
+// one of ours, and the note says what it takes. With an error, the result has a volume only if the translation
+// rejects it, too, which lets the summary suggest host access.
 func (s *dryRunStorage) bind(
-	c *corev1.PersistentVolumeClaim, run offload.Mode,
-) (pv *corev1.PersistentVolumeSpec, note string, err error) {
+	c *corev1.PersistentVolumeClaim, run offload.Mode, access translate.HostAccess,
+) (in translate.Claim, note string, err error) {
 	class := volume.GetPersistentVolumeClaimClass(c)
 	if !volume.PersistentVolumeClaimHasClass(c) {
 		class = claimcheck.Class
@@ -82,29 +86,39 @@ func (s *dryRunStorage) bind(
 	if c.Spec.VolumeName != "" {
 		existing = s.named[c.Spec.VolumeName]
 	}
-	const fix = "remove storageClassName, or set it to " + claimcheck.Class
-	switch provisioner, known := s.provisioners[class]; {
-	case existing != nil:
-		return &existing.Spec, "", nil
-	case c.Spec.VolumeName != "", class == "", provisioner == volume.NotSupportedProvisioner,
-		provisioner == translate.CSIDriverNomad:
-		note = "gets no new volume: it waits for a PersistentVolume that a Nomad client can mount (docs/storage.md)"
-	case exempt(c) && run == offload.Always && !volume.PersistentVolumeClaimHasClass(c):
-		err = fmt.Errorf("it gets the cluster's default class: remove its label %s", offload.LabelRun)
-	case !known:
-		err = fmt.Errorf("StorageClass %.253s is not known to have volumes on Nomad: %s; "+
-			"if its provisioner is %s, add the class to the input", class, fix, translate.CSIDriverHostVolume)
-	case !claimcheck.OurDriver(provisioner):
-		err = fmt.Errorf("no Nomad client can mount the volumes of StorageClass %.253s: %s", class, fix)
-	default:
-		err = claimcheck.Provisionable(&c.Spec)
+	storage := claimcheck.Storage{Claim: c, Volume: existing, Class: s.classes[class]}
+	if pv := storage.Input().Volume; pv != nil && pv.CSI != nil {
+		if storage.Driver = s.drivers[pv.CSI.Driver]; storage.Driver == nil && access.Shared().Lists(pv.CSI.Driver) {
+			storage.Driver = &storagev1.CSIDriverSpec{AttachRequired: new(false)} // doctor checks that
+		}
 	}
-	return &corev1.PersistentVolumeSpec{
-		Capacity: c.Spec.Resources.Requests, VolumeMode: c.Spec.VolumeMode,
-		PersistentVolumeSource: corev1.PersistentVolumeSource{
-			CSI: &corev1.CSIPersistentVolumeSource{Driver: translate.CSIDriverHostVolume, VolumeHandle: c.Name},
-		},
-	}, note, err
+	const fix = "remove storageClassName, or set it to " + claimcheck.Class
+	switch reason := storage.Check(access); {
+	case existing != nil:
+		return storage.Input(), "", nil
+	case c.Spec.VolumeName != "", class == "":
+	case exempt(c) && run == offload.Always && !volume.PersistentVolumeClaimHasClass(c):
+		return in, "", fmt.Errorf("it gets the cluster's default class: remove its label %s", offload.LabelRun)
+	case storage.Class == nil:
+		return in, "", fmt.Errorf("StorageClass %.253s is not known to have volumes on Nomad: %s; "+
+			"if Nomad clients can mount its volumes, add the class to the input", class, fix)
+	case reason != nil:
+		if storage.Driver != nil && access.Shared().Volume(storage.Input().Volume, storage.Driver) != nil {
+			in = storage.Input()
+		}
+		return in, "", fmt.Errorf("no Nomad client can mount the volumes of StorageClass %.253s (%.600v): %s",
+			class, reason, fix)
+	case storage.Kind() == claimcheck.Shared:
+		return storage.Input(), "", nil
+	case storage.Class.Provisioner == translate.CSIDriverHostVolume:
+		if err := claimcheck.Provisionable(&c.Spec); err != nil {
+			return in, "", err
+		}
+		return storage.Input(), "", nil
+	}
+	storage = claimcheck.Storage{Claim: c, Class: &storagev1.StorageClass{Provisioner: translate.CSIDriverHostVolume}}
+	note = "gets no new volume: it waits for a PersistentVolume that a Nomad client can mount (docs/storage.md)"
+	return storage.Input(), note, nil
 }
 
 // bindClaims gives a case the volumes of its claims, and the findings about them.
@@ -115,8 +129,8 @@ func (s *dryRunStorage) bindClaims(c *dryRunCase, run offload.Mode) {
 		if claim == nil {
 			continue
 		}
-		pv, note, err := s.bind(claim, run)
-		if err != nil {
+		in, note, err := s.bind(claim, run, c.in.Node.HostAccess)
+		if in.Volume == nil {
 			c.rejections = append(c.rejections,
 				translate.Rejection{Field: field, Reason: fmt.Sprintf("claim %q: %v", claim.Name, err)})
 			continue
@@ -124,7 +138,7 @@ func (s *dryRunStorage) bindClaims(c *dryRunCase, run offload.Mode) {
 		if note != "" {
 			c.notes = append(c.notes, translate.Note{Field: field, Message: fmt.Sprintf("claim %q %s", claim.Name, note)})
 		}
-		c.in.Claims[claim.Name] = translate.Claim{AccessModes: claim.Spec.AccessModes, Volume: pv}
+		c.in.Claims[claim.Name] = in
 	}
 }
 

@@ -247,8 +247,11 @@ func (c *controller) checkPolicies(pod *corev1.Pod, n *Node) *refusal {
 // has capacity.
 func (c *controller) evictUnplaced(ctx context.Context, key string, pod *corev1.Pod) error {
 	settings, placed := c.settingsOf(pod), condition(pod, translate.ConditionPlaced)
-	if settings == nil || placed.Status != corev1.ConditionFalse || !evictable(pod) {
+	if settings == nil || placed.Status != corev1.ConditionFalse {
 		return nil
+	}
+	if evictable, err := c.evictable(ctx, pod); !evictable {
+		return err
 	}
 	timeout := settings.PlacementTimeout.Duration
 	if left := timeout - age(placed); left > 0 {

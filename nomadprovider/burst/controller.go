@@ -88,6 +88,8 @@ type controller struct {
 	// the name of the virtual node. reserving is the lock for [controller.reserveLimits].
 	justAllowed *utilcache.Expiring
 	reserving   sync.Mutex
+	// claims has the answers of [controller.claimsFollow].
+	claims *utilcache.Expiring
 	// warned has the warnings that [controller.warnOnce] has recorded.
 	warned *utilcache.Expiring
 	// pauses has the last burstPause of each workload, by [pauseKey]. pausing is the lock for changes.
@@ -112,7 +114,7 @@ func Run(ctx context.Context, o Options) {
 		Options: o, podQueue: newQueue("burst"), workloadQueue: newQueue("home"),
 		plans: utilcache.NewExpiring(), justAllowed: utilcache.NewExpiring(), moves: map[string]*moveState{},
 		warned: utilcache.NewExpiring(), pauses: utilcache.NewExpiring(), started: time.Now(),
-		cniPolicies: cnipolicy.New(o.Kube.Discovery().RESTClient()),
+		cniPolicies: cnipolicy.New(o.Kube.Discovery().RESTClient()), claims: utilcache.NewExpiring(),
 	}
 	// Keep only the nodes that allow bursting. Sort them so that the node with the shortest burst.after is tried
 	// first.

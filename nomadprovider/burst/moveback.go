@@ -13,7 +13,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // This file moves burst pods from virtual nodes back to regular nodes. For each workload, the controller does this:
@@ -96,26 +95,37 @@ func unready(pod *corev1.Pod) bool {
 
 func pending(pod *corev1.Pod) bool { return pod.Status.Phase == corev1.PodPending }
 
-// evictable reports whether the pod is safe to evict: a controller will recreate it, it has no PersistentVolumeClaims,
-// and no annotation forbids the eviction.
-func evictable(pod *corev1.Pod) bool {
-	return active(pod) && workloadOf(pod) != "" &&
-		pod.Annotations["karpenter.sh/do-not-disrupt"] != "true" &&
-		pod.Annotations["cluster-autoscaler.kubernetes.io/safe-to-evict"] != "false" &&
-		!slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return translate.ClaimName(pod, &v) != "" })
+// evictable reports whether the pod is safe to evict: a controller will recreate it, no annotation forbids the
+// eviction, and no claim ties it to Nomad.
+func (c *controller) evictable(ctx context.Context, pod *corev1.Pod) (bool, error) {
+	if !active(pod) || workloadOf(pod) == "" || pod.Annotations["karpenter.sh/do-not-disrupt"] == "true" ||
+		pod.Annotations["cluster-autoscaler.kubernetes.io/safe-to-evict"] == "false" {
+		return false, nil
+	}
+	return c.claimsFollow(ctx, pod)
 }
 
-func (c *controller) workload(id string) *workload {
+// movable reports whether a pod has burst, and may move back.
+func (c *controller) movable(ctx context.Context, pod *corev1.Pod) (bool, error) {
+	if settings := c.settingsOf(pod); settings == nil || settings.Home == nil || !reservable(pod) {
+		return false, nil
+	}
+	return c.evictable(ctx, pod)
+}
+
+func (c *controller) workload(ctx context.Context, id string) (*workload, error) {
 	w := &workload{id: id}
 	list, _ := c.pods.ByIndex(byWorkload, id) // fails only without the index
 	for _, x := range list {
 		pod := x.(*corev1.Pod)
-		switch settings := c.settingsOf(pod); {
+		switch movable, err := c.movable(ctx, pod); {
+		case err != nil:
+			return nil, err
 		case pod.Namespace == PlaceholderNamespace:
 			if pod.Labels[ownerLabel] == hash(c.Lease) {
 				w.placeholders = append(w.placeholders, pod)
 			}
-		case settings != nil && settings.Home != nil && evictable(pod) && reservable(pod):
+		case movable:
 			w.movable = append(w.movable, pod)
 			if pod.CreationTimestamp.After(w.newest) {
 				w.newest = pod.CreationTimestamp.Time
@@ -130,13 +140,16 @@ func (c *controller) workload(id string) *workload {
 	slices.SortFunc(w.movable, func(a, b *corev1.Pod) int {
 		return cmp.Or(rank[unready(a)]-rank[unready(b)], cmp.Compare(a.Name, b.Name))
 	})
-	return w
+	return w, nil
 }
 
 func (w *workload) size() int { return len(w.movable) + len(w.others) }
 
 func (c *controller) reconcileWorkload(ctx context.Context, id string) error {
-	w := c.workload(id)
+	w, err := c.workload(ctx, id)
+	if err != nil {
+		return err
+	}
 	if w.size() == 0 {
 		delete(c.moves, id)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"time"
 
@@ -12,7 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -33,15 +32,17 @@ func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *
 		if name == "" {
 			continue
 		}
-		switch claim, err := podfit.Claim(ctx, c.Kube, pod.Namespace, name); {
-		case errors.Is(err, podfit.ErrForeignClaim):
-			return refuse("unsupported", "spec.volumes[%s]: %v", v.Name, err)
-		case err != nil:
+		s, err := claimcheck.Get(ctx, c.Kube, pod.Namespace, name)
+		if err != nil {
 			return refuseForNow("claim", "spec.volumes[%s]: %v", v.Name, err)
-		case claim.Volume == nil:
+		}
+		if r := checkClaim(v.Name, s, in.Node.HostAccess); r != nil {
+			return r
+		}
+		if s.Volume == nil && s.Kind() == claimcheck.Own {
 			unbound = append(unbound, v.Name)
-		default:
-			in.Claims[name] = claim
+		} else {
+			in.Claims[name] = s.Input()
 		}
 	}
 	result, err := admission.Admit(pod, in)

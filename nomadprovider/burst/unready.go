@@ -124,7 +124,9 @@ func (c *controller) evictUnready(ctx context.Context, key string, pod *corev1.P
 	}
 	cause := fmt.Sprintf("the pod did not become ready within burst.readyTimeout (%s), so its workload does not burst "+
 		"for %s: see the other events of the pod, or raise the timeout", timeout, c.pause(pod).length)
-	if !evictable(pod) {
+	if evictable, err := c.evictable(ctx, pod); err != nil {
+		return err
+	} else if !evictable {
 		c.warnOnce(pod, "BurstNotReady", "Delete the pod to move it: %s", cause)
 		return nil
 	}

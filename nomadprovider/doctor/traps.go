@@ -48,7 +48,9 @@ func (d *Doctor) findTraps(ctx context.Context) ([]traps.Trap, error) {
 	if err != nil {
 		return nil, err
 	}
-	finder := traps.Finder{Kube: d.Kube, Ours: func(node string) bool { return d.virtualNodeOf(node) != nil }}
+	finder := traps.Finder{
+		Kube: d.Kube, Ours: func(node string) bool { return d.virtualNodeOf(node) != nil }, HostAccess: d.Config.HostAccess,
+	}
 	ofClaims, claimsErr := finder.Claims(ctx, pointers(pods.Items))
 	ofServices, servicesErr := finder.Services(ctx, pointers(services.Items))
 	return append(ofClaims, ofServices...), errors.Join(claimsErr, servicesErr)

@@ -224,8 +224,10 @@ func (c *Controller) Run(ctx context.Context) {
 	wg.Go(func() { c.watchLeftovers(ctx) })
 	wg.Go(func() { c.policies.Run(ctx) })
 	warner := &traps.Warner{
-		Finder: traps.Finder{Kube: c.Kube, Ours: func(node string) bool { return c.nodes[node] != nil }},
-		Pods:   c.informers, Services: c.services, Recorder: c.Recorder, Log: c.Log,
+		Finder: traps.Finder{
+			Kube: c.Kube, Ours: func(node string) bool { return c.nodes[node] != nil }, HostAccess: c.hostAccess,
+		},
+		Pods: c.informers, Services: c.services, Recorder: c.Recorder, Log: c.Log,
 	}
 	wg.Go(func() { warner.Run(ctx) })
 	if err := c.findLeftoverVariables(ctx); err != nil {
@@ -291,4 +293,14 @@ func (c *Controller) Pods(node string) []*corev1.Pod {
 		}
 	}
 	return out
+}
+
+// hostAccess is [traps.Finder.HostAccess].
+func (c *Controller) hostAccess(node string) (list []translate.HostAccess) {
+	for name, n := range c.nodes {
+		if node == "" || node == name {
+			list = append(list, n.Profile().HostAccess)
+		}
+	}
+	return list
 }

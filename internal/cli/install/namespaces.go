@@ -3,7 +3,6 @@ package install
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,11 +12,14 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+	"sigs.k8s.io/yaml"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 var labelled = metav1.ListOptions{
@@ -67,7 +69,7 @@ func (k Kubectl) namespaces(ctx context.Context, nodes []corev1.Node) (checks []
 			if !called {
 				checks, called = append(checks, callWebhook(ctx, kube, ns.Name)), true
 			}
-			c.Result, c.Found, c.Remedy = inspectNamespace(ctx, kube, &ns, nodes)
+			c.Result, c.Found, c.Remedy = k.inspectNamespace(ctx, kube, &ns, nodes)
 		}
 		checks = append(checks, c)
 	}
@@ -97,9 +99,21 @@ func callWebhook(ctx context.Context, kube kubernetes.Interface, namespace strin
 		"open the port of the webhook for the API server (docs/install.md#ports), or set hostNetwork: true")
 }
 
+// hostAccess returns the installed setting of a virtual node. For "", it returns those of all.
+func (k Kubectl) hostAccess(ctx context.Context, kube kubernetes.Interface, node string) ([]translate.HostAccess, error) {
+	installed, err := kube.CoreV1().ConfigMaps(k.Namespace).Get(ctx, Name, metav1.GetOptions{})
+	if err != nil {
+		return nil, err
+	}
+	var c config.Config
+	err = yaml.Unmarshal([]byte(installed.Data["config.yaml"]), &c) // not strictly: the installation may be newer
+	return append(c.HostAccess(node), translate.HostAccess{}), err  // the default virtual node is not in the file
+}
+
 // inspectNamespace lists the pods and claims that the label has not changed, because they are older.
-func inspectNamespace(ctx context.Context, kube kubernetes.Interface, ns *corev1.Namespace, nodes []corev1.Node) (
-	result report.Result, found, remedy string) {
+func (k Kubectl) inspectNamespace(
+	ctx context.Context, kube kubernetes.Interface, ns *corev1.Namespace, nodes []corev1.Node,
+) (result report.Result, found, remedy string) {
 	chosen, mode := ns.Labels[offload.LabelNode], offload.Mode(ns.Labels[offload.LabelRun])
 	if chosen != "" &&
 		!slices.ContainsFunc(nodes, func(n corev1.Node) bool { return n.Labels[nodelabels.VirtualNode] == chosen }) {
@@ -108,7 +122,8 @@ func inspectNamespace(ctx context.Context, kube kubernetes.Interface, ns *corev1
 	pods, podsErr := kube.CoreV1().Pods(ns.Name).List(ctx,
 		metav1.ListOptions{FieldSelector: "status.phase!=Succeeded,status.phase!=Failed,spec.nodeName!="})
 	claims, claimsErr := kube.CoreV1().PersistentVolumeClaims(ns.Name).List(ctx, metav1.ListOptions{})
-	if err := cmp.Or(podsErr, claimsErr); err != nil {
+	access, accessErr := k.hostAccess(ctx, kube, chosen)
+	if err := cmp.Or(podsErr, claimsErr, accessErr); err != nil {
 		return report.Unknown, err.Error(), ""
 	}
 	exempt := func(o metav1.Object) bool {
@@ -124,7 +139,8 @@ func inspectNamespace(ctx context.Context, kube kubernetes.Interface, ns *corev1
 		}
 	}
 	for _, c := range claims.Items {
-		if _, err := podfit.Claim(ctx, kube, ns.Name, c.Name); !exempt(&c) && errors.Is(err, podfit.ErrForeignClaim) {
+		s, err := claimcheck.Read(ctx, kube, &c)
+		if err == nil && !exempt(&c) && (s.Kind() == claimcheck.HostPath || s.Check(access...) != nil) {
 			others = append(others, "claim "+c.Name)
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/component-helpers/storage/volume"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -15,18 +14,9 @@ import (
 // Class is the StorageClass of the Helm chart.
 const Class = "nomad-host-volume"
 
-// OurDriver reports whether Nomad clients can mount the volumes of a CSI driver or provisioner.
+// OurDriver reports whether a CSI driver or provisioner is one of ours.
 func OurDriver(name string) bool {
 	return name == translate.CSIDriverHostVolume || name == translate.CSIDriverNomad
-}
-
-// Mountable reports whether a volume is ours, or a path that no provisioner has tied to a regular node.
-func Mountable(pv *corev1.PersistentVolume) bool {
-	if pv.Spec.CSI != nil {
-		return OurDriver(pv.Spec.CSI.Driver)
-	}
-	tied := pv.Spec.NodeAffinity != nil && pv.Annotations[volume.AnnDynamicallyProvisioned] != ""
-	return (pv.Spec.HostPath != nil || pv.Spec.Local != nil) && !tied
 }
 
 // Selects reports whether a claim asks for a volume with certain labels.

@@ -1,6 +1,7 @@
 package offload
 
 import (
+	"context"
 	"encoding/json"
 	"slices"
 
@@ -12,13 +13,19 @@ import (
 
 // reviewClaim gives our class to a claim whose author has chosen neither a class nor a volume. Another class must stay:
 // the field is immutable, so the author's next kubectl apply would fail.
-func reviewClaim(c *corev1.PersistentVolumeClaim) (v verdict) {
-	if c.Spec.VolumeName == "" && !claimcheck.Selects(&c.Spec) && !namesClass(c) {
-		v.set("storageClassName", claimcheck.Class)
-		if err := claimcheck.Provisionable(&c.Spec); err != nil {
-			v.warnings = append(v.warnings, "the claim gets no volume on Nomad: "+err.Error())
-		}
+func (s *Server) reviewClaim(ctx context.Context, c *corev1.PersistentVolumeClaim) (v verdict) {
+	if c.Spec.VolumeName != "" || claimcheck.Selects(&c.Spec) || namesClass(c) {
+		return v
 	}
+	if err := claimcheck.Provisionable(&c.Spec); err != nil {
+		// The cluster's default class may offer what ours lacks, such as ReadWriteMany.
+		byDefault, unread := claimcheck.Read(ctx, s.kube, c)
+		if unread == nil && byDefault.Kind() == claimcheck.Shared && byDefault.Check(s.config.HostAccess("")...) == nil {
+			return v
+		}
+		v.warnings = append(v.warnings, "the claim gets no volume on Nomad: "+err.Error())
+	}
+	v.set("storageClassName", claimcheck.Class)
 	return v
 }
 

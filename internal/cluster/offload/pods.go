@@ -19,6 +19,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
@@ -51,8 +52,9 @@ func (s *Server) reviewPod(ctx context.Context, pod *corev1.Pod, mode Mode) (v v
 		return v, err
 	}
 	var reasons []string
+	claims := s.readClaims(ctx, pod)
 	nodes = slices.DeleteFunc(nodes, func(n config.VirtualNode) bool {
-		err := errors.Join(s.translate(ctx, pod, n), around.checkPolicies(n))
+		err := errors.Join(s.translate(ctx, pod, n), around.checkPolicies(n), checkClaims(pod, claims, n))
 		if err != nil {
 			reasons = append(reasons, fmt.Sprintf("virtual node %s cannot run the pod: %v", n.Name, err))
 		}
@@ -60,9 +62,6 @@ func (s *Server) reviewPod(ctx context.Context, pod *corev1.Pod, mode Mode) (v v
 	})
 	if len(nodes) == 0 {
 		return v, errors.New(strings.Join(reasons, "\n"))
-	}
-	if err := s.checkClaims(ctx, pod); err != nil {
-		return v, err
 	}
 	if around.service != "" && slices.ContainsFunc(nodes, lacksServices) {
 		v.warnings = append(v.warnings, fmt.Sprintf(
@@ -105,13 +104,26 @@ func (s *Server) translate(ctx context.Context, pod *corev1.Pod, n config.Virtua
 	return nil
 }
 
-// checkClaims refuses a pod that would wait forever for a claim. A claim may also be created or bound later.
-func (s *Server) checkClaims(ctx context.Context, pod *corev1.Pod) error {
+// readClaims returns the pod's claims by name. It leaves out those that it cannot read, which may be created later.
+func (s *Server) readClaims(ctx context.Context, pod *corev1.Pod) map[string]claimcheck.Storage {
+	claims := map[string]claimcheck.Storage{}
 	for _, v := range pod.Spec.Volumes {
 		if c := v.PersistentVolumeClaim; c != nil {
-			_, err := podfit.Claim(ctx, s.kube, pod.Namespace, c.ClaimName)
-			if errors.Is(err, podfit.ErrForeignClaim) && !errors.Is(err, podfit.ErrHostClaim) {
-				return fmt.Errorf("spec.volumes[%s].persistentVolumeClaim (%s): %w", v.Name, c.ClaimName, err)
+			if storage, err := claimcheck.Get(ctx, s.kube, pod.Namespace, c.ClaimName); err == nil {
+				claims[c.ClaimName] = storage
+			}
+		}
+	}
+	return claims
+}
+
+// checkClaims refuses a pod that would never get one of its claims on a node.
+func checkClaims(pod *corev1.Pod, claims map[string]claimcheck.Storage, n config.VirtualNode) error {
+	for _, v := range pod.Spec.Volumes {
+		name := translate.ClaimName(pod, &v)
+		if storage, ok := claims[name]; ok {
+			if err := storage.Check(n.HostAccess); err != nil {
+				return fmt.Errorf("spec.volumes[%s].persistentVolumeClaim (%s): %w", v.Name, name, claimcheck.Unmountable(err))
 			}
 		}
 	}

@@ -187,7 +187,7 @@ func (s *Server) review(ctx context.Context, r *admissionv1.AdmissionRequest, mo
 		if err != nil || s.config.Volumes.NoProvisioning {
 			return verdict{}, err
 		}
-		return reviewClaim(claim), nil
+		return s.reviewClaim(ctx, claim), nil
 	}
 	pod, err := decode[corev1.Pod](r.Object.Raw)
 	if err != nil {

@@ -9,7 +9,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/storage/volume"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
@@ -62,46 +61,55 @@ func (f *Finder) Claims(ctx context.Context, pods []*corev1.Pod) (found []Trap, 
 			if len(byClaim[claim.Name]) == 0 {
 				continue
 			}
-			why, failed := f.foreign(ctx, &claim, classes.Items)
-			if err = errors.Join(err, failed); why == "" {
-				continue
-			}
-			for _, pod := range byClaim[claim.Name] {
-				found = append(found, Trap{
-					Object: reference("Pod", &pod.ObjectMeta), Reason: ForeignClaim, Found: "claim " + claim.Name + " " + why,
-					Breaks: "no Nomad client can mount it, so the pod does not start on Nomad",
-					Remedy: "use a new claim with storageClassName: " + claimcheck.Class + ", or run the pod on a regular node",
-				})
-			}
+			ofClaim, failed := f.foreign(ctx, &claim, classes.Items, byClaim[claim.Name])
+			found, err = append(found, ofClaim...), errors.Join(err, failed)
 		}
 	}
 	return found, err
 }
 
-// foreign describes a claim that no Nomad client can mount. It returns "" for other claims.
+// foreign finds those users of a claim whose Nomad clients cannot mount it.
 func (f *Finder) foreign(
-	ctx context.Context, claim *corev1.PersistentVolumeClaim, classes []storagev1.StorageClass,
-) (string, error) {
-	name := volume.GetPersistentVolumeClaimClass(claim)
+	ctx context.Context, claim *corev1.PersistentVolumeClaim, classes []storagev1.StorageClass, users []*corev1.Pod,
+) (found []Trap, err error) {
+	name, bound := volume.GetPersistentVolumeClaimClass(claim), claim.Spec.VolumeName != ""
 	i := slices.IndexFunc(classes, func(c storagev1.StorageClass) bool { return c.Name == name })
+	var state string
 	switch {
 	case i >= 0 && claimcheck.OurDriver(classes[i].Provisioner):
-		return "", nil
-	case claim.Spec.VolumeName != "":
-		pv, err := f.Kube.CoreV1().PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
-		if apierrors.IsNotFound(err) {
-			return "", nil
-		}
-		if err != nil || claimcheck.Mountable(pv) {
-			return "", err
-		}
-		return fmt.Sprintf("is bound to volume %s of StorageClass %q", pv.Name, name), nil
+		return nil, nil
+	case bound:
+		state = fmt.Sprintf("is bound to volume %s of StorageClass %q", claim.Spec.VolumeName, name)
 	case name == "":
-		return "has no StorageClass and no volume", nil
+		state = "has no StorageClass and no volume"
 	case i < 0:
-		return "has StorageClass " + name + ", which does not exist", nil
-	case classes[i].Provisioner == volume.NotSupportedProvisioner:
-		return "", nil // an administrator creates the volumes, which can be ours
+		state = "has StorageClass " + name + ", which does not exist"
+	default:
+		state = "has StorageClass " + name + " of provisioner " + classes[i].Provisioner
 	}
-	return "has StorageClass " + name + " of provisioner " + classes[i].Provisioner, nil
+	var storage claimcheck.Storage
+	hasStorage := bound || i >= 0
+	if hasStorage {
+		if storage, err = claimcheck.Read(ctx, f.Kube, claim); apierrors.IsNotFound(err) {
+			return nil, nil
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	for _, pod := range users {
+		text := "claim " + claim.Name + " " + state
+		if hasStorage {
+			reason := storage.Check(f.HostAccess(pod.Spec.NodeName)...)
+			if reason == nil {
+				continue
+			}
+			text += " (" + reason.Error() + ")"
+		}
+		found = append(found, Trap{
+			Object: reference("Pod", &pod.ObjectMeta), Reason: ForeignClaim, Found: text,
+			Breaks: "no Nomad client can mount it, so the pod does not start on Nomad",
+			Remedy: "use a new claim with storageClassName: " + claimcheck.Class + ", or run the pod on a regular node",
+		})
+	}
+	return found, nil
 }

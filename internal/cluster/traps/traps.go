@@ -8,6 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // Reason is a kind of trap, and the reason of its event.
@@ -33,6 +35,8 @@ type Finder struct {
 	Kube kubernetes.Interface
 	// Ours reports whether a Node is one of our virtual nodes.
 	Ours func(node string) bool
+	// HostAccess returns the setting of one of our Nodes. For "", it returns those of all.
+	HostAccess func(node string) []translate.HostAccess
 
 	conversions     []call
 	conversionsRead time.Time

@@ -14,6 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // finder asks an API server that has these answers, and forbids the rest. TestTrapsAreNamed in test/e2e has a real one,
@@ -30,6 +32,7 @@ func finder(t *testing.T, answers map[string]string) *Finder {
 	t.Cleanup(server.Close)
 	return &Finder{
 		Kube: kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL}), Ours: func(n string) bool { return n == "nomad" },
+		HostAccess: func(string) []translate.HostAccess { return []translate.HostAccess{{NFSServers: []string{"nas"}}} },
 	}
 }
 
@@ -60,12 +63,16 @@ func TestClaims(t *testing.T) {
 	for spec, want := range map[string]string{
 		`"storageClassName":"own"`: "", `"storageClassName":"manual","volumeName":"path"`: "",
 		`"storageClassName":"gone"`: "does not exist", `"volumeName":"disk"`: "bound to volume", ``: "no StorageClass",
+		`"volumeName":"listed"`: "", `"volumeName":"unlisted"`: "hostAccess.nfsServers",
 	} {
 		found, err := finder(t, map[string]string{
 			"storageclasses":         `{"items":[{"metadata":{"name":"own"},"provisioner":"host-volume.nomad-kubelet.io"}]}`,
 			"persistentvolumeclaims": `{"items":[{"metadata":{"name":"c"},"spec":{` + spec + `}}]}`,
 			"path":                   `{"spec":{"hostPath":{"path":"/a"}}}`,
 			"disk":                   `{"spec":{"csi":{"driver":"disk.example.org"}}}`,
+			"disk.example.org":       `{}`,
+			"listed":                 `{"spec":{"nfs":{"server":"nas","path":"/a"}}}`,
+			"unlisted":               `{"spec":{"nfs":{"server":"other","path":"/a"}}}`,
 		}).Claims(t.Context(), []*corev1.Pod{pod})
 		if err != nil || (len(found) == 0) != (want == "") || !strings.Contains(fmt.Sprint(found), want) {
 			t.Errorf("{%s}: got %+v and the error %v, want %q", spec, found, err, want)
