@@ -276,7 +276,8 @@ test-burst: programs network-programs storage-programs bin/promtool ## Run the t
 
 .PHONY: test-burst-short
 test-burst-short: programs network-programs storage-programs ## Run only the main tests of bursting
-	$(TEST) -count=1 -timeout 20m ./test/burst -run 'Test(Pages|Limits|Refusals|Admission|NeverMoved|Killed|Parity|Label)'
+	$(TEST) -count=1 -timeout 20m ./test/burst \
+		-run 'Test(Pages|Limits|Refusals|Admission|NeverMoved|Killed|Parity|Label|SharedClaims)'
 
 .PHONY: test-platforms
 test-platforms: programs network-programs $(PLATFORMS) bin/fission bin/helm ## Test KEDA, Knative, Kueue and Fission (not in CI)

@@ -29,6 +29,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientnodes"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadvolumes"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeaccess"
@@ -230,6 +231,7 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 		Clients: clients, Ledger: ledger, Dial: agentConns.DialTransfer, Recorder: recorder,
 	})
 	if !p.Config.Volumes.NoProvisioning {
+		g.Go(func() error { p.reclaimNomadVolumes(ctx, recorder); return nil })
 		g.Go(func() error {
 			hostvolumes.Run(ctx, hostvolumes.Options{
 				Kube: p.Kube, Agents: agentConns, Nodes: volumeNodes, Log: p.Log.Named("volumes"), Recorder: recorder,
@@ -245,6 +247,14 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 		return err
 	}
 	return nil
+}
+
+func (p *Provider) reclaimNomadVolumes(ctx context.Context, recorder record.EventRecorder) {
+	r := nomadvolumes.Reclaimer{Kube: p.Kube, Nomad: p.Nomad, Recorder: recorder}
+	for _, n := range p.Config.VirtualNodes {
+		r.Namespaces = append(r.Namespaces, n.Namespace)
+	}
+	r.Run(ctx)
 }
 
 // runBurst runs the burst controller until ctx ends.

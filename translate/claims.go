@@ -198,8 +198,6 @@ func (b *builder) clientPath(v *volume, what string) (string, bool) {
 	case len(paths) == 0 && b.in.Offline:
 		b.note(v.field, "the path of the host volume of claim %q is unknown in a dry run", name)
 		return offlineVolumes + "/" + name, true
-	case v.csi:
-		b.reject(v.field, "%s require a host volume, not a Nomad CSI volume: use CSI driver %s", what, CSIDriverHostVolume)
 	case len(paths) == 0:
 		b.addPendingClaim("no Nomad client of virtual node %s has the host volume of claim %q", b.in.Node.Name, name)
 	case len(paths) > 1:
@@ -224,7 +222,7 @@ func (b *builder) mountClaim(c *container, m *corev1.VolumeMount, v *volume, tar
 	case "rshared":
 		propagation = api.VolumeMountPropagationBidirectional
 	}
-	if gid := b.fsGroup(); gid != nil && !v.readOnly {
+	if gid := b.fsGroup(); gid != nil && !v.readOnly && v.nomadMount == "" {
 		if c.runtimeSpec.Groups == nil {
 			c.runtimeSpec.Groups = map[string]int64{}
 		}

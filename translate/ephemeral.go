@@ -131,7 +131,10 @@ func (b *builder) joinVolumes(c *container) (mountsHostPath bool) {
 		if v == nil {
 			continue // builder.mounts rejects a mount of an unknown volume
 		}
-		if v.requested {
+		if v.nomadMount != "" {
+			// A request of this job would count as a second user of the volume.
+			v.requested, v.mounted = false, &runtimespec.Volume{Name: v.nomadMount, Kind: runtimespec.VolumeShared}
+		} else if v.requested {
 			// The pod's job gets this volume through a Nomad volume block, but the ephemeral container's job has no
 			// such block. So give Docker the volume's host path instead.
 			v.source, _ = layout.clientPath(v, "mounts in ephemeral containers")

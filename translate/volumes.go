@@ -27,8 +27,8 @@ type volume struct {
 	readOnly bool
 	// requested is true if Nomad mounts the volume. The job then declares the volume in its task group.
 	requested bool
-	// csi is true if the volume belongs to a CSI plugin of Nomad.
-	csi bool
+	// nomadMount is the ID by which the agent knows a volume of a CSI plugin of Nomad. It is empty for others.
+	nomadMount string
 	// paths lists the directories of a Nomad host volume. It is a copy of [Claim.Paths].
 	paths []string
 	// subdir is the path of the volume relative to source, or empty.

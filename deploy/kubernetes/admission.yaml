@@ -48,7 +48,9 @@ spec:
         [object, oldObject].all(v, v == null ||
         v.spec.?csi.?driver.orValue("") == "host-volume.nomad-kubelet.io" &&
         !has(v.spec.csi.nodePublishSecretRef) && !has(v.spec.csi.nodeStageSecretRef) &&
-        !has(v.spec.csi.nodeExpandSecretRef))
+        !has(v.spec.csi.nodeExpandSecretRef)) ||
+        request.operation == "DELETE" && oldObject.spec.?csi.?driver.orValue("") == "csi.nomad-kubelet.io" &&
+        oldObject.spec.persistentVolumeReclaimPolicy == "Delete" && oldObject.status.phase == "Released"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -14,6 +14,8 @@ namespace "default" {
     "submit-job",
     # Restart or signal a container.
     "alloc-lifecycle",
+    # Use the CSI volumes of this namespace that a PersistentVolume names (docs/nomad-csi.md).
+    "csi-mount-volume",
   ]
 
   variables {
@@ -39,6 +41,11 @@ namespace "nomad-kubelet" {
 #   host_volume "NAME" {
 #     policy = "write"
 #   }
+
+# Nomad also requires this for a job with a CSI volume.
+plugin {
+  policy = "read"
+}
 
 # Read the capacity, health and addresses of clients. Write to their metadata the version of
 # nomad-kubelet's agent, which pods require, and whether VMs can use KVM (docs/vms.md).

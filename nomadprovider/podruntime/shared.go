@@ -9,10 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mountdirs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 )
 
-// sharedVolume mounts at the new directory `at` what the agent has mounted for a pod. pod and own are the directories
-// of the pod's allocation and of the container's.
+// sharedVolume mounts at the new directory `at` what the agent or Nomad has mounted for a pod. pod and own are the
+// directories of the pod's allocation and of the container's.
 func sharedVolume(states mountdirs.States, pod, own, id, at string) error {
 	if pod != own {
 		if err := awaitEphemeral(states, filepath.Base(pod), filepath.Base(own)); err != nil {
@@ -20,6 +21,12 @@ func sharedVolume(states mountdirs.States, pod, own, id, at string) error {
 		}
 	}
 	source := mountdirs.Beside(filepath.Dir(pod)).Target(filepath.Base(pod), id)
+	if podmount.IsNomad(id) {
+		var err error
+		if source, err = mountdirs.NomadTarget(filepath.Base(pod), id); err != nil {
+			return err
+		}
+	}
 	if err := mountdirs.RequireMount(source); err != nil {
 		return err
 	}

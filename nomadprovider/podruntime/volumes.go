@@ -47,7 +47,7 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 	for target, v := range want.Volumes {
 		valid := validVolume.MatchString
 		if v.Kind == runtimespec.VolumeShared {
-			valid = podmount.IsShared
+			valid = func(id string) bool { return podmount.IsShared(id) || podmount.IsNomad(id) }
 		}
 		if !valid(v.Name) {
 			return nil, fmt.Errorf("%q is not the name of a volume", v.Name)

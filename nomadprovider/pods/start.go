@@ -82,6 +82,11 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 		c.markProjected(p.pod.UID, result.Items, refreshAfter)
 	case jobRejected(err):
 		return 0, c.rejectJob(ctx, p, err)
+	case connect.Denied(err):
+		message := deniedMessage(namespace, result.Job)
+		err = fmt.Errorf("%s: %w", message, err)
+		c.recordSyncError(p.pod, err)
+		return 0, errors.Join(err, c.reportWaiting(ctx, p, reasonCreating, message))
 	case err != nil:
 		return 0, fmt.Errorf("register job %s: %w", id, err)
 	}

@@ -54,7 +54,7 @@ type mount struct {
 }
 
 func (t *mount) run() {
-	if prepared := t.mounted || t.prepare(); prepared && podmount.IsShared(t.id) {
+	if prepared := t.mounted || t.prepare(); prepared && (podmount.IsShared(t.id) || podmount.IsNomad(t.id)) {
 		t.watch()
 	} else if prepared {
 		t.keepLocal()
@@ -110,6 +110,8 @@ func (t *mount) attempt(ctx context.Context, w *wish) (err error) {
 	switch {
 	case w.Pending != "":
 		return errors.New(w.Pending)
+	case podmount.IsNomad(t.id):
+		dir, err = t.awaitNomad(ctx)
 	case w.Local:
 		dir, err = t.Local(ctx, t.id)
 	default:
@@ -143,10 +145,13 @@ func (t *mount) patiently(reason, goal string, step func() error) error {
 
 // watch checks the mount until it dies or is no longer wanted.
 func (t *mount) watch() {
-	ctx := t.pod.ctx
+	ctx, check := t.pod.ctx, t.check
+	if podmount.IsNomad(t.id) {
+		check = t.checkNomad
+	}
 	for first := true; ctx.Err() == nil; first = false {
 		result := make(chan error, 1)
-		go func() { result <- t.check(ctx) }()
+		go func() { result <- check(ctx) }()
 		var err error
 		stalled := false
 		select {

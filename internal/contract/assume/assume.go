@@ -40,6 +40,13 @@ const (
 	SecretsMount = "/secrets"
 )
 
+// CSIVolumeAt returns the ID of a CSI volume if Nomad mounts it at a path for an allocation. Such a path is
+// STATE_DIR/csi/TYPE/PLUGIN/per-alloc/ALLOCATION/VOLUME/MODE.
+func CSIVolumeAt(path, allocation string) (id string, ok bool) {
+	plugin, rest, ok := strings.Cut(path, "/per-alloc/"+allocation+"/")
+	return filepath.Dir(rest), ok && strings.Contains(plugin, "/csi/")
+}
+
 // ContainerConfig returns the path of the file in which Docker describes a container.
 func ContainerConfig(dataRoot, id string) string {
 	return filepath.Join(dataRoot, "containers", id, "config.v2.json")

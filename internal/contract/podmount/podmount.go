@@ -48,7 +48,7 @@ func (r *Request) Check() error {
 		return errors.New("the request has no pod or no volumes")
 	}
 	for _, v := range r.Volumes {
-		valid := v.Local && !IsShared(v.ID) || v.Pending != ""
+		valid := v.Local && !IsShared(v.ID) || IsNomad(v.ID) || v.Pending != ""
 		if v.NFS != nil {
 			clean, err := NewNFS(v.NFS.Server, v.NFS.Path)
 			valid = err == nil && v.ID == clean.ID() && v.ID == v.NFS.ID()
@@ -62,9 +62,9 @@ func (r *Request) Check() error {
 	return nil
 }
 
-// Volume is a volume of a pod. Exactly one of Local, NFS and CSI is set, unless it is Pending.
+// Volume is a volume of a pod. Exactly one of Local, NFS and CSI is set, unless it is Pending, or Nomad mounts it.
 type Volume struct {
-	// ID is the result of [NFS.ID] or [CSI.ID], or the name of a local volume.
+	// ID is the result of [NFS.ID], [CSI.ID] or [NomadID], or the name of a local volume.
 	ID string `json:"id"`
 	// Name is its name in the pod, for messages.
 	Name string `json:"name"`
