@@ -99,7 +99,8 @@ func (c mountCase) testSharing(t *testing.T) {
 	must(t, c.server.WriteFile(t.Context(), c.handle, "old", []byte("old")))
 	reader := c.running(t, "reader", func(p *corev1.Pod) { p.Spec.Volumes[0].PersistentVolumeClaim.ReadOnly = true })
 	writer := c.running(t, "writer", func(p *corev1.Pod) {
-		p.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsUser: new(int64(1000)), FSGroup: new(int64(2000))}
+		group := new(int64(2000)) // SeaweedFS does not see the supplementary groups of a process
+		p.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsUser: new(int64(1000)), RunAsGroup: group, FSGroup: group}
 		mounts := &p.Spec.Containers[0].VolumeMounts
 		*mounts = append(*mounts, corev1.VolumeMount{Name: "data", MountPath: "/sub", SubPath: "a/b"})
 	})
@@ -256,14 +257,7 @@ func TestStorageMountRecovery(t *testing.T) {
 	m := c.machine(t, "client-1")
 	p := c.running(t, "p", restart(corev1.RestartPolicyAlways))
 	must(t, c.Kill(t.Context(), devcluster.NomadKubelet))
-	inAgents := &api.QueryOptions{Namespace: agentapi.Namespace}
-	agents, _, err := nomad.Jobs().Allocations(agentapi.Job, false, inAgents)
-	must(t, err)
-	for _, a := range agents {
-		if a.ClientStatus == api.AllocClientStatusRunning {
-			must(t, nomad.Allocations().Signal(&api.Allocation{ID: a.ID}, inAgents, agentapi.Task, "SIGKILL"))
-		}
-	}
+	c.killAgents(t)
 	c.start(t, devcluster.NomadKubelet)
 	next := c.user(t, "next", "stat -fc %t /data | tee -a /data/starts; "+obedient, restart(corev1.RestartPolicyAlways),
 		func(p *corev1.Pod) { p.Spec.HostNetwork = true }) // so it survives the reboot
@@ -279,4 +273,45 @@ func TestStorageMountRecovery(t *testing.T) {
 	c.wantFile(t, "starts", fuse+"\n"+fuse)
 	c.remove(t, next)
 	c.wantCalls(t, "Stage Publish Publish Unpublish Stage Publish Unpublish Unstage")
+}
+
+func (mountCase) killAgents(t *testing.T) {
+	t.Helper()
+	inAgents := &api.QueryOptions{Namespace: agentapi.Namespace}
+	agents, _, err := nomad.Jobs().Allocations(agentapi.Job, false, inAgents)
+	must(t, err)
+	for _, a := range agents {
+		if a.ClientStatus == api.AllocClientStatusRunning {
+			must(t, nomad.Allocations().Signal(&api.Allocation{ID: a.ID}, inAgents, agentapi.Task, "SIGKILL"))
+		}
+	}
+}
+
+// While the server hangs, the agent can restart, a waiting pod can be deleted, and a container does not restart.
+func TestStorageMountsOfHangingServer(t *testing.T) {
+	long(t)
+	c := newStorage(t).mountCase(t)
+	fresh := c.mountCase(t)
+	p := c.running(t, "p", restart(corev1.RestartPolicyAlways))
+	resume, err := c.server.HangServer()
+	defer resume()
+	must(t, err)
+	deleted, patient := fresh.user(t, "deleted", obedient), fresh.user(t, "patient", "echo ran >/data/f")
+	awaitFailedMount(t, deleted, time.Minute, `olume "data"`)
+	eventually(t, time.Minute, "the cache of the mount has expired", func() error {
+		_, err := findEvent(t, kube, p, "VolumeNotResponding", "")
+		return err
+	})
+	execIn(t, p, "c", nil, "kill", "1")
+	await(t, kube, p, 20*time.Second, "ended", func(p *corev1.Pod) bool { return !ready(p) })
+	c.killAgents(t)
+	c.remove(t, c.run(t, c.ns, pod("bystander", obedient, onClient("client-1"))))
+	c.remove(t, deleted)
+	await(t, kube, p, 10*time.Second, "held back", func(p *corev1.Pod) bool {
+		return p.Status.Phase == corev1.PodRunning && status(p, "c").State.Running == nil
+	})
+	resume()
+	await(t, kube, p, time.Minute, "ready", ready)
+	await(t, kube, patient, time.Minute, "succeeded", phase(corev1.PodSucceeded))
+	fresh.wantFile(t, "f", "ran")
 }
