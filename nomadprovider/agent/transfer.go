@@ -9,13 +9,14 @@ import (
 )
 
 func (a *Agent) newTransfers() *transfer.Server {
-	return &transfer.Server{Store: a.store(), Locks: claimlock.System, Disk: func(at string) (agentapi.FileSystem, error) {
+	disk := func(at string) (agentapi.FileSystem, error) {
 		on, err := fileSystems(at)
 		if err != nil {
 			return agentapi.FileSystem{}, err
 		}
 		return on[0], nil
-	}}
+	}
+	return &transfer.Server{Store: a.store(), Locks: claimlock.System, Disk: disk, Log: a.Log}
 }
 
 // unlessCopied refuses a request about a volume that is being copied. The copy would have the old size.

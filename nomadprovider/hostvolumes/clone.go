@@ -11,8 +11,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeops"
 )
 
-// clone is [provisioner.Provision] for a claim with a dataSource. While the copy runs, the library keeps asking, even if
-// the claim is deleted. So each clone gets a PersistentVolume, which leads to its deletion.
+// clone is [provisioner.Provision] for a claim with a dataSource. While the copy runs, the library keeps asking, even
+// if the claim is deleted. So each clone gets a PersistentVolume, which leads to its deletion.
 func (p *provisioner) clone(
 	ctx context.Context, o controller.ProvisionOptions, node *Node, clients []Client, size int64,
 ) (*corev1.PersistentVolume, controller.ProvisioningState, error) {

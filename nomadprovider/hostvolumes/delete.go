@@ -84,8 +84,9 @@ func sweepAbandoned(ctx context.Context, o Options) {
 func (o Options) deleteAbandoned(ctx context.Context, v abandoned.Volume) error {
 	all, err := o.Kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil || slices.ContainsFunc(all.Items, func(pv corev1.PersistentVolume) bool {
-		return localpv.Client(&pv) != "" && pv.Spec.CSI.VolumeHandle == v.Name && (pv.Status.Phase != corev1.VolumeReleased ||
-			pv.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete)
+		return localpv.Client(&pv) != "" && pv.Spec.CSI.VolumeHandle == v.Name &&
+			(pv.Status.Phase != corev1.VolumeReleased ||
+				pv.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete)
 	}) {
 		return err
 	}

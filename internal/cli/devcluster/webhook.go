@@ -23,8 +23,8 @@ func (c *Cluster) webhookManifests() string {
 	return webhookService.ReplaceAllString(deploykubernetes.Webhook, "url: https://"+address+"$1")
 }
 
-// volumeRoles returns volumeroles.yaml with the webhook's port on the virtual nodes in place of the Service. These names
-// do not allow the kubelet API.
+// volumeRoles returns volumeroles.yaml with the webhook's port on the virtual nodes in place of the Service. These
+// names do not allow the kubelet API.
 func (c *Cluster) volumeRoles(nodes []string) string {
 	port := ":" + strconv.Itoa(c.Ports.Webhook)
 	return strings.NewReplacer("services/proxy", "nodes/proxy",

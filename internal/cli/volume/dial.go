@@ -87,7 +87,8 @@ func ask(
 	request, err := requests.Create(ctx, &certificatesv1.CertificateSigningRequest{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "nomad-kubelet-volume-"},
 		Spec: certificatesv1.CertificateSigningRequestSpec{
-			SignerName: volumeapi.Signer, Request: key, Usages: []certificatesv1.KeyUsage{certificatesv1.UsageDigitalSignature},
+			SignerName: volumeapi.Signer, Request: key,
+			Usages: []certificatesv1.KeyUsage{certificatesv1.UsageDigitalSignature},
 		},
 	}, metav1.CreateOptions{})
 	// Poll, because a watch needs the permission to see the requests of all users.

@@ -61,7 +61,7 @@ func (s *Server) receive(ctx context.Context, j *job) (r volumeapi.Result, err e
 	if err != nil {
 		return r, err
 	}
-	defer staging.Discard() // if this fails, the next agent does it
+	defer s.tidy(staging.Discard)
 	if err := cmp.Or(s.mark(j), j.conn.Send(volumeapi.Message{Ready: true})); err != nil {
 		return r, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"time"
@@ -14,7 +15,10 @@ import (
 )
 
 // patience is how long a job waits for a volume. A lock ends a moment after its pod, and a job after its caller.
-var patience = 30 * time.Second
+const patience = 30 * time.Second
+
+// maxJobs bounds the memory of the agent.
+const maxJobs = 12
 
 // ErrBusy means that another job has a volume.
 var ErrBusy = errors.New("another copy of the volume has not ended: try again later")
@@ -55,6 +59,8 @@ func (s *Server) admit(j *job) error {
 	defer s.mu.Unlock()
 	if slices.Contains(s.ended, s.markOf(j)) {
 		return errors.New("the move has ended")
+	} else if len(s.running) >= maxJobs {
+		return fmt.Errorf("%d copies are running there: try again later", len(s.running))
 	} else if err := s.checkLocked(j); err != nil {
 		return err
 	}
@@ -66,7 +72,11 @@ func (s *Server) checkLocked(j *job) error {
 	if slices.ContainsFunc(s.running, func(o *job) bool { return o.Volume == j.Volume && !(o.reads() && j.reads()) }) {
 		return ErrBusy
 	}
-	return s.checkUnmarked(j.Volume)
+	id, err := s.markedBy(j.Volume)
+	if id != "" {
+		return ErrBusy
+	}
+	return err
 }
 
 // CheckIdle returns [ErrBusy] if a job or a move has a volume.

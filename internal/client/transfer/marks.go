@@ -13,8 +13,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
-// During a move, both clients have the empty file .move.VOLUME.ID beside the volume, its mark. Only that move can delete
-// the volume, and no other can begin. So a late order never deletes a volume that has come back.
+// During a move, both clients have the empty file .move.VOLUME.ID beside the volume, its mark. Only that move can
+// delete the volume, and no other can begin. So a late order never deletes a volume that has come back.
 
 // maxEnded bounds [Server.ended].
 const maxEnded = 256
@@ -27,16 +27,18 @@ func (s *Server) markOf(j *job) string {
 	return filepath.Join(string(s.Store), markPrefix(j.Volume)+j.Move)
 }
 
-func (s *Server) checkUnmarked(volume string) error {
+// markedBy returns the ID of the move that has marked a volume, or "".
+func (s *Server) markedBy(volume string) (string, error) {
 	entries, err := os.ReadDir(string(s.Store))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
-		return strings.HasPrefix(e.Name(), markPrefix(volume))
-	}) {
-		return ErrBusy
+		return "", nil
 	}
-	return err
+	for _, e := range entries {
+		if id, ok := strings.CutPrefix(e.Name(), markPrefix(volume)); ok {
+			return id, nil
+		}
+	}
+	return "", err
 }
 
 // mark marks the volume, if the job is a move.
@@ -76,7 +78,10 @@ func (s *Server) endMove(ctx context.Context, j *job) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err == nil && j.Action == volumeapi.Drop {
-		err = s.Store.Delete(ctx, j.Volume)
+		var erase func() error
+		if erase, err = s.Store.Withdraw(ctx, j.Volume); err == nil {
+			defer func() { go s.tidy(erase) }()
+		}
 	}
 	if err != nil {
 		return err

@@ -14,6 +14,8 @@ import (
 	"path/filepath"
 	"sync"
 
+	"github.com/hashicorp/go-hclog"
+
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskusage"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumestore"
@@ -27,6 +29,7 @@ type Server struct {
 	Locks claimlock.Dir
 	// Disk describes the file system at a path.
 	Disk func(path string) (agentapi.FileSystem, error)
+	Log  hclog.Logger
 
 	mu      sync.Mutex
 	running []*job
@@ -84,12 +87,21 @@ func (s *Server) do(ctx context.Context, j *job) (r volumeapi.Result, err error)
 	return r, fmt.Errorf("the agent does not know the action %q: upgrade it", j.Action)
 }
 
+func (s *Server) tidy(erase func() error) {
+	if err := erase(); err != nil {
+		s.Log.Warn("erasing an unused copy of a volume failed: the next agent tries again", "error", err)
+	}
+}
+
 func (s *Server) inspect(ctx context.Context, volume string) (r volumeapi.Result, err error) {
 	path := string(s.Store)
 	if _, err := os.Stat(path); err != nil { // there was no volume yet
 		path = filepath.Dir(path)
 	}
 	if r.Disk, err = s.Disk(path); err != nil || volume == "" {
+		return r, err
+	}
+	if r.Move, err = s.markedBy(volume); err != nil {
 		return r, err
 	}
 	dir, err := s.Store.Open(ctx, volume)

@@ -28,9 +28,9 @@ var ErrDamaged = errors.New("the archive does not match its checksum: it is dama
 // stride is how many bytes are written between two looks at the free space.
 const stride = 8 << 20
 
-// Unpack reads an archive into an empty directory that nobody else can reach, and waits until all is on the disk. For an
-// archive of [Pack], it then reads the files again, and compares them with the original. After an error, the caller must
-// discard the directory.
+// Unpack reads an archive into an empty directory that nobody else can reach, and waits until all is on the disk. For
+// an archive of [Pack], it then reads the files again, and compares them with the original. After an error, the caller
+// must discard the directory.
 func Unpack(ctx context.Context, from io.Reader, dir string, o Options) (Summary, error) {
 	t, err := openTree(dir)
 	if err != nil {

@@ -145,7 +145,8 @@ func TestPrivileges(t *testing.T) {
 	for trusted, kept := range map[bool]int{true: 2, false: 0} {
 		to, s, err := unpack(t, b.Bytes(), Options{Trusted: trusted})
 		must(t, err)
-		if files := filetree.Describe(t, to); len(files) != 2 || len(files["/f"].Xattrs) != kept || int(s.Omitted) != 2-kept {
+		files := filetree.Describe(t, to)
+		if len(files) != 2 || len(files["/f"].Xattrs) != kept || int(s.Omitted) != 2-kept {
 			t.Errorf("trusted is %t: got %+v and %+v", trusted, s, files)
 		}
 	}

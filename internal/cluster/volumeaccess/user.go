@@ -26,7 +26,7 @@ type User struct {
 // Name returns the user's name.
 func (u User) Name() string { return u.spec.Username }
 
-// May returns nil if the user may apply a verb to a claim. An empty name or namespace stands for all. The permission
+// May returns nil if the user may apply a verb to a claim. An empty name or namespace means all. The permission
 // is always "create", because many clusters have a role that may get and list all resources.
 func (u User) May(ctx context.Context, verb volumeapi.Verb, claim types.NamespacedName) error {
 	review := &authorizationv1.SubjectAccessReview{Spec: authorizationv1.SubjectAccessReviewSpec{

@@ -78,6 +78,9 @@ func (c *session) fill(ctx context.Context) (r volumeapi.Result, err error) {
 	if err := c.awaitIdle(ctx, v, imported, endingPods); err != nil {
 		return r, err
 	}
+	if _, err := c.examine(ctx, v.client(), v.handle(), volumeapi.Keep); err != nil {
+		return r, err
+	}
 	target, err := c.receiver(ctx, v.client(), volumeapi.Order{Volume: v.handle(), Import: true, Overwrite: c.Overwrite})
 	if err != nil {
 		return r, err

@@ -31,7 +31,7 @@ func (s *Service) findClient(name string) (client, error) {
 	case name == "":
 		return client{}, nil
 	case len(found) == 0:
-		return client{}, fmt.Errorf("there is no Nomad client %q: see kubectl nomad volume list, or nomad node status", name)
+		return client{}, fmt.Errorf("there is no Nomad client %q: see volume list, or nomad node status", name)
 	case len(found) > 1:
 		return client{}, fmt.Errorf("several Nomad clients match %q: use an ID, such as %s", name, found[0].ID)
 	}

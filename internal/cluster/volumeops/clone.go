@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -110,14 +112,12 @@ func (s *Service) copyClone(ctx context.Context, c *clone) error {
 	if s.inspect(ctx, v); v.problem != nil {
 		return v.problem
 	}
+	if c.client = s.findClone(ctx, c); c.client != "" {
+		return nil
+	}
 	var first error
 	for _, c.client = range c.Clients {
-		there, err := s.ask(ctx, c.client, volumeapi.Order{Action: volumeapi.Inspect, Volume: c.Volume})
-		if there.Exists { // from an earlier leader; a volume appears only whole
-			return nil
-		} else if err == nil {
-			err = s.checkRoom(ctx, c.client, cmp.Or(c.Size, v.found.Bytes))
-		}
+		err := s.checkRoom(ctx, c.client, cmp.Or(c.Size, v.found.Bytes))
 		if first = cmp.Or(first, err); err != nil {
 			continue
 		}
@@ -129,4 +129,18 @@ func (s *Service) copyClone(ctx context.Context, c *clone) error {
 		return err
 	}
 	return first
+}
+
+// findClone returns the client on which an earlier attempt has made the volume, or "". A volume appears only whole.
+func (s *Service) findClone(ctx context.Context, c *clone) string {
+	found := make([]volumeapi.Result, len(c.Clients))
+	var all sync.WaitGroup
+	for i, on := range c.Clients {
+		all.Go(func() { found[i], _ = s.ask(ctx, on, volumeapi.Order{Action: volumeapi.Inspect, Volume: c.Volume}) })
+	}
+	all.Wait()
+	if i := slices.IndexFunc(found, func(r volumeapi.Result) bool { return r.Exists }); i >= 0 {
+		return c.Clients[i]
+	}
+	return ""
 }

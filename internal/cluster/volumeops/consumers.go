@@ -12,7 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// A consumer is a pod, or what a workload would make one from. A suspended VM has no pod, but needs its claims together.
+// A consumer is a pod, or what a workload would make one from. A suspended VM has no pod, but needs its claims
+// together.
 type consumer struct {
 	name   string
 	spec   *corev1.PodSpec

@@ -17,12 +17,16 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// annCopied is the annotation of a claim with the time of its latest move or clone. Its change makes controllers look at
-// the claim at once. Nothing reads it.
+// annCopied is the annotation of a claim with the time of its latest move or clone. Its change makes controllers look
+// at the claim at once. Nothing reads it.
 const annCopied = translate.Domain + "/copied"
+
+// goneGrace is how long the end of a move waits for a client that is gone from Nomad. A repaired client returns.
+const goneGrace = 10 * time.Minute
 
 // end does the steps of a move from the decision on, until they succeed or the term ends.
 func (s *Service) end(m *move) {
+	m.since = time.Now()
 	if s.retry(func() error {
 		err := s.tryEnd(m)
 		s.mu.Lock()
@@ -81,14 +85,15 @@ func (s *Service) redirect(m *move, p part, d decision) (*corev1.PersistentVolum
 		if d != committed || pv.Annotations[localpv.Moving] != m.ID || localpv.Client(pv) != p.From {
 			return false
 		}
-		pv.Spec.CSI.VolumeAttributes[translate.AttributeClient], pv.Spec.NodeAffinity = m.To, localpv.Affinity(m.To, m.Pools)
+		pv.Spec.CSI.VolumeAttributes[translate.AttributeClient] = m.To
+		pv.Spec.NodeAffinity = localpv.Affinity(m.To, m.Pools)
 		return true
 	})
 }
 
 // settle sends Keep to the client that is the home of each volume, or Drop to the other one.
 func (s *Service) settle(m *move, homes []string, action volumeapi.Action) error {
-	exists := func(id string) bool { _, ok := s.Clients.Client(id); return ok }
+	exists := func(id string) bool { _, ok := s.Clients.Client(id); return ok || time.Since(m.since) < goneGrace }
 	for i, p := range m.Parts {
 		for _, on := range []string{p.From, m.To} {
 			o := volumeapi.Order{Action: action, Volume: p.Handle, Move: m.ID}

@@ -92,7 +92,7 @@ func (c *session) apply(ctx context.Context, st *step) error {
 		return err
 	}
 	go c.end(m)
-	// The deletion of a large volume takes as long as it takes.
+	// An agent can need long to discard a large, unfinished copy.
 	for !closedWithin(ctx, patience, m.ended) {
 		if ctx.Err() != nil || c.problemOf(m) != nil {
 			return errors.Join(err, c.unfinished(m))
@@ -103,7 +103,7 @@ func (c *session) apply(ctx context.Context, st *step) error {
 	}
 	for _, v := range st.volumes {
 		from := c.clientName(v.client())
-		c.note("Moved %s to %s, and deleted it on %s.", v.key(), st.to.Name, from)
+		c.note("Moved %s to %s. %s erases the old copy.", v.key(), st.to.Name, from)
 		c.Recorder.Eventf(v.claim, corev1.EventTypeNormal, "VolumeMoved", "%s has moved the volume from %s to %s",
 			c.user.Name(), from, st.to.Name)
 		if m.Unreported {
@@ -128,7 +128,9 @@ func (c *session) copyAll(ctx context.Context, st *step, m *move) (begun bool, e
 		if now.pv.UID != v.pv.UID || checkLasting(now) != nil || c.isMoving(now.pv) {
 			return false, fmt.Errorf("claim %s is being moved, or has changed since the plan: try again", v.key())
 		}
-		v.pv = now.pv
+		if _, err := c.examine(ctx, m.To, v.handle(), volumeapi.Drop); err != nil {
+			return false, err
+		}
 	}
 	if err := c.record(m); err != nil {
 		return true, err

@@ -71,7 +71,9 @@ func (s *Service) receiver(ctx context.Context, client string, o volumeapi.Order
 }
 
 // copy copies a volume to a client, where o describes it. It returns the result of the sender.
-func (s *Service) copy(ctx context.Context, v *volume, to string, o volumeapi.Order, m *meter) (volumeapi.Result, error) {
+func (s *Service) copy(
+	ctx context.Context, v *volume, to string, o volumeapi.Order, m *meter,
+) (volumeapi.Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	source, _, err := s.order(ctx, v.client(), volumeapi.Order{Action: volumeapi.Send, Volume: v.handle(), Move: o.Move})
@@ -113,7 +115,7 @@ func relay(from, to *volumeapi.Conn, m *meter) (sent, received volumeapi.Result,
 	}
 }
 
-// watched tells whether its last write has failed.
+// watched records whether its last write has failed.
 type watched struct {
 	io.Writer
 	failed bool

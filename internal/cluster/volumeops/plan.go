@@ -249,7 +249,7 @@ func (p *planner) checkTarget(ctx context.Context, st *step, c client) error {
 		}
 		if node := p.nodes[c.ID]; node != nil {
 			if ok, _ := nodeaffinity.GetRequiredNodeAffinity(&corev1.Pod{Spec: *user.spec}).Match(node); !ok {
-				return fmt.Errorf("%s does not select the Node of client %s: change its selector or affinity", user.name, c.Name)
+				return fmt.Errorf("%s does not select the Node of client %s: change its node affinity", user.name, c.Name)
 			}
 		}
 	}

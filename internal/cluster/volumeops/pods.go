@@ -123,7 +123,8 @@ func (s *Service) evictStranded(m *move) error {
 			metav1.GetControllerOf(&pod) == nil {
 			continue
 		}
-		if !node.Has(target) || slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Ephemeral != nil }) {
+		ephemeral := slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Ephemeral != nil })
+		if !node.Has(target) || ephemeral {
 			errs = append(errs, s.Evict(s.term, &pod))
 		}
 	}

@@ -68,10 +68,11 @@ func (c *session) provide(ctx context.Context, key types.NamespacedName) error {
 			return err
 		}
 	}
-	if wait.PollUntilContextTimeout(ctx, 100*time.Millisecond, 2*patience, false, func(ctx context.Context) (bool, error) {
+	bound := func(ctx context.Context) (bool, error) {
 		claim, err := c.getClaim(ctx, key)
 		return err == nil && claim.Spec.VolumeName != "", nil
-	}) != nil {
+	}
+	if wait.PollUntilContextTimeout(ctx, 100*time.Millisecond, 2*patience, false, bound) != nil {
 		return fmt.Errorf("the claim has got no volume: see kubectl describe pvc -n %s %s", key.Namespace, key.Name)
 	}
 	return nil

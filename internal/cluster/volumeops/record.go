@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -52,6 +53,8 @@ type move struct {
 	// ended is closed when nothing is left to do. Then succeeded is valid.
 	ended     chan struct{}
 	succeeded bool
+	// since is when this leader began to end the move.
+	since time.Time
 	// problem is why the last attempt to end the move has failed. It needs [Service.mu].
 	problem error
 }
@@ -111,7 +114,8 @@ func (s *Service) decide(m *move, want decision) (d decision, err error) {
 	err = retry.RetryOnConflict(retry.DefaultBackoff, func() error {
 		note, err := volumes.Get(s.term, m.recordName(), metav1.GetOptions{})
 		if err == nil && decision(note.Labels[moveKey]) == undecided {
-			patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"labels":{%q:%q}}}`, note.ResourceVersion, moveKey, want)
+			patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"labels":{%q:%q}}}`,
+				note.ResourceVersion, moveKey, want)
 			note, err = volumes.Patch(s.term, note.Name, types.MergePatchType, patch, metav1.PatchOptions{})
 		}
 		if err == nil {

@@ -41,7 +41,7 @@ type Node struct {
 // User is who has sent a request.
 type User interface {
 	Name() string
-	// May returns nil if the user has the permission for a claim. An empty name or namespace stands for all.
+	// May returns nil if the user has the permission for a claim. An empty name or namespace means all.
 	May(context.Context, volumeapi.Verb, types.NamespacedName) error
 }
 

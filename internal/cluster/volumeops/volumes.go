@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -103,13 +104,27 @@ func (s *Service) inventory(ctx context.Context, namespace string) (*inventory, 
 	return in, nil
 }
 
+// examine asks an agent about a volume. If the client was gone from Nomad when a move ended, it makes up for that end
+// with the action.
+func (s *Service) examine(ctx context.Context, client, handle string, end volumeapi.Action) (volumeapi.Result, error) {
+	r, err := s.ask(ctx, client, volumeapi.Order{Action: volumeapi.Inspect, Volume: handle})
+	if err != nil || r.Move == "" {
+		return r, err
+	}
+	_, err = s.Kube.CoreV1().PersistentVolumes().Get(ctx, (&move{ID: r.Move}).recordName(), metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		_, err = s.ask(ctx, client, volumeapi.Order{Action: end, Volume: handle, Move: r.Move})
+	}
+	return r, err
+}
+
 // inspect asks the agents about volumes.
 func (s *Service) inspect(ctx context.Context, volumes ...*volume) {
 	var g errgroup.Group
 	g.SetLimit(8)
 	for _, v := range volumes {
 		g.Go(func() error {
-			v.found, v.problem = s.ask(ctx, v.client(), volumeapi.Order{Action: volumeapi.Inspect, Volume: v.handle()})
+			v.found, v.problem = s.examine(ctx, v.client(), v.handle(), volumeapi.Keep)
 			if v.problem == nil && !v.found.Exists {
 				v.problem = fmt.Errorf("client %s lacks the volume %s: check that its disk is mounted",
 					s.clientName(v.client()), v.handle())

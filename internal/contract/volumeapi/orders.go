@@ -15,8 +15,8 @@ const (
 	Send Action = "send"
 	// Receive answers with Ready, and takes the archive and Done. The volume then appears whole, or not at all.
 	Receive Action = "receive"
-	// Keep and Drop end a move on a client, and Drop deletes the volume. They do nothing unless the volume has the mark of
-	// that move. So they can be repeated, and can be late.
+	// Keep and Drop end a move on a client, and Drop deletes the volume. They do nothing unless the volume has the mark
+	// of that move. So they can be repeated, and can be late.
 	Keep Action = "keep"
 	Drop Action = "drop"
 )
@@ -46,7 +46,8 @@ type Result struct {
 	Bytes   int64 `json:"bytes,omitempty"`
 	// Omitted describes what a copy lacks.
 	Omitted string `json:"omitted,omitempty"`
-	// Exists, Size and Disk answer [Inspect]. Size is as in [Order].
+	// The rest answers [Inspect]. Size is as in [Order], and Move is the ID in the volume's mark.
+	Move   string              `json:"move,omitempty"`
 	Size   int64               `json:"size,omitempty"`
 	Exists bool                `json:"exists,omitempty"`
 	Disk   agentapi.FileSystem `json:"disk,omitzero"`
