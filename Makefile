@@ -300,6 +300,10 @@ bench: programs bin/runsc ## Compare nomad-kubelet with Nomad alone (40 minutes;
 bench-fleet: programs ## Measure the loss and the drain of a Nomad client (as root, 2 minutes)
 	$(GO) test -count=1 -timeout 20m ./test/bench/fleet -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
+.PHONY: bench-move
+bench-move: programs ## Compare the move of a claim with tar over TCP (as root, 3 minutes)
+	$(GO) test -count=1 -timeout 20m ./test/bench/move -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
+
 .PHONY: bench-kubelet
 bench-kubelet: storage-programs
 bench-kubelet: programs network-programs ## Compare starts, streams and pgbench with a real kubelet (as root, 11 minutes)
