@@ -30,3 +30,11 @@
   kind: machine
   failure: Timed out
   reason: The spec always pulls its image, and the test machine cannot reach the image's registry.
+
+- specs: 'host-volume.nomad-kubelet.io.* should concurrently access the volume and its clone'
+  kind: open
+  failure: is not Running
+  reason: >-
+    The spec starts a pod that can write to the source before the clone is made. A clone is a copy of the files, so it
+    waits until its source has no writer.
+  wayOut: Copy from a snapshot, which needs a file system with snapshots on the client.
