@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/sig-storage-lib-external-provisioner/v13/controller"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 )
@@ -60,7 +61,7 @@ func TestSizedVolumeFindsAClient(t *testing.T) {
 			if !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%v: %v", c, err)
 			}
-		case pv.Spec.Capacity.Storage().String()+" on "+clientOf(pv) != c.want,
+		case pv.Spec.Capacity.Storage().String()+" on "+localpv.Client(pv) != c.want,
 			(volumesize.Enforced(&pv.Spec) > 0) != (c.parameter == "true"):
 			t.Errorf("%v: got %v", c, &pv.Spec)
 		}
