@@ -28,7 +28,7 @@ import (
 type site struct {
 	*devcluster.Cluster
 	kube kubernetes.Interface
-	// manifest is the content of testdata/pods.yaml.
+	// manifest is the content of testdata/pods.yaml and nfs.yaml.
 	manifest string
 	bootID   string
 }
@@ -41,6 +41,7 @@ func TestHost(t *testing.T) {
 	}
 	t.Run("memory limits", s.testMemory)
 	t.Run("doctor", s.testDoctor)
+	t.Run("NFS", s.testNFS)
 	t.Run("restart of Nomad", s.testNomadRestart)
 	t.Run("restart of Docker", s.testDockerRestart)
 	t.Run("reboot", s.testReboot)
@@ -49,9 +50,11 @@ func TestHost(t *testing.T) {
 }
 
 func newSite(t *testing.T) *site {
-	manifest, err := os.ReadFile("testdata/pods.yaml")
+	pods, err := os.ReadFile("testdata/pods.yaml")
 	must(t, err)
-	s := &site{manifest: string(manifest)}
+	nfs, err := os.ReadFile("testdata/nfs.yaml")
+	must(t, err)
+	s := &site{manifest: string(pods) + string(nfs)}
 	bin, logs := repository("bin"), repository(".dev/host-logs")
 	script, agentJob := repository("test/host/testdata/disk.sh"), repository("deploy/nomad/agent.nomad.hcl")
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
@@ -71,7 +74,11 @@ func newSite(t *testing.T) *site {
 			addresses { rpc = "0.0.0.0" }
 			advertise { rpc = %q }
 			server { heartbeat_grace = "10m" }`, ownAddress),
-		Configure: func(c *config.Config) { c.VirtualNodes[0].HostAccess.HostPaths = []string{"/var/diary"} },
+		Configure: func(c *config.Config) {
+			access := &c.VirtualNodes[0].HostAccess
+			access.HostPaths = []string{"/var/diary"}
+			access.NFSServers, access.NFSPaths = []string{vmAddress}, []string{vmAddress + ":" + nfsExport + "/open"}
+		},
 	})
 	must(t, err)
 	rest, err := s.RESTConfig()
@@ -98,7 +105,7 @@ func newSite(t *testing.T) *site {
 	return s
 }
 
-// create creates some parts of testdata/pods.yaml.
+// create creates some parts of the manifest.
 func (s *site) create(t *testing.T, round, parts string) {
 	t.Helper()
 	must(t, os.WriteFile("pods.yaml", []byte(strings.ReplaceAll(s.manifest, "ROUND", round)), 0o644))

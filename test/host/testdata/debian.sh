@@ -8,6 +8,6 @@ chmod +x root/usr/sbin/policy-rc.d
 DEBIAN_FRONTEND=noninteractive unshare --mount --pid --fork --mount-proc="$PWD/root/proc" \
 	chroot root apt-get install -y --no-install-recommends \
 	systemd-sysv udev dbus kmod docker.io docker-cli apparmor containernetworking-plugins iptables iproute2 procps \
-	openssh-server linux-image-cloud-amd64 zstd ca-certificates systemd-resolved
+	openssh-server linux-image-cloud-amd64 zstd ca-certificates systemd-resolved nfs-kernel-server
 rm root/usr/sbin/policy-rc.d root/var/cache/apt/archives/*.deb
 tar -cf root.tar -C root .

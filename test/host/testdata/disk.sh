@@ -77,6 +77,7 @@ acl {
 END
 
 chroot root systemctl --quiet enable systemd-networkd nomad ssh
+chroot root systemctl --quiet disable nfs-server # its test starts it
 # These units only slow down the emulated machine. Docker loads its AppArmor profile itself.
 chroot root systemctl --quiet mask apparmor.service e2scrub_reap.service getty.target timers.target ldconfig.service
 
