@@ -50,7 +50,7 @@ DASHBOARD := deploy/kubernetes/monitoring/dashboard.json
 CONCURRENT := ./nomadprovider/pods ./nomadprovider/probes ./nomadprovider/podruns ./nomadprovider/lifecycle \
 	./nomadprovider/allocs ./nomadprovider/projection ./nomadprovider/vm ./nomadprovider/vmimage \
 	./nomadprovider/agent ./nomadprovider/agents ./internal/cluster/nomadstream ./netbridge/registry ./netbridge/resolver \
-	./netbridge/consulwatch ./nomadprovider/hostvolumes
+	./netbridge/consulwatch ./nomadprovider/hostvolumes ./internal/client/mounter
 
 # Prints one line for each 100 packages that go build -v compiles.
 PROGRESS = 2>&1 | awk ' \
