@@ -252,14 +252,15 @@ test-upgrade: $(NEWEST_BINS) ## Install each released commit, and upgrade it (no
 
 # The first release cannot suspend a VM.
 .PHONY: upgrade-from
-upgrade-from:
+upgrade-from: storage-programs
 	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS='-run TestUpgradeFrom -from=$(FROM) -bin=bin/newest'
 	rm -rf bin/released && mkdir bin/released && git archive $(FROM) | tar -xC bin/released
 	$(COMPILE) $(GO) -C bin/released build -buildvcs=false -o bin/ ./cmd/...
 	PATH="$(CURDIR)/bin:$$PATH" OLD_NETBRIDGE=$(CURDIR)/bin/released/bin/netbridge \
 		$(GO) test -count=1 ./test/netbridge -run TestUpgrade
 	PATH="$(CURDIR)/bin:$$PATH" E2E_RELEASED=$(CURDIR)/bin/released/bin/nomad-kubelet \
-		$(GO) test -count=1 ./test/e2e -run 'TestFleetUpgrade$(if $(filter $(FIRST_RELEASE),$(FROM)),,|TestVirtualMachineUpgrade)'
+		$(GO) test -count=1 ./test/e2e \
+		-run 'Test(Fleet|NomadCSI)Upgrade$(if $(filter $(FIRST_RELEASE),$(FROM)),,|TestVirtualMachineUpgrade)'
 
 .PHONY: test-oldest
 test-oldest: ## Run test-install with the oldest supported Kubernetes and with Helm 3 (not in CI)

@@ -9,6 +9,8 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 )
 
 // Record is what the agent on the Nomad client knows about the runs of a container. The runs have the numbers 0, 1 and
@@ -122,6 +124,10 @@ func failedStart(ts *api.TaskState, after time.Time) *api.TaskEvent {
 	e := lastEvent(ts, append([]string{api.TaskStarted}, startFailures...)...)
 	if e == nil || !IsStartFailure(e) || e.Time < after.UnixNano() {
 		return nil
+	}
+	// After a CSI plugin has failed, Nomad may still try to start the task. Only the first event has the plugin's error.
+	if cause := lastEvent(ts, api.TaskSetupFailure); cause != nil && assume.NoCSIMount.In(eventMessage(e)) {
+		return cause
 	}
 	return e
 }

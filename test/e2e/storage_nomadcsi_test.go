@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -17,23 +19,23 @@ import (
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/storagelab"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // nomadVolume is a volume of a CSI plugin of Nomad, with the claim "data".
 type nomadVolume struct {
-	storage
 	t      *testing.T
 	server *storagelab.Lab
 	// name is the name of the namespace, of the PersistentVolume, and of the volume in Nomad.
 	name string
 }
 
-// nomadVolume creates a volume with access modes. Its claim has only the first one.
-func (s storage) nomadVolume(t *testing.T, modes ...corev1.PersistentVolumeAccessMode) nomadVolume {
+// newNomadVolume creates a volume with access modes. Its claim has only the first one.
+func newNomadVolume(t *testing.T, lab *storagelab.Lab, modes ...corev1.PersistentVolumeAccessMode) nomadVolume {
 	t.Helper()
-	v := nomadVolume{s, t, s.lab(t), namespace(t, kube)}
+	v := nomadVolume{t, lab, namespace(t, kube)}
 	capability := &api.CSIVolumeCapability{AttachmentMode: "file-system", AccessMode: "single-node-writer"}
 	if slices.Contains(modes, corev1.ReadWriteMany) {
 		capability.AccessMode = "multi-node-multi-writer"
@@ -56,6 +58,8 @@ func (s storage) nomadVolume(t *testing.T, modes ...corev1.PersistentVolumeAcces
 	}, metav1.CreateOptions{})
 	must(t, err)
 	must(t, v.server.WriteFile(t.Context(), v.handle(), "old/file", []byte("old")))
+	// Kubernetes looks at a claim again only after 15 seconds.
+	kubectl(t, "wait", "pv", v.name, "--for=jsonpath={.status.phase}=Available", "--timeout=30s")
 	createClaim(t, v.name, claim)
 	return v
 }
@@ -121,7 +125,7 @@ func TestStorageNomadCSI(t *testing.T) {
 
 func (s storage) testNomadPolicy(t *testing.T) {
 	const mount = `"csi-mount-volume",`
-	v, retained := s.nomadVolume(t, corev1.ReadWriteOnce), s.nomadVolume(t, corev1.ReadWriteOnce)
+	v, retained := newNomadVolume(t, s.lab(t), corev1.ReadWriteOnce), newNomadVolume(t, s.lab(t), corev1.ReadWriteOnce)
 	kubectl(t, "patch", "pv", v.name, "-p", `{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`)
 	v.setPolicy(strings.Replace(deploynomad.Policy, mount, "", 1))
 	p := v.create("denied")
@@ -157,7 +161,7 @@ func (s storage) testNomadPolicy(t *testing.T) {
 
 // A reader neither keeps out a writer, nor gets another mount than the writer on its client.
 func (s storage) testNomadReaders(t *testing.T) {
-	v := s.nomadVolume(t, corev1.ReadWriteMany)
+	v := newNomadVolume(t, s.lab(t), corev1.ReadWriteMany)
 	readOnly := func(p *corev1.Pod) { p.Spec.Volumes[0].PersistentVolumeClaim.ReadOnly = true }
 	first := v.ready(v.create("first", readOnly, onClient("client-2")))
 	writer := v.ready(v.create("writer", onClient("client-1"), func(p *corev1.Pod) {
@@ -180,7 +184,7 @@ func (s storage) testNomadReaders(t *testing.T) {
 
 // The pods of a ReadWriteOnce claim share one client, if the volume can have several writers.
 func (s storage) testNomadOneClient(t *testing.T) {
-	v := s.nomadVolume(t, corev1.ReadWriteOnce, corev1.ReadWriteMany)
+	v := newNomadVolume(t, s.lab(t), corev1.ReadWriteOnce, corev1.ReadWriteMany)
 	a := v.ready(v.create("a", onClient("client-1")))
 	b := v.ready(v.create("b", nearClient("client-2")))
 	if clientOf(b) != "client-1" {
@@ -193,9 +197,11 @@ func (s storage) testNomadOneClient(t *testing.T) {
 
 // Nomad gives a single-node volume to one allocation. A debug container still gets it, and a second pod waits.
 func (s storage) testNomadOnePod(t *testing.T) {
-	v := s.nomadVolume(t, corev1.ReadWriteOnce)
+	v := newNomadVolume(t, s.lab(t), corev1.ReadWriteOnce)
 	p := v.ready(v.create("first", func(p *corev1.Pod) {
-		p.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsUser: new(int64(1000)), FSGroup: new(int64(2000))}
+		id := new(int64(2000)) // SeaweedFS ignores supplementary groups
+		p.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsUser: id, RunAsGroup: id, FSGroup: id}
+		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: "twice", VolumeSource: p.Spec.Volumes[0].VolumeSource})
 	}))
 	v.expect(p, "stat -c %g:%a /data/old /data/old/file", "2000:2775\n2000:664")
 	debug(t, kube, p, "debug", "", "cp /mnt/old/file /mnt/old/copy", func(c *corev1.EphemeralContainer) {
@@ -211,7 +217,7 @@ func (s storage) testNomadOnePod(t *testing.T) {
 // A failed mount is retried, and a dead one fails the pod.
 func (s storage) testNomadBadMounts(t *testing.T) {
 	long(t)
-	v := s.nomadVolume(t, corev1.ReadWriteMany)
+	v := newNomadVolume(t, s.lab(t), corev1.ReadWriteMany)
 	must(t, v.server.DeleteVolume(t.Context(), v.handle()))
 	p := v.create("p", restart(corev1.RestartPolicyAlways))
 	v.shows(p, "does not exist")
@@ -227,7 +233,7 @@ func TestStorageNomadCSIOfALostClient(t *testing.T) {
 	long(t)
 	s := newStorage(t)
 	must(t, s.lab(t).StartNomadPlugin(t.Context()))
-	v := s.nomadVolume(t, corev1.ReadWriteOnce)
+	v := newNomadVolume(t, s.lab(t), corev1.ReadWriteOnce)
 	old := v.ready(v.create("old", onClient("client-1"), restart(corev1.RestartPolicyAlways)))
 	s.awaitRunningInNomad(t, v.name)
 	heal := s.cutFromNomad(t, s.machine(t, "client-1"))
@@ -249,4 +255,40 @@ func TestStorageNomadCSIOfALostClient(t *testing.T) {
 	if err != nil || running != "" {
 		t.Errorf("the old pod has the container %q, error: %v", running, err)
 	}
+}
+
+// The pod of an earlier release keeps running and restarting with its volume, and keeps it from other clients.
+func TestNomadCSIUpgrade(t *testing.T) {
+	released := os.Getenv("E2E_RELEASED")
+	if released == "" {
+		t.Skip("run make test-upgrade")
+	}
+	program, current := filepath.Join(t.TempDir(), "nomad-kubelet"), filepath.Join(binDir(), "nomad-kubelet")
+	must(t, os.Symlink(current, program))
+	s := storage{fleet{newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
+		o.Clients, o.NoDocker, o.NomadKubelet = 2, false, program
+		o.Configure = func(c *config.Config) { c.DiskPressure, c.WebhookAddress = config.DiskPressure{}, "" } // newer keys
+	})}}
+	s.replaceShared(t)
+	switchTo := func(version string) {
+		must(t, errors.Join(s.Stop(t.Context(), devcluster.NomadKubelet), os.Remove(program), os.Symlink(version, program)))
+		s.start(t, devcluster.NomadKubelet)
+	}
+	lab := s.startLab(t)
+	must(t, lab.StartNomadPlugin(t.Context()))
+	switchTo(released)
+	v := newNomadVolume(t, lab, corev1.ReadWriteOnce)
+	old := v.ready(v.create("old", onClient("client-1"), restart(corev1.RestartPolicyAlways)))
+	switchTo(current)
+	next := v.create("next", onClient("client-2"))
+	awaitFailedMount(t, next, time.Minute, v.name+"/old")
+	v.expect(old, "cat /data/old/file >/data/copy && echo done", "done")
+	if n := status(v.ready(old), "c").RestartCount; n != 0 {
+		t.Errorf("the pod has restarted %d times", n)
+	}
+	execIn(t, old, "c", nil, "kill", "1")
+	await(t, kube, old, time.Minute, "restarted", func(p *corev1.Pod) bool { return restarted(1)(p) && ready(p) })
+	v.expect(old, "cat /data/copy", "old")
+	v.end(old)
+	v.expect(v.ready(next), "cat /data/copy", "old")
 }

@@ -81,6 +81,7 @@ var (
 	InvalidConfig     = Phrases{"failed to parse config"}
 	CreateFailed      = Phrases{"failed to create container"}
 	NoDocker          = Phrases{"cannot connect to docker endpoint"}
+	NoCSIMount        = Phrases{"no csi mount point"}
 	SandboxEnded      = Phrases{"cannot join network"}
 	NetworkHookFailed = Phrases{`pre-run hook "network" failed`}
 )
