@@ -208,6 +208,7 @@ func TestStatusOfFailedStarts(t *testing.T) {
 		{api.TaskDriverFailure, "Failed to create container configuration", 1, "CreateContainerError"},
 		{api.TaskDriverFailure, "container has runAsNonRoot and image will run as root (pod: x)", 1,
 			"CreateContainerConfigError"},
+		{api.TaskDriverFailure, "failed to prepare subPath for volumeMount at x", 1, "CreateContainerConfigError"},
 		{api.TaskDriverFailure, "exec: no such file", 1, "RunContainerError"},
 		{assume.HookFailed, "dispatch: x", 1, "RunContainerError"},
 	} {

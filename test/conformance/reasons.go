@@ -16,6 +16,7 @@ const (
 	kindImpossible = "impossible" // Nomad does not allow a fix
 	kindSometimes  = "sometimes"  // can be fixed, and does not fail in each run
 	kindMachine    = "machine"    // caused by the test machine
+	kindStorage    = "storage"    // caused by the storage server of the tests
 )
 
 // reason is an entry of reasons.yaml, which is written by hand. It explains why specs fail.
@@ -27,7 +28,7 @@ type reason struct {
 	Failure string `json:"failure,omitempty"`
 	// Node is virtual (the default) or kubelet.
 	Node string `json:"node,omitempty"`
-	// Kind is "open", "impossible", "sometimes" or "machine".
+	// Kind is "open", "impossible", "sometimes", "machine" or "storage".
 	Kind   string `json:"kind"`
 	Reason string `json:"reason"`
 	// WayOut describes the fix. It is required if Kind is "open" or "sometimes".
@@ -83,9 +84,9 @@ func (r *reason) compile() error {
 		return fmt.Errorf("wayOut: required for the kind %s", r.Kind)
 	case r.Kind == kindImpossible && r.Proof == "":
 		return fmt.Errorf("proof: required for the kind %s", r.Kind)
-	case !slices.Contains([]string{kindOpen, kindImpossible, kindSometimes, kindMachine}, r.Kind):
-		return fmt.Errorf("kind: got %q, want %s, %s, %s or %s",
-			r.Kind, kindOpen, kindImpossible, kindSometimes, kindMachine)
+	case !slices.Contains([]string{kindOpen, kindImpossible, kindSometimes, kindMachine, kindStorage}, r.Kind):
+		return fmt.Errorf("kind: got %q, want %s, %s, %s, %s or %s",
+			r.Kind, kindOpen, kindImpossible, kindSometimes, kindMachine, kindStorage)
 	}
 	return nil
 }

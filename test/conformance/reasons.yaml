@@ -1,6 +1,6 @@
 # Why specs fail. make conformance-docs checks that each failure has a reason, and that no reason is outdated.
 # specs and failure are regular expressions of the specs' names and of the failure's text. The kind is open or sometimes
-# (both with wayOut), impossible (with proof) or machine. sometimes means that other specs fail in each run.
+# (both with wayOut), impossible (with proof), machine or storage. sometimes means that other specs fail in each run.
 # node is virtual (the default) or kubelet. reasons.go describes the fields.
 
 - specs: '\[sig-apps\] Job should allow to use (a|the) pod failure policy (to ignore failure matching on DisruptionTarget condition|on exit code to fail the job early)'
@@ -38,3 +38,9 @@
     The spec starts a pod that can write to the source before the clone is made. A clone is a copy of the files, so it
     waits until its source has no writer.
   wayOut: Copy from a snapshot, which needs a file system with snapshots on the client.
+
+- specs: 'weed.test.nomad-kubelet.io.* fsgroupchangepolicy'
+  kind: storage
+  failure: Expected root to equal 1000
+  reason: >-
+    The spec first checks that a new file gets the group of its directory. SeaweedFS ignores the setgid bit.

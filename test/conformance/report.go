@@ -32,6 +32,7 @@ alone in the cluster. For the NetworkPolicy specs, the control runs kube-network
 	writeReasons(&b, "Failed at random, other specs in each run", "fix", v, reasons, kindSometimes, wayOut)
 	writeReasons(&b, "Impossible on Nomad", "proof", v, reasons, kindImpossible, proof)
 	writeReasons(&b, "Failed because of the test machine", "", v, reasons, kindMachine, nil)
+	writeReasons(&b, "Failed because of the storage server", "", v, reasons, kindStorage, nil)
 	writeUnexplained(&b, v, reasons)
 	writeControl(&b, byNode, reasons)
 	writeStorage(&b, v)

@@ -13,4 +13,5 @@ DriverInfo:
     readWriteOncePod: true
     multiplePVsSameID: true
   StressTestOptions: {NumPods: 3, NumRestarts: 2}
-Timeouts: {ClaimProvision: 1m, PodStart: 2m, PodStartSlow: 3m, PodDelete: 2m, PVDelete: 2m, PVDeleteSlow: 2m}
+# Each spec that fails waits for all of PVDeleteSlow, because it leaves its pod behind.
+Timeouts: {ClaimProvision: 1m, PodStart: 2m, PodStartSlow: 3m, PodDelete: 2m, PVDelete: 45s, PVDeleteSlow: 45s}
