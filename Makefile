@@ -178,7 +178,7 @@ e2e-pods:
 		-skip '$(MONITORING_TESTS)|$(call named,$(QUIET_TESTS) $(FLEET_TESTS) $(CLUSTER_TESTS) $(HEAVY_TESTS) $(STORAGE_TESTS))'
 e2e-heavy:
 	$(E2E) -parallel 2 -run '$(call named,$(HEAVY_TESTS))' -skip '$(call named,$(QUIET_TESTS) $(CLUSTER_TESTS))'
-e2e-fleet:
+e2e-fleet: storage-programs
 	E2E_PORT_BASE=21100 $(E2E) -shared=false -parallel 1 -run '$(call named,$(FLEET_TESTS))'
 e2e-clusters:
 	E2E_PORT_BASE=21200 $(E2E) -shared=false -parallel 1 -run '$(call named,$(CLUSTER_TESTS))'
@@ -214,7 +214,7 @@ test-outage: programs ## Run the chaos test, and stop nomad-kubelet for five min
 	PATH="$(CURDIR)/bin:$$PATH" E2E_RESTARTS=6 $(GO) test -count=1 -timeout 30m ./test/e2e -run TestChaos
 
 .PHONY: test-chaos
-test-chaos: programs ## Break three Nomad clients and three servers for 30 minutes (not in CI) [E2E_SEED=NUMBER]
+test-chaos: programs storage-programs ## Break three Nomad clients and three servers for 30 minutes (not in CI) [E2E_SEED=NUMBER]
 	PATH="$(CURDIR)/bin:$$PATH" E2E_FLEET_SECONDS=1800 \
 		$(GO) test -count=1 -timeout 45m ./test/e2e -v -run 'TestFleet$$/chaos'
 

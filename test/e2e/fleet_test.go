@@ -18,6 +18,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/storagelab"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -44,6 +45,8 @@ func newFleet(t *testing.T, program string) fleet {
 			c.Nomad.Address = address
 			if program != "" {
 				c.DiskPressure, c.WebhookAddress = config.DiskPressure{}, "" // the first release lacks these keys
+			} else {
+				storagelab.Allow(c)
 			}
 			c.VirtualNodes[0].PodsPerClient = podsPerClient
 			// With a fixed accelerator, nomad-kubelet starts no VM to test KVM.

@@ -44,7 +44,7 @@ const (
 )
 
 // chaosReplicas is the number of pods of each app. db has claims. mover is a StatefulSet that can change its client.
-var chaosReplicas = map[string]int32{"web": 3, "db": 2, "mover": 1}
+var chaosReplicas = map[string]int32{"web": 3, "db": 2, "mover": 1, "shared": 1}
 
 // startWorkloads starts the workloads, and a load of calls, writes and Jobs. Call verify when they have recovered.
 func (c *chaos) startWorkloads() (stopLoad, verify func()) {
@@ -77,6 +77,7 @@ func (c *chaos) startWorkloads() (stopLoad, verify func()) {
 		_, err := c.kube.AppsV1().StatefulSets(c.ns).Create(t.Context(), set, metav1.CreateOptions{})
 		must(t, err)
 	}
+	verifyShared := c.startSharedWriter(common, server(sharedScript))
 	web, err := service.Create(t.Context(), c.kube, c.ns, "web")
 	must(t, err)
 	db, err := service.Create(t.Context(), c.kube, c.ns, "db")
@@ -109,6 +110,7 @@ func (c *chaos) startWorkloads() (stopLoad, verify func()) {
 	stopLoad = func() { cancel(); load.Wait() }
 	return stopLoad, func() {
 		stopWatch()
+		verifyShared()
 		for _, p := range c.pods(t, c.ns, "db") {
 			stored, err := service.Get(p.Status.PodIP, "/writes")
 			lines := strings.Fields(stored)

@@ -67,6 +67,9 @@ func storageOptions(o *devcluster.Options) {
 		c.VirtualNodes[0].Runtimes["nomad-vm"] = translate.Runtime{
 			Driver: translate.DriverQemu, Config: map[string]any{"accelerator": "tcg"},
 		}
+		c.VirtualNodes[0].Runtimes[tapClass] = translate.Runtime{
+			Driver: translate.DriverQemu, Config: map[string]any{"accelerator": "tcg", "network": "tap"},
+		}
 	}
 }
 
