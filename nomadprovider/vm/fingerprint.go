@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -72,36 +73,42 @@ func (v *VM) describe(qemu *qemuproc.Process, s *vmspec.Suspend) (fingerprint, e
 	}
 	f.Devices = fmt.Sprintf("%x", devices.Sum(nil))
 	return f, v.forClaimFiles(qemu, func(path string, d qemuproc.Drive) error {
-		info, err := statFile(path)
+		size, changed, err := statStored(path)
 		if err == nil && d.File != vmspec.FirmwareVars { // the memory contains the variables
-			f.Disks[d.File] = fmt.Sprintf("%d %d", info.Size(), info.ModTime().UnixNano())
+			f.Disks[d.File] = fmt.Sprintf("%d %d", size, changed.UnixNano())
 		}
 		return err
 	})
 }
 
-// sealAge is how far [VM.sealDisks] dates the disks back.
-const sealAge = 10 * time.Minute
+// statStored returns the size and the time of the last change that the storage has for a file. The client's cache of a
+// network file system can have others.
+func statStored(path string) (size uint64, changed time.Time, err error) {
+	var s unix.Statx_t
+	err = withFile(path, os.O_RDONLY, func(f *os.File) error {
+		return unix.Statx(int(f.Fd()), "", unix.AT_EMPTY_PATH|unix.AT_STATX_FORCE_SYNC, unix.STATX_SIZE|unix.STATX_MTIME, &s)
+	})
+	return s.Size, time.Unix(s.Mtime.Sec, int64(s.Mtime.Nsec)), err
+}
 
-// sealDisks gives the disks of a stopped guest a time of change that every file system and archive can store, and that
-// no later write can leave: a whole second in the past. It returns when the storage has the disks and that time.
-func (v *VM) sealDisks(qemu *qemuproc.Process) error {
-	at := unix.NsecToTimeval(time.Now().Add(-sealAge).Truncate(time.Second).UnixNano())
-	return v.forClaimFiles(qemu, func(path string, d qemuproc.Drive) error {
-		if d.ReadOnly {
-			return nil
-		}
-		return withFile(path, os.O_WRONLY, func(f *os.File) error {
-			if err := f.Sync(); err != nil {
+// settleDisks returns when the storage has the disks of a stopped guest, and a later write would give them another
+// time. Some file systems have only whole seconds, and do not keep a time that is set for an open file.
+func (v *VM) settleDisks(p *process) error {
+	coarse := false
+	err := v.forClaimFiles(p.Process, func(path string, d qemuproc.Drive) error {
+		if !d.ReadOnly {
+			if err := withFile(path, os.O_WRONLY, (*os.File).Sync); err != nil {
 				return err
 			}
-			// An NFS server may allow this only to the owner. The file then has the server's time of the last write.
-			if err := unix.Futimes(int(f.Fd()), []unix.Timeval{at, at}); err != nil && !errors.Is(err, os.ErrPermission) {
-				return fmt.Errorf("set the time of %s: %w", filepath.Base(path), err)
-			}
-			return f.Sync()
-		})
+		}
+		_, changed, err := statStored(path)
+		coarse = coarse || changed.Nanosecond() == 0
+		return err
 	})
+	if err == nil && coarse && !timeutil.Sleep(p.ctx, time.Second) {
+		return p.ctx.Err()
+	}
+	return err
 }
 
 // compare returns why the memory with this fingerprint does not fit a VM, or nil.

@@ -106,7 +106,7 @@ func (v *VM) save(p *process, q *qmp, root *vmspec.Root) error {
 	if err := errors.Join(q.snapshot("delete"), q.snapshot("save"), q.run("stop", nil, nil)); err != nil {
 		return err
 	}
-	if err := v.sealDisks(p.Process); err != nil {
+	if err := v.settleDisks(p); err != nil {
 		return err
 	}
 	f, err := v.fingerprint(p, q, root.Suspend)

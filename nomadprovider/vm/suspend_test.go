@@ -46,22 +46,23 @@ func TestSuspendUnsynced(t *testing.T) {
 	}
 }
 
-// The memory fits a copy of its volume that has only whole seconds, but no other CPU and no disk that was written.
+// The memory fits a copy of its volume, but no other CPU and no disk that was written. The disk has whole seconds.
 func TestResumeElsewhere(t *testing.T) {
 	const args = " -cpu Nehalem"
 	v := runSuspending(t, t.TempDir(), args)
-	succeed(t, v.Stop(t.Context(), true))
+	succeed(t, os.Chtimes(v.path(vmspec.RootDisk), time.Time{}, time.Now().Truncate(time.Second)),
+		v.Stop(t.Context(), true))
 	waitUntil(t, "qemu ends", func() bool { _, err := v.findQemu(); return err != nil })
 	for name, c := range map[string]struct{ args, change, want string }{
 		"copy":            {args, "true", reasonResumed},
 		"earlier release": {args, `sed -i 's/"cpu":/"unknown":/' suspended.json`, reasonResumed},
 		"other model":     {" -cpu core2duo", "true", "the CPU model was"},
 		"fewer features":  {args + ",popcnt=off", "true", "the CPU lacks features"},
-		"written in the second of the save": {
-			args, "touch -r suspended.json root.qcow2", "disk root.qcow2 has changed"},
+		"written right after the save": {
+			args, "touch -d @$(stat -c %Y suspended.json) root.qcow2", "disk root.qcow2 has changed"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cmd := exec.Command("sh", "-ec", `tar -C "$0" --format=ustar -c . | tar -x; `+c.change, v.claim)
+			cmd := exec.Command("sh", "-ec", `tar -C "$0" --format=posix -c . | tar -x; `+c.change, v.claim)
 			cmd.Dir = t.TempDir()
 			succeed(t, cmd.Run())
 			runSuspending(t, cmd.Dir, c.args).wantEvent(c.want)
