@@ -63,13 +63,13 @@ func (c *Controller) awaitClaims(ctx context.Context, p *pass, v reservation.Ver
 		c.enqueue(v.Other.UID) // an operator may have deleted its record
 		retry = claimRetry
 	}
-	message := v.Reason + c.whereabouts(v.Other)
+	message := v.Reason + c.location(v.Other)
 	c.recordMountFailure(p.pod, message)
 	return retry, c.reportWaiting(ctx, p, reasonCreating, message)
 }
 
-// whereabouts continues a sentence about a holder with its client, and with what an operator can do.
-func (c *Controller) whereabouts(h reservation.Holder) string {
+// location continues a sentence about a holder with its client, and with what an operator can do.
+func (c *Controller) location(h reservation.Holder) string {
 	switch client, gone := c.Fleet.Client(h.Client); {
 	case h.UID == "":
 		return ""
@@ -133,7 +133,7 @@ func (c *Controller) pinOutdated(p *pass) bool {
 	}
 	h, v := c.checkClaims(p)
 	if v.Reason != "" {
-		c.recordMountFailure(p.pod, v.Reason+c.whereabouts(v.Other))
+		c.recordMountFailure(p.pod, v.Reason+c.location(v.Other))
 	}
 	if _, usable := c.holder(p); v.Wait || !usable || p.profile.Client != "" {
 		return false

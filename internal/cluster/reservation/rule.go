@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Verdict says whether and where a pod may run.
+// Verdict reports whether and where a pod may run.
 type Verdict struct {
 	// Wait is true if the pod may not run now.
 	Wait bool
