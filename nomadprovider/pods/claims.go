@@ -59,8 +59,10 @@ func (c *Controller) reserveClaims(h reservation.Holder) bool {
 // awaitClaims reports why a pod gets no job.
 func (c *Controller) awaitClaims(ctx context.Context, p *pass, v reservation.Verdict) (time.Duration, error) {
 	var retry time.Duration
-	if _, gone := c.Fleet.Client(v.Other.Client); gone && v.Other.Allocation != "" && v.Other.UID != p.pod.UID {
-		c.enqueue(v.Other.UID) // an operator may have deleted its record
+	if v.Other.Allocation != "" && v.Other.UID != p.pod.UID {
+		c.enqueue(v.Other.UID) // its client may be back, or an operator may have deleted its record
+	}
+	if _, gone := c.Fleet.Client(v.Other.Client); gone && v.Other.Allocation != "" {
 		retry = claimRetry
 	}
 	message := v.Reason + c.location(v.Other)
