@@ -41,7 +41,8 @@ func (c *Controller) keepClaims(
 	ending := pod == nil || finished(pod) || pod.DeletionTimestamp != nil
 	if h.Allocation == "" {
 		// A job that fits nowhere must not keep out a pod that does.
-		if len(liveAll(entry)) == 0 && (ending || entry.Unplaced != "" || len(entry.Allocs) > 0) {
+		idle := entry.Unplaced != "" && needsFiles(entry.Job, h.VM)
+		if len(liveAll(entry)) == 0 && (ending || idle || len(entry.Allocs) > 0) {
 			c.Ledger.Cancel(uid)
 		}
 		return 0, nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -23,6 +24,15 @@ import (
 
 // claimRetry is how often the controller looks at a reservation whose end causes no event.
 const claimRetry = 2 * time.Second
+
+// needsFiles reports whether a job cannot start without the pod's files. Containers of the first layout can, so they
+// keep the reservation of the first step.
+func needsFiles(job allocs.Job, vm bool) bool { return vm || job.Layout >= translate.LayoutInputs }
+
+// mayHaveRun reports whether the pod's allocation may have used its volumes.
+func (p *pass) mayHaveRun() bool {
+	return p.anyStarted() || !needsFiles(p.entry.Job, p.driver == translate.DriverQemu)
+}
 
 // holder returns the reservation that a pod needs.
 func (c *Controller) holder(p *pass) (h reservation.Holder, usable bool) {
@@ -105,7 +115,7 @@ func (c *Controller) syncClaims(ctx context.Context, p *pass) (proceed bool, err
 		}
 		return true, nil
 	}
-	started := p.anyStarted() || translate.AllocID(&p.pod.Status) == p.alloc.ID
+	started := p.mayHaveRun() || translate.AllocID(&p.pod.Status) == p.alloc.ID
 	h, _ := c.Ledger.Get(uid)
 	switch {
 	case h.Allocation == p.alloc.ID:

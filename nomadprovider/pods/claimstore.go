@@ -161,14 +161,16 @@ func (c *Controller) storedHolders(ctx context.Context) (map[types.UID]reservati
 	return holders, group.Wait()
 }
 
-// addUnrecorded adds the jobs that are on a client, but have no record. An earlier release has made them, or they have
+// addUnrecorded adds the jobs that may run, but have no record. An earlier release has made them, or they have
 // not started yet.
 func (c *Controller) addUnrecorded(ctx context.Context, holders map[types.UID]reservation.Holder) error {
 	boundClaims := sync.OnceValues(func() (map[string]map[string]translate.Claim, error) { return c.listClaims(ctx) })
 	for _, uid := range c.jobs.UIDs() {
 		entry, _ := c.jobs.Get(uid)
 		pod, left := c.pod(uid), live(c.withConfirmedEnds(entry))
-		if _, known := holders[uid]; known || len(left) == 0 || pod != nil && !reservation.HasClaims(pod) {
+		startsAlone := pod != nil && !needsFiles(entry.Job, c.driver(pod) == translate.DriverQemu)
+		mayRun := len(left) > 0 || startsAlone && len(entry.Allocs) == 0
+		if _, known := holders[uid]; known || !mayRun || pod != nil && !reservation.HasClaims(pod) {
 			continue
 		}
 		var h reservation.Holder
@@ -183,8 +185,10 @@ func (c *Controller) addUnrecorded(ctx context.Context, holders map[types.UID]re
 		if err != nil {
 			return err
 		}
-		if h.Client = left[0].NodeID; pod == nil || translate.AllocID(&pod.Status) != "" {
-			h.Allocation = left[0].ID
+		if len(left) > 0 {
+			if h.Client = left[0].NodeID; pod == nil || startsAlone || translate.AllocID(&pod.Status) != "" {
+				h.Allocation = left[0].ID
+			}
 		}
 		holders[uid] = h
 		c.records.swap(uid, claimRecord{namespace: entry.Job.Namespace})

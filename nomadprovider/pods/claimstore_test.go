@@ -114,6 +114,22 @@ func TestJobsWithoutRecord(t *testing.T) {
 	}
 }
 
+// A job that fits nowhere gives way, unless it could start without its files.
+func TestUnplacedJobs(t *testing.T) {
+	for layout, keeps := range map[int]bool{1: true, translate.LayoutInputs: false} {
+		r := newClaimFixture(t)
+		first := r.createWithClaim("first", false, false)
+		e := r.addJob(first.UID, "ns/first")
+		e.Job.Layout, e.Unplaced = layout, "no room"
+		r.jobs.Registered(first.UID, e.Job)
+		r.reloadLedger()
+		r.must(r.keepClaims(ctx, first.UID, first, e))
+		if r.step(r.createWithClaim("second", false, false), "PUT jobs") == keeps {
+			t.Errorf("layout %d: the second pod has a job: %v", layout, keeps)
+		}
+	}
+}
+
 // A new leader does not know the local claims of a job without a pod and a record. VMs of its namespace wait for it.
 func TestVMAwaitsOrphan(t *testing.T) {
 	r := newClaimFixture(t)

@@ -9,7 +9,6 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -48,8 +47,8 @@ func (c *Controller) countSeats(uids []types.UID) {
 // it can be replaced only if it cannot have started without the pod's files.
 func (c *Controller) withdrawn(p *pass) bool {
 	last := c.withdrawals.get(p.pod.UID)
-	needsFiles := p.entry.Job.Layout >= translate.LayoutInputs || reservation.HasClaims(p.pod)
-	return last != 0 && p.entry.Job.CreateIndex <= last && (p.alloc == nil || needsFiles && !p.anyStarted())
+	return last != 0 && p.entry.Job.CreateIndex <= last &&
+		(p.alloc == nil || !p.mayHaveRun() || p.driver == translate.DriverMock) // a mock runs nothing
 }
 
 // withdrawIfRoom purges an unplaced job that avoids a client which is no longer full. A job never changes, so the pod
