@@ -54,7 +54,7 @@ func TestNodePerClient(t *testing.T) {
 	}{
 		{"turning it on", f.testTurnOn}, {"permissions", f.testPermissions}, {"scheduling", f.testScheduling},
 		{"other jobs", f.testOtherJobs}, {"drains", f.testDrains}, {"example", f.testExample},
-		{"limits and pressure", f.testLimitsAndPressure},
+		{"move a claim", f.testMoveClaim}, {"limits and pressure", f.testLimitsAndPressure},
 	} {
 		if !t.Run(step.name, func(t *testing.T) {
 			ns := namespace(t, f.kube)

@@ -16,8 +16,24 @@ func (s *site) testLabel(t *testing.T) {
 	s.expect(t, shop+"exec db-0 -- cat /data/revisions", "^1\n2$")
 	s.expect(t, shop+"get pods -o jsonpath='{..spec.nodeName}'", "^nomad nomad$")
 	s.expect(t, shop+"get pvc -o jsonpath='{..storageClassName}'", "^nomad-host-volume cloud nomad-host-volume$")
+	s.testVolumeCommand(t)
 	s.expect(t, "kubectl nomad status", `(?s)ok +webhook.*warn +namespace shop.*apply to claim older\n`)
 	s.sh(t, "helm uninstall -n shop shop; "+shop+"delete jobs,pvc --all --wait=false; kubectl delete storageclass cloud")
+}
+
+// testVolumeCommand reaches the leader through the chart's Service, with only the chart's roles.
+func (s *site) testVolumeCommand(t *testing.T) {
+	s.sh(t, `kubectl create clusterrolebinding backup --clusterrole nomad-kubelet-volume-connect --user backup
+		kubectl -n shop create rolebinding backup --clusterrole nomad-kubelet-volume-export --user backup
+		kubectl config view --flatten --minify | sed 's/^  user:$/&\n    as: backup/' >backup.yaml`)
+	const volume = "kubectl nomad volume --kubeconfig backup.yaml -n shop "
+	s.expect(t, volume+"export data-db-0 --live db.tar && tar -xOf db.tar ./revisions", "\n1\n2$")
+	s.expect(t, "! "+volume+"import data-db-0 db.tar", "may not import")
+	s.sh(t, `kubectl delete clusterrolebinding backup
+		echo '{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "restored"}, "spec":
+			{"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}}' | kubectl -n shop create -f -
+		kubectl nomad volume -n shop import restored db.tar`)
+	s.expect(t, "kubectl nomad volume list -A", `shop +restored .* <none> +ok`)
 }
 
 // testWebhookDown runs while no replica does.
