@@ -302,11 +302,11 @@ func TestStorageMountsOfHangingServer(t *testing.T) {
 		_, err := findEvent(t, kube, p, "VolumeNotResponding", "")
 		return err
 	})
+	c.remove(t, deleted)
 	execIn(t, p, "c", nil, "kill", "1")
 	await(t, kube, p, 20*time.Second, "ended", func(p *corev1.Pod) bool { return !ready(p) })
 	c.killAgents(t)
 	c.remove(t, c.run(t, c.ns, pod("bystander", obedient, onClient("client-1"))))
-	c.remove(t, deleted)
 	await(t, kube, p, 10*time.Second, "held back", func(p *corev1.Pod) bool {
 		return p.Status.Phase == corev1.PodRunning && status(p, "c").State.Running == nil
 	})

@@ -49,6 +49,8 @@ type mount struct {
 
 	// record is set as long as there may be something to undo.
 	record *record
+	// tried is true if the target may be mounted.
+	tried bool
 	// mounted is true if the volume has certainly been mounted since the boot.
 	mounted bool
 }

@@ -109,6 +109,26 @@ func TestHangingPlugin(t *testing.T) {
 	c.wantNothingLeft()
 }
 
+// A pod whose stage was canceled does not wait for the stage of the next pod.
+func TestLeaveHangingVolume(t *testing.T) {
+	c := newClient(t)
+	stages := make(chan struct{}, 2)
+	c.instead.Store("Stage", func(ctx context.Context) error { stages <- struct{}{}; <-ctx.Done(); return ctx.Err() })
+	v := c.newVolume("v")
+	c.ask("a", v)
+	<-stages
+	v.Name = "next"
+	c.ask("b", v)
+	c.waits("b", `"next" is still not ready`)
+	c.unmount("a")
+	<-stages
+	c.unmount("b")
+	if calls := c.text(&c.calls); !strings.HasSuffix(calls, "Unstage") {
+		t.Errorf("got the calls %q", calls)
+	}
+	c.wantNothingLeft()
+}
+
 func TestVanishedMount(t *testing.T) {
 	c := newClient(t)
 	v := c.newVolume("v")

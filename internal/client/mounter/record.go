@@ -39,19 +39,26 @@ func (t *mount) hold(v *podmount.Volume) error {
 			return err
 		}
 		t.record = r
+		t.volume.holdersMu.Lock()
 		t.volume.holders++
+		t.volume.holdersMu.Unlock()
 	}
 	return os.MkdirAll(t.root.Volume(t.id), 0o700)
 }
 
-// dropRecord undoes [mount.hold]. The caller has the volume's turn.
-func (t *mount) dropRecord() error {
+// leave undoes [mount.hold], if the volume has at least the given number of other holders.
+func (t *mount) leave(others int) (left bool, err error) {
+	t.volume.holdersMu.Lock()
+	defer t.volume.holdersMu.Unlock()
+	if t.volume.holders <= others {
+		return false, nil
+	}
 	if err := os.Remove(t.target + recordExt); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+		return false, err
 	}
 	t.record = nil
 	t.volume.holders--
-	return nil
+	return true, nil
 }
 
 // resume reads the records. After a reboot, their volumes wait for the next [Manager.Set], which has the Secrets.
@@ -69,7 +76,7 @@ func (m *Manager) resume() error {
 			continue
 		}
 		t := m.addLocked(m.podLocked(allocation, r.Pod), id, r.Name)
-		t.record = r
+		t.record, t.tried = r, true
 		if t.volume.holders++; t.mounted {
 			t.volume.staged, t.volume.wasStaged = true, true
 		}

@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mountdirs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 )
@@ -21,10 +24,12 @@ type volume struct {
 	references int
 	usage      atomic.Pointer[Usage]
 
+	// holders counts the mounts that have a record. It grows, and becomes 0, only during a turn.
+	holders   int
+	holdersMu sync.Mutex
+
 	// turn guards the other fields. It is held during the calls of a plugin, which takes one at a time for a volume.
 	turn *semaphore.Weighted
-	// holders counts the mounts that have a record.
-	holders int
 	// staged is true if the volume is certainly staged, and wasStaged if it has been since the boot.
 	staged, wasStaged bool
 }
@@ -41,6 +46,7 @@ func (t *mount) acquire(ctx context.Context, v *podmount.Volume) (grouped bool, 
 		if err := t.hold(v); err != nil {
 			return false, err
 		}
+		t.tried = true
 		return false, mountNFS(ctx, v, t.target)
 	}
 	p, err := t.Plugins.open(ctx, v.CSI.Driver)
@@ -64,6 +70,7 @@ func (t *mount) acquire(ctx context.Context, v *podmount.Volume) (grouped bool, 
 		}
 		t.volume.staged, t.volume.wasStaged = true, true
 	}
+	t.tried = true
 	err = p.publish(ctx, v, staging, t.target)
 	t.mounted = t.mounted || err == nil
 	return p.appliesGroup(), err
@@ -75,7 +82,7 @@ func (t *mount) release() error {
 	if r == nil {
 		return nil
 	}
-	if err := v.turn.Acquire(t.ctx, 1); err != nil {
+	if left, err := t.turnOrLeave(); left || err != nil {
 		return err
 	}
 	defer v.turn.Release(1)
@@ -83,17 +90,37 @@ func (t *mount) release() error {
 	if err := t.undo(t.target, t.mounted, unpublish); err != nil {
 		return err
 	}
-	t.mounted = false
-	if staging := t.root.Staging(t.id); v.holders == 1 {
-		v.staged = false
-		unstage := func(p *plugin) error { return p.unstage(t.ctx, r.Handle, staging) }
-		if err := t.undo(staging, v.wasStaged, unstage); err != nil {
-			return err
-		}
-		v.wasStaged = false
-		_ = os.Remove(t.root.Volume(t.id)) // undo has reported what is left in it
+	t.tried, t.mounted = false, false
+	if left, err := t.leave(1); left || err != nil {
+		return err
 	}
-	return t.dropRecord()
+	v.staged = false
+	staging := t.root.Staging(t.id)
+	unstage := func(p *plugin) error { return p.unstage(t.ctx, r.Handle, staging) }
+	if err := t.undo(staging, v.wasStaged, unstage); err != nil {
+		return err
+	}
+	v.wasStaged = false
+	_ = os.Remove(t.root.Volume(t.id)) // undo has reported what is left in it
+	_, err := t.leave(0)
+	return err
+}
+
+// turnOrLeave takes the volume's turn. Another pod can have it for minutes if the server hangs. So a mount that has
+// only tried to stage leaves the volume to that pod.
+func (t *mount) turnOrLeave() (left bool, err error) {
+	if t.tried {
+		return false, t.volume.turn.Acquire(t.ctx, 1)
+	}
+	for !t.volume.turn.TryAcquire(1) {
+		if left, err := t.leave(1); left || err != nil {
+			return left, err
+		}
+		if !timeutil.Sleep(t.ctx, 50*time.Millisecond) {
+			return false, t.ctx.Err()
+		}
+	}
+	return false, nil
 }
 
 // undo unmounts a path, and removes the mount point. If the plugin has never confirmed that mount, it need not confirm
