@@ -101,6 +101,24 @@ func (v nomadVolume) shows(p *corev1.Pod, text string) {
 		func(p *corev1.Pod) bool { return strings.Contains(describe(p), text) })
 }
 
+// release deletes the claim, with the reclaim policy Delete.
+func (v nomadVolume) release() {
+	kubectl(v.t, "-n", v.name, "wait", "pvc/data", "--for=jsonpath={.status.phase}=Bound", "--timeout=30s")
+	kubectl(v.t, "patch", "pv", v.name, "-p", `{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`)
+	kubectl(v.t, "-n", v.name, "delete", "pvc", "data")
+}
+
+func (v nomadVolume) staysBecause(text string) {
+	v.t.Helper()
+	eventually(v.t, time.Minute, "the volume has the event "+text, func() error {
+		events := kubectl(v.t, "get", "events", "--field-selector=reason=VolumeFailedDelete,involvedObject.name="+v.name)
+		if !strings.Contains(events, text) {
+			return errors.New(events)
+		}
+		return nil
+	})
+}
+
 // setPolicy replaces the Nomad policy of nomad-kubelet until the test ends.
 func (v nomadVolume) setPolicy(rules string) {
 	set := func(rules string) {
@@ -117,7 +135,7 @@ func TestStorageNomadCSI(t *testing.T) {
 	t.Run("policy and deletion", s.testNomadPolicy)
 	for name, test := range map[string]func(*testing.T){
 		"readers": s.testNomadReaders, "one client": s.testNomadOneClient, "one pod": s.testNomadOnePod,
-		"bad mounts": s.testNomadBadMounts,
+		"bad mounts": s.testNomadBadMounts, "other users": s.testNomadOtherUsers,
 	} {
 		t.Run(name, func(t *testing.T) { t.Parallel(); test(t) })
 	}
@@ -126,7 +144,6 @@ func TestStorageNomadCSI(t *testing.T) {
 func (s storage) testNomadPolicy(t *testing.T) {
 	const mount = `"csi-mount-volume",`
 	v, retained := newNomadVolume(t, s.lab(t), corev1.ReadWriteOnce), newNomadVolume(t, s.lab(t), corev1.ReadWriteOnce)
-	kubectl(t, "patch", "pv", v.name, "-p", `{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`)
 	v.setPolicy(strings.Replace(deploynomad.Policy, mount, "", 1))
 	p := v.create("denied")
 	v.shows(p, "csi-mount-volume")
@@ -135,14 +152,8 @@ func (s storage) testNomadPolicy(t *testing.T) {
 	v.end(v.ready(p))
 
 	kubectl(t, "-n", retained.name, "delete", "pvc", "data")
-	kubectl(t, "-n", v.name, "delete", "pvc", "data")
-	eventually(t, time.Minute, "the volume names the missing capability", func() error {
-		events := kubectl(t, "get", "events", "--field-selector=reason=VolumeFailedDelete,involvedObject.name="+v.name)
-		if !strings.Contains(events, "csi-write-volume") {
-			return errors.New(events)
-		}
-		return nil
-	})
+	v.release()
+	v.staysBecause("csi-write-volume")
 	v.setPolicy(strings.Replace(deploynomad.Policy, mount, mount+`"csi-write-volume",`, 1))
 	eventually(t, time.Minute, "the PersistentVolume is deleted", func() error {
 		_, err := kube.CoreV1().PersistentVolumes().Get(t.Context(), v.name, metav1.GetOptions{})
@@ -157,6 +168,25 @@ func (s storage) testNomadPolicy(t *testing.T) {
 		t.Errorf("Nomad answers %v, and the storage server %v: want that both lack the volume", inNomad, data)
 	}
 	must(t, v.server.CheckVolume(t.Context(), retained.handle()))
+}
+
+// A released volume stays while another PersistentVolume or a job of Nomad has it.
+func (s storage) testNomadOtherUsers(t *testing.T) {
+	v := newNomadVolume(t, s.lab(t), corev1.ReadWriteMany)
+	twin := v.name + "-twin"
+	createVolume(t, twin, "data", translate.CSIDriverNomad, v.name)
+	group := api.NewTaskGroup("g", 1).AddTask(api.NewTask("t", translate.DriverMock).SetConfig("run_for", "1h"))
+	group.Volumes = map[string]*api.VolumeRequest{
+		"v": {Name: "v", Type: "csi", Source: v.name, AttachmentMode: "file-system", AccessMode: "multi-node-multi-writer"},
+	}
+	_, _, err := nomad.Jobs().Register(api.NewBatchJob(v.name, v.name, "global", 50).AddTaskGroup(group), nil)
+	must(t, err)
+	defer nomad.Jobs().Deregister(v.name, true, nil)
+	v.release()
+	v.staysBecause(twin + " has the same volumeHandle")
+	kubectl(t, "delete", "pv", twin)
+	v.staysBecause("allocations still use it")
+	kubectl(t, "delete", "pv", v.name)
 }
 
 // A reader neither keeps out a writer, nor gets another mount than the writer on its client.

@@ -100,7 +100,8 @@ func callWebhook(ctx context.Context, kube kubernetes.Interface, namespace strin
 }
 
 // hostAccess returns the installed setting of a virtual node. For "", it returns those of all.
-func (k Kubectl) hostAccess(ctx context.Context, kube kubernetes.Interface, node string) ([]translate.HostAccess, error) {
+func (k Kubectl) hostAccess(ctx context.Context, kube kubernetes.Interface, node string) (
+	[]translate.HostAccess, error) {
 	installed, err := kube.CoreV1().ConfigMaps(k.Namespace).Get(ctx, Name, metav1.GetOptions{})
 	if err != nil {
 		return nil, err

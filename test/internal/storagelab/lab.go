@@ -20,6 +20,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/storagelab/weedcsi"
 )
 
@@ -95,14 +96,16 @@ func Start(ctx context.Context, c *devcluster.Cluster, binDir string) (*Lab, err
 	return l, nil
 }
 
-// Close stops the provisioner. Call it before [devcluster.Cluster.Down]. The server keeps running, so that the pods can
-// end.
+// Close stops the provisioner. Call it after the last pod, and before [devcluster.Cluster.Down], which ends the server.
 func (l *Lab) Close() error {
 	l.stop()
 	errs := []error{l.cluster.Signal(server, syscall.SIGCONT)}
 	for i, part := range serverParts {
 		// SeaweedFS has no flag for these sockets.
 		errs = append(errs, os.RemoveAll(fmt.Sprintf("/tmp/seaweedfs-%s-grpc-%d.sock", part, l.port(i)+1)))
+	}
+	if l.cluster.Running(devcluster.Nomad) && len(l.cluster.Machines()) == 0 { // this machine is the client
+		errs = append(errs, os.RemoveAll(filepath.Dir(podmount.Socket(Driver))))
 	}
 	return errors.Join(errs...)
 }
