@@ -307,7 +307,7 @@ bench-move: programs ## Compare the move of a claim with tar over TCP (as root, 
 
 .PHONY: bench-kubelet
 bench-kubelet: storage-programs
-bench-kubelet: programs network-programs ## Compare starts, streams and pgbench with a real kubelet (as root, 11 minutes)
+bench-kubelet: programs network-programs ## Compare starts, streams and pgbench with a real kubelet (as root, 14 minutes)
 	$(GO) test -count=1 -timeout 30m ./test/bench/kubelet -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-scale
