@@ -172,10 +172,13 @@ func (s storage) testNomadPolicy(t *testing.T) {
 
 // A released volume stays while another PersistentVolume or a job of Nomad has it.
 func (s storage) testNomadOtherUsers(t *testing.T) {
+	long(t)
 	v := newNomadVolume(t, s.lab(t), corev1.ReadWriteMany)
 	twin := v.name + "-twin"
 	createVolume(t, twin, "data", translate.CSIDriverNomad, v.name)
-	group := api.NewTaskGroup("g", 1).AddTask(api.NewTask("t", translate.DriverMock).SetConfig("run_for", "1h"))
+	task := api.NewTask("t", translate.DriverDocker)
+	task.Config = map[string]any{"image": image, "args": []string{"sh", "-c", obedient}, "network_mode": "none"}
+	group := api.NewTaskGroup("g", 1).AddTask(task)
 	group.Volumes = map[string]*api.VolumeRequest{
 		"v": {Name: "v", Type: "csi", Source: v.name, AttachmentMode: "file-system", AccessMode: "multi-node-multi-writer"},
 	}

@@ -121,7 +121,7 @@ func (r Reclaimer) deleteInNomad(ctx context.Context, id string) error {
 	case len(namespaces) > 1:
 		return fmt.Errorf("the Nomad namespaces %s each have a volume %s: delete the PersistentVolume, "+
 			"and then the right one with nomad volume delete", strings.Join(namespaces, " and "), id)
-	case len(volume.ReadAllocs)+len(volume.WriteAllocs) > 0:
+	case len(volume.ReadAllocs)+len(volume.WriteAllocs)+len(volume.Allocations) > 0:
 		return fmt.Errorf("allocations still use it: see nomad volume status -namespace %s %s", volume.Namespace, id)
 	}
 	// Despite its name, the field takes the ID in Nomad.
