@@ -302,7 +302,7 @@ bench-fleet: programs ## Measure the loss and the drain of a Nomad client (as ro
 	$(GO) test -count=1 -timeout 20m ./test/bench/fleet -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-move
-bench-move: programs ## Compare the move of a claim with tar over TCP (as root, 3 minutes)
+bench-move: programs ## Compare the move of a claim with tar over TCP (as root, 5 minutes)
 	$(GO) test -count=1 -timeout 20m ./test/bench/move -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-kubelet

@@ -175,19 +175,16 @@ func (u *unpacker) file(in *level, name string, e *entry) (err error) {
 	}); err != nil {
 		return err
 	}
-	defer func() { err = cmp.Or(err, unix.Close(fd)) }()
-	var flushed int64
+	var f flusher
+	defer func() { err = cmp.Or(err, f.close(fd)) }()
 	for _, x := range e.extents {
 		for offset := x.offset; offset < x.end(); {
 			data, err := u.in.some(x.end() - offset)
 			if err = cmp.Or(err, u.use(max(int64(len(data)), page)), writeAt(fd, data, offset)); err != nil {
 				return err
 			}
-			if offset += int64(len(data)); offset-flushed >= stride {
-				// Let the disk work while more data arrives. The last sync reports the errors.
-				_ = unix.SyncFileRange(fd, flushed, offset&^(page-1)-flushed, unix.SYNC_FILE_RANGE_WRITE)
-				flushed = offset &^ (page - 1)
-			}
+			offset += int64(len(data))
+			f.reached(fd, offset)
 		}
 	}
 	if u.Bytes += e.stored(); e.stored() < e.size {

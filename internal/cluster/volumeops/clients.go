@@ -76,8 +76,6 @@ func (s *Service) checkOpen(c client) error {
 		return fmt.Errorf("client %s belongs to no virtual node", c.Name)
 	case !c.Eligible:
 		return fmt.Errorf("client %s is not eligible in Nomad", c.Name)
-	case c.Agent == "":
-		return fmt.Errorf("client %s has no agent", c.Name)
 	}
 	return s.checkAgent(c.ID)
 }

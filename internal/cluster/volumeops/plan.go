@@ -225,6 +225,8 @@ func (p *planner) checkAlike(old, c client) error {
 	switch node := p.nodes[c.ID]; {
 	case node != nil && node.Spec.Unschedulable:
 		difference = "is cordoned"
+	case c.Agent == "":
+		difference = "has reported no agent yet"
 	case old.ID == "":
 		return nil
 	case c.Arch != old.Arch:

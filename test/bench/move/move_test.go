@@ -24,6 +24,7 @@ import (
 var (
 	strict = flag.Bool("strict", false, "fail when a goal is missed")
 	output = flag.String("figures", "../../../.dev/bench-move.json", "the JSON file to write")
+	only   = flag.String("only", "", "measure only this claim: large or many")
 	rounds = flag.Int("rounds", 3, "how often each claim moves")
 )
 
@@ -66,6 +67,9 @@ func BenchmarkMove(tb *testing.B) {
 		name, claim string
 		files, size int
 	}{{"1 GiB", "large", 1, 1 << 30}, {"100,000 files of 1 KiB", "many", 100_000, 1 << 10}} {
+		if *only != "" && *only != c.claim {
+			continue
+		}
 		// A tenth of the data shows whether memory grows.
 		files := max(c.files/10, 1)
 		b.claim(c.claim+"-tenth", files, c.files*c.size/10/files)
@@ -112,7 +116,7 @@ func (b bench) compare(name, claim, path string, few memory) {
 	move, tar, synced := figures.Median(moves).Seconds(), figures.Median(tars).Seconds(), figures.Median(syncs).Seconds()
 	b.report.Goal(b.B, "move "+name, fmt.Sprintf("%.1f s (%.1f times)", move, move/tar),
 		fmt.Sprintf("tar %.1f s; with sync %.1f s", tar, synced), "at most 3 times tar", move <= 3*tar)
-	const slack = 32 // the garbage collector lets a heap double
+	const slack = 32 // a slow disk fills the buffers of the connections, and the garbage collector doubles that
 	b.report.Goal(b.B, "memory, "+name, most.String(), "a tenth of the data: "+few.String(),
 		fmt.Sprintf("at most %d MiB more", slack), most.leader <= few.leader+slack && most.agent <= few.agent+slack)
 }
