@@ -51,7 +51,8 @@ func (f fleet) testChaos(t *testing.T, ns string) {
 	defer cancel()
 	var lanes sync.WaitGroup
 	seeds := newRand(t)
-	for _, faults := range [][]fault{c.clientFaults(), c.controlFaults(), {{"drain", c.drain}}} {
+	moves, finishMoves := c.moveFaults()
+	for _, faults := range [][]fault{c.clientFaults(), c.controlFaults(), {{"drain", c.drain}}, moves} {
 		r := rand.New(rand.NewPCG(seeds.Uint64(), 0))
 		lanes.Go(func() { c.inject(ctx, r, faults) })
 	}
@@ -65,8 +66,10 @@ func (f fleet) testChaos(t *testing.T, ns string) {
 			t.Logf("%7d %s", c.counts[what], what)
 		}
 	}()
-	eventually(t, 2*time.Minute, "all workloads have recovered", c.recovered)
+	eventually(t, 2*time.Minute, "all workloads have recovered", c.recoveredWithRoom)
 	t.Logf("all workloads have recovered %s after the last fault", time.Since(lastFault).Round(time.Second))
+	finishMoves()
+	eventually(t, 2*time.Minute, "all workloads have followed their claims", c.recoveredWithRoom)
 	verify()
 }
 

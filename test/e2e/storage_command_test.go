@@ -76,7 +76,7 @@ func (u volumeUser) place(claim *corev1.PersistentVolumeClaim, client string) st
 	u.t.Helper()
 	_, err := u.kube.CoreV1().PersistentVolumeClaims(u.ns).Create(u.t.Context(), claim, metav1.CreateOptions{})
 	must(u.t, err)
-	u.reading(emptyArchive).ok("import --to " + client + " " + claim.Name)
+	u.reading(emptyArchive).repeat("import --to " + client + " " + claim.Name) // an earlier test may have drained it
 	return u.localVolume(u.t, u.ns, claim.Name, client)
 }
 
