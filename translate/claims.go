@@ -113,7 +113,7 @@ func (b *builder) claimVolume(v *volume) {
 	}
 }
 
-// localClaim mounts a volume that the agent has created. Only a pod that needs more than a plain directory waits for it.
+// localClaim mounts a volume that the agent has created. The pod waits only for more than a plain directory.
 func (b *builder) localClaim(v *volume, c *Claim) {
 	m := podmount.Volume{ID: c.Volume.CSI.VolumeHandle, Name: v.Name, Local: true, ReadOnly: v.readOnly}
 	if !v.readOnly {

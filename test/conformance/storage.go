@@ -108,7 +108,7 @@ func writeStorage(b *strings.Builder, specs map[string]result) {
 	fmt.Fprintf(b, `
 ## The external storage suite
 
-`+"`make conformance-storage`"+` runs it for two StorageClasses, on two Nomad clients, with the Kubernetes version of the
+`+"`make conformance-storage`"+` runs it for two StorageClasses, on two Nomad clients, with the Kubernetes of the
 local cluster. There is no control. For nomad-host-volume, the clients share a Node. The class shared is SeaweedFS with
 the CSI driver of our tests, and there each client has a Node. A webhook makes the suite's privileged containers
 unprivileged, because the test machine cannot run them.
