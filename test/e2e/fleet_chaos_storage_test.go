@@ -21,7 +21,8 @@ const sharedScript = `while usleep 500000; do read id </proc/sys/kernel/random/u
 func (c *chaos) startSharedWriter(opts ...option) (verify func()) {
 	t, lab := c.t, c.startLab(c.t)
 	handle := c.sharedClaim(t, c.ns, "shared", corev1.ReadWriteOnce)
-	c.deploy(t, c.ns, "shared", chaosReplicas["shared"], append(opts, soleClient("shared"))...)
+	// The first faults of the default seed hit client-1.
+	c.deploy(t, c.ns, "shared", chaosReplicas["shared"], append(opts, soleClient("shared"), nearClient("client-1"))...)
 	return func() {
 		acknowledged, err := os.ReadFile(filepath.Join(c.diary, "acknowledged"))
 		must(t, err)
