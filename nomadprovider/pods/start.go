@@ -84,7 +84,7 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 		return 0, c.rejectJob(ctx, p, err)
 	case connect.Denied(err):
 		message := deniedMessage(namespace, result.Job)
-		err = fmt.Errorf("%s: %w", message, err)
+		err = fmt.Errorf("register job %s: %s: %w", id, message, err)
 		c.recordSyncError(p.pod, err)
 		return 0, errors.Join(err, c.reportWaiting(ctx, p, reasonCreating, message))
 	case err != nil:

@@ -58,6 +58,10 @@ for target in ${*//,/ }; do
 	tail -n 300 "$logs/$target.log"
 done
 if [ -n "$failed" ]; then
+	# The end of a log can be a long description of the cluster. So repeat what each failed test has said first.
+	for target in $failed; do
+		awk '/^=== FAIL/ { left = 70 } left-- > 0 { print substr($0, 1, 300) }' "$logs/$target.log" | head -n 140
+	done
 	printf '\nFAILED:%s\n' "$failed"
 	grep -h '^=== FAIL' "$logs"/*.log
 	exit 1

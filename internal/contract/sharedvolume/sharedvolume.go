@@ -87,7 +87,8 @@ func (a Access) Volume(pv *corev1.PersistentVolumeSpec, driver *storagev1.CSIDri
 // Provisioner is [Access.Volume] for the future volumes of a StorageClass with the given provisioner and parameters.
 func (a Access) Provisioner(name string, parameters map[string]string, driver *storagev1.CSIDriverSpec) error {
 	unsupported := func(field string) error {
-		return fmt.Errorf("CSI driver %s has %s, which Nomad clients do not support: use another StorageClass", name, field)
+		return fmt.Errorf("CSI driver %s has %s, which Nomad clients do not support: "+
+			"use another StorageClass, such as nomad-host-volume", name, field)
 	}
 	switch {
 	case name == podmount.NFSDriver:
@@ -97,7 +98,8 @@ func (a Access) Provisioner(name string, parameters map[string]string, driver *s
 	case driver != nil && ptr.Deref(driver.AttachRequired, true):
 		return unsupported("attachRequired")
 	case !a.Lists(name):
-		return fmt.Errorf("CSI driver %s is not allowed: add it to virtualNodes[].hostAccess.csiDrivers", name)
+		return fmt.Errorf("CSI driver %s is not allowed: add it to virtualNodes[].hostAccess.csiDrivers, "+
+			"or use StorageClass nomad-host-volume", name)
 	case driver == nil:
 		return fmt.Errorf("CSI driver %s %w", name, ErrNoDriver)
 	case len(driver.TokenRequests) > 0:
