@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/version"
@@ -110,6 +111,8 @@ type Controller struct {
 	homes      sync.Map
 	// encoding limits the bytes of large file lists that exist at the same time.
 	encoding *semaphore.Weighted
+	// evaluating limits the rate of [Controller.evaluateAgain].
+	evaluating *rate.Limiter
 	// synced is true after the caches are complete.
 	synced  atomic.Bool
 	backlog backlog
@@ -143,6 +146,7 @@ func New(o Options) *Controller {
 		nodes:    map[string]Node{},
 		waiting:  map[types.UID]struct{}{},
 	}
+	c.evaluating = rate.NewLimiter(evaluationRate, 5*evaluationRate)
 	c.Ledger = cmp.Or(o.Ledger, &reservation.Ledger{})
 	c.Ledger.Changed = c.RequeueWaiting
 	c.queue = newQueue(o.Clock, c.urgent)
@@ -220,6 +224,7 @@ func (c *Controller) Run(ctx context.Context) {
 	for _, uid := range uids {
 		c.enqueue(uid)
 	}
+	wg.Go(func() { c.Fleet.CountRecoveries(ctx, c.RequeueWaiting) })
 	wg.Go(func() { c.loadLedger(ctx) })
 	wg.Go(func() { c.watchLeftovers(ctx) })
 	wg.Go(func() { c.policies.Run(ctx) })

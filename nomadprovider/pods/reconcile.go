@@ -136,6 +136,7 @@ func (c *Controller) sync(ctx context.Context, p *pass) (requeueAfter time.Durat
 	step := func(wait time.Duration, err error) {
 		requeueAfter, errs = sooner(requeueAfter, wait), append(errs, err)
 	}
+	step(c.evaluateAgain(ctx, p))
 	step(c.syncProjection(ctx, p))
 	step(c.reportDone(ctx, p))
 	step(c.readOutputs(ctx, p))

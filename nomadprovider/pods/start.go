@@ -99,6 +99,7 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 func (c *Controller) register(
 	ctx context.Context, uid types.UID, namespace string, job *api.Job,
 ) (created bool, err error) {
+	c.evaluations.swap(uid, c.newEvaluation())
 	resp, _, err := c.Nomad.Jobs().RegisterOpts(job, &api.RegisterOptions{EnforceIndex: true, ModifyIndex: 0},
 		(&api.WriteOptions{Namespace: namespace}).WithContext(ctx))
 	if err != nil {

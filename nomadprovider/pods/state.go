@@ -73,6 +73,7 @@ type steps struct {
 	records       perPod[claimRecord]               // claim*.go
 	refusals      perPod[time.Time]                 // refused.go: when the client first refused the pod
 	withdrawals   perPod[uint64]                    // seats.go, claims.go: the CreateIndex of a job that never ran
+	evaluations   perPod[evaluation]                // unplaced.go, start.go
 	retries       perPod[map[string]retry]          // recreate.go: by job ID
 	projections   perPod[projected]                 // projection.go
 	files         perPod[files]                     // files.go
@@ -107,7 +108,7 @@ func (c *Controller) forget(uid types.UID) {
 	}
 	c.unmounts.get(uid).cancel()
 	for _, step := range []interface{ forget(types.UID) }{
-		&c.pins, &c.records,
+		&c.pins, &c.records, &c.evaluations,
 		&c.admissions, &c.annotated, &c.registrations, &c.starting, &c.refusals, &c.withdrawals, &c.retries,
 		&c.projections, &c.files, &c.mountEvents, &c.done, &c.outputs, &c.pendingExits, &c.deadlines, &c.expired,
 		&c.shortages, &c.disruptions, &c.clientEvents, &c.endings, &c.syncErrors, &c.stops, &c.statuses, &c.counts,

@@ -19,6 +19,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/storagelab"
 )
 
 // drainDeadline is the deadline of the drains in [fleet.testChaos].
@@ -64,6 +65,10 @@ func (f fleet) testChaos(t *testing.T, ns string) {
 		defer c.mu.Unlock()
 		for _, what := range slices.Sorted(maps.Keys(c.counts)) {
 			t.Logf("%7d %s", c.counts[what], what)
+		}
+		if t.Failed() {
+			plugins, _, _ := c.nomad.Jobs().PrefixList(storagelab.PluginJob) // only for the log
+			t.Log(c.describeJobs(plugins))
 		}
 	}()
 	eventually(t, 2*time.Minute, "all workloads have recovered", c.recoveredWithRoom)

@@ -138,6 +138,9 @@ func (f fleet) allocations(t *testing.T, p *corev1.Pod) int {
 func (f fleet) awaitRunningInNomad(t *testing.T, ns string) {
 	t.Helper()
 	for _, p := range f.pods(t, ns, "") {
+		if p.Status.Phase == corev1.PodFailed {
+			continue // for example, the Node of a client has refused it while the agent returned from a drain
+		}
 		eventually(t, 30*time.Second, "the allocation of "+p.Name+" is running", func() error {
 			a, _, err := f.nomad.Allocations().Info(translate.AllocID(&p.Status), nil)
 			if err == nil && a.ClientStatus != api.AllocClientStatusRunning {

@@ -90,6 +90,7 @@ func TestFleet(t *testing.T) {
 	chaos := slices.Repeat([]step{{"chaos", f.testChaos}}, int(envNumber(t, "E2E_FLEET_ROUNDS", 1)))
 	for _, step := range append([]step{
 		{"spread", f.testSpread}, {"pods per client", f.testPodsPerClient}, {"drain", f.testDrain},
+		{"return of a full client", f.testReturnOfFullClient},
 		{"lost client", f.testLostClient}, {"client declared gone", f.testGone}, {"restarts", f.testRestarts},
 		{"systemd-resolved", f.testResolved}, {"lost state", f.testLostState}, {"early deletions", f.testEarlyDeletions},
 	}, chaos...) {

@@ -58,9 +58,10 @@ for target in ${*//,/ }; do
 	tail -n 300 "$logs/$target.log"
 done
 if [ -n "$failed" ]; then
-	# The end of a log can be a long description of the cluster. So repeat what each failed test has said first.
+	# The end of a log can be a long description of the cluster. So repeat the first words and the timeouts of each test.
 	for target in $failed; do
-		awk '/^=== FAIL/ { left = 70 } left-- > 0 { print substr($0, 1, 300) }' "$logs/$target.log" | head -n 140
+		awk '/^=== FAIL/ { seen = left = 20 } seen && / within / { left = 30 } left-- > 0 { print substr($0, 1, 300) }' \
+			"$logs/$target.log" | head -n 80
 	done
 	printf '\nFAILED:%s\n' "$failed"
 	grep -h '^=== FAIL' "$logs"/*.log

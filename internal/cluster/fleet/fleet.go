@@ -6,6 +6,7 @@ package fleet
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -35,6 +36,8 @@ type Fleet struct {
 	AgentConnected func(client string) bool
 	// DiskPressure has the thresholds of [Fleet.ObserveDisks].
 	DiskPressure config.DiskPressure
+
+	recoveries atomic.Uint64
 
 	mu sync.Mutex
 	// evicting has the clients whose pods may be evicted. The value is the start of the outage that this applies to.

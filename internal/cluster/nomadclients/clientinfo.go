@@ -2,6 +2,7 @@ package nomadclients
 
 import (
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -41,6 +42,8 @@ type ClientInfo struct {
 	Agent string
 	// QEMU is true if the client has the qemu driver.
 	QEMU bool
+	// Drivers has the sorted names of the healthy task drivers.
+	Drivers []string
 	// Accelerator is how the client runs VMs: with KVM or by emulation. It is empty if unknown. See
 	// [translate.AcceleratorMeta].
 	Accelerator string
@@ -79,6 +82,12 @@ func clientInfo(n *api.Node) ClientInfo {
 	if c.HostIP == "" {
 		c.HostIP, _, _ = net.SplitHostPort(n.HTTPAddr)
 	}
+	for name, d := range n.Drivers {
+		if d.Healthy {
+			c.Drivers = append(c.Drivers, name)
+		}
+	}
+	slices.Sort(c.Drivers)
 	for name, v := range n.HostVolumes {
 		if c.HostVolumes == nil {
 			c.HostVolumes = map[string]string{}

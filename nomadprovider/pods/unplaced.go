@@ -1,0 +1,76 @@
+package pods
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+)
+
+// Nomad does not try an unplaced job again when a driver recovers. And if it does try again and fails, it keeps the
+// first reason, on which [Controller.withdrawIfRoom] depends. So the controller asks for new evaluations.
+
+const (
+	// evaluationInterval is the longest time between two evaluations of an unplaced job, and evaluationPause the shortest.
+	evaluationInterval, evaluationPause = 5 * time.Minute, 2 * time.Second
+	// evaluationRate limits the evaluations of all jobs in a second.
+	evaluationRate = 20
+)
+
+// evaluation is when Nomad was last asked to place a job.
+type evaluation struct {
+	at         time.Time
+	recoveries uint64 // of the fleet at that time
+}
+
+func (c *Controller) newEvaluation() evaluation {
+	return evaluation{c.Clock.Now(), c.Fleet.Recoveries()}
+}
+
+// evaluateAgain asks Nomad to place the pod's waiting jobs if a client has recovered, or after a long time. A new
+// leader counts its first sight of the clients as a recovery.
+func (c *Controller) evaluateAgain(ctx context.Context, p *pass) (requeueAfter time.Duration, err error) {
+	waiting, uid := unplacedJobs(p.entry), p.pod.UID
+	if len(waiting) == 0 {
+		return 0, nil
+	}
+	c.waitForClients(uid)
+	now, pause := c.newEvaluation(), evaluationInterval
+	last := c.evaluations.update(uid, func(e *evaluation) {
+		if e.at.IsZero() {
+			e.at = now.at
+		}
+	})
+	if last.recoveries != now.recoveries {
+		pause = evaluationPause
+	}
+	if left := last.at.Add(pause).Sub(now.at); left > 0 {
+		return left, nil
+	}
+	if !c.evaluating.AllowN(now.at, 1) {
+		return evaluationPause, nil
+	}
+	for _, job := range waiting {
+		w := (&api.WriteOptions{Namespace: job.Namespace}).WithContext(ctx)
+		if _, _, err := c.Nomad.Jobs().ForceEvaluate(job.ID, w); err != nil && !connect.NotFound(err) {
+			return 0, fmt.Errorf("evaluate job %s: %w", job.ID, err)
+		}
+	}
+	c.evaluations.swap(uid, now)
+	return evaluationInterval, nil
+}
+
+// unplacedJobs returns the jobs of a pod and of its ephemeral containers for which Nomad has found no client.
+func unplacedJobs(e allocs.Entry) (jobs []allocs.Job) {
+	if e.Unplaced != "" && len(e.Allocs) == 0 && !e.Job.Stopped {
+		jobs = append(jobs, e.Job)
+	}
+	for _, job := range e.Ephemeral {
+		jobs = append(jobs, unplacedJobs(job)...)
+	}
+	return jobs
+}

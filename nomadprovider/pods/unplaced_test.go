@@ -1,0 +1,30 @@
+package pods
+
+import (
+	"net/http"
+	"testing"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+)
+
+func TestUnplacedJobIsEvaluatedOnATimer(t *testing.T) {
+	const evaluate = "PUT job/" + jobID + "/evaluate"
+	r := newFixture(t)
+	r.nomad.answer(evaluate, http.StatusOK, "{}")
+	pod, unplaced := r.pod(nil), allocs.Entry{Job: podJob(), Unplaced: "missing drivers"}
+	step := func(e allocs.Entry) { r.clock.Step(r.must(r.evaluateAgain(ctx, r.newPass(pod, e, true)))) }
+	step(unplaced)
+	r.wantRequests()
+	step(unplaced)
+	r.wantRequests(evaluate)
+	if got := r.clock.Since(epoch); got != 2*evaluationInterval {
+		t.Errorf("two waits took %s", got)
+	}
+
+	// Nomad could run these jobs a second time.
+	ended := entry("complete", nil)
+	ended.Unplaced, unplaced.Job.Stopped = unplaced.Unplaced, true
+	step(ended)
+	step(unplaced)
+	r.wantRequests()
+}
