@@ -86,7 +86,7 @@ func (s *site) testNFS(t *testing.T) {
 		}
 	})
 	run(t, "kubectl", "delete", "pods", "-l", "part=nfs")
-	if left := onServer(t, "grep -E ' nfs4? ' /proc/mounts; cat plain/file open/own/file"); left != "plain\nown" {
+	if left := onServer(t, "sed -En '/ nfs4? /p' /proc/mounts; cat plain/file open/own/file"); left != "plain\nown" {
 		t.Errorf("want no mount, and the files on the server, got:\n%s", left)
 	}
 }
