@@ -23,6 +23,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mounter"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/registrylogin"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
@@ -80,7 +81,10 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 		Docker: docker, Logs: podlogs.System, Version: version, Log: log, Allocations: allocations,
 		runs: newRuns(podruns.System, allocations, docker, log),
 	}
-	a.runs.Images.OwnLogins = ownLogins(log)
+	if a.runs.Nomad, err = registrylogin.FindNomad(); err != nil {
+		log.Warn("finding the Nomad client's registry logins and CNI plugins failed", "error", err)
+	}
+	a.runs.Images.OwnLogins = ownLogins(a.runs.Nomad, log)
 	a.runs.Images.Owner, a.runs.Images.Shared = allocations, os.Getenv(shareImages) == "true"
 	if a.identity, err = dialback.NewIdentity(); err != nil {
 		return err

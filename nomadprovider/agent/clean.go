@@ -72,6 +72,7 @@ func (a *Agent) cleanFiles() {
 func (a *Agent) forget(allocation string) {
 	a.removeVM(allocation)
 	a.mounts.Forget(allocation)
+	a.runs.removeRules(allocation)
 	a.runs.forget(allocation)
 	a.writing.Delete(allocation)
 	// Delete the allocation's network namespace. Nomad leaves it behind if it was still in use during Nomad's cleanup.

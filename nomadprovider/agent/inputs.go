@@ -158,11 +158,7 @@ func (r *runs) removeAliases(ctx context.Context, names ...string) {
 }
 
 // ownLogins returns a function that finds the Nomad client's own logins for an image.
-func ownLogins(log hclog.Logger) func(context.Context, string) []inputs.Login {
-	nomad, err := registrylogin.FindNomad()
-	if err != nil {
-		log.Warn("finding the Nomad client's registry logins failed", "error", err)
-	}
+func ownLogins(nomad registrylogin.Nomad, log hclog.Logger) func(context.Context, string) []inputs.Login {
 	return func(ctx context.Context, image string) []inputs.Login {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()

@@ -19,6 +19,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/registrylogin"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
@@ -36,6 +37,8 @@ type runs struct {
 	// other Nomad clients on the same machine.
 	Allocations string
 
+	// Nomad is the client that has started the agent.
+	Nomad registrylogin.Nomad
 	// Lifecycle runs the hooks and probes of containers, and stops containers.
 	Lifecycle *lifecycle.Manager
 
@@ -57,6 +60,8 @@ type runs struct {
 	stopping map[string]time.Time
 	// lostMounts has the [agentapi.Run.LostMount] of allocations.
 	lostMounts map[string]string
+	// connecting has the allocations for which [runs.connect] runs.
+	connecting map[string]bool
 	// loaded is closed when the record files of all containers have been read once.
 	loaded chan struct{}
 	// stamps maps an allocation ID to the [agentapi.Stamp] of its files.
@@ -73,13 +78,15 @@ type podContainer struct {
 	// ephemeral is true for the inputs of an ephemeral container. It runs under the name of its own allocation.
 	ephemeral bool
 	image     imageState
+	// connectedFor is the WaitingID for which the agent has looked at the sandbox.
+	connectedFor string
 }
 
 func newRuns(dir podruns.Dir, allocations string, docker client.APIClient, log hclog.Logger) *runs {
 	return &runs{
 		Dir: dir, Allocations: allocations, Docker: docker, Images: &imagepull.Puller{Docker: docker}, Log: log,
 		stops: map[string]*time.Timer{}, stopping: map[string]time.Time{}, lostMounts: map[string]string{},
-		loaded: make(chan struct{}), ctx: context.Background(),
+		loaded: make(chan struct{}), ctx: context.Background(), connecting: map[string]bool{},
 		containers: map[string]*podContainer{}, changed: make(chan struct{}), subscribers: map[chan agentapi.Change]bool{},
 	}
 }
@@ -185,6 +192,7 @@ func (r *runs) read(ctx context.Context, name string) {
 		if newRun = run.ID != c.ID; newRun {
 			image, start = "", agentapi.Start{PullTime: start.PullTime}
 		}
+		c.markedDone = c.markedDone && (c.Rebooted || !run.Rebooted)
 		c.Run = agentapi.Run{Run: run, State: r.Lifecycle.State(name), Image: image, NextStart: start}
 	})
 	if newRun {

@@ -24,8 +24,8 @@ func (r *runs) allowStarts(ctx context.Context, allocation string) {
 		case podruns.Allocation(name) != allocation:
 		case c.ephemeral:
 			r.preparedLocked(name, c)
-		case c.WaitingID != "" && r.mayStartLocked(c, allocation) && (!c.Inputs || r.preparedLocked(name, c)) &&
-			(!c.Mounts || mountdirs.System.Ready(allocation)):
+		case c.WaitingID != "" && r.mayStartLocked(c, allocation) && r.connectedLocked(name, c) &&
+			(!c.Inputs || r.preparedLocked(name, c)) && (!c.Mounts || mountdirs.System.Ready(allocation)):
 			ready[name] = waiting{c.WaitingID, c.Sleeper}
 			c.WaitingID = "" // do not allow this start again; the next read of the record overwrites the field
 		}
@@ -86,7 +86,7 @@ func (c *podContainer) done() bool {
 		return c.Running() && !c.Starting || len(c.Ends) > 0 || c.NextStart.Problem != ""
 	case c.Rule.Done == runtimespec.DoneEnded:
 		last := c.Last()
-		return last != nil && !c.Running() && last.Code != nil && *last.Code == 0
+		return last != nil && !c.Running() && !c.Rebooted && last.Code != nil && *last.Code == 0
 	}
 	return false
 }

@@ -51,8 +51,13 @@ type Run struct {
 	DockerImage string `json:"dockerImage,omitempty"`
 	// ImageStopSignal is the STOPSIGNAL of that image, or empty.
 	ImageStopSignal string `json:"imageStopSignal,omitempty"`
-	// Rebooted is true if the machine has rebooted since the latest start. The start order then applies again.
+	// Rebooted is true if the machine has rebooted since the latest start, or if the pod has a new [Sandbox]. The start
+	// order then applies again.
 	Rebooted bool `json:"rebooted,omitempty"`
+	// Sandbox is the [Sandbox.ID] at the latest start.
+	Sandbox string `json:"sandbox,omitempty"`
+	// Disconnected is true if the pod had no address at the latest attempt to start the container.
+	Disconnected bool `json:"disconnected,omitempty"`
 	// Started is when the container last started, or zero if it has never started.
 	Started time.Time `json:"started,omitzero"`
 	// Ended is when the container exited after its latest start. It is zero while the container runs.
@@ -163,6 +168,7 @@ const (
 	allowedExt    = ".allowed"  // the ID of the container that the agent allows to start
 	blockedExt    = ".closed"   // the agent forbids all starts in an allocation
 	deadlineExt   = ".deadline" // the [podtime.Deadline] of an allocation
+	sandboxExt    = ".sandbox"  // the [Sandbox] of an allocation
 	exitCodesExt  = ".codes"    // a container's exit codes, which the agent gets from Docker
 	stoppingExt   = ".stopping" // the ID of the container that the agent stops
 	checkpointExt = ".kept"     // the hook and probe results that package lifecycle saves
@@ -176,6 +182,7 @@ func (d Dir) Prepare() error { return os.MkdirAll(string(d), 0o700) }
 // Read returns the record of a container, or an empty record if there is none.
 func (d Dir) Read(name string) (r Run, err error) {
 	err = read(d.path(name)+recordExt, &r)
+	r.Rebooted = r.Rebooted || !r.Started.IsZero() && r.Sandbox != d.Sandbox(Allocation(name)).ID
 	return r, err
 }
 
@@ -287,9 +294,10 @@ func (d Dir) Deadline(allocation string) (deadline podtime.Deadline, err error) 
 	return deadline, err
 }
 
-// DeleteAllocation deletes the files that [Dir.BlockStarts] and [Dir.WriteDeadline] have written for an allocation.
+// DeleteAllocation deletes the files that belong to an allocation as a whole.
 func (d Dir) DeleteAllocation(allocation string) error {
-	return errors.Join(os.RemoveAll(d.path(allocation)+blockedExt), os.RemoveAll(d.path(allocation)+deadlineExt))
+	at := d.path(allocation)
+	return errors.Join(os.RemoveAll(at+blockedExt), os.RemoveAll(at+deadlineExt), os.RemoveAll(at+sandboxExt))
 }
 
 // StartsBlocked reports whether a container must never start again. Starts are blocked after a call of

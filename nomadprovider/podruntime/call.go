@@ -36,6 +36,8 @@ type call struct {
 	runsc string
 	// root is the state directory of the underlying runtime.
 	root string
+	// disconnected is true if the pod's sandbox had no address at the beginning of create.
+	disconnected bool
 	// connected waits until the network of a container in gVisor is ready. It is nil if there is nothing to wait for.
 	connected func() error
 }

@@ -112,6 +112,8 @@ func (c *call) create() error {
 	if want.Rule != nil {
 		task := taskDir(mounts)
 		meta.Name = assume.ContainerName(filepath.Base(filepath.Dir(task)), filepath.Base(task))
+		_, err = findPod(spec)
+		c.disconnected = errors.Is(err, errNoNetwork) && !want.Once
 		if p, err = c.await(meta.Name, filepath.Dir(task), meta.Image, want); err != nil {
 			return err
 		}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -27,12 +28,13 @@ const (
 func shareEtc(
 	mounts []mount, want *runtimespec.Container, pod *pod, allocation string, readOnly bool,
 ) ([]mount, error) {
-	// A reboot resets the files, because a kubelet would create a new sandbox.
+	// A new sandbox resets the files. So does a reboot, also for a pod without one.
+	sandbox := podruns.System.Sandbox(filepath.Base(allocation))
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
 		return nil, err
 	}
-	dir := filepath.Join(allocation, ".etc."+strings.TrimSpace(string(boot)))
+	dir := filepath.Join(allocation, ".etc."+strings.TrimSpace(string(boot))+sandbox.ID)
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, err
 	}

@@ -31,6 +31,8 @@ type namespace struct {
 	Path string `json:"path,omitempty"`
 }
 
+var errNoNetwork = errors.New(runtimespec.NoNetwork)
+
 // findPod finds the pod's sandbox in a container's OCI specification. If there is no sandbox, all fields of the result
 // are zero.
 func findPod(spec object) (*pod, error) {
@@ -54,7 +56,7 @@ func findPod(spec object) (*pod, error) {
 			return nil, fmt.Errorf("read the pod's address: %w", err)
 		}
 		if len(addresses) == 0 {
-			return nil, errors.New(runtimespec.NoNetwork)
+			return nil, errNoNetwork
 		}
 		p := &pod{proc: proc, ipc: ipc}
 		if i := slices.IndexFunc(addresses, func(a netip.Addr) bool { return a.Is4() && a.IsGlobalUnicast() }); i >= 0 {

@@ -65,6 +65,7 @@ func (c *call) recordStart() {
 	default:
 		err = n.change(func(r *podruns.Run) {
 			r.Address, r.DockerImage, r.ImageStopSignal = n.Address, n.Image, n.StopSignal
+			r.Sandbox = podruns.System.Sandbox(podruns.Allocation(n.Name)).ID
 			r.Start(c.id, nextRun(r, podlogs.System, n.Log), time.Now())
 		})
 		if n.Log != "" {

@@ -46,7 +46,7 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 	if err != nil {
 		return p, err
 	}
-	run.Allocation = allocationDir
+	run.Allocation, run.Disconnected = allocationDir, c.disconnected
 	first := run.Started.IsZero()
 	if want.Rule.Once && (!first || podlogs.System.Started(want.Log)) {
 		if first { // an older runtime has lost the record in a reboot
@@ -61,7 +61,8 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 	if time.Until(run.Next) > maxWait {
 		return permission{at: run.Next}, writeRecord(name, run, want, "")
 	}
-	agentDecides := (first || run.Rebooted) && len(want.Rule.After) > 0 || !first && len(want.Rule.Final) > 0
+	agentDecides := run.Rebooted || run.Disconnected ||
+		first && len(want.Rule.After) > 0 || !first && len(want.Rule.Final) > 0
 	lacksVolumes := func() bool { return want.Mounts && !mountdirs.System.Ready(podruns.Allocation(name)) }
 	agentDecides = agentDecides || lacksVolumes()
 	patience := maxWait

@@ -41,6 +41,11 @@ func (c *Controller) observe(p *pass) {
 	}
 	p.seen.Outputs = c.outputs.get(p.pod.UID)
 	p.containers = podview.Of(p.seen)
+	if address := p.containers.Address(); address != "" {
+		p.alloc = new(*p.alloc)
+		p.alloc.NetworkStatus = &api.AllocNetworkStatus{Address: address}
+		return
+	}
 	for _, k := range p.containers {
 		a, n := *k.Alloc, k.Alloc.NetworkStatus
 		missing := n == nil && a.ClientStatus == api.AllocClientStatusPending || n != nil && n.Address == ""

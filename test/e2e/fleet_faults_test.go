@@ -138,7 +138,7 @@ func (f fleet) allocations(t *testing.T, p *corev1.Pod) int {
 func (f fleet) awaitRunningInNomad(t *testing.T, ns string) {
 	t.Helper()
 	for _, p := range f.pods(t, ns, "") {
-		if p.Status.Phase == corev1.PodFailed {
+		if p.Status.Phase == corev1.PodFailed || p.Status.Phase == corev1.PodSucceeded {
 			continue // for example, the Node of a client has refused it while the agent returned from a drain
 		}
 		eventually(t, 30*time.Second, "the allocation of "+p.Name+" is running", func() error {
@@ -223,13 +223,12 @@ func (f fleet) testGone(t *testing.T, ns string) {
 	f.run(t, ns, pod("back", obedient, onClient(m.Name)))
 }
 
-// testRestarts restarts Nomad, Docker and a whole machine. Afterwards, each pod works or has failed with a reason.
+// testRestarts restarts Nomad, Docker and a whole machine. Services restart in place, and interrupted work fails.
 func (f fleet) testRestarts(t *testing.T, ns string) {
 	machines := f.Machines()
 	var services []*corev1.Pod
 	for _, m := range machines {
-		p := pod(m.Name, obedient, onClient(m.Name), restart(corev1.RestartPolicyAlways))
-		services = append(services, f.run(t, ns, p))
+		services = append(services, f.run(t, ns, survivor(m)))
 	}
 	must(t, f.Stop(t.Context(), machines[0].Nomad()))
 	f.start(t, machines[0].Nomad())
@@ -257,12 +256,8 @@ func (f fleet) testRestarts(t *testing.T, ns string) {
 	must(t, machines[2].Restart(t.Context()))
 
 	for i, p := range services {
-		p = await(t, f.kube, p, 90*time.Second, "failed or restarted", func(p *corev1.Pod) bool {
-			return p.Status.Phase == corev1.PodFailed || ready(p) && status(p, "c").RestartCount > 0
-		})
-		t.Logf("%s: phase %s, reason %s: %s", p.Name, p.Status.Phase, p.Status.Reason, p.Status.Message)
-		if ready(p) && !hasNetwork(t, machines[i], p) || !ready(p) && p.Status.Reason == "" {
-			t.Errorf("pod %s has neither a network nor a reason: %s", p.Name, describe(p))
+		if now := f.awaitRestart(t, machines[i], p); now.Status.PodIP != p.Status.PodIP {
+			t.Errorf("the address of %s has changed from %s to %s", p.Name, p.Status.PodIP, now.Status.PodIP)
 		}
 		if p = f.run(t, ns, pod("new-"+p.Name, obedient, onClient(p.Name))); !hasNetwork(t, machines[i], p) {
 			t.Errorf("pod %s has no network", p.Name)
@@ -274,4 +269,7 @@ func (f fleet) testRestarts(t *testing.T, ns string) {
 			t.Errorf("pod %s has no reason: %s", p.Name, describe(p))
 		}
 	}
+	f.awaitNoRules(t, machines[0], services[0], interrupted[0])
+	f.awaitNoRules(t, machines[1], services[1], work)
+	f.awaitNoRules(t, machines[2], services[2])
 }

@@ -42,7 +42,7 @@ func newFleet(t *testing.T, program string) fleet {
 		o.ExtraNomadHCL = "server {\n min_heartbeat_ttl = \"2s\"\n failover_heartbeat_ttl = \"20s\"\n}"
 		o.Configure = func(c *config.Config) {
 			allowDiaries(c)
-			c.Nomad.Address = address
+			c.Nomad.Address, c.VirtualNodes[0].HostAccess.HostPorts = address, true
 			if program != "" {
 				c.DiskPressure, c.WebhookAddress = config.DiskPressure{}, "" // the first release lacks these keys
 			} else {
@@ -90,7 +90,8 @@ func TestFleet(t *testing.T) {
 	chaos := slices.Repeat([]step{{"chaos", f.testChaos}}, int(envNumber(t, "E2E_FLEET_ROUNDS", 1)))
 	for _, step := range append([]step{
 		{"spread", f.testSpread}, {"pods per client", f.testPodsPerClient}, {"drain", f.testDrain},
-		{"return of a full client", f.testReturnOfFullClient},
+		{"return of a full client", f.testReturnOfFullClient}, {"power cut", f.testPowerCut},
+		{"late Docker", f.testLateDocker},
 		{"lost client", f.testLostClient}, {"client declared gone", f.testGone}, {"restarts", f.testRestarts},
 		{"systemd-resolved", f.testResolved}, {"lost state", f.testLostState}, {"early deletions", f.testEarlyDeletions},
 	}, chaos...) {

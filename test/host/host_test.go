@@ -191,13 +191,13 @@ func (s *site) startWork(t *testing.T, round string) {
 // checkInterrupted checks the pods of [site.startWork] after their containers were stopped.
 func (s *site) checkInterrupted(t *testing.T, round string) {
 	t.Helper()
-	web := s.await(t, "web-"+round, "works or has failed with a reason", func(p *corev1.Pod) error {
-		if p.Status.Phase == corev1.PodFailed && p.Status.Reason != "" {
-			return nil
+	web := s.await(t, "web-"+round, "has restarted in place", func(p *corev1.Pod) error {
+		if p.Status.ContainerStatuses[0].RestartCount == 0 {
+			return fmt.Errorf("it is %s without a restart: %s", p.Status.Phase, p.Status.Message)
 		}
 		return works(p)
 	})
-	t.Logf("%s is %s: %s: %s", web.Name, web.Status.Phase, web.Status.Reason, web.Status.Message)
+	awaitOutput(t, "swordfish", "exec", web.Name, "--", "cat", "/www/secret/password")
 	work := s.await(t, "work-"+round, "has ended", func(p *corev1.Pod) error {
 		if p.Status.Phase == corev1.PodSucceeded {
 			return nil

@@ -89,6 +89,7 @@ func TestDemo(t *testing.T) {
 		}
 	}
 	calls(onNomad, inCluster, "in-cluster")
+	t.Run("restart of Docker", func(t *testing.T) { testDockerRestart(t, c) })
 	if err := c.Down(context.Background()); err != nil {
 		t.Fatal(err)
 	}

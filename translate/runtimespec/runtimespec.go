@@ -178,7 +178,7 @@ const (
 const HasRun = "the container has run, and its pod does not restart it"
 
 // NoNetwork is the runtime's error if the pod's sandbox has no address. Docker starts the sandbox again after its own
-// restart, and Nomad does not connect it again (hashicorp/nomad#19962).
+// restart, and Nomad does not connect it again (hashicorp/nomad#19962). The agent has then failed to do so, too.
 const NoNetwork = "the pod has lost its network"
 
 // LogName returns the path of a container's logs below the pod log directory, as on a kubelet:

@@ -85,6 +85,9 @@ func Of(in Input) (v View) {
 		if k.Run, k.found = in.Runs[k.Name()]; in.Driver == translate.DriverMock {
 			k.Run.Run = mockRun(k.nomad)
 		}
+		if k.repeats() {
+			k.nomad = &api.TaskState{State: taskRunning, StartedAt: k.Run.Started}
+		}
 		// Nomad's first report can take a second. Without an address, the pod would be ready, but in no Service.
 		if k.nomad.State != "" || k.Run.Address != "" {
 			k.Record, k.Interrupted = k.record()

@@ -8,6 +8,8 @@
 //   - Nomad does not pull an image that Docker has, unless its tag is "latest". It collects such an image like one that
 //     it has pulled.
 //   - Docker calls `runc delete` before it sends the event "die".
+//   - Docker starts a pause container again after its own restart, and Nomad keeps it after a reboot.
+//   - After a restart of all tasks, Nomad runs the finished prestart tasks again.
 package assume
 
 import (
@@ -31,6 +33,13 @@ func SandboxName(allocation string) string { return "nomad_init_" + allocation }
 
 // NetworkNamespaces is the directory with the network namespaces of allocations without containers, named by their IDs.
 const NetworkNamespaces = "/var/run/netns"
+
+// CNICache is where Nomad's CNI library keeps the configuration, the ports and the result for each allocation's ID.
+const CNICache = "/var/lib/cni"
+
+// BridgeNetwork is the CNI name of Nomad's bridge. Nomad opens it in the filter chain BridgeChain, for each new
+// allocation.
+const BridgeNetwork, BridgeChain = "nomad", "NOMAD-ADMIN"
 
 // The directories that Nomad mounts into each container. Their sources are ALLOCATION/alloc, ALLOCATION/TASK/local and
 // ALLOCATION/TASK/secrets in the client's alloc_dir.

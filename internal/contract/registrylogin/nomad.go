@@ -130,7 +130,7 @@ var option = regexp.MustCompile(`(?m)^[^#/\n]*"docker\.auth\.(config|helper)"\s*
 // auth returns the settings of the block "auth". A later file overrides an earlier one.
 func (n *Nomad) auth() (settings map[string]string, err error) {
 	settings = map[string]string{}
-	for _, file := range n.files() {
+	for _, file := range n.Files() {
 		data, readErr := os.ReadFile(file)
 		err = errors.Join(err, readErr)
 		for _, m := range option.FindAllSubmatch(data, -1) {
@@ -154,8 +154,8 @@ func (n *Nomad) auth() (settings map[string]string, err error) {
 	return settings, err
 }
 
-// files returns the configuration files in the order in which Nomad reads them.
-func (n *Nomad) files() (files []string) {
+// Files returns the configuration files in the order in which Nomad reads them.
+func (n *Nomad) Files() (files []string) {
 	for _, config := range n.Configs {
 		entries, err := os.ReadDir(n.path(config))
 		if err != nil {

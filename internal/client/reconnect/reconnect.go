@@ -1,0 +1,94 @@
+// Package reconnect gives a pod its network back. After a restart of Docker or of the machine, the pod's sandbox has a
+// new, empty network namespace, and Nomad does not notice. This package repeats Nomad's calls of the CNI plugins.
+package reconnect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/containernetworking/cni/libcni"
+	current "github.com/containernetworking/cni/pkg/types/100"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+)
+
+// timeout limits one call of a network's plugins.
+const timeout = 2 * time.Minute
+
+// oneAtATime is needed because plugins fail if they create the same firewall chain together.
+var oneAtATime sync.Mutex
+
+// Pod connects the network namespace at a path as Nomad has connected an allocation. The pod keeps its addresses if
+// they are free. After an error, it has none.
+func Pod(ctx context.Context, allocation, namespace string, pluginDirs []string) error {
+	oneAtATime.Lock()
+	defer oneAtATime.Unlock()
+	cni := libcni.NewCNIConfigWithCacheDir(pluginDirs, assume.CNICache, nil)
+	cached, err := cni.GetCachedAttachments(allocation)
+	if err != nil || len(cached) != 1 {
+		return errors.Join(fmt.Errorf("%s has %d networks of the pod instead of one", assume.CNICache, len(cached)), err)
+	}
+	was := cached[0]
+	network, err := libcni.ConfListFromBytes(was.Config)
+	if err != nil {
+		return err
+	}
+	if err := openBridge(network); err != nil {
+		return fmt.Errorf("add the rule for Nomad's bridge to %s: %w", assume.BridgeChain, err)
+	}
+	anyAddress := libcni.RuntimeConf{
+		ContainerID: allocation, NetNS: namespace, IfName: was.IfName, CapabilityArgs: was.CapabilityArgs,
+		Args: slices.DeleteFunc(was.CniArgs, func(arg [2]string) bool { return arg[0] == argIP || arg[0] == argMAC }),
+	}
+	if !slices.Contains(anyAddress.Args, ignoreUnknown) {
+		anyAddress.Args = append(anyAddress.Args, ignoreUnknown)
+	}
+	sameAddress := anyAddress
+	sameAddress.Args = slices.Concat(anyAddress.Args, addresses(cni, network, &anyAddress))
+
+	limited := func(call func(context.Context) error) error {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return call(ctx)
+	}
+	// Some plugins return the address that the allocation still has. Others refuse until a DEL has released it.
+	for _, attempt := range []*libcni.RuntimeConf{&sameAddress, &sameAddress, &anyAddress} {
+		err = limited(func(ctx context.Context) error { _, err := cni.AddNetworkList(ctx, network, attempt); return err })
+		if err == nil {
+			return nil
+		}
+		undo := func(ctx context.Context) error { return cni.DelNetworkList(ctx, network, &anyAddress) }
+		err = errors.Join(err, limited(undo), RemoveRules(allocation))
+	}
+	return err
+}
+
+// The CNI_ARGS that ask for addresses. Not each plugin knows them.
+const argIP, argMAC = "IP", "MAC"
+
+var ignoreUnknown = [2]string{"IgnoreUnknown", "true"}
+
+// addresses returns the arguments that ask for the pod's last addresses. The MAC address is in its peers' ARP caches.
+func addresses(cni libcni.CNI, network *libcni.NetworkConfigList, pod *libcni.RuntimeConf) (args [][2]string) {
+	cached, err := cni.GetNetworkListCachedResult(network, pod)
+	if err != nil || cached == nil {
+		return nil
+	}
+	result, err := current.GetResult(cached)
+	if err != nil {
+		return nil
+	}
+	if i := slices.IndexFunc(result.IPs, func(c *current.IPConfig) bool { return c.Address.IP.IsGlobalUnicast() }); i >= 0 {
+		args = append(args, [2]string{argIP, result.IPs[i].Address.IP.String()})
+	}
+	for _, device := range result.Interfaces {
+		if device.Name == pod.IfName && device.Sandbox != "" && device.Mac != "" {
+			args = append(args, [2]string{argMAC, device.Mac})
+		}
+	}
+	return args
+}

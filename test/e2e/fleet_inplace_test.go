@@ -1,0 +1,138 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/service"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// survivor is a pod that serves the starts of its containers, from an emptyDir on disk. Its server needs a file that
+// an init container writes into memory.
+func survivor(m *devcluster.Machine, opts ...option) *corev1.Pod {
+	p := pod(m.Name, "cat /memory/page >>/disk/index.html && httpd -h /disk && "+obedient,
+		append(opts, onClient(m.Name), restart(corev1.RestartPolicyAlways))...)
+	p.Spec.InitContainers = []corev1.Container{
+		container("one", "sleep 0.5; echo -n 1 >>/disk/index.html"),
+		container("two", "echo -n 2 >>/disk/index.html; echo -n c >/memory/page"),
+	}
+	p.Spec.Volumes = []corev1.Volume{emptyDir("disk"), emptyDir("memory")}
+	p.Spec.Volumes[1].EmptyDir.Medium = corev1.StorageMediumMemory
+	main := &p.Spec.Containers[0]
+	for _, c := range []*corev1.Container{&p.Spec.InitContainers[0], &p.Spec.InitContainers[1], main} {
+		c.VolumeMounts = []corev1.VolumeMount{{Name: "disk", MountPath: "/disk"}, {Name: "memory", MountPath: "/memory"}}
+	}
+	main.Ports = []corev1.ContainerPort{{ContainerPort: 80, HostPort: 80}}
+	main.ReadinessProbe = &corev1.Probe{PeriodSeconds: 1, TimeoutSeconds: 5,
+		ProbeHandler: corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt(80)}}}
+	return p
+}
+
+// awaitRestart waits until a [survivor] is ready after one more restart. Its network must work from that moment on.
+func (f fleet) awaitRestart(t *testing.T, m *devcluster.Machine, was *corev1.Pod) *corev1.Pod {
+	t.Helper()
+	n := status(was, "c").RestartCount + 1
+	p := await(t, f.kube, was, 90*time.Second, "restarted", func(p *corev1.Pod) bool {
+		return p.Status.Phase == corev1.PodFailed || ready(p) && status(p, "c").RestartCount >= n
+	})
+	for _, address := range []string{p.Status.PodIP, m.Address.String()} {
+		if got, err := service.Get(address, "/"); got != strings.Repeat("12c", int(n)+1) {
+			t.Fatalf("%s at %s reports the starts %q after %d restarts (error: %v)", p.Name, address, got, n, err)
+		}
+	}
+	for _, s := range containerStatuses(p) {
+		if s.RestartCount != n {
+			t.Errorf("want %d restarts of each container: %s", n, describe(p))
+		}
+	}
+	return p
+}
+
+// awaitNoRules deletes pods, and waits until a machine's firewall no longer names them.
+func (f fleet) awaitNoRules(t *testing.T, m *devcluster.Machine, pods ...*corev1.Pod) {
+	t.Helper()
+	for _, p := range pods {
+		remove(t, f.kube, p, nil)
+	}
+	eventually(t, time.Minute, "the pods' firewall rules are gone", func() error {
+		rules, err := m.Command(t.Context(), "iptables-save").Output()
+		for rule := range strings.Lines(string(rules)) {
+			for _, p := range pods {
+				if strings.Contains(rule, translate.AllocID(&p.Status)) || strings.Contains(rule, " "+p.Status.PodIP+"/32") {
+					err = errors.Join(err, fmt.Errorf("%s: %s", p.Name, rule))
+				}
+			}
+		}
+		return err
+	})
+}
+
+// testPowerCut turns off a machine. Meanwhile, one pod loses its address, and another one what a repair needs.
+func (f fleet) testPowerCut(t *testing.T, ns string) {
+	m := f.Machines()[0]
+	dir, mountDiary := diary(t)
+	finished := create(t, f.kube, ns,
+		pod("finished", "echo finished >>/diary/log", onClient(m.Name), mountDiary, restart(corev1.RestartPolicyOnFailure)))
+	moved := f.run(t, ns, survivor(m))
+	await(t, f.kube, finished, time.Minute, "succeeded", phase(corev1.PodSucceeded))
+	never := f.run(t, ns, pod("never", "echo never >>/diary/log; sleep 1d", onClient(m.Name), mountDiary))
+	broken := f.run(t, ns, pod("broken", obedient, onClient(m.Name), restart(corev1.RestartPolicyAlways)))
+	work := f.run(t, ns, pod("work", untilLetGo+"true", onClient(m.Name), mountDiary, restart(corev1.RestartPolicyOnFailure)))
+	f.awaitRunningInNomad(t, ns)
+
+	must(t, m.Kill(t.Context()))
+	letGo(t, dir)
+	cni := filepath.Join(m.DataDir(), "var/lib/cni")
+	must(t, os.WriteFile(filepath.Join(cni, "networks/nomad", moved.Status.PodIP), []byte("other\r\neth0"), 0o600))
+	must(t, os.Remove(filepath.Join(cni, "results", "nomad-"+translate.AllocID(&broken.Status)+"-eth0")))
+	must(t, m.Start(t.Context()))
+
+	if p := f.awaitRestart(t, m, moved); p.Status.PodIP == moved.Status.PodIP {
+		t.Errorf("the pod has kept %s, which is taken", p.Status.PodIP)
+	}
+	if rules, err := m.Command(t.Context(), "iptables", "-S", "NOMAD-ADMIN").Output(); !strings.Contains(string(rules), "ACCEPT") {
+		t.Errorf("Nomad's bridge has the rules %s (error: %v)", rules, err)
+	}
+	await(t, f.kube, work, time.Minute, "succeeded", phase(corev1.PodSucceeded))
+	await(t, f.kube, never, time.Minute, "failed", phase(corev1.PodFailed))
+	if p := await(t, f.kube, broken, time.Minute, "failed", phase(corev1.PodFailed)); p.Status.Reason != "NetworkLost" {
+		t.Errorf("want the reason NetworkLost: %s", describe(p))
+	}
+	if got := readDiary(t, dir); got != "finished never" {
+		t.Errorf("got the starts %q, want one of each pod", got)
+	}
+}
+
+// testLateDocker creates a pod while Nomad knows that its only client has no Docker. Nomad looks twice a minute.
+func (f fleet) testLateDocker(t *testing.T, ns string) {
+	onlyLong(t)
+	m := f.Machines()[1]
+	old := f.run(t, ns, survivor(m))
+	must(t, f.Stop(t.Context(), m.Docker()))
+	eventually(t, time.Minute, "Nomad misses Docker", func() error {
+		node, _, err := f.nomad.Nodes().Info(f.clientID(t, m.Name), nil)
+		if err == nil && node.Drivers["docker"].Healthy {
+			err = errors.New("the driver is healthy")
+		}
+		return err
+	})
+	// A constraint on the client's name would make Nomad try again by itself. No other client is in this datacenter.
+	p := pod("late", obedient)
+	p.Annotations = map[string]string{
+		translate.AnnotationConstraints: `[{attribute: "${node.datacenter}", value: ` + m.Datacenter + "}]",
+	}
+	p = await(t, f.kube, create(t, f.kube, ns, p), time.Minute, "unplaced", unplaced)
+	f.start(t, m.Docker())
+	await(t, f.kube, p, time.Minute, "ready", ready)
+	f.awaitRestart(t, m, old)
+}
