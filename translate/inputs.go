@@ -54,6 +54,8 @@ type ContainerInputs struct {
 	SubPaths map[string]Value
 	// SharePID is true if the container joins the PID namespace of the pod's sandbox.
 	SharePID bool
+	// Init is true for an init container that is no sidecar.
+	Init bool `json:",omitempty"`
 	// Ephemeral is true for an ephemeral container that has not started.
 	Ephemeral bool
 	// Target is the task whose PID namespace an ephemeral container joins, or empty.
@@ -76,12 +78,15 @@ func (b *builder) withInputs(c *container, translate func(*container)) {
 	if err := b.used.variables.err; err != nil {
 		in.Invalid, in.Program, in.SubPaths = err.Error(), &Program{}, nil
 	}
-	in.SharePID = b.sharesPID()
+	in.SharePID, in.Init = b.sharesPID(), c.init && !c.sidecar
 	b.inputs = append(b.inputs, *in)
 }
 
-// image returns the image for a container's next start. It does not change after the first start.
+// image returns the image for a container's next start; see [Inputs.NewImages].
 func (b *builder) image(c *container) string {
+	if b.in.NewImages {
+		return c.Image
+	}
 	for _, s := range slices.Concat(b.pod.Status.InitContainerStatuses, b.pod.Status.ContainerStatuses) {
 		if s.Name == c.Name && s.ContainerID != "" && s.Image != "" {
 			return s.Image

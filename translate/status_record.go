@@ -20,6 +20,8 @@ type Record struct {
 	Run int32
 	// Started is when the latest run has started.
 	Started time.Time
+	// Image is the name of the latest run's image, or empty if that is unknown.
+	Image string
 	// Exits are the most recent exits, oldest first.
 	Exits []Exit
 	// Pending is true if the latest run has ended, but its [Exit] is not known yet.
@@ -34,6 +36,8 @@ type Exit struct {
 	// OOMKilled is true if the kernel has killed a process of the container for lack of memory.
 	OOMKilled bool
 	Message   string
+	// Replaced is true if the container was stopped for a new image. It starts again, whatever its restart policy.
+	Replaced bool
 }
 
 // ExitOf returns the exit of a run, or nil if the record has none.
@@ -64,6 +68,7 @@ func (v *view) recorded(
 		st.LastTerminationState = prev.State
 	}
 	st.ContainerID, st.RestartCount = v.runID(task, prev, r.Run, r.Started), max(prev.RestartCount, r.Run)
+	st.Image = cmp.Or(r.Image, st.Image)
 	st.ImageID = cmp.Or(v.facts.Images[task], st.ImageID, st.Image)
 	if last := v.exit(c, prev, r.ExitOf(r.Run-1)); last != nil {
 		st.LastTerminationState = corev1.ContainerState{Terminated: last}
@@ -84,12 +89,15 @@ func (v *view) recorded(
 		return st
 	}
 	dead := ts == nil && v.alloc.ClientTerminalStatus() || ts != nil && ts.State == taskDead
-	restarts := !dead && v.pod.DeletionTimestamp == nil && RestartsAfter(v.pod, c, init, exit.ExitCode)
+	replaced := r.ExitOf(r.Run).Replaced
+	restarts := !dead && v.pod.DeletionTimestamp == nil && (replaced || RestartsAfter(v.pod, c, init, exit.ExitCode))
 	switch failure := failedStart(ts, r.Started); {
 	case restarts && v.facts.Held[task] != nil:
 		st.State.Waiting = v.facts.Held[task]
 	case restarts && failure != nil:
 		st.State.Waiting = startFailure(c, failure, ts.Restarts)
+	case restarts && replaced:
+		st.State = waiting(reasonCreating, "")
 	case restarts && v.facts.Backoff[task] > 0:
 		st.State = v.crashLoop(c)
 	default:

@@ -205,6 +205,8 @@ type Inputs struct {
 	// Allocatable has the resources of the pod's Nomad client. They are the values of resourceFieldRef for a container
 	// without limits. If it is nil, the container's reservation is used.
 	Allocatable corev1.ResourceList
+	// NewImages makes the inputs of a container follow a change of its image, also after its first start.
+	NewImages bool
 }
 
 // Claim is a PersistentVolumeClaim and its volume.

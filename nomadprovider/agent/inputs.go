@@ -87,6 +87,9 @@ func (r *runs) inputsChanged(ctx context.Context, allocation string) error {
 		}
 		state.alias.Unlock()
 	}
+	for name, run := range r.runsOf(allocation) {
+		r.followImage(name, run)
+	}
 	r.allowStarts(context.WithoutCancel(ctx), allocation)
 	return err
 }

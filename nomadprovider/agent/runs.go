@@ -199,6 +199,7 @@ func (r *runs) read(ctx context.Context, name string) {
 		go r.readImage(ctx, name, run.ID, run.DockerImage)
 		r.scheduleStop(podruns.Allocation(name))
 	}
+	r.followImage(name, run)
 	r.allowStarts(ctx, podruns.Allocation(name))
 }
 

@@ -59,7 +59,7 @@ func (r *runs) stopSleeper(ctx context.Context, id string) {
 func (r *runs) mayStartLocked(c *podContainer, allocation string) bool {
 	// For a restart, the last exit code decides: the codes in Rule.Final forbid the restart. If Docker does not report
 	// the code, nomad-kubelet sends it; see [runs.serveExit].
-	if last := c.Last(); last != nil && len(c.Rule.Final) > 0 &&
+	if last := c.Last(); last != nil && !last.Replaced && len(c.Rule.Final) > 0 &&
 		(last.Code == nil || slices.Contains(c.Rule.Final, *last.Code)) {
 		return false
 	}

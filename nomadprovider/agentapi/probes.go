@@ -18,6 +18,8 @@ type State struct {
 	// Ready is true if the startup probe has passed and the readiness probe reports success. A probe that the container
 	// does not have counts as successful.
 	Ready bool `json:"ready,omitempty"`
+	// AwaitsRestart is true if the container waits for nomad-kubelet to restart its task in Nomad.
+	AwaitsRestart bool `json:"awaitsRestart,omitempty"`
 }
 
 // ProbeKind is the kind of a probe, as it appears in the kubelet's events.

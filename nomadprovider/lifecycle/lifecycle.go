@@ -92,6 +92,8 @@ type container struct {
 	dial       probes.Dial // nil until it is needed
 	// deadline is the time by which the container must exit, or zero if the Manager is not stopping it.
 	deadline time.Time
+	// byNomad is true if Nomad is to send the stop signal, and awaitsRestart when it is time for that.
+	byNomad, awaitsRestart bool
 	// deadlineChanged is closed and replaced when the deadline is set or becomes earlier.
 	deadlineChanged chan struct{}
 }
@@ -157,7 +159,7 @@ func (m *Manager) State(name string) agentapi.State {
 	defer c.mu.Unlock()
 	passed := c.Startup == nil || c.checkpoint.Results[agentapi.Startup]
 	return agentapi.State{
-		Starting: c.PostStart != nil && !c.checkpoint.PostStart, Passed: passed,
+		Starting: c.PostStart != nil && !c.checkpoint.PostStart, Passed: passed, AwaitsRestart: c.awaitsRestart,
 		Ready: passed && (c.Readiness == nil || c.checkpoint.Results[agentapi.Readiness]),
 	}
 }

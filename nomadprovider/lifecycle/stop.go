@@ -111,7 +111,9 @@ func (c *container) terminate() {
 		}
 		cancel()
 	}
-	c.signal(cmp.Or(c.StopSignal, "SIGTERM"))
+	if !c.handOver() {
+		c.signal(cmp.Or(c.StopSignal, "SIGTERM"))
+	}
 	<-c.expired(time.Now().Add(minimumGrace))
 	for c.ctx.Err() == nil { // retries because the Docker engine may be unavailable
 		c.signal("SIGKILL")

@@ -49,6 +49,8 @@ type Run struct {
 	Restarts int    `json:"restarts,omitempty"`
 	// DockerImage is Docker's ID of the image from the latest start.
 	DockerImage string `json:"dockerImage,omitempty"`
+	// ImageName is the name of that image in the pod's spec. It is empty without inputs, or with an older runtime.
+	ImageName string `json:"imageName,omitempty"`
 	// ImageStopSignal is the STOPSIGNAL of that image, or empty.
 	ImageStopSignal string `json:"imageStopSignal,omitempty"`
 	// Rebooted is true if the machine has rebooted since the latest start, or if the pod has a new [Sandbox]. The start
@@ -93,6 +95,8 @@ type End struct {
 	// Interrupted is true if the container has ended after a signal that did not come from the agent. Nomad sends one to
 	// stop a task, and Docker and systemd when they shut down.
 	Interrupted bool `json:"interrupted,omitempty"`
+	// Replaced is true if the agent has stopped the container for a new image. It starts again, whatever its rule says.
+	Replaced bool `json:"replaced,omitempty"`
 }
 
 // messageBytes is the maximum length of a termination message, in bytes (pkg/kubelet/container/runtime.go,
@@ -164,14 +168,15 @@ const backoffReset = 10 * time.Minute
 
 // The extensions of the files in the directory.
 const (
-	recordExt     = ".json"     // the record of a container
-	allowedExt    = ".allowed"  // the ID of the container that the agent allows to start
-	blockedExt    = ".closed"   // the agent forbids all starts in an allocation
-	deadlineExt   = ".deadline" // the [podtime.Deadline] of an allocation
-	sandboxExt    = ".sandbox"  // the [Sandbox] of an allocation
-	exitCodesExt  = ".codes"    // a container's exit codes, which the agent gets from Docker
-	stoppingExt   = ".stopping" // the ID of the container that the agent stops
-	checkpointExt = ".kept"     // the hook and probe results that package lifecycle saves
+	recordExt     = ".json"      // the record of a container
+	allowedExt    = ".allowed"   // the ID of the container that the agent allows to start
+	blockedExt    = ".closed"    // the agent forbids all starts in an allocation
+	deadlineExt   = ".deadline"  // the [podtime.Deadline] of an allocation
+	sandboxExt    = ".sandbox"   // the [Sandbox] of an allocation
+	exitCodesExt  = ".codes"     // a container's exit codes, which the agent gets from Docker
+	stoppingExt   = ".stopping"  // the ID of the container that the agent stops
+	replacingExt  = ".replacing" // the ID of the container that the agent replaces
+	checkpointExt = ".kept"      // the hook and probe results that package lifecycle saves
 )
 
 func (d Dir) path(name string) string { return filepath.Join(string(d), name) }
@@ -330,7 +335,7 @@ func (d Dir) Await(name, id string, limit time.Duration) (bool, error) {
 // Delete deletes all files of a container.
 func (d Dir) Delete(name string) error {
 	var errs []error
-	for _, ext := range []string{recordExt, allowedExt, exitCodesExt, stoppingExt, checkpointExt} {
+	for _, ext := range []string{recordExt, allowedExt, exitCodesExt, stoppingExt, replacingExt, checkpointExt} {
 		errs = append(errs, os.RemoveAll(d.path(name)+ext))
 	}
 	return errors.Join(errs...)

@@ -24,6 +24,8 @@ type metadata struct {
 	Message string `json:"message,omitempty"`
 	// Image is Docker's ID of the container's image.
 	Image string `json:"image,omitempty"`
+	// ImageName is the name of that image in the container's inputs, or empty.
+	ImageName string `json:"imageName,omitempty"`
 	// StopSignal is the signal with which Docker stops the container, or empty for SIGTERM.
 	StopSignal string `json:"stopSignal,omitempty"`
 	// PIDFile is where runc has written the process ID of the container.

@@ -141,6 +141,7 @@ func (c *call) create() error {
 		return err
 	}
 	if in := p.inputs; in != nil {
+		meta.ImageName = in.Image.Name
 		pids, err := pidNamespace(in, want, pod, logs.DataRoot)
 		dir, task := inputsOf(meta.Name, want)
 		if err := errors.Join(

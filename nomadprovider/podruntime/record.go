@@ -65,7 +65,7 @@ func (c *call) recordStart() {
 	default:
 		err = n.change(func(r *podruns.Run) {
 			r.Address, r.DockerImage, r.ImageStopSignal = n.Address, n.Image, n.StopSignal
-			r.Sandbox = podruns.System.Sandbox(podruns.Allocation(n.Name)).ID
+			r.ImageName, r.Sandbox = n.ImageName, podruns.System.Sandbox(podruns.Allocation(n.Name)).ID
 			r.Start(c.id, nextRun(r, podlogs.System, n.Log), time.Now())
 		})
 		if n.Log != "" {
@@ -136,6 +136,7 @@ func (c *call) recordEnd() {
 		} else if r.Running() && r.ID == c.id {
 			r.End(text, time.Now())
 			r.Last().OOMKilled, r.Last().Interrupted = c.oomKilled(n.OOMCounter), c.interrupted(n.Name)
+			r.Last().Replaced = podruns.System.Replacing(n.Name, c.id)
 		}
 	})))
 }

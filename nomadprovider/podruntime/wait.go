@@ -48,7 +48,17 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 	}
 	run.Allocation, run.Disconnected = allocationDir, c.disconnected
 	first := run.Started.IsZero()
-	if want.Rule.Once && (!first || podlogs.System.Started(want.Log)) {
+	dir, task := inputsOf(name, want)
+	var in inputs.Stored
+	if want.Inputs {
+		if in, err = dir.Read(task); err != nil {
+			return p, err
+		}
+	}
+	if in.ImageChanged() {
+		run.Crashes, run.Next = 0, time.Time{} // as on a kubelet, each image has its own back-off
+	}
+	if want.Rule.Once && !run.Replaced() && (!first || podlogs.System.Started(want.Log)) {
 		if first { // an older runtime has lost the record in a reboot
 			run.Start("", 0, time.Now())
 			run.End("", time.Now())
@@ -66,14 +76,9 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 	lacksVolumes := func() bool { return want.Mounts && !mountdirs.System.Ready(podruns.Allocation(name)) }
 	agentDecides = agentDecides || lacksVolumes()
 	patience := maxWait
-	dir, task := inputsOf(name, want)
 	if want.Inputs {
-		in, err := dir.Read(task)
-		if err != nil {
-			return p, err
-		}
 		agentDecides = agentDecides || !in.Ready(run.ID)
-		if in.Alias.Placeholder || in.Invalid != "" {
+		if in.Alias.Placeholder || in.ImageChanged() || in.Invalid != "" {
 			patience = 0 // this container will not be the one that starts
 		}
 	}
@@ -99,7 +104,7 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 	if p.start = !podruns.System.StartsBlocked(name); !p.start || !want.Inputs {
 		return p, nil
 	}
-	in, err := dir.Read(task)
+	in, err = dir.Read(task)
 	if !in.Ready(run.ID) || image != "" && image != in.Alias.ID {
 		return permission{at: time.Now()}, err // the alias or the inputs have changed, so Docker must start over
 	}

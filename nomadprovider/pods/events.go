@@ -16,8 +16,8 @@ const reasonImage = "ImageNotUpdated"
 
 type event struct{ kind, reason, message string }
 
-// recordImageChanges records a warning for each container whose image was changed in the pod spec. The container keeps
-// the old image, because Nomad can change an image only by replacing the whole allocation.
+// recordImageChanges makes the pod's next pass send its changed images. It records a warning for each container that
+// keeps the old one.
 func (c *Controller) recordImageChanges(old, pod *corev1.Pod) {
 	entry, registered := c.jobs.Get(pod.UID)
 	if !registered {
@@ -29,13 +29,19 @@ func (c *Controller) recordImageChanges(old, pod *corev1.Pod) {
 		images[ct.Name] = ct.Image
 	}
 	for _, ct := range containersOf(pod) {
+		if images[ct.Name] == ct.Image {
+			continue
+		}
+		c.markDirty(pod.UID)
 		// With inputs, the image can change until the container starts. Otherwise, until the first one of the pod does.
 		started := slices.ContainsFunc(statuses, func(s corev1.ContainerStatus) bool {
 			return s.ContainerID != "" && (s.Name == ct.Name || entry.Job.Layout < translate.LayoutInputs)
 		})
-		if started && images[ct.Name] != ct.Image {
+		p := &pass{entry: entry, registered: true, alloc: podAlloc(pod, entry), driver: c.driver(pod)}
+		if started && !c.followsImages(p) {
 			c.Recorder.Eventf(pod, corev1.EventTypeWarning, reasonImage,
-				"Container %s keeps its image until the pod is recreated: Nomad cannot change it in a running allocation", ct.Name)
+				"Container %s keeps its image until the pod is recreated: it is a VM or a mock, or its job or its client is "+
+					"from an earlier release", ct.Name)
 		}
 	}
 }

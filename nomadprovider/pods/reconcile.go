@@ -140,6 +140,7 @@ func (c *Controller) sync(ctx context.Context, p *pass) (requeueAfter time.Durat
 	step(c.syncProjection(ctx, p))
 	step(c.reportDone(ctx, p))
 	step(c.repeatInit(ctx, p))
+	step(c.restartReplaced(ctx, p))
 	step(c.readOutputs(ctx, p))
 
 	_, delay, exitPending := c.statusView(p)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -46,12 +46,35 @@ func (c *Controller) repeatInit(ctx context.Context, p *pass) (time.Duration, er
 	return restartPatience, err
 }
 
+// followsImages reports whether a changed image restarts a container of the pod.
+func (c *Controller) followsImages(p *pass) bool {
+	return p.hasInputs() && p.alloc != nil && !c.oldAgent(p)
+}
+
+// restartReplaced sends the stop signal through Nomad to the containers for which the agent asks.
+func (c *Controller) restartReplaced(ctx context.Context, p *pass) (time.Duration, error) {
+	for _, k := range p.containers {
+		sent := c.replaced.get(p.pod.UID)
+		if k.State != podview.Running || !k.Run.AwaitsRestart || sent[k.Task] == k.Run.ID {
+			continue
+		}
+		restart := func(a *api.Allocation, q *api.QueryOptions) error { return c.Nomad.Allocations().Restart(a, k.Task, q) }
+		if err := requestRestart(ctx, k.Alloc, restart); err != nil {
+			return 0, err
+		}
+		c.replaced.swap(p.pod.UID, with(sent, k.Task, k.Run.ID))
+		c.enqueue(p.pod.UID) // the states of the others are old by now
+		break
+	}
+	return 0, nil
+}
+
 // requestRestart does not wait for the end of a grace period. Nomad answers only then, but goes on without the caller.
 func requestRestart(ctx context.Context, a *api.Allocation, send func(*api.Allocation, *api.QueryOptions) error) error {
 	ctx, cancel := context.WithTimeout(ctx, restartPatience)
 	defer cancel()
 	err := send(a, (&api.QueryOptions{Namespace: a.Namespace}).WithContext(ctx))
-	if err == nil || errors.Is(err, context.DeadlineExceeded) || assume.NotRunning.In(err.Error()) {
+	if err == nil || errors.Is(err, context.DeadlineExceeded) {
 		return nil
 	}
 	return fmt.Errorf("restart containers of allocation %s: %w", a.ID, err)

@@ -115,7 +115,9 @@ func (f fleet) testPowerCut(t *testing.T, ns string) {
 
 // testLateDocker creates a pod while Nomad knows that its only client has no Docker. Nomad looks twice a minute.
 func (f fleet) testLateDocker(t *testing.T, ns string) {
-	onlyLong(t)
+	if !*longTests {
+		t.Skip("run make test-chaos")
+	}
 	m := f.Machines()[1]
 	old := f.run(t, ns, survivor(m))
 	must(t, f.Stop(t.Context(), m.Docker()))

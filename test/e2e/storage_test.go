@@ -17,7 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-var longTests = flag.Bool("long", false, "also run the long cases of TestStorage*")
+var longTests = flag.Bool("long", false, "also run the long cases of TestStorage* and TestFleet")
 
 // long skips a test that takes too long for CI.
 func long(t *testing.T) {

@@ -34,7 +34,7 @@ func (k *Container) record() (r translate.Record, interrupted bool) {
 		}
 		patient = patient && (!k.in.Reported || k.found || translate.ExitCode(missed) == 0)
 	}
-	r = translate.Record{Run: int32(run.Restarts), Started: run.Started, Pending: likely && patient}
+	r = translate.Record{Run: int32(run.Restarts), Started: run.Started, Image: run.ImageName, Pending: likely && patient}
 	if run.Running() && missed != nil {
 		if r.Pending = patient; !patient {
 			run.Ends = slices.Clone(run.Ends)
@@ -50,7 +50,8 @@ func (k *Container) record() (r translate.Record, interrupted bool) {
 		exit, known := k.exitOf(end)
 		exit.Run = number + int32(i)
 		if i == len(run.Ends)-1 {
-			interrupted = known && end.Interrupted && exit.Code == 0
+			// A replaced container whose task is over has not done its work either.
+			interrupted = known && exit.Code == 0 && (end.Interrupted || run.Replaced() && k.nomad.State == taskDead)
 			if log, stderr := k.Outputs(exit); (!known || patient && (log || stderr)) && exit.Run >= k.status.RestartCount {
 				r.Run, r.Started, r.Pending = exit.Run, exit.Started, true
 				break
@@ -73,7 +74,7 @@ func (k *Container) endsUnrecordedRun(e *api.TaskEvent) (likely, certain bool) {
 	}
 	// A sleeper can be killed, but it never succeeds. A waiting qemu can do both.
 	likely = translate.ExitCode(e) == 0 &&
-		(!ended || last.Code != 0 && !k.Final(last.Code) && k.nomad.StartedAt.After(last.Ended))
+		(!ended || (last.Replaced || last.Code != 0 && !k.Final(last.Code)) && k.nomad.StartedAt.After(last.Ended))
 	return likely, likely && k.in.Driver == translate.DriverDocker
 }
 
@@ -87,7 +88,8 @@ func (k *Container) Final(code int32) bool {
 func (k *Container) disturbedBefore(exit *api.TaskEvent) bool {
 	started := cmp.Or(k.Run.Started, k.nomad.StartedAt).UnixNano()
 	return k.in.Driver != translate.DriverMock && slices.ContainsFunc(k.nomad.Events, func(e *api.TaskEvent) bool {
-		return e.Time <= exit.Time && (e.Type == api.TaskKilling || e.Type == api.TaskReceived && e.Time > started)
+		again := e.Type == api.TaskReceived || e.Type == api.TaskRestartSignal
+		return e.Time <= exit.Time && (e.Type == api.TaskKilling || again && e.Time > started)
 	})
 }
 
@@ -103,6 +105,7 @@ func (k *Container) LastExit() (exit translate.Exit, known bool) {
 func (k *Container) exitOf(end podruns.End) (exit translate.Exit, known bool) {
 	exit = translate.Exit{
 		Started: end.Started, Ended: end.Ended, Code: ExitUnknown, OOMKilled: end.OOMKilled, Message: end.Message,
+		Replaced: end.Replaced,
 	}
 	vm := k.in.Driver == translate.DriverQemu
 	i := slices.IndexFunc(k.nomad.Events, func(e *api.TaskEvent) bool { return isExit(e, end.Started) })

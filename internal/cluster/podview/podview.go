@@ -145,6 +145,9 @@ func (v View) Facts() translate.Facts {
 	for _, k := range v {
 		r := &k.Run
 		f.Records[k.Task], f.Images[k.Task] = k.Record, cmp.Or(r.Image, k.status.ImageID, r.DockerImage)
+		if cmp.Or(r.ImageName, k.status.Image) != k.status.Image {
+			f.Images[k.Task] = cmp.Or(r.Image, r.DockerImage)
+		}
 		f.Starting[k.Task], f.Backoff[k.Task] = r.Running() && r.Starting, podtime.Backoff(r.Crashes)
 		c := translate.WithVMStartupProbe(k.in.Pod, k.Spec)
 		if translate.ProbeRuns(c.StartupProbe, k.in.Driver) || translate.ProbeRuns(c.ReadinessProbe, k.in.Driver) {

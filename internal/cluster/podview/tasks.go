@@ -69,7 +69,7 @@ func (v View) AwaitsInit() (awaits, possible bool) {
 	hasTurn := first.Run.WaitingID != "" || first.Run.Sleeper != ""
 	waits := func(k *Container) bool {
 		exit, ended := k.LastExit()
-		return !k.Init && (k.Run.Started.IsZero() || k.Run.Rebooted && ended && !k.Final(exit.Code))
+		return !k.Init && (k.Run.Started.IsZero() || k.Run.Rebooted && ended && (exit.Replaced || !k.Final(exit.Code)))
 	}
 	succeeded := known && exit.Code == 0 || first.nomad.State == taskDead
 	return first.Run.Rebooted && succeeded && !hasTurn && v.Any(waits),

@@ -31,6 +31,8 @@ type Container struct {
 	SubPaths map[string]string `json:"subPaths,omitempty"`
 	// SharePID is true if the container joins the PID namespace of the pod's sandbox.
 	SharePID bool `json:"sharePID,omitempty"`
+	// Init is true for an init container that is no sidecar. A new image does not interrupt it.
+	Init bool `json:"init,omitempty"`
 	// Ephemeral is true for an ephemeral container. Its job is registered after the agent has prepared its image.
 	Ephemeral bool `json:"ephemeral,omitempty"`
 	// Target is the task whose PID namespace an ephemeral container joins, or empty.
@@ -88,6 +90,9 @@ type Stored struct {
 func (s *Stored) HasImage(lastRun string) bool {
 	return s.Alias.Name == s.Image.Name && s.Alias.ID != "" && (s.Image.Policy != Always || s.Alias.After == lastRun)
 }
+
+// ImageChanged reports whether the alias still has an image that the pod no longer names.
+func (s *Stored) ImageChanged() bool { return s.Alias.Name != "" && s.Alias.Name != s.Image.Name }
 
 // Ready reports whether the container can start; see [Stored.HasImage].
 func (s *Stored) Ready(lastRun string) bool { return s.HasImage(lastRun) && s.Invalid == "" }
