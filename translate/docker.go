@@ -40,7 +40,10 @@ func (b *builder) dockerTask(c *container) {
 	}
 	b.setHosts(c)
 	b.security(c)
-	if s := b.pod.Spec.SecurityContext; s != nil && c.runtimeSpec.Group != nil {
+	if s := b.pod.Spec.SecurityContext; s != nil && c.runtimeSpec.Group != nil || b.strictGroups() {
+		if c.runtimeSpec.StrictGroups = b.strictGroups(); c.runtimeSpec.StrictGroups {
+			b.requireCurrentClient()
+		}
 		c.runtimeSpec.OtherGroups = slices.Clone(s.SupplementalGroups)
 		if s.FSGroup != nil {
 			c.runtimeSpec.OtherGroups = append(c.runtimeSpec.OtherGroups, *s.FSGroup)

@@ -125,8 +125,7 @@ func (b *builder) envValue(c *container, e *environment, v *corev1.EnvVar, field
 		}
 		return text{{item: b.envItems().add(Item{Secret: &KeyRef{r.Name, r.Key}, Optional: isTrue(r.Optional)})}}, true
 	case from.FileKeyRef != nil:
-		b.reject(field+".valueFrom.fileKeyRef", "variables from files of a volume are not supported")
-		return nil, false
+		return b.fileValue(c, v, field+".valueFrom.fileKeyRef")
 	}
 	return literal(""), true
 }

@@ -12,6 +12,7 @@ import (
 type usage struct {
 	variables        expander
 	files, taskBytes int
+	bundleBytes      int
 }
 
 // within rejects a field and returns false if n is above a limit.

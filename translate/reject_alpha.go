@@ -55,6 +55,7 @@ func setsFileOwner(v corev1.VolumeSource) bool {
 		return s.Secret != nil && slices.ContainsFunc(s.Secret.Items, key) ||
 			s.ConfigMap != nil && slices.ContainsFunc(s.ConfigMap.Items, key) ||
 			s.DownwardAPI != nil && slices.ContainsFunc(s.DownwardAPI.Items, file) ||
+			s.ClusterTrustBundle != nil && s.ClusterTrustBundle.User != nil ||
 			s.ServiceAccountToken != nil && s.ServiceAccountToken.User != nil
 	}
 	return v.Secret != nil && (v.Secret.DefaultUser != nil || slices.ContainsFunc(v.Secret.Items, key)) ||

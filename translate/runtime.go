@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -63,6 +64,13 @@ func (b *builder) requireAgent() {
 		versions = ">= " + strconv.Itoa(InputsAgent)
 	}
 	b.constrain(api.Constraint{LTarget: "${meta." + AgentMeta + "}", Operand: "version", RTarget: versions})
+}
+
+// requireCurrentClient keeps the job off the clients of earlier releases, which would ignore a part of it.
+func (b *builder) requireCurrentClient() {
+	b.constrain(api.Constraint{
+		LTarget: "${meta." + AgentMeta + "}", Operand: "version", RTarget: ">= " + strconv.Itoa(podmount.Protocol),
+	})
 }
 
 func (b *builder) constrain(k api.Constraint) {

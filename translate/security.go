@@ -271,14 +271,18 @@ func (b *builder) namespaces(c *container) {
 	}
 }
 
+func (b *builder) strictGroups() bool {
+	policy := firstSet(b.pod.Spec.SecurityContext).SupplementalGroupsPolicy
+	return policy != nil && *policy == corev1.SupplementalGroupsPolicyStrict
+}
+
 func (b *builder) checkPodSecurity() {
 	s := b.pod.Spec.SecurityContext
 	if s == nil {
 		return
 	}
-	if s.SupplementalGroupsPolicy != nil && *s.SupplementalGroupsPolicy == corev1.SupplementalGroupsPolicyStrict {
-		b.reject("spec.securityContext.supplementalGroupsPolicy",
-			"Strict is not supported: Docker always adds the image's groups")
+	if b.strictGroups() && b.runtime.Driver == DriverQemu {
+		b.reject("spec.securityContext.supplementalGroupsPolicy", "the guest decides the groups in a VM: remove Strict")
 	}
 	if asksForWindows(s.WindowsOptions) {
 		b.reject("spec.securityContext.windowsOptions", "Windows containers are not supported")

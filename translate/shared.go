@@ -3,7 +3,6 @@ package translate
 import (
 	"errors"
 	"slices"
-	"strconv"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
@@ -49,9 +48,7 @@ func (b *builder) awaitVolume(v podmount.Volume) {
 	if b.job == nil {
 		return // an ephemeral container uses the mounts of its pod
 	}
-	b.constrain(api.Constraint{
-		LTarget: "${meta." + AgentMeta + "}", Operand: "version", RTarget: ">= " + strconv.Itoa(podmount.Protocol),
-	})
+	b.requireCurrentClient()
 	if driver := v.Driver(); driver != "" {
 		b.constrain(api.Constraint{LTarget: podmount.Attribute, Operand: "set_contains", RTarget: driver})
 	}

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/envfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -29,7 +30,7 @@ func startFailure(c *corev1.Container, e *api.TaskEvent, tries uint64) *corev1.C
 		message := msg[strings.Index(msg, nonRootRule):]
 		return &corev1.ContainerStateWaiting{Reason: "CreateContainerConfigError", Message: message}
 	case e.Type == api.TaskSetupFailure, e.Type == api.TaskFailedValidation, assume.InvalidConfig.In(msg),
-		strings.Contains(msg, podmount.SubPathFailure):
+		strings.Contains(msg, podmount.SubPathFailure), strings.Contains(msg, envfile.Failure):
 		return &corev1.ContainerStateWaiting{Reason: "CreateContainerConfigError", Message: msg}
 	case assume.CreateFailed.In(msg):
 		return &corev1.ContainerStateWaiting{Reason: "CreateContainerError", Message: msg}

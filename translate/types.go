@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
+	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
@@ -205,6 +206,8 @@ type Inputs struct {
 	// Allocatable has the resources of the pod's Nomad client. They are the values of resourceFieldRef for a container
 	// without limits. If it is nil, the container's reservation is used.
 	Allocatable corev1.ResourceList
+	// TrustBundles has the cluster's ClusterTrustBundles, if the pod uses any.
+	TrustBundles []*certificatesv1.ClusterTrustBundle
 	// NewImages makes the inputs of a container follow a change of its image, also after its first start.
 	NewImages bool
 }

@@ -220,7 +220,7 @@ func (b *builder) sources(v *volume, p *corev1.ProjectedVolumeSource) {
 			token := Item{Token: &TokenRef{Audience: t.Audience, ExpirationSeconds: seconds}}
 			b.addFile(v, t.Path, file{item: b.fileItems.add(token), mode: mode})
 		case s.ClusterTrustBundle != nil:
-			b.reject(v.field+".projected.sources.clusterTrustBundle", "cluster trust bundles are not supported")
+			b.trustBundle(v, s.ClusterTrustBundle, mode)
 		case s.PodCertificate != nil:
 			b.reject(v.field+".projected.sources.podCertificate", "pod certificates are not supported")
 		}

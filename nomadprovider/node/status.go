@@ -45,6 +45,7 @@ func nodeStatus(in statusInput) corev1.NodeStatus {
 		},
 		DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: in.port}},
 		NodeInfo:        nodeInfo(in),
+		Features:        &corev1.NodeFeatures{SupplementalGroupsPolicy: new(true)},
 	}
 	if in.addressType == corev1.NodeHostName {
 		s.Addresses = []corev1.NodeAddress{{Type: corev1.NodeHostName, Address: in.nodeIP}}

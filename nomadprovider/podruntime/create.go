@@ -142,6 +142,9 @@ func (c *call) create() error {
 	}
 	if in := p.inputs; in != nil {
 		meta.ImageName = in.Image.Name
+		if err := addFileValues(in, want.FileValues, pod, podAllocation(logs.Allocation, want)); err != nil {
+			return err
+		}
 		pids, err := pidNamespace(in, want, pod, logs.DataRoot)
 		dir, task := inputsOf(meta.Name, want)
 		if err := errors.Join(

@@ -27,7 +27,10 @@ func setGroups(process object, want *runtimespec.Container, image string) error 
 		groups = slices.DeleteFunc(groups, func(g int64) bool { return g == gid })
 		gid = *want.Group
 	}
-	groups = slices.Concat(groups, []int64{gid}, want.OtherGroups, imageGroups(image, uid))
+	if groups = append(groups, imageGroups(image, uid)...); want.StrictGroups {
+		groups = nil
+	}
+	groups = slices.Concat(groups, []int64{gid}, want.OtherGroups)
 	slices.Sort(groups)
 	return errors.Join(user.set("gid", gid), user.set("additionalGids", slices.Compact(groups)), process.set("user", user))
 }

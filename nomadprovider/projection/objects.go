@@ -33,6 +33,8 @@ const (
 	claim     kind = "persistentvolumeclaim"
 	volume    kind = "persistentvolume"
 	csiDriver kind = "csidriver"
+	// trustBundles stands for all ClusterTrustBundles. Its name is [allBundles].
+	trustBundles kind = "clustertrustbundles"
 )
 
 // ref identifies a watched object. The namespace of a PersistentVolume is empty. ref includes the virtual node,
@@ -44,7 +46,7 @@ type ref struct {
 
 // refOf returns the key in Objects.watched for an object that the pod uses, such as a Secret.
 func refOf(pod *corev1.Pod, k kind, name string) ref {
-	if k == volume {
+	if k == volume || k == trustBundles {
 		return ref{k, pod.Spec.NodeName, "", name}
 	}
 	return ref{k, pod.Spec.NodeName, pod.Namespace, name}
@@ -77,6 +79,8 @@ type object struct {
 	volume *corev1.PersistentVolume
 	// driver is nil unless the object is an existing CSIDriver.
 	driver *storagev1.CSIDriver
+	// store has what the watch has read.
+	store cache.Store
 }
 
 // NewObjects returns an Objects. When an object changes, Objects calls notify for each pod that uses the object. It
@@ -190,10 +194,15 @@ func (o *Objects) start(ctx context.Context, r ref) *object {
 	o.watched[r] = obj
 	lw, example := o.listWatch(r)
 	informer := cache.NewSharedInformer(lw, example, 0)
+	obj.store = informer.GetStore()
+	set := o.set
+	if r.kind == trustBundles {
+		set = func(obj *object, _ any) { o.update(obj, func() bool { return obj.synced }) }
+	}
 	handler, _ := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{ // fails only on a stopped informer
-		AddFunc:    func(x any) { o.set(obj, x) },
-		UpdateFunc: func(_, x any) { o.set(obj, x) },
-		DeleteFunc: func(any) { o.set(obj, nil) },
+		AddFunc:    func(x any) { set(obj, x) },
+		UpdateFunc: func(_, x any) { set(obj, x) },
+		DeleteFunc: func(any) { set(obj, nil) },
 	})
 	go informer.RunWithContext(ctx)
 	go func() {
@@ -246,6 +255,8 @@ func (o *Objects) listWatch(r ref) (cache.ListerWatcher, runtime.Object) {
 		return listWatch(o.kube, core.PersistentVolumeClaims(r.namespace), r.name), &corev1.PersistentVolumeClaim{}
 	case volume:
 		return listWatch(o.kube, core.PersistentVolumes(), r.name), &corev1.PersistentVolume{}
+	case trustBundles:
+		return watchBundles(o.asNode[r.node]), nil
 	case csiDriver:
 		return listWatch(o.kube, o.asNode[r.node].StorageV1().CSIDrivers(), r.name), &storagev1.CSIDriver{}
 	}
@@ -369,6 +380,9 @@ func volumeReferences(v *corev1.VolumeSource, add func(kind, string)) {
 		}
 		if s.Secret != nil {
 			add(secret, s.Secret.Name)
+		}
+		if s.ClusterTrustBundle != nil {
+			add(trustBundles, allBundles)
 		}
 	}
 }

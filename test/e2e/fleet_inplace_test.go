@@ -19,9 +19,9 @@ import (
 
 // survivor is a pod that serves the starts of its containers, from an emptyDir on disk. Its server needs a file that
 // an init container writes into memory.
-func survivor(m *devcluster.Machine, opts ...option) *corev1.Pod {
+func survivor(m *devcluster.Machine) *corev1.Pod {
 	p := pod(m.Name, "cat /memory/page >>/disk/index.html && httpd -h /disk && "+obedient,
-		append(opts, onClient(m.Name), restart(corev1.RestartPolicyAlways))...)
+		onClient(m.Name), restart(corev1.RestartPolicyAlways))
 	p.Spec.InitContainers = []corev1.Container{
 		container("one", "sleep 0.5; echo -n 1 >>/disk/index.html"),
 		container("two", "echo -n 2 >>/disk/index.html; echo -n c >/memory/page"),
@@ -32,7 +32,7 @@ func survivor(m *devcluster.Machine, opts ...option) *corev1.Pod {
 	for _, c := range []*corev1.Container{&p.Spec.InitContainers[0], &p.Spec.InitContainers[1], main} {
 		c.VolumeMounts = []corev1.VolumeMount{{Name: "disk", MountPath: "/disk"}, {Name: "memory", MountPath: "/memory"}}
 	}
-	main.Ports = []corev1.ContainerPort{{ContainerPort: 80, HostPort: 80}}
+	main.Ports = []corev1.ContainerPort{{ContainerPort: 80, HostPort: 8000 + int32(m.Address.As4()[3])}}
 	main.ReadinessProbe = &corev1.Probe{PeriodSeconds: 1, TimeoutSeconds: 5,
 		ProbeHandler: corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt(80)}}}
 	return p
@@ -45,7 +45,8 @@ func (f fleet) awaitRestart(t *testing.T, m *devcluster.Machine, was *corev1.Pod
 	p := await(t, f.kube, was, 90*time.Second, "restarted", func(p *corev1.Pod) bool {
 		return p.Status.Phase == corev1.PodFailed || ready(p) && status(p, "c").RestartCount >= n
 	})
-	for _, address := range []string{p.Status.PodIP, m.Address.String()} {
+	hostPort := fmt.Sprint(m.Address, ":", p.Spec.Containers[0].Ports[0].HostPort)
+	for _, address := range []string{p.Status.PodIP, hostPort} {
 		if got, err := service.Get(address, "/"); got != strings.Repeat("12c", int(n)+1) {
 			t.Fatalf("%s at %s reports the starts %q after %d restarts (error: %v)", p.Name, address, got, n, err)
 		}

@@ -65,12 +65,18 @@ func newTestRegistry(t *testing.T) *testRegistry {
 
 // push adds an image with /sh and /version, and returns its name.
 func (r *testRegistry) push(t *testing.T, repository, version string) string {
+	// The host makes the image differ from those of other tests.
+	return r.pushFiles(t, repository, map[string][]byte{"version": []byte(version + "\n" + r.host)})
+}
+
+// pushFiles adds an image with /sh and other files, and returns its name.
+func (r *testRegistry) pushFiles(t *testing.T, repository string, files map[string][]byte) string {
 	path, err := devcluster.StaticBusybox()
 	must(t, err)
 	program, err := os.ReadFile(path)
 	must(t, err)
-	// The host makes the image differ from those of other tests.
-	push(t, r.store, repository, map[string][]byte{"sh": program, "version": []byte(version + "\n" + r.host)})
+	files["sh"] = program
+	push(t, r.store, repository, files)
 	name := r.host + "/" + repository + ":1"
 	t.Cleanup(func() { _ = cluster.RemoveImage(context.Background(), name) }) // fails if no pod has pulled it
 	return name

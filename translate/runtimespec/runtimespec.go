@@ -64,9 +64,13 @@ type Container struct {
 	// Group is the primary group of the container's process. It is set only if the pod has runAsGroup without
 	// runAsUser. The user then comes from the image.
 	Group *int64 `json:"group,omitempty"`
-	// OtherGroups has the pod's supplementalGroups and fsGroup if Group is set. One of them can be the image's primary
-	// group, which the runtime removes otherwise.
+	// OtherGroups has the pod's supplementalGroups and fsGroup if Group or StrictGroups is set. One of them can be the
+	// image's primary group, which the runtime removes otherwise.
 	OtherGroups []int64 `json:"otherGroups,omitempty"`
+	// StrictGroups is true if the process gets none of the additional groups that the image has for its user.
+	StrictGroups bool `json:"strictGroups,omitempty"`
+	// FileValues are the variables that the runtime reads from the pod's volumes at each start.
+	FileValues []FileValue `json:"fileValues,omitempty"`
 	// GPU is true for a container that requests NVIDIA GPUs.
 	GPU bool `json:"gpu,omitempty"`
 	// Moved maps a volume's temporary path in [StagingDir] to its final path. It is needed for paths that already have
@@ -212,6 +216,17 @@ type Volume struct {
 	// Follow is true for the mount propagation HostToContainer: new mounts that the host makes inside the volume also
 	// appear in the container.
 	Follow bool `json:"follow,omitempty"`
+}
+
+// FileValue is the value of a variable from a file in an emptyDir volume.
+type FileValue struct {
+	Name string `json:"name"`
+	// Marker stands for the value in the container's inputs.
+	Marker   string `json:"marker"`
+	Volume   Volume `json:"volume"`
+	Path     string `json:"path"`
+	Key      string `json:"key"`
+	Optional bool   `json:"optional,omitempty"`
 }
 
 // VolumeKind is the type of a volume.

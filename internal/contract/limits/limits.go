@@ -19,6 +19,8 @@ var (
 	VariableBytes = Limit{8 << 20, "8 MiB of expanded variables and arguments", "mount large values as files"}
 	// VariableParts is for the pieces of those values. Without it, references to an empty value would be free.
 	VariableParts = Limit{100_000, "100,000 parts of expanded variables and arguments", "use fewer $(NAME) references"}
+	// VariableFiles is for the files that one container names in fileKeyRef.
+	VariableFiles = Limit{1 << 20, "1 MiB of files with the variables of a container", "write smaller files"}
 	Files         = Limit{20_000, "20,000 files in its volumes", "mount fewer keys"}
 	FileBytes     = Limit{32 << 20, "32 MiB of files in its volumes", "mount fewer keys, or use a claim"}
 	Tokens        = Limit{256, "256 service account tokens", "use fewer audiences"}

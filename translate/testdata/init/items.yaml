@@ -1,6 +1,7 @@
 files:
   Containers:
   - Image: tool:1
+    Init: true
     Log: default_app_33333333-3333-4333-8333-333333333333/prepare
     Program:
       Words:
@@ -10,6 +11,7 @@ files:
     Log: default_app_33333333-3333-4333-8333-333333333333/proxy
     Task: proxy
   - Image: tool:1
+    Init: true
     Log: default_app_33333333-3333-4333-8333-333333333333/migrate
     Program:
       Words:
