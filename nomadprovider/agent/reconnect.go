@@ -137,7 +137,7 @@ func (r *runs) runsOf(allocation string) map[string]podruns.Run {
 // removeRules deletes the firewall rules that Nomad leaves behind if an allocation has lost its first sandbox.
 func (r *runs) removeRules(allocation string) {
 	lost := r.Dir.Sandbox(allocation).ID != ""
-	for _, run := range r.runsOf(allocation) {
+	for _, run := range r.runsOf(allocation) { // Docker signals the containers when it stops, or starts after a crash
 		lost = lost || run.Disconnected || run.Last() != nil && run.Last().Interrupted
 	}
 	if !lost {

@@ -224,6 +224,12 @@ func TestReboot(t *testing.T) {
 	}
 	b.change("web", func(r *podruns.Run) { r.WaitingID = "w" })
 	b.change("sidecar", func(r *podruns.Run) { r.WaitingID = "s" })
+	b.allowed("sidecar", "s", false)
+	if codes, err := b.Dir.ExitCodes(agentapi.ContainerName(alloc, "init")); len(codes) != 1 {
+		t.Errorf("got the exit codes %v (error: %v), want the one from before the reboot", codes, err)
+	}
+	b.change("init", func(r *podruns.Run) { r.Start("i", 1, time.Now()); r.End("", time.Now()) })
+	b.ended(t.Context(), agentapi.ContainerName(alloc, "init"), "i", 0)
 	b.allowed("sidecar", "s", true)
 	b.allowed("web", "w", false)
 	b.change("sidecar", func(r *podruns.Run) { r.Start("s", 1, time.Now()) })

@@ -22,7 +22,8 @@ func TestHostileFileValues(t *testing.T) {
 	}
 	if err := errors.Join(
 		os.MkdirAll(dir, 0o700), write(outside, 1), write(dir+"/large", 1<<20), write(dir+"/repeated", 1<<16),
-		os.Symlink(outside, dir+"/absolute"), os.Symlink("../../../outside", dir+"/relative"), unix.Mkfifo(dir+"/pipe", 0o600),
+		os.Symlink(outside, dir+"/absolute"), os.Symlink("../../../outside", dir+"/relative"),
+		unix.Mkfifo(dir+"/pipe", 0o600),
 	); err != nil {
 		t.Fatal(err)
 	}

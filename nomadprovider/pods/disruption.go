@@ -52,7 +52,7 @@ func (c *Controller) disruptionOf(p *pass) (d disruption) {
 	}
 	a := p.alloc
 	client, gone := c.Fleet.Client(a.NodeID)
-	awaitsInit, mayRepeat := c.awaitsInit(p)
+	repeat, _ := c.repeatOf(p)
 	switch other := p.replacement(); {
 	case gone && a.ClientStatus == api.AllocClientStatusLost && !d.deletes():
 		return disruption{reasonClientLost, fmt.Sprintf("Nomad client %s was declared gone", a.NodeName)}
@@ -74,7 +74,7 @@ func (c *Controller) disruptionOf(p *pass) (d disruption) {
 	case p.containers.Any((*podview.Container).NetworkLost) && !p.failedToStart(): // otherwise, it can get a new job
 		return disruption{reasonNetworkLost, fmt.Sprintf(
 			"The pod has lost its network, because Docker or the machine of client %s has restarted", a.NodeName)}
-	case awaitsInit && !mayRepeat:
+	case repeat == podview.RepeatForbidden:
 		return disruption{reasonNetworkLost, fmt.Sprintf("Docker or the machine of client %s has restarted, "+
 			"and restartPolicy Never forbids to run the init containers again", a.NodeName)}
 	case p.lostMount() != "":

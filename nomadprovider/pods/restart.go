@@ -16,7 +16,7 @@ import (
 // The agent restarts containers, but only those whose task Nomad starts again by itself. For a task that counts as
 // finished, the controller asks Nomad.
 
-// restartPatience is how long a pass waits for Nomad's answer to a restart, and the pause before the next request.
+// restartPatience is how long a pass waits for Nomad's answer to a restart.
 const restartPatience = 5 * time.Second
 
 // oldAgent reports whether the agent of a placed pod is known to be from a release that restarts nothing in place.
@@ -26,24 +26,47 @@ func (c *Controller) oldAgent(p *pass) bool {
 	return err == nil && version <= agentapi.InputsProtocol
 }
 
-// awaitsInit is [podview.View.AwaitsInit] for a pod that goes on.
-func (c *Controller) awaitsInit(p *pass) (awaits, possible bool) {
-	awaits, possible = p.containers.AwaitsInit()
-	return awaits && !p.entry.Job.Stopped && !p.alloc.ClientTerminalStatus() && !c.oldAgent(p), possible
+// repeatOf is [podview.View.Repeat] for a pod that goes on.
+func (c *Controller) repeatOf(p *pass) (podview.Repeat, *podview.Container) {
+	state, first := p.containers.Repeat()
+	if state == podview.RepeatNone || p.entry.Job.Stopped || p.alloc.ClientTerminalStatus() || c.oldAgent(p) {
+		return podview.RepeatNone, nil
+	}
+	return state, first
 }
 
-// repeatInit makes Nomad run the init containers again in a new sandbox. One request may not do: Nomad skips a task
-// that is just starting, and then waits for that task.
-func (c *Controller) repeatInit(ctx context.Context, p *pass) (time.Duration, error) {
-	if awaits, _ := c.awaitsInit(p); !awaits || !c.Fleet.AgentConnected(p.alloc.NodeID) {
+// repeatRequest is the latest request of [Controller.repeatInit].
+type repeatRequest struct {
+	at time.Time
+	// after is the Docker ID of the first init container's last run.
+	after string
+}
+
+// repeatInit makes Nomad run the init containers again in a new sandbox.
+func (c *Controller) repeatInit(ctx context.Context, p *pass) (requeueAfter time.Duration, err error) {
+	state, first := c.repeatOf(p)
+	if state == podview.RepeatNone || !c.Fleet.AgentConnected(p.alloc.NodeID) {
 		return 0, nil
 	}
-	if left := c.repeats.get(p.pod.UID).Add(restartPatience).Sub(p.now); left > 0 {
-		return left, nil
+	pause := 2 * restartPatience
+	if state == podview.RepeatFinished {
+		pause = time.Minute // Nomad's report can be late, and a second request would block the tasks for good
 	}
-	err := requestRestart(ctx, p.alloc, c.Nomad.Allocations().RestartAllTasks)
-	c.repeats.swap(p.pod.UID, c.Clock.Now())
-	return restartPatience, err
+	if last := c.repeats.get(p.pod.UID); last.after == first.Run.ID && p.now.Sub(last.at) < pause {
+		return last.at.Add(pause).Sub(p.now), nil
+	}
+	if state == podview.RepeatFinished {
+		err = requestRestart(ctx, p.alloc, c.Nomad.Allocations().RestartAllTasks)
+	}
+	for _, k := range p.containers {
+		if state == podview.RepeatPending && k.HoldsBack(first) {
+			err = errors.Join(err, c.restartTask(ctx, k))
+		}
+	}
+	if err == nil {
+		c.repeats.swap(p.pod.UID, repeatRequest{c.Clock.Now(), first.Run.ID})
+	}
+	return pause, err
 }
 
 // followsImages reports whether a changed image restarts a container of the pod.
@@ -58,8 +81,7 @@ func (c *Controller) restartReplaced(ctx context.Context, p *pass) (time.Duratio
 		if k.State != podview.Running || !k.Run.AwaitsRestart || sent[k.Task] == k.Run.ID {
 			continue
 		}
-		restart := func(a *api.Allocation, q *api.QueryOptions) error { return c.Nomad.Allocations().Restart(a, k.Task, q) }
-		if err := requestRestart(ctx, k.Alloc, restart); err != nil {
+		if err := c.restartTask(ctx, k); err != nil {
 			return 0, err
 		}
 		c.replaced.swap(p.pod.UID, with(sent, k.Task, k.Run.ID))
@@ -67,6 +89,12 @@ func (c *Controller) restartReplaced(ctx context.Context, p *pass) (time.Duratio
 		break
 	}
 	return 0, nil
+}
+
+func (c *Controller) restartTask(ctx context.Context, k *podview.Container) error {
+	return requestRestart(ctx, k.Alloc, func(a *api.Allocation, q *api.QueryOptions) error {
+		return c.Nomad.Allocations().Restart(a, k.Task, q)
+	})
 }
 
 // requestRestart does not wait for the end of a grace period. Nomad answers only then, but goes on without the caller.

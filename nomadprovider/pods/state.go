@@ -81,7 +81,7 @@ type steps struct {
 	unmounts      perPod[unmounts]                  // mounts.go
 	mountEvents   perPod[string]                    // files.go: the last message
 	done          perPod[[]string]                  // done.go: the tasks and Docker IDs that it has sent
-	repeats       perPod[time.Time]                 // restart.go: the last request to repeat init containers
+	repeats       perPod[repeatRequest]             // restart.go
 	replaced      perPod[map[string]string]         // restart.go: by task, the Docker ID that Nomad was asked to stop
 	outputs       perPod[map[string]podview.Output] // messages.go: by task
 	pendingExits  perPod[time.Time]                 // view.go: since when the details of an exit are missing

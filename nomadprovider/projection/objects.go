@@ -33,7 +33,7 @@ const (
 	claim     kind = "persistentvolumeclaim"
 	volume    kind = "persistentvolume"
 	csiDriver kind = "csidriver"
-	// trustBundles stands for all ClusterTrustBundles. Its name is [allBundles].
+	// trustBundles represents all ClusterTrustBundles. Its name is [allBundles].
 	trustBundles kind = "clustertrustbundles"
 )
 

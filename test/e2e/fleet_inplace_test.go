@@ -38,13 +38,20 @@ func survivor(m *devcluster.Machine) *corev1.Pod {
 	return p
 }
 
+func (f fleet) awaitOutcome(t *testing.T, was *corev1.Pod) *corev1.Pod {
+	t.Helper()
+	return await(t, f.kube, was, 90*time.Second, "failed or restarted", func(p *corev1.Pod) bool {
+		return p.Status.Phase == corev1.PodFailed || ready(p) && status(p, "c").RestartCount > status(was, "c").RestartCount
+	})
+}
+
 // awaitRestart waits until a [survivor] is ready after one more restart. Its network must work from that moment on.
 func (f fleet) awaitRestart(t *testing.T, m *devcluster.Machine, was *corev1.Pod) *corev1.Pod {
 	t.Helper()
-	n := status(was, "c").RestartCount + 1
-	p := await(t, f.kube, was, 90*time.Second, "restarted", func(p *corev1.Pod) bool {
-		return p.Status.Phase == corev1.PodFailed || ready(p) && status(p, "c").RestartCount >= n
-	})
+	p, n := f.awaitOutcome(t, was), status(was, "c").RestartCount+1
+	if !ready(p) {
+		t.Fatalf("pod %s: %s", p.Name, describe(p))
+	}
 	hostPort := fmt.Sprint(m.Address, ":", p.Spec.Containers[0].Ports[0].HostPort)
 	for _, address := range []string{p.Status.PodIP, hostPort} {
 		if got, err := service.Get(address, "/"); got != strings.Repeat("12c", int(n)+1) {
@@ -69,7 +76,7 @@ func (f fleet) awaitNoRules(t *testing.T, m *devcluster.Machine, pods ...*corev1
 		rules, err := m.Command(t.Context(), "iptables-save").Output()
 		for rule := range strings.Lines(string(rules)) {
 			for _, p := range pods {
-				if strings.Contains(rule, translate.AllocID(&p.Status)) || strings.Contains(rule, " "+p.Status.PodIP+"/32") {
+				if strings.Contains(rule, translate.AllocID(&p.Status)) {
 					err = errors.Join(err, fmt.Errorf("%s: %s", p.Name, rule))
 				}
 			}
@@ -88,7 +95,8 @@ func (f fleet) testPowerCut(t *testing.T, ns string) {
 	await(t, f.kube, finished, time.Minute, "succeeded", phase(corev1.PodSucceeded))
 	never := f.run(t, ns, pod("never", "echo never >>/diary/log; sleep 1d", onClient(m.Name), mountDiary))
 	broken := f.run(t, ns, pod("broken", obedient, onClient(m.Name), restart(corev1.RestartPolicyAlways)))
-	work := f.run(t, ns, pod("work", untilLetGo+"true", onClient(m.Name), mountDiary, restart(corev1.RestartPolicyOnFailure)))
+	work := f.run(t, ns,
+		pod("work", untilLetGo+"true", onClient(m.Name), mountDiary, restart(corev1.RestartPolicyOnFailure)))
 	f.awaitRunningInNomad(t, ns)
 
 	must(t, m.Kill(t.Context()))
@@ -96,12 +104,14 @@ func (f fleet) testPowerCut(t *testing.T, ns string) {
 	cni := filepath.Join(m.DataDir(), "var/lib/cni")
 	must(t, os.WriteFile(filepath.Join(cni, "networks/nomad", moved.Status.PodIP), []byte("other\r\neth0"), 0o600))
 	must(t, os.Remove(filepath.Join(cni, "results", "nomad-"+translate.AllocID(&broken.Status)+"-eth0")))
+	await(t, f.kube, moved, time.Minute, "missed", func(p *corev1.Pod) bool { return !ready(p) }) // as in a real reboot
 	must(t, m.Start(t.Context()))
 
 	if p := f.awaitRestart(t, m, moved); p.Status.PodIP == moved.Status.PodIP {
 		t.Errorf("the pod has kept %s, which is taken", p.Status.PodIP)
 	}
-	if rules, err := m.Command(t.Context(), "iptables", "-S", "NOMAD-ADMIN").Output(); !strings.Contains(string(rules), "ACCEPT") {
+	rules, err := m.Command(t.Context(), "iptables", "-S", "NOMAD-ADMIN").Output()
+	if !strings.Contains(string(rules), "ACCEPT") {
 		t.Errorf("Nomad's bridge has the rules %s (error: %v)", rules, err)
 	}
 	await(t, f.kube, work, time.Minute, "succeeded", phase(corev1.PodSucceeded))

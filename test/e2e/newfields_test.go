@@ -30,7 +30,8 @@ func TestVariablesFromFiles(t *testing.T) {
 	}
 	writer := container("writer", `echo "DISK='d'" >/disk/env; touch /memory/env; `+obedient)
 	writer.VolumeMounts = []corev1.VolumeMount{{Name: "disk", MountPath: "/disk"}, {Name: "memory", MountPath: "/memory"}}
-	p.Spec.Containers, p.Spec.Volumes = append(p.Spec.Containers, writer), []corev1.Volume{emptyDir("disk"), emptyDir("memory")}
+	p.Spec.Containers = append(p.Spec.Containers, writer)
+	p.Spec.Volumes = []corev1.Volume{emptyDir("disk"), emptyDir("memory")}
 	p.Spec.Volumes[1].EmptyDir.Medium = corev1.StorageMediumMemory
 	p = await(t, kube, create(t, kube, namespace(t, kube), p), time.Minute, "waiting for a key", func(p *corev1.Pod) bool {
 		return running("writer")(p) && waits("CreateContainerConfigError", `key "MEMORY" not found`)(p)
@@ -62,7 +63,8 @@ func TestStrictGroups(t *testing.T) {
 		p := fromImage(strings.ToLower(string(policy)), image, "login")
 		p.Spec.Containers[0].Command[2] = "id -G; " + obedient
 		p.Spec.SecurityContext = &corev1.PodSecurityContext{
-			RunAsUser: new(int64(1000)), SupplementalGroups: []int64{7}, FSGroup: new(int64(8)), SupplementalGroupsPolicy: &policy,
+			RunAsUser: new(int64(1000)), SupplementalGroups: []int64{7}, FSGroup: new(int64(8)),
+			SupplementalGroupsPolicy: &policy,
 		}
 		p = await(t, kube, create(t, kube, ns, p), time.Minute, "ready", ready)
 		awaitLog(t, p, want)
@@ -86,7 +88,8 @@ func TestTrustBundles(t *testing.T) {
 	}
 	signer, prefix := "example.com/"+ns, "example.com:"+ns+":"
 	put := func(name, state, text string) {
-		_, err := kube.CertificatesV1beta1().ClusterTrustBundles().Create(t.Context(), &certificatesv1beta1.ClusterTrustBundle{
+		bundles := kube.CertificatesV1beta1().ClusterTrustBundles()
+		_, err := bundles.Create(t.Context(), &certificatesv1beta1.ClusterTrustBundle{
 			ObjectMeta: metav1.ObjectMeta{Name: prefix + name, Labels: map[string]string{"state": state}},
 			Spec:       certificatesv1beta1.ClusterTrustBundleSpec{SignerName: signer, TrustBundle: text},
 		}, metav1.CreateOptions{})

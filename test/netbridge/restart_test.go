@@ -26,6 +26,7 @@ func testDockerRestart(t *testing.T, c *devcluster.Cluster) {
 	}
 	s.expect("boxed home 80 yes", "friend boxed 8080 yes", "boxed friend 80 no", "home boxed 8080 no", "home friend 80 yes")
 	eventually(t, "connection to the Service on-nomad", 30*time.Second, func() bool {
-		return strings.HasPrefix(tryKubectl(c, "exec", "deploy/in-cluster", "--", "sh", "/scripts/call", "on-nomad"), "this is")
+		out := tryKubectl(c, "exec", "deploy/in-cluster", "--", "sh", "/scripts/call", "on-nomad")
+		return strings.HasPrefix(out, "this is")
 	})
 }

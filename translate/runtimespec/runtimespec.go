@@ -221,7 +221,7 @@ type Volume struct {
 // FileValue is the value of a variable from a file in an emptyDir volume.
 type FileValue struct {
 	Name string `json:"name"`
-	// Marker stands for the value in the container's inputs.
+	// Marker represents the value in the container's inputs.
 	Marker   string `json:"marker"`
 	Volume   Volume `json:"volume"`
 	Path     string `json:"path"`

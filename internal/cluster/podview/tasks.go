@@ -9,7 +9,6 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -54,44 +53,6 @@ func (k *Container) SucceededUnseen() bool {
 	last := k.Run.Last()
 	return k.Init && !translate.Sidecar(k.Spec) && k.nomad.State == taskDead && !k.nomad.Failed &&
 		!k.Run.Rebooted && (last == nil || last.Code == nil)
-}
-
-// AwaitsInit reports whether containers wait in a new sandbox for init containers that Nomad does not run. It is false
-// as soon as the first one has its turn. possible is false if one of them must not run a second time.
-func (v View) AwaitsInit() (awaits, possible bool) {
-	plain := func(k *Container) bool { return k.Init && !translate.Sidecar(k.Spec) }
-	i := slices.IndexFunc(v, plain)
-	if i < 0 {
-		return false, true
-	}
-	first := v[i]
-	exit, known := first.LastExit()
-	hasTurn := first.Run.WaitingID != "" || first.Run.Sleeper != ""
-	waits := func(k *Container) bool {
-		exit, ended := k.LastExit()
-		return !k.Init && (k.Run.Started.IsZero() || k.Run.Rebooted && ended && (exit.Replaced || !k.Final(exit.Code)))
-	}
-	succeeded := known && exit.Code == 0 || first.nomad.State == taskDead
-	return first.Run.Rebooted && succeeded && !hasTurn && v.Any(waits),
-		!v.Any(func(k *Container) bool { return plain(k) && k.Run.Rule.Once && k.Run.Rebooted })
-}
-
-// repeats reports whether an init container has started again, and Nomad has yet to report that.
-func (k *Container) repeats() bool {
-	return k.Init && k.Run.Restarts > 0 && k.nomad.State == taskDead && !k.Alloc.ClientTerminalStatus() &&
-		!k.nomad.FinishedAt.IsZero() && k.Run.Started.After(k.nomad.FinishedAt) && lastExit(k.nomad, k.Run.Started) == nil
-}
-
-// Address returns the pod's address at the latest start of a container, if the agent has connected its sandbox. Nomad
-// knows only the first address.
-func (v View) Address() string {
-	var latest podruns.Run
-	for _, k := range v {
-		if k.Run.Sandbox != "" && k.Run.Started.After(latest.Started) {
-			latest = k.Run.Run
-		}
-	}
-	return latest.Address
 }
 
 // StartFailed reports whether the container has never started, although Nomad has tried.

@@ -1,0 +1,49 @@
+package pods
+
+import (
+	"testing"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+)
+
+// Nomad's reports are late, and it misses the start of a sleeper. A real Nomad does that only by chance.
+func TestRepeatInit(t *testing.T) {
+	const restart = "PUT client/allocation/a1/restart "
+	r := newFixture(t)
+	r.Fleet.AgentConnected = func(string) bool { return true }
+	pod := r.pod(func(p *corev1.Pod) { p.Spec.InitContainers = []corev1.Container{{Name: "init", Image: "img"}} })
+	var run agentapi.Run
+	run.Start("1", 0, epoch)
+	run.End("", epoch)
+	run.Last().Code, run.Rebooted = new(int32(0)), true
+	r.runs["init-a1"], r.runs["web-a1"] = run, run
+	states := tasks{"init": ended(0, epoch, epoch), "web": running(1, epoch)}
+	after := func(d time.Duration, want ...string) {
+		t.Helper()
+		r.clock.Step(d)
+		r.must(r.repeatInit(ctx, r.newPass(pod, entry("running", states), true)))
+		r.wantRequests(want...)
+	}
+	after(0, restart)
+	after(30 * second)
+
+	states["init"].State = "pending"
+	states["init"].Events = append(states["init"].Events,
+		&api.TaskEvent{Type: api.TaskRestartSignal, Time: r.clock.Now().UnixNano()})
+	after(0, restart+"web")
+	after(second)
+
+	run.WaitingID = "2"
+	r.runs["init-a1"] = run
+	after(time.Hour)
+
+	run.Rule.Once = true
+	r.runs["init-a1"] = run
+	if d := r.disruptionOf(r.newPass(pod, entry("running", states), true)); d.reason != reasonNetworkLost {
+		t.Errorf("got %+v for an init container that must not run again", d)
+	}
+}
