@@ -98,8 +98,8 @@ func (a Access) Provisioner(name string, parameters map[string]string, driver *s
 	case driver != nil && ptr.Deref(driver.AttachRequired, true):
 		return unsupported("attachRequired")
 	case !a.Lists(name):
-		return fmt.Errorf("CSI driver %s is not allowed: add it to virtualNodes[].hostAccess.csiDrivers, "+
-			"or use StorageClass nomad-host-volume", name)
+		return fmt.Errorf("CSI driver %s is not allowed: use StorageClass nomad-host-volume, "+
+			"or add the driver to virtualNodes[].hostAccess.csiDrivers", name)
 	case driver == nil:
 		return fmt.Errorf("CSI driver %s %w", name, ErrNoDriver)
 	case len(driver.TokenRequests) > 0:
