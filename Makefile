@@ -149,9 +149,11 @@ compile-race:
 # These end-to-end tests require more third-party programs, which take long to build.
 MONITORING_TESTS := ^Test(AlertRules|Autoscaling|Monitoring|TopNodes)$$
 
-# The other end-to-end tests have six parts. A test that no list names is in e2e-pods.
+# The other end-to-end tests have seven parts. A test that no list names is in e2e-pods.
+# These measure fractions of a second, which even the start of one other cluster changes:
+ALONE_TESTS := ContainerStartDelay
 # These measure time, memory or connections, or disturb the shared cluster:
-QUIET_TESTS := BackoffTiming ClientUpgrade ContainerStartDelay ExecBulk FinishedPods HangingPreStopHook KilledClients \
+QUIET_TESTS := BackoffTiming ClientUpgrade ExecBulk FinishedPods HangingPreStopHook KilledClients \
 	Logs LogsOfRuns ProbeTimeout ReadinessProbe RemoteCommand ShortSecondRun StopSignalOfImage TwoClustersOnOneNomad
 # These use only their own clusters:
 FLEET_TESTS := Chaos Fleet
@@ -161,21 +163,23 @@ CLUSTER_TESTS := AccessControl AgentConnections DiskPressure EphemeralContainers
 HEAVY_TESTS := ClaimLock DiskLimits Example.* PrivateRegistry RuntimesAgree Thorough.* VirtualMachine.*
 # These share a cluster with two clients and a storage server:
 STORAGE_TESTS := Storage.*
+LISTED_TESTS = $(ALONE_TESTS) $(QUIET_TESTS) $(FLEET_TESTS) $(CLUSTER_TESTS) $(HEAVY_TESTS) $(STORAGE_TESTS)
 
 named = ^Test($(subst $() ,|,$(strip $1)))$$
 # The factor for the time limits of waits.
 PATIENCE ?= 3
 E2E = PATH="$(CURDIR)/bin:$$PATH" tools/test/apart.sh $(TEST) -count=1 -timeout 40m ./test/e2e -patience=$(PATIENCE)
-E2E_PARTS := e2e-quiet e2e-pods e2e-heavy e2e-fleet e2e-clusters e2e-storage e2e-scale
+E2E_PARTS := e2e-alone e2e-quiet e2e-pods e2e-heavy e2e-fleet e2e-clusters e2e-storage e2e-scale
 
 .PHONY: test-e2e $(E2E_PARTS)
 test-e2e: $(E2E_PARTS) ## Run the end-to-end tests with real components
 $(E2E_PARTS): programs bin/runsc
+e2e-alone:
+	$(E2E) -run '$(call named,$(ALONE_TESTS))'
 e2e-quiet:
 	$(E2E) -parallel 2 -run '$(call named,$(QUIET_TESTS))'
 e2e-pods:
-	$(E2E) -parallel 5 \
-		-skip '$(MONITORING_TESTS)|$(call named,$(QUIET_TESTS) $(FLEET_TESTS) $(CLUSTER_TESTS) $(HEAVY_TESTS) $(STORAGE_TESTS))'
+	$(E2E) -parallel 5 -skip '$(MONITORING_TESTS)|$(call named,$(LISTED_TESTS))'
 e2e-heavy:
 	$(E2E) -parallel 2 -run '$(call named,$(HEAVY_TESTS))' -skip '$(call named,$(QUIET_TESTS) $(CLUSTER_TESTS))'
 e2e-fleet: storage-programs
@@ -373,6 +377,7 @@ suite-programs:
 BACKGROUND := compile-race,lint
 QUIET_STAGE := e2e-quiet,unit-plain,unit-race,e2e-scale test-netbridge-short,test-burst-short,install-demo
 BUSY_STAGE := e2e-pods,e2e-heavy e2e-fleet,test-dev e2e-clusters,test-apps-short install-steps,e2e-storage
+LAST_STAGE := e2e-alone
 
 .PHONY: test
 test: programs ## Run lint and all tests of CI (as root)
@@ -380,7 +385,7 @@ test: programs ## Run lint and all tests of CI (as root)
 		storage-programs
 	@TEST_EVERYTHING=1 GOTEST='bin/built/gotestsum --format=testname --hide-summary=skipped --' \
 		PART_MAKE='$(MAKE_COMMAND) --no-print-directory -o programs -o network-programs -o storage-programs' \
-		tools/test/lanes.sh '$(BACKGROUND)' '$(QUIET_STAGE)' '$(BUSY_STAGE)'
+		tools/test/lanes.sh '$(BACKGROUND)' '$(QUIET_STAGE)' '$(BUSY_STAGE)' '$(LAST_STAGE)'
 
 .PHONY: test-long
 test-long: ## Run the tests of monitoring, and a few conformance specs (not in CI)
