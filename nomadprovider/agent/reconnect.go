@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
+	"strconv"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -56,12 +56,15 @@ func (r *runs) connect(ctx context.Context, name string) error {
 	allocation := podruns.Allocation(name)
 	sandbox := r.Dir.Sandbox(allocation)
 	pid, started, err := r.process(ctx, assume.SandboxName(allocation))
-	if err != nil || sandbox.ID == started && !sandbox.Connecting {
+	id := strconv.FormatInt(started.UnixNano(), 10)
+	if err != nil || sandbox.ID == id && !sandbox.Connecting {
 		return err
 	}
-	// If a container still runs, it has the pod's address in an older namespace, or has deleted that address.
+	// If a container still runs, it has the pod's address in an older namespace. If one has run in this namespace,
+	// it has deleted the address itself, and the plugins must not work on what it has left.
 	containers, idle := r.runsOf(allocation), true
 	for _, run := range containers {
+		idle = idle && (run.Rebooted || run.Started.Before(started))
 		if run.Running() {
 			pid, _, err := r.process(ctx, run.ID)
 			if err != nil {
@@ -71,7 +74,7 @@ func (r *runs) connect(ctx context.Context, name string) error {
 		}
 	}
 	if pid != 0 && idle {
-		sandbox = podruns.Sandbox{ID: started, Connecting: true}
+		sandbox = podruns.Sandbox{ID: id, Connecting: true}
 		if err := r.Dir.WriteSandbox(allocation, sandbox); err != nil {
 			return err
 		}
@@ -81,7 +84,7 @@ func (r *runs) connect(ctx context.Context, name string) error {
 			}
 		}
 		e := agentapi.Event{Reason: reasonSandboxChanged, Message: "Pod sandbox changed, and was connected again"}
-		if err := r.connectProcess(ctx, allocation, pid); ctx.Err() != nil {
+		if sandbox.Address, err = r.connectProcess(ctx, allocation, pid); ctx.Err() != nil {
 			return ctx.Err()
 		} else if err != nil {
 			r.Log.Warn("connecting a pod's sandbox failed", "allocation", allocation, "error", err)
@@ -92,33 +95,35 @@ func (r *runs) connect(ctx context.Context, name string) error {
 	if !sandbox.Connecting {
 		return nil
 	}
-	return r.Dir.WriteSandbox(allocation, podruns.Sandbox{ID: sandbox.ID})
+	sandbox.Connecting = false
+	return r.Dir.WriteSandbox(allocation, sandbox)
 }
 
 // connectProcess pins the namespace first, because the plugins must never get that of a later process with this ID.
-func (r *runs) connectProcess(ctx context.Context, allocation string, pid int) error {
+func (r *runs) connectProcess(ctx context.Context, allocation string, pid int) (address string, err error) {
 	namespace, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer namespace.Close()
 	if now, _, err := r.process(ctx, assume.SandboxName(allocation)); now != pid {
-		return errors.Join(errors.New("the sandbox has ended"), err)
+		return "", errors.Join(errors.New("the sandbox has ended"), err)
 	}
 	path := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), namespace.Fd())
 	return reconnect.Pod(ctx, allocation, path, reconnect.PluginDirs(r.Nomad.Files()))
 }
 
-// process returns the main process of a container, or 0, and the time of its start as a file name.
-func (r *runs) process(ctx context.Context, container string) (pid int, started string, err error) {
+// process returns the main process of a container, or 0, and the time of its start.
+func (r *runs) process(ctx context.Context, container string) (pid int, started time.Time, err error) {
 	c, err := r.Docker.ContainerInspect(ctx, container, client.ContainerInspectOptions{})
 	switch {
 	case errdefs.IsNotFound(err):
-		return 0, "", nil
+		return 0, started, nil
 	case err != nil || c.Container.State == nil:
-		return 0, "", err
+		return 0, started, err
 	}
-	return c.Container.State.Pid, strings.ReplaceAll(c.Container.State.StartedAt, ":", ""), nil
+	started, err = time.Parse(time.RFC3339Nano, c.Container.State.StartedAt)
+	return c.Container.State.Pid, started, err
 }
 
 // runsOf returns the records of an allocation's containers, by name.

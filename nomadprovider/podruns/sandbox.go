@@ -5,6 +5,8 @@ package podruns
 type Sandbox struct {
 	// ID differs for each start of the pause container.
 	ID string `json:"id"`
+	// Address is the one that the CNI plugins have assigned. A pod with NET_ADMIN can put others into its namespace.
+	Address string `json:"address,omitempty"`
 	// Connecting is true until the agent has succeeded or given up.
 	Connecting bool `json:"connecting,omitempty"`
 }

@@ -65,7 +65,10 @@ func (c *call) recordStart() {
 	default:
 		err = n.change(func(r *podruns.Run) {
 			r.Address, r.DockerImage, r.ImageStopSignal = n.Address, n.Image, n.StopSignal
-			r.ImageName, r.Sandbox = n.ImageName, podruns.System.Sandbox(podruns.Allocation(n.Name)).ID
+			sandbox := podruns.System.Sandbox(podruns.Allocation(n.Name))
+			if r.ImageName, r.Sandbox = n.ImageName, sandbox.ID; sandbox.ID != "" {
+				r.Address = sandbox.Address // the pod's status gets this one
+			}
 			r.Start(c.id, nextRun(r, podlogs.System, n.Log), time.Now())
 		})
 		if n.Log != "" {

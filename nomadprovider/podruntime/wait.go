@@ -71,7 +71,7 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 	if time.Until(run.Next) > maxWait {
 		return permission{at: run.Next}, writeRecord(name, run, want, "")
 	}
-	agentDecides := run.Rebooted || run.Disconnected ||
+	agentDecides := run.Rebooted || run.Disconnected || podruns.System.Sandbox(podruns.Allocation(name)).Connecting ||
 		first && len(want.Rule.After) > 0 || !first && len(want.Rule.Final) > 0
 	lacksVolumes := func() bool { return want.Mounts && !mountdirs.System.Ready(podruns.Allocation(name)) }
 	agentDecides = agentDecides || lacksVolumes()

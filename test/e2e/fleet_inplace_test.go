@@ -107,8 +107,9 @@ func (f fleet) testPowerCut(t *testing.T, ns string) {
 	await(t, f.kube, moved, time.Minute, "missed", func(p *corev1.Pod) bool { return !ready(p) }) // as in a real reboot
 	must(t, m.Start(t.Context()))
 
-	if p := f.awaitRestart(t, m, moved); p.Status.PodIP == moved.Status.PodIP {
-		t.Errorf("the pod has kept %s, which is taken", p.Status.PodIP)
+	back := f.awaitRestart(t, m, moved)
+	if back.Status.PodIP == moved.Status.PodIP {
+		t.Errorf("the pod has kept %s, which is taken", back.Status.PodIP)
 	}
 	rules, err := m.Command(t.Context(), "iptables", "-S", "NOMAD-ADMIN").Output()
 	if !strings.Contains(string(rules), "ACCEPT") {
@@ -122,6 +123,25 @@ func (f fleet) testPowerCut(t *testing.T, ns string) {
 	if got := readDiary(t, dir); got != "finished never" {
 		t.Errorf("got the starts %q, want one of each pod", got)
 	}
+
+	if p := f.changeNetwork(t, m, back, "ip address add 192.0.2.9/32 dev lo"); p.Status.PodIP != back.Status.PodIP {
+		t.Errorf("the pod has chosen the address %s for its status", p.Status.PodIP)
+	}
+	fresh := f.run(t, ns, pod("fresh", obedient, onClient(m.Name), restart(corev1.RestartPolicyAlways)))
+	if p := f.changeNetwork(t, m, fresh, "ip link delete eth0"); p.Status.Reason != "NetworkLost" {
+		t.Errorf("the agent has connected a namespace that the pod has prepared: %s", describe(p))
+	}
+}
+
+// changeNetwork does what a container with NET_ADMIN can do, and then lets it crash.
+func (f fleet) changeNetwork(t *testing.T, m *devcluster.Machine, p *corev1.Pod, command string) *corev1.Pod {
+	t.Helper()
+	name := "c-" + translate.AllocID(&p.Status)
+	pid, err := docker(t, m, "inspect", "--format={{.State.Pid}}", name)
+	must(t, err)
+	must(t, m.Command(t.Context(), "nsenter", "--net", "--target", strings.TrimSpace(pid), "sh", "-c", command).Run())
+	_, _ = docker(t, m, "kill", name) // can fail if Nomad removes the container first; the wait shows the effect
+	return f.awaitOutcome(t, p)
 }
 
 // testLateDocker creates a pod while Nomad knows that its only client has no Docker. Nomad looks twice a minute.

@@ -260,7 +260,7 @@ func TestStorageMountRecovery(t *testing.T) {
 	c.killAgents(t)
 	c.start(t, devcluster.NomadKubelet)
 	next := c.user(t, "next", "stat -fc %t /data | tee -a /data/starts; "+obedient, restart(corev1.RestartPolicyAlways),
-		func(p *corev1.Pod) { p.Spec.HostNetwork = true }) // so it survives the reboot
+		func(p *corev1.Pod) { p.Spec.HostNetwork = true })
 	await(t, kube, next, time.Minute, "ready", ready)
 	c.remove(t, p)
 	c.wantCalls(t, "Stage Publish Publish Unpublish")

@@ -23,22 +23,22 @@ const timeout = 2 * time.Minute
 var oneAtATime sync.Mutex
 
 // Pod connects the network namespace at a path as Nomad has connected an allocation. The pod keeps its addresses if
-// they are free. After an error, it has none.
-func Pod(ctx context.Context, allocation, namespace string, pluginDirs []string) error {
+// they are free. Pod returns the IPv4 address that the plugins have assigned. After an error, the pod has none.
+func Pod(ctx context.Context, allocation, namespace string, pluginDirs []string) (address string, err error) {
 	oneAtATime.Lock()
 	defer oneAtATime.Unlock()
 	cni := libcni.NewCNIConfigWithCacheDir(pluginDirs, assume.CNICache, nil)
 	cached, err := cni.GetCachedAttachments(allocation)
 	if err != nil || len(cached) != 1 {
-		return errors.Join(fmt.Errorf("%s has %d networks of the pod instead of one", assume.CNICache, len(cached)), err)
+		return "", errors.Join(fmt.Errorf("%s has %d networks of the pod, not one", assume.CNICache, len(cached)), err)
 	}
 	was := cached[0]
 	network, err := libcni.ConfListFromBytes(was.Config)
 	if err != nil {
-		return err
+		return "", err
 	}
 	if err := openBridge(network); err != nil {
-		return fmt.Errorf("add the rule for Nomad's bridge to %s: %w", assume.BridgeChain, err)
+		return "", fmt.Errorf("add the rule for Nomad's bridge to %s: %w", assume.BridgeChain, err)
 	}
 	anyAddress := libcni.RuntimeConf{
 		ContainerID: allocation, NetNS: namespace, IfName: was.IfName, CapabilityArgs: was.CapabilityArgs,
@@ -48,7 +48,9 @@ func Pod(ctx context.Context, allocation, namespace string, pluginDirs []string)
 		anyAddress.Args = append(anyAddress.Args, ignoreUnknown)
 	}
 	sameAddress := anyAddress
-	sameAddress.Args = slices.Concat(anyAddress.Args, addresses(cni, network, &anyAddress))
+	ip, mac := addresses(cni, network, &anyAddress) // the MAC address is in the ARP caches of the pod's peers
+	known := slices.DeleteFunc([][2]string{{argIP, ip}, {argMAC, mac}}, func(arg [2]string) bool { return arg[1] == "" })
+	sameAddress.Args = slices.Concat(anyAddress.Args, known)
 
 	limited := func(call func(context.Context) error) error {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -59,12 +61,13 @@ func Pod(ctx context.Context, allocation, namespace string, pluginDirs []string)
 	for _, attempt := range []*libcni.RuntimeConf{&sameAddress, &sameAddress, &anyAddress} {
 		err = limited(func(ctx context.Context) error { _, err := cni.AddNetworkList(ctx, network, attempt); return err })
 		if err == nil {
-			return nil
+			address, _ = addresses(cni, network, attempt)
+			return address, nil
 		}
 		undo := func(ctx context.Context) error { return cni.DelNetworkList(ctx, network, &anyAddress) }
 		err = errors.Join(err, limited(undo), RemoveRules(allocation))
 	}
-	return err
+	return "", err
 }
 
 // The CNI_ARGS that ask for addresses. Not each plugin knows them.
@@ -72,23 +75,25 @@ const argIP, argMAC = "IP", "MAC"
 
 var ignoreUnknown = [2]string{"IgnoreUnknown", "true"}
 
-// addresses returns the arguments that ask for the pod's last addresses. The MAC address is in its peers' ARP caches.
-func addresses(cni libcni.CNI, network *libcni.NetworkConfigList, pod *libcni.RuntimeConf) (args [][2]string) {
+// addresses returns the pod's addresses from the latest result of the plugins. An unknown one is empty.
+func addresses(cni libcni.CNI, network *libcni.NetworkConfigList, pod *libcni.RuntimeConf) (ip, mac string) {
 	cached, err := cni.GetNetworkListCachedResult(network, pod)
 	if err != nil || cached == nil {
-		return nil
+		return "", ""
 	}
 	result, err := current.GetResult(cached)
 	if err != nil {
-		return nil
+		return "", ""
 	}
-	if i := slices.IndexFunc(result.IPs, func(c *current.IPConfig) bool { return c.Address.IP.IsGlobalUnicast() }); i >= 0 {
-		args = append(args, [2]string{argIP, result.IPs[i].Address.IP.String()})
-	}
-	for _, device := range result.Interfaces {
-		if device.Name == pod.IfName && device.Sandbox != "" && device.Mac != "" {
-			args = append(args, [2]string{argMAC, device.Mac})
+	for _, c := range result.IPs {
+		if ip == "" && c.Address.IP.To4().IsGlobalUnicast() {
+			ip = c.Address.IP.String()
 		}
 	}
-	return args
+	for _, device := range result.Interfaces {
+		if device.Name == pod.IfName && device.Sandbox != "" {
+			mac = device.Mac
+		}
+	}
+	return ip, mac
 }
