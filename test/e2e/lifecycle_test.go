@@ -46,11 +46,11 @@ func letGo(t *testing.T, dir string) {
 	must(t, os.WriteFile(filepath.Join(dir, "go"), nil, 0o644))
 }
 
-// readDiary returns the words in /diary/log.
+// readDiary returns the words in /diary/log. A container can be Ready before it has created the file.
 func readDiary(t *testing.T, dir string) string {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(dir, "log"))
-	if err != nil {
+	if err != nil && !os.IsNotExist(err) {
 		t.Fatal(err)
 	}
 	return strings.Join(strings.Fields(string(data)), " ")
