@@ -151,7 +151,7 @@ MONITORING_TESTS := ^Test(AlertRules|Autoscaling|Monitoring|TopNodes)$$
 
 # The other end-to-end tests have seven parts. A test that no list names is in e2e-pods.
 # These measure fractions of a second, which even the start of one other cluster changes:
-ALONE_TESTS := ContainerStartDelay
+ALONE_TESTS := ContainerStartDelay ShortPull
 # These measure time, memory or connections, or disturb the shared cluster:
 QUIET_TESTS := BackoffTiming ClientUpgrade ExecBulk FinishedPods HangingPreStopHook KilledClients \
 	Logs LogsOfRuns ProbeTimeout ReadinessProbe RemoteCommand ShortSecondRun StopSignalOfImage TwoClustersOnOneNomad

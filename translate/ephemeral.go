@@ -91,17 +91,22 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 
 // newEphemeralJob creates a job like a pod's job, but on the client of the pod's allocation and without restarts.
 func (b *builder) newEphemeralJob(c *container, alloc *api.Allocation) {
-	b.newJob()
-	b.job.ID = new(EphemeralJobID(b.in.Cluster, b.pod.UID, c.Name))
-	b.job.Name = new(b.pod.Namespace + "/" + b.pod.Name + "/" + c.Name)
+	b.newSideJob(c.Name, "Ephemeral container of ", alloc.NodeID)
 	b.job.Type = new(api.JobTypeBatch)
 	b.job.Update, b.group.Update, b.group.Migrate = nil, nil, nil
-	b.job.UI.Description = "Ephemeral container of " + b.job.UI.Description
-	b.job.Constraints = []*api.Constraint{{LTarget: "${node.unique.id}", Operand: "=", RTarget: alloc.NodeID}}
 	if d := b.dns(); d != nil {
 		// Set the DNS configuration, so that Nomad writes resolv.conf for the task.
 		b.group.Networks = []*api.NetworkResource{{Mode: "host", DNS: d}}
 	}
+}
+
+// newSideJob creates a further job of the pod, on its client.
+func (b *builder) newSideJob(name, description, client string) {
+	b.newJob()
+	b.job.ID = new(EphemeralJobID(b.in.Cluster, b.pod.UID, name))
+	b.job.Name = new(b.pod.Namespace + "/" + b.pod.Name + "/" + name)
+	b.job.UI.Description = description + b.job.UI.Description
+	b.job.Constraints = []*api.Constraint{{LTarget: "${node.unique.id}", Operand: "=", RTarget: client}}
 }
 
 // joinNamespaces makes the container share the pod's Linux namespaces (PID and network).

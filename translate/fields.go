@@ -76,6 +76,9 @@ func (b *builder) resourceValue(c *container, ref *corev1.ResourceFieldSelector,
 	if part == "requests" && !present {
 		q, present = c.Resources.Limits[corev1.ResourceName(name)]
 	}
+	if all := firstSet(b.pod.Spec.Resources).Limits[corev1.ResourceName(name)]; part == "limits" && q.IsZero() {
+		q, present = all, present || !all.IsZero()
+	}
 	if all, known := b.in.Allocatable[corev1.ResourceName(name)]; part == "limits" && q.IsZero() && known {
 		q, present = all, true
 	}

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -52,6 +53,11 @@ type ContainerInputs struct {
 	Program *Program
 	// SubPaths has the value of each subPathExpr, by mount path.
 	SubPaths map[string]Value
+	Size     inputs.Size `json:",omitzero"`
+	// ImageVolumes are those that the container mounts, without logins.
+	ImageVolumes []inputs.ImageVolume `json:",omitempty"`
+	// First is true if the container waits for no other one.
+	First bool `json:",omitempty"`
 	// SharePID is true if the container joins the PID namespace of the pod's sandbox.
 	SharePID bool
 	// Init is true for an init container that is no sidecar.
@@ -79,6 +85,7 @@ func (b *builder) withInputs(c *container, translate func(*container)) {
 		in.Invalid, in.Program, in.SubPaths = err.Error(), &Program{}, nil
 	}
 	in.SharePID, in.Init = b.sharesPID(), c.init && !c.sidecar
+	in.ImageVolumes, in.First = b.imageVolumes(c), !in.Ephemeral && len(c.runtimeSpec.Rule.After) == 0
 	b.inputs = append(b.inputs, *in)
 }
 

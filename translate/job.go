@@ -54,6 +54,7 @@ type builder struct {
 
 	// Caches that keep the time linear.
 	mountsByVolume map[string][]corev1.VolumeMount
+	podPlan        *podPlan
 	byName         map[string]*container
 	objects        map[objectName]objectKeys
 	services       map[string]string
@@ -204,13 +205,17 @@ func (b *builder) newJob() {
 	if slices.ContainsFunc(b.pod.Spec.Containers, again) || b.sidecarsEndInOrder() {
 		// This pod must restart a container after exit code 0, or stop its sidecars in order. A batch job can do
 		// neither, so use a service job.
-		b.job.Type = new(api.JobTypeService)
-		// MaxParallel 0 turns off Nomad's deployments, which a pod does not need.
-		b.job.Update = &api.UpdateStrategy{MaxParallel: new(0)}
-		b.group.Update = &api.UpdateStrategy{MaxParallel: new(0)}
-		// Here it makes a drain wait until its deadline, as for a batch job. nomad-kubelet evicts the pod meanwhile.
-		b.group.Migrate = &api.MigrateStrategy{MaxParallel: new(0)}
+		b.serviceJob()
 	}
+}
+
+func (b *builder) serviceJob() {
+	b.job.Type = new(api.JobTypeService)
+	// MaxParallel 0 turns off Nomad's deployments, which a pod does not need.
+	b.job.Update = &api.UpdateStrategy{MaxParallel: new(0)}
+	b.group.Update = &api.UpdateStrategy{MaxParallel: new(0)}
+	// Here it makes a drain wait until its deadline, as for a batch job. nomad-kubelet evicts the pod meanwhile.
+	b.group.Migrate = &api.MigrateStrategy{MaxParallel: new(0)}
 }
 
 // sidecarsEndInOrder reports whether the sidecars need an ordered shutdown: there are several, or one has a preStop

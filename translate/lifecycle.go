@@ -183,9 +183,9 @@ func (b *builder) restart(c *container) {
 func (b *builder) sleepsForInputs() bool { return b.hasInputs() && b.runtime.Driver == DriverDocker }
 
 // Nomad can try to start a task before the agent has created the alias of its image. With this restart policy, it tries
-// again for more than a second before it waits for the end of the interval.
+// again for more than three seconds before it waits for the end of the interval. That covers a short pull.
 const (
-	aliasRestarts = 8
+	aliasRestarts = 24
 	aliasInterval = 15 * time.Second
 	aliasDelay    = 150 * time.Millisecond
 )

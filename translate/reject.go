@@ -34,9 +34,7 @@ func (b *builder) checkPod() {
 	if isTrue(spec.ShareProcessNamespace) && !b.ownAddress() {
 		b.reject("spec.shareProcessNamespace", "requires a pod that does not use the client's network")
 	}
-	if asksForResources(spec.Resources) {
-		b.reject("spec.resources", "pod-level resources are not supported: set the resources of the containers")
-	}
+	b.checkPodResources()
 	if len(spec.ResourceClaims) > 0 {
 		b.reject("spec.resourceClaims", "dynamic resource allocation is not supported")
 	}

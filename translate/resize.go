@@ -1,53 +1,71 @@
 package translate
 
 import (
-	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"time"
 
+	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
 )
 
-// reportResources sets the resources in a container's status. They keep their initial values even if the spec changes,
-// because Nomad cannot resize a running allocation.
-func reportResources(st *corev1.ContainerStatus, c *corev1.Container, prev *corev1.ContainerStatus) {
-	st.Resources, st.AllocatedResources = prev.Resources, prev.AllocatedResources
-	if st.Resources == nil {
-		st.Resources = &corev1.ResourceRequirements{
-			Requests: c.Resources.Requests.DeepCopy(), Limits: c.Resources.Limits.DeepCopy(),
+// Reservation returns what Nomad would reserve for the job of a pod of containers.
+func Reservation(pod *corev1.Pod, node NodeProfile) podsize.Reservation {
+	b := newBuilder(pod, Inputs{Node: node, Layout: LayoutInputs})
+	b.findRuntime()
+	b.group = &api.TaskGroup{}
+	var inits, sidecars, mains podsize.Reservation
+	for _, c := range b.containers() {
+		b.newTask(c)
+		b.resources(c)
+		sum := &mains
+		if c.sidecar {
+			sum = &sidecars
+		} else if c.init {
+			sum = &inits
 		}
-		st.AllocatedResources = c.Resources.Requests.DeepCopy()
+		sum.MHz += int64(*c.task.Resources.CPU)
+		sum.MB += int64(*c.task.Resources.MemoryMB)
 	}
+	mains = mains.Max(inits)
+	return podsize.Reservation{MHz: mains.MHz + sidecars.MHz, MB: mains.MB + sidecars.MB}
 }
 
-// setResize marks a requested resize as infeasible, as a kubelet does if it can never grant the resize (KEP-1287).
-func setResize(s *corev1.PodStatus, pod *corev1.Pod, now metav1.Time) {
-	name := ""
-	for _, lists := range []struct {
-		specs    []corev1.Container
-		statuses []corev1.ContainerStatus
-	}{{pod.Spec.InitContainers, s.InitContainerStatuses}, {pod.Spec.Containers, s.ContainerStatuses}} {
-		for i := range lists.statuses {
-			given, wanted := lists.statuses[i].Resources, &lists.specs[i].Resources
-			if given != nil && !(equality.Semantic.DeepEqual(given.Requests, wanted.Requests) &&
-				equality.Semantic.DeepEqual(given.Limits, wanted.Limits)) {
-				name = lists.specs[i].Name
-			}
-		}
+// GrowthJob returns a job that only reserves, on the client of a pod that has outgrown its own job.
+func GrowthJob(pod *corev1.Pod, client string, amount podsize.Reservation, in Inputs) *api.Job {
+	b := newBuilder(pod, in)
+	b.newSideJob(podsize.GrowthName, "Growth of ", client)
+	b.serviceJob()
+	b.group.ReschedulePolicy = nil // Nomad's default: unlike a pod, it can be replaced
+	b.group.Tasks = []*api.Task{{
+		Name: "reserve", Driver: "raw_exec", LogConfig: b.logs(), KillSignal: "SIGKILL",
+		Config: map[string]any{"command": "sleep", "args": []string{strconv.Itoa(math.MaxInt32)}},
+		Resources: &api.Resources{
+			CPU: new(max(clampInt(amount.MHz), minCPU)), MemoryMB: new(max(clampInt(amount.MB), minMemoryMB)),
+		},
+		// A task that waits for its restart keeps its reservation.
+		RestartPolicy: &api.RestartPolicy{
+			Attempts: new(1), Interval: new(time.Hour), Mode: new(api.RestartPolicyModeDelay),
+		},
+	}}
+	b.group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new(minDiskMB)}
+	return b.job
+}
+
+// resizeInput returns the size of a container for its inputs.
+func resizeInput(c *container, mhz int, m memoryPlan) inputs.Size {
+	restarts := func(name corev1.ResourceName) bool {
+		return slices.Contains(c.ResizePolicy,
+			corev1.ContainerResizePolicy{ResourceName: name, RestartPolicy: corev1.RestartContainer})
 	}
-	if name != "" && !isTerminal(s.Phase) {
-		setCondition(s, corev1.PodCondition{
-			Type: corev1.PodResizePending, Status: corev1.ConditionTrue, Reason: corev1.PodReasonInfeasible,
-			ObservedGeneration: pod.Generation,
-			Message: fmt.Sprintf("the resources of container %s cannot be changed while it runs, because Nomad would replace "+
-				"the pod's allocation: create a new pod", name),
-		}, now)
-		return
-	}
-	for i := range s.Conditions {
-		if s.Conditions[i].Type == corev1.PodResizePending {
-			s.Conditions = append(s.Conditions[:i:i], s.Conditions[i+1:]...)
-			return
-		}
+	r := *c.runtimeSpec.Resources
+	r.CPUShares, r.MemoryLimit, r.MemoryReservation = min(mhz, maxShares), int64(m.limit)*mebi, int64(m.reserve)*mebi
+	return inputs.Size{
+		Amounts: podsize.Amounts(&c.Resources), Resources: r,
+		RestartForCPU: restarts(corev1.ResourceCPU), RestartForMemory: restarts(corev1.ResourceMemory),
 	}
 }

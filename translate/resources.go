@@ -17,6 +17,8 @@ const (
 	// minCPU is the smallest CPU reservation of a task, in MHz. Each MHz becomes one CPU share, and runc needs at least
 	// 2 shares.
 	minCPU = 2
+	// maxShares is the kernel's largest number of CPU shares.
+	maxShares = 1 << 18
 	// minMemoryMB is the smallest memory reservation that Nomad accepts (api.MinResources).
 	minMemoryMB = 10
 	// unlimitedMemory is the memory_max, in MiB, of containers without a limit. We use 1 TiB, because Nomad before
@@ -47,13 +49,14 @@ func (b *builder) resources(c *container) {
 	}
 	if b.runtime.Driver == DriverDocker {
 		c.runtimeSpec.Resources = b.runtimeResources(c)
+		if b.in.Resizable {
+			c.inputs.Size = resizeInput(c, *r.CPU, memoryPlan{reserve: reserve, limit: limit})
+		}
 		b.reserveOnce(c, limit)
 	}
+	b.applyPodLevel(c, limit)
 	if m.note != "" && b.runtime.Driver != DriverMock {
 		b.note(c.path+".resources."+m.field, "%s", m.note)
-	}
-	if len(c.ResizePolicy) > 0 {
-		b.note(c.path+".resizePolicy", "resources are not resized in place")
 	}
 	if len(c.Resources.Claims) > 0 {
 		b.reject(c.path+".resources.claims", "dynamic resource allocation is not supported")
@@ -136,6 +139,10 @@ func (b *builder) mhz(c *container) int {
 		// for a smaller limit can be below the kernel's minimum.
 		c.config["cpu_hard_limit"] = true
 	}
+	return b.toMHz(milli)
+}
+
+func (b *builder) toMHz(milli int64) int {
 	perCore := b.in.Node.MHzPerCore
 	if perCore <= 0 {
 		perCore = 1000
@@ -152,10 +159,17 @@ type memoryPlan struct {
 }
 
 // memory returns the container's memory reservation and limit. They can differ only if Nomad's memory oversubscription
-// is on.
+// is on, or with pod-level resources.
 func (b *builder) memory(c *corev1.Container) memoryPlan {
-	req, hasReq := c.Resources.Requests[corev1.ResourceMemory]
-	lim, hasLim := c.Resources.Limits[corev1.ResourceMemory]
+	if p := b.podLevel(); p.memory.limit > 0 {
+		return p.memoryOf(c)
+	}
+	return b.memoryFor(c.Resources)
+}
+
+func (b *builder) memoryFor(r corev1.ResourceRequirements) memoryPlan {
+	req, hasReq := r.Requests[corev1.ResourceMemory]
+	lim, hasLim := r.Limits[corev1.ResourceMemory]
 	hasReq, hasLim = hasReq && !req.IsZero(), hasLim && !lim.IsZero()
 	reserve := max(b.in.Node.DefaultMemoryMB, minMemoryMB)
 	if hasLim {

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -49,6 +50,8 @@ type Facts struct {
 	Unplaced string
 	// Held has the state of each container that waits for its image or its environment, by task.
 	Held map[string]*corev1.ContainerStateWaiting
+	// Resize has the sizes of the containers. If it is zero, they keep those of the last status.
+	Resize podsize.State
 	// Waiting, if set, is the state of all containers that have not started. An example is CreateContainerConfigError.
 	Waiting *corev1.ContainerStateWaiting
 }
@@ -159,7 +162,7 @@ func Status(pod *corev1.Pod, alloc *api.Allocation, f Facts) corev1.PodStatus {
 		s.Reason, s.Message = reasonAllocFailed, allocFailure(alloc)
 	}
 	setConditions(&s, pod, alloc, f)
-	setResize(&s, pod, metav1.NewTime(f.Now.Truncate(time.Second)))
+	setResize(&s, pod, f.Resize, metav1.NewTime(f.Now.Truncate(time.Second)))
 	return s
 }
 

@@ -44,7 +44,6 @@ func (v *view) container(c *corev1.Container, prev corev1.ContainerStatus, init 
 		RestartCount: prev.RestartCount, LastTerminationState: prev.LastTerminationState,
 		Started: new(bool),
 	}
-	reportResources(&st, c, &prev)
 	if prev.ContainerID != "" && prev.Image != "" {
 		// A running container keeps its image, even if the pod's spec has changed.
 		st.Image = prev.Image

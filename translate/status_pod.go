@@ -366,7 +366,11 @@ func gates(pod *corev1.Pod, s *corev1.PodStatus) (ok bool, message string) {
 // qosClass computes the pod's QoS class (pkg/apis/core/v1/helper/qos). Usually, the API server has already set it.
 func qosClass(pod *corev1.Pod) corev1.PodQOSClass {
 	guaranteed, bestEffort := true, true
-	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
+	lists := [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers}
+	if asksForResources(pod.Spec.Resources) {
+		lists = [][]corev1.Container{{{Resources: *pod.Spec.Resources}}}
+	}
+	for _, list := range lists {
 		for i := range list {
 			for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
 				req, lim := list[i].Resources.Requests[name], list[i].Resources.Limits[name]

@@ -10,6 +10,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/sharedvolume"
 )
 
@@ -144,7 +145,7 @@ type NodeProfile struct {
 	VirtualNode string
 	// Client is the ID of that client, or empty while no client has this Node.
 	Client string
-	// Limits caps the sum of the requests of the pods on all Nodes of VirtualNode.
+	// Limits caps the sum of the requests of the pods on all Nodes of the virtual node.
 	Limits corev1.ResourceList
 	// Region, Namespace and NodePool define where the jobs run in Nomad.
 	Region, Namespace, NodePool string
@@ -210,6 +211,10 @@ type Inputs struct {
 	TrustBundles []*certificatesv1.ClusterTrustBundle
 	// NewImages makes the inputs of a container follow a change of its image, also after its first start.
 	NewImages bool
+	// Size replaces the resources in the pod's spec for [Upkeep], unless it is nil.
+	Size podsize.Size
+	// Resizable adds each container's size to its inputs.
+	Resizable bool
 }
 
 // Claim is a PersistentVolumeClaim and its volume.

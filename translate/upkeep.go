@@ -13,7 +13,7 @@ import (
 // Upkeep rejects nothing. It returns a [*MissingError] if an object is missing, or if a value that may change has become
 // invalid. Such a value is never used.
 func Upkeep(pod *corev1.Pod, in Inputs) (*Result, error) {
-	b := upkeepBuilder(pod, in)
+	b := upkeepBuilder(in.Size.Pod(pod), in)
 	if b.machine != nil {
 		b = b.withUsableBoot()
 		for _, v := range pod.Spec.Volumes {

@@ -68,6 +68,8 @@ func (b *builder) collectVolumes() {
 			b.claimVolume(v)
 		case s.NFS != nil:
 			b.inlineNFS(v)
+		case s.Image != nil:
+			b.imageVolume(v)
 		case s.ConfigMap != nil, s.Secret != nil, s.DownwardAPI != nil, s.Projected != nil:
 			v.readOnly = true
 			v.mounted = &runtimespec.Volume{Name: v.Name, Kind: runtimespec.VolumeFiles}
@@ -85,7 +87,7 @@ func unsupportedVolume(s *corev1.VolumeSource) string {
 	case s.CSI != nil:
 		return "CSI volumes in the pod spec are not supported"
 	case s.Image != nil:
-		return "image volumes are not supported"
+		return "a VM cannot mount an image volume: put the files on a CD image or into a claim"
 	case s.NFS != nil:
 		return "a VM cannot mount a directory of its client: use a claim for a disk on NFS, or mount it in the guest"
 	case s.GitRepo != nil:

@@ -11,6 +11,7 @@ import (
 	"github.com/fsnotify/fsnotify"
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -32,6 +33,7 @@ func (a *Agent) clean(ctx context.Context) error {
 		if err := a.Logs.Clean(); err != nil {
 			a.Log.Warn("deleting logs failed", "error", err)
 		}
+		go a.runs.collectVolumes()
 		for removed := false; !removed; {
 			select {
 			case <-ctx.Done():
@@ -79,6 +81,9 @@ func (a *Agent) forget(allocation string) {
 	namespace := filepath.Join(assume.NetworkNamespaces, allocation)
 	if unix.Unmount(namespace, unix.MNT_DETACH) == nil {
 		_ = os.Remove(namespace) // the mount point, an empty file
+	}
+	if err := podcgroup.Remove(allocation); err != nil {
+		a.Log.Warn("deleting a pod's cgroup failed", "allocation", allocation, "error", err)
 	}
 	if err := safedir.RemoveAll(podfiles.Dir(allocation)); err != nil {
 		a.Log.Warn("deleting volumes failed", "allocation", allocation, "error", err)

@@ -18,7 +18,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/registrylogin"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -29,6 +28,8 @@ import (
 // image if Docker has it and the pod may use it, and otherwise to a placeholder. So Nomad can create the container. If
 // the image needs a pull, the runtime asks the agent for permission to start. The agent pulls, moves the alias, and
 // then allows the start.
+//
+// A container in the placeholder costs as much as the real one. So if its turn has come, the pull gets a head start.
 
 // imageState is the state of a container's image. [runs.mu] guards all fields but the first.
 type imageState struct {
@@ -36,10 +37,13 @@ type imageState struct {
 	alias sync.Mutex
 	// used is true if the container has inputs, and so an alias.
 	used bool
+	// headStart ends when the placeholder is due. It is nil before the first pull. The lock alias guards it.
+	headStart context.Context
 	// tried is the image of the latest pull.
 	tried inputs.Image
 	// cancel ends the running pull. It is nil if there is none.
 	cancel   context.CancelFunc
+	pulling  context.Context // ends with the latest pull
 	failures int
 	retryAt  time.Time
 }
@@ -82,20 +86,23 @@ func (r *runs) inputsChanged(ctx context.Context, allocation string) error {
 	idle, err := r.addInputs(allocation)
 	for state, in := range idle {
 		state.alias.Lock()
-		if aliasErr := r.createAlias(ctx, allocation, &in); aliasErr != nil {
+		if aliasErr := r.createAlias(ctx, allocation, state, &in); aliasErr != nil {
 			err = errors.Join(err, fmt.Errorf("prepare image %q: %w", in.Image.Name, aliasErr))
 		}
 		state.alias.Unlock()
 	}
 	for name, run := range r.runsOf(allocation) {
-		r.followImage(name, run)
+		r.followInputs(name, run)
 	}
 	r.allowStarts(context.WithoutCancel(ctx), allocation)
 	return err
 }
 
-// createAlias creates the alias of a container unless it exists. It never pulls.
-func (r *runs) createAlias(ctx context.Context, allocation string, in *inputs.Container) error {
+// createAlias creates the alias of a container unless it exists. The caller holds [imageState.alias].
+func (r *runs) createAlias(ctx context.Context, allocation string, state *imageState, in *inputs.Container) error {
+	if state.headStart != nil && state.headStart.Err() == nil {
+		return nil
+	}
 	if id, err := r.Images.Local(ctx, runtimespec.Alias(allocation, in.Task)); id != "" || err != nil {
 		return err
 	}
@@ -103,6 +110,8 @@ func (r *runs) createAlias(ctx context.Context, allocation string, in *inputs.Co
 	alias := inputs.Alias{ID: id, Placeholder: id == ""}
 	switch {
 	case err != nil:
+	case alias.Placeholder && state.headStart == nil && r.pullFirst(allocation, in):
+		return nil
 	case alias.Placeholder:
 		alias.ID, err = r.Images.Placeholder(ctx)
 	case in.Image.Policy != inputs.Always:
@@ -177,91 +186,5 @@ func ownLogins(nomad registrylogin.Nomad, log hclog.Logger) func(context.Context
 func (r *runs) pullEvents(log string) imagepull.Events {
 	return func(reason, message string) {
 		r.publish(agentapi.Change{Log: log, Event: &agentapi.Event{Reason: reason, Message: message}})
-	}
-}
-
-// preparedLocked reports whether a container whose turn has come has its image and a valid environment. If not, it
-// starts a pull when one is due, and tells nomad-kubelet what is missing.
-func (r *runs) preparedLocked(name string, c *podContainer) bool {
-	allocation, task := assume.SplitContainerName(name)
-	in, err := inputsOf(allocation).Read(task)
-	if err != nil {
-		r.Log.Warn("reading container inputs failed", "container", name, "error", err)
-	}
-	if err != nil || in.Task == "" {
-		return false
-	}
-	state, start := &c.image, c.NextStart
-	start.Ready = in.Ready(c.ID)
-	switch {
-	case in.HasImage(c.ID):
-		start.Problem, start.Message = "", in.Invalid
-		if in.Invalid != "" {
-			start.Problem = agentapi.ProblemConfig
-		}
-	case state.cancel != nil:
-		if state.tried.Name != in.Image.Name {
-			state.cancel()
-		}
-	case r.ctx.Err() != nil || r.Dir.StartsBlocked(name):
-	case !state.tried.Equal(in.Image) || !time.Now().Before(state.retryAt):
-		if state.tried.Name != in.Image.Name {
-			state.failures, start = 0, agentapi.Start{}
-		}
-		var ctx context.Context
-		ctx, state.cancel = context.WithCancel(r.ctx)
-		state.tried = in.Image
-		go r.pull(ctx, allocation, c, &in.Container, c.ID)
-	}
-	r.setStartLocked(c, start)
-	return start.Ready
-}
-
-func (r *runs) setStartLocked(c *podContainer, start agentapi.Start) {
-	if c.NextStart != start {
-		c.NextStart = start
-		c.version++
-		r.notifyLocked()
-	}
-}
-
-// pull makes one attempt to get the image for the start after the run with the Docker ID lastRun.
-func (r *runs) pull(ctx context.Context, allocation string, c *podContainer, in *inputs.Container, lastRun string) {
-	state, image, begun := &c.image, in.Image, time.Now()
-	id, err := r.Images.Get(ctx, image, r.pullEvents(in.Log))
-	if err == nil {
-		state.alias.Lock()
-		err = r.moveAlias(ctx, allocation, in.Task, inputs.Alias{ID: id, Name: image.Name, After: lastRun})
-		state.alias.Unlock()
-	}
-	again := func() { r.allowStarts(r.ctx, allocation) }
-	defer again()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	canceled := ctx.Err() != nil
-	state.cancel()
-	state.cancel, state.retryAt = nil, time.Time{}
-	switch {
-	case err == nil:
-		state.failures = 0
-		r.setStartLocked(c, agentapi.Start{PullTime: time.Since(begun)})
-	case !canceled:
-		state.failures++
-		start := agentapi.Start{
-			Problem: agentapi.ProblemPull, Message: err.Error(), Image: image.Name, Failures: state.failures,
-		}
-		if errors.Is(err, imagepull.ErrInvalidName) {
-			start.Problem = agentapi.ProblemImageName
-		} else if errors.Is(err, imagepull.ErrNeverPull) {
-			start.Problem = agentapi.ProblemNeverPull
-			start.Message = fmt.Sprintf("Container image %q is not present with pull policy of Never", image.Name)
-		}
-		delay := podtime.Backoff(state.failures + 1)
-		if start.Problem != agentapi.ProblemPull {
-			delay = podtime.Backoff(2) // no registry is asked
-		}
-		state.retryAt = time.Now().Add(delay)
-		time.AfterFunc(delay, again)
-		r.setStartLocked(c, start)
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
-// followImage ends the run or the back-off of a container whose image has changed.
-func (r *runs) followImage(name string, run podruns.Run) {
+// followInputs applies a new image or size to a container. That can end its run or its back-off.
+func (r *runs) followInputs(name string, run podruns.Run) {
 	backsOff := run.Sleeper != "" && time.Now().Before(run.Next)
 	if !run.Inputs || !run.Running() && !backsOff {
 		return
@@ -16,13 +16,15 @@ func (r *runs) followImage(name string, run podruns.Run) {
 	allocation, task := assume.SplitContainerName(name)
 	in, err := inputsOf(allocation).Read(task)
 	switch {
-	case err != nil || !in.ImageChanged():
+	case err != nil || !in.ImageChanged() && !in.Size.Replaces(run.Size):
 	case backsOff:
 		go r.stopSleeper(r.ctx, run.Sleeper)
-	case !in.Init:
+	case in.ImageChanged() && !in.Init || in.Size.Restarts(run.Size):
 		err = r.Lifecycle.Replace(name, run)
+	default:
+		r.followSizes(allocation)
 	}
 	if err != nil {
-		r.Log.Warn("changing the image of a container failed", "container", name, "error", err)
+		r.Log.Warn("changing the image or size of a container failed", "container", name, "error", err)
 	}
 }

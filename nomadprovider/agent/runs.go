@@ -2,14 +2,12 @@ package agent
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 
@@ -19,6 +17,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagevolume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/registrylogin"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
@@ -29,10 +28,11 @@ import (
 // files that the runtime writes, and exit codes from Docker. It decides when waiting containers start, and reports all
 // changes to nomad-kubelet.
 type runs struct {
-	Dir    podruns.Dir
-	Docker client.APIClient
-	Images *imagepull.Puller
-	Log    hclog.Logger
+	Dir     podruns.Dir
+	Docker  client.APIClient
+	Images  *imagepull.Puller
+	Volumes *imagevolume.Store
+	Log     hclog.Logger
 	// Allocations is the directory of this Nomad client's allocations. The agent uses it to ignore the containers of
 	// other Nomad clients on the same machine.
 	Allocations string
@@ -56,6 +56,8 @@ type runs struct {
 	subscribers map[chan agentapi.Change]bool
 	// stops has the timers that stop pods at their activeDeadlineSeconds, by allocation ID.
 	stops map[string]*time.Timer
+	// resizes has the timers of [runs.followSizes].
+	resizes map[string]*time.Timer
 	// stopping has the deadlines of the allocations that nomad-kubelet has asked to stop.
 	stopping map[string]time.Time
 	// lostMounts has the [agentapi.Run.LostMount] of allocations.
@@ -87,6 +89,7 @@ func newRuns(dir podruns.Dir, allocations string, docker client.APIClient, log h
 		Dir: dir, Allocations: allocations, Docker: docker, Images: &imagepull.Puller{Docker: docker}, Log: log,
 		stops: map[string]*time.Timer{}, stopping: map[string]time.Time{}, lostMounts: map[string]string{},
 		loaded: make(chan struct{}), ctx: context.Background(), connecting: map[string]bool{},
+		resizes: map[string]*time.Timer{}, Volumes: newImageVolumes(allocations, docker),
 		containers: map[string]*podContainer{}, changed: make(chan struct{}), subscribers: map[chan agentapi.Change]bool{},
 	}
 }
@@ -193,13 +196,14 @@ func (r *runs) read(ctx context.Context, name string) {
 			image, start = "", agentapi.Start{PullTime: start.PullTime}
 		}
 		c.markedDone = c.markedDone && (c.Rebooted || !run.Rebooted)
-		c.Run = agentapi.Run{Run: run, State: r.Lifecycle.State(name), Image: image, NextStart: start}
+		c.Run = agentapi.Run{Run: run, State: r.Lifecycle.State(name), Image: image, NextStart: start,
+			ResizeError: c.ResizeError}
 	})
 	if newRun {
 		go r.readImage(ctx, name, run.ID, run.DockerImage)
 		r.scheduleStop(podruns.Allocation(name))
 	}
-	r.followImage(name, run)
+	r.followInputs(name, run)
 	r.allowStarts(ctx, podruns.Allocation(name))
 }
 
@@ -264,29 +268,6 @@ func (r *runs) stateChanged(name string) {
 	r.allowStarts(context.Background(), podruns.Allocation(name))
 }
 
-func (r *runs) event(name string, e agentapi.Event) {
-	r.publish(agentapi.Change{Container: name, Event: &e})
-}
-
-func (r *runs) probed(name string, a agentapi.Attempt) {
-	r.publish(agentapi.Change{Container: name, Attempts: []agentapi.Attempt{a}})
-}
-
-// publish sends a change to the current subscribers. It drops the change for a subscriber whose buffer is full.
-func (r *runs) publish(change agentapi.Change) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if c := r.containers[change.Container]; c != nil {
-		change.Log = c.Log
-	}
-	for subscriber := range r.subscribers {
-		select {
-		case subscriber <- change:
-		default:
-		}
-	}
-}
-
 // forget deletes the states and records of the containers of an allocation.
 func (r *runs) forget(allocation string) {
 	r.mu.Lock()
@@ -309,6 +290,7 @@ func (r *runs) forget(allocation string) {
 	r.cancelStopLocked(allocation)
 	delete(r.stopping, allocation)
 	delete(r.lostMounts, allocation)
+	delete(r.resizes, allocation)
 	r.stamps.Delete(allocation)
 	if err := r.Dir.DeleteAllocation(allocation); err != nil {
 		r.Log.Warn("deleting allocation record failed", "allocation", allocation, "error", err)
@@ -320,77 +302,6 @@ func (r *runs) delete(name string) {
 	if err := r.Dir.Delete(name); err != nil {
 		r.Log.Warn("deleting container record failed", "container", name, "error", err)
 	}
-}
-
-// serveRuns streams container states to nomad-kubelet, one JSON object per line. It first lists all containers, and
-// marks the end of the list with an empty line. After that, it sends each change.
-func (r *runs) serveRuns(w http.ResponseWriter, q *http.Request) {
-	control := http.NewResponseController(w)
-	out := json.NewEncoder(w)
-	updates := make(chan agentapi.Change, 1000)
-	r.mu.Lock()
-	r.subscribers[updates] = true
-	r.mu.Unlock()
-	defer func() {
-		r.mu.Lock()
-		delete(r.subscribers, updates)
-		r.mu.Unlock()
-	}()
-	sent := map[string]int{}
-	for first := true; ; first = false {
-		changes, changed := r.changesSince(sent)
-		for _, c := range changes {
-			if err := out.Encode(c); err != nil {
-				return // the client has disconnected
-			}
-		}
-		if first {
-			_, _ = w.Write([]byte("\n")) // if it fails, Flush fails, too
-		}
-		if err := control.Flush(); err != nil {
-			return
-		}
-		select {
-		case c := <-updates:
-			if err := out.Encode(c); err != nil {
-				return
-			}
-		case <-changed:
-		case <-q.Context().Done():
-			return
-		}
-	}
-}
-
-// changesSince returns a Change for each container that has changed or was removed since the previous call. `sent`
-// remembers what was already returned, so pass the same map to each call. The returned channel is closed at the next
-// change.
-func (r *runs) changesSince(sent map[string]int) (out []agentapi.Change, changed <-chan struct{}) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for name, c := range r.containers {
-		if sent[name] != c.version {
-			sent[name] = c.version
-			run := c.Run
-			run.LostMount = r.lostMounts[podruns.Allocation(name)]
-			if run.BusyClaim != "" && run.NextStart.Problem == "" {
-				run.NextStart.Problem, run.NextStart.Message = claimProblem(run.BusyClaim), run.BusyClaim
-			}
-			if stamp, ok := r.stamps.Load(podruns.Allocation(name)); ok {
-				run.Files = stamp.(agentapi.Stamp)
-			}
-			out = append(out, agentapi.Change{Container: name, Log: run.Log, Run: &run})
-		}
-	}
-	// Report the exit of an init container before the start of the next container.
-	slices.SortFunc(out, func(a, b agentapi.Change) int { return a.Run.Started.Compare(b.Run.Started) })
-	for name := range sent {
-		if r.containers[name] == nil {
-			delete(sent, name)
-			out = append(out, agentapi.Change{Container: name})
-		}
-	}
-	return out, r.changed
 }
 
 // serveDone marks a container as done, so that the other containers of its pod no longer wait for it.

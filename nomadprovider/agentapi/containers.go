@@ -138,6 +138,8 @@ type Run struct {
 	Disk *DiskUsage `json:"disk,omitempty"`
 	// NextStart says why the container does not start.
 	NextStart Start `json:"nextStart,omitzero"`
+	// ResizeError is why the container does not get the size in its inputs. It is usually empty.
+	ResizeError string `json:"resizeError,omitempty"`
 	// LostMount says which mount of the pod has died. It is usually empty.
 	LostMount string `json:"lostMount,omitempty"`
 	// Files is the stamp of the pod's files. It is zero if the last write has failed, or was before the agent's start.

@@ -188,7 +188,7 @@ func (n *Node) Profile() translate.NodeProfile {
 		return n.profile(nil)
 	}
 	p := c.Pool.profile(new(c.summarize(0)))
-	p.VirtualNode, p.Name, p.Client, p.Limits = p.Name, c.Node, c.ID, n.limits
+	p.VirtualNode, p.Name, p.Client = p.Name, c.Node, c.ID
 	return p
 }
 
@@ -199,7 +199,7 @@ func (n *Node) profile(sum *poolSummary) translate.NodeProfile {
 	sum = cmp.Or(sum, &n.sum)
 	p := config.Profile(n.o.Config)
 	p.Region, p.MHzPerCore, p.MemoryOversubscription = n.o.Region, sum.mhzPerCore, n.oversubscribed
-	p.KVM, p.Agent = sum.kvm > 0, sum.agent
+	p.KVM, p.Agent, p.Limits = sum.kvm > 0, sum.agent, n.limits
 	p.Nomad, p.NomadServers = translate.LowestNomad(n.serverVersion, sum.nomad), n.serverVersion
 	return p
 }

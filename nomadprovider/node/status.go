@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/version"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -49,6 +50,10 @@ func nodeStatus(in statusInput) corev1.NodeStatus {
 	}
 	if in.addressType == corev1.NodeHostName {
 		s.Addresses = []corev1.NodeAddress{{Type: corev1.NodeHostName, Address: in.nodeIP}}
+	}
+	// Our version is at most the API server's. An older one would drop the field, and warn of it.
+	if v, err := version.ParseGeneric(in.version); err == nil && v.AtLeast(version.MajorMinor(1, 36)) {
+		s.DeclaredFeatures = []string{"InPlacePodVerticalScalingInitContainers"}
 	}
 	s.Conditions = conditions(in)
 	return s

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -51,6 +52,8 @@ type Run struct {
 	DockerImage string `json:"dockerImage,omitempty"`
 	// ImageName is the name of that image in the pod's spec. It is empty without inputs, or with an older runtime.
 	ImageName string `json:"imageName,omitempty"`
+	// Size is what the container has since its latest start or resize. It is zero if it cannot be resized.
+	Size inputs.Size `json:"size,omitzero"`
 	// ImageStopSignal is the STOPSIGNAL of that image, or empty.
 	ImageStopSignal string `json:"imageStopSignal,omitempty"`
 	// Rebooted is true if the machine has rebooted since the latest start, or if the pod has a new [Sandbox]. The start
@@ -95,7 +98,7 @@ type End struct {
 	// Interrupted is true if the container has ended after a signal that did not come from the agent. Nomad sends one to
 	// stop a task, and Docker and systemd when they shut down.
 	Interrupted bool `json:"interrupted,omitempty"`
-	// Replaced is true if the agent has stopped the container for a new image. It starts again, whatever its rule says.
+	// Replaced is true if the agent has stopped the container for a new image or size. It starts again in any case.
 	Replaced bool `json:"replaced,omitempty"`
 }
 
@@ -176,6 +179,7 @@ const (
 	exitCodesExt  = ".codes"     // a container's exit codes, which the agent gets from Docker
 	stoppingExt   = ".stopping"  // the ID of the container that the agent stops
 	replacingExt  = ".replacing" // the ID of the container that the agent replaces
+	sizeExt       = ".size"      // the size that the agent has given to a running container
 	checkpointExt = ".kept"      // the hook and probe results that package lifecycle saves
 )
 
@@ -188,6 +192,7 @@ func (d Dir) Prepare() error { return os.MkdirAll(string(d), 0o700) }
 func (d Dir) Read(name string) (r Run, err error) {
 	err = read(d.path(name)+recordExt, &r)
 	r.Rebooted = r.Rebooted || !r.Started.IsZero() && r.Sandbox != d.Sandbox(Allocation(name)).ID
+	r.Size = d.size(name, &r)
 	return r, err
 }
 
@@ -335,7 +340,7 @@ func (d Dir) Await(name, id string, limit time.Duration) (bool, error) {
 // Delete deletes all files of a container.
 func (d Dir) Delete(name string) error {
 	var errs []error
-	for _, ext := range []string{recordExt, allowedExt, exitCodesExt, stoppingExt, replacingExt, checkpointExt} {
+	for _, ext := range []string{recordExt, allowedExt, exitCodesExt, stoppingExt, replacingExt, sizeExt, checkpointExt} {
 		errs = append(errs, os.RemoveAll(d.path(name)+ext))
 	}
 	return errors.Join(errs...)

@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 )
 
 // metadata is what the create command saves for later runc commands on the same container. It is stored in the
@@ -26,6 +28,8 @@ type metadata struct {
 	Image string `json:"image,omitempty"`
 	// ImageName is the name of that image in the container's inputs, or empty.
 	ImageName string `json:"imageName,omitempty"`
+	// Size is the one in those inputs.
+	Size inputs.Size `json:"size,omitzero"`
 	// StopSignal is the signal with which Docker stops the container, or empty for SIGTERM.
 	StopSignal string `json:"stopSignal,omitempty"`
 	// PIDFile is where runc has written the process ID of the container.

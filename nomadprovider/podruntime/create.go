@@ -141,7 +141,14 @@ func (c *call) create() error {
 		return err
 	}
 	if in := p.inputs; in != nil {
-		meta.ImageName = in.Image.Name
+		if meta.ImageName, meta.Size = in.Image.Name, in.Size; !in.Size.IsZero() {
+			if err := host.setResources(spec, process, &in.Size.Resources); err != nil {
+				return err
+			}
+		}
+		if err := joinPodCgroup(spec, want.Pod, filepath.Base(podAllocation(logs.Allocation, want))); err != nil {
+			return fmt.Errorf("apply the pod's resources: %w", err)
+		}
 		if err := addFileValues(in, want.FileValues, pod, podAllocation(logs.Allocation, want)); err != nil {
 			return err
 		}

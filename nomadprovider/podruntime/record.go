@@ -64,7 +64,7 @@ func (c *call) recordStart() {
 		err = n.change(func(r *podruns.Run) { r.Sleeper = c.id })
 	default:
 		err = n.change(func(r *podruns.Run) {
-			r.Address, r.DockerImage, r.ImageStopSignal = n.Address, n.Image, n.StopSignal
+			r.Address, r.DockerImage, r.ImageStopSignal, r.Size = n.Address, n.Image, n.StopSignal, n.Size
 			sandbox := podruns.System.Sandbox(podruns.Allocation(n.Name))
 			if r.ImageName, r.Sandbox = n.ImageName, sandbox.ID; sandbox.ID != "" {
 				r.Address = sandbox.Address // the pod's status gets this one

@@ -9,13 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
-)
-
-// The period of a CPU quota and the kernel's smallest quota, in microseconds.
-const (
-	cpuPeriod   = 100_000
-	minCPUQuota = 1000
 )
 
 // host is what the resources of a container depend on.
@@ -62,19 +57,34 @@ func (h host) setResources(spec, process object, want *runtimespec.Resources) er
 		err = errors.Join(err, cpu.set("shares", want.CPUShares))
 	}
 	if want.CPULimit > 0 {
-		quota := max(want.CPULimit*(cpuPeriod/1000), minCPUQuota)
-		err = errors.Join(err, cpu.set("period", cpuPeriod), cpu.set("quota", quota))
+		err = errors.Join(err, cpu.set("period", podcgroup.Period), cpu.set("quota", podcgroup.Quota(want.CPULimit)))
 	}
 	if want.MemoryLimit > 0 {
 		memory := object{}
-		err = errors.Join(err, resources.get("memory", &memory), setMemoryLimit(memory, want.MemoryLimit),
-			resources.set("memory", memory))
+		err = errors.Join(err, resources.get("memory", &memory), setMemoryLimit(memory, want.MemoryLimit))
+		if want.MemoryReservation > 0 {
+			err = errors.Join(err, memory.set("reservation", want.MemoryReservation))
+		}
+		err = errors.Join(err, resources.set("memory", memory))
 	}
 	if h.cgroup2 {
 		// An OOM kill ends all processes of the container.
 		err = errors.Join(err, unified.set("memory.oom.group", "1"), resources.set("unified", unified))
 	}
 	return errors.Join(err, resources.set("cpu", cpu), linux.set("resources", resources), spec.set("linux", linux))
+}
+
+// joinPodCgroup puts a container below the cgroup of its pod, if the pod has resources of its own.
+func joinPodCgroup(spec object, want *runtimespec.Resources, allocation string) error {
+	if want == nil {
+		return nil
+	}
+	linux, path := object{}, ""
+	if err := errors.Join(spec.get("linux", &linux), linux.get("cgroupsPath", &path)); err != nil {
+		return err
+	}
+	path, err := podcgroup.Join(allocation, path, *want)
+	return errors.Join(err, linux.set("cgroupsPath", path), spec.set("linux", linux))
 }
 
 // maxOpenFiles is the highest soft limit. Some programs allocate memory for each possible file, or close each.

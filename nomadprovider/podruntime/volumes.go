@@ -16,6 +16,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mountdirs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
@@ -60,6 +61,9 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 		case runtimespec.VolumeFiles:
 			id := filepath.Base(allocationDir)
 			at, err = filepath.Join(podfiles.Dir(id), v.Name), awaitFiles(id)
+		case runtimespec.VolumeImage:
+			at, v.ReadOnly = filepath.Join(c.bundle, "image-"+strconv.Itoa(len(mounts))), true
+			err = imageVolume(filepath.Base(allocationDir), v.Name, at)
 		case runtimespec.VolumePersistent:
 			at = podfiles.Persistent(filepath.Dir(allocationDir), v.Name)
 			if _, err = os.Stat(at); errors.Is(err, fs.ErrNotExist) {
@@ -93,9 +97,24 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 		if v.Follow {
 			m.Options[1] = "rslave"
 		}
+		if v.Kind == runtimespec.VolumeImage {
+			m.Options = append(m.Options, "nodev")
+		}
 		mounts = append(mounts, m)
 	}
 	return mounts, nil
+}
+
+// imageVolume mounts the files of an image at the new directory `at`. Other pods have the same files, and runsc creates
+// mount points even in a read-only volume. So already its source must be read-only.
+func imageVolume(allocation, name, at string) error {
+	if err := os.Mkdir(at, 0o700); err != nil {
+		return err
+	}
+	if err := unix.Mount(inputs.In(podfiles.Dir(allocation)).ImageVolume(name), at, "", unix.MS_BIND, ""); err != nil {
+		return err
+	}
+	return unix.Mount("", at, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_RDONLY|unix.MS_NODEV, "")
 }
 
 // awaitFiles waits until the agent has written the files of an allocation, or has blocked its starts.

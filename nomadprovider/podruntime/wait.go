@@ -55,8 +55,8 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 			return p, err
 		}
 	}
-	if in.ImageChanged() {
-		run.Crashes, run.Next = 0, time.Time{} // as on a kubelet, each image has its own back-off
+	if in.ImageChanged() || in.Size.Replaces(run.Size) {
+		run.Crashes, run.Next = 0, time.Time{} // as on a kubelet, each image and size has its own back-off
 	}
 	if want.Rule.Once && !run.Replaced() && (!first || podlogs.System.Started(want.Log)) {
 		if first { // an older runtime has lost the record in a reboot

@@ -2,6 +2,7 @@ package pods
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -79,7 +80,7 @@ func containerRef(pod *corev1.Pod, container string) *corev1.ObjectReference {
 // recordContainerEvents records events for the changes in the container statuses. The event reasons are the kubelet's
 // (pkg/kubelet/events/event.go).
 func (c *Controller) recordContainerEvents(pod *corev1.Pod, status *corev1.PodStatus) {
-	for _, e := range containerEvents(&pod.Status, status) {
+	for _, e := range append(containerEvents(&pod.Status, status), resizeEvents(&pod.Status, status)...) {
 		c.Recorder.Event(pod, e.kind, e.reason, truncate(e.message, 900))
 	}
 }
@@ -128,7 +129,8 @@ func containerEvent(st *corev1.ContainerStatus, was corev1.ContainerState) (even
 	case w.Reason == "CrashLoopBackOff":
 		return event{corev1.EventTypeWarning, "BackOff", "Back-off restarting failed container " + st.Name}, true
 	case w.Reason == "ImagePullBackOff":
-		return event{corev1.EventTypeNormal, "BackOff", fmt.Sprintf("Back-off pulling image %q", st.Image)}, true
+		image, _ := pullProblem(st)
+		return event{corev1.EventTypeNormal, "BackOff", fmt.Sprintf("Back-off pulling image %q", image)}, true
 	case w.Reason == "ErrImagePull":
 		return pullFailed(st), true
 	case w.Reason == string(agentapi.ProblemNeverPull):
@@ -142,6 +144,17 @@ func containerEvent(st *corev1.ContainerStatus, was corev1.ContainerState) (even
 }
 
 func pullFailed(st *corev1.ContainerStatus) event {
-	cause := strings.TrimPrefix(st.State.Waiting.Message, fmt.Sprintf("Back-off pulling image %q: ", st.Image))
-	return event{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Failed to pull image %q: %s", st.Image, cause)}
+	image, cause := pullProblem(st)
+	return event{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Failed to pull image %q: %s", image, cause)}
+}
+
+// namedImage matches the beginning of a message that names its image, which can be that of a volume.
+var namedImage = regexp.MustCompile(`^(?:(?:Back-off pulling )?image "([^"]*)": )+`)
+
+func pullProblem(st *corev1.ContainerStatus) (image, cause string) {
+	cause = st.State.Waiting.Message
+	if m := namedImage.FindStringSubmatch(cause); m != nil {
+		return m[1], cause[len(m[0]):]
+	}
+	return st.Image, cause
 }

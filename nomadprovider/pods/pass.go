@@ -10,6 +10,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -38,6 +39,8 @@ type pass struct {
 	seen       podview.Input
 	// ephemeral is the result of [Controller.syncEphemeral].
 	ephemeral map[string]translate.EphemeralFacts
+	// resize has the sizes of the containers; see resize.go.
+	resize podsize.State
 	// disrupted is true if the pod must end; see disruption.go.
 	disrupted bool
 	// lost is true if Nomad has given up an allocation of the pod. Its containers may still run; see unreachable.go.
@@ -58,6 +61,7 @@ func (c *Controller) newPass(pod *corev1.Pod, entry allocs.Entry, registered boo
 		p.profile = p.admitted.Node(pod, p.profile)
 	}
 	c.observe(p)
+	c.observeSize(p)
 	return p
 }
 
@@ -112,8 +116,10 @@ func live(entry allocs.Entry) []*api.Allocation {
 // liveAll returns the allocations that have not ended, including those of ephemeral containers.
 func liveAll(entry allocs.Entry) []*api.Allocation {
 	out := live(entry)
-	for _, job := range entry.Ephemeral {
-		out = append(out, live(job)...)
+	for name, job := range entry.Ephemeral {
+		if name != podsize.GrowthName { // it has no container
+			out = append(out, live(job)...)
+		}
 	}
 	return out
 }

@@ -86,6 +86,10 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		wait, failed := c.syncEphemeral(ctx, p)
 		defer func() { requeueAfter, err = sooner(requeueAfter, wait), errors.Join(err, failed) }()
 	}
+	if finished(pod) || !registered || p.alloc != nil && p.alloc.ClientTerminalStatus() {
+		failed := c.releaseGrowth(ctx, p)
+		defer func() { err = errors.Join(err, failed) }()
+	}
 	if p.alloc != nil && !finished(pod) {
 		if d := c.disruptionOf(p); d.reason != "" {
 			return c.disrupt(ctx, p, d)
@@ -137,6 +141,7 @@ func (c *Controller) sync(ctx context.Context, p *pass) (requeueAfter time.Durat
 		requeueAfter, errs = sooner(requeueAfter, wait), append(errs, err)
 	}
 	step(c.evaluateAgain(ctx, p))
+	step(c.syncSize(ctx, p))
 	step(c.syncProjection(ctx, p))
 	step(c.reportDone(ctx, p))
 	step(c.repeatInit(ctx, p))
@@ -163,7 +168,7 @@ func (c *Controller) sync(ctx context.Context, p *pass) (requeueAfter time.Durat
 	if over && p.alloc != nil {
 		status = translate.FinalStatus(p.pod, status, facts)
 	}
-	switch delay = max(delay, c.reportDelay(p), c.imageDelay(p)); {
+	switch delay = max(delay, c.reportDelay(p), c.imageDelay(p), c.growthDelay(p)); {
 	case over && expired:
 		return 0, c.failExpired(ctx, p)
 	case delay > 0:

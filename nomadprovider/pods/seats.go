@@ -21,7 +21,7 @@ func (c *Controller) updateSeat(p *pass) {
 	case p.alloc != nil:
 		// Reject only a new pod. A client can have more pods from before the limit was lowered.
 		isNew := translate.AllocID(&p.pod.Status) == "" && !c.registrations.get(p.pod.UID).IsZero()
-		p.surplus = !c.Fleet.Placed(p.pod, p.alloc.NodeID, &p.profile) && isNew
+		p.surplus = !c.Fleet.Placed(p.resize.Allocated.Pod(p.pod), p.alloc.NodeID, &p.profile) && isNew
 		p.pressured = isNew && c.Fleet.HasDiskPressure(p.alloc.NodeID) && !fleet.Critical(p.pod)
 	}
 }
@@ -51,14 +51,14 @@ func (c *Controller) withdrawn(p *pass) bool {
 		(p.alloc == nil || !p.mayHaveRun() || p.driver == translate.DriverMock) // a mock runs nothing
 }
 
-// withdrawIfRoom purges an unplaced job that avoids a client which is no longer full. A job never changes, so the pod
-// needs a new one. Nomad's event for the purge requeues the pod.
+// withdrawIfRoom purges an unplaced job that avoids a client which is no longer full, or whose pod was resized. A job
+// never changes, so the pod needs a new one. Nomad's event for the purge requeues the pod.
 func (c *Controller) withdrawIfRoom(ctx context.Context, p *pass) error {
 	if p.alloc != nil || p.entry.Unplaced == "" {
 		return nil
 	}
 	c.waitForClients(p.pod.UID)
-	if !c.Fleet.RoomAgain(p.pod, p.entry.Unplaced, &p.profile) {
+	if !c.Fleet.RoomAgain(p.pod, p.entry.Unplaced, &p.profile) && !p.resizedUnplaced() {
 		return nil
 	}
 	return c.withdraw(ctx, p)

@@ -171,7 +171,7 @@ func (c *Controller) inputs(p *pass) (in translate.Inputs, ready bool, err error
 		return in, false, nil
 	}
 	in = translate.Inputs{Cluster: c.Cluster, Node: p.profile, Layout: p.layout(), Allocatable: c.allocatable(p)}
-	in.NewImages, in.TrustBundles = c.followsImages(p), c.objects.TrustBundles(p.pod)
+	in.NewImages, in.TrustBundles, in.Size = c.followsImages(p), c.objects.TrustBundles(p.pod), p.resize.Allocated
 	in.ConfigMaps, in.BinaryKeys, in.Secrets = c.objects.Keys(p.pod.UID)
 	if in.Claims = c.objects.Claims(p.pod); len(in.Claims) > 0 {
 		c.waitForClients(p.pod.UID) // call this before HostVolume, so that no client change is missed

@@ -83,6 +83,8 @@ type steps struct {
 	done          perPod[[]string]                  // done.go: the tasks and Docker IDs that it has sent
 	repeats       perPod[repeatRequest]             // restart.go
 	replaced      perPod[map[string]string]         // restart.go: by task, the Docker ID that Nomad was asked to stop
+	sizes         perPod[allocatedSize]             // resize.go
+	growths       perPod[growthJob]                 // growth.go
 	outputs       perPod[map[string]podview.Output] // messages.go: by task
 	pendingExits  perPod[time.Time]                 // view.go: since when the details of an exit are missing
 	deadlines     perPod[sentDeadline]              // deadline.go
@@ -110,7 +112,7 @@ func (c *Controller) forget(uid types.UID) {
 	}
 	c.unmounts.get(uid).cancel()
 	for _, step := range []interface{ forget(types.UID) }{
-		&c.pins, &c.records, &c.evaluations, &c.repeats, &c.replaced,
+		&c.pins, &c.records, &c.evaluations, &c.repeats, &c.replaced, &c.sizes, &c.growths,
 		&c.admissions, &c.annotated, &c.registrations, &c.starting, &c.refusals, &c.withdrawals, &c.retries,
 		&c.projections, &c.files, &c.mountEvents, &c.done, &c.outputs, &c.pendingExits, &c.deadlines, &c.expired,
 		&c.shortages, &c.disruptions, &c.clientEvents, &c.endings, &c.syncErrors, &c.stops, &c.statuses, &c.counts,

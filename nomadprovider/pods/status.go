@@ -22,6 +22,7 @@ func (c *Controller) facts(p *pass) translate.Facts {
 	view, _, _ := c.statusView(p)
 	f := view.Facts()
 	f.Now, f.Ephemeral, f.Held = c.Clock.Now(), p.ephemeral, map[string]*corev1.ContainerStateWaiting{}
+	f.Resize = p.resize
 	for _, k := range view {
 		f.Held[k.Task] = held(k.Run.NextStart)
 	}

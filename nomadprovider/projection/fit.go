@@ -49,6 +49,9 @@ func (w *Writer) fit(
 		n := 0
 		if c.Program != nil {
 			n = logins + programBytes(c.Program, values)
+			for _, v := range c.ImageVolumes {
+				n += logins + len(v.Name) + len(v.Image.Name)
+			}
 		}
 		for _, v := range c.SubPaths {
 			n += valueBytes(v, values)

@@ -21,12 +21,16 @@ func (w *Writer) containerInputs(
 	in := &inputs.Container{
 		Task: c.Task, Log: c.Log, Invalid: c.Invalid, SharePID: c.SharePID, Ephemeral: c.Ephemeral, Target: c.Target,
 		Image:    inputs.Image{Name: c.Image, Policy: inputs.Policy(c.Policy)},
-		SubPaths: map[string]string{}, Init: c.Init,
+		SubPaths: map[string]string{}, Init: c.Init, First: c.First, Size: c.Size,
 	}
 	if c.Program == nil {
 		return in // see [Writer.Fit]
 	}
 	in.Image.Logins = w.podLogins(pod, c.Image)
+	for _, v := range c.ImageVolumes {
+		v.Image.Logins = w.podLogins(pod, v.Image.Name)
+		in.ImageVolumes = append(in.ImageVolumes, v)
+	}
 	process := newProcess(c.Program, values)
 	for _, v := range process.Env {
 		if bytes.IndexByte(v.Value, 0) >= 0 {

@@ -10,6 +10,7 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
 )
 
 // Summary returns the content of /stats/summary, optionally with only CPU and memory. It fails only if there are no
@@ -139,6 +140,7 @@ func limitOf(pod *corev1.Pod, container string) uint64 {
 }
 
 func resourcesOf(pod *corev1.Pod, container string) *corev1.ResourceRequirements {
+	pod = podsize.Of(pod).Reported(pod).Pod(pod) // a resize can be pending
 	for _, list := range [][]corev1.Container{pod.Spec.Containers, pod.Spec.InitContainers} {
 		for i := range list {
 			if list[i].Name == container {

@@ -327,5 +327,6 @@ func TestImagesOfClient(t *testing.T) {
 		}
 		return nil
 	})
+	t.Run("growth", func(t *testing.T) { h.testGrowth(t, ns) }) // it needs a client of its own, too
 	h.testCrashDuringPull(t, ns)
 }

@@ -95,7 +95,7 @@ func run(m *testing.M) int {
 	opts.ExtraNomadHCL = fmt.Sprintf("client {\n  host_volume %q {\n    path = %q\n  }\n}\n", staticVolume, static)
 	opts.CacheDir = cacheDir()
 	opts.APIServerFlags = []string{ // Kubernetes 1.37 has these features by default
-		"--feature-gates=EnvFiles=true,ClusterTrustBundle=true,ClusterTrustBundleProjection=true",
+		"--feature-gates=EnvFiles=true,ImageVolume=true,ClusterTrustBundle=true,ClusterTrustBundleProjection=true",
 		"--runtime-config=certificates.k8s.io/v1beta1/clustertrustbundles=true",
 	}
 	opts.Out = os.Stdout

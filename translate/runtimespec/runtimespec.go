@@ -99,6 +99,8 @@ type Container struct {
 	MeasureDisk bool `json:"measureDisk,omitempty"`
 	// Resources is nil in the jobs of the first release.
 	Resources *Resources `json:"resources,omitempty"`
+	// Pod has the limits and the shares of all containers together. It is nil without pod-level resources.
+	Pod *Resources `json:"pod,omitempty"`
 	// Inputs is true if the container gets its image, environment and arguments from the agent.
 	Inputs bool `json:"inputs,omitempty"`
 	// Mounts is true if the container waits until the agent has prepared the volumes of its pod.
@@ -121,6 +123,8 @@ type Resources struct {
 	CPUShares int `json:"cpuShares,omitempty"`
 	// MemoryLimit, in bytes, replaces the limit from the task's reservation, unless it is 0.
 	MemoryLimit int64 `json:"memoryLimit,omitempty"`
+	// MemoryReservation, in bytes, replaces the soft limit, unless it is 0.
+	MemoryReservation int64 `json:"memoryReservation,omitempty"`
 	// Class and MemoryRequest, in bytes, decide which container the kernel kills first if the machine has no memory.
 	Class         Class `json:"class,omitempty"`
 	MemoryRequest int64 `json:"memoryRequest,omitempty"`
@@ -244,6 +248,8 @@ const (
 	VolumePersistent VolumeKind = "persistent"
 	// VolumeShared is what the agent has mounted for the pod's allocation. Its name means nothing in another one.
 	VolumeShared VolumeKind = "shared"
+	// VolumeImage has the files of an image, which the agent has unpacked.
+	VolumeImage VolumeKind = "image"
 )
 
 // Encode returns the value of [Variable]. It escapes "$", so that Nomad finds no reference (${...}) in it.

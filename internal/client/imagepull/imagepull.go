@@ -46,6 +46,8 @@ type Puller struct {
 	storeDirs   atomic.Pointer[[]string]
 	// running has the keys in [record.Pulls] of this process's pulls.
 	running sync.Map
+	// first has a channel for each name that a pod is getting. It is closed afterwards.
+	first sync.Map
 }
 
 // Errors that another try does not fix.
@@ -71,6 +73,9 @@ func (p *Puller) Get(ctx context.Context, image inputs.Image, events Events) (id
 	if err != nil {
 		return "", err
 	}
+	if image.Policy != inputs.Never && image.Policy != inputs.Always {
+		defer p.awaitFirst(ctx, name)()
+	}
 	switch id, err = p.Usable(ctx, image); {
 	case err != nil:
 		return "", err
@@ -88,6 +93,21 @@ func (p *Puller) Get(ctx context.Context, image inputs.Image, events Events) (id
 			image.Name, time.Since(begun).Round(time.Millisecond), got.Size))
 	}
 	return got.ID, err
+}
+
+// awaitFirst waits if another pod is getting an image, which usually saves a pull. The caller must call done.
+func (p *Puller) awaitFirst(ctx context.Context, name string) (done func()) {
+	own := make(chan struct{})
+	other, second := p.first.LoadOrStore(name, own)
+	if !second {
+		return func() { p.first.Delete(name); close(own) }
+	}
+	select {
+	case <-other.(chan struct{}):
+	case <-ctx.Done():
+	case <-time.After(5 * time.Second): // a long pull has its own events, and Docker shares the download
+	}
+	return func() {}
 }
 
 // IsAlias reports whether a name is in the repository of the aliases. A pod must not name another pod's image that way.

@@ -34,6 +34,8 @@ type Record struct {
 	Mounts []string `json:"mounts,omitempty"`
 	// NFSPaths has the entries of hostAccess.nfsPaths that the pod mounts.
 	NFSPaths []string `json:"nfsPaths,omitempty"`
+	// Sizing is nil if the pod cannot be resized.
+	Sizing *Sizing `json:"sizing,omitempty"`
 
 	// The other fields are for VMs.
 
@@ -99,6 +101,7 @@ func Admit(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
 		}
 	}
 	r.addMounts(pod, in, result.Mounts)
+	r.Sizing = r.newSizing(pod, in)
 	r.store(result.Job)
 	return result, nil
 }

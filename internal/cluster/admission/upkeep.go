@@ -26,7 +26,7 @@ func (r Record) copyOf(pod *corev1.Pod) *corev1.Pod {
 	return &out
 }
 
-// Node returns the pod's node with the admitted runtime and network.
+// Node returns the pod's node with the admitted runtime, network and sizing.
 func (r Record) Node(pod *corev1.Pod, node translate.NodeProfile) translate.NodeProfile {
 	runtime := translate.Runtime{Driver: r.Driver, Sandbox: r.Sandbox}
 	if now := node.Runtimes[class(pod)]; now.Driver == r.Driver && r.Driver != translate.DriverQemu {
@@ -37,6 +37,9 @@ func (r Record) Node(pod *corev1.Pod, node translate.NodeProfile) translate.Node
 	node.Runtimes = map[string]translate.Runtime{class(pod): runtime}
 	node.HostAccess.ImagePaths = slices.Concat(node.HostAccess.ImagePaths, r.Paths)
 	node.HostAccess.NFSPaths = r.NFSPaths
+	if s := r.Sizing; s != nil {
+		node.MHzPerCore, node.DefaultMemoryMB, node.MemoryOversubscription = s.MHzPerCore, s.DefaultMB, s.Oversubscribed
+	}
 	if r.HostNetwork {
 		node.Network = translate.NetworkHost
 	} else if node.Network == translate.NetworkHost {
@@ -48,8 +51,9 @@ func (r Record) Node(pod *corev1.Pod, node translate.NodeProfile) translate.Node
 // Upkeep is [translate.Upkeep] for the current pod and the current inputs.
 func (r Record) Upkeep(current *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
 	pod := r.copyOf(current)
-	pod.Spec.InitContainers = withGivenResources(pod.Spec.InitContainers, pod.Status.InitContainerStatuses)
-	pod.Spec.Containers = withGivenResources(pod.Spec.Containers, pod.Status.ContainerStatuses)
+	if in.Resizable = r.Sizing != nil; in.Size == nil {
+		in.Size = r.Size(pod)
+	}
 	in.Node = r.Node(pod, in.Node)
 	if r.Volumes != nil {
 		in.Claims = r.claims(volumesOf(in.Claims))
@@ -98,17 +102,6 @@ const (
 func shutsDown(pod *corev1.Pod) bool {
 	value, set := pod.Annotations[translate.AnnotationVMOnStop]
 	return !set || value == shutDown
-}
-
-// withGivenResources undoes a resize, which the job never gets.
-func withGivenResources(containers []corev1.Container, statuses []corev1.ContainerStatus) []corev1.Container {
-	containers = slices.Clone(containers)
-	for i, s := range statuses[:min(len(statuses), len(containers))] {
-		if s.Name == containers[i].Name && s.Resources != nil {
-			containers[i].Resources = *s.Resources
-		}
-	}
-	return containers
 }
 
 // claims returns the admitted claims of a VM. Only their size follows the current volumes.

@@ -128,3 +128,35 @@ func (f *Fleet) OtherPods(client, node string) (sum Requests) {
 	}
 	return sum
 }
+
+// Resize gives a placed pod the requests of its spec. If it would grow beyond the limits of its virtual node, Resize
+// says so instead.
+func (f *Fleet) Resize(pod *corev1.Pod, n *translate.NodeProfile) (refusal string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s, placed := f.seats.byPod[pod.UID]
+	if refusal = f.refuseGrowthLocked(pod, n); placed && refusal == "" {
+		s.requests = RequestsOf(pod)
+		f.seats.put(s)
+	}
+	return refusal
+}
+
+// RefusesResize returns what [Fleet.Resize] would, and changes nothing.
+func (f *Fleet) RefusesResize(pod *corev1.Pod, n *translate.NodeProfile) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.refuseGrowthLocked(pod, n)
+}
+
+func (f *Fleet) refuseGrowthLocked(pod *corev1.Pod, n *translate.NodeProfile) string {
+	old, now, all := f.seats.byPod[pod.UID].requests, RequestsOf(pod), f.seats.requested[virtualNode(n)]
+	var grown Requests
+	if now.MilliCPU > old.MilliCPU {
+		grown.MilliCPU = all.MilliCPU + now.MilliCPU - old.MilliCPU
+	}
+	if now.Memory > old.Memory {
+		grown.Memory = all.Memory + now.Memory - old.Memory
+	}
+	return grown.Exceeds(n.Limits)
+}

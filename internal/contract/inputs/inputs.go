@@ -29,6 +29,11 @@ type Container struct {
 	Words []string `json:"words,omitempty"`
 	// SubPaths has the expanded subPathExpr by mount path.
 	SubPaths map[string]string `json:"subPaths,omitempty"`
+	Size     Size              `json:"size,omitzero"`
+	// ImageVolumes are those that the container mounts.
+	ImageVolumes []ImageVolume `json:"imageVolumes,omitempty"`
+	// First is true if the container waits for no other one. Its pull can begin at once.
+	First bool `json:"first,omitempty"`
 	// SharePID is true if the container joins the PID namespace of the pod's sandbox.
 	SharePID bool `json:"sharePID,omitempty"`
 	// Init is true for an init container that is no sidecar. A new image does not interrupt it.
@@ -45,6 +50,12 @@ type Image struct {
 	Policy Policy `json:"policy,omitempty"`
 	// Logins come from the pod's pull secrets. They are tried in order.
 	Logins []Login `json:"logins,omitempty"`
+}
+
+// ImageVolume is a volume with the files of an image.
+type ImageVolume struct {
+	Name  string `json:"name"`
+	Image Image  `json:"image"`
 }
 
 // Equal reports whether a pull of both images does the same.
@@ -83,6 +94,8 @@ type Alias struct {
 type Stored struct {
 	Container
 	Alias Alias
+	// Missing is the first image volume that the agent has not prepared, or zero.
+	Missing ImageVolume
 }
 
 // HasImage reports whether the alias has the right image for the start after the run with a Docker ID. The ID is empty
@@ -95,7 +108,9 @@ func (s *Stored) HasImage(lastRun string) bool {
 func (s *Stored) ImageChanged() bool { return s.Alias.Name != "" && s.Alias.Name != s.Image.Name }
 
 // Ready reports whether the container can start; see [Stored.HasImage].
-func (s *Stored) Ready(lastRun string) bool { return s.HasImage(lastRun) && s.Invalid == "" }
+func (s *Stored) Ready(lastRun string) bool {
+	return s.HasImage(lastRun) && s.Missing.Name == "" && s.Invalid == ""
+}
 
 // Dir is the directory with the inputs of a pod.
 type Dir string
@@ -111,9 +126,18 @@ const (
 // Path returns the path of a file of a task.
 func (d Dir) Path(task, ext string) string { return filepath.Join(string(d), filepath.Base(task+ext)) }
 
+// ImageVolume returns the path of the link to the files of an image volume.
+func (d Dir) ImageVolume(name string) string { return d.Path(name, ".image") }
+
 // Read returns the inputs of a task. The result is zero if they have not arrived.
 func (d Dir) Read(task string) (s Stored, err error) {
 	err = errors.Join(read(d.Path(task, containerExt), &s.Container), read(d.Path(task, aliasExt), &s.Alias))
+	for _, v := range s.ImageVolumes {
+		if _, err := os.Stat(d.ImageVolume(v.Name)); err != nil {
+			s.Missing = v
+			break
+		}
+	}
 	return s, err
 }
 

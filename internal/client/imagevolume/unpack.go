@@ -1,0 +1,87 @@
+package imagevolume
+
+import (
+	"archive/tar"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path"
+
+	"github.com/moby/go-archive/chrootarchive"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
+)
+
+// unpack replaces a directory by the files of an image. A container's export would be simpler, but Docker changes /dev
+// and /etc in it.
+func (s *Store) unpack(ctx context.Context, id, dir string) error {
+	// Only root may reach the setuid programs and the devices of an image.
+	if err := errors.Join(
+		os.MkdirAll(s.Dir, 0o700), safedir.RemoveAll(dir), os.Mkdir(dir, 0o755), os.Chmod(dir, 0o755),
+	); err != nil {
+		return err
+	}
+	saved, err := s.Save(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer saved.Close()
+	file, err := os.CreateTemp(dir, "") // the order of the layers comes last
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	defer context.AfterFunc(ctx, func() { file.Close() })()
+	if err := os.Remove(file.Name()); err != nil {
+		return err
+	}
+	layers, err := copyLayers(file, saved)
+	if err != nil {
+		return err
+	}
+	for _, layer := range layers {
+		// This changes the root of its thread, so no link in a layer leads outside.
+		if _, err := chrootarchive.ApplyLayer(dir, layer); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// copyLayers copies the output of docker save to a file, and returns the image's layers in order.
+func copyLayers(file *os.File, saved io.Reader) (layers []io.Reader, err error) {
+	type extent struct{ offset, size int64 }
+	files, links := map[string]extent{}, map[string]string{}
+	var manifest []struct{ Layers []string }
+	for archive, offset := tar.NewReader(saved), int64(0); err == nil; {
+		var h *tar.Header
+		switch h, err = archive.Next(); {
+		case err != nil:
+		case h.Name == "manifest.json":
+			err = json.NewDecoder(archive).Decode(&manifest)
+		case h.Typeflag == tar.TypeSymlink: // a layer that the image has twice
+			links[h.Name] = path.Join(path.Dir(h.Name), h.Linkname)
+		case h.Typeflag == tar.TypeReg:
+			files[h.Name], offset = extent{offset, h.Size}, offset+h.Size
+			_, err = io.Copy(file, archive)
+		}
+	}
+	if err != io.EOF {
+		return nil, err
+	}
+	if len(manifest) != 1 {
+		return nil, fmt.Errorf("got %d images from Docker: the volume needs a container image", len(manifest))
+	}
+	for _, name := range manifest[0].Layers {
+		e, ok := files[cmp.Or(links[name], name)]
+		if !ok {
+			return nil, fmt.Errorf("the layer %s is not in Docker's copy: remove the image from the client", name)
+		}
+		layers = append(layers, io.NewSectionReader(file, e.offset, e.size))
+	}
+	return layers, nil
+}

@@ -1,0 +1,123 @@
+// Package podcgroup keeps the cgroup of a pod with pod-level resources, between Docker's parent cgroup and the
+// containers. It supports both versions of cgroups, and both of Docker's cgroup drivers.
+package podcgroup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/memcgroup"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+)
+
+// Period is that of a CPU quota, in microseconds.
+const Period = 100_000
+
+// Quota converts a CPU limit in millicores. The kernel's minimum is a millisecond.
+func Quota(limit int64) int64 { return max(limit*(Period/1000), 1000) }
+
+// weight converts CPU shares for cgroup v2, as a kubelet does.
+func weight(shares int) int { return 1 + (shares-2)*9999/262142 }
+
+// nameFile has the path or the slice of the cgroup, for [Remove].
+func nameFile(allocation string) string { return filepath.Join(podfiles.Dir(allocation), ".cgroup") }
+
+// Join prepares the cgroup of an allocation. It takes the cgroupsPath of a container, and returns the new one.
+func Join(allocation, container string, r runtimespec.Resources) (string, error) {
+	own := "pod_" + strings.ReplaceAll(allocation, "-", "_") // in a slice, a dash begins another level
+	name, set := path.Join(path.Dir(container), own), setFiles
+	joined := path.Join(name, path.Base(container))
+	if slice, scope, systemd := strings.Cut(container, ":"); systemd {
+		name, set = strings.TrimLeft(strings.TrimSuffix(slice, ".slice")+"-"+own+".slice", "-"), setSlice
+		joined = name + ":" + scope
+	} else if !path.IsAbs(container) {
+		return "", fmt.Errorf("the cgroup %q is relative: set an absolute cgroup-parent in Docker", container)
+	}
+	if err := os.WriteFile(nameFile(allocation), []byte(name), 0o600); err != nil {
+		return "", err
+	}
+	return joined, set(name, r)
+}
+
+// setSlice goes through systemd, which would otherwise overwrite the values.
+func setSlice(name string, r runtimespec.Resources) error {
+	args := []string{"set-property", "--runtime", name, fmt.Sprint("CPUWeight=", weight(r.CPUShares))}
+	if r.CPULimit > 0 {
+		args = append(args, fmt.Sprintf("CPUQuota=%.1f%%", float64(Quota(r.CPULimit))*100/Period))
+	}
+	if r.MemoryLimit > 0 {
+		args = append(args, fmt.Sprint("MemoryMax=", r.MemoryLimit))
+	}
+	return systemctl(args...)
+}
+
+func systemctl(args ...string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	if out, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("systemctl %s: %w: %s", args[0], err, strings.TrimSpace(string(out)))
+	}
+	return nil
+}
+
+func unified() bool {
+	_, err := os.Stat(filepath.Join(memcgroup.Root, "cgroup.controllers"))
+	return err == nil
+}
+
+func setFiles(name string, r runtimespec.Resources) (err error) {
+	write := func(dir, file string, value any) {
+		dir = filepath.Join(memcgroup.Root, dir)
+		err = errors.Join(err, os.MkdirAll(dir, 0o755), os.WriteFile(filepath.Join(dir, file), fmt.Append(nil, value), 0))
+	}
+	cpu, memory, quota, limit := "cpu"+name, "memory"+name, "cpu.cfs_quota_us", "memory.limit_in_bytes"
+	if unified() {
+		cpu, memory, quota, limit = name, name, "cpu.max", "memory.max"
+		for i, char := range name {
+			if char == '/' {
+				write(name[:i], "cgroup.subtree_control", "+cpu +memory")
+			}
+		}
+		write(cpu, "cpu.weight", weight(r.CPUShares))
+	} else {
+		write(cpu, "cpu.shares", r.CPUShares)
+		write(memory, "memory.use_hierarchy", 1)
+	}
+	if r.CPULimit > 0 {
+		write(cpu, quota, Quota(r.CPULimit)) // Period is the kernel's default
+	}
+	if r.MemoryLimit > 0 {
+		write(memory, limit, r.MemoryLimit)
+	}
+	return err
+}
+
+// Remove deletes the cgroup of an allocation whose containers have ended, if there is one.
+func Remove(allocation string) error {
+	data, err := os.ReadFile(nameFile(allocation))
+	name := string(data)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil || name == "":
+		return err
+	case !path.IsAbs(name): // systemctl revert would reload all units
+		return errors.Join(systemctl("stop", name), os.RemoveAll("/run/systemd/system.control/"+name+".d"))
+	}
+	dirs, err := filepath.Glob(filepath.Join(memcgroup.Root, "*", name))
+	for _, dir := range append(dirs, filepath.Join(memcgroup.Root, name)) {
+		if _, missing := os.Stat(dir); missing == nil {
+			err = errors.Join(err, os.Remove(dir))
+		}
+	}
+	return err
+}

@@ -1,0 +1,124 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/client"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+)
+
+// resizeRetry is the pause after a resize has failed.
+const resizeRetry = 5 * time.Second
+
+// resize is a running container whose inputs have another size.
+type resize struct {
+	name string
+	run  podruns.Run
+	to   inputs.Size
+}
+
+func (c resize) moreMemory() int64 {
+	return c.to.Resources.MemoryLimit - c.run.Size.Resources.MemoryLimit
+}
+
+// followSizes gives the running containers of an allocation their sizes, in the background.
+func (r *runs) followSizes(allocation string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if timer := r.resizes[allocation]; timer != nil {
+		timer.Reset(0)
+		return
+	}
+	var turn sync.Mutex
+	r.resizes[allocation] = time.AfterFunc(0, func() {
+		turn.Lock()
+		defer turn.Unlock()
+		<-r.loaded
+		message := ""
+		if err := r.resize(allocation); err != nil {
+			message = err.Error()
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		for name, c := range r.containers {
+			if podruns.Allocation(name) == allocation && c.ResizeError != message {
+				c.ResizeError = message
+				c.version++
+				r.notifyLocked()
+			}
+		}
+		if timer := r.resizes[allocation]; timer != nil && message != "" && r.ctx.Err() == nil {
+			timer.Reset(resizeRetry)
+		}
+	})
+}
+
+// resize changes nothing unless all lower memory limits are above the usage. It lowers limits before it raises others.
+func (r *runs) resize(allocation string) error {
+	ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
+	defer cancel()
+	var all []resize
+	for name, run := range r.runsOf(allocation) {
+		_, task := assume.SplitContainerName(name)
+		in, err := inputsOf(allocation).Read(task)
+		if err != nil {
+			return err
+		}
+		if !run.Running() || !in.Size.Replaces(run.Size) || in.Size.Restarts(run.Size) {
+			continue
+		}
+		c := resize{name, run, in.Size}
+		if all = append(all, c); c.moreMemory() < 0 {
+			if err := r.checkMemory(ctx, c); err != nil {
+				return fmt.Errorf("cannot decrease the memory limit of container %q: %w", task, err)
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b resize) int { return cmp.Compare(a.moreMemory(), b.moreMemory()) })
+	for _, c := range all {
+		to := c.to.Resources
+		update := container.Resources{
+			CPUShares: int64(to.CPUShares), Memory: to.MemoryLimit, MemorySwap: to.MemoryLimit,
+			MemoryReservation: to.MemoryReservation,
+		}
+		if to.CPULimit > 0 {
+			update.CPUPeriod, update.CPUQuota = podcgroup.Period, podcgroup.Quota(to.CPULimit)
+		}
+		if _, err := r.Docker.ContainerUpdate(ctx, c.run.ID, client.ContainerUpdateOptions{Resources: &update}); err != nil {
+			return err
+		}
+		if err := r.Dir.WriteSize(c.name, c.run.ID, c.to); err != nil {
+			return err
+		}
+		r.read(r.ctx, c.name)
+	}
+	return nil
+}
+
+// checkMemory is the kubelet's check. Its error omits the usage, so that it does not change the status at each try.
+func (r *runs) checkMemory(ctx context.Context, c resize) error {
+	answer, err := r.Docker.ContainerStats(ctx, c.run.ID, client.ContainerStatsOptions{})
+	if err != nil {
+		return err
+	}
+	defer answer.Body.Close()
+	var stats engineStats
+	if err := json.NewDecoder(answer.Body).Decode(&stats); err != nil {
+		return err
+	}
+	if limit := c.to.Resources.MemoryLimit; stats.MemoryStats.Usage >= uint64(limit) {
+		return fmt.Errorf("%d is below current usage", limit)
+	}
+	return nil
+}

@@ -1,0 +1,100 @@
+package pods
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// A second job reserves what a resized pod needs beyond its own job. It is the only job that the controller changes.
+// Nomad replaces its allocation in one step, and keeps the old one while the new one does not fit.
+
+// growthPatience is how long the status waits for Nomad, before it calls a resize deferred.
+const growthPatience = time.Second
+
+// growthJob is what the controller knows of that job.
+type growthJob struct {
+	// asked is the amount of the latest registration by this process.
+	asked podsize.Reservation
+	at    time.Time
+	// held is what an allocation reserves.
+	held  podsize.Reservation
+	alloc string
+}
+
+// reserveGrowth asks Nomad for an amount, and returns how much of it is reserved now.
+func (c *Controller) reserveGrowth(
+	ctx context.Context, p *pass, amount podsize.Reservation,
+) (held podsize.Reservation, requeueAfter time.Duration, err error) {
+	if amount == held {
+		return held, 0, c.releaseGrowth(ctx, p)
+	}
+	g, entry := c.growths.get(p.pod.UID), p.entry.Ephemeral[podsize.GrowthName]
+	defer func() { c.growths.swap(p.pod.UID, g) }()
+	for _, a := range live(entry) {
+		if a.DesiredStatus != api.AllocDesiredStatusRun || a.NodeID != p.alloc.NodeID || entry.Job.Stopped {
+			continue
+		}
+		if g.alloc != a.ID {
+			if held, err = c.reservedBy(ctx, a); err != nil {
+				return held, 0, err
+			}
+			g.held, g.alloc = held, a.ID
+		}
+		held = g.held
+	}
+	// A registration also makes Nomad try again; see unplaced.go.
+	pause := evaluationInterval
+	if entry.Job.ID == "" || entry.Job.Stopped {
+		pause = evaluationPause
+	}
+	if g.asked != amount || !held.Covers(amount) && p.now.Sub(g.at) >= pause {
+		job := translate.GrowthJob(p.pod, p.alloc.NodeID, amount, translate.Inputs{Cluster: c.Cluster, Node: p.profile})
+		w := (&api.WriteOptions{Namespace: p.entry.Job.Namespace}).WithContext(ctx)
+		if _, _, err := c.Nomad.Jobs().Register(job, w); err != nil {
+			g.asked = podsize.Reservation{} // Nomad may have taken it
+			return held, 0, fmt.Errorf("register job %s: %w", *job.ID, err)
+		}
+		g.asked, g.at = amount, p.now
+	}
+	if !held.Covers(amount) {
+		requeueAfter = g.at.Add(pause).Sub(p.now)
+	}
+	return held, requeueAfter, nil
+}
+
+// reservedBy reads what the cache omits.
+func (c *Controller) reservedBy(ctx context.Context, a *api.Allocation) (r podsize.Reservation, err error) {
+	full, _, err := c.Nomad.Allocations().Info(a.ID, (&api.QueryOptions{Namespace: a.Namespace}).WithContext(ctx))
+	if err != nil {
+		return r, fmt.Errorf("read allocation %s: %w", a.ID, err)
+	}
+	if full.AllocatedResources != nil {
+		for _, task := range full.AllocatedResources.Tasks {
+			r = podsize.Reservation{MHz: task.Cpu.CpuShares, MB: task.Memory.MemoryMB}
+		}
+	}
+	return r, nil
+}
+
+// releaseGrowth stops the job. It is purged with the pod's.
+func (c *Controller) releaseGrowth(ctx context.Context, p *pass) error {
+	c.growths.forget(p.pod.UID)
+	if entry := p.entry.Ephemeral[podsize.GrowthName]; entry.Job.ID != "" {
+		return c.stopJob(ctx, entry.Job)
+	}
+	return nil
+}
+
+// growthDelay returns how long the status should still wait for Nomad.
+func (c *Controller) growthDelay(p *pass) time.Duration {
+	if p.resize.Pending == "" {
+		return 0
+	}
+	return max(0, c.growths.get(p.pod.UID).at.Add(growthPatience).Sub(p.now))
+}
