@@ -220,7 +220,7 @@ test-outage: programs ## Run the chaos test, and stop nomad-kubelet for five min
 .PHONY: test-chaos
 test-chaos: programs storage-programs ## Break three Nomad clients and three servers for 30 minutes (not in CI) [E2E_SEED=NUMBER]
 	PATH="$(CURDIR)/bin:$$PATH" E2E_FLEET_SECONDS=1800 \
-		$(GO) test -count=1 -timeout 45m ./test/e2e -v -long -run 'TestFleet$$/(late_Docker|chaos)'
+		$(GO) test -count=1 -timeout 45m ./test/e2e -v -long -run 'TestFleet$$/(power_cut|late_Docker|chaos)'
 
 .PHONY: test-host
 test-host: programs ## Test a client with Debian 13, systemd and cgroup v2 in an emulated VM (as root, not in CI)

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/reconnect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -32,6 +33,9 @@ func (a *Agent) clean(ctx context.Context) error {
 	for {
 		if err := a.Logs.Clean(); err != nil {
 			a.Log.Warn("deleting logs failed", "error", err)
+		}
+		if err := reconnect.ReleaseVMs(); err != nil {
+			a.Log.Warn("releasing the addresses of VMs failed", "error", err)
 		}
 		go a.runs.collectVolumes()
 		for removed := false; !removed; {

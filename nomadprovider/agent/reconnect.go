@@ -1,10 +1,12 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"time"
 
@@ -91,6 +93,9 @@ func (r *runs) connect(ctx context.Context, name string) error {
 			e = agentapi.Event{Warning: true, Reason: reasonFailedSandbox, Message: "Failed to connect the pod: " + err.Error()}
 		}
 		r.event(name, e)
+		if r.awaitPodNetwork(ctx, name, sandbox.Address); ctx.Err() != nil {
+			return ctx.Err()
+		}
 	}
 	if !sandbox.Connecting {
 		return nil
@@ -98,6 +103,28 @@ func (r *runs) connect(ctx context.Context, name string) error {
 	sandbox.Connecting = false
 	return r.Dir.WriteSandbox(allocation, sandbox)
 }
+
+// awaitPodNetwork gives up with an event, because a pod may not need what is missing.
+func (r *runs) awaitPodNetwork(ctx context.Context, name, address string) {
+	dir := filepath.Join(r.Allocations, podruns.Allocation(name))
+	if err := reconnect.AwaitPodNetwork(ctx, dir, address); err != nil && ctx.Err() == nil {
+		r.event(name, agentapi.Event{Warning: true, Reason: "NetworkNotReady", Message: "The pod starts, but " + err.Error()})
+	}
+}
+
+// connectVM returns the address of a VM with a network namespace. first is the one at its first start.
+func (r *runs) connectVM(ctx context.Context, name, first string) (string, error) {
+	dir := filepath.Join(r.Allocations, podruns.Allocation(name))
+	address, err := reconnect.VM(ctx, dir, reconnect.PluginDirs(r.Nomad.Files()))
+	if err != nil && r.rebooted(name) {
+		return "", fmt.Errorf("connect the VM after a reboot: %w", err)
+	} else if err != nil {
+		r.Log.Warn("protecting the address of a VM failed: a reboot can end its pod", "container", name, "error", err)
+	}
+	return cmp.Or(address, first), nil
+}
+
+func (r *runs) rebooted(name string) bool { return r.runsOf(podruns.Allocation(name))[name].Rebooted }
 
 // connectProcess pins the namespace first, because the plugins must never get that of a later process with this ID.
 func (r *runs) connectProcess(ctx context.Context, allocation string, pid int) (address string, err error) {

@@ -137,7 +137,9 @@ func (a *Agent) resumeVMs() {
 	for _, at := range files {
 		dir := strings.TrimSuffix(at, "/"+vmConfigFile)
 		allocation := filepath.Base(filepath.Dir(dir))
-		if !isVMTask(dir) {
+		name := agentapi.ContainerName(allocation, filepath.Base(dir))
+		// After a reboot, the VM needs its files first, and Nomad may still be connecting it.
+		if !isVMTask(dir) || !exists(podfiles.Dir(allocation)) && a.runs.rebooted(name) {
 			continue
 		}
 		data, err := os.ReadFile(at)
@@ -176,10 +178,21 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 		return a.Logs.Begin(config.Log, podlogs.Source{Allocation: filepath.Dir(dir)})
 	}
 	name := agentapi.ContainerName(allocation, filepath.Base(dir))
+	if !config.Host {
+		var err error
+		if config.Address, err = a.runs.connectVM(a.vms.ctx, name, config.Address); err != nil {
+			return nil, err
+		}
+	}
 	record := vm.Record{
 		Dir: a.runs.Dir, Name: name, Event: func(e agentapi.Event) { a.runs.event(name, e) },
 		Log: config.Log, Lifecycle: config.Lifecycle, Address: config.Address,
-		Ready: func(ctx context.Context) error { return podfiles.Await(ctx, allocation) },
+		Ready: func(ctx context.Context) error {
+			if a.runs.rebooted(name) {
+				a.runs.awaitPodNetwork(ctx, name, config.Address)
+			}
+			return podfiles.Await(ctx, allocation)
+		},
 		Deadline: func() time.Time {
 			a.runs.mu.Lock()
 			defer a.runs.mu.Unlock()

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -41,17 +42,17 @@ func (c *Controller) observe(p *pass) {
 	}
 	p.seen.Outputs = c.outputs.get(p.pod.UID)
 	p.containers = podview.Of(p.seen)
-	if address := p.containers.Address(); address != "" {
-		p.alloc = new(*p.alloc)
-		p.alloc.NetworkStatus = &api.AllocNetworkStatus{Address: address}
+	if p.alloc == nil {
 		return
 	}
-	for _, k := range p.containers {
-		a, n := *k.Alloc, k.Alloc.NetworkStatus
-		missing := n == nil && a.ClientStatus == api.AllocClientStatusPending || n != nil && n.Address == ""
-		if missing && !k.Ephemeral && k.Run.Address != "" && !p.knowsAddress() {
-			a.NetworkStatus, p.alloc = &api.AllocNetworkStatus{Address: k.Run.Address}, &a
-		}
+	a, address := *p.alloc, p.containers.Address()
+	n := ptr.Deref(a.NetworkStatus, api.AllocNetworkStatus{})
+	missing := n.Address == "" && (a.NetworkStatus != nil || a.ClientStatus == api.AllocClientStatusPending)
+	if address == "" && missing && !p.knowsAddress() {
+		address = p.containers.FirstAddress()
+	}
+	if address != "" && address != n.Address {
+		a.NetworkStatus, p.alloc = &api.AllocNetworkStatus{Address: address, DNS: n.DNS}, &a
 	}
 }
 

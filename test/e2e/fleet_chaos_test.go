@@ -84,6 +84,9 @@ func (c *chaos) count(what string) {
 	c.counts[what]++
 }
 
+// powerCut is the first fault of its lane, so that also the shortest run has one.
+const powerCut = "kill a machine"
+
 // fault breaks the component with an index from 0 to 2, calls wait, and repairs the component.
 type fault struct {
 	name string
@@ -94,7 +97,11 @@ type fault struct {
 func (c *chaos) inject(ctx context.Context, r *rand.Rand, faults []fault) {
 	seconds := func(most int) time.Duration { return time.Duration(1+r.IntN(most)) * time.Second }
 	for {
-		for _, i := range r.Perm(len(faults)) {
+		order := r.Perm(len(faults))
+		if i := slices.IndexFunc(order, func(i int) bool { return faults[i].name == powerCut }); i > 0 {
+			order[0], order[i] = order[i], order[0]
+		}
+		for _, i := range order {
 			index, length := r.IntN(3), seconds(30)
 			if !timeutil.Sleep(ctx, seconds(50/len(faults))) || c.t.Failed() {
 				return
@@ -134,7 +141,7 @@ func (c *chaos) clientFaults() []fault {
 	docker := func(i int) string { return machines[i].Docker() }
 	nomad := func(i int) string { return machines[i].Nomad() }
 	return []fault{
-		whole("kill a machine", (*devcluster.Machine).Kill), whole("shut down a machine", (*devcluster.Machine).Stop),
+		whole(powerCut, (*devcluster.Machine).Kill), whole("shut down a machine", (*devcluster.Machine).Stop),
 		whole("cut off a machine", (*devcluster.Machine).Cut),
 		c.outage("stop Docker", c.Stop, docker), c.outage("kill Docker", c.Kill, docker),
 		c.outage("stop a Nomad client", c.Stop, nomad), c.outage("kill a Nomad client", c.Kill, nomad),

@@ -245,7 +245,7 @@ func (f fleet) testRestarts(t *testing.T, ns string) {
 	}
 	vm := vmPod("vm", onClient(machines[2].Name), restart(corev1.RestartPolicyAlways))
 	vm.Spec.Containers[0].ReadinessProbe, vm.Spec.TerminationGracePeriodSeconds = nil, new(int64(1))
-	interrupted = append(interrupted, f.run(t, ns, vm))
+	vm = f.run(t, ns, vm)
 
 	f.awaitRunningInNomad(t, ns)
 	must(t, f.Stop(t.Context(), machines[0].Docker()))
@@ -274,4 +274,5 @@ func (f fleet) testRestarts(t *testing.T, ns string) {
 	f.awaitNoRules(t, machines[0], services[0], interrupted[0])
 	f.awaitNoRules(t, machines[1], services[1], work)
 	f.awaitNoRules(t, machines[2], services[2])
+	f.checkRebootedVM(t, machines[2], vm)
 }

@@ -85,6 +85,32 @@ func (f fleet) awaitNoRules(t *testing.T, m *devcluster.Machine, pods ...*corev1
 	})
 }
 
+// checkRebootedVM checks that a VM is back with its address, and that its deletion frees the address.
+func (f fleet) checkRebootedVM(t *testing.T, m *devcluster.Machine, was *corev1.Pod) {
+	t.Helper()
+	p, allocation := f.awaitOutcome(t, was), translate.AllocID(&was.Status)
+	out, err := m.Command(t.Context(), "ip", "-netns", allocation, "-4", "-brief", "address").CombinedOutput()
+	if !ready(p) || p.Status.PodIP != was.Status.PodIP || !strings.Contains(string(out), p.Status.PodIP+"/") {
+		t.Fatalf("want the VM at %s: %s\n%s (error: %v)", was.Status.PodIP, toJSON(t, p.Status), out, err)
+	}
+	if *longTests { // the guest takes long to boot
+		eventually(t, 2*time.Minute, "the guest answers", func() error {
+			_, err := service.Get(p.Status.PodIP, "/")
+			return err
+		})
+	}
+	f.awaitNoRules(t, m, p)
+	eventually(t, time.Minute, "the VM has no lease", func() error {
+		leases, err := filepath.Glob(filepath.Join(m.DataDir(), "var/lib/cni/networks/nomad/*"))
+		for _, file := range leases {
+			if owner, _ := os.ReadFile(file); strings.Contains(string(owner), allocation) {
+				return errors.New(file)
+			}
+		}
+		return err
+	})
+}
+
 // testPowerCut turns off a machine. Meanwhile, one pod loses its address, and another one what a repair needs.
 func (f fleet) testPowerCut(t *testing.T, ns string) {
 	m := f.Machines()[0]
@@ -97,6 +123,10 @@ func (f fleet) testPowerCut(t *testing.T, ns string) {
 	broken := f.run(t, ns, pod("broken", obedient, onClient(m.Name), restart(corev1.RestartPolicyAlways)))
 	work := f.run(t, ns,
 		pod("work", untilLetGo+"true", onClient(m.Name), mountDiary, restart(corev1.RestartPolicyOnFailure)))
+	var vm *corev1.Pod
+	if *longTests {
+		vm = f.run(t, ns, vmPod("vm", onClient(m.Name), restart(corev1.RestartPolicyAlways)))
+	}
 	f.awaitRunningInNomad(t, ns)
 
 	must(t, m.Kill(t.Context()))
@@ -122,6 +152,9 @@ func (f fleet) testPowerCut(t *testing.T, ns string) {
 	}
 	if got := readDiary(t, dir); got != "finished never" {
 		t.Errorf("got the starts %q, want one of each pod", got)
+	}
+	if vm != nil {
+		f.checkRebootedVM(t, m, vm)
 	}
 
 	if p := f.changeNetwork(t, m, back, "ip address add 192.0.2.9/32 dev lo"); p.Status.PodIP != back.Status.PodIP {

@@ -40,6 +40,8 @@ func TestHost(t *testing.T) {
 		return
 	}
 	t.Run("memory limits", s.testMemory)
+	t.Run("resize", s.testResize)
+	t.Run("cgroup of a pod", s.testPodCgroup)
 	t.Run("doctor", s.testDoctor)
 	t.Run("NFS", s.testNFS)
 	t.Run("restart of Nomad", s.testNomadRestart)
@@ -286,6 +288,7 @@ func (s *site) testReboot(t *testing.T) {
 	_, _ = try(onVM("systemctl reboot")...) // the connection may break
 	s.bootID = awaitBoot(t, s.bootID)
 	s.checkInterrupted(t, "second")
+	awaitResized(t)
 }
 
 // testInotify also shows that new pods work after the reboot.

@@ -15,7 +15,19 @@ func testDockerRestart(t *testing.T, c *devcluster.Cluster) {
 	for _, name := range []string{"boxed", "home", "friend"} {
 		s.ip[name] = tryKubectl(c, "get", "pod", name, "-o=jsonpath={.status.podIP}")
 	}
-	if err := errors.Join(c.Stop(t.Context(), devcluster.Docker), c.Start(t.Context(), devcluster.Docker)); err != nil {
+	// As after a reboot, the pods are back before netbridge's agent.
+	if err := errors.Join(c.Stop(t.Context(), devcluster.Netbridge), c.Stop(t.Context(), devcluster.Docker),
+		c.Start(t.Context(), devcluster.Docker)); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "new sandbox of friend", 90*time.Second, func() bool {
+		return strings.Contains(tryKubectl(c, "events", "--for=pod/friend"), "SandboxChanged")
+	})
+	time.Sleep(3 * time.Second)
+	if n := tryKubectl(c, "get", "pod", "friend", "-o=jsonpath={.status.containerStatuses[0].restartCount}"); n != "0" {
+		t.Errorf("the pod has restarted %s times before its policies are known", n)
+	}
+	if err := c.Start(t.Context(), devcluster.Netbridge); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"boxed", "friend"} {

@@ -52,7 +52,7 @@ func Join(allocation, container string, r runtimespec.Resources) (string, error)
 func setSlice(name string, r runtimespec.Resources) error {
 	args := []string{"set-property", "--runtime", name, fmt.Sprint("CPUWeight=", weight(r.CPUShares))}
 	if r.CPULimit > 0 {
-		args = append(args, fmt.Sprintf("CPUQuota=%.1f%%", float64(Quota(r.CPULimit))*100/Period))
+		args = append(args, fmt.Sprintf("CPUQuota=%d%%", (r.CPULimit+9)/10)) // a reload would round down
 	}
 	if r.MemoryLimit > 0 {
 		args = append(args, fmt.Sprint("MemoryMax=", r.MemoryLimit))

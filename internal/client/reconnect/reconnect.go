@@ -3,6 +3,7 @@
 package reconnect
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,15 +26,25 @@ var oneAtATime sync.Mutex
 // Pod connects the network namespace at a path as Nomad has connected an allocation. The pod keeps its addresses if
 // they are free. Pod returns the IPv4 address that the plugins have assigned. After an error, the pod has none.
 func Pod(ctx context.Context, allocation, namespace string, pluginDirs []string) (address string, err error) {
+	return connect(ctx, allocation, namespace, "", pluginDirs)
+}
+
+// attachment returns how Nomad has connected an allocation.
+func attachment(cni libcni.CNI, allocation string) (*libcni.NetworkAttachment, *libcni.NetworkConfigList, error) {
+	cached, err := cni.GetCachedAttachments(allocation)
+	if err != nil || len(cached) != 1 {
+		return nil, nil, errors.Join(fmt.Errorf("%s has %d networks of the pod, not one", assume.CNICache, len(cached)), err)
+	}
+	network, err := libcni.ConfListFromBytes(cached[0].Config)
+	return cached[0], network, err
+}
+
+// connect is [Pod] with a wish for another address than the latest one, or "".
+func connect(ctx context.Context, allocation, namespace, wish string, pluginDirs []string) (address string, err error) {
 	oneAtATime.Lock()
 	defer oneAtATime.Unlock()
 	cni := libcni.NewCNIConfigWithCacheDir(pluginDirs, assume.CNICache, nil)
-	cached, err := cni.GetCachedAttachments(allocation)
-	if err != nil || len(cached) != 1 {
-		return "", errors.Join(fmt.Errorf("%s has %d networks of the pod, not one", assume.CNICache, len(cached)), err)
-	}
-	was := cached[0]
-	network, err := libcni.ConfListFromBytes(was.Config)
+	was, network, err := attachment(cni, allocation)
 	if err != nil {
 		return "", err
 	}
@@ -49,6 +60,7 @@ func Pod(ctx context.Context, allocation, namespace string, pluginDirs []string)
 	}
 	sameAddress := anyAddress
 	ip, mac := addresses(cni, network, &anyAddress) // the MAC address is in the ARP caches of the pod's peers
+	ip = cmp.Or(wish, ip)
 	known := slices.DeleteFunc([][2]string{{argIP, ip}, {argMAC, mac}}, func(arg [2]string) bool { return arg[1] == "" })
 	sameAddress.Args = slices.Concat(anyAddress.Args, known)
 

@@ -88,6 +88,7 @@ func Admit(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
 		// The pod has no client yet. Its containers get the real amounts from [Record.Upkeep].
 		in.Allocatable = corev1.ResourceList{corev1.ResourceCPU: {}, corev1.ResourceMemory: {}}
 	}
+	in.Resizable = r.resizable(pod, in)
 	result, err := translate.Job(pod, in)
 	if err != nil {
 		return nil, err
@@ -101,7 +102,9 @@ func Admit(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
 		}
 	}
 	r.addMounts(pod, in, result.Mounts)
-	r.Sizing = r.newSizing(pod, in)
+	if in.Resizable {
+		r.Sizing = newSizing(pod, in.Node)
+	}
 	r.store(result.Job)
 	return result, nil
 }

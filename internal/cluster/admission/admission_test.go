@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"sigs.k8s.io/yaml"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -101,6 +102,9 @@ func wantSameFiles(t *testing.T, pod *corev1.Pod, in translate.Inputs, admitted 
 	result, err := r.Upkeep(pod, in)
 	must(t, err)
 	got, want := result.Files, admitted.Files
+	if old && len(want.Containers) > 0 {
+		want.Containers[0].Size = inputs.Size{} // it cannot be resized
+	}
 	if want.VM != nil {
 		seed := func(d translate.Disk) bool { return d.Label != "" } // the agent writes it only once
 		got.VM.Disks, want.VM.Disks = slices.DeleteFunc(got.VM.Disks, seed), slices.DeleteFunc(want.VM.Disks, seed)
@@ -142,6 +146,7 @@ func TestChangesGainNothing(t *testing.T) {
 				func() { pod.Labels, pod.Finalizers = map[string]string{"a": "b"}, []string{"a/b"} },
 				func() { pod.Spec.ActiveDeadlineSeconds = new(int64(5)) },
 				func() { pod.Spec.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}} },
+				func() { in.Node.MHzPerCore, in.Node.MemoryOversubscription = 3333, !in.Node.MemoryOversubscription },
 				func() { in.Node.HostAccess = translate.HostAccess{} },
 				func() { in.Node.Runtimes, in.Node.Network = nil, translate.NetworkHost },
 			} {

@@ -18,12 +18,13 @@ type Sizing struct {
 	Oversubscribed bool                `json:"oversubscribed,omitempty"`
 }
 
-func (r Record) newSizing(pod *corev1.Pod, in translate.Inputs) *Sizing {
-	n, config := in.Node, in.Node.Runtimes[class(pod)].Config
-	if r.fixedKind(pod) != "" || in.Layout < translate.LayoutInputs ||
-		config["memory_hard_limit"] != nil || config["cpu_hard_limit"] != nil {
-		return nil
-	}
+func (r Record) resizable(pod *corev1.Pod, in translate.Inputs) bool {
+	config := in.Node.Runtimes[class(pod)].Config
+	return r.fixedKind(pod) == "" && in.Layout >= translate.LayoutInputs &&
+		config["memory_hard_limit"] == nil && config["cpu_hard_limit"] == nil
+}
+
+func newSizing(pod *corev1.Pod, n translate.NodeProfile) *Sizing {
 	return &Sizing{
 		First: podsize.Of(pod), Reserved: translate.Reservation(pod, n),
 		MHzPerCore: n.MHzPerCore, DefaultMB: n.DefaultMemoryMB, Oversubscribed: n.MemoryOversubscription,

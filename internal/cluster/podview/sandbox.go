@@ -56,14 +56,30 @@ func (k *Container) repeats() bool {
 		!k.nomad.FinishedAt.IsZero() && k.Run.Started.After(k.nomad.FinishedAt) && lastExit(k.nomad, k.Run.Started) == nil
 }
 
-// Address returns the pod's address at the latest start of a container, if the agent has connected its sandbox. Nomad
-// knows only the first address.
+// Address returns the pod's address at the latest start of a container, if the agent has connected its sandbox, or
+// if it is a VM. Nomad knows only the addresses that it has assigned itself.
 func (v View) Address() string {
 	var latest podruns.Run
 	for _, k := range v {
-		if k.Run.Sandbox != "" && k.Run.Started.After(latest.Started) {
+		if (k.Run.Sandbox != "" || k.in.Driver == translate.DriverQemu && k.Alloc.NetworkStatus != nil) &&
+			k.Run.Started.After(latest.Started) {
 			latest = k.Run.Run
 		}
 	}
 	return latest.Address
+}
+
+// FirstAddress returns the address that the runtime has seen before any container could change it, or "".
+func (v View) FirstAddress() string {
+	var first podruns.Run
+	for _, k := range v {
+		switch r := k.Run.Run; {
+		case k.Ephemeral || r.Address == "":
+		case r.Restarts > 0:
+			return ""
+		case first.Address == "" || r.Started.Before(first.Started):
+			first = r
+		}
+	}
+	return first.Address
 }

@@ -116,3 +116,7 @@ var Retried = strings.NewReplacer(
 	"not a directory", "expected a directory",
 	"is a directory", "expected a file",
 )
+
+// CNILeases is the default directory of the plugin host-local. Each network has a directory there, with the file "lock"
+// and a file for each address. That file begins with the ID of the allocation.
+const CNILeases = CNICache + "/networks"

@@ -53,17 +53,27 @@ func BenchmarkKubelet(b *testing.B) {
 	c.compare("64 MiB into a container", 2, *rounds, func(node string) time.Duration {
 		return c.exec(pods[node], data, nil, "cat >/dev/shm/data; exit") // containerd needs an open stdout
 	})
-	c.compare("64 MiB out of a container", 2, *rounds, func(node string) time.Duration {
+	c.compare("64 MiB out of a container", 1.5, *rounds, func(node string) time.Duration {
 		return c.exec(pods[node], nil, data, "cat /dev/shm/data")
 	})
-	c.compare("exec of true", 2, 3**rounds, func(node string) time.Duration { return c.exec(pods[node], nil, nil, "true") })
-	c.compare("one pod, create to Ready", 0.9, 3**rounds, func(node string) time.Duration { return c.start(node, 1) })
+	c.compare("exec of true", 1.3, 3**rounds, func(node string) time.Duration {
+		return c.exec(pods[node], nil, nil, "true")
+	})
+	c.compare("one pod, create to Ready", 0.7, 3**rounds, func(node string) time.Duration {
+		return c.start(testbed.Pod(node), 1)
+	})
 	var jobs []time.Duration
 	c.compare("20 pods at once", 1, *rounds, func(node string) time.Duration {
 		if node == bridged {
 			jobs = append(jobs, c.plainJobs(20))
 		}
-		return c.start(node, 20)
+		return c.start(testbed.Pod(node), 20)
+	})
+	newImage := c.registry()
+	c.compare("20 pods whose image is missing", 1.1, *rounds, func(node string) time.Duration {
+		pod := testbed.Pod(node)
+		pod.Spec.Containers[0].Image = newImage()
+		return c.start(pod, 20)
 	})
 	c.report.Add("20 plain Nomad jobs at once, bridge", fmt.Sprintf("%.2f s", figures.Median(jobs).Seconds()), "")
 	c.Must(c.report.Write("../../../.dev/bench-kubelet.json"))
@@ -100,13 +110,13 @@ func (c bench) clear() {
 }
 
 // start removes all pods, and times the start of n new ones.
-func (c bench) start(node string, n int) time.Duration {
+func (c bench) start(like *corev1.Pod, n int) time.Duration {
 	c.clear()
 	// A kubelet looks at its containers once a second. Without a random pause, each start would meet the same phase.
 	time.Sleep(wait.Jitter(time.Second, 1))
 	var pods []*corev1.Pod
 	for range n {
-		pods = append(pods, testbed.Pod(node))
+		pods = append(pods, like.DeepCopy())
 	}
 	before := c.cpu()
 	took := c.Run(pods...)
@@ -115,7 +125,7 @@ func (c bench) start(node string, n int) time.Duration {
 		for _, name := range slices.Sorted(maps.Keys(used)) {
 			parts = append(parts, fmt.Sprintf("%s %.1f", name, used[name]-before[name]))
 		}
-		c.report.Add(fmt.Sprintf("CPU seconds for %d pods on %s", n, node), strings.Join(parts, ", "), "")
+		c.report.Add(fmt.Sprintf("CPU seconds for %d pods on %s", n, like.Spec.NodeName), strings.Join(parts, ", "), "")
 	}
 	return took
 }

@@ -26,6 +26,7 @@ spec:
           echo web-ROUND $(ip -4 -o address show scope global) >>/diary/starts
           echo "$GREETING $PASSWORD" | tee /www/env
           exec httpd -f -p 8080 -h /www
+      resources: {requests: {cpu: 20m, memory: 40Mi}, limits: {cpu: 900m, memory: 64Mi}}
       env:
         - {name: GREETING, valueFrom: {configMapKeyRef: {name: web-ROUND, key: greeting}}}
         - {name: PASSWORD, valueFrom: {secretKeyRef: {name: web-ROUND, key: password}}}
@@ -97,3 +98,14 @@ spec:
   restartPolicy: Never
   containers:
     - {name: c, image: "busybox:1.36", command: ["true"], resources: {limits: {memory: 10Mi}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: shared-ROUND, labels: {app: shared-ROUND, part: shared}}
+spec:
+  terminationGracePeriodSeconds: 1
+  restartPolicy: Never
+  resources: {limits: {cpu: 955m, memory: 100Mi}, requests: {cpu: 100m}}
+  containers:
+    - {name: a, image: "busybox:1.36", command: [sleep, 1d]}
+    - {name: b, image: "busybox:1.36", command: [sleep, 1d]}

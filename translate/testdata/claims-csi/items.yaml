@@ -1,5 +1,6 @@
 files:
   Containers:
-  - Image: web:1
+  - First: true
+    Image: web:1
     Log: default_web_bbbbbbbb-2222-4222-8222-222222222222/web
     Task: web

@@ -1,5 +1,6 @@
 files:
   Containers:
-  - Image: c:1
+  - First: true
+    Image: c:1
     Log: default_p_bbbbbbbb-6666-4666-8666-666666666661/c
     Task: c

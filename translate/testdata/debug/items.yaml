@@ -1,6 +1,7 @@
 files:
   Containers:
-  - Image: shop:1
+  - First: true
+    Image: shop:1
     Log: prod_shop-0_6f1c7a52-3f0e-4f0b-9a51-0d2b1c3e4f51/web
     Task: web
   - Ephemeral: true

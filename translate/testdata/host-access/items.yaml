@@ -1,6 +1,7 @@
 files:
   Containers:
-  - Image: agent:1
+  - First: true
+    Image: agent:1
     Log: kube-system_agent_88888888-8888-4888-8888-888888888888/agent
     Program:
       Env:

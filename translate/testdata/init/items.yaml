@@ -1,6 +1,7 @@
 files:
   Containers:
-  - Image: tool:1
+  - First: true
+    Image: tool:1
     Init: true
     Log: default_app_33333333-3333-4333-8333-333333333333/prepare
     Program:

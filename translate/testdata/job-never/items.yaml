@@ -1,6 +1,7 @@
 files:
   Containers:
-  - Image: perl:5.34
+  - First: true
+    Image: perl:5.34
     Log: default_pi-x7_44444444-4444-4444-8444-444444444444/pi
     Program:
       Words:

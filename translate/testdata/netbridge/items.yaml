@@ -1,6 +1,7 @@
 files:
   Containers:
-  - Image: registry.example/api:1
+  - First: true
+    Image: registry.example/api:1
     Log: shop_api_6f0c1a52-0000-4000-8000-00000000000d/api
     Program:
       Env:

@@ -1,6 +1,7 @@
 files:
   Containers:
-  - Image: busybox:1.36
+  - First: true
+    Image: busybox:1.36
     Init: true
     Log: default_probed_11111111-2222-3333-4444-555555555555/first
     Task: first

@@ -1,6 +1,7 @@
 files:
   Containers:
-  - Image: busybox:1.36
+  - First: true
+    Image: busybox:1.36
     Init: true
     Log: default_p_dddddddd-dddd-4ddd-8ddd-dddddddddddd/init
     Task: init

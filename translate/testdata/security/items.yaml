@@ -1,6 +1,7 @@
 files:
   Containers:
-  - Image: tight:1
+  - First: true
+    Image: tight:1
     Log: default_tight_77777777-7777-4777-8777-777777777777/tight
     Task: tight
   Items:

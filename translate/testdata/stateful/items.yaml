@@ -1,6 +1,7 @@
 files:
   Containers:
-  - Image: db:1
+  - First: true
+    Image: db:1
     Log: data_db-0_66666666-6666-4666-8666-666666666666/db
     Program:
       Env:

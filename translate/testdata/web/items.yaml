@@ -1,6 +1,7 @@
 files:
   Containers:
-  - Image: registry.example.org/web@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
+  - First: true
+    Image: registry.example.org/web@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
     Log: shop_web-5d8f-abcde_22222222-2222-4222-8222-222222222222/web
     Program:
       Env:
