@@ -9,6 +9,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits/yamlsize"
 )
 
 // The range and the default of Nomad's job priorities.
@@ -79,7 +80,7 @@ func (b *builder) placementRules(annotation string) []placementRule {
 		return nil
 	}
 	field := "metadata.annotations[" + annotation + "]"
-	if err := limits.YAML([]byte(raw), limits.AnnotationBytes.Most); err != nil {
+	if err := yamlsize.Check([]byte(raw), limits.AnnotationBytes.Most); err != nil {
 		b.reject(field, "%v", err)
 		return nil
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/diskfs/go-diskfs/filesystem/iso9660"
 	"sigs.k8s.io/yaml"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits/yamlsize"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -109,7 +109,7 @@ func validateCloudInit(name string, data []byte) error {
 			return fmt.Errorf("the first line must be %q or another one that cloud-init supports", config)
 		}
 	}
-	if err := limits.YAML(data, maxCloudInit); err != nil {
+	if err := yamlsize.Check(data, maxCloudInit); err != nil {
 		return fmt.Errorf("it must be a YAML mapping within the limit of %d MiB, also with its aliases expanded%s",
 			maxCloudInit/mebibyte, errorLine(err))
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/podspec"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -94,6 +95,10 @@ func (v *VM) run(ctx context.Context, id string) error {
 		run.Allocation = filepath.Dir(v.dir)
 		if err := errors.Join(ended, v.record.Dir.Write(v.record.Name, run)); err != nil {
 			return err
+		}
+		var spec podspec.Container
+		if run.Rebooted && json.Unmarshal(run.Lifecycle, &spec) == nil && !spec.Restarts {
+			return nil // after a reboot, Nomad starts qemu whatever its restart policy is
 		}
 		if err := v.record.Ready(ctx); err != nil {
 			return fmt.Errorf("wait for the disks: %w", err)

@@ -95,7 +95,7 @@ func (f fleet) checkRebootedVM(t *testing.T, m *devcluster.Machine, was *corev1.
 	}
 	if *longTests { // the guest takes long to boot
 		eventually(t, 2*time.Minute, "the guest answers", func() error {
-			_, err := service.Get(p.Status.PodIP, "/")
+			_, err := service.Get(p.Status.PodIP+":8080", "/")
 			return err
 		})
 	}
@@ -113,7 +113,7 @@ func (f fleet) checkRebootedVM(t *testing.T, m *devcluster.Machine, was *corev1.
 
 // testPowerCut turns off a machine. Meanwhile, one pod loses its address, and another one what a repair needs.
 func (f fleet) testPowerCut(t *testing.T, ns string) {
-	m := f.Machines()[0]
+	m, other := f.Machines()[0], f.Machines()[1]
 	dir, mountDiary := diary(t)
 	finished := create(t, f.kube, ns,
 		pod("finished", "echo finished >>/diary/log", onClient(m.Name), mountDiary, restart(corev1.RestartPolicyOnFailure)))
@@ -123,9 +123,10 @@ func (f fleet) testPowerCut(t *testing.T, ns string) {
 	broken := f.run(t, ns, pod("broken", obedient, onClient(m.Name), restart(corev1.RestartPolicyAlways)))
 	work := f.run(t, ns,
 		pod("work", untilLetGo+"true", onClient(m.Name), mountDiary, restart(corev1.RestartPolicyOnFailure)))
-	var vm *corev1.Pod
+	var vm, once *corev1.Pod
 	if *longTests {
-		vm = f.run(t, ns, vmPod("vm", onClient(m.Name), restart(corev1.RestartPolicyAlways)))
+		vm = f.run(t, ns, vmPod("vm", onClient(other.Name), restart(corev1.RestartPolicyAlways)))
+		once = f.run(t, ns, vmPod("once", onClient(other.Name)))
 	}
 	f.awaitRunningInNomad(t, ns)
 
@@ -154,7 +155,11 @@ func (f fleet) testPowerCut(t *testing.T, ns string) {
 		t.Errorf("got the starts %q, want one of each pod", got)
 	}
 	if vm != nil {
-		f.checkRebootedVM(t, m, vm)
+		must(t, errors.Join(other.Kill(t.Context()), other.Start(t.Context())))
+		f.checkRebootedVM(t, other, vm)
+		if p := f.awaitOutcome(t, once); p.Status.Phase != corev1.PodFailed || status(p, "c").RestartCount != 0 {
+			t.Errorf("a VM with restartPolicy Never has booted again: %s", describe(p))
+		}
 	}
 
 	if p := f.changeNetwork(t, m, back, "ip address add 192.0.2.9/32 dev lo"); p.Status.PodIP != back.Status.PodIP {

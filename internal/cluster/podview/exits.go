@@ -131,7 +131,8 @@ func (k *Container) exitOf(end podruns.End) (exit translate.Exit, known bool) {
 	// If Nomad has gone on without an event for the exit, it has missed the exit, too.
 	passed := k.nomad.State == taskDead || k.Alloc.ClientTerminalStatus() ||
 		slices.ContainsFunc(k.nomad.Events, func(e *api.TaskEvent) bool {
-			return restarted(e) || time.Unix(0, e.Time).Sub(end.Ended) > eventDelay
+			lost := e.Type == assume.RestoreFailed && e.Time > end.Started.UnixNano()
+			return lost || restarted(e) || time.Unix(0, e.Time).Sub(end.Ended) > eventDelay
 		})
 	// Do not hide a new run if the exit code is known.
 	return exit, complete || i >= 0 || passed || !vm && k.Run.Started.After(end.Started) && end.Code != nil

@@ -120,3 +120,6 @@ var Retried = strings.NewReplacer(
 // CNILeases is the default directory of the plugin host-local. Each network has a directory there, with the file "lock"
 // and a file for each address. That file begins with the ID of the allocation.
 const CNILeases = CNICache + "/networks"
+
+// RestoreFailed is the type of the event for a task whose process a starting client cannot find. No exit follows.
+const RestoreFailed = "Failed Restoring Task"

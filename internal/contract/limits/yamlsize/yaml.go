@@ -1,4 +1,5 @@
-package limits
+// Package yamlsize limits YAML. It is not in package limits, so that the runtime starts without a YAML parser.
+package yamlsize
 
 import (
 	"bytes"
@@ -7,9 +8,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// YAML returns an error if a document has more than most bytes, also with its aliases expanded. The YAML libraries limit
-// only the number of aliases, not the length of what they repeat.
-func YAML(data []byte, most int) error {
+// Check returns an error if a document has more than most bytes, also with its aliases expanded. The YAML libraries
+// limit only the number of aliases, not the length of what they repeat.
+func Check(data []byte, most int) error {
 	if len(data) > most {
 		return fmt.Errorf("the YAML exceeds the limit of %d KiB", most>>10)
 	}

@@ -1,4 +1,4 @@
-package limits
+package yamlsize
 
 import (
 	"fmt"
@@ -19,7 +19,7 @@ func TestYAML(t *testing.T) {
 		doubling:                           false,
 		strings.Repeat("x", 4097):          false,
 	} {
-		if err := YAML([]byte(document), 4<<10); fits != (err == nil) || !fits && !strings.Contains(err.Error(), "4 KiB") {
+		if err := Check([]byte(document), 4<<10); fits != (err == nil) || !fits && !strings.Contains(err.Error(), "4 KiB") {
 			t.Errorf("%.20q of %d bytes: %v", document, len(document), err)
 		}
 	}
