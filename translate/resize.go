@@ -1,9 +1,7 @@
 package translate
 
 import (
-	"math"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -11,6 +9,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // Reservation returns what Nomad would reserve for the job of a pod of containers.
@@ -40,16 +39,24 @@ func GrowthJob(pod *corev1.Pod, client string, amount podsize.Reservation, in In
 	b := newBuilder(pod, in)
 	b.newSideJob(podsize.GrowthName, "Growth of ", client)
 	b.serviceJob()
-	b.group.ReschedulePolicy = nil // Nomad's default: unlike a pod, it can be replaced
+	b.requireCurrentClient()
+	const pause = 5 * time.Second
+	b.group.ReschedulePolicy = &api.ReschedulePolicy{ // unlike a pod, it can be replaced
+		Unlimited: new(true), Delay: new(pause), DelayFunction: new("constant"),
+	}
+	// The namespace of the pods usually forbids lighter drivers.
 	b.group.Tasks = []*api.Task{{
-		Name: "reserve", Driver: "raw_exec", LogConfig: b.logs(), KillSignal: "SIGKILL",
-		Config: map[string]any{"command": "sleep", "args": []string{strconv.Itoa(math.MaxInt32)}},
+		Name: "reserve", Driver: DriverDocker, LogConfig: b.logs(),
+		Config: map[string]any{
+			"image": inputs.Placeholder, "runtime": runtimespec.Runtime, "network_mode": "none", "auth_soft_fail": true,
+		},
+		Env: map[string]string{runtimespec.Variable: (&runtimespec.Container{Idle: true}).Encode()},
 		Resources: &api.Resources{
 			CPU: new(max(clampInt(amount.MHz), minCPU)), MemoryMB: new(max(clampInt(amount.MB), minMemoryMB)),
 		},
 		// A task that waits for its restart keeps its reservation.
 		RestartPolicy: &api.RestartPolicy{
-			Attempts: new(1), Interval: new(time.Hour), Mode: new(api.RestartPolicyModeDelay),
+			Attempts: new(3), Delay: new(pause), Interval: new(time.Minute), Mode: new(api.RestartPolicyModeDelay),
 		},
 	}}
 	b.group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new(minDiskMB)}

@@ -95,6 +95,9 @@ func (c *call) create() error {
 	if want == nil {
 		return nil
 	}
+	if want.Idle {
+		return c.createSleeper("", spec, process, permission{})
+	}
 	if want.Once && podlogs.System.Started(want.Log) {
 		// This container must run only once, so refuse a second start. Nomad can start a finished container again after
 		// a restart of the Nomad client, or because of a bug before Nomad 1.7.7 (hashicorp/nomad#19564).

@@ -89,6 +89,13 @@ func TestResize(t *testing.T) {
 	p = await(t, kube, p, time.Minute, "restarted", func(p *corev1.Pod) bool { return restarted(1)(p) && ready(p) })
 	wantLimits(t, p, "80000 56", 1)
 
+	eventually(t, 20*time.Second, "the job for the growth runs", func() error {
+		all, _, err := nomad.Jobs().Allocations(growthJobID(cluster, p), false, nil)
+		if len(all) != 1 || all[0].ClientStatus != api.AllocClientStatusRunning {
+			return errors.Join(err, errors.New(toJSON(t, all)))
+		}
+		return nil
+	})
 	remove(t, kube, p, nil)
 	awaitNoJob(t, nomad, growthJobID(cluster, p), time.Minute)
 }

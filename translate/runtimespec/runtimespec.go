@@ -49,6 +49,8 @@ const MessageFile = "local/.k8s/term"
 type Container struct {
 	// Log is the [LogName] of the container.
 	Log string `json:"log"`
+	// Idle is true for a task that only holds a reservation. It runs the sleeper, and has no other instruction.
+	Idle bool `json:"idle,omitempty"`
 	// Once makes the runtime refuse a second start with the error [HasRun]. The job also turns off Nomad's restarts,
 	// but Nomad may still start the container again after a restart of the client.
 	Once bool `json:"once,omitempty"`

@@ -17,10 +17,14 @@ import (
 const tidyInterval = 30 * time.Second
 
 // Tidy removes deleted images and interrupted pulls from the record, until ctx ends. An image that an operator loads
-// afterwards counts as preloaded.
+// afterwards counts as preloaded. Tidy also restores the placeholder, which Nomad collects like any image.
 func (p *Puller) Tidy(ctx context.Context, warn func(error)) {
 	var stale map[string]bool
-	for timeutil.Sleep(ctx, tidyInterval) {
+	for {
+		_, _ = p.Placeholder(ctx) // the next round tries again
+		if !timeutil.Sleep(ctx, tidyInterval) {
+			return
+		}
 		var err error
 		if stale, err = p.tidy(ctx, stale); err != nil && ctx.Err() == nil {
 			warn(err)

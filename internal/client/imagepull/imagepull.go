@@ -285,7 +285,7 @@ func (p progress) advances(m jsonstream.Message) bool {
 	return !known || count != before
 }
 
-const placeholderName = runtimespec.AliasRepository + ":placeholder"
+const placeholderName = inputs.Placeholder
 
 // Placeholder returns the ID of an empty image, in which the runtime can run the sleeper.
 func (p *Puller) Placeholder(ctx context.Context) (id string, err error) {

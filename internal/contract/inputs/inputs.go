@@ -13,6 +13,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // Container has the inputs of one container.
@@ -77,6 +79,9 @@ type Login struct {
 	Username string `json:"username"`
 	Password string `json:"password"`
 }
+
+// Placeholder is the name of an empty image, which the agent keeps on its client.
+const Placeholder = runtimespec.AliasRepository + ":placeholder"
 
 // Alias describes the image that has the local name in the container's job; see runtimespec.Alias.
 type Alias struct {
