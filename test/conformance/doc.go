@@ -8,7 +8,7 @@
 // The command uses [github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster] to start a cluster for each
 // node in .dev/conformance. It stops the cluster at the end, even after an interrupt.
 //
-// images.go builds the suite's images under their upstream names, because the machine may not have access to a
+// images.go builds the suite's images for a local registry, because the machine may not have access to a
 // registry. Docker and containerd load the same archive, so that a broken image fails on both nodes.
 //
 // The command writes the JUnit report, the log and a summary to .dev/conformance/NODE. Unless -focus, -skip or -short

@@ -31,7 +31,7 @@ type image struct {
 	config  v1.Config
 }
 
-const e2eImages = "registry.k8s.io/e2e-test-images/"
+const e2eImages = registryAddress + "/e2e-test-images/"
 
 var searchPath = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 

@@ -112,7 +112,7 @@ func (w workspace) selection(f flags) (selection, error) {
 	case f.serial:
 		s.procs, s.labels = 1, serialLabels
 		if f.focus == "" && f.skip == "" {
-			s.keepAs, s.skip = "sig-"+f.sig+", serial", serialSkip
+			s.keepAs = "sig-" + f.sig + ", serial"
 		}
 	case s.policies && f.focus == "" && f.skip == "":
 		s.keepAs, s.focus, s.skip = "NetworkPolicy", netpolFocus, netpolSkip

@@ -59,7 +59,7 @@ func (w workspace) clusterOptions(node string, network bool, out io.Writer) (dev
 		return opts, err
 	}
 	opts.PortBase, opts.ClientHCL = 23000, client
-	opts.CacheDir = filepath.Join(w.work, "cache")
+	opts.CacheDir = filepath.Join(w.work, "docker-29-cache")
 	opts.Configure = func(c *config.Config) { allowHostAccess(&c.VirtualNodes[0]) }
 	return opts, nil
 }

@@ -3,12 +3,6 @@
 # (both with wayOut), impossible (with proof), machine or storage. sometimes means that other specs fail in each run.
 # node is virtual (the default) or kubelet. reasons.go describes the fields.
 
-- specs: '\[sig-apps\] Job should allow to use (a|the) pod failure policy (to ignore failure matching on DisruptionTarget condition|on exit code to fail the job early)'
-  kind: machine
-  reason: >-
-    Their pods are privileged, and runc gives no container all capabilities on this machine, whose kernel withholds some
-    ("unable to apply caps"): neither Docker's nor containerd's.
-
 - specs: '\[sig-network\] HostPort validates that there is no conflict between pods with same hostPort but different hostIP and protocol'
   node: virtual
   kind: impossible
@@ -18,18 +12,6 @@
   proof: >-
     Nomad's scheduler gives a port of an address out once, whatever the protocol (NetworkIndex.UsedPorts is a bitmap of ports for
     each address, nomad/structs/network.go), and maps it for both.
-
-- specs: '\[sig-node\] ImageVolume should succeed with pod and pull policy of Always'
-  node: virtual
-  kind: open
-  reason: nomad-kubelet rejects pods with image volumes.
-  wayOut: The agent pulls the image and unpacks it. The runtime mounts the files read-only.
-
-- specs: '\[sig-node\] ImageVolume should succeed with pod and pull policy of Always'
-  node: kubelet
-  kind: machine
-  failure: Timed out
-  reason: The spec always pulls its image, and the test machine cannot reach the image's registry.
 
 - specs: 'host-volume.nomad-kubelet.io.* should concurrently access the volume and its clone'
   kind: open

@@ -32,10 +32,9 @@ const networkSIG = "network"
 
 // The default selections.
 const (
-	defaultSkip = `Serial|Slow|Disruptive|InPlace`
-	// The serial run selects these labels. It skips resizing in place, which Nomad does not support.
+	defaultSkip = `Serial|Slow|Disruptive`
+	// The serial run selects these labels.
 	serialLabels = `Serial || Slow || Disruptive`
-	serialSkip   = `InPlace`
 )
 
 // focusOf returns a regular expression of the conformance specs of a special interest group.
@@ -81,6 +80,12 @@ func (w workspace) runSuite(ctx context.Context, s selection, kubeconfig, dir st
 		return err
 	}
 	defer log.Close()
+	repoList := filepath.Join(dir, "registries.yaml")
+	stop, err := serveRegistry(ctx, repoList)
+	if err != nil {
+		return err
+	}
+	defer stop()
 	args := append(s.ginkgoArgs(), "--no-color", "--timeout=4h", "--output-dir="+dir, "--junit-report=junit.xml",
 		filepath.Join(w.binDir, "e2e.test"), "--",
 		"--kubeconfig="+kubeconfig, "--provider=skeleton",
@@ -94,7 +99,7 @@ func (w workspace) runSuite(ctx context.Context, s selection, kubeconfig, dir st
 	// Cancel with SIGTERM and then wait, so that ginkgo has time to stop its child processes.
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = 30 * time.Second
-	cmd.Dir = dir
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "KUBE_TEST_REPO_LIST="+repoList)
 	stdout, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
