@@ -9,8 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
 // Summary returns the content of /stats/summary, optionally with only CPU and memory. It fails only if there are no

@@ -136,8 +136,8 @@ func TestShortPull(t *testing.T) {
 	putLogin(t, ns, "login", r.host, "right")
 	containers := func(p *corev1.Pod, since time.Time) int {
 		return len(strings.Fields(runDocker(t, cluster, "events", "--format={{.Action}}", "--filter=event=start",
-			"--filter=container=c-"+translate.AllocID(&p.Status), "--since="+since.Format(time.RFC3339), 
-fmt.Sprint("--until=", time.Now().Unix()+1))))
+			"--filter=container=c-"+translate.AllocID(&p.Status), "--since="+since.Format(time.RFC3339),
+			fmt.Sprint("--until=", time.Now().Unix()+1))))
 	}
 	begun := time.Now()
 	p := wantVersion(t, create(t, kube, ns, fromImage("short", r.push(t, "short", "one"), "login")), "one")
