@@ -113,7 +113,7 @@ demo-down: ## Stop the demo, and delete everything except its cache and logs
 	@[ -x bin/nomad-kubelet ] || $(MAKE) --no-print-directory build
 	bin/nomad-kubelet dev down
 
-UNIT = $$($(GO) list ./... | grep -vE '/test/(apps|bench|burst|dev|e2e|host|install|netbridge)')
+UNIT = $$($(GO) list ./... | grep -vE '/test/(apps|autoscale|bench|burst|dev|e2e|host|install|netbridge)')
 
 .PHONY: check
 check: lint-quick ## Check formatting, go vet and documentation, and run the unit tests that need no root and no programs
@@ -213,6 +213,10 @@ test-apps test-apps-short: programs bin/helm
 test-monitoring: programs bin/metrics-server $(MONITORING) ## Test with Prometheus, OpenTelemetry and metrics-server
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 30m ./test/e2e -run '$(MONITORING_TESTS)'
 
+.PHONY: test-autoscale
+test-autoscale: programs bin/autoscaler bin/prometheus ## Scale a pool with the Nomad Autoscaler (as root, not in CI)
+	tools/test/apart.sh $(TEST) -count=1 -timeout 30m -v ./test/autoscale
+
 .PHONY: test-outage
 test-outage: programs ## Run the chaos test, and stop nomad-kubelet for five minutes (not in CI)
 	PATH="$(CURDIR)/bin:$$PATH" E2E_RESTARTS=6 $(GO) test -count=1 -timeout 30m ./test/e2e -run TestChaos
@@ -304,6 +308,10 @@ bench: programs bin/runsc ## Compare nomad-kubelet with Nomad alone (40 minutes;
 .PHONY: bench-fleet
 bench-fleet: programs ## Measure the loss and the drain of a Nomad client (as root, 2 minutes)
 	$(GO) test -count=1 -timeout 20m ./test/bench/fleet -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
+
+.PHONY: bench-autoscale
+bench-autoscale: programs ## Measure the demand for clients, and the first pod of a new one (as root, 3 minutes)
+	$(GO) test -count=1 -timeout 20m ./test/bench/autoscale -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-move
 bench-move: programs ## Compare the move of a claim with tar over TCP (as root, 5 minutes)
@@ -436,10 +444,12 @@ bin/built/metrics-server: tools/metrics-server/go.mod
 	@touch $@
 
 # Without optimizations, they compile faster.
-$(PLATFORMS): bin/%: tools/%/go.mod
+$(PLATFORMS) bin/autoscaler: bin/%: tools/%/go.mod
 	@echo "Building $* (up to 15 minutes without a cache)"
 	@cd tools/$* && $(BUILD) -gcflags "all=-N -l -dwarf=false" -ldflags "-s -w" -o ../../$@/ tool $(PROGRESS)
 	@touch $@
+
+bin/autoscaler: tools/autoscaler/devclients/main.go
 
 # It has our flags and our versions of Kubernetes' libraries, so most of its packages are already compiled.
 bin/fission: tools/fission/go.mod tools/fission/environment/main.go

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -26,6 +25,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/election"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientnodes"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
@@ -148,6 +148,7 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 		nodes       []*virtualNode
 		views       []pods.Node
 		volumeNodes []hostvolumes.Node
+		pools       []autoscale.Pool
 	)
 	byName := map[string]view{}
 	for i, vn := range p.Config.VirtualNodes {
@@ -157,7 +158,10 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 			AddressType: p.Config.Kubelet.AddressType, Cluster: p.Cluster, Log: p.Log.Named("node").With("node", vn.Name),
 			MayHavePods: func() bool { return ctrl.MayHavePods(vn.Name) },
 		}}, clients)
-		nodes = append(nodes, v)
+		nodes, pools = append(nodes, v), append(pools, autoscale.Pool{Config: vn, Node: v.pool})
+		if vn.Autoscale != nil {
+			machines.Packed = append(machines.Packed, vn.Name)
+		}
 		for _, n := range v.views {
 			views, volumeNodes, byName[n.name] = append(views, n), append(volumeNodes, n.volumeNode(machines)), n
 		}
@@ -202,7 +206,12 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 			}
 		}
 	})
-	if slices.ContainsFunc(nodes, func(v *virtualNode) bool { return v.set != nil }) {
+	scaler := autoscale.New(autoscale.Options{
+		Kube: p.Kube, Nomad: p.Nomad, Cluster: p.Cluster, Pools: pools, Clients: clients, OtherJobs: otherJobs,
+		Fleet: machines, Recorder: recorder, Log: p.Log.Named("autoscale"),
+		Seated: func() bool { listed, _ := ctrl.Progress(); return listed && ctrl.FollowsNomad() },
+	})
+	if p.Config.ReadsOtherJobs() {
 		g.Go(func() error { otherJobs.Run(ctx); return nil })
 	}
 	for i, v := range nodes {
@@ -226,16 +235,17 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 	}
 	g.Go(func() error { ctrl.Run(ctx); return nil })
 	g.Go(func() error { vms.Run(ctx); return nil })
-	g.Go(func() error { p.runBurst(ctx, nodes, recorder); return nil })
+	g.Go(func() error { p.runBurst(ctx, nodes, scaler, recorder); return nil })
+	g.Go(func() error { scaler.Run(ctx); return nil })
 	copies := p.startVolumeOps(ctx, nodes, volumeops.Options{
-		Clients: clients, Ledger: ledger, Dial: agentConns.DialTransfer, Recorder: recorder,
+		Clients: clients, Ledger: ledger, Dial: agentConns.DialTransfer, Recorder: recorder, Scaler: scaler,
 	})
 	if !p.Config.Volumes.NoProvisioning {
 		g.Go(func() error { p.reclaimNomadVolumes(ctx, recorder); return nil })
 		g.Go(func() error {
 			hostvolumes.Run(ctx, hostvolumes.Options{
 				Kube: p.Kube, Agents: agentConns, Nodes: volumeNodes, Log: p.Log.Named("volumes"), Recorder: recorder,
-				Copies: copies,
+				Copies: copies, Scaler: scaler,
 				Abandoned: &abandoned.List{
 					Nomad: p.Nomad, Namespace: nodes[0].config.Namespace, Cluster: p.Cluster, Connected: agentConns.IsConnected,
 				},
@@ -258,10 +268,13 @@ func (p *Provider) reclaimNomadVolumes(ctx context.Context, recorder record.Even
 }
 
 // runBurst runs the burst controller until ctx ends.
-func (p *Provider) runBurst(ctx context.Context, nodes []*virtualNode, recorder record.EventRecorder) {
+func (p *Provider) runBurst(
+	ctx context.Context, nodes []*virtualNode, scaler *autoscale.Scaler, recorder record.EventRecorder,
+) {
 	o := burst.Options{
 		Kube: p.Kube, AsNode: p.AsNode, Nomad: p.Nomad, Cluster: p.Cluster, Recorder: recorder, Log: p.Log.Named("burst"),
-		Lease: types.NamespacedName{Namespace: p.Config.LeaderElection.Namespace, Name: p.Config.LeaderElection.Name},
+		Lease:  types.NamespacedName{Namespace: p.Config.LeaderElection.Namespace, Name: p.Config.LeaderElection.Name},
+		Scaler: scaler,
 	}
 	for _, v := range nodes {
 		o.Nodes = append(o.Nodes, burst.Node{VirtualNode: v.config, Profile: v.pool.Profile})

@@ -1,6 +1,6 @@
 
-# An addition to policy.hcl for nodePerClient. Read what other jobs reserve on each client, so
-# that the client's Node offers only the rest. With this rule, the token can read all jobs.
+# An addition to policy.hcl for nodePerClient and autoscale. Read what other jobs reserve on each
+# client, so that pods count only on the rest. With this rule, the token can read all jobs.
 namespace "*" {
   capabilities = ["read-job"]
 }

@@ -66,3 +66,8 @@ func (n *VirtualNode) validateClientNodes(at string, all []VirtualNode, bad func
 		bad("%s.nodePerClient: a client would get the name of virtual node %q: rename that node", at, all[i].Name)
 	}
 }
+
+// ReadsOtherJobs reports whether nomad-kubelet must know what the jobs of others use on each client.
+func (c *Config) ReadsOtherJobs() bool {
+	return slices.ContainsFunc(c.VirtualNodes, func(n VirtualNode) bool { return n.NodePerClient || n.Autoscale != nil })
+}

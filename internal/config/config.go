@@ -135,6 +135,9 @@ type VirtualNode struct {
 	// Burst lets pods run on this node when the regular nodes are full. You must also set this node's limits.cpu,
 	// limits.memory and limits.pods.
 	Burst *Burst `json:"burst,omitempty"`
+	// Autoscale makes nomad-kubelet report how many clients the pool needs, and protect those that have data
+	// (docs/autoscaling.md).
+	Autoscale *Autoscale `json:"autoscale,omitempty"`
 	// PodsPerClient is the maximum number of this Node's pods on one Nomad client. Each client adds it to the Node's
 	// capacity.
 	PodsPerClient int `json:"podsPerClient,omitempty"`
@@ -229,6 +232,9 @@ func (n *VirtualNode) complete() {
 	if n.Burst != nil {
 		n.Burst.complete()
 	}
+	if n.Autoscale != nil {
+		n.Autoscale.complete()
+	}
 	runtimes := map[string]translate.Runtime{
 		"":         {Driver: translate.DriverDocker},
 		"nomad-vm": {Driver: translate.DriverQemu},
@@ -294,6 +300,7 @@ func (c *Config) Validate() error {
 		n.validateTaints(at, bad)
 		n.Limits.validate(at, bad)
 		n.validateBurst(at, c.VirtualNodes, bad)
+		n.validateAutoscale(at, c.VirtualNodes, bad)
 		n.validateClientNodes(at, c.VirtualNodes, bad)
 		for _, dir := range slices.Concat(n.HostAccess.HostPaths, n.HostAccess.ImagePaths) {
 			if !path.IsAbs(dir) {

@@ -200,7 +200,7 @@ func checkFit(pod *corev1.Pod, node *corev1.Node) *refusal {
 		return refuse("node_affinity", "the node does not match spec.nodeSelector or spec.affinity.nodeAffinity: "+
 			"change them, or virtualNodes[].labels")
 	}
-	for _, key := range topologyKeys(pod) {
+	for _, key := range podfit.TopologyKeys(pod) {
 		if !metav1.HasLabel(node.ObjectMeta, key) {
 			return refuse("topology_key", "the node lacks the label %s, which the pod requires as a topologyKey: add it to "+
 				"virtualNodes[].labels, or make the spread constraint or pod affinity a preference", key)
@@ -213,21 +213,6 @@ func checkFit(pod *corev1.Pod, node *corev1.Node) *refusal {
 		}
 	}
 	return nil
-}
-
-// topologyKeys returns the labels that kube-scheduler requires on the node of a pod. Anti-affinity requires none.
-func topologyKeys(pod *corev1.Pod) (keys []string) {
-	for _, c := range pod.Spec.TopologySpreadConstraints {
-		if c.WhenUnsatisfiable == corev1.DoNotSchedule {
-			keys = append(keys, c.TopologyKey)
-		}
-	}
-	if a := pod.Spec.Affinity; a != nil && a.PodAffinity != nil {
-		for _, term := range a.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution {
-			keys = append(keys, term.TopologyKey)
-		}
-	}
-	return keys
 }
 
 // checkPolicies refuses a pod if a NetworkPolicy selects it and the virtual node does not enforce policies.

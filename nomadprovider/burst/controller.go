@@ -29,6 +29,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -48,7 +49,7 @@ type Node struct {
 	Profile func() translate.NodeProfile
 }
 
-// Options configures [Run]. All fields are required.
+// Options configures [Run]. Only Scaler is optional.
 type Options struct {
 	Kube   kubernetes.Interface
 	AsNode connect.NodeClients
@@ -62,6 +63,8 @@ type Options struct {
 	Nodes    []Node
 	Recorder record.EventRecorder
 	Log      hclog.Logger
+	// Scaler learns which pods wait to burst.
+	Scaler *autoscale.Scaler
 }
 
 type controller struct {
@@ -139,6 +142,10 @@ func Run(ctx context.Context, o Options) {
 	}
 	if !cache.WaitForCacheSync(ctx.Done(), synced...) {
 		return
+	}
+	if enabled && c.Scaler.Enabled() {
+		c.Scaler.SetBurstRule(c.lacksOnlyRoom)
+		workers.Go(func() { c.followClients(ctx) })
 	}
 	for range podWorkers {
 		workers.Go(func() { c.work(ctx, c.podQueue, c.reconcilePod) })

@@ -39,6 +39,7 @@ func (d *Doctor) virtualNodes(ctx context.Context, r *report.Report) []poolClien
 			continue
 		}
 		d.readyClients(r, where, vn, clients)
+		d.autoscale(ctx, r, where, vn, clients)
 		for _, c := range clients {
 			if c.Status == api.NodeStatusDown {
 				continue
@@ -80,6 +81,8 @@ func (d *Doctor) pool(ctx context.Context, r *report.Report, where string, vn co
 	switch {
 	case err == nil || clients > 0:
 		r.OK(where, "node pool", vn.NodePool)
+	case connect.Status(err) == http.StatusNotFound && vn.Autoscale != nil:
+		r.OK(where, "node pool", vn.NodePool+" does not exist yet: its first client creates it")
 	case connect.Status(err) == http.StatusNotFound:
 		r.Add(report.Check{Where: where, What: "node pool", Result: report.Fail,
 			Found:  fmt.Sprintf("Nomad has no node pool %q", vn.NodePool),
@@ -161,6 +164,10 @@ func (d *Doctor) readyClients(r *report.Report, where string, vn config.VirtualN
 				healthy[name]++
 			}
 		}
+	}
+	if ready == 0 && vn.Autoscale != nil {
+		r.OK(where, "clients", "none is ready: the autoscaler adds them on demand")
+		return
 	}
 	if ready == 0 {
 		remedy := "start the Nomad clients, or run: nomad node eligibility -enable ID"

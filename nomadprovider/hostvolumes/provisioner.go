@@ -24,6 +24,7 @@ import (
 	"sigs.k8s.io/sig-storage-lib-external-provisioner/v13/controller"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeops"
@@ -59,7 +60,7 @@ type Agents interface {
 	DeleteVolume(ctx context.Context, client, name string) error
 }
 
-// Options configure [Run]. Only Recorder, Abandoned and Copies are optional.
+// Options configure [Run]. Only Recorder, Abandoned, Copies and Scaler are optional.
 type Options struct {
 	Kube   kubernetes.Interface
 	Agents Agents
@@ -72,6 +73,8 @@ type Options struct {
 	Abandoned *abandoned.List
 	// Copies makes clones.
 	Copies *volumeops.Service
+	// Scaler chooses and protects the clients in pools with autoscale.
+	Scaler *autoscale.Scaler
 }
 
 const (
@@ -156,7 +159,9 @@ func (p *provisioner) Provision(ctx context.Context, o controller.ProvisionOptio
 		return nil, controller.ProvisioningFinished, err
 	}
 	clients, err := p.candidates(ctx, node, o.PVC)
-	if err != nil {
+	if errors.Is(err, errNoClient) && node.OneClient && p.Scaler.Enabled() {
+		return nil, controller.ProvisioningReschedule, err // the client may never return
+	} else if err != nil {
 		return nil, controller.ProvisioningFinished, err
 	}
 	if o.PVC.Spec.DataSource != nil {
@@ -180,8 +185,13 @@ func (p *provisioner) makeOnFirst(
 	const shown = 3
 	var errs []error
 	for _, c := range clients {
-		err := p.makeVolume(ctx, c.ID, name, size)
-		if err == nil {
+		release, err := p.Scaler.Protect(ctx, c.ID)
+		if err != nil {
+			errs = append(errs, fmt.Errorf("client %s: %w", c.Name, err))
+			continue
+		}
+		err = p.makeVolume(ctx, c.ID, name, size)
+		if release(); err == nil {
 			return c, false, nil
 		}
 		err = fmt.Errorf("create the volume on Nomad client %s: %w", c.Name, err)
@@ -241,11 +251,30 @@ func (p *provisioner) candidates(
 	}
 	clients := slices.DeleteFunc(node.Clients(), func(c Client) bool { return !c.Ready })
 	if len(clients) == 0 {
-		return nil, fmt.Errorf("no Nomad client of virtual node %s is ready", node.Name)
+		return nil, fmt.Errorf("%w of virtual node %s is ready", errNoClient, node.Name)
 	}
-	return slices.SortedFunc(slices.Values(clients), func(a, b Client) int {
+	slices.SortFunc(clients, func(a, b Client) int {
 		return cmp.Or(cmp.Compare(count[a.ID], count[b.ID]), cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
-	}), nil
+	})
+	return p.choose(ctx, node, claim, clients)
+}
+
+var errNoClient = errors.New("no Nomad client")
+
+// choose applies [autoscale.Scaler.Choose].
+func (p *provisioner) choose(
+	ctx context.Context, node *Node, claim *corev1.PersistentVolumeClaim, clients []Client,
+) (chosen []Client, err error) {
+	var ids []string
+	byID := map[string]Client{}
+	for _, c := range clients {
+		ids, byID[c.ID] = append(ids, c.ID), c
+	}
+	ids, err = p.Scaler.Choose(ctx, node.Name, types.NamespacedName{Namespace: claim.Namespace, Name: claim.Name}, ids)
+	for _, id := range ids {
+		chosen = append(chosen, byID[id])
+	}
+	return chosen, err
 }
 
 // mountedWith finds the pods that mount the given claim, and returns the names of all their claims.

@@ -146,6 +146,9 @@ func (n *Node) wantedTaints() []corev1.Taint {
 	if c := n.o.Client; c != nil && c.info().ID != "" && !c.info().Eligible {
 		add(nodelabels.TaintIneligible, corev1.TaintEffectNoSchedule)
 	}
+	if c := n.o.Client; c != nil && n.o.Config.Autoscale != nil && !c.Fleet.HasPods(c.ID) {
+		add(nodelabels.TaintEmpty, corev1.TaintEffectPreferNoSchedule) // kube-scheduler would prefer it
+	}
 	if at := n.refusedAt.Load(); at != nil && n.o.Clock.Since(*at) < refusalMemory {
 		add(nodelabels.TaintRefused, corev1.TaintEffectPreferNoSchedule)
 	}

@@ -17,7 +17,6 @@ import (
 	"k8s.io/client-go/tools/record"
 	"k8s.io/utils/clock"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -93,6 +92,8 @@ type Node struct {
 	// refusedAt is the time of the last call of Refused, which signals retaint.
 	refusedAt atomic.Pointer[time.Time]
 	retaint   chan struct{}
+	// polled is true after the first call of pollServers.
+	polled atomic.Bool
 	// closedAt is about when the Node got the taint of a retired Node.
 	closedAt time.Time
 
@@ -264,16 +265,10 @@ func (n *Node) build() (node *corev1.Node, recheck time.Duration) {
 	node = &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{
 			Name:        n.Name(),
-			Labels:      labels(n.Name(), c.NodePool, n.o.Region, c.Network, sum, c.Labels),
+			Labels:      n.labels(sum),
 			Annotations: map[string]string{annotationProvider: "nomad"},
 		},
 		Status: status,
-	}
-	node.Labels[nodelabels.VirtualNode], node.Labels[nodelabels.Sandbox] = c.Name, "false"
-	for _, r := range c.Runtimes {
-		if r.Sandbox {
-			node.Labels[nodelabels.Sandbox] = "true"
-		}
 	}
 	if n.o.Client != nil {
 		n.o.Client.describe(node, &c, n.conditions, now)
@@ -325,6 +320,8 @@ func (n *Node) faultLocked(ok bool, since time.Time, reason string, sum poolSumm
 		return n.o.Client.fault(&n.o.Config)
 	case sum.ready > 0:
 		return fault{}
+	case n.o.Config.Autoscale != nil && sum.members == sum.down:
+		return fault{message: "Nomad is reachable, and the pool is scaled to zero"}
 	case n.poolUnknown:
 		return fault{reason: ReasonUnknownPool, message: fmt.Sprintf(
 			"Nomad has no node pool %q: create it (nomad node pool apply), or correct nodePool of virtual node %q",
@@ -348,7 +345,7 @@ func (n *Node) recordEventLocked(f fault) {
 		return
 	}
 	if f.reason == "" {
-		n.o.Recorder.Event(n.ref, corev1.EventTypeNormal, ReasonNomadReachable, messageReady)
+		n.o.Recorder.Event(n.ref, corev1.EventTypeNormal, ReasonNomadReachable, cmp.Or(f.message, messageReady))
 	} else {
 		n.o.Recorder.Event(n.ref, corev1.EventTypeWarning, f.reason, f.message)
 	}

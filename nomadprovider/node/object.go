@@ -69,6 +69,36 @@ func labels(
 	return l
 }
 
+// labels returns the labels that do not depend on the kind of the Node.
+func (n *Node) labels(sum poolSummary) map[string]string {
+	c := &n.o.Config
+	l := labels(n.Name(), c.NodePool, n.o.Region, c.Network, sum, c.Labels)
+	l[nodelabels.VirtualNode], l[nodelabels.Sandbox] = c.Name, "false"
+	for _, r := range c.Runtimes {
+		if r.Sandbox {
+			l[nodelabels.Sandbox] = "true"
+		}
+	}
+	return l
+}
+
+// Template returns the name and the labels of the Node that a new client of the pool would have. It returns nil without
+// autoscale, and until [Node.Profile] has the settings of Nomad's servers.
+func (n *Node) Template() *corev1.Node {
+	c := &n.o.Config
+	if c.Autoscale == nil || !n.polled.Load() {
+		return nil
+	}
+	node := &corev1.Node{}
+	node.Name, node.Labels = c.Name, n.labels(poolSummary{arch: c.Autoscale.Arch})
+	if c.NodePerClient { // these values are not known yet
+		node.Name, node.Labels[corev1.LabelHostname] = "-", "-"
+		node.Labels[corev1.LabelTopologyZone] = cmp.Or(node.Labels[corev1.LabelTopologyZone], "-")
+	}
+	maps.Copy(node.Labels, c.Autoscale.Labels)
+	return node
+}
+
 // mergeTaints returns the taints that the Node must have. These are the configured taints, plus those that others have
 // added, such as Kubernetes' not-ready taint. It drops taints that nomad-kubelet added earlier, but that are no longer
 // configured.

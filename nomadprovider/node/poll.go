@@ -17,6 +17,7 @@ func (n *Node) poll(ctx context.Context) {
 	if n.polledServers.IsZero() || now.Sub(n.polledServers) >= serverPollInterval {
 		n.polledServers = now
 		n.pollServers(ctx, pool)
+		n.polled.Store(true)
 	}
 	n.pollPool(ctx, now, pool)
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 )
@@ -26,7 +27,7 @@ type readiness struct {
 	faultSince time.Time
 }
 
-// fault is why a node is not ready. The zero value means no fault.
+// fault is why a node is not ready. Without a reason, there is no fault.
 type fault struct {
 	reason, message string
 	// since is when the fault began; zero means now.
@@ -49,7 +50,7 @@ type readyCondition struct {
 func (r *readiness) update(now time.Time, f fault) readyCondition {
 	if f.reason == "" {
 		r.faultSince, r.ready = time.Time{}, true
-		return readyCondition{ready: true, reason: ReasonReady, message: messageReady}
+		return readyCondition{ready: true, reason: ReasonReady, message: cmp.Or(f.message, messageReady)}
 	}
 	if r.faultSince.IsZero() {
 		r.faultSince = now

@@ -3,6 +3,7 @@ package node
 import (
 	"strconv"
 
+	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
@@ -17,6 +18,8 @@ const defaultMHzPerCore = 1000
 type poolSummary struct {
 	// members counts all clients. ready counts the clients that can run pods.
 	members, ready int
+	// down counts the clients that Nomad has given up.
+	down int
 	// mhzPerCore is the highest MHz per CPU core among the clients.
 	mhzPerCore  int
 	capacity    corev1.ResourceList
@@ -45,7 +48,9 @@ func summarize(clients []nomadclients.ClientInfo, pool string, datacenters []str
 		if !nomadclients.InPool(c.Pool, c.Datacenter, pool, datacenters) {
 			continue
 		}
-		s.members++
+		if s.members++; c.Status == api.NodeStatusDown {
+			s.down++
+		}
 		if c.Cores > 0 {
 			mhzPerCore = max(mhzPerCore, (c.MHz+c.Cores-1)/c.Cores)
 		}

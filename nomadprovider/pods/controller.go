@@ -209,9 +209,9 @@ func (c *Controller) Run(ctx context.Context) {
 	}
 	uids := c.jobs.UIDs()
 	c.backlog.fill(uids)
+	c.countSeats(uids)
 	c.synced.Store(true)
 	c.Log.Info("caches synced", "pods", c.podCount(), "jobs", len(uids))
-	c.countSeats(uids)
 	var watched sync.Map // the IDs of the clients whose disk is watched
 	wg.Go(func() {
 		c.Fleet.Watch(ctx, func(client string) {

@@ -44,7 +44,9 @@ func main() {
 	}
 
 	panel("Health", "short", query("leaders", "sum(nk_leader{JOB})"), query("Nomad is up", "max(nk_nomad_up{JOB})"))
-	panel("Agents", "short", query("{{state}}", "sum by (state) (nk_agents{NODE})"))
+	panel("Clients", "short", query("{{state}}", "sum by (state) (nk_agents{NODE})"),
+		query("wanted by {{node}}", "max by (node) (nk_clients_wanted{NODE})"),
+		query("present in {{node}}", "max by (node) (nk_clients_present{NODE})"))
 	panel("Requests, as a share of the node", "percentunit",
 		query("{{node}} {{resource}}", "max by (node, resource) (nk_requested{NODE} / (nk_allocatable{NODE} > 0))"))
 

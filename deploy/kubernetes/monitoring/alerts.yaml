@@ -22,6 +22,7 @@ groups:
         expr: |
           max by (node) (nomad_kubelet_agents{job="nomad-kubelet", state="connected"}) == 0
           and on () nomad_kubelet_nomad_up{job="nomad-kubelet"} == 1
+          unless on (node) nomad_kubelet_clients_wanted{job="nomad-kubelet"} == 0
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -66,6 +67,8 @@ groups:
           max by (node, resource) (
             nomad_kubelet_requested{job="nomad-kubelet"} / (nomad_kubelet_allocatable{job="nomad-kubelet"} > 0)
           ) > 0.9
+          unless on (node)
+            nomad_kubelet_clients_wanted{job="nomad-kubelet"} <= nomad_kubelet_clients_present{job="nomad-kubelet"}
         for: 30m
         labels: {severity: warning}
         annotations:

@@ -101,8 +101,9 @@ func (c *Clusters) planPolicy(ctx context.Context, p *Plan, cfg *config.Config) 
 		return blocks
 	})
 	reason := "It has the rules of deploy/nomad/policy.hcl, for these namespaces: " + strings.Join(namespaces, ", ")
-	if slices.ContainsFunc(cfg.VirtualNodes, func(n config.VirtualNode) bool { return n.NodePerClient }) {
-		rules, reason = rules+deploynomad.OtherJobsPolicy, reason+". For nodePerClient, it can also read all other jobs."
+	if cfg.ReadsOtherJobs() {
+		rules += deploynomad.OtherJobsPolicy
+		reason += ". For nodePerClient and autoscale, it can also read all other jobs."
 	}
 	return c.planNomadPolicy(ctx, p, &api.ACLPolicy{Name: c.aclName(), Description: description, Rules: rules}, reason)
 }

@@ -36,6 +36,8 @@ type Fleet struct {
 	AgentConnected func(client string) bool
 	// DiskPressure has the thresholds of [Fleet.ObserveDisks].
 	DiskPressure config.DiskPressure
+	// Packed has the virtual nodes whose unrelated pods share clients, so that the other clients can be removed.
+	Packed []string
 
 	recoveries atomic.Uint64
 

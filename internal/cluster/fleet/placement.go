@@ -111,8 +111,12 @@ func (f *Fleet) Steer(pod *corev1.Pod, job *api.Job, n *translate.NodeProfile) (
 	if len(open) == 0 {
 		return "" // Nomad reports why no client fits
 	}
+	fewer := 1
+	if slices.Contains(f.Packed, virtualNode(n)) {
+		fewer = -1
+	}
 	best := slices.MinFunc(open, func(a, b candidate) int {
-		return cmp.Or(a.byHost-b.byHost, a.byZone-b.byZone, a.pods-b.pods)
+		return cmp.Or(a.byHost-b.byHost, a.byZone-b.byZone, fewer*(a.pods-b.pods))
 	})
 	f.seats.put(newSeat(pod, best.ID, n))
 	if len(open) == 1 || len(job.Affinities) > 0 { // the pod's own affinities take precedence

@@ -160,3 +160,20 @@ func (f *Fleet) refuseGrowthLocked(pod *corev1.Pod, n *translate.NodeProfile) st
 	}
 	return grown.Exceeds(n.Limits)
 }
+
+// ClientOf returns the client on which Nomad has placed a pod, or "".
+func (f *Fleet) ClientOf(pod types.UID) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if s := f.seats.byPod[pod]; s.placed {
+		return s.client
+	}
+	return ""
+}
+
+// HasPods reports whether a client has pods, or is about to get one.
+func (f *Fleet) HasPods(client string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.seats.byClient[client]) > 0
+}

@@ -6,6 +6,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 )
 
 // term is a wish to stay away from some pods.
@@ -40,12 +42,7 @@ func spreadTerms(pod *corev1.Pod) (terms []term) {
 		return terms
 	}
 	for _, w := range pod.Spec.Affinity.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution {
-		t, selected := w.PodAffinityTerm, selects(w.PodAffinityTerm.LabelSelector)
-		terms = append(terms, term{t.TopologyKey, int(w.Weight), func(other *corev1.Pod) bool {
-			// nomad-kubelet may not read Namespaces, so each namespaceSelector selects all of them.
-			return selected(other) && (t.NamespaceSelector != nil || slices.Contains(t.Namespaces, other.Namespace) ||
-				len(t.Namespaces) == 0 && other.Namespace == pod.Namespace)
-		}})
+		terms = append(terms, term{w.PodAffinityTerm.TopologyKey, int(w.Weight), podfit.Term(pod, w.PodAffinityTerm)})
 	}
 	return terms
 }

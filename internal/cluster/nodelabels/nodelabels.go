@@ -25,4 +25,5 @@ const (
 	TaintRetired    = translate.Domain + "/retired"
 	TaintIneligible = translate.Domain + "/ineligible"
 	TaintRefused    = translate.Domain + "/refused"
+	TaintEmpty      = translate.Domain + "/empty"
 )

@@ -22,6 +22,8 @@ type Reserved struct {
 	MHz, MemoryMB, DiskMB int64
 	// Devices is the number of devices by Kubernetes resource name.
 	Devices map[string]int64
+	// Workloads counts the allocations of services and batch jobs.
+	Workloads int
 }
 
 // OtherJobs follows what the jobs that are not pods of this cluster reserve on each client. It sees only the Nomad
@@ -41,6 +43,9 @@ func (o *OtherJobs) On(client string) Reserved {
 	}
 	return Reserved{}
 }
+
+// Synced reports whether the allocations have been read.
+func (o *OtherJobs) Synced() bool { return o.byClient.Load() != nil }
 
 // Run keeps the result of [OtherJobs.On] up to date until ctx ends.
 func (o *OtherJobs) Run(ctx context.Context) {
@@ -71,6 +76,9 @@ func sumByClient(allocs []*api.AllocationListStub) map[string]Reserved {
 			continue
 		}
 		r := sums[a.NodeID]
+		if a.JobType == api.JobTypeService || a.JobType == api.JobTypeBatch {
+			r.Workloads++
+		}
 		r.DiskMB += a.AllocatedResources.Shared.DiskMB
 		for _, task := range a.AllocatedResources.Tasks {
 			r.MHz, r.MemoryMB = r.MHz+task.Cpu.CpuShares, r.MemoryMB+task.Memory.MemoryMB

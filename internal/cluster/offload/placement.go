@@ -8,12 +8,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	schedulinghelper "k8s.io/component-helpers/scheduling/corev1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -30,7 +29,7 @@ func candidates(pod *corev1.Pod, all []config.VirtualNode, chosen string) (nodes
 	}
 	for _, n := range all {
 		problem := mismatch(pod, n)
-		for _, taint := range untolerated(pod, n) {
+		for _, taint := range podfit.Untolerated(pod, *n.Taints) {
 			// With its own taint, an operator reserves one of several nodes, for example that with the GPUs.
 			if taint.Key != config.TaintKey && len(all) > 1 && problem == nil {
 				problem = fmt.Errorf("spec.tolerations: virtual node %s has the taint %s: tolerate it, or label the "+
@@ -70,14 +69,6 @@ func mismatch(pod *corev1.Pod, n config.VirtualNode) error {
 	return nil
 }
 
-// untolerated returns the configured taints that keep the pod off a node.
-func untolerated(pod *corev1.Pod, n config.VirtualNode) []corev1.Taint {
-	return slices.DeleteFunc(slices.Clone(*n.Taints), func(t corev1.Taint) bool {
-		return t.Effect == corev1.TaintEffectPreferNoSchedule ||
-			schedulinghelper.TolerationsTolerateTaint(logr.Discard(), pod.Spec.Tolerations, &t, true)
-	})
-}
-
 // selectLabel adds a label to the pod's node selector.
 func selectLabel(pod *corev1.Pod, key, value string) error {
 	if own, set := pod.Spec.NodeSelector[key]; set && own != value {
@@ -90,7 +81,7 @@ func selectLabel(pod *corev1.Pod, key, value string) error {
 // place lets the pod run on these nodes, and on no other. A second call changes nothing.
 func (v *verdict) place(pod *corev1.Pod, nodes []config.VirtualNode) error {
 	for _, n := range nodes {
-		for _, t := range untolerated(pod, n) {
+		for _, t := range podfit.Untolerated(pod, *n.Taints) {
 			pod.Spec.Tolerations = append(pod.Spec.Tolerations,
 				corev1.Toleration{Key: t.Key, Operator: corev1.TolerationOpEqual, Value: t.Value, Effect: t.Effect})
 		}

@@ -1,4 +1,4 @@
-// Package podfit finds the other objects of a namespace that can keep a pod from working on Nomad.
+// Package podfit finds the objects and the scheduling rules that can keep a pod from working on Nomad.
 package podfit
 
 import (

@@ -121,8 +121,13 @@ func (s *Service) copyClone(ctx context.Context, c *clone) error {
 		if first = cmp.Or(first, err); err != nil {
 			continue
 		}
+		release, err := s.Scaler.Protect(ctx, c.client)
+		if first = cmp.Or(first, err); err != nil {
+			continue
+		}
 		s.promise(keyOf(c.Claim), c.client)
 		sent, err := s.copy(ctx, v, c.client, volumeapi.Order{Volume: c.Volume, Size: c.Size}, &c.meter)
+		release()
 		if sent.Omitted != "" {
 			s.Recorder.Eventf(c.Claim, corev1.EventTypeWarning, "CloneIncomplete", "The clone lacks %s", sent.Omitted)
 		}

@@ -86,6 +86,11 @@ func (s *Service) unfinished(m *move) error {
 }
 
 func (c *session) apply(ctx context.Context, st *step) error {
+	release, err := c.Scaler.Protect(ctx, st.to.ID)
+	if err != nil {
+		return fmt.Errorf("client %s: %w", st.to.Name, err)
+	}
+	defer release()
 	m := newMove(st, c.pools(st.to), c.anywhere())
 	begun, err := c.copyAll(ctx, st, m)
 	if !begun {

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/record"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
@@ -45,12 +46,13 @@ type User interface {
 	May(context.Context, volumeapi.Verb, types.NamespacedName) error
 }
 
-// Options configure a [Service]. All fields are required.
+// Options configure a [Service]. Only Scaler is optional.
 type Options struct {
 	Kube    kubernetes.Interface
 	Clients Clients
 	Nodes   []Node
 	Ledger  *reservation.Ledger
+	Scaler  *autoscale.Scaler
 	// Dial connects to the agent of a client, for one order.
 	Dial func(ctx context.Context, client string) (net.Conn, error)
 	// Evict tries once to evict a pod of one of the Nodes.

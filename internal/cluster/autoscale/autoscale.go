@@ -1,0 +1,158 @@
+// Package autoscale serves the pools whose machines an autoscaler starts and stops (docs/autoscaling.md). It reports
+// how many clients each pool needs, and keeps the clients that have data from looking empty.
+package autoscale
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/record"
+	"k8s.io/component-base/metrics/legacyregistry"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// interval is the pause between two calculations.
+const interval = 500 * time.Millisecond
+
+// Node is the Node of a whole pool.
+type Node interface {
+	Profile() translate.NodeProfile
+	InPool(nomadclients.ClientInfo) bool
+	// Template returns the Node that a new client would have. It is nil until the profile is complete.
+	Template() *corev1.Node
+}
+
+// Pool is a virtual node.
+type Pool struct {
+	Config config.VirtualNode
+	Node
+}
+
+// BurstRule reports whether a pod could burst to a virtual node that had room for it.
+type BurstRule func(ctx context.Context, pod *corev1.Pod, claims []claimcheck.Storage, node string) bool
+
+// Options configure a [Scaler]. All fields are required.
+type Options struct {
+	Kube    kubernetes.Interface
+	Nomad   *api.Client
+	Cluster string
+	// Pools has all virtual nodes, with and without autoscale.
+	Pools     []Pool
+	Clients   *nomadclients.Clients
+	OtherJobs *nomadclients.OtherJobs
+	Fleet     *fleet.Fleet
+	// Seated reports whether the Fleet knows the client of each pod.
+	Seated   func() bool
+	Recorder record.EventRecorder
+	Log      hclog.Logger
+}
+
+// Scaler works for one term of a leader. A nil Scaler has no pools.
+type Scaler struct {
+	Options
+	// scaling has the pools with autoscale. A pod counts for the first that can take it.
+	scaling []*pool
+	objects *objects
+	keepers keepers
+	burst   atomic.Pointer[BurstRule]
+	gauges  gauges
+	// mu guards the fields of the pools.
+	mu sync.Mutex
+}
+
+// pool is a virtual node with autoscale.
+type pool struct {
+	Pool
+	peak peak
+	pods map[types.UID]*podState
+}
+
+// New returns a Scaler. [Scaler.Run] starts it.
+func New(o Options) *Scaler {
+	s := &Scaler{Options: o, keepers: keepers{byClient: map[string]*keeper{}}}
+	for _, p := range o.Pools {
+		if p.Config.Autoscale != nil {
+			s.scaling = append(s.scaling, &pool{Pool: p, pods: map[types.UID]*podState{}})
+		}
+	}
+	slices.SortStableFunc(s.scaling, func(a, b *pool) int { return cmp.Compare(a.burstAfter(), b.burstAfter()) })
+	if s.Enabled() {
+		s.objects = newObjects(o.Kube, o.Pools)
+	}
+	return s
+}
+
+func (p *pool) burstAfter() time.Duration {
+	if p.Config.Burst == nil {
+		return 0
+	}
+	return p.Config.Burst.After.Duration
+}
+
+// Enabled reports whether a pool has autoscale.
+func (s *Scaler) Enabled() bool { return s != nil && len(s.scaling) > 0 }
+
+// SetBurstRule completes what the Scaler must know. The rule must be ready for calls.
+func (s *Scaler) SetBurstRule(r BurstRule) { s.burst.Store(&r) }
+
+// poolOf returns the pool with autoscale that has a client, or nil.
+func (s *Scaler) poolOf(client string) *pool {
+	if !s.Enabled() {
+		return nil
+	}
+	c, known := s.Clients.Client(client)
+	for _, p := range s.scaling {
+		if known && p.InPool(c) {
+			return p
+		}
+	}
+	return nil
+}
+
+// Run works until ctx ends. Without pools, it only removes the jobs that an earlier configuration has left.
+func (s *Scaler) Run(ctx context.Context) {
+	if !s.Enabled() {
+		s.runKeepers(ctx)
+		return
+	}
+	legacyregistry.RawMustRegister(&s.gauges)
+	defer legacyregistry.Registerer().Unregister(&s.gauges)
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { s.objects.run(ctx) })
+	running.Go(func() { s.runKeepers(ctx) })
+	for timeutil.Sleep(ctx, interval) {
+		var counts []count
+		if s.informed() {
+			if err := panics.Catch(func() error { counts = s.count(ctx, time.Now()); return nil }); err != nil {
+				s.Log.Error("counting the wanted clients failed", "error", err)
+			}
+		}
+		s.gauges.counts.Store(&counts)
+	}
+}
+
+// informed reports whether all inputs are complete. A number that is too low would remove machines.
+func (s *Scaler) informed() bool {
+	healthy, _, _ := s.Clients.Healthy()
+	return healthy && s.Seated() && s.OtherJobs.Synced() && s.objects.synced.Load() && s.keepers.complete.Load() &&
+		!slices.ContainsFunc(s.scaling, func(p *pool) bool {
+			return p.Template() == nil || p.Config.Burst != nil && s.burst.Load() == nil
+		})
+}

@@ -1,0 +1,139 @@
+package autoscale
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+)
+
+// load is a pod, as the calculation sees it.
+type load struct {
+	pod      *corev1.Pod
+	size     size
+	requests fleet.Requests
+	// avoids reports whether the pod cannot share a Node with another one. It is nil for most pods.
+	avoids func(*corev1.Pod) bool
+	// stuck is true if the pod does not get the room that it seems to have. It then counts for an empty client.
+	stuck bool
+}
+
+// bin is a client with its pods.
+type bin struct {
+	free size
+	// closed is true if the client takes no pods.
+	closed bool
+	// picky has those of the loads that avoid others.
+	loads, picky []*load
+}
+
+func (b *bin) add(l *load) {
+	if b.free, b.loads = b.free.minus(l.size), append(b.loads, l); l.avoids != nil {
+		b.picky = append(b.picky, l)
+	}
+}
+
+func (b *bin) conflicts(l *load) bool {
+	return slices.ContainsFunc(b.picky, func(o *load) bool { return o.avoids(l.pod) }) ||
+		l.avoids != nil && slices.ContainsFunc(b.loads, func(o *load) bool { return l.avoids(o.pod) })
+}
+
+func (b *bin) takes(l *load) bool { return !b.closed && b.free.lacks(&l.size) == "" && !b.conflicts(l) }
+
+// problem is the input of the calculation. Empty clients are not part of it: they are as good as new ones.
+type problem struct {
+	// kept has the clients that must stay.
+	kept      []bin
+	newClient size
+	// waiting has the pods without a client, in the order in which they get a share of the limits.
+	waiting []*load
+	// own has the pods of the virtual node that have a client.
+	own    []*load
+	limits corev1.ResourceList
+	// maxNodes is the highest number of clients if each has its own Node. It is 0 if they share one.
+	maxNodes int
+}
+
+// solution gives each waiting pod either a client or a refusal.
+type solution struct {
+	clients int
+	// client is an index of problem.kept, or a higher number for a further client.
+	client  map[*load]int
+	refusal map[*load]string
+}
+
+// solve packs the waiting pods, the largest first, each on the first client that has room.
+func (p *problem) solve() solution {
+	s := solution{client: map[*load]int{}, refusal: map[*load]string{}}
+	admitted := p.admit(s.refusal)
+	slices.SortStableFunc(admitted, func(a, b *load) int {
+		return cmp.Compare(b.size.share(&p.newClient), a.size.share(&p.newClient))
+	})
+	var bins []bin
+	for _, b := range p.kept {
+		bins = append(bins, bin{b.free, b.closed, slices.Clip(b.loads), slices.Clip(b.picky)})
+	}
+	for _, l := range admitted {
+		i := 0
+		if l.stuck {
+			i = len(p.kept)
+		}
+		for i < len(bins) && !bins[i].takes(l) {
+			i++
+		}
+		if i == len(bins) {
+			if p.maxNodes > 0 && i >= p.maxNodes {
+				s.refusal[l] = fmt.Sprintf("the pool would exceed maxClients (%d)", p.maxNodes)
+				continue
+			}
+			bins = append(bins, bin{free: p.newClient})
+		}
+		bins[i].add(l)
+		s.client[l] = i
+	}
+	s.clients = len(bins)
+	return s
+}
+
+// admit returns the waiting pods that a new client would help, and adds the others to refusal.
+func (p *problem) admit(refusal map[*load]string) (admitted []*load) {
+	var node bin
+	var requested fleet.Requests
+	for _, l := range p.own {
+		node.add(l)
+		requested = requested.Plus(l.requests)
+	}
+	for _, l := range p.waiting {
+		if name := p.newClient.lacks(&l.size); name != "" {
+			refusal[l] = fmt.Sprintf("the pod needs more %s than one client has (autoscale.resources)", name)
+		} else if why := requested.Plus(l.requests).Exceeds(p.limits); why != "" {
+			refusal[l] = why
+		} else if p.maxNodes == 0 && node.conflicts(l) {
+			refusal[l] = "a host port or an anti-affinity keeps the pod off the pool's only Node: set nodePerClient"
+		} else {
+			node.add(l)
+			admitted, requested = append(admitted, l), requested.Plus(l.requests)
+		}
+	}
+	return admitted
+}
+
+// peak has the last time at which each number of clients was needed.
+type peak map[int]time.Time
+
+// observe adds a number, and returns the highest within a period.
+func (p peak) observe(n int, now time.Time, period time.Duration) int {
+	p[n] = now
+	for old, at := range p {
+		if now.Sub(at) > period {
+			delete(p, old)
+		} else {
+			n = max(n, old)
+		}
+	}
+	return n
+}

@@ -1,0 +1,46 @@
+package autoscale
+
+import (
+	"iter"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// Data finds the PersistentVolumes whose data is on a client. That includes released ones.
+type Data struct {
+	byClient, byHostVolume map[string][]*corev1.PersistentVolume
+	// changing is true while a volume is moved or replaced. Its client can then be missing.
+	changing bool
+}
+
+func isHostVolume(pv *corev1.PersistentVolume) bool {
+	return pv.Spec.CSI != nil && pv.Spec.CSI.Driver == translate.CSIDriverHostVolume
+}
+
+// IndexData returns the Data of all PersistentVolumes.
+func IndexData(volumes []*corev1.PersistentVolume) Data {
+	d := Data{byClient: map[string][]*corev1.PersistentVolume{}, byHostVolume: map[string][]*corev1.PersistentVolume{}}
+	for _, pv := range volumes {
+		d.changing = d.changing || localpv.Interrupted(pv) != "" || pv.Annotations[localpv.Moving] != ""
+		if id := localpv.Client(pv); id != "" {
+			d.byClient[id] = append(d.byClient[id], pv)
+		} else if isHostVolume(pv) {
+			name := pv.Spec.CSI.VolumeHandle
+			d.byHostVolume[name] = append(d.byHostVolume[name], pv)
+		}
+	}
+	return d
+}
+
+// On returns the volumes of a client that has these host volumes of Nomad.
+func (d Data) On(client string, hostVolumes iter.Seq[string]) []*corev1.PersistentVolume {
+	list := slices.Clip(d.byClient[client])
+	for name := range hostVolumes {
+		list = append(list, d.byHostVolume[name]...)
+	}
+	return list
+}

@@ -1,0 +1,242 @@
+package autoscale
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// This file turns the state of the cluster into a [problem], and reports the solution.
+
+const (
+	// stuckAfter is when a pod becomes [load.stuck]. The schedulers have rules that the calculation lacks.
+	stuckAfter = time.Minute
+	// eventsPerRound stays below what the recorder can send. It would drop the rest.
+	eventsPerRound = 10
+	readTimeout    = 10 * time.Second
+)
+
+// view is a pool at one moment.
+type view struct {
+	*pool
+	now      time.Time
+	profile  translate.NodeProfile
+	template *corev1.Node
+	clients  map[string]*client
+	// own is [problem.own]. homeless has the pods without a client, of all pools.
+	own      []*load
+	homeless []*corev1.Pod
+}
+
+type client struct {
+	bin
+	kept, reachable bool
+}
+
+// look puts the pods on their clients.
+func (s *Scaler) look(ctx context.Context, p *pool, pods []*corev1.Pod, now time.Time) *view {
+	v := &view{pool: p, now: now, profile: p.Profile(), template: p.Template(), clients: map[string]*client{}}
+	data := IndexData(s.objects.listVolumes())
+	for _, c := range s.Clients.List() {
+		if p.InPool(c) {
+			others := s.OtherJobs.On(c.ID)
+			v.clients[c.ID] = &client{
+				bin: bin{
+					free:   clientSize(c, others, v.profile.MHzPerCore, p.Config.PodsPerClient),
+					closed: !c.Eligible || fleet.Unreachable(c) || s.Fleet.HasDiskPressure(c.ID),
+				},
+				kept:      others.Workloads > 0 || len(data.On(c.ID, maps.Keys(c.HostVolumes))) > 0,
+				reachable: !fleet.Unreachable(c),
+			}
+		}
+	}
+	for _, pod := range pods {
+		id := s.clientOf(ctx, pod)
+		if c := v.clients[id]; c != nil {
+			l := &v.state(pod).load
+			c.add(l)
+			if c.kept = true; p.Config.HasNode(pod.Spec.NodeName) {
+				v.own = append(v.own, l)
+			}
+		} else if id == "" {
+			v.homeless = append(v.homeless, pod)
+		}
+	}
+	return v
+}
+
+// clientOf returns the client that a pod has, or must get because of a claim.
+func (s *Scaler) clientOf(ctx context.Context, pod *corev1.Pod) string {
+	id := s.Fleet.ClientOf(pod.UID)
+	if id == "" {
+		claims, _ := s.objects.storage(ctx, pod) // without them, the pod starts nowhere
+		for _, c := range claims {
+			if c.Volume != nil {
+				id = cmp.Or(id, localpv.Client(c.Volume))
+			}
+		}
+	}
+	return id
+}
+
+// event is what a waiting pod is told.
+type event struct {
+	state           *podState
+	reason, message string
+}
+
+// count calculates the numbers of all pools.
+func (s *Scaler) count(ctx context.Context, now time.Time) (counts []count) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	pods, events := s.objects.listPods(), map[types.UID]event{}
+	for _, p := range s.scaling {
+		c, served := s.countPool(ctx, s.look(ctx, p, pods, now), events)
+		counts = append(counts, c)
+		pods = slices.DeleteFunc(pods, func(pod *corev1.Pod) bool { return served[pod.UID] })
+		maps.DeleteFunc(p.pods, func(_ types.UID, st *podState) bool { return st.seenAt.Before(now) })
+	}
+	sent := 0
+	for _, e := range events {
+		if e.state.reported != e.reason && sent < eventsPerRound {
+			e.state.reported, sent = e.reason, sent+1
+			s.Recorder.Event(e.state.load.pod, corev1.EventTypeNormal, e.reason, e.message)
+		}
+	}
+	return counts
+}
+
+// countPool also returns the waiting pods that its number includes, and updates their events.
+func (s *Scaler) countPool(ctx context.Context, v *view, events map[types.UID]event) (count, map[types.UID]bool) {
+	n := &v.Config
+	p := problem{newClient: newClientSize(n), own: v.own, limits: n.Limits.Quantities()}
+	if n.NodePerClient {
+		p.maxNodes = n.MaxClients
+	}
+	var present, empty, useless int
+	for _, id := range slices.Sorted(maps.Keys(v.clients)) {
+		c := v.clients[id]
+		if c.reachable {
+			present++
+		}
+		switch {
+		case c.kept:
+			p.kept = append(p.kept, c.bin)
+		case !c.closed:
+			empty++
+		case c.reachable:
+			useless++
+		}
+	}
+	refuse := func(pod *corev1.Pod, why string) {
+		events[pod.UID] = event{v.pods[pod.UID], "NoClientWanted",
+			"A new Nomad client for virtual node " + n.Name + " would not help: " + why}
+	}
+	p.waiting = s.waiting(ctx, v, refuse)
+	solved, served := p.solve(), map[types.UID]bool{}
+	for l, why := range solved.refusal {
+		refuse(l.pod, why)
+	}
+	for l, i := range solved.client {
+		st := v.pods[l.pod.UID]
+		if i < len(p.kept) {
+			st.roomSince = cmp.Or(st.roomSince, v.now)
+		} else if !l.stuck {
+			st.roomSince = time.Time{}
+		}
+		served[l.pod.UID] = true
+		if delete(events, l.pod.UID); i >= len(p.kept)+empty {
+			events[l.pod.UID] = event{st, "ClientWanted", "A new Nomad client is wanted for virtual node " + n.Name}
+		}
+	}
+	if solved.clients > len(p.kept) {
+		solved.clients += useless // the autoscaler counts them as machines
+	}
+	if v.peak == nil {
+		v.peak = peak{present: v.now} // the previous leader may have needed them a moment ago
+	}
+	return count{n.Name, v.peak.observe(solved.clients, v.now, n.Autoscale.ScaleDownAfter.Duration), present}, served
+}
+
+// waiting returns [problem.waiting]. It calls refuse for the pods that wait in vain.
+func (s *Scaler) waiting(ctx context.Context, v *view, refuse func(*corev1.Pod, string)) (loads []*load) {
+	for _, pod := range v.homeless {
+		yes, bursting := waits(pod, &v.Config, v.now)
+		if !yes {
+			continue
+		}
+		st := v.state(pod)
+		claims, err := s.objects.storage(ctx, pod)
+		if err != nil || bursting && !s.mayBurst(ctx, v, st, claims) {
+			continue // kube-scheduler and the burst controller report these
+		}
+		why := st.refusal
+		for _, c := range claims {
+			why = cmp.Or(why, checkClaim(c, &v.Config, v.template))
+		}
+		if why != "" {
+			refuse(pod, why)
+			continue
+		}
+		l := withKeeper(st.load, claims)
+		l.stuck = !st.roomSince.IsZero() && v.now.Sub(st.roomSince) > stuckAfter
+		loads = append(loads, l)
+	}
+	return loads
+}
+
+var errNoRoom = errors.New("no Nomad client has room for the claim's pod: the claim waits for a new one")
+
+// Choose returns those of a virtual node's clients that have room for the pod of a new volume. Clients that are in use
+// come first. Without autoscale, it returns the list unchanged.
+func (s *Scaler) Choose(ctx context.Context, node string, claim types.NamespacedName, ids []string) ([]string, error) {
+	if !s.Enabled() {
+		return ids, nil
+	}
+	i := slices.IndexFunc(s.scaling, func(p *pool) bool { return p.Config.Name == node })
+	if i < 0 {
+		return ids, nil
+	}
+	if !s.informed() {
+		return nil, errUninformed
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	v, need := s.look(ctx, s.scaling[i], s.objects.listPods(), time.Now()), &load{pod: &corev1.Pod{}}
+	for _, pod := range v.homeless {
+		if claims, _ := s.objects.storage(ctx, pod); pod.Namespace == claim.Namespace &&
+			slices.ContainsFunc(claims, func(c claimcheck.Storage) bool { return c.Claim.Name == claim.Name }) {
+			need = withKeeper(v.state(pod).load, claims)
+			break
+		}
+	}
+	var used, empty []string
+	for _, id := range ids {
+		switch c := v.clients[id]; {
+		case c == nil || !c.takes(need):
+		case c.kept:
+			used = append(used, id)
+		default:
+			empty = append(empty, id)
+		}
+	}
+	if len(used)+len(empty) == 0 {
+		return nil, errNoRoom
+	}
+	return append(used, empty...), nil
+}
+
+var errUninformed = errors.New("nomad-kubelet has not read the state of Nomad yet: run kubectl nomad status")

@@ -1,0 +1,107 @@
+package autoscale
+
+import (
+	"syscall"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/scalelab"
+)
+
+const doctor = `nomad-kubelet doctor --config $CONFIG`
+
+func TestPool(t *testing.T)          { t.Parallel(); up(t, 23300, false).test() }
+func TestNodePerClient(t *testing.T) { t.Parallel(); up(t, 23340, true).test() }
+
+func (l *lab) test() {
+	l.expect(doctor+" >$CONFIG.out; grep clients $CONFIG.out", "adds them on demand")
+	l.testOversized()
+	l.testJobs()
+	l.testClaim()
+}
+
+func (l *lab) testOversized() {
+	l.Create(scalelab.Pod(100, scalelab.MemoryMB+1))
+	l.expect("kubectl get events --field-selector reason=NoClientWanted", "needs more memory")
+	l.hold(0, 8*time.Second)
+	l.DeletePods()
+}
+
+func (l *lab) testJobs() {
+	ctx := l.TB.Context()
+	l.expect("kubectl create namespace jobs; kubectl label namespace jobs nomad-kubelet.io/run=always", "")
+	l.expect("kubectl -n jobs apply -f testdata/job.yaml", "")
+	l.expect("kubectl -n jobs get events --field-selector reason=ClientWanted", "(?s)is wanted.*is wanted")
+	l.expect("kubectl -n jobs get pods", "(?s)Running.*Running")
+	l.reach(2)
+
+	l.Must(l.Kill(ctx, devcluster.NomadKubelet))
+	l.Must(l.Spawn(devcluster.NomadKubelet, l.bin+"/nomad-kubelet", "run", "--config", l.ConfigFile()))
+	l.hold(2, devcluster.LeaseDuration+6*time.Second)
+	l.reach(2)
+
+	// Even empty clients stay while the Autoscaler has no number.
+	l.Must(l.Kill(ctx, "prometheus"))
+	l.expect("for p in $(kubectl -n jobs get pods -o name); do kubectl -n jobs exec $p -- touch /tmp/end; done", "")
+	l.expect("kubectl -n jobs get job work", "2/2")
+	l.Await("no client is wanted", func() bool { return l.Gauge("wanted") == 0 })
+	l.testPacking()
+	l.Must(l.Stop(ctx, devcluster.NomadKubelet))
+	l.startPrometheus()
+	l.hold(2, 10*time.Second)
+	l.Must(l.Spawn(devcluster.NomadKubelet, l.bin+"/nomad-kubelet", "run", "--config", l.ConfigFile()))
+	l.reach(0)
+}
+
+// testPacking needs two empty clients.
+func (l *lab) testPacking() {
+	const hosts = `kubectl get pods -o jsonpath='{range .items[*]}{.status.hostIP}{"\n"}{end}' | sort -u | grep -c .`
+	l.Run(scalelab.Pod(100, 100))
+	l.expect("kubectl get nodes -o jsonpath='{..taints[*].key}' | grep -o /empty | wc -l", `^[01]\n`)
+	l.Run(scalelab.Pod(100, 100), scalelab.Pod(100, 100))
+	l.expect(hosts, `^1\n`)
+	l.DeletePods()
+	l.expect("kubectl create deployment web --image busybox:1.36 --replicas 4 -- sh -c 'trap exit TERM; sleep 1d & wait'", "")
+	l.expect("kubectl rollout status deployment/web --timeout 1m >/dev/null; "+hosts, `^2\n`)
+	l.expect("kubectl delete deployment web --cascade=foreground", "")
+}
+
+func (l *lab) testClaim() {
+	// This pod bursts, and fills the first client. So the claim must go to a second one.
+	filler := scalelab.Pod(100, 1000)
+	filler.Spec.Tolerations = nil
+	l.Run(filler)
+	l.expect("kubectl apply -f testdata/claim.yaml", "")
+	use := func(script, want string) {
+		pod := scalelab.Pod(100, 500)
+		pod.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data", MountPath: "/data"}}
+		pod.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{
+			PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"},
+		}}}
+		l.Run(pod)
+		l.expect("kubectl exec "+pod.Name+" -- sh -c '"+script+"'", want)
+		l.DeletePods()
+	}
+	use("echo precious >/data/file", "")
+	l.reach(1)
+	l.expect(doctor+" | grep -A1 'kept by\\|room for'", "(?s)ok +kept by +claim default/data.*move.*ok +room.*1280Mi")
+
+	// From here on, the Autoscaler wants no client. Only the state in Nomad protects the data.
+	const setMax = "cd $(dirname $CONFIG); sed -i 's/max  *= 10/max = 0/' policies/scaling.hcl"
+	l.expect(setMax, "")
+	l.Must(l.Signal("autoscaler", syscall.SIGHUP))
+	l.expect("grep -m1 'skipped node with non-terminal' "+l.LogFile("autoscaler"), "")
+	l.hold(1, 6*time.Second)
+	client := l.expect("nomad node status -quiet", "-")
+	l.expect("timeout 30 nomad node drain -enable -yes "+client, "Drain complete")
+	l.hold(1, 6*time.Second)
+	l.expect("nomad node eligibility -enable "+client, "")
+	l.hold(1, 6*time.Second)
+	use("cat /data/file", "precious")
+
+	l.expect("kubectl delete pvc data", "")
+	l.reach(0)
+}
