@@ -241,12 +241,14 @@ dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw d
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 ./test/e2e -run TestMonitoring -panels=$(CURDIR)/bin/panels.json
 	$(GO) -C tools/dashboard run ./draw <bin/panels.json >docs/dashboard.png
 
-.PHONY: test-install install-demo install-steps
+.PHONY: test-install test-two-nomads install-demo install-steps
 test-install: ## Build a release, and follow docs/install.md
 # The demo has the time limits of a user's machine. So make test runs it while its emulated VM can get a core.
 install-demo: INSTALL_FLAGS = -run TestDemo
 install-steps: INSTALL_FLAGS = -skip TestDemo
-test-install install-demo install-steps: programs network-programs bin/helm bin/cyclonedx-gomod
+test-two-nomads: ## Install a release for each of two Nomads, and lose one (as root, not in CI)
+test-two-nomads: INSTALL_FLAGS = -run TestTwoNomads -two-nomads
+test-install test-two-nomads install-demo install-steps: programs network-programs bin/helm bin/cyclonedx-gomod
 	$(TEST) -count=1 -timeout 40m ./test/install $(INSTALL_FLAGS)
 
 .PHONY: test-clusters

@@ -239,13 +239,14 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 	g.Go(func() error { scaler.Run(ctx); return nil })
 	copies := p.startVolumeOps(ctx, nodes, volumeops.Options{
 		Clients: clients, Ledger: ledger, Dial: agentConns.DialTransfer, Recorder: recorder, Scaler: scaler,
+		Site: p.Config.Site,
 	})
 	if !p.Config.Volumes.NoProvisioning {
 		g.Go(func() error { p.reclaimNomadVolumes(ctx, recorder); return nil })
 		g.Go(func() error {
 			hostvolumes.Run(ctx, hostvolumes.Options{
 				Kube: p.Kube, Agents: agentConns, Nodes: volumeNodes, Log: p.Log.Named("volumes"), Recorder: recorder,
-				Copies: copies, Scaler: scaler,
+				Copies: copies, Site: p.Config.Site, Scaler: scaler,
 				Abandoned: &abandoned.List{
 					Nomad: p.Nomad, Namespace: nodes[0].config.Namespace, Cluster: p.Cluster, Connected: agentConns.IsConnected,
 				},
@@ -260,7 +261,7 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 }
 
 func (p *Provider) reclaimNomadVolumes(ctx context.Context, recorder record.EventRecorder) {
-	r := nomadvolumes.Reclaimer{Kube: p.Kube, Nomad: p.Nomad, Recorder: recorder}
+	r := nomadvolumes.Reclaimer{Kube: p.Kube, Nomad: p.Nomad, Site: p.Config.Site, Recorder: recorder}
 	for _, n := range p.Config.VirtualNodes {
 		r.Namespaces = append(r.Namespaces, n.Namespace)
 	}
@@ -274,7 +275,7 @@ func (p *Provider) runBurst(
 	o := burst.Options{
 		Kube: p.Kube, AsNode: p.AsNode, Nomad: p.Nomad, Cluster: p.Cluster, Recorder: recorder, Log: p.Log.Named("burst"),
 		Lease:  types.NamespacedName{Namespace: p.Config.LeaderElection.Namespace, Name: p.Config.LeaderElection.Name},
-		Scaler: scaler,
+		Scaler: scaler, Site: p.Config.Site,
 	}
 	for _, v := range nodes {
 		o.Nodes = append(o.Nodes, burst.Node{VirtualNode: v.config, Profile: v.pool.Profile})

@@ -19,7 +19,7 @@ func (p *Provider) startVolumeOps(ctx context.Context, nodes []*virtualNode, o v
 	}
 	service := volumeops.Start(ctx, o)
 	go p.door.Run(ctx, volumeaccess.Options{
-		Kube: p.Kube, Log: o.Log,
+		Kube: p.Kube, Site: o.Site, Log: o.Log,
 		Serve: func(conn net.Conn, user volumeaccess.User) { service.Serve(conn, user) },
 		Proxy: func(ctx context.Context) (string, error) {
 			if p.webhook == nil {

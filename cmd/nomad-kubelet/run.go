@@ -127,6 +127,7 @@ func run(cmd *cobra.Command, f runFlags) error {
 		if p.Cluster, err = nomadprovider.ClusterID(ctx, kube, log); err != nil {
 			return fmt.Errorf("API server %s: %w", rest.Host, err)
 		}
+		p.Cluster = cfg.Site.Cluster(p.Cluster)
 	}
 	if p.NodeIP = cmp.Or(p.NodeIP, os.Getenv(config.PodIPVariable)); p.NodeIP == "" {
 		if p.NodeIP, err = firstAddress(); err != nil {

@@ -124,6 +124,7 @@ Nomad's servers and clients, but does not change them.`,
 	cmd.Flags().StringVar(&o.DockerHost, "docker-host", "", "a non-default URL of Docker; later runs remember it")
 	cmd.Flags().StringVar(&o.PodNomadAddress, "pod-nomad-address", "",
 		"URL at which pods reach Nomad, if it is not NOMAD_ADDR; later runs remember it")
+	cmd.Flags().StringVar((*string)(&o.Site), "site", "", "name of a further Nomad of the cluster; later runs remember it")
 	cmd.Flags().BoolVar(&o.Rotate, "rotate", false, "write a new token and the current certificates to the Secret")
 	return cmd
 }

@@ -51,6 +51,9 @@ spec:
         !has(v.spec.csi.nodeExpandSecretRef)) ||
         request.operation == "DELETE" && oldObject.spec.?csi.?driver.orValue("") == "csi.nomad-kubelet.io" &&
         oldObject.spec.persistentVolumeReclaimPolicy == "Delete" && oldObject.status.phase == "Released"
+    - message: nomad-kubelet may not change the volumes of another site
+      expression: >-
+        [object, oldObject].all(v, v == null || v.metadata.?labels[?"nomad-kubelet.io/site"].orValue("") == "")
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

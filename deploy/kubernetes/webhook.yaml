@@ -23,6 +23,7 @@ webhooks:
     namespaceSelector:
       matchExpressions:
         - {key: nomad-kubelet.io/run, operator: In, values: [always]}
+        - {key: nomad-kubelet.io/site, operator: DoesNotExist}
         - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, nomad-kubelet-burst]}
     objectSelector:
       matchExpressions:
@@ -43,12 +44,14 @@ webhooks:
     namespaceSelector:
       matchExpressions:
         - {key: nomad-kubelet.io/run, operator: In, values: [sandbox]}
+        - {key: nomad-kubelet.io/site, operator: DoesNotExist}
         - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, nomad-kubelet-burst]}
     matchConditions:
       - {name: not-system, expression: '!request.namespace.startsWith("kube-")'}
 ---
 # This holds if another webhook undoes our changes, or if ours is deleted. A pod cannot lose a node selector, and
-# nomad-kubelet gives a pod with this one no job without gVisor.
+# nomad-kubelet gives a pod with this one no job without gVisor. It covers all sites, because a namespace can name one
+# that is not installed.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

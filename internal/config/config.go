@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -17,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -25,6 +27,9 @@ type Config struct {
 	// Cluster is a short ID of the Kubernetes cluster: 1 to 20 characters of a-z and 0-9. It is part of the IDs of
 	// Nomad jobs, so do not change it later. Default: the first 8 characters of the UID of the namespace kube-system.
 	Cluster string `json:"cluster,omitempty"`
+	// Site is the name of this installation, if the cluster has one for each of several Nomads
+	// (docs/several-nomads.md). It is appended to the default of cluster. Do not change it later. Default: none.
+	Site site.Name `json:"site,omitempty"`
 	// Kubeconfig is the path of a kubeconfig file. Default: $KUBECONFIG, then the in-cluster service account.
 	Kubeconfig string `json:"kubeconfig,omitempty"`
 	// Nomad configures the connection to Nomad. nomad-kubelet reloads changed token and certificate files.
@@ -201,9 +206,12 @@ func (c *Config) Complete() {
 	SetDefault(&c.LeaderElection.LeaseDuration.Duration, DefaultLeaseDuration)
 	c.Kubelet.complete()
 	if len(c.VirtualNodes) == 0 {
-		c.VirtualNodes = []VirtualNode{{Name: DefaultVirtualNode}}
+		c.VirtualNodes = []VirtualNode{{Name: c.Site.Object(DefaultVirtualNode)}}
 	}
 	for i := range c.VirtualNodes {
+		if c.Site != "" {
+			c.VirtualNodes[i].Labels = labels.Merge(c.Site.Labels(), c.VirtualNodes[i].Labels)
+		}
 		c.VirtualNodes[i].complete()
 		if len(c.NodeLabels) > 0 {
 			c.VirtualNodes[i].Labels = labels.Merge(c.NodeLabels, c.VirtualNodes[i].Labels)
@@ -224,9 +232,10 @@ func (n *VirtualNode) complete() {
 	if n.Taints == nil {
 		// The first taint keeps ordinary pods off the virtual node. The second makes the scheduler prefer regular
 		// nodes, even for pods that tolerate the first.
+		value := cmp.Or(string(n.Site()), "nomad")
 		n.Taints = &[]corev1.Taint{
-			{Key: TaintKey, Value: "nomad", Effect: corev1.TaintEffectNoSchedule},
-			{Key: TaintKey, Value: "nomad", Effect: corev1.TaintEffectPreferNoSchedule},
+			{Key: TaintKey, Value: value, Effect: corev1.TaintEffectNoSchedule},
+			{Key: TaintKey, Value: value, Effect: corev1.TaintEffectPreferNoSchedule},
 		}
 	}
 	if n.Burst != nil {
@@ -242,6 +251,9 @@ func (n *VirtualNode) complete() {
 		translate.SandboxClass: {Driver: translate.DriverDocker, Sandbox: true},
 	}
 	maps.Copy(runtimes, n.Runtimes)
+	for _, class := range ChartClasses {
+		runtimes[n.Site().Object(class)] = runtimes[class]
+	}
 	n.Runtimes = runtimes
 }
 
@@ -280,6 +292,7 @@ func (c *Config) Validate() error {
 			bad("webhookAddress: %q must be HOST:PORT or :PORT", c.WebhookAddress)
 		}
 	}
+	c.validateSite(bad)
 	c.Kubelet.validate(bad)
 	c.DiskPressure.validate(bad)
 	seen := map[string]bool{}

@@ -43,6 +43,7 @@ func TestDocumentation(t *testing.T) {
 		t.Fatal(err)
 	}
 	defaults.VirtualNodes[0].Burst = &Burst{Home: &Home{}}
+	defaults.VirtualNodes[0].Autoscale = &Autoscale{}
 	defaults.Complete()
 	r := reference{t: t, comments: fieldComments(t, "*.go", "../../translate/types.go")}
 	want := strings.ReplaceAll(referenceHead, "'", "`") + r.section("", reflect.ValueOf(*defaults))

@@ -56,7 +56,7 @@ func unschedulable(pod *corev1.Pod) bool {
 func (c *controller) reconcilePod(ctx context.Context, key string) error {
 	x, _, _ := c.pods.GetByKey(key) // a cache does not fail
 	pod, exists := x.(*corev1.Pod)
-	if exists && unschedulable(pod) && pod.Namespace != PlaceholderNamespace {
+	if exists && unschedulable(pod) && !isPlaceholder(pod) {
 		return c.decide(ctx, key, pod)
 	}
 	for _, n := range c.Nodes {

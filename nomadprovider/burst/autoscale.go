@@ -15,7 +15,7 @@ import (
 // lacksOnlyRoom runs the checks whose result no new client changes.
 func (c *controller) lacksOnlyRoom(ctx context.Context, pod *corev1.Pod, claims []claimcheck.Storage, node string) bool {
 	n := c.node(node)
-	return pod.Namespace != PlaceholderNamespace &&
+	return !isPlaceholder(pod) &&
 		cmp.Or(c.checkSelected(pod, n), c.checkServices(pod, n), c.checkPolicies(pod, n), c.checkPause(pod, n)) == nil &&
 		!slices.ContainsFunc(claims, func(s claimcheck.Storage) bool { return checkClaim("", s, n.HostAccess) != nil }) &&
 		c.checkCNIPolicies(ctx, pod, n) == nil

@@ -32,6 +32,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -49,7 +50,7 @@ type Node struct {
 	Profile func() translate.NodeProfile
 }
 
-// Options configures [Run]. Only Scaler is optional.
+// Options configures [Run]. Only Site and Scaler are optional.
 type Options struct {
 	Kube   kubernetes.Interface
 	AsNode connect.NodeClients
@@ -63,6 +64,7 @@ type Options struct {
 	Nodes    []Node
 	Recorder record.EventRecorder
 	Log      hclog.Logger
+	Site     site.Name
 	// Scaler learns which pods wait to burst.
 	Scaler *autoscale.Scaler
 }

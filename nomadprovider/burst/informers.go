@@ -24,7 +24,7 @@ const typeLabel, virtualType = "type", "virtual-kubelet"
 // watchPods returns a pod informer. If the argument "all" is true, the informer watches every pod in the cluster.
 // Otherwise it watches only the placeholder pods.
 func (c *controller) watchPods(all bool) cache.SharedIndexInformer {
-	namespace := PlaceholderNamespace
+	namespace := c.Site.Object(PlaceholderNamespace)
 	if all {
 		namespace = metav1.NamespaceAll
 	}
@@ -49,7 +49,7 @@ func (c *controller) watchPods(all bool) cache.SharedIndexInformer {
 func trim(x any) (any, error) {
 	pod := x.(*corev1.Pod)
 	pod.ManagedFields = nil
-	if pod.Spec.NodeName != "" && pod.Labels[label] != allowed && pod.Namespace != PlaceholderNamespace {
+	if pod.Spec.NodeName != "" && pod.Labels[label] != allowed && !isPlaceholder(pod) {
 		pod.Labels, pod.Annotations, pod.Spec = nil, nil, corev1.PodSpec{NodeName: pod.Spec.NodeName}
 		pod.Status = corev1.PodStatus{
 			Phase: pod.Status.Phase, Conditions: []corev1.PodCondition{condition(pod, corev1.PodReady)},

@@ -75,7 +75,7 @@ type workload struct {
 // workloadOf returns an ID for the ReplicaSet or StatefulSet that owns a pod, or "" if the pod has no such owner. For
 // a placeholder pod, it returns the ID of the workload for which the placeholder reserves capacity.
 func workloadOf(pod *corev1.Pod) string {
-	if pod.Namespace == PlaceholderNamespace {
+	if isPlaceholder(pod) {
 		return pod.Labels[workloadLabel]
 	}
 	owner := metav1.GetControllerOfNoCopy(pod)
@@ -121,8 +121,8 @@ func (c *controller) workload(ctx context.Context, id string) (*workload, error)
 		switch movable, err := c.movable(ctx, pod); {
 		case err != nil:
 			return nil, err
-		case pod.Namespace == PlaceholderNamespace:
-			if pod.Labels[ownerLabel] == hash(c.Lease) {
+		case isPlaceholder(pod):
+			if pod.Namespace == c.Site.Object(PlaceholderNamespace) && pod.Labels[ownerLabel] == hash(c.Lease) {
 				w.placeholders = append(w.placeholders, pod)
 			}
 		case movable:

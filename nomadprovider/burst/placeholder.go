@@ -33,6 +33,12 @@ const (
 	ownerLabel = translate.Domain + "/installation"
 )
 
+// isPlaceholder includes the placeholder pods of other sites.
+func isPlaceholder(pod *corev1.Pod) bool {
+	return pod.Namespace == PlaceholderNamespace ||
+		strings.HasPrefix(pod.Namespace, PlaceholderNamespace+"-") && pod.Labels[ownerLabel] != ""
+}
+
 // reservable reports whether a placeholder pod can reserve capacity for the given pod.
 func reservable(pod *corev1.Pod) bool {
 	// A placeholder pod cannot reserve host ports, because Pod Security forbids them in PlaceholderNamespace.
@@ -72,7 +78,7 @@ func (c *controller) reserve(ctx context.Context, w *workload) (settled bool, er
 		if slices.ContainsFunc(w.others, unready) {
 			return false, nil
 		}
-		_, err := c.Kube.CoreV1().Pods(PlaceholderNamespace).Create(ctx, want, metav1.CreateOptions{})
+		_, err := c.Kube.CoreV1().Pods(want.Namespace).Create(ctx, want, metav1.CreateOptions{})
 		if err != nil && !apierrors.IsAlreadyExists(err) {
 			c.Recorder.Eventf(pod, corev1.EventTypeWarning, "HomeBlocked", "Cannot create a placeholder: %v", err)
 			return false, fmt.Errorf("create a placeholder: %w", err)
@@ -122,7 +128,7 @@ func (c *controller) placeholder(pod *corev1.Pod) *corev1.Pod {
 		Affinity:      homeAffinity(pod),
 		Tolerations: slices.DeleteFunc(slices.Clone(pod.Spec.Tolerations),
 			func(t corev1.Toleration) bool { return t.Key == config.TaintKey }),
-		PriorityClassName:             placeholderClass,
+		PriorityClassName:             c.Site.Object(placeholderClass),
 		TerminationGracePeriodSeconds: new(int64(0)),
 		AutomountServiceAccountToken:  new(false),
 		Containers: []corev1.Container{{
@@ -137,7 +143,7 @@ func (c *controller) placeholder(pod *corev1.Pod) *corev1.Pod {
 	}
 	id, owner := workloadOf(pod), metav1.GetControllerOf(pod).Name
 	return &corev1.Pod{Spec: spec, ObjectMeta: metav1.ObjectMeta{
-		Namespace: PlaceholderNamespace,
+		Namespace: c.Site.Object(PlaceholderNamespace),
 		Name:      fmt.Sprintf("%.40s-%s", strings.ReplaceAll(owner, ".", "-"), hash([]any{id, spec})),
 		Labels:    map[string]string{workloadLabel: id, ownerLabel: hash(c.Lease)},
 	}}

@@ -39,6 +39,9 @@ func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *
 		if r := checkClaim(v.Name, s, in.Node.HostAccess); r != nil {
 			return r
 		}
+		if err := s.CheckSite(c.Site); err != nil {
+			return refuse("unsupported", "spec.volumes[%s]: %v", v.Name, err)
+		}
 		if s.Volume == nil && s.Kind() == claimcheck.Own {
 			unbound = append(unbound, v.Name)
 		} else {

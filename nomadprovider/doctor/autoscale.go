@@ -17,6 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 )
 
 // autoscale checks a pool that an autoscaler grows and shrinks, and says what keeps each client.
@@ -112,6 +113,9 @@ func checkKept(c *api.Node, allocs []*api.Allocation, volumes []*corev1.Persiste
 	check := report.Check{Where: "client " + c.Name, What: keptBy, Result: report.OK, Found: strings.Join(reasons, ", ")}
 	if movable {
 		check.Found += "; to free it: kubectl nomad volume move --from " + c.Name
+		if name := site.Of(volumes[0].Labels); name != "" {
+			check.Found += " --site " + string(name)
+		}
 	}
 	switch {
 	case len(reasons) == 0:

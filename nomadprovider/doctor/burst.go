@@ -37,7 +37,8 @@ var burstPermissions = []permission{
 	{group: "projectcalico.org", resource: "globalnetworkpolicies", verbs: []string{"list"}, breaks: noPolicy},
 	{group: "apps", resource: "replicasets", verbs: []string{"get"}, breaks: noHome},
 	{group: "apps", resource: "statefulsets", verbs: []string{"get"}, breaks: noHome},
-	{resource: "pods", namespace: burst.PlaceholderNamespace, verbs: []string{"create", "delete"}, breaks: noHome},
+	{resource: "pods", namespace: burst.PlaceholderNamespace, verbs: []string{"create", "delete"}, breaks: noHome,
+		perSite: true},
 }
 
 func (d *Doctor) burst(ctx context.Context, r *report.Report) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
 
 const (
@@ -77,6 +78,11 @@ func skew(kubelet, server string) report.Check {
 func (d *Doctor) permissions(ctx context.Context, r *report.Report, title string, list []permission) {
 	granted := 0
 	for _, p := range list {
+		if p.perSite && p.name != "" {
+			p.name = d.Config.Site.Object(p.name)
+		} else if p.perSite {
+			p.namespace = d.Config.Site.Object(p.namespace)
+		}
 		var denied []string
 		var failed error
 		for _, verb := range p.verbs {
@@ -144,7 +150,7 @@ func (d *Doctor) runtimeClasses(ctx context.Context, r *report.Report) {
 	names := map[string]bool{}
 	for _, n := range d.Config.VirtualNodes {
 		for class := range n.Runtimes {
-			if class != "" {
+			if class != "" && (d.Config.Site == "" || !slices.Contains(config.ChartClasses, class)) {
 				names[class] = true
 			}
 		}

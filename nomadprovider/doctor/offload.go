@@ -13,7 +13,7 @@ const noLabel = "labelled namespaces get no new pods"
 func webhookPermissions() []permission {
 	list := []permission{
 		{group: "admissionregistration.k8s.io", resource: "mutatingwebhookconfigurations", name: offload.Configuration,
-			verbs: []string{"list", "watch", "update"}, breaks: noLabel, vital: true},
+			verbs: []string{"list", "watch", "update"}, breaks: noLabel, vital: true, perSite: true},
 		{resource: "namespaces", verbs: []string{"get"}, breaks: noLabel, vital: true},
 	}
 	for _, p := range burstPermissions {

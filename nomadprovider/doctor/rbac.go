@@ -8,6 +8,8 @@ type permission struct {
 	breaks string
 	// vital is true if a missing permission is reported as a failure instead of a warning.
 	vital bool
+	// perSite is true if each site has its own object of this name, or its own namespace.
+	perSite bool
 }
 
 const (
@@ -49,7 +51,7 @@ var permissions = []permission{
 	{group: "certificates.k8s.io", resource: "certificatesigningrequests", sub: "status", verbs: []string{"update"},
 		breaks: noVolumes},
 	{group: "certificates.k8s.io", resource: "signers", name: "nomad-kubelet.io/volume", verbs: []string{"sign"},
-		breaks: noVolumes},
+		breaks: noVolumes, perSite: true},
 	{group: "apps", resource: "statefulsets", verbs: []string{"list"}, breaks: noVolumes},
 	{group: "apps", resource: "deployments", verbs: []string{"list"}, breaks: noVolumes},
 	{group: "batch", resource: "cronjobs", verbs: []string{"list"}, breaks: noVolumes},

@@ -19,6 +19,7 @@ func (d *Doctor) storage(ctx context.Context, r *report.Report) {
 	switch {
 	case err == nil:
 		r.OK(atKubernetes, what, "exists")
+	case d.Config.Site != "": // its chart has none
 	case apierrors.IsNotFound(err):
 		r.Add(report.Check{Where: atKubernetes, What: what, Result: report.Warn, Found: "does not exist",
 			Breaks: "Kubernetes may wait for Nomad's host volumes to be attached", Remedy: remedy})
@@ -37,13 +38,13 @@ func (d *Doctor) storage(ctx context.Context, r *report.Report) {
 	}
 	var names []string
 	for _, c := range classes.Items {
-		if c.Provisioner == translate.CSIDriverHostVolume {
+		if c.Provisioner == d.Config.Site.Provisioner() {
 			names = append(names, c.Name)
 		}
 	}
 	if len(names) == 0 {
 		r.Add(report.Check{Where: atKubernetes, What: "StorageClass", Result: report.Warn,
-			Found:  "none with provisioner " + translate.CSIDriverHostVolume,
+			Found:  "none with provisioner " + d.Config.Site.Provisioner(),
 			Breaks: "claims get no volumes on Nomad clients", Remedy: remedy})
 		return
 	}

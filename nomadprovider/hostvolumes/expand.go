@@ -16,7 +16,6 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // errResizePending is the message of the claim's condition FileSystemResizePending.
@@ -34,7 +33,7 @@ func expandClaims(
 	queue := workqueue.NewTypedRateLimitingQueue(limiter)
 	context.AfterFunc(ctx, queue.ShutDown)
 	add := func(x any) {
-		if c := x.(*corev1.PersistentVolumeClaim); needsExpansion(c) {
+		if c := x.(*corev1.PersistentVolumeClaim); o.needsExpansion(c) {
 			queue.Add(cache.MetaObjectToName(c).String())
 		}
 	}
@@ -59,13 +58,13 @@ func expandClaims(
 	}
 }
 
-func needsExpansion(c *corev1.PersistentVolumeClaim) bool {
-	return c.Annotations[annProvisioner] == translate.CSIDriverHostVolume && c.Status.Phase == corev1.ClaimBound &&
+func (o Options) needsExpansion(c *corev1.PersistentVolumeClaim) bool {
+	return c.Annotations[annProvisioner] == o.Site.Provisioner() && c.Status.Phase == corev1.ClaimBound &&
 		c.Spec.Resources.Requests.Storage().Cmp(*c.Status.Capacity.Storage()) > 0
 }
 
 func expand(ctx context.Context, o Options, claim *corev1.PersistentVolumeClaim) error {
-	if !needsExpansion(claim) {
+	if !o.needsExpansion(claim) {
 		return nil
 	}
 	volumes := o.Kube.CoreV1().PersistentVolumes()

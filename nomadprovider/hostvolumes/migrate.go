@@ -31,7 +31,7 @@ func migrate(ctx context.Context, o Options) {
 
 func migrateAll(ctx context.Context, o Options) error {
 	volumes := o.Kube.CoreV1().PersistentVolumes()
-	list, err := volumes.List(ctx, metav1.ListOptions{})
+	list, err := volumes.List(ctx, metav1.ListOptions{LabelSelector: o.Site.Selector()})
 	if err != nil {
 		return err
 	}

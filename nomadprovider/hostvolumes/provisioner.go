@@ -28,6 +28,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeops"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
@@ -60,7 +61,7 @@ type Agents interface {
 	DeleteVolume(ctx context.Context, client, name string) error
 }
 
-// Options configure [Run]. Only Recorder, Abandoned, Copies and Scaler are optional.
+// Options configure [Run]. Only Recorder, Abandoned, Copies, Scaler and Site are optional.
 type Options struct {
 	Kube   kubernetes.Interface
 	Agents Agents
@@ -75,6 +76,7 @@ type Options struct {
 	Copies *volumeops.Service
 	// Scaler chooses and protects the clients in pools with autoscale.
 	Scaler *autoscale.Scaler
+	Site   site.Name
 }
 
 const (
@@ -104,7 +106,7 @@ func Run(ctx context.Context, o Options) {
 	}
 	claims := coreinformers.NewPersistentVolumeClaimInformer(o.Kube, metav1.NamespaceAll, controller.DefaultResyncPeriod,
 		cache.Indexers{})
-	c := controller.NewProvisionController(ctx, o.Kube, translate.CSIDriverHostVolume, &provisioner{o},
+	c := controller.NewProvisionController(ctx, o.Kube, o.Site.Provisioner(), &provisioner{o},
 		controller.ClaimsInformer(claims),
 		controller.LeaderElection(false), controller.RateLimiter(limiter()), controller.CreateProvisionedPVLimiter(limiter()),
 		controller.FailedProvisionThreshold(0), controller.FailedDeleteThreshold(0),
@@ -132,9 +134,9 @@ func (p *provisioner) ShouldProvision(ctx context.Context, claim *corev1.Persist
 		return true
 	}
 	node, err := p.Kube.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
-	// Our volumes do not work on regular nodes. Accept such a claim anyway, so that Provision can report an error
-	// event.
-	return err == nil && node.Labels[labelProvidedBy] == ""
+	// Our volumes work neither on regular nodes nor on other sites. Accept such a claim anyway, so that Provision can
+	// report an error event.
+	return err == nil && (node.Labels[labelProvidedBy] == "" || site.Of(node.Labels) != p.Site)
 }
 
 func (p *provisioner) node(name string) *Node {
@@ -222,7 +224,7 @@ func (p *provisioner) makeVolume(ctx context.Context, client, name string, size 
 func (p *provisioner) candidates(
 	ctx context.Context, node *Node, claim *corev1.PersistentVolumeClaim,
 ) ([]Client, error) {
-	volumes, err := p.Kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+	volumes, err := p.Kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{LabelSelector: p.Site.Selector()})
 	if err != nil {
 		return nil, fmt.Errorf("list PersistentVolumes: %w", err)
 	}
@@ -310,7 +312,7 @@ func (n *Node) client(id string) Client {
 
 func (p *provisioner) persistentVolume(o controller.ProvisionOptions, client Client) *corev1.PersistentVolume {
 	pv := &corev1.PersistentVolume{
-		ObjectMeta: metav1.ObjectMeta{Name: o.PVName},
+		ObjectMeta: metav1.ObjectMeta{Name: o.PVName, Labels: p.Site.Labels()},
 		Spec: corev1.PersistentVolumeSpec{
 			AccessModes: o.PVC.Spec.AccessModes, VolumeMode: new(corev1.PersistentVolumeFilesystem),
 			Capacity: corev1.ResourceList{corev1.ResourceStorage: o.PVC.Spec.Resources.Requests[corev1.ResourceStorage]},
@@ -374,7 +376,8 @@ func (p *provisioner) nodeOf(o controller.ProvisionOptions) (*Node, error) {
 		return node, nil
 	case name != "":
 		return nil, fmt.Errorf("%s node %s, which is not a virtual node: "+
-			"add allowedTopologies with type: virtual-kubelet to StorageClass %s", source, name, class.Name)
+			"add allowedTopologies with type: virtual-kubelet to StorageClass %s, or use the class of the node's site",
+			source, name, class.Name)
 	case len(p.Nodes) > 0 && !slices.ContainsFunc(p.Nodes[1:], func(n Node) bool { return !n.OneClient }):
 		return &p.Nodes[0], nil
 	}

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -143,6 +144,17 @@ func (n *Node) providerID() string {
 
 // ErrForeign is part of the error for a Node that nomad-kubelet must not change.
 var ErrForeign = errors.New("belongs to another kubelet")
+
+// checkOwner returns an error with [ErrForeign] for the Node of another kubelet or release.
+func (n *Node) checkOwner(node *corev1.Node) error {
+	if !managed(node) {
+		return foreignError(node)
+	}
+	if owner := site.Of(node.Labels); owner != n.o.Config.Site() {
+		return fmt.Errorf("node %q %w (%s): rename the virtual node", node.Name, ErrForeign, owner.Release())
+	}
+	return nil
+}
 
 // foreignError returns the error for a Node that has the virtual node's name but belongs to another kubelet.
 func foreignError(n *corev1.Node) error {

@@ -99,8 +99,8 @@ func (n *Node) adopt(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("read node %q: %w", n.Name(), err)
 	}
-	if !managed(old) {
-		return foreignError(old)
+	if err := n.checkOwner(old); err != nil {
+		return err
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -256,8 +256,8 @@ func (n *Node) repair(ctx context.Context, lister corelisters.NodeLister) error 
 	if err != nil {
 		return nil
 	}
-	if !managed(present) {
-		return foreignError(present)
+	if err := n.checkOwner(present); err != nil {
+		return err
 	}
 	if err := n.restoreSpec(ctx, present); err != nil {
 		n.o.Log.Warn("setting the node's taints and provider ID failed, retrying", "node", n.Name(), "error", err)

@@ -56,12 +56,14 @@ func TestMonitoring(t *testing.T) {
 			c.VirtualNodes[0].Runtimes[""] = translate.Runtime{Driver: "docker", Config: map[string]any{"logging": logging}}
 			second := c.VirtualNodes[0]
 			second.Name, second.Taints = secondNode, &[]corev1.Taint{{Key: "second", Effect: corev1.TaintEffectNoSchedule}}
+			second.Autoscale = &config.Autoscale{Resources: config.Limits{"cpu": 1, "memory": "1Gi"}} // for the dashboard
 			c.VirtualNodes = append(c.VirtualNodes, second)
 		}
 	})
 	prom, ns := h.startPrometheus(t), namespace(t, h.kube)
 	const series = `count({job="nomad-kubelet", __name__=~"nomad_kubelet_.*"})`
 	prom.expect(t, `nk_agents{node="nomad", state="connected"} == 1`)
+	prom.expect(t, "nk_clients_present == 1")
 	before := prom.expect(t, series)
 
 	t.Run("metrics", func(t *testing.T) { h.testMetrics(t, prom, ns) })

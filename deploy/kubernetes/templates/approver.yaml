@@ -2,13 +2,14 @@
 {{- if not (dig "kubelet" "serverTLSBootstrap" false .Values.config) }}
   {{- fail "approveCertificates requires config.kubelet.serverTLSBootstrap: true" }}
 {{- end }}
-{{- $name := "nomad-kubelet-approver" }}
+{{- $suffix := include "nomad-kubelet.suffix" . }}
+{{- $name := print "nomad-kubelet-approver" $suffix }}
 {{- $labels := dict "app.kubernetes.io/name" $name }}
 {{- $global := dict "name" $name "labels" $labels }}
 {{- $meta := merge (dict "namespace" .Release.Namespace) $global }}
 {{- $subjects := list (dict "kind" "ServiceAccount" "name" $name "namespace" .Release.Namespace) }}
 {{- $users := list }}
-{{- range .Values.config.virtualNodes | default (list (dict "name" "nomad")) }}
+{{- range .Values.config.virtualNodes | default (list (dict "name" (print "nomad" $suffix))) }}
   {{- $users = append $users (print "system:node:" .name) }}
 {{- end }}
 apiVersion: v1

@@ -1,11 +1,13 @@
 {{- /* These manifests are not templates, because the development cluster applies them without Helm. */}}
 {{- $files := list "serviceaccount.yaml" "rbac.yaml" "admission.yaml" "runtimeclass.yaml" "sandbox.yaml" "storage.yaml"
   "webhook.yaml" "volumeroles.yaml" }}
+{{- include "nomad-kubelet.checkSite" . }}
+{{- $suffix := include "nomad-kubelet.suffix" . }}
 {{- $nodes := list }}
 {{- $users := list }}
 {{- $pause := "registry.k8s.io/pause:3.10.1" }}
 {{- $images := list }}
-{{- range .Values.config.virtualNodes | default (list (dict "name" "nomad")) }}
+{{- range .Values.config.virtualNodes | default (list (dict "name" (print "nomad" $suffix))) }}
   {{- $nodes = append $nodes (required "config.virtualNodes: each node requires a name" .name) }}
   {{- $users = append $users (print "system:node:" .name) }}
   {{- if .nodePerClient }}
@@ -26,15 +28,24 @@
   {{- end }}
 {{- end }}
 {{- $namespace := .Release.Namespace }}
+{{- $excluded := list "kube-system" (print "nomad-kubelet-burst" $suffix) $namespace | uniq }}
 {{- range uniq $files }}
+{{- $text := $.Files.Get . }}
+{{- if and $suffix (eq . "storage.yaml") }}
+  {{- /* The CSIDriver objects exist once. */}}
+  {{- $text = splitList "---\n" $text | last }}
+{{- end }}
+{{- if ne . "serviceaccount.yaml" }}
+  {{- $text = include "nomad-kubelet.ofSite" (list $.Values.config.site $text) }}
+{{- end }}
 ---
-{{ $.Files.Get .
+{{ $text
   | replace `["kubernetes.io/kubelet-serving"]` (include "nomad-kubelet.signer" $ | list | toJson)
   | replace `["system:node:nomad"]` (toJson $users)
   | replace (toJson (list $pause)) (toJson (uniq $images))
   | replace `["nomad"]` (toJson $nodes)
   | replace "[nomad]" (toJson $nodes)
-  | replace `[kube-system, nomad-kubelet-burst]` (list "kube-system" "nomad-kubelet-burst" $namespace | uniq | toJson)
+  | replace `[kube-system, nomad-kubelet-burst]` (toJson $excluded)
   | replace "namespace: kube-system" (printf "namespace: %q" $namespace)
   | replace "serviceaccount:kube-system:" (printf "serviceaccount:%s:" $namespace) }}
 {{- end }}

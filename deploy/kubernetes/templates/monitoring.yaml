@@ -1,8 +1,10 @@
 {{- if .Values.monitoring.enabled }}
 {{- $labels := merge (dict "app.kubernetes.io/name" "nomad-kubelet") .Values.monitoring.labels }}
-{{- $meta := dict "name" "nomad-kubelet-monitoring" "namespace" .Release.Namespace "labels" $labels }}
+{{- $suffix := include "nomad-kubelet.suffix" . }}
+{{- $job := print "nomad-kubelet" $suffix }}
+{{- $meta := dict "name" (print "nomad-kubelet-monitoring" $suffix) "namespace" .Release.Namespace "labels" $labels }}
 {{- $nodes := list }}
-{{- range .Values.config.virtualNodes | default (list (dict "name" "nomad")) }}
+{{- range .Values.config.virtualNodes | default (list (dict "name" (print "nomad" $suffix))) }}
   {{- $nodes = append $nodes .name }}
 {{- end }}
 apiVersion: monitoring.coreos.com/v1
@@ -12,19 +14,25 @@ spec:
   jobLabel: app.kubernetes.io/name
   selector:
     matchExpressions: [{key: app.kubernetes.io/name, operator: In, values: [nomad-kubelet, netbridge]}]
-  podMetricsEndpoints: [{port: metrics, honorLabels: true}]
+  podMetricsEndpoints:
+    - port: metrics
+      honorLabels: true
+      {{- if $suffix }}
+      # Otherwise, a healthy release would hide the alerts of another one.
+      relabelings: [{targetLabel: job, replacement: {{ $job }}}]
+      {{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata: {{ toJson $meta }}
 spec:
-  {{- .Files.Get "monitoring/alerts.yaml" | nindent 2 }}
+  {{- .Files.Get "monitoring/alerts.yaml" | replace `"nomad-kubelet"` (quote $job) | nindent 2 }}
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata: {{ merge (dict "labels" (dict "grafana_dashboard" "1")) $meta | toJson }}
 data:
-  nomad-kubelet.json: {{ .Files.Get "monitoring/dashboard.json" | toJson }}
+  {{ $job }}.json: {{ .Files.Get "monitoring/dashboard.json" | replace `"nomad-kubelet` (print `"` $job) | toJson }}
 {{- range list "/metrics" "/metrics/cadvisor" "/metrics/probes" }}
 ---
 # The operator's kubelet Service assumes port 10250. Node discovery finds the port of each virtual node.

@@ -1,5 +1,5 @@
 {{- /* The parameters of a StorageClass cannot change, so this is a second class. */}}
-{{- if .Values.sizedVolumes }}
+{{- define "nomad-kubelet.sizedClass" }}
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:
@@ -16,4 +16,7 @@ allowedTopologies:
   - matchLabelExpressions:
       - key: type
         values: [virtual-kubelet]
+{{- end }}
+{{- if .Values.sizedVolumes }}
+{{- include "nomad-kubelet.ofSite" (list .Values.config.site (include "nomad-kubelet.sizedClass" .)) }}
 {{- end }}

@@ -116,7 +116,7 @@ func connectionFix(err error) string {
 func (c *Clusters) deployment(ctx context.Context) (*appsv1.Deployment, error) {
 	// Read the chart's namespace from the ClusterRoleBinding, which only an administrator can create. A search for the
 	// Deployment would be unsafe: any user could create a fake one to receive the Nomad token.
-	binding, err := c.kube.RbacV1().ClusterRoleBindings().Get(ctx, Name, metav1.GetOptions{})
+	binding, err := c.kube.RbacV1().ClusterRoleBindings().Get(ctx, c.kubectl.site.Object(Name), metav1.GetOptions{})
 	if ok, err := exists(err); !ok || len(binding.Subjects) == 0 {
 		return nil, err
 	}
@@ -130,8 +130,8 @@ func (c *Clusters) deployment(ctx context.Context) (*appsv1.Deployment, error) {
 	return d, nil
 }
 
-// aclName returns the name of the Nomad policy and its tokens. Each Kubernetes cluster has a separate policy.
-func (c *Clusters) aclName() string { return Name + "-" + c.id }
+// aclName returns the name of the Nomad policy and its tokens. Each release has a separate policy.
+func (c *Clusters) aclName() string { return c.kubectl.site.Object(Name + "-" + c.id) }
 
 func query(ctx context.Context, namespace string) *api.QueryOptions {
 	return (&api.QueryOptions{Namespace: namespace}).WithContext(ctx)

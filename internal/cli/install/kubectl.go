@@ -9,6 +9,8 @@ import (
 
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 )
 
 // Name is the name of the chart's Deployment and ConfigMap, and their default namespace.
@@ -18,7 +20,11 @@ const Name = "nomad-kubelet"
 const Selector = "app.kubernetes.io/name=" + Name
 
 // Kubectl runs the user's kubectl. Empty fields select kubectl's defaults.
-type Kubectl struct{ Kubeconfig, Context, Namespace string }
+type Kubectl struct {
+	Kubeconfig, Context, Namespace string
+	// site selects the release whose cluster-wide objects the commands look at.
+	site site.Name
+}
 
 // Command returns a kubectl command.
 func (k Kubectl) Command(ctx context.Context, args ...string) *exec.Cmd {

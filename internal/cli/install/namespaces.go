@@ -12,13 +12,13 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
-	"sigs.k8s.io/yaml"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -34,10 +34,14 @@ func (c *Clusters) planWebhookRemoval(ctx context.Context, p *Plan) error {
 		return err
 	}
 	before := len(*p)
-	if err := c.planDelete(ctx, p, "mutatingwebhookconfiguration/"+offload.Configuration); len(*p) == before {
+	own := c.kubectl.site
+	if err := c.planDelete(ctx, p, "mutatingwebhookconfiguration/"+own.Object(offload.Configuration)); len(*p) == before {
 		return err
 	}
 	for _, ns := range namespaces.Items {
+		if site.Of(ns.Labels) != own {
+			continue
+		}
 		effect := "New pods of namespace %s then run on the regular nodes.\n"
 		if offload.Mode(ns.Labels[offload.LabelRun]) == offload.Sandbox {
 			effect = "WARNING: after helm uninstall, new pods of namespace %s run without gVisor: delete its workloads.\n"
@@ -65,9 +69,14 @@ func (k Kubectl) namespaces(ctx context.Context, nodes []corev1.Node) (checks []
 			c.Found, c.Remedy = fmt.Sprintf("%s=%s has no effect", offload.LabelRun, mode), "use always or sandbox"
 		case strings.HasPrefix(ns.Name, "kube-") || ns.Name == k.Namespace:
 			c.Found, c.Remedy = offload.LabelRun+" has no effect in this namespace", "remove the label"
+		case site.Of(ns.Labels) != k.site:
+			if !apierrors.IsNotFound(findWebhook(ctx, kube, site.Of(ns.Labels))) {
+				continue
+			}
+			c.Found, c.Remedy = site.Of(ns.Labels).Release()+" is not installed", "correct the label "+site.Label
 		default:
 			if !called {
-				checks, called = append(checks, callWebhook(ctx, kube, ns.Name)), true
+				checks, called = append(checks, k.callWebhook(ctx, kube, ns.Name)), true
 			}
 			c.Result, c.Found, c.Remedy = k.inspectNamespace(ctx, kube, &ns, nodes)
 		}
@@ -76,10 +85,14 @@ func (k Kubectl) namespaces(ctx context.Context, nodes []corev1.Node) (checks []
 	return checks
 }
 
+func findWebhook(ctx context.Context, kube kubernetes.Interface, of site.Name) error {
+	return errorOf(kube.AdmissionregistrationV1().MutatingWebhookConfigurations().
+		Get(ctx, of.Object(offload.Configuration), metav1.GetOptions{}))
+}
+
 // callWebhook makes the API server call the webhook, with the dry run of a claim.
-func callWebhook(ctx context.Context, kube kubernetes.Interface, namespace string) report.Check {
-	_, err := kube.AdmissionregistrationV1().MutatingWebhookConfigurations().
-		Get(ctx, offload.Configuration, metav1.GetOptions{})
+func (k Kubectl) callWebhook(ctx context.Context, kube kubernetes.Interface, namespace string) report.Check {
+	err := findWebhook(ctx, kube, k.site)
 	if apierrors.IsNotFound(err) {
 		return check(Name, "webhook", "", err, "upgrade the Helm chart")
 	}
@@ -99,31 +112,21 @@ func callWebhook(ctx context.Context, kube kubernetes.Interface, namespace strin
 		"open the port of the webhook for the API server (docs/install.md#ports), or set hostNetwork: true")
 }
 
-// hostAccess returns the installed setting of a virtual node. For "", it returns those of all.
-func (k Kubectl) hostAccess(ctx context.Context, kube kubernetes.Interface, node string) (
-	[]translate.HostAccess, error) {
-	installed, err := kube.CoreV1().ConfigMaps(k.Namespace).Get(ctx, Name, metav1.GetOptions{})
-	if err != nil {
-		return nil, err
-	}
-	var c config.Config
-	err = yaml.Unmarshal([]byte(installed.Data["config.yaml"]), &c) // not strictly: the installation may be newer
-	return append(c.HostAccess(node), translate.HostAccess{}), err  // the default virtual node is not in the file
-}
-
 // inspectNamespace lists the pods and claims that the label has not changed, because they are older.
 func (k Kubectl) inspectNamespace(
 	ctx context.Context, kube kubernetes.Interface, ns *corev1.Namespace, nodes []corev1.Node,
 ) (result report.Result, found, remedy string) {
 	chosen, mode := ns.Labels[offload.LabelNode], offload.Mode(ns.Labels[offload.LabelRun])
-	if chosen != "" &&
+	installed, accessErr := k.installed(ctx)
+	scales := func(n config.VirtualNode) bool { return n.Name == chosen && n.Autoscale != nil }
+	if chosen != "" && !slices.ContainsFunc(installed.VirtualNodes, scales) &&
 		!slices.ContainsFunc(nodes, func(n corev1.Node) bool { return n.Labels[nodelabels.VirtualNode] == chosen }) {
 		return report.Warn, "virtual node " + chosen + " has no Node", "correct the label " + offload.LabelNode
 	}
 	pods, podsErr := kube.CoreV1().Pods(ns.Name).List(ctx,
 		metav1.ListOptions{FieldSelector: "status.phase!=Succeeded,status.phase!=Failed,spec.nodeName!="})
 	claims, claimsErr := kube.CoreV1().PersistentVolumeClaims(ns.Name).List(ctx, metav1.ListOptions{})
-	access, accessErr := k.hostAccess(ctx, kube, chosen)
+	access := append(installed.HostAccess(chosen), translate.HostAccess{})
 	if err := cmp.Or(podsErr, claimsErr, accessErr); err != nil {
 		return report.Unknown, err.Error(), ""
 	}

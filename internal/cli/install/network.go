@@ -58,6 +58,9 @@ type network struct {
 // connectNetwork reads the Helm values file at path, and connects to the Consul server that the file names. It returns
 // nil if the file does not enable the pod network.
 func (c *Clusters) connectNetwork(ctx context.Context, path string) (*network, error) {
+	if c.kubectl.site != "" {
+		return nil, nil // a federated region shows the Nomad namespace of another release
+	}
 	n := &network{Clusters: c}
 	var values struct {
 		PodNetwork json.RawMessage

@@ -14,10 +14,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
-// site names the Nomad clients and the servers that they need, by address.
-type site map[netip.Addr]string
+// addressBook names the Nomad clients and the servers that they need, by address.
+type addressBook map[netip.Addr]string
 
-func (n *network) readSite(ctx context.Context) (site, error) {
+func (n *network) readSite(ctx context.Context) (addressBook, error) {
 	clients, _, err := n.Nomad.Nodes().List(query(ctx, ""))
 	if err != nil {
 		return nil, err
@@ -26,7 +26,7 @@ func (n *network) readSite(ctx context.Context) (site, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := site{}
+	s := addressBook{}
 	add := func(name, host string) {
 		for _, a := range ownnetwork.Resolve(ctx, host) {
 			s[a] = name
@@ -47,8 +47,8 @@ func (n *network) readSite(ctx context.Context) (site, error) {
 
 // check returns an error if a range that is routed as a whole contains a machine. It warns of podSubnets in which the
 // CNI can give the address of a machine to a pod.
-func (s site) check(settings fabric.Settings, nodes []corev1.Node) (warnings []string, err error) {
-	cluster := site{}
+func (s addressBook) check(settings fabric.Settings, nodes []corev1.Node) (warnings []string, err error) {
+	cluster := addressBook{}
 	for _, node := range nodes {
 		for _, a := range node.Status.Addresses {
 			address, _ := netip.ParseAddr(a.Address) // a host name gives the zero address, which no range contains
@@ -72,7 +72,7 @@ func (s site) check(settings fabric.Settings, nodes []corev1.Node) (warnings []s
 	return warnings, nil
 }
 
-func (s site) within(r netip.Prefix) (names []string) {
+func (s addressBook) within(r netip.Prefix) (names []string) {
 	for _, a := range slices.SortedFunc(maps.Keys(s), netip.Addr.Compare) {
 		if r.Contains(a) {
 			names = append(names, fmt.Sprintf("%s (%s)", a, s[a]))

@@ -13,7 +13,7 @@ import (
 
 func TestRangesWithTheSite(t *testing.T) {
 	const warning = "[podSubnets: 192.168.0.0/16 contains 192.168.1.5 (Consul)."
-	home := site{netip.MustParseAddr("192.168.1.5"): "Consul"}
+	home := addressBook{netip.MustParseAddr("192.168.1.5"): "Consul"}
 	ranges := []netip.Prefix{netip.MustParsePrefix("192.168.0.0/16")}
 	for name, c := range map[string]struct {
 		settings   fabric.Settings

@@ -22,6 +22,7 @@ import (
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/platform"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -39,6 +40,8 @@ type SetupOptions struct {
 	DockerHost string
 	// PodNomadAddress is the URL at which pods reach Nomad. It is written to a new values file. Default: NOMAD_ADDR.
 	PodNomadAddress string
+	// Site is written to a new values file.
+	Site site.Name
 	// Version is the version of nomad-kubelet. A new version restarts the agents.
 	Version string
 	// Rotate replaces the token and the certificates in the Secret.

@@ -37,6 +37,7 @@ type Test struct {
 // Run tests each virtual node in a temporary namespace.
 func (t Test) Run(ctx context.Context, k Kubectl) *report.Report {
 	r := &report.Report{}
+	k.useInstalled(ctx)
 	nodes, err := k.nodes(ctx)
 	if err == nil && t.Node != "" {
 		if nodes = slices.DeleteFunc(nodes, func(n corev1.Node) bool { return n.Name != t.Node }); len(nodes) == 0 {
@@ -112,7 +113,8 @@ func (t *nodeTest) run(ctx context.Context) {
 	}
 	if t.VMImage != "" {
 		t.start(ctx, "vm", t.node, corev1.PodSpec{
-			RuntimeClassName: new("nomad-vm"), Containers: []corev1.Container{{Name: "vm", Image: t.VMImage}},
+			RuntimeClassName: new(t.kubectl.site.Object("nomad-vm")),
+			Containers:       []corev1.Container{{Name: "vm", Image: t.VMImage}},
 		})
 	}
 }

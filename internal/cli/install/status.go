@@ -9,18 +9,19 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-const (
-	virtualNodeLabel = translate.Domain + "/provided-by"
-	virtualNodes     = "--selector=" + virtualNodeLabel
-)
+const virtualNodeLabel = translate.Domain + "/provided-by"
+
+var errNoNodes = errors.New("no virtual node is registered")
 
 // get decodes the result of kubectl get.
 func (k Kubectl) get(ctx context.Context, into any, args ...string) error {
@@ -33,9 +34,9 @@ func (k Kubectl) get(ctx context.Context, into any, args ...string) error {
 
 func (k Kubectl) nodes(ctx context.Context) ([]corev1.Node, error) {
 	var list corev1.NodeList
-	err := k.get(ctx, &list, "nodes", virtualNodes)
+	err := k.get(ctx, &list, "nodes", "--selector="+k.ownNodes())
 	if err == nil && len(list.Items) == 0 {
-		err = errors.New("no virtual node is registered")
+		err = errNoNodes
 	}
 	return list.Items, err
 }
@@ -62,8 +63,10 @@ func (k Kubectl) Status(ctx context.Context) *report.Report {
 		err = errors.New(found)
 	}
 	r.Add(check(Name, "Deployment", found, err, "kubectl -n "+k.Namespace+" describe pods\n"+logs))
+	installed := k.useInstalled(ctx)
+	hasNode := func(n config.VirtualNode) bool { return !n.NodePerClient || n.Autoscale == nil }
 	nodes, err := k.nodes(ctx)
-	if err != nil {
+	if err != nil && (!errors.Is(err, errNoNodes) || slices.ContainsFunc(installed.VirtualNodes, hasNode)) {
 		r.Add(check(Name, "Nodes", "", err, logs))
 	}
 	for _, n := range nodes {
@@ -103,6 +106,7 @@ var envValue = regexp.MustCompile(`("name": "[^"]*",\s+"value": |/last-applied-c
 // It omits the specs of users' pods and the values of environment variables, because they can contain passwords. If
 // kubectl fails, Bundle writes the error output into the archive and continues.
 func (k Kubectl) Bundle(ctx context.Context, to io.Writer) error {
+	k.useInstalled(ctx)
 	archive := zip.NewWriter(to)
 	w, err := archive.Create("status.txt")
 	if err == nil {
@@ -110,7 +114,7 @@ func (k Kubectl) Bundle(ctx context.Context, to io.Writer) error {
 	}
 	commands := map[string][]string{
 		"version.txt":  {"version"},
-		"nodes.txt":    {"describe", "nodes", virtualNodes},
+		"nodes.txt":    {"describe", "nodes", "--selector=" + k.ownNodes()},
 		"objects.json": {"get", "deployments,configmaps,pods", "--selector=" + Selector, "-o=json"},
 		"netbridge.txt": {"logs", "--selector=app.kubernetes.io/name=" + netbridge, "--prefix", "--ignore-errors",
 			"--tail=1000"},

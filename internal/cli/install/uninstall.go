@@ -13,7 +13,6 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"sigs.k8s.io/yaml"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
@@ -37,8 +36,11 @@ func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p 
 		return nil, err
 	}
 	cfg := v.config
+	if err := c.kubectl.useSite(ctx, cfg.Site); err != nil {
+		return nil, err
+	}
 	running, err := c.isRunning(ctx, cfg)
-	cluster := cmp.Or(cfg.Cluster, c.id)
+	cluster := cmp.Or(cfg.Cluster, cfg.Site.Cluster(c.id))
 	err = cmp.Or(err, c.planWebhookRemoval(ctx, &p), c.planDrain(ctx, &p, cfg, running && !force),
 		c.planAccessRemoval(ctx, &p, c.aclName()),
 		c.planJobRemoval(ctx, &p, cluster, running || force), c.planNetworkRemoval(ctx, &p, cluster, values, force))
@@ -46,7 +48,7 @@ func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p 
 }
 
 func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, drain bool) error {
-	all, err := c.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{LabelSelector: virtualNodeLabel})
+	all, err := c.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{LabelSelector: c.kubectl.ownNodes()})
 	if err != nil {
 		return err
 	}
@@ -98,12 +100,7 @@ func (c *Clusters) isRunning(ctx context.Context, cfg *config.Config) (bool, err
 	if d == nil {
 		return false, err
 	}
-	installed := &config.Config{}
-	cm, err := c.kube.CoreV1().ConfigMaps(d.Namespace).Get(ctx, Name, metav1.GetOptions{})
-	if err == nil {
-		err = yaml.Unmarshal([]byte(cm.Data["config.yaml"]), installed)
-	}
-	installed.Complete()
+	installed, err := c.kubectl.installed(ctx)
 	same := func(a, b config.VirtualNode) bool {
 		return a.Namespace == b.Namespace && slices.Equal(a.NodeNames(), b.NodeNames())
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/platform"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 )
 
 const (
@@ -67,6 +68,9 @@ func parseValues(path string, data []byte) (*values, error) {
 	if err == nil && v.config.Nomad.Address == "" {
 		err = errors.New("nomad.address is missing: set it, or name another file with --values")
 	}
+	if err == nil && v.config.Site != "" && v.PodNetwork.ConsulAddress != "" {
+		err = errors.New("site: only the release without a site can have the pod network: remove podNetwork")
+	}
 	if err == nil {
 		v.config.Complete()
 		err = v.config.Validate()
@@ -80,11 +84,25 @@ func parseValues(path string, data []byte) (*values, error) {
 // planValues reads the values file. If the file is missing and the chart is not installed, it plans to create the file
 // from Nomad's environment variables and the platform.
 func (c *Clusters) planValues(ctx context.Context, p *Plan, o SetupOptions, on *platform.Cluster) (*values, error) {
+	v, unread := c.readValues(o.Values)
+	switch {
+	case unread != nil && !errors.Is(unread, fs.ErrNotExist):
+		return nil, unread
+	case o.Site.Validate() != nil:
+		return nil, fmt.Errorf("--site: %w", o.Site.Validate())
+	case unread == nil && o.Site != "" && o.Site != v.config.Site:
+		return nil, fmt.Errorf("--site: %s is for %s: name a new file with -f", o.Values, v.config.Site.Release())
+	case unread == nil:
+		o.Site = v.config.Site
+	}
+	if err := c.kubectl.useSite(ctx, o.Site); err != nil {
+		return nil, err
+	}
 	installed, err := c.deployment(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if v, err := c.readValues(o.Values); installed != nil || !errors.Is(err, fs.ErrNotExist) {
+	if err := unread; installed != nil || err == nil {
 		if err == nil && o.PodNomadAddress != "" && o.PodNomadAddress != v.config.Nomad.Address {
 			err = fmt.Errorf("--pod-nomad-address: %s exists: change config.nomad.address there", o.Values)
 		}
@@ -95,7 +113,7 @@ func (c *Clusters) planValues(ctx context.Context, p *Plan, o SetupOptions, on *
 		return nil, err
 	}
 	needs := on.Values()
-	data, err := firstValues(nomad, needs)
+	data, err := firstValues(nomad, needs, o.Site)
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +149,7 @@ func nomadFromEnvironment(address string) (config.Nomad, error) {
 }
 
 // firstValues returns a new values file. It ends with the virtual node, so that a user can append settings to that.
-func firstValues(nomad config.Nomad, needs platform.Values) ([]byte, error) {
+func firstValues(nomad config.Nomad, needs platform.Values, name site.Name) ([]byte, error) {
 	chart := struct {
 		platform.ChartValues
 		AdminNomadAddress string `json:"adminNomadAddress,omitempty"`
@@ -143,12 +161,14 @@ func firstValues(nomad config.Nomad, needs platform.Values) ([]byte, error) {
 		Kubelet      config.Kubelet      `json:"kubelet,omitzero"`
 		NodeLabels   map[string]string   `json:"nodeLabels,omitempty"`
 		Nomad        config.Nomad        `json:"nomad"`
+		Site         site.Name           `json:"site,omitempty"`
 		VirtualNodes []map[string]string `json:"virtualNodes"`
 	}
 	first, firstErr := yaml.Marshal(chart)
-	last, lastErr := yaml.Marshal(map[string]settings{"config": {needs.Kubelet, needs.Labels, nomad, []map[string]string{
-		{"name": config.DefaultVirtualNode, "nodePool": config.DefaultNodePool, "namespace": "kubernetes"},
-	}}})
+	nodes := []map[string]string{
+		{"name": name.Object(config.DefaultVirtualNode), "nodePool": config.DefaultNodePool, "namespace": "kubernetes"},
+	}
+	last, lastErr := yaml.Marshal(map[string]settings{"config": {needs.Kubelet, needs.Labels, nomad, name, nodes}})
 	const header = "# Values for the Helm chart. docs/configuration.md describes the keys of config.\n"
 	return slices.Concat([]byte(header), bytes.TrimPrefix(first, []byte("{}\n")), last), cmp.Or(firstErr, lastErr)
 }

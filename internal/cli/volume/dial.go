@@ -21,6 +21,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
@@ -32,10 +33,10 @@ const dialTimeout = 45 * time.Second
 var invitedPath = regexp.MustCompile(`^/api/v1/(nodes|namespaces/[\w-]+/services)/https:[\w.-]+:\w+/proxy/volume/\w+$`)
 
 // dial connects to the leader; see package volumeaccess.
-func dial(ctx context.Context, config *rest.Config) (_ net.Conn, err error) {
+func dial(ctx context.Context, config *rest.Config, of site.Name) (_ net.Conn, err error) {
 	defer func() {
 		if apierrors.IsForbidden(err) {
-			err = fmt.Errorf("%w: you need a ClusterRoleBinding for nomad-kubelet-volume-connect", err)
+			err = fmt.Errorf("%w: you need a ClusterRoleBinding for %s", err, of.Object("nomad-kubelet-volume-connect"))
 		}
 	}()
 	identity, err := dialback.NewIdentity()
@@ -46,7 +47,7 @@ func dial(ctx context.Context, config *rest.Config) (_ net.Conn, err error) {
 	if err != nil {
 		return nil, err
 	}
-	invitation, err := ask(ctx, client.CertificateSigningRequests(), identity)
+	invitation, err := ask(ctx, client.CertificateSigningRequests(), identity, of)
 	switch {
 	case err != nil:
 		return nil, err
@@ -79,6 +80,7 @@ func dial(ctx context.Context, config *rest.Config) (_ net.Conn, err error) {
 // ask announces the key, and waits for the leader's answer.
 func ask(
 	ctx context.Context, requests certificates.CertificateSigningRequestInterface, identity dialback.Identity,
+	of site.Name,
 ) (invitation volumeapi.Invitation, err error) {
 	key, err := identity.Request()
 	if err != nil {
@@ -87,7 +89,7 @@ func ask(
 	request, err := requests.Create(ctx, &certificatesv1.CertificateSigningRequest{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "nomad-kubelet-volume-"},
 		Spec: certificatesv1.CertificateSigningRequestSpec{
-			SignerName: volumeapi.Signer, Request: key,
+			SignerName: of.Object(volumeapi.Signer), Request: key,
 			Usages: []certificatesv1.KeyUsage{certificatesv1.UsageDigitalSignature},
 		},
 	}, metav1.CreateOptions{})

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
@@ -29,6 +30,7 @@ docs/volume-command.md.`,
 	flags.StringVar(&c.rules.ExplicitPath, "kubeconfig", "", "kubeconfig of the cluster, as for kubectl")
 	flags.StringVar(&c.overrides.CurrentContext, "context", "", "context in the kubeconfig")
 	flags.StringVarP(&c.overrides.Context.Namespace, "namespace", "n", "", "namespace of the claim, as for kubectl")
+	flags.StringVar((*string)(&c.site), "site", "", "site of the claim, if the cluster uses several Nomads")
 	cmd.AddCommand(c.listCommand(), c.moveCommand(), c.exportCommand(), c.importCommand())
 	return cmd
 }
@@ -39,6 +41,7 @@ type call struct {
 	rules         *clientcmd.ClientConfigLoadingRules
 	overrides     clientcmd.ConfigOverrides
 	allNamespaces bool
+	site          site.Name
 	conn          *volumeapi.Conn
 	display       display
 }
@@ -80,7 +83,7 @@ func (c *call) connect(cmd *cobra.Command) error {
 	if err != nil {
 		return fmt.Errorf("find the API server: %w: set KUBECONFIG or --kubeconfig", err)
 	}
-	conn, err := dial(cmd.Context(), config)
+	conn, err := dial(cmd.Context(), config, c.site)
 	if err == nil {
 		c.conn = volumeapi.NewConn(cmd.Context(), conn, "")
 	}

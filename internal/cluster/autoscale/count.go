@@ -1,8 +1,8 @@
 package autoscale
 
 import (
-	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -66,37 +66,55 @@ type solution struct {
 	refusal map[*load]string
 }
 
-// solve packs the waiting pods, the largest first, each on the first client that has room.
+// solve fills one client after the other, until no pod waits.
 func (p *problem) solve() solution {
 	s := solution{client: map[*load]int{}, refusal: map[*load]string{}}
-	admitted := p.admit(s.refusal)
-	slices.SortStableFunc(admitted, func(a, b *load) int {
-		return cmp.Compare(b.size.share(&p.newClient), a.size.share(&p.newClient))
-	})
-	var bins []bin
-	for _, b := range p.kept {
-		bins = append(bins, bin{b.free, b.closed, slices.Clip(b.loads), slices.Clip(b.picky)})
+	var left []item
+	for _, l := range p.admit(s.refusal) {
+		left = append(left, item{l, l.size.shape(&p.newClient)})
 	}
-	for _, l := range admitted {
-		i := 0
-		if l.stuck {
-			i = len(p.kept)
+	candidates := make([]item, 0, len(left))
+	for ; s.clients < len(p.kept) || len(left) > 0 && (p.maxNodes == 0 || s.clients < p.maxNodes); s.clients++ {
+		b := bin{free: p.newClient}
+		if candidates = append(candidates[:0], left...); s.clients < len(p.kept) {
+			b = p.kept[s.clients]
+			b.loads, b.picky = slices.Clip(b.loads), slices.Clip(b.picky)
+			candidates = slices.DeleteFunc(candidates, func(i item) bool { return i.stuck })
 		}
-		for i < len(bins) && !bins[i].takes(l) {
-			i++
+		added := p.fill(&b, candidates)
+		for _, l := range added {
+			s.client[l] = s.clients
 		}
-		if i == len(bins) {
-			if p.maxNodes > 0 && i >= p.maxNodes {
-				s.refusal[l] = fmt.Sprintf("the pool would exceed maxClients (%d)", p.maxNodes)
-				continue
-			}
-			bins = append(bins, bin{free: p.newClient})
-		}
-		bins[i].add(l)
-		s.client[l] = i
+		left = slices.DeleteFunc(left, func(i item) bool { return slices.Contains(added, i.load) })
 	}
-	s.clients = len(bins)
+	for _, i := range left {
+		s.refusal[i.load] = fmt.Sprintf("the pool would exceed maxClients (%d)", p.maxNodes)
+	}
 	return s
+}
+
+type item struct {
+	*load
+	shape shape
+}
+
+// fill repeatedly adds the pod that is most like the client's free room. Unlike "largest first", this puts pods that
+// need much CPU beside those that need much memory. It overwrites candidates.
+func (p *problem) fill(b *bin, candidates []item) (added []*load) {
+	for {
+		if candidates = slices.DeleteFunc(candidates, func(i item) bool { return !b.takes(i.load) }); len(candidates) == 0 {
+			return added
+		}
+		room, best, least := b.free.shape(&p.newClient), 0, math.Inf(1)
+		for i := range candidates {
+			if d := room.distance(&candidates[i].shape); d < least {
+				best, least = i, d
+			}
+		}
+		b.add(candidates[best].load)
+		added = append(added, candidates[best].load)
+		candidates = slices.Delete(candidates, best, best+1)
+	}
 }
 
 // admit returns the waiting pods that a new client would help, and adds the others to refusal.

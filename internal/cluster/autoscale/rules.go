@@ -1,6 +1,7 @@
 package autoscale
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -80,7 +81,7 @@ func (c constraint) holds(have string) bool {
 
 // checkClaim returns why a new client would not mount a claim, or "".
 func checkClaim(s claimcheck.Storage, n *config.VirtualNode, node *corev1.Node) string {
-	err, pv := s.Check(n.HostAccess), s.Volume
+	err, pv := cmp.Or(s.Check(n.HostAccess), s.CheckSite(n.Site())), s.Volume
 	if err == nil && pv == nil && s.Kind() == claimcheck.Own {
 		err = claimcheck.Provisionable(&s.Claim.Spec)
 	}

@@ -31,10 +31,12 @@ func sizeOf(l corev1.ResourceList) size {
 	}
 	s := size{
 		milliCPU: count(*l.Cpu(), 0.001), memoryMB: count(*l.Memory(), 1<<20), diskMB: count(*l.StorageEphemeral(), 1<<20),
-		devices: map[string]int64{},
 	}
 	for name, q := range l {
 		if strings.Contains(string(name), "/") {
+			if s.devices == nil {
+				s.devices = map[string]int64{}
+			}
 			s.devices[string(name)] = count(q, 1)
 		}
 	}
@@ -98,6 +100,9 @@ func (s *size) lacks(need *size) corev1.ResourceName {
 	case s.pods < need.pods:
 		return corev1.ResourcePods
 	}
+	if need.devices == nil { // in the innermost loop, even an empty range is slow
+		return ""
+	}
 	for name, n := range need.devices {
 		if s.devices[name] < n {
 			return corev1.ResourceName(name)
@@ -117,12 +122,21 @@ func (s size) minus(o size) size {
 	return left
 }
 
-// share returns the largest fraction of a client's resources that s needs.
-func (s *size) share(client *size) float64 {
+// shape has CPU, memory, disk and devices as fractions of a client.
+type shape [4]float64
+
+func (s *size) shape(client *size) shape {
 	of := func(a, b int64) float64 { return float64(a) / float64(max(1, b)) }
-	most := max(of(s.milliCPU, client.milliCPU), of(s.memoryMB, client.memoryMB), of(s.diskMB, client.diskMB))
+	var devices float64
 	for name, n := range s.devices {
-		most = max(most, of(n, client.devices[name]))
+		devices = max(devices, of(n, client.devices[name]))
 	}
-	return most
+	return shape{of(s.milliCPU, client.milliCPU), of(s.memoryMB, client.memoryMB), of(s.diskMB, client.diskMB), devices}
+}
+
+func (s *shape) distance(o *shape) (squares float64) {
+	for i := range s {
+		squares += (s[i] - o[i]) * (s[i] - o[i])
+	}
+	return squares
 }

@@ -90,7 +90,7 @@ func (s *Scaler) clientOf(ctx context.Context, pod *corev1.Pod) string {
 	return id
 }
 
-// event is what a waiting pod is told.
+// event is the event that a waiting pod gets.
 type event struct {
 	state           *podState
 	reason, message string

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -16,7 +17,8 @@ const Class = "nomad-host-volume"
 
 // OurDriver reports whether a CSI driver or provisioner is one of ours.
 func OurDriver(name string) bool {
-	return name == translate.CSIDriverHostVolume || name == translate.CSIDriverNomad
+	_, local := site.OfProvisioner(name)
+	return local || name == translate.CSIDriverNomad
 }
 
 // Selects reports whether a claim asks for a volume with certain labels.

@@ -17,6 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/sharedvolume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -69,11 +70,15 @@ func (s Storage) spec() *corev1.PersistentVolumeSpec {
 	}
 	attributes := maps.Clone(s.Class.Parameters)
 	maps.DeleteFunc(attributes, func(_, value string) bool { return strings.Contains(value, "${") }) // not known yet
+	driver := s.Class.Provisioner
+	if _, local := site.OfProvisioner(driver); local {
+		driver = translate.CSIDriverHostVolume
+	}
 	return &corev1.PersistentVolumeSpec{
 		AccessModes: s.Claim.Spec.AccessModes, Capacity: s.Claim.Spec.Resources.Requests,
 		VolumeMode: s.Claim.Spec.VolumeMode, MountOptions: s.Class.MountOptions,
 		PersistentVolumeSource: corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{
-			Driver: s.Class.Provisioner, VolumeHandle: s.Claim.Name, VolumeAttributes: attributes,
+			Driver: driver, VolumeHandle: s.Claim.Name, VolumeAttributes: attributes,
 		}},
 	}
 }
@@ -148,6 +153,20 @@ func (s Storage) check(access sharedvolume.Access) error {
 		return nil
 	}
 	return fmt.Errorf("provisioner %s is not a CSI driver", s.Class.Provisioner)
+}
+
+// CheckSite returns an error if the claim has or will get its volume on the Nomad of another release.
+func (s Storage) CheckSite(own site.Name) error {
+	owner := own
+	if s.Kind() == Own && s.Volume != nil {
+		owner = site.Of(s.Volume.Labels)
+	} else if s.Kind() == Own {
+		owner, _ = site.OfProvisioner(s.Class.Provisioner)
+	}
+	if owner == own {
+		return nil
+	}
+	return fmt.Errorf("the claim belongs to %s: use a new claim with the StorageClass %s", owner.Release(), own.Object(Class))
 }
 
 // Unmountable turns a reason, such as that of [Storage.Check], into the message for the claim's user.

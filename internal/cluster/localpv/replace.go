@@ -17,6 +17,7 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/util/retry"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -85,7 +86,9 @@ func replacementOf(old *corev1.PersistentVolume, want *corev1.PersistentVolumeSp
 
 func backupOf(next corev1.PersistentVolume) *corev1.PersistentVolume {
 	data, _ := json.Marshal(next) // API types always marshal
-	return Note(next.Name+backupSuffix, annBackup, data)
+	note := Note(next.Name+backupSuffix, annBackup, data)
+	note.Labels = site.Of(next.Labels).Labels()
+	return note
 }
 
 // replace replaces a volume by the content of its backup, and then deletes the backup. It can be repeated.

@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/util/workqueue"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -26,6 +27,7 @@ import (
 type Reclaimer struct {
 	Kube  kubernetes.Interface
 	Nomad *api.Client
+	Site  site.Name
 	// Namespaces has the Nomad namespace of each virtual node.
 	Namespaces []string
 	Recorder   record.EventRecorder
@@ -74,7 +76,7 @@ func (r Reclaimer) reclaim(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	pv, err := r.Kube.CoreV1().PersistentVolumes().Get(ctx, name, metav1.GetOptions{})
-	if err != nil || !due(pv) {
+	if err != nil || !due(pv) || site.Of(pv.Labels) != r.Site {
 		return err
 	}
 	if err = r.checkOnlyOwner(ctx, pv); err == nil {
@@ -91,7 +93,7 @@ func (r Reclaimer) reclaim(ctx context.Context, name string) error {
 
 // checkOnlyOwner fails if another PersistentVolume still needs the same volume of Nomad.
 func (r Reclaimer) checkOnlyOwner(ctx context.Context, pv *corev1.PersistentVolume) error {
-	all, err := r.Kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+	all, err := r.Kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{LabelSelector: r.Site.Selector()})
 	if err != nil {
 		return err
 	}

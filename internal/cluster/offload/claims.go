@@ -25,7 +25,7 @@ func (s *Server) reviewClaim(ctx context.Context, c *corev1.PersistentVolumeClai
 		}
 		v.warnings = append(v.warnings, "the claim gets no volume on Nomad: "+err.Error())
 	}
-	v.set("storageClassName", claimcheck.Class)
+	v.set("storageClassName", s.config.Site.Object(claimcheck.Class))
 	return v
 }
 

@@ -40,7 +40,8 @@ func (s *Server) reviewPod(ctx context.Context, pod *corev1.Pod, mode Mode) (v v
 		return v, err
 	}
 	if mode == Sandbox {
-		pod.Spec.RuntimeClassName = new(cmp.Or(ptr.Deref(pod.Spec.RuntimeClassName, ""), translate.SandboxClass))
+		class := s.config.Site.Object(translate.SandboxClass)
+		pod.Spec.RuntimeClassName = new(cmp.Or(ptr.Deref(pod.Spec.RuntimeClassName, ""), class))
 		v.set("runtimeClassName", pod.Spec.RuntimeClassName)
 		s.addOverhead(ctx, pod, &v)
 		if err := selectLabel(pod, nodelabels.Sandbox, "true"); err != nil {
@@ -122,8 +123,12 @@ func checkClaims(pod *corev1.Pod, claims map[string]claimcheck.Storage, n config
 	for _, v := range pod.Spec.Volumes {
 		name := translate.ClaimName(pod, &v)
 		if storage, ok := claims[name]; ok {
-			if err := storage.Check(n.HostAccess); err != nil {
-				return fmt.Errorf("spec.volumes[%s].persistentVolumeClaim (%s): %w", v.Name, name, claimcheck.Unmountable(err))
+			err := storage.CheckSite(n.Site())
+			if reason := storage.Check(n.HostAccess); reason != nil {
+				err = claimcheck.Unmountable(reason)
+			}
+			if err != nil {
+				return fmt.Errorf("spec.volumes[%s].persistentVolumeClaim (%s): %w", v.Name, name, err)
 			}
 		}
 	}

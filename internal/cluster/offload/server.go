@@ -80,7 +80,8 @@ func (s *Server) Ready() error {
 		return fmt.Errorf("the webhook does not listen on %s", s.config.WebhookAddress)
 	}
 	if !s.trusted.Load() {
-		return fmt.Errorf("MutatingWebhookConfiguration %s lacks the certificate of this replica", Configuration)
+		return fmt.Errorf("MutatingWebhookConfiguration %s lacks the certificate of this replica",
+			s.config.Site.Object(Configuration))
 	}
 	return nil
 }

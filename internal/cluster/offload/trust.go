@@ -72,7 +72,7 @@ func withCertificate(bundle []byte, certificate *x509.Certificate) []byte {
 func (s *Server) keepTrusted(ctx context.Context) {
 	// The resync repeats an update that has failed.
 	informer := informers.NewFilteredMutatingWebhookConfigurationInformer(s.kube, 5*time.Second, nil,
-		func(o *metav1.ListOptions) { o.FieldSelector = "metadata.name=" + Configuration })
+		func(o *metav1.ListOptions) { o.FieldSelector = "metadata.name=" + s.config.Site.Object(Configuration) })
 	changed := make(chan struct{}, 1)
 	notify := func(any) {
 		select {

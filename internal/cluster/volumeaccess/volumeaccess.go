@@ -32,6 +32,7 @@ import (
 	"k8s.io/client-go/tools/portforward"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
@@ -47,6 +48,7 @@ const (
 // Options configure [Door.Run].
 type Options struct {
 	Kube kubernetes.Interface
+	Site site.Name
 	// Proxy returns the path at which the API server forwards to the server of the Door.
 	Proxy func(context.Context) (string, error)
 	// Serve serves a user, and closes the connection.
@@ -69,7 +71,7 @@ type invitation struct {
 // Run answers requests until ctx ends. Only the leader runs it.
 func (d *Door) Run(ctx context.Context, o Options) {
 	informer := informers.NewFilteredCertificateSigningRequestInformer(o.Kube, 0, nil,
-		func(l *metav1.ListOptions) { l.FieldSelector = "spec.signerName=" + volumeapi.Signer })
+		func(l *metav1.ListOptions) { l.FieldSelector = "spec.signerName=" + o.Site.Object(volumeapi.Signer) })
 	_, _ = informer.AddEventHandler(cache.ResourceEventHandlerFuncs{AddFunc: func(x any) { // it has not stopped yet
 		request := x.(*certificatesv1.CertificateSigningRequest).DeepCopy()
 		if err := d.invite(ctx, o, request); err != nil && !apierrors.IsConflict(err) {

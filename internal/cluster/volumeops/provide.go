@@ -11,7 +11,6 @@ import (
 	storage "k8s.io/component-helpers/storage/volume"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // Promised returns the client on which a claim is about to get its volume, or "". s may be nil.
@@ -44,10 +43,10 @@ func (c *session) provide(ctx context.Context, key types.NamespacedName) error {
 	class, err := c.Kube.StorageV1().StorageClasses().
 		Get(ctx, storage.GetPersistentVolumeClaimClass(claim), metav1.GetOptions{})
 	if err != nil {
-		return fmt.Errorf("read the StorageClass of claim %s: %w: use %s", key, err, claimcheck.Class)
-	} else if class.Provisioner != translate.CSIDriverHostVolume || claim.Spec.DataSource != nil {
+		return fmt.Errorf("read the StorageClass of claim %s: %w: use %s", key, err, c.Site.Object(claimcheck.Class))
+	} else if class.Provisioner != c.Site.Provisioner() || claim.Spec.DataSource != nil {
 		return fmt.Errorf("claim %s will not get an empty local volume: use the StorageClass %s, and no dataSource",
-			key, claimcheck.Class)
+			key, c.Site.Object(claimcheck.Class))
 	} else if err := claimcheck.Provisionable(&claim.Spec); err != nil {
 		return err
 	}

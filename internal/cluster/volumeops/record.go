@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -104,6 +105,7 @@ func (s *Service) record(m *move) error {
 	data, _ := json.Marshal(m) // the type always marshals
 	note := localpv.Note(m.recordName(), moveKey, data)
 	note.Labels = map[string]string{moveKey: string(undecided)}
+	maps.Copy(note.Labels, s.Site.Labels())
 	_, err := s.Kube.CoreV1().PersistentVolumes().Create(s.term, note, metav1.CreateOptions{})
 	return err
 }
@@ -128,7 +130,8 @@ func (s *Service) decide(m *move, want decision) (d decision, err error) {
 
 // resumeMoves ends the moves of earlier leaders, in the background.
 func (s *Service) resumeMoves() error {
-	notes, err := s.Kube.CoreV1().PersistentVolumes().List(s.term, metav1.ListOptions{LabelSelector: moveKey})
+	notes, err := s.Kube.CoreV1().PersistentVolumes().
+		List(s.term, metav1.ListOptions{LabelSelector: moveKey + "," + s.Site.Selector()})
 	if err != nil {
 		return err
 	}

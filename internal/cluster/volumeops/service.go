@@ -21,6 +21,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
@@ -46,11 +47,12 @@ type User interface {
 	May(context.Context, volumeapi.Verb, types.NamespacedName) error
 }
 
-// Options configure a [Service]. Only Scaler is optional.
+// Options configure a [Service]. Only Site and Scaler are optional.
 type Options struct {
 	Kube    kubernetes.Interface
 	Clients Clients
 	Nodes   []Node
+	Site    site.Name
 	Ledger  *reservation.Ledger
 	Scaler  *autoscale.Scaler
 	// Dial connects to the agent of a client, for one order.

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
@@ -61,6 +62,9 @@ func (s *Service) volume(ctx context.Context, key types.NamespacedName) (v *volu
 		return nil, fmt.Errorf("claim %s is not bound to the volume that it names", key)
 	case v.client() == "":
 		return nil, fmt.Errorf("claim %s is not a local claim of a Nomad client: use the tools of its storage system", key)
+	case site.Of(v.pv.Labels) != s.Site:
+		owner := site.Of(v.pv.Labels)
+		return nil, fmt.Errorf("claim %s belongs to %s: reach it with --site=%s", key, owner.Release(), owner)
 	}
 	return v, nil
 }
@@ -93,7 +97,7 @@ func (s *Service) inventory(ctx context.Context, namespace string) (*inventory, 
 		ref := cmp.Or(pv.Spec.ClaimRef, &corev1.ObjectReference{})
 		v := &volume{claim: byUID[ref.UID], pv: &pv}
 		switch in.count[v.client()]++; {
-		case v.client() == "":
+		case v.client() == "", site.Of(pv.Labels) != s.Site:
 		case v.bound():
 			in.volumes = append(in.volumes, v)
 		case namespace == "" || namespace == ref.Namespace:

@@ -85,3 +85,18 @@ tests:
       - expr: count(ALERTS{alertname="NomadKubeletReconcileErrors", alertstate="firing"})
         eval_time: 36m
         exp_samples: [{value: 1}]
+
+  # A pool with autoscale may be empty or full until it wants another client.
+  - interval: 1m
+    input_series:
+      - {series: 'nomad_kubelet_agents{job="nomad-kubelet", node="n", state="connected"}', values: 0x80}
+      - {series: 'nomad_kubelet_requested{job="nomad-kubelet", node="n", resource="cpu"}', values: 1x80}
+      - {series: 'nomad_kubelet_allocatable{job="nomad-kubelet", node="n", resource="cpu"}', values: 1x80}
+      - {series: 'nomad_kubelet_nomad_up{job="nomad-kubelet"}', values: 1x80}
+      - {series: 'nomad_kubelet_clients_present{job="nomad-kubelet", node="n"}', values: 0x80}
+      - {series: 'nomad_kubelet_clients_wanted{job="nomad-kubelet", node="n"}', values: 0x20 1x60}
+    promql_expr_test:
+      - {expr: 'ALERTS{node="n"}', eval_time: 20m}
+      - expr: count(ALERTS{node="n", alertstate="firing"})
+        eval_time: 51m
+        exp_samples: [{value: 2}]
