@@ -93,7 +93,8 @@ func (l *lab) testClaim() {
 	const setMax = "cd $(dirname $CONFIG); sed -i 's/max  *= 10/max = 0/' policies/scaling.hcl"
 	l.expect(setMax, "")
 	l.Must(l.Signal("autoscaler", syscall.SIGHUP))
-	l.expect("grep -m1 'skipped node with non-terminal' "+l.LogFile("autoscaler"), "")
+	attempts := "$(grep -c 'skipped node with non-terminal' " + l.LogFile("autoscaler") + ")"
+	l.expect("before="+attempts+"; sleep 3; test "+attempts+" -gt $before", "")
 	l.hold(1, 6*time.Second)
 	client := l.expect("nomad node status -quiet", "-")
 	l.expect("timeout 30 nomad node drain -enable -yes "+client, "Drain complete")
