@@ -61,5 +61,6 @@ func TestMessagesExist(t *testing.T) {
 func TestMetricsAreDocumented(t *testing.T) {
 	const code, page = "nomadprovider/metrics/metrics.go", "docs/monitoring.md"
 	requireAll(t, `= \w+\("(\w+)"`, code, read(t, "../../"+page), "is not documented")
-	requireAll(t, "(?m)^[|] `(?:nomad_kubelet_)?(\\w+_\\w+)", page, read(t, "../../"+code), "is not in the code")
+	defined := read(t, "../../"+code) + read(t, "../../internal/cluster/autoscale/gauges.go")
+	requireAll(t, "(?m)^[|] `(?:nomad_kubelet_)?(\\w+_\\w+)", page, defined, "is not in the code")
 }
