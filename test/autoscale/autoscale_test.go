@@ -1,7 +1,6 @@
 package autoscale
 
 import (
-	"syscall"
 	"testing"
 	"time"
 
@@ -90,9 +89,9 @@ func (l *lab) testClaim() {
 	l.expect(doctor+" | grep -A1 'kept by\\|room for'", "(?s)ok +kept by +claim default/data.*move.*ok +room.*1280Mi")
 
 	// From here on, the Autoscaler wants no client. Only the state in Nomad protects the data.
-	const setMax = "cd $(dirname $CONFIG); sed -i 's/max  *= 10/max = 0/' policies/scaling.hcl"
-	l.expect(setMax, "")
-	l.Must(l.Signal("autoscaler", syscall.SIGHUP))
+	l.expect(`sed -i 's/"max(/"0 * max(/' `+l.Dir()+"/policies/scaling.hcl", "")
+	l.Must(l.Stop(l.TB.Context(), "autoscaler")) // a reload keeps the old query
+	l.startAutoscaler()
 	attempts := "$(grep -c 'skipped node with non-terminal' " + l.LogFile("autoscaler") + ")"
 	l.expect("before="+attempts+"; sleep 3; test "+attempts+" -gt $before", "")
 	l.hold(1, 6*time.Second)

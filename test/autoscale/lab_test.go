@@ -51,7 +51,7 @@ func up(t *testing.T, port int, nodePerClient bool) *lab {
 	l.Must(err)
 	policy := l.write("policies/scaling.hcl",
 		strings.NewReplacer(`"aws-asg"`, `"devclients"`, `"30s"`, `"1s"`, `"10s"`, `"1s"`).Replace(l.shipped("scaling.hcl")))
-	settings := l.write("autoscaler.hcl", fmt.Sprintf(`
+	l.write("autoscaler.hcl", fmt.Sprintf(`
 		plugin_dir = %q
 		http { bind_port = %d }
 		policy { dir = %q }
@@ -67,9 +67,13 @@ func up(t *testing.T, port int, nodePerClient bool) *lab {
 		  driver = "devclients"
 		  config = { address = %q }
 		}`, bin+"/autoscaler", port+22, filepath.Dir(policy), l.NomadAddress(), token.SecretID, l.prometheus, cloud.URL))
-	l.Must(l.Spawn("autoscaler", bin+"/autoscaler/nomad-autoscaler", "agent", "-log-level=debug",
-		"-policy-source-disable-nomad", "-config="+settings))
+	l.startAutoscaler()
 	return l
+}
+
+func (l *lab) startAutoscaler() {
+	l.Must(l.Spawn("autoscaler", l.bin+"/autoscaler/nomad-autoscaler", "agent", "-log-level=debug",
+		"-policy-source-disable-nomad", "-config="+l.Dir()+"/autoscaler.hcl"))
 }
 
 func (l *lab) startPrometheus() {
