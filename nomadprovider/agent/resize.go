@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/memcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
@@ -95,7 +96,7 @@ func (r *runs) resize(allocation string) error {
 		if to.CPULimit > 0 {
 			update.CPUPeriod, update.CPUQuota = podcgroup.Period, podcgroup.Quota(to.CPULimit)
 		}
-		if _, err := r.Docker.ContainerUpdate(ctx, c.run.ID, client.ContainerUpdateOptions{Resources: &update}); err != nil {
+		if err := r.updateLimits(ctx, c.run.ID, &update); err != nil {
 			return err
 		}
 		if err := r.Dir.WriteSize(c.name, c.run.ID, c.to); err != nil {
@@ -104,6 +105,18 @@ func (r *runs) resize(allocation string) error {
 		r.read(r.ctx, c.name)
 	}
 	return nil
+}
+
+// updateLimits also restores memory.oom.group, which is lost in an update if systemd manages the cgroups.
+func (r *runs) updateLimits(ctx context.Context, id string, limits *container.Resources) error {
+	if _, err := r.Docker.ContainerUpdate(ctx, id, client.ContainerUpdateOptions{Resources: limits}); err != nil {
+		return err
+	}
+	found, err := r.Docker.ContainerInspect(ctx, id, client.ContainerInspectOptions{})
+	if err != nil || found.Container.State == nil {
+		return err
+	}
+	return memcgroup.KillTogether(found.Container.State.Pid, id)
 }
 
 // checkMemory is the kubelet's check. Its error omits the usage, so that it does not change the status at each try.

@@ -1,4 +1,4 @@
-// Package memcgroup reads what Docker does not report about the memory cgroup of a container, with cgroup v1 and v2.
+// Package memcgroup handles what Docker leaves out of the memory cgroup of a container, with cgroup v1 and v2.
 package memcgroup
 
 import (
@@ -41,4 +41,14 @@ func OOMKills(counter string) (uint64, error) {
 		}
 	}
 	return 0, err
+}
+
+// KillTogether makes an OOM kill end all processes of a container. pid is its first process. It does nothing with
+// cgroup v1, or if the process is no longer in the container's cgroup.
+func KillTogether(pid int, container string) error {
+	dir, file := filepath.Split(OOMCounter(strconv.Itoa(pid)))
+	if file != "memory.events" || !strings.Contains(filepath.Base(dir), container) {
+		return nil
+	}
+	return os.WriteFile(dir+"memory.oom.group", []byte("1"), 0o644)
 }
