@@ -161,7 +161,10 @@ func (s *site) startWorkloads(t *testing.T) func(*testing.T) {
 	const containers = "kubectl get pods -l app=counter -o jsonpath='{..uid} {..restartCount} {..startedAt} {..ready}'"
 	running := "^" + regexp.QuoteMeta(s.sh(t, containers)) + "$"
 	return func(t *testing.T) {
-		s.expect(t, "kubectl logs deployment/counter 2>/dev/null | awk '$1 != NR { exit 1 } END { print NR }'", `^\d\d+$`)
+		// The lines around a wrong one show whether output is missing or foreign, and since when.
+		s.expect(t, `kubectl logs deployment/counter --timestamps >counter.log 2>errors || cat errors
+			awk '$2 != NR && wrong++ < 3 { print "line " NR ": " $0 ", after " last } { last = $0 }
+				END { print NR }' counter.log`, `^\d\d+$`)
 		s.expect(t, containers, running)
 	}
 }
