@@ -16,8 +16,8 @@ type load struct {
 	pod      *corev1.Pod
 	size     size
 	requests fleet.Requests
-	// avoids reports whether the pod cannot share a Node with another one. It is nil for most pods.
-	avoids func(*corev1.Pod) bool
+	// avoids is nil for most pods.
+	avoids *avoidance
 	// stuck is true if the pod does not get the room that it seems to have. It then counts for an empty client.
 	stuck bool
 }
@@ -38,8 +38,10 @@ func (b *bin) add(l *load) {
 }
 
 func (b *bin) conflicts(l *load) bool {
-	return slices.ContainsFunc(b.picky, func(o *load) bool { return o.avoids(l.pod) }) ||
-		l.avoids != nil && slices.ContainsFunc(b.loads, func(o *load) bool { return l.avoids(o.pod) })
+	if l.avoids == nil {
+		return slices.ContainsFunc(b.picky, l.conflicts)
+	}
+	return slices.ContainsFunc(b.loads, l.conflicts)
 }
 
 func (b *bin) takes(l *load) bool { return !b.closed && b.free.lacks(&l.size) == "" && !b.conflicts(l) }
@@ -101,20 +103,22 @@ type item struct {
 // fill repeatedly adds the pod that is most like the client's free room. Unlike "largest first", this puts pods that
 // need much CPU beside those that need much memory. It overwrites candidates.
 func (p *problem) fill(b *bin, candidates []item) (added []*load) {
-	for {
-		if candidates = slices.DeleteFunc(candidates, func(i item) bool { return !b.takes(i.load) }); len(candidates) == 0 {
-			return added
-		}
+	candidates = slices.DeleteFunc(candidates, func(i item) bool { return !b.takes(i.load) })
+	for len(candidates) > 0 {
 		room, best, least := b.free.shape(&p.newClient), 0, math.Inf(1)
 		for i := range candidates {
 			if d := room.distance(&candidates[i].shape); d < least {
 				best, least = i, d
 			}
 		}
-		b.add(candidates[best].load)
-		added = append(added, candidates[best].load)
-		candidates = slices.Delete(candidates, best, best+1)
+		chosen := candidates[best].load
+		b.add(chosen)
+		added = append(added, chosen)
+		candidates = slices.DeleteFunc(candidates, func(i item) bool {
+			return i.load == chosen || b.free.lacks(&i.size) != "" || chosen.conflicts(i.load)
+		})
 	}
+	return added
 }
 
 // admit returns the waiting pods that a new client would help, and adds the others to refusal.

@@ -27,7 +27,7 @@ func sized(milliCPU, memoryMB int64) *load {
 
 func withPort(l *load) *load {
 	l.pod.Spec.Containers = []corev1.Container{{Ports: []corev1.ContainerPort{{HostPort: 80}}}}
-	l.avoids = avoidance(l.pod)
+	l.avoids = avoidanceOf(l.pod)
 	return l
 }
 

@@ -71,7 +71,7 @@ func (v *view) state(pod *corev1.Pod) *podState {
 	}); err != nil {
 		st.refusal = "the virtual node would reject the pod: see nomad-kubelet translate"
 	}
-	st.load = load{pod: pod, size: podSize(pod, job), requests: fleet.RequestsOf(pod), avoids: avoidance(pod)}
+	st.load = load{pod: pod, size: podSize(pod, job), requests: fleet.RequestsOf(pod), avoids: avoidanceOf(pod)}
 	return st
 }
 

@@ -95,37 +95,3 @@ func checkClaim(s claimcheck.Storage, n *config.VirtualNode, node *corev1.Node) 
 	}
 	return ""
 }
-
-// avoidance returns [load.avoids] for the host ports and the required anti-affinities of a pod.
-func avoidance(pod *corev1.Pod) func(*corev1.Pod) bool {
-	var rules []func(*corev1.Pod) bool
-	for _, port := range hostPorts(pod) {
-		rules = append(rules, func(other *corev1.Pod) bool { return slices.Contains(hostPorts(other), port) })
-	}
-	if a := pod.Spec.Affinity; a != nil && a.PodAntiAffinity != nil {
-		for _, t := range a.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution {
-			if t.TopologyKey == corev1.LabelHostname {
-				rules = append(rules, podfit.Term(pod, t))
-			}
-		}
-	}
-	if len(rules) == 0 {
-		return nil
-	}
-	return func(other *corev1.Pod) bool {
-		return slices.ContainsFunc(rules, func(matches func(*corev1.Pod) bool) bool { return matches(other) })
-	}
-}
-
-func hostPorts(pod *corev1.Pod) (ports []int32) {
-	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
-		for i := range list {
-			for _, p := range list[i].Ports {
-				if p.HostPort != 0 {
-					ports = append(ports, p.HostPort)
-				}
-			}
-		}
-	}
-	return ports
-}
