@@ -73,6 +73,10 @@ func (l *lab) testClaim() {
 	filler := scalelab.Pod(100, 1000)
 	filler.Spec.Tolerations = nil
 	l.Run(filler)
+	// A size that the pod never gets must not use up the limits.
+	l.expect("kubectl patch pod "+filler.Name+` --subresource resize --type json \
+		-p '[{"op": "replace", "path": "/spec/containers/0/resources/requests/cpu", "value": "100"}]'`, "")
+	l.expect("kubectl get pod "+filler.Name+" -o jsonpath='{.status.conditions}'", "Infeasible")
 	l.expect("kubectl apply -f testdata/claim.yaml", "")
 	use := func(script, want string) {
 		pod := scalelab.Pod(100, 500)

@@ -31,8 +31,7 @@ const (
 
 // podState is what a pool remembers of a pod.
 type podState struct {
-	// version and oversubscribed are the inputs of load and refusal.
-	version        string
+	// oversubscribed and load.pod are the inputs of load and refusal.
 	oversubscribed bool
 	load           load
 	// refusal is why no new client would run the pod.
@@ -55,10 +54,10 @@ func (v *view) state(pod *corev1.Pod) *podState {
 		v.pods[pod.UID] = st
 	}
 	st.seenAt = v.now
-	if st.version == pod.ResourceVersion && st.oversubscribed == v.profile.MemoryOversubscription {
+	if st.load.pod == pod && st.oversubscribed == v.profile.MemoryOversubscription {
 		return st
 	}
-	st.version, st.oversubscribed = pod.ResourceVersion, v.profile.MemoryOversubscription
+	st.oversubscribed = v.profile.MemoryOversubscription
 	in := translate.Inputs{Cluster: "dryrun", Node: config.Profile(v.Config), Offline: true}
 	in.Node.MemoryOversubscription = st.oversubscribed
 	var job *api.Job
@@ -117,7 +116,8 @@ func (s *Scaler) mayBurst(ctx context.Context, v *view, st *podState, claims []c
 
 // withKeeper adds the job that a new local volume brings with it.
 func withKeeper(l load, claims []claimcheck.Storage) *load {
-	if slices.ContainsFunc(claims, func(s claimcheck.Storage) bool { return s.Volume == nil && s.Kind() == claimcheck.Own }) {
+	isNew := func(s claimcheck.Storage) bool { return s.Volume == nil && s.Kind() == claimcheck.Own }
+	if slices.ContainsFunc(claims, isNew) {
 		job := keeperSize()
 		l.size.milliCPU += job.milliCPU
 		l.size.memoryMB += job.memoryMB

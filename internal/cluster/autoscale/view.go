@@ -62,7 +62,10 @@ func (s *Scaler) look(ctx context.Context, p *pool, pods []*corev1.Pod, now time
 		}
 	}
 	for _, pod := range pods {
-		id := s.clientOf(ctx, pod)
+		id, pod := s.Fleet.Seat(pod)
+		if id == "" {
+			id = s.clientOfClaims(ctx, pod)
+		}
 		if c := v.clients[id]; c != nil {
 			l := &v.state(pod).load
 			c.add(l)
@@ -76,15 +79,12 @@ func (s *Scaler) look(ctx context.Context, p *pool, pods []*corev1.Pod, now time
 	return v
 }
 
-// clientOf returns the client that a pod has, or must get because of a claim.
-func (s *Scaler) clientOf(ctx context.Context, pod *corev1.Pod) string {
-	id := s.Fleet.ClientOf(pod.UID)
-	if id == "" {
-		claims, _ := s.objects.storage(ctx, pod) // without them, the pod starts nowhere
-		for _, c := range claims {
-			if c.Volume != nil {
-				id = cmp.Or(id, localpv.Client(c.Volume))
-			}
+// clientOfClaims returns the client that a pod must get because of a claim, or "".
+func (s *Scaler) clientOfClaims(ctx context.Context, pod *corev1.Pod) (id string) {
+	claims, _ := s.objects.storage(ctx, pod) // without them, the pod starts nowhere
+	for _, c := range claims {
+		if c.Volume != nil {
+			id = cmp.Or(id, localpv.Client(c.Volume))
 		}
 	}
 	return id

@@ -161,14 +161,15 @@ func (f *Fleet) refuseGrowthLocked(pod *corev1.Pod, n *translate.NodeProfile) st
 	return grown.Exceeds(n.Limits)
 }
 
-// ClientOf returns the client on which Nomad has placed a pod, or "".
-func (f *Fleet) ClientOf(pod types.UID) string {
+// Seat returns the client on which Nomad has placed a pod, and the pod with its admitted annotations and its allocated
+// size. For any other pod, it returns "" and that pod.
+func (f *Fleet) Seat(pod *corev1.Pod) (client string, seated *corev1.Pod) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if s := f.seats.byPod[pod]; s.placed {
-		return s.client
+	if s := f.seats.byPod[pod.UID]; s.placed {
+		return s.client, s.pod
 	}
-	return ""
+	return "", pod
 }
 
 // HasPods reports whether a client has pods, or is about to get one.
