@@ -176,7 +176,7 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 		Kube: p.Kube, AsNode: p.AsNode, Nomad: p.Nomad, Agents: agentConns, Cluster: p.Cluster, Nodes: views,
 		Recorder: podRecorder, Clock: clock.RealClock{}, Log: p.Log.Named("pods"),
 		OrphanGuard: p.Config.OrphanGuard.Duration, Workers: workers, APIServer: serverVersion,
-		Fleet: machines, Disks: agentConns.Disks, Refused: refused, Ledger: ledger,
+		Fleet: machines, Disks: agentConns.Disks, Refused: refused, Ledger: ledger, Config: p.Config,
 	})
 	p.controller.Store(ctrl)
 	defer p.controller.Store(nil)

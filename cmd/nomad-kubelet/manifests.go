@@ -22,6 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -57,10 +58,10 @@ type dryRunPod struct {
 	pod    *corev1.Pod
 }
 
-func newManifests(namespace string) *manifests {
+func newManifests(namespace string, own site.Name) *manifests {
 	return &manifests{
 		configMaps: map[string]translate.Keys{}, binary: map[string]translate.Keys{}, secrets: map[string]translate.Keys{},
-		services: map[string][]corev1.Service{}, namespace: namespace, storage: newDryRunStorage(),
+		services: map[string][]corev1.Service{}, namespace: namespace, storage: newDryRunStorage(own),
 		policies: map[string][]dryRunPolicy{}, ignoresPolicies: map[string]bool{},
 	}
 }

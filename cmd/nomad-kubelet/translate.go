@@ -14,6 +14,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -56,12 +57,12 @@ them, unless you set --real-job or that layout cannot express the pod.`,
 			if o.run != "" && o.run != offload.Always && o.run != offload.Sandbox {
 				return fmt.Errorf("translate: --run: %q must be always or sandbox", o.run)
 			}
-			in, err := dryRunInputs(configFile, node)
+			in, own, err := dryRunInputs(configFile, node)
 			if err != nil {
 				return err
 			}
 			defer debug.SetMemoryLimit(debug.SetMemoryLimit(translateMemory))
-			set := newManifests(cmp.Or(namespace, corev1.NamespaceDefault))
+			set := newManifests(cmp.Or(namespace, corev1.NamespaceDefault), own)
 			for _, file := range files {
 				if err := set.read(cmd.Context(), file, cmd.InOrStdin(), recursive); err != nil {
 					return err
@@ -84,12 +85,12 @@ them, unless you set --real-job or that layout cannot express the pod.`,
 
 // dryRunInputs loads the configuration file, and returns the translate.Inputs for the named virtual node. An empty
 // name selects the first virtual node.
-func dryRunInputs(file, node string) (translate.Inputs, error) {
+func dryRunInputs(file, node string) (translate.Inputs, site.Name, error) {
 	c := &config.Config{}
 	if file != "" {
 		loaded, err := config.Load[config.Config](file)
 		if err != nil {
-			return translate.Inputs{}, err
+			return translate.Inputs{}, "", err
 		}
 		c = loaded
 	} else {
@@ -103,10 +104,10 @@ func dryRunInputs(file, node string) (translate.Inputs, error) {
 		if node == "" || n.Name == node {
 			in.Node = config.Profile(n)
 			in.Node.Region = c.Nomad.Region
-			return in, nil
+			return in, c.Site, nil
 		}
 	}
-	return in, fmt.Errorf("translate: the configuration has no virtual node %q", node)
+	return in, "", fmt.Errorf("translate: the configuration has no virtual node %q", node)
 }
 
 // outputNotes is the value of --output that prints no job.

@@ -47,11 +47,12 @@ func exempt(o metav1.Object) bool {
 // newCase prepares a pod for a namespace with the given label, which may be empty. It changes the pod.
 func (m *manifests) newCase(pod *corev1.Pod, in translate.Inputs, run offload.Mode) dryRunCase {
 	c, spec := dryRunCase{pod: pod, in: m.inputs(in, pod.Namespace)}, &pod.Spec
+	sandbox := m.storage.site.Object(translate.SandboxClass)
 	if run == offload.Sandbox {
-		spec.RuntimeClassName = new(cmp.Or(ptr.Deref(spec.RuntimeClassName, ""), translate.SandboxClass))
+		spec.RuntimeClassName = new(cmp.Or(ptr.Deref(spec.RuntimeClassName, ""), sandbox))
 		spec.NodeSelector = labels.Merge(spec.NodeSelector, labels.Set{nodelabels.Sandbox: "true"})
 	}
-	if ptr.Deref(spec.RuntimeClassName, "") == translate.SandboxClass && len(spec.Overhead) == 0 {
+	if ptr.Deref(spec.RuntimeClassName, "") == sandbox && len(spec.Overhead) == 0 {
 		var class nodev1.RuntimeClass
 		_ = yaml.Unmarshal([]byte(deploykubernetes.Sandbox), &class) // our own file
 		spec.Overhead = class.Overhead.PodFixed

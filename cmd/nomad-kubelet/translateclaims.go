@@ -13,6 +13,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -24,6 +25,7 @@ type dryRunClaim struct {
 
 // dryRunStorage has the claims, volumes, StorageClasses and CSIDrivers of the input.
 type dryRunStorage struct {
+	site site.Name
 	// claims are those that a pod can name. separate are those that are not a part of a workload.
 	claims   map[types.NamespacedName]*corev1.PersistentVolumeClaim
 	separate []dryRunClaim
@@ -34,12 +36,13 @@ type dryRunStorage struct {
 	drivers     map[string]*storagev1.CSIDriverSpec
 }
 
-func newDryRunStorage() *dryRunStorage {
+func newDryRunStorage(own site.Name) *dryRunStorage {
 	return &dryRunStorage{
+		site:   own,
 		claims: map[types.NamespacedName]*corev1.PersistentVolumeClaim{},
 		named:  map[string]*corev1.PersistentVolume{}, free: map[string]*corev1.PersistentVolume{},
 		reserved: map[types.NamespacedName]*corev1.PersistentVolume{},
-		classes:  map[string]*storagev1.StorageClass{claimcheck.Class: {Provisioner: translate.CSIDriverHostVolume}},
+		classes:  map[string]*storagev1.StorageClass{own.Object(claimcheck.Class): {Provisioner: own.Provisioner()}},
 		drivers:  map[string]*storagev1.CSIDriverSpec{podmount.NFSDriver: {AttachRequired: new(false)}},
 	}
 }
@@ -80,7 +83,7 @@ func (s *dryRunStorage) bind(
 ) (in translate.Claim, note string, err error) {
 	class := volume.GetPersistentVolumeClaimClass(c)
 	if !volume.PersistentVolumeClaimHasClass(c) {
-		class = claimcheck.Class
+		class = s.site.Object(claimcheck.Class)
 	}
 	existing := cmp.Or(s.reserved[claimKey(c)], s.free[class])
 	if c.Spec.VolumeName != "" {
@@ -92,7 +95,10 @@ func (s *dryRunStorage) bind(
 			storage.Driver = &storagev1.CSIDriverSpec{AttachRequired: new(false)} // doctor checks that
 		}
 	}
-	const fix = "remove storageClassName, or set it to " + claimcheck.Class
+	fix := "remove storageClassName, or set it to " + s.site.Object(claimcheck.Class)
+	if err := storage.CheckSite(s.site); err != nil {
+		return in, "", err
+	}
 	switch reason := storage.Check(access); {
 	case existing != nil:
 		return storage.Input(), "", nil
@@ -110,7 +116,7 @@ func (s *dryRunStorage) bind(
 			class, reason, fix)
 	case storage.Kind() == claimcheck.Shared:
 		return storage.Input(), "", nil
-	case storage.Class.Provisioner == translate.CSIDriverHostVolume:
+	case storage.Class.Provisioner == s.site.Provisioner():
 		if err := claimcheck.Provisionable(&c.Spec); err != nil {
 			return in, "", err
 		}

@@ -83,6 +83,20 @@ func claimManifest(spec string) string {
 	return "---\n{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {" + spec + "}}\n"
 }
 
+func TestClassesOfASite(t *testing.T) {
+	file := t.TempDir() + "/config.yaml"
+	if err := os.WriteFile(file, []byte("site: east"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for class, runs := range map[string]bool{"null": true, "nomad-host-volume-east": true, "nomad-host-volume": false} {
+		input := podWithClaim + claimManifest("storageClassName: "+class)
+		_, errOut, err := runTranslate(t, input, "-o", "notes", "--config", file, "--run", "sandbox")
+		if (err == nil) != runs || strings.Contains(errOut, "set it to nomad-host-volume-east") == runs {
+			t.Errorf("class %s: got %v\n%s", class, err, errOut)
+		}
+	}
+}
+
 func TestChartVerdicts(t *testing.T) {
 	object := func(version, kind, rest string) string {
 		return "---\n{apiVersion: " + version + ", kind: " + kind + ", metadata: {name: o}, " + rest + "}\n"

@@ -15,10 +15,10 @@ import (
 // lacksOnlyRoom runs the checks whose result no new client changes.
 func (c *controller) lacksOnlyRoom(ctx context.Context, pod *corev1.Pod, claims []claimcheck.Storage, node string) bool {
 	n := c.node(node)
+	refused := func(s claimcheck.Storage) bool { return checkClaim("", s, n.HostAccess, c.Site) != nil }
 	return !isPlaceholder(pod) &&
 		cmp.Or(c.checkSelected(pod, n), c.checkServices(pod, n), c.checkPolicies(pod, n), c.checkPause(pod, n)) == nil &&
-		!slices.ContainsFunc(claims, func(s claimcheck.Storage) bool { return checkClaim("", s, n.HostAccess) != nil }) &&
-		c.checkCNIPolicies(ctx, pod, n) == nil
+		!slices.ContainsFunc(claims, refused) && c.checkCNIPolicies(ctx, pod, n) == nil
 }
 
 // followClients lets the waiting pods use a new client before their retryInterval has passed.

@@ -10,19 +10,20 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // checkClaim checks that a pod can burst with the claim of one of its volumes. kube-scheduler would accept many claims
 // that no Nomad client can mount.
-func checkClaim(volume string, s claimcheck.Storage, access translate.HostAccess) *refusal {
+func checkClaim(volume string, s claimcheck.Storage, access translate.HostAccess, own site.Name) *refusal {
 	err := s.Check(access)
 	if s.Kind() == claimcheck.HostPath {
 		err = errors.New("its data is in a path of a node")
 	}
 	switch {
 	case err != nil:
-		r := refuse("unsupported", "spec.volumes[%s]: %v", volume, claimcheck.Unmountable(err))
+		r := refuse("unsupported", "spec.volumes[%s]: %v", volume, claimcheck.Unmountable(err, own))
 		r.retry = s.Volume == nil || s.Kind() == claimcheck.Shared && s.Driver == nil // these objects can still appear
 		return r
 	case s.Kind() == claimcheck.Unknown:

@@ -44,7 +44,8 @@ func TestWhichClaimsBurst(t *testing.T) {
 		if err := yaml.UnmarshalStrict([]byte(text), &s); err != nil {
 			t.Fatal(err)
 		}
-		if r := checkClaim("v", s, access); (r == nil) != (c.want == "") || r != nil && !strings.Contains(r.message, c.want) {
+		if r := checkClaim("v", s, access, ""); (r == nil) != (c.want == "") ||
+			r != nil && !strings.Contains(r.message, c.want) {
 			t.Errorf("%s: got %+v, want %q", text, r, c.want)
 		}
 	}

@@ -36,7 +36,7 @@ func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *
 		if err != nil {
 			return refuseForNow("claim", "spec.volumes[%s]: %v", v.Name, err)
 		}
-		if r := checkClaim(v.Name, s, in.Node.HostAccess); r != nil {
+		if r := checkClaim(v.Name, s, in.Node.HostAccess, c.Site); r != nil {
 			return r
 		}
 		if err := s.CheckSite(c.Site); err != nil {

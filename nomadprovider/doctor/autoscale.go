@@ -54,7 +54,7 @@ func (d *Doctor) data(ctx context.Context) (autoscale.Data, error) {
 	for i := 0; err == nil && i < len(list.Items); i++ {
 		volumes = append(volumes, &list.Items[i])
 	}
-	return autoscale.IndexData(volumes), err
+	return autoscale.IndexData(d.Config.Site, volumes), err
 }
 
 var readsAllJobs = regexp.MustCompile(`(?m)^\s*namespace\s+"\*"\s*\{[^}]*"(read-job|read|write)"`)

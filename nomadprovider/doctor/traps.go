@@ -50,6 +50,7 @@ func (d *Doctor) findTraps(ctx context.Context) ([]traps.Trap, error) {
 	}
 	finder := traps.Finder{
 		Kube: d.Kube, Ours: func(node string) bool { return d.virtualNodeOf(node) != nil }, HostAccess: d.Config.HostAccess,
+		Config: d.Config,
 	}
 	ofClaims, claimsErr := finder.Claims(ctx, pointers(pods.Items))
 	ofServices, servicesErr := finder.Services(ctx, pointers(services.Items))

@@ -30,6 +30,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/policywarn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/traps"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
@@ -63,7 +64,7 @@ type Agents interface {
 	KillVM(ctx context.Context, client, vm string) error
 }
 
-// Options configures a [Controller]. All fields except APIServer, Fleet, Ledger, Disks and Refused are required.
+// Options configures a [Controller]. Only APIServer, Config, Fleet, Ledger, Disks and Refused are optional.
 type Options struct {
 	Kube   kubernetes.Interface
 	AsNode connect.NodeClients
@@ -71,6 +72,8 @@ type Options struct {
 	APIServer *version.Version
 	Nomad     *api.Client
 	Agents    Agents
+	// Config keeps the warnings about unbound pods to those of this site.
+	Config *config.Config
 	// Fleet knows the state of the Nomad clients. Without it, the controller ignores lost, drained and full clients.
 	Fleet *fleet.Fleet
 	// Ledger gets the reservations of claims. It must be empty.
@@ -231,6 +234,7 @@ func (c *Controller) Run(ctx context.Context) {
 	warner := &traps.Warner{
 		Finder: traps.Finder{
 			Kube: c.Kube, Ours: func(node string) bool { return c.nodes[node] != nil }, HostAccess: c.hostAccess,
+			Config: c.Config,
 		},
 		Pods: c.informers, Services: c.services, Recorder: c.Recorder, Log: c.Log,
 	}

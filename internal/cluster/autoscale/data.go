@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -21,10 +22,13 @@ func isHostVolume(pv *corev1.PersistentVolume) bool {
 	return pv.Spec.CSI != nil && pv.Spec.CSI.Driver == translate.CSIDriverHostVolume
 }
 
-// IndexData returns the Data of all PersistentVolumes.
-func IndexData(volumes []*corev1.PersistentVolume) Data {
+// IndexData returns the Data of a site's PersistentVolumes.
+func IndexData(own site.Name, volumes []*corev1.PersistentVolume) Data {
 	d := Data{byClient: map[string][]*corev1.PersistentVolume{}, byHostVolume: map[string][]*corev1.PersistentVolume{}}
 	for _, pv := range volumes {
+		if site.Of(pv.Labels) != own {
+			continue
+		}
 		d.changing = d.changing || localpv.Interrupted(pv) != "" || pv.Annotations[localpv.Moving] != ""
 		if id := localpv.Client(pv); id != "" {
 			d.byClient[id] = append(d.byClient[id], pv)
@@ -35,6 +39,8 @@ func IndexData(volumes []*corev1.PersistentVolume) Data {
 	}
 	return d
 }
+
+func (s *Scaler) data() Data { return IndexData(s.scaling[0].Config.Site(), s.objects.listVolumes()) }
 
 // On returns the volumes of a client that has these host volumes of Nomad.
 func (d Data) On(client string, hostVolumes iter.Seq[string]) []*corev1.PersistentVolume {

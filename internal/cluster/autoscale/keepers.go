@@ -50,7 +50,9 @@ func keeperJob(cluster, client string, n translate.NodeProfile) *api.Job {
 	return job
 }
 
-var keeperSize = sync.OnceValue(func() size { return podSize(&corev1.Pod{}, keeperJob("", "", translate.NodeProfile{})) })
+var keeperSize = sync.OnceValue(func() size {
+	return podSize(&corev1.Pod{}, keeperJob("", "", translate.NodeProfile{}))
+})
 
 type keepers struct {
 	// complete is true if the last pass has left no client with data without a job.
@@ -184,7 +186,7 @@ func (s *Scaler) reconcileKeepers(ctx context.Context) (int, error) {
 	}
 	var data Data
 	if s.Enabled() {
-		data = IndexData(s.objects.listVolumes())
+		data = s.data()
 	}
 	for _, c := range s.Clients.List() {
 		if p := s.poolOf(c.ID); p != nil && len(data.On(c.ID, maps.Keys(c.HostVolumes))) > 0 {

@@ -47,7 +47,7 @@ type client struct {
 // look puts the pods on their clients.
 func (s *Scaler) look(ctx context.Context, p *pool, pods []*corev1.Pod, now time.Time) *view {
 	v := &view{pool: p, now: now, profile: p.Profile(), template: p.Template(), clients: map[string]*client{}}
-	data := IndexData(s.objects.listVolumes())
+	data := s.data()
 	for _, c := range s.Clients.List() {
 		if p.InPool(c) {
 			others := s.OtherJobs.On(c.ID)

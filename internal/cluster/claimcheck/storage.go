@@ -161,17 +161,19 @@ func (s Storage) CheckSite(own site.Name) error {
 	if s.Kind() == Own && s.Volume != nil {
 		owner = site.Of(s.Volume.Labels)
 	} else if s.Kind() == Own {
-		owner, _ = site.OfProvisioner(s.Class.Provisioner)
+		owner, _ = site.OfProvisioner(s.Class.Provisioner) // only local classes have a site
 	}
 	if owner == own {
 		return nil
 	}
-	return fmt.Errorf("the claim belongs to %s: use a new claim with the StorageClass %s", owner.Release(), own.Object(Class))
+	return fmt.Errorf("the claim belongs to %s: use a new claim with the StorageClass %s",
+		owner.Release(), own.Object(Class))
 }
 
 // Unmountable turns a reason, such as that of [Storage.Check], into the message for the claim's user.
-func Unmountable(reason error) error {
-	return fmt.Errorf("the claim cannot be mounted on Nomad (%w): a new claim with the StorageClass %s can", reason, Class)
+func Unmountable(reason error, own site.Name) error {
+	return fmt.Errorf("the claim cannot be mounted on Nomad (%w): a new claim with the StorageClass %s can",
+		reason, own.Object(Class))
 }
 
 // BothSides reports whether pods on regular nodes and on Nomad may use the claim at the same time. Nothing could keep a

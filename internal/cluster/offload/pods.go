@@ -125,7 +125,7 @@ func checkClaims(pod *corev1.Pod, claims map[string]claimcheck.Storage, n config
 		if storage, ok := claims[name]; ok {
 			err := storage.CheckSite(n.Site())
 			if reason := storage.Check(n.HostAccess); reason != nil {
-				err = claimcheck.Unmountable(reason)
+				err = claimcheck.Unmountable(reason, n.Site())
 			}
 			if err != nil {
 				return fmt.Errorf("spec.volumes[%s].persistentVolumeClaim (%s): %w", v.Name, name, err)

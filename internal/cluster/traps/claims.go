@@ -12,6 +12,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -26,8 +27,19 @@ func (f *Finder) waitsForNomad(pod *corev1.Pod) bool {
 	if spec.NodeName != "" {
 		return f.Ours(spec.NodeName)
 	}
-	return spec.NodeSelector["type"] == "virtual-kubelet" || f.Ours(spec.NodeSelector[corev1.LabelHostname]) ||
-		slices.ContainsFunc(spec.Tolerations, func(t corev1.Toleration) bool { return t.Key == config.TaintKey })
+	if slices.ContainsFunc(spec.Tolerations, func(t corev1.Toleration) bool { return t.Key == config.TaintKey }) {
+		return f.Config == nil || slices.ContainsFunc(f.Config.VirtualNodes, func(n config.VirtualNode) bool {
+			return len(podfit.Untolerated(pod, *n.Taints)) == 0
+		})
+	}
+	return spec.NodeSelector["type"] == "virtual-kubelet" || f.Ours(spec.NodeSelector[corev1.LabelHostname])
+}
+
+func (f *Finder) ownClass() string {
+	if f.Config == nil {
+		return claimcheck.Class
+	}
+	return f.Config.Site.Object(claimcheck.Class)
 }
 
 // Claims finds those of the pods that are meant for Nomad, and wait for a claim that no Nomad client can mount.
@@ -108,7 +120,7 @@ func (f *Finder) foreign(
 		found = append(found, Trap{
 			Object: reference("Pod", &pod.ObjectMeta), Reason: ForeignClaim, Found: text,
 			Breaks: "no Nomad client can mount it, so the pod does not start on Nomad",
-			Remedy: "use a new claim with storageClassName: " + claimcheck.Class + ", or run the pod on a regular node",
+			Remedy: "use a new claim with storageClassName: " + f.ownClass() + ", or run the pod on a regular node",
 		})
 	}
 	return found, nil

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -37,6 +38,8 @@ type Finder struct {
 	Ours func(node string) bool
 	// HostAccess returns the setting of one of our Nodes. For "", it returns those of all.
 	HostAccess func(node string) []translate.HostAccess
+	// Config tells our unbound pods from those of other sites. It can be nil.
+	Config *config.Config
 
 	conversions     []call
 	conversionsRead time.Time

@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -87,5 +88,26 @@ func TestSuspectsAreRecheckedRarely(t *testing.T) {
 	soon, later := s.due(now.Add(lookEvery), both), s.due(now.Add(recheckAfter), both)
 	if !slices.Equal(soon, both[1:]) || !slices.Equal(later, both) {
 		t.Errorf("got %v, and later %v", soon, later)
+	}
+}
+
+func TestPodsOfOtherSitesAreLeftAlone(t *testing.T) {
+	f := finder(t, map[string]string{
+		"storageclasses": `{}`, "persistentvolumeclaims": `{"items":[{"metadata":{"name":"c"}}]}`,
+	})
+	f.Config = &config.Config{Site: "east"}
+	f.Config.Complete()
+	for value, want := range map[string]bool{"east": true, "nomad": false} {
+		pod := &corev1.Pod{Status: corev1.PodStatus{Phase: corev1.PodPending}, Spec: corev1.PodSpec{
+			NodeSelector: map[string]string{"type": "virtual-kubelet"},
+			Tolerations:  []corev1.Toleration{{Key: config.TaintKey, Value: value}},
+			Volumes: []corev1.Volume{{VolumeSource: corev1.VolumeSource{
+				PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "c"},
+			}}},
+		}}
+		found, err := f.Claims(t.Context(), []*corev1.Pod{pod})
+		if err != nil || strings.Contains(fmt.Sprint(found), "nomad-host-volume-east") != want {
+			t.Errorf("a toleration for %s: got %+v and the error %v", value, found, err)
+		}
 	}
 }
