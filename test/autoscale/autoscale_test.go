@@ -1,9 +1,12 @@
 package autoscale
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
@@ -17,6 +20,7 @@ func TestNodePerClient(t *testing.T) { t.Parallel(); up(t, 23340, true).test() }
 
 func (l *lab) test() {
 	l.expect(doctor+" >$CONFIG.out; grep clients $CONFIG.out", "adds them on demand")
+	l.expect(`sed /tokenFile/d $CONFIG >$CONFIG.admin; `+doctor+".admin | grep nomad-autoscaler", "ok .*reads all jobs")
 	l.testOversized()
 	l.testJobs()
 	l.testClaim()
@@ -48,6 +52,7 @@ func (l *lab) testJobs() {
 	l.expect("kubectl -n jobs get job work", "2/2")
 	l.Await("no client is wanted", func() bool { return l.Gauge("wanted") == 0 })
 	l.testPacking()
+	l.testDrainBeforeClaim()
 	l.Must(l.Stop(ctx, devcluster.NomadKubelet))
 	l.startPrometheus()
 	l.hold(2, 10*time.Second)
@@ -68,6 +73,39 @@ func (l *lab) testPacking() {
 	l.expect("kubectl delete deployment web --cascade=foreground", "")
 }
 
+func claimUser() *corev1.Pod {
+	pod := scalelab.Pod(100, 500)
+	pod.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data", MountPath: "/data"}}
+	pod.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{
+		PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"},
+	}}}
+	return pod
+}
+
+// testDrainBeforeClaim needs two empty clients. It drains the one that a claim has chosen, as the Autoscaler does if it
+// has found that client empty just before.
+func (l *lab) testDrainBeforeClaim() {
+	l.expect("kubectl apply -f testdata/claim.yaml", "")
+	pod, chosen := l.Create(claimUser()), ""
+	l.Await("an idle job is placed", func() bool {
+		list, _, err := l.Nomad.Allocations().List(
+			&api.QueryOptions{Namespace: api.AllNamespacesNamespace, Filter: `JobID contains "-keep-"`})
+		if l.Must(err); len(list) > 0 {
+			chosen = list[0].NodeID
+		}
+		return chosen != ""
+	})
+	_, err := l.Nomad.Nodes().UpdateDrain(chosen, &api.DrainSpec{IgnoreSystemJobs: true}, false, nil)
+	l.Must(err)
+	l.expect("kubectl get pod "+pod.Name, "Running")
+	if volume := l.expect("kubectl get pv -o jsonpath={..volumeAttributes}", "client"); strings.Contains(volume, chosen) {
+		l.TB.Errorf("the claim is on the drained client: %s", volume)
+	}
+	l.DeletePods()
+	l.expect("kubectl delete pvc data; nomad node drain -disable -yes "+chosen, "")
+	l.Await("the idle jobs have ended", func() bool { return l.Gauge("wanted") == 0 })
+}
+
 func (l *lab) testClaim() {
 	// This pod bursts, and fills the first client. So the claim must go to a second one.
 	filler := scalelab.Pod(100, 1000)
@@ -79,17 +117,14 @@ func (l *lab) testClaim() {
 	l.expect("kubectl get pod "+filler.Name+" -o jsonpath='{.status.conditions}'", "Infeasible")
 	l.expect("kubectl apply -f testdata/claim.yaml", "")
 	use := func(script, want string) {
-		pod := scalelab.Pod(100, 500)
-		pod.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data", MountPath: "/data"}}
-		pod.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{
-			PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"},
-		}}}
+		pod := claimUser()
 		l.Run(pod)
 		l.expect("kubectl exec "+pod.Name+" -- sh -c '"+script+"'", want)
 		l.DeletePods()
 	}
 	use("echo precious >/data/file", "")
 	l.reach(1)
+	l.testMove()
 	l.expect(doctor+" | grep -A1 'kept by\\|room for'", "(?s)ok +kept by +claim default/data.*move.*ok +room.*1280Mi")
 
 	// From here on, the Autoscaler wants no client. Only the state in Nomad protects the data.
@@ -106,6 +141,23 @@ func (l *lab) testClaim() {
 	l.hold(1, 6*time.Second)
 	use("cat /data/file", "precious")
 
-	l.expect("kubectl delete pvc data", "")
+	// A retained volume keeps its client without a claim.
+	const policy = `kubectl patch $(kubectl get pv -o name) -p '{"spec": {"persistentVolumeReclaimPolicy": "%s"}}'`
+	l.expect(fmt.Sprintf(policy, "Retain")+"; kubectl delete pvc data", "")
+	l.expect(doctor+" | grep 'kept by'", "ok +kept by +PersistentVolume")
+	l.hold(1, 6*time.Second)
+	l.expect(fmt.Sprintf(policy, "Delete"), "")
 	l.reach(0)
+}
+
+// testMove frees the only client, which has an unused claim, as doctor advises.
+func (l *lab) testMove() {
+	old := l.On()[0]
+	l.Run(scalelab.Pod(100, 1000), scalelab.Pod(100, 1000))
+	l.reach(2)
+	l.expect("nomad-kubelet volume move --apply --from "+old, "Done")
+	l.DeletePods()
+	if l.reach(1); l.On()[0] == old {
+		l.TB.Fatalf("the Autoscaler has kept %s, and removed the client with the data", old)
+	}
 }

@@ -94,7 +94,8 @@ func TestTwoNomads(t *testing.T) {
 
 	s.expect(t, east+"! nomad-kubelet nomad-setup --apply --site east -f east.yaml", "add -n nomad-kubelet-east")
 	s.expect(t, "! helm upgrade nomad-kubelet chart.tgz -n nomad-kubelet -f values.yaml --set config.site=x", "cannot change")
-	s.sh(t, east+"nomad-kubelet nomad-setup --apply --site east --docker-host= --program-dir="+s.root+"/bin"+release)
+	setUpEast := "nomad-kubelet nomad-setup --apply --site east --docker-host= --program-dir=" + s.root + "/bin" + release
+	s.sh(t, east+setUpEast)
 	s.sh(t, "helm install nomad-kubelet chart.tgz --wait"+release)
 	burst("east.yaml", "1s")
 	s.sh(t, "helm upgrade nomad-kubelet chart.tgz --wait"+release)
@@ -122,8 +123,19 @@ func TestTwoNomads(t *testing.T) {
 	const moved = "kubectl get pods --field-selector spec.nodeName=nomad -o jsonpath='{..containerID} {..ready}'"
 	running := s.expect(t, moved, "true true$")
 
+	// Remove the release as if its Nomad were gone for good.
+	s.sh(t, "helm uninstall nomad-kubelet -n nomad-kubelet-east --wait; kubectl delete nodes -l nomad-kubelet.io/site=east")
+	s.expect(t, state, before)
+	s.expect(t, "kubectl get pods --field-selector spec.nodeName=nomad-east", "No resources")
+	s.expect(t, moved, "^"+running+"$")
+
+	// The site returns, with an empty pool of each kind.
 	must(t, second.Start(t.Context(), devcluster.Nomad))
-	s.sh(t, "kubectl nomad status --wait -n nomad-kubelet-east")
+	s.sh(t, `for each in true false; do
+		echo "  - {name: cloud-$each, nodePool: cloud-$each, nodePerClient: $each, namespace: kubernetes," \
+			"autoscale: {resources: {cpu: 2, memory: 4Gi}}}"; done >>east.yaml`)
+	s.sh(t, east+setUpEast+"; helm install nomad-kubelet chart.tgz --wait"+release)
+	s.expect(t, "kubectl nomad status --wait -n nomad-kubelet-east", "(?s)on demand.*on demand")
 	s.expect(t, east+"nomad-kubelet uninstall --apply"+release, "Checked")
 	s.sh(t, "helm uninstall nomad-kubelet -n nomad-kubelet-east --wait")
 	s.expect(t, state, before)
