@@ -44,7 +44,7 @@ func (c *Cluster) machineHCL(a nomadAgent) (string, error) {
 		name, subnet, place = m.Name, m.Pods.String(), fmt.Sprintf("datacenter = %q", m.Datacenter)
 		network = fmt.Sprintf("network_interface = \"eth0\"\n  cgroup_parent     = %q", m.cgroup())
 	}
-	ports := 20000 + c.slot()%6*2000
+	firstPort, lastPort := c.dynamicPorts()
 	return fmt.Sprintf(`# Written by nomad-kubelet dev. These settings are specific to this machine.
 name      = %[13]q
 data_dir  = %[1]q
@@ -107,7 +107,7 @@ acl {
   enabled = true
 }
 `, a.dataDir, a.http, c.Ports.NomadRPC, c.Ports.NomadSerf, 1000*runtime.NumCPU(), cni,
-		ports, ports+1999, c.bridge(), subnet, network, cniConfig, name, bind, rpc, place,
+		firstPort, lastPort, c.bridge(), subnet, network, cniConfig, name, bind, rpc, place,
 		max(1, c.opts.Servers), strings.Join(join, ", "), strings.Join(servers, ", ")), nil
 }
 

@@ -77,3 +77,11 @@ func TestAgentCommand(t *testing.T) {
 		t.Errorf("two agents: %v", got)
 	}
 }
+
+func TestJobsGetNoPortOfAComponent(t *testing.T) {
+	for base := 1024; base <= maxPortBase; base++ {
+		if first, last := (&Cluster{opts: Options{PortBase: base}}).dynamicPorts(); first < maxPortBase+20 || last > 65535 {
+			t.Fatalf("port base %d: jobs get the ports %d to %d", base, first, last)
+		}
+	}
+}

@@ -184,8 +184,8 @@ func (o *Options) complete() error {
 	if o.PortBase == 0 {
 		o.PortBase = DefaultPortBase
 	}
-	if o.PortBase < 1024 || o.PortBase > 32000 {
-		return fmt.Errorf("port base %d: must be between 1024 and 32000", o.PortBase)
+	if o.PortBase < 1024 || o.PortBase > maxPortBase {
+		return fmt.Errorf("port base %d: must be between 1024 and %d", o.PortBase, maxPortBase)
 	}
 	if o.ClusterID == "" {
 		o.ClusterID = "dev"

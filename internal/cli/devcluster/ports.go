@@ -7,6 +7,17 @@ import (
 	"time"
 )
 
+// maxPortBase keeps the ports of the components below Linux's ephemeral ports, which end at 60999.
+const maxPortBase = 32000
+
+// dynamicPorts returns the range from which Nomad gives ports to jobs. In Nomad's default range, a job could take the
+// port of another cluster's component.
+func (c *Cluster) dynamicPorts() (first, last int) {
+	const count = 750
+	first = 61000 + c.slot()%6*count
+	return first, first + count - 1
+}
+
 // checkPorts returns an error if another program uses a port of the cluster. Without this check,
 // the conflict would appear only in the log of a component.
 func (c *Cluster) checkPorts(ctx context.Context) error {
