@@ -131,7 +131,7 @@ func TestTwoNomads(t *testing.T) {
 
 	// The site returns, with an empty pool of each kind.
 	must(t, second.Start(t.Context(), devcluster.Nomad))
-	s.sh(t, `for each in true false; do
+	s.sh(t, `sed -i /burst:/d east.yaml; for each in true false; do
 		echo "  - {name: cloud-$each, nodePool: cloud-$each, nodePerClient: $each, namespace: kubernetes," \
 			"autoscale: {resources: {cpu: 2, memory: 4Gi}}}"; done >>east.yaml`)
 	s.sh(t, east+setUpEast+"; helm install nomad-kubelet chart.tgz --wait"+release)
