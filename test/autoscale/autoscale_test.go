@@ -19,6 +19,11 @@ func TestPool(t *testing.T)          { t.Parallel(); up(t, 23300, false).test() 
 func TestNodePerClient(t *testing.T) { t.Parallel(); up(t, 23340, true).test() }
 
 func (l *lab) test() {
+	defer func() {
+		if l.TB.Failed() {
+			l.expect("kubectl get nodes,pv,pvc; kubectl describe pods", "")
+		}
+	}()
 	l.expect(doctor+" >$CONFIG.out; grep clients $CONFIG.out", "adds them on demand")
 	l.expect(`sed /tokenFile/d $CONFIG >$CONFIG.admin; `+doctor+".admin | grep nomad-autoscaler", "ok .*reads all jobs")
 	l.testOversized()

@@ -63,7 +63,7 @@ func TestMonitoring(t *testing.T) {
 	prom, ns := h.startPrometheus(t), namespace(t, h.kube)
 	const series = `count({job="nomad-kubelet", __name__=~"nomad_kubelet_.*"})`
 	prom.expect(t, `nk_agents{node="nomad", state="connected"} == 1`)
-	prom.expect(t, "nk_clients_present == 1")
+	prom.expect(t, `nk_clients_present{node="nomad-second"} == 1`)
 	before := prom.expect(t, series)
 
 	t.Run("metrics", func(t *testing.T) { h.testMetrics(t, prom, ns) })
