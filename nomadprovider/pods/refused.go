@@ -25,8 +25,20 @@ func (p *pass) failsIfRefused() bool {
 	return p.profile.Client != "" && (owner == nil || owner.Kind != "DaemonSet")
 }
 
+// awaitsAgent reports whether the pod's client has yet to announce its agent. After a drain, that takes longer than
+// refusalDelay. If the agent stays away, the Node is not Ready, and Kubernetes evicts the pod.
+func (c *Controller) awaitsAgent(p *pass) bool {
+	client, _ := c.Fleet.Client(p.profile.Client)
+	return client.Ready() && client.Agent == "" && p.driver != translate.DriverMock
+}
+
 // refuse takes the next step for a pod that does not fit on the client of its Node.
 func (c *Controller) refuse(ctx context.Context, p *pass, why string) (time.Duration, error) {
+	if c.awaitsAgent(p) {
+		c.refusals.forget(p.pod.UID)
+		c.starting.forget(p.pod.UID)
+		return c.awaitRoom(ctx, p, why)
+	}
 	now := c.Clock.Now()
 	since := c.refusals.update(p.pod.UID, func(t *time.Time) { *t = cmp.Or(*t, now) })
 	c.starting.forget(p.pod.UID)

@@ -143,8 +143,8 @@ func (l *lab) testClaim() {
 	l.expect("timeout 30 nomad node drain -enable -yes "+client, "Drain complete")
 	l.hold(1, 6*time.Second)
 	l.expect("nomad node eligibility -enable "+client, "")
+	use("cat /data/file", "precious") // arrives before the agent
 	l.hold(1, 6*time.Second)
-	use("cat /data/file", "precious")
 
 	// A retained volume keeps its client without a claim.
 	const policy = `kubectl patch $(kubectl get pv -o name) -p '{"spec": {"persistentVolumeReclaimPolicy": "%s"}}'`
