@@ -71,6 +71,10 @@ func TestMonitoring(t *testing.T) {
 	t.Run("logs", func(t *testing.T) { h.testLogCollector(t, store, ns) })
 	t.Run("pods add no series", func(t *testing.T) { prom.expect(t, series+" == "+before) })
 	t.Run("runbooks", func(t *testing.T) {
+		t.Setenv("NAMESPACE", ns)
+		t.Setenv("CLAIM", "data-diary-0")
+		shell(t, h.Cluster, "kubectl -n "+ns+" apply -f test/install/testdata/claim.yaml; "+
+			"kubectl -n "+ns+" rollout status statefulset/diary --timeout=1m")
 		pages, _ := fs.Glob(os.DirFS("../.."), "docs/runbooks/*.md")
 		for _, page := range pages {
 			must(t, h.RunPage(t.Context(), "../..", page))
