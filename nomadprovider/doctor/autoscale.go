@@ -123,8 +123,11 @@ func checkKept(c *api.Node, allocs []*api.Allocation, volumes []*corev1.Persiste
 	case protected && c.DrainStrategy != nil && c.DrainStrategy.Deadline == 0:
 		check.Result, check.Breaks = report.Warn, "the drain of the client never ends, and the Autoscaler waits for it"
 		check.Remedy = "move the claims, or stop the Autoscaler and then run: nomad node drain -disable " + c.ID
-	case len(volumes) > 0 && !protected && eligible:
-		check.Result, check.Breaks = report.Warn, "no job protects the data from the autoscaler"
+	case len(volumes) > 0 && !eligible:
+		check.Result, check.Breaks = report.Warn, "the pool does not shrink while a client with data is ineligible"
+		check.Remedy = "nomad node eligibility -enable " + c.ID
+	case len(volumes) > 0 && !protected:
+		check.Result, check.Breaks = report.Warn, "no job protects the data, so the pool does not shrink"
 		check.Remedy = "see why Nomad does not place it: nomad job status nomad-kubelet-keep-"
 	}
 	return check

@@ -21,7 +21,7 @@ func TestNodePerClient(t *testing.T) { t.Parallel(); up(t, 23340, true).test() }
 func (l *lab) test() {
 	defer func() {
 		if l.TB.Failed() {
-			l.expect("kubectl get nodes,pv,pvc; kubectl describe pods", "")
+			l.expect("nomad node status; kubectl get nodes,pv,pvc; kubectl describe pods", "")
 		}
 	}()
 	l.expect(doctor+" >$CONFIG.out; grep clients $CONFIG.out", "adds them on demand")
@@ -130,6 +130,17 @@ func (l *lab) testClaim() {
 	use("echo precious >/data/file", "")
 	l.reach(1)
 	l.testMove()
+
+	// A drain ends the idle job. Until that is back, the Autoscaler must have no reason to choose a client.
+	client := l.expect("nomad node status -quiet", `^\S+\n$`)
+	l.Run(scalelab.Pod(100, 1000), scalelab.Pod(100, 1000))
+	l.expect("timeout 30 nomad node drain -enable -yes "+client, "Drain complete")
+	l.DeletePods()
+	l.expect(doctor+" | grep shrink", "is ineligible")
+	l.hold(2, 15*time.Second)
+	l.expect("nomad node eligibility -enable "+client, "")
+	use("cat /data/file", "precious") // arrives before the agent
+	l.reach(1)
 	l.expect(doctor+" | grep -A1 'kept by\\|room for'", "(?s)ok +kept by +claim default/data.*move.*ok +room.*1280Mi")
 
 	// From here on, the Autoscaler wants no client. Only the state in Nomad protects the data.
@@ -138,12 +149,6 @@ func (l *lab) testClaim() {
 	l.startAutoscaler()
 	attempts := "$(grep -c 'skipped node with non-terminal' " + l.LogFile("autoscaler") + ")"
 	l.expect("before="+attempts+"; sleep 3; test "+attempts+" -gt $before", "")
-	l.hold(1, 6*time.Second)
-	client := l.expect("nomad node status -quiet", "-")
-	l.expect("timeout 30 nomad node drain -enable -yes "+client, "Drain complete")
-	l.hold(1, 6*time.Second)
-	l.expect("nomad node eligibility -enable "+client, "")
-	use("cat /data/file", "precious") // arrives before the agent
 	l.hold(1, 6*time.Second)
 
 	// A retained volume keeps its client without a claim.

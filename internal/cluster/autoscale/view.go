@@ -37,6 +37,9 @@ type view struct {
 	// own is [problem.own]. homeless has the pods without a client, of all pools.
 	own      []*load
 	homeless []*corev1.Pod
+	// exposed is true if a client with data has no keeper, or is about to lose it in a drain. Nomad places a new one
+	// only after the client is eligible again, and the Autoscaler can be faster. So the pool must not shrink.
+	exposed bool
 }
 
 type client struct {
@@ -50,13 +53,14 @@ func (s *Scaler) look(ctx context.Context, p *pool, pods []*corev1.Pod, now time
 	data := s.data()
 	for _, c := range s.Clients.List() {
 		if p.InPool(c) {
-			others := s.OtherJobs.On(c.ID)
+			others, hasData := s.OtherJobs.On(c.ID), len(data.On(c.ID, maps.Keys(c.HostVolumes))) > 0
+			v.exposed = v.exposed || hasData && (!c.Eligible || others.Workloads == 0)
 			v.clients[c.ID] = &client{
 				bin: bin{
 					free:   clientSize(c, others, v.profile.MHzPerCore, p.Config.PodsPerClient),
 					closed: !c.Eligible || fleet.Unreachable(c) || s.Fleet.HasDiskPressure(c.ID),
 				},
-				kept:      others.Workloads > 0 || len(data.On(c.ID, maps.Keys(c.HostVolumes))) > 0,
+				kept:      others.Workloads > 0 || hasData,
 				reachable: !fleet.Unreachable(c),
 			}
 		}
@@ -164,6 +168,9 @@ func (s *Scaler) countPool(ctx context.Context, v *view, events map[types.UID]ev
 	}
 	if solved.clients > len(p.kept) {
 		solved.clients += useless // the autoscaler counts them as machines
+	}
+	if v.exposed {
+		solved.clients = max(solved.clients, len(p.kept)+empty+useless)
 	}
 	if v.peak == nil {
 		v.peak = peak{present: v.now} // the previous leader may have needed them a moment ago
