@@ -22,17 +22,16 @@ func isHostVolume(pv *corev1.PersistentVolume) bool {
 	return pv.Spec.CSI != nil && pv.Spec.CSI.Driver == translate.CSIDriverHostVolume
 }
 
-// IndexData returns the Data of a site's PersistentVolumes.
+// IndexData returns the Data for a site. A volume of another site counts only if it names its client: the ID of a
+// client is unique, but two Nomads can have host volumes of the same name.
 func IndexData(own site.Name, volumes []*corev1.PersistentVolume) Data {
 	d := Data{byClient: map[string][]*corev1.PersistentVolume{}, byHostVolume: map[string][]*corev1.PersistentVolume{}}
 	for _, pv := range volumes {
-		if site.Of(pv.Labels) != own {
-			continue
-		}
-		d.changing = d.changing || localpv.Interrupted(pv) != "" || pv.Annotations[localpv.Moving] != ""
+		ours := site.Of(pv.Labels) == own
+		d.changing = d.changing || ours && (localpv.Interrupted(pv) != "" || pv.Annotations[localpv.Moving] != "")
 		if id := localpv.Client(pv); id != "" {
 			d.byClient[id] = append(d.byClient[id], pv)
-		} else if isHostVolume(pv) {
+		} else if ours && isHostVolume(pv) {
 			name := pv.Spec.CSI.VolumeHandle
 			d.byHostVolume[name] = append(d.byHostVolume[name], pv)
 		}

@@ -20,3 +20,14 @@ func TestHostVolumeKeepsOnlyClientsOfItsSite(t *testing.T) {
 		}
 	}
 }
+
+// Two releases can use the same Nomad.
+func TestLocalVolumeOfAnotherSiteKeepsItsClient(t *testing.T) {
+	pv := &corev1.PersistentVolume{}
+	pv.Spec.CSI = &corev1.CSIPersistentVolumeSource{
+		Driver: translate.CSIDriverHostVolume, VolumeAttributes: map[string]string{translate.AttributeClient: "c"},
+	}
+	if got := IndexData("east", []*corev1.PersistentVolume{pv}).On("c", slices.Values([]string{})); len(got) != 1 {
+		t.Errorf("got %d volumes, want 1", len(got))
+	}
+}

@@ -161,7 +161,9 @@ func (s Storage) CheckSite(own site.Name) error {
 	if s.Kind() == Own && s.Volume != nil {
 		owner = site.Of(s.Volume.Labels)
 	} else if s.Kind() == Own {
-		owner, _ = site.OfProvisioner(s.Class.Provisioner) // only local classes have a site
+		if name, local := site.OfProvisioner(s.Class.Provisioner); local {
+			owner = name
+		}
 	}
 	if owner == own {
 		return nil
