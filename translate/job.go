@@ -211,9 +211,10 @@ func (b *builder) newJob() {
 
 func (b *builder) serviceJob() {
 	b.job.Type = new(api.JobTypeService)
-	// MaxParallel 0 turns off Nomad's deployments, which a pod does not need.
-	b.job.Update = &api.UpdateStrategy{MaxParallel: new(0)}
-	b.group.Update = &api.UpdateStrategy{MaxParallel: new(0)}
+	// MaxParallel 0 turns off Nomad's deployments, which a pod does not need. Nomad still refuses a kill timeout above
+	// their progress deadline, unless that is 0.
+	b.job.Update = &api.UpdateStrategy{MaxParallel: new(0), ProgressDeadline: new(time.Duration(0))}
+	b.group.Update = new(*b.job.Update)
 	// Here it makes a drain wait until its deadline, as for a batch job. nomad-kubelet evicts the pod meanwhile.
 	b.group.Migrate = &api.MigrateStrategy{MaxParallel: new(0)}
 }
