@@ -46,11 +46,12 @@ func (b *builder) mounts(c *container) {
 				continue
 			}
 		}
+		protected := c.protect(m, v, target, sub == "" && !late)
 		if sub = path.Join(v.subdir, sub); sub != "" || late {
 			if c.runtimeSpec.SubPaths == nil {
 				c.runtimeSpec.SubPaths = map[string]runtimespec.SubPath{}
 			}
-			c.runtimeSpec.SubPaths[target] = runtimespec.SubPath{Path: sub, Exists: v.mustExist}
+			c.runtimeSpec.SubPaths[target] = runtimespec.SubPath{Path: sub, Exists: v.mustExist || protected}
 		}
 		if m.RecursiveReadOnly != nil && *m.RecursiveReadOnly == corev1.RecursiveReadOnlyEnabled {
 			b.reject(field+".recursiveReadOnly", "Enabled is not supported on Nomad")
@@ -83,6 +84,23 @@ func (b *builder) mounts(c *container) {
 	for i := range c.VolumeDevices {
 		b.reject(c.path+".volumeDevices["+c.VolumeDevices[i].DevicePath+"]", "block devices are not supported on Nomad")
 	}
+}
+
+// protect reports whether the runtime must create nothing in the volume of a mount. Otherwise, it tells the runtime if
+// only the mount is read-only. whole is true if the mount has no subPath.
+func (c *container) protect(m *corev1.VolumeMount, v *volume, target string, whole bool) bool {
+	if v.EmptyDir != nil || v.mounted != nil && v.mounted.Kind == runtimespec.VolumeFiles {
+		return false // the pod's own
+	}
+	// As on a kubelet, the missing directory of a host path is created even for a reader.
+	createsVolume := whole && v.source != "" && v.subdir != "" && !v.mustExist
+	if v.readOnly && !createsVolume {
+		return true
+	}
+	if m.ReadOnly || v.readOnly {
+		c.runtimeSpec.Writable = append(c.runtimeSpec.Writable, target)
+	}
+	return false
 }
 
 func (b *builder) mountTarget(c *container, m *corev1.VolumeMount, field string) (string, bool) {

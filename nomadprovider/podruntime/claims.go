@@ -3,7 +3,6 @@ package podruntime
 import (
 	"errors"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
@@ -18,15 +17,14 @@ const claimRetry = 10 * time.Second
 // or if one is unusable, lockClaims withdraws the permission to start.
 func (c *call) lockClaims(p *permission, want *runtimespec.Container, mounts []mount) error {
 	canWait := !want.Once && want.Rule != nil // otherwise, Nomad would not restart a sleeper
-	if err := unusableClaim(want, filepath.Dir(taskDir(mounts))); err != nil && canWait {
+	if err := unusableClaim(want, p.inputs, mounts); err != nil && canWait {
 		*p = permission{at: time.Now().Add(claimRetry), busyClaim: err.Error()}
 		return nil
 	}
 	var binds []claimlock.Claim
 	for _, m := range mounts {
 		if m.Type == "bind" {
-			readOnly := slices.Contains(m.Options, "ro") || slices.Contains(m.Options, "rro")
-			binds = append(binds, claimlock.Claim{Dir: m.Source, ReadOnly: readOnly})
+			binds = append(binds, claimlock.Claim{Dir: m.Source, ReadOnly: m.readOnly()})
 		}
 	}
 	holder := claimlock.Container(want, filepath.Dir(taskDir(mounts)), binds)

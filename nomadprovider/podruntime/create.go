@@ -67,7 +67,17 @@ type mount struct {
 	Options     []string        `json:"options,omitempty"`
 	UIDMappings json.RawMessage `json:"uidMappings,omitempty"`
 	GIDMappings json.RawMessage `json:"gidMappings,omitempty"`
+	// files is true for a [runtimespec.VolumeFiles].
+	files bool
 }
+
+func (m mount) has(options ...string) bool {
+	return slices.ContainsFunc(m.Options, func(o string) bool { return slices.Contains(options, o) })
+}
+
+func (m mount) isBind() bool { return m.Type == "bind" || m.has("bind", "rbind") }
+
+func (m mount) readOnly() bool { return m.has("ro", "rro") }
 
 // nomadMounts are the directories that Nomad mounts into every container. They contain Nomad's tokens, the socket of
 // its API, and the directories of the pod's volumes.
@@ -217,7 +227,8 @@ func (c *call) mounts(
 	docker []mount, want *runtimespec.Container, pod *pod, allocation string, root rootFS,
 ) ([]mount, error) {
 	docker = slices.Clone(docker)
-	attachShared, err := c.cloneShared(docker)
+	// unshareMounts stops mount propagation to the host. Earlier copies keep mountPropagation Bidirectional working.
+	attachShared, err := c.cloneSources(docker, "shared", func(m mount) bool { return m.has("rshared", "shared") })
 	if err != nil {
 		return nil, err
 	}
@@ -253,7 +264,10 @@ func (c *call) mounts(
 	if all, err = c.volumes(all, want, pod, allocation); err != nil {
 		return nil, err
 	}
-	if err := c.subPaths(all, want.SubPaths, pod.address); err != nil {
+	if err := c.protectVolumes(all, want); err != nil {
+		return nil, err
+	}
+	if err := c.subPaths(all, want, pod.address); err != nil {
 		return nil, err
 	}
 	at, own := map[string]mount{}, map[string]mount{}
@@ -267,21 +281,19 @@ func (c *call) mounts(
 	}
 	maps.Copy(at, own)
 	// Mount parent directories first. A parent that is mounted later would hide the mounts in its subdirectories.
-	return slices.SortedFunc(maps.Values(at), func(a, b mount) int {
+	all = slices.SortedFunc(maps.Values(at), func(a, b mount) int {
 		return cmp.Or(strings.Count(a.Destination, "/")-strings.Count(b.Destination, "/"),
 			strings.Compare(a.Destination, b.Destination))
-	}), nil
+	})
+	return all, makeMountPoints(root.Path, all)
 }
 
-// cloneShared keeps volumes with mountPropagation Bidirectional working after [unshareMounts]. Use this order:
-//
-//  1. Call cloneShared. It makes a detached copy of the mount of each Bidirectional volume (see open_tree(2)).
-//  2. Call unshareMounts. It stops mount propagation to the host, but does not affect the copies.
-//  3. Call attachAll. It mounts each copy, and stores the mount point in mounts[i].Source.
-func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
+// cloneSources makes a detached copy of the source of each wanted bind mount (see open_tree(2)). attachAll mounts the
+// copies in the bundle, at paths that begin with name, and stores these in mounts[i].Source.
+func (c *call) cloneSources(mounts []mount, name string, wanted func(mount) bool) (attachAll func() error, err error) {
 	trees := map[int]int{}
 	for i, m := range mounts {
-		if m.Type == "bind" && (slices.Contains(m.Options, "rshared") || slices.Contains(m.Options, "shared")) {
+		if m.isBind() && wanted(m) {
 			const flags = unix.OPEN_TREE_CLONE | unix.OPEN_TREE_CLOEXEC | unix.AT_RECURSIVE
 			if trees[i], err = unix.OpenTree(unix.AT_FDCWD, m.Source, flags); err != nil {
 				return nil, fmt.Errorf("mount %s: %w", m.Source, err)
@@ -290,7 +302,7 @@ func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
 	}
 	return func() error {
 		for i, tree := range trees {
-			at := filepath.Join(c.bundle, "shared-"+strconv.Itoa(i))
+			at := filepath.Join(c.bundle, name+"-"+strconv.Itoa(i))
 			if err := attach(tree, at); err != nil {
 				return fmt.Errorf("mount %s: %w", mounts[i].Source, err)
 			}
@@ -300,10 +312,17 @@ func (c *call) cloneShared(mounts []mount) (attachAll func() error, err error) {
 	}, nil
 }
 
-// attach attaches a cloned mount (see open_tree(2)) to a new directory. It closes the clone's file descriptor.
+// attach attaches a cloned mount (see open_tree(2)) to a new directory or file. It closes the clone's file descriptor.
 func attach(tree int, at string) error {
 	defer unix.Close(tree)
-	if err := os.Mkdir(at, 0o700); err != nil {
+	var st unix.Stat_t
+	err := unix.Fstat(tree, &st)
+	if err == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR {
+		err = os.Mkdir(at, 0o700)
+	} else if err == nil {
+		err = os.WriteFile(at, nil, 0o600)
+	}
+	if err != nil {
 		return err
 	}
 	return unix.MoveMount(tree, "", unix.AT_FDCWD, at, unix.MOVE_MOUNT_F_EMPTY_PATH)

@@ -61,6 +61,10 @@ type container struct {
 	capabilities map[string]any
 	propagation  string
 	resources    map[string]any
+	sysctls      map[string]string
+	workingDir   string
+	// started is called while the container runs.
+	started func()
 	// program is the path of the runtime. The default is the test program.
 	program string
 }
@@ -144,9 +148,10 @@ func (c *container) run(netns string) (string, error) {
 	}
 	spec, err := json.Marshal(map[string]any{
 		"ociVersion": "1.0.2", "root": map[string]any{"path": c.root},
-		"process": map[string]any{"user": c.user, "args": c.args, "env": c.env, "cwd": "/", "capabilities": c.capabilities},
-		"mounts":  c.mounts, "linux": map[string]any{"namespaces": namespaces, "rootfsPropagation": c.propagation,
-			"cgroupsPath": "/nk-runtime-test/" + c.id, "resources": c.resources},
+		"process": map[string]any{"user": c.user, "args": c.args, "env": c.env, "cwd": cmp.Or(c.workingDir, "/"),
+			"capabilities": c.capabilities},
+		"mounts": c.mounts, "linux": map[string]any{"namespaces": namespaces, "rootfsPropagation": c.propagation,
+			"cgroupsPath": "/nk-runtime-test/" + c.id, "resources": c.resources, "sysctl": c.sysctls},
 	})
 	if err != nil {
 		c.t.Fatal(err)
@@ -169,6 +174,9 @@ func (c *container) run(netns string) (string, error) {
 	}
 	if out, err := c.call("start", c.id).CombinedOutput(); err != nil {
 		c.t.Errorf("start: %v: %s", err, out)
+	}
+	if c.started != nil {
+		c.started()
 	}
 	if _, err := out.ReadFrom(read); err != nil { // until the process ends
 		c.t.Fatal(err)

@@ -79,6 +79,9 @@ func (c *call) enclose(spec object, pod *pod, want *runtimespec.Container) error
 	if err := c.keepTmpOnDisk(spec); err != nil {
 		return fmt.Errorf("prepare the sandbox's /tmp: %w", err)
 	}
+	if err := c.confineFiles(spec); err != nil {
+		return err
+	}
 	network, err := newNetwork()
 	if err != nil {
 		return fmt.Errorf("create the sandbox's network namespace: %w", err)

@@ -19,14 +19,17 @@ import (
 )
 
 // subPaths applies the subPath of volume mounts. It changes a mount's source from the whole volume to the subPath.
-func (c *call) subPaths(mounts []mount, wanted map[string]runtimespec.SubPath, address string) error {
+func (c *call) subPaths(mounts []mount, want *runtimespec.Container, address string) error {
 	for i := range mounts {
-		sub, ok := wanted[mounts[i].Destination]
+		sub, ok := want.SubPaths[mounts[i].Destination]
 		if !ok || mounts[i].Type != "bind" {
 			continue
 		}
 		at := filepath.Join(c.bundle, "sub-path-"+strconv.Itoa(i))
 		sub.Path = strings.ReplaceAll(sub.Path, runtimespec.PodAddress, address)
+		if lacksSubPath(mounts[i], want, sub.Path) {
+			return subPathError(mounts[i].Destination, errReadOnlySubPath)
+		}
 		if err := bindSubPath(mounts[i].Source, sub, at); err != nil {
 			return subPathError(mounts[i].Destination, err)
 		}

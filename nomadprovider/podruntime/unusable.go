@@ -5,11 +5,14 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mountdirs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -17,11 +20,14 @@ import (
 
 // unusableClaim returns why a container should wait for one of its claims, as on a kubelet. A failed start would be
 // final for some pods. This is no guard: [call.mounts] fails by itself in these cases.
-func unusableClaim(want *runtimespec.Container, allocation string) error {
+func unusableClaim(want *runtimespec.Container, in *inputs.Container, docker []mount) error {
+	allocation := filepath.Dir(taskDir(docker))
 	allocations := filepath.Dir(allocation)
+	claims := slices.Clone(docker)
 	for _, target := range slices.Sorted(maps.Keys(want.Volumes)) {
 		var dir string
-		switch v := want.Volumes[target]; {
+		v := want.Volumes[target]
+		switch {
 		case v.Kind == runtimespec.VolumeShared && podmount.IsShared(v.Name):
 			dir = mountdirs.Beside(allocations).Target(filepath.Base(allocation), v.Name)
 		case v.Kind == runtimespec.VolumePersistent && validVolume.MatchString(v.Name):
@@ -31,8 +37,18 @@ func unusableClaim(want *runtimespec.Container, allocation string) error {
 		default:
 			continue
 		}
-		if sub, ok := want.SubPaths[target]; ok && leaves(dir, sub.Path) {
+		if sub, ok := want.SubPaths[target]; ok && errors.Is(findSubPath(dir, sub.Path), safedir.ErrOutside) {
 			return subPathError(target, safedir.ErrOutside)
+		}
+		claims = append(claims, bind(dir, target, v.ReadOnly))
+	}
+	for _, m := range claims {
+		sub := want.SubPaths[m.Destination].Path
+		if in != nil && len(want.FileValues) == 0 { // the values from files come later
+			sub = path.Join(sub, in.SubPaths[m.Destination])
+		}
+		if sub != "" && !strings.Contains(sub, runtimespec.PodAddress) && lacksSubPath(m, want, sub) {
+			return subPathError(m.Destination, errReadOnlySubPath)
 		}
 	}
 	return nil
@@ -44,15 +60,16 @@ func dangles(link string) bool {
 	return own == nil && target != nil
 }
 
-func leaves(volume, subPath string) bool {
+// findSubPath returns why a path is not in a volume. It leaves an unusable volume to the mount.
+func findSubPath(volume, subPath string) error {
 	root, err := safedir.Open(volume)
 	if err != nil {
-		return false
+		return nil
 	}
 	defer root.Close()
 	found, err := root.Resolve(subPath)
 	if err == nil {
 		found.Close()
 	}
-	return errors.Is(err, safedir.ErrOutside)
+	return err
 }

@@ -62,8 +62,8 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 			id := filepath.Base(allocationDir)
 			at, err = filepath.Join(podfiles.Dir(id), v.Name), awaitFiles(id)
 		case runtimespec.VolumeImage:
-			at, v.ReadOnly = filepath.Join(c.bundle, "image-"+strconv.Itoa(len(mounts))), true
-			err = imageVolume(filepath.Base(allocationDir), v.Name, at)
+			// Other pods have the same files.
+			at, v.ReadOnly = inputs.In(podfiles.Dir(filepath.Base(allocationDir))).ImageVolume(v.Name), true
 		case runtimespec.VolumePersistent:
 			at = podfiles.Persistent(filepath.Dir(allocationDir), v.Name)
 			if _, err = os.Stat(at); errors.Is(err, fs.ErrNotExist) {
@@ -94,6 +94,7 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 			return nil, fmt.Errorf("mount volume %s: %w", v.Name, err)
 		}
 		m := bind(at, target, v.ReadOnly || v.Kind == runtimespec.VolumeFiles) // only the agent writes those
+		m.files = v.Kind == runtimespec.VolumeFiles
 		if v.Follow {
 			m.Options[1] = "rslave"
 		}
@@ -103,18 +104,6 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 		mounts = append(mounts, m)
 	}
 	return mounts, nil
-}
-
-// imageVolume mounts the files of an image at the new directory `at`. Other pods have the same files, and runsc creates
-// mount points even in a read-only volume. So already its source must be read-only.
-func imageVolume(allocation, name, at string) error {
-	if err := os.Mkdir(at, 0o700); err != nil {
-		return err
-	}
-	if err := unix.Mount(inputs.In(podfiles.Dir(allocation)).ImageVolume(name), at, "", unix.MS_BIND, ""); err != nil {
-		return err
-	}
-	return unix.Mount("", at, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_RDONLY|unix.MS_NODEV, "")
 }
 
 // awaitFiles waits until the agent has written the files of an allocation, or has blocked its starts.

@@ -84,6 +84,9 @@ type Container struct {
 	SubPaths map[string]SubPath `json:"subPaths,omitempty"`
 	// Volumes are the pod's volumes that the runtime mounts, by mount path.
 	Volumes map[string]Volume `json:"volumes,omitempty"`
+	// Writable has the paths of the read-only mounts whose claim or host path is not read-only itself. Behind each
+	// other read-only mount of one, the runtime changes nothing, not even for a sub-path.
+	Writable []string `json:"writable,omitempty"`
 	// Allocation is set only for an ephemeral container, which has a separate job. It is the ID of the pod's
 	// allocation.
 	Allocation string `json:"allocation,omitempty"`
