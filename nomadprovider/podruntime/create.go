@@ -183,6 +183,11 @@ func (c *call) create() error {
 			return fmt.Errorf("create the container's standard input: %w", err)
 		}
 	}
+	if c.runsc == "" { // a container in gVisor has another namespace
+		if err := pod.setUpIPv6(podAllocation(cmp.Or(logs.Allocation, c.bundle), want)); err != nil {
+			return fmt.Errorf("set up IPv6 in the pod's network namespace: %w", err)
+		}
+	}
 	if mounts, err = c.mounts(mounts, want, pod, logs.Allocation, root); err != nil {
 		return err
 	}

@@ -28,14 +28,8 @@ const (
 func shareEtc(
 	mounts []mount, want *runtimespec.Container, pod *pod, allocation string, readOnly bool,
 ) ([]mount, error) {
-	// A new sandbox resets the files. So does a reboot, also for a pod without one.
-	sandbox := podruns.System.Sandbox(filepath.Base(allocation))
-	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	dir, err := sandboxDir(allocation)
 	if err != nil {
-		return nil, err
-	}
-	dir := filepath.Join(allocation, ".etc."+strings.TrimSpace(string(boot))+sandbox.ID)
-	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, err
 	}
 	sources, ownHosts := map[string]string{}, false
@@ -63,6 +57,20 @@ func shareEtc(
 		mounts = append(mounts, bind(to, resolvConf, readOnly))
 	}
 	return mounts, nil
+}
+
+// sandboxDir creates the directory for files that a new sandbox resets. So does a reboot, also for a pod without one.
+func sandboxDir(allocation string) (string, error) {
+	sandbox := podruns.System.Sandbox(filepath.Base(allocation))
+	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	if err != nil {
+		return "", err
+	}
+	dir := filepath.Join(allocation, ".etc."+strings.TrimSpace(string(boot))+sandbox.ID)
+	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return "", err
+	}
+	return dir, nil
 }
 
 // hostsText returns the content of /etc/hosts. file is the one that Docker would mount.
