@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 )
 
@@ -22,7 +23,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := newRootCommand().ExecuteContext(ctx); err != nil {
-		fmt.Fprintln(os.Stderr, "netbridge:", err)
+		fmt.Fprintln(os.Stderr, "netbridge:", printable.Lines(err.Error(), "  "))
 		stop()
 		os.Exit(1)
 	}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 )
 
@@ -29,9 +29,7 @@ func newStatusCommand() *cobra.Command {
 			}
 			switch output {
 			case "json":
-				enc := json.NewEncoder(cmd.OutOrStdout())
-				enc.SetIndent("", "  ")
-				return enc.Encode(st)
+				return printable.WriteJSON(cmd.OutOrStdout(), st)
 			case "text":
 				return printStatus(cmd.OutOrStdout(), st)
 			}
@@ -49,44 +47,44 @@ func printStatus(w io.Writer, st agent.Status) error {
 		consul = st.ConsulProblem()
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "node\t%s\nfabric\t%s\nranges\t%s\noverlay address\t%s\nendpoint\t%s\nMTU\t%d\n",
+	printable.Fprintf(t, "node\t%s\nfabric\t%s\nranges\t%s\noverlay address\t%s\nendpoint\t%s\nMTU\t%d\n",
 		st.ID, st.Fabric, join(st.Own.CIDRs), st.Own.Host, st.Own.Endpoint, st.Own.MTU)
 	if st.Own.WG != "" {
-		fmt.Fprintf(t, "WireGuard key\t%s\n", st.Own.WG)
+		printable.Fprintf(t, "WireGuard key\t%s\n", st.Own.WG)
 	}
 	if st.PodRoutes > 0 {
-		fmt.Fprintf(t, "routes to single pods\t%d\n", st.PodRoutes)
+		printable.Fprintf(t, "routes to single pods\t%d\n", st.PodRoutes)
 	}
 	for _, a := range slices.SortedFunc(maps.Keys(st.RefusedPods), netip.Addr.Compare) {
-		fmt.Fprintf(t, "no route to the pod with %s\t%s\n", a, st.RefusedPods[a])
+		printable.Fprintf(t, "no route to the pod with %s\t%s\n", a, st.RefusedPods[a])
 	}
 	if st.Addresses > 0 {
-		fmt.Fprintf(t, "addresses used\t%d of %d\n", st.Used, st.Addresses)
+		printable.Fprintf(t, "addresses used\t%d of %d\n", st.Used, st.Addresses)
 	}
-	fmt.Fprintf(t, "Consul\t%s\n", consul)
+	printable.Fprintf(t, "Consul\t%s\n", consul)
 	if st.Incomplete != "" {
-		fmt.Fprintf(t, "list of nodes incomplete\t%s\n", st.Incomplete)
+		printable.Fprintf(t, "list of nodes incomplete\t%s\n", st.Incomplete)
 	}
 	if st.Fenced != "" {
-		fmt.Fprintf(t, "address allocation stopped\t%s\n", st.Fenced)
+		printable.Fprintf(t, "address allocation stopped\t%s\n", st.Fenced)
 	}
 	for _, what := range slices.Sorted(maps.Keys(st.Problems)) {
-		fmt.Fprintf(t, "problem: %s\t%s\n", what, st.Problems[what])
+		printable.Fprintf(t, "problem: %s\t%s\n", what, st.Problems[what])
 	}
 	for _, d := range st.Drift {
-		fmt.Fprintf(t, "pending change\t%s\n", d)
+		printable.Fprintf(t, "pending change\t%s\n", d)
 	}
-	fmt.Fprintf(t, "\nPEER\tOVERLAY\tENDPOINT\tMTU\tRANGES\n")
+	printable.Fprintf(t, "\nPEER\tOVERLAY\tENDPOINT\tMTU\tRANGES\n")
 	for _, id := range slices.Sorted(maps.Keys(st.Peers)) {
 		p := st.Peers[id]
 		held := ""
 		if slices.Contains(st.Held, id) {
 			held = " (missing in Consul, kept)"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s%s\n", id, p.Host, p.Endpoint, p.MTU, join(p.CIDRs), held)
+		printable.Fprintf(t, "%s\t%s\t%s\t%d\t%s%s\n", id, p.Host, p.Endpoint, p.MTU, join(p.CIDRs), held)
 	}
 	for _, id := range slices.Sorted(maps.Keys(st.Refused)) {
-		fmt.Fprintf(t, "%s\trejected: %s\n", id, st.Refused[id])
+		printable.Fprintf(t, "%s\trejected: %s\n", id, st.Refused[id])
 	}
 	return t.Flush()
 }

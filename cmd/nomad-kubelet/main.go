@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/logging"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/volume"
 )
@@ -27,7 +28,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := newRootCommand().ExecuteContext(ctx); err != nil {
-		fmt.Fprintln(os.Stderr, "nomad-kubelet:", err)
+		fmt.Fprintln(os.Stderr, "nomad-kubelet:", printable.Lines(err.Error(), "  "))
 		stop()
 		os.Exit(1)
 	}

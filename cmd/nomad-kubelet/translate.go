@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
@@ -65,10 +65,10 @@ them, unless you set --real-job or that layout cannot express the pod.`,
 			set := newManifests(cmp.Or(namespace, corev1.NamespaceDefault), own)
 			for _, file := range files {
 				if err := set.read(cmd.Context(), file, cmd.InOrStdin(), recursive); err != nil {
-					return err
+					return printable.Error(err)
 				}
 			}
-			return translateAll(set, in, o, cmd.OutOrStdout(), cmd.ErrOrStderr())
+			return printable.Error(translateAll(set, in, o, cmd.OutOrStdout(), cmd.ErrOrStderr()))
 		},
 	}
 	cmd.Flags().StringArrayVarP(&files, "file", "f", nil, "file, directory or URL with manifests, or - for standard input")
@@ -124,10 +124,7 @@ var jobWriters = map[string]func(io.Writer, *translate.Result) error{
 		return err
 	},
 	"json": func(w io.Writer, r *translate.Result) error {
-		enc := json.NewEncoder(w)
-		enc.SetEscapeHTML(false)
-		enc.SetIndent("", "  ")
-		return enc.Encode(map[string]any{"Job": r.Job})
+		return printable.WriteJSON(w, map[string]any{"Job": r.Job})
 	},
 }
 
@@ -152,28 +149,28 @@ func translateAll(set *manifests, in translate.Inputs, o dryRunOptions, out, err
 		notes = out
 	}
 	for _, s := range set.skipped {
-		fmt.Fprintln(errOut, "skipped:", s)
+		printable.Fprintf(errOut, "skipped: %s\n", s)
 	}
 	summary := dryRunSummary{node: in.Node, run: o.run, unchecked: set.unchecked, access: smallestAccess(in.Node.HostAccess)}
 	for i, p := range set.pods {
 		if o.run == offload.Always && exempt(p.pod) {
 			summary.leftOut++
-			fmt.Fprintf(errOut, "skipped: %s stays on the regular nodes\n", p.source)
+			printable.Fprintf(errOut, "skipped: %s stays on the regular nodes\n", p.source)
 			continue
 		}
 		c := set.newCase(p.pod, in, o.run)
 		res, err := c.judge()
 		if summary.add(c, err == nil); err != nil {
 			if rejectionsIn(err) == nil {
-				fmt.Fprintf(errOut, "%s: %v\n", p.source, err)
+				printable.Fprintf(errOut, "%s: %v\n", p.source, err)
 			}
 			for _, f := range rejectionsIn(err) {
-				fmt.Fprintf(errOut, "%s: rejected: %s: %s\n", p.source, f.Field, f.Reason)
+				printable.Fprintf(errOut, "%s: rejected: %s: %s\n", p.source, f.Field, f.Reason)
 			}
 			continue
 		}
 		for _, n := range res.Notes {
-			fmt.Fprintf(notes, "%s: note: %s: %s\n", p.source, n.Field, n.Message)
+			printable.Fprintf(notes, "%s: note: %s: %s\n", p.source, n.Field, n.Message)
 		}
 		if o.output == outputNotes {
 			continue
@@ -183,7 +180,7 @@ func translateAll(set *manifests, in translate.Inputs, o dryRunOptions, out, err
 			if first, err := translate.Job(p.pod, c.in); err == nil {
 				res = first
 			} else {
-				fmt.Fprintf(errOut, "%s: the pod is supported, but printed as with --real-job, because of a limit of "+
+				printable.Fprintf(errOut, "%s: the pod is supported, but printed as with --real-job, because of a limit of "+
 					"layout 1: %v\n", p.source, err)
 			}
 		}
@@ -199,9 +196,9 @@ func translateAll(set *manifests, in translate.Inputs, o dryRunOptions, out, err
 		case o.run == offload.Always && exempt(c.claim):
 		case err != nil:
 			summary.rejectedClaims++
-			fmt.Fprintf(errOut, "%s: rejected: spec: %v\n", c.source, err)
+			printable.Fprintf(errOut, "%s: rejected: spec: %v\n", c.source, err)
 		case note != "":
-			fmt.Fprintf(notes, "%s: note: spec: the claim %s\n", c.source, note)
+			printable.Fprintf(notes, "%s: note: spec: the claim %s\n", c.source, note)
 		}
 	}
 	if o.output == outputNotes {

@@ -8,6 +8,7 @@ import (
 
 	"k8s.io/component-helpers/node/util/sysctl"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -49,6 +50,9 @@ func grant(h *translate.HostAccess, r translate.Rejection) bool {
 	subject, key := m[1]+m[2], m[3]
 	if ctl := sysctlField.FindStringSubmatch(r.Field); ctl != nil {
 		subject = sysctl.NormalizeName(ctl[1])
+	}
+	if printable.Line(subject) != subject {
+		return false // the summary would print it as several lines
 	}
 	flags := map[string]*bool{
 		"privileged": &h.Privileged, "unconfined": &h.Unconfined, "hostPorts": &h.HostPorts,

@@ -1,11 +1,12 @@
 package report
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 )
 
 // Result of a check.
@@ -73,18 +74,15 @@ func (r *Report) Err() error {
 }
 
 // WriteJSON writes the report as JSON.
-func (r *Report) WriteJSON(w io.Writer) error {
-	e := json.NewEncoder(w)
-	e.SetIndent("", "  ")
-	return e.Encode(r)
-}
+func (r *Report) WriteJSON(w io.Writer) error { return printable.WriteJSON(w, r) }
 
-// WriteText writes one line for each check. For a problem, it also writes the effect and the remedy.
+// WriteText writes one line for each check. For a problem, it also writes the effect and the remedy. A check can
+// quote any text of a pod or a claim. So only the remedy can have several lines, and must quote such text itself.
 func (r *Report) WriteText(w io.Writer) error {
 	var b strings.Builder
 	where, width := "", map[string]int{}
 	for _, c := range r.Checks {
-		width[c.Where] = max(width[c.Where], len(c.What))
+		width[c.Where] = max(width[c.Where], len(printable.Line(c.What)))
 	}
 	for _, c := range r.Checks {
 		if c.Where != where {
@@ -92,17 +90,20 @@ func (r *Report) WriteText(w io.Writer) error {
 				b.WriteByte('\n')
 			}
 			where = c.Where
-			b.WriteString(where + "\n")
+			b.WriteString(printable.Line(where) + "\n")
 		}
-		fmt.Fprintf(&b, "  %-7s  %-*s  %s\n", c.Result, width[where], c.What, c.Found)
+		fmt.Fprintf(&b, "  %-7s  %-*s  %s\n", printable.Line(string(c.Result)), width[where], printable.Line(c.What),
+			printable.Line(strings.TrimSuffix(c.Found, "\n")))
 		if c.Result == OK {
 			continue
 		}
-		for _, l := range [][2]string{{"breaks", c.Breaks}, {"do", c.Remedy}, {"then", c.SideEffect}} {
+		for _, l := range [][2]string{
+			{"breaks", printable.Line(c.Breaks)}, {"do", c.Remedy}, {"then", printable.Line(c.SideEffect)},
+		} {
 			if l[1] == "" {
 				continue
 			}
-			text := strings.ReplaceAll(l[1], "\n", "\n"+strings.Repeat(" ", 19))
+			text := printable.Lines(l[1], strings.Repeat(" ", 19))
 			fmt.Fprintf(&b, "  %-7s    %-6s %s\n", "", l[0], text)
 		}
 	}

@@ -15,6 +15,8 @@ import (
 	"strings"
 
 	"github.com/moby/sys/atomicwriter"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 )
 
 // Change is one step of a [Plan].
@@ -34,9 +36,9 @@ func (p *Plan) add(action, reason string, apply func() error) {
 // Run prints each change. If apply is true, it also applies the changes, and stops at the first error.
 func (p Plan) Run(w io.Writer, apply bool) error {
 	for _, c := range p {
-		fmt.Fprintln(w, "-", c.Action)
+		printable.Fprintf(w, "- %s\n", c.Action)
 		for line := range strings.Lines(c.Reason) {
-			fmt.Fprintln(w, "   ", strings.TrimSuffix(line, "\n"))
+			printable.Fprintf(w, "    %s\n", strings.TrimSuffix(line, "\n"))
 		}
 		if apply {
 			if err := c.apply(); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/term"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
@@ -44,7 +45,7 @@ func (d *display) show(m volumeapi.Message) {
 
 func (d *display) note(format string, args ...any) {
 	d.clear()
-	fmt.Fprintf(d.out, format+"\n", args...)
+	printable.Fprintf(d.out, format+"\n", args...)
 }
 
 func (d *display) clear() {

@@ -2,13 +2,14 @@ package volume
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
+	"io"
 	"strings"
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
@@ -33,24 +34,24 @@ func (c *call) listCommand() *cobra.Command {
 		case err != nil:
 			return err
 		case *format == "json":
-			out := json.NewEncoder(cmd.OutOrStdout())
-			out.SetIndent("", "  ")
-			return out.Encode(claims)
+			return printable.WriteJSON(cmd.OutOrStdout(), claims)
 		case len(claims) == 0:
 			c.display.note("Found no local claims in %s.", cmp.Or(c.Namespace, "any namespace"))
 			return nil
 		}
-		table := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 3, ' ', 0)
-		fmt.Fprintln(table, "NAMESPACE\tCLAIM\tCLIENT\tSIZE\tUSED\tPODS\tSTATUS")
-		for _, claim := range claims {
-			fmt.Fprintln(table, strings.Join([]string{
-				claim.Namespace, claim.Name, claim.Client, volumeapi.FormatBytes(claim.Size), used(claim),
-				cmp.Or(strings.Join(claim.Pods, ","), "<none>"), cmp.Or(claim.Status, "ok"),
-			}, "\t"))
-		}
-		return table.Flush()
+		return printClaims(cmd.OutOrStdout(), claims)
 	}
 	return cmd
+}
+
+func printClaims(out io.Writer, claims []volumeapi.Claim) error {
+	table := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(table, "NAMESPACE\tCLAIM\tCLIENT\tSIZE\tUSED\tPODS\tSTATUS")
+	for _, c := range claims {
+		printable.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", c.Namespace, c.Name, c.Client,
+			volumeapi.FormatBytes(c.Size), used(c), cmp.Or(strings.Join(c.Pods, ","), "<none>"), cmp.Or(c.Status, "ok"))
+	}
+	return table.Flush()
 }
 
 func used(c volumeapi.Claim) string {

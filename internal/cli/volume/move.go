@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
@@ -73,15 +74,16 @@ func printStep(out io.Writer, number int, step *volumeapi.Step) {
 	}
 	slices.Sort(pods)
 	for _, pod := range slices.Compact(pods) {
-		fmt.Fprintf(out, "  evict pod %s/%s\n", step.Claims[0].Namespace, pod)
+		printable.Fprintf(out, "  evict pod %s/%s\n", step.Claims[0].Namespace, pod)
 	}
 	for _, c := range step.Claims {
-		if fmt.Fprintf(out, "  move claim %s/%s (%s) from %s", c.Namespace, c.Name, used(c), c.Client); step.To != "" {
-			fmt.Fprint(out, " to ", step.To)
+		printable.Fprintf(out, "  move claim %s/%s (%s) from %s", c.Namespace, c.Name, used(c), c.Client)
+		if step.To != "" {
+			printable.Fprintf(out, " to %s", step.To)
 		}
 		fmt.Fprintln(out)
 	}
 	if step.Problem != "" {
-		fmt.Fprintln(out, "  IMPOSSIBLE:", step.Problem)
+		printable.Fprintf(out, "  IMPOSSIBLE: %s\n", step.Problem)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
@@ -71,7 +72,7 @@ func (c *call) run(cmd *cobra.Command, handle func(volumeapi.Message) error) (vo
 	} else if errors.Is(err, volumeapi.ErrLost) {
 		err = fmt.Errorf("%w: run the same command again", err)
 	}
-	return volumeapi.Result{}, err
+	return volumeapi.Result{}, printable.Error(err) // it can name the files of a claim
 }
 
 func (c *call) connect(cmd *cobra.Command) error {
