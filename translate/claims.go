@@ -229,7 +229,7 @@ func (b *builder) mountClaim(c *container, m *corev1.VolumeMount, v *volume, tar
 		c.runtimeSpec.Groups[target] = *gid
 	}
 	c.task.VolumeMounts = append(c.task.VolumeMounts, &api.VolumeMount{
-		Volume: new(v.Name), Destination: new(escapeHCL(target)), ReadOnly: new(m.ReadOnly || v.readOnly),
+		Volume: new(v.Name), Destination: new(target), ReadOnly: new(m.ReadOnly || v.readOnly),
 		PropagationMode: new(propagation),
 	})
 }

@@ -61,7 +61,8 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 		return b.result()
 	}
 	if b.sandboxed() || hasSandbox(alloc.Job) { // the configuration may have changed since the pod's start
-		b.reject(c.path, "a sandboxed pod cannot have ephemeral containers, because %s: use kubectl exec", oneAtATime)
+		b.reject(c.path, "a sandboxed pod cannot have ephemeral containers, because %s: use kubectl exec, "+
+			"or kubectl debug with --copy-to and --container", oneAtATime)
 		return b.result()
 	}
 	b.newEphemeralJob(c, alloc)
@@ -75,6 +76,7 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	b.dockerTask(c)
 	b.finishTask(c)
 	b.checkTask(c)
+	b.checkVerbatim(c)
 	b.joinNamespaces(c, ec.TargetContainerName, alloc.ID)
 	if mountsHostPath {
 		// Mounting a host path requires the Docker driver's option volumes.enabled. Add a constraint, so that the user
@@ -114,10 +116,10 @@ func (b *builder) joinNamespaces(c *container, target, allocID string) {
 	pause := "container:" + assume.SandboxName(allocID)
 	switch spec := &b.pod.Spec; {
 	case spec.HostPID || b.hasInputs(): // the runtime joins the namespace, because Nomad 2.0.4 refuses pid_mode
-	case isTrue(spec.ShareProcessNamespace):
+	case b.sharesPID():
 		c.config["pid_mode"] = pause
 	case target != "":
-		c.config["pid_mode"] = "container:" + assume.ContainerName(allocID, TaskName(target))
+		c.config["pid_mode"] = "container:" + escapeHCL(assume.ContainerName(allocID, TaskName(target)))
 	}
 	if b.ownAddress() {
 		c.config["network_mode"] = pause

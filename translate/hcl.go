@@ -12,6 +12,8 @@ import (
 	"github.com/hashicorp/hcl/v2/hclwrite"
 	"github.com/hashicorp/nomad/api"
 	"github.com/zclconf/go-cty/cty"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 )
 
 // HCL formats a job as a job file for `nomad job run`. Nomad parses the output into the same job.
@@ -27,7 +29,8 @@ func HCL(job *api.Job) ([]byte, error) {
 	out := *job
 	if out.UI != nil {
 		// Write the description as a comment, because older versions of Nomad reject the ui block.
-		comment := hclwrite.Token{Type: hclsyntax.TokenComment, Bytes: []byte("# " + out.UI.Description + "\n")}
+		line := "# " + printable.Line(out.UI.Description) + "\n"
+		comment := hclwrite.Token{Type: hclsyntax.TokenComment, Bytes: []byte(line)}
 		file.Body().AppendUnstructuredTokens(hclwrite.Tokens{&comment})
 		out.UI = nil
 	}

@@ -123,10 +123,13 @@ func (b *builder) ephemeralInputs() {
 // aliasTask makes a task use the image and the environment that the agent prepares.
 func (b *builder) aliasTask(c *container, allocation string) {
 	c.runtimeSpec.Inputs = true
-	c.config["image"] = runtimespec.Alias(allocation, TaskName(c.Name))
+	c.config["image"] = runtimespec.Alias(allocation, escapeHCL(TaskName(c.Name)))
 	// Nomad tries to pull the alias if it is faster than the agent. It would not retry an error of a credential helper.
 	c.config["auth_soft_fail"] = true
-	c.task.Meta = map[string]string{"image": c.Image} // for the operator
+	// The name is only for the operator. With an invalid one, the container waits for a correction, as on a kubelet.
+	if !hasReference(c.Image) {
+		c.task.Meta = map[string]string{"image": c.Image}
+	}
 	// The runtime expands the variables. Docker only needs to know whether the image's entry point applies.
 	if len(c.Command) > 0 {
 		c.config["entrypoint"] = escapeAll(c.Command)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"time"
@@ -47,6 +48,8 @@ type builder struct {
 	guest   guest
 	inputs  []ContainerInputs
 
+	// debugCopy is the result of [isDebugCopy].
+	debugCopy bool
 	// admitted is true for [Upkeep].
 	admitted bool
 	boot     bootProblems
@@ -106,12 +109,13 @@ func Job(pod *corev1.Pod, in Inputs) (*Result, error) {
 	}
 	b.dropEmptyNetwork()
 	b.disk()
+	b.checkVerbatim(b.containers()...)
 	b.checkSandbox()
 	return b.result()
 }
 
 func newBuilder(pod *corev1.Pod, in Inputs) *builder {
-	b := &builder{pod: pod, in: in}
+	b := &builder{pod: pod, in: in, debugCopy: isDebugCopy(pod)}
 	b.items.index, b.fileItems.index, b.objects = map[string]int{}, map[string]int{}, map[objectName]objectKeys{}
 	return b
 }
@@ -232,11 +236,14 @@ func (b *builder) sidecarsEndInOrder() bool {
 	return sidecars > 1 || hook
 }
 
+// plainOwner matches the usual kinds and names of owners. The API server accepts any text for both.
+var plainOwner = regexp.MustCompile(`^\w{1,63}/[\w.:-]{1,253}$`)
+
 // description returns the text that Nomad's UI shows for the job. The job's meta block is the wrong place for this
 // text, because Nomad passes meta values to the tasks as environment variables.
 func (b *builder) description() string {
 	owner := ""
-	if ref := metav1.GetControllerOf(b.pod); ref != nil {
+	if ref := metav1.GetControllerOf(b.pod); ref != nil && plainOwner.MatchString(ref.Kind+"/"+ref.Name) {
 		owner = ", owner " + ref.Kind + "/" + ref.Name
 	}
 	return fmt.Sprintf("Kubernetes pod %s/%s%s, cluster %s, layout %d",

@@ -153,7 +153,7 @@ func (b *builder) inVariable(data string, values ...text) string {
 	if !slices.ContainsFunc(values, text.projected) {
 		return data
 	}
-	return `{{ with nomadVar "` + VariablePath(*b.job.ID) + `" }}` + data + `{{ end }}`
+	return `{{ with nomadVar ` + strconv.Quote(VariablePath(*b.job.ID)) + ` }}` + data + `{{ end }}`
 }
 
 // templateWait returns how long Nomad waits to update a template's file after a value changes. Without this setting,

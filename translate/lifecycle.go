@@ -2,6 +2,7 @@ package translate
 
 import (
 	"encoding/json"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -43,9 +44,23 @@ func (b *builder) hooks(c *container) {
 			b.note(field+".httpGet", "is not run: driver %s does not support it", b.runtime.Driver)
 		}
 	}
-	if l.StopSignal != nil {
-		c.task.KillSignal = string(*l.StopSignal)
+	switch signal := stopSignal(c); {
+	case signal == "", b.runtime.Driver == DriverQemu:
+	case slices.Contains(nomadSignals, signal):
+		c.task.KillSignal = signal
+	default:
+		b.note(c.path+".lifecycle.stopSignal",
+			"Nomad does not know %s: if Nomad stops the container instead of the agent, it sends the default signal", signal)
 	}
+}
+
+func stopSignal(c *container) string { return string(firstSet(firstSet(c.Lifecycle).StopSignal)) }
+
+// nomadSignals are in the attribute os.signals of a Linux client. Nomad places no task with another kill signal.
+var nomadSignals = []string{
+	"SIGABRT", "SIGALRM", "SIGBUS", "SIGCONT", "SIGFPE", "SIGHUP", "SIGILL", "SIGINT", "SIGIO", "SIGIOT", "SIGKILL",
+	"SIGPIPE", "SIGPROF", "SIGQUIT", "SIGSEGV", "SIGSTOP", "SIGSYS", "SIGTERM", "SIGTRAP", "SIGTSTP", "SIGTTIN",
+	"SIGTTOU", "SIGUSR1", "SIGUSR2", "SIGWINCH", "SIGXCPU", "SIGXFSZ",
 }
 
 // HookRuns reports whether the agent will run the hook. The result is false for a nil hook, a tcpSocket hook, and all
@@ -102,7 +117,7 @@ func BlocksNext(pod *corev1.Pod, i int, driver string) bool {
 func (b *builder) forAgent(c *container) json.RawMessage {
 	spec := WithVMStartupProbe(b.pod, c.Container)
 	out := podspec.Container{
-		Name: c.Name, StopSignal: c.task.KillSignal, Grace: int64(b.gracePeriod() / time.Second),
+		Name: c.Name, StopSignal: stopSignal(c), Grace: int64(b.gracePeriod() / time.Second),
 		Restarts:    RestartsAfter(b.pod, c.Container, c.init, 1),
 		HostNetwork: b.pod.Spec.HostNetwork || b.in.Node.Network == NetworkHost,
 	}

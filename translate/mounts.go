@@ -109,7 +109,7 @@ func (b *builder) mountTarget(c *container, m *corev1.VolumeMount, field string)
 		b.reject(field, "mount path %q is not valid", m.MountPath)
 		return "", false
 	}
-	return c.mountPoint(target), true
+	return c.mountPoint(b.volumes[m.Name], target), true
 }
 
 // mountByRuntime instructs the runtime to mount the volume. Docker does not see this mount. The job contains no host

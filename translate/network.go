@@ -3,6 +3,7 @@ package translate
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 
@@ -143,9 +144,12 @@ func (b *builder) dns() *api.DNSConfig {
 		if len(d.Servers) == 0 && policy != corev1.DNSNone && len(c.Nameservers) > 0 {
 			b.note("spec.dnsConfig", "replaces the client's name servers instead of adding to them")
 		}
-		d.Servers = unique(append(d.Servers, c.Nameservers...))
+		d.Servers = withNameservers(d.Servers, c.Nameservers)
 		d.Searches = unique(append(d.Searches, c.Searches...))
 		d.Options = mergeOptions(d.Options, c.Options)
+		if len(strings.Join(mergeOptions(nil, c.Options), " ")) > maxOptionChars {
+			b.reject("spec.dnsConfig.options", "have more than %d characters: use fewer", maxOptionChars)
+		}
 	}
 	b.dnsLimits(d)
 	if len(d.Servers)+len(d.Searches)+len(d.Options) == 0 {
@@ -153,6 +157,20 @@ func (b *builder) dns() *api.DNSConfig {
 	}
 	return d
 }
+
+// withNameservers returns the name servers of the virtual node, and then those of the pod. The pod network puts the
+// client's cache, which has a link-local address, before the cluster's DNS. A kubelet's pod has only the latter. So the
+// cache is left out if the pod needs its place.
+func withNameservers(cluster, own []string) []string {
+	all := unique(slices.Concat(cluster, own))
+	if len(cluster) > 1 && len(all) > maxNameservers && net.ParseIP(cluster[0]).IsLinkLocalUnicast() {
+		return unique(slices.Concat(cluster[1:], own))
+	}
+	return all
+}
+
+// maxOptionChars limits the options of resolv.conf, which Nomad writes for each container. Kubernetes has no limit.
+const maxOptionChars = 4096
 
 // The kubelet's limits for resolv.conf (pkg/apis/core/validation).
 const (
@@ -222,10 +240,16 @@ func mergeOptions(base []string, add []corev1.PodDNSConfigOption) []string {
 // maxHostname is the kernel's limit for a host name, in bytes.
 const maxHostname = 64
 
+// maxLabel is the length of the longest part of a DNS name.
+const maxLabel = 63
+
 // hostname returns the pod's host name, as the kubelet's GeneratePodHostNameAndDomain does.
 func (b *builder) hostname() string {
 	spec := &b.pod.Spec
 	if o := spec.HostnameOverride; o != nil && *o != "" {
+		if len(*o) > maxLabel && !strings.Contains(*o, ".") {
+			b.reject("spec.hostnameOverride", "Nomad accepts at most %d characters without a dot: shorten it", maxLabel)
+		}
 		return *o
 	}
 	short := b.shortHostname()
@@ -247,8 +271,8 @@ func (b *builder) shortHostname() string {
 		return b.pod.Spec.Hostname
 	}
 	h := b.pod.Name
-	if len(h) > 63 {
-		h = strings.TrimRight(h[:63], "-.")
+	if len(h) > maxLabel {
+		h = strings.TrimRight(h[:maxLabel], "-.")
 	}
 	return h
 }

@@ -103,6 +103,12 @@ func (b *builder) placementRules(annotation string) []placementRule {
 		case needsValue == (r.Value == ""):
 			verb := map[bool]string{true: "requires a value", false: "must have no value"}
 			b.reject(field, "entry %d: operator %s %s", i+1, r.Operator, verb[needsValue])
+		case !needsValue && annotation == AnnotationAffinities:
+			b.reject(field, "entry %d: an affinity cannot have operator %s: compare the attribute with a value", i+1, r.Operator)
+		default:
+			if err := r.checkValue(); err != nil {
+				b.reject(field, "entry %d: %v", i+1, err)
+			}
 		}
 	}
 	return out

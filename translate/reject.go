@@ -31,9 +31,7 @@ func (b *builder) checkPod() {
 	if spec.HostUsers != nil && !*spec.HostUsers {
 		b.reject("spec.hostUsers", "user namespaces for pods are not supported on Nomad: remove hostUsers: false")
 	}
-	if isTrue(spec.ShareProcessNamespace) && !b.ownAddress() {
-		b.reject("spec.shareProcessNamespace", "requires a pod that does not use the client's network")
-	}
+	b.checkSharedProcesses()
 	b.checkPodResources()
 	if len(spec.ResourceClaims) > 0 {
 		b.reject("spec.resourceClaims", "dynamic resource allocation is not supported")

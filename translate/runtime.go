@@ -80,12 +80,13 @@ func (b *builder) constrain(k api.Constraint) {
 }
 
 // mountPoint returns the path where Docker must mount a volume. Usually, that is the path from the pod spec.
-func (c *container) mountPoint(target string) string {
-	if !slices.Contains(reservedMounts, target) {
+func (c *container) mountPoint(v *volume, target string) string {
+	expanded := v.requested && hasReference(target)
+	if !slices.Contains(reservedMounts, target) && !expanded {
 		return target
 	}
-	// The path is in use, and Docker rejects two mounts at one path. So use a temporary path. The runtime later moves
-	// the volume to the right place.
+	// Docker rejects a second mount at a path that is in use, and Nomad expands the path of a volume that it mounts. So
+	// use a temporary path. The runtime later moves the volume to the right place.
 	if c.runtimeSpec.Moved == nil {
 		c.runtimeSpec.Moved = map[string]string{}
 	}

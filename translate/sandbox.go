@@ -50,7 +50,11 @@ func (b *builder) checkSandbox() {
 	}
 	spec := &b.pod.Spec
 	if len(spec.Containers) > 1 {
-		b.reject("spec.containers", "a sandboxed pod can have only one, because %s: use separate pods", oneAtATime)
+		fix := "use separate pods"
+		if b.debugCopy {
+			fix += ", or let kubectl debug change the pod's own container with --container"
+		}
+		b.reject("spec.containers", "a sandboxed pod can have only one, because %s: %s", oneAtATime, fix)
 	}
 	if b.in.Node.Network == NetworkHost {
 		b.reject("spec.runtimeClassName", "a sandbox requires its own address, but pods of virtual node %s use the "+
@@ -59,7 +63,7 @@ func (b *builder) checkSandbox() {
 	b.notInSandbox(spec.HostNetwork, "spec.hostNetwork")
 	b.notInSandbox(spec.HostPID, "spec.hostPID")
 	b.notInSandbox(spec.HostIPC, "spec.hostIPC")
-	b.notInSandbox(isTrue(spec.ShareProcessNamespace), "spec.shareProcessNamespace")
+	b.notInSandbox(isTrue(spec.ShareProcessNamespace) && !b.debugCopy, "spec.shareProcessNamespace")
 	for _, v := range b.pod.Spec.Volumes {
 		b.notInSandbox(v.HostPath != nil, "spec.volumes["+v.Name+"].hostPath")
 	}

@@ -154,9 +154,7 @@ func (b *builder) capabilities(c *container, caps *corev1.Capabilities) {
 			// containerd drops a capability that is in both lists, and Docker would add it.
 		case ok:
 			add = append(add, a)
-		case name == "SYS_PTRACE" && ephemeral(b.pod, c.Name) != nil:
-			// kubectl debug requests SYS_PTRACE by default, and waits forever if its container is rejected. So run the
-			// container without this capability.
+		case name == ptrace && b.debugs(c):
 			b.note(c.path+".securityContext.capabilities.add",
 				"the container runs without SYS_PTRACE: to allow it, add it to virtualNodes[].hostAccess.capabilities")
 		default:
@@ -244,7 +242,7 @@ var safeSysctls = []string{
 
 // sharesPID reports whether the containers join the PID namespace of the pod's sandbox.
 func (b *builder) sharesPID() bool {
-	return isTrue(b.pod.Spec.ShareProcessNamespace) && !b.pod.Spec.HostPID && b.ownAddress()
+	return isTrue(b.pod.Spec.ShareProcessNamespace) && !b.pod.Spec.HostPID && b.ownAddress() && !b.sandboxed()
 }
 
 // namespaces configures the namespaces that the container shares with its pod or with the client.
