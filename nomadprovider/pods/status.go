@@ -113,7 +113,7 @@ func (c *Controller) nomadAnnotations(p *pass, status *corev1.PodStatus) map[str
 	if owner != nil && owner.Kind == "ReplicaSet" && p.pod.Annotations[corev1.PodDeletionCost] == "" {
 		out[corev1.PodDeletionCost] = "-100"
 	}
-	return out
+	return ifRoom(p.pod, out)
 }
 
 func statusPatch(pod *corev1.Pod, status corev1.PodStatus, annotations map[string]string) ([]byte, error) {
