@@ -1,15 +1,12 @@
 // Package diskusage measures directories that a pod controls. It follows no symbolic link, enters no mount, and opens
 // only directories. Its time is linear, and its memory and descriptors are bounded. Paths may be longer than the
 // kernel's limit.
-//
-// It does not use package safedir, which cannot return from a directory to a parent that it has closed.
 package diskusage
 
 import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -19,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/dirwalk"
 )
 
 const (
@@ -28,10 +27,8 @@ const (
 	timeout = time.Minute
 	// manyEntries is the size from which a timeout is the fault of the tree, and not of a stalled disk.
 	manyEntries = 1_000_000
-	// openLevels is how many levels keep their descriptors while the walk is below them.
-	openLevels = 32
-	// batchBytes is how much of a directory is read at once.
-	batchBytes = 2048
+	// mostBlocks limits [walk.linked] to a few MiB.
+	mostBlocks = 200_000
 )
 
 // LimitError says which limit of the measurement a tree exceeds.
@@ -58,16 +55,19 @@ func Of(ctx context.Context, path string, skip ...string) (Usage, error) {
 	if err != nil {
 		return Usage{}, unlessChanged(err)
 	}
-	top := &directory{fd: fd}
-	defer top.close()
+	w := walk{skip: skip, linked: map[uint64]uint64{}}
+	if err := w.dirs.Push(fd); err != nil {
+		return Usage{}, err
+	}
+	defer w.dirs.Close()
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return Usage{}, err
 	}
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	w := walk{Usage: Usage{st.Dev, st.Blocks * 512, 1}, skip: skip, linked: map[uint64]struct{}{}}
-	w.list(limited, top)
+	w.Usage = Usage{st.Dev, st.Blocks * 512, 1}
+	w.list(limited)
 	if limited.Err() != nil && ctx.Err() == nil && w.entries > manyEntries {
 		w.limit = ErrTooMany
 	}
@@ -112,26 +112,13 @@ func OfEach(ctx context.Context, path string) (each map[string]Usage, inodes int
 type walk struct {
 	Usage
 	skip []string
-	// linked has the inodes with several names that are already counted. Beyond manyEntries, each name counts.
-	linked  map[uint64]struct{}
+	// linked has a bit for each inode with several names that is already counted, in blocks of 64 numbers. Beyond
+	// mostBlocks, each name counts.
+	linked  map[uint64]uint64
 	entries int
 	// limit is the exceeded limit, and err the first other error. The walk continues after both.
 	limit, err error
-	buffer     [batchBytes]byte
-}
-
-// directory is one level of a walk.
-type directory struct {
-	fd    int // -1 while it is closed
-	depth int
-	inode uint64
-}
-
-func (d *directory) close() {
-	if d.fd >= 0 {
-		_ = unix.Close(d.fd) // nothing was written
-		d.fd = -1
-	}
+	dirs       dirwalk.Stack
 }
 
 // ok records an error, and reports whether there was none.
@@ -140,78 +127,53 @@ func (w *walk) ok(err error) bool {
 	return err == nil
 }
 
-// open opens d by its name in another directory. It fails if that name now belongs to something else.
-func (w *walk) open(d, from *directory, name string) bool {
-	fd, err := unix.Openat(from.fd, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+// enter enters a subdirectory. It fails if the name now belongs to something else.
+func (w *walk) enter(name string, inode uint64) bool {
+	fd, err := unix.Openat(w.dirs.FD(), name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if !w.ok(err) {
 		return false
 	}
 	var st unix.Stat_t
-	if d.fd = fd; !w.ok(unix.Fstat(fd, &st)) || st.Dev != w.Device || st.Ino != d.inode {
-		d.close()
+	if !w.ok(unix.Fstat(fd, &st)) || st.Dev != w.Device || st.Ino != inode {
+		_ = unix.Close(fd) // nothing was written
+		return false
 	}
-	return d.fd >= 0
+	return w.ok(w.dirs.Push(fd))
 }
 
-// list counts the entries of a directory.
-func (w *walk) list(ctx context.Context, d *directory) {
-	for {
-		n, err := unix.Getdents(d.fd, w.buffer[:])
-		if !w.ok(err) || n == 0 {
-			return
+// list counts the entries of the current directory.
+func (w *walk) list(ctx context.Context) {
+	_ = w.dirs.Each(func(name string) error { // [Of] looks at the context itself
+		if w.dirs.Depth() > 0 || !slices.Contains(w.skip, name) {
+			w.add(ctx, name)
 		}
-		var next int64
-		if d.depth >= openLevels {
-			if next, err = unix.Seek(d.fd, 0, io.SeekCurrent); !w.ok(err) {
-				return
-			}
-		}
-		_, _, names := unix.ParseDirent(w.buffer[:n], -1, nil)
-		for _, name := range names {
-			if d.depth > 0 || !slices.Contains(w.skip, name) {
-				w.add(ctx, d, name)
-			}
-			if d.fd < 0 || ctx.Err() != nil {
-				return
-			}
-		}
-		if d.depth >= openLevels { // the descriptor may be a new one
-			if _, err := unix.Seek(d.fd, next, io.SeekStart); !w.ok(err) {
-				return
-			}
-		}
-	}
+		return ctx.Err()
+	}, func(err error) error { w.ok(err); return nil })
 }
 
-// add counts one entry. It leaves the parent closed if the pod has moved the way back to it.
-func (w *walk) add(ctx context.Context, parent *directory, name string) {
+// add counts one entry.
+func (w *walk) add(ctx context.Context, name string) {
 	w.entries++
 	var st unix.Statx_t
-	if !w.ok(unix.Statx(parent.fd, name, unix.AT_SYMLINK_NOFOLLOW|statFlags, unix.STATX_BASIC_STATS, &st)) {
+	if !w.ok(unix.Statx(w.dirs.FD(), name, unix.AT_SYMLINK_NOFOLLOW|statFlags, unix.STATX_BASIC_STATS, &st)) {
 		return
 	}
-	if _, counted := w.linked[st.Ino]; counted || device(&st) != w.Device ||
-		st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
+	block, bit := st.Ino/64, uint64(1)<<(st.Ino%64)
+	if w.linked[block]&bit != 0 || device(&st) != w.Device || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
 		return
 	}
 	w.Bytes += int64(st.Blocks) * 512
 	w.Inodes++
-	child := directory{depth: parent.depth + 1, inode: st.Ino}
 	switch {
 	case st.Mode&unix.S_IFMT != unix.S_IFDIR:
-		if st.Nlink > 1 && len(w.linked) < manyEntries {
-			w.linked[st.Ino] = struct{}{}
+		if st.Nlink > 1 && (len(w.linked) < mostBlocks || w.linked[block] != 0) {
+			w.linked[block] |= bit
 		}
-	case child.depth > MaxDepth:
+	case w.dirs.Depth() == MaxDepth:
 		w.limit = ErrTooDeep
-	case w.open(&child, parent, name):
-		defer child.close()
-		if parent.depth >= openLevels {
-			parent.close()
-		}
-		if w.list(ctx, &child); parent.fd < 0 && child.fd >= 0 {
-			w.open(parent, &child, "..")
-		}
+	case w.enter(name, st.Ino):
+		w.list(ctx)
+		w.ok(w.dirs.Pop())
 	}
 }
 
@@ -220,9 +182,10 @@ const statFlags = unix.AT_NO_AUTOMOUNT | unix.AT_STATX_DONT_SYNC
 
 func device(st *unix.Statx_t) uint64 { return unix.Mkdev(st.Dev_major, st.Dev_minor) }
 
-// unlessChanged drops an error that only says that the pod has removed or replaced a file.
+// unlessChanged drops an error that only says that the pod has removed, replaced or moved a file.
 func unlessChanged(err error) error {
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) ||
+		errors.Is(err, dirwalk.ErrMoved) {
 		return nil
 	}
 	return err

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/dirwalk"
 )
 
 func TestOfEach(t *testing.T) {
@@ -74,13 +76,13 @@ func nest(t *testing.T, path string, levels, width int) {
 func TestDeepTrees(t *testing.T) {
 	const width = 500
 	dir := t.TempDir()
-	levels := map[string]int{"wide": 2 * openLevels, "at": MaxDepth, "beyond": MaxDepth + 1}
+	levels := map[string]int{"wide": 2 * dirwalk.OpenLevels, "at": MaxDepth, "beyond": MaxDepth + 1}
 	for name, n := range levels {
 		nest(t, filepath.Join(dir, name), n, width)
 	}
 	var old unix.Rlimit
 	if err := errors.Join(unix.Getrlimit(unix.RLIMIT_NOFILE, &old),
-		unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 2 * openLevels, Max: old.Max})); err != nil {
+		unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 2 * dirwalk.OpenLevels, Max: old.Max})); err != nil {
 		t.Fatal(err)
 	}
 	defer unix.Setrlimit(unix.RLIMIT_NOFILE, &old)

@@ -6,6 +6,7 @@
 package fsgroup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,17 +16,26 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/dirwalk"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 )
 
 const (
 	// fileBits and dirBits are added to the modes.
 	fileBits = 0o660
 	dirBits  = 0o770 | unix.S_ISGID
-	// maxDepth bounds the open descriptors. A kubelet gets no deeper, because it uses paths.
+	// maxDepth bounds the memory of a walk. A kubelet gets no deeper, because it uses paths.
 	maxDepth = unix.PathMax / 2
 )
 
 var errTooDeep = fmt.Errorf("it is below more than %d directories", maxDepth)
+
+// walks bounds the descriptors and threads of all walks together.
+var walks = share.NewSemaphore(256, namespaceWalks)
+
+const namespaceWalks = 16
 
 // Change is what a pod's security context asks for.
 type Change struct {
@@ -44,7 +54,8 @@ type Result struct {
 	Reason  error
 }
 
-// Apply changes a directory and all that is below it. It follows the links in the path itself.
+// Apply changes a directory and all that is below it. It follows the links in the path itself. It waits while the
+// [tenant] has too many other walks.
 //
 // After an error or a crash, a call with OnRootMismatch skips the volume only if its top directory had this very group
 // before.
@@ -66,24 +77,29 @@ func Apply(ctx context.Context, dir string, c Change) (Result, error) {
 	if c.OnRootMismatch && hasGroup && st.Mode&dirBits == dirBits {
 		return Result{}, nil
 	}
+	release, err := walks.Acquire(ctx, tenant.Of(ctx), 1)
+	if err != nil {
+		return Result{}, err
+	}
+	defer release()
 	if !hasGroup && st.Mode&unix.S_ISGID != 0 {
 		// From now on, the volume is not complete for its former group either.
 		if err := chmod(top, st.Mode&^unix.S_ISGID); err != nil && !refusal(err) {
 			return Result{}, &fs.PathError{Op: "chmod", Path: dir, Err: err}
 		}
 	}
-	err = w.visit(ctx, top, ".", 0)
+	err = w.visit(ctx, top, ".")
 	return w.Result, err
 }
 
 type walk struct {
 	Change
 	Result
-	buffer [4096]byte
+	dirs dirwalk.Stack
 }
 
 // visit changes one entry of a directory, after all that is below the entry.
-func (w *walk) visit(ctx context.Context, parent int, name string, depth int) error {
+func (w *walk) visit(ctx context.Context, parent int, name string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -98,41 +114,47 @@ func (w *walk) visit(ctx context.Context, parent int, name string, depth int) er
 	if err != nil {
 		return w.judge(name, err)
 	}
-	defer unix.Close(fd)
 	var st unix.Stat_t
 	if err = unix.Fstat(fd, &st); err == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR {
-		if err := w.list(ctx, fd, name, depth); err != nil {
-			return err
+		var dir int
+		if dir, err = w.open(fd); err == nil {
+			_ = unix.Close(fd) // nothing was written
+			return w.descend(ctx, dir, name)
 		}
-		err = unix.Fstat(fd, &st) // much time may have passed
+		if err := w.judge(name, err); err != nil {
+			return errors.Join(err, unix.Close(fd))
+		}
+		err = nil // the directory itself may still change
 	}
+	defer unix.Close(fd)
 	if err == nil {
 		err = w.change(fd, &st)
 	}
 	return w.judge(name, err)
 }
 
-func (w *walk) list(ctx context.Context, pinned int, name string, depth int) error {
-	if depth > maxDepth {
-		return w.judge(name, errTooDeep)
+func (w *walk) open(pinned int) (int, error) {
+	if w.dirs.Depth() == maxDepth {
+		return -1, errTooDeep
 	}
-	fd, err := retry(func() (int, error) { return unix.Openat(pinned, ".", unix.O_RDONLY|unix.O_CLOEXEC, 0) })
-	if err != nil {
-		return w.judge(name, err)
+	return retry(func() (int, error) { return unix.Openat(pinned, ".", unix.O_RDONLY|unix.O_CLOEXEC, 0) })
+}
+
+// descend changes the entries of an open directory, and then the directory. It closes the descriptor.
+func (w *walk) descend(ctx context.Context, dir int, name string) error {
+	failed := func(err error) error { return w.judge(name, err) }
+	if err := w.dirs.Push(dir); err != nil {
+		return failed(err)
 	}
-	defer unix.Close(fd)
-	for {
-		n, err := retry(func() (int, error) { return unix.Getdents(fd, w.buffer[:]) })
-		if err != nil || n == 0 {
-			return w.judge(name, err)
+	err := w.dirs.Each(func(entry string) error { return w.visit(ctx, w.dirs.FD(), entry) }, failed)
+	if err == nil {
+		var st unix.Stat_t
+		if err = unix.Fstat(w.dirs.FD(), &st); err == nil {
+			err = w.change(w.dirs.FD(), &st)
 		}
-		_, _, entries := unix.ParseDirent(w.buffer[:n], -1, nil)
-		for _, entry := range entries {
-			if err := w.visit(ctx, fd, entry, depth+1); err != nil {
-				return err
-			}
-		}
+		err = failed(err)
 	}
+	return cmp.Or(err, failed(w.dirs.Pop()))
 }
 
 // change writes nothing to a file that is right already.

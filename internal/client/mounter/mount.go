@@ -11,6 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/fsgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mountdirs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 )
 
@@ -32,7 +33,8 @@ const (
 // wish is the latest description of a volume.
 type wish struct {
 	podmount.Volume
-	vm bool
+	vm        bool
+	namespace string
 }
 
 // mount is one volume of one pod.
@@ -122,7 +124,7 @@ func (t *mount) attempt(ctx context.Context, w *wish) (err error) {
 		}
 	}
 	if err == nil && w.Group != nil && !w.Group.DriverOnly && !grouped && !w.ReadOnly {
-		err = t.setGroup(ctx, dir, w.Group)
+		err = t.setGroup(tenant.With(ctx, w.namespace), dir, w.Group)
 	}
 	return err
 }

@@ -90,7 +90,7 @@ func (m *Manager) Set(allocation string, r podmount.Request) error {
 		case <-updates:
 		default:
 		}
-		updates <- wish{Volume: v, vm: r.VM}
+		updates <- wish{Volume: v, vm: r.VM, namespace: r.Namespace}
 	}
 	return m.storeLocked(p)
 }

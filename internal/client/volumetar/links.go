@@ -3,17 +3,30 @@ package volumetar
 import (
 	"errors"
 
-	"golang.org/x/sync/semaphore"
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
 )
 
-// linkMemory is what all tables of the process may take together, in bytes.
-var linkMemory = semaphore.NewWeighted(64 << 20)
+// linkMemory is what the tables of the process may take, in steps of linkStep bytes.
+var linkMemory = share.NewSemaphore(96, 64)
+
+const linkStep = 1 << 20
 
 var errLinks = errors.New("too many files have several hard links: see the limits in docs/volume-command.md")
 
 // links has the files of which a walk has seen some names, but not all.
-type links map[inode]*linked
+type links struct {
+	files     map[inode]*linked
+	namespace string
+	bytes     int64
+	// steps releases the steps of linkMemory.
+	steps []func()
+}
+
+func newLinks(namespace string) *links {
+	return &links{files: map[inode]*linked{}, namespace: namespace}
+}
 
 // inode has the time of the last change, because a writer can delete a file and get its number for another.
 type inode struct {
@@ -31,32 +44,36 @@ func (l *linked) cost() int64 { return int64(len(l.name)) + 96 }
 
 func inodeOf(st *unix.Stat_t) inode { return inode{uint64(st.Dev), st.Ino, st.Ctim} }
 
-func (all links) add(st *unix.Stat_t, name string, d digest) error {
+func (all *links) add(st *unix.Stat_t, name string, d digest) error {
 	if st.Nlink < 2 || st.Mode&unix.S_IFMT == unix.S_IFDIR {
 		return nil
 	}
 	l := &linked{name, d, uint64(st.Nlink) - 1}
-	if !linkMemory.TryAcquire(l.cost()) {
-		return errLinks
+	if all.bytes += l.cost(); all.bytes > int64(len(all.steps))*linkStep {
+		release, ok := linkMemory.TryAcquire(all.namespace, 1)
+		if !ok {
+			return errLinks
+		}
+		all.steps = append(all.steps, release)
 	}
-	all[inodeOf(st)] = l
+	all.files[inodeOf(st)] = l
 	return nil
 }
 
 // take counts a name of a file. It returns nil for the first one.
-func (all links) take(st *unix.Stat_t) *linked {
-	l := all[inodeOf(st)]
+func (all *links) take(st *unix.Stat_t) *linked {
+	l := all.files[inodeOf(st)]
 	if l != nil {
 		if l.unseen--; l.unseen == 0 {
-			delete(all, inodeOf(st))
-			linkMemory.Release(l.cost())
+			delete(all.files, inodeOf(st))
+			all.bytes -= l.cost()
 		}
 	}
 	return l
 }
 
-func (all links) release() {
-	for _, l := range all {
-		linkMemory.Release(l.cost())
+func (all *links) release() {
+	for _, release := range all.steps {
+		release()
 	}
 }

@@ -12,6 +12,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/dirwalk"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 )
 
 const openDir = unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC
@@ -45,7 +48,8 @@ type packer struct {
 	live   bool
 	digest digest
 	top    *entry
-	links  links
+	links  *links
+	dirs   dirwalk.Stack
 	buffer []byte
 	// descriptors is /proc/self/fd.
 	descriptors int
@@ -61,7 +65,7 @@ func (p *packer) walk(dir string) error {
 		return err
 	}
 	defer unix.Close(p.descriptors)
-	p.links, p.buffer = links{}, make([]byte, bufferSize)
+	p.links, p.buffer = newLinks(tenant.Of(p.ctx)), make([]byte, bufferSize)
 	defer p.links.release()
 	return p.visit(top, ".", ".")
 }
@@ -80,16 +84,28 @@ func (p *packer) visit(parent int, name, path string) error {
 	} else if err != nil {
 		return at(path, err)
 	}
-	defer unix.Close(fd)
 	if err := p.add(fd, &st, path); err != nil {
+		return at(path, errors.Join(err, unix.Close(fd)))
+	}
+	if st.Mode&unix.S_IFMT != unix.S_IFDIR {
+		defer unix.Close(fd)
+		return p.checkUnchanged(fd, &st, path)
+	}
+	if err := p.dirs.Push(fd); err != nil {
 		return at(path, err)
 	}
-	if st.Mode&unix.S_IFMT == unix.S_IFDIR {
-		if err := p.children(fd, path); err != nil {
-			return err
-		}
+	if err = p.children(path); err == nil {
+		err = p.checkUnchanged(p.dirs.FD(), &st, path)
 	}
-	if before := st.Ctim; p.out != nil && !p.live && (unix.Fstat(fd, &st) != nil || st.Ctim != before) {
+	if left := p.dirs.Pop(); err == nil && left != nil {
+		return at(path, left)
+	}
+	return err
+}
+
+func (p *packer) checkUnchanged(fd int, before *unix.Stat_t, path string) error {
+	var now unix.Stat_t
+	if p.out != nil && !p.live && (unix.Fstat(fd, &now) != nil || now.Ctim != before.Ctim) {
 		return at(path, errChanged)
 	}
 	return nil
@@ -117,21 +133,13 @@ func (p *packer) open(parent int, name string, st *unix.Stat_t) (int, error) {
 	return unix.Openat(p.descriptors, strconv.Itoa(pinned), unix.O_NONBLOCK|unix.O_NOATIME|unix.O_CLOEXEC, 0)
 }
 
-func (p *packer) children(dir int, path string) error {
-	for {
-		n, err := unix.Getdents(dir, p.buffer[:page])
-		if n == 0 || p.live && errors.Is(err, unix.ENOENT) {
+func (p *packer) children(path string) error {
+	return p.dirs.Each(func(name string) error { return p.visit(p.dirs.FD(), name, path+"/"+name) }, func(err error) error {
+		if p.live && errors.Is(err, unix.ENOENT) {
 			return nil
-		} else if err != nil {
-			return at(path, err)
 		}
-		_, _, names := unix.ParseDirent(p.buffer[:n], -1, nil)
-		for _, name := range names {
-			if err := p.visit(dir, name, path+"/"+name); err != nil {
-				return err
-			}
-		}
-	}
+		return at(path, err)
+	})
 }
 
 func (p *packer) add(fd int, st *unix.Stat_t, path string) (err error) {

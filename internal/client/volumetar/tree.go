@@ -8,16 +8,22 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/dirwalk"
 )
 
-// A tree is the directory that [Unpack] fills. It keeps the directories on the way to the latest entry open. It reaches
+// A tree is the directory that [Unpack] fills. It remembers the directories on the way to the latest entry. It reaches
 // each by one name from its parent, and never through a symbolic link.
-type tree struct{ levels []*level }
+type tree struct {
+	levels []*level
+	dirs   dirwalk.Stack
+}
 
-// A level is an open directory.
+// A level is one of those directories.
 type level struct {
 	name string
-	fd   int
+	// fd is valid in the first level and in the last.
+	fd int
 	// modified is set again when the directory is left, because each new entry changes it.
 	modified unix.Timespec
 	// hasACL is true if new entries inherit an ACL.
@@ -45,6 +51,9 @@ func (t *tree) push(parent int, name string) error {
 		return errors.Join(err, unix.Close(fd))
 	}
 	size, _ := unix.Fgetxattr(fd, defaultACL, nil) // -1 if there is none
+	if err := t.dirs.Push(fd); err != nil {
+		return err
+	}
 	t.levels = append(t.levels, &level{name: strings.Clone(name), fd: fd, modified: st.Mtim, hasACL: size > 0})
 	return nil
 }
@@ -58,9 +67,10 @@ func (t *tree) enter(names []string) (*level, error) {
 	for len(t.levels) > keep {
 		l := t.last()
 		t.levels = t.levels[:len(t.levels)-1]
-		if err := cmp.Or(l.touch(".", l.modified), unix.Close(l.fd)); err != nil {
+		if err := cmp.Or(l.touch(".", l.modified), t.dirs.Pop()); err != nil {
 			return nil, err
 		}
+		t.last().fd = t.dirs.FD()
 	}
 	for _, name := range names {
 		in := t.last()
@@ -87,11 +97,7 @@ func (t *tree) finish() error {
 	return top.touch(".", top.modified)
 }
 
-func (t *tree) close() {
-	for _, l := range t.levels {
-		unix.Close(l.fd)
-	}
-}
+func (t *tree) close() { t.dirs.Close() }
 
 // link creates a hard link to an earlier entry.
 func (t *tree) link(in *level, name string, target []string) error {

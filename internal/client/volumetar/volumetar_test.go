@@ -222,11 +222,12 @@ func TestPackRefuses(t *testing.T) {
 	}
 	must(t, os.WriteFile(dir+"/f", make([]byte, 4*bufferSize), 0o600), os.Link(dir+"/f", dir+"/g"))
 	fails(truncater(dir+"/f"), "has changed")
-	if !linkMemory.TryAcquire(64 << 20) {
+	release, ok := linkMemory.TryAcquire("", 64)
+	if !ok {
 		t.Fatal("an earlier walk has kept memory")
 	}
 	fails(io.Discard, "hard links")
-	linkMemory.Release(64 << 20)
+	release()
 	must(t, os.Mkdir(dir+"/m", 0o700), unix.Mount(t.TempDir(), dir+"/m", "", unix.MS_BIND, ""))
 	fails(io.Discard, "mount point")
 	root, err := os.OpenRoot(dir)

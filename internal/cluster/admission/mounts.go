@@ -28,7 +28,7 @@ func (r *Record) addMounts(pod *corev1.Pod, in translate.Inputs, mounts []podmou
 func (r Record) MountRequest(pod *corev1.Pod, in translate.Inputs) podmount.Request {
 	in.Node = r.Node(pod, in.Node)
 	current := translate.Mounts(r.Pod(pod), in)
-	request := podmount.Request{Pod: string(pod.UID), VM: r.Driver == translate.DriverQemu}
+	request := podmount.Request{Pod: string(pod.UID), Namespace: pod.Namespace, VM: r.Driver == translate.DriverQemu}
 	for _, id := range r.Mounts {
 		v := podmount.Volume{
 			ID: id, Name: id, Pending: "its claim or PersistentVolume was deleted or replaced: restore it, or delete the pod",

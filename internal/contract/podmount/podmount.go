@@ -36,6 +36,8 @@ type Request struct {
 	// Pod is the pod's UID.
 	Pod     string   `json:"pod"`
 	Volumes []Volume `json:"volumes"`
+	// Namespace is the pod's. An older nomad-kubelet omits it.
+	Namespace string `json:"namespace,omitempty"`
 	// VM is true if qemu opens files in the volumes.
 	VM bool `json:"vm,omitempty"`
 	// Ephemeral has the allocations of the pod's ephemeral containers. No other allocation gets the pod's mounts.
