@@ -69,7 +69,7 @@ func (s *Server) receive(ctx context.Context, j *job) (r volumeapi.Result, err e
 	if j.Size == 0 {
 		o.FreeBytes, o.FreeInodes, fix = j.Reserve.Bytes, j.Reserve.Inodes, "free some space, or use another client"
 	}
-	summary, err := volumetar.Unpack(ctx, j.conn.Archive(), staging.Dir, o)
+	summary, err := volumetar.Unpack(ctx, archive{j.conn.Archive(), j}, staging.Dir, o)
 	if errors.Is(err, syscall.ENOSPC) {
 		return r, fmt.Errorf("%w: %s", err, fix)
 	} else if err != nil {

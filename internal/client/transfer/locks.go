@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
@@ -17,8 +18,8 @@ import (
 // patience is how long a job waits for a volume. A lock ends a moment after its pod, and a job after its caller.
 const patience = 30 * time.Second
 
-// maxJobs bounds the memory of the agent.
-const maxJobs = 12
+// The agent takes part in at most maxCopies, which bounds its memory. One namespace can have namespaceCopies of them.
+const maxCopies, namespaceCopies = 24, 12
 
 // ErrBusy means that another job has a volume.
 var ErrBusy = errors.New("another copy of the volume has not ended: try again later")
@@ -51,6 +52,9 @@ func (s *Server) dismiss(j *job) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running = slices.DeleteFunc(s.running, func(other *job) bool { return other == j })
+	if j.leave != nil {
+		j.leave()
+	}
 	close(j.done)
 }
 
@@ -59,10 +63,16 @@ func (s *Server) admit(j *job) error {
 	defer s.mu.Unlock()
 	if slices.Contains(s.ended, s.markOf(j)) {
 		return errors.New("the move has ended")
-	} else if len(s.running) >= maxJobs {
-		return fmt.Errorf("%d copies are running there: try again later", len(s.running))
 	} else if err := s.checkLocked(j); err != nil {
 		return err
+	}
+	if s.copies == nil {
+		s.copies = share.NewSemaphore(maxCopies, namespaceCopies)
+	}
+	var ok bool
+	if j.leave, ok = s.copies.TryAcquire(j.Namespace, 1); !ok {
+		return fmt.Errorf("too many copies are running there (at most %d for a namespace, and %d in all): try again later",
+			namespaceCopies, maxCopies)
 	}
 	s.running = append(s.running, j)
 	return nil

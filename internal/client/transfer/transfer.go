@@ -13,11 +13,14 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskusage"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumestore"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -33,6 +36,7 @@ type Server struct {
 
 	mu      sync.Mutex
 	running []*job
+	copies  *share.Semaphore
 	// ended has the marks of the latest moves that have ended. An order can arrive after the end of its move.
 	ended []string
 }
@@ -52,10 +56,11 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *Server) Serve(ctx context.Context, conn net.Conn) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	j := &job{conn: volumeapi.NewConn(ctx, conn, ""), cancel: cancel, done: make(chan struct{})}
-	if m, err := j.conn.Next(); err == nil && m.Order != nil {
+	j := &job{conn: volumeapi.NewConn(ctx, impatient{conn, cancel}, ""), cancel: cancel, done: make(chan struct{})}
+	silent := time.AfterFunc(idleTimeout, cancel)
+	if m, err := j.conn.Next(); silent.Stop() && err == nil && m.Order != nil {
 		j.Order = *m.Order
-		_ = j.conn.Finish(s.do(ctx, j)) // nobody is left to tell
+		_ = j.conn.Finish(s.do(tenant.With(ctx, j.Namespace), j)) // nobody is left to tell
 	}
 }
 
@@ -65,6 +70,8 @@ type job struct {
 	conn   *volumeapi.Conn
 	cancel func()
 	done   chan struct{}
+	// leave releases the slot of a copy.
+	leave func()
 }
 
 func (s *Server) do(ctx context.Context, j *job) (r volumeapi.Result, err error) {

@@ -27,6 +27,8 @@ type Order struct {
 	// Volume is the handle, and Size is the size that the client enforces, or 0.
 	Volume string `json:"volume,omitempty"`
 	Size   int64  `json:"size,omitempty"`
+	// Namespace is that of the claim. Send and Receive count for its share of the agent's copies.
+	Namespace string `json:"namespace,omitempty"`
 	// Move is the ID of a move. With it, Send and Receive mark the volume, and Send leaves it locked until Keep or Drop.
 	Move string `json:"move,omitempty"`
 	// Live lets Send run beside a writer.
