@@ -40,7 +40,7 @@ func (b *builder) checkSize() bool {
 	}
 	return b.within("spec.containers", limits.Containers, len(spec.InitContainers)+len(spec.Containers)) &&
 		b.within("spec.volumes", limits.Volumes, len(spec.Volumes)) && b.within("spec.volumes", limits.Tokens, tokens) &&
-		b.within("metadata.annotations", limits.AnnotationBytes, stored)
+		b.within("metadata.annotations", limits.AnnotationBytes, stored) && b.checkDirectories()
 }
 
 // roomForFiles counts files before they are added to a volume. It returns false if they are too many.

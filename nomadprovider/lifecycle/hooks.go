@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 )
 
 // hook runs a lifecycle hook.
@@ -49,6 +50,7 @@ func (c *container) get(ctx context.Context, g *corev1.HTTPGetAction) error {
 	}
 	client := &http.Client{Transport: &http.Transport{
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true, DialContext: network.Dial,
+		MaxResponseHeaderBytes: limits.ResponseBytes,
 	}}
 	resp, err := client.Do(req)
 	if err != nil {

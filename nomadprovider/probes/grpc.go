@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 )
 
 // check calls the server's health service. The result texts are the same as the kubelet's (pkg/probe/grpc/grpc.go).
@@ -24,6 +26,8 @@ func (n Network) check(ctx context.Context, g *corev1.GRPCAction, timeout time.D
 	addr := net.JoinHostPort(n.Host, strconv.Itoa(int(g.Port)))
 	conn, err := grpc.NewClient("passthrough:///"+addr,
 		grpc.WithUserAgent(n.UserAgent),
+		grpc.WithMaxHeaderListSize(limits.ResponseBytes),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(limits.ResponseBytes)),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 			return n.Dial(ctx, "tcp", addr)

@@ -17,6 +17,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 )
 
 // Network runs the HTTP, TCP and gRPC probes of one container.
@@ -94,12 +96,13 @@ func (n Network) get(ctx context.Context, g *corev1.HTTPGetAction, timeout time.
 	}
 	client := &http.Client{Timeout: timeout, CheckRedirect: sameHost, Transport: &http.Transport{
 		// As in the kubelet, probes skip certificate checks and proxies. Each probe opens a new connection.
-		TLSClientConfig:     &tls.Config{InsecureSkipVerify: true},
-		TLSHandshakeTimeout: 10 * time.Second,
-		DisableKeepAlives:   true,
-		DisableCompression:  true,
-		ForceAttemptHTTP2:   true,
-		DialContext:         n.Dial,
+		TLSClientConfig:        &tls.Config{InsecureSkipVerify: true},
+		TLSHandshakeTimeout:    10 * time.Second,
+		DisableKeepAlives:      true,
+		DisableCompression:     true,
+		ForceAttemptHTTP2:      true,
+		DialContext:            n.Dial,
+		MaxResponseHeaderBytes: limits.ResponseBytes,
 	}}
 	res, err := client.Do(req)
 	if err != nil {

@@ -23,7 +23,9 @@ var (
 	VariableFiles = Limit{1 << 20, "1 MiB of files with the variables of a container", "write smaller files"}
 	Files         = Limit{20_000, "20,000 files in its volumes", "mount fewer keys"}
 	FileBytes     = Limit{32 << 20, "32 MiB of files in its volumes", "mount fewer keys, or use a claim"}
-	Tokens        = Limit{256, "256 service account tokens", "use fewer audiences"}
+	// Directories is for those in the volumes of files, including subPaths and the mount points of other volumes.
+	Directories = Limit{4096, "4,096 directories in its volumes of files", "use shorter paths and subPaths"}
+	Tokens      = Limit{256, "256 service account tokens", "use fewer audiences"}
 	// VMBytes is for all that a VM gets. The agent has a lower limit for the part that goes on the guest's pod disk.
 	VMBytes = Limit{8 << 20, "8 MiB of files, variables and user-data for a VM", "mount fewer keys, or use a claim"}
 	// JobBytes is for the settings of the pod that each task of its job repeats, such as hostAliases.
@@ -32,6 +34,10 @@ var (
 	// which Linux limits to 128 KiB. An escaped character takes six bytes there.
 	AnnotationBytes = Limit{16 << 10, "16 KiB of annotations that shape its job", "shorten them"}
 )
+
+// ResponseBytes is the most that the agent takes of the headers, or of the gRPC message, from a server that a pod has
+// chosen: for a probe, a hook or the image of a VM.
+const ResponseBytes = 256 << 10
 
 // Check returns an error that names the limit if n is above it.
 func (l Limit) Check(n int) error {
