@@ -23,6 +23,9 @@ type Check func(path string) error
 
 // Cache is the image cache of a client. See the package comment for its files.
 type Cache struct {
+	// CheckSpace, if set, is called with the cache's directory while an image is written. An error ends the write.
+	CheckSpace func(dir string) error
+
 	dir   string
 	check Check
 	// usage and now are fields so that tests can replace them.
@@ -64,11 +67,11 @@ type record struct {
 func (c *Cache) get(ctx context.Context, source string, fetch func(*record) (*record, error)) (*os.File, error) {
 	sum := sha256.Sum256([]byte(source))
 	id := hex.EncodeToString(sum[:])
-	lock, err := filelock.Exclusive(ctx, filepath.Join(c.dir, locks, id[:2]))
+	unlock, err := c.lockSource(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	defer lock.Close()
+	defer unlock()
 	path := filepath.Join(c.dir, names, id)
 	old := readRecord(path)
 	var image *os.File
@@ -89,6 +92,25 @@ func (c *Cache) get(ctx context.Context, source string, fetch func(*record) (*re
 		return nil, err
 	}
 	return image, nil
+}
+
+// lockSource locks one source. No other may share the lock, because a server decides how long a download takes.
+func (c *Cache) lockSource(ctx context.Context, id string) (unlock func(), err error) {
+	path := filepath.Join(c.dir, locks, id)
+	for {
+		lock, err := filelock.Exclusive(ctx, path)
+		if err != nil {
+			return nil, err
+		}
+		held, err := lock.Stat()
+		if err != nil {
+			return nil, errors.Join(err, lock.Close())
+		}
+		if now, err := os.Stat(path); err == nil && os.SameFile(held, now) {
+			return func() { _ = errors.Join(os.Remove(path), lock.Close()) }, nil // a file that stays is used again
+		}
+		lock.Close() // the previous holder has removed it
+	}
 }
 
 // openImage opens an image with a shared lock. It also updates the file's modification time, which marks the image as
@@ -153,6 +175,9 @@ func (c *Cache) store(ctx context.Context, r io.Reader, size int64, want checksu
 	if size < 0 {
 		w = io.MultiWriter(w, &evictor{c: c, ctx: ctx, out: out})
 	}
+	if c.CheckSpace != nil {
+		w = io.MultiWriter(w, writerFunc(func(p []byte) (int, error) { return len(p), c.CheckSpace(c.dir) }))
+	}
 	if err := copyAll(ctx, w, r); err != nil {
 		return "", explainFull(err)
 	}
@@ -181,6 +206,10 @@ func (c *Cache) rename(f *os.File, name string) (string, error) {
 	}
 	return name, os.Rename(f.Name(), filepath.Join(c.dir, images, name))
 }
+
+type writerFunc func([]byte) (int, error)
+
+func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 // copyAll copies r to w. It fails if ctx ends.
 func copyAll(ctx context.Context, w io.Writer, r io.Reader) error {

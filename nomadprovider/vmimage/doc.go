@@ -6,10 +6,10 @@
 //	images/sha256-<hex>  the disk images, named by the SHA-256 of their content; they never change
 //	names/<hex>          one JSON file for each source; it points to the disk image last fetched from there
 //	partial/<random>     files that are being written; the writer holds a lock on the file
-//	locks/<00..ff>       locks for looking up or fetching a source
+//	locks/<hex>          the lock of a source, while it is looked up or fetched
 //	locks/evict          the lock for evictions
 //
-// In names/, <hex> is a SHA-256 that identifies the source. Its first two digits select the source's lock.
+// In names/ and locks/, <hex> is a SHA-256 that identifies the source.
 //
 // All locks use flock, so the kernel releases them when their process exits. Each user of a disk image holds a shared
 // lock on it. A disk image can be evicted only if it is unlocked and its last request is at least an hour old. This

@@ -15,6 +15,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 )
 
 // The values of imagePullPolicy, except IfNotPresent, which is the default.
@@ -142,7 +144,7 @@ func client(private []string) *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		DialContext: dial, ForceAttemptHTTP2: true,
 		TLSClientConfig: &tls.Config{RootCAs: roots()}, TLSHandshakeTimeout: responseTimeout,
-		ResponseHeaderTimeout: responseTimeout,
+		ResponseHeaderTimeout: responseTimeout, MaxResponseHeaderBytes: limits.ResponseBytes,
 		// Do not decompress the response, because the checksum applies to the file as it is on the server.
 		DisableCompression: true,
 	}}

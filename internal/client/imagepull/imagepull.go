@@ -25,6 +25,8 @@ import (
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/client"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -64,7 +66,13 @@ func (e Events) Present(name string) {
 	e("Pulled", fmt.Sprintf("Container image %q already present on machine", name))
 }
 
-// Get follows the pull policy of an image, and returns Docker's ID of the result.
+// pulls bounds the connections to Docker, and the entries in [record.Pulls].
+var pulls = share.NewSemaphore(128, namespacePulls)
+
+const namespacePulls = 32
+
+// Get follows the pull policy of an image, and returns Docker's ID of the result. A pull waits while the [tenant] has
+// too many others.
 func (p *Puller) Get(ctx context.Context, image inputs.Image, events Events) (id string, err error) {
 	if IsAlias(image.Name) {
 		return "", fmt.Errorf("%w %q: the name is reserved for the images of other pods", ErrInvalidName, image.Name)
@@ -85,6 +93,11 @@ func (p *Puller) Get(ctx context.Context, image inputs.Image, events Events) (id
 	case image.Policy == inputs.Never:
 		return "", ErrNeverPull
 	}
+	release, err := pulls.Acquire(ctx, tenant.Of(ctx), 1)
+	if err != nil {
+		return "", err
+	}
+	defer release()
 	events("Pulling", fmt.Sprintf("Pulling image %q", image.Name))
 	begun := time.Now()
 	got, err := p.pullAndRecord(ctx, name, image.Logins)

@@ -15,7 +15,10 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskreserve"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 )
 
 // Store is safe for concurrent use.
@@ -26,33 +29,71 @@ type Store struct {
 	Links string
 	// Save returns an image in the format of docker save.
 	Save func(ctx context.Context, id string) (io.ReadCloser, error)
+	// Reserve is what the unpacking leaves free.
+	Reserve diskreserve.Reserve
+
+	// sizes has the diskusage.Usage of copies, by directory.
+	sizes sync.Map
 
 	mu sync.Mutex
 	// busy has the directories that are being filled or deleted. The channel is closed afterwards.
 	busy map[string]chan struct{}
 }
 
-// Link makes a link lead to the files of the image with Docker's ID. A link that works does not change.
+// children bounds the memory that the unpacking takes.
+var children = share.NewSemaphore(4, namespaceChildren)
+
+const namespaceChildren = 2
+
+// Link makes a link lead to the files of the image with Docker's ID. A link that works does not change. If the client
+// has no copy, Link waits while the [tenant] unpacks too many others.
 func (s *Store) Link(ctx context.Context, id, link string) error {
 	dir := filepath.Join(s.Dir, filepath.Base(strings.ReplaceAll(id, ":", "-")))
-	release, done := s.take(dir)
-	for ; release == nil; release, done = s.take(dir) {
+	for {
+		// Other namespaces need the directory and the slots, too. So nobody waits for one while holding the other.
+		done, err := s.tryLink(ctx, id, dir, link, false)
+		if errors.Is(err, errNoCopy) {
+			var leave func()
+			if leave, err = children.Acquire(ctx, tenant.Of(ctx), 1); err == nil {
+				done, err = s.tryLink(ctx, id, dir, link, true)
+				leave()
+			}
+		}
+		if done == nil {
+			return err
+		}
 		select {
 		case <-done:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
-	defer release()
-	if exists(link) {
-		return nil
+}
+
+var errNoCopy = errors.New("the image is not unpacked")
+
+// tryLink returns the channel of [Store.take] if the directory is busy.
+func (s *Store) tryLink(ctx context.Context, id, dir, link string, mayUnpack bool) (<-chan struct{}, error) {
+	release, done := s.take(dir)
+	if release == nil {
+		return done, nil
 	}
-	// Only a link proves that a copy is complete.
-	if !s.used()[dir] || !exists(dir) {
+	defer release()
+	switch {
+	case exists(link):
+		return nil, nil
+	case s.users()[dir] != nil && exists(dir): // only a link proves that a copy is complete
+	case !mayUnpack:
+		return nil, errNoCopy
+	default:
 		if err := s.unpack(ctx, id, dir); err != nil {
-			return errors.Join(fmt.Errorf("unpack the image: %w", err), safedir.RemoveAll(dir))
+			return nil, errors.Join(fmt.Errorf("unpack the image: %w", err), safedir.RemoveAll(dir))
 		}
 	}
+	return nil, makeLink(dir, link)
+}
+
+func makeLink(dir, link string) error {
 	if !exists(link) {
 		_ = os.Remove(link) // somebody has deleted its copy
 	}
@@ -86,14 +127,18 @@ func (s *Store) take(dir string) (release func(), done <-chan struct{}) {
 	}, nil
 }
 
-func (s *Store) used() map[string]bool {
-	used := map[string]bool{}
+// users returns the directories of the links to each copy. A pod has one such directory.
+func (s *Store) users() map[string]map[string]bool {
+	users := map[string]map[string]bool{}
 	links, _ := filepath.Glob(s.Links) // the pattern is valid
 	for _, link := range links {
 		target, _ := os.Readlink(link) // the pod can be gone
-		used[target] = true
+		if users[target] == nil {
+			users[target] = map[string]bool{}
+		}
+		users[target][filepath.Dir(link)] = true
 	}
-	return used
+	return users
 }
 
 // Collect deletes the copies that no pod uses.
@@ -105,7 +150,8 @@ func (s *Store) Collect() error {
 	for _, e := range entries {
 		dir := filepath.Join(s.Dir, e.Name())
 		if release, _ := s.take(dir); release != nil {
-			if !s.used()[dir] {
+			if s.users()[dir] == nil {
+				s.sizes.Delete(dir)
 				err = errors.Join(err, safedir.RemoveAll(dir))
 			}
 			release()

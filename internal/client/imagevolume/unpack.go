@@ -11,20 +11,28 @@ import (
 	"os"
 	"path"
 
-	"github.com/moby/go-archive/chrootarchive"
-
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 )
 
 // unpack replaces a directory by the files of an image. A container's export would be simpler, but Docker changes /dev
 // and /etc in it.
 func (s *Store) unpack(ctx context.Context, id, dir string) error {
+	s.sizes.Delete(dir)
 	// Only root may reach the setuid programs and the devices of an image.
 	if err := errors.Join(
 		os.MkdirAll(s.Dir, 0o700), safedir.RemoveAll(dir), os.Mkdir(dir, 0o755), os.Chmod(dir, 0o755),
 	); err != nil {
 		return err
 	}
+	ctx, stop := s.Reserve.Watch(ctx, dir)
+	defer stop()
+	if err := s.fill(ctx, id, dir); err != nil {
+		return cmp.Or(context.Cause(ctx), s.Reserve.Check(dir), err)
+	}
+	return s.Reserve.Check(dir)
+}
+
+func (s *Store) fill(ctx context.Context, id, dir string) error {
 	saved, err := s.Save(ctx, id)
 	if err != nil {
 		return err
@@ -43,18 +51,11 @@ func (s *Store) unpack(ctx context.Context, id, dir string) error {
 	if err != nil {
 		return err
 	}
-	for _, layer := range layers {
-		// This changes the root of its thread, so no link in a layer leads outside.
-		if _, err := chrootarchive.ApplyLayer(dir, layer); err != nil {
-			return err
-		}
-	}
-	return nil
+	return applyLayers(ctx, dir, file, layers)
 }
 
 // copyLayers copies the output of docker save to a file, and returns the image's layers in order.
-func copyLayers(file *os.File, saved io.Reader) (layers []io.Reader, err error) {
-	type extent struct{ offset, size int64 }
+func copyLayers(file *os.File, saved io.Reader) (layers []extent, err error) {
 	files, links := map[string]extent{}, map[string]string{}
 	var manifest []struct{ Layers []string }
 	for archive, offset := tar.NewReader(saved), int64(0); err == nil; {
@@ -81,7 +82,7 @@ func copyLayers(file *os.File, saved io.Reader) (layers []io.Reader, err error) 
 		if !ok {
 			return nil, fmt.Errorf("the layer %s is not in Docker's copy: remove the image from the client", name)
 		}
-		layers = append(layers, io.NewSectionReader(file, e.offset, e.size))
+		layers = append(layers, e)
 	}
 	return layers, nil
 }
