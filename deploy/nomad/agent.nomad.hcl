@@ -54,7 +54,8 @@ job "nomad-kubelet-agent" {
       }
 
       # From Nomad 1.7 on, this is also a limit. It includes the files of the pods' ConfigMap and
-      # Secret volumes. memory_max applies only with memory oversubscription.
+      # Secret volumes. memory_max applies only with memory oversubscription. The shares of a
+      # namespace follow from the limit (docs/limits.md).
       resources {
         cpu        = 50
         memory     = 256

@@ -50,6 +50,9 @@ type Agent struct {
 	mounts   mounter.Manager
 	runs     *runs
 	identity dialback.Identity
+
+	sharesOnce sync.Once
+	divided    *shares // see [Agent.shares]
 }
 
 // shareImages is the variable in which the agent's job passes the client's meta.nomad_kubelet_share_images.
@@ -92,6 +95,7 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 	if a.vms.images, err = vmimage.Open(filepath.Join(filepath.Dir(a.Allocations), imageCache), vm.CheckDisk); err != nil {
 		return err
 	}
+	a.vms.images.CheckSpace = a.runs.Volumes.Reserve.Check
 	g, ctx := errgroup.WithContext(ctx)
 	a.vms.ctx = ctx
 	follow, err := a.runs.begin(ctx, lifecycle.Options{
@@ -100,6 +104,7 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 	if err != nil {
 		return err
 	}
+	a.adoptFiles()
 	if err := a.startMounts(ctx); err != nil {
 		return err
 	}
@@ -183,6 +188,7 @@ func (a *Agent) handler() http.Handler {
 	mux.HandleFunc("GET "+agentapi.DriversPath, a.serveDrivers)
 	mux.HandleFunc("POST "+agentapi.UsagePath, a.serveUsage)
 	mux.HandleFunc("GET "+agentapi.DisksPath, a.serveDisks)
+	mux.HandleFunc("PUT "+agentapi.ReservePath, a.serveReserve)
 	mux.HandleFunc("POST "+agentapi.ClaimsPath, a.serveClaimUsage)
 	mux.HandleFunc("POST "+agentapi.RemoveImagesPath, a.serveRemoveImages)
 	mux.HandleFunc("GET "+agentapi.RunsPath, a.runs.serveRuns)
@@ -192,9 +198,9 @@ func (a *Agent) handler() http.Handler {
 	mux.HandleFunc("PUT "+agentapi.DeadlinePath, a.runs.serveDeadline)
 	mux.HandleFunc("GET "+agentapi.ErrorsPath, a.serveErrors)
 	mux.HandleFunc("POST "+agentapi.KillPath, a.serveKill)
-	mux.HandleFunc(agentapi.ExecPath, a.serveExec) // GET for a websocket, POST for SPDY
-	mux.HandleFunc(agentapi.AttachPath, a.serveAttach)
-	mux.HandleFunc(agentapi.PortForwardPath, a.servePortForward)
+	mux.HandleFunc(agentapi.ExecPath, a.asSession(a.serveExec)) // GET for a websocket, POST for SPDY
+	mux.HandleFunc(agentapi.AttachPath, a.asSession(a.serveAttach))
+	mux.HandleFunc(agentapi.PortForwardPath, a.asSession(a.servePortForward))
 	return mux
 }
 

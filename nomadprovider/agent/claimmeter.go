@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskusage"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -26,7 +27,7 @@ const (
 type claimMeter struct {
 	mu     sync.Mutex
 	claims map[string]*meteredClaim // by path
-	slots  chan struct{}
+	slots  *share.Semaphore
 }
 
 type meteredClaim struct {
@@ -44,11 +45,11 @@ func (a *Agent) claimPath(dir string) string {
 }
 
 // latest returns the last measurement of a directory, or nil. It starts the next one if that is due.
-func (m *claimMeter) latest(path string) *agentapi.ClaimStats {
+func (m *claimMeter) latest(path, namespace string) *agentapi.ClaimStats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.claims == nil {
-		m.claims, m.slots = map[string]*meteredClaim{}, make(chan struct{}, parallelPods)
+		m.claims, m.slots = map[string]*meteredClaim{}, newMeasurements()
 	}
 	maps.DeleteFunc(m.claims, func(_ string, c *meteredClaim) bool { return !c.busy && time.Since(c.due) > claimKeep })
 	c := m.claims[path]
@@ -58,16 +59,16 @@ func (m *claimMeter) latest(path string) *agentapi.ClaimStats {
 	}
 	if !c.busy && time.Now().After(c.due) && filepath.IsAbs(path) {
 		c.busy = true
-		go m.update(path, c)
+		go m.update(path, namespace, c)
 	}
 	return c.last
 }
 
-func (m *claimMeter) update(path string, c *meteredClaim) {
-	m.slots <- struct{}{}
+func (m *claimMeter) update(path, namespace string, c *meteredClaim) {
+	release, _ := m.slots.Acquire(context.Background(), namespace, 1) // only the context could fail it
 	begin := time.Now()
 	stats := measureClaim(path)
-	<-m.slots
+	release()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	*c = meteredClaim{last: stats, due: time.Now().Add(max(claimInterval, claimRest*time.Since(begin)))}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 
@@ -13,9 +14,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/reconnect"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 )
 
 // clean deletes the logs and other files of an allocation when Nomad removes its directory.
@@ -58,20 +57,29 @@ func (a *Agent) clean(ctx context.Context) error {
 // cleanFiles deletes the leftover files of allocations that no longer exist. Files are left over if the agent misses a
 // removal event, for example while it is down.
 func (a *Agent) cleanFiles() {
-	entries, err := os.ReadDir(podfiles.Root)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	for allocation, owner := range a.fileOwners() {
+		if _, err := os.Stat(owner); errors.Is(err, fs.ErrNotExist) {
+			a.forget(allocation)
+		}
+	}
+}
+
+// adoptFiles counts the files that are there when the agent starts.
+func (a *Agent) adoptFiles() {
+	for allocation := range a.fileOwners() {
+		a.shares().files.Adopt(allocation, a.runs.namespaceOf(allocation))
+	}
+}
+
+// fileOwners returns the directories of the allocations that have files, by their ID.
+func (a *Agent) fileOwners() map[string]string {
+	owners, err := a.shares().files.Owners()
+	if err != nil {
 		a.Log.Warn("listing volumes failed", "error", err)
 	}
-	for _, e := range entries {
-		owner, err := os.Readlink(filepath.Join(podfiles.Dir(e.Name()), podfiles.Owner))
-		// Skip the allocations of other Nomad clients on this machine. All clients share podfiles.Root.
-		if err != nil || filepath.Dir(owner) != a.Allocations {
-			continue
-		}
-		if _, err := os.Stat(owner); errors.Is(err, fs.ErrNotExist) {
-			a.forget(e.Name())
-		}
-	}
+	// Skip the allocations of other Nomad clients on this machine. All clients share podfiles.Root.
+	maps.DeleteFunc(owners, func(_, owner string) bool { return filepath.Dir(owner) != a.Allocations })
+	return owners
 }
 
 // forget deletes everything that the agent has for an allocation.
@@ -89,7 +97,7 @@ func (a *Agent) forget(allocation string) {
 	if err := podcgroup.Remove(allocation); err != nil {
 		a.Log.Warn("deleting a pod's cgroup failed", "allocation", allocation, "error", err)
 	}
-	if err := safedir.RemoveAll(podfiles.Dir(allocation)); err != nil {
+	if err := a.shares().files.Remove(allocation); err != nil {
 		a.Log.Warn("deleting volumes failed", "allocation", allocation, "error", err)
 	}
 }

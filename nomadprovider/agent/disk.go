@@ -16,11 +16,12 @@ import (
 	"time"
 
 	"github.com/moby/moby/client"
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskusage"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -32,7 +33,8 @@ const (
 	diskInterval = 10 * time.Second
 	// dockerPatience limits one request to Docker during a measurement.
 	dockerPatience = time.Minute
-	// parallelPods is how many pods are measured at once, so that one with very many files does not delay the others.
+	// parallelPods is how many pods of a namespace are measured at once, so that one with very many files does not delay
+	// the others. All namespaces together get twice as many.
 	parallelPods = 4
 	// answerTime limits the measurements for one request. nomad-kubelet must get an answer before it gives up.
 	answerTime = 2 * time.Minute
@@ -41,8 +43,8 @@ const (
 // measureDisks reports the disk usage of VMs, and of the pods that have a limit for it, until ctx ends. nomad-kubelet
 // compares it with the limits.
 func (r *runs) measureDisks(ctx context.Context) {
-	var g errgroup.Group
-	g.SetLimit(parallelPods)
+	var g sync.WaitGroup
+	slots := newMeasurements()
 	var busy sync.Map
 	for timeutil.Sleep(ctx, diskInterval) {
 		for uid, containers := range r.byPod() {
@@ -52,15 +54,23 @@ func (r *runs) measureDisks(ctx context.Context) {
 			if _, is := busy.LoadOrStore(uid, nil); is {
 				continue
 			}
-			g.Go(func() error {
+			inTurn(ctx, &g, slots, namespaceOfPod(containers), func() {
 				defer busy.Delete(uid)
 				for name, usage := range r.measure(ctx, uid, containers, nil) {
 					r.setDisk(name, containers[name], &usage)
 				}
-				return nil
 			})
 		}
 	}
+}
+
+func newMeasurements() *share.Semaphore { return share.NewSemaphore(2*parallelPods, parallelPods) }
+
+func namespaceOfPod(containers map[string]podruns.Run) string {
+	for _, run := range containers {
+		return tenant.OfLog(run.Log)
+	}
+	return ""
 }
 
 // hasDiskLimit reports whether a pod may have a limit, and runs or waits for a restart.
@@ -73,25 +83,24 @@ func hasDiskLimit(containers map[string]podruns.Run) bool {
 	return false
 }
 
-// measureAll returns the usage of all containers, by name. It also counts open files that were deleted. They do not
-// count for limits, because they may be in a claim, but an eviction frees them.
+// measureAll returns the usage of all containers, by name. It also counts image volumes, and open files that were
+// deleted. Neither counts for limits, but an eviction frees them.
 func (r *runs) measureAll(ctx context.Context) map[string]agentapi.DiskUsage {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
 	all, processes := map[string]agentapi.DiskUsage{}, containerProcesses()
 	var mu sync.Mutex
-	var g errgroup.Group
-	g.SetLimit(parallelPods)
+	var g sync.WaitGroup
+	slots := newMeasurements()
 	for uid, containers := range r.byPod() {
-		g.Go(func() error {
+		inTurn(ctx, &g, slots, namespaceOfPod(containers), func() {
 			usage := r.measure(ctx, uid, containers, processes)
 			mu.Lock()
 			defer mu.Unlock()
 			maps.Copy(all, usage)
-			return nil
 		})
 	}
-	_ = g.Wait() // the functions return no errors
+	g.Wait()
 	return all
 }
 
@@ -148,20 +157,33 @@ func (a *Agent) serveClaimUsage(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), answerTime)
 	defer cancel()
 	all := map[string]agentapi.ClaimUsage{}
+	var mu sync.Mutex
+	var g sync.WaitGroup
+	slots := newMeasurements()
 	for _, dir := range want.Dirs {
-		path := a.claimPath(dir)
-		var st unix.Stat_t
-		if !filepath.IsAbs(path) || unix.Stat(path, &st) != nil || st.Dev != want.Device {
-			continue
-		}
-		u, err := diskusage.Of(ctx, path)
-		if limit, beyond := errors.AsType[diskusage.LimitError](err); beyond || err == nil {
-			all[dir] = agentapi.ClaimUsage{Amount: agentapi.Amount{Bytes: u.Bytes, Inodes: u.Inodes}, Unmeasured: string(limit)}
-		} else {
-			a.Log.Warn("measuring a claim failed", "directory", path, "error", err)
-		}
+		inTurn(ctx, &g, slots, want.Namespaces[dir], func() {
+			if usage, ok := a.claimUsage(ctx, a.claimPath(dir), want.Device); ok {
+				mu.Lock()
+				defer mu.Unlock()
+				all[dir] = usage
+			}
+		})
 	}
+	g.Wait()
 	_ = json.NewEncoder(w).Encode(all) // fails if the client has disconnected
+}
+
+func (a *Agent) claimUsage(ctx context.Context, path string, device uint64) (_ agentapi.ClaimUsage, ok bool) {
+	var st unix.Stat_t
+	if !filepath.IsAbs(path) || unix.Stat(path, &st) != nil || st.Dev != device {
+		return agentapi.ClaimUsage{}, false
+	}
+	u, err := diskusage.Of(ctx, path)
+	limit, beyond := errors.AsType[diskusage.LimitError](err)
+	if ok = beyond || err == nil; !ok {
+		a.Log.Warn("measuring a claim failed", "directory", path, "error", err)
+	}
+	return agentapi.ClaimUsage{Amount: agentapi.Amount{Bytes: u.Bytes, Inodes: u.Inodes}, Unmeasured: string(limit)}, ok
 }
 
 // serveRemoveImages deletes the unused images that the agent has fetched to a file system.
@@ -230,6 +252,7 @@ func (a *Agent) disks(ctx context.Context, containers bool) (d agentapi.Disks, e
 			a.Log.Warn("deleting logs failed", "error", err)
 		}
 	}
+	d.Reserve = new(a.runs.Volumes.Reserve.Get())
 	// This comes last, because the measurement can take long.
 	d.FileSystems, err = fileSystems(a.Allocations, append([]string{dataRoot}, store...)...)
 	return d, err

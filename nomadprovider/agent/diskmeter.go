@@ -26,7 +26,7 @@ import (
 // list of mounts. So it cannot miss a file that one of them mounts from there, such as /etc/hosts.
 type diskMeter struct {
 	*runs
-	// processes has the process IDs by container ID, if deleted files count.
+	// processes has the process IDs by container ID, if deleted files and image volumes count.
 	processes map[string][]int
 
 	// pod has the values that all containers of the pod report.
@@ -110,6 +110,13 @@ func (m *diskMeter) allocation(ctx context.Context, dir string, tasks []string) 
 	shared := filepath.Dir(volumes)
 	m.tree(ctx, shared, filepath.Base(volumes))
 	m.tree(ctx, dir, append(tasks, filepath.Base(shared))...)
+	if m.processes != nil {
+		parts, err := m.Volumes.Usage(ctx, inputsOf(filepath.Base(dir)).ImageVolume("*"))
+		for _, u := range parts {
+			m.add(u)
+		}
+		m.fail("", err)
+	}
 	// The pause container has /etc/hostname. With shareProcessNamespace, the pod can also write to its layer.
 	m.container(ctx, assume.SandboxName(filepath.Base(dir)))
 }

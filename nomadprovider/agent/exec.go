@@ -17,6 +17,7 @@ import (
 	"k8s.io/cri-streaming/pkg/streaming/remotecommand"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 )
 
 const (
@@ -98,6 +99,11 @@ func (a *Agent) exec(
 	ctx context.Context, container string, argv []string, s streams, signal syscall.Signal,
 ) (code int, err error) {
 	if m := a.vmOf(container); m != nil {
+		if s.in != nil {
+			in := &heldInput{Reader: s.in, namespace: tenant.Of(ctx), memory: a.shares().inputs}
+			defer in.release()
+			s.in = in
+		}
 		return m.Exec(ctx, argv, s.in, orDiscard(s.out), orDiscard(s.errOut))
 	}
 	ctx, cancel := context.WithCancel(ctx)

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,8 +13,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podfs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vm"
 )
@@ -22,6 +23,8 @@ import (
 type writer struct {
 	// root is the directory of the volumes.
 	root string
+	// room is asked before each file. Without it, there is no limit.
+	room *podfs.Update
 	// prepareVM saves the configuration of the pod's VM, starts to manage the VM, and fetches its disk image.
 	prepareVM func(context.Context, *agentapi.VM) error
 	// disk returns the path at which to create a disk of the VM.
@@ -33,12 +36,16 @@ type writer struct {
 }
 
 // write reads one [agentapi.Entry] per line, until an entry has End set, and writes the files. Each volume is updated
-// atomically, and only if its files have changed.
-func (w *writer) write(ctx context.Context, list io.Reader) error {
-	dec := json.NewDecoder(bufio.NewReader(list))
+// atomically, and only if its files have changed. A volume without room keeps its files, and the others go on.
+func (w *writer) write(ctx context.Context, list io.Reader) (err error) {
+	in := &entryReader{list: list}
+	dec := json.NewDecoder(bufio.NewReader(in))
 	var open vm.Files
+	var full error
+	defer func() { err = errors.Join(full, err) }()
 	for {
 		var e agentapi.Entry
+		in.left = maxEntry
 		err := dec.Decode(&e)
 		if err != nil {
 			err = fmt.Errorf("the list of files is incomplete: %w", err)
@@ -46,7 +53,9 @@ func (w *writer) write(ctx context.Context, list io.Reader) error {
 		switch {
 		case err != nil:
 		case e.File != "" && open != nil:
-			err = open.Add(e)
+			if err = open.Add(e); errors.Is(err, podfs.ErrFull) {
+				full, err, open = cmp.Or(full, err), open.Abandon(), skipped{}
+			}
 		default:
 			if open != nil {
 				done := open
@@ -56,7 +65,9 @@ func (w *writer) write(ctx context.Context, list io.Reader) error {
 			if w.stamp = e.Stamp; e.End || err != nil {
 				return err
 			}
-			open, err = w.open(ctx, e)
+			if open, err = w.open(ctx, e); errors.Is(err, podfs.ErrFull) {
+				full, err, open = cmp.Or(full, err), nil, skipped{}
+			}
 		}
 		if err != nil && open != nil {
 			err = errors.Join(err, open.Abandon())
@@ -72,21 +83,26 @@ func (w *writer) write(ctx context.Context, list io.Reader) error {
 func (w *writer) open(ctx context.Context, e agentapi.Entry) (vm.Files, error) {
 	switch {
 	case e.VM != nil:
+		w.belongsTo(e.VM.Log)
 		return nil, w.prepareVM(ctx, e.VM)
 	case e.Container != nil:
-		return nil, inputs.In(w.root).Write(e.Container)
+		w.belongsTo(e.Container.Log)
+		return nil, w.writeInputs(e.Container)
 	case e.Volume != "":
 		if !filepath.IsLocal(e.Volume) {
 			return nil, fmt.Errorf("invalid volume name %q", e.Volume)
 		}
-		return newVolumeUpdate(filepath.Join(w.root, e.Volume), e.GID)
+		if err := w.take(0, 3); err != nil { // two directories, and the link to the version
+			return nil, err
+		}
+		return newVolumeUpdate(filepath.Join(w.root, e.Volume), e.GID, w.take)
 	case e.Disk != "":
 		path, err := w.disk(e)
 		if err != nil || path == "" { // qemu has no such disk
 			return nil, err
 		}
 		e.Disk = path
-		return vm.MakeDisk(e, w.guestAgentSocket())
+		return w.makeDisk(e)
 	}
 	return nil, errors.New("invalid entry in the list of files: it must be a VM, a volume, a disk, or one of their files")
 }
@@ -120,9 +136,12 @@ type volumeUpdate struct {
 	names     map[string]bool // the visible top-level names
 	same      bool            // all files so far are equal to those of the current version
 	files     int
+	// unchanged has those files, without their data. They take no memory unless a later one differs.
+	unchanged []agentapi.Entry
+	take      func(bytes, inodes int) error
 }
 
-func newVolumeUpdate(dir string, gid int) (vm.Files, error) {
+func newVolumeUpdate(dir string, gid int, take func(bytes, inodes int) error) (vm.Files, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
@@ -133,7 +152,7 @@ func newVolumeUpdate(dir string, gid int) (vm.Files, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := &volumeUpdate{dir: dir, next: next, gid: gid, names: map[string]bool{}, same: true}
+	v := &volumeUpdate{dir: dir, next: next, gid: gid, names: map[string]bool{}, same: true, take: take}
 	return v, setOwner(next, 0o755, gid)
 }
 
@@ -143,6 +162,23 @@ func (v *volumeUpdate) Add(e agentapi.Entry) error {
 		return fmt.Errorf("the path of file %q is outside of the volume", e.File)
 	}
 	v.files++
+	top, _, _ := strings.Cut(filepath.Clean(e.File), "/")
+	v.names[top] = true
+	if v.same && sameFile(filepath.Join(v.dir, dataLink), e) {
+		v.unchanged = append(v.unchanged, agentapi.Entry{File: e.File, Mode: e.Mode})
+		return nil
+	}
+	v.same = false
+	if err := v.copyUnchanged(); err != nil {
+		return err
+	}
+	return v.write(e)
+}
+
+func (v *volumeUpdate) write(e agentapi.Entry) error {
+	if err := v.take(len(e.Data), strings.Count(e.File, "/")+2); err != nil { // with its directories and its link
+		return err
+	}
 	path := filepath.Join(v.next, e.File)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
@@ -150,15 +186,25 @@ func (v *volumeUpdate) Add(e agentapi.Entry) error {
 	if err := os.WriteFile(path, e.Data, 0o600); err != nil {
 		return err
 	}
-	if err := setOwner(path, e.Mode, v.gid); err != nil {
-		return err
+	return setOwner(path, e.Mode, v.gid)
+}
+
+// copyUnchanged adds the unchanged files to the new version.
+func (v *volumeUpdate) copyUnchanged() error {
+	for _, e := range v.unchanged {
+		f, err := safedir.OpenFile(filepath.Join(v.dir, dataLink), e.File, os.O_RDONLY, 0)
+		if err != nil {
+			return err
+		}
+		e.Data, err = io.ReadAll(io.LimitReader(f, maxEntry))
+		if err := errors.Join(err, f.Close()); err != nil {
+			return err
+		}
+		if err := v.write(e); err != nil {
+			return err
+		}
 	}
-	top := e.File
-	for d := filepath.Dir(top); d != "."; d = filepath.Dir(top) {
-		top = d
-	}
-	v.names[top] = true
-	v.same = v.same && sameFile(filepath.Join(v.dir, dataLink), e)
+	v.unchanged = nil
 	return nil
 }
 
@@ -183,6 +229,9 @@ func (v *volumeUpdate) Commit() error {
 	current, err := os.Readlink(filepath.Join(v.dir, dataLink))
 	if err == nil && v.same && countFiles(filepath.Join(v.dir, current)) == v.files {
 		return v.Abandon()
+	}
+	if err := v.copyUnchanged(); err != nil {
+		return errors.Join(err, v.Abandon())
 	}
 	link := filepath.Join(v.dir, nextLink)
 	if err := safedir.RemoveAll(link); err != nil { // a subPath can have made it a directory

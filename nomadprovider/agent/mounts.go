@@ -91,12 +91,12 @@ func (r *runs) mountsChanged(allocation string) {
 }
 
 // claimStats returns the latest measurement of an [agentapi.UsageTarget.Claim], or nil.
-func (a *Agent) claimStats(claim string) *agentapi.ClaimStats {
+func (a *Agent) claimStats(claim, namespace string) *agentapi.ClaimStats {
 	if size, _ := a.store().Size(claim); size > 0 { // other kinds of claims yield an error
 		return measureSized(a.claimPath(claim))
 	}
 	if !podmount.IsShared(claim) {
-		return a.claims.latest(a.claimPath(claim))
+		return a.claims.latest(a.claimPath(claim), namespace)
 	}
 	u := a.mounts.Usage(claim)
 	if u == nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/client"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
@@ -21,7 +22,7 @@ func (a *Agent) Exec(
 ) (code int, output []byte, err error) {
 	out := &limitedBuffer{left: limit}
 	if m := a.vmOf(container); m != nil {
-		code, err = m.Probe(ctx, argv, out)
+		code, err = m.Probe(tenant.With(ctx, tenant.OfLog(m.log)), argv, out)
 	} else {
 		code, err = a.exec(ctx, container, argv, streams{out: out, errOut: out}, syscall.SIGKILL)
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"net/http"
 	"os"
@@ -17,6 +16,8 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/netdial"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podfs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -68,38 +69,31 @@ func (a *Agent) write(ctx context.Context, p pod, list io.Reader) error {
 	lock, _ := a.writing.LoadOrStore(p.allocation, &sync.Mutex{})
 	lock.(*sync.Mutex).Lock()
 	defer lock.(*sync.Mutex).Unlock()
-	dir := podfiles.Dir(p.allocation)
-	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
-		return errors.Join(err, a.writeTo(ctx, p, dir, list))
-	}
-	next := dir + ".new"
-	defer os.RemoveAll(next) // after a failure, it may contain Secrets
-	if err := errors.Join(os.RemoveAll(next), os.Mkdir(next, 0o755)); err != nil {
+	u, err := a.shares().files.Begin(p.allocation, filepath.Join(a.Allocations, p.allocation))
+	if err != nil {
 		return err
 	}
-	if err := os.Symlink(filepath.Join(a.Allocations, p.allocation), filepath.Join(next, podfiles.Owner)); err != nil {
-		return err
+	if u.Shared != nil {
+		a.Log.Warn("pod gets no tmpfs of its own", "allocation", p.allocation, "reason", u.Shared)
 	}
-	if err := a.writeTo(ctx, p, next, list); err != nil {
-		return err
-	}
-	return os.Rename(next, dir)
+	u.SetNamespace(a.runs.namespaceOf(p.allocation)) // a job of the first layout has no inputs that name it
+	return u.End(a.writeTo(ctx, p, u, list))
 }
 
-// writeTo reads a pod's files from list and writes them to dir, which may be a temporary directory.
-func (a *Agent) writeTo(ctx context.Context, p pod, dir string, list io.Reader) error {
+// writeTo reads a pod's files from list and writes them.
+func (a *Agent) writeTo(ctx context.Context, p pod, u *podfs.Update, list io.Reader) error {
 	var own *podVM
 	w := &writer{
-		root: dir,
+		root: u.Dir, room: u,
 		prepareVM: func(ctx context.Context, v *agentapi.VM) (err error) {
-			own, err = a.beginVM(ctx, p, v)
+			own, err = a.beginVM(tenant.With(ctx, tenant.OfLog(v.Log)), p, v)
 			return err
 		},
 		disk: func(e agentapi.Entry) (string, error) {
 			if own == nil {
 				return "", errors.New("invalid list of files: a disk without a VM before it")
 			}
-			return own.disk(e, dir, podfiles.Dir(p.allocation))
+			return own.disk(e, u.Dir, podfiles.Dir(p.allocation))
 		},
 		guestAgentSocket: func() string { return own.path(vmspec.GuestAgent) },
 	}

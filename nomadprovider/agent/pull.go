@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
@@ -45,7 +46,7 @@ func (r *runs) preparedLocked(name string, c *podContainer) bool {
 		if state.tried.Name != next.Image.Name {
 			state.failures, start = 0, agentapi.Start{}
 		}
-		state.pulling, state.cancel = context.WithCancel(r.ctx)
+		state.pulling, state.cancel = context.WithCancel(tenant.With(r.ctx, tenant.OfLog(in.Log)))
 		state.tried = next.Image
 		go r.pull(state.pulling, allocation, c, &in.Container, next, c.ID)
 	}

@@ -52,8 +52,8 @@ type runs struct {
 	// changed wakes the goroutines that wait for a change of any container. Each change closes and replaces the
 	// channel.
 	changed chan struct{}
-	// subscribers is the set of channels that receive container events and probe results.
-	subscribers map[chan agentapi.Change]bool
+	// subscribers is the set of buffers that receive container events and probe results.
+	subscribers map[*subscriber]bool
 	// stops has the timers that stop pods at their activeDeadlineSeconds, by allocation ID.
 	stops map[string]*time.Timer
 	// resizes has the timers of [runs.followSizes].
@@ -90,7 +90,7 @@ func newRuns(dir podruns.Dir, allocations string, docker client.APIClient, log h
 		stops: map[string]*time.Timer{}, stopping: map[string]time.Time{}, lostMounts: map[string]string{},
 		loaded: make(chan struct{}), ctx: context.Background(), connecting: map[string]bool{},
 		resizes: map[string]*time.Timer{}, Volumes: newImageVolumes(allocations, docker),
-		containers: map[string]*podContainer{}, changed: make(chan struct{}), subscribers: map[chan agentapi.Change]bool{},
+		containers: map[string]*podContainer{}, changed: make(chan struct{}), subscribers: map[*subscriber]bool{},
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
@@ -17,17 +19,34 @@ func (r *runs) probed(name string, a agentapi.Attempt) {
 	r.publish(agentapi.Change{Container: name, Attempts: []agentapi.Attempt{a}})
 }
 
-// publish sends a change to the current subscribers. It drops the change for a subscriber whose buffer is full.
+// namespaceEvents is how many changes of a namespace can wait for a subscriber. All together get twice as many.
+const namespaceEvents = 1000
+
+// subscriber is the buffer of events and probe results for one connection.
+type subscriber struct {
+	room    *share.Semaphore
+	waiting chan buffered
+}
+
+type buffered struct {
+	change  agentapi.Change
+	release func()
+}
+
+func newSubscriber() *subscriber {
+	return &subscriber{share.NewSemaphore(2*namespaceEvents, namespaceEvents), make(chan buffered, 2*namespaceEvents)}
+}
+
+// publish sends a change to the current subscribers. It drops the change if its namespace has no room in the buffer.
 func (r *runs) publish(change agentapi.Change) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if c := r.containers[change.Container]; c != nil {
 		change.Log = c.Log
 	}
-	for subscriber := range r.subscribers {
-		select {
-		case subscriber <- change:
-		default:
+	for s := range r.subscribers {
+		if release, ok := s.room.TryAcquire(tenant.OfLog(change.Log), 1); ok {
+			s.waiting <- buffered{change, release}
 		}
 	}
 }
@@ -37,7 +56,7 @@ func (r *runs) publish(change agentapi.Change) {
 func (r *runs) serveRuns(w http.ResponseWriter, q *http.Request) {
 	control := http.NewResponseController(w)
 	out := json.NewEncoder(w)
-	updates := make(chan agentapi.Change, 1000)
+	updates := newSubscriber()
 	r.mu.Lock()
 	r.subscribers[updates] = true
 	r.mu.Unlock()
@@ -61,8 +80,9 @@ func (r *runs) serveRuns(w http.ResponseWriter, q *http.Request) {
 			return
 		}
 		select {
-		case c := <-updates:
-			if err := out.Encode(c); err != nil {
+		case b := <-updates.waiting:
+			b.release()
+			if err := out.Encode(b.change); err != nil {
 				return
 			}
 		case <-changed:

@@ -19,6 +19,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/execstream"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/netdial"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podstdin"
@@ -129,6 +130,11 @@ func (s *session) AttachContainer(ctx context.Context, _, _, container string,
 		in = nil
 	}
 	if m := s.vmOf(container); m != nil && in == nil {
+		release, err := s.shares().takeLog(tenant.Of(s.ctx), true)
+		if err != nil {
+			return err
+		}
+		defer release()
 		return s.followVM(ctx, m, orDiscard(out))
 	} else if m != nil {
 		return m.Console.Join(ctx, in, orDiscard(out))
@@ -201,6 +207,11 @@ func (s *session) dialLocal(port int32) (halfCloser, error) {
 
 // PortForward implements [portforward.PortForwarder]. It forwards one connection.
 func (s *session) PortForward(_ context.Context, _, _ string, port int32, stream io.ReadWriteCloser) error {
+	release, err := s.shares().streams.take(tenant.Of(s.ctx))
+	if err != nil {
+		return err
+	}
+	defer release()
 	conn, err := s.dialLocal(port)
 	if err != nil {
 		return err

@@ -11,14 +11,16 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
-	"golang.org/x/sync/errgroup"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
-// usageConcurrency limits how many containers and VMs the agent measures in parallel for one usage request.
+// usageConcurrency limits how many containers and VMs of a namespace the agent measures in parallel for one usage
+// request. All namespaces together get twice as many.
 const usageConcurrency = 16
 
 // serveUsage returns the usage of the machine and of the requested claims, running containers and VMs.
@@ -37,20 +39,20 @@ func (a *Agent) serveUsage(w http.ResponseWriter, r *http.Request) {
 	answer := agentapi.Usages{
 		Machine: machine, Containers: map[string]agentapi.Usage{}, Claims: map[string]agentapi.ClaimStats{},
 	}
-	var g errgroup.Group
-	g.SetLimit(usageConcurrency)
+	var g sync.WaitGroup
+	slots := share.NewSemaphore(2*usageConcurrency, usageConcurrency)
 	for _, c := range want {
 		if c.Claim != "" {
-			if stats := a.claimStats(c.Claim); stats != nil {
+			if stats := a.claimStats(c.Claim, c.Namespace); stats != nil {
 				answer.Claims[c.Claim] = *stats
 			}
 			continue
 		}
-		g.Go(func() error {
+		inTurn(r.Context(), &g, slots, a.runs.namespaceOf(podruns.Allocation(c.Container)), func() {
 			u, err := a.usage(r.Context(), c)
 			if err != nil {
 				a.Log.Debug("reading container usage failed", "container", c.Container, "error", err)
-				return nil
+				return
 			}
 			if u.Cgroup != nil && u.Cgroup.MemoryLimit >= machine.Memory {
 				u.Cgroup.MemoryLimit = 0 // Docker reports the machine's memory if there is no limit
@@ -58,10 +60,9 @@ func (a *Agent) serveUsage(w http.ResponseWriter, r *http.Request) {
 			mu.Lock()
 			defer mu.Unlock()
 			answer.Containers[c.Container] = u
-			return nil
 		})
 	}
-	_ = g.Wait()                          // the functions return no errors
+	g.Wait()
 	_ = json.NewEncoder(w).Encode(answer) // fails if the client has disconnected
 }
 

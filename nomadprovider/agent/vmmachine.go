@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmimage"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -100,8 +101,12 @@ func (a *Agent) fetchImage(ctx context.Context, i *agentapi.Image, link string, 
 	if _, err := os.Stat(link); err == nil {
 		return nil
 	}
+	release, err := a.shares().downloads.Acquire(ctx, tenant.Of(ctx), 1)
+	if err != nil {
+		return err
+	}
+	defer release()
 	var image *os.File
-	var err error
 	if strings.Contains(i.Source, "://") {
 		image, err = a.vms.images.Fetch(ctx, vmimage.URL{
 			Address: i.Source, Checksum: i.Checksum, Policy: i.Policy, PrivateHosts: i.PrivateHosts,

@@ -16,6 +16,8 @@ type UsageTarget struct {
 	Network bool `json:"network,omitempty"`
 	// Claim is set instead of Container, and is like an entry of [ClaimsRequest.Dirs]. Older agents skip such a target.
 	Claim string `json:"claim,omitempty"`
+	// Namespace is that of the claim.
+	Namespace string `json:"namespace,omitempty"`
 }
 
 // Usages is the resource usage of a client's machine and of the requested containers and VMs. It omits containers and

@@ -1,11 +1,17 @@
 package agentapi
 
+// ReservePath takes a PUT of the [Amount] for [Disks.Reserve].
+const ReservePath = "/disks/reserve"
+
 // Disks is the response of [DisksPath].
 type Disks struct {
 	// FileSystems has the file system of Nomad's allocations, and those of Docker and containerd if they differ.
 	FileSystems []FileSystem `json:"fileSystems"`
 	// Containers has the usage of all containers, by [ContainerName], if the request has [ContainersParam].
 	Containers map[string]DiskUsage `json:"containers,omitempty"`
+	// Reserve is what image volumes and the images of VMs leave free on the file system of the allocations. The agent
+	// forgets it when it restarts. Older agents omit it.
+	Reserve *Amount `json:"reserve,omitempty"`
 }
 
 // FileSystem is a file system that pods can fill.
@@ -38,6 +44,8 @@ type ClaimsRequest struct {
 	Device uint64 `json:"device"`
 	// Dirs has absolute paths, names of the PersistentVolumes that the agent has created, and IDs of shared volumes.
 	Dirs []string `json:"dirs"`
+	// Namespaces has the namespace of the claim for each of them.
+	Namespaces map[string]string `json:"namespaces,omitempty"`
 }
 
 // ClaimUsage is the usage of a claim.

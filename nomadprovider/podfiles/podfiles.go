@@ -40,7 +40,8 @@ func Prepare() error {
 // target disappears, the agent deletes the volumes.
 const Owner = ".allocation"
 
-// Dir returns the directory of an allocation's volumes. It exists only after the agent has written all the volumes.
+// Dir returns the directory of an allocation's volumes. It exists only after the agent has written all the volumes. It
+// can be a symbolic link.
 func Dir(allocation string) string { return filepath.Join(Root, allocation) }
 
 // Persistent returns the directory of a PersistentVolume. The volumes are stored next to Nomad's alloc_dir.

@@ -86,7 +86,7 @@ func (w *diskWatch) measureClaims(ctx context.Context, s *fleet.Shortage, pods [
 		claim fleet.Claim
 	}
 	uses := map[string][]use{} // by directory
-	request := agentapi.ClaimsRequest{Device: s.Device}
+	request := agentapi.ClaimsRequest{Device: s.Device, Namespaces: map[string]string{}}
 	for _, p := range pods {
 		for name, c := range w.objects.Claims(p.pod) {
 			if c.Volume == nil || !w.evictable(p) || !writesClaim(p, name) {
@@ -95,6 +95,7 @@ func (w *diskWatch) measureClaims(ctx context.Context, s *fleet.Shortage, pods [
 			for _, dir := range w.claimDirs(p.pod, c.Volume) {
 				if uses[dir] == nil {
 					request.Dirs = append(request.Dirs, dir)
+					request.Namespaces[dir] = p.pod.Namespace
 				}
 				uses[dir] = append(uses[dir], use{p.pod.UID, fleet.Claim{Name: name, Size: c.Volume.Capacity.Storage().Value()}})
 			}

@@ -155,6 +155,7 @@ func (w *diskWatch) observe(
 	if err != nil {
 		return nil, nil, err
 	}
+	w.sendReserve(ctx, disks)
 	had := w.Fleet.HasDiskPressure(w.client)
 	s := w.Fleet.ObserveDisks(w.client, disks.FileSystems)
 	switch has := w.Fleet.HasDiskPressure(w.client); {

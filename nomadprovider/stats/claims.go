@@ -39,7 +39,7 @@ func claimTargets(pods []Pod) map[string][]agentapi.UsageTarget {
 		client := p.Containers[0].Client
 		for _, c := range p.Claims {
 			for _, dir := range c.Dirs {
-				out[client] = append(out[client], agentapi.UsageTarget{Claim: dir})
+				out[client] = append(out[client], agentapi.UsageTarget{Claim: dir, Namespace: p.Object.Namespace})
 			}
 		}
 	}

@@ -149,7 +149,9 @@ func (a agent) call(ctx context.Context, command string, arguments, result any) 
 	if err := conn.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return err
 	}
-	r := bufio.NewReader(conn)
+	in := &answer{Conn: conn, ctx: ctx}
+	defer in.end()
+	r := bufio.NewReader(in)
 	if err := resync(conn, r); err != nil {
 		return err
 	}

@@ -161,6 +161,13 @@ func TestDiskPressure(t *testing.T) {
 	for _, p := range spared {
 		await(t, h.kube, p, 30*time.Second, "ready", ready)
 	}
+	// An image volume does not take the reserve.
+	unpacks := create(t, h.kube, ns, pod("unpacks", "true", class("system-cluster-critical"), func(p *corev1.Pod) {
+		p.Spec.Volumes = []corev1.Volume{{Name: "v"}}
+		p.Spec.Volumes[0].Image = &corev1.ImageVolumeSource{Reference: image}
+		p.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "v", MountPath: "/v"}}
+	}))
+	awaitEventWith(t, h.kube, unpacks, "Failed", "apart from the reserve of diskPressure")
 	if kept, _ := filepath.Glob(filepath.Join(h.ImageCache(), "../nomad-kubelet-volumes/*/f")); len(kept) != 3 {
 		t.Errorf("got the files %q, want one in each of 3 claims", kept)
 	}

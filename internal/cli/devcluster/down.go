@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podfs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
@@ -157,7 +158,7 @@ func (c *Cluster) stopJobs(ctx context.Context) error {
 	c.eachUserAllocation(client, jobs, func(a *api.Allocation, q *api.QueryOptions) {
 		_ = client.Allocations().GC(a, q) // after an error, Nomad deletes the directory later
 		if c.changes.AgentJob {
-			RemoveAll(podfiles.Dir(a.ID))
+			podfs.Delete(podfiles.Dir(a.ID))
 		}
 	})
 	for _, j := range jobs {
@@ -242,7 +243,7 @@ func (c *Cluster) allocations() []string {
 // clearFiles deletes the files that the cluster created, both in the state directory and elsewhere on the machine.
 func (c *Cluster) clearFiles() error {
 	for _, id := range c.allocations() {
-		RemoveAll(podfiles.Dir(id))
+		podfs.Delete(podfiles.Dir(id))
 	}
 	if c.opts.VMImage && len(otherClusters(c.opts.Dir)) == 0 {
 		for file := range vmImageFiles {

@@ -174,7 +174,7 @@ func (c *Cluster) clearShared() {
 	if len(otherClusters(c.opts.Dir)) > 0 || programRunning("nomad") {
 		return
 	}
-	if unix.Unmount(podfiles.Root, 0) == nil {
+	if unix.Unmount(podfiles.Root, unix.MNT_DETACH) == nil { // with the file systems of pods
 		os.Remove(podfiles.Root)
 	}
 	const netns = "/run/netns"

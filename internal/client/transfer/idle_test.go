@@ -15,7 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
-// Copies that do nothing take only the share of their namespace, and not for ever.
+// Copies that do nothing take only the share of their namespace, and not forever.
 func TestIdleCopies(t *testing.T) {
 	for _, action := range []volumeapi.Action{volumeapi.Send, volumeapi.Receive} {
 		synctest.Test(t, func(t *testing.T) {
