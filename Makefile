@@ -40,7 +40,7 @@ NEWEST_BINS := $(KUBE_PROGRAMS:%=bin/newest/%)
 OLDEST_VERSIONS := -kubernetes=1.31.4 -helm=3.19.0
 # Programs and data that work with these commits must work with all later ones (docs/compatibility.md).
 FIRST_RELEASE := 4a4fb34
-RELEASED := $(FIRST_RELEASE) 070bbc32
+RELEASED := $(FIRST_RELEASE) 070bbc32 dff97a3a
 CONSUL := 1.14.11
 METRICS_SERVER := v0.8.0
 PROMETHEUS_OPERATOR := github.com/prometheus-operator/prometheus-operator@v0.94.2
