@@ -18,6 +18,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagevolume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/registrylogin"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
@@ -58,13 +59,13 @@ type runs struct {
 	stops map[string]*time.Timer
 	// resizes has the timers of [runs.followSizes].
 	resizes map[string]*time.Timer
-	// stopping has the deadlines of the allocations that nomad-kubelet has asked to stop.
-	stopping map[string]time.Time
+	// deadlines has the stored deadlines of allocations; see stop.go.
+	deadlines map[string]podtime.Deadline
 	// lostMounts has the [agentapi.Run.LostMount] of allocations.
 	lostMounts map[string]string
 	// connecting has the allocations for which [runs.connect] runs.
 	connecting map[string]bool
-	// loaded is closed when the record files of all containers have been read once.
+	// loaded is closed when the record files of all containers have been read once, and the agent has found its VMs.
 	loaded chan struct{}
 	// stamps maps an allocation ID to the [agentapi.Stamp] of its files.
 	stamps sync.Map
@@ -87,7 +88,7 @@ type podContainer struct {
 func newRuns(dir podruns.Dir, allocations string, docker client.APIClient, log hclog.Logger) *runs {
 	return &runs{
 		Dir: dir, Allocations: allocations, Docker: docker, Images: &imagepull.Puller{Docker: docker}, Log: log,
-		stops: map[string]*time.Timer{}, stopping: map[string]time.Time{}, lostMounts: map[string]string{},
+		stops: map[string]*time.Timer{}, deadlines: map[string]podtime.Deadline{}, lostMounts: map[string]string{},
 		loaded: make(chan struct{}), ctx: context.Background(), connecting: map[string]bool{},
 		resizes: map[string]*time.Timer{}, Volumes: newImageVolumes(allocations, docker),
 		containers: map[string]*podContainer{}, changed: make(chan struct{}), subscribers: map[*subscriber]bool{},
@@ -113,8 +114,8 @@ func (r *runs) begin(ctx context.Context, o lifecycle.Options) (follow func() er
 	since := r.readAll()
 	r.adoptClaims(ctx)
 	r.resumeInputs()
-	close(r.loaded)
 	return func() error {
+		close(r.loaded)
 		defer r.Lifecycle.Wait()
 		defer watcher.Close()
 		go r.followDocker(ctx, since)
@@ -288,7 +289,7 @@ func (r *runs) forget(allocation string) {
 	go r.removeAliases(r.ctx, aliases...)
 	r.notifyLocked()
 	r.cancelStopLocked(allocation)
-	delete(r.stopping, allocation)
+	delete(r.deadlines, allocation)
 	delete(r.lostMounts, allocation)
 	delete(r.resizes, allocation)
 	r.stamps.Delete(allocation)

@@ -103,6 +103,7 @@ func (r *runs) changesSince(sent map[string]int) (out []agentapi.Change, changed
 			sent[name] = c.version
 			run := c.Run
 			run.LostMount = r.lostMounts[podruns.Allocation(name)]
+			run.Expiry = r.deadlines[podruns.Allocation(name)].Stop
 			if run.BusyClaim != "" && run.NextStart.Problem == "" {
 				run.NextStart.Problem, run.NextStart.Message = claimProblem(run.BusyClaim), run.BusyClaim
 			}

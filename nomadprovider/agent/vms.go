@@ -193,11 +193,7 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 			}
 			return podfiles.Await(ctx, allocation)
 		},
-		Deadline: func() time.Time {
-			a.runs.mu.Lock()
-			defer a.runs.mu.Unlock()
-			return a.runs.stopping[allocation]
-		},
+		Deadline: func() time.Time { return a.runs.graceEnd(allocation) },
 	}
 	v, err := vm.New(dir, podfiles.Dir(allocation), record, beginLog, a.Log.With("allocation", allocation))
 	if err != nil {

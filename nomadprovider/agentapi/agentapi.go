@@ -104,7 +104,8 @@ const (
 	NameParam = "name"
 	// UIDParam is the pod's UID, for error messages.
 	UIDParam = "uid"
-	// DeadlineParam is the time by which the containers must have ended, in milliseconds since 1970.
+	// DeadlineParam is the time by which the containers must have ended, in milliseconds since 1970. Agents
+	// prefer podtime.Left.
 	DeadlineParam = "deadline"
 	// StartsOnlyParam is "true" if [StopPath] must leave running containers alone. Older agents ignore it.
 	StartsOnlyParam = "startsOnly"

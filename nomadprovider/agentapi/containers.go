@@ -144,6 +144,8 @@ type Run struct {
 	ResizeError string `json:"resizeError,omitempty"`
 	// LostMount says which mount of the pod has died. It is usually empty.
 	LostMount string `json:"lostMount,omitempty"`
+	// Expiry is when the pod's activeDeadlineSeconds expires, by the Nomad client's clock. Older agents omit it.
+	Expiry time.Time `json:"expiry,omitzero"`
 	// Files is the stamp of the pod's files. It is zero if the last write has failed, or was before the agent's start.
 	// A new stamp alone does not count as a change.
 	Files Stamp `json:"files,omitzero"`

@@ -2,6 +2,7 @@ package agents
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -222,4 +223,29 @@ func clientOf(srv *httptest.Server) *http.Client {
 		return net.Dial("tcp", srv.Listener.Addr().String())
 	}
 	return &http.Client{Transport: &http.Transport{DialContext: dial}}
+}
+
+// Agents take the time that is left, and those of earlier releases the deadline.
+func TestDeadlinesAreSentInBothForms(t *testing.T) {
+	deadline, requests := time.Now().Add(time.Hour), 0
+	srv := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		var sent podtime.Deadline
+		if r.URL.Path == agentapi.StopPath {
+			ms, _ := strconv.ParseInt(r.URL.Query().Get(agentapi.DeadlineParam), 10, 64)
+			sent.Stop = time.UnixMilli(ms)
+		} else if err := json.NewDecoder(r.Body).Decode(&sent); err != nil {
+			t.Error(err)
+		}
+		left, err := podtime.Left(r.URL.Query(), time.Time{})
+		if requests++; err != nil || left < 59*time.Minute || left > time.Hour || sent.Stop.Unix() != deadline.Unix() {
+			t.Errorf("%s: got %s and %s, want an hour and %s (error: %v)", r.URL, left, sent.Stop, deadline, err)
+		}
+	}))
+	a := New(nil, config.Nomad{}, nil, hclog.NewNullLogger())
+	a.connections["c"] = &connection{http: clientOf(srv), version: agentapi.Version{Protocol: agentapi.Protocol}}
+	err := errors.Join(a.Stop(t.Context(), Pod{Client: "c"}, deadline),
+		a.SetDeadline(t.Context(), Pod{Client: "c"}, podtime.Deadline{Stop: deadline}))
+	if srv.Close(); err != nil || requests != 2 {
+		t.Errorf("got %d requests, want 2 (error: %v)", requests, err)
+	}
 }

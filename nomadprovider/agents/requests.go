@@ -176,7 +176,8 @@ func (a *Agents) SetExitCode(ctx context.Context, client string, code agentapi.E
 }
 
 // Stop asks the agent to stop the containers of a pod in order, and to kill those that still run at the deadline. The
-// containers do not start again. Stop does not wait for them to exit. It fails at once if the agent is not connected.
+// containers do not start again. The agent keeps the earliest deadline that it gets, and converts it to its own clock.
+// Stop does not wait for the containers to exit. It fails at once if the agent is not connected.
 func (a *Agents) Stop(ctx context.Context, p Pod, deadline time.Time) error {
 	return a.stop(ctx, p, deadline, false)
 }
@@ -194,6 +195,7 @@ func (a *Agents) stop(ctx context.Context, p Pod, deadline time.Time, startsOnly
 	q := p.query()
 	q.Set(agentapi.StartsOnlyParam, strconv.FormatBool(startsOnly))
 	q.Set(agentapi.DeadlineParam, strconv.FormatInt(deadline.UnixMilli(), 10))
+	podtime.SetLeft(q, time.Until(deadline))
 	return a.discard(a.do(ctx, p.Client, http.MethodPost, agentapi.StopPath, q, nil))
 }
 
@@ -212,7 +214,9 @@ func (a *Agents) SetDeadline(ctx context.Context, p Pod, deadline podtime.Deadli
 	if err != nil {
 		return err
 	}
-	return a.discard(a.do(ctx, p.Client, http.MethodPut, agentapi.DeadlinePath, p.query(), bytes.NewReader(body)))
+	q := p.query()
+	podtime.SetLeft(q, time.Until(deadline.Stop))
+	return a.discard(a.do(ctx, p.Client, http.MethodPut, agentapi.DeadlinePath, q, bytes.NewReader(body)))
 }
 
 // KillVM ends a VM at once.

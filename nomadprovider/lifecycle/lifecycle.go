@@ -104,6 +104,8 @@ type checkpoint struct {
 	ID string `json:"id"`
 	// PostStart is true when the postStart hook has succeeded.
 	PostStart bool `json:"postStart,omitempty"`
+	// PreStop is true when the preStop hook has run for the end of the pod.
+	PreStop bool `json:"preStop,omitempty"`
 	// Results are the results of the probes.
 	Results map[agentapi.ProbeKind]bool `json:"results,omitempty"`
 }

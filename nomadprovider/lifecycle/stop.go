@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
@@ -36,14 +37,15 @@ func (m *Manager) Stopping(name string) {
 }
 
 // Stop stops the containers of an allocation by a deadline: first the main containers, then the sidecars in reverse
-// start order. Another call can shorten the deadline, but cannot extend it.
+// start order. At the deadline, the remaining sidecars no longer wait for their turn. Another call can shorten the
+// deadline, but cannot extend it.
 func (m *Manager) Stop(allocation string, deadline time.Time) {
 	for _, group := range m.stopOrder(allocation) {
 		for _, c := range group {
 			c.end(deadline)
 		}
 		for _, c := range group {
-			<-c.ctx.Done()
+			<-c.expired(time.Time{})
 		}
 	}
 }
@@ -88,22 +90,27 @@ func (c *container) end(deadline time.Time) (first bool) {
 	return first
 }
 
-// minimumGrace is the minimum time between the stop signal and SIGKILL, even if the preStop hook used up the grace
-// period (pkg/kubelet/kuberuntime/kuberuntime_container.go, minimumGracePeriodInSeconds).
-const minimumGrace = 2 * time.Second
-
 // terminate runs the preStop hook, sends the stop signal, and sends SIGKILL at the deadline.
 func (c *container) terminate() {
 	if err := c.Runs.MarkStopping(c.name, c.id); err != nil {
 		c.Log.Warn("recording the stop of a container failed", "container", c.name, "error", err)
 	}
-	if c.PreStop != nil {
+	c.mu.Lock()
+	hookDue := c.PreStop != nil && !c.checkpoint.PreStop
+	c.mu.Unlock()
+	if hookDue {
 		ctx, cancel := context.WithCancel(c.ctx)
 		done := make(chan error, 1)
 		c.group.Go(func() { done <- c.hook(ctx, c.PreStop) })
 		select {
 		case err := <-done:
-			if err != nil && c.ctx.Err() == nil {
+			if c.ctx.Err() != nil {
+				break
+			}
+			if c.Runs.StartsBlocked(c.name) { // after a failed probe, the next agent may let the container live on
+				c.updateCheckpoint(func(s *checkpoint) { s.PreStop = true })
+			}
+			if err != nil {
 				c.Log.Debug("preStop hook failed", "container", c.name, "error", err)
 				c.warn(reasonPreStop, "PreStopHook failed: container "+c.Name)
 			}
@@ -114,10 +121,10 @@ func (c *container) terminate() {
 	if !c.handOver() {
 		c.signal(cmp.Or(c.StopSignal, "SIGTERM"))
 	}
-	<-c.expired(time.Now().Add(minimumGrace))
+	<-c.expired(time.Now().Add(podtime.MinimumGrace))
 	for c.ctx.Err() == nil { // retries because the Docker engine may be unavailable
 		c.signal("SIGKILL")
-		timeutil.Sleep(c.ctx, minimumGrace)
+		timeutil.Sleep(c.ctx, podtime.MinimumGrace)
 	}
 }
 

@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -31,11 +32,20 @@ func (c *Controller) activeDeadline(p *pass, s *corev1.PodStatus) (left time.Dur
 	}
 	ended := p.alloc != nil && p.alloc.ClientTerminalStatus() || translate.Finished(p.pod, s)
 	if end := lastEnd(p.pod, s); ended && !c.expired.get(p.pod.UID) && !end.IsZero() {
-		return 0, !end.Before(deadline)
+		// The end is by the client's clock.
+		return 0, !c.Clock.Now().Before(deadline) && !end.Before(cmp.Or(p.expiry(), deadline))
 	}
 	left = deadline.Sub(c.Clock.Now())
 	c.expired.swap(p.pod.UID, left <= 0)
 	return max(left, 0), left <= 0
+}
+
+// expiry returns the pod's deadline by the clock of its client, or zero if the agent has not reported it.
+func (p *pass) expiry() (at time.Time) {
+	for _, k := range p.containers {
+		at = podtime.Earlier(at, k.Run.Expiry)
+	}
+	return at.Truncate(time.Second) // like the times in a status
 }
 
 // unlessExpired calls the function `step`, or fails the pod if activeDeadlineSeconds has expired. Use it only for a pod

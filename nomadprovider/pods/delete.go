@@ -30,11 +30,12 @@ func (c *Controller) terminate(ctx context.Context, p *pass) (time.Duration, err
 		}
 		return c.terminateUnplaced(ctx, p)
 	}
-	requeueAfter, err := c.endContainers(ctx, p, deletionDeadline(p.pod))
+	requeueAfter, err := c.endContainers(ctx, p, gracePeriod(p.pod))
 	_, _ = c.readOutputs(ctx, p) // a missing message must not delay the deletion
 	facts := c.facts(p)
 	status := translate.Status(p.pod, p.alloc, facts)
-	overdue := c.Clock.Since(deletionDeadline(p.pod)) >= leftoverInterval
+	end := c.endings.get(p.pod.UID).at
+	overdue := !end.IsZero() && c.Clock.Since(end) >= leftoverInterval
 	if left := liveAll(p.entry); err == nil && len(left) == 0 || overdue && c.endMissed(left) {
 		return 0, c.removePod(ctx, p, translate.FinalStatus(p.pod, status, facts))
 	}
@@ -58,10 +59,6 @@ func (c *Controller) terminateUnplaced(ctx context.Context, p *pass) (time.Durat
 	}
 	return 0, c.removePod(ctx, p, p.pod.Status)
 }
-
-// deletionDeadline returns when the grace period of a terminating pod ends. It adds one second, because the API server
-// truncates deletionTimestamp to seconds.
-func deletionDeadline(pod *corev1.Pod) time.Time { return pod.DeletionTimestamp.Add(time.Second) }
 
 // removePod reports the last status and removes the pod from the API server.
 func (c *Controller) removePod(ctx context.Context, p *pass, last corev1.PodStatus) error {
@@ -138,24 +135,21 @@ func (c *Controller) cleanUp(
 			return wait, err
 		}
 	}
-	if registered {
+	var forAgent time.Duration
+	if s.forced {
+		forAgent = c.endForced(ctx, uid, entry)
+	}
+	if registered && forAgent <= 0 {
 		if err := c.stopJob(ctx, entry.Job); err != nil {
 			return 0, err
 		}
 	}
-	if err := c.stopEphemeral(ctx, entry); err != nil {
-		return 0, err
+	if err := c.stopEphemeral(ctx, entry); err != nil || forAgent > 0 {
+		return max(forAgent, 0), err
 	}
 	if left := liveAll(entry); len(left) > 0 {
 		if s.forced {
-			for _, a := range left {
-				if a.ClientStatus == api.AllocClientStatusUnknown {
-					continue // the request would block this worker
-				}
-				if err := c.kill(ctx, s.driver, a); err != nil {
-					c.Log.Debug("killing a task failed", "error", err)
-				}
-			}
+			return c.killForced(ctx, uid, s.driver, left), nil
 		}
 		return 0, nil // the pod is requeued when the allocations end
 	}

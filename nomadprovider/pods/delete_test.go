@@ -49,7 +49,7 @@ func TestGracefulDelete(t *testing.T) {
 	pod := r.pod(deleting(30))
 	e := entry("running", tasks{"web": running(0, epoch)})
 	r.must(r.terminate(ctx, r.newPass(pod, e, true)))
-	r.wantAgentCalls("stop a1 by 31s")
+	r.wantAgentCalls("stop a1 by 30s")
 	if r.removed() || r.read(pod).Status.Phase != corev1.PodRunning {
 		t.Error("the pod was removed while it runs")
 	}
@@ -74,12 +74,11 @@ func TestDeleteWithLessTime(t *testing.T) {
 	r := newFixture(t)
 	pod := r.pod(deleting(5))
 	e := entry("running", tasks{"web": running(0, epoch), "done": ended(0, epoch, epoch)})
-	if left := r.must(r.terminate(ctx, r.newPass(pod, e, true))); left != 6*time.Second {
+	e.Job.Stopped = true // Nomad would wait for the 30 seconds of the spec
+	if left := r.must(r.terminate(ctx, r.newPass(pod, e, true))); left != 5*time.Second {
 		t.Errorf("requeue after %s", left)
 	}
-	r.nomad.take()
-	e.Job.Stopped = true
-	r.clock.Step(5900 * time.Millisecond)
+	r.clock.Step(4900 * time.Millisecond)
 	r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
 	r.wantRequests()
 	r.clock.Step(100 * time.Millisecond)
@@ -165,6 +164,11 @@ func TestForceDeleteKills(t *testing.T) {
 	e := r.addJob("u", "ns/p")
 	e.Job.Stopped = true
 	e.Allocs = []*api.Allocation{newAlloc("a1", "running", tasks{"web": running(0, epoch)})}
+	r.clock.Step(r.must(r.cleanUp(ctx, "u", e, true)))
+	r.wantRequests()
+	if waited := r.clock.Since(epoch); waited != 2*time.Second {
+		t.Errorf("the container has %s after its signal, want 2s", waited)
+	}
 	r.must(r.cleanUp(ctx, "u", e, true))
 	r.wantRequests("PUT client/allocation/a1/signal web SIGKILL")
 	r.nomad.answer("PUT client/allocation/a1/signal", http.StatusInternalServerError, "Task not running")

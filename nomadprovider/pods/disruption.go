@@ -138,19 +138,22 @@ func (c *Controller) disrupt(ctx context.Context, p *pass, d disruption) (time.D
 	if c.disruptions.swap(p.pod.UID, d) != d && p.pod.Status.Reason != d.reason {
 		c.Recorder.Event(p.pod, corev1.EventTypeWarning, d.reason, d.message)
 	}
-	// Stop the job even if the API server is unreachable, because Nomad may be starting a second copy.
 	status := translate.DisruptedStatus(p.pod, d.reason, d.message, c.Clock.Now())
-	grace := gracePeriod(p.pod)
 	if d.ownFault() {
 		// The pod itself is at fault, so a Job's pod failure policy must not take this for a disruption.
 		status.Conditions = slices.DeleteFunc(status.Conditions, func(c corev1.PodCondition) bool {
 			return c.Type == corev1.DisruptionTarget
 		})
 	}
-	if d.reason == reasonEvicted {
-		grace = min(grace, evictionGrace)
+	urgent := d.reason == reasonEvicted || c.shortages.get(p.pod.UID) != ""
+	// If a lost client returns, its evicted pods end like any deleted pod.
+	orderly := d.reason == reasonClientLost && !urgent && !p.alloc.ClientTerminalStatus() &&
+		p.alloc.DesiredStatus == api.AllocDesiredStatusRun && p.replacement() == nil
+	err := c.patchStatus(ctx, p, status)
+	if !orderly { // even if the API server is unreachable, because Nomad may be starting a second copy
+		err = errors.Join(err, c.stopJob(ctx, p.entry.Job))
 	}
-	if err := errors.Join(c.patchStatus(ctx, p, status), c.stopJob(ctx, p.entry.Job)); err != nil {
+	if err != nil {
 		return 0, err
 	}
 	switch {
@@ -173,8 +176,12 @@ func (c *Controller) disrupt(ctx context.Context, p *pass, d disruption) (time.D
 		return 0, err
 	case p.unconfirmed():
 		return c.evictWhenDue(ctx, p)
+	case orderly:
+		return c.endContainers(ctx, p, gracePeriod(p.pod))
+	case urgent:
+		return c.killAt(ctx, p.driver, p.alloc, c.endBy(p.pod.UID, evictionGrace).at)
 	}
-	return c.killAt(ctx, p.driver, p.alloc, c.endBy(p.pod, grace))
+	return c.killAt(ctx, p.driver, p.alloc, c.endBy(p.pod.UID, gracePeriod(p.pod)).killAt())
 }
 
 // deletePod deletes a pod. With a nil grace, the pod becomes Terminating for its own grace period.

@@ -97,10 +97,11 @@ func (c *Controller) endEphemeral(ctx context.Context, p *pass, job allocs.Entry
 		return 0, err
 	}
 	if left := live(job); len(left) > 0 && p.pod.Status.Reason == reasonEvicted {
-		return c.killAt(ctx, p.driver, left[0], c.endBy(p.pod, evictionGrace))
+		return c.killAt(ctx, p.driver, left[0], c.endBy(p.pod.UID, evictionGrace).at)
 	}
-	if left := live(job); len(left) > 0 && p.pod.DeletionTimestamp != nil {
-		return c.killAt(ctx, p.driver, left[0], deletionDeadline(p.pod))
+	end := c.endings.get(p.pod.UID).at // if the period begins later in this pass, the pod is requeued at its end
+	if left := live(job); len(left) > 0 && p.pod.DeletionTimestamp != nil && !end.IsZero() {
+		return c.killAt(ctx, p.driver, left[0], end)
 	}
 	return 0, nil
 }

@@ -342,11 +342,11 @@ func TestDeleteOfADebuggedPod(t *testing.T) {
 		delay := r.must(r.syncEphemeral(ctx, r.newPass(r.read(pod), e, true)))
 		return sooner(delay, r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true))))
 	}
-	if left := pass(e); left != 6*time.Second {
+	if left := pass(e); left != 5*time.Second+agentOvertime {
 		t.Errorf("requeue after %s", left)
 	}
 	r.wantRequests("DELETE job/" + debugJob)
-	r.wantAgentCalls("stop a1 by 6s")
+	r.wantAgentCalls("stop a1 by 5s")
 	c := e.Ephemeral["dbg"]
 	c.Job.Stopped, e.Job.Stopped = true, true
 	e.Ephemeral["dbg"] = c

@@ -1,7 +1,6 @@
 package pods
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
@@ -19,40 +17,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
-
-// stopRequest has the deadline that the agent has got, or the time since when it fails to take one.
-type stopRequest struct{ by, failed time.Time }
-
-// endContainers stops all containers of a pod. Containers that still run at the deadline are killed.
-//
-// The agent stops the containers, with their hooks and in order. Afterwards, Nomad stops the job, and with it the
-// sleepers. Nomad meets a running container only if the agent is down, or if the job was stopped for another reason.
-func (c *Controller) endContainers(ctx context.Context, p *pass, deadline time.Time) (time.Duration, error) {
-	left := deadline.Sub(c.Clock.Now()) + c.timeToRelease(p)
-	sent := c.stops.get(p.pod.UID)
-	// Without the agent, the hooks do not run, but the containers get their signal and the rest of the grace period.
-	agentDown := !sent.failed.IsZero() && c.Clock.Since(sent.failed) >= agentPatience
-	if p.entry.Job.Stopped || left <= 0 || agentDown || p.vmWaits() || !p.containers.Any((*podview.Container).MayRun) {
-		if !p.entry.Job.Stopped && left > 0 && !agentDown && c.unmountsFirst(p) {
-			return left, nil
-		}
-		if err := c.stopJob(ctx, p.entry.Job); err != nil {
-			return 0, err
-		}
-		if p.vmWaits() {
-			deadline = c.Clock.Now()
-		}
-		return c.killAt(ctx, p.driver, p.alloc, deadline)
-	}
-	if !sent.by.Equal(deadline) {
-		if err := c.Agents.Stop(ctx, p.agentPod(), deadline); err != nil {
-			c.stops.swap(p.pod.UID, stopRequest{failed: cmp.Or(sent.failed, c.Clock.Now())})
-			return 0, err
-		}
-		c.stops.swap(p.pod.UID, stopRequest{by: deadline})
-	}
-	return left, nil
-}
 
 // startBlocker is an optional method of [Agents].
 type startBlocker interface {
@@ -90,9 +54,6 @@ func (c *Controller) agentSawStart(job allocs.Job, a *api.Allocation) bool {
 		return !runs[name].Started.IsZero()
 	})
 }
-
-// agentPatience is how long the controller tries to reach the agent to stop a pod. It covers a restart of the agent.
-const agentPatience = 5 * time.Second
 
 // vmWaits reports whether the pod's qemu is waiting for the agent to start the VM, for example because the disk image
 // is still being downloaded. A waiting qemu ignores a graceful shutdown, so the caller must kill it.
@@ -140,10 +101,4 @@ func (c *Controller) killTask(ctx context.Context, driver string, alloc *api.All
 		return nil
 	}
 	return fmt.Errorf("send SIGKILL to task %s of allocation %s: %w", task, alloc.ID, err)
-}
-
-// gracePeriod returns the pod's terminationGracePeriodSeconds, or the default, as a duration.
-func gracePeriod(pod *corev1.Pod) time.Duration {
-	s := ptr.Deref(pod.Spec.TerminationGracePeriodSeconds, corev1.DefaultTerminationGracePeriodSeconds)
-	return time.Duration(min(s, int64(100*365*24*3600))) * time.Second // the limit prevents an overflow
 }

@@ -44,12 +44,12 @@ func TestAgentEndsContainers(t *testing.T) {
 			alive := tasks{"one": running(0, epoch), "two": running(0, epoch), "web": running(0, epoch)}
 			e := entry("running", alive)
 			for range 2 {
-				if delay := r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true))); delay != 31*time.Second {
+				if delay := r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true))); delay != 30*time.Second+agentOvertime {
 					t.Errorf("requeue after %s", delay)
 				}
 			}
 			r.wantRequests()
-			r.wantAgentCalls("stop a1 by 31s")
+			r.wantAgentCalls("stop a1 by 30s")
 			r.AgentConnected("client") // after a restart, the agent does not know the deadline
 			alive["web"], alive["two"] = crashed(0, 1, epoch, epoch), crashed(0, 1, epoch, epoch)
 			r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
@@ -61,15 +61,18 @@ func TestAgentEndsContainers(t *testing.T) {
 	}
 }
 
-// At the deadline, running containers are killed, even if a hook still runs.
+// If the agent dies during the grace period, Nomad sends the signal, and the containers are killed.
 func TestKilledAtDeadline(t *testing.T) {
 	r := newFixture(t)
 	pod := r.pod(combine(preStop, deleting(30)))
 	e := entry("running", tasks{"web": running(0, epoch)})
 	r.must(r.terminate(ctx, r.newPass(pod, e, true)))
-	r.clock.Step(31 * time.Second)
+	r.clock.Step(30*time.Second + agentOvertime)
+	r.clock.Step(r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true))))
+	r.wantRequests("DELETE job/" + jobID)
+	e.Job.Stopped = true
 	r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
-	r.wantRequests("DELETE job/"+jobID, "PUT client/allocation/a1/signal web SIGKILL")
+	r.wantRequests("PUT client/allocation/a1/signal web SIGKILL")
 }
 
 // A VM that waits for its disks ignores the power button, so it is killed at once.
@@ -138,7 +141,7 @@ func probeHandler() *corev1.ProbeHandler {
 	return &corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"ready"}}}
 }
 
-// Without the agent, the hook cannot run. The containers must still get their signal long before the deadline.
+// Without the agent, the hook cannot run. The containers must still get their signal and their grace period.
 func TestStoppedWithoutAgent(t *testing.T) {
 	r := newFixture(t)
 	r.agentError = errors.New("unreachable")
@@ -148,7 +151,9 @@ func TestStoppedWithoutAgent(t *testing.T) {
 	}
 	r.wantRequests()
 	r.clock.Step(agentPatience)
-	r.must(r.terminate(ctx, r.newPass(pod, e, true)))
+	if left := r.must(r.terminate(ctx, r.newPass(pod, e, true))); left != 30*time.Second {
+		t.Errorf("the containers are killed after %s", left)
+	}
 	r.wantRequests("DELETE job/" + jobID)
 }
 

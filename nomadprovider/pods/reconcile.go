@@ -159,7 +159,7 @@ func (c *Controller) sync(ctx context.Context, p *pass) (requeueAfter time.Durat
 	if (expired || translate.Finished(p.pod, &status)) && !p.entry.Job.Stopped && len(live(p.entry)) > 0 {
 		// Either the main containers have ended, or activeDeadlineSeconds has expired. Stop all remaining containers,
 		// including sidecars and containers that wait to start.
-		step(c.endContainers(ctx, p, c.endBy(p.pod, gracePeriod(p.pod))))
+		step(c.endContainers(ctx, p, gracePeriod(p.pod)))
 	}
 	c.recordSyncError(p.pod, errors.Join(errs...))
 
@@ -188,12 +188,6 @@ func (c *Controller) recordSyncError(pod *corev1.Pod, err error) {
 	if c.syncErrors.swap(pod.UID, message) != message && err != nil {
 		c.Recorder.Event(pod, corev1.EventTypeWarning, reasonFailedSync, message)
 	}
-}
-
-// endBy returns the deadline for killing a pod's remaining containers. The deadline is one grace period after the first
-// call for the pod. Later calls return the same time.
-func (c *Controller) endBy(pod *corev1.Pod, grace time.Duration) time.Time {
-	return c.endings.update(pod.UID, func(t *time.Time) { *t = cmp.Or(*t, c.Clock.Now().Add(grace)) })
 }
 
 // recordPlacement records a warning event if Nomad cannot place the pod, and again whenever the reason changes. If

@@ -92,9 +92,9 @@ type steps struct {
 	shortages     perPod[string]                    // pressure.go: the message for the pod's eviction
 	disruptions   perPod[disruption]                // disruption.go: it can be newer than the cached status
 	clientEvents  perPod[string]                    // unreachable.go: the last message
-	endings       perPod[time.Time]                 // reconcile.go: see [Controller.endBy]
+	endings       perPod[ending]                    // grace.go
 	syncErrors    perPod[string]                    // reconcile.go: the error of the last pass
-	stops         perPod[stopRequest]               // kill.go
+	stops         perPod[stopRequest]               // grace.go
 	statuses      perPod[*corev1.PodStatus]         // status.go: it can be newer than the cached status
 	counts        perPod[counted]                   // metrics.go
 	timelines     perPod[timeline]                  // timeline.go

@@ -68,7 +68,7 @@ func (p *pass) unconfirmed() bool {
 }
 
 // awaitClient reconciles a pod whose client is unreachable. The pod is not ready, so that Services send it no traffic.
-// If it is deleted, it stays Terminating.
+// If it is deleted, it stays Terminating, and its job keeps running until the agent can stop the containers.
 func (c *Controller) awaitClient(ctx context.Context, p *pass) (time.Duration, error) {
 	pod := p.pod
 	reported := func(c corev1.PodCondition) bool { return c.Reason == reasonDisconnected }
@@ -79,9 +79,6 @@ func (c *Controller) awaitClient(ctx context.Context, p *pass) (time.Duration, e
 	}
 	if err := c.patchStatus(ctx, p, translate.DisconnectedStatus(pod, c.Clock.Now())); err != nil {
 		return 0, err
-	}
-	if pod.DeletionTimestamp != nil {
-		return 0, c.stopJob(ctx, p.entry.Job)
 	}
 	return c.evictWhenDue(ctx, p)
 }

@@ -54,6 +54,7 @@ func (h *testCluster) testRestartsWithoutNomadKubelet(t *testing.T) {
 		p.Spec.Containers[0].ReadinessProbe = everySecond(execProbe("true"))
 	}))
 	await(t, h.kube, live, 60*time.Second, "ready", ready)
+	db := h.runDatabase(t, ns, "db")
 	limited := map[*corev1.Pod]string{}
 	for _, policy := range []corev1.RestartPolicy{corev1.RestartPolicyAlways, corev1.RestartPolicyNever} {
 		dir, mount := diary(t)
@@ -61,7 +62,9 @@ func (h *testCluster) testRestartsWithoutNomadKubelet(t *testing.T) {
 			restart(policy), mount, unhurried, func(p *corev1.Pod) { p.Spec.ActiveDeadlineSeconds = new(int64(20)) })
 		limited[await(t, h.kube, create(t, h.kube, ns, p), 60*time.Second, "ready", ready)] = dir
 	}
+	awaitKill := h.beginGracePeriod(t, ns)
 	h.kill(t, devcluster.NomadKubelet)
+	remove(t, h.kube, db.Pod, nil)
 	if err := h.KillAgent(); err != nil { // the next agent must find the deadlines
 		t.Fatal(err)
 	}
@@ -80,7 +83,10 @@ func (h *testCluster) testRestartsWithoutNomadKubelet(t *testing.T) {
 		}
 		return nil
 	})
+	awaitKill()
+	h.awaitOverdue(t, db.Pod)
 	h.start(t, devcluster.NomadKubelet)
+	h.awaitOrderlyEnd(t, db)
 	for p := range limited {
 		await(t, h.kube, p, 60*time.Second, "failed by its deadline", func(p *corev1.Pod) bool {
 			return p.Status.Phase == corev1.PodFailed && p.Status.Reason == "DeadlineExceeded"

@@ -161,10 +161,13 @@ func (f fleet) loseClient(t *testing.T, ns string, meanwhile func()) {
 	f.awaitReady(t, ns, "web", 1)
 	web := &f.pods(t, ns, "web")[0]
 	patient := f.run(t, ns, pod("patient", obedient, nearClient(m.Name), restart(corev1.RestartPolicyAlways)))
+	evicted := f.runDatabase(t, ns, "evicted", onClient(m.Name), impatient)
+	deleted := f.runDatabase(t, ns, "deleted", onClient(m.Name))
 
 	f.awaitRunningInNomad(t, ns)
 	meanwhile()
 	must(t, m.Cut(t.Context()))
+	remove(t, f.kube, deleted.Pod, nil) // before anybody has noticed the cut
 	unready := await(t, f.kube, web, time.Minute, "not ready", func(p *corev1.Pod) bool { return !ready(p) })
 	lost := time.Now()
 	awaitEventWith(t, f.kube, patient, "NomadClientDisconnected", m.Name)
@@ -186,7 +189,10 @@ func (f fleet) loseClient(t *testing.T, ns string, meanwhile func()) {
 		t.Errorf("the StatefulSet must have only its old pod, which still runs: %s", describe(&now[0]))
 	}
 
+	f.awaitOverdue(t, evicted.Pod)
 	must(t, m.Start(t.Context()))
+	f.awaitOrderlyEnd(t, evicted)
+	f.awaitOrderlyEnd(t, deleted)
 	awaitGone(t, f.kube, db, time.Minute)
 	if hasNetwork(t, m, db) {
 		t.Error("the pod is gone, but its container still runs")

@@ -104,8 +104,7 @@ func (h *testCluster) testSuspendFaults(t *testing.T, ns string) {
 			awaitMemoryDeleted(t, volumes[0])
 		}
 	}
-	remove(t, h.kube, p, nil)
-	awaitGone(t, h.kube, p, time.Minute)
+	h.suspendLate(t, p)
 }
 
 // awaitMemoryDeleted waits until the root volume in dir no longer has the saved memory of its VM.

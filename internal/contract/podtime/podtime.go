@@ -29,4 +29,18 @@ type Deadline struct {
 	Stop time.Time `json:"stop"`
 	// Kill is when the grace period is over and the remaining containers are killed.
 	Kill time.Time `json:"kill"`
+	// End is the end of the grace period that has begun, for whatever reason. Only the agent sets it.
+	End time.Time `json:"end,omitzero"`
+}
+
+// MinimumGrace is the minimum time between the stop signal and SIGKILL, even if the preStop hook used up the grace
+// period (pkg/kubelet/kuberuntime/kuberuntime_container.go, minimumGracePeriodInSeconds).
+const MinimumGrace = 2 * time.Second
+
+// Earlier returns the earlier of two deadlines. The zero time is no deadline.
+func Earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
 }

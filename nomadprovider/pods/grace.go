@@ -1,0 +1,194 @@
+package pods
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// As on a kubelet, a grace period counts from when the client learns of it, and deletionTimestamp plays no part. The
+// agent runs the hooks, sends the signals and kills. It stores the end of the period, so a new leader cannot extend it.
+// Afterwards, Nomad stops the job, and with it the sleepers.
+//
+// Nomad runs no hook, and limits the period to its max_kill_timeout. So the job keeps running while the agent is
+// unreachable. Nomad meets a running container only if no agent will come, if the agent has died during the period, or
+// if the job was stopped for another reason.
+
+const (
+	// shortestGrace is the grace period of a forced deletion (pkg/kubelet/pod_workers.go).
+	shortestGrace = time.Second
+	// agentOvertime is how long after the grace period the agent may need to kill.
+	agentOvertime = podtime.MinimumGrace + time.Second
+	// agentPatience is how long a client may be without a working agent before Nomad stops its deleted pods. It covers
+	// the replacement of the agent after the client's return.
+	agentPatience = 30 * time.Second
+
+	reasonAwaitsAgent = "FailedKillPod" // as on a kubelet
+)
+
+// ending is the controller's view of a grace period that has begun.
+type ending struct {
+	at      time.Time
+	byAgent bool
+}
+
+// killAt returns when the controller kills what still runs.
+func (e ending) killAt() time.Time {
+	if e.byAgent {
+		return e.at.Add(agentOvertime + podtime.MinimumGrace)
+	}
+	return e.at
+}
+
+// endBy begins or shortens the controller's view of a pod's grace period.
+func (c *Controller) endBy(uid types.UID, grace time.Duration) ending {
+	return c.endings.update(uid, func(e *ending) { e.at = podtime.Earlier(e.at, c.Clock.Now().Add(grace)) })
+}
+
+// stopRequest has the grace period that the agent has got, or the time since when no agent is there to take one.
+type stopRequest struct {
+	grace  time.Duration
+	failed time.Time
+}
+
+// askAgent tells the agent a pod's grace period, unless it has that or a shorter one.
+func (c *Controller) askAgent(ctx context.Context, uid types.UID, p agents.Pod, grace time.Duration) error {
+	if sent := c.stops.get(uid).grace; sent != 0 && sent <= grace {
+		return nil
+	}
+	// An agent of an earlier release forgets the period when it restarts.
+	err := c.Agents.Stop(ctx, p, podtime.Earlier(c.endings.get(uid).at, c.Clock.Now().Add(grace)))
+	if err != nil {
+		c.stops.update(uid, func(s *stopRequest) {
+			if s.failed = cmp.Or(s.failed, c.Clock.Now()); c.agentMayReturn(p.Client, err) {
+				s.failed = time.Time{}
+			}
+		})
+		return err
+	}
+	c.stops.swap(uid, stopRequest{grace: grace})
+	c.endBy(uid, grace)
+	c.endings.update(uid, func(e *ending) { e.byAgent = true })
+	return nil
+}
+
+// agentMayReturn reports whether a request has failed for a reason that passes, such as an outage of Nomad or of the
+// link to the client, or a restart of the agent.
+func (c *Controller) agentMayReturn(id string, err error) bool {
+	if answer, ok := errors.AsType[*agents.Error](err); ok && answer.Status != http.StatusServiceUnavailable {
+		return false
+	}
+	return c.expectsAgent(id)
+}
+
+// expectsAgent reports whether a client has an agent as far as Nomad knows, even if it is unreachable.
+func (c *Controller) expectsAgent(id string) bool {
+	client, _ := c.Fleet.Client(id)
+	return client.ID != "" && !c.lacksAgent(id)
+}
+
+// endContainers stops all containers of a pod. Containers that still run after the grace period are killed.
+func (c *Controller) endContainers(ctx context.Context, p *pass, grace time.Duration) (time.Duration, error) {
+	uid, outdated := p.pod.UID, c.reportsOutdated(p)
+	if p.vmWaits() && !outdated {
+		if err := c.stopJob(ctx, p.entry.Job); err != nil {
+			return 0, err
+		}
+		return c.killAt(ctx, p.driver, p.alloc, c.endBy(uid, 0).at)
+	}
+	switch {
+	case p.entry.Job.Stopped:
+	case outdated || p.containers.Any((*podview.Container).MayRun):
+		err := c.askAgent(ctx, uid, p.agentPod(), grace)
+		left, limited := c.timeForAgent(p)
+		if !limited && p.pod.DeletionTimestamp != nil {
+			c.recordOnce(p.pod, corev1.EventTypeWarning, reasonAwaitsAgent, "The pod waits for the agent on Nomad client "+
+				p.alloc.NodeName+" to stop it. Check the agent with: nomad-kubelet doctor")
+		}
+		if !limited || left > 0 {
+			return left, err
+		}
+	case c.unmountsFirst(p):
+		if left := c.endBy(uid, grace).at.Sub(c.Clock.Now()) + c.timeToRelease(p); left > 0 {
+			return left, nil
+		}
+	}
+	if err := c.stopJob(ctx, p.entry.Job); err != nil {
+		return 0, err
+	}
+	return c.killAt(ctx, p.driver, p.alloc, c.endBy(uid, max(grace, podtime.MinimumGrace)).killAt())
+}
+
+// reportsOutdated reports whether a container may have started since the agent's last report.
+func (c *Controller) reportsOutdated(p *pass) bool {
+	return p.driver != translate.DriverMock && !p.alloc.ClientTerminalStatus() && c.expectsAgent(p.alloc.NodeID) &&
+		!c.Fleet.AgentConnected(p.alloc.NodeID)
+}
+
+// timeForAgent returns how long the controller leaves a pod's containers to the agent, if there is a limit.
+func (c *Controller) timeForAgent(p *pass) (left time.Duration, limited bool) {
+	if e := c.endings.get(p.pod.UID); e.byAgent {
+		return e.at.Sub(c.Clock.Now()) + agentOvertime + c.timeToRelease(p), true
+	}
+	if failed := c.stops.get(p.pod.UID).failed; !failed.IsZero() {
+		return agentPatience - c.Clock.Since(failed), true
+	}
+	return 0, false
+}
+
+// endForced ends the containers of a pod that was deleted by force. It returns how long the agent has for that. It does
+// not wait for an agent, because the pod's replacement may run already.
+func (c *Controller) endForced(ctx context.Context, uid types.UID, entry allocs.Entry) time.Duration {
+	if entry.Job.Stopped || len(live(entry)) != 1 {
+		return 0
+	}
+	a, running := live(entry)[0], false
+	for _, run := range c.runsOf(a) {
+		running = running || run.Running() && run.Sleeper == ""
+	}
+	if !running || a.ClientStatus == api.AllocClientStatusUnknown {
+		return 0
+	}
+	if err := c.askAgent(ctx, uid, agents.Pod{Client: a.NodeID, Allocation: a.ID}, shortestGrace); err != nil {
+		c.Log.Debug("stopping a deleted pod through the agent failed", "pod", uid, "error", err)
+		return 0
+	}
+	return c.endings.get(uid).at.Sub(c.Clock.Now()) + agentOvertime
+}
+
+// killForced kills what is left of a pod that was deleted by force, after Nomad has had time to send the stop signal.
+func (c *Controller) killForced(
+	ctx context.Context, uid types.UID, driver string, left []*api.Allocation,
+) (requeueAfter time.Duration) {
+	for _, a := range left {
+		if a.ClientStatus == api.AllocClientStatusUnknown {
+			continue // the request would block this worker
+		}
+		wait, err := c.killAt(ctx, driver, a, c.endBy(uid, podtime.MinimumGrace).at)
+		if requeueAfter = sooner(requeueAfter, wait); err != nil {
+			c.Log.Debug("killing a task failed", "error", err)
+		}
+	}
+	return requeueAfter
+}
+
+// gracePeriod returns how long a pod's containers have to end: the period of its deletion, or else that of its spec.
+func gracePeriod(pod *corev1.Pod) time.Duration {
+	s := ptr.Deref(cmp.Or(pod.DeletionGracePeriodSeconds, pod.Spec.TerminationGracePeriodSeconds),
+		corev1.DefaultTerminationGracePeriodSeconds)
+	const longest = 100 * 365 * 24 * 3600 // prevents an overflow
+	return max(time.Duration(min(max(s, 0), longest))*time.Second, shortestGrace)
+}
