@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"slices"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -56,6 +57,7 @@ type VM struct {
 	CDs     []Image
 	Disks   []Disk
 	Machine vmspec.Machine
+	Limits  vmlimits.Limits
 }
 
 // Guest is the network configuration that the guest receives by DHCP.

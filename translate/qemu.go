@@ -10,19 +10,14 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// The memory that qemu needs in addition to the guest's memory, in MiB.
-const (
-	// vmOverheadMB is always reserved.
-	vmOverheadMB = 128
-	// vmTranslateMB is the size of qemu's cache for CPU emulation, which is needed only without KVM. This memory is
-	// added to the task's hard limit, but is not reserved. Source: DEFAULT_CODE_GEN_BUFFER_SIZE in
-	// accel/tcg/translate-all.c.
-	vmTranslateMB = 1024
-)
+// vmOverheadMB is the memory that is reserved for qemu in addition to the guest's, in MiB. Nomad makes an argument of
+// qemu from the sum, so it belongs to the definition of a machine.
+const vmOverheadMB = 128
 
 // The minimum and maximum memory of a guest, in MiB.
 const (
@@ -52,18 +47,24 @@ func (b *builder) vmGuestMemory(c *container) int {
 	return guest
 }
 
-// vmMemory sets the memory reservation and the memory limit of a VM's task.
-func (b *builder) vmMemory(r *api.Resources, guest int) {
+// vmMemory sets the memory reservation and the memory limit of a VM's task. The agent sets that limit in any case.
+func (b *builder) vmMemory(c *container, guest int) {
+	r, kvm := c.task.Resources, b.runtime.Config["accelerator"] == AcceleratorKVM
+	m := vmlimits.Machine{MemoryMB: int64(guest), CPUs: vmCPUCount(c), KVM: kvm}
 	r.MemoryMB = new(guest + vmOverheadMB)
-	if b.runtime.Config["accelerator"] == AcceleratorKVM {
-		return
-	}
 	if b.in.Node.MemoryOversubscription {
-		r.MemoryMaxMB = new(guest + vmOverheadMB + vmTranslateMB)
-		return
+		r.MemoryMaxMB = new(clampInt(m.MemoryLimitMB()))
+	} else if !kvm {
+		b.noteCommon("spec.runtimeClassName", "without KVM, qemu may need more memory than is reserved: "+
+			"turn on Nomad's memory oversubscription")
 	}
-	b.noteCommon("spec.runtimeClassName", "without KVM, qemu may need more memory than is reserved: "+
-		"turn on Nomad's memory oversubscription")
+}
+
+// vmLimits returns the limits that the VM would have as a container.
+func (b *builder) vmLimits(c *container) vmlimits.Limits {
+	l := vmlimits.Limits{Resources: *b.runtimeResources(c), Processes: max(b.in.Node.ProcessLimit, 0)}
+	l.CPUShares = min(*c.task.Resources.CPU, maxShares)
+	return l
 }
 
 // vm sets the configuration of Nomad's qemu driver (drivers/qemu/driver.go).
@@ -76,6 +77,7 @@ func (b *builder) vm(c *container) {
 	b.machine = &VM{
 		Task: c.task.Name, Command: len(c.Command)+len(c.Args) > 0,
 		Log: runtimespec.LogName(b.pod.Namespace, b.pod.Name, string(b.pod.UID), c.Name), Lifecycle: c.runtimeSpec.Lifecycle,
+		Limits: b.vmLimits(c),
 	}
 	if b.vmTap() {
 		b.machine.Guest = &Guest{}
@@ -139,10 +141,15 @@ func (b *builder) vmAccelerator(c *container) {
 	})
 }
 
-// vmCPUs returns the value of qemu's option -smp. The number of CPUs is the CPU request, rounded up. The CPUs are cores
-// of one socket, unless [AnnotationVMCPUTopology] sets another topology.
+// vmCPUCount returns the number of the guest's CPUs: the CPU request, rounded up.
+func vmCPUCount(c *container) int64 {
+	return max(1, min(int64(math.Ceil(float64(milliCPU(c.Container))/1000)), 255))
+}
+
+// vmCPUs returns the value of qemu's option -smp. The CPUs are cores of one socket, unless [AnnotationVMCPUTopology]
+// sets another topology.
 func (b *builder) vmCPUs(c *container) string {
-	cpus := max(1, min(int64(math.Ceil(float64(milliCPU(c.Container))/1000)), 255))
+	cpus := vmCPUCount(c)
 	asked, given := b.pod.Annotations[AnnotationVMCPUTopology]
 	if !given {
 		return fmt.Sprintf("%[1]d,sockets=1,cores=%[1]d,threads=1", cpus)

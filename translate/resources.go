@@ -42,7 +42,7 @@ func (b *builder) resources(c *container) {
 	r.MemoryMB = new(reserve)
 	switch {
 	case b.runtime.Driver == DriverQemu:
-		b.vmMemory(r, reserve)
+		b.vmMemory(c, reserve)
 	case b.runtime.Driver == DriverMock:
 	case limit != reserve:
 		r.MemoryMaxMB = new(limit)

@@ -23,6 +23,8 @@ func vmUsage(ctx context.Context, m *podVM, target agentapi.UsageTarget) (u agen
 		return u, err
 	}
 	u.Memory, u.WorkingSet = u.RSS, u.RSS
+	cpu, _ := m.Throttling() // fails if the VM has just ended
+	u.Periods, u.ThrottledPeriods, u.Throttled = cpu.Periods, cpu.ThrottledPeriods, uint64(cpu.Throttled)
 	if guest != nil {
 		u.Memory = guest.Total - guest.Available
 		u.WorkingSet = u.Memory

@@ -19,8 +19,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
-// usageConcurrency limits how many containers and VMs of a namespace the agent measures in parallel for one usage
-// request. All namespaces together get twice as many.
+// usageConcurrency limits how many containers of a namespace the agent measures in parallel for one usage request.
+// All namespaces together get twice as many.
 const usageConcurrency = 16
 
 // serveUsage returns the usage of the machine and of the requested claims, running containers and VMs.
@@ -48,7 +48,7 @@ func (a *Agent) serveUsage(w http.ResponseWriter, r *http.Request) {
 			}
 			continue
 		}
-		inTurn(r.Context(), &g, slots, a.runs.namespaceOf(podruns.Allocation(c.Container)), func() {
+		measure := func() {
 			u, err := a.usage(r.Context(), c)
 			if err != nil {
 				a.Log.Debug("reading container usage failed", "container", c.Container, "error", err)
@@ -60,7 +60,12 @@ func (a *Agent) serveUsage(w http.ResponseWriter, r *http.Request) {
 			mu.Lock()
 			defer mu.Unlock()
 			answer.Containers[c.Container] = u
-		})
+		}
+		if a.vmOf(c.Container) != nil {
+			g.Go(measure) // with a small CPU limit, each VM can need most of the request's time
+		} else {
+			inTurn(r.Context(), &g, slots, a.runs.namespaceOf(podruns.Allocation(c.Container)), measure)
+		}
 	}
 	g.Wait()
 	_ = json.NewEncoder(w).Encode(answer) // fails if the client has disconnected

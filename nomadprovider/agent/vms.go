@@ -19,7 +19,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/hostdns"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/sourcefilter"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
@@ -111,6 +113,7 @@ func (a *Agent) beginVM(ctx context.Context, p pod, v *agentapi.VM) (*podVM, err
 		config := vmConfig{VM: *v, Host: p.host}
 		config.Image, config.CDs = nil, nil // do not save them, because they may contain a password
 		config.Machine = vmspec.Machine{}   // [vm.VM.Prepare] saves it
+		config.Limits = vmlimits.Limits{}   // and [vm.VM.SetLimits] these
 		data, err := json.Marshal(config)
 		if err == nil {
 			err = os.MkdirAll(filepath.Dir(at), 0o755)
@@ -124,6 +127,9 @@ func (a *Agent) beginVM(ctx context.Context, p pod, v *agentapi.VM) (*podVM, err
 		if m, err = a.runVM(ctx, p.allocation, dir, &config); err != nil {
 			return nil, err
 		}
+	}
+	if err := m.SetLimits(v.Limits); err != nil {
+		return m, err
 	}
 	if err := a.mounts.Await(ctx, p.allocation); err != nil {
 		return m, err
@@ -187,6 +193,9 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 	record := vm.Record{
 		Dir: a.runs.Dir, Name: name, Event: func(e agentapi.Event) { a.runs.event(name, e) },
 		Log: config.Log, Lifecycle: config.Lifecycle, Address: config.Address,
+		Cgroup: &podcgroup.VM{
+			Allocation: allocation, Parent: os.Getenv("NOMAD_PARENT_CGROUP"), Dir: podfiles.Dir(allocation),
+		},
 		Ready: func(ctx context.Context) error {
 			if a.runs.rebooted(name) {
 				a.runs.awaitPodNetwork(ctx, name, config.Address)

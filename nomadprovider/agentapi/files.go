@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -82,6 +83,8 @@ type VM struct {
 	// CDs are the CD images to fetch. They and Machine need [InputsProtocol].
 	CDs     []Image        `json:"cds,omitempty"`
 	Machine vmspec.Machine `json:"machine,omitzero"`
+	// Limits is zero from an earlier release of nomad-kubelet. An older agent ignores it.
+	Limits vmlimits.Limits `json:"limits,omitzero"`
 }
 
 // Guest configures the network inside a VM that uses the pod's IP address.

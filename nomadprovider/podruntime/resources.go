@@ -109,13 +109,5 @@ func (h host) setOpenFiles(process object) error {
 	return process.set("rlimits", append(limits, files))
 }
 
-// oomScore returns the kubelet's OOM score adjustment (pkg/kubelet/qos/policy.go).
-func (h host) oomScore(want *runtimespec.Resources) int {
-	switch want.Class {
-	case runtimespec.Guaranteed:
-		return -997
-	case runtimespec.BestEffort:
-		return 1000
-	}
-	return int(min(max(1000-1000*min(want.MemoryRequest, h.memory)/h.memory, 3), 999))
-}
+// oomScore returns the kubelet's OOM score adjustment.
+func (h host) oomScore(want *runtimespec.Resources) int { return podcgroup.OOMScore(want, h.memory) }

@@ -55,7 +55,7 @@ func (v *VM) reportStart(err error) error {
 	return err
 }
 
-// beforeStart checks the disks of a waiting qemu, and creates what it needs beside them.
+// beforeStart checks the disks of a waiting qemu, creates what it needs beside them, and limits it.
 func (v *VM) beforeStart(qemu *qemuproc.Process) error {
 	m, err := v.machine()
 	if err == nil {
@@ -66,6 +66,9 @@ func (v *VM) beforeStart(qemu *qemuproc.Process) error {
 	}
 	if err == nil {
 		err = v.checkDrives(qemu)
+	}
+	if err == nil {
+		err = v.joinCgroup(qemu)
 	}
 	if err == nil && qemu.TPM {
 		err = v.startTPM(qemu.PID, m.TPMUser)
@@ -120,9 +123,10 @@ func (v *VM) runGuest(p *process) error {
 		switch {
 		case status == statusPaused && m.Root.Suspend != nil:
 			return v.suspend(p, q, status, m.Root)
-		case status == statusRunning: // an earlier agent may have ended right after the resume
+		case status == statusRunning: // an earlier agent may have ended right after the resume, or before a save
+			err := v.limitFor(p.Process, guestRuns)
 			v.forgetMemory(p, q)
-			return nil
+			return err
 		case status != statusNew:
 			return nil
 		}
@@ -134,7 +138,7 @@ func (v *VM) runGuest(p *process) error {
 			return err
 		}
 		v.checkRoot(q, m.Root)
-		if err := q.run("cont", nil, nil); err != nil {
+		if err := v.continueGuest(p, q); err != nil {
 			return err
 		}
 		if resumed {

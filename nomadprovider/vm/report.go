@@ -51,6 +51,7 @@ func (v *VM) endRun(run *podruns.Run) error {
 	}
 	report, code, err := readReport(v.path(vmspec.Exit))
 	run.End(report, time.Now())
+	run.Last().OOMKilled = v.oomKilled()
 	if code != nil {
 		run.Last().Code = new(min(*code, crashedCode))
 	}

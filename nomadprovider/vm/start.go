@@ -15,6 +15,7 @@ import (
 	"github.com/fsnotify/fsnotify"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
@@ -33,6 +34,8 @@ type Record struct {
 	Lifecycle json.RawMessage
 	// Address is the pod's IP address.
 	Address string
+	// Cgroup is where qemu gets its limits. If it is nil, qemu has none.
+	Cgroup *podcgroup.VM
 	// Ready waits until the agent has written all disk files of the VM.
 	Ready func(context.Context) error
 	// Event records an event of the pod. It may be nil.
@@ -113,11 +116,17 @@ func (v *VM) run(ctx context.Context, id string) error {
 	defer func() {
 		if ctx.Err() == nil && !v.Running() {
 			v.stopTPM()
+			if _, err := v.findQemu(); errors.Is(err, qemuproc.ErrNotFound) || v.socketID() != id {
+				v.removeCgroup(ctx)
+			}
 		}
 	}()
 	qemu, err := v.findQemu()
 	switch {
 	case errors.Is(err, qemuproc.ErrNotFound) || v.socketID() != id:
+		if started && v.oomKilled() { // while the agent was down; Nomad may not know the reason
+			return errors.Join(v.endRun(&run), v.record.Dir.Write(v.record.Name, run))
+		}
 		return nil // qemu has ended
 	case err != nil:
 		return err

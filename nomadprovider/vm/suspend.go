@@ -93,6 +93,9 @@ func (v *VM) suspend(p *process, q *qmp, status string, root *vmspec.Root) error
 
 // save stops the guest and saves its memory. It repeats an interrupted save.
 func (v *VM) save(p *process, q *qmp, root *vmspec.Root) error {
+	if err := v.limitFor(p.Process, guestIsSaved); err != nil {
+		v.log.Warn("lifting limits of VM for its save failed", "error", err) // it may succeed within them
+	}
 	if err := q.run("stop", nil, nil); err != nil { // also flushes the disks
 		return err
 	}
@@ -134,7 +137,7 @@ func (v *VM) giveUpSave(p *process, q *qmp, cause error) error {
 	if err := truncate(v.path(vmspec.MemoryDisk), 0); err != nil {
 		v.log.Warn("deleting saved memory of VM failed", "error", err)
 	}
-	return errors.Join(q.run("cont", nil, nil), v.shutDown(p.ctx))
+	return errors.Join(v.continueGuest(p, q), v.shutDown(p.ctx))
 }
 
 // killSaving kills qemu during a save, when its monitors do not respond.

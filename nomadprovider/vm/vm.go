@@ -34,6 +34,7 @@ type VM struct {
 	log     hclog.Logger
 	changed chan struct{}
 	command commandState
+	limits  limitState
 
 	// process is the running qemu, or nil.
 	process atomic.Pointer[process]
@@ -132,7 +133,11 @@ func (v *VM) Kill(ctx context.Context) error {
 func (v *VM) Inspect(ctx context.Context) (pid int, m *Memory, err error) {
 	ctx, cancel := context.WithTimeout(ctx, monitorPatience)
 	defer cancel()
-	return inspectVM(ctx, v.path(vmspec.Monitor))
+	pid, m, err = inspectVM(ctx, v.path(vmspec.Monitor))
+	if p := v.process.Load(); pid == 0 && p != nil { // with a small CPU limit, qemu accepts connections late
+		pid = p.PID
+	}
+	return pid, m, err
 }
 
 const (

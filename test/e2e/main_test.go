@@ -152,6 +152,9 @@ func run(m *testing.M) int {
 	if restCfg, kube, nomad, err = clients(cluster); err != nil {
 		return fail(err)
 	}
+	if err := favourVMs(); err != nil {
+		return fail(err)
+	}
 	code := m.Run()
 	if code != 0 {
 		saveLogs(cluster)

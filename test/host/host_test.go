@@ -28,7 +28,7 @@ import (
 type site struct {
 	*devcluster.Cluster
 	kube kubernetes.Interface
-	// manifest is the content of testdata/pods.yaml and nfs.yaml.
+	// manifest is the content of testdata/pods.yaml, nfs.yaml and vm.yaml.
 	manifest string
 	bootID   string
 }
@@ -42,6 +42,7 @@ func TestHost(t *testing.T) {
 	t.Run("memory limits", s.testMemory)
 	t.Run("resize", s.testResize)
 	t.Run("cgroup of a pod", s.testPodCgroup)
+	t.Run("limits of a VM", s.testVMLimits)
 	t.Run("doctor", s.testDoctor)
 	t.Run("NFS", s.testNFS)
 	t.Run("restart of Nomad", s.testNomadRestart)
@@ -52,11 +53,12 @@ func TestHost(t *testing.T) {
 }
 
 func newSite(t *testing.T) *site {
-	pods, err := os.ReadFile("testdata/pods.yaml")
-	must(t, err)
-	nfs, err := os.ReadFile("testdata/nfs.yaml")
-	must(t, err)
-	s := &site{manifest: string(pods) + string(nfs)}
+	s := &site{}
+	for _, name := range []string{"pods", "nfs", "vm"} {
+		manifest, err := os.ReadFile("testdata/" + name + ".yaml")
+		must(t, err)
+		s.manifest += "---\n" + string(manifest)
+	}
 	bin, logs := repository("bin"), repository(".dev/host-logs")
 	script, agentJob := repository("test/host/testdata/disk.sh"), repository("deploy/nomad/agent.nomad.hcl")
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
@@ -68,6 +70,7 @@ func newSite(t *testing.T) *site {
 	must(t, errors.Join(os.Mkdir(dir, 0o755), os.Symlink(logs, dir+"/logs")))
 
 	boot(t, bin, script, logs)
+	var err error
 	s.Cluster, err = devcluster.Up(t.Context(), devcluster.Options{
 		Dir: dir, BinDir: bin, Timeout: patience, NoDocker: true, NoTaints: true, Out: t.Output(),
 		PortBase:  4640, // Nomad gets its usual ports

@@ -1,5 +1,5 @@
 // Package podcgroup keeps the cgroup of a pod with pod-level resources, between Docker's parent cgroup and the
-// containers. It supports both versions of cgroups, and both of Docker's cgroup drivers.
+// containers, and the cgroup of a VM. It supports both versions of cgroups, and both of Docker's cgroup drivers.
 package podcgroup
 
 import (
@@ -24,9 +24,6 @@ const Period = 100_000
 
 // Quota converts a CPU limit in millicores. The kernel's minimum is a millisecond.
 func Quota(limit int64) int64 { return max(limit*(Period/1000), 1000) }
-
-// weight converts CPU shares for cgroup v2, as a kubelet does.
-func weight(shares int) int { return 1 + (shares-2)*9999/262142 }
 
 // nameFile has the path or the slice of the cgroup, for [Remove].
 func nameFile(allocation string) string { return filepath.Join(podfiles.Dir(allocation), ".cgroup") }
@@ -82,11 +79,7 @@ func setFiles(name string, r runtimespec.Resources) (err error) {
 	cpu, memory, quota, limit := "cpu"+name, "memory"+name, "cpu.cfs_quota_us", "memory.limit_in_bytes"
 	if unified() {
 		cpu, memory, quota, limit = name, name, "cpu.max", "memory.max"
-		for i, char := range name {
-			if char == '/' {
-				write(name[:i], "cgroup.subtree_control", "+cpu +memory")
-			}
-		}
+		err = errors.Join(os.MkdirAll(filepath.Join(memcgroup.Root, name), 0o755), enable(name, "cpu", "memory"))
 		write(cpu, "cpu.weight", weight(r.CPUShares))
 	} else {
 		write(cpu, "cpu.shares", r.CPUShares)
@@ -101,13 +94,13 @@ func setFiles(name string, r runtimespec.Resources) (err error) {
 	return err
 }
 
-// Remove deletes the cgroup of an allocation whose containers have ended, if there is one.
+// Remove deletes the cgroup of an allocation whose containers or VM have ended, if there is one.
 func Remove(allocation string) error {
 	data, err := os.ReadFile(nameFile(allocation))
 	name := string(data)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil
+		return VM{Dir: podfiles.Dir(allocation)}.Remove()
 	case err != nil || name == "":
 		return err
 	case !path.IsAbs(name): // systemctl revert would reload all units

@@ -10,11 +10,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 
 	"github.com/prometheus/procfs"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -26,6 +28,8 @@ type Process struct {
 	Jailed      bool
 	Drives      []Drive
 	TPM, Screen bool
+	// Machine has no memory if the arguments name it in another way than a job does.
+	Machine vmlimits.Machine
 }
 
 // A Drive is a file that qemu opens as root.
@@ -94,11 +98,20 @@ func worksIn(proc procfs.Proc, dir string) bool {
 
 // Parse reads a command line that Nomad has made from the job of a VM.
 func Parse(args []string) *Process {
-	p := &Process{Args: args}
+	p := &Process{Args: args, Machine: vmlimits.Machine{CPUs: 1}}
 	for i := 1; i < len(args)-1; i++ {
 		switch args[i] {
 		case "-append": // the pod chooses the value, which may look like an option
 			i++
+		case "-m": // the last one counts, as for -smp
+			p.Machine.MemoryMB, _ = strconv.ParseInt(strings.TrimSuffix(args[i+1], "M"), 10, 64)
+		case "-smp":
+			count, _, _ := strings.Cut(args[i+1], ",")
+			p.Machine.CPUs, _ = strconv.ParseInt(count, 10, 64)
+		case "-machine":
+			if accelerator, ok := properties(args[i+1])["accel"]; ok {
+				p.Machine.KVM = accelerator == "kvm"
+			}
 		case "-tpmdev":
 			p.TPM = true
 		case "-vnc":

@@ -2,7 +2,10 @@ package qemuproc
 
 import (
 	"slices"
+	"strings"
 	"testing"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 )
 
 func TestParse(t *testing.T) {
@@ -18,5 +21,17 @@ func TestParse(t *testing.T) {
 	}
 	if !slices.Equal(p.Drives, want) || p.Screen || !p.TPM {
 		t.Errorf("got %+v", p)
+	}
+}
+
+// The job's options override those of Nomad's driver, and a kernel's command line is no option.
+func TestParseMachine(t *testing.T) {
+	for args, want := range map[string]vmlimits.Machine{
+		"-machine type=pc,accel=tcg -m 320M -m 192 -smp 2,sockets=1,cores=2 -append -m 9": {MemoryMB: 192, CPUs: 2},
+		"-machine type=pc,accel=kvm -m 320M -machine type=q35":                            {MemoryMB: 320, CPUs: 1, KVM: true},
+	} {
+		if got := Parse(strings.Fields("qemu " + args)).Machine; got != want {
+			t.Errorf("%s: got %+v, want %+v", args, got, want)
+		}
 	}
 }
