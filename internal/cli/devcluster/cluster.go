@@ -274,7 +274,7 @@ func (c *Cluster) startKubernetes(ctx context.Context) error {
 	if !c.ownKubernetes() {
 		return c.step("existing cluster", func() (string, error) { return "objects applied", c.applyObjects(ctx) })
 	}
-	if err := c.writeCertificates(); err != nil {
+	if err := errors.Join(c.writeCertificates(), c.stopPlainEtcd(ctx)); err != nil {
 		return err
 	}
 	for _, name := range []string{Etcd, APIServer} {

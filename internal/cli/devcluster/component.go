@@ -59,7 +59,7 @@ func (c *Cluster) component(name string) (component, error) {
 	switch name {
 	case Etcd:
 		address := fmt.Sprintf("127.0.0.1:%d", c.Ports.Etcd)
-		return component{c.etcdCommand, local("http", c.Ports.Etcd, "/health"), address}, nil
+		return component{c.etcdCommand, c.etcdReady, address}, nil
 	case APIServer:
 		return component{c.apiServerCommand, c.apiServerReady, c.apiServerURL()}, nil
 	case ControllerManager:

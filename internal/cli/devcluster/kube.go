@@ -2,9 +2,11 @@ package devcluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"path/filepath"
+	"slices"
 	"strconv"
 
 	"k8s.io/client-go/tools/clientcmd"
@@ -45,7 +47,7 @@ func (c *Cluster) writeCertificates() error {
 			return err
 		}
 	}
-	if err := p.signingKeys(); err != nil {
+	if err := errors.Join(p.signingKeys(), c.writeEtcdCertificates()); err != nil {
 		return err
 	}
 	serving := append([]string{"127.0.0.1", "localhost", kubernetesService, "kubernetes", "kubernetes.default",
@@ -98,18 +100,6 @@ func (c *Cluster) writeKubeconfig(file, cert, server string) error {
 	return clientcmd.WriteToFile(*kc, file)
 }
 
-func (c *Cluster) etcdCommand() (command, error) {
-	path, err := c.find("etcd")
-	client, peer := fmt.Sprintf("http://127.0.0.1:%d", c.Ports.Etcd), fmt.Sprintf("http://127.0.0.1:%d", c.Ports.EtcdPeer)
-	return command{path: path, args: []string{
-		"--name=dev", "--data-dir=" + filepath.Join(c.opts.Dir, "etcd"),
-		"--listen-client-urls=" + client, "--advertise-client-urls=" + client,
-		"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer, "--initial-cluster=dev=" + peer,
-		// Turn off fsync for speed. In a development cluster, data loss after a power failure is acceptable.
-		"--unsafe-no-fsync", "--log-level=warn",
-	}}, err
-}
-
 // advertiseAddress returns the endpoint of the Service "kubernetes".
 func (c *Cluster) advertiseAddress() string {
 	switch ips := globalAddresses(); {
@@ -130,8 +120,7 @@ func (c *Cluster) apiServerCommand() (command, error) {
 	if c.widensAPIServer() {
 		bind = "0.0.0.0"
 	}
-	return command{path: path, args: append([]string{
-		fmt.Sprintf("--etcd-servers=http://127.0.0.1:%d", c.Ports.Etcd),
+	return command{path: path, args: slices.Concat(c.etcdFlags(), []string{
 		"--bind-address=" + bind, "--secure-port=" + strconv.Itoa(c.Ports.APIServer),
 		"--advertise-address=" + c.advertiseAddress(),
 		"--tls-cert-file=" + p.path("apiserver.crt"), "--tls-private-key-file=" + p.path("apiserver.key"),
@@ -152,7 +141,7 @@ func (c *Cluster) apiServerCommand() (command, error) {
 		// Make the API server call aggregated APIs, such as metrics-server, at their endpoint addresses. Their Service
 		// addresses do not work without kube-proxy.
 		"--enable-aggregator-routing",
-	}, c.opts.APIServerFlags...)}, err
+	}, c.opts.APIServerFlags)}, err
 }
 
 func (c *Cluster) controllerManagerCommand() (command, error) {

@@ -75,12 +75,17 @@ func httpOK(url string) func(context.Context) error { return httpContains(url, "
 
 // httpContains returns a readiness check. The check passes if the URL responds with status 200 and the given text.
 func httpContains(url, text string) func(context.Context) error {
+	return httpCheck(loopback, url, text)
+}
+
+// httpCheck is [httpContains] with another client.
+func httpCheck(client *http.Client, url, text string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 		if err != nil {
 			return err
 		}
-		resp, err := loopback.Do(req)
+		resp, err := client.Do(req)
 		if err != nil {
 			return err
 		}
