@@ -85,22 +85,40 @@ spec:
   variables:
     - {name: now, expression: "object.metadata.?annotations.orValue({})"}
     - {name: old, expression: "oldObject.metadata.?annotations.orValue({})"}
+    - name: keepsMetadata
+      expression: >-
+        object.metadata.?labels == oldObject.metadata.?labels &&
+        object.metadata.?finalizers == oldObject.metadata.?finalizers &&
+        object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences
     # For an import, nomad-kubelet selects a virtual node for a new claim, as the scheduler would.
     - name: selectsNode
       expression: >-
         !has(oldObject.spec.volumeName) && object.status == oldObject.status &&
-        object.metadata.?labels == oldObject.metadata.?labels &&
-        object.metadata.?finalizers == oldObject.metadata.?finalizers &&
-        object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
         variables.old.all(k, k in variables.now && variables.now[k] == variables.old[k]) &&
         variables.now.all(k, k in variables.old ||
         k == "volume.kubernetes.io/selected-node" && variables.now[k] in ["nomad"])
+    # A claim that has taken an existing volume does not show its driver, and a policy cannot read the volume. So
+    # nomad-kubelet may make two changes to each such claim: answer a request to grow, and note the time of a move.
+    - name: tookVolume
+      expression: >-
+        has(oldObject.spec.volumeName) && (oldObject.spec.volumeName != "pvc-" + oldObject.metadata.uid ||
+        !("volume.kubernetes.io/storage-provisioner" in variables.old))
+    - name: grows
+      expression: >-
+        variables.now == variables.old && oldObject.status.phase == "Bound" && object.status.phase == "Bound" &&
+        quantity(dyn(oldObject.spec).resources.requests.storage).isGreaterThan(
+        quantity(dyn(oldObject.status).capacity.storage))
+    - name: notesMove
+      expression: >-
+        object.status == oldObject.status && [variables.old, variables.now].all(annotations, annotations.all(k,
+        k == "nomad-kubelet.io/copied" || variables.old[?k] == variables.now[?k]))
   validations:
-    - message: nomad-kubelet may change only the metadata and the status of the claims that it provisions
+    - message: nomad-kubelet may change only the metadata and the status of the claims of its volumes
       expression: >-
         object.spec == oldObject.spec &&
         (variables.old[?"volume.kubernetes.io/storage-provisioner"].orValue("") == "host-volume.nomad-kubelet.io" ||
-        variables.selectsNode)
+        variables.keepsMetadata &&
+        (variables.selectsNode || variables.tookVolume && (variables.grows || variables.notesMove)))
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -22,9 +22,6 @@ import (
 var errResizePending = errors.New("the Nomad client cannot grow a mounted file system, because its agent lacks " +
 	"CAP_SYS_RESOURCE: the volume grows when its present pods are deleted")
 
-// annProvisioner is the annotation with the provisioner of a claim.
-const annProvisioner = "volume.kubernetes.io/storage-provisioner"
-
 // expandClaims raises the capacity of claims whose request has grown, until ctx ends. A directory has no size, so only
 // the objects change. The agent grows the disk of a VM to the capacity of its volume.
 func expandClaims(
@@ -33,7 +30,7 @@ func expandClaims(
 	queue := workqueue.NewTypedRateLimitingQueue(limiter)
 	context.AfterFunc(ctx, queue.ShutDown)
 	add := func(x any) {
-		if c := x.(*corev1.PersistentVolumeClaim); o.needsExpansion(c) {
+		if c := x.(*corev1.PersistentVolumeClaim); needsExpansion(c) {
 			queue.Add(cache.MetaObjectToName(c).String())
 		}
 	}
@@ -58,18 +55,18 @@ func expandClaims(
 	}
 }
 
-func (o Options) needsExpansion(c *corev1.PersistentVolumeClaim) bool {
-	return c.Annotations[annProvisioner] == o.Site.Provisioner() && c.Status.Phase == corev1.ClaimBound &&
+func needsExpansion(c *corev1.PersistentVolumeClaim) bool {
+	return c.Status.Phase == corev1.ClaimBound &&
 		c.Spec.Resources.Requests.Storage().Cmp(*c.Status.Capacity.Storage()) > 0
 }
 
 func expand(ctx context.Context, o Options, claim *corev1.PersistentVolumeClaim) error {
-	if !o.needsExpansion(claim) {
+	if !needsExpansion(claim) {
 		return nil
 	}
 	volumes := o.Kube.CoreV1().PersistentVolumes()
 	pv, err := volumes.Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
-	if err != nil || localpv.Client(pv) == "" || pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID {
+	if err != nil || !o.manages(pv) || pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID {
 		return err
 	}
 	want := *claim.Spec.Resources.Requests.Storage()

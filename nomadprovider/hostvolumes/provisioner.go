@@ -106,8 +106,9 @@ func Run(ctx context.Context, o Options) {
 	}
 	claims := coreinformers.NewPersistentVolumeClaimInformer(o.Kube, metav1.NamespaceAll, controller.DefaultResyncPeriod,
 		cache.Indexers{})
+	volumes := o.volumeInformer()
 	c := controller.NewProvisionController(ctx, o.Kube, o.Site.Provisioner(), &provisioner{o},
-		controller.ClaimsInformer(claims),
+		controller.ClaimsInformer(claims), controller.VolumesInformer(volumes),
 		controller.LeaderElection(false), controller.RateLimiter(limiter()), controller.CreateProvisionedPVLimiter(limiter()),
 		controller.FailedProvisionThreshold(0), controller.FailedDeleteThreshold(0),
 		// With the finalizer, a deleted PersistentVolume stays until its directory is deleted.
@@ -116,6 +117,7 @@ func Run(ctx context.Context, o Options) {
 		controller.Threadiness(1),
 	)
 	wg.Go(func() { claims.RunWithContext(ctx) })
+	wg.Go(func() { volumes.RunWithContext(ctx) })
 	wg.Go(func() { expandClaims(ctx, o, claims, limiter()) })
 	c.Run(ctx)
 }

@@ -88,10 +88,10 @@ func (f *Finder) foreign(
 	i := slices.IndexFunc(classes, func(c storagev1.StorageClass) bool { return c.Name == name })
 	var state string
 	switch {
-	case i >= 0 && claimcheck.OurDriver(classes[i].Provisioner):
-		return nil, nil
 	case bound:
 		state = fmt.Sprintf("is bound to volume %s of StorageClass %q", claim.Spec.VolumeName, name)
+	case i >= 0 && claimcheck.OurDriver(classes[i].Provisioner):
+		return nil, nil
 	case name == "":
 		state = "has no StorageClass and no volume"
 	case i < 0:

@@ -65,6 +65,7 @@ func TestClaims(t *testing.T) {
 		`"storageClassName":"own"`: "", `"storageClassName":"manual","volumeName":"path"`: "",
 		`"storageClassName":"gone"`: "does not exist", `"volumeName":"disk"`: "bound to volume", ``: "no StorageClass",
 		`"volumeName":"listed"`: "", `"volumeName":"unlisted"`: "hostAccess.nfsServers",
+		`"storageClassName":"own","volumeName":"disk"`: "bound to volume",
 	} {
 		found, err := finder(t, map[string]string{
 			"storageclasses":         `{"items":[{"metadata":{"name":"own"},"provisioner":"host-volume.nomad-kubelet.io"}]}`,
