@@ -9,7 +9,7 @@ import (
 )
 
 // Semaphore has slots, of which one namespace can hold only its share. A free slot goes to the waiting namespace that
-// holds the fewest. Equal ones take turns, and the requests of a namespace keep their order. A slot can also stand for
+// holds the fewest. Equal ones take turns, and the requests of a namespace keep their order. A slot can also represent
 // an amount, such as a byte.
 type Semaphore struct {
 	total, each int64

@@ -126,7 +126,9 @@ func (f *Finder) get(ctx context.Context, at string) *answer {
 	if err != nil && !apierrors.IsNotFound(err) {
 		a.err = fmt.Errorf("get %s: %w", at, err)
 	}
-	f.answers.Set(at, a, ttl)
+	if ctx.Err() == nil { // one caller that gives up must not fail the others
+		f.answers.Set(at, a, ttl)
+	}
 	return a
 }
 

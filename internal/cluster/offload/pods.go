@@ -23,6 +23,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -88,12 +89,13 @@ func (s *Server) addOverhead(ctx context.Context, pod *corev1.Pod, v *verdict) {
 
 // translate returns the fields for which a node would reject the pod.
 func (s *Server) translate(ctx context.Context, pod *corev1.Pod, n config.VirtualNode) error {
-	if err := s.translating.Acquire(ctx, 1); err != nil {
+	release, err := s.translating.Acquire(ctx, pod.Namespace, 1)
+	if err != nil {
 		return err
 	}
-	defer s.translating.Release(1)
+	defer release()
 	pod.Name, pod.UID = cmp.Or(pod.Name, fmt.Sprintf("%.58sxxxxx", pod.GenerateName)), "00000000-0000-0000-0000-000000000000"
-	err := panics.Catch(func() error {
+	err = panics.Catch(func() error {
 		_, err := admission.Admit(pod, translate.Inputs{Cluster: "dryrun", Node: config.Profile(n), Offline: true})
 		return err
 	})
@@ -106,10 +108,12 @@ func (s *Server) translate(ctx context.Context, pod *corev1.Pod, n config.Virtua
 }
 
 // readClaims returns the pod's claims by name. It leaves out those that it cannot read, which may be created later.
+// It reads each claim once, and none beyond the limit of volumes, for which the translation rejects the pod.
 func (s *Server) readClaims(ctx context.Context, pod *corev1.Pod) map[string]claimcheck.Storage {
-	claims := map[string]claimcheck.Storage{}
-	for _, v := range pod.Spec.Volumes {
-		if c := v.PersistentVolumeClaim; c != nil {
+	claims, asked := map[string]claimcheck.Storage{}, map[string]bool{}
+	for _, v := range pod.Spec.Volumes[:min(len(pod.Spec.Volumes), limits.Volumes.Most)] {
+		if c := v.PersistentVolumeClaim; c != nil && !asked[c.ClaimName] {
+			asked[c.ClaimName] = true
 			if storage, err := claimcheck.Get(ctx, s.kube, pod.Namespace, c.ClaimName); err == nil {
 				claims[c.ClaimName] = storage
 			}

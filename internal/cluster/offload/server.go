@@ -18,24 +18,30 @@ import (
 	"golang.org/x/time/rate"
 	admissionv1 "k8s.io/api/admission/v1"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/jsonguard"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
 
 // The API server does not authenticate itself to webhooks, so any pod can call. These limits bound the memory.
 const (
-	maxBytes       = 4 << 20  // of one request; four times as much for all
+	maxBytes       = 4 << 20  // of one request; four times as much for all that are being read
 	smallBytes     = 64 << 10 // such a request does not wait for slow senders of large ones
-	maxValues      = 100_000  // of one request, and of all
-	maxReviews     = 16
 	maxConnections = 1024
 	timeout        = 10 * time.Second // as that of the API server
+
+	// A namespace can have maxRequests with maxPending bytes that wait for their answer. All have three times as much.
+	maxRequests, maxPending = maxConnections / 2, 16 << 20
+	// Of these, maxReviews with maxValues are decoded at once. All namespaces have half as much again.
+	maxReviews, maxValues = 16, 100_000
 )
 
 // linger is how long a replica still answers after its context has ended. The API server calls it until the Service has
@@ -55,9 +61,11 @@ type Server struct {
 	// others has the routes that share the port.
 	others http.ServeMux
 
-	bytes, values *semaphore.Weighted
+	// bytes is for the requests whose namespace is not known yet.
+	bytes           *semaphore.Weighted
+	pending, values *share.Semaphore
 	// translating admits one translation at a time, because a small pod can expand to many megabytes.
-	translating                       *semaphore.Weighted
+	translating                       *share.Semaphore
 	listening, trusted, behindService atomic.Bool
 }
 
@@ -69,8 +77,9 @@ func New(kube kubernetes.Interface, c *config.Config, nodeIP string, log hclog.L
 	}
 	return &Server{
 		kube: kube, config: c, log: log, cniPolicies: cnipolicy.New(kube.CoreV1().RESTClient()), certificate: certificate,
-		bytes: semaphore.NewWeighted(4 * maxBytes), values: semaphore.NewWeighted(maxValues),
-		translating: semaphore.NewWeighted(1), publishing: rate.NewLimiter(1, 5), answers: utilcache.NewExpiring(),
+		bytes: semaphore.NewWeighted(4 * maxBytes), pending: share.NewSemaphore(3*maxPending, maxPending),
+		values: share.NewSemaphore(maxValues*3/2, maxValues), translating: share.NewSemaphore(1, 1),
+		publishing: rate.NewLimiter(1, 5), answers: utilcache.NewExpiring(),
 	}, nil
 }
 
@@ -136,41 +145,77 @@ func (s *Server) handler() http.Handler {
 	return mux
 }
 
-var errTooLarge = errors.New("the object is too large for nomad-kubelet: see docs/limits.md")
+var (
+	errTooLarge  = errors.New("the object is too large for nomad-kubelet: see docs/limits.md")
+	errNotReview = errors.New("the request is not an AdmissionReview")
+)
+
+// envelope is the part of an AdmissionReview that is cheap to decode.
+type envelope struct {
+	metav1.TypeMeta
+	Request *struct {
+		UID       types.UID `json:"uid"`
+		Namespace string    `json:"namespace"`
+	} `json:"request"`
+}
+
+// read returns the body of a request, and the number of its values.
+func (s *Server) read(ctx context.Context, r *http.Request) (body []byte, values int, e envelope, err error) {
+	if r.ContentLength < 0 || r.ContentLength > maxBytes {
+		return nil, 0, e, errTooLarge
+	}
+	if r.ContentLength > smallBytes {
+		if err := s.bytes.Acquire(ctx, r.ContentLength); err != nil {
+			return nil, 0, e, err
+		}
+		defer s.bytes.Release(r.ContentLength)
+	}
+	body = make([]byte, r.ContentLength)
+	if _, err := io.ReadFull(r.Body, body); err != nil {
+		return nil, 0, e, err
+	}
+	if values, _ = jsonguard.Measure(body); values > maxValues {
+		return nil, 0, e, errTooLarge
+	}
+	if err := json.Unmarshal(body, &e); err != nil || e.Request == nil {
+		return nil, 0, e, errNotReview
+	}
+	return body, values, e, nil
+}
 
 func (s *Server) answer(w http.ResponseWriter, r *http.Request, mode Mode) error {
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
-	if r.ContentLength < 0 || r.ContentLength > maxBytes {
-		return errTooLarge
-	}
-	if r.ContentLength > smallBytes {
-		if err := s.bytes.Acquire(ctx, r.ContentLength); err != nil {
-			return err
-		}
-		defer s.bytes.Release(r.ContentLength)
-	}
-	body := make([]byte, r.ContentLength)
-	if _, err := io.ReadFull(r.Body, body); err != nil {
+	body, values, e, err := s.read(ctx, r)
+	if err != nil {
 		return err
 	}
-	values, _ := jsonguard.Measure(body)
-	if values > maxValues {
-		return errTooLarge
+	response := &admissionv1.AdmissionResponse{UID: e.Request.UID}
+	respond := func() error {
+		w.Header().Set("Content-Type", "application/json")
+		return json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: e.TypeMeta, Response: response})
 	}
-	weight := int64(max(values, maxValues/maxReviews))
-	if err := s.values.Acquire(ctx, weight); err != nil {
+	// A request that waited here would keep its memory and its connection from the other namespaces.
+	leave, ok := s.pending.TryAcquire(e.Request.Namespace, int64(max(len(body), maxPending/maxRequests)))
+	if !ok {
+		// The API server passes the delay on, and client-go then repeats the request.
+		response.Result = &apierrors.NewTooManyRequests(
+			"too many new pods and claims wait for nomad-kubelet: try again, or see docs/limits.md", 1).ErrStatus
+		return respond()
+	}
+	defer leave()
+	release, err := s.values.Acquire(ctx, e.Request.Namespace, int64(max(values, maxValues/maxReviews)))
+	if err != nil {
 		return err
 	}
-	defer s.values.Release(weight)
+	defer release()
 
 	var review admissionv1.AdmissionReview
 	if err := json.Unmarshal(body, &review); err != nil || review.Request == nil {
-		return errors.New("the request is not an AdmissionReview")
+		return errNotReview
 	}
 	v, refused := s.review(ctx, review.Request, mode)
-	response := &admissionv1.AdmissionResponse{UID: review.Request.UID, Allowed: refused == nil, Warnings: v.warnings}
-	if refused != nil {
+	if response.Allowed, response.Warnings = refused == nil, v.warnings; refused != nil {
 		response.Result = &metav1.Status{
 			Code: http.StatusForbidden, Reason: metav1.StatusReasonForbidden, Message: fmt.Sprintf("%.4000s", refused),
 		}
@@ -178,8 +223,7 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, mode Mode) error
 		response.Patch, _ = json.Marshal(v.patch) // cannot fail for API types
 		response.PatchType = new(admissionv1.PatchTypeJSONPatch)
 	}
-	w.Header().Set("Content-Type", "application/json")
-	return json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response})
+	return respond()
 }
 
 func (s *Server) review(ctx context.Context, r *admissionv1.AdmissionRequest, mode Mode) (verdict, error) {
