@@ -13,8 +13,9 @@ import (
 
 // load is a pod, as the calculation sees it.
 type load struct {
-	pod      *corev1.Pod
-	size     size
+	pod  *corev1.Pod
+	size size
+	// requests is what counts for the limits of the virtual node.
 	requests fleet.Requests
 	// avoids is nil for most pods.
 	avoids *avoidance

@@ -13,7 +13,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
@@ -41,6 +40,7 @@ type podState struct {
 	askedAt  time.Time
 	// roomSince is since when the pod has waited although a client seems to have room.
 	roomSince time.Time
+	unused    unused
 	// reported is the reason of the pod's last event.
 	reported string
 	seenAt   time.Time
@@ -70,7 +70,8 @@ func (v *view) state(pod *corev1.Pod) *podState {
 	}); err != nil {
 		st.refusal = "the virtual node would reject the pod: see nomad-kubelet translate"
 	}
-	st.load = load{pod: pod, size: podSize(pod, job), requests: fleet.RequestsOf(pod), avoids: avoidanceOf(pod)}
+	need := podSize(pod, job)
+	st.load = load{pod: pod, size: need, requests: need.requests(), avoids: avoidanceOf(pod)}
 	return st
 }
 

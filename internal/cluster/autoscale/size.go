@@ -11,6 +11,7 @@ import (
 	resourcehelper "k8s.io/component-helpers/resource"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
@@ -86,6 +87,12 @@ func podSize(pod *corev1.Pod, job *api.Job) size {
 		s.diskMB = max(s.diskMB, int64(ptr.Deref(disk.SizeMB, 0)))
 	}
 	return s
+}
+
+// requests returns the size in the terms of limits. With the pod's own requests, which can be far lower, the limits
+// would not bound the number of clients.
+func (s *size) requests() fleet.Requests {
+	return fleet.Requests{MilliCPU: s.milliCPU, Memory: s.memoryMB << 20, Pods: s.pods}
 }
 
 // lacks names a resource of which s has less than need, or returns "".

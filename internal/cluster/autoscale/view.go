@@ -65,30 +65,45 @@ func (s *Scaler) look(ctx context.Context, p *pool, pods []*corev1.Pod, now time
 			}
 		}
 	}
-	for _, pod := range pods {
-		id, pod := s.Fleet.Seat(pod)
-		if id == "" {
-			id = s.clientOfClaims(ctx, pod)
-		}
-		if c := v.clients[id]; c != nil {
-			l := &v.state(pod).load
-			c.add(l)
-			if c.kept = true; p.Config.HasNode(pod.Spec.NodeName) {
-				v.own = append(v.own, l)
-			}
-		} else if id == "" {
-			v.homeless = append(v.homeless, pod)
+	s.seat(ctx, v, pods)
+	return v
+}
+
+// seat adds each pod to the client that it has or must get, or to the homeless.
+func (s *Scaler) seat(ctx context.Context, v *view, pods []*corev1.Pod) {
+	add := func(c *client, l *load) {
+		c.add(l)
+		if c.kept = true; v.Config.HasNode(l.pod.Spec.NodeName) {
+			v.own = append(v.own, l)
 		}
 	}
-	return v
+	var unplaced []*corev1.Pod
+	for _, pod := range pods {
+		if id, pod := s.Fleet.Seat(pod); id == "" {
+			unplaced = append(unplaced, pod)
+		} else if c := v.clients[id]; c != nil {
+			add(c, &v.state(pod).load)
+		}
+	}
+	for _, pod := range unplaced {
+		if id := s.clientOfClaims(ctx, pod); id == "" {
+			v.homeless = append(v.homeless, pod)
+		} else if c := v.clients[id]; c != nil {
+			// Without room on its client, the pod runs nowhere. So it takes nothing from the others.
+			if l := &v.state(pod).load; c.free.lacks(&l.size) == "" {
+				add(c, l)
+			}
+		}
+	}
 }
 
 // clientOfClaims returns the client that a pod must get because of a claim, or "".
 func (s *Scaler) clientOfClaims(ctx context.Context, pod *corev1.Pod) (id string) {
 	claims, _ := s.objects.storage(ctx, pod) // without them, the pod starts nowhere
 	for _, c := range claims {
-		if c.Volume != nil {
-			id = cmp.Or(id, localpv.Client(c.Volume))
+		// A user can name any volume in a claim.
+		if pv := c.Volume; pv != nil && pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.UID == c.Claim.UID {
+			id = cmp.Or(id, localpv.Client(pv))
 		}
 	}
 	return id
@@ -149,10 +164,11 @@ func (s *Scaler) countPool(ctx context.Context, v *view, events map[types.UID]ev
 		events[pod.UID] = event{v.pods[pod.UID], "NoClientWanted",
 			"A new Nomad client for virtual node " + n.Name + " would not help: " + why}
 	}
-	p.waiting = s.waiting(ctx, v, refuse)
+	p.waiting = inTurns(s.waiting(ctx, v, empty > 0, refuse), &p.newClient)
 	solved, served := p.solve(), map[types.UID]bool{}
 	for l, why := range solved.refusal {
 		refuse(l.pod, why)
+		v.pods[l.pod.UID].unused.observe(v.now, false)
 	}
 	for l, i := range solved.client {
 		st := v.pods[l.pod.UID]
@@ -161,6 +177,7 @@ func (s *Scaler) countPool(ctx context.Context, v *view, events map[types.UID]ev
 		} else if !l.stuck {
 			st.roomSince = time.Time{}
 		}
+		st.unused.observe(v.now, i >= len(p.kept) && i < len(p.kept)+empty)
 		served[l.pod.UID] = true
 		if delete(events, l.pod.UID); i >= len(p.kept)+empty {
 			events[l.pod.UID] = event{st, "ClientWanted", "A new Nomad client is wanted for virtual node " + n.Name}
@@ -178,8 +195,8 @@ func (s *Scaler) countPool(ctx context.Context, v *view, events map[types.UID]ev
 	return count{n.Name, v.peak.observe(solved.clients, v.now, n.Autoscale.ScaleDownAfter.Duration), present}, served
 }
 
-// waiting returns [problem.waiting]. It calls refuse for the pods that wait in vain.
-func (s *Scaler) waiting(ctx context.Context, v *view, refuse func(*corev1.Pod, string)) (loads []*load) {
+// waiting returns the pods of [problem.waiting]. It calls refuse for the pods that wait in vain.
+func (s *Scaler) waiting(ctx context.Context, v *view, anyEmpty bool, refuse func(*corev1.Pod, string)) (loads []*load) {
 	for _, pod := range v.homeless {
 		yes, bursting := waits(pod, &v.Config, v.now)
 		if !yes {
@@ -194,7 +211,7 @@ func (s *Scaler) waiting(ctx context.Context, v *view, refuse func(*corev1.Pod, 
 		for _, c := range claims {
 			why = cmp.Or(why, checkClaim(c, &v.Config, v.template))
 		}
-		if why != "" {
+		if why = cmp.Or(why, st.unused.refusal(pod, v.now, anyEmpty)); why != "" {
 			refuse(pod, why)
 			continue
 		}
