@@ -27,6 +27,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientnodes"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/eventsink"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadvolumes"
@@ -50,7 +51,7 @@ import (
 // workers is the number of pods that are reconciled at the same time. Each worker uses at most one connection to Nomad.
 // These connections plus the connections to agents must stay below Nomad's limit: by default, 100 per address
 // (limits.http_max_conns_per_client).
-const workers = 32
+const workers = 40
 
 // Provider runs all virtual nodes of one process.
 type Provider struct {
@@ -120,7 +121,8 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 	defer p.leading.Store(false)
 	events := record.NewBroadcaster(record.WithContext(ctx))
 	defer events.Shutdown()
-	events.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: p.Kube.CoreV1().Events("")})
+	sink := &typedcorev1.EventSinkImpl{Interface: p.Kube.CoreV1().Events("")}
+	events.StartRecordingToSink(eventsink.Start(ctx, sink, p.Log.Named("events")))
 	recorder := events.NewRecorder(scheme.Scheme, corev1.EventSource{Component: "nomad-kubelet"})
 	// Record pod events with the source "kubelet", because users and programs expect that source.
 	podRecorder := events.NewRecorder(scheme.Scheme, corev1.EventSource{Component: "kubelet"})

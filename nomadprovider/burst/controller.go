@@ -31,6 +31,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fairqueue"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -106,8 +107,9 @@ type controller struct {
 }
 
 const (
-	podWorkers  = 4
-	passTimeout = 30 * time.Second
+	// A namespace gets podWorkersEach of the podWorkers.
+	podWorkers, podWorkersEach = 6, 4
+	passTimeout                = 30 * time.Second
 	// byWorkload is the name of the informer index that finds pods by their workload ID.
 	byWorkload = "workload"
 )
@@ -116,11 +118,12 @@ const (
 // placeholder pods.
 func Run(ctx context.Context, o Options) {
 	c := &controller{
-		Options: o, podQueue: newQueue("burst"), workloadQueue: newQueue("home"),
+		Options: o, podQueue: newQueue("burst", fairqueue.NamespaceOfKey),
 		plans: utilcache.NewExpiring(), justAllowed: utilcache.NewExpiring(), moves: map[string]*moveState{},
 		warned: utilcache.NewExpiring(), pauses: utilcache.NewExpiring(), started: time.Now(),
 		cniPolicies: cnipolicy.New(o.Kube.Discovery().RESTClient()), claims: utilcache.NewExpiring(),
 	}
+	c.workloadQueue = newQueue("home", c.workloadNamespace)
 	// Keep only the nodes that allow bursting. Sort them so that the node with the shortest burst.after is tried
 	// first.
 	c.Nodes = slices.DeleteFunc(slices.Clone(o.Nodes), func(n Node) bool { return n.Burst == nil })
@@ -156,10 +159,21 @@ func Run(ctx context.Context, o Options) {
 	<-ctx.Done()
 }
 
-func newQueue(name string) workqueue.TypedRateLimitingInterface[string] {
-	return workqueue.NewTypedRateLimitingQueueWithConfig(
-		workqueue.NewTypedItemExponentialFailureRateLimiter[string](200*time.Millisecond, 30*time.Second),
-		workqueue.TypedRateLimitingQueueConfig[string]{Name: name})
+func newQueue(name string, namespace func(key string) string) workqueue.TypedRateLimitingInterface[string] {
+	return fairqueue.New(fairqueue.Options[string]{
+		Name: name, Namespace: namespace, Share: podWorkersEach, MinDelay: 200 * time.Millisecond, MaxDelay: 30 * time.Second,
+	})
+}
+
+// workloadNamespace returns "" if at most the placeholders of a workload are left.
+func (c *controller) workloadNamespace(id string) string {
+	pods, _ := c.pods.ByIndex(byWorkload, id) // the index exists
+	for _, x := range pods {
+		if pod := x.(*corev1.Pod); !isPlaceholder(pod) {
+			return pod.Namespace
+		}
+	}
+	return ""
 }
 
 func (c *controller) work(

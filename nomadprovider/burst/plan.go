@@ -12,6 +12,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -25,6 +26,9 @@ const (
 // checkNomad checks that the pod would be admitted, and that Nomad would place its job now. It reads no ConfigMaps or
 // Secrets, because they do not affect the placement.
 func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *refusal {
+	if err := limits.Volumes.Check(len(pod.Spec.Volumes)); err != nil { // before a request for each claim
+		return refuse("unsupported", "spec.volumes: %v", err)
+	}
 	in := translate.Inputs{Cluster: c.Cluster, Node: n.Profile(), Offline: true, Claims: map[string]translate.Claim{}}
 	var unbound []string
 	for _, v := range pod.Spec.Volumes {

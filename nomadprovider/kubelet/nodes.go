@@ -22,7 +22,8 @@ var podRoutes = []string{"containerLogs", "exec", "attach", "portForward"}
 
 // handler returns the authenticated routes of all Nodes of the server.
 func (s *Server) handler() http.Handler {
-	own := s.auth.wrap(s.routes())
+	streams := newStreams()
+	own := s.auth.wrap(streams.wrap(s.routes()))
 	if len(s.o.Others) == 0 {
 		return own
 	}
@@ -31,7 +32,7 @@ func (s *Server) handler() http.Handler {
 		o, a := s.o, *s.auth
 		o.Node, o.Pods, o.List, o.Stats, o.Metrics = other.Node, other.Pods, other.List, other.Stats, other.Metrics
 		a.node = other.Node
-		handlers[o.Node] = a.wrap((&Server{o: o}).routes())
+		handlers[o.Node] = a.wrap(streams.wrap((&Server{o: o}).routes()))
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name, prefix := s.nodeOf(r)

@@ -12,8 +12,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
-	"golang.org/x/sync/semaphore"
-	"golang.org/x/time/rate"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/version"
@@ -26,6 +24,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/policywarn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
@@ -88,7 +87,7 @@ type Options struct {
 	Log      hclog.Logger
 	// OrphanGuard is how long to wait before deleting jobs when many jobs have no pod; see orphans.go.
 	OrphanGuard time.Duration
-	// Workers is the number of pods that are reconciled at the same time.
+	// Workers is the number of pods that are reconciled at the same time. One namespace gets four fifths of them.
 	Workers int
 	// Refused, if set, is called with the name of a client's Node when Nomad cannot place a pod on that client.
 	Refused func(node string)
@@ -113,9 +112,9 @@ type Controller struct {
 	informerOf map[string]cache.SharedIndexInformer
 	homes      sync.Map
 	// encoding limits the bytes of large file lists that exist at the same time.
-	encoding *semaphore.Weighted
+	encoding *share.Semaphore
 	// evaluating limits the rate of [Controller.evaluateAgain].
-	evaluating *rate.Limiter
+	evaluating *evaluationLimiter
 	// synced is true after the caches are complete.
 	synced  atomic.Bool
 	backlog backlog
@@ -145,14 +144,14 @@ func New(o Options) *Controller {
 	}
 	c := &Controller{
 		Options:  o,
-		encoding: semaphore.NewWeighted(mostEncoded),
+		encoding: share.NewSemaphore(mostEncoded*3/2, mostEncoded),
 		nodes:    map[string]Node{},
 		waiting:  map[types.UID]struct{}{},
 	}
-	c.evaluating = rate.NewLimiter(evaluationRate, 5*evaluationRate)
+	c.evaluating = newEvaluationLimiter()
 	c.Ledger = cmp.Or(o.Ledger, &reservation.Ledger{})
 	c.Ledger.Changed = c.RequeueWaiting
-	c.queue = newQueue(o.Clock, c.urgent)
+	c.queue = c.newQueue()
 	c.informerOf = map[string]cache.SharedIndexInformer{}
 	var indexers []cache.Indexer
 	for _, n := range o.Nodes {

@@ -60,7 +60,7 @@ const (
 	reasonFailedMount = "FailedMount"
 	// filesRetry is the delay between attempts to send a pod's files or its deadline to the agent.
 	filesRetry = 2 * time.Second
-	// Lists of files above largeList bytes take turns, so that all workers together need at most mostEncoded for them.
+	// Lists of files above largeList bytes take turns, so that a namespace needs at most mostEncoded for them.
 	largeList, mostEncoded = 1 << 20, 64 << 20
 	encodingRetry          = 200 * time.Millisecond
 )
@@ -122,12 +122,12 @@ func (c *Controller) sendFiles(
 		return 0, err
 	}
 	if size > largeList {
-		weight := int64(min(size, mostEncoded))
-		if !c.encoding.TryAcquire(weight) {
+		release, ok := c.encoding.TryAcquire(p.pod.Namespace, int64(min(size, mostEncoded)))
+		if !ok {
 			c.markDirty(p.pod.UID)
 			return encodingRetry, nil
 		}
-		defer c.encoding.Release(weight)
+		defer release()
 	}
 	sum, err := c.writer.Sum(ctx, p.pod, f)
 	if err != nil {

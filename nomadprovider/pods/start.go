@@ -40,6 +40,10 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	if c.portsTaken(p.pod) {
 		return c.rejectPorts(ctx, p)
 	}
+	if err := c.objects.Admit(c.runCtx, p.pod); err != nil {
+		c.recordMountFailure(p.pod, err.Error())
+		return filesRetry, c.reportWaiting(ctx, p, reasonCreating, err.Error())
+	}
 	result, ready, err := c.translate(ctx, p)
 	if err != nil {
 		return 0, c.handleStartError(ctx, p, err)

@@ -3,9 +3,12 @@ package pods
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+	"golang.org/x/time/rate"
+	"k8s.io/utils/lru"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
@@ -17,9 +20,32 @@ import (
 const (
 	// evaluationInterval is the longest time between two evaluations of an unplaced job, and evaluationPause the shortest.
 	evaluationInterval, evaluationPause = 5 * time.Minute, 2 * time.Second
-	// evaluationRate limits the evaluations of all jobs in a second.
+	// evaluationRate limits the evaluations of a namespace in a second. All together get twice as many.
 	evaluationRate = 20
 )
+
+// evaluationLimiter enforces evaluationRate.
+type evaluationLimiter struct {
+	all  *rate.Limiter
+	mu   sync.Mutex
+	each *lru.Cache // by namespace
+}
+
+func newEvaluationLimiter() *evaluationLimiter {
+	const namespaces = 256
+	return &evaluationLimiter{all: rate.NewLimiter(2*evaluationRate, 10*evaluationRate), each: lru.New(namespaces)}
+}
+
+func (l *evaluationLimiter) allow(namespace string, now time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	own, ok := l.each.Get(namespace)
+	if !ok {
+		own = rate.NewLimiter(evaluationRate, 5*evaluationRate)
+		l.each.Add(namespace, own)
+	}
+	return own.(*rate.Limiter).AllowN(now, 1) && l.all.AllowN(now, 1)
+}
 
 // evaluation is when Nomad was last asked to place a job.
 type evaluation struct {
@@ -51,7 +77,7 @@ func (c *Controller) evaluateAgain(ctx context.Context, p *pass) (requeueAfter t
 	if left := last.at.Add(pause).Sub(now.at); left > 0 {
 		return left, nil
 	}
-	if !c.evaluating.AllowN(now.at, 1) {
+	if !c.evaluating.allow(p.pod.Namespace, now.at) {
 		return evaluationPause, nil
 	}
 	for _, job := range waiting {

@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/util/retry"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -57,6 +58,7 @@ type Objects struct {
 	kube   kubernetes.Interface
 	asNode connect.NodeClients
 	notify func(types.UID)
+	reads  *share.Semaphore
 
 	mu      sync.Mutex
 	watched map[ref]*object
@@ -88,7 +90,7 @@ type object struct {
 func NewObjects(kube kubernetes.Interface, asNode connect.NodeClients, notify func(types.UID)) *Objects {
 	return &Objects{
 		kube: kube, asNode: asNode, notify: notify, watched: map[ref]*object{}, pods: map[types.UID][]ref{},
-		mountSecrets: map[types.UID][]ref{},
+		mountSecrets: map[types.UID][]ref{}, reads: share.NewSemaphore(maxReads, maxReadsEach),
 	}
 }
 
@@ -98,6 +100,10 @@ func NewObjects(kube kubernetes.Interface, asNode connect.NodeClients, notify fu
 func (o *Objects) Watch(ctx context.Context, pod *corev1.Pod) (ready bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	return o.watchLocked(ctx, pod)
+}
+
+func (o *Objects) watchLocked(ctx context.Context, pod *corev1.Pod) (ready bool) {
 	// Read the pod spec on each call, because a new ephemeral container can refer to more objects.
 	refs := references(pod)
 	// Keep the PersistentVolumes that earlier calls found through the pod's claims. The pod spec does not name them.
@@ -250,17 +256,17 @@ func (o *Objects) listWatch(r ref) (cache.ListerWatcher, runtime.Object) {
 	core, asNode := o.kube.CoreV1(), o.asNode[r.node].CoreV1()
 	switch r.kind {
 	case configMap:
-		return listWatch(o.kube, asNode.ConfigMaps(r.namespace), r.name), &corev1.ConfigMap{}
+		return listWatch(o, asNode.ConfigMaps(r.namespace), r), &corev1.ConfigMap{}
 	case claim:
-		return listWatch(o.kube, core.PersistentVolumeClaims(r.namespace), r.name), &corev1.PersistentVolumeClaim{}
+		return listWatch(o, core.PersistentVolumeClaims(r.namespace), r), &corev1.PersistentVolumeClaim{}
 	case volume:
-		return listWatch(o.kube, core.PersistentVolumes(), r.name), &corev1.PersistentVolume{}
+		return listWatch(o, core.PersistentVolumes(), r), &corev1.PersistentVolume{}
 	case trustBundles:
 		return watchBundles(o.asNode[r.node]), nil
 	case csiDriver:
-		return listWatch(o.kube, o.asNode[r.node].StorageV1().CSIDrivers(), r.name), &storagev1.CSIDriver{}
+		return listWatch(o, o.asNode[r.node].StorageV1().CSIDrivers(), r), &storagev1.CSIDriver{}
 	}
-	return listWatch(o.kube, asNode.Secrets(r.namespace), r.name), &corev1.Secret{}
+	return listWatch(o, asNode.Secrets(r.namespace), r), &corev1.Secret{}
 }
 
 // resource has the List and Watch methods of a typed client-go client, such as the client for Secrets.
@@ -270,18 +276,18 @@ type resource[L runtime.Object] interface {
 }
 
 // listWatch returns a ListerWatcher for a single object.
-func listWatch[L runtime.Object](kube kubernetes.Interface, c resource[L], name string) cache.ListerWatcher {
-	only := fields.OneTermEqualSelector("metadata.name", name).String()
+func listWatch[L runtime.Object](o *Objects, c resource[L], r ref) cache.ListerWatcher {
+	only := fields.OneTermEqualSelector("metadata.name", r.name).String()
 	return cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, opts metav1.ListOptions) (runtime.Object, error) {
 			opts.FieldSelector = only
-			return retryForbidden(func() (L, error) { return c.List(ctx, opts) })
+			return retryForbidden(inTurn(ctx, o.reads, r, opts, c.List))
 		},
 		WatchFuncWithContext: func(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error) {
 			opts.FieldSelector = only
-			return retryForbidden(func() (watch.Interface, error) { return c.Watch(ctx, opts) })
+			return retryForbidden(inTurn(ctx, o.reads, r, opts, c.Watch))
 		},
-	}, kube)
+	}, o.kube)
 }
 
 // retryForbidden retries a request for about 300 ms while it fails with Forbidden or NotFound. This is needed for a

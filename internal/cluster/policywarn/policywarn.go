@@ -3,6 +3,7 @@
 package policywarn
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -25,6 +26,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fairqueue"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 )
 
@@ -62,10 +64,11 @@ type Controller struct {
 
 // New returns a Controller. Its work starts with [Controller.Run].
 func New(o Options) *Controller {
-	p := &Controller{
-		Options: o, recorded: map[types.UID]map[types.UID]struct{}{},
-		queue: workqueue.NewTypedRateLimitingQueue(workqueue.DefaultTypedControllerRateLimiter[types.UID]()),
-	}
+	p := &Controller{Options: o, recorded: map[types.UID]map[types.UID]struct{}{}}
+	p.queue = fairqueue.New(fairqueue.Options[types.UID]{
+		Namespace: func(uid types.UID) string { return cmp.Or(p.Pod(uid), &corev1.Pod{}).Namespace },
+		MinDelay:  5 * time.Millisecond, MaxDelay: 15 * time.Minute,
+	})
 	all := o.Factory.Networking().V1().NetworkPolicies()
 	p.lister = all.Lister()
 	_ = all.Informer().SetWatchErrorHandlerWithContext(p.watchFailed) // fails only if the informer has started
