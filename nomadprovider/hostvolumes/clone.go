@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/tools/cache"
 	"sigs.k8s.io/sig-storage-lib-external-provisioner/v13/controller"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
@@ -12,11 +13,11 @@ import (
 )
 
 // clone is [provisioner.Provision] for a claim with a dataSource. While the copy runs, the library keeps asking, even
-// if the claim is deleted. So each clone gets a PersistentVolume, which leads to its deletion.
+// if the claim is deleted. So a clone that is complete by then gets a PersistentVolume, which leads to its deletion.
 func (p *provisioner) clone(
 	ctx context.Context, o controller.ProvisionOptions, node *Node, clients []Client, size int64,
 ) (*corev1.PersistentVolume, controller.ProvisioningState, error) {
-	want := volumeops.Clone{Claim: o.PVC, Volume: o.PVName, Size: size}
+	want := volumeops.Clone{Claim: o.PVC, Volume: o.PVName, Size: size, Ended: func() { p.again(o.PVC) }}
 	for _, c := range clients {
 		want.Clients = append(want.Clients, c.ID)
 	}
@@ -29,4 +30,25 @@ func (p *provisioner) clone(
 	pv := p.persistentVolume(o, node.client(id))
 	p.Log.Info("volume cloned", "volume", pv.Name, "client", localpv.Client(pv))
 	return pv, controller.ProvisioningFinished, nil
+}
+
+// cancelDeletedClones ends the copy for a claim as soon as the claim is being deleted.
+func (o Options) cancelDeletedClones(claims cache.SharedIndexInformer) {
+	cancel := func(x any) {
+		if missed, ok := x.(cache.DeletedFinalStateUnknown); ok {
+			x = missed.Obj
+		}
+		if c, ok := x.(*corev1.PersistentVolumeClaim); ok && c.Spec.DataSource != nil && c.Spec.VolumeName == "" {
+			o.Copies.CancelClone(c)
+		}
+	}
+	_, _ = claims.AddEventHandler(cache.ResourceEventHandlerFuncs{ // fails only if the informer has stopped
+		UpdateFunc: func(old, x any) {
+			c := x.(*corev1.PersistentVolumeClaim)
+			if c.DeletionTimestamp != nil || c.UID != old.(*corev1.PersistentVolumeClaim).UID {
+				cancel(old)
+			}
+		},
+		DeleteFunc: cancel,
+	})
 }

@@ -12,8 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/cache"
-	"k8s.io/client-go/util/workqueue"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fairqueue"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 )
@@ -24,10 +24,10 @@ var errResizePending = errors.New("the Nomad client cannot grow a mounted file s
 
 // expandClaims raises the capacity of claims whose request has grown, until ctx ends. A directory has no size, so only
 // the objects change. The agent grows the disk of a VM to the capacity of its volume.
-func expandClaims(
-	ctx context.Context, o Options, claims cache.SharedIndexInformer, limiter workqueue.TypedRateLimiter[string],
-) {
-	queue := workqueue.NewTypedRateLimitingQueue(limiter)
+func expandClaims(ctx context.Context, o Options, claims cache.SharedIndexInformer) {
+	queue := fairqueue.New(fairqueue.Options[string]{
+		Namespace: fairqueue.NamespaceOfKey, MinDelay: minRetryDelay, MaxDelay: maxRetryDelay,
+	})
 	context.AfterFunc(ctx, queue.ShutDown)
 	add := func(x any) {
 		if c := x.(*corev1.PersistentVolumeClaim); needsExpansion(c) {

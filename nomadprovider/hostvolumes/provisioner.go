@@ -77,6 +77,9 @@ type Options struct {
 	// Scaler chooses and protects the clients in pools with autoscale.
 	Scaler *autoscale.Scaler
 	Site   site.Name
+
+	// again makes the provisioner look at a claim. [Run] sets it.
+	again func(*corev1.PersistentVolumeClaim)
 }
 
 const (
@@ -93,32 +96,35 @@ const (
 
 // Run provisions volumes until ctx ends. The caller must make sure that only one process runs it.
 func Run(ctx context.Context, o Options) {
-	limiter := func() workqueue.TypedRateLimiter[string] {
-		return workqueue.NewTypedItemExponentialFailureRateLimiter[string](minRetryDelay, maxRetryDelay)
-	}
+	limiter := workqueue.NewTypedItemExponentialFailureRateLimiter[string](minRetryDelay, maxRetryDelay)
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	if slices.ContainsFunc(o.Nodes, func(n Node) bool { return n.OneClient }) {
-		wg.Go(func() { migrate(ctx, o) })
-	}
-	if o.Abandoned != nil {
-		wg.Go(func() { sweepAbandoned(ctx, o) })
-	}
 	claims := coreinformers.NewPersistentVolumeClaimInformer(o.Kube, metav1.NamespaceAll, controller.DefaultResyncPeriod,
 		cache.Indexers{})
 	volumes := o.volumeInformer()
+	claimTurns, volumeTurns, results := newTurns(claims), newTurns(volumes), &outcomes{}
+	o.again = func(claim *corev1.PersistentVolumeClaim) { claimTurns.queue.Add(jobOf(claim)) }
+	o.cancelDeletedClones(claims)
 	c := controller.NewProvisionController(ctx, o.Kube, o.Site.Provisioner(), &provisioner{o},
-		controller.ClaimsInformer(claims), controller.VolumesInformer(volumes),
-		controller.LeaderElection(false), controller.RateLimiter(limiter()), controller.CreateProvisionedPVLimiter(limiter()),
+		controller.ClaimsInformer(claimTurns), controller.VolumesInformer(volumeTurns), controller.RateLimiter(results),
+		controller.LeaderElection(false), controller.CreateProvisionedPVLimiter(limiter),
 		controller.FailedProvisionThreshold(0), controller.FailedDeleteThreshold(0),
 		// With the finalizer, a deleted PersistentVolume stays until its directory is deleted.
 		controller.AddFinalizer(true),
 		// Process one claim at a time, so that provisioner.candidates sees the volumes of all earlier claims.
 		controller.Threadiness(1),
 	)
-	wg.Go(func() { claims.RunWithContext(ctx) })
-	wg.Go(func() { volumes.RunWithContext(ctx) })
-	wg.Go(func() { expandClaims(ctx, o, claims, limiter()) })
+	if slices.ContainsFunc(o.Nodes, func(n Node) bool { return n.OneClient }) {
+		wg.Go(func() { migrate(ctx, o) })
+	}
+	if o.Abandoned != nil {
+		wg.Go(func() { sweepAbandoned(ctx, o) })
+	}
+	for _, t := range []*turns{claimTurns, volumeTurns} {
+		wg.Go(func() { t.RunWithContext(ctx) })
+		wg.Go(func() { t.feed(ctx, results) })
+	}
+	wg.Go(func() { expandClaims(ctx, o, claims) })
 	c.Run(ctx)
 }
 

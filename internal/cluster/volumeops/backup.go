@@ -45,7 +45,7 @@ func (c *session) export(ctx context.Context) (r volumeapi.Result, err error) {
 	if c.inspect(ctx, v); v.problem != nil {
 		return r, v.problem
 	}
-	source, _, err := c.order(ctx, v.client(), volumeapi.Order{Action: volumeapi.Send, Volume: v.handle(), Live: c.Live})
+	source, err := c.sender(ctx, v, volumeapi.Order{Live: c.Live})
 	if err != nil {
 		return r, err
 	}
@@ -78,10 +78,11 @@ func (c *session) fill(ctx context.Context) (r volumeapi.Result, err error) {
 	if err := c.awaitIdle(ctx, v, imported, endingPods); err != nil {
 		return r, err
 	}
-	if _, err := c.examine(ctx, v.client(), v.handle(), volumeapi.Keep); err != nil {
+	if _, err := c.examine(ctx, v.client(), v, volumeapi.Keep); err != nil {
 		return r, err
 	}
-	target, err := c.receiver(ctx, v.client(), volumeapi.Order{Volume: v.handle(), Import: true, Overwrite: c.Overwrite})
+	target, err := c.receiver(ctx, v.client(),
+		volumeapi.Order{Namespace: key.Namespace, Volume: v.handle(), Import: true, Overwrite: c.Overwrite})
 	if err != nil {
 		return r, err
 	}

@@ -18,11 +18,14 @@ import (
 // ErrCloning means that a clone is not complete yet.
 var ErrCloning = errors.New("the clone is in progress")
 
+var errClaimDeleted = errors.New("the claim is deleted")
+
 const (
-	// cloneWait is how long a clone may hold up the provisioner, which serves one claim at a time.
+	// cloneWait is how long a new clone may hold up the provisioner, which serves one claim at a time. That spares a small
+	// clone the warning that it is not complete.
 	cloneWait = 2 * time.Second
-	// maxClones is how many clones copy at once.
-	maxClones = 4
+	// After such a wait, a namespace gets none for restFactor times as long.
+	restFactor = 19
 )
 
 // Clone describes the volume for a claim with a dataSource.
@@ -33,11 +36,15 @@ type Clone struct {
 	Size   int64
 	// Clients has the IDs of the clients that may get it, the best first.
 	Clients []string
+	// Ended is optional. After [ErrCloning], it is called when [Service.Clone] has the result.
+	Ended func()
 }
 
 type clone struct {
 	Clone
-	meter meter
+	meter            meter
+	cancel           context.CancelCauseFunc
+	waited, deferred sync.Once
 	// client and err are valid when done is closed.
 	done   chan struct{}
 	client string
@@ -45,23 +52,25 @@ type clone struct {
 }
 
 // Clone creates a volume with the files of the claim's dataSource, and returns its client. After [ErrCloning], call it
-// again, at the latest when the claim changes. s may be nil.
+// again. s may be nil.
 func (s *Service) Clone(ctx context.Context, want Clone) (client string, err error) {
 	if s == nil {
 		return "", errors.New("this provisioner cannot clone: remove dataSource")
-	} else if !closedWithin(ctx, cloneWait, s.started) {
-		return "", errStarting
 	}
-	uid, limit := want.Claim.UID, time.Millisecond
-	s.mu.Lock()
-	c := s.clones[uid]
-	if c == nil {
-		c, limit = &clone{Clone: want, done: make(chan struct{})}, cloneWait
-		s.clones[uid], s.promised[keyOf(want.Claim)] = c, want.Clients[0]
-		go s.runClone(c)
-	}
-	s.mu.Unlock()
-	if !closedWithin(ctx, limit, c.done) {
+	c := s.cloneOf(want, want.Claim.DeletionTimestamp != nil)
+	c.waited.Do(func() {
+		if _, rests := s.waited.Get(want.Claim.Namespace); !rests {
+			begin := time.Now()
+			closedWithin(ctx, cloneWait, c.done)
+			s.waited.Set(want.Claim.Namespace, true, restFactor*time.Since(begin))
+		}
+	})
+	select {
+	case <-c.done:
+	default:
+		if want.Ended != nil {
+			c.deferred.Do(func() { go func() { <-c.done; want.Ended() }() })
+		}
 		return "", fmt.Errorf("%w: %s so far", ErrCloning, volumeapi.FormatBytes(c.meter.bytes.Load()))
 	}
 	if c.err != nil {
@@ -73,27 +82,79 @@ func (s *Service) Clone(ctx context.Context, want Clone) (client string, err err
 	return c.client, nil
 }
 
+// CancelClone ends the clone of a deleted claim. If the copy is complete already, [Service.Clone] still returns its
+// client, so that the provisioner can delete the volume. s may be nil.
+func (s *Service) CancelClone(claim *corev1.PersistentVolumeClaim) {
+	if s == nil {
+		return
+	}
+	c := s.cloneOf(Clone{Claim: claim}, true) // the provisioner may be about to ask for the first time
+	go func() {
+		<-c.done
+		time.AfterFunc(patience, func() { s.forgetClone(c) })
+	}()
+}
+
+// cloneOf returns the clone of a claim, and starts it if there is none.
+func (s *Service) cloneOf(want Clone, deleted bool) *clone {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.clones[want.Claim.UID]
+	if c == nil {
+		ctx, cancel := context.WithCancelCause(s.term)
+		c = &clone{Clone: want, cancel: cancel, done: make(chan struct{})}
+		if s.clones[want.Claim.UID] = c; deleted {
+			c.err = errClaimDeleted
+			close(c.done)
+		} else {
+			s.promised[keyOf(want.Claim)] = want.Clients[0]
+			go s.runClone(ctx, c)
+		}
+	}
+	if deleted {
+		c.cancel(errClaimDeleted)
+	}
+	return c
+}
+
 func (s *Service) forgetClone(c *clone) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.clones[c.Claim.UID] == c {
-		delete(s.clones, c.Claim.UID)
-		delete(s.promised, keyOf(c.Claim))
+	if s.clones[c.Claim.UID] != c {
+		return
 	}
+	delete(s.clones, c.Claim.UID)
+	for _, other := range s.clones {
+		if keyOf(other.Claim) == keyOf(c.Claim) { // a new claim has the name, and the promise
+			return
+		}
+	}
+	delete(s.promised, keyOf(c.Claim))
 }
 
-func (s *Service) runClone(c *clone) {
-	begin := time.Now()
-	s.cloning <- struct{}{}
-	c.err = s.copyClone(s.term, c)
-	<-s.cloning
-	if close(c.done); c.err == nil && time.Since(begin) > cloneWait/2 {
-		_, _ = s.touch(s.term, keyOf(c.Claim)) // or the provisioner asks within a minute
+func (s *Service) runClone(ctx context.Context, c *clone) {
+	if err := s.copyClone(ctx, c); err != nil {
+		c.err = cmp.Or(context.Cause(ctx), err)
 	}
+	c.cancel(nil)
+	close(c.done)
 }
 
 func (s *Service) copyClone(ctx context.Context, c *clone) error {
+	if !closedWithin(ctx, patience, s.started) {
+		return errStarting
+	}
 	key := types.NamespacedName{Namespace: c.Claim.Namespace, Name: c.Claim.Spec.DataSource.Name}
+	opened, err := s.opening.Acquire(ctx, key.String(), 1)
+	if err != nil {
+		return err
+	}
+	defer opened()
+	leave, err := s.cloning.Acquire(ctx, key.Namespace, 1)
+	if err != nil {
+		return err
+	}
+	defer leave()
 	end, err := s.begin(key, cloned, false)
 	if err != nil {
 		return err
@@ -125,9 +186,15 @@ func (s *Service) copyClone(ctx context.Context, c *clone) error {
 		if first = cmp.Or(first, err); err != nil {
 			continue
 		}
+		defer release()
 		s.promise(keyOf(c.Claim), c.client)
-		sent, err := s.copy(ctx, v, c.client, volumeapi.Order{Volume: c.Volume, Size: c.Size}, &c.meter)
-		release()
+		source, err := s.sender(ctx, v, volumeapi.Order{})
+		if opened(); err != nil {
+			return err
+		}
+		// The end of ctx stops only the sender. So the receiver still reports whether it has made the volume.
+		order := volumeapi.Order{Namespace: key.Namespace, Volume: c.Volume, Size: c.Size}
+		sent, err := s.deliver(s.term, source, c.client, order, &c.meter)
 		if sent.Omitted != "" {
 			s.Recorder.Eventf(c.Claim, corev1.EventTypeWarning, "CloneIncomplete", "The clone lacks %s", sent.Omitted)
 		}
@@ -140,8 +207,9 @@ func (s *Service) copyClone(ctx context.Context, c *clone) error {
 func (s *Service) findClone(ctx context.Context, c *clone) string {
 	found := make([]volumeapi.Result, len(c.Clients))
 	var all sync.WaitGroup
+	order := volumeapi.Order{Action: volumeapi.Inspect, Namespace: c.Claim.Namespace, Volume: c.Volume}
 	for i, on := range c.Clients {
-		all.Go(func() { found[i], _ = s.ask(ctx, on, volumeapi.Order{Action: volumeapi.Inspect, Volume: c.Volume}) })
+		all.Go(func() { found[i], _ = s.ask(ctx, on, order) })
 	}
 	all.Wait()
 	if i := slices.IndexFunc(found, func(r volumeapi.Result) bool { return r.Exists }); i >= 0 {

@@ -17,7 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// annCopied is the annotation of a claim with the time of its latest move or clone. Its change makes controllers look
+// annCopied is the annotation of a claim with the time of its latest move. Its change makes controllers look
 // at the claim at once. Nothing reads it.
 const annCopied = translate.Domain + "/copied"
 

@@ -133,7 +133,7 @@ func (c *session) copyAll(ctx context.Context, st *step, m *move) (begun bool, e
 		if now.pv.UID != v.pv.UID || checkLasting(now) != nil || c.isMoving(now.pv) {
 			return false, fmt.Errorf("claim %s is being moved, or has changed since the plan: try again", v.key())
 		}
-		if _, err := c.examine(ctx, m.To, v.handle(), volumeapi.Drop); err != nil {
+		if _, err := c.examine(ctx, m.To, v, volumeapi.Drop); err != nil {
 			return false, err
 		}
 	}

@@ -70,16 +70,33 @@ func (s *Service) receiver(ctx context.Context, client string, o volumeapi.Order
 	return conn, err
 }
 
+// sender returns a connection on which a client sends a volume.
+func (s *Service) sender(ctx context.Context, v *volume, o volumeapi.Order) (*volumeapi.Conn, error) {
+	o.Action, o.Namespace, o.Volume = volumeapi.Send, v.claim.Namespace, v.handle()
+	conn, _, err := s.order(ctx, v.client(), o)
+	return conn, err
+}
+
 // copy copies a volume to a client, where o describes it. It returns the result of the sender.
 func (s *Service) copy(
 	ctx context.Context, v *volume, to string, o volumeapi.Order, m *meter,
 ) (volumeapi.Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	source, _, err := s.order(ctx, v.client(), volumeapi.Order{Action: volumeapi.Send, Volume: v.handle(), Move: o.Move})
+	source, err := s.sender(ctx, v, volumeapi.Order{Move: o.Move})
 	if err != nil {
 		return volumeapi.Result{}, err
 	}
+	o.Namespace = v.claim.Namespace
+	return s.deliver(ctx, source, to, o, m)
+}
+
+// deliver is the second half of [Service.copy].
+func (s *Service) deliver(
+	ctx context.Context, source *volumeapi.Conn, to string, o volumeapi.Order, m *meter,
+) (volumeapi.Result, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	target, err := s.receiver(ctx, to, o)
 	if err != nil {
 		return volumeapi.Result{}, err

@@ -72,8 +72,7 @@ type Service struct {
 	term context.Context
 	// started is closed when the service knows the clients, the pods, and the moves of earlier leaders.
 	started chan struct{}
-	// cloning has an element for each clone that copies.
-	cloning chan struct{}
+	shares
 
 	mu    sync.Mutex
 	tasks []*task
@@ -86,7 +85,7 @@ type Service struct {
 // Start returns a service that works until ctx ends. It ends the moves that earlier leaders have begun.
 func Start(ctx context.Context, o Options) *Service {
 	s := &Service{
-		Options: o, term: ctx, started: make(chan struct{}), cloning: make(chan struct{}, maxClones),
+		Options: o, term: ctx, started: make(chan struct{}), shares: newShares(),
 		promised: map[types.NamespacedName]string{}, clones: map[types.UID]*clone{},
 	}
 	go func() {

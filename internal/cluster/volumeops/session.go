@@ -31,14 +31,15 @@ type session struct {
 
 // Serve serves one request, and closes the connection.
 func (s *Service) Serve(conn net.Conn, user User) {
-	c := &session{Service: s, user: user, conn: volumeapi.NewConn(s.term, conn, "")}
+	idle := &idleConn{Conn: conn}
+	c := &session{Service: s, user: user, conn: volumeapi.NewConn(s.term, idle, "")}
 	defer c.conn.Close()
 	silent := time.AfterFunc(patience, c.conn.Close)
 	m, err := c.conn.Next()
 	if silent.Stop(); err != nil || m.Request == nil {
 		return
 	}
-	c.Request = *m.Request
+	c.Request, idle.sends = *m.Request, m.Request.Verb == volumeapi.Import
 	ctx, cancel := context.WithCancel(s.term)
 	defer cancel()
 	go c.showProgress(ctx, cancel)
@@ -81,6 +82,12 @@ func (c *session) do(ctx context.Context) (r volumeapi.Result, err error) {
 			return r, err
 		}
 	}
+	release, ok := c.sessions.TryAcquire(c.Namespace, 1)
+	if !ok {
+		return r, fmt.Errorf("the limit is %d commands at once for a namespace, and %d for all: try again later",
+			maxSessionsEach, maxSessions)
+	}
+	defer release()
 	if !closedWithin(ctx, patience, c.started) {
 		return r, errStarting
 	}

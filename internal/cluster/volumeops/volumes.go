@@ -110,14 +110,17 @@ func (s *Service) inventory(ctx context.Context, namespace string) (*inventory, 
 
 // examine asks an agent about a volume. If the client was gone from Nomad when a move ended, it makes up for that end
 // with the action.
-func (s *Service) examine(ctx context.Context, client, handle string, end volumeapi.Action) (volumeapi.Result, error) {
-	r, err := s.ask(ctx, client, volumeapi.Order{Action: volumeapi.Inspect, Volume: handle})
+func (s *Service) examine(
+	ctx context.Context, client string, v *volume, end volumeapi.Action,
+) (volumeapi.Result, error) {
+	order := volumeapi.Order{Action: volumeapi.Inspect, Namespace: v.claim.Namespace, Volume: v.handle()}
+	r, err := s.ask(ctx, client, order)
 	if err != nil || r.Move == "" {
 		return r, err
 	}
 	_, err = s.Kube.CoreV1().PersistentVolumes().Get(ctx, (&move{ID: r.Move}).recordName(), metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		_, err = s.ask(ctx, client, volumeapi.Order{Action: end, Volume: handle, Move: r.Move})
+		_, err = s.ask(ctx, client, volumeapi.Order{Action: end, Volume: v.handle(), Move: r.Move})
 	}
 	return r, err
 }
@@ -128,7 +131,7 @@ func (s *Service) inspect(ctx context.Context, volumes ...*volume) {
 	g.SetLimit(8)
 	for _, v := range volumes {
 		g.Go(func() error {
-			v.found, v.problem = s.examine(ctx, v.client(), v.handle(), volumeapi.Keep)
+			v.found, v.problem = s.examine(ctx, v.client(), v, volumeapi.Keep)
 			if v.problem == nil && !v.found.Exists {
 				v.problem = fmt.Errorf("client %s lacks the volume %s: check that its disk is mounted",
 					s.clientName(v.client()), v.handle())

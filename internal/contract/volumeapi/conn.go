@@ -11,7 +11,6 @@ import (
 	"io"
 	"net"
 	"slices"
-	"sync"
 	"time"
 )
 
@@ -52,13 +51,14 @@ type Conn struct {
 	unwatch func() bool
 	in      []byte
 
-	writing sync.Mutex
+	// writing is the lock of out. With a mutex, a simulated clock would stand still while a writer waits for another.
+	writing chan struct{}
 	out     []byte
 }
 
 // NewConn returns a Conn that is closed when ctx ends. If peer is not empty, errors begin with it.
 func NewConn(ctx context.Context, conn net.Conn, peer string) *Conn {
-	c := &Conn{conn: conn, peer: peer}
+	c := &Conn{conn: conn, peer: peer, writing: make(chan struct{}, 1)}
 	c.unwatch = context.AfterFunc(ctx, c.close)
 	return c
 }
@@ -86,8 +86,8 @@ func (c *Conn) named(err error) error {
 func (c *Conn) lost(cause error) error { return c.named(fmt.Errorf("%w (%v)", ErrLost, cause)) }
 
 func (c *Conn) frame(kind byte, data []byte) error {
-	c.writing.Lock()
-	defer c.writing.Unlock()
+	c.writing <- struct{}{}
+	defer func() { <-c.writing }()
 	c.out = append(binary.BigEndian.AppendUint32(append(c.out[:0], kind), uint32(len(data))), data...)
 	if _, err := c.conn.Write(c.out); err != nil {
 		return c.lost(err)
