@@ -36,7 +36,8 @@ func (p *pod) setUpIPv6(allocation string) error {
 	if err != nil {
 		return err
 	}
-	done, err := os.OpenFile(filepath.Join(dir, "ipv6"), os.O_RDWR|os.O_CREATE, 0o600)
+	// The name has the pause container's process, because Nomad can replace that without the agent.
+	done, err := os.OpenFile(filepath.Join(dir, "ipv6."+filepath.Base(p.proc)), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}

@@ -42,18 +42,20 @@ func TestOnlyLoopbackHasIPv6(t *testing.T) {
 	}
 }
 
-// What an init container has changed stays for the next container.
+// What an init container has changed stays for the next container, but not for a new namespace.
 func TestIPv6IsSetUpOnce(t *testing.T) {
 	needRunc(t)
 	need.File(t, "/proc/sys/net/ipv6")
-	allocation, namespace := t.TempDir(), startPause(t, oldDocker)
-	for _, want := range []string{"lo ::1/128 0 0 1 0\n", "1 1 1 1\n"} {
+	allocation, first := t.TempDir(), startPause(t, oldDocker)
+	for _, step := range []struct{ namespace, want string }{
+		{first, "lo ::1/128 0 0 1 0\n"}, {first, "1 1 1 1\n"}, {startPause(t, oldDocker), "lo ::1/128 0 0 1 0\n"},
+	} {
 		c := newContainer(t, listIPv6)
 		c.bind(allocation+"/alloc", "/alloc")
 		c.want(runtimespec.Container{})
-		if got, err := c.run(namespace); err != nil || got != want {
-			t.Errorf("got %q and error %v, want %q", got, err, want)
+		if got, err := c.run(step.namespace); err != nil || got != step.want {
+			t.Errorf("got %q and error %v, want %q", got, err, step.want)
 		}
-		shell(t, "/", "nsenter --net="+namespace+" sh -c '"+oldDocker+"'")
+		shell(t, "/", "nsenter --net="+step.namespace+" sh -c '"+oldDocker+"'")
 	}
 }

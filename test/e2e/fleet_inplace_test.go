@@ -20,7 +20,9 @@ import (
 // survivor is a pod that serves the starts of its containers, from an emptyDir on disk. Its server needs a file that
 // an init container writes into memory.
 func survivor(m *devcluster.Machine) *corev1.Pod {
-	p := pod(m.Name, "cat /memory/page >>/disk/index.html && httpd -h /disk && "+obedient,
+	// Each new network namespace has ::1, and no other IPv6 address.
+	const network = `[ "$(ip -o -6 address | awk '{ print $2, $4 }')" = 'lo ::1/128' ] && `
+	p := pod(m.Name, network+"cat /memory/page >>/disk/index.html && httpd -h /disk && "+obedient,
 		onClient(m.Name), restart(corev1.RestartPolicyAlways))
 	p.Spec.InitContainers = []corev1.Container{
 		container("one", "sleep 0.5; echo -n 1 >>/disk/index.html"),
