@@ -50,6 +50,9 @@ func TestParity(t *testing.T) {
 		for _, c := range spec.Containers {
 			want, got := s.look(app, home, c.Name), s.look(app, virtual, c.Name)
 			for process := range want {
+				if address := got[process]["address eth0 inet6"]; address != "" {
+					t.Errorf("%s/%s has the IPv6 address %s on Nomad", app, c.Name, address)
+				}
 				for fact := range sets.KeySet(want[process]).Union(sets.KeySet(got[process])) {
 					w, g := want[process][fact], got[process][fact]
 					if w != g && !listed.MatchString(fact) && !listed.MatchString(fact+" in "+app+"/"+c.Name) {
@@ -103,6 +106,14 @@ func (s *scene) parityPod(app, node string, spec *corev1.PodSpec) {
 	s.must(err)
 }
 
+// ofMachine reports whether a fact of a pod with hostNetwork only describes the machine's network. The kubelet has
+// another one than Nomad. That is not so for the sysctls that container engines set.
+func ofMachine(fact string) bool {
+	engines := []string{"somaxconn", "ip_unprivileged_port_start", "ping_group_range", "ip_local_port_range"}
+	return strings.HasPrefix(fact, "address ") ||
+		strings.HasPrefix(fact, "sysctl net/") && !slices.Contains(engines, filepath.Base(fact))
+}
+
 // look returns the facts of look.sh, for a container's main process and for a command in it.
 func (s *scene) look(app, node, container string) map[string]map[string]string {
 	pod, err := podCache.Pods(s.ns).Get(app + "-" + node)
@@ -122,7 +133,9 @@ func (s *scene) look(app, node, container string) map[string]map[string]string {
 			if !ok {
 				s.Errorf("look.sh in %s/%s: %s", pod.Name, container, line)
 			}
-			facts[fact] += strconv.Quote(strings.TrimSpace(value))
+			if !pod.Spec.HostNetwork || !ofMachine(fact) {
+				facts[fact] += strconv.Quote(strings.TrimSpace(value))
+			}
 		}
 		return facts
 	}
@@ -141,7 +154,7 @@ func (s *scene) loadParityImages() {
 	s.must(err)
 	programs := s.textLayer(map[string]string{
 		"bin/": "", "bin/sh": s.fileText(busybox), "look.sh": s.fileText("testdata/parity/look.sh"),
-	}, "awk", "cat", "grep", "sed", "sleep", "stat", "tr")
+	}, "awk", "cat", "grep", "ip", "sed", "sleep", "stat", "tr")
 	users := s.textLayer(map[string]string{
 		"etc/": "", "v/": "", "v/image/": "", "v/image/file": "text",
 		"etc/passwd": "root:x:0:0::/root:/bin/sh\napp:x:1000:1000::/home/app:/bin/sh\n",

@@ -19,8 +19,9 @@ done
 # The search domains after those of the cluster depend on the machine.
 awk '/^search/ && NF > 4 { NF = 4 } /^[a-z]/ { name = $1; $1 = ""; print "resolver " name "=" $0 }' /etc/resolv.conf
 cd /proc/sys
-grep -H '' kernel/hostname kernel/domainname kernel/shmmax net/core/somaxconn net/ipv4/ip_unprivileged_port_start \
-  net/ipv4/ping_group_range net/ipv4/ip_local_port_range | sed 's/^/sysctl /; s/:/=/'
+grep -rsH '' kernel/hostname kernel/domainname kernel/shmmax net | sed '/nf_conntrack_count/d; s/^/sysctl /; s/:/=/'
+# The prefix of the pod's address depends on its network.
+ip -o address | awk '{ if ($2 != "lo") sub("/.*", "", $4); print "address " $2 " " $3 "=" $4 "\t" }'
 cd /sys/fs/cgroup
 grep -sH '' memory.max cpu.max cpu.weight pids.max memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us cpu/cpu.shares \
   pids/pids.max | sed 's/^[a-z]*\///; s/^/cgroup /; s/:/=/'
