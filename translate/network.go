@@ -9,6 +9,8 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/clientegress"
 )
 
 // PoliciesMeta is a client metadata key. Its value is [NetbridgeReady] if the client enforces NetworkPolicies.
@@ -48,6 +50,9 @@ func (b *builder) requireNetbridge() {
 	b.constrain(api.Constraint{LTarget: "${meta." + NetbridgeMeta + "}", Operand: "=", RTarget: NetbridgeReady})
 	if b.in.Node.NetworkPolicies {
 		b.constrain(api.Constraint{LTarget: "${meta." + PoliciesMeta + "}", Operand: "=", RTarget: NetbridgeReady})
+		if (b.runtime.Sandbox || b.runtime.Driver == DriverQemu) && !b.in.Node.PoliciesExemptClient {
+			b.constrain(clientegress.Constraint())
+		}
 	}
 }
 

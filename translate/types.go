@@ -172,6 +172,8 @@ type NodeProfile struct {
 	KVM bool
 	// NetworkPolicies is true if pods must run on clients that enforce NetworkPolicies.
 	NetworkPolicies bool
+	// PoliciesExemptClient is true if NetworkPolicies do not hold between a sandbox or VM and its own client.
+	PoliciesExemptClient bool
 	// DefaultMemoryMB is the memory reservation of a container that has neither a memory request nor a limit.
 	DefaultMemoryMB int
 	ClusterDNS      []string

@@ -118,6 +118,9 @@ type VirtualNode struct {
 	// NetworkPolicies makes Nomad place pods only on clients that enforce Kubernetes NetworkPolicies. It requires the
 	// network cni/netbridge. The Helm chart sets it.
 	NetworkPolicies bool `json:"networkPolicies,omitempty"`
+	// PoliciesExemptClient lets new sandboxes and VMs reach their own Nomad client and its name server, whatever their
+	// NetworkPolicies say. Other pods always can.
+	PoliciesExemptClient bool `json:"policiesExemptClient,omitempty"`
 	// ProviderID is spec.providerID of the Node. It keeps cloud controllers from deleting the Node. Kubernetes does not
 	// let it change later. Default: nomad:CLUSTER/nodes/NAME.
 	ProviderID string `json:"providerID,omitempty"`

@@ -21,6 +21,7 @@ func Profile(n VirtualNode) translate.NodeProfile {
 		PodsPerClient:          n.PodsPerClient,
 		ProcessLimit:           n.ProcessLimit,
 		NetworkPolicies:        n.NetworkPolicies,
+		PoliciesExemptClient:   n.PoliciesExemptClient,
 		ClusterDNS:             n.ClusterDNS,
 		ClusterDomain:          n.ClusterDomain,
 		HostAccess:             n.HostAccess,

@@ -90,6 +90,8 @@ type Agent struct {
 	// policyErr points to the result of the last reconcile of NetworkPolicies. A nil pointer means that no reconcile
 	// has finished yet.
 	policyErr atomic.Pointer[error]
+	// clusterDNS has the fabric's name servers, for the enforcement of NetworkPolicies.
+	clusterDNS atomic.Pointer[[]netip.Addr]
 
 	// pathMTU is the lowest MTU that the path to the relay has had. Only the goroutine of Agent.claim uses it.
 	pathMTU int

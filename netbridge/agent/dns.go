@@ -28,6 +28,7 @@ func (a *Agent) configureDNS(ctx context.Context) {
 	if !address.IsValid() {
 		return
 	}
+	a.clusterDNS.Store(new(a.state.Settings.DNS.Servers))
 	if a.resolver == nil {
 		a.resolver = resolver.New(a.Log.Named("dns"), func(zone, from string) {
 			a.metrics.dns.WithLabelValues(zone, from).Inc()

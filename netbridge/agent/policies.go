@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
+
+	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policy"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
@@ -17,7 +20,8 @@ func (a *Agent) startPolicies(ctx context.Context) error {
 	}
 	e := &policy.Enforcer{
 		Kube: a.Kube, Nomad: a.Nomad, Store: a.store, Bridge: a.Config.CNI.Bridge,
-		Changed: make(chan string, 1), Log: a.Log.Named("policies"),
+		Changed: make(chan string, 1), Log: a.Log.Named("policies"), NameServer: a.Config.DNS.Address,
+		ClusterDNS: func() []netip.Addr { return ptr.Deref(a.clusterDNS.Load(), nil) },
 	}
 	e.Report = func(err error) {
 		a.readiness.setPolicies(err == nil)

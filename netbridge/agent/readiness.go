@@ -9,6 +9,7 @@ import (
 	nomadapi "github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/clientegress"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/cniconf"
 )
 
@@ -83,7 +84,7 @@ func (a *Agent) syncReadiness(ctx context.Context) {
 		}
 		want := map[string]bool{MetaKey: *agentReady && detected}
 		if policies := a.readiness.policies.Load(); policies != nil {
-			want[MetaPolicies] = *policies
+			want[MetaPolicies], want[clientegress.Meta] = *policies, *policies
 		}
 		changed, err := setReadyMeta(ctx, a.Nomad, node, want)
 		if changed {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/clientegress"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/bridge"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/cniconf"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
@@ -61,7 +62,7 @@ func Remove(ctx context.Context, c *Config, nomad *nomadapi.Client) ([]string, e
 	return slices.Concat(done, devices, rules), errors.Join(metaErr, err, guardErr, policyrules.Remove())
 }
 
-// unsetReadyMeta deletes MetaKey and MetaPolicies from the Nomad client's metadata. It reports whether either was set.
+// unsetReadyMeta deletes our keys from the Nomad client's metadata. It reports whether any was set.
 //
 // Deleting the CNI configuration is not enough, because a running Nomad client does not notice it. While these keys are
 // set, Nomad would still place pods on the client, and the pods would fail.
@@ -84,7 +85,8 @@ func unsetReadyMeta(ctx context.Context, c *Config, nomad *nomadapi.Client) (boo
 	}
 	var unset bool
 	if err == nil {
-		unset, err = setReadyMeta(ctx, nomad, node, map[string]bool{MetaKey: false, MetaPolicies: false})
+		unset, err = setReadyMeta(ctx, nomad, node,
+			map[string]bool{MetaKey: false, MetaPolicies: false, clientegress.Meta: false})
 	}
 	if err != nil {
 		return false, fmt.Errorf("pods may still be placed here, run nomad node meta apply -node-id %s -unset %s: %w",

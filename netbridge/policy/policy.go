@@ -32,10 +32,12 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
+	corelisters "k8s.io/client-go/listers/core/v1"
 	networkinglisters "k8s.io/client-go/listers/networking/v1"
 	"k8s.io/client-go/tools/cache"
 	"sigs.k8s.io/kube-network-policies/pkg/networkpolicy"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/clientegress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
@@ -56,6 +58,10 @@ type Enforcer struct {
 	Nomad  *nomadapi.Client
 	Store  *ipam.Store
 	Bridge string
+	// NameServer is the address of the client's name server, and ClusterDNS returns the servers that it asks for the
+	// cluster's names. Both are optional.
+	NameServer netip.Addr
+	ClusterDNS func() []netip.Addr
 	// Changed triggers a reconcile. Send any string when any program has changed nftables rules. The channel must have
 	// a buffer of size 1.
 	Changed chan string
@@ -63,11 +69,19 @@ type Enforcer struct {
 	Report func(error)
 	Log    hclog.Logger
 
-	pods     cache.Indexer
-	policies networkinglisters.NetworkPolicyLister
-	synced   atomic.Bool
-	// jobs maps allocation IDs to job IDs, for the allocations in Store. A job ID is "" until Nomad answers.
+	pods, services cache.Indexer
+	policies       networkinglisters.NetworkPolicyLister
+	namespaces     corelisters.NamespaceLister
+	synced         atomic.Bool
+	// jobs maps allocation IDs to a [job], for the allocations in Store. It is zero until Nomad answers.
 	jobs sync.Map
+}
+
+// job is what the enforcer needs of a Nomad job.
+type job struct {
+	id string
+	// confined is true if the pod's egress rules also hold for its client.
+	confined bool
 }
 
 func (e *Enforcer) wake() {
@@ -125,6 +139,8 @@ func (e *Enforcer) startEngine(ctx context.Context) (ended chan error, err error
 		return nil, err
 	}
 	e.pods, e.policies = pods.Informer().GetIndexer(), policies.Lister()
+	e.namespaces = all.Core().V1().Namespaces().Lister()
+	servicesSynced := e.watchServices(ctx)
 	wake := cache.ResourceEventHandlerFuncs{
 		AddFunc: func(any) { e.wake() }, UpdateFunc: func(any, any) { e.wake() }, DeleteFunc: func(any) { e.wake() },
 	}
@@ -143,7 +159,7 @@ func (e *Enforcer) startEngine(ctx context.Context) (ended chan error, err error
 	go func() {
 		all.WaitForCacheSync(ctx.Done())
 		unfinished.WaitForCacheSync(ctx.Done())
-		e.synced.Store(ctx.Err() == nil)
+		e.synced.Store(cache.WaitForCacheSync(ctx.Done(), servicesSynced) && ctx.Err() == nil)
 		e.wake()
 	}()
 	return ended, nil
@@ -153,8 +169,8 @@ func (e *Enforcer) startEngine(ctx context.Context) (ended chan error, err error
 // assumed to be local.
 func (e *Enforcer) mayBeLocal(x any) bool {
 	pod, ok := x.(*corev1.Pod)
-	for _, job := range e.jobs.Range {
-		if !ok || strings.HasSuffix(job.(string), string(pod.UID)) {
+	for _, j := range e.jobs.Range {
+		if !ok || strings.HasSuffix(j.(job).id, string(pod.UID)) {
 			return true
 		}
 	}
@@ -179,26 +195,46 @@ func trim(x any) (any, error) {
 // podJob matches the ID of a pod's Nomad job (translate.JobID), and captures the pod's UID.
 var podJob = regexp.MustCompile(`^k8s-[a-z0-9]+-([0-9a-f-]{36})$`)
 
-// reconcile sets the [policyrules.Mode] of each pod address on this client.
+// reconcile sets the [policyrules.Mode] and the [policyrules.Access] of each pod address on this client.
 func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
 	entries, err := e.Store.Entries()
 	if err != nil {
 		return err
 	}
 	have, want, allocations := policyrules.Read(), policyrules.Modes{}, sets.New[any]()
+	haveAccess, wantAccess := policyrules.ReadAccesses(), policyrules.Accesses{}
+	if e.NameServer.IsValid() {
+		wantAccess[e.NameServer] = policyrules.NameServer
+	}
+	targets := sync.OnceValue(e.dnsTargets)
 	for _, entry := range entries {
 		allocations.Insert(entry.Owner.Container)
-		// Keep the current [policyrules.Mode] in two cases:
+		// Keep the current state in two cases:
 		//   - The job is not known yet.
 		//   - The job belongs to a pod, and the informers have not synced yet.
-		job, mode := e.jobOf(ctx, entry.Owner.Container), have[entry.Address]
-		if match := podJob.FindStringSubmatch(job); match != nil && synced {
-			mode = e.modeOf(match[1], entry.Address)
-		} else if match == nil && job != "" {
+		job, mode, access := e.jobOf(ctx, entry.Owner.Container), have[entry.Address], haveAccess[entry.Address]
+		if job.confined {
+			access = access&^policyrules.Exempt | policyrules.Confined
+		} else if job.id != "" {
+			access = policyrules.Exempt
+		}
+		if match := podJob.FindStringSubmatch(job.id); match != nil && synced {
+			mode, access = policyrules.Isolated, access&(policyrules.Exempt|policyrules.Confined)
+			if found, _ := e.pods.ByIndex(byUID, match[1]); len(found) > 0 { // fails only for an unknown index
+				pod := found[0].(*corev1.Pod)
+				policies := e.policiesOf(pod)
+				if mode = e.modeOf(pod, entry.Address, len(policies) > 0); job.confined {
+					access |= e.resolves(policies, targets())
+				}
+			}
+		} else if match == nil && job.id != "" {
 			mode = policyrules.Open // an ordinary Nomad job, not a pod
 		}
 		if mode != policyrules.Isolated {
 			want[entry.Address] = mode
+		}
+		if access != 0 {
+			wantAccess[entry.Address] = access
 		}
 	}
 	for id := range e.jobs.Range {
@@ -208,53 +244,57 @@ func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
 	}
 	// Skip the write if nothing has changed. Also, do not create the table before the informers have synced. The
 	// policies are not known yet, so a new table would block all running pods.
-	if have == nil && !synced || have != nil && maps.Equal(have, want) {
+	unchanged := have != nil && haveAccess != nil && maps.Equal(have, want) && maps.Equal(haveAccess, wantAccess)
+	if have == nil && !synced || unchanged {
 		return nil
 	}
-	return policyrules.Write(e.Bridge, want)
+	return policyrules.WriteAll(e.Bridge, want, wantAccess)
 }
 
-// jobOf returns the job ID of an allocation. If the ID is not known yet, it returns "" and asks Nomad in the
+// jobOf returns the job of an allocation. If it is not known yet, jobOf returns the zero value and asks Nomad in the
 // background, so that an outage of Nomad does not delay new policies.
-func (e *Enforcer) jobOf(ctx context.Context, allocation string) string {
-	job, asked := e.jobs.LoadOrStore(allocation, "")
+func (e *Enforcer) jobOf(ctx context.Context, allocation string) job {
+	known, asked := e.jobs.LoadOrStore(allocation, job{})
 	if !asked {
 		go func() {
 			ctx, cancel := context.WithTimeout(ctx, recheckInterval)
 			defer cancel()
 			alloc, _, err := e.Nomad.Allocations().Info(allocation, (&nomadapi.QueryOptions{}).WithContext(ctx))
+			if err == nil && alloc.Job == nil {
+				err = errors.New("the answer has no job")
+			}
 			if err != nil {
 				e.Log.Warn("reading an allocation failed, retrying", "allocation", allocation, "error", err)
 				<-ctx.Done()
 				e.jobs.Delete(allocation)
 			} else {
-				e.jobs.Store(allocation, alloc.JobID)
+				e.jobs.Store(allocation, job{alloc.JobID, clientegress.Applies(alloc.Job)})
 			}
 			e.wake()
 		}()
 	}
-	return job.(string)
+	return known.(job)
 }
 
-func (e *Enforcer) modeOf(uid string, address netip.Addr) policyrules.Mode {
-	found, _ := e.pods.ByIndex(byUID, uid) // fails only for an unknown index
-	if len(found) == 0 {
-		return policyrules.Isolated
-	}
-	pod := found[0].(*corev1.Pod)
+// policiesOf returns the policies that select a pod.
+func (e *Enforcer) policiesOf(pod *corev1.Pod) []*networkingv1.NetworkPolicy {
+	policies, _ := e.policies.NetworkPolicies(pod.Namespace).List(labels.Everything())
+	return slices.DeleteFunc(policies, func(p *networkingv1.NetworkPolicy) bool {
+		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.PodSelector)
+		return err == nil && !selector.Matches(labels.Set(pod.Labels))
+	})
+}
+
+// modeOf returns the mode of a pod's address. selected is true if the pod has a policy.
+func (e *Enforcer) modeOf(pod *corev1.Pod, address netip.Addr, selected bool) policyrules.Mode {
 	// Block the pod's new connections while another pod's status has the same address. Otherwise, the policy engine
 	// could apply the other pod's policies.
 	owners, _ := e.pods.ByIndex(byAddress, address.String())
 	if slices.ContainsFunc(owners, func(x any) bool { return x.(*corev1.Pod).UID != pod.UID }) {
 		return policyrules.Isolated
 	}
-	policies, _ := e.policies.NetworkPolicies(pod.Namespace).List(labels.Everything())
-	selects := func(p *networkingv1.NetworkPolicy) bool {
-		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.PodSelector)
-		return err != nil || selector.Matches(labels.Set(pod.Labels))
-	}
 	switch {
-	case !slices.ContainsFunc(policies, selects):
+	case !selected:
 		return policyrules.Open
 	case len(owners) == 0:
 		return policyrules.Isolated // the engine would accept everything from an unknown address

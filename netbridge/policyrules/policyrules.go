@@ -2,13 +2,14 @@
 //
 // Each pod address has a [Mode]: new connections are accepted, dropped, or checked by the policy engine (see
 // netbridge/policy). The default is to drop them. If the engine is down, connections that need a check are dropped,
-// too. Established connections always pass.
+// too. Established connections always pass. For connections to the client itself, see [Access].
 package policyrules
 
 import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -43,8 +44,20 @@ type Modes map[netip.Addr]Mode
 
 var table = &nftables.Table{Family: nftables.TableFamilyIPv4, Name: Table}
 
-func set(t *nftables.Table, m Mode) *nftables.Set {
-	return &nftables.Set{Table: t, Name: string(m), KeyType: nftables.TypeIPAddr}
+// setNames has all sets of the table.
+var setNames = append([]string{string(Open), string(Checked)}, slices.Sorted(maps.Values(accessSets))...)
+
+func set(t *nftables.Table, name string) *nftables.Set {
+	return &nftables.Set{Table: t, Name: name, KeyType: nftables.TypeIPAddr}
+}
+
+func readSet(c *nftables.Conn, name string) (addresses []netip.Addr, err error) {
+	elements, err := c.GetSetElements(set(table, name))
+	for _, e := range elements {
+		address, _ := netip.AddrFromSlice(e.Key) // the type of the set guarantees it
+		addresses = append(addresses, address)
+	}
+	return addresses, err
 }
 
 func chain(t *nftables.Table) *nftables.Chain {
@@ -63,31 +76,38 @@ func Read() Modes {
 	}
 	modes := Modes{}
 	for _, m := range []Mode{Open, Checked} {
-		elements, err := c.GetSetElements(set(table, m))
+		addresses, err := readSet(c, string(m))
 		if err != nil {
 			return nil
 		}
-		for _, e := range elements {
-			address, _ := netip.AddrFromSlice(e.Key) // the type of the set guarantees it
+		for _, address := range addresses {
 			modes[address] = m
 		}
 	}
 	return modes
 }
 
-// Write creates or replaces the table atomically.
-func Write(bridge string, modes Modes) error {
-	return commit(table, bridge, func(c *nftables.Conn) (err error) {
-		for _, m := range []Mode{Open, Checked} {
-			var elements []nftables.SetElement
-			for address, mode := range modes {
-				if mode == m {
-					elements = append(elements, nftables.SetElement{Key: address.AsSlice()})
-				}
+// Write is [WriteAll] with unchanged accesses.
+func Write(bridge string, modes Modes) error { return WriteAll(bridge, modes, ReadAccesses()) }
+
+// WriteAll creates or replaces the table atomically.
+func WriteAll(bridge string, modes Modes, accesses Accesses) error {
+	elements := map[string][]nftables.SetElement{}
+	for address, mode := range modes {
+		elements[string(mode)] = append(elements[string(mode)], nftables.SetElement{Key: address.AsSlice()})
+	}
+	for address, access := range accesses {
+		for flag, name := range accessSets {
+			if access&flag != 0 {
+				elements[name] = append(elements[name], nftables.SetElement{Key: address.AsSlice()})
 			}
-			c.FlushSet(set(table, m))
-			for part := range slices.Chunk(elements, 500) { // a netlink attribute has at most 64 KiB
-				err = cmp.Or(err, c.SetAddElements(set(table, m), part))
+		}
+	}
+	return commit(table, bridge, func(c *nftables.Conn) (err error) {
+		for _, name := range setNames {
+			c.FlushSet(set(table, name))
+			for part := range slices.Chunk(elements[name], 500) { // a netlink attribute has at most 64 KiB
+				err = cmp.Or(err, c.SetAddElements(set(table, name), part))
 			}
 		}
 		return err
@@ -96,17 +116,18 @@ func Write(bridge string, modes Modes) error {
 
 // Isolate blocks a new pod's connections until netbridge has looked up the pod's NetworkPolicies.
 //
-// A previous pod may have used the same address, so Isolate removes the address from the nftables sets [Open] and
-// [Checked]. If our nftables table is missing, for example after a reboot, Isolate creates it.
+// A previous pod may have used the same address, so Isolate removes the address from all nftables sets. If our nftables
+// table is missing, for example after a reboot, Isolate creates it.
 func Isolate(bridge string, address netip.Addr) error {
-	if modes := Read(); modes != nil && modes[address] == Isolated {
+	modes, accesses := Read(), ReadAccesses()
+	if modes != nil && accesses != nil && modes[address] == Isolated && accesses[address] == 0 {
 		return nil
 	}
 	element := []nftables.SetElement{{Key: address.AsSlice()}}
 	return commit(table, bridge, func(c *nftables.Conn) (err error) {
-		for _, m := range []Mode{Open, Checked} {
+		for _, name := range setNames {
 			// Deleting a missing element fails. Adding it first makes the deletion always succeed.
-			err = cmp.Or(err, c.SetAddElements(set(table, m), element), c.SetDeleteElements(set(table, m), element))
+			err = cmp.Or(err, c.SetAddElements(set(table, name), element), c.SetDeleteElements(set(table, name), element))
 		}
 		return err
 	})
@@ -137,13 +158,20 @@ func commit(t *nftables.Table, bridge string, more func(*nftables.Conn) error) (
 	for _, queue := range []expr.Any{&expr.Target{Name: "NFQUEUE", Info: &number}, &expr.Queue{Num: Queue}} {
 		c := &nftables.Conn{}
 		c.AddTable(t)
-		err = cmp.Or(c.AddSet(set(t, Open), nil), c.AddSet(set(t, Checked), nil))
-		// Flush the chain instead of deleting it. A deletion would make the kernel drop all packets that are queued for
-		// a NetworkPolicy check.
-		c.FlushChain(c.AddChain(chain(t)))
-		for _, r := range rules(bridge, queue) {
-			c.AddRule(&nftables.Rule{Table: t, Chain: chain(t), Exprs: r})
+		err = nil
+		for _, name := range setNames {
+			err = cmp.Or(err, c.AddSet(set(t, name), nil))
 		}
+		fill := func(chain *nftables.Chain, rules []rule) {
+			// Flush the chain instead of deleting it. A deletion would make the kernel drop all packets that are queued
+			// for a NetworkPolicy check.
+			c.FlushChain(c.AddChain(chain))
+			for _, r := range rules {
+				c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: r})
+			}
+		}
+		fill(chain(t), rules(bridge, queue))
+		fill(clientChain(t), clientRules(bridge, queue))
 		if err = cmp.Or(err, more(c), c.Flush()); err == nil {
 			return nil
 		}
@@ -151,33 +179,44 @@ func commit(t *nftables.Table, bridge string, more func(*nftables.Conn) error) (
 	return fmt.Errorf("write nftables table %s (kernel module xt_NFQUEUE or nft_queue): %w", Table, err)
 }
 
-func rules(bridge string, queue expr.Any) [][]expr.Any {
-	type rule = []expr.Any
-	const source, destination = 12, 16 // offsets in the IPv4 header
-	state := func(bits uint32) rule {
-		zero := make([]byte, 4)
-		return rule{
-			&expr.Ct{Register: 1, Key: expr.CtKeySTATE},
-			&expr.Bitwise{
-				SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binary.NativeEndian.AppendUint32(nil, bits), Xor: zero,
-			},
-			&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: zero},
-		}
+type rule = []expr.Any
+
+const source, destination = 12, 16 // offsets in the IPv4 header
+
+var accept, drop = &expr.Verdict{Kind: expr.VerdictAccept}, &expr.Verdict{Kind: expr.VerdictDrop}
+
+func state(bits uint32) rule {
+	zero := make([]byte, 4)
+	return rule{
+		&expr.Ct{Register: 1, Key: expr.CtKeySTATE},
+		&expr.Bitwise{
+			SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binary.NativeEndian.AppendUint32(nil, bits), Xor: zero,
+		},
+		&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: zero},
 	}
-	lookup := func(offset uint32, m Mode, invert bool) rule {
-		return rule{
-			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: 4},
-			&expr.Lookup{SourceRegister: 1, SetName: string(m), Invert: invert},
-		}
+}
+
+func lookup(offset uint32, set string, invert bool) rule {
+	return rule{
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: 4},
+		&expr.Lookup{SourceRegister: 1, SetName: set, Invert: invert},
 	}
-	checked := func(offset uint32) rule { return lookup(offset, Checked, false) }
-	isolated := func(device expr.MetaKey, offset uint32) rule {
-		onBridge := rule{&expr.Meta{Register: 1, Key: device}, &expr.Cmp{Register: 1, Data: append([]byte(bridge), 0)}}
-		return slices.Concat(onBridge, lookup(offset, Open, true), lookup(offset, Checked, true))
+}
+
+func in(offset uint32, set string) rule    { return lookup(offset, set, false) }
+func notIn(offset uint32, set string) rule { return lookup(offset, set, true) }
+
+func device(key expr.MetaKey, op expr.CmpOp, name string) rule {
+	return rule{&expr.Meta{Register: 1, Key: key}, &expr.Cmp{Register: 1, Op: op, Data: append([]byte(name), 0)}}
+}
+
+func rules(bridge string, queue expr.Any) []rule {
+	checked := func(offset uint32) rule { return in(offset, string(Checked)) }
+	isolated := func(key expr.MetaKey, offset uint32) rule {
+		return slices.Concat(device(key, expr.CmpOpEq, bridge), notIn(offset, string(Open)), notIn(offset, string(Checked)))
 	}
-	drop := &expr.Verdict{Kind: expr.VerdictDrop}
 	return []rule{
-		append(state(expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), &expr.Verdict{Kind: expr.VerdictAccept}),
+		append(state(expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept),
 		append(isolated(expr.MetaKeyIIFNAME, source), drop),
 		append(isolated(expr.MetaKeyOIFNAME, destination), drop),
 		slices.Concat(checked(source), state(expr.CtStateBitNEW), rule{queue}),

@@ -67,6 +67,7 @@ func TestDemo(t *testing.T) {
 	})
 	t.Run("NetworkPolicies", func(t *testing.T) { testPolicies(t, c, here) })
 	t.Run("sandbox", func(t *testing.T) { testSandbox(t, c) })
+	t.Run("sandbox and its client", func(t *testing.T) { testEgressOfSandbox(t, c) })
 	measureEndpoint(t, c, kube)
 	kill := func(names ...string) {
 		t.Helper()
@@ -111,7 +112,7 @@ func TestDemo(t *testing.T) {
 func startDemo(t *testing.T) (*devcluster.Cluster, *kubernetes.Clientset) {
 	t.Helper()
 	return startCluster(t, devcluster.Options{
-		PodNetwork: true, Sandbox: true, Configure: addSecondNode,
+		PodNetwork: true, Sandbox: true, Configure: exemptSecondNode,
 	}, devcluster.NomadKubelet, devcluster.Netbridge, devcluster.OnPremNetbridge, devcluster.Kubelet, devcluster.CoreDNS)
 }
 

@@ -320,6 +320,14 @@ func checkGuest(t *testing.T, c *devcluster.Cluster, kube *kubernetes.Clientset,
 // checkPortForward checks that port-forward connects from inside the pod, as on a kubelet.
 func checkPortForward(t *testing.T, c *devcluster.Cluster, name string) {
 	t.Helper()
+	if seen := forwardedCaller(t, c, name); seen != "127.0.0.1" {
+		t.Errorf("forwarded connection: got source address %q, want 127.0.0.1", seen)
+	}
+}
+
+// forwardedCaller returns the source address that a pod sees for port-forward, or the text of an error.
+func forwardedCaller(t *testing.T, c *devcluster.Cluster, name string) string {
+	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "kubectl", "--kubeconfig", c.KubeconfigFile(), "port-forward",
 		"--address=127.0.0.1", name, ":8080")
 	out, err := cmd.StdoutPipe()
@@ -341,9 +349,7 @@ func checkPortForward(t *testing.T, c *devcluster.Cluster, name string) {
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, fmt.Sprintf("127.0.0.1:%d", port))
 	}
-	if seen := strings.TrimSpace(get(dial, "http://pod"+who)); seen != "127.0.0.1" {
-		t.Errorf("forwarded connection: got source address %q, want 127.0.0.1", seen)
-	}
+	return strings.TrimSpace(get(dial, "http://pod"+who))
 }
 
 func getPod(t *testing.T, kube *kubernetes.Clientset, name string) *corev1.Pod {

@@ -30,6 +30,8 @@ kind: Service
 metadata:
   name: kube-dns
   namespace: kube-system
+  labels:
+    k8s-app: kube-dns
 spec:
   clusterIP: CLUSTERIP
   ports:

@@ -198,12 +198,12 @@ var (
 	}
 	policyAccount = serviceAccount{
 		name: "nomad-network-policies", role: "nomad-network-policies", variable: netbridge + "/" + netbridge,
-		rights: "It can read all pods, namespaces and NetworkPolicies.", objects: `---
+		rights: "It can read all pods, Services, namespaces and NetworkPolicies.", objects: `---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: nomad-network-policies}
 rules:
-  - {apiGroups: [""], resources: [pods, namespaces], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [pods, services, namespaces], verbs: [list, watch]}
   - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch]}
 `}
 )
@@ -234,8 +234,10 @@ func (n *network) planServiceAccount(ctx context.Context, p *Plan, a serviceAcco
 	old, _, err := n.Nomad.Variables().Peek(translate.VariablePath(a.variable), query(ctx, netbridge))
 	current, getErr := n.kube.CoreV1().Secrets(n.kubectl.Namespace).Get(ctx, a.name, metav1.GetOptions{})
 	upToDate := old != nil && old.Items["server"] == server && old.Items["token"] == string(current.Data["token"])
-	if err = cmp.Or(err, errorOf(exists(getErr))); err != nil || upToDate && !rotate {
+	if err = cmp.Or(err, errorOf(exists(getErr))); err != nil {
 		return err
+	} else if upToDate && !rotate {
+		return n.planRole(ctx, p, a)
 	}
 	p.add("create the service account "+a.name+", and write its token to a Nomad Variable",
 		a.rights+" The clients connect to "+server, func() error {

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/clientegress"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/controller"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -47,7 +48,9 @@ func (c *Clusters) planNetworkRemoval(ctx context.Context, p *Plan, cluster, val
 		"secret/netbridge-agent", "secret/netbridge-controller", "clusterrole/"+policyAccount.role))
 	for _, job := range []string{netbridge, kubeProxy} {
 		p.add("delete Nomad job "+job, "",
-			func() error { return c.removeAgents(ctx, netbridge, job, netbridge, translate.PoliciesMeta) })
+			func() error {
+				return c.removeAgents(ctx, netbridge, job, netbridge, translate.PoliciesMeta, clientegress.Meta)
+			})
 	}
 	for _, name := range []string{netbridge, kubeProxyAccount.variable, policyAccount.variable} {
 		p.add("delete Nomad Variable "+translate.VariablePath(name), "", func() error {
