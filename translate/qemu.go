@@ -53,7 +53,7 @@ func (b *builder) vmMemory(c *container, guest int) {
 	m := vmlimits.Machine{MemoryMB: int64(guest), CPUs: vmCPUCount(c), KVM: kvm}
 	r.MemoryMB = new(guest + vmOverheadMB)
 	if b.in.Node.MemoryOversubscription {
-		r.MemoryMaxMB = new(clampInt(m.MemoryLimitMB()))
+		r.MemoryMaxMB = new(max(clampInt(m.MemoryLimitMB()), *r.MemoryMB)) // Nomad rejects a lower limit
 	} else if !kvm {
 		b.noteCommon("spec.runtimeClassName", "without KVM, qemu may need more memory than is reserved: "+
 			"turn on Nomad's memory oversubscription")
