@@ -34,6 +34,7 @@ func TestDiskPressure(t *testing.T) {
 	must(t, unix.Mount("tmpfs", disk, "tmpfs", 0, "size=8g,nr_inodes=1m,mode=755"))
 	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
 		o.Dir, o.NoDocker = filepath.Join(disk, "c"), false
+		o.APIServerFlags = append(o.APIServerFlags, "--feature-gates=ImageVolume=true")
 		o.Configure = func(c *config.Config) {
 			c.HealthAddress = healthAddress(*o)
 			c.DiskPressure = config.DiskPressure{
