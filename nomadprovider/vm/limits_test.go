@@ -192,6 +192,7 @@ func TestOOMKill(t *testing.T) {
 			t.Fatalf("got error %v, want the end of qemu", err)
 		}
 		if missed {
+			waitUntil(t, "qemu ends", func() bool { _, err := v.findQemu(); return err != nil })
 			v.manage()
 		}
 		if end := v.awaitEnd(); !end.OOMKilled {
