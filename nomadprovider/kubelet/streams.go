@@ -13,9 +13,11 @@ import (
 const maxStreams, maxStreamsEach = 4000, 1000
 
 // streams counts the open requests for podRoutes.
-type streams struct{ open *share.Semaphore }
+type streams struct{ open, stalled *share.Semaphore }
 
-func newStreams() streams { return streams{share.NewSemaphore(maxStreams, maxStreamsEach)} }
+func newStreams() streams {
+	return streams{share.NewSemaphore(maxStreams, maxStreamsEach), share.NewSemaphore(maxStalled, maxStalledEach)}
+}
 
 // wrap refuses a stream above the limits. It does not wait, because the others may never end.
 func (s streams) wrap(next http.Handler) http.Handler {
@@ -29,6 +31,7 @@ func (s streams) wrap(next http.Handler) http.Handler {
 				return
 			}
 			defer release()
+			w = guardResponse(w, s.stalled, parts[1])
 		}
 		next.ServeHTTP(w, r)
 	})
