@@ -188,3 +188,13 @@ func TestDeadlinesOfEarlierRelease(t *testing.T) {
 		p.want("1m0s hook", "1m0s SIGTERM", "1m15s SIGKILL")
 	})
 }
+
+// kubectl delete --grace-period=3600. A kubelet does not look at activeDeadlineSeconds of a terminating pod.
+func TestActiveDeadlineInGracePeriod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newStubbornPod(t, 0)
+		p.send(p.runs.serveDeadline, time.Minute, false)
+		p.delete(time.Hour)
+		p.want("0s hook", "0s SIGTERM", "1h0m0s SIGKILL")
+	})
+}

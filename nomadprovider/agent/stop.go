@@ -93,7 +93,7 @@ func (r *runs) graceEnd(allocation string) time.Time {
 	return r.deadlines[allocation].End
 }
 
-// scheduleStop stops the containers of an allocation if its grace period has begun, and sets the timer for its
+// scheduleStop stops the containers of an allocation if its grace period has begun, or else sets the timer for its
 // activeDeadlineSeconds. Call it for each container that has started.
 func (r *runs) scheduleStop(allocation string) {
 	r.mu.Lock()
@@ -110,7 +110,7 @@ func (r *runs) scheduleStopLocked(allocation string) {
 			r.Lifecycle.Stop(allocation, d.End)
 		}()
 	}
-	if !d.Stop.IsZero() && (d.End.IsZero() || time.Now().Before(d.Stop)) {
+	if !d.Stop.IsZero() && d.End.IsZero() {
 		r.stops[allocation] = time.AfterFunc(time.Until(d.Stop), func() { r.beginGrace(allocation, d.Kill.Sub(d.Stop)) })
 	}
 }

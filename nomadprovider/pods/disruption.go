@@ -175,6 +175,7 @@ func (c *Controller) disrupt(ctx context.Context, p *pass, d disruption) (time.D
 		}
 		return 0, err
 	case p.unconfirmed():
+		c.stops.forget(p.pod.UID) // see [Controller.awaitClient]
 		return c.evictWhenDue(ctx, p)
 	case orderly:
 		return c.endContainers(ctx, p, gracePeriod(p.pod))

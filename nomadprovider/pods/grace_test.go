@@ -13,6 +13,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
 )
 
 // link gives the fixture a client with an agent. The returned function connects or disconnects that agent.
@@ -173,4 +174,29 @@ func TestActiveDeadlineWithWrongClock(t *testing.T) {
 			}
 		}
 	}
+}
+
+// returningClient is a client whose agent Nomad has yet to replace.
+type returningClient struct{ oneClient }
+
+func (c *returningClient) Client(id string) (node.ClientInfo, bool) {
+	info, ok := c.oneClient.Client(id)
+	info.Agent = ""
+	return info, ok
+}
+
+// The link to a client comes back for a moment, and then for good. The time between is no time without an agent.
+func TestPatienceAfterSecondOutage(t *testing.T) {
+	r, client := newFixture(t), &returningClient{oneClient{status: api.NodeStatusReady}}
+	r.Fleet = fleet.New(client, func(string) bool { return false }, r.clock)
+	r.agentError = &agents.Error{Status: http.StatusServiceUnavailable, Message: "unreachable"}
+	pod, web := r.pod(combine(preStop, deleting(30))), tasks{"web": running(0, epoch)}
+	r.endPass(pod, entry("running", web))
+	r.clock.Step(20 * time.Second)
+	client.status = api.NodeStatusDisconnected
+	r.endPass(pod, entry("unknown", web))
+	r.clock.Step(time.Hour)
+	client.status = api.NodeStatusReady
+	r.endPass(pod, entry("running", web))
+	r.wantRequests()
 }

@@ -10,7 +10,9 @@ import (
 	"net"
 	"os"
 	"syscall"
+	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -35,9 +37,15 @@ const (
 // the power button.
 func (v *VM) Stop(ctx context.Context, podEnds bool) error {
 	m, err := v.machine()
-	p := v.process.Load()
-	if err != nil || !podEnds || p == nil || m.Root == nil || m.Root.Suspend == nil {
+	if err != nil || !podEnds || m.Root == nil || m.Root.Suspend == nil {
 		return errors.Join(err, v.shutDown(ctx))
+	}
+	p := v.process.Load()
+	if p == nil && v.awaitsTakeover() {
+		go v.stopAfterTakeover(ctx)
+		return nil
+	} else if p = v.process.Load(); p == nil {
+		return v.shutDown(ctx)
 	}
 	if p.saving.Swap(true) {
 		return nil
@@ -49,6 +57,24 @@ func (v *VM) Stop(ctx context.Context, podEnds bool) error {
 		}
 	}()
 	return nil
+}
+
+// awaitsTakeover reports whether qemu runs by its record, although this agent does not control it yet.
+func (v *VM) awaitsTakeover() bool {
+	run, err := v.record.Dir.Read(v.record.Name)
+	return err == nil && run.Running() && run.ID == v.socketID() && v.process.Load() == nil
+}
+
+// stopAfterTakeover suspends a VM whose grace period an earlier agent has begun.
+func (v *VM) stopAfterTakeover(ctx context.Context) {
+	for v.awaitsTakeover() {
+		if !timeutil.Sleep(ctx, 50*time.Millisecond) {
+			return
+		}
+	}
+	if err := v.Stop(ctx, true); err != nil && ctx.Err() == nil {
+		v.log.Warn("stopping VM failed", "error", err)
+	}
 }
 
 // suspend saves the memory and ends qemu. If the save fails, it shuts the guest down.
