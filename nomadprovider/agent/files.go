@@ -60,7 +60,9 @@ func (w *writer) write(ctx context.Context, list io.Reader) (err error) {
 			if open != nil {
 				done := open
 				open = nil
-				err = done.Commit()
+				if err = done.Commit(); errors.Is(err, podfs.ErrFull) {
+					full, err = cmp.Or(full, err), nil
+				}
 			}
 			if w.stamp = e.Stamp; e.End || err != nil {
 				return err
@@ -266,7 +268,10 @@ func (v *volumeUpdate) updateLinks() error {
 		if have, err := os.Readlink(link); err == nil && have == want {
 			continue
 		}
-		// The rename replaces an existing file atomically.
+		if info, err := os.Lstat(link); err == nil && info.Mode()&fs.ModeSymlink == 0 {
+			continue // a mount point, which hides the key as on a kubelet
+		}
+		// The rename replaces an existing link atomically.
 		temp := filepath.Join(v.dir, nextLink)
 		if err := os.Symlink(want, temp); err != nil {
 			return err

@@ -37,8 +37,9 @@ func (a *Agent) writeVolumes(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	if err = a.write(r.Context(), p, r.Body); err == nil {
-		err = a.runs.inputsChanged(r.Context(), p.allocation)
+	err = a.write(r.Context(), p, r.Body)
+	if err == nil || errors.Is(err, podfs.ErrFull) && exists(podfiles.Dir(p.allocation)) { // the rest was written
+		err = errors.Join(err, a.runs.inputsChanged(r.Context(), p.allocation))
 	}
 	if err != nil {
 		a.Log.Warn("writing volumes failed", "allocation", p.allocation, "error", err)

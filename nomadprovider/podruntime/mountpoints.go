@@ -33,6 +33,10 @@ func makeMountPoints(root string, mounts []mount) error {
 		if _, err := os.Lstat(at.path()); !errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
+		if strings.HasPrefix(at.name, "..") { // the next version of the files would take the mount with it
+			return fmt.Errorf("the mount point %q is in a directory of another volume's items: use another mountPath",
+				m.Destination)
+		}
 		if levels > maxMountPointLevels {
 			return fmt.Errorf("the mount points in volumes of ConfigMaps, Secrets and the like have more than %d levels "+
 				"in all: use another mountPath than %q", maxMountPointLevels, m.Destination)

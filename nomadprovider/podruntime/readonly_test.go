@@ -103,6 +103,17 @@ func TestMountPointsAreBounded(t *testing.T) {
 	}
 }
 
+// An update of the files deletes the directory of their old version, and the kernel would detach a mount in it.
+func TestNoMountPointInVersionOfFiles(t *testing.T) {
+	files := bind(t.TempDir(), "/conf", true)
+	files.files = true
+	shell(t, files.Source, "mkdir -p ..1/conf.d; ln -s ..1 ..data; ln -s ..data/conf.d conf.d")
+	err := makeMountPoints(t.TempDir(), []mount{files, bind(t.TempDir(), "/conf/conf.d/tls", false)})
+	if made, _ := os.ReadDir(files.Source + "/conf.d"); err == nil || len(made) > 0 {
+		t.Errorf("got %v and error %v", made, err)
+	}
+}
+
 // A reader waits until a writer has created its subPath.
 func TestReaderWaitsForSubPath(t *testing.T) {
 	volume := t.TempDir()

@@ -94,6 +94,7 @@ func (a *account) settle() {
 	if a.measure(); a.used() <= leeway {
 		a.keep(0)
 	} else {
+		a.cover(a.used()) // if possible, so that the next update has its leeway again
 		a.keep(a.used())
 	}
 	if a.inodeLimit > a.inodes+spareInodes {

@@ -135,6 +135,9 @@ func (s *Store) Begin(allocation, owner string) (*Update, error) {
 	if err != nil {
 		return nil, err
 	}
+	if !u.first {
+		u.free = max(a.held(), leeway) + leeway // the files of a small pod hold no step
+	}
 	a.measure()
 	return u, nil
 }
