@@ -42,7 +42,8 @@ func checkVMLimits(t *testing.T) {
 	awaitOnVM(t, "the VM has its CPU limit", inCgroupOfQemu+"cat cpu.max", "10000 100000")
 	got, err := try(onVM(inCgroupOfQemu + "echo $(cat memory.max memory.swap.max memory.oom.group pids.max " +
 		"../cpu.weight; wc -l <cgroup.procs) ${PWD%/vm_*}")...)
-	if want := "1620049920 0 1 16384 4 2 /sys/fs/cgroup/nomad.slice"; got != want {
+	// The VM gets KVM, because the emulated CPU of the client has AMD-V. So its memory limit is 329 MiB.
+	if want := "344981504 0 1 16384 4 2 /sys/fs/cgroup/nomad.slice"; got != want {
 		t.Errorf("got %q and error %v, want %q", got, err, want)
 	}
 }
