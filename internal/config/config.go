@@ -141,7 +141,7 @@ type VirtualNode struct {
 	// PodsPerClient is the maximum number of this Node's pods on one Nomad client. Each client adds it to the Node's
 	// capacity.
 	PodsPerClient int `json:"podsPerClient,omitempty"`
-	// ProcessLimit is the maximum number of processes and threads in each container of a new pod. -1 means no limit.
+	// ProcessLimit is the maximum number of processes and threads in each container or VM of a new pod. -1 means no limit.
 	ProcessLimit int64 `json:"processLimit,omitempty"`
 	// UnreachableAfter is how long Nomad can be unreachable before the Node becomes
 	// NotReady.
