@@ -62,7 +62,8 @@ func applyLayers(ctx context.Context, dir string, file *os.File, layers []extent
 		return nil
 	case problem.Len() > 0:
 		return errors.New(problem.String())
-	case strings.Contains(crash.String(), "memory"):
+	case strings.Contains(crash.String(), "memory"), strings.HasPrefix(crash.String(), "SIGSEGV"):
+		// Go's garbage collector does not check all of its own allocations. Any other nil pointer is a panic.
 		return fmt.Errorf("a layer needs more than the limit of %d MiB of memory: "+
 			"compress it with a smaller window, or put fewer files into one layer", childMemory>>20)
 	}
