@@ -138,7 +138,7 @@ lint: lint-quick ## Check licences, documentation, formatting, go vet, staticche
 
 .PHONY: test-unit unit-plain unit-race compile-race
 test-unit: unit-plain unit-race ## Run all unit tests, also those that need root or third-party programs
-unit-plain: bin/runsc
+unit-plain: bin/runsc bin/etcd
 	$(COMPILE) tools/test/apart.sh $(TEST) -p 3 $$(printf '%s\n' $(UNIT) | grep -vxF "$$($(GO) list $(CONCURRENT))")
 	$(COMPILE) $(GO) -C tools/lint test ./...
 unit-race:

@@ -28,21 +28,22 @@ func freePort(t *testing.T) int {
 
 // The test begins with a running etcd of a release that had no TLS.
 func TestEtcdNeedsItsOwnCertificate(t *testing.T) {
-	need.Programs(t, "etcd")
+	bin, _ := filepath.Abs("../../../bin") // after an error, the file is missing
+	need.File(t, bin+"/etcd")
 	must := func(err error) {
 		if t.Helper(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	dir, ctx := t.TempDir(), t.Context()
-	c := newCluster(Options{Dir: dir, CacheDir: dir, Timeout: time.Minute})
+	c := newCluster(Options{Dir: dir, BinDir: bin, CacheDir: dir, Timeout: time.Minute})
 	c.Ports.Etcd, c.Ports.EtcdPeer = freePort(t), freePort(t)
 	for _, sub := range []string{"run", "logs", "pki"} {
 		must(os.Mkdir(filepath.Join(dir, sub), 0o755))
 	}
 	t.Cleanup(func() { must(c.Kill(context.Background(), Etcd)) })
 	plain, peer := fmt.Sprint("http://127.0.0.1:", c.Ports.Etcd), fmt.Sprint("http://127.0.0.1:", c.Ports.EtcdPeer)
-	must(c.Spawn(Etcd, "etcd", "--name=dev", "--data-dir="+dir+"/etcd", "--listen-client-urls="+plain,
+	must(c.Spawn(Etcd, bin+"/etcd", "--name=dev", "--data-dir="+dir+"/etcd", "--listen-client-urls="+plain,
 		"--advertise-client-urls="+plain, "--listen-peer-urls="+peer, "--initial-advertise-peer-urls="+peer,
 		"--initial-cluster=dev="+peer, "--unsafe-no-fsync"))
 	must(c.ready(ctx, Etcd, nil, httpOK(plain+"/health")))
