@@ -32,15 +32,20 @@ func (c *Controller) reportDelay(p *pass) time.Duration {
 	return 0
 }
 
-// imageTimeout limits the wait for the image ID of a new container.
-const imageTimeout = time.Second
+// imageTimeout limits the wait for the image ID of a new container. The last status of a pod waits longer for a busy
+// Docker, because no later one corrects it.
+const imageTimeout, lastImageTimeout = time.Second, 30 * time.Second
 
 // imageDelay returns how long the status update should wait for the agent to report a container's image ID. The reason
 // is that a kubelet always reports a running container with its image ID.
 func (c *Controller) imageDelay(p *pass) (left time.Duration) {
+	timeout := imageTimeout
+	if len(live(p.entry)) == 0 {
+		timeout = lastImageTimeout
+	}
 	for _, k := range p.containers {
 		if p.driver == translate.DriverDocker && (k.Run.Running() || k.Run.DockerImage != "") && k.Run.Image == "" {
-			left = max(left, k.Run.Started.Add(imageTimeout).Sub(c.Clock.Now()))
+			left = max(left, k.Run.Started.Add(timeout).Sub(c.Clock.Now()))
 		}
 	}
 	return left
