@@ -36,6 +36,10 @@ const (
 	guestIsSaved
 )
 
+// stillShares is the lowest CPU weight while the guest stands still. With the weight of a small request, a save on a
+// busy client would outlast the grace period.
+const stillShares = 1024
+
 // limitState is held while the limits change.
 type limitState struct {
 	sync.Mutex
@@ -81,6 +85,9 @@ func (v *VM) applyLimits(qemu *qemuproc.Process) error {
 	l, err := v.limitsOf(qemu)
 	if v.limits.activity != guestRuns {
 		l.CPULimit = 0
+		if l.CPUShares > 0 { // otherwise, nothing would restore the weight
+			l.CPUShares = max(l.CPUShares, stillShares)
+		}
 	}
 	if v.limits.activity == guestIsSaved {
 		l.MemoryLimit += qemu.Machine.MemoryMB * mebibyte
