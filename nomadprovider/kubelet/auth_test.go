@@ -4,12 +4,14 @@ import (
 	"crypto"
 	"crypto/tls"
 	"encoding/pem"
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
@@ -144,17 +146,17 @@ func TestEveryRoute(t *testing.T) {
 // After too many failed authentications from an address, its tokens are rejected without a TokenReview.
 func TestFailuresAreLimited(t *testing.T) {
 	u := serve(t, &pods{}, nil)
-	limited := 0
-	for range failuresBurst + 10 {
-		switch got := request(t, t.Context(), "wrong", u+"/healthz").StatusCode; got {
-		case http.StatusUnauthorized:
-		case http.StatusTooManyRequests:
-			limited++
-		default:
-			t.Fatalf("code %d", got)
+	begin := time.Now()
+	for sent := 0; ; sent++ {
+		resp := request(t, t.Context(), "wrong", u+"/healthz")
+		_, _ = io.Copy(io.Discard, resp.Body) // frees the connection for the next request
+		// The limit refills while the test runs.
+		allowed := failuresBurst + int(failuresPerSecond*time.Since(begin).Seconds())
+		switch got := resp.StatusCode; {
+		case got == http.StatusTooManyRequests && sent >= failuresBurst:
+			return
+		case got != http.StatusUnauthorized || sent >= allowed:
+			t.Fatalf("got code %d after %d failures, with a limit of %d", got, sent, allowed)
 		}
-	}
-	if limited == 0 {
-		t.Error("no request was limited")
 	}
 }

@@ -145,6 +145,16 @@ func (b *fixture) expect(log []string, events ...string) {
 	b.log, b.events = nil, nil
 }
 
+// expectInAnyOrder is [fixture.expect] for calls that happen at the same time. log must be sorted.
+func (b *fixture) expectInAnyOrder(log ...string) {
+	b.t.Helper()
+	synctest.Wait()
+	b.mu.Lock()
+	slices.Sort(b.log)
+	b.mu.Unlock()
+	b.expect(log)
+}
+
 func command(argv ...string) *corev1.LifecycleHandler {
 	return &corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: argv}}
 }
@@ -269,17 +279,13 @@ func TestStop(t *testing.T) {
 		b.expect([]string{"0 plain runs alive"})
 		done := make(chan struct{})
 		go func() { b.Stop(strings.TrimPrefix(allocation, "-"), time.Now().Add(20*time.Second)); close(done) }()
-		synctest.Wait()
-		b.mu.Lock()
-		slices.Sort(b.log)
-		b.mu.Unlock()
-		b.expect([]string{"0 plain SIGTERM", "0 web runs drain"})
+		b.expectInAnyOrder("0 plain SIGTERM", "0 web runs drain")
 		time.Sleep(4 * time.Second)
 		b.expect([]string{"3 web SIGTERM", "3 two SIGINT"})
 		// A second call sets an earlier deadline.
 		go b.Stop(strings.TrimPrefix(allocation, "-"), b.begun.Add(10*time.Second))
 		<-done
-		b.expect([]string{"10 two SIGKILL", "10 one SIGTERM"})
+		b.expectInAnyOrder("10 one SIGTERM", "10 two SIGKILL") // at the deadline, a sidecar no longer waits
 	})
 }
 
