@@ -43,13 +43,13 @@ func (s *Store) fill(ctx context.Context, id, dir string) error {
 		return err
 	}
 	defer file.Close()
-	defer context.AfterFunc(ctx, func() { file.Close() })()
 	if err := os.Remove(file.Name()); err != nil {
 		return err
 	}
+	stop := context.AfterFunc(ctx, func() { file.Close() })
 	layers, err := copyLayers(file, saved)
-	if err != nil {
-		return err
+	if !stop() || err != nil { // the file must not close while the child starts
+		return cmp.Or(err, ctx.Err())
 	}
 	return applyLayers(ctx, dir, file, layers)
 }
