@@ -27,7 +27,8 @@ func TestHCLRoundTrip(t *testing.T) {
 			pod, in := readCase(t, dir)
 			res, err := Job(pod, in)
 			if err != nil {
-				t.Skip("refused")
+				requireRefusal(t, dir, err)
+				return
 			}
 			roundTrip(t, res.Job)
 			// The command translate prints the first layout, which has templates for Secrets.
@@ -36,6 +37,14 @@ func TestHCLRoundTrip(t *testing.T) {
 				roundTrip(t, first.Job)
 			}
 		})
+	}
+}
+
+// requireRefusal fails unless the golden files of a case have an error.
+func requireRefusal(t *testing.T, dir string, err error) {
+	t.Helper()
+	if _, missing := os.Stat(filepath.Join(dir, "error.txt")); missing != nil {
+		t.Fatal(err)
 	}
 }
 

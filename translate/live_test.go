@@ -30,7 +30,8 @@ func TestLiveGoldensAreValid(t *testing.T) {
 			for _, in.Layout = range []int{Layout(pod, &in.Node), LayoutVersion} {
 				res, err := Job(pod, in)
 				if err != nil {
-					t.Skip("refused")
+					requireRefusal(t, dir, err)
+					return
 				}
 				got, _, err := nomad.Jobs().Validate(res.Job, nil)
 				if err != nil {

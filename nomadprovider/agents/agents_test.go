@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"strconv"
@@ -69,7 +68,7 @@ func (f *failMeta) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // This test connects to a real agent through a real Nomad.
 func TestAgents(t *testing.T) {
-	need.Root(t)
+	need.Machine(t)
 	nomad := nomadtest.Start(t, "")
 	if _, err := nomad.Client.Namespaces().Register(&api.Namespace{Name: agentapi.Namespace}, nil); err != nil {
 		t.Fatal(err)
@@ -152,8 +151,13 @@ func TestAgents(t *testing.T) {
 
 	// Requests wait while the agent restarts.
 	before, _ := a.connection(client)
-	if out, err := exec.Command("pkill", "-9", "-f", "^"+os.Args[0]+"$").CombinedOutput(); err != nil {
-		t.Fatalf("kill the agent: %v: %s", err, out)
+	q := &api.QueryOptions{Namespace: agentapi.Namespace}
+	allocs, _, err := nomad.Client.Jobs().Allocations(agentapi.Job, false, q)
+	if err != nil || len(allocs) != 1 {
+		t.Fatalf("the agent has %d allocations (error: %v)", len(allocs), err)
+	}
+	if err := nomad.Client.Allocations().Signal(&api.Allocation{ID: allocs[0].ID}, q, agentapi.Task, "SIGKILL"); err != nil {
+		t.Fatal("kill the agent:", err)
 	}
 	nomadtest.Eventually(t, 20*time.Second, "the connection has ended",
 		func() bool { c, _ := a.connection(client); return c != before })

@@ -42,8 +42,8 @@ func needRunc(t *testing.T) {
 	if err := devcluster.Require(t.Context(), []devcluster.Prerequisite{
 		devcluster.Program("runc", "runc"), {What: "static busybox", Package: "busybox-static",
 			Present: func() bool { _, err := devcluster.StaticBusybox(); return err == nil }},
-	}, true, os.Stdout); err != nil {
-		t.Fatal(err)
+	}, need.Everything(), os.Stdout); err != nil {
+		need.That(t, false, err.Error())
 	}
 }
 

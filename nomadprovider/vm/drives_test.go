@@ -50,7 +50,7 @@ func succeed(t testing.TB, errs ...error) {
 func needProgram(t *testing.T, name, pkg string) {
 	t.Helper()
 	program := []devcluster.Prerequisite{devcluster.Program(name, pkg)}
-	if err := devcluster.Require(t.Context(), program, !testing.Short(), os.Stdout); err != nil {
+	if err := devcluster.Require(t.Context(), program, need.Everything(), os.Stdout); err != nil {
 		t.Log(err)
 	}
 	need.Programs(t, name)

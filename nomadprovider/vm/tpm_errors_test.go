@@ -44,6 +44,7 @@ func TestTPMOutput(t *testing.T) {
 
 // AppArmor accepts the profile, which has the directory that swtpm sees. Nothing is loaded into the kernel.
 func TestTPMProfile(t *testing.T) {
+	need.Machine(t)
 	need.Programs(t, "apt-get")
 	// Installing the package would turn on AppArmor for the whole machine.
 	parser := exec.Command("sh", "-ec", `

@@ -36,32 +36,18 @@ type site struct {
 
 // newSite starts a cluster with Services, and loads an image. The test creates the namespace.
 func newSite(t *testing.T, namespace string, image debianimage.Image, o devcluster.Options) site {
+	need.Machine(t)
 	need.Programs(t, bin+"/helm", bin+"/nomad-kubelet")
 	archive := image.Archive(t, root)
-	o.BinDir, o.Services, o.Timeout = bin, true, patience
+	o.Services = true
 	s := site{t, testbed.Up(t, o), namespace}
-	t.Cleanup(s.describeIfFailed)
 	s.run("nomad-kubelet", "dev", "load", "--dir", filepath.Dir(s.cluster.KubeconfigFile()), archive)
 	return s
 }
 
-func (s site) describeIfFailed() {
-	if !s.Failed() {
-		return
-	}
-	for _, args := range []string{
-		"get pods,pvc,endpointslices -o=wide --show-labels", "events",
-		"logs --selector=!none --all-containers --prefix --tail=40 --ignore-errors --request-timeout=20s",
-	} {
-		out, err := s.try("kubectl", strings.Fields(args)...)
-		s.Logf("kubectl %s (error: %v)\n%s", args, err, out)
-	}
-}
-
 func (s site) must(err error) {
-	if s.Helper(); err != nil {
-		s.Fatal(err)
-	}
+	s.Helper()
+	testbed.Must(s, err)
 }
 
 // try runs a program of bin, and returns its standard output. It also works during the test's cleanup.
@@ -92,12 +78,7 @@ func (s site) run(program string, args ...string) string {
 func (s site) await(what string, check func() error) {
 	s.Helper()
 	begin := time.Now()
-	for err := check(); err != nil; err = check() {
-		if time.Since(begin) > patience {
-			s.Fatalf("not within %s: %s: %v", patience, what, err)
-		}
-		time.Sleep(time.Second)
-	}
+	testbed.Eventually(s, patience, what, check)
 	s.Logf("after %.0f s: %s", time.Since(begin).Seconds(), what)
 }
 

@@ -15,7 +15,7 @@ func TestMesh(t *testing.T) {
 	image := debianimage.Image{
 		Name: "dev.local/mesh:1", Packages: []string{"nginx", "libnginx-mod-stream", "redis-server", "iptables", "busybox"},
 	}
-	s := newSite(t, "mesh", image, devcluster.Options{PortBase: 24620, Clients: 2, Configure: func(c *config.Config) {
+	s := newSite(t, "mesh", image, devcluster.Options{Clients: 2, Configure: func(c *config.Config) {
 		mesh := c.VirtualNodes[0]
 		mesh.Name, mesh.HostAccess.Capabilities = node, []string{"NET_ADMIN"}
 		c.VirtualNodes = append(c.VirtualNodes, mesh)

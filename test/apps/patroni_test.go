@@ -33,7 +33,7 @@ type database struct {
 
 // PostgreSQL loses no committed row when its primary is disrupted. nomad-kubelet and Nomad have their default settings.
 func TestPatroni(t *testing.T) {
-	s := newSite(t, "shop", debianimage.Patroni, devcluster.Options{PortBase: 24600, Clients: 3})
+	s := newSite(t, "shop", debianimage.Patroni, devcluster.Options{Clients: 3})
 	// As in a cloud, the default class is not ours.
 	s.run("kubectl", "apply", "-f", "testdata/foreign-class.yaml")
 	s.must(s.cluster.RunPage(t.Context(), root, "examples/patroni/README.md"))

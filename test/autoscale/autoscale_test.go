@@ -15,8 +15,8 @@ import (
 
 const doctor = `nomad-kubelet doctor --config $CONFIG`
 
-func TestPool(t *testing.T)          { t.Parallel(); up(t, 23300, false).test() }
-func TestNodePerClient(t *testing.T) { t.Parallel(); up(t, 23340, true).test() }
+func TestPool(t *testing.T)          { t.Parallel(); up(t, false).test() }
+func TestNodePerClient(t *testing.T) { t.Parallel(); up(t, true).test() }
 
 func (l *lab) test() {
 	defer func() {

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/scalelab"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // lab adds Prometheus and the Autoscaler, with the files of deploy/autoscaler.
@@ -26,17 +26,18 @@ type lab struct {
 	bin, prometheus string
 }
 
-func up(t *testing.T, port int, nodePerClient bool) *lab {
-	bin, _ := filepath.Abs("../../bin")
-	l := &lab{bin: bin, prometheus: fmt.Sprintf("127.0.0.1:%d", port+21)}
+func up(t *testing.T, nodePerClient bool) *lab {
+	bin := testbed.Bin
+	l := &lab{bin: bin}
 	l.Lab = scalelab.Up(t, devcluster.Options{
-		BinDir: bin, PortBase: port, NodePerClient: nodePerClient,
+		NodePerClient: nodePerClient,
 		Configure: func(c *config.Config) {
 			n := &c.VirtualNodes[0]
 			n.Limits = config.Limits{"cpu": 8, "memory": "8Gi", "pods": 20}
 			n.Burst = &config.Burst{NamespaceSelector: &metav1.LabelSelector{}, After: &metav1.Duration{Duration: time.Second}}
 		},
 	})
+	l.prometheus = l.Slot.Address(1)
 	l.expect("kubectl apply -f ../../deploy/kubernetes/burst/burst.yaml", "")
 	l.Empty()
 	cloud := httptest.NewServer(l)
@@ -66,7 +67,8 @@ func up(t *testing.T, port int, nodePerClient bool) *lab {
 		target "devclients" {
 		  driver = "devclients"
 		  config = { address = %q }
-		}`, bin+"/autoscaler", port+22, filepath.Dir(policy), l.NomadAddress(), token.SecretID, l.prometheus, cloud.URL))
+		}`, bin+"/autoscaler", l.Slot.Port(2), filepath.Dir(policy), l.NomadAddress(), token.SecretID, l.prometheus,
+		cloud.URL))
 	l.startAutoscaler()
 	return l
 }
@@ -99,20 +101,17 @@ func (l *lab) write(name, text string) string {
 // expect repeats a script until it succeeds with a matching output.
 func (l *lab) expect(script, want string) string {
 	l.TB.Helper()
-	var out []byte
-	defer func() { l.TB.Logf("%s %s\n%.6000s", time.Now().Format(time.TimeOnly), script, out) }()
-	l.Await("the output matches "+want, func() bool {
-		cmd := exec.Command("sh", "-ec", "export NOMAD_TOKEN=$(cat "+l.ManagementTokenFile()+"); "+script)
-		cmd.Env = append(os.Environ(), "PATH="+l.bin+":"+os.Getenv("PATH"), "KUBECONFIG="+l.KubeconfigFile(),
-			"NOMAD_ADDR="+l.NomadAddress(), "CONFIG="+l.ConfigFile())
-		var err error
-		if out, err = cmd.CombinedOutput(); err == nil && regexp.MustCompile(want).Match(out) {
-			return true
-		}
-		time.Sleep(time.Second)
-		return false
-	})
-	return strings.TrimSpace(string(out))
+	out := testbed.Expect(l.TB, 2*time.Minute, l.try, script, want)
+	l.TB.Logf("%s %s\n%.6000s", time.Now().Format(time.TimeOnly), script, out)
+	return strings.TrimSpace(out)
+}
+
+func (l *lab) try(script string) (string, error) {
+	cmd := exec.Command("sh", "-ec", "export NOMAD_TOKEN=$(cat "+l.ManagementTokenFile()+"); "+script)
+	cmd.Env = append(os.Environ(), "PATH="+l.bin+":"+os.Getenv("PATH"), "KUBECONFIG="+l.KubeconfigFile(),
+		"NOMAD_ADDR="+l.NomadAddress(), "CONFIG="+l.ConfigFile())
+	out, err := cmd.CombinedOutput()
+	return string(out), err
 }
 
 // reach waits for a number of machines.

@@ -16,7 +16,9 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/figures"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -33,7 +35,6 @@ var (
 	crashers   = flag.Int("crash-pods", 20, "number of pods that crash")
 	settle     = flag.Duration("settle", 20*time.Second, "how long nomad-kubelet is idle before its memory is read")
 	program    = flag.String("program", "", "absolute path of the nomad-kubelet to measure (default bin/nomad-kubelet)")
-	portBase   = flag.Int("port-base", 23000, "first of the 20 ports that the cluster uses")
 	output     = flag.String("figures", "../../.dev/bench.json", "the JSON file to write")
 )
 
@@ -63,6 +64,7 @@ type testCluster struct {
 }
 
 var (
+	slot    *testbed.Slot
 	cluster *testCluster
 	report  *figures.Report
 )
@@ -72,14 +74,23 @@ func TestMain(m *testing.M) {
 	if flag.Lookup("test.bench").Value.String() == "" {
 		os.Exit(m.Run())
 	}
+	need.MachineForMain()
 	os.Exit(run(m))
 }
 
-func run(m *testing.M) int {
+func run(m *testing.M) (code int) {
 	ctx, cancel := context.WithCancel(context.Background())
-	code := 1
-	// The context ends first, because the API server waits for open watches when it stops.
-	defer func() { cancel(); stop(code == 0) }()
+	code = 1
+	defer func() {
+		cancel() // first, because the API server waits for open watches when it stops
+		if slot == nil {
+			return
+		}
+		if err := slot.Release(code != 0); err != nil {
+			fmt.Fprintln(os.Stderr, "bench:", err)
+			code = 1
+		}
+	}()
 	if err := start(ctx); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		return code
@@ -94,27 +105,22 @@ func run(m *testing.M) int {
 }
 
 // start starts the cluster, and the watches that the benchmarks get their times from.
-func start(ctx context.Context) error {
-	bin, err := filepath.Abs("../../bin")
-	if err != nil {
-		return err
-	}
-	dir, err := os.MkdirTemp("", "nkbench")
-	if err != nil {
+func start(ctx context.Context) (err error) {
+	if slot, err = testbed.Lease("bench"); err != nil {
 		return err
 	}
 	cluster = &testCluster{}
-	if cluster.proxy, err = startProxy(*portBase+19, fmt.Sprintf("http://127.0.0.1:%d", *portBase+6)); err != nil {
+	if cluster.proxy, err = startProxy(slot.Port(0), fmt.Sprint("http://127.0.0.1:", slot.Ports.NomadHTTP)); err != nil {
 		return err
 	}
-	cluster.marksDir = filepath.Join(dir, "marks")
+	cluster.marksDir = filepath.Join(slot.Home, "marks")
 	if err := os.Mkdir(cluster.marksDir, 0o755); err != nil {
 		return err
 	}
 	var node config.VirtualNode
-	cluster.Cluster, err = devcluster.Up(ctx, devcluster.Options{
-		Dir: dir, BinDir: bin, PortBase: *portBase, MockRuntime: true, VMImage: true, Sandbox: true,
-		CacheDir: filepath.Join(bin, "..", ".dev", "bench-cache"),
+	c, err := slot.Start(ctx, devcluster.Options{
+		MockRuntime: true, VMImage: true, Sandbox: true,
+		CacheDir: filepath.Join(testbed.Root, ".dev", "bench-cache"),
 		// For debugging: Nomad's profiles show how many queries are waiting.
 		ExtraNomadHCL: "enable_debug = true\n" +
 			// Each pod reserves at least 2 MHz, so 1000 pods and the agent do not fit on 2 cores.
@@ -136,22 +142,11 @@ func start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	cluster.Cluster, cluster.kube, cluster.nomad = c.Cluster, c.Kube, c.Nomad
 	return cluster.connect(ctx, node)
 }
 
-func (tc *testCluster) connect(ctx context.Context, node config.VirtualNode) error {
-	cfg, err := tc.RESTConfig()
-	if err != nil {
-		return err
-	}
-	cfg.QPS, cfg.Burst = 2000, 4000
-	cfg.ContentType = "application/vnd.kubernetes.protobuf"
-	if tc.kube, err = kubernetes.NewForConfig(cfg); err != nil {
-		return err
-	}
-	if tc.nomad, err = tc.NomadClient(); err != nil {
-		return err
-	}
+func (tc *testCluster) connect(ctx context.Context, node config.VirtualNode) (err error) {
 	if _, err := tc.nomad.Namespaces().Register(&api.Namespace{Name: directNamespace}, nil); err != nil {
 		return err
 	}
@@ -171,23 +166,4 @@ func (tc *testCluster) connect(ctx context.Context, node config.VirtualNode) err
 	tc.direct = newJobWatch()
 	tc.direct.follow(ctx, tc.nomad, directNamespace)
 	return nil
-}
-
-// stop stops and deletes the cluster. After a failed run, it copies the logs to .dev/bench-logs.
-func stop(ok bool) {
-	if cluster == nil || cluster.Cluster == nil {
-		return
-	}
-	if !ok {
-		const to = "../../.dev/bench-logs"
-		_ = os.RemoveAll(to) // from an earlier run
-		if err := os.CopyFS(to, os.DirFS(filepath.Join(cluster.Dir(), "logs"))); err != nil {
-			fmt.Fprintln(os.Stderr, "save logs:", err)
-		}
-	}
-	if err := cluster.Down(context.Background()); err != nil {
-		fmt.Fprintln(os.Stderr, "stop cluster:", err)
-		return
-	}
-	_ = os.RemoveAll(cluster.Dir()) // Down keeps the logs
 }

@@ -200,7 +200,7 @@ func (tc *testCluster) vmInQemu(b *testing.B, _ string) vmRun {
 	b.Helper()
 	ctx, cancel := context.WithTimeout(b.Context(), vmTimeout)
 	defer cancel()
-	port := *portBase + 18
+	port := slot.Port(1)
 	args := append([]string{"-machine", "type=pc,accel=tcg", "-nographic", "-serial", "null", "-monitor", "none"},
 		vmArgs(port)...)
 	cmd := exec.CommandContext(ctx, "qemu-system-x86_64", args...)

@@ -17,6 +17,8 @@ import (
 )
 
 // The commands in the documentation work. They wait until pods run on Nomad, and until they are back.
+//
+//test:lane test-burst-short
 func TestPages(t *testing.T) {
 	for _, page := range []string{"docs/bursting.md", "examples/burst-native/README.md"} {
 		if err := cluster.RunPage(t.Context(), root, page); err != nil {
@@ -26,6 +28,8 @@ func TestPages(t *testing.T) {
 }
 
 // The command tests Services only if there is a pod network, which the cluster of test/install lacks.
+//
+//test:lane test-burst-short
 func TestPagesServiceCalls(t *testing.T) {
 	t.Setenv("PATH", binDir+":"+os.Getenv("PATH"))
 	out, err := exec.Command("nomad-kubelet", "test", "--kubeconfig", cluster.KubeconfigFile()).CombinedOutput()
@@ -69,6 +73,8 @@ func TestWait(t *testing.T) {
 }
 
 // At the limit of the virtual node, pods wait for whichever side has capacity first.
+//
+//test:lane test-burst-short
 func TestLimits(t *testing.T) {
 	s := fullScene(t)
 	s.configure(func(n *config.VirtualNode) { n.Limits["cpu"], n.Burst.Home = "200m", nil })
@@ -88,6 +94,8 @@ func (s *scene) claim(name, class string) (change string) {
 }
 
 // Each refusal is one event with the reason. A pod bursts when the reason ends.
+//
+//test:lane test-burst-short
 func TestRefusals(t *testing.T) {
 	s, other := fullScene(t), newScene(t)
 	s.configure(func(n *config.VirtualNode) {
@@ -193,6 +201,8 @@ func TestSwitchedOff(t *testing.T) {
 const asNomadKubelet = "--as=system:serviceaccount:kube-system:nomad-kubelet"
 
 // The service account can add the toleration and the label, and create placeholders. It can do nothing else.
+//
+//test:lane test-burst-short
 func TestAdmissionPolicy(t *testing.T) {
 	s := fullScene(t)
 	s.pod("app", 100, "spec: {schedulerName: none}")

@@ -32,6 +32,8 @@ const deletedPod = `spec:
 
 // TestParityOfDeletions deletes the same pods on the kubelet and on Nomad. It compares what they get, and for how long
 // they run after their signal.
+//
+//test:lane test-burst-short
 func TestParityOfDeletions(t *testing.T) {
 	s, dir := newScene(t), t.TempDir()
 	s.configure(func(n *config.VirtualNode) { n.HostAccess.HostPaths = []string{dir} })

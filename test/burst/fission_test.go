@@ -41,6 +41,8 @@ func (s *scene) installFission(functions string) {
 }
 
 // Fission runs on the real node. The pods of its functions run on Nomad, because their namespace has the label.
+//
+//test:lane test-platforms
 func TestPlatformFission(t *testing.T) {
 	system, s := newScene(t), newScene(t)
 	s.kubectl("label", "namespace", system.ns, s.ns, "burst-")

@@ -28,11 +28,13 @@ func (s *scene) wantRefused(app, reason string) {
 
 // restoreManifests undoes changes of the permissions and the admission policies of bursting.
 func (s *scene) restoreManifests() {
-	_, err := kubectl("", "apply", "-f", "deploy/kubernetes/burst")
+	_, err := kubectl("", "apply", "-f", root+"/deploy/kubernetes/burst")
 	s.must(err)
 }
 
 // TestHomeBehindService shows that such pods burst with the pod network.
+//
+//test:lane test-burst-short
 func TestRefusalsOfServices(t *testing.T) {
 	s := fullScene(t)
 	bridge := func(n *config.VirtualNode) { n.Network, n.NetworkPolicies = translate.NetworkBridge, false }
@@ -52,6 +54,7 @@ func TestRefusalsOfServices(t *testing.T) {
 	s.awaitReady("web", 0, 1)
 }
 
+//test:lane test-burst-short
 func TestRefusalsOfTopologyKeys(t *testing.T) {
 	const spread = `spec: {topologySpreadConstraints: [{maxSkew: 1, topologyKey: example.com/rack,
   whenUnsatisfiable: %s, labelSelector: {matchLabels: {app: spread}}}]}`
@@ -83,6 +86,8 @@ func (s *scene) policyCRD(api, kind, scope string) {
 }
 
 // The CRDs are installed while nomad-kubelet runs. The node enforces NetworkPolicies, which does not help.
+//
+//test:lane test-burst-short
 func TestRefusalsOfCiliumAndCalico(t *testing.T) {
 	const cilium, calico = "cilium.io/v2", "crd.projectcalico.org/v1"
 	s, other := fullScene(t), newScene(t)

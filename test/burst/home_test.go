@@ -80,6 +80,8 @@ func TestHomeBehindService(t *testing.T) {
 }
 
 // All kinds of pods burst, but only the pods of the StatefulSet move back.
+//
+//test:lane test-burst-short
 func TestNeverMoved(t *testing.T) {
 	s := fullScene(t)
 	s.pod("bare", 50)
@@ -198,6 +200,8 @@ func TestDisruptionBudget(t *testing.T) {
 }
 
 // nomad-kubelet is killed between all steps of the way to Nomad and back.
+//
+//test:lane test-burst-short
 func TestKilledAtEachStep(t *testing.T) {
 	s := newScene(t)
 	s.fill("filler", 1800)

@@ -43,6 +43,7 @@ func (s *scene) wantNew(want string, changes ...string) {
 	}
 }
 
+//test:lane test-burst-short
 func TestLabelAlways(t *testing.T) {
 	s := newScene(t)
 	if _, err := kubectl("", "label", "namespace", s.ns, "nomad-kubelet.io/run=sandboxed"); err == nil {
@@ -120,6 +121,7 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}, %s}`
 	s.free("chosen")
 }
 
+//test:lane test-burst-short
 func TestLabelSandbox(t *testing.T) {
 	s := newScene(t)
 	s.label("run=sandbox")

@@ -9,7 +9,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -21,7 +20,9 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/figures"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 const (
@@ -41,7 +42,7 @@ var (
 	kube    *kubernetes.Clientset
 	nomad   *api.Client
 	report  *figures.Report
-	binDir  string
+	binDir  = testbed.Bin
 
 	// podCache and eventCache are watched. changed receives a value after each change of them.
 	podCache   corelisters.PodLister
@@ -50,6 +51,7 @@ var (
 )
 
 func TestMain(m *testing.M) {
+	need.MachineForMain()
 	flag.Parse()
 	if err := run(m); err != nil {
 		fmt.Fprintln(os.Stderr, "burst:", err)
@@ -58,50 +60,30 @@ func TestMain(m *testing.M) {
 }
 
 func run(m *testing.M) (err error) {
-	if binDir, err = filepath.Abs(root + "/bin"); err != nil {
-		return err
-	}
-	dir, err := os.MkdirTemp("", "nkburst")
+	slot, err := testbed.Lease("burst")
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, stop(dir, err != nil)) }()
+	defer func() { err = errors.Join(err, slot.Release(err != nil)) }()
 	// The context ends first, because the API server waits for open watches when it stops.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	opts := devcluster.Options{
-		Dir: dir, BinDir: binDir, PortBase: 26000, PodNetwork: true, Burst: true, MockRuntime: true, Configure: defaults,
-	}
-	if err := devcluster.Prerequisites(ctx, opts, true, os.Stdout); err != nil {
+	c, err := slot.Start(ctx, devcluster.Options{PodNetwork: true, Burst: true, MockRuntime: true, Configure: defaults})
+	if err != nil {
 		return err
 	}
-	if cluster, err = devcluster.Up(ctx, opts); err != nil {
-		return err
-	}
-	if err := errors.Join(cluster.AllowNodes(ctx, laterNode), connectAndWatch(ctx)); err != nil {
+	cluster, kube, nomad = c.Cluster, c.Kube, c.Nomad
+	if err := errors.Join(cluster.AllowNodes(ctx, laterNode), watchPods(ctx)); err != nil {
 		return err
 	}
 	report = figures.New(*strict)
 	if m.Run() != 0 {
-		return errors.New("failed: the logs of the components are in .dev/burst-logs")
+		return errors.New("the tests have failed")
 	}
 	if len(report.Rows) == 0 {
 		return nil
 	}
 	return report.Write(root + "/.dev/bench-burst.json")
-}
-
-func stop(dir string, keepLogs bool) (err error) {
-	if keepLogs {
-		const to = root + "/.dev/burst-logs"
-		err = errors.Join(os.RemoveAll(to), os.CopyFS(to, os.DirFS(filepath.Join(dir, "logs"))))
-	}
-	if cluster != nil {
-		if err := cluster.Down(context.Background()); err != nil {
-			return err
-		}
-	}
-	return errors.Join(err, devcluster.RemoveAll(dir))
 }
 
 func defaults(c *config.Config) {
@@ -111,13 +93,7 @@ func defaults(c *config.Config) {
 	b.After.Duration, b.Home.Settle.Duration = after, settle
 }
 
-func connectAndWatch(ctx context.Context) error {
-	cfg, err := cluster.RESTConfig()
-	if err != nil {
-		return err
-	}
-	cfg.ContentType = "application/vnd.kubernetes.protobuf"
-	kube = kubernetes.NewForConfigOrDie(cfg)
+func watchPods(ctx context.Context) error {
 	factory := informers.NewSharedInformerFactory(kube, 0)
 	core := factory.Core().V1()
 	podCache, eventCache = core.Pods().Lister(), core.Events().Lister()
@@ -137,6 +113,5 @@ func connectAndWatch(ctx context.Context) error {
 	}
 	factory.Start(ctx.Done())
 	factory.WaitForCacheSync(ctx.Done())
-	nomad, err = cluster.NomadClient()
-	return err
+	return nil
 }

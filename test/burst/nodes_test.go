@@ -8,6 +8,8 @@ import (
 
 // With a Node for each client, pods burst up to the limits, are reachable through the pod network as far as their
 // policies allow, and move back.
+//
+//test:lane test-burst-short
 func TestLimitsWithNodePerClient(t *testing.T) {
 	const node = virtual + "-vnode-1"
 	s := fullScene(t)

@@ -32,6 +32,8 @@ import (
 
 // TestParity runs the same pods on the kubelet and on Nomad, and compares what their processes see. docs/pod-fields.md
 // must list each difference.
+//
+//test:lane test-burst-short
 func TestParity(t *testing.T) {
 	s := newScene(t)
 	s.configure(func(n *config.VirtualNode) { n.HostAccess.HostNetwork = true })

@@ -64,8 +64,8 @@ func (s *scene) applyWithRetries(stdin string, args ...string) {
 
 // example applies an example until the end of the test.
 func (s *scene) example(name string) {
-	s.applyWithRetries("", "-n", s.ns, "-f", "examples/"+name)
-	s.Cleanup(func() { s.kubectl("delete", "--timeout=2m", "-f", "examples/"+name) })
+	s.applyWithRetries("", "-n", s.ns, "-f", root+"/examples/"+name)
+	s.Cleanup(func() { s.kubectl("delete", "--timeout=2m", "-f", root+"/examples/"+name) })
 }
 
 // loadRedis creates the Redis image of the example from Debian's programs.
@@ -83,6 +83,8 @@ func (s *scene) loadRedis() {
 }
 
 // KEDA scales workers from zero by the length of a queue, and back. They run on Nomad.
+//
+//test:lane test-platforms
 func TestPlatformKEDA(t *testing.T) {
 	s := newScene(t)
 	s.timeout = 4 * time.Minute
@@ -103,6 +105,8 @@ func TestPlatformKEDA(t *testing.T) {
 }
 
 // A request scales a Knative Service from zero, and a pod on Nomad answers. The test takes the place of the ingress.
+//
+//test:lane test-platforms
 func TestPlatformKnative(t *testing.T) {
 	const system = "knative-serving"
 	s := newScene(t)
@@ -146,6 +150,8 @@ func TestPlatformKnative(t *testing.T) {
 }
 
 // Kueue admits one Job to each side, and keeps the third until there is quota.
+//
+//test:lane test-platforms
 func TestPlatformKueue(t *testing.T) {
 	s := newScene(t)
 	manifests := s.kubectl("kustomize", s.moduleDir("kueue", "sigs.k8s.io/kueue")+"/config/default")

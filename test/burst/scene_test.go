@@ -5,8 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -21,6 +19,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // scene is the namespace of one test. Its pods can burst.
@@ -32,7 +31,7 @@ type scene struct {
 }
 
 func newScene(t testing.TB) *scene {
-	s := &scene{TB: t, timeout: 2 * time.Minute}
+	s := &scene{TB: t, timeout: testbed.Patient(2 * time.Minute)}
 	ns, err := kube.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		GenerateName: "burst-", Labels: map[string]string{"burst": "enabled"},
 	}}, metav1.CreateOptions{})
@@ -40,7 +39,7 @@ func newScene(t testing.TB) *scene {
 	s.ns = ns.Name
 	s.kubectl("wait", "--for=create", "serviceaccount/default")
 	t.Cleanup(func() {
-		if t.Failed() {
+		if testbed.KeepEvidence(t); t.Failed() {
 			t.Log(s.kubectl("get", "pods", "-A", "-o=wide"), s.kubectl("get", "events"))
 		}
 		s.kubectl("delete", "namespace", s.ns, "--wait=false")
@@ -52,27 +51,20 @@ func newScene(t testing.TB) *scene {
 
 func (s *scene) must(err error) {
 	s.Helper()
-	if err != nil {
-		s.Fatal(err)
-	}
+	testbed.Must(s, err)
 }
 
 func kubectl(stdin string, args ...string) (string, error) {
-	cmd := exec.Command(filepath.Join(binDir, "kubectl"), args...)
-	cmd.Dir, cmd.Stdin = root, strings.NewReader(stdin)
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+cluster.KubeconfigFile())
-	out, err := cmd.CombinedOutput()
+	out, err := testbed.Kubectl(context.Background(), cluster, stdin, args...)
 	if err != nil {
-		err = fmt.Errorf("kubectl %s: %w\n%s", strings.Join(args, " "), err, out)
+		err = fmt.Errorf("%w\n%s", err, out)
 	}
-	return string(out), err
+	return out, err
 }
 
 func (s *scene) kubectl(args ...string) string {
 	s.Helper()
-	out, err := kubectl("", append([]string{"-n", s.ns}, args...)...)
-	s.must(err)
-	return out
+	return testbed.MustKubectl(s, cluster, "", append([]string{"-n", s.ns}, args...)...)
 }
 
 // apply applies an object. rest is the YAML of the fields after the metadata.

@@ -24,6 +24,8 @@ func (s *scene) sharedClaim(name, class string, mode corev1.PersistentVolumeAcce
 }
 
 // The real kubelet and the agent mount the same volumes with the same driver.
+//
+//test:lane test-burst-short
 func TestSharedClaims(t *testing.T) {
 	need.File(t, "/dev/fuse")
 	s := newScene(t)

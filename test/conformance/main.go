@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 func main() {
@@ -165,15 +167,18 @@ func (w workspace) runOn(
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
-	c, err := w.start(ctx, node, sel, images, out)
-	if c != nil && !leave {
-		defer func() {
-			c.SetOutput(out)
-			if down := c.Down(context.WithoutCancel(ctx)); down != nil {
-				err = errors.Join(err, fmt.Errorf("stop the cluster: %w", down))
-			}
-		}()
+	slot, err := testbed.Lease("conformance-" + node)
+	if err != nil {
+		return nil, err
 	}
+	defer func() {
+		if leave {
+			fmt.Fprintln(out, "The cluster keeps running in", slot.Dir())
+		} else { // some specs always fail, so the logs are always of use
+			err = errors.Join(err, slot.Release(true))
+		}
+	}()
+	c, err := w.start(ctx, slot, node, sel, images, out)
 	if err != nil {
 		return nil, err
 	}

@@ -3,10 +3,8 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"regexp"
 	"runtime"
@@ -21,6 +19,7 @@ import (
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -46,11 +45,10 @@ func (w workspace) nodeDir(node string) string { return filepath.Join(w.work, no
 // pod network with both the control node and the virtual node. Otherwise, it has only the given node.
 func (w workspace) clusterOptions(node string, network bool, out io.Writer) (devcluster.Options, error) {
 	opts := devcluster.Options{
-		Dir: filepath.Join(w.nodeDir(node), "cluster"), Out: out, PodNetwork: network,
-		BinDir: w.kubernetesDir() + ":" + w.binDir,
+		Out: out, PodNetwork: network, BinDir: w.kubernetesDir() + ":" + w.binDir,
 	}
 	if node == controlNode {
-		opts.PortBase, opts.NoNomad, opts.OnPremNode = 23100, !network, true
+		opts.NoNomad, opts.OnPremNode = !network, true
 		opts.Configure = func(c *config.Config) { c.VirtualNodes[0].Taints = &[]corev1.Taint{notMeasured} }
 		return opts, nil
 	}
@@ -58,7 +56,7 @@ func (w workspace) clusterOptions(node string, network bool, out io.Writer) (dev
 	if err != nil {
 		return opts, err
 	}
-	opts.PortBase, opts.ClientHCL = 23000, client
+	opts.ClientHCL = client
 	opts.CacheDir = filepath.Join(w.work, "docker-29-cache")
 	opts.Configure = func(c *config.Config) { allowHostAccess(&c.VirtualNodes[0]) }
 	return opts, nil
@@ -95,10 +93,9 @@ func allowPrivileged(hcl string) (string, error) {
 	return hcl, nil
 }
 
-// start starts the cluster of a node and loads the suite's images. It first stops any cluster that an earlier run has
-// left behind. If the returned cluster is not nil, the caller must stop it, even after an error.
+// start starts the cluster of a node and loads the suite's images.
 func (w workspace) start(
-	ctx context.Context, node string, sel selection, images *archive, out io.Writer,
+	ctx context.Context, slot *testbed.Slot, node string, sel selection, images *archive, out io.Writer,
 ) (*devcluster.Cluster, error) {
 	network := sel.network
 	opts, err := w.clusterOptions(node, network, out)
@@ -108,17 +105,12 @@ func (w workspace) start(
 	if err != nil {
 		return nil, err
 	}
-	if err := stopCluster(ctx, opts.Dir); err != nil {
-		return nil, err
-	}
-	if err := devcluster.Prerequisites(ctx, opts, true, out); err != nil {
-		return nil, err
-	}
 	fmt.Fprintf(out, "Starting the cluster of the node %q\n", node)
-	c, err := devcluster.Up(ctx, opts)
+	started, err := slot.Start(ctx, opts)
 	if err != nil {
-		return c, err
+		return nil, err
 	}
+	c := started.Cluster
 	// With the pod network, always load the images. The real kubelet's containerd needs them, too, and ImageLabel
 	// checks only Docker.
 	if network || c.ImageLabel(ctx, images.probe, recipeLabel) != images.recipe {
@@ -159,18 +151,6 @@ func clientOf(c *devcluster.Cluster) (*kubernetes.Clientset, error) {
 		return nil, err
 	}
 	return kubernetes.NewForConfig(cfg)
-}
-
-// stopCluster stops the cluster in a directory, if there is one.
-func stopCluster(ctx context.Context, dir string) error {
-	c, err := devcluster.Open(dir)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return c.Down(ctx)
 }
 
 // software describes a node, mostly as its Node object reports it.

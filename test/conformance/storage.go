@@ -68,8 +68,8 @@ func driverFlag(root, class string) string {
 // storageOptions returns a cluster with two clients. Some specs for shared volumes need a Node for each.
 func (w workspace) storageOptions(class string, out io.Writer) devcluster.Options {
 	return devcluster.Options{
-		Dir: filepath.Join(w.nodeDir(virtualNode), "cluster"), CacheDir: filepath.Join(w.work, "cache-storage"),
-		BinDir: w.binDir, Out: out, PortBase: 23000, Clients: 2, NoTaints: true, NodePerClient: class != localClass,
+		CacheDir: filepath.Join(w.work, "cache-storage"),
+		BinDir:   w.binDir, Out: out, Clients: 2, NoTaints: true, NodePerClient: class != localClass,
 		Configure: func(c *config.Config) {
 			c.VirtualNodes[0].HostAccess.Unconfined = true // the suite's pods have seLinuxOptions
 			storagelab.Allow(c)

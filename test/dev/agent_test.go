@@ -4,13 +4,13 @@ import (
 	"context"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // ownMachine is set in the environment of a test that runs in its own namespaces.
@@ -24,7 +24,8 @@ func onOwnMachine(t *testing.T) {
 		ip link set lo up; ip link add lan type bridge; ip address add 10.99.0.1/24 dev lan; ip link set lan up
 		"$@"; exit`
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--mount", "--pid", "--fork", "--kill-child",
-		"--mount-proc", "sh", "-ec", boot, "init", os.Args[0], "-test.run=^"+t.Name()+"$", "-test.timeout=15m")
+		"--mount-proc", "sh", "-ec", boot, "init", os.Args[0], "-test.run=^"+t.Name()+"$", "-test.timeout=15m",
+		testbed.PatienceFlag())
 	cmd.Env = append(os.Environ(), ownMachine+"=1", "TMPDIR="+newShell(t, "").dir)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -57,7 +58,6 @@ func TestDevAgent(t *testing.T) {
 	s.env = append(s.env, "HOME="+s.dir, "DOCKER_HOST=", "NOMAD_ADDR=", "NOMAD_TOKEN=", "AWS_CA_BUNDLE=", "SUDO_UID=1234")
 	must(t, os.WriteFile(s.dir+"/offline.hcl", []byte(offlineAgent), 0o644))
 	offline := strings.NewReplacer("agent -dev", "agent -dev -config offline.hcl").Replace
-	s.downAtEnd()
 
 	const settings = `{ "labels": ["mine=1"] }`
 	s.run("echo '" + settings + "' >/etc/docker/daemon.json")
@@ -111,8 +111,12 @@ func TestDevAgent(t *testing.T) {
 	if out := s.run(steps[1]); !regexp.MustCompile("no Services.*already has a kube-proxy").MatchString(out) {
 		t.Errorf("dev up does not say why there are no Services:\n%s", out)
 	}
-	s.run("pkill -INT -f '^nomad agent'; ! grep clusterDNS .dev/nomad-kubelet.yaml")
-	s.await("! pgrep -r R,S -f '^nomad agent'", "")
+	if settings := s.run("cat .dev/nomad-kubelet.yaml"); strings.Contains(settings, "clusterDNS") {
+		t.Errorf("pods get a name server that does not run:\n%s", settings)
+	}
+	agent := s.run(`ss -Hltnp 'sport = :4646' | grep -oP 'pid=\K\d+'`) // the page's script has started it
+	s.run("kill -INT " + agent)
+	s.await("ps -o state= -p "+agent+" || true", "^Z?$")
 	s.follow("Clean up")
 	s.await(foreign, "^"+regexp.QuoteMeta(rules)+"$")
 	s.await("cat /etc/docker/daemon.json; ls .dev", "^"+regexp.QuoteMeta(settings)+"\ncache\nlogs\nnomad-dev-agent$")
@@ -133,10 +137,7 @@ const ownJob = `job "mine" {
 
 // testOwnCluster uses a second development cluster in place of kind.
 func testOwnCluster(s *shell) {
-	kind, err := devcluster.Up(s.t.Context(), devcluster.Options{
-		Dir: filepath.Join(s.dir, "kind"), BinDir: root + "/bin", PortBase: 15000, NoNomad: true, NotInstalled: true,
-	})
-	must(s.t, err)
+	kind := testbed.Up(s.t, devcluster.Options{NoNomad: true, NotInstalled: true})
 	defer func() { must(s.t, kind.Down(context.Background())) }()
 	user := *s
 	user.env = append(user.env, "KUBECONFIG=")

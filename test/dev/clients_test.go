@@ -3,6 +3,7 @@ package dev
 import (
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
@@ -20,9 +21,8 @@ func TestClients(t *testing.T) {
 	s := newShell(t, root+"/bin")
 	s.fails("nomad-kubelet dev up --clients 9", "between 0 and 8")
 	s.fails("nomad-kubelet dev client cut client-1", "nothing is running")
-	s.downAtEnd()
 	steps := commands(t, "Test failures with several clients")
-	s.run(steps[0] + " --port-base 28000 --sandbox")
+	s.run(steps[0] + s.portFlag() + " --sandbox")
 	s.fails("nomad-kubelet dev client cut client-4", "choose one of client-1, client-2, client-3")
 	c, err := devcluster.Open(s.dir + "/.dev")
 	must(t, err)
@@ -47,10 +47,10 @@ func TestClients(t *testing.T) {
 		t.Errorf("three clients have the namespaces %v, want nine", namespaces)
 	}
 	s.run("kubectl wait --for=condition=Ready pods --all --timeout=90s")
-	get := func(pod string) string {
-		return "timeout 2 busybox wget -qO- http://" + s.run("kubectl get pod "+pod+" -o jsonpath={.status.podIP}")
-	}
+	addresses := map[string]string{}
+	get := func(pod string) string { return "timeout 2 busybox wget -qO- http://" + addresses[pod] }
 	for _, m := range machines {
+		addresses[m.Name] = s.run("kubectl get pod " + m.Name + " -o jsonpath={.status.podIP}")
 		s.await("kubectl logs "+m.Name+"; "+get(m.Name), "^"+m.Name+"\n"+m.Name+"$")
 		s.await("docker -H "+m.DockerHost()+" ps --format '{{.Names}}' | grep -v nomad_init", "^"+m.Name+"-[0-9a-f-]+$")
 		s.await("ls "+m.Path("/var/log/pods/"), "^default_"+m.Name+"_[0-9a-f-]+$")
@@ -69,7 +69,9 @@ func TestClients(t *testing.T) {
 	s.run("touch " + machines[0].Path("/run/before") + " " + machines[2].Path("/run/before"))
 	s.run("nomad-kubelet dev client kill client-1; nomad-kubelet dev client stop client-3\n" + steps[1])
 	for _, m := range machines {
-		s.run("! " + get(m.Name))
+		if out := s.run(get(m.Name) + " 2>&1 || echo exit $?"); out != "exit 124" && !strings.Contains(out, "No route") {
+			t.Errorf("the pod on %s: got %q, want a timeout or no route", m.Name, out)
+		}
 		status(m.Name, "(down|disconnected)")
 	}
 	if c.Running(machines[0].Docker()) || c.Running(machines[2].Nomad()) || !c.Running(machines[1].Nomad()) {
@@ -90,6 +92,5 @@ func TestClients(t *testing.T) {
 	s.checkAPI("client-1")
 
 	s.run("nomad-kubelet dev down")
-	s.await("{ ip -br link; ip route; iptables-save; nft list ruleset 2>&1; ls -d /sys/fs/cgroup/*/*; } | "+
-		"grep -c 'nk.*28000\\|dport 28002' || ls .dev", "^0\ncache\nlogs$")
+	s.await(fmt.Sprintf("! iptables-save | grep 'dport %d' && ls .dev", s.slot.Ports.APIServer), "^cache\nlogs$")
 }

@@ -7,51 +7,46 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
-// root is the repository.
-var root string
+var root, must = testbed.Root, testbed.Must
 
 func TestMain(m *testing.M) {
-	var err error
-	if root, err = filepath.Abs("../.."); err == nil {
-		opts := devcluster.Options{Dir: root, Clients: 1, Services: true}
-		err = devcluster.Prerequisites(context.Background(), opts, true, os.Stdout)
-	}
-	if err != nil {
+	need.MachineForMain()
+	opts := devcluster.Options{Dir: root, Clients: 1, Services: true}
+	if err := devcluster.Prerequisites(context.Background(), opts, true, os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "dev:", err)
 		os.Exit(1)
 	}
 	os.Exit(m.Run())
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// shell runs scripts in an empty directory outside the checkout.
+// shell runs scripts in the directory of a slot. A cluster that they start there ends with the test.
 type shell struct {
-	t   *testing.T
-	dir string
-	env []string
+	t    *testing.T
+	slot *testbed.Slot
+	dir  string
+	env  []string
 }
 
 // newShell returns a shell that finds the programs in bin before all others.
 func newShell(t *testing.T, bin string) *shell {
-	dir, err := os.MkdirTemp("", "nkdev") // t.TempDir is too long for sockets
-	must(t, err)
-	t.Cleanup(func() { must(t, os.RemoveAll(dir)) })
-	return &shell{t, dir, append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "KUBECONFIG="+dir+"/.dev/kubeconfig")}
+	slot := testbed.Reserve(t)
+	env := append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "KUBECONFIG="+slot.Dir()+"/kubeconfig")
+	return &shell{t, slot, slot.Home, env}
+}
+
+// portFlag returns the flag of dev up for the ports of the slot.
+func (s *shell) portFlag() string {
+	return fmt.Sprint(" --port-base ", s.slot.PortBase)
 }
 
 func (s *shell) command(script string) *exec.Cmd {
@@ -88,26 +83,7 @@ func (s *shell) fails(script, want string) {
 // await runs a script until it succeeds and its output matches a regular expression.
 func (s *shell) await(script, want string) {
 	s.t.Helper()
-	for deadline := time.Now().Add(90 * time.Second); ; time.Sleep(250 * time.Millisecond) {
-		out, err := s.try(script)
-		if err == nil && regexp.MustCompile(want).MatchString(out) {
-			return
-		}
-		if time.Now().After(deadline) {
-			s.t.Fatalf("%s: got error %v, want %q:\n%s", script, err, want, out)
-		}
-	}
-}
-
-// downAtEnd stops the cluster in .dev when the test ends.
-func (s *shell) downAtEnd() {
-	s.t.Cleanup(func() {
-		if s.t.Failed() {
-			out, _ := s.try("tail -n 15 .dev/logs/*{nomad,proxy,dns}*.log; kubectl --kubeconfig .dev/kubeconfig describe pods")
-			s.t.Log(out)
-		}
-		s.run("nomad-kubelet dev down")
-	})
+	testbed.Expect(s.t, 90*time.Second, s.try, script, want)
 }
 
 // commands returns the commands in a section of docs/dev-agent.md, without sudo.

@@ -2,6 +2,7 @@ package dev
 
 import (
 	"debug/elf"
+	"fmt"
 	"net"
 	"os"
 	"strings"
@@ -39,11 +40,10 @@ func TestGoInstall(t *testing.T) {
 		t.Error("the runtime is dynamically linked, so it cannot run in the images of pods")
 	}
 
-	s.downAtEnd()
 	// dev up must replace a program on PATH that is too old.
 	s.run(`mkdir old; printf '#!/bin/sh\necho Nomad v1.5.6\n' >old/nomad; chmod +x old/nomad`)
 	// With --clients, kube-proxy stays out of this network namespace, where other tests run theirs.
-	out := s.run("PATH=$PWD/old:$PATH nomad-kubelet dev up --port-base 28020 --no-taints --clients 1")
+	out := s.run("PATH=$PWD/old:$PATH nomad-kubelet dev up --no-taints --clients 1" + s.portFlag())
 	if !strings.Contains(out, "old/nomad has version 1.5.6") {
 		t.Errorf("dev up does not name the old Nomad:\n%s", out)
 	}
@@ -96,12 +96,12 @@ func TestMakeGetsPrograms(t *testing.T) {
 func TestUpReportsBadInput(t *testing.T) {
 	t.Parallel()
 	s := newShell(t, root+"/bin")
-	const up = "nomad-kubelet dev up --port-base 28040"
-	l, err := net.Listen("tcp", "127.0.0.1:28042")
+	up, port := "nomad-kubelet dev up"+s.portFlag(), s.slot.Ports.APIServer
+	l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
 	must(t, err)
-	s.fails(up, "port 28042 of kube-apiserver is in use: stop the other program, or set --port-base$")
+	s.fails(up, fmt.Sprintf("port %d of kube-apiserver is in use: stop the other program, or set --port-base$", port))
 	must(t, l.Close())
-	s.fails(up+" --nomad-address http://127.0.0.1:28059", "cannot reach Nomad .*start it, or fix --nomad-address$")
+	s.fails(up+" --nomad-address http://"+s.slot.Address(0), "cannot reach Nomad .*start it, or fix --nomad-address$")
 	s.run("mkdir alone; cp " + root + "/bin/nomad-kubelet* alone")
 	s.fails(bare+"; alone/"+up, "Kubernetes is missing: install micromamba, mamba or conda")
 	s.run(`printf '#!/bin/sh\necho Kubernetes v1.30.3\n' >own/kube-apiserver; chmod +x own/kube-apiserver`)

@@ -1,3 +1,4 @@
+//test:lane test-docker
 package e2e
 
 import (
@@ -109,6 +110,8 @@ func (h *testCluster) testRestartsWithoutNomadKubelet(t *testing.T) {
 }
 
 // An init container starts soon after the previous one has ended, and the main container after the last one.
+//
+//test:lane e2e-alone
 func TestContainerStartDelay(t *testing.T) {
 	// Not parallel: the pods of other tests would delay Nomad.
 	ns := namespace(t, kube)
@@ -142,6 +145,8 @@ func TestContainerStartDelay(t *testing.T) {
 
 // A container that exits immediately restarts after the kubelet's back-off: 0 s, 10 s, 20 s. The back-off is measured
 // from one start to the next, with the uptime of the machine on which the containers and the test run.
+//
+//test:lane e2e-quiet
 func TestBackoffTiming(t *testing.T) {
 	// Not parallel: the pods of other tests would delay Nomad.
 	ns := namespace(t, kube)

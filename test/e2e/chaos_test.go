@@ -29,9 +29,11 @@ import (
 // If a Nomad client is killed while containers start or end, Nomad itself loses their networks or exit codes
 // (docs/troubleshooting.md, "Stop Nomad clients gracefully"). So the test first stops the client gracefully, and kills it
 // only when no container starts or ends any more.
+//
+//test:lane e2e-fleet
 func TestChaos(t *testing.T) {
 	t.Parallel()
-	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
+	h := newTestCluster(t, func(o *devcluster.Options) {
 		o.NoDocker, o.CacheDir, o.SplitNomad = false, "", true
 		o.Configure = allowDiaries
 	})

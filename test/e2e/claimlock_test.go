@@ -16,6 +16,8 @@ import (
 
 // The client keeps a VM and a container apart by itself. Here, the controller cannot: their claims differ, but have the
 // same volume.
+//
+//test:lane e2e-heavy
 func TestClaimLock(t *testing.T) {
 	t.Parallel()
 	ns, volumes := namespace(t, kube), kube.CoreV1().PersistentVolumes()

@@ -246,6 +246,8 @@ func TestUnsupportedClaims(t *testing.T) {
 
 // The disk of a VM is its claim. A new VM gets the data of the earlier one. No other pod can use the claim while the VM
 // runs.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineClaim(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

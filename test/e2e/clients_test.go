@@ -52,6 +52,8 @@ func executors(t *testing.T, p *corev1.Pod, o *corev1.PodExecOptions) map[string
 
 // client-go's remotecommand transfers stdin, stdout, stderr, the exit code and the terminal size with each of its
 // protocols.
+//
+//test:lane e2e-quiet
 func TestRemoteCommand(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

@@ -25,9 +25,11 @@ func (h *testCluster) awaitMetric(t *testing.T, lines ...string) {
 }
 
 // TestAgentConnections follows one pod through faults of both connections to its agent, and through new leaders.
+//
+//test:lane e2e-clusters
 func TestAgentConnections(t *testing.T) {
 	t.Parallel()
-	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
+	h := newTestCluster(t, func(o *devcluster.Options) {
 		o.NoDocker, o.Configure = false, func(c *config.Config) { c.HealthAddress = healthAddress(*o) }
 	})
 	ns := namespace(t, h.kube)

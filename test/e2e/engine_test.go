@@ -1,3 +1,4 @@
+//test:lane test-docker
 package e2e
 
 import (
@@ -23,18 +24,19 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 )
 
-// currentDocker returns the major version of Docker that make test-docker provides. It skips the test in other runs.
+// currentDocker returns the major version of Docker that make test-docker provides.
 func currentDocker(t *testing.T) string {
 	version := os.Getenv("E2E_DOCKER")
-	if version == "" {
-		t.Skip("run make test-docker")
-	}
+	need.That(t, version != "", "E2E_DOCKER, as in make test-docker")
 	return version
 }
 
 // make test-docker proves nothing if the cluster has found another engine.
+//
+//test:lane test-docker
 func TestEngineIsCurrent(t *testing.T) {
 	major := currentDocker(t)
 	got := onClientMachine(t, `docker version -f '{{range .Server.Components}}{{.Name}}={{.Version}} {{end}}' | sed s/=v/=/g
@@ -55,6 +57,7 @@ func TestEngineHasOwnContainerd(t *testing.T) {
 		cluster.DockerContainerdSocket(), dockerIDOf(t, p))
 }
 
+//test:lane test-docker
 func TestOpenFiles(t *testing.T) {
 	currentDocker(t)
 	var host unix.Rlimit
@@ -86,11 +89,13 @@ func TestImageIDNamesRepository(t *testing.T) {
 }
 
 // containerd's data is on a file system of its own, which has nothing of Docker or Nomad.
+//
+//test:lane test-docker
 func TestContainerdStore(t *testing.T) {
 	currentDocker(t)
 	t.Parallel()
 	var root string
-	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
+	h := newTestCluster(t, func(o *devcluster.Options) {
 		o.NoDocker, o.CacheDir = false, filepath.Join(o.Dir, "cache")
 		root = devcluster.DockerContainerdRoot(o.CacheDir)
 		must(t, cmp.Or(os.MkdirAll(root, 0o711), unix.Mount("tmpfs", root, "tmpfs", 0, "size=300m"))) // Down unmounts it

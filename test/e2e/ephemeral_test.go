@@ -1,3 +1,4 @@
+//test:lane test-docker
 package e2e
 
 import (
@@ -193,9 +194,11 @@ func TestEphemeralContainersThatCannotRun(t *testing.T) {
 
 // If nomad-kubelet is killed while an ephemeral container is registered, runs, or ends, the container nevertheless runs
 // exactly once. It counts its runs in a volume.
+//
+//test:lane e2e-clusters
 func TestEphemeralContainersAndKill(t *testing.T) {
 	t.Parallel()
-	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) { o.NoDocker, o.MockRuntime = false, false })
+	h := newTestCluster(t, func(o *devcluster.Options) { o.NoDocker, o.MockRuntime = false, false })
 	ns := namespace(t, h.kube)
 	data := func(p *corev1.Pod) {
 		p.Spec.Volumes = []corev1.Volume{emptyDir("data")}

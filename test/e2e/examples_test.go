@@ -9,29 +9,24 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // kubectl runs kubectl as the administrator of the shared cluster, and returns its output.
 func kubectl(t *testing.T, args ...string) string {
 	t.Helper()
-	out, err := tryKubectl(t, "", patientArgs(args)...)
-	if err != nil {
-		t.Fatalf("kubectl %s: %v\n%s", strings.Join(args, " "), err, out)
-	}
-	return out
+	return testbed.MustKubectl(t, cluster, "", args...)
 }
 
 // tryKubectl runs kubectl with an input, and returns its output and error.
 func tryKubectl(t *testing.T, in string, args ...string) (string, error) {
-	t.Helper()
-	cmd := exec.CommandContext(t.Context(), filepath.Join(binDir(), "kubectl"), args...)
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+cluster.KubeconfigFile())
-	cmd.Stdin = strings.NewReader(in)
-	out, err := cmd.CombinedOutput()
-	return string(out), err
+	return testbed.Kubectl(t.Context(), cluster, in, args...)
 }
 
 // The examples work without changes.
+//
+//test:lane e2e-heavy
 func TestExamples(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -53,6 +48,8 @@ func TestExamples(t *testing.T) {
 }
 
 // The VMs of a Deployment are reachable through their Service, and get changes of their ConfigMap.
+//
+//test:lane e2e-heavy
 func TestExampleVMService(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -84,6 +81,8 @@ func TestExampleVMService(t *testing.T) {
 }
 
 // A VM with a persistent disk counts its starts on this disk.
+//
+//test:lane e2e-heavy
 func TestExampleVMPersistent(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

@@ -93,6 +93,8 @@ func TestParallelExec(t *testing.T) {
 
 // The error of a command that cannot start goes to the error stream of the protocol, as with containerd. The same text
 // from a command is ordinary output. For a probe, a command that cannot start is an error, too.
+//
+//test:lane default test-docker
 func TestExecCannotStart(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -161,6 +163,8 @@ const maxMemoryGrowth = 32 << 20
 
 // Exec transfers all data, and nomad-kubelet does not keep it in memory. Not parallel: other tests change the memory,
 // too.
+//
+//test:lane e2e-quiet
 func TestExecBulk(t *testing.T) {
 	ns := namespace(t, kube)
 	await(t, kube, create(t, kube, ns, pod("p", idle)), 60*time.Second, "ready", ready)
@@ -282,6 +286,8 @@ func apiGoroutines(t *testing.T) (n int, stacks string) {
 
 // Clients that are killed leave nothing behind: no process in the container, and no goroutine or connection in any
 // component. Not parallel: other tests open connections, too.
+//
+//test:lane e2e-quiet
 func TestKilledClients(t *testing.T) {
 	ns := namespace(t, kube)
 	p := create(t, kube, ns, pod("p", `while :; do echo tick; sleep 1; done & httpd -p 127.0.0.1:8080 -h /tmp; `+idle))
@@ -323,9 +329,9 @@ func TestKilledClients(t *testing.T) {
 			awaitOutput(t, "begun", 30*time.Second)
 		begin(nil, "logs", "-f", "p").awaitOutput(t, "tick", 30*time.Second)
 		begin(open("hello "+mark+"\n"), "attach", "-i", "echo").awaitOutput(t, "hello "+mark, 30*time.Second)
-		f := begin(nil, "port-forward", "p", fmt.Sprintf("%d:8080", portBase()+60+i))
+		f := begin(nil, "port-forward", "p", fmt.Sprintf("%d:8080", slot.Port(1+i)))
 		f.awaitOutput(t, "Forwarding from", 30*time.Second)
-		conn, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", portBase()+60+i))
+		conn, err := net.Dial("tcp", slot.Address(1+i))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -33,10 +33,10 @@ type fleet struct{ *testCluster }
 
 // newFleet starts a fleet. program is the path of nomad-kubelet, or empty for the one in bin.
 func newFleet(t *testing.T, program string) fleet {
-	ports := nextPorts()
-	server := func(i int) string { return fmt.Sprintf("127.0.0.%d:%d", i, ports+6) }
-	address := balance(t, server(1), server(2), server(3))
-	return fleet{newTestCluster(t, ports, func(o *devcluster.Options) {
+	return fleet{newTestCluster(t, func(o *devcluster.Options) {
+		port := devcluster.LayoutOf(o.PortBase).Ports.NomadHTTP
+		server := func(i int) string { return fmt.Sprintf("127.0.0.%d:%d", i, port) }
+		address := balance(t, server(1), server(2), server(3))
 		o.Clients, o.Servers, o.NoDocker, o.NomadKubelet, o.VMImage = 3, 3, false, program, !*sharedCluster
 		// By default, a new leader waits five minutes before it misses a client.
 		o.ExtraNomadHCL = "server {\n min_heartbeat_ttl = \"2s\"\n failover_heartbeat_ttl = \"20s\"\n}"
@@ -61,11 +61,10 @@ func newFleet(t *testing.T, program string) fleet {
 }
 
 // The pods of the first release keep running through an upgrade, and are replaced if their client is lost.
+//
+//test:lane upgrade-from
 func TestFleetUpgrade(t *testing.T) {
-	released := os.Getenv("E2E_RELEASED")
-	if released == "" {
-		t.Skip("run make test-upgrade")
-	}
+	released := releasedProgram(t)
 	program := filepath.Join(t.TempDir(), "nomad-kubelet")
 	must(t, os.Symlink(released, program))
 	f := newFleet(t, program)
@@ -80,6 +79,8 @@ func TestFleetUpgrade(t *testing.T) {
 
 // TestFleet checks that Nomad clients behave like Kubernetes nodes. Each step leaves all clients ready and empty.
 // E2E_FLEET_ROUNDS repeats the last step.
+//
+//test:lane e2e-fleet
 func TestFleet(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "")

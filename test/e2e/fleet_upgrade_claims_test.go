@@ -10,7 +10,12 @@ import (
 )
 
 // An upgrade leaves the files of a running pod alone. An old agent serves neither fsGroup nor an enforced size.
+//
+//test:lane upgrade-from
 func TestFleetUpgradeOfClaims(t *testing.T) {
+	if !releaseIs(t, "4a4fb34", "070bbc32") {
+		t.Skip("the agent of this release serves both")
+	}
 	u := newReleasedCluster(t)
 	s := storage{fleet{u.testCluster}}
 	s.replaceShared(t)

@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -21,11 +23,29 @@ type releasedCluster struct {
 	sh       func(script string, args ...string)
 }
 
-func newReleasedCluster(t *testing.T) releasedCluster {
-	released := os.Getenv("E2E_RELEASED")
-	if released == "" {
-		t.Skip("run make test-upgrade")
+// releasedProgram returns the path of an earlier nomad-kubelet. Its other programs are beside it.
+func releasedProgram(t *testing.T) string {
+	t.Helper()
+	path := os.Getenv("E2E_RELEASED")
+	need.That(t, path != "", "E2E_RELEASED, as in make test-upgrade")
+	return path
+}
+
+// releaseIs reports whether [releasedProgram] is from one of these commits. make names its directory after the commit.
+func releaseIs(t *testing.T, commits ...string) bool {
+	t.Helper()
+	return slices.Contains(commits, filepath.Base(filepath.Dir(filepath.Dir(releasedProgram(t)))))
+}
+
+func needSuspendingRelease(t *testing.T) {
+	t.Helper()
+	if releaseIs(t, "4a4fb34") {
+		t.Skip("the first release cannot suspend a VM")
 	}
+}
+
+func newReleasedCluster(t *testing.T, changes ...func(*devcluster.Options)) releasedCluster {
+	released := releasedProgram(t)
 	sh := func(script string, args ...string) {
 		t.Helper()
 		if out, err := exec.Command("sh", append([]string{"-ec", script, "sh"}, args...)...).CombinedOutput(); err != nil {
@@ -34,11 +54,14 @@ func newReleasedCluster(t *testing.T) releasedCluster {
 	}
 	programs := t.TempDir()
 	sh(`cp "$1"* "$2"`, released, programs)
-	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
+	h := newTestCluster(t, func(o *devcluster.Options) {
 		o.NoDocker, o.BinDir = false, programs+string(filepath.ListSeparator)+o.BinDir
 		o.Configure = func(c *config.Config) {
 			allowDiaries(c)
 			c.DiskPressure, c.WebhookAddress = config.DiskPressure{}, "" // the first release lacks these keys
+		}
+		for _, change := range changes {
+			change(o)
 		}
 	})
 	return releasedCluster{h, programs, sh}
@@ -56,6 +79,8 @@ func (h releasedCluster) restartAgent() {
 
 // A pod that the first release has started gets the STOPSIGNAL of its image after the upgrade, although the runtime
 // of that release did not record the signal.
+//
+//test:lane upgrade-from
 func TestFleetUpgradeKeepsStopSignal(t *testing.T) {
 	h := newReleasedCluster(t)
 	h.sh(`docker -H "$1" commit "$(docker -H "$1" create --stop-signal SIGWINCH "$2" true)" winch:1`,

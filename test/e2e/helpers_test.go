@@ -28,6 +28,8 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/remotecommand"
 	watchtools "k8s.io/client-go/tools/watch"
+
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 const image = "busybox:1.36"
@@ -46,6 +48,7 @@ func namespace(t *testing.T, k kubernetes.Interface) string {
 		return err
 	})
 	t.Cleanup(func() {
+		testbed.KeepEvidence(t)
 		ctx, now := context.Background(), metav1.DeleteOptions{GracePeriodSeconds: new(int64(0))}
 		_ = k.CoreV1().Pods(ns.Name).DeleteCollection(ctx, now, metav1.ListOptions{})
 		_ = k.CoreV1().Namespaces().Delete(ctx, ns.Name, metav1.DeleteOptions{})

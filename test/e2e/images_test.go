@@ -1,3 +1,4 @@
+//test:lane test-docker
 package e2e
 
 import (
@@ -302,11 +303,13 @@ func TestImagePolicies(t *testing.T) {
 }
 
 // The agent pulls with the logins of Nomad's docker plugin, and Nomad collects the image afterwards.
+//
+//test:lane e2e-clusters
 func TestImagesOfClient(t *testing.T) {
 	t.Parallel()
 	r, file := newTestRegistry(t), filepath.Join(t.TempDir(), "docker.json")
 	must(t, os.WriteFile(file, []byte(dockerConfig(r.host, "right")), 0o600))
-	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
+	h := newTestCluster(t, func(o *devcluster.Options) {
 		o.NoDocker = false
 		o.ClientHCL = strings.NewReplacer(`"24h"`, `"2s"`,
 			"    gc {", fmt.Sprintf("    auth {\n      config = %q\n    }\n    gc {", file)).Replace(deploynomad.Client)

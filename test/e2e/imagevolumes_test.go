@@ -1,3 +1,4 @@
+//test:lane test-docker
 package e2e
 
 import (
@@ -131,6 +132,8 @@ func TestImageVolumes(t *testing.T) {
 }
 
 // Nomad starts the task once if the pull is short. A long pull needs the sleeper, and still ends well.
+//
+//test:lane e2e-alone
 func TestShortPull(t *testing.T) {
 	ns, r := namespace(t, kube), newTestRegistry(t)
 	putLogin(t, ns, "login", r.host, "right")

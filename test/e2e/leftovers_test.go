@@ -92,15 +92,17 @@ func (n *lossyNomad) drop(p *corev1.Pod, topic api.Topic) {
 }
 
 // The job of a deleted pod goes, although Nomad loses events and requests, or commits a failed registration.
+//
+//test:lane e2e-clusters
 func TestNoJobOutlivesItsPod(t *testing.T) {
 	t.Parallel()
-	ports := nextPorts()
-	target := &url.URL{Scheme: "http", Host: fmt.Sprint("127.0.0.1:", ports+6)}
+	target := &url.URL{Scheme: "http"}
 	lossy := &lossyNomad{proxy: httputil.NewSingleHostReverseProxy(target)}
 	lossy.proxy.ModifyResponse = lossy.filterEvents
 	server := httptest.NewServer(lossy)
 	t.Cleanup(server.Close)
-	f := fleet{newTestCluster(t, ports, func(o *devcluster.Options) {
+	f := fleet{newTestCluster(t, func(o *devcluster.Options) {
+		target.Host = fmt.Sprint("127.0.0.1:", devcluster.LayoutOf(o.PortBase).Ports.NomadHTTP)
 		o.Configure = func(c *config.Config) { c.Nomad.Address = server.URL }
 	})}
 	ns, force := namespace(t, f.kube), new(int64(0))

@@ -1,3 +1,4 @@
+//test:lane test-docker
 package e2e
 
 import (
@@ -154,6 +155,8 @@ func TestPostStartDelaysNextContainer(t *testing.T) {
 }
 
 // If a preStop hook does not end, the container is killed after the grace period.
+//
+//test:lane e2e-quiet
 func TestHangingPreStopHook(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

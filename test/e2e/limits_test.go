@@ -1,3 +1,4 @@
+//test:lane test-docker
 package e2e
 
 import (
@@ -21,6 +22,8 @@ import (
 const secondNodeProcesses = 64
 
 // A pod that exceeds a limit of disk space is evicted, and its files are deleted. A pod within its limits stays.
+//
+//test:lane e2e-heavy
 func TestDiskLimits(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

@@ -1,3 +1,4 @@
+//test:lane test-docker
 package e2e
 
 import (
@@ -113,6 +114,8 @@ func parseUptime(t *testing.T, s string) time.Duration {
 }
 
 // TestLogs checks the options of log requests, the timestamps, and the order of the lines in stdout and stderr.
+//
+//test:lane e2e-quiet
 func TestLogs(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -242,6 +245,8 @@ sleep 3600`
 
 // As with the kubelet, a log request returns the log of one run of a container, the current or the previous one. A
 // followed log ends with its run.
+//
+//test:lane e2e-quiet
 func TestLogsOfRuns(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

@@ -126,6 +126,8 @@ func kernelUsage(t *testing.T, p *corev1.Pod) (cpu, memory float64) {
 }
 
 // The metrics of a container agree with the kernel's values.
+//
+//test:lane default test-docker
 func TestContainerMetrics(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -221,6 +223,8 @@ func TestContainerMetrics(t *testing.T) {
 
 // With metrics-server, kubectl top shows the virtual node and its pods, and the HorizontalPodAutoscaler scales a
 // Deployment up and down.
+//
+//test:lane test-monitoring
 func TestAutoscaling(t *testing.T) {
 	t.Parallel()
 	begin := time.Now()

@@ -33,6 +33,7 @@ import (
 // pullDelay is how long the registry of TestMonitoring takes for an image.
 const pullDelay = 3 * time.Second
 
+//test:lane test-monitoring
 func TestAlertRules(t *testing.T) {
 	shell(t, cluster, `promtool test rules test/e2e/testdata/alerts.yaml
 		awk '/- alert:/ { name = $3 } /runbook_url/ { sub(".*/main/", ""); print name, $0 }' `+alertsFile+` |
@@ -42,11 +43,13 @@ func TestAlertRules(t *testing.T) {
 }
 
 // TestMonitoring observes a cluster with the real Prometheus and the real OpenTelemetry Collector.
+//
+//test:lane test-monitoring
 func TestMonitoring(t *testing.T) {
 	store := newOTLPStore(t)
 	t.Setenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", store.URL+"/v1/traces")
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "100")
-	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
+	h := newTestCluster(t, func(o *devcluster.Options) {
 		o.NoDocker = false
 		o.Configure = func(c *config.Config) {
 			c.HealthAddress = healthAddress(*o)
@@ -184,11 +187,4 @@ func shell(t *testing.T, c *devcluster.Cluster, script string) string {
 		t.Fatalf("%v\n%s%s", err, &stderr, out)
 	}
 	return string(out)
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

@@ -5,11 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -21,14 +18,15 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // clientNodes is a cluster with three real Nomad clients that can have their own Nodes.
 type clientNodes struct{ fleet }
 
-func newClientNodes(t *testing.T, ports int, on bool) clientNodes {
-	return clientNodes{fleet{newTestCluster(t, ports, func(o *devcluster.Options) {
+func newClientNodes(t *testing.T, on bool) clientNodes {
+	return clientNodes{fleet{newTestCluster(t, func(o *devcluster.Options) {
 		o.Clients, o.NoDocker, o.NodePerClient = 3, false, on
 		if !on {
 			o.PolicyHCL = deploynomad.Policy + deploynomad.OtherJobsPolicy
@@ -45,9 +43,11 @@ func newClientNodes(t *testing.T, ports int, on bool) clientNodes {
 }
 
 // TestNodePerClient turns nodePerClient on, and then uses the Nodes. Each step leaves all clients ready.
+//
+//test:lane e2e-clusters
 func TestNodePerClient(t *testing.T) {
 	t.Parallel()
-	f := newClientNodes(t, nextPorts(), false)
+	f := newClientNodes(t, false)
 	for _, step := range []struct {
 		name string
 		run  func(*testing.T, string)
@@ -68,8 +68,10 @@ func TestNodePerClient(t *testing.T) {
 }
 
 // TestTopNodes checks with metrics-server that each Node reports its own client.
+//
+//test:lane test-monitoring
 func TestTopNodes(t *testing.T) {
-	f := newClientNodes(t, nextPorts(), true)
+	f := newClientNodes(t, true)
 	ns, nodes := namespace(t, f.kube), f.nodes(t, 3)
 	f.run(t, ns, pod("busy", "while :; do :; done", onNode(nodes["client-2"])))
 	must(t, f.StartMetricsServer(t.Context()))
@@ -85,19 +87,12 @@ func TestTopNodes(t *testing.T) {
 }
 
 func (f clientNodes) tryKubectl(t *testing.T, args ...string) (string, error) {
-	cmd := exec.CommandContext(t.Context(), filepath.Join(binDir(), "kubectl"), args...)
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+f.KubeconfigFile())
-	out, err := cmd.CombinedOutput()
-	return string(out), err
+	return testbed.Kubectl(t.Context(), f.Cluster, "", args...)
 }
 
 func (f clientNodes) kubectl(t *testing.T, args ...string) string {
 	t.Helper()
-	out, err := f.tryKubectl(t, args...)
-	if err != nil {
-		t.Fatalf("kubectl %s: %v\n%s", strings.Join(args, " "), err, out)
-	}
-	return out
+	return testbed.MustKubectl(t, f.Cluster, "", args...)
 }
 
 // restartWith restarts nomad-kubelet with nodePerClient, and with other changes.

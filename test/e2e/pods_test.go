@@ -1,3 +1,4 @@
+//test:lane test-docker
 package e2e
 
 import (
@@ -165,6 +166,7 @@ func TestEnvironmentAndVolumes(t *testing.T) {
 	}
 }
 
+//test:lane e2e-quiet
 func TestFinishedPods(t *testing.T) {
 	// Not parallel: Nomad's garbage collection would delete the logs of other tests.
 	ns := namespace(t, kube)

@@ -1,3 +1,4 @@
+//test:lane test-docker
 package e2e
 
 import (
@@ -25,15 +26,15 @@ import (
 
 // The cluster of this test lives on a tmpfs, which the test shrinks until bytes and inodes are short. The thresholds
 // are so high that no write fails, and that Nomad's own garbage collection does nothing.
+//
+//test:lane e2e-clusters
 func TestDiskPressure(t *testing.T) {
 	t.Parallel()
 	const mi, minFree, minInodes = 1 << 20, 1 << 30, 100_000
-	disk, err := os.MkdirTemp("", "nke2e")
-	must(t, err)
-	t.Cleanup(func() { _, _ = unix.Unmount(disk, unix.MNT_DETACH), os.Remove(disk) })
-	must(t, unix.Mount("tmpfs", disk, "tmpfs", 0, "size=8g,nr_inodes=1m,mode=755"))
-	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
-		o.Dir, o.NoDocker = filepath.Join(disk, "c"), false
+	var disk string
+	h := newTestCluster(t, func(o *devcluster.Options) {
+		disk, o.NoDocker = filepath.Dir(o.Dir), false
+		must(t, unix.Mount("tmpfs", disk, "tmpfs", 0, "size=8g,nr_inodes=1m,mode=755")) // the slot unmounts it
 		o.APIServerFlags = append(o.APIServerFlags, "--feature-gates=ImageVolume=true")
 		o.Configure = func(c *config.Config) {
 			c.HealthAddress = healthAddress(*o)
@@ -48,7 +49,7 @@ func TestDiskPressure(t *testing.T) {
 		}
 	})
 	ns := namespace(t, h.kube)
-	_, err = h.kube.SchedulingV1().PriorityClasses().Create(t.Context(),
+	_, err := h.kube.SchedulingV1().PriorityClasses().Create(t.Context(),
 		&schedulingv1.PriorityClass{ObjectMeta: metav1.ObjectMeta{Name: "high"}, Value: 1000}, metav1.CreateOptions{})
 	must(t, err)
 	class := func(name string) option { return func(p *corev1.Pod) { p.Spec.PriorityClassName = name } }

@@ -34,6 +34,8 @@ func conditionOf(p *corev1.Pod, kind corev1.PodConditionType) corev1.PodConditio
 
 // TestReadinessProbe makes a web server ready, unready and ready again. A restart of nomad-kubelet does not change the
 // condition.
+//
+//test:lane e2e-quiet
 func TestReadinessProbe(t *testing.T) {
 	p := pod("web", `mkdir -p /www && exec busybox httpd -f -p 8080 -h /www`)
 	p.Spec.Containers[0].Ports = []corev1.ContainerPort{{Name: "http", ContainerPort: 8080}}
@@ -144,6 +146,8 @@ func TestSidecarProbes(t *testing.T) {
 }
 
 // TestProbeTimeout checks that a probe command that does not end in time fails, and that it is killed.
+//
+//test:lane e2e-quiet
 func TestProbeTimeout(t *testing.T) {
 	t.Parallel()
 	p := pod("late", `sleep 1000`)

@@ -1,3 +1,4 @@
+//test:lane test-docker
 package e2e
 
 import (
@@ -111,6 +112,8 @@ func TestInitContainersPrepareThePod(t *testing.T) {
 }
 
 // After a preStop hook, the agent stops a container with the signal of its image. That signal also ends a sleeper.
+//
+//test:lane e2e-quiet
 func TestStopSignalOfImage(t *testing.T) {
 	t.Parallel()
 	const script = `id=$(docker -H $0 create --stop-signal SIGWINCH $1 true); docker -H $0 commit $id winch:1

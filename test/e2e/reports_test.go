@@ -1,3 +1,4 @@
+//test:lane test-docker
 package e2e
 
 import (
@@ -84,6 +85,8 @@ func TestTerminationMessageOfEachRun(t *testing.T) {
 }
 
 // Two runs can start and end in the same second. The status must show the result of the second one.
+//
+//test:lane e2e-quiet
 func TestShortSecondRun(t *testing.T) {
 	// Not parallel: on a busy machine, the restart takes more than a second.
 	ns := namespace(t, kube)

@@ -18,57 +18,34 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // testCluster is a local cluster that a test starts for itself.
 type testCluster struct {
 	*devcluster.Cluster
+	slot  *testbed.Slot
 	opts  devcluster.Options
 	kube  *kubernetes.Clientset
 	nomad *api.Client
 }
 
-func newTestCluster(t *testing.T, ports int, change func(*devcluster.Options)) *testCluster {
+func newTestCluster(t *testing.T, change func(*devcluster.Options)) *testCluster {
 	t.Helper()
-	h, err := startTestCluster(t.Context(), ports, change)
+	h, err := startTestCluster(t.Context(), testbed.Reserve(t), change)
 	must(t, err)
-	t.Cleanup(func() {
-		if err := h.discard(t.Failed()); err != nil {
-			t.Errorf("stop the cluster: %v", err)
-		}
-	})
 	return h
 }
 
-func startTestCluster(ctx context.Context, ports int, change func(*devcluster.Options)) (*testCluster, error) {
-	dir, err := os.MkdirTemp("", "nke2e")
+func startTestCluster(ctx context.Context, s *testbed.Slot, change func(*devcluster.Options)) (*testCluster, error) {
+	o := devcluster.Options{Dir: s.Dir(), PortBase: s.PortBase, BinDir: binDir(), MockRuntime: true, NoDocker: true}
+	change(&o)
+	c, err := s.Start(ctx, o)
 	if err != nil {
 		return nil, err
 	}
-	h := &testCluster{opts: options(dir, ports)}
-	h.opts.MockRuntime, h.opts.NoDocker = true, true
-	change(&h.opts)
-	if h.Cluster, err = devcluster.Up(ctx, h.opts); h.Cluster == nil {
-		return nil, err
-	}
-	if err == nil {
-		_, h.kube, h.nomad, err = clients(h.Cluster)
-	}
-	if err != nil {
-		return nil, errors.Join(err, h.discard(true))
-	}
-	return h, nil
-}
-
-// discard stops the cluster, and deletes its directory.
-func (h *testCluster) discard(keepLogs bool) error {
-	if keepLogs {
-		saveLogs(h.Cluster)
-	}
-	err := h.Down(context.Background())
-	_ = devcluster.RemoveAll(h.Dir()) // only logs are left
-	return err
+	return &testCluster{c.Cluster, s, c.Options, c.Kube, c.Nomad}, nil
 }
 
 func (h *testCluster) start(t *testing.T, name string) {
@@ -91,9 +68,11 @@ const (
 )
 
 // TestResilience stops one component after another while pods run.
+//
+//test:lane e2e-clusters
 func TestResilience(t *testing.T) {
 	t.Parallel()
-	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
+	h := newTestCluster(t, func(o *devcluster.Options) {
 		o.Configure = func(c *config.Config) {
 			c.VirtualNodes[0].UnreachableAfter.Duration = shortOutage
 			c.OrphanGuard.Duration = orphanGuard
@@ -313,7 +292,7 @@ func (h *testCluster) testOrphans(t *testing.T, keep *corev1.Pod) {
 	if err := os.RemoveAll(filepath.Join(h.Dir(), "etcd")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := devcluster.Up(t.Context(), h.opts); err != nil {
+	if _, err := h.slot.Start(t.Context(), h.opts); err != nil {
 		t.Fatal(err)
 	}
 	up := time.Now()

@@ -1,3 +1,4 @@
+//test:lane test-docker
 package e2e
 
 import (

@@ -112,6 +112,8 @@ var endings = []ending{
 
 // A process sees the same mounts, signals and temporary files in a container, a sandbox and a VM, and its end has the
 // same status.
+//
+//test:lane e2e-heavy
 func TestRuntimesAgree(t *testing.T) {
 	t.Parallel()
 	for runtime, base := range map[string]*corev1.Pod{

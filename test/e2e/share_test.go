@@ -46,6 +46,8 @@ func TestWebhookRefusesManyVolumes(t *testing.T) {
 }
 
 // The clones of one namespace wait for a pod that is slow to end.
+//
+//test:lane e2e-storage
 func TestStorageWaitingClones(t *testing.T) {
 	s := newStorage(t)
 	flood, shop := s.volumeAdmin(t, namespace(t, kube)), s.volumeAdmin(t, namespace(t, kube))

@@ -121,6 +121,7 @@ func (u volumeUser) sample(claim *corev1.PersistentVolumeClaim) map[string]filet
 	return filetree.Describe(u.t, dir)
 }
 
+//test:lane e2e-storage
 func TestStorageCommand(t *testing.T) {
 	s := newStorage(t)
 	for name, test := range map[string]func(volumeUser){

@@ -142,6 +142,7 @@ func (d diskTest) restartContainer(p *corev1.Pod) {
 	await(d.t, kube, p, time.Minute, "restarted", func(p *corev1.Pod) bool { return restarted(1)(p) && ready(p) })
 }
 
+//test:lane e2e-storage
 func TestStorageDisks(t *testing.T) {
 	s := newStorage(t)
 	for name, test := range map[string]func(*testing.T){
@@ -279,6 +280,8 @@ func (s storage) testDiskInSandbox(t *testing.T) {
 
 // Three volumes are on a client that loses power. One is kept, one is deleted while the client is down, and one while
 // it is gone.
+//
+//test:lane e2e-storage
 func TestStorageDisksOfALostClient(t *testing.T) {
 	s := newStorage(t)
 	m := s.machine(t, "client-2")

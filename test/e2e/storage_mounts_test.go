@@ -81,6 +81,7 @@ func (c mountCase) awaitUnstaged(t *testing.T) {
 	})
 }
 
+//test:lane e2e-storage
 func TestStorageMounts(t *testing.T) {
 	s := newStorage(t)
 	for name, test := range map[string]func(mountCase, *testing.T){
@@ -251,6 +252,8 @@ func (c mountCase) testVM(t *testing.T) {
 }
 
 // Mounts outlive the agent and nomad-kubelet. After a reboot, a container waits until its volume is back.
+//
+//test:lane e2e-storage
 func TestStorageMountRecovery(t *testing.T) {
 	long(t)
 	c := newStorage(t).mountCase(t)
@@ -288,6 +291,8 @@ func (mountCase) killAgents(t *testing.T) {
 }
 
 // While the server hangs, the agent can restart, a waiting pod can be deleted, and a container does not restart.
+//
+//test:lane e2e-storage
 func TestStorageMountsOfHangingServer(t *testing.T) {
 	long(t)
 	c := newStorage(t).mountCase(t)

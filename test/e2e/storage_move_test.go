@@ -144,6 +144,8 @@ func (u volumeUser) repeat(args string) {
 }
 
 // TestStorageMoveKilled kills each part at each step. On a busy machine, the kill can come at a later step.
+//
+//test:lane e2e-storage
 func TestStorageMoveKilled(t *testing.T) {
 	s := newStorage(t)
 	u := s.volumeAdmin(t, namespace(t, kube))
@@ -210,6 +212,8 @@ func TestStorageMoveKilled(t *testing.T) {
 }
 
 // The target's disk is too small, and then runs full during the copy. At last, a drain has stopped the source's agent.
+//
+//test:lane e2e-storage
 func TestStorageMoveObstacles(t *testing.T) {
 	long(t)
 	s := newStorage(t)

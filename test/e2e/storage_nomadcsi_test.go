@@ -129,6 +129,7 @@ func (v nomadVolume) setPolicy(rules string) {
 	v.t.Cleanup(func() { set(deploynomad.Policy) })
 }
 
+//test:lane e2e-storage
 func TestStorageNomadCSI(t *testing.T) {
 	s := newStorage(t)
 	must(t, s.lab(t).StartNomadPlugin(t.Context()))
@@ -262,6 +263,8 @@ func (s storage) testNomadBadMounts(t *testing.T) {
 }
 
 // Nomad frees the volume of a stopped allocation on a lost client, where the pod still writes.
+//
+//test:lane e2e-storage
 func TestStorageNomadCSIOfALostClient(t *testing.T) {
 	long(t)
 	s := newStorage(t)
@@ -291,14 +294,13 @@ func TestStorageNomadCSIOfALostClient(t *testing.T) {
 }
 
 // The pod of an earlier release keeps running and restarting with its volume, and keeps it from other clients.
+//
+//test:lane upgrade-from
 func TestNomadCSIUpgrade(t *testing.T) {
-	released := os.Getenv("E2E_RELEASED")
-	if released == "" {
-		t.Skip("run make test-upgrade")
-	}
+	released := releasedProgram(t)
 	program, current := filepath.Join(t.TempDir(), "nomad-kubelet"), filepath.Join(binDir(), "nomad-kubelet")
 	must(t, os.Symlink(current, program))
-	s := storage{fleet{newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
+	s := storage{fleet{newTestCluster(t, func(o *devcluster.Options) {
 		o.Clients, o.NoDocker, o.NomadKubelet = 2, false, program
 		o.Configure = func(c *config.Config) { c.DiskPressure, c.WebhookAddress = config.DiskPressure{}, "" } // newer keys
 	})}}

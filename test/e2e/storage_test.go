@@ -14,6 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/storagelab"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -30,24 +31,29 @@ func long(t *testing.T) {
 // storage is the cluster that all tests with the name TestStorage* share. It has two clients.
 type storage struct{ fleet }
 
-// storageCluster is nil until a test needs it.
-var storageCluster *testCluster
+// These are nil until a test needs the cluster.
+var (
+	storageSlot    *testbed.Slot
+	storageCluster *testCluster
+)
 
 var startStorage = sync.OnceValue(func() (err error) {
-	storageCluster, err = startTestCluster(context.Background(), nextPorts(), storageOptions)
+	if storageSlot, err = testbed.Lease("e2e-storage"); err == nil {
+		storageCluster, err = startTestCluster(context.Background(), storageSlot, storageOptions)
+	}
 	return err
 })
 
 // stopStorage takes and returns the exit code of the tests.
 func stopStorage(code int) int {
-	if storageCluster == nil {
+	if storageSlot == nil {
 		return code
 	}
 	var err error
 	if storageLab != nil {
 		err = storageLab.Close()
 	}
-	if err := errors.Join(err, storageCluster.discard(code != 0)); err != nil {
+	if err := errors.Join(err, storageSlot.Release(code != 0)); err != nil {
 		return fail(err)
 	}
 	return code
@@ -56,7 +62,6 @@ func stopStorage(code int) int {
 func storageOptions(o *devcluster.Options) {
 	o.Clients, o.NoDocker, o.VMImage = 2, false, !*sharedCluster
 	o.Sandbox = fileExists(filepath.Join(binDir(), "runsc"))
-	o.CacheDir = fmt.Sprint(cacheDir(), "-", o.PortBase)
 	o.ExtraNomadHCL = "server {\n min_heartbeat_ttl = \"2s\"\n}"
 	o.Configure = func(c *config.Config) {
 		allowDiaries(c)

@@ -24,6 +24,8 @@ func (f fleet) drainFully(t *testing.T, client string, meanwhile func()) {
 
 // A drain moves a VM with its memory, and another one brings it back. Its next pod always exists already, and waits
 // although the claim is ReadWriteMany.
+//
+//test:lane e2e-storage
 func TestStorageVMMoves(t *testing.T) {
 	s := newStorage(t)
 	s.lab(t)
@@ -79,6 +81,8 @@ func TestStorageVMMoves(t *testing.T) {
 }
 
 // A drain frees a volume before it stops the agent, also if the pod uses up its grace period.
+//
+//test:lane e2e-storage
 func TestStorageWritersDrain(t *testing.T) {
 	long(t)
 	s := newStorage(t)

@@ -89,6 +89,8 @@ func (w writers) newLeader() {
 }
 
 // Pods that arrive together share one client, although they would be spread. One that cannot go there waits.
+//
+//test:lane e2e-storage
 func TestStorageWritersJoin(t *testing.T) {
 	s := newStorage(t)
 	lab, w := s.lab(t), s.writers(t)
@@ -120,6 +122,8 @@ func TestStorageWritersJoin(t *testing.T) {
 }
 
 // A client loses Nomad, but not the storage. Its volumes are free only when it is back.
+//
+//test:lane e2e-storage
 func TestStorageWritersLostClient(t *testing.T) {
 	s := newStorage(t)
 	s.lab(t)
@@ -167,6 +171,8 @@ func TestStorageWritersLostClient(t *testing.T) {
 }
 
 // An operator frees the volume of a client that will not return. Nomad's garbage collection does not.
+//
+//test:lane e2e-storage
 func TestStorageWritersGoneClient(t *testing.T) {
 	long(t)
 	for _, collected := range []bool{false, true} {
@@ -231,9 +237,11 @@ func runAsOperator(t *testing.T, command string) {
 }
 
 // With a Node for each client, a pod on another Node waits.
+//
+//test:lane e2e-storage
 func TestStorageWritersNodePerClient(t *testing.T) {
 	long(t)
-	f := clientNodes{fleet{newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
+	f := clientNodes{fleet{newTestCluster(t, func(o *devcluster.Options) {
 		storageOptions(o)
 		o.NodePerClient, o.VMImage, o.Sandbox = true, false, false
 	})}}

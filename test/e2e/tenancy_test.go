@@ -19,8 +19,10 @@ import (
 )
 
 // Two Kubernetes clusters on one Nomad do not change each other's jobs, or jobs that users have registered.
+//
+//test:lane e2e-quiet
 func TestTwoClustersOnOneNomad(t *testing.T) {
-	other := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
+	other := newTestCluster(t, func(o *devcluster.Options) {
 		o.NomadAddress, o.NomadTokenFile = cluster.NomadAddress(), cluster.ManagementTokenFile()
 	})
 	ns, otherNS := namespace(t, kube), namespace(t, other.kube)
@@ -76,9 +78,11 @@ func TestTwoClustersOnOneNomad(t *testing.T) {
 }
 
 // The Nomad policy and the roles in deploy/ allow all that pods require, and nothing else.
+//
+//test:lane e2e-clusters
 func TestAccessControl(t *testing.T) {
 	t.Parallel()
-	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
+	h := newTestCluster(t, func(o *devcluster.Options) {
 		o.PolicyHCL, o.NoDocker = deploynomad.Policy, false
 	})
 	ns := namespace(t, h.kube)

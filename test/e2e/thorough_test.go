@@ -83,6 +83,7 @@ func (r *thoroughRun) finish(t *testing.T, code int) map[string]report.Check {
 	return checks
 }
 
+//test:lane e2e-heavy
 func TestThorough(t *testing.T) {
 	t.Parallel()
 	checks := startThorough(t, image).finish(t, 0)
@@ -96,6 +97,8 @@ func TestThorough(t *testing.T) {
 }
 
 // The containers of this image get no SIGTERM. Only the probe for that fails.
+//
+//test:lane e2e-heavy
 func TestThoroughNamesFailure(t *testing.T) {
 	t.Parallel()
 	checks := startThorough(t, buildImage(t, "nke2e/thorough:killed", "root\nSTOPSIGNAL SIGKILL")).finish(t, 1)
@@ -111,6 +114,8 @@ func TestThoroughNamesFailure(t *testing.T) {
 }
 
 // After Ctrl-C, the command cleans up, and blames no probe.
+//
+//test:lane e2e-heavy
 func TestThoroughInterrupted(t *testing.T) {
 	t.Parallel()
 	r := startThorough(t, buildImage(t, "nke2e/thorough:interrupted", "root"))
@@ -131,6 +136,7 @@ func TestThoroughInterrupted(t *testing.T) {
 	}
 }
 
+//test:lane e2e-heavy
 func TestThoroughUnknownNode(t *testing.T) {
 	t.Parallel()
 	out, err := runNomadKubelet(t, "test", "--thorough", "--node=typo", "--kubeconfig="+cluster.KubeconfigFile())

@@ -19,9 +19,11 @@ import (
 
 // The virtual node makes kube-controller-manager remove the topology hints of a Service that has nothing to do with
 // Nomad. doctor names the Service, and its remedy brings the hints back.
+//
+//test:lane e2e-clusters
 func TestTopologyHints(t *testing.T) {
 	t.Parallel()
-	h := newTestCluster(t, nextPorts(), func(*devcluster.Options) {})
+	h := newTestCluster(t, func(*devcluster.Options) {})
 	ctx, ns := t.Context(), namespace(t, h.kube)
 	must(t, h.Stop(ctx, devcluster.NomadKubelet))
 	must(t, h.kube.CoreV1().Nodes().Delete(ctx, devcluster.VirtualNode, metav1.DeleteOptions{}))

@@ -22,7 +22,7 @@ import (
 // Nomad accepts the golden jobs of package translate (translate/live_test.go).
 func TestGoldenJobsOnNomad(t *testing.T) {
 	t.Parallel()
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-run", "^TestLive", "../../translate")
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-count=1", "-run", "^TestLive", "../../translate")
 	cmd.Env = nomadEnv(t)
 	out, err := cmd.CombinedOutput()
 	if err != nil || strings.Contains(string(out), "no tests to run") {

@@ -40,9 +40,6 @@ mkfs.ext4 -q -d root -L root made/disk
 // that takes minutes.
 func debianGuest(t *testing.T, name string) (disk, kernel, initrd string) {
 	t.Helper()
-	if os.Getenv("E2E_DEBIAN") == "" {
-		t.Skip("Debian takes minutes to boot without KVM: run make test-cloud-init")
-	}
 	must(t, devcluster.Require(t.Context(), []devcluster.Prerequisite{
 		devcluster.Program("mmdebstrap", "mmdebstrap"), devcluster.Program("mkfs.ext4", "e2fsprogs"),
 		devcluster.Program("ssh", "openssh-client"),
@@ -73,6 +70,8 @@ func debianGuest(t *testing.T, name string) (disk, kernel, initrd string) {
 // cloud-init in a Debian guest gets the host name, the SSH keys, the name servers, and the user-data from a Secret. The
 // pod is ready when cloud-init is done. Then the command of the container runs with its environment and volumes, and
 // its exit code is that of the container.
+//
+//test:lane test-cloud-init
 func TestVirtualMachineCloudInit(t *testing.T) {
 	ns := namespace(t, kube)
 	disk, kernel, initrd := debianGuest(t, ns)
@@ -156,6 +155,8 @@ func TestVirtualMachineCloudInit(t *testing.T) {
 }
 
 // This test runs the example with another SSH key, and with the Debian guest in place of the image on the internet.
+//
+//test:lane test-cloud-init
 func TestExampleVMCloudInit(t *testing.T) {
 	ns := namespace(t, kube)
 	disk, kernel, initrd := debianGuest(t, ns)

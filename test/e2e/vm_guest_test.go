@@ -69,6 +69,8 @@ func guestPod(p *corev1.Pod) {
 
 // A guest has the environment and the volumes of its container. It gets changes of ConfigMaps while it runs. Its
 // emptyDir volumes keep their files when the VM restarts, except those in memory.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineVolumes(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -181,6 +183,8 @@ func logConsoleOnFailure(t *testing.T, p *corev1.Pod) {
 
 // The command of the container runs in the guest and writes to the log. When it exits, the VM ends, and the container
 // has the exit code of the command.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineCommand(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

@@ -59,6 +59,8 @@ func inUse(t *testing.T, path string) bool {
 
 // A VM boots from an image that the client downloads and checks. A second pod uses the image in the client's cache. The
 // image stays locked while VMs use it.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineFromURL(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -149,6 +151,8 @@ func diskImage(t *testing.T, name string, files map[string][]byte) string {
 
 // A VM boots from a disk in a container image. The client's cache has only one copy of a disk, whatever image it is
 // from.
+//
+//test:lane e2e-heavy test-docker
 func TestVirtualMachineFromContainerImage(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -187,6 +191,8 @@ func TestVirtualMachineFromContainerImage(t *testing.T) {
 
 // A pod whose disk image has an error waits with the reasons and events of a failed image pull. The message names the
 // error.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineImageErrors(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

@@ -42,6 +42,8 @@ func awaitNoCgroup(t *testing.T, c cgroupof.Cgroup) {
 }
 
 // A busy guest with full memory keeps to a small CPU limit, and still resumes and suspends within a short time.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineLimits(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -95,6 +97,8 @@ func TestVirtualMachineLimits(t *testing.T) {
 }
 
 // A VM that the kernel kills for memory ends like a container.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineOOMKill(t *testing.T) {
 	t.Parallel()
 	p := create(t, kube, namespace(t, kube), vmPod("vm", cpuLimit("100m"), restart(corev1.RestartPolicyNever)))

@@ -91,6 +91,8 @@ func whoamiRequest(host string) string {
 
 // A guest with a tap device has the address of the pod. Others reach all its ports, and it sees their addresses. It
 // uses the name servers of the pod. Probes and port-forward work. All this also holds after a crash and after a reboot.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineTap(t *testing.T) {
 	t.Parallel()
 	createRuntimeClass(t, kube, q35Class)
@@ -105,7 +107,8 @@ func TestVirtualMachineTap(t *testing.T) {
 		c.Ports = nil
 		c.ReadinessProbe = &corev1.Probe{PeriodSeconds: 1, TimeoutSeconds: 5, ProbeHandler: corev1.ProbeHandler{
 			HTTPGet: &corev1.HTTPGetAction{Port: intstr.FromInt32(8080)}}}
-		c.LivenessProbe = &corev1.Probe{PeriodSeconds: 2, TimeoutSeconds: 5, FailureThreshold: int32(30 * *patience),
+		c.LivenessProbe = &corev1.Probe{PeriodSeconds: 2, TimeoutSeconds: 5,
+			FailureThreshold: int32(patient(time.Minute) / (2 * time.Second)),
 			ProbeHandler: corev1.ProbeHandler{
 				TCPSocket: &corev1.TCPSocketAction{Host: "127.0.0.1", Port: intstr.FromInt32(8080)}}}
 		p.Spec.DNSConfig = &corev1.PodDNSConfig{
@@ -210,11 +213,14 @@ func TestVirtualMachineTap(t *testing.T) {
 
 // gRPC probes and host ports reach a guest with a tap device. The guest forwards the probe to a server of this test,
 // which makes the pod ready and unready.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineTapGRPCProbe(t *testing.T) {
 	t.Parallel()
 	createRuntimeClass(t, kube, tapClass)
 	ns := namespace(t, kube)
-	const port, hostPort = 9000, 8191
+	const port = 9000
+	hostPort := int32(slot.Port(0))
 	address, health := healthServer(t)
 	serverHost, serverPort, _ := net.SplitHostPort(address)
 	p := create(t, kube, ns, vmPod("vm", func(p *corev1.Pod) {
@@ -273,6 +279,8 @@ func healthServer(t *testing.T) (address string, h *health.Server) {
 
 // An annotation selects the network of a VM. It can select user networking if the runtime allows a tap device, but not
 // the reverse.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineNetworkAnnotation(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

@@ -26,9 +26,11 @@ import (
 //
 // The first stop is a clean one, because Nomad saves the networks of its allocations only when it stops, or once a
 // minute (docs/troubleshooting.md, "Stop Nomad clients gracefully").
+//
+//test:lane e2e-clusters
 func TestVirtualMachineSurvivesClientRestart(t *testing.T) {
 	t.Parallel()
-	h := newTestCluster(t, nextPorts(), func(o *devcluster.Options) {
+	h := newTestCluster(t, func(o *devcluster.Options) {
 		o.VMImage = !*sharedCluster // otherwise, that cluster has installed it
 		o.NoDocker, o.CacheDir, o.SplitNomad = false, "", true
 		o.Configure = func(c *config.Config) { addTapRuntime(&c.VirtualNodes[0]) }

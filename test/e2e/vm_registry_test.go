@@ -39,6 +39,8 @@ import (
 
 // A VM boots from an HTTPS server. Until the client trusts the certificate of the server, the pod waits with that
 // error.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineFromHTTPS(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -68,6 +70,8 @@ func TestVirtualMachineFromHTTPS(t *testing.T) {
 }
 
 // A pod gets an image from a private registry only with its imagePullSecrets.
+//
+//test:lane e2e-heavy test-docker
 func TestPrivateRegistry(t *testing.T) {
 	t.Parallel()
 	t.Run("VM", func(t *testing.T) {

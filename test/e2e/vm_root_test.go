@@ -119,6 +119,8 @@ func checkConfined(t *testing.T, p *corev1.Pod) (user string) {
 
 // A root volume keeps the disk and the identity of a VM. It grows with its claim, and survives a full disk and another
 // image.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineRootVolume(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -159,6 +161,8 @@ func TestVirtualMachineRootVolume(t *testing.T) {
 
 // A resumed VM has its processes and disks, and the clock, address and token of the new pod. If its memory does not
 // fit, it boots with all that it has written.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineSuspend(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -222,6 +226,8 @@ func TestVirtualMachineSuspend(t *testing.T) {
 }
 
 // The example continues to count after it was scaled to zero.
+//
+//test:lane e2e-heavy
 func TestExampleVMSuspend(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

@@ -55,6 +55,8 @@ func vmPod(name string, opts ...option) *corev1.Pod {
 
 // A VM boots from a disk. Its console is the log of the container, and its server responds at the pod's address. When
 // the pod is deleted, the power button shuts the guest down within the grace period.
+//
+//test:lane e2e-heavy
 func TestVirtualMachine(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -93,6 +95,8 @@ func TestVirtualMachine(t *testing.T) {
 
 // A VM supports exec probes, exec, attach, hooks, and user-data from a Secret. A reboot in the guest is not a restart
 // of the container.
+//
+//test:lane e2e-heavy
 func TestVirtualMachinePodFeatures(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -207,6 +211,8 @@ func shutDownVM(t *testing.T, p *corev1.Pod) string {
 }
 
 // The container of a VM fails when the guest crashes, and succeeds when it powers off.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineExitCode(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -229,6 +235,8 @@ func TestVirtualMachineExitCode(t *testing.T) {
 }
 
 // If a VM cannot start, the message of the pod or an event names the error. When the pod is deleted, no job is left.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineErrors(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -316,6 +324,8 @@ func TestVirtualMachineErrors(t *testing.T) {
 }
 
 // If qemu exits with an error, the termination message of the container is that of qemu.
+//
+//test:lane e2e-heavy
 func TestVirtualMachineQemuError(t *testing.T) {
 	t.Parallel()
 	createRuntimeClass(t, kube, badAcceleratorClass)

@@ -33,11 +33,11 @@ plugin "qemu" {
 
 // A VM that an earlier release has suspended resumes. One that it has started keeps running, gets its files, and keeps
 // its root volume, also while only the client is upgraded. New VMs start with the Nomad settings of that release.
+//
+//test:lane upgrade-from
 func TestVirtualMachineUpgrade(t *testing.T) {
-	released := os.Getenv("E2E_RELEASED")
-	if released == "" {
-		t.Skip("run make test-upgrade")
-	}
+	needSuspendingRelease(t)
+	released := releasedProgram(t)
 	programs := t.TempDir()
 	install := func(from string, names ...string) {
 		t.Helper()
@@ -49,7 +49,7 @@ func TestVirtualMachineUpgrade(t *testing.T) {
 		}
 	}
 	install(filepath.Dir(released), "nomad-kubelet", "nomad-kubelet-agent", "nomad-kubelet-runtime")
-	h := newTestCluster(t, portBase()+900, func(o *devcluster.Options) {
+	h := newTestCluster(t, func(o *devcluster.Options) {
 		o.NoDocker, o.CacheDir, o.BinDir = false, "", programs+string(filepath.ListSeparator)+o.BinDir
 		o.ClientHCL = strings.Replace(deploynomad.Client, vmdefinition.CPUMeta, "#", 1)
 		o.ExtraNomadHCL += releasedAllowlist

@@ -22,6 +22,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // site is a cluster whose only Nomad client is the VM.
@@ -59,21 +60,13 @@ func newSite(t *testing.T) *site {
 		must(t, err)
 		s.manifest += "---\n" + string(manifest)
 	}
-	bin, logs := repository("bin"), repository(".dev/host-logs")
-	script, agentJob := repository("test/host/testdata/disk.sh"), repository("deploy/nomad/agent.nomad.hcl")
-	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+	t.Setenv("PATH", testbed.Bin+":"+os.Getenv("PATH"))
 	t.Chdir(t.TempDir())
-	// The cluster ends with the namespaces of the test, so its state is in memory. Only its logs stay.
-	const dir = "/run/cluster"
-	must(t, errors.Join(os.RemoveAll(logs), os.MkdirAll(logs, 0o755)))
 	run(t, "mount", "-t", "tmpfs", "run", "/run")
-	must(t, errors.Join(os.Mkdir(dir, 0o755), os.Symlink(logs, dir+"/logs")))
-
-	boot(t, bin, script, logs)
-	var err error
-	s.Cluster, err = devcluster.Up(t.Context(), devcluster.Options{
-		Dir: dir, BinDir: bin, Timeout: patience, NoDocker: true, NoTaints: true, Out: t.Output(),
-		PortBase:  4640, // Nomad gets its usual ports
+	slot := testbed.Reserve(t)
+	boot(t, slot)
+	c := slot.Up(t, devcluster.Options{
+		Timeout: patience, NoDocker: true, NoTaints: true, Out: t.Output(),
 		ClientHCL: "# This agent is only a server.",
 		ExtraNomadHCL: fmt.Sprintf(`
 			addresses { rpc = "0.0.0.0" }
@@ -85,11 +78,7 @@ func newSite(t *testing.T) *site {
 			access.NFSServers, access.NFSPaths = []string{vmAddress}, []string{vmAddress + ":" + nfsExport + "/open"}
 		},
 	})
-	must(t, err)
-	rest, err := s.RESTConfig()
-	must(t, err)
-	s.kube, err = kubernetes.NewForConfig(rest)
-	must(t, err)
+	s.Cluster, s.kube = c.Cluster, c.Kube
 	t.Setenv("KUBECONFIG", s.KubeconfigFile())
 	t.Setenv("NOMAD_ADDR", s.NomadAddress())
 	t.Setenv("NOMAD_TOKEN", run(t, "cat", s.ManagementTokenFile()))
@@ -106,7 +95,7 @@ func newSite(t *testing.T) *site {
 		t.Error("want a warning about inotify instances, and cgroup v2 with Docker's driver systemd")
 	}
 	run(t, "nomad", "namespace", "apply", agentapi.Namespace)
-	run(t, "nomad", "job", "run", "-detach", agentJob)
+	run(t, "nomad", "job", "run", "-detach", repository("deploy/nomad/agent.nomad.hcl"))
 	return s
 }
 

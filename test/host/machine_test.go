@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 const (
@@ -30,15 +32,10 @@ const (
 )
 
 // repository returns the absolute path of a file of the repository.
-func repository(file string) string {
-	path, err := filepath.Abs("../../" + file)
-	if err != nil {
-		panic(err)
-	}
-	return path
-}
+func repository(file string) string { return filepath.Join(testbed.Root, file) }
 
 func TestMain(m *testing.M) {
+	need.MachineForMain()
 	if os.Getenv(debianVariable) != "" {
 		os.Exit(m.Run())
 	}
@@ -99,12 +96,7 @@ func debian() (string, error) {
 	return archive, os.Rename(cmd.Dir+"/root.tar", archive)
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testbed.Must
 
 // try runs a program, and returns its standard output.
 func try(args ...string) (string, error) {
@@ -129,12 +121,7 @@ func run(t *testing.T, args ...string) string {
 func until(t *testing.T, what string, check func() error) {
 	t.Helper()
 	start := time.Now()
-	for err := check(); err != nil; err = check() {
-		if time.Since(start) > patience {
-			t.Fatalf("timed out waiting until %s: %v", what, err)
-		}
-		time.Sleep(2 * time.Second)
-	}
+	testbed.Eventually(t, patience, what, check)
 	t.Logf("after %.0f s, %s", time.Since(start).Seconds(), what)
 }
 
@@ -145,11 +132,14 @@ func onVM(script string) []string {
 		"root@" + vmAddress, "set -e; " + script}
 }
 
-// boot creates the VM in the current directory, and starts it. Its console and journal go into the directory logs.
-func boot(t *testing.T, bin, script, logs string) {
+// boot creates the VM in the current directory, and starts it. Its console and journal are logs of the cluster.
+func boot(t *testing.T, slot *testbed.Slot) {
+	logs := filepath.Join(slot.Dir(), "logs")
+	must(t, os.Mkdir(logs, 0o755))
 	busybox, err := devcluster.StaticBusybox()
 	must(t, err)
-	run(t, "sh", script, os.Getenv(debianVariable), bin, busybox)
+	run(t, "sh", repository("test/host/testdata/disk.sh"), os.Getenv(debianVariable), testbed.Bin, busybox,
+		fmt.Sprint(slot.Ports.NomadRPC))
 	run(t, "sh", "-ec", `ip link set lo up; ip tuntap add tap0 mode tap; ip link set tap0 up
 		ip address add `+ownAddress+`/24 dev tap0; ip route add `+podSubnet+` via `+vmAddress)
 	run(t, "qemu-system-x86_64", "-accel", "tcg,tb-size=1024", "-cpu", "qemu64", "-smp", "2", "-m", "3072",
@@ -157,14 +147,15 @@ func boot(t *testing.T, bin, script, logs string) {
 		"-append", "root=/dev/vda rw console=ttyS0 mitigations=off quiet",
 		"-drive", "file=disk.img,format=raw,if=virtio,cache=unsafe", "-device", "virtio-rng-pci",
 		"-netdev", "tap,id=n,ifname=tap0,script=no,downscript=no", "-device", "virtio-net-pci,netdev=n,romfile=",
-		"-serial", "file:"+logs+"/console.log")
+		"-serial", "file:"+logs+"/console.log", "-pidfile", "qemu.pid")
+	pid := run(t, "cat", "qemu.pid")
 	t.Cleanup(func() {
+		defer run(t, "sh", "-c", "kill -KILL "+pid)
 		if !t.Failed() {
 			return
 		}
 		journal, _ := try(onVM("journalctl; tail -n 200 /var/lib/nomad/alloc/*/alloc/logs/agent.stderr.*")...)
 		must(t, os.WriteFile(logs+"/journal.log", []byte(journal), 0o644))
-		t.Log("the logs are in", logs)
 	})
 }
 

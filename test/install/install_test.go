@@ -17,8 +17,10 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/emulation"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -39,7 +41,8 @@ func TestInstall(t *testing.T) {
 	state := nomadState + "; kubectl get nodes,clusterroles,clusterrolebindings,validatingadmissionpolicies -o name" +
 		"; kubectl get mutatingwebhookconfigurations -o name" +
 		"; kubectl -n nomad-kubelet get secrets,leases,pods -o name; tr -d ' \n' <" + s.DockerConfigFile() +
-		"; ls " + s.programDir + " " + s.NomadConfigDir(devcluster.Nomad) + " " + s.CNIConfigDir() + "; " + networkState
+		"; ls " + s.programDir + " " + s.NomadConfigDir(devcluster.Nomad) + " " + s.CNIConfigDir() + "; " +
+		s.networkState()
 	before := "^" + regexp.QuoteMeta(s.sh(t, state)) + "$"
 	// All commands must ignore a user's Deployment that looks like ours.
 	s.sh(t, `kubectl create deployment nomad-kubelet --image=none --replicas=0
@@ -83,6 +86,8 @@ func TestInstall(t *testing.T) {
 }
 
 // TestDemo runs the demo in an unpacked release, without Go and without the programs of the checkout.
+//
+//test:lane install-demo
 func TestDemo(t *testing.T) {
 	s := newRelease(t, "")
 	var path []string
@@ -92,23 +97,25 @@ func TestDemo(t *testing.T) {
 		}
 	}
 	t.Setenv("PATH", strings.Join(path, ":"))
-	t.Cleanup(func() { s.sh(t, "./nomad-kubelet dev down") })
-	out := s.sh(t, "./nomad-kubelet dev demo --port-base 27020")
+	slot := testbed.Reserve(t)
+	out := s.sh(t, fmt.Sprintf("./nomad-kubelet dev demo --dir %s --port-base %d", slot.Dir(), slot.PortBase))
 	if !strings.Contains(out, "Hello from Nomad") || !strings.Contains(out, "demo-vm is up") {
 		t.Errorf("the output lacks the greetings of the containers and the VM:\n%s", out)
 	}
 	if !strings.Contains(out, "hello-vm -- wget") {
 		t.Errorf("the demo has no Services:\n%s", out)
 	}
+	testbed.KeepEvidence(t)
+	s.sh(t, "./nomad-kubelet dev down --dir "+slot.Dir())
 }
 
 var from = flag.String("from", "", "Git revision for TestUpgradeFrom")
 
 // TestUpgradeFrom installs the release of an earlier commit, and upgrades it while pods run.
+//
+//test:lane upgrade-from
 func TestUpgradeFrom(t *testing.T) {
-	if *from == "" {
-		t.Skip("run make test-upgrade")
-	}
+	need.That(t, *from != "", "-from, as in make test-upgrade")
 	old := t.TempDir()
 	const export = `cd ../..; git archive "$1" | tar -xC "$0"; mkdir "$0/bin"; cp bin/helm bin/cyclonedx-gomod "$0/bin"`
 	must(t, exec.Command("sh", "-ec", export, old, *from).Run())
@@ -358,7 +365,7 @@ func (s *site) testUninstall(t *testing.T) {
 	s.sh(t, leftovers)
 	s.follow(t, "Uninstall")
 	s.expect(t, "! "+leftovers, "^$")
-	s.expect(t, fmt.Sprintf("ip link show master nkdev%d", portBase), "^$")
+	s.expect(t, "ip link show master "+s.slot.Bridge, "^$")
 }
 
 // testForcedUninstall uninstalls while pods run. It must clean the Kubernetes nodes, and keep foreign Consul services.

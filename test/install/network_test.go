@@ -23,14 +23,16 @@ import (
 )
 
 // networkState lists what the pod network adds to Consul and to both machines.
-const networkState = `consul kv get -recurse; consul acl policy list; consul acl token list; consul catalog nodes
-	for on in "" "ip netns exec ` + nodeNetns + `"; do
+func (s *site) networkState() string {
+	return `consul kv get -recurse; consul acl policy list; consul acl token list; consul catalog nodes
+	for on in "" "ip netns exec ` + s.slot.NodeNetns + `"; do
 		$on sh -c 'ip -br link; nft list tables; iptables-save' 2>&1 | grep -E 'nb0|nb1|nbr0|netbridge|kube-proxy' | sort
 	done`
+}
 
 // configurePodNetwork adds the pod network to values.yaml.
 func (s *site) configurePodNetwork(t *testing.T) {
-	image := s.pushKubeProxy(t)
+	image, host := s.pushKubeProxy(t), s.slot.Host.String()
 	fabric, agent := "{}", "{}"
 	if s.platform.NAT {
 		fabric = fmt.Sprintf("{relay: {node: on-prem, endpoint: %q}}", devcluster.RelayEndpoint)
@@ -63,7 +65,7 @@ func addToFabric(setting string) string { return "s|fabric: {|&" + setting + ", 
 
 func (s *site) testPodNetwork(t *testing.T) {
 	s.configurePodNetwork(t)
-	before := "^" + regexp.QuoteMeta(s.sh(t, "nomad namespace list;"+networkState)) + "$"
+	before := "^" + regexp.QuoteMeta(s.sh(t, "nomad namespace list;"+s.networkState())) + "$"
 	s.expect(t, "! CONSUL_HTTP_TOKEN= nomad-kubelet nomad-setup --apply", "set CONSUL_HTTP_TOKEN")
 	for change, want := range map[string]string{
 		addToFabric("burstCIDR: 10.244.0.0/17"):  "burstCIDR 10.244.0.0/17 and podSubnets.* overlap",
@@ -76,7 +78,7 @@ func (s *site) testPodNetwork(t *testing.T) {
 		s.expect(t, "sed '"+change+"' values.yaml >bad.yaml; ! nomad-kubelet nomad-setup -f bad.yaml --apply >/dev/null",
 			"^.*"+want+".*$")
 	}
-	s.expect(t, "nomad namespace list;"+networkState, before)
+	s.expect(t, "nomad namespace list;"+s.networkState(), before)
 
 	out := s.addPodNetwork(t)
 	for _, want := range []string{"10.244.0.0/16", "on-nomad calls Service", "in-cluster calls Service"} {

@@ -1,7 +1,6 @@
 package install
 
 import (
-	"flag"
 	"regexp"
 	"strings"
 	"syscall"
@@ -12,13 +11,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/emulation"
 )
 
-var platforms = flag.Bool("platforms", false, "run the tests of all platforms")
-
 // TestPlatforms follows docs/install.md on an emulation of each platform.
+//
+//test:lane test-clusters
 func TestPlatforms(t *testing.T) {
-	if !*platforms {
-		t.Skip("run make test-clusters")
-	}
 	release := newRelease(t, "")
 	for _, profile := range emulation.Profiles {
 		t.Run(profile.Name, func(t *testing.T) {

@@ -4,7 +4,6 @@ package install
 
 import (
 	"cmp"
-	"context"
 	"flag"
 	"fmt"
 	"io"
@@ -13,7 +12,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"runtime"
 	"strings"
@@ -28,15 +26,9 @@ import (
 	"github.com/vishvananda/netns"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/emulation"
-)
-
-const (
-	portBase = 27000
-	// host is the address of this machine in the network of the real node. It depends on portBase.
-	host = "172.29.168.1"
-	// nodeNetns is the network namespace of the real node.
-	nodeNetns = "nknode27000"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 var binDir = flag.String("bin", "bin", "directory of the repository with the programs of Kubernetes and Helm")
@@ -44,6 +36,7 @@ var binDir = flag.String("bin", "bin", "directory of the repository with the pro
 // site is a user's clusters and working directory.
 type site struct {
 	*devcluster.Cluster
+	slot     *testbed.Slot
 	root     string // the repository
 	dir      string // the unpacked release
 	certs    string
@@ -58,17 +51,12 @@ type site struct {
 	helmTemplate bool
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testbed.Must
 
 // newRelease unpacks a release of the source code in a directory. The default is this repository.
 func newRelease(t *testing.T, source string) *site {
-	root, err := filepath.Abs("../..")
-	must(t, err)
+	need.Machine(t)
+	root := testbed.Root
 	s := &site{root: root, dir: t.TempDir()}
 	t.Setenv("PATH", s.dir+":"+root+"/"+*binDir+":"+root+"/bin:"+os.Getenv("PATH"))
 	s.images = httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
@@ -84,14 +72,14 @@ func (s site) on(t *testing.T, profile emulation.Profile) *site {
 	s.sh(t, "rm -f values.yaml")
 	s.createCertificates(t)
 	s.start(t, profile)
-	go func() { _ = s.images.Config.Serve(listenOnNode(t, s.registry)) }()
+	go func() { _ = s.images.Config.Serve(s.listenOnNode(t, s.registry)) }()
 	return &s
 }
 
 // listenOnNode listens in the network of the real node. The calling goroutine stays in that network.
-func listenOnNode(t *testing.T, address string) net.Listener {
+func (s *site) listenOnNode(t *testing.T, address string) net.Listener {
 	runtime.LockOSThread()
-	ns, err := netns.GetFromName(nodeNetns)
+	ns, err := netns.GetFromName(s.slot.NodeNetns)
 	must(t, cmp.Or(err, netns.Set(ns), ns.Close()))
 	l, err := net.Listen("tcp", address)
 	must(t, err)
@@ -121,11 +109,17 @@ func (s *site) release(t *testing.T, source, version string) {
 }
 
 func (s *site) start(t *testing.T, profile emulation.Profile) {
-	dir, err := os.MkdirTemp("", "nkinstall")
-	must(t, err)
+	// The DaemonSet of netbridge creates these directories.
+	for _, dir := range []string{"/var/lib/netbridge", "/run/netbridge"} {
+		if _, err := os.Stat(dir); err != nil {
+			t.Cleanup(func() { must(t, os.RemoveAll(dir)) })
+		}
+	}
+	s.slot = testbed.Reserve(t)
+	host := s.slot.Host.String()
 	ca, cli := s.certs+"/nomad-agent-ca.pem", s.certs+"/global-cli-nomad"
 	opts := devcluster.Options{
-		Dir: dir, BinDir: s.root + "/" + *binDir + ":" + s.root + "/bin", PortBase: portBase, BindAddress: "0.0.0.0",
+		Dir: s.slot.Dir(), BinDir: s.root + "/" + *binDir + ":" + s.root + "/bin", BindAddress: "0.0.0.0",
 		NotInstalled: true, PodNetwork: true, VMImage: true,
 		ServerHCL: "server { enabled = true }", ClientHCL: "client { enabled = true }",
 		NomadTLS: &api.TLSConfig{CACert: ca, ClientCert: cli + ".pem", ClientKey: cli + "-key.pem"},
@@ -143,31 +137,9 @@ func (s *site) start(t *testing.T, profile emulation.Profile) {
 				verify_https_client    = true
 			}`, ca, s.certs+"/global-server-nomad"),
 	}
-	// The DaemonSet of netbridge creates these directories.
-	for _, dir := range []string{"/var/lib/netbridge", "/run/netbridge"} {
-		if _, err := os.Stat(dir); err != nil {
-			t.Cleanup(func() { must(t, os.RemoveAll(dir)) })
-		}
-	}
 	s.platform = emulation.Configure(t, profile, &opts)
-	must(t, devcluster.Prerequisites(t.Context(), opts, true, os.Stdout))
-	s.Cluster, err = devcluster.Up(t.Context(), opts)
-	if err == nil {
-		t.Cleanup(func() { s.removeNetwork(t) })
-	}
-	if s.Cluster != nil {
-		t.Cleanup(func() {
-			if t.Failed() {
-				out, _ := s.try("kubectl get pods -A -o wide; " + ownPods("logs --tail=30") + `
-					kubectl -n nomad-kubelet logs --tail=20 -l app.kubernetes.io/name=netbridge
-					tail ` + dir + "/nomad/alloc/*/alloc/logs/*.stderr.0")
-				t.Log(out)
-			}
-			must(t, s.Down(context.Background()))
-			must(t, os.RemoveAll(dir))
-		})
-	}
-	must(t, err)
+	s.Cluster = s.slot.Up(t, opts).Cluster
+	t.Cleanup(func() { s.removeNetwork(t) })
 	for name, value := range map[string]string{
 		"NOMAD_ADDR": fmt.Sprintf("https://%s:%d", host, s.Ports.NomadHTTP), "NOMAD_TLS_SERVER_NAME": "server.global.nomad",
 		"NOMAD_CACERT": ca, "NOMAD_CLIENT_CERT": cli + ".pem", "NOMAD_CLIENT_KEY": cli + "-key.pem",
@@ -192,7 +164,7 @@ func (s *site) routeToPods() string {
 	case s.platform.NoRouteToPods:
 		return "unreachable 10.244.0.0/16 metric 999"
 	}
-	return "10.244.0.0/16 via 172.29.168.2 metric 999"
+	return "10.244.0.0/16 via " + s.slot.Node.String() + " metric 999"
 }
 
 // ownPods returns a kubectl command for the pods of nomad-kubelet.
@@ -242,15 +214,7 @@ func (s *site) lacks(t *testing.T, script, text string) {
 // expect runs a script until it succeeds and its output matches a regular expression.
 func (s *site) expect(t *testing.T, script, want string) string {
 	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(time.Second) {
-		out, err := s.try(script)
-		if err == nil && regexp.MustCompile(want).MatchString(out) {
-			return out
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: got error %v, want %q:\n%s", script, err, want, out)
-		}
-	}
+	return testbed.Expect(t, 2*time.Minute, s.try, script, want)
 }
 
 // commands returns the commands in a section of docs/install.md.

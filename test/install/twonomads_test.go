@@ -1,7 +1,6 @@
 package install
 
 import (
-	"flag"
 	"fmt"
 	"os/exec"
 	"regexp"
@@ -12,12 +11,14 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/emulation"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // TestReleasesShareNoObject renders everything that the chart has for a site.
 func TestReleasesShareNoObject(t *testing.T) {
+	need.Programs(t, "../../bin/helm")
 	owners := map[string]string{}
 	for _, name := range []string{"", "east", "no"} {
 		out, err := exec.Command("../../bin/helm", "template", "../../deploy/kubernetes", "-n", "ns"+name,
@@ -57,21 +58,19 @@ func TestReleasesShareNoObject(t *testing.T) {
 	}
 }
 
-var twoNomads = flag.Bool("two-nomads", false, "run TestTwoNomads")
-
 // TestTwoNomads adds a second Nomad to an installation, as in docs/several-nomads.md, and loses it.
+//
+//test:lane test-two-nomads
 func TestTwoNomads(t *testing.T) {
-	if !*twoNomads {
-		t.Skip("run make test-two-nomads")
-	}
 	s := newRelease(t, "")
 	second := testbed.Up(t, devcluster.Options{
-		BinDir: s.root + "/bin", PortBase: 27040, Clients: 1, NoNomadKubelet: true,
+		Clients: 1, NoNomadKubelet: true,
 		ExtraNomadHCL: `addresses { http = "0.0.0.0" }`,
 	})
 	s = s.on(t, emulation.Profile{})
 	east := fmt.Sprintf("unset NOMAD_CACERT NOMAD_CLIENT_CERT NOMAD_CLIENT_KEY NOMAD_TLS_SERVER_NAME; "+
-		"export NOMAD_ADDR=http://%s:%d NOMAD_TOKEN=$(cat %s); ", host, second.Ports.NomadHTTP, second.ManagementTokenFile())
+		"export NOMAD_ADDR=http://%s:%d NOMAD_TOKEN=$(cat %s); ", s.slot.Host, second.Ports.NomadHTTP,
+		second.ManagementTokenFile())
 	const release = " -n nomad-kubelet-east -f east.yaml"
 	burst := func(file, after string) {
 		s.sh(t, "printf '    %s\\n' 'limits: {cpu: 2, memory: 4Gi, pods: 10}' 'unreachableAfter: 3s' "+

@@ -35,6 +35,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
+	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 const (
@@ -80,19 +81,15 @@ func newControlPlane(t *testing.T) *controlPlane {
 	// container.
 	allowForwarding(here)
 	here.Run("ip route add default via 192.168.101.254")
-	dir, err := os.MkdirTemp("", "nke2e")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	p := &controlPlane{testbed: &testbed{t: t, underlay: here, consul: consultest.Start(t, here, true)}, dir: dir,
-		policies: map[string]string{}, tokens: map[string]string{}}
+	slot := harness.Reserve(t)
+	p := &controlPlane{testbed: &testbed{t: t, underlay: here, consul: consultest.Start(t, here, true)},
+		dir: slot.Dir(), policies: map[string]string{}, tokens: map[string]string{}}
 	p.registry = registry.New(p.consul.Client, deployedFabric)
 	p.settings = fabric.Settings{ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")},
 		ServiceCIDR: netip.MustParsePrefix("10.96.0.0/16")}
 	p.settings.Complete()
 	p.setUp()
-	p.up()
+	p.up(slot)
 	return p
 }
 
@@ -108,10 +105,10 @@ func (p *controlPlane) setUp() {
 }
 
 // up starts Kubernetes and Nomad.
-func (p *controlPlane) up() {
+func (p *controlPlane) up(slot *harness.Slot) {
 	t := p.t
-	p.c, p.kube = startCluster(t, devcluster.Options{
-		Dir: p.dir, NoDocker: true, NoNomadKubelet: true, SplitNomad: true,
+	p.c, p.kube = startCluster(t, slot, devcluster.Options{
+		NoDocker: true, NoNomadKubelet: true, SplitNomad: true,
 		// Nomad must detect a lost client within seconds. The client is disconnected first if its allocations wait for
 		// it.
 		ExtraNomadHCL: fmt.Sprintf(`server {

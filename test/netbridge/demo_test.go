@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -17,11 +16,14 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
+	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // TestDemo tests the cluster of make demo NET=1. It has a node with a kubelet and containerd, kube-proxy on both nodes,
 // and CoreDNS. The example's pods must reach each other by the names of their Services. At the end, nothing must be
 // left in the machine's network.
+//
+//test:lane test-netbridge-short
 func TestDemo(t *testing.T) {
 	requireTools(t)
 	netlab.RequireRoot(t, "nomad", "dockerd", "containerd", "kube-apiserver", "kubelet", "nomad-kubelet", "kubectl",
@@ -111,18 +113,17 @@ func TestDemo(t *testing.T) {
 // startDemo starts the cluster of make demo NET=1. Its Nomad requires tokens.
 func startDemo(t *testing.T) (*devcluster.Cluster, *kubernetes.Clientset) {
 	t.Helper()
-	return startCluster(t, devcluster.Options{
+	return startCluster(t, harness.Reserve(t), devcluster.Options{
 		PodNetwork: true, Sandbox: true, Configure: exemptSecondNode,
-	}, devcluster.NomadKubelet, devcluster.Netbridge, devcluster.OnPremNetbridge, devcluster.Kubelet, devcluster.CoreDNS)
+	})
 }
 
 // tryKubectl returns the output of kubectl and ignores errors.
 func tryKubectl(c *devcluster.Cluster, args ...string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	out, _ := exec.CommandContext(ctx, "kubectl",
-		append([]string{"--kubeconfig", c.KubeconfigFile()}, args...)...).CombinedOutput()
-	return strings.TrimSpace(string(out))
+	out, _ := harness.Kubectl(ctx, c, "", args...)
+	return strings.TrimSpace(out)
 }
 
 // waitReadyPod waits until a Deployment has exactly one pod, and the pod is ready.

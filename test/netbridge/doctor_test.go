@@ -164,6 +164,8 @@ func TestDoctor(t *testing.T) {
 }
 
 // The agent does not touch a machine on which another overlay has its port. It continues when the port is free.
+//
+//test:lane test-netbridge-short
 func TestTakenPort(t *testing.T) {
 	b := newEmptyTestbed(t)
 	h := b.host("nomad/nom1", 1, 11)

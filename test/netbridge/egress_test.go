@@ -14,6 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
+	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -166,18 +167,19 @@ func TestEgressOfVM(t *testing.T) {
 	netlab.RequireRoot(t, "nomad", "dockerd", "containerd", "kube-apiserver", "kubelet", "nomad-kubelet", "kubectl",
 		"kube-proxy", "coredns", "consul", "netbridge", "unshare", "qemu-system-x86_64", "mkfs.fat", "mcopy", "syslinux")
 	if os.Getenv(machineEnv) == "" {
-		if err := devcluster.BuildVMImage(t.Context(), cacheDir(t)); err != nil {
+		if err := devcluster.BuildVMImage(t.Context(), harness.Cache); err != nil {
 			t.Fatal(err)
 		}
 		runInNamespace(t)
 		return
 	}
 	netlab.Current(t, "machine").Run("ip link set lo up")
-	c, _ := startCluster(t, devcluster.Options{PodNetwork: true, VMImage: true, Configure: func(c *config.Config) {
+	tap := func(c *config.Config) {
 		c.VirtualNodes[0].Runtimes = map[string]translate.Runtime{
 			"nomad-vm": {Driver: "qemu", Config: map[string]any{translate.ConfigNetwork: translate.VMNetworkTap}},
 		}
-	}}, devcluster.NomadKubelet, devcluster.Netbridge)
+	}
+	c, _ := startCluster(t, harness.Reserve(t), devcluster.Options{PodNetwork: true, VMImage: true, Configure: tap})
 	s := newEgressScene(t, c)
 	s.apply(fmt.Sprintf(`
 apiVersion: v1

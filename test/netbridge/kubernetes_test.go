@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -26,14 +25,13 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
+	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 const (
 	// machineEnv is set if this process runs in its own network namespace.
 	machineEnv = "NETBRIDGE_BED_MACHINE"
-	// defaultPortBase is the first port of the cluster. E2E_PORT_BASE overrides it.
-	defaultPortBase = 25000
 	// dnsAddress is the agent's DNS address for pods.
 	dnsAddress = "169.254.20.53"
 )
@@ -54,7 +52,7 @@ func TestPodsOfKubernetes(t *testing.T) {
 		"qemu-system-x86_64", "mkfs.fat", "mcopy", "syslinux")
 	if os.Getenv(machineEnv) == "" {
 		// The namespace has no connection to Debian's package mirrors.
-		if err := devcluster.BuildVMImage(t.Context(), cacheDir(t)); err != nil {
+		if err := devcluster.BuildVMImage(t.Context(), harness.Cache); err != nil {
 			t.Fatal(err)
 		}
 		runInNamespace(t)
@@ -69,13 +67,13 @@ func TestPodsOfKubernetes(t *testing.T) {
 	k8s.waitFor("address of the host", func(st agent.Status) bool { return st.Own.Host.IsValid() && len(st.Drift) == 0 })
 	far := k8s.pod()
 	names := nameServers(t, b, far)
-	token := t.TempDir() + "/token"
+	slot, token := harness.Reserve(t), t.TempDir()+"/token"
 	machine := b.machine(here, "nomad/machine", netip.MustParseAddr("192.168.101.1"), func(c map[string]any) {
 		c["node"] = map[string]any{"kind": "nomad", "endpoint": "192.168.101.1"}
-		c["nomad"] = map[string]any{"address": fmt.Sprintf("http://127.0.0.1:%d", portBase()+6), "tokenFile": token}
+		c["nomad"] = map[string]any{"address": fmt.Sprint("http://127.0.0.1:", slot.Ports.NomadHTTP), "tokenFile": token}
 		c["dns"] = map[string]any{"address": dnsAddress, "upstream": []string{k8s.ep.String() + ":53"}}
 	})
-	c, kube := startVirtualNode(t, machine)
+	c, kube := startVirtualNode(t, slot, machine)
 	if err := os.Symlink(c.ManagementTokenFile(), token); err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +144,8 @@ func runInNamespace(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command("unshare", "--net", self, "-test.run", "^"+t.Name()+"$", "-test.v", "-test.timeout", "8m")
+	cmd := exec.Command("unshare", "--net", self, "-test.run", "^"+t.Name()+"$", "-test.v", "-test.timeout",
+		harness.Patient(8*time.Minute).String(), harness.PatienceFlag())
 	cmd.Env = append(os.Environ(), machineEnv+"=1", "NETBRIDGE="+filepath.Dir(program))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	var out bytes.Buffer
@@ -159,9 +158,9 @@ func runInNamespace(t *testing.T) {
 }
 
 // startVirtualNode starts Kubernetes, Nomad and nomad-kubelet, whose pods join the machine's network.
-func startVirtualNode(t *testing.T, machine *host) (*devcluster.Cluster, *kubernetes.Clientset) {
+func startVirtualNode(t *testing.T, slot *harness.Slot, machine *host) (*devcluster.Cluster, *kubernetes.Clientset) {
 	t.Helper()
-	return startCluster(t, devcluster.Options{
+	return startCluster(t, slot, devcluster.Options{
 		VMImage: true,
 		ExtraNomadHCL: fmt.Sprintf("client {\n  network_interface = \"seg1\"\n  cni_path = \"%s:%s\"\n"+
 			"  cni_config_dir = %q\n}\n",
@@ -174,61 +173,15 @@ func startVirtualNode(t *testing.T, machine *host) (*devcluster.Cluster, *kubern
 				"nomad-vm": {Driver: "qemu", Config: map[string]any{translate.ConfigNetwork: translate.VMNetworkTap}},
 			}
 		},
-	}, devcluster.NomadKubelet, devcluster.Nomad)
-}
-
-// portBase returns the first port of a cluster.
-func portBase() int {
-	if n, err := strconv.Atoi(os.Getenv("E2E_PORT_BASE")); err == nil {
-		return n
-	}
-	return defaultPortBase
-}
-
-// startCluster starts a cluster with its own Docker. If the test fails, it logs the end of these components' logs.
-func startCluster(t *testing.T, o devcluster.Options, logs ...string) (*devcluster.Cluster, *kubernetes.Clientset) {
-	t.Helper()
-	kubelet, err := exec.LookPath("nomad-kubelet")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if o.BinDir, err = filepath.Abs(filepath.Dir(kubelet)); err != nil {
-		t.Fatal(err)
-	}
-	if o.Dir == "" {
-		if o.Dir, err = os.MkdirTemp("", "nke2e"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	o.PortBase, o.CacheDir, o.Out = portBase(), cacheDir(t), os.Stdout
-	c, err := devcluster.Up(t.Context(), o)
-	t.Cleanup(func() {
-		if c != nil {
-			for _, name := range logs {
-				if t.Failed() {
-					out, _ := os.ReadFile(c.LogFile(name))
-					lines := strings.Split(string(out), "\n")
-					t.Logf("%s:\n%s", name, strings.Join(lines[max(0, len(lines)-40):], "\n"))
-				}
-			}
-			if err := c.Down(context.Background()); err != nil {
-				t.Error(err)
-			}
-		}
-		_ = os.RemoveAll(o.Dir)
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	rest, err := c.RESTConfig()
-	if err != nil {
-		t.Fatal(err)
-	}
-	kube, err := kubernetes.NewForConfig(rest)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return c, kube
+}
+
+// startCluster starts a cluster that keeps its images for the next test.
+func startCluster(t *testing.T, slot *harness.Slot, o devcluster.Options) (*devcluster.Cluster, *kubernetes.Clientset) {
+	t.Helper()
+	o.CacheDir, o.Out = cacheDir(t), os.Stdout
+	c := slot.Up(t, o)
+	return c.Cluster, c.Kube
 }
 
 // createPod creates a pod with a web server that returns the client's address.
@@ -421,12 +374,5 @@ func callerOf(t *testing.T, at *pod, call func(port string)) string {
 
 func kubectl(t *testing.T, c *devcluster.Cluster, args ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	out, err := exec.CommandContext(ctx, "kubectl",
-		append([]string{"--kubeconfig", c.KubeconfigFile()}, args...)...).CombinedOutput()
-	if err != nil {
-		t.Errorf("kubectl %s: %v\n%s", strings.Join(args, " "), err, out)
-	}
-	return strings.TrimSpace(string(out))
+	return strings.TrimSpace(harness.MustKubectl(t, c, "", args...))
 }

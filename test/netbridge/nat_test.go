@@ -14,6 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
+	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // natBed has three Nomad clients behind two NATs, and three Kubernetes nodes. Only the relay is reachable, at an
@@ -33,6 +34,7 @@ const (
 	subnetNode // its pods are in the subnet of the machines
 )
 
+//test:lane test-netbridge-short
 func TestNAT(t *testing.T) {
 	b := newNATBed(t)
 	runSteps(t, b.testbed, b, []step[*natBed]{
@@ -218,8 +220,7 @@ func TestPoliciesThroughRelay(t *testing.T) {
 		return
 	}
 	here := netlab.Current(t, "machine")
-	c, _ := startCluster(t, devcluster.Options{PodNetwork: true, NAT: true, PodsInMachineSubnet: true},
-		devcluster.Netbridge, devcluster.OnPremNetbridge)
+	c, _ := startCluster(t, harness.Reserve(t), devcluster.Options{PodNetwork: true, NAT: true, PodsInMachineSubnet: true})
 	controller := exec.CommandContext(t.Context(), program, "controller", "--config=/dev/stdin")
 	controller.Stdin = strings.NewReader(fmt.Sprintf("{consul: {address: %q}, nomad: {disabled: true}, "+
 		"kubernetes: {kubeconfig: %q}}", c.ConsulAddress(), c.KubeconfigFile()))

@@ -32,6 +32,8 @@ import (
 )
 
 // TestNetbridge tests failures on one testbed, one after another. After each, the network must be as before.
+//
+//test:lane test-netbridge-short
 func TestNetbridge(t *testing.T) {
 	b := newTestbed(t)
 	runSteps(t, b, b, []step[*testbed]{

@@ -25,6 +25,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
+	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 const (
@@ -229,11 +230,7 @@ func (n *nomad) reload(t *testing.T) {
 // eventually polls until ok returns true. what describes the condition.
 func eventually(t *testing.T, what string, limit time.Duration, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(limit); !ok(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("no %s within %s", what, limit)
-		}
-	}
+	harness.Await(t, limit, "wait for the "+what, ok)
 }
 
 func ref[T any](v T) *T { return &v }

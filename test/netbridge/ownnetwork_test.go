@@ -19,6 +19,8 @@ import (
 )
 
 // Pods get the addresses of a client's Consul, gateway, neighbour, name server and Nomad server.
+//
+//test:lane test-netbridge-short
 func TestNetbridgeKeepsOwnNetwork(t *testing.T) {
 	const consul, nameServer, nomadServer, harmless = "192.168.101.1", "192.168.7.53", "192.168.7.46", "192.168.9.9"
 	needed := []string{consul, "192.168.102.1", "192.168.102.99", nameServer, nomadServer}

@@ -81,6 +81,8 @@ func ipv4(from, to, text string) []byte {
 }
 
 // TestSpoofing tries to send as somebody else.
+//
+//test:lane test-netbridge-short
 func TestSpoofing(t *testing.T) {
 	b := newTestbed(t)
 	runSteps(t, b, b, []step[*testbed]{
@@ -178,6 +180,8 @@ func otherNetwork(t *testing.T, _ *testbed, pods []*pod) {
 }
 
 // TestNodeTokens gives each machine its own Consul token, and lets one machine attack the others.
+//
+//test:lane test-netbridge-short
 func TestNodeTokens(t *testing.T) {
 	b := newTestbedIn(t, netlab.New(t, "underlay"), true)
 	b.settings.NodeTokens = true

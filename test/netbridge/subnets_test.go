@@ -23,6 +23,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
+	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // machineSubnet is the first network of a testbed's underlay.
@@ -87,16 +88,14 @@ func TestPodSubnets(t *testing.T) {
 func newSubnetBed(t *testing.T) *subnetBed {
 	p := &controlPlane{testbed: newTestbedIn(t, netlab.Current(t, "machine"), true),
 		policies: map[string]string{}, tokens: map[string]string{}}
-	var err error
-	if p.dir, err = os.MkdirTemp("", "nke2e"); err != nil {
-		t.Fatal(err)
-	}
+	slot := harness.Reserve(t)
+	p.dir = slot.Dir()
 	p.registry = registry.New(p.consul.Client, deployedFabric)
 	p.settings.ClusterCIDRs, p.settings.NodeTokens = nil, true
 	p.settings.PodSubnets = []netip.Prefix{machineSubnet, netip.MustParsePrefix("172.20.0.0/16")}
 	p.setUp()
-	p.c, p.kube = startCluster(t, devcluster.Options{
-		Dir: p.dir, NoNomad: true, NoDocker: true, NoNomadKubelet: true, BindAddress: "0.0.0.0",
+	p.c, p.kube = startCluster(t, slot, devcluster.Options{
+		NoNomad: true, NoDocker: true, NoNomadKubelet: true, BindAddress: "0.0.0.0",
 	})
 	p.kubectl("apply", "-f", manifest)
 	p.kubectl("delete", "-n", "kube-system", "daemonset/netbridge-agent", "deployment/netbridge-controller")

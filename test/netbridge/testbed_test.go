@@ -19,6 +19,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/consultest"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
@@ -42,6 +43,7 @@ func TestMain(m *testing.M) {
 	case filepath.Base(os.Args[0]) == timedPlugin:
 		os.Exit(runTimedPlugin())
 	default:
+		need.MachineForMain()
 		os.Exit(build(m))
 	}
 }

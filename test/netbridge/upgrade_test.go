@@ -5,17 +5,18 @@ import (
 	"os"
 	"testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
 // TestUpgrade replaces the agents of an older version one by one, while the fabric already has a new setting.
 // OLD_NETBRIDGE is the path of the old program.
+//
+//test:lane upgrade-from
 func TestUpgrade(t *testing.T) {
 	old, current := os.Getenv("OLD_NETBRIDGE"), program
-	if old == "" {
-		t.Skip("needs OLD_NETBRIDGE")
-	}
+	need.That(t, old != "", "OLD_NETBRIDGE, as in make test-upgrade")
 	for name, start := range map[string]func(*testing.T) *testbed{
 		fabric.BackendVXLAN: newTestbed, fabric.BackendWireGuard: newWireGuardTestbed,
 	} {

@@ -107,7 +107,7 @@ func (c *Cluster) ownJobs(client *api.Client) ([]*api.JobListStub, error) {
 // restarts Nomad first.
 func (c *Cluster) stopJobs(ctx context.Context) error {
 	if c.ownNomad() && !c.nomadRunning() {
-		if !exists(filepath.Join(c.nomadDir(), "client")) || len(c.allocations()) == 0 {
+		if !exists(filepath.Join(c.nomadDir(), "client")) || len(c.Allocations()) == 0 {
 			return nil
 		}
 		c.printf("  starting nomad to stop its jobs")
@@ -225,8 +225,8 @@ func (c *Cluster) awaitStopped(ctx context.Context, client *api.Client, jobs []*
 	})
 }
 
-// allocations returns the IDs of the allocations on the disk of the cluster's Nomad client.
-func (c *Cluster) allocations() []string {
+// Allocations returns the IDs of the allocations on the disk of the cluster's Nomad client.
+func (c *Cluster) Allocations() []string {
 	entries, err := os.ReadDir(filepath.Join(c.nomadDir(), "alloc"))
 	if err != nil {
 		return nil
@@ -242,7 +242,7 @@ func (c *Cluster) allocations() []string {
 
 // clearFiles deletes the files that the cluster created, both in the state directory and elsewhere on the machine.
 func (c *Cluster) clearFiles() error {
-	for _, id := range c.allocations() {
+	for _, id := range c.Allocations() {
 		podfs.Delete(podfiles.Dir(id))
 	}
 	if c.opts.VMImage && len(otherClusters(c.opts.Dir)) == 0 {

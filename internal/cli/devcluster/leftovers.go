@@ -150,7 +150,7 @@ func (c *Cluster) removeContainers(ctx context.Context) error {
 // cluster's VMs.
 func (c *Cluster) clearMounts() error {
 	dirs := []string{c.opts.Dir, c.opts.CacheDir, c.opts.shortDir()}
-	allocs := c.allocations()
+	allocs := c.Allocations()
 	n, err := unmount(func(path string) bool {
 		netns := filepath.Dir(path) == "/run/netns" || filepath.Dir(path) == "/var/run/netns"
 		return netns && slices.Contains(allocs, filepath.Base(path)) ||

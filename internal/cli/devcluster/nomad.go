@@ -149,7 +149,7 @@ func (c *Cluster) bridge() string { return fmt.Sprintf("nkdev%d", c.opts.PortBas
 // slot returns a number from 0 to 63 that depends on PortBase. The cluster derives its subnets and Nomad's dynamic
 // ports from this number, so that several clusters can run on one machine.
 func (c *Cluster) slot() int {
-	return ((c.opts.PortBase-DefaultPortBase)/20%64 + 64) % 64
+	return ((c.opts.PortBase-DefaultPortBase)/PortCount%Slots + Slots) % Slots
 }
 
 // podSubnet returns the subnet of the pods' bridge.

@@ -28,6 +28,8 @@ type Options struct {
 	// CacheDir keeps container images and the VM disk, so that the next start is fast. Two running clusters cannot
 	// share it. The default is the subdirectory "cache" of Dir.
 	CacheDir string `json:"cacheDir,omitempty"`
+	// VMCacheDir replaces CacheDir for the VM disk. Running clusters can share it.
+	VMCacheDir string `json:"vmCacheDir,omitempty"`
 	// BinDir is a directory with the programs of the components, or a list like PATH. It takes precedence over PATH.
 	BinDir string `json:"binDir,omitempty"`
 	// PortBase is the first of the 20 consecutive loopback ports that the cluster uses.
@@ -181,6 +183,7 @@ func (o *Options) complete() error {
 	if o.CacheDir == "" {
 		o.CacheDir = filepath.Join(o.Dir, "cache")
 	}
+	config.SetDefault(&o.VMCacheDir, o.CacheDir)
 	if o.PortBase == 0 {
 		o.PortBase = DefaultPortBase
 	}

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
 )
 
 // The files of the demo VM. They exist while a cluster with [Options.VMImage] is running. The disk image can boot by
@@ -43,6 +45,14 @@ func vmCache(dir string) string { return filepath.Join(dir, "vm-"+vmVersion()) }
 // BuildVMImage builds the VM's files, unless they are in the cache. It downloads Debian
 // packages.
 func BuildVMImage(ctx context.Context, cache string) error {
+	if err := os.MkdirAll(cache, 0o755); err != nil {
+		return err
+	}
+	lock, err := filelock.Exclusive(ctx, filepath.Join(cache, "vm.lock"))
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
 	if exists(vmCache(cache)) {
 		return nil
 	}
@@ -55,14 +65,14 @@ func BuildVMImage(ctx context.Context, cache string) error {
 // installVMImage copies the VM's files to [VMImageDir].
 func (c *Cluster) installVMImage(ctx context.Context) error {
 	return c.step("VM image", func() (string, error) {
-		if err := BuildVMImage(ctx, c.opts.CacheDir); err != nil {
+		if err := BuildVMImage(ctx, c.opts.VMCacheDir); err != nil {
 			return "", err
 		}
 		if err := os.MkdirAll(VMImageDir, 0o755); err != nil {
 			return "", err
 		}
 		for at, name := range vmImageFiles {
-			if err := copyFile(filepath.Join(vmCache(c.opts.CacheDir), name), at, 0o644); err != nil {
+			if err := copyFile(filepath.Join(vmCache(c.opts.VMCacheDir), name), at, 0o644); err != nil {
 				return "", err
 			}
 		}

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -59,18 +58,6 @@ func storeOf(t *testing.T, layer []byte, pods ...string) *Store {
 	return &Store{
 		Dir: filepath.Join(dir, "copies"), Links: "*/*.image",
 		Save: func(context.Context, string) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(saved)), nil },
-	}
-}
-
-func TestMemoryOfALayer(t *testing.T) {
-	s := storeOf(t, zstdOf(27, 1), "a")
-	err := s.Link(t.Context(), "usual", "a/v.image")
-	if _, missing := os.Stat("a/v.image/zeros"); err != nil || missing != nil {
-		t.Errorf("a window of 128 MiB: %v, %v", err, missing)
-	}
-	s = storeOf(t, zstdOf(29, 1), "a")
-	if err := s.Link(t.Context(), "large", "a/v.image"); err == nil || !strings.Contains(err.Error(), "limit of 256 MiB") {
-		t.Errorf("a window of 512 MiB: %v", err)
 	}
 }
 

@@ -24,7 +24,7 @@ var (
 )
 
 func BenchmarkAutoscale(b *testing.B) {
-	l, report := scalelab.Up(b, devcluster.Options{PortBase: 23380}), figures.New(*strict)
+	l, report := scalelab.Up(b, devcluster.Options{}), figures.New(*strict)
 	l.Empty()
 	slowest := func(figure string, rounds int, goal time.Duration, measure func() time.Duration) {
 		var times []time.Duration

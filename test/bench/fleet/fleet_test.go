@@ -4,7 +4,6 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,6 +22,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/figures"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/service"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -43,38 +43,16 @@ type fleet struct {
 	report *figures.Report
 }
 
-func must(b *testing.B, err error) {
-	b.Helper()
-	if err != nil {
-		b.Fatal(err)
-	}
-}
+var must = testbed.Must
 
 func await(b *testing.B, what string, done func() bool) {
 	b.Helper()
-	check := func(context.Context) (bool, error) { return done(), nil }
-	if wait.PollUntilContextTimeout(b.Context(), 100*time.Millisecond, 4*time.Minute, true, check) != nil {
-		b.Fatal("timed out waiting until " + what)
-	}
+	testbed.Await(b, 4*time.Minute, what, done)
 }
 
 func BenchmarkFleet(b *testing.B) {
-	dir, err := os.MkdirTemp("", "nkbench")
-	must(b, err)
-	c, err := devcluster.Up(b.Context(), devcluster.Options{
-		Dir: dir, BinDir: "../../../bin", PortBase: 23040, Clients: 3, NoTaints: true,
-	})
-	if c != nil {
-		b.Cleanup(func() { must(b, c.Down(context.Background())); must(b, os.RemoveAll(dir)) })
-	}
-	must(b, err)
-	f := fleet{Cluster: c, report: figures.New(*strict)}
-	config, err := c.RESTConfig()
-	must(b, err)
-	config.QPS = -1
-	f.kube = kubernetes.NewForConfigOrDie(config)
-	f.nomad, err = c.NomadClient()
-	must(b, err)
+	c := testbed.Up(b, devcluster.Options{Clients: 3, NoTaints: true})
+	f := fleet{c.Cluster, c.Kube, c.Nomad, figures.New(*strict)}
 	f.lose(b, c.Machines()[1], 3)
 	f.drain(b, c.Machines()[0], 20)
 	must(b, f.report.Write(*output))

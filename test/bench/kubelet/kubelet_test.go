@@ -39,8 +39,8 @@ type bench struct {
 
 func BenchmarkKubelet(b *testing.B) {
 	c := bench{report: figures.New(*strict), Cluster: testbed.Up(b, devcluster.Options{
-		PortBase: 23120, PodNetwork: true,
-		Configure: func(c *config.Config) { c.VirtualNodes = append(c.VirtualNodes, config.VirtualNode{Name: bridged}) },
+		PodNetwork: true,
+		Configure:  func(c *config.Config) { c.VirtualNodes = append(c.VirtualNodes, config.VirtualNode{Name: bridged}) },
 	})}
 	pods := map[string]*corev1.Pod{}
 	for _, node := range []string{devcluster.OnPremNode, devcluster.VirtualNode, bridged} {

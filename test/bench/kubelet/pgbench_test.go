@@ -3,8 +3,6 @@ package kubelet
 import (
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -22,14 +20,14 @@ func BenchmarkPgbench(b *testing.B) {
 	const goal = 0.95
 	archive := debianimage.Patroni.Archive(b, "../../..")
 	volume := b.TempDir() // on the file system of the cluster's directory, which has the claims on Nomad
-	c := bench{report: figures.New(*strict), Cluster: testbed.Up(b, devcluster.Options{PortBase: 23120, PodNetwork: true})}
+	c := bench{report: figures.New(*strict), Cluster: testbed.Up(b, devcluster.Options{PodNetwork: true})}
 	c.Must(c.LoadImages(b.Context(), archive))
 	c.apply("testdata/local-volume.yaml", "NODE", devcluster.OnPremNode, "DIRECTORY", volume)
 	nodes := []string{devcluster.VirtualNode, devcluster.OnPremNode}
 	for _, node := range nodes {
 		c.apply("testdata/postgresql.yaml", "NODE", node)
-		c.kubectl("", "wait", "--for=condition=Ready", "--timeout=2m", "pod/"+node)
-		c.kubectl("", "exec", node, "--", "pgbench", "--initialize", "--scale=4")
+		c.Kubectl("", "wait", "--for=condition=Ready", "--timeout=2m", "pod/"+node)
+		c.Kubectl("", "exec", node, "--", "pgbench", "--initialize", "--scale=4")
 		c.pgbench(node) // warms the caches
 	}
 	// The speed of a disk drifts, so each round is short, has its own ratio, and reverses the order.
@@ -54,7 +52,7 @@ func BenchmarkPgbench(b *testing.B) {
 
 // pgbench returns the transactions per second of one round in a pod.
 func (c bench) pgbench(pod string) float64 {
-	out := c.kubectl("", "exec", pod, "--", "pgbench", "--client=4", "--time=2")
+	out := c.Kubectl("", "exec", pod, "--", "pgbench", "--client=4", "--time=2")
 	match := regexp.MustCompile(`tps = ([\d.]+)`).FindStringSubmatch(out)
 	if match == nil {
 		c.TB.Fatalf("pgbench has printed no rate:\n%s", out)
@@ -68,15 +66,5 @@ func (c bench) pgbench(pod string) float64 {
 func (c bench) apply(file string, oldNew ...string) {
 	text, err := os.ReadFile(file)
 	c.Must(err)
-	c.kubectl(strings.NewReplacer(oldNew...).Replace(string(text)), "apply", "-f-")
-}
-
-func (c bench) kubectl(in string, args ...string) string {
-	cmd := exec.CommandContext(c.TB.Context(), filepath.Join(testbed.Bin, "kubectl"), args...)
-	cmd.Env, cmd.Stdin = append(os.Environ(), "KUBECONFIG="+c.KubeconfigFile()), strings.NewReader(in)
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		c.TB.Fatalf("%s: %v\n%s", cmd, err, out)
-	}
-	return string(out)
+	c.Kubectl(strings.NewReplacer(oldNew...).Replace(string(text)), "apply", "-f-")
 }

@@ -20,7 +20,7 @@ import (
 // BenchmarkSharedClaim times the first pod of a node with a bound claim, so each start includes the mount.
 func BenchmarkSharedClaim(b *testing.B) {
 	c := bench{report: figures.New(*strict), Cluster: testbed.Up(b, devcluster.Options{
-		PortBase: 23120, PodNetwork: true,
+		PodNetwork: true,
 		Configure: func(c *config.Config) {
 			c.VirtualNodes = append(c.VirtualNodes, config.VirtualNode{Name: bridged})
 			storagelab.Allow(c)

@@ -19,7 +19,7 @@ import (
 // BenchmarkWebhook creates pods in turns in namespaces with and without the label. No scheduler takes them. Without the
 // pod network, the webhook also reads the NetworkPolicies and Services.
 func BenchmarkWebhook(b *testing.B) {
-	c := testbed.Up(b, devcluster.Options{PortBase: 23120, NoDocker: true, Configure: func(c *config.Config) {
+	c := testbed.Up(b, devcluster.Options{NoDocker: true, Configure: func(c *config.Config) {
 		// The test of KVM can fill a core for the first 20 seconds.
 		c.VirtualNodes[0].Runtimes = map[string]translate.Runtime{
 			"nomad-vm": {Driver: translate.DriverQemu, Config: map[string]any{"accelerator": "tcg"}},

@@ -1,7 +1,6 @@
 package move
 
 import (
-	"context"
 	"crypto/rand"
 	"flag"
 	"fmt"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/figures"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 var (
@@ -37,9 +37,8 @@ type bench struct {
 }
 
 func (b bench) must(err error) {
-	if b.Helper(); err != nil {
-		b.Fatal(err)
-	}
+	b.Helper()
+	testbed.Must(b, err)
 }
 
 func (b bench) run(stdin, line string) string {
@@ -55,13 +54,7 @@ func (b bench) run(stdin, line string) string {
 
 func BenchmarkMove(tb *testing.B) {
 	b := bench{B: tb, report: figures.New(*strict)}
-	dir, err := os.MkdirTemp("", "nkbench")
-	b.must(err)
-	b.cluster, err = devcluster.Up(b.Context(), devcluster.Options{Dir: dir, BinDir: bin, PortBase: 23040, Clients: 2})
-	if b.cluster != nil {
-		b.Cleanup(func() { b.must(b.cluster.Down(context.Background())); b.must(devcluster.RemoveAll(dir)) })
-	}
-	b.must(err)
+	b.cluster = testbed.Up(tb, devcluster.Options{Clients: 2}).Cluster
 	b.Setenv("KUBECONFIG", b.cluster.KubeconfigFile())
 	for _, c := range []struct {
 		name, claim string

@@ -11,7 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/figures"
+	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 var (
@@ -28,7 +30,7 @@ var (
 const insideEnv = "BENCH_NETWORK_INSIDE"
 
 // bin is the absolute path of the repository's bin directory.
-var bin string
+var bin = harness.Bin
 
 var report *figures.Report
 
@@ -37,6 +39,7 @@ func TestMain(m *testing.M) {
 	if flag.Lookup("test.bench").Value.String() == "" {
 		os.Exit(m.Run())
 	}
+	need.MachineForMain()
 	code, err := run(m)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "bench-network:", err)
@@ -46,9 +49,6 @@ func TestMain(m *testing.M) {
 }
 
 func run(m *testing.M) (code int, err error) {
-	if bin, err = filepath.Abs("../../../bin"); err != nil {
-		return 0, err
-	}
 	if os.Geteuid() != 0 {
 		return 0, errors.New("needs root for network namespaces")
 	}
@@ -90,12 +90,7 @@ func requirePrograms(b *testing.B, programs ...string) {
 	}
 }
 
-func must(b *testing.B, err error) {
-	b.Helper()
-	if err != nil {
-		b.Fatal(err)
-	}
-}
+var must = harness.Must
 
 // await polls until ok returns true. The benchmark waits for other processes, which cannot notify it.
 func await(b *testing.B, what string, limit time.Duration, ok func() bool) {

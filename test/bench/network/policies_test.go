@@ -2,11 +2,9 @@ package network
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"syscall"
 	"testing"
@@ -23,6 +21,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
+	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // BenchmarkPolicies compares a pod that NetworkPolicies select with one that none selects, on the same Nomad client.
@@ -89,20 +88,8 @@ func cpuSeconds(b *testing.B, pid int) float64 {
 
 func startPodNetwork(b *testing.B) (*devcluster.Cluster, *kubernetes.Clientset) {
 	netlab.Current(b, "machine").Run("ip link set lo up")
-	dir, err := os.MkdirTemp("", "nkbench")
-	must(b, err)
-	c, err := devcluster.Up(b.Context(), devcluster.Options{Dir: dir, BinDir: bin, PortBase: portBase, PodNetwork: true})
-	if c != nil {
-		b.Cleanup(func() {
-			must(b, c.Down(context.Background()))
-			must(b, os.RemoveAll(dir))
-		})
-	}
-	must(b, err)
-	conf, err := c.RESTConfig()
-	must(b, err)
-	conf.QPS = -1
-	return c, kubernetes.NewForConfigOrDie(conf)
+	c := harness.Up(b, devcluster.Options{PodNetwork: true})
+	return c.Cluster, c.Kube
 }
 
 // realPod starts a pod on Nomad with the label NAME=0, and accepts connections on its port 80.

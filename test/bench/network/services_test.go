@@ -1,7 +1,6 @@
 package network
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -24,10 +23,8 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/figures"
+	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
-
-// portBase is the first port of the control plane. The namespace has no other users of ports.
-const portBase = 23000
 
 // services has Services that all lead to one pod.
 type services struct {
@@ -71,33 +68,12 @@ func BenchmarkServices(b *testing.B) {
 // controlPlane starts the Kubernetes control plane, and kube-proxy on this machine.
 func controlPlane(b *testing.B, here *host) *kubernetes.Clientset {
 	b.Helper()
-	dir, err := os.MkdirTemp("", "nkbench")
-	must(b, err)
-	stop := func() {
-		if c, err := devcluster.Open(dir); err == nil {
-			err = c.Down(context.Background())
-			if err != nil {
-				fmt.Fprintln(os.Stderr, "stop the control plane:", err)
-			}
-		}
-		_ = os.RemoveAll(dir)
-	}
-	b.Cleanup(stop)
-	c, err := devcluster.Up(b.Context(), devcluster.Options{Dir: dir, BinDir: bin, PortBase: portBase, NoDocker: true,
-		NoNomad: true, NoNomadKubelet: true, Out: os.Stdout})
-	must(b, err)
-	cfg, err := c.RESTConfig()
-	must(b, err)
-	cfg.QPS, cfg.Burst = 5000, 5000
-	cfg.ContentType = "application/vnd.kubernetes.protobuf"
-	kube, err := kubernetes.NewForConfig(cfg)
-	must(b, err)
+	c := harness.Up(b, devcluster.Options{NoDocker: true, NoNomad: true, NoNomadKubelet: true, Out: os.Stdout})
 	log, err := os.Create(filepath.Join(here.dir, "kube-proxy.log"))
 	must(b, err)
 	cmd := exec.Command(filepath.Join(bin, "kube-proxy"), "--kubeconfig="+c.KubeconfigFile(), "--hostname-override=bench",
 		"--proxy-mode=nftables",
-		fmt.Sprintf("--healthz-bind-address=127.0.0.1:%d", portBase+18),
-		fmt.Sprintf("--metrics-bind-address=127.0.0.1:%d", portBase+17),
+		"--healthz-bind-address="+c.Slot.Address(0), "--metrics-bind-address="+c.Slot.Address(1),
 		// The size of the kernel's connection table cannot be set in this namespace.
 		"--conntrack-max-per-core=0", "--conntrack-min=0", "--conntrack-tcp-timeout-established=0",
 		"--conntrack-tcp-timeout-close-wait=0")
@@ -112,7 +88,7 @@ func controlPlane(b *testing.B, here *host) *kubernetes.Clientset {
 		}
 		_ = log.Close()
 	})
-	return kube
+	return c.Kube
 }
 
 // listen accepts connections in the server pod, and closes them.

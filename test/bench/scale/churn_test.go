@@ -23,7 +23,7 @@ var (
 // BenchmarkChurn replaces 100 pods, one after the other. Each fifth pod has a Nomad Variable.
 func BenchmarkChurn(b *testing.B) {
 	const size, samples = 100, 6
-	f, report := newFleet(b, 23140, 7), figures.New(*strict)
+	f, report := newFleet(b, 7), figures.New(*strict)
 	name := metav1.ObjectMeta{Name: firstLayout}
 	_, err := f.Kube.NodeV1().RuntimeClasses().Create(b.Context(),
 		&nodev1.RuntimeClass{ObjectMeta: name, Handler: firstLayout}, metav1.CreateOptions{})

@@ -44,22 +44,26 @@ type fleet struct {
 	holdList atomic.Pointer[chan struct{}]
 }
 
-func newFleet(tb testing.TB, ports, clients int) *fleet {
-	f := &fleet{clients: clients, health: fmt.Sprint("127.0.0.1:", ports+19)}
-	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: fmt.Sprint("127.0.0.1:", ports+6)})
+func newFleet(tb testing.TB, clients int) *fleet {
+	running, stop := context.WithCancel(context.Background())
+	tb.Cleanup(stop) // after the cluster, which waits for its allocations
+	proxy := httptest.NewUnstartedServer(nil)
+	tb.Cleanup(proxy.Close)
+	slot := testbed.Reserve(tb)
+	f := &fleet{clients: clients, health: slot.Address(0)}
+	nomad := &url.URL{Scheme: "http", Host: fmt.Sprint("127.0.0.1:", slot.Ports.NomadHTTP)}
+	forward := httputil.NewSingleHostReverseProxy(nomad)
 	forward.Transport, forward.ErrorLog = &http.Transport{MaxIdleConnsPerHost: 64}, log.New(io.Discard, "", 0)
-	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	proxy.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		f.nomadRequests.Add(1)
 		if hold := f.holdList.Load(); hold != nil && r.URL.Path == "/v1/allocations" {
 			<-*hold
 		}
 		forward.ServeHTTP(w, r)
-	}))
-	tb.Cleanup(proxy.Close)
-	running, stop := context.WithCancel(context.Background())
-	tb.Cleanup(stop) // after the cluster, which waits for its allocations
-	f.Cluster = testbed.Up(tb, devcluster.Options{
-		PortBase: ports, NoDocker: true, NoTaints: true, NodePerClient: true, NoNomadKubelet: true,
+	})
+	proxy.Start()
+	f.Cluster = slot.Up(tb, devcluster.Options{
+		NoDocker: true, NoTaints: true, NodePerClient: true, NoNomadKubelet: true,
 		Configure: func(c *config.Config) {
 			c.HealthAddress, c.Nomad.Address, c.LeaderElection = f.health, proxy.URL, config.LeaderElection{}
 			vn := &c.VirtualNodes[0]

@@ -15,7 +15,7 @@ import (
 
 // A new leader makes no request for each pod, and shows its progress.
 func TestNewLeader(t *testing.T) {
-	f := newFleet(t, 23100, 3)
+	f := newFleet(t, 3)
 	f.grow(4)
 	few := f.newLeader()
 	f.grow(510) // more than one page of a list

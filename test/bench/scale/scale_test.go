@@ -35,7 +35,7 @@ func (f *fleet) megabytes(component string) int { return f.stat(component).Resid
 
 func BenchmarkScale(b *testing.B) {
 	const base = 50
-	f, report := newFleet(b, 23060, *clients), figures.New(*strict)
+	f, report := newFleet(b, *clients), figures.New(*strict)
 	f.grow(base)
 	few := f.newLeader()
 	f.grow(2 * base)

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Usage: disk.sh ROOT.TAR BIN BUSYBOX
+# Usage: disk.sh ROOT.TAR BIN BUSYBOX RPC-PORT
 #
 # Adds Nomad and a release from the directory BIN to the result of debian.sh. It writes disk.img, vmlinuz, initrd.img
 # and root's SSH key into the current directory.
@@ -56,7 +56,7 @@ disable_update_check = true
 
 client {
   enabled           = true
-  servers           = ["10.77.0.1:4647"]
+  servers           = ["10.77.0.1:$4"]
   cpu_total_compute = 2000
   cni_path          = "/usr/lib/cni"
 

@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // period is the pause between the passes of the controllers.
@@ -72,9 +73,7 @@ func (p *Platform) Start(c *devcluster.Cluster) {
 
 func (p *Platform) must(err error) {
 	p.t.Helper()
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	testbed.Must(p.t, err)
 }
 
 func (p *Platform) pki(file string) string { return filepath.Join(p.dir, "pki", file) }
@@ -88,11 +87,7 @@ func (p *Platform) file(name, content string) string {
 
 func (p *Platform) kubectl(stdin string, args ...string) {
 	p.t.Helper()
-	cmd := exec.Command("kubectl", append([]string{"--kubeconfig=" + p.cluster.KubeconfigFile()}, args...)...)
-	cmd.Stdin = strings.NewReader(stdin)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		p.t.Fatalf("kubectl %s: %v\n%s", args, err, out)
-	}
+	testbed.MustKubectl(p.t, p.cluster, stdin, args...)
 }
 
 // repeat runs the passes of a controller. A pass ignores errors, because the next one tries again.

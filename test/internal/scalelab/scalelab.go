@@ -31,14 +31,15 @@ const MilliCPU, MemoryMB = 1500, 1280
 // Lab has at most two clients.
 type Lab struct {
 	*testbed.Cluster
-	// Metrics is the HOST:PORT of nomad-kubelet's metrics.
+	// Metrics is the HOST:PORT of nomad-kubelet's metrics. It is the first spare port of the slot.
 	Metrics string
 	mu      sync.Mutex
 }
 
 // Up starts a cluster with both clients. o.Configure sees the virtual node with autoscale.
 func Up(tb testing.TB, o devcluster.Options) *Lab {
-	l, configure := &Lab{Metrics: fmt.Sprintf("127.0.0.1:%d", o.PortBase+20)}, o.Configure
+	slot := testbed.Reserve(tb)
+	l, configure := &Lab{Metrics: slot.Address(0)}, o.Configure
 	o.Clients, o.ExtraNomadHCL = 2, "client {\n memory_total_mb = 2048\n reserved {\n memory = 512\n }\n}"
 	if !o.NodePerClient {
 		o.PolicyHCL = deploynomad.Policy + deploynomad.OtherJobsPolicy
@@ -52,7 +53,7 @@ func Up(tb testing.TB, o devcluster.Options) *Lab {
 			configure(c)
 		}
 	}
-	l.Cluster = testbed.Up(tb, o)
+	l.Cluster = slot.Up(tb, o)
 	return l
 }
 

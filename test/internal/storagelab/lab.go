@@ -15,13 +15,13 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	"golang.org/x/sync/errgroup"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/storagelab/weedcsi"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // Driver is the name of the CSI driver.
@@ -139,14 +139,8 @@ func (l *Lab) startServer(ctx context.Context) error {
 }
 
 func await(ctx context.Context, what string, check func(context.Context) error) error {
-	var last error
-	err := wait.PollUntilContextTimeout(ctx, 200*time.Millisecond, 2*time.Minute, true,
-		func(ctx context.Context) (bool, error) {
-			last = check(ctx)
-			return last == nil, nil
-		})
-	if err != nil {
-		return fmt.Errorf("wait until %s: %w: %w", what, err, last)
+	if err := testbed.Poll(ctx, 2*time.Minute, func() error { return check(ctx) }); err != nil {
+		return fmt.Errorf("wait until %s: %w", what, err)
 	}
 	return nil
 }
