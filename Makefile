@@ -17,6 +17,14 @@ BUILD = $(COMPILE) $(GO) build -v
 # make lint runs go vet, so the tests need not.
 GOTEST ?= $(GO) test
 TEST = $(GOTEST) -vet=off
+# With this, tests may install packages and start clusters, and fail if something is missing (internal/testing/need).
+export TEST_EVERYTHING := 1
+# The factor for the time limits of waits.
+PATIENCE ?= 3
+# $(call lanes,PACKAGE,LANE...) runs the tests of a package that are in these lanes; see tools/test/lane.sh. If there
+# are none, go test gets an invalid pattern, and fails.
+lanes = $(TEST) -count=1 -timeout 40m ./test/$1 -patience=$(PATIENCE) \
+	-run "$$(tools/test/lane.sh test/$1 $2 || echo '(')" $(TEST_FLAGS)
 
 # Third-party programs are links in bin/. Make never replaces a file or link that you have put there.
 # internal/cli/programs pins the versions of these:
@@ -39,18 +47,14 @@ KUBE_PROGRAMS := kube-apiserver kube-controller-manager kube-scheduler kubectl k
 NEWEST_BINS := $(KUBE_PROGRAMS:%=bin/newest/%)
 OLDEST_VERSIONS := -kubernetes=1.31.4 -helm=3.19.0
 # Programs and data that work with these commits must work with all later ones (docs/compatibility.md).
-FIRST_RELEASE := 4a4fb34
-RELEASED := $(FIRST_RELEASE) 070bbc32 dff97a3a
+RELEASED := 4a4fb34 070bbc32 dff97a3a
 CONSUL := 1.14.11
 METRICS_SERVER := v0.8.0
 PROMETHEUS_OPERATOR := github.com/prometheus-operator/prometheus-operator@v0.94.2
 DASHBOARD := deploy/kubernetes/monitoring/dashboard.json
 
-# The packages that test-unit tests with the race detector.
-CONCURRENT := ./nomadprovider/pods ./nomadprovider/probes ./nomadprovider/podruns ./nomadprovider/lifecycle \
-	./nomadprovider/allocs ./nomadprovider/projection ./nomadprovider/vm ./nomadprovider/vmimage \
-	./nomadprovider/agent ./nomadprovider/agents ./internal/cluster/nomadstream ./netbridge/registry ./netbridge/resolver \
-	./netbridge/consulwatch ./nomadprovider/hostvolumes ./internal/client/mounter
+# The packages that make check covers on macOS.
+PORTABLE := ./translate/... ./internal/cluster/... ./internal/config/... ./cmd/nomad-kubelet
 
 # Prints one line for each 100 packages that go build -v compiles.
 PROGRESS = 2>&1 | awk ' \
@@ -108,16 +112,23 @@ storage-programs:
 	@$(COMPILE) $(GO) run ./tools/programs bin/storage/weed
 	@$(BUILD) -ldflags "-s -w" -o bin/storage/ ./test/internal/storagelab/testcsi $(PROGRESS)
 
+# The Debian packages that unit tests need. The end-to-end tests install them at their start.
+.PHONY: packages
+packages:
+	@$(GO) test -vet=off -count=1 ./test/e2e -shared=false -run '^$$'
+
 .PHONY: demo-down
 demo-down: ## Stop the demo, and delete everything except its cache and logs
 	@[ -x bin/nomad-kubelet ] || $(MAKE) --no-print-directory build
 	bin/nomad-kubelet dev down
 
 UNIT = $$($(GO) list ./... | grep -vE '/test/(apps|autoscale|bench|burst|dev|e2e|host|install|netbridge)')
+LINUX = $(filter linux,$(shell $(GO) env GOOS))
 
 .PHONY: check
+check: export TEST_EVERYTHING :=
 check: lint-quick ## Check formatting, go vet and documentation, and run the unit tests that need no root and no programs
-	$(COMPILE) $(TEST) -short -p 4 $(UNIT)
+	$(COMPILE) $(TEST) -short -p 4 $(if $(LINUX),$(UNIT),$(PORTABLE))
 
 .PHONY: lint-quick
 lint-quick:
@@ -126,96 +137,105 @@ lint-quick:
 	@tools/lint/words.sh
 	@bad=$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null | grep . || find . -name '*.go' -not -path './.dev/*')); \
 	if [ -n "$$bad" ]; then echo "Not formatted, run gofmt -w:"; echo "$$bad"; exit 1; fi
-	$(COMPILE) $(GO) vet ./...
+	$(COMPILE) $(GO) vet $(if $(LINUX),./...,$(PORTABLE))
 
 .PHONY: lint
 lint: export GOMEMLIMIT := 5GiB
+lint: $(RELEASED:%=.dev/released/%/go.mod)
 lint: lint-quick ## Check licences, documentation, formatting, go vet, staticcheck, the Go API, macOS and Windows
 	@$(GO) -C tools/dashboard run . | cmp - $(DASHBOARD) || { echo "Run make dashboard"; exit 1; }
 	$(COMPILE) $(GO) tool -modfile=tools/lint/go.mod staticcheck ./...
-	for commit in $(RELEASED); do $(COMPILE) GO=$(GO) tools/lint/api.sh $$commit; done
-	$(COMPILE) $(GO) -C tools/lint run ./portable $(CURDIR)/cmd/nomad-kubelet $(CLI_PLATFORMS)
+	$(COMPILE) $(GO) -C tools/lint run ./api api-additions.txt $(CURDIR) $(RELEASED:%=$(CURDIR)/.dev/released/%)
+	$(COMPILE) $(GO) -C tools/lint run ./portable $(CURDIR) ./cmd/nomad-kubelet $(CLI_PLATFORMS)
+	$(COMPILE) $(GO) -C tools/lint run ./portable -tests $(CURDIR) '$(PORTABLE)' darwin/arm64
 
+# The source of a released commit, and its programs.
+.PRECIOUS: .dev/released/%/go.mod
+.dev/released/%/go.mod:
+	@git cat-file -e '$*^{commit}' || { echo "commit $* is missing: run git fetch --unshallow" >&2; exit 1; }
+	@mkdir -p .dev/released; new=$$(mktemp -d .dev/released/new-XXXX); \
+	git archive $* | tar -xC $$new --exclude=tools; mv -T $$new $(@D) || rm -r $$new
+.dev/released/%/bin/nomad-kubelet: .dev/released/%/go.mod
+	$(COMPILE) $(GO) -C $(<D) build -buildvcs=false -ldflags "-s -w" -o bin/ ./cmd/...
+
+CONCURRENT = $$(tools/test/concurrent.sh)
+# These also have tests that cannot run with the race detector.
+NOT_RACE = $$(grep -rl --include='*_test.go' '^//go:build !race' ./internal ./netbridge ./nomadprovider | xargs dirname)
 .PHONY: test-unit unit-plain unit-race compile-race
-test-unit: unit-plain unit-race ## Run all unit tests, also those that need root or third-party programs
-unit-plain: bin/runsc bin/etcd
-	$(COMPILE) tools/test/apart.sh $(TEST) -p 3 $$(printf '%s\n' $(UNIT) | grep -vxF "$$($(GO) list $(CONCURRENT))")
-	$(COMPILE) $(GO) -C tools/lint test ./...
+test-unit: unit-plain unit-race ## Run all unit tests, also those that need third-party programs (as root)
+unit-plain unit-race: programs network-programs packages bin/runsc bin/helm
+unit-plain:
+	$(COMPILE) tools/test/apart.sh $(TEST) -p 3 $$(printf '%s\n' $(UNIT) | grep -vxF "$$($(GO) list $(CONCURRENT))") \
+		$(NOT_RACE)
+	$(COMPILE) $(GO) -C tools/lint test -vet=off ./...
 unit-race:
-	$(COMPILE) CGO_ENABLED=1 tools/test/apart.sh $(TEST) -race $(CONCURRENT)
+	$(COMPILE) CGO_ENABLED=1 tools/test/apart.sh $(TEST) -p 3 -race $(CONCURRENT)
 compile-race:
 	$(COMPILE) CGO_ENABLED=1 $(GO) list -race -test -export $(CONCURRENT) >/dev/null
 
-# These end-to-end tests require more third-party programs, which take long to build.
-MONITORING_TESTS := ^Test(AlertRules|Autoscaling|Monitoring|TopNodes)$$
+# CONTRIBUTING.md says which test belongs into which of these lanes.
+E2E_PARTS := e2e-alone e2e-quiet e2e-pods e2e-heavy e2e-fleet e2e-clusters e2e-storage e2e-upgrade e2e-scale
+e2e = PATH="$(CURDIR)/bin:$$PATH" tools/test/apart.sh $(call lanes,e2e,$1)
+LAST_RELEASE := .dev/released/$(lastword $(RELEASED))/bin/nomad-kubelet
 
-# The other end-to-end tests have seven parts. A test that no list names is in e2e-pods.
-# These measure fractions of a second, which even the start of one other cluster changes:
-ALONE_TESTS := ContainerStartDelay ShortPull
-# These measure time, memory or connections, or disturb the shared cluster:
-QUIET_TESTS := BackoffTiming ClientUpgrade ExecBulk FinishedPods HangingPreStopHook KilledClients \
-	Logs LogsOfRuns ProbeTimeout ReadinessProbe RemoteCommand ShortSecondRun StopSignalOfImage TwoClustersOnOneNomad
-# These use only their own clusters:
-FLEET_TESTS := Chaos Fleet
-CLUSTER_TESTS := AccessControl AgentConnections DiskPressure EphemeralContainersAndKill ImagesOfClient \
-	NoJobOutlivesItsPod NodePerClient Resilience TopologyHints VirtualMachineSurvivesClientRestart
-# These emulate a VM, or start many pods at once:
-HEAVY_TESTS := ClaimLock DiskLimits Example.* PrivateRegistry RuntimesAgree Thorough.* VirtualMachine.*
-# These share a cluster with two clients and a storage server:
-STORAGE_TESTS := Storage.*
-LISTED_TESTS = $(ALONE_TESTS) $(QUIET_TESTS) $(FLEET_TESTS) $(CLUSTER_TESTS) $(HEAVY_TESTS) $(STORAGE_TESTS)
-
-named = ^Test($(subst $() ,|,$(strip $1)))$$
-# The factor for the time limits of waits.
-PATIENCE ?= 3
-E2E = PATH="$(CURDIR)/bin:$$PATH" tools/test/apart.sh $(TEST) -count=1 -timeout 40m ./test/e2e -patience=$(PATIENCE)
-E2E_PARTS := e2e-alone e2e-quiet e2e-pods e2e-heavy e2e-fleet e2e-clusters e2e-storage e2e-scale
-
-.PHONY: test-e2e $(E2E_PARTS)
+.PHONY: test-e2e $(E2E_PARTS) last-release
 test-e2e: $(E2E_PARTS) ## Run the end-to-end tests with real components
 $(E2E_PARTS): programs bin/runsc
 e2e-alone:
-	$(E2E) -run '$(call named,$(ALONE_TESTS))'
-e2e-quiet:
-	$(E2E) -parallel 2 -run '$(call named,$(QUIET_TESTS))'
+	$(call e2e,$@)
+e2e-quiet e2e-heavy:
+	$(call e2e,$@) -parallel 2
 e2e-pods:
-	$(E2E) -parallel 5 -skip '$(MONITORING_TESTS)|$(call named,$(LISTED_TESTS))'
-e2e-heavy:
-	$(E2E) -parallel 2 -run '$(call named,$(HEAVY_TESTS))' -skip '$(call named,$(QUIET_TESTS) $(CLUSTER_TESTS))'
+	$(call e2e,default) -parallel 5
 e2e-fleet: storage-programs
-	E2E_PORT_BASE=21100 $(E2E) -shared=false -parallel 1 -run '$(call named,$(FLEET_TESTS))'
-e2e-clusters:
-	E2E_PORT_BASE=21200 $(E2E) -shared=false -parallel 1 -run '$(call named,$(CLUSTER_TESTS))'
+e2e-fleet e2e-clusters:
+	$(call e2e,$@) -shared=false -parallel 1
 e2e-storage: storage-programs
-	E2E_PORT_BASE=21600 $(E2E) -shared=false -parallel 4 -run '$(call named,$(STORAGE_TESTS))' $(STORAGE_FLAGS)
+	$(call e2e,$@) -shared=false -parallel 4
+e2e-upgrade: last-release
+	E2E_RELEASED=$(CURDIR)/$(LAST_RELEASE) $(call e2e,$@) -shared=false
+last-release: $(LAST_RELEASE)
 e2e-scale:
-	$(TEST) -count=1 ./test/bench/scale
+	$(call lanes,bench/scale,default)
 
 # All components are written in Go, and these parts measure no memory. So trade memory for CPU time.
-e2e-pods e2e-heavy e2e-fleet e2e-clusters e2e-storage test-apps-short test-dev install-steps: export GOGC := 250
+e2e-pods e2e-heavy e2e-fleet e2e-clusters e2e-storage e2e-upgrade: export GOGC := 250
+test-apps-short test-dev install-steps: export GOGC := 250
+
+# The runtime stays as it is, because it also runs inside containers. The next make build replaces the programs.
+ROUNDS ?= 2
+RACE_LANES ?= e2e-pods e2e-heavy e2e-fleet e2e-clusters e2e-storage
+RACES := $(CURDIR)/.dev/races
+.PHONY: test-race
+test-race: programs bin/runsc storage-programs ## Shuffle end-to-end tests, with the race detector (not in CI) [ROUNDS=2]
+	$(COMPILE) CGO_ENABLED=1 $(GO) build -race -ldflags "-s -w -X main.version=$(VERSION)" -o bin/ \
+		./cmd/nomad-kubelet ./cmd/nomad-kubelet-agent
+	rm -rf $(RACES); mkdir -p $(RACES); code=0; for round in $$(seq $(ROUNDS)); do \
+		GORACE=log_path=$(RACES)/report $(MAKE) -k -o programs $(RACE_LANES) TEST_FLAGS='-shuffle=on $(TEST_FLAGS)' || code=1; \
+	done; ! grep -r '' $(RACES) && exit $$code
 
 .PHONY: test-storage
 test-storage: ## Run the tests of volumes with their long cases (as root, not in CI)
-	@$(MAKE) --no-print-directory e2e-storage STORAGE_FLAGS=-long
+	@$(MAKE) --no-print-directory e2e-storage TEST_FLAGS=-long
 
 .PHONY: test-dev
 test-dev: programs bin/runsc ## Test nomad-kubelet dev: go install, your own Nomad and Kubernetes, several clients
-	$(TEST) -count=1 -timeout 30m ./test/dev
+	$(call lanes,dev,default)
 
 .PHONY: test-apps test-apps-short
 test-apps: ## Install charts of PostgreSQL with Patroni, nginx and Redis, and disrupt them (as root)
 test-apps-short: ## Only install Patroni, and turn off the client of its primary
-test-apps-short: APPS_FLAGS = -run TestPatroni/death
+test-apps-short: TEST_FLAGS = -run TestPatroni/death
 test-apps test-apps-short: programs bin/helm
-	tools/test/apart.sh $(TEST) -count=1 -timeout 40m ./test/apps $(APPS_FLAGS)
+	tools/test/apart.sh $(call lanes,apps,default)
 
 .PHONY: test-monitoring
 test-monitoring: programs bin/metrics-server $(MONITORING) ## Test with Prometheus, OpenTelemetry and metrics-server
-	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 30m ./test/e2e -run '$(MONITORING_TESTS)'
+	$(call e2e,$@)
 
 .PHONY: test-autoscale
 test-autoscale: programs bin/autoscaler bin/prometheus ## Scale a pool with the Nomad Autoscaler (as root, not in CI)
-	tools/test/apart.sh $(TEST) -count=1 -timeout 30m -v ./test/autoscale
+	tools/test/apart.sh $(call lanes,autoscale,default) -v
 
 .PHONY: test-outage
 test-outage: programs ## Run the chaos test, and stop nomad-kubelet for five minutes (not in CI)
@@ -228,12 +248,11 @@ test-chaos: programs storage-programs ## Break three Nomad clients and three ser
 
 .PHONY: test-host
 test-host: programs ## Test a client with Debian 13, systemd and cgroup v2 in an emulated VM (as root, not in CI)
-	$(GO) test -count=1 -timeout 60m -v ./test/host
+	$(call lanes,host,default) -timeout 60m -v
 
 .PHONY: test-cloud-init
 test-cloud-init: programs ## Boot Debian with its cloud-init in a pod (as root, not in CI)
-	PATH="$(CURDIR)/bin:$$PATH" E2E_DEBIAN=1 $(GO) test -count=1 -timeout 40m ./test/e2e -v \
-		-run '^Test(VirtualMachine|ExampleVM)CloudInit$$'
+	$(call e2e,$@) -v
 
 .PHONY: dashboard
 dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw docs/dashboard.png from the test's data
@@ -241,67 +260,63 @@ dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw d
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 ./test/e2e -run TestMonitoring -panels=$(CURDIR)/bin/panels.json
 	$(GO) -C tools/dashboard run ./draw <bin/panels.json >docs/dashboard.png
 
-.PHONY: test-install test-two-nomads install-demo install-steps
-test-install: ## Build a release, and follow docs/install.md
-# The demo has the time limits of a user's machine. So make test runs it while its emulated VM can get a core.
-install-demo: INSTALL_FLAGS = -run TestDemo
-install-steps: INSTALL_FLAGS = -skip TestDemo
+.PHONY: test-install test-two-nomads test-clusters install-demo install-steps
+INSTALL_BINS := programs network-programs bin/helm bin/cyclonedx-gomod
+test-install: $(INSTALL_BINS) ## Build a release, and follow docs/install.md
+	$(call lanes,install,default install-demo)
+install-steps: $(INSTALL_BINS)
+	$(call lanes,install,default)
 test-two-nomads: ## Install a release for each of two Nomads, and lose one (as root, not in CI)
-test-two-nomads: INSTALL_FLAGS = -run TestTwoNomads -two-nomads
-test-install test-two-nomads install-demo install-steps: programs network-programs bin/helm bin/cyclonedx-gomod
-	$(TEST) -count=1 -timeout 40m ./test/install $(INSTALL_FLAGS)
-
-.PHONY: test-clusters
+# The demo has the time limits of a user's machine. So make test runs it while its emulated VM can get a core.
+test-two-nomads install-demo: $(INSTALL_BINS)
+	$(call lanes,install,$@)
+test-clusters: $(INSTALL_BINS)
 test-clusters: bin/konnectivity-server ## Follow docs/install.md on an emulation of each platform (not in CI) [ONLY=gke]
-	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS='-run TestPlatforms/$(ONLY) -platforms -timeout 60m'
+	$(call lanes,install,$@) -timeout 60m $(if $(ONLY),-run TestPlatforms/$(ONLY))
 
 FROM ?= $(RELEASED)
+# The directory with the Kubernetes of the installation.
+KUBE_BIN ?= bin/newest
 .PHONY: test-upgrade
-test-upgrade: $(NEWEST_BINS) ## Install each released commit, and upgrade it (not in CI) [FROM=COMMIT]
+test-upgrade: $(filter $(KUBE_PROGRAMS:%=$(KUBE_BIN)/%),$(NEWEST_BINS))
+test-upgrade: ## Install each released commit, and upgrade it (not in CI) [FROM=COMMIT KUBE_BIN=bin]
 	@for commit in $(FROM); do $(MAKE) --no-print-directory upgrade-from FROM=$$commit; done
 
-# The first release cannot suspend a VM.
 .PHONY: upgrade-from
-upgrade-from: storage-programs
-	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS='-run TestUpgradeFrom -from=$(FROM) -bin=bin/newest'
-	rm -rf bin/released && mkdir bin/released && git archive $(FROM) | tar -xC bin/released
-	$(COMPILE) $(GO) -C bin/released build -buildvcs=false -o bin/ ./cmd/...
-	PATH="$(CURDIR)/bin:$$PATH" OLD_NETBRIDGE=$(CURDIR)/bin/released/bin/netbridge \
-		$(GO) test -count=1 ./test/netbridge -run TestUpgrade
-	PATH="$(CURDIR)/bin:$$PATH" E2E_RELEASED=$(CURDIR)/bin/released/bin/nomad-kubelet \
-		$(GO) test -count=1 ./test/e2e \
-		-run 'Test(Fleet|NomadCSI)Upgrade$(if $(filter $(FIRST_RELEASE),$(FROM)),,|TestVirtualMachineUpgrade)'
+upgrade-from: OLD = $(CURDIR)/.dev/released/$(FROM)/bin
+upgrade-from: $(INSTALL_BINS) storage-programs .dev/released/$(firstword $(FROM))/bin/nomad-kubelet
+	$(call lanes,install,$@) -from=$(FROM) -bin=$(KUBE_BIN)
+	PATH="$(CURDIR)/bin:$$PATH" OLD_NETBRIDGE=$(OLD)/netbridge $(call lanes,netbridge,$@)
+	E2E_RELEASED=$(OLD)/nomad-kubelet $(call e2e,$@ e2e-upgrade)
 
 .PHONY: test-oldest
 test-oldest: ## Run test-install with the oldest supported Kubernetes and with Helm 3 (not in CI)
 	@$(GO) run ./tools/programs $(OLDEST_VERSIONS) $(addprefix bin/oldest/,$(KUBE_PROGRAMS) helm)
-	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS=-bin=bin/oldest
+	@$(MAKE) --no-print-directory test-install TEST_FLAGS=-bin=bin/oldest
 
 .PHONY: test-newest
 test-newest: $(NEWEST_BINS) ## Run test-install with the newest Kubernetes, built from source (not in CI)
-	@$(MAKE) --no-print-directory test-install INSTALL_FLAGS=-bin=bin/newest
+	@$(MAKE) --no-print-directory test-install TEST_FLAGS=-bin=bin/newest
 
 .PHONY: test-burst
 test-burst: programs network-programs storage-programs bin/promtool ## Run the tests of bursting (as root)
-	$(GO) test -count=1 -timeout 30m ./test/burst -skip TestPlatform
+	$(call lanes,burst,default test-burst-short)
 
 .PHONY: test-burst-short
 test-burst-short: programs network-programs storage-programs ## Run only the main tests of bursting
-	$(TEST) -count=1 -timeout 20m ./test/burst \
-		-run 'Test(Pages|Limits|Refusals|Admission|NeverMoved|Killed|Parity|Label|SharedClaims)'
+	$(call lanes,burst,$@)
 
 .PHONY: test-platforms
 test-platforms: programs network-programs $(PLATFORMS) bin/fission bin/helm ## Test KEDA, Knative, Kueue and Fission (not in CI)
-	$(GO) test -count=1 -timeout 30m ./test/burst -run TestPlatform
+	$(call lanes,burst,$@)
 
 .PHONY: test-netbridge
 test-netbridge: programs network-programs bin/runsc bin/flanneld ## Run the tests of the pod network (as root)
-	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 30m ./netbridge/... ./test/netbridge
+	PATH="$(CURDIR)/bin:$$PATH" $(call lanes,netbridge,default test-netbridge-short)
 
 .PHONY: test-netbridge-short
 test-netbridge-short: programs network-programs bin/runsc ## Run only the main tests of the pod network
-	PATH="$(CURDIR)/bin:$$PATH" NETBRIDGE=$(CURDIR)/bin $(TEST) -count=1 -timeout 20m ./test/netbridge \
-		-run 'Test(Netbridge|Demo$$|Spoof|NodeT|Taken|NAT)'
+	PATH="$(CURDIR)/bin:$$PATH" NETBRIDGE=$(CURDIR)/bin $(call lanes,netbridge,$@)
 
 .PHONY: bench
 bench: programs bin/runsc ## Compare nomad-kubelet with Nomad alone (40 minutes; BENCH_FLAGS=-strict fails on missed goals)
@@ -383,23 +398,28 @@ suite-programs:
 
 # The plan of make test; tools/test/lanes.sh explains the notation. The first stage has the tests that a busy machine
 # would disturb. In a stage, only one lane may have the shared cluster of test/e2e. Only one may have real kubelets
-# (install, burst, netbridge), which kill each other's pods. e2e-quiet installs Debian packages for the unit tests.
-BACKGROUND := compile-race,lint
+# (install, burst, netbridge), which kill each other's pods.
+BACKGROUND := compile-race,last-release,lint
 QUIET_STAGE := e2e-quiet,unit-plain,unit-race,e2e-scale test-netbridge-short,test-burst-short,install-demo
-BUSY_STAGE := e2e-pods,e2e-heavy e2e-fleet,test-dev e2e-clusters,test-apps-short install-steps,e2e-storage
+# The longest lanes come first. On two cores, more than three at a time only make each of them slower.
+BUSY_STAGE := install-steps e2e-pods,e2e-heavy e2e-clusters test-dev e2e-fleet e2e-storage test-apps-short e2e-upgrade
+LANES ?= 3
 LAST_STAGE := e2e-alone
 
 .PHONY: test
 test: programs ## Run lint and all tests of CI (as root)
 	@$(MAKE) --no-print-directory -j2 $(NET_BINS) bin/runsc bin/helm bin/cyclonedx-gomod bin/built/gotestsum \
-		storage-programs
-	@TEST_EVERYTHING=1 GOTEST='bin/built/gotestsum --format=testname --hide-summary=skipped --' \
-		PART_MAKE='$(MAKE_COMMAND) --no-print-directory -o programs -o network-programs -o storage-programs' \
+		storage-programs packages
+	@LANES=$(LANES) GOTEST='bin/built/gotestsum --format=testname --' \
+		PART_MAKE='$(MAKE_COMMAND) --no-print-directory -o programs -o network-programs -o storage-programs -o packages' \
 		tools/test/lanes.sh '$(BACKGROUND)' '$(QUIET_STAGE)' '$(BUSY_STAGE)' '$(LAST_STAGE)'
 
-.PHONY: test-long
-test-long: ## Run the tests of monitoring, and a few conformance specs (not in CI)
-	@$(MAKE) --no-print-directory test-monitoring conformance-short
+.PHONY: test-outside list-lanes
+test-outside: ## Run all tests outside CI that have not passed on this commit, which takes many hours (as root)
+	@MAKE='$(MAKE_COMMAND)' tools/test/outside.sh
+# The GitHub workflow has a job for each of these.
+list-lanes:
+	@echo 'lint $(QUIET_STAGE) $(BUSY_STAGE) $(LAST_STAGE)' | tr ' ,' '\n'
 
 .PHONY: clean
 clean: ## Delete bin and .dev; run make demo-down first

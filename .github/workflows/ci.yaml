@@ -4,22 +4,48 @@ on:
   push:
     branches: [main]
     tags: ["v*"]
+  schedule:
+    - cron: "17 2 * * 6"
+  workflow_dispatch:
 permissions:
   contents: read
 jobs:
-  test:
+  # The lanes of make test. A scheduled or manual run adds the tests outside CI.
+  plan:
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
-    strategy:
-      matrix:
-        command: [.ci/run, make test-long, make release VERSION=v0.0.0-ci]
+    outputs:
+      targets: ${{ steps.list.outputs.targets }}
     steps:
       - uses: actions/checkout@v5
-        with: {fetch-depth: 0} # make lint reads the released commit
+      - id: list
+        run: |
+          {
+            make --silent list-lanes
+            echo release VERSION=v0.0.0-ci
+            case $GITHUB_EVENT_NAME in schedule | workflow_dispatch) tools/test/outside.sh list ;; esac
+          } | jq --raw-input --slurp --raw-output '"targets=" + (rtrimstr("\n") | split("\n") | tojson)' >>"$GITHUB_OUTPUT"
+  test:
+    needs: plan
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    strategy:
+      fail-fast: false
+      matrix:
+        target: ${{ fromJSON(needs.plan.outputs.targets) }}
+    steps:
+      - uses: actions/checkout@v5
+        with: {fetch-depth: 0} # lint and the upgrades read the released commits
       - uses: actions/setup-go@v6
         with: {go-version: "1.26", cache-dependency-path: "**/go.sum"}
       - run: echo "$CONDA/condabin" >>"$GITHUB_PATH"
-      - run: sudo --preserve-env env "PATH=$PATH" ${{ matrix.command }}
+      - run: sudo --preserve-env env "PATH=$PATH" make ${{ matrix.target }}
+      - if: failure()
+        run: sudo mkdir -p .dev/test-logs && sudo tar -czf logs.tar.gz -C .dev test-logs
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs of ${{ matrix.target }}
+          path: logs.tar.gz
   # Requires the variables IMAGE and REGISTRY_USER, and the secret REGISTRY_PASSWORD.
   release:
     if: github.ref_type == 'tag'

@@ -5,18 +5,11 @@ NEW_DOCKER := bin/docker-29
 DOCKER_VERSION := 29.6.0
 NEW_DOCKER_BINS := $(addprefix $(NEW_DOCKER)/,runc containerd dockerd)
 
-# The tests in these files of test/e2e depend on the engine. Of the VM tests, only those with container images do.
-DOCKER_TEST_FILES := backoff engine ephemeral images images_change imagevolumes inputs lifecycle limits logs pods \
-	pressure records reports resize runtime_guards sandbox streams user
-DOCKER_TESTS = $(shell grep -hoP '^func \KTest\w+' $(DOCKER_TEST_FILES:%=test/e2e/%_test.go) | paste -sd '|')
-DOCKER_TESTS_ELSEWHERE := Test(ContainerMetrics|ExecCannotStart|PrivateRegistry|VirtualMachineFromContainerImage)
-
 # systemd starts containerd 2 with this limit of open files.
 .PHONY: test-docker
 test-docker: programs bin/runsc $(NEW_DOCKER_BINS) ## Run the pod tests on Docker 29 (as root, not in CI) [ONLY=TestLogs]
 	@ulimit -Sn 1024; PATH="$(CURDIR)/$(NEW_DOCKER):$(CURDIR)/bin:$$PATH" E2E_DOCKER=29 \
-		E2E_CACHE="$(CURDIR)/.dev/docker-29-cache" $(GO) test -count=1 -timeout 30m -parallel 5 ./test/e2e -v -patience=2 \
-		-run '^(TestEngineIsCurrent|$(or $(ONLY),$(DOCKER_TESTS)|$(DOCKER_TESTS_ELSEWHERE)))$$'
+		E2E_CACHE="$(CURDIR)/.dev/docker-29-cache" $(call lanes,e2e,$@) -parallel 5 -v $(if $(ONLY),-run '^$(ONLY)$$')
 
 # The control's containerd needs version 2.1 for image volumes.
 conformance conformance-serial conformance-short: $(NEW_DOCKER_BINS)

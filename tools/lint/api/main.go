@@ -1,6 +1,9 @@
-// Command api prints the incompatible changes between the exported Go APIs of two versions of a module:
+// Command api compares the exported Go API of a module with that of its releases, the oldest first:
 //
-//	api OLD-DIRECTORY NEW-DIRECTORY
+//	api ADDITIONS-FILE DIRECTORY RELEASE-DIRECTORY...
+//
+// It fails if a program that compiles with a release might not compile any more. It also fails for each name that the
+// last release lacks, unless the file has a line with it.
 //
 // It differs from the command apidiff in two points: a type may move to another package of the module if an alias keeps
 // its old name, and an internal package may move if it keeps its name.
@@ -11,6 +14,7 @@ import (
 	"fmt"
 	"go/types"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -19,38 +23,60 @@ import (
 )
 
 func main() {
-	if len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "usage: api OLD-DIRECTORY NEW-DIRECTORY")
+	if len(os.Args) < 4 {
+		fmt.Fprintln(os.Stderr, "usage: api ADDITIONS-FILE DIRECTORY RELEASE-DIRECTORY...")
 		os.Exit(2)
 	}
-	changes, err := breaks(os.Args[1], os.Args[2])
-	if err != nil {
+	if err := check(os.Args[1], os.Args[2], os.Args[3:]); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	for _, change := range changes {
-		fmt.Println(change)
-	}
 }
 
-// breaks returns the incompatible changes between the modules in two directories.
-func breaks(oldDir, newDir string) (changes []string, err error) {
+func check(additionsFile, dir string, releases []string) error {
+	allowed, err := os.ReadFile(additionsFile)
+	errs := []error{err}
+	for i, release := range releases {
+		breaks, added, err := compare(release, dir)
+		if err != nil {
+			return err
+		}
+		if len(breaks) > 0 {
+			errs = append(errs, fmt.Errorf("%s\nThese changes break the Go API of commit %s: keep the old names "+
+				"(docs/compatibility.md)", strings.Join(breaks, "\n"), filepath.Base(release)))
+		}
+		added = slices.DeleteFunc(added, func(name string) bool {
+			return slices.Contains(strings.Split(string(allowed), "\n"), name)
+		})
+		if len(added) > 0 && i == len(releases)-1 {
+			errs = append(errs, fmt.Errorf("%s\nThese names would have to stay for good: put them below internal, "+
+				"or add them to tools/lint/%s", strings.Join(added, "\n"), additionsFile))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// compare returns the incompatible changes between the modules in two directories, and the new names.
+func compare(oldDir, newDir string) (changes, added []string, err error) {
 	old, err := load(oldDir)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	current, err := load(newDir)
+	current, err := load(newDir) // the next steps change it
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	undoInternalMoves(old, current)
 	changes = undoMoves(old, current)
 	for _, change := range apidiff.ModuleChanges(old, current).Changes {
 		if !change.Compatible {
 			changes = append(changes, change.Message)
+		} else if name, isNew := strings.CutSuffix(change.Message, ": added"); isNew {
+			added = append(added, name)
 		}
 	}
-	return changes, nil
+	slices.Sort(added)
+	return changes, added, nil
 }
 
 // load returns the packages of a module that other modules can import.
@@ -66,7 +92,7 @@ func load(dir string) (*apidiff.Module, error) {
 	}
 	module := &apidiff.Module{Path: loaded[0].Module.Path}
 	for _, p := range loaded {
-		if !slices.Contains(strings.Split(p.PkgPath, "/"), "internal") {
+		if p.Name != "main" && p.Types.Scope().Len() > 0 && !slices.Contains(strings.Split(p.PkgPath, "/"), "internal") {
 			module.Packages = append(module.Packages, p.Types)
 		}
 	}

@@ -28,7 +28,7 @@ func TestMovedType(t *testing.T) {
 		"two became one": {alias + "type U = home.T\n", field + method, "U: merged with m/a.T"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			changes, err := breaks(old, module(t, tc.a, tc.home, "import \"m/internal/home\"\nfunc F(home.T) {}\n"))
+			changes, _, err := compare(old, module(t, tc.a, tc.home, "import \"m/internal/home\"\nfunc F(home.T) {}\n"))
 			got := strings.Join(changes, "\n")
 			if err != nil || !strings.Contains(got, tc.want) || tc.want == "" && got != "" {
 				t.Errorf("got %q, %v; want %q", got, err, tc.want)
@@ -45,8 +45,28 @@ func TestMovedInternalPackage(t *testing.T) {
 		if err := os.Rename(current+"/internal/home", current+"/internal/moved"); err != nil {
 			t.Fatal(err)
 		}
-		if changes, err := breaks(old, current); err != nil || len(changes) != want {
+		if changes, _, err := compare(old, current); err != nil || len(changes) != want {
 			t.Errorf("F takes %s: got %q, %v; want %d changes", name, changes, err, want)
+		}
+	}
+}
+
+func TestAdditions(t *testing.T) {
+	const exported = "type T struct{ A int }\n"
+	old, list := module(t, exported, "", ""), t.TempDir()+"/list"
+	for _, tc := range []struct{ a, home, allowed, want string }{
+		{exported + "func hidden() {}\n", "func Internal() {}\n", "", ""},
+		{exported + "func F() {}\n", "", "", "./a.F\n"},
+		{exported + "func F() {}\n", "", "# a comment\n./a.F\n", ""},
+		{exported + "func (T) M() {}\n", "", "./a.F\n", "./a.T.M\n"},
+		{"type T struct{ A, B int }\n", "", "", "./a.T.B\n"},
+	} {
+		if err := os.WriteFile(list, []byte(tc.allowed), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		err := check(list, module(t, tc.a, tc.home, ""), []string{old})
+		if (err == nil) != (tc.want == "") || err != nil && !strings.HasPrefix(err.Error(), tc.want) {
+			t.Errorf("%q with the list %q: got error %v, want %q", tc.a, tc.allowed, err, tc.want)
 		}
 	}
 }
