@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/sharedvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
@@ -21,12 +22,12 @@ const (
 	// client.
 	//
 	// Volumes that our agent created have the attribute [AttributeClient]. Nomad's own host volumes do not.
-	CSIDriverHostVolume = "host-volume." + Domain
+	CSIDriverHostVolume = sharedvolume.HostDriver
 	// AttributeClient is the volume attribute with the ID of the Nomad client that has the volume.
-	AttributeClient = Domain + "/client"
+	AttributeClient = claimvolume.AttributeClient
 	// CSIDriverNomad is the CSI driver name of PersistentVolumes that Nomad's own CSI plugins provide. The volumeHandle
 	// is the ID of the volume in Nomad.
-	CSIDriverNomad = "csi." + Domain
+	CSIDriverNomad = sharedvolume.NomadDriver
 
 	// claimDisk is the name of a VM's disk file inside a Nomad host volume.
 	claimDisk = "disk.img"
@@ -49,10 +50,10 @@ func ClaimName(pod *corev1.Pod, v *corev1.Volume) string {
 // HostVolumeName returns the name that a PersistentVolume has on the Nomad client. ok is false if its driver is not
 // [CSIDriverHostVolume].
 func HostVolumeName(pv *corev1.PersistentVolumeSpec) (name string, ok bool) {
-	if pv.CSI == nil || pv.CSI.Driver != CSIDriverHostVolume {
-		return "", false
+	if v := claimvolume.Of(pv); v.OnClient() {
+		return v.ID, true
 	}
-	return pv.CSI.VolumeHandle, true
+	return "", false
 }
 
 // claim returns the claim of a volume. It returns nil if the pod must wait for the claim, or if the claim is rejected.
@@ -87,25 +88,26 @@ func (b *builder) claimVolume(v *volume) {
 	if c == nil {
 		return
 	}
-	v.readOnly = readOnlyClaim(v, c)
-	switch s := &c.Volume.PersistentVolumeSource; {
-	case s.HostPath != nil:
-		b.hostPath(v, v.field+".persistentVolume.hostPath", s.HostPath)
-	case s.Local != nil:
-		kind := corev1.HostPathDirectory
-		b.hostPath(v, v.field+".persistentVolume.local", &corev1.HostPathVolumeSource{Path: s.Local.Path, Type: &kind})
-	case s.CSI != nil && s.CSI.Driver == CSIDriverHostVolume:
-		if b.placeWithVolume(v, s.CSI) {
-			b.localClaim(v, c)
-			return
+	stored := claimvolume.Of(c.Volume, c.AccessModes...)
+	v.readOnly = stored.ReadOnlyFor(v.Volume)
+	switch stored.Kind {
+	case claimvolume.Path:
+		field, source := "hostPath", c.Volume.HostPath
+		if source == nil {
+			field, source = "local", &corev1.HostPathVolumeSource{Path: stored.ID, Type: new(corev1.HostPathDirectory)}
 		}
+		b.hostPath(v, v.field+".persistentVolume."+field, source)
+	case claimvolume.Local:
+		b.placeWithVolume(v, stored.Client)
+		b.localClaim(v, c)
+	case claimvolume.Host:
 		if b.fsGroup() != nil && !v.readOnly {
 			b.note(v.field, "fsGroup is applied to the directory of a Nomad host volume, but not to the files in it")
 		}
 		b.hostVolume(v, c)
-	case s.CSI != nil && s.CSI.Driver == CSIDriverNomad:
+	case claimvolume.NomadCSI:
 		b.csiVolume(v, c)
-	case sharedvolume.Is(c.Volume):
+	case claimvolume.Shared:
 		b.sharedClaim(v, c)
 	default:
 		b.reject(v.field, "a PersistentVolume of this type cannot be mounted by a Nomad client: "+
@@ -125,23 +127,9 @@ func (b *builder) localClaim(v *volume, c *Claim) {
 	}
 }
 
-// readOnlyClaim reports whether the claim allows only reading.
-func readOnlyClaim(v *volume, c *Claim) bool {
-	if v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly ||
-		c.Volume.CSI != nil && c.Volume.CSI.ReadOnly || c.Volume.NFS != nil && c.Volume.NFS.ReadOnly {
-		return true
-	}
-	writable := func(m corev1.PersistentVolumeAccessMode) bool { return m != corev1.ReadOnlyMany }
-	return len(c.AccessModes) > 0 && !slices.ContainsFunc(c.AccessModes, writable)
-}
-
-// placeWithVolume constrains the pod to the Nomad client that is named in the volume's attribute [AttributeClient]. It
-// returns false if the volume has no such attribute.
-func (b *builder) placeWithVolume(v *volume, s *corev1.CSIPersistentVolumeSource) bool {
-	client := s.VolumeAttributes[AttributeClient]
+// placeWithVolume constrains the pod to the Nomad client of a local volume.
+func (b *builder) placeWithVolume(v *volume, client string) {
 	switch {
-	case client == "":
-		return false
 	case b.client == "":
 		b.client = client
 		if b.job != nil { // nil for an ephemeral container, which runs on its pod's client anyway
@@ -151,7 +139,6 @@ func (b *builder) placeWithVolume(v *volume, s *corev1.CSIPersistentVolumeSource
 		b.addPendingClaim("the volumes of the pod's claims are on different Nomad clients: %s and, of claim %q, %s",
 			b.client, ClaimName(b.pod, v.Volume), client)
 	}
-	return true
 }
 
 // hostVolume requests a Nomad host volume, so that Nomad places the pod on a client that has the volume.
@@ -249,7 +236,8 @@ func (b *builder) vmClaimPlace(v *volume) (p claimPlace, ok bool) {
 	if c == nil {
 		return p, false
 	}
-	if p.handle, ok = HostVolumeName(c.Volume); !ok && !sharedvolume.Is(c.Volume) {
+	stored := claimvolume.Of(c.Volume, c.AccessModes...)
+	if !stored.OnClient() && stored.Kind != claimvolume.Shared {
 		b.reject(v.field, "the claim of a VM requires a PersistentVolume of CSI driver %s "+
 			"(StorageClass nomad-host-volume), on NFS, or of a CSI driver in hostAccess.csiDrivers", CSIDriverHostVolume)
 		return p, false
@@ -264,14 +252,19 @@ func (b *builder) vmClaimPlace(v *volume) (p claimPlace, ok bool) {
 		b.reject(v.field, "the PersistentVolume has no capacity: set it to the size of the VM's disk")
 		return p, false
 	}
-	v.readOnly = readOnlyClaim(v, c)
-	if sharedvolume.Is(c.Volume) {
+	v.readOnly, p.handle = stored.ReadOnlyFor(v.Volume), stored.ID
+	if stored.Kind == claimvolume.Shared {
 		p.handle = b.sharedClaim(v, c)
 		p.persistent = p.handle
 		return p, p.handle != ""
 	}
 	// The record of an admitted VM has the ID of a shared volume as its handle.
-	if b.admitted && podmount.IsShared(p.handle) || b.placeWithVolume(v, c.Volume.CSI) {
+	if b.admitted && podmount.IsShared(p.handle) {
+		p.persistent = p.handle
+		return p, true
+	}
+	if stored.Kind == claimvolume.Local {
+		b.placeWithVolume(v, stored.Client)
 		p.persistent = p.handle
 		return p, true
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/sharedvolume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -89,7 +89,7 @@ func (w *diskWatch) measureClaims(ctx context.Context, s *fleet.Shortage, pods [
 	request := agentapi.ClaimsRequest{Device: s.Device, Namespaces: map[string]string{}}
 	for _, p := range pods {
 		for name, c := range w.objects.Claims(p.pod) {
-			if c.Volume == nil || !w.evictable(p) || !writesClaim(p, name) {
+			if c.Volume == nil || !w.evictable(p) || !writesClaim(p, name, c) {
 				continue
 			}
 			for _, dir := range w.claimDirs(p.pod, c.Volume) {
@@ -117,7 +117,8 @@ func (w *diskWatch) measureClaims(ctx context.Context, s *fleet.Shortage, pods [
 }
 
 // writesClaim reports whether a pod can write to a claim. A VM needs no mount for that.
-func writesClaim(p *pass, claim string) bool {
+func writesClaim(p *pass, name string, claim translate.Claim) bool {
+	stored := claimvolume.Of(claim.Volume, claim.AccessModes...)
 	var mounts []corev1.VolumeMount
 	for _, c := range containersOf(p.pod) {
 		mounts = append(mounts, c.VolumeMounts...)
@@ -126,7 +127,7 @@ func writesClaim(p *pass, claim string) bool {
 		mounts = append(mounts, c.VolumeMounts...)
 	}
 	return slices.ContainsFunc(p.pod.Spec.Volumes, func(v corev1.Volume) bool {
-		if translate.ClaimName(p.pod, &v) != claim || v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly {
+		if translate.ClaimName(p.pod, &v) != name || stored.ReadOnlyFor(&v) {
 			return false
 		}
 		return p.driver == translate.DriverQemu ||
@@ -136,18 +137,12 @@ func writesClaim(p *pass, claim string) bool {
 
 // claimDirs returns where a volume can be on the client; see [agentapi.ClaimsRequest.Dirs].
 func (c *Controller) claimDirs(pod *corev1.Pod, v *corev1.PersistentVolumeSpec) []string {
-	switch name, onHost := translate.HostVolumeName(v); {
-	case v.HostPath != nil:
-		return []string{v.HostPath.Path}
-	case v.Local != nil:
-		return []string{v.Local.Path}
-	case sharedvolume.ID(v) != "":
-		return []string{sharedvolume.ID(v)}
-	case !onHost:
+	switch stored := claimvolume.Of(v); {
+	case stored.Kind == claimvolume.Host:
+		return c.nodes[pod.Spec.NodeName].HostVolume(stored.ID)
+	case stored.Kind == claimvolume.NomadCSI, stored.ID == "":
 		return nil
-	case v.CSI.VolumeAttributes[translate.AttributeClient] != "":
-		return []string{name}
 	default:
-		return c.nodes[pod.Spec.NodeName].HostVolume(name)
+		return []string{stored.ID}
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/annotations"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/sharedvolume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -111,25 +111,18 @@ func Admit(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
 
 func volumesOf(claims map[string]translate.Claim) map[string]Volume {
 	volumes := map[string]Volume{}
-	writable := func(m corev1.PersistentVolumeAccessMode) bool { return m != corev1.ReadOnlyMany }
 	for name, c := range claims {
-		if c.Volume == nil {
+		v := claimvolume.Of(c.Volume, c.AccessModes...)
+		if !v.OnClient() && (v.Kind != claimvolume.Shared || v.ID == "") {
 			continue
 		}
-		readOnly := c.Volume.CSI != nil && c.Volume.CSI.ReadOnly || c.Volume.NFS != nil && c.Volume.NFS.ReadOnly ||
-			len(c.AccessModes) > 0 && !slices.ContainsFunc(c.AccessModes, writable)
-		if id := sharedvolume.ID(c.Volume); id != "" {
-			volumes[name] = Volume{Handle: id, Bytes: c.Volume.Capacity.Storage().Value(), ReadOnly: readOnly}
+		stored := Volume{Handle: v.ID, Bytes: c.Volume.Capacity.Storage().Value(), ReadOnly: v.ReadOnly}
+		if v.OnClient() {
+			stored.Attributes = maps.Clone(c.Volume.CSI.VolumeAttributes)
+			maps.DeleteFunc(stored.Attributes, func(key, _ string) bool { return !strings.HasPrefix(key, translate.Domain+"/") })
+			stored.Dirs = slices.Compact(slices.Sorted(slices.Values(c.Paths)))
 		}
-		if handle, ours := translate.HostVolumeName(c.Volume); ours {
-			attributes := maps.Clone(c.Volume.CSI.VolumeAttributes)
-			maps.DeleteFunc(attributes, func(key, _ string) bool { return !strings.HasPrefix(key, translate.Domain+"/") })
-			volumes[name] = Volume{
-				Handle: handle, Attributes: attributes,
-				Dirs: slices.Compact(slices.Sorted(slices.Values(c.Paths))), Bytes: c.Volume.Capacity.Storage().Value(),
-				ReadOnly: readOnly,
-			}
-		}
+		volumes[name] = stored
 	}
 	return volumes
 }

@@ -7,8 +7,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // Data finds the PersistentVolumes whose data is on a client. That includes released ones.
@@ -18,10 +18,6 @@ type Data struct {
 	changing bool
 }
 
-func isHostVolume(pv *corev1.PersistentVolume) bool {
-	return pv.Spec.CSI != nil && pv.Spec.CSI.Driver == translate.CSIDriverHostVolume
-}
-
 // IndexData returns the Data for a site. A volume of another site counts only if it names its client: the ID of a
 // client is unique, but two Nomads can have host volumes of the same name.
 func IndexData(own site.Name, volumes []*corev1.PersistentVolume) Data {
@@ -29,11 +25,10 @@ func IndexData(own site.Name, volumes []*corev1.PersistentVolume) Data {
 	for _, pv := range volumes {
 		ours := site.Of(pv.Labels) == own
 		d.changing = d.changing || ours && (localpv.Interrupted(pv) != "" || pv.Annotations[localpv.Moving] != "")
-		if id := localpv.Client(pv); id != "" {
-			d.byClient[id] = append(d.byClient[id], pv)
-		} else if ours && isHostVolume(pv) {
-			name := pv.Spec.CSI.VolumeHandle
-			d.byHostVolume[name] = append(d.byHostVolume[name], pv)
+		if v := claimvolume.Of(&pv.Spec); v.Kind == claimvolume.Local {
+			d.byClient[v.Client] = append(d.byClient[v.Client], pv)
+		} else if ours && v.Kind == claimvolume.Host {
+			d.byHostVolume[v.ID] = append(d.byHostVolume[v.ID], pv)
 		}
 	}
 	return d

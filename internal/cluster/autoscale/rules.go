@@ -17,6 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -91,7 +92,7 @@ func checkClaim(s claimcheck.Storage, n *config.VirtualNode, node *corev1.Node) 
 		return fmt.Sprintf("claim %s: %v", s.Claim.Name, err)
 	case s.Kind() == claimcheck.Unknown:
 		return fmt.Sprintf("claim %s is not bound", s.Claim.Name)
-	case pv != nil && (isHostVolume(pv) || volume.CheckNodeAffinity(pv, node.Labels) != nil):
+	case pv != nil && (claimvolume.Of(&pv.Spec).OnClient() || volume.CheckNodeAffinity(pv, node.Labels) != nil):
 		return fmt.Sprintf("the data of claim %s is on another machine", s.Claim.Name)
 	}
 	return ""

@@ -16,6 +16,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/sharedvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -106,18 +107,21 @@ const (
 
 // Kind returns the kind of the volume that the claim has or will get.
 func (s Storage) Kind() Kind {
-	switch pv := s.spec(); {
-	case pv == nil:
+	pv := s.spec()
+	if pv == nil {
 		return Unknown
-	case sharedvolume.Is(pv):
-		return Shared
-	case pv.CSI != nil:
-		return Own
-	case pv.HostPath == nil && pv.Local == nil,
-		pv.NodeAffinity != nil && s.Volume.Annotations[volume.AnnDynamicallyProvisioned] != "":
-		return Foreign
 	}
-	return HostPath
+	switch claimvolume.Of(pv).Kind {
+	case claimvolume.Local, claimvolume.Host, claimvolume.NomadCSI:
+		return Own
+	case claimvolume.Shared:
+		return Shared
+	case claimvolume.Path:
+		if pv.NodeAffinity == nil || s.Volume.Annotations[volume.AnnDynamicallyProvisioned] == "" {
+			return HostPath
+		}
+	}
+	return Foreign
 }
 
 // Check returns why none of the virtual nodes with these settings will mount the claim. It leaves a [HostPath] to the

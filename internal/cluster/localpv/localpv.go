@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -14,12 +15,7 @@ import (
 const Moving = translate.Domain + "/moving"
 
 // Client returns the ID of the Nomad client whose agent has created the volume, or "" for other volumes.
-func Client(pv *corev1.PersistentVolume) string {
-	if s := pv.Spec.CSI; s != nil && s.Driver == translate.CSIDriverHostVolume {
-		return s.VolumeAttributes[translate.AttributeClient]
-	}
-	return ""
-}
+func Client(pv *corev1.PersistentVolume) string { return claimvolume.Of(&pv.Spec).Client }
 
 // ClientTerm selects the Node of a client.
 func ClientTerm(client string) corev1.NodeSelectorTerm { return term(nodelabels.ClientID, client) }

@@ -17,7 +17,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/sharedvolume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -31,7 +31,7 @@ const (
 	OnePod    Scope = "pod"
 )
 
-// Kind says where a volume is.
+// Kind is the stored form of a [claimvolume.Kind].
 type Kind string
 
 // The values of Kind.
@@ -105,29 +105,26 @@ func OfPod(pod *corev1.Pod, vm bool, claims map[string]translate.Claim) (h Holde
 		c := claims[name]
 		bound := c.Volume != nil && c.Volume.ClaimRef != nil
 		if usable = usable && bound && c.Pending == ""; bound {
-			h.Uses = append(h.Uses, useOf(name, c, v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly))
+			h.Uses = append(h.Uses, useOf(name, c, &v))
 		}
 	}
 	return h, usable
 }
 
-func useOf(name string, c translate.Claim, readOnly bool) Use {
+func useOf(name string, c translate.Claim, source *corev1.Volume) Use {
 	has := func(m corev1.PersistentVolumeAccessMode) bool { return slices.Contains(c.AccessModes, m) }
-	csi := c.Volume.CSI
+	v := claimvolume.Of(c.Volume, c.AccessModes...)
 	u := Use{
 		Claim: name, Volume: "claim." + string(c.Volume.ClaimRef.UID), Kind: Local, Scope: Anybody,
-		ReadOnly: readOnly || csi != nil && csi.ReadOnly || has(corev1.ReadOnlyMany) && len(c.AccessModes) == 1,
+		ReadOnly: v.ReadOnlyFor(source), Client: v.Client,
 	}
-	switch {
-	case sharedvolume.Is(c.Volume):
-		u.Kind, u.Volume = Mounted, sharedvolume.ID(c.Volume)
-	case csi == nil:
-	case csi.Driver == translate.CSIDriverNomad:
-		u.Kind, u.Volume = NomadCSI, nomadVolume(csi.VolumeHandle)
-	default:
-		if u.Client = csi.VolumeAttributes[translate.AttributeClient]; u.Client == "" {
-			u.Kind = Host
-		}
+	switch v.Kind {
+	case claimvolume.Shared:
+		u.Kind, u.Volume = Mounted, v.ID
+	case claimvolume.NomadCSI:
+		u.Kind, u.Volume = NomadCSI, nomadVolume(v.ID)
+	case claimvolume.Host:
+		u.Kind = Host
 	}
 	switch {
 	case has(corev1.ReadWriteOncePod):

@@ -26,9 +26,13 @@ func Is(pv *corev1.PersistentVolumeSpec) bool {
 	return pv.NFS != nil || pv.CSI != nil && !ownDriver(pv.CSI.Driver)
 }
 
-func ownDriver(name string) bool {
-	return name == "host-volume.nomad-kubelet.io" || name == "csi.nomad-kubelet.io"
-}
+// The drivers of the volumes that exist only on Nomad.
+const (
+	HostDriver  = "host-volume.nomad-kubelet.io"
+	NomadDriver = "csi.nomad-kubelet.io"
+)
+
+func ownDriver(name string) bool { return name == HostDriver || name == NomadDriver }
 
 // ID identifies the storage of a volume. Two PersistentVolumes can have the same ID. It is empty if [Source] fails.
 func ID(pv *corev1.PersistentVolumeSpec) string {
