@@ -96,10 +96,10 @@ func (s *dryRunStorage) bind(
 		}
 	}
 	fix := "remove storageClassName, or set it to " + s.site.Object(claimcheck.Class)
-	if err := storage.CheckSite(s.site); err != nil {
-		return in, "", err
-	}
-	switch reason := storage.Check(access); {
+	verdict := storage.Judge(s.site, access)
+	switch reason := verdict.Unmountable; {
+	case verdict.OtherSite != nil:
+		return in, "", verdict.OtherSite
 	case existing != nil:
 		return storage.Input(), "", nil
 	case c.Spec.VolumeName != "", class == "":
@@ -117,7 +117,7 @@ func (s *dryRunStorage) bind(
 	case storage.Kind() == claimcheck.Shared:
 		return storage.Input(), "", nil
 	case storage.Class.Provisioner == s.site.Provisioner():
-		if err := claimcheck.Provisionable(&c.Spec); err != nil {
+		if err := verdict.Unprovisionable; err != nil {
 			return in, "", err
 		}
 		return storage.Input(), "", nil

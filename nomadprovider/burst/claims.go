@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -17,7 +17,7 @@ import (
 // checkClaim checks that a pod can burst with the claim of one of its volumes. kube-scheduler would accept many claims
 // that no Nomad client can mount.
 func checkClaim(volume string, s claimcheck.Storage, access translate.HostAccess, own site.Name) *refusal {
-	err := s.Check(access)
+	err := s.Judge(own, access).Unmountable
 	if s.Kind() == claimcheck.HostPath {
 		err = errors.New("its data is in a path of a node")
 	}
@@ -35,28 +35,14 @@ func checkClaim(volume string, s claimcheck.Storage, access translate.HostAccess
 	return nil
 }
 
-// claimsFollow reports whether the replacement of a burst pod can use its claims on every regular node. They do not
-// change while the pod has them, so the answer is cached.
+// claimsFollow reports whether the replacement of a burst pod can use its claims on every regular node.
 func (c *controller) claimsFollow(ctx context.Context, pod *corev1.Pod) (bool, error) {
-	for _, v := range pod.Spec.Volumes {
-		name := translate.ClaimName(pod, &v)
-		if name == "" {
-			continue
-		}
-		key := string(pod.UID) + name
-		follows, known := c.claims.Get(key)
-		if !known {
-			s, err := claimcheck.Get(ctx, c.Kube, pod.Namespace, name)
-			if err != nil && !apierrors.IsNotFound(err) {
-				return false, fmt.Errorf("read claim %s/%s: %w", pod.Namespace, name, err)
-			}
-			// A placeholder has no claims, so it would ignore the node affinity of a volume.
-			follows = err == nil && s.BothSides() && s.Volume != nil && s.Volume.Spec.NodeAffinity == nil
-			c.claims.Set(key, follows, time.Hour)
-		}
-		if !follows.(bool) {
-			return false, nil
-		}
+	claims, err := c.claims.OfPod(ctx, pod)
+	if err != nil && !apierrors.IsNotFound(err) {
+		return false, fmt.Errorf("read the claims of pod %s/%s: %w", pod.Namespace, pod.Name, err)
 	}
-	return true, nil
+	return err == nil && !slices.ContainsFunc(claims, func(s claimcheck.Storage) bool {
+		// A placeholder has no claims, so it would ignore the node affinity of a volume.
+		return !s.BothSides() || s.Volume == nil || s.Volume.Spec.NodeAffinity != nil
+	}), nil
 }

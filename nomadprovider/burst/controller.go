@@ -30,6 +30,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fairqueue"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
@@ -94,8 +95,7 @@ type controller struct {
 	// the name of the virtual node. reserving is the lock for [controller.reserveLimits].
 	justAllowed *utilcache.Expiring
 	reserving   sync.Mutex
-	// claims has the answers of [controller.claimsFollow].
-	claims *utilcache.Expiring
+	claims      claimcheck.Reader
 	// warned has the warnings that [controller.warnOnce] has recorded.
 	warned *utilcache.Expiring
 	// pauses has the last burstPause of each workload, by [pauseKey]. pausing is the lock for changes.
@@ -121,7 +121,7 @@ func Run(ctx context.Context, o Options) {
 		Options: o, podQueue: newQueue("burst", fairqueue.NamespaceOfKey),
 		plans: utilcache.NewExpiring(), justAllowed: utilcache.NewExpiring(), moves: map[string]*moveState{},
 		warned: utilcache.NewExpiring(), pauses: utilcache.NewExpiring(), started: time.Now(),
-		cniPolicies: cnipolicy.New(o.Kube.Discovery().RESTClient()), claims: utilcache.NewExpiring(),
+		cniPolicies: cnipolicy.New(o.Kube.Discovery().RESTClient()),
 	}
 	c.workloadQueue = newQueue("home", c.workloadNamespace)
 	// Keep only the nodes that allow bursting. Sort them so that the node with the shortest burst.after is tried

@@ -10,11 +10,13 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/client-go/informers"
 	coreinformers "k8s.io/client-go/informers/core/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 )
 
@@ -86,7 +88,13 @@ func (c *controller) watchRules() []cache.SharedIndexInformer {
 			c.requeue(metav1.NamespaceAll)
 		}
 	})
-	all := []cache.SharedIndexInformer{namespaces.Informer(), policies.Informer(), nodes}
+	claims, volumes := factory.Core().V1().PersistentVolumeClaims(), factory.Core().V1().PersistentVolumes()
+	c.claims = claimcheck.Reader{
+		Kube: c.Kube, Claims: claims.Lister(), Volumes: volumes.Lister(), Drivers: utilcache.NewExpiring(),
+	}
+	all := []cache.SharedIndexInformer{
+		namespaces.Informer(), policies.Informer(), nodes, claims.Informer(), volumes.Informer(),
+	}
 	if slices.ContainsFunc(c.Nodes, refusesServices) {
 		services := factory.Core().V1().Services()
 		c.services, all = services.Lister(), append(all, services.Informer())

@@ -36,14 +36,14 @@ func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *
 		if name == "" {
 			continue
 		}
-		s, err := claimcheck.Get(ctx, c.Kube, pod.Namespace, name)
+		s, err := claimcheck.Reader{Kube: c.Kube}.Get(ctx, pod.Namespace, name)
 		if err != nil {
 			return refuseForNow("claim", "spec.volumes[%s]: %v", v.Name, err)
 		}
 		if r := checkClaim(v.Name, s, in.Node.HostAccess, c.Site); r != nil {
 			return r
 		}
-		if err := s.CheckSite(c.Site); err != nil {
+		if err := s.Judge(c.Site).OtherSite; err != nil {
 			return refuse("unsupported", "spec.volumes[%s]: %v", v.Name, err)
 		}
 		if s.Volume == nil && s.Kind() == claimcheck.Own {

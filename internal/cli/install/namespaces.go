@@ -143,8 +143,9 @@ func (k Kubectl) inspectNamespace(
 		}
 	}
 	for _, c := range claims.Items {
-		s, err := claimcheck.Read(ctx, kube, &c)
-		if err == nil && !exempt(&c) && (s.Kind() == claimcheck.HostPath || s.Check(access...) != nil) {
+		s, err := claimcheck.Reader{Kube: kube}.Read(ctx, &c)
+		if err == nil && !exempt(&c) &&
+			(s.Kind() == claimcheck.HostPath || s.Judge(installed.Site, access...).Unmountable != nil) {
 			others = append(others, "claim "+c.Name)
 		}
 	}

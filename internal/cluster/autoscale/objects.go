@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -13,28 +12,19 @@ import (
 	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
-	corelisters "k8s.io/client-go/listers/core/v1"
-	storagelisters "k8s.io/client-go/listers/storage/v1"
 	"k8s.io/client-go/tools/cache"
-	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // objects caches what the Scaler reads from Kubernetes.
 type objects struct {
-	kube    kubernetes.Interface
 	factory informers.SharedInformerFactory
 	synced  atomic.Bool
 
-	pods    cache.Indexer
-	claims  corelisters.PersistentVolumeClaimLister
-	volumes corelisters.PersistentVolumeLister
-	classes storagelisters.StorageClassLister
-	// shared has the [claimcheck.Storage] of claims that need a CSIDriver, which we may not watch.
-	shared *utilcache.Expiring
+	pods   cache.Indexer
+	claims claimcheck.Reader
 }
 
 // relevant is the name and the only key of the index of unfinished pods that have no Node, or one of ours.
@@ -63,9 +53,10 @@ func newObjects(kube kubernetes.Interface, pools []Pool) *objects {
 		return []string{relevant}, nil
 	}})
 	return &objects{
-		kube: kube, factory: f, pods: pods.GetIndexer(), claims: f.Core().V1().PersistentVolumeClaims().Lister(),
-		volumes: f.Core().V1().PersistentVolumes().Lister(), classes: f.Storage().V1().StorageClasses().Lister(),
-		shared: utilcache.NewExpiring(),
+		factory: f, pods: pods.GetIndexer(), claims: claimcheck.Reader{
+			Kube: kube, Claims: f.Core().V1().PersistentVolumeClaims().Lister(), Drivers: utilcache.NewExpiring(),
+			Volumes: f.Core().V1().PersistentVolumes().Lister(), Classes: f.Storage().V1().StorageClasses().Lister(),
+		},
 	}
 }
 
@@ -91,49 +82,6 @@ func (o *objects) listPods() (pods []*corev1.Pod) {
 }
 
 func (o *objects) listVolumes() []*corev1.PersistentVolume {
-	list, _ := o.volumes.List(labels.Everything()) // a cache does not fail
+	list, _ := o.claims.Volumes.List(labels.Everything()) // a cache does not fail
 	return list
-}
-
-// storage returns the claims of a pod. It fails if a claim, its volume or its class is missing.
-func (o *objects) storage(ctx context.Context, pod *corev1.Pod) (all []claimcheck.Storage, err error) {
-	for i := range pod.Spec.Volumes {
-		name := translate.ClaimName(pod, &pod.Spec.Volumes[i])
-		if name == "" {
-			continue
-		}
-		var s claimcheck.Storage
-		if s.Claim, err = o.claims.PersistentVolumeClaims(pod.Namespace).Get(name); err != nil {
-			return nil, err
-		}
-		if name := s.Claim.Spec.VolumeName; name != "" {
-			s.Volume, err = o.volumes.Get(name)
-		} else if name := volume.GetPersistentVolumeClaimClass(s.Claim); name != "" {
-			s.Class, err = o.classes.Get(name)
-		}
-		if err == nil && s.Kind() == claimcheck.Shared {
-			s, err = o.withDriver(ctx, s)
-		}
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, s)
-	}
-	return all, nil
-}
-
-func (o *objects) withDriver(ctx context.Context, s claimcheck.Storage) (claimcheck.Storage, error) {
-	csi := s.Input().Volume.CSI
-	if csi == nil {
-		return s, nil
-	}
-	if known, ok := o.shared.Get(csi.Driver); ok {
-		s.Driver = known.(claimcheck.Storage).Driver
-		return s, nil
-	}
-	s, err := claimcheck.Read(ctx, o.kube, s.Claim)
-	if err == nil {
-		o.shared.Set(csi.Driver, s, time.Minute)
-	}
-	return s, err
 }

@@ -83,11 +83,8 @@ func (c constraint) holds(have string) bool {
 
 // checkClaim returns why a new client would not mount a claim, or "".
 func checkClaim(s claimcheck.Storage, n *config.VirtualNode, node *corev1.Node) string {
-	err, pv := cmp.Or(s.Check(n.HostAccess), s.CheckSite(n.Site())), s.Volume
-	if err == nil && pv == nil && s.Kind() == claimcheck.Own {
-		err = claimcheck.Provisionable(&s.Claim.Spec)
-	}
-	switch {
+	v, pv := s.Judge(n.Site(), n.HostAccess), s.Volume
+	switch err := cmp.Or(v.Unmountable, v.OtherSite, v.Unprovisionable); {
 	case err != nil:
 		return fmt.Sprintf("claim %s: %v", s.Claim.Name, err)
 	case s.Kind() == claimcheck.Unknown:

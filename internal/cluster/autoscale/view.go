@@ -99,7 +99,7 @@ func (s *Scaler) seat(ctx context.Context, v *view, pods []*corev1.Pod) {
 
 // clientOfClaims returns the client that a pod must get because of a claim, or "".
 func (s *Scaler) clientOfClaims(ctx context.Context, pod *corev1.Pod) (id string) {
-	claims, _ := s.objects.storage(ctx, pod) // without them, the pod starts nowhere
+	claims, _ := s.objects.claims.OfPod(ctx, pod) // without them, the pod starts nowhere
 	for _, c := range claims {
 		// A user can name any volume in a claim.
 		if pv := c.Volume; pv != nil && pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.UID == c.Claim.UID {
@@ -203,7 +203,7 @@ func (s *Scaler) waiting(ctx context.Context, v *view, anyEmpty bool, refuse fun
 			continue
 		}
 		st := v.state(pod)
-		claims, err := s.objects.storage(ctx, pod)
+		claims, err := s.objects.claims.OfPod(ctx, pod)
 		if err != nil || bursting && !s.mayBurst(ctx, v, st, claims) {
 			continue // kube-scheduler and the burst controller report these
 		}
@@ -241,7 +241,7 @@ func (s *Scaler) Choose(ctx context.Context, node string, claim types.Namespaced
 	defer s.mu.Unlock()
 	v, need := s.look(ctx, s.scaling[i], s.objects.listPods(), time.Now()), &load{pod: &corev1.Pod{}}
 	for _, pod := range v.homeless {
-		if claims, _ := s.objects.storage(ctx, pod); pod.Namespace == claim.Namespace &&
+		if claims, _ := s.objects.claims.OfPod(ctx, pod); pod.Namespace == claim.Namespace &&
 			slices.ContainsFunc(claims, func(c claimcheck.Storage) bool { return c.Claim.Name == claim.Name }) {
 			need = withKeeper(v.state(pod).load, claims)
 			break

@@ -14,7 +14,7 @@ func TestSiteOfAnUnboundClaim(t *testing.T) {
 		"east." + translate.CSIDriverHostVolume: true, translate.CSIDriverHostVolume: false, translate.CSIDriverNomad: true,
 	} {
 		s := Storage{Claim: &corev1.PersistentVolumeClaim{}, Class: &storagev1.StorageClass{Provisioner: provisioner}}
-		if err := s.CheckSite("east"); (err == nil) != usable {
+		if err := s.Judge("east").OtherSite; (err == nil) != usable {
 			t.Errorf("%s: got %v", provisioner, err)
 		}
 	}

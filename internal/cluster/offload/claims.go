@@ -19,8 +19,9 @@ func (s *Server) reviewClaim(ctx context.Context, c *corev1.PersistentVolumeClai
 	}
 	if err := claimcheck.Provisionable(&c.Spec); err != nil {
 		// The cluster's default class may offer what ours lacks, such as ReadWriteMany.
-		byDefault, unread := claimcheck.Read(ctx, s.kube, c)
-		if unread == nil && byDefault.Kind() == claimcheck.Shared && byDefault.Check(s.config.HostAccess("")...) == nil {
+		byDefault, unread := claimcheck.Reader{Kube: s.kube}.Read(ctx, c)
+		if unread == nil && byDefault.Kind() == claimcheck.Shared &&
+			byDefault.Judge(s.config.Site, s.config.HostAccess("")...).Unmountable == nil {
 			return v
 		}
 		v.warnings = append(v.warnings, "the claim gets no volume on Nomad: "+err.Error())

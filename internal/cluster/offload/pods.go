@@ -114,7 +114,7 @@ func (s *Server) readClaims(ctx context.Context, pod *corev1.Pod) map[string]cla
 	for _, v := range pod.Spec.Volumes[:min(len(pod.Spec.Volumes), limits.Volumes.Most)] {
 		if c := v.PersistentVolumeClaim; c != nil && !asked[c.ClaimName] {
 			asked[c.ClaimName] = true
-			if storage, err := claimcheck.Get(ctx, s.kube, pod.Namespace, c.ClaimName); err == nil {
+			if storage, err := (claimcheck.Reader{Kube: s.kube}).Get(ctx, pod.Namespace, c.ClaimName); err == nil {
 				claims[c.ClaimName] = storage
 			}
 		}
@@ -127,9 +127,10 @@ func checkClaims(pod *corev1.Pod, claims map[string]claimcheck.Storage, n config
 	for _, v := range pod.Spec.Volumes {
 		name := translate.ClaimName(pod, &v)
 		if storage, ok := claims[name]; ok {
-			err := storage.CheckSite(n.Site())
-			if reason := storage.Check(n.HostAccess); reason != nil {
-				err = claimcheck.Unmountable(reason, n.Site())
+			verdict := storage.Judge(n.Site(), n.HostAccess)
+			err := verdict.OtherSite
+			if verdict.Unmountable != nil {
+				err = claimcheck.Unmountable(verdict.Unmountable, n.Site())
 			}
 			if err != nil {
 				return fmt.Errorf("spec.volumes[%s].persistentVolumeClaim (%s): %w", v.Name, name, err)

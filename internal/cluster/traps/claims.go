@@ -102,7 +102,7 @@ func (f *Finder) foreign(
 	var storage claimcheck.Storage
 	hasStorage := bound || i >= 0
 	if hasStorage {
-		if storage, err = claimcheck.Read(ctx, f.Kube, claim); apierrors.IsNotFound(err) {
+		if storage, err = (claimcheck.Reader{Kube: f.Kube}).Read(ctx, claim); apierrors.IsNotFound(err) {
 			return nil, nil
 		} else if err != nil {
 			return nil, err
@@ -111,7 +111,7 @@ func (f *Finder) foreign(
 	for _, pod := range users {
 		text := "claim " + claim.Name + " " + state
 		if hasStorage {
-			reason := storage.Check(f.HostAccess(pod.Spec.NodeName)...)
+			reason := storage.Judge("", f.HostAccess(pod.Spec.NodeName)...).Unmountable
 			if reason == nil {
 				continue
 			}
