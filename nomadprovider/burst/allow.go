@@ -16,7 +16,6 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	schedulinghelper "k8s.io/component-helpers/scheduling/corev1"
-	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
@@ -196,15 +195,14 @@ func (c *controller) checkNode(pod *corev1.Pod, n *Node) *refusal {
 }
 
 func checkFit(pod *corev1.Pod, node *corev1.Node) *refusal {
-	if ok, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(node); !ok || err != nil {
+	match, key := podfit.Labels(pod, node)
+	if !match {
 		return refuse("node_affinity", "the node does not match spec.nodeSelector or spec.affinity.nodeAffinity: "+
 			"change them, or virtualNodes[].labels")
 	}
-	for _, key := range podfit.TopologyKeys(pod) {
-		if !metav1.HasLabel(node.ObjectMeta, key) {
-			return refuse("topology_key", "the node lacks the label %s, which the pod requires as a topologyKey: add it to "+
-				"virtualNodes[].labels, or make the spread constraint or pod affinity a preference", key)
-		}
+	if key != "" {
+		return refuse("topology_key", "the node lacks the label %s, which the pod requires as a topologyKey: add it to "+
+			"virtualNodes[].labels, or make the spread constraint or pod affinity a preference", key)
 	}
 	for _, taint := range node.Spec.Taints {
 		if taint.Effect != corev1.TaintEffectPreferNoSchedule && !tolerates(pod, taint) {

@@ -1,12 +1,9 @@
 package pods
 
 import (
-	"cmp"
-	"fmt"
-
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 )
 
 // Like the kubelet (pkg/kubelet/lifecycle/predicate.go), this package rejects a pod whose host port is in use. The
@@ -24,21 +21,12 @@ const (
 	messagePorts    = "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports"
 )
 
-// hostPorts returns the host ports of a pod as PROTOCOL/PORT. Like kube-scheduler, it ignores init containers that are
-// not sidecars.
-func hostPorts(pod *corev1.Pod) (out []string) {
-	inits := len(pod.Spec.InitContainers)
-	for i, ct := range containersOf(pod) {
-		if i < inits && !translate.Sidecar(ct) {
-			continue
-		}
-		for _, p := range ct.Ports {
-			if p.HostPort > 0 {
-				out = append(out, fmt.Sprintf("%s/%d", cmp.Or(p.Protocol, corev1.ProtocolTCP), p.HostPort))
-			}
-		}
+// hostPorts returns the keys of a pod in the index byHostPort.
+func hostPorts(pod *corev1.Pod) (keys []string) {
+	for _, port := range podfit.HostPorts(pod) {
+		keys = append(keys, port.String())
 	}
-	return out
+	return keys
 }
 
 // portsTaken reports whether another pod on the node uses one of this pod's host ports. The other pod counts only if it

@@ -14,13 +14,14 @@ const maxRuleParts = 32
 
 // avoidance has the rules that keep other pods off the Node of a pod.
 type avoidance struct {
-	ports []int32 // sorted
+	ports []podfit.HostPort // sorted
 	terms []func(*corev1.Pod) bool
 }
 
 // avoidanceOf returns nil for a pod without host ports and required anti-affinities.
 func avoidanceOf(pod *corev1.Pod) *avoidance {
-	rules := &avoidance{ports: hostPorts(pod)}
+	ports := podfit.HostPorts(pod)
+	rules := &avoidance{ports: ports[:min(len(ports), maxRuleParts)]}
 	if a := pod.Spec.Affinity; a != nil && a.PodAntiAffinity != nil {
 		left := maxRuleParts
 		for _, t := range a.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution {
@@ -46,21 +47,6 @@ func partsOf(t corev1.PodAffinityTerm) int {
 	return parts
 }
 
-func hostPorts(pod *corev1.Pod) (ports []int32) {
-	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
-		for i := range list {
-			for _, p := range list[i].Ports {
-				if p.HostPort != 0 {
-					ports = append(ports, p.HostPort)
-				}
-			}
-		}
-	}
-	slices.Sort(ports)
-	ports = slices.Compact(ports)
-	return ports[:min(len(ports), maxRuleParts)]
-}
-
 // conflicts reports whether two pods cannot share a Node.
 func (l *load) conflicts(o *load) bool {
 	return l.avoids != nil && o.avoids != nil && overlap(l.avoids.ports, o.avoids.ports) || l.shuns(o) || o.shuns(l)
@@ -72,9 +58,9 @@ func (l *load) shuns(o *load) bool {
 }
 
 // overlap reports whether two sorted lists have a common item.
-func overlap(a, b []int32) bool {
+func overlap(a, b []podfit.HostPort) bool {
 	for len(a) > 0 && len(b) > 0 && a[0] != b[0] {
-		if a[0] < b[0] {
+		if a[0].Compare(b[0]) < 0 {
 			a = a[1:]
 		} else {
 			b = b[1:]

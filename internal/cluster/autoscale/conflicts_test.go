@@ -32,6 +32,22 @@ func listener(first, last int32) *load {
 	return l
 }
 
+// dns returns a pod with the host port 53, in a container that a function can change.
+func dns(change func(*corev1.PodSpec)) *load {
+	l := listener(53, 53)
+	change(&l.pod.Spec)
+	l.avoids = avoidanceOf(l.pod)
+	return l
+}
+
+func overUDP(s *corev1.PodSpec) { s.Containers[0].Ports[0].Protocol = corev1.ProtocolUDP }
+func overTCP(s *corev1.PodSpec) { s.Containers[0].Ports[0].Protocol = corev1.ProtocolTCP }
+func inInit(s *corev1.PodSpec)  { s.InitContainers, s.Containers = s.Containers, nil }
+func inSidecar(s *corev1.PodSpec) {
+	inInit(s)
+	s.InitContainers[0].RestartPolicy = new(corev1.ContainerRestartPolicyAlways)
+}
+
 func TestConflictingPodsNeedTwoClients(t *testing.T) {
 	for name, c := range map[string]struct {
 		a, b *load
@@ -43,6 +59,10 @@ func TestConflictingPodsNeedTwoClients(t *testing.T) {
 		"very many terms":     {replica(1, 9999), replica(1, 9999), 2},
 		"one common port":     {listener(80, 90), listener(90, 99), 2},
 		"no common port":      {listener(80, 89), listener(90, 99), 1},
+		"two protocols":       {dns(overUDP), dns(overTCP), 1},
+		"default protocol":    {listener(53, 53), dns(overTCP), 2},
+		"init container":      {dns(inInit), dns(overTCP), 1},
+		"sidecar":             {dns(inSidecar), dns(overTCP), 2},
 		"very many ports":     {listener(1, 30000), listener(1, 30000), 2},
 		"different, and many": {listener(1, 30000), listener(30001, 60000), 1},
 	} {

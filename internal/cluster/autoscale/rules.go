@@ -8,9 +8,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
-	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/component-helpers/storage/volume"
 	"sigs.k8s.io/yaml"
 
@@ -25,13 +23,12 @@ import (
 
 // checkPod returns why a pod would not run on the Node of a new client, or "".
 func checkPod(pod *corev1.Pod, n *config.VirtualNode, node *corev1.Node) string {
-	if ok, _ := nodeaffinity.GetRequiredNodeAffinity(pod).Match(node); !ok {
+	match, key := podfit.Labels(pod, node)
+	if !match {
 		return "its Node would not match the node selector or affinity (autoscale.arch, autoscale.labels)"
 	}
-	for _, key := range podfit.TopologyKeys(pod) {
-		if !metav1.HasLabel(node.ObjectMeta, key) {
-			return fmt.Sprintf("its Node would lack the topologyKey %s (autoscale.labels)", key)
-		}
+	if key != "" {
+		return fmt.Sprintf("its Node would lack the topologyKey %s (autoscale.labels)", key)
 	}
 	if a := pod.Spec.Affinity; a != nil && a.PodAffinity != nil && n.NodePerClient {
 		for _, t := range a.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution {

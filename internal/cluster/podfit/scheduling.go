@@ -8,7 +8,20 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	schedulinghelper "k8s.io/component-helpers/scheduling/corev1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 )
+
+// Labels reports whether a node matches the node selector and the required node affinity of a pod. missingKey is one of
+// the pod's [TopologyKeys] that the node lacks, or empty.
+func Labels(pod *corev1.Pod, node *corev1.Node) (match bool, missingKey string) {
+	match, _ = nodeaffinity.GetRequiredNodeAffinity(pod).Match(node) // an invalid term matches nothing
+	for _, key := range TopologyKeys(pod) {
+		if !metav1.HasLabel(node.ObjectMeta, key) {
+			return match, key
+		}
+	}
+	return match, ""
+}
 
 // TopologyKeys returns the labels that kube-scheduler requires on the node of a pod. Anti-affinity requires none.
 func TopologyKeys(pod *corev1.Pod) (keys []string) {
