@@ -26,6 +26,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientnodes"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/eventsink"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
@@ -173,12 +174,12 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 			n.Refused()
 		}
 	}
-	ledger := &reservation.Ledger{}
+	ledger, shared := &reservation.Ledger{}, caches.New(p.Kube, p.Config.VirtualNodes...)
 	ctrl = pods.New(pods.Options{
 		Kube: p.Kube, AsNode: p.AsNode, Nomad: p.Nomad, Agents: agentConns, Cluster: p.Cluster, Nodes: views,
 		Recorder: podRecorder, Clock: clock.RealClock{}, Log: p.Log.Named("pods"),
 		OrphanGuard: p.Config.OrphanGuard.Duration, Workers: workers, APIServer: serverVersion,
-		Fleet: machines, Disks: agentConns.Disks, Refused: refused, Ledger: ledger, Config: p.Config,
+		Fleet: machines, Disks: agentConns.Disks, Refused: refused, Ledger: ledger, Config: p.Config, Caches: shared,
 	})
 	p.controller.Store(ctrl)
 	defer p.controller.Store(nil)
@@ -210,7 +211,7 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 	})
 	scaler := autoscale.New(autoscale.Options{
 		Kube: p.Kube, Nomad: p.Nomad, Cluster: p.Cluster, Pools: pools, Clients: clients, OtherJobs: otherJobs,
-		Fleet: machines, Recorder: recorder, Log: p.Log.Named("autoscale"),
+		Fleet: machines, Recorder: recorder, Log: p.Log.Named("autoscale"), Caches: shared,
 		Seated: func() bool { listed, _ := ctrl.Progress(); return listed && ctrl.FollowsNomad() },
 	})
 	if p.Config.ReadsOtherJobs() {
@@ -237,14 +238,14 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 	}
 	g.Go(func() error { ctrl.Run(ctx); return nil })
 	g.Go(func() error { vms.Run(ctx); return nil })
-	g.Go(func() error { p.runBurst(ctx, nodes, scaler, recorder); return nil })
+	g.Go(func() error { p.runBurst(ctx, nodes, scaler, shared, recorder); return nil })
 	g.Go(func() error { scaler.Run(ctx); return nil })
 	copies := p.startVolumeOps(ctx, nodes, volumeops.Options{
 		Clients: clients, Ledger: ledger, Dial: agentConns.DialTransfer, Recorder: recorder, Scaler: scaler,
 		Site: p.Config.Site,
 	})
 	if !p.Config.Volumes.NoProvisioning {
-		g.Go(func() error { p.reclaimNomadVolumes(ctx, recorder); return nil })
+		g.Go(func() error { p.reclaimNomadVolumes(ctx, shared, recorder); return nil })
 		g.Go(func() error {
 			hostvolumes.Run(ctx, hostvolumes.Options{
 				Kube: p.Kube, Agents: agentConns, Nodes: volumeNodes, Log: p.Log.Named("volumes"), Recorder: recorder,
@@ -262,8 +263,8 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 	return nil
 }
 
-func (p *Provider) reclaimNomadVolumes(ctx context.Context, recorder record.EventRecorder) {
-	r := nomadvolumes.Reclaimer{Kube: p.Kube, Nomad: p.Nomad, Site: p.Config.Site, Recorder: recorder}
+func (p *Provider) reclaimNomadVolumes(ctx context.Context, shared *caches.Caches, recorder record.EventRecorder) {
+	r := nomadvolumes.Reclaimer{Kube: p.Kube, Caches: shared, Nomad: p.Nomad, Site: p.Config.Site, Recorder: recorder}
 	for _, n := range p.Config.VirtualNodes {
 		r.Namespaces = append(r.Namespaces, n.Namespace)
 	}
@@ -272,12 +273,13 @@ func (p *Provider) reclaimNomadVolumes(ctx context.Context, recorder record.Even
 
 // runBurst runs the burst controller until ctx ends.
 func (p *Provider) runBurst(
-	ctx context.Context, nodes []*virtualNode, scaler *autoscale.Scaler, recorder record.EventRecorder,
+	ctx context.Context, nodes []*virtualNode, scaler *autoscale.Scaler, shared *caches.Caches,
+	recorder record.EventRecorder,
 ) {
 	o := burst.Options{
 		Kube: p.Kube, AsNode: p.AsNode, Nomad: p.Nomad, Cluster: p.Cluster, Recorder: recorder, Log: p.Log.Named("burst"),
 		Lease:  types.NamespacedName{Namespace: p.Config.LeaderElection.Namespace, Name: p.Config.LeaderElection.Name},
-		Scaler: scaler, Site: p.Config.Site,
+		Scaler: scaler, Site: p.Config.Site, Caches: shared,
 	}
 	for _, v := range nodes {
 		o.Nodes = append(o.Nodes, burst.Node{VirtualNode: v.config, Profile: v.pool.Profile})

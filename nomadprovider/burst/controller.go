@@ -30,6 +30,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fairqueue"
@@ -41,7 +42,7 @@ import (
 // The pod label that controls bursting. The controller sets it to "allowed" when it lets a pod run on a virtual node.
 // Users set it to "never" to opt out.
 const (
-	label   = translate.Domain + "/burst"
+	label   = caches.BurstLabel
 	allowed = "allowed"
 )
 
@@ -52,7 +53,7 @@ type Node struct {
 	Profile func() translate.NodeProfile
 }
 
-// Options configures [Run]. Only Site and Scaler are optional.
+// Options configures [Run]. Only Site, Scaler and Caches are optional.
 type Options struct {
 	Kube   kubernetes.Interface
 	AsNode connect.NodeClients
@@ -69,6 +70,8 @@ type Options struct {
 	Site     site.Name
 	// Scaler learns which pods wait to burst.
 	Scaler *autoscale.Scaler
+	// Caches must be for the same nodes.
+	Caches *caches.Caches
 }
 
 type controller struct {
@@ -136,13 +139,15 @@ func Run(ctx context.Context, o Options) {
 	defer c.workloadQueue.ShutDown()
 
 	enabled := len(c.Nodes) > 0
-	all := []cache.SharedIndexInformer{c.watchPods(enabled)}
+	own, shared := c.watchPlaceholders, []cache.SharedIndexInformer(nil)
 	if enabled {
-		all = append(all, c.watchRules()...)
+		own, shared = c.watchNodes, c.watchCluster()
+		c.Caches.Start(ctx.Done())
 	}
-	var synced []cache.InformerSynced
-	for _, inf := range all {
-		workers.Go(func() { inf.RunWithContext(ctx) })
+	inf := own()
+	workers.Go(func() { inf.RunWithContext(ctx) })
+	synced := []cache.InformerSynced{inf.HasSynced}
+	for _, inf := range shared {
 		synced = append(synced, inf.HasSynced)
 	}
 	if !cache.WaitForCacheSync(ctx.Done(), synced...) {

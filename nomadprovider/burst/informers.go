@@ -11,53 +11,32 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	utilcache "k8s.io/apimachinery/pkg/util/cache"
-	"k8s.io/client-go/informers"
 	coreinformers "k8s.io/client-go/informers/core/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 )
 
 // The label of all virtual nodes.
 const typeLabel, virtualType = "type", "virtual-kubelet"
 
-// watchPods returns a pod informer. If the argument "all" is true, the informer watches every pod in the cluster.
-// Otherwise it watches only the placeholder pods.
-func (c *controller) watchPods(all bool) cache.SharedIndexInformer {
-	namespace := c.Site.Object(PlaceholderNamespace)
-	if all {
-		namespace = metav1.NamespaceAll
-	}
-	inf := coreinformers.NewPodInformer(c.Kube, namespace, 0, cache.Indexers{
-		byWorkload:           func(x any) ([]string, error) { return []string{workloadOf(x.(*corev1.Pod))}, nil },
-		cache.NamespaceIndex: cache.MetaNamespaceIndexFunc,
-	})
-	_ = inf.SetTransform(func(x any) (any, error) { // fails only if the informer has started
-		if pod := x.(*corev1.Pod); c.countsForLimits(pod) {
-			pod.ManagedFields = nil
-			return pod, nil
-		}
-		return trim(x)
+// watchPlaceholders returns an informer of only the placeholder pods.
+func (c *controller) watchPlaceholders() cache.SharedIndexInformer {
+	return c.followPods(coreinformers.NewPodInformer(c.Kube, c.Site.Object(PlaceholderNamespace), 0,
+		cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc}))
+}
+
+func (c *controller) followPods(inf cache.SharedIndexInformer) cache.SharedIndexInformer {
+	_ = inf.AddIndexers(cache.Indexers{ // fails only if the informer has stopped
+		byWorkload: func(x any) ([]string, error) { return []string{workloadOf(x.(*corev1.Pod))}, nil },
 	})
 	c.pods = inf.GetIndexer()
 	onChange(inf, c.podChanged)
 	return inf
-}
-
-// trim removes unused fields from a pod before it is cached, to save memory. For most pods of a cluster, the controller
-// needs only the owner and the readiness.
-func trim(x any) (any, error) {
-	pod := x.(*corev1.Pod)
-	pod.ManagedFields = nil
-	if pod.Spec.NodeName != "" && pod.Labels[label] != allowed && !isPlaceholder(pod) {
-		pod.Labels, pod.Annotations, pod.Spec = nil, nil, corev1.PodSpec{NodeName: pod.Spec.NodeName}
-		pod.Status = corev1.PodStatus{
-			Phase: pod.Status.Phase, Conditions: []corev1.PodCondition{condition(pod, corev1.PodReady)},
-		}
-	}
-	return pod, nil
 }
 
 func (c *controller) podChanged(old, pod *corev1.Pod) {
@@ -72,28 +51,40 @@ func (c *controller) podChanged(old, pod *corev1.Pod) {
 	}
 }
 
-// watchRules returns the informers of the objects that determine whether a pod can burst.
-func (c *controller) watchRules() []cache.SharedIndexInformer {
-	factory := informers.NewSharedInformerFactory(c.Kube, 0)
-	namespaces, policies := factory.Core().V1().Namespaces(), factory.Networking().V1().NetworkPolicies()
+// watchNodes returns an informer of the Nodes of all virtual nodes.
+func (c *controller) watchNodes() cache.SharedIndexInformer {
 	nodes := coreinformers.NewFilteredNodeInformer(c.Kube, 0, nil,
 		func(o *metav1.ListOptions) { o.LabelSelector = typeLabel + "=" + virtualType })
-	c.namespaces, c.policies = namespaces.Lister(), policies.Lister()
 	c.nodes = corelisters.NewNodeLister(nodes.GetIndexer())
-
-	onChange(namespaces.Informer(), func(old, ns *corev1.Namespace) { c.requeue(cmp.Or(ns, old).Name) })
-	onChange(policies.Informer(), func(old, p *networkingv1.NetworkPolicy) { c.requeue(cmp.Or(p, old).Namespace) })
 	onChange(nodes, func(old, n *corev1.Node) {
 		if old == nil || n == nil || !maps.Equal(old.Labels, n.Labels) || !equality.Semantic.DeepEqual(old.Spec, n.Spec) {
 			c.requeue(metav1.NamespaceAll)
 		}
 	})
+	return nodes
+}
+
+// watchCluster returns the shared informers of the pods, and of the objects that determine whether a pod can burst.
+func (c *controller) watchCluster() []cache.SharedIndexInformer {
+	if c.Caches == nil {
+		var nodes []config.VirtualNode
+		for _, n := range c.Nodes {
+			nodes = append(nodes, n.VirtualNode)
+		}
+		c.Caches = caches.New(c.Kube, nodes...)
+	}
+	factory := c.Caches
+	pods := c.followPods(factory.Pods())
+	namespaces, policies := factory.Core().V1().Namespaces(), factory.Networking().V1().NetworkPolicies()
+	c.namespaces, c.policies = namespaces.Lister(), policies.Lister()
+	onChange(namespaces.Informer(), func(old, ns *corev1.Namespace) { c.requeue(cmp.Or(ns, old).Name) })
+	onChange(policies.Informer(), func(old, p *networkingv1.NetworkPolicy) { c.requeue(cmp.Or(p, old).Namespace) })
 	claims, volumes := factory.Core().V1().PersistentVolumeClaims(), factory.Core().V1().PersistentVolumes()
 	c.claims = claimcheck.Reader{
 		Kube: c.Kube, Claims: claims.Lister(), Volumes: volumes.Lister(), Drivers: utilcache.NewExpiring(),
 	}
 	all := []cache.SharedIndexInformer{
-		namespaces.Informer(), policies.Informer(), nodes, claims.Informer(), volumes.Informer(),
+		pods, namespaces.Informer(), policies.Informer(), claims.Informer(), volumes.Informer(),
 	}
 	if slices.ContainsFunc(c.Nodes, refusesServices) {
 		services := factory.Core().V1().Services()

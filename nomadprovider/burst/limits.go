@@ -9,12 +9,6 @@ import (
 // kube-scheduler enforces the limits of a virtual node only if it has one Node. With a Node for each client, a pod
 // beyond the limits would get a Node and wait there, so that no autoscaler adds a regular node for it.
 
-// countsForLimits reports whether [controller.reserveLimits] needs the requests of a pod that has a Node.
-func (c *controller) countsForLimits(pod *corev1.Pod) bool {
-	n := c.node(pod.Spec.NodeName)
-	return n != nil && n.NodePerClient
-}
-
 // reserveLimits refuses a pod that would exceed the limits of a virtual node with nodePerClient. Otherwise, the pod
 // counts from now on.
 func (c *controller) reserveLimits(pod *corev1.Pod, n *Node) *refusal {

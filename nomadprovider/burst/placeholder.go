@@ -14,13 +14,14 @@ import (
 	resourcehelper "k8s.io/component-helpers/resource"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // PlaceholderNamespace is the namespace of the placeholder pods. deploy/kubernetes/burst/burst.yaml creates it.
-const PlaceholderNamespace = "nomad-kubelet-burst"
+const PlaceholderNamespace = caches.PlaceholderNamespace
 
 const (
 	// These values must match deploy/kubernetes/burst/burst.yaml.

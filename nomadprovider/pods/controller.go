@@ -15,7 +15,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/version"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
@@ -25,6 +24,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/policywarn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
@@ -63,10 +63,12 @@ type Agents interface {
 	KillVM(ctx context.Context, client, vm string) error
 }
 
-// Options configures a [Controller]. Only APIServer, Config, Fleet, Ledger, Disks and Refused are optional.
+// Options configures a [Controller]. Only APIServer, Caches, Config, Fleet, Ledger, Disks and Refused are optional.
 type Options struct {
 	Kube   kubernetes.Interface
 	AsNode connect.NodeClients
+	// Caches has the watches that all controllers share.
+	Caches *caches.Caches
 	// APIServer is the version of the API server. The default is the newest.
 	APIServer *version.Version
 	Nomad     *api.Client
@@ -105,7 +107,6 @@ type Controller struct {
 	informers  []cache.SharedIndexInformer
 	namespaces []string // the Nomad namespaces of the virtual nodes
 	services   corelisters.ServiceLister
-	factory    informers.SharedInformerFactory
 	policies   *policywarn.Controller
 	nodes      map[string]Node
 	// informerOf has the informers by the name of their Node. homes remembers the informer of each pod, by UID.
@@ -142,6 +143,9 @@ func New(o Options) *Controller {
 	if o.Fleet == nil {
 		o.Fleet = fleet.New(nil, nil, o.Clock)
 	}
+	if o.Caches == nil {
+		o.Caches = caches.New(o.Kube)
+	}
 	c := &Controller{
 		Options:  o,
 		encoding: share.NewSemaphore(mostEncoded*3/2, mostEncoded),
@@ -168,10 +172,9 @@ func New(o Options) *Controller {
 	c.objects = projection.NewObjects(o.Kube, o.AsNode, c.objectsChanged)
 	c.writer = projection.NewWriter(c.objects, o.Clock)
 	c.probes = newProbeMetrics(o.Nodes)
-	c.factory = informers.NewSharedInformerFactory(o.Kube, 0)
-	c.services = c.factory.Core().V1().Services().Lister()
+	c.services = c.Caches.Core().V1().Services().Lister()
 	c.policies = policywarn.New(policywarn.Options{
-		Kube: o.Kube, Factory: c.factory, Pods: indexers, Pod: c.pod, Clock: o.Clock, Log: o.Log,
+		Kube: o.Kube, Factory: c.Caches, Pods: indexers, Pod: c.pod, Clock: o.Clock, Log: o.Log,
 		Enforced: func(pod *corev1.Pod) bool { return c.profile(pod).NetworkPolicies },
 	})
 	return c
@@ -192,11 +195,11 @@ func (c *Controller) Run(ctx context.Context) {
 	defer wg.Wait()
 	defer c.transfers.Wait()
 	defer c.queue.ShutDown()
-	services := c.factory.Core().V1().Services().Informer()
+	services := c.Caches.Core().V1().Services().Informer()
 	_, _ = services.AddEventHandler(cache.ResourceEventHandlerFuncs{ // fails only if the informer has stopped
 		AddFunc: c.serviceChanged, UpdateFunc: func(_, x any) { c.serviceChanged(x) }, DeleteFunc: c.serviceChanged,
 	})
-	c.factory.Start(ctx.Done())
+	c.Caches.Start(ctx.Done())
 	synced := []cache.InformerSynced{services.HasSynced, c.Fleet.Synced}
 	for _, inf := range c.informers {
 		wg.Go(func() { inf.RunWithContext(ctx) })
@@ -235,7 +238,7 @@ func (c *Controller) Run(ctx context.Context) {
 			Kube: c.Kube, Ours: func(node string) bool { return c.nodes[node] != nil }, HostAccess: c.hostAccess,
 			Config: c.Config,
 		},
-		Pods: c.informers, Services: c.services, Recorder: c.Recorder, Log: c.Log,
+		Pods: c.informers, Caches: c.Caches, Recorder: c.Recorder, Log: c.Log,
 	}
 	wg.Go(func() { warner.Run(ctx) })
 	if err := c.findLeftoverVariables(ctx); err != nil {

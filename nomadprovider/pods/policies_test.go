@@ -14,7 +14,7 @@ import (
 func TestPoliciesOfRecreatedPod(t *testing.T) {
 	r := newFixture(t)
 	policy := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "everything"}}
-	if err := r.factory.Networking().V1().NetworkPolicies().Informer().GetIndexer().Add(policy); err != nil {
+	if err := r.Caches.Networking().V1().NetworkPolicies().Informer().GetIndexer().Add(policy); err != nil {
 		t.Fatal(err)
 	}
 	old := r.pod(nil)

@@ -214,7 +214,7 @@ func TestVisibleServices(t *testing.T) {
 	add := func(ns, name, ip string) {
 		svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: ns, Name: name},
 			Spec: corev1.ServiceSpec{ClusterIP: ip}}
-		if err := r.factory.Core().V1().Services().Informer().GetIndexer().Add(svc); err != nil {
+		if err := r.Caches.Core().V1().Services().Informer().GetIndexer().Add(svc); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
@@ -47,9 +48,10 @@ type Pool struct {
 // BurstRule reports whether a pod could burst to a virtual node that had room for it.
 type BurstRule func(ctx context.Context, pod *corev1.Pod, claims []claimcheck.Storage, node string) bool
 
-// Options configure a [Scaler]. All fields are required.
+// Options configure a [Scaler]. Only Caches is optional.
 type Options struct {
 	Kube    kubernetes.Interface
+	Caches  *caches.Caches
 	Nomad   *api.Client
 	Cluster string
 	// Pools has all virtual nodes, with and without autoscale.
@@ -93,7 +95,7 @@ func New(o Options) *Scaler {
 	}
 	slices.SortStableFunc(s.scaling, func(a, b *pool) int { return cmp.Compare(a.burstAfter(), b.burstAfter()) })
 	if s.Enabled() {
-		s.objects = newObjects(o.Kube, o.Pools)
+		s.objects = newObjects(o)
 	}
 	return s
 }

@@ -7,72 +7,52 @@ import (
 	"sync/atomic"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	utilcache "k8s.io/apimachinery/pkg/util/cache"
-	"k8s.io/client-go/informers"
-	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
 
-// objects caches what the Scaler reads from Kubernetes.
+// objects is what the Scaler reads from Kubernetes.
 type objects struct {
-	factory informers.SharedInformerFactory
+	factory *caches.Caches
+	claims  claimcheck.Reader
 	synced  atomic.Bool
-
-	pods   cache.Indexer
-	claims claimcheck.Reader
 }
 
-// relevant is the name and the only key of the index of unfinished pods that have no Node, or one of ours.
-const relevant = "relevant"
-
-func newObjects(kube kubernetes.Interface, pools []Pool) *objects {
-	f := informers.NewSharedInformerFactory(kube, 0)
-	pods := f.Core().V1().Pods().Informer()
-	// These calls fail only after the start.
-	_ = pods.SetTransform(func(x any) (any, error) {
-		pod := x.(*corev1.Pod)
-		ours := func(p Pool) bool { return pod.Spec.NodeName == "" || p.Config.HasNode(pod.Spec.NodeName) }
-		if phase := pod.Status.Phase; phase == corev1.PodSucceeded || phase == corev1.PodFailed ||
-			!slices.ContainsFunc(pools, ours) {
-			pod = &corev1.Pod{ObjectMeta: metav1.ObjectMeta{
-				Namespace: pod.Namespace, Name: pod.Name, ResourceVersion: pod.ResourceVersion,
-			}}
+func newObjects(o Options) *objects {
+	f := o.Caches
+	if f == nil {
+		var nodes []config.VirtualNode
+		for _, p := range o.Pools {
+			nodes = append(nodes, p.Config)
 		}
-		pod.ManagedFields = nil
-		return pod, nil
-	})
-	_ = pods.AddIndexers(cache.Indexers{relevant: func(x any) ([]string, error) {
-		if x.(*corev1.Pod).UID == "" {
-			return nil, nil
-		}
-		return []string{relevant}, nil
-	}})
-	return &objects{
-		factory: f, pods: pods.GetIndexer(), claims: claimcheck.Reader{
-			Kube: kube, Claims: f.Core().V1().PersistentVolumeClaims().Lister(), Drivers: utilcache.NewExpiring(),
-			Volumes: f.Core().V1().PersistentVolumes().Lister(), Classes: f.Storage().V1().StorageClasses().Lister(),
-		},
+		f = caches.New(o.Kube, nodes...)
 	}
+	return &objects{factory: f, claims: claimcheck.Reader{
+		Kube: o.Kube, Claims: f.Core().V1().PersistentVolumeClaims().Lister(), Drivers: utilcache.NewExpiring(),
+		Volumes: f.Core().V1().PersistentVolumes().Lister(), Classes: f.Storage().V1().StorageClasses().Lister(),
+	}}
 }
 
+// run returns when the caches are complete.
 func (o *objects) run(ctx context.Context) {
-	o.factory.Start(ctx.Done())
-	o.factory.WaitForCacheSync(ctx.Done())
-	o.synced.Store(ctx.Err() == nil)
-	o.factory.Shutdown()
+	f, core := o.factory, o.factory.Core().V1()
+	pods := f.Pods()
+	f.Start(ctx.Done())
+	o.synced.Store(cache.WaitForCacheSync(ctx.Done(), pods.HasSynced, core.PersistentVolumeClaims().Informer().HasSynced,
+		core.PersistentVolumes().Informer().HasSynced, f.Storage().V1().StorageClasses().Informer().HasSynced))
 }
 
-// listPods returns the bound pods, and then the others in the order of kube-scheduler.
-func (o *objects) listPods() (pods []*corev1.Pod) {
-	list, _ := o.pods.ByIndex(relevant, relevant) // fails only without the index
-	for _, x := range list {
-		pods = append(pods, x.(*corev1.Pod))
-	}
+// listPods returns the unfinished pods of the virtual nodes, and then the unbound ones in the order of kube-scheduler.
+func (o *objects) listPods() []*corev1.Pod {
+	pods := slices.DeleteFunc(o.factory.OurPods(), func(pod *corev1.Pod) bool {
+		return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
+	})
 	slices.SortFunc(pods, func(a, b *corev1.Pod) int {
 		return cmp.Or(cmp.Compare(b.Spec.NodeName, a.Spec.NodeName),
 			cmp.Compare(ptr.Deref(b.Spec.Priority, 0), ptr.Deref(a.Spec.Priority, 0)),

@@ -27,7 +27,7 @@ type limitedPool struct {
 }
 
 func newLimitedPool(t *testing.T) *limitedPool {
-	p := &limitedPool{view: testView(t), t: t, scaler: &Scaler{objects: newObjects(fake.NewClientset(), nil)}}
+	p := &limitedPool{view: testView(t), t: t, scaler: &Scaler{objects: newObjects(Options{Kube: fake.NewClientset()})}}
 	p.scaler.Log, p.scaler.Fleet = hclog.NewNullLogger(), fleet.New(nil, nil, clock.RealClock{})
 	p.Config.Limits = config.Limits{"cpu": 20, "memory": "10Gi", "pods": 200}
 	p.Config.Autoscale.ScaleDownAfter.Duration = 0

@@ -12,29 +12,31 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	coreinformers "k8s.io/client-go/informers/core/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/client-go/util/workqueue"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // Reclaimer deletes released volumes, first in Nomad and then in Kubernetes.
 type Reclaimer struct {
-	Kube  kubernetes.Interface
-	Nomad *api.Client
-	Site  site.Name
+	Kube   kubernetes.Interface
+	Caches *caches.Caches
+	Nomad  *api.Client
+	Site   site.Name
 	// Namespaces has the Nomad namespace of each virtual node.
 	Namespaces []string
 	Recorder   record.EventRecorder
 }
 
 func due(pv *corev1.PersistentVolume) bool {
-	return pv.Spec.CSI != nil && pv.Spec.CSI.Driver == translate.CSIDriverNomad && pv.DeletionTimestamp == nil &&
+	return claimvolume.Of(&pv.Spec).Kind == claimvolume.NomadCSI && pv.DeletionTimestamp == nil &&
 		pv.Status.Phase == corev1.VolumeReleased && pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.UID != "" &&
 		pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete
 }
@@ -49,11 +51,10 @@ func (r Reclaimer) Run(ctx context.Context) {
 			queue.Add(pv.Name)
 		}
 	}
-	volumes := coreinformers.NewPersistentVolumeInformer(r.Kube, 0, nil)
-	// These fail only after the start of the informer.
-	_ = volumes.SetTransform(trim)
+	volumes := r.Caches.Core().V1().PersistentVolumes().Informer()
+	// This fails only if the informer has stopped.
 	_, _ = volumes.AddEventHandler(cache.ResourceEventHandlerFuncs{AddFunc: see, UpdateFunc: func(_, x any) { see(x) }})
-	go volumes.RunWithContext(ctx)
+	r.Caches.Start(ctx.Done())
 	for name, quit := queue.Get(); !quit; name, quit = queue.Get() {
 		if err := r.reclaim(ctx, name); err == nil || apierrors.IsNotFound(err) {
 			queue.Forget(name)
@@ -62,14 +63,6 @@ func (r Reclaimer) Run(ctx context.Context) {
 		}
 		queue.Done(name)
 	}
-}
-
-// trim keeps the other volumes of the cluster out of memory.
-func trim(x any) (any, error) {
-	if pv, ok := x.(*corev1.PersistentVolume); ok && !due(pv) {
-		*pv = corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: pv.Name, ResourceVersion: pv.ResourceVersion}}
-	}
-	return x, nil
 }
 
 func (r Reclaimer) reclaim(ctx context.Context, name string) error {

@@ -5,20 +5,17 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/wait"
-	coreinformers "k8s.io/client-go/informers/core/v1"
-	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 )
 
 const (
@@ -35,7 +32,7 @@ type Warner struct {
 	Finder Finder
 	// Pods are the caches of the virtual nodes' pods.
 	Pods     []cache.SharedIndexInformer
-	Services corelisters.ServiceLister
+	Caches   *caches.Caches
 	Recorder record.EventRecorder
 	Log      hclog.Logger
 
@@ -67,21 +64,13 @@ func (s *suspects[T]) due(now time.Time, current []T) (due []T) {
 
 // Run records events until ctx ends.
 func (w *Warner) Run(ctx context.Context) {
-	unbound := coreinformers.NewFilteredPodInformer(w.Finder.Kube, metav1.NamespaceAll, 0, nil,
-		func(o *metav1.ListOptions) { o.FieldSelector = "spec.nodeName=" })
-	_ = unbound.SetTransform(func(x any) (any, error) { // fails only if the informer has started
-		if pod, ok := x.(*corev1.Pod); ok { // drop what is large
-			pod.ManagedFields, pod.Annotations, pod.Spec.InitContainers, pod.Spec.Containers = nil, nil, nil, nil
-		}
-		return x, nil
-	})
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	wg.Go(func() { unbound.RunWithContext(ctx) })
+	w.Caches.Pods()
+	w.Caches.Core().V1().Services().Informer()
+	w.Caches.Start(ctx.Done())
 	w.recorded = map[Trap]time.Time{}
 	var logged time.Time
 	_ = wait.PollUntilContextCancel(ctx, lookEvery, false, func(ctx context.Context) (bool, error) {
-		err := panics.Catch(func() error { return w.look(ctx, append(slices.Clip(w.Pods), unbound)) })
+		err := panics.Catch(func() error { return w.look(ctx) })
 		if err != nil && ctx.Err() == nil && time.Since(logged) > repeatAfter {
 			w.Log.Warn("checking claims and Services failed, so some warning events may be missing", "error", err)
 			logged = time.Now()
@@ -90,25 +79,28 @@ func (w *Warner) Run(ctx context.Context) {
 	})
 }
 
-func (w *Warner) look(ctx context.Context, caches []cache.SharedIndexInformer) error {
+func (w *Warner) look(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, recheckAfter)
 	defer cancel()
 	now := time.Now()
 	var waiting []*corev1.Pod
 	onNomad := map[string][]*corev1.Pod{} // by namespace
-	for _, c := range caches {
+	pods := w.Caches.UnboundPods()
+	for _, c := range w.Pods {
 		for _, x := range c.GetStore().List() {
-			pod := x.(*corev1.Pod)
-			// The claim of a new pod may be about to get its class or its volume.
-			if w.Finder.waitsForNomad(pod) && now.Sub(pod.CreationTimestamp.Time) > lookEvery {
-				waiting = append(waiting, pod)
-			}
-			if pod.Spec.NodeName != "" && active(pod) {
-				onNomad[pod.Namespace] = append(onNomad[pod.Namespace], pod)
-			}
+			pods = append(pods, x.(*corev1.Pod))
 		}
 	}
-	services, _ := w.Services.List(labels.Everything()) // a cache does not fail
+	for _, pod := range pods {
+		// The claim of a new pod may be about to get its class or its volume.
+		if w.Finder.waitsForNomad(pod) && now.Sub(pod.CreationTimestamp.Time) > lookEvery {
+			waiting = append(waiting, pod)
+		}
+		if pod.Spec.NodeName != "" && active(pod) {
+			onNomad[pod.Namespace] = append(onNomad[pod.Namespace], pod)
+		}
+	}
+	services, _ := w.Caches.Core().V1().Services().Lister().List(labels.Everything()) // a cache does not fail
 	services = slices.DeleteFunc(services, func(s *corev1.Service) bool {
 		selector := labels.SelectorFromValidatedSet(s.Spec.Selector)
 		selected := func(p *corev1.Pod) bool { return selector.Matches(labels.Set(p.Labels)) }
