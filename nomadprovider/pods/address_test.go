@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
@@ -25,7 +26,7 @@ func (r runningAt) Runs(_ string, names []string) (map[string]agentapi.Run, bool
 
 // A running pod gets its address from the agent if its allocation has none.
 func TestAddressFromRecord(t *testing.T) {
-	c := &Controller{Options: Options{Agents: runningAt{address: "10.0.0.7"}}}
+	c := &Controller{agents: podagents.Complete(runningAt{address: "10.0.0.7"})}
 	for fromNomad, want := range map[string]string{"": "10.0.0.7", "10.0.0.8": "10.0.0.8"} {
 		a := &api.Allocation{
 			ClientStatus: api.AllocClientStatusRunning, NetworkStatus: &api.AllocNetworkStatus{Address: fromNomad},

@@ -22,14 +22,6 @@ import (
 // goneRetry is how often the controller looks at a reservation on a vanished client for which no pod waits.
 const goneRetry = 10 * time.Minute
 
-// podWatcher has optional methods of [Agents].
-type podWatcher interface {
-	startBlocker
-	PodRuns(client string, pod types.UID) bool
-}
-
-var _ podWatcher = (*agents.Agents)(nil)
-
 // keepClaims stores or releases the reservation of a pod, which may be nil. entry is as Nomad reports it.
 func (c *Controller) keepClaims(
 	ctx context.Context, uid types.UID, pod *corev1.Pod, entry allocs.Entry,
@@ -91,21 +83,20 @@ func (c *Controller) claimsEnded(
 		reported = reported && !isLost(a)
 	}
 	reported = c.records.update(h.UID, func(r *claimRecord) { r.reported = r.reported || reported }).reported
-	watcher, watches := c.Agents.(podWatcher)
-	connected := watches && client.Status == api.NodeStatusReady && c.Fleet.AgentConnected(h.Client)
+	connected := client.Status == api.NodeStatusReady && c.Fleet.AgentConnected(h.Client)
 	if !reported && !connected {
 		// Without an agent, no other pod starts on that client.
 		return !h.Portable() && client.Status == api.NodeStatusReady && client.Agent == "", claimRetry, nil
 	}
 	if !reported && !c.records.get(h.UID).blocked {
-		if err := watcher.BlockStarts(ctx, agents.Pod{Client: h.Client, Allocation: h.Allocation}); err != nil {
+		if err := c.agents.BlockStarts(ctx, agents.Pod{Client: h.Client, Allocation: h.Allocation}); err != nil {
 			return false, claimRetry, fmt.Errorf("prevent restarts of allocation %s: %w", h.Allocation, err)
 		}
 		c.records.update(h.UID, func(r *claimRecord) { r.blocked = true })
 		return false, claimRetry, nil // the report of a start may be on its way
 	}
 	// A client that has lost its state can report the end of a container that runs.
-	if connected && (!reported || h.Portable()) && watcher.PodRuns(h.Client, h.UID) {
+	if connected && (!reported || h.Portable()) && c.agents.PodRuns(h.Client, h.UID) {
 		return false, claimRetry, nil
 	}
 	return !h.Has(reservation.Mounted) || c.unmountedOn(h.UID, h.Client), claimRetry, nil

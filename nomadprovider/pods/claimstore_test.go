@@ -1,7 +1,6 @@
 package pods
 
 import (
-	"context"
 	"net/http"
 	"slices"
 	"strings"
@@ -15,7 +14,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -155,15 +153,12 @@ func TestVMAwaitsOrphan(t *testing.T) {
 // lostClient is a client and its agent. It has no status if Nomad no longer has it.
 type lostClient struct {
 	fleet.Clients
-	Agents
 	status                  string
 	purged, connected, runs bool
 }
 
-func (lostClient) Synced() bool                                  { return true }
-func (lostClient) BlockStarts(context.Context, agents.Pod) error { return nil }
-func (c lostClient) Purged(string) bool                          { return c.purged }
-func (c lostClient) PodRuns(string, types.UID) bool              { return c.runs }
+func (lostClient) Synced() bool         { return true }
+func (c lostClient) Purged(string) bool { return c.purged }
 func (c lostClient) Client(id string) (nomadclients.ClientInfo, bool) {
 	return nomadclients.ClientInfo{ID: id, Status: c.status}, c.status != ""
 }
@@ -190,7 +185,7 @@ func TestWhatEndsAReservation(t *testing.T) {
 		r.must(0, r.storeClaims(ctx, reservation.Holder{UID: "first", Client: "x", Allocation: "a", Uses: uses}))
 		r.restart()
 		r.reloadLedger()
-		r.Agents, r.Fleet = c.client, fleet.New(c.client, func(string) bool { return c.client.connected }, r.clock)
+		r.podRuns, r.Fleet = c.client.runs, fleet.New(c.client, func(string) bool { return c.client.connected }, r.clock)
 		if c.read != 0 {
 			r.nomad.answer("GET var/"+firstRecord, c.read, "")
 		}

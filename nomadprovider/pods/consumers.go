@@ -102,11 +102,10 @@ func (w *diskWatch) measureClaims(ctx context.Context, s *fleet.Shortage, pods [
 		}
 	}
 	w.measuredClaims = map[types.UID][]fleet.Claim{}
-	agents, ok := w.Agents.(diskAgents)
-	if !ok || len(uses) == 0 {
+	if len(uses) == 0 {
 		return nil
 	}
-	measured, err := agents.MeasureClaims(ctx, w.client, request)
+	measured, err := w.agents.MeasureClaims(ctx, w.client, request)
 	for dir, usage := range measured {
 		for _, u := range uses[dir] {
 			u.claim.ClaimUsage = usage

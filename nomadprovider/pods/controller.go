@@ -26,6 +26,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/policywarn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/traps"
@@ -99,6 +100,9 @@ type Options struct {
 type Controller struct {
 	Options
 	steps
+	agents podagents.Agents
+	// sent has what the agents have got.
+	sent       podagents.Sent
 	queue      workqueue.TypedRateLimitingInterface[types.UID]
 	jobs       *allocs.Cache
 	objects    *projection.Objects
@@ -148,6 +152,7 @@ func New(o Options) *Controller {
 	}
 	c := &Controller{
 		Options:  o,
+		agents:   podagents.Complete(o.Agents),
 		encoding: share.NewSemaphore(mostEncoded*3/2, mostEncoded),
 		nodes:    map[string]Node{},
 		waiting:  map[types.UID]struct{}{},

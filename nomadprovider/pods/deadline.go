@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -81,21 +82,15 @@ func lastEnd(pod *corev1.Pod, s *corev1.PodStatus) (end time.Time) {
 // sendDeadline sends the expiry time of the pod's activeDeadlineSeconds to the agent, unless the agent already has it.
 // It returns the retry delay after a failure, or else 0.
 func (c *Controller) sendDeadline(ctx context.Context, p *pass, s *corev1.PodStatus) (retryAfter time.Duration) {
-	deadline := sentDeadline{filesTarget(p), deadlineOf(p.pod, s).UTC()}
-	if deadline.at.IsZero() || deadline.alloc == "" || deadline == c.deadlines.get(p.pod.UID) {
+	deadline := deadlineOf(p.pod, s).UTC()
+	if deadline.IsZero() || filesTarget(p) == "" || deadline.Equal(c.sentTo(p).Deadline) {
 		return 0
 	}
-	d := podtime.Deadline{Stop: deadline.at, Kill: deadline.at.Add(gracePeriod(p.pod))}
-	if err := c.Agents.SetDeadline(ctx, p.agentPod(), d); err != nil {
+	d := podtime.Deadline{Stop: deadline, Kill: deadline.Add(gracePeriod(p.pod))}
+	if err := c.agents.SetDeadline(ctx, p.agentPod(), d); err != nil {
 		c.Log.Debug("sending pod deadline failed, retrying", "pod", p.pod.UID, "error", err)
 		return filesRetry
 	}
-	c.deadlines.swap(p.pod.UID, deadline)
+	c.sent.Update(p.pod.UID, p.alloc.ID, func(r *podagents.Record) { r.Deadline = deadline })
 	return 0
-}
-
-// sentDeadline records which deadline the agent has received for an allocation.
-type sentDeadline struct {
-	alloc string
-	at    time.Time
 }

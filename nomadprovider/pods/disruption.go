@@ -175,7 +175,7 @@ func (c *Controller) disrupt(ctx context.Context, p *pass, d disruption) (time.D
 		}
 		return 0, err
 	case p.unconfirmed():
-		c.stops.forget(p.pod.UID) // see [Controller.awaitClient]
+		c.sent.Update(p.pod.UID, p.alloc.ID, forgetStop)
 		return c.evictWhenDue(ctx, p)
 	case orderly:
 		return c.endContainers(ctx, p, gracePeriod(p.pod))

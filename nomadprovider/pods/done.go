@@ -8,17 +8,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
-
-// exitCodeSetter is an optional method of [Agents].
-type exitCodeSetter interface {
-	SetExitCode(ctx context.Context, client string, code agentapi.ExitCode) error
-}
-
-var _ exitCodeSetter = (*agents.Agents)(nil)
 
 // reportDone tells the agent what only Nomad has seen, so that the right containers start:
 //   - The exit code of a container, if the agent has missed it.
@@ -30,23 +23,22 @@ func (c *Controller) reportDone(ctx context.Context, p *pass) (time.Duration, er
 	}
 	var errs []error
 	once := func(key string, send func() error) {
-		if slices.Contains(c.done.get(p.pod.UID), key) {
+		if slices.Contains(c.sentTo(p).Done, key) {
 			return
 		}
 		err := send()
 		if errs = append(errs, err); err == nil {
-			c.done.update(p.pod.UID, func(sent *[]string) { *sent = append(*sent, key) })
+			c.sent.Update(p.pod.UID, p.alloc.ID, func(r *podagents.Record) { r.Done = append(r.Done, key) })
 		}
 	}
-	setter, canSet := c.Agents.(exitCodeSetter)
 	last := len(containersOf(p.pod)) - 1
 	for i, k := range p.containers {
-		if exit, known := k.LastExit(); canSet && known && k.Run.Last().Code == nil {
+		if exit, known := k.LastExit(); known && k.Run.Last().Code == nil {
 			code := agentapi.ExitCode{Container: k.Name(), ID: k.Run.Last().ID, Code: exit.Code}
-			once(code.ID, func() error { return setter.SetExitCode(ctx, k.Alloc.NodeID, code) })
+			once(code.ID, func() error { return c.agents.SetExitCode(ctx, k.Alloc.NodeID, code) })
 		}
 		if i < last && (k.SucceededUnseen() || !k.Init && translate.BlocksNext(p.pod, i, p.driver) && k.StartFailed()) {
-			once(k.Task, func() error { return c.Agents.Done(ctx, k.Alloc.NodeID, k.Name()) })
+			once(k.Task, func() error { return c.agents.Done(ctx, k.Alloc.NodeID, k.Name()) })
 		}
 	}
 	return 0, errors.Join(errs...)

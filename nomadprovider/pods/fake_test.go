@@ -24,6 +24,7 @@ import (
 	clocktesting "k8s.io/utils/clock/testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
@@ -252,10 +253,16 @@ type fixture struct {
 	exitCodes []agentapi.ExitCode
 	// answerFiles delays the answer to files until it is closed, unless it is nil.
 	answerFiles chan struct{}
+	// podRuns is the answer of PodRuns.
+	podRuns bool
+	// unmountRequests gets the pod of each request to unmount, which waits until the test has read it.
+	unmountRequests chan types.UID
 }
 
-// fakeAgents implements [Agents] with the answers in the fixture.
+// fakeAgents answers all requests from the fixture.
 type fakeAgents struct{ r *fixture }
+
+var _ podagents.Agents = fakeAgents{}
 
 func (a fakeAgents) Log(_ context.Context, _ string, q agentapi.LogRequest) (io.ReadCloser, error) {
 	return io.NopCloser(strings.NewReader(a.r.logs[q.Name])), nil
@@ -336,6 +343,34 @@ func (a fakeAgents) KillVM(_ context.Context, _, vm string) error {
 	return a.r.agentError
 }
 
+func (a fakeAgents) PodRuns(string, types.UID) bool { return a.r.podRuns }
+
+func (a fakeAgents) Mount(_ context.Context, p agents.Pod, _ []byte) error {
+	a.r.sent = append(a.r.sent, "mount "+p.Allocation)
+	return a.r.agentError
+}
+
+func (a fakeAgents) Unmount(ctx context.Context, _ string, pod types.UID) error {
+	select {
+	case a.r.unmountRequests <- pod:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (a fakeAgents) RemoveImages(context.Context, string, agentapi.FileSystem) (int, error) {
+	return 0, a.r.agentError
+}
+
+func (a fakeAgents) MeasureClaims(
+	context.Context, string, agentapi.ClaimsRequest,
+) (map[string]agentapi.ClaimUsage, error) {
+	return nil, a.r.agentError
+}
+
+func (a fakeAgents) SetReserve(context.Context, string, agentapi.Amount) error { return a.r.agentError }
+
 var epoch = time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 
 func newFixture(t *testing.T) *fixture {
@@ -343,6 +378,7 @@ func newFixture(t *testing.T) *fixture {
 	r := &fixture{
 		t: t, kube: fake.NewClientset(), nomad: newNomad(t), clock: clocktesting.NewFakeClock(epoch),
 		events: record.NewFakeRecorder(1000), logs: map[string]string{}, runs: map[string]agentapi.Run{},
+		unmountRequests: make(chan types.UID),
 	}
 	r.restart()
 	return r

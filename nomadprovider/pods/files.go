@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -23,8 +24,6 @@ import (
 
 // files tracks the transfer of a pod's files to the agent.
 type files struct {
-	// alloc is the ID of the allocation that has received the files. It is empty if the files still need to be sent.
-	alloc  string
 	stamp  agentapi.Stamp // of the list that the agent has
 	tokens projection.Tokens
 	// aliasMissed is the result of [podview.View.AliasMissed] at that time.
@@ -38,16 +37,17 @@ type files struct {
 
 // adopt takes over the stamp that the agent has reported when it connected, so that a running pod needs neither a
 // transfer nor new tokens. That report is out of date after any attempt to send other files.
-func (f *files) adopt(p *pass) {
-	if f.alloc != "" || f.cancel != nil || !f.retryAt.IsZero() || p.awaitsInputs() {
-		return
+func (f *files) adopt(p *pass) (adopted bool) {
+	if f.cancel != nil || !f.retryAt.IsZero() || p.awaitsInputs() {
+		return false
 	}
 	for _, k := range p.containers {
 		stamp := k.Run.Files
 		if !k.Ephemeral && k.Run.Running() && stamp.Sum != "" && cmp.Or(f.stamp.Sum, stamp.Sum) == stamp.Sum {
-			f.alloc, f.stamp, f.aliasMissed = p.alloc.ID, stamp, p.containers.AliasMissed()
+			adopted, f.stamp, f.aliasMissed = true, stamp, p.containers.AliasMissed()
 		}
 	}
+	return adopted
 }
 
 // diskImage is the state of the download of a VM's disk image.
@@ -85,11 +85,7 @@ func (c *Controller) AgentConnected(client string) {
 		entry, _ := c.jobs.Get(uid)
 		for _, a := range entry.Allocs {
 			if a.NodeID == client && (!a.ClientTerminalStatus() || isLost(a)) {
-				c.files.update(uid, func(f *files) { f.alloc = "" })
-				c.mounts.forget(uid)
-				c.done.forget(uid)
-				c.stops.forget(uid)
-				c.deadlines.forget(uid)
+				c.sent.Forget(uid)
 			}
 			if a.NodeID == client {
 				c.enqueue(uid) // the status of an allocation that has ended may wait for the agent's records
@@ -133,8 +129,13 @@ func (c *Controller) sendFiles(
 	if err != nil {
 		return 0, err
 	}
-	was := c.files.update(p.pod.UID, func(f *files) { f.adopt(p) })
-	if was.alloc == target && was.stamp.Sum == sum && p.containers.AliasMissed() <= was.aliasMissed {
+	var has bool
+	var was files
+	c.sent.Update(p.pod.UID, target, func(r *podagents.Record) {
+		was = c.files.update(p.pod.UID, func(f *files) { r.Files = r.Files || f.adopt(p) })
+		has = r.Files
+	})
+	if has && was.stamp.Sum == sum && p.containers.AliasMissed() <= was.aliasMissed {
 		if was.stamp.Refresh.IsZero() {
 			return 0, nil
 		}
@@ -146,14 +147,14 @@ func (c *Controller) sendFiles(
 	if err != nil {
 		return 0, err
 	}
-	now := files{alloc: target, tokens: tokens, aliasMissed: p.containers.AliasMissed()}
+	now := files{tokens: tokens, aliasMissed: p.containers.AliasMissed()}
 	if now.stamp, err = projection.StampOf(list); err != nil {
 		return 0, err
 	}
 	send := func(ctx context.Context) time.Duration {
-		write := func() error { return c.Agents.WriteVolumes(ctx, p.agentPod(), list) }
+		write := func() error { return c.agents.WriteVolumes(ctx, p.agentPod(), list) }
 		if err := panics.Catch(write); !errors.Is(ctx.Err(), context.Canceled) { // otherwise, the pod is forgotten
-			return c.filesSent(p.pod, now, err)
+			return c.filesSent(p.pod, target, now, err)
 		}
 		return 0
 	}
@@ -193,12 +194,15 @@ func (c *Controller) sendVMFiles(
 }
 
 // filesSent records the result of sending files. It returns the retry delay after a failure, or else 0.
-func (c *Controller) filesSent(pod *corev1.Pod, sent files, err error) (wait time.Duration) {
+func (c *Controller) filesSent(pod *corev1.Pod, alloc string, sent files, err error) (wait time.Duration) {
 	if err == nil && c.driver(pod) == translate.DriverQemu {
 		c.reach(pod.UID, podHasImage)
 	}
 	if err == nil {
-		c.files.swap(pod.UID, sent)
+		c.sent.Update(pod.UID, alloc, func(r *podagents.Record) {
+			r.Files = true
+			c.files.swap(pod.UID, sent)
+		})
 		return 0
 	}
 	image, wait := c.files.get(pod.UID).image, filesRetry

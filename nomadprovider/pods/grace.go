@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
@@ -58,32 +59,30 @@ func (c *Controller) endBy(uid types.UID, grace time.Duration) ending {
 	return c.endings.update(uid, func(e *ending) { e.at = podtime.Earlier(e.at, c.Clock.Now().Add(grace)) })
 }
 
-// stopRequest has the grace period that the agent has got, or the time since when no agent is there to take one.
-type stopRequest struct {
-	grace  time.Duration
-	failed time.Time
-}
-
 // askAgent tells the agent a pod's grace period, unless it has that or a shorter one.
 func (c *Controller) askAgent(ctx context.Context, uid types.UID, p agents.Pod, grace time.Duration) error {
-	if sent := c.stops.get(uid).grace; sent != 0 && sent <= grace {
+	if sent := c.sent.Get(uid, p.Allocation).Stop.Grace; sent != 0 && sent <= grace {
 		return nil
 	}
 	// An agent of an earlier release forgets the period when it restarts.
-	err := c.Agents.Stop(ctx, p, podtime.Earlier(c.endings.get(uid).at, c.Clock.Now().Add(grace)))
+	err := c.agents.Stop(ctx, p, podtime.Earlier(c.endings.get(uid).at, c.Clock.Now().Add(grace)))
 	if err != nil {
-		c.stops.update(uid, func(s *stopRequest) {
-			if s.failed = cmp.Or(s.failed, c.Clock.Now()); c.agentMayReturn(p.Client, err) {
-				s.failed = time.Time{}
+		returns := c.agentMayReturn(p.Client, err)
+		c.sent.Update(uid, p.Allocation, func(r *podagents.Record) {
+			if r.Stop.Failed = cmp.Or(r.Stop.Failed, c.Clock.Now()); returns {
+				r.Stop.Failed = time.Time{}
 			}
 		})
 		return err
 	}
-	c.stops.swap(uid, stopRequest{grace: grace})
+	c.sent.Update(uid, p.Allocation, func(r *podagents.Record) { r.Stop = podagents.Stop{Grace: grace} })
 	c.endBy(uid, grace)
 	c.endings.update(uid, func(e *ending) { e.byAgent = true })
 	return nil
 }
+
+// forgetStop gives a client that returns the whole agentPatience.
+func forgetStop(r *podagents.Record) { r.Stop = podagents.Stop{} }
 
 // agentMayReturn reports whether a request has failed for a reason that passes, such as an outage of Nomad or of the
 // link to the client, or a restart of the agent.
@@ -143,7 +142,7 @@ func (c *Controller) timeForAgent(p *pass) (left time.Duration, limited bool) {
 	if e := c.endings.get(p.pod.UID); e.byAgent {
 		return e.at.Sub(c.Clock.Now()) + agentOvertime + c.timeToRelease(p), true
 	}
-	if failed := c.stops.get(p.pod.UID).failed; !failed.IsZero() {
+	if failed := c.sentTo(p).Stop.Failed; !failed.IsZero() {
 		return agentPatience - c.Clock.Since(failed), true
 	}
 	return 0, false

@@ -88,7 +88,7 @@ func TestSecondDeletionOnlyShortens(t *testing.T) {
 	r.endPass(pod, e)
 	r.wantAgentCalls("stop a1 by 168h0m0s")
 	r.clock.Step(167 * time.Hour)
-	r.stops.forget(pod.UID) // as after a restart of the agent
+	r.Controller.sent.Forget(pod.UID) // as after a restart of the agent
 	for _, step := range []struct {
 		grace int64
 		want  []string

@@ -60,7 +60,7 @@ func held(s agentapi.Start) *corev1.ContainerStateWaiting {
 // awaitImage returns the state of an ephemeral container while the agent prepares its start, and nil afterwards.
 func (c *Controller) awaitImage(p *pass, name string) *corev1.ContainerStateWaiting {
 	record := agentapi.ContainerName(p.alloc.ID, translate.TaskName(name))
-	runs, _ := c.Agents.Runs(p.alloc.NodeID, []string{record})
+	runs, _ := c.agents.Runs(p.alloc.NodeID, []string{record})
 	start := runs[record].NextStart
 	if !p.hasInputs() || start.Ready {
 		return nil

@@ -18,13 +18,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// startBlocker is an optional method of [Agents].
-type startBlocker interface {
-	BlockStarts(ctx context.Context, p agents.Pod) error
-}
-
-var _ startBlocker = (*agents.Agents)(nil)
-
 // cancelStarts cancels the start of allocations that Nomad is to stop before any container has run. The runtime may be
 // waiting for files that will not come, and Nomad cannot stop a task during its start.
 func (c *Controller) cancelStarts(ctx context.Context, entry allocs.Entry) {
@@ -33,11 +26,10 @@ func (c *Controller) cancelStarts(ctx context.Context, entry allocs.Entry) {
 		if !stopped || !podview.Untouched(a) {
 			continue
 		}
-		blocker, ok := c.Agents.(startBlocker)
-		if !ok || c.agentSawStart(entry.Job, a) {
+		if c.agentSawStart(entry.Job, a) {
 			continue // an old agent would take over Nomad's stop, and exit code 0 would then count as a success
 		}
-		err := blocker.BlockStarts(ctx, agents.Pod{Client: a.NodeID, Allocation: a.ID})
+		err := c.agents.BlockStarts(ctx, agents.Pod{Client: a.NodeID, Allocation: a.ID})
 		if err != nil { // AgentConnected requeues the pod
 			c.Log.Debug("canceling the start of an allocation failed", "allocation", a.ID, "error", err)
 		}
@@ -50,7 +42,7 @@ func (c *Controller) agentSawStart(job allocs.Job, a *api.Allocation) bool {
 	pod := c.pod(uid)
 	return pod != nil && slices.ContainsFunc(containersOf(pod), func(ct *corev1.Container) bool {
 		name := agentapi.ContainerName(a.ID, translate.TaskName(ct.Name))
-		runs, _ := c.Agents.Runs(a.NodeID, []string{name})
+		runs, _ := c.agents.Runs(a.NodeID, []string{name})
 		return !runs[name].Started.IsZero()
 	})
 }
@@ -93,7 +85,7 @@ func (c *Controller) kill(ctx context.Context, driver string, alloc *api.Allocat
 // killTask kills a task. It returns nil if the task has already ended.
 func (c *Controller) killTask(ctx context.Context, driver string, alloc *api.Allocation, task string) error {
 	if driver == translate.DriverQemu {
-		return c.Agents.KillVM(ctx, alloc.NodeID, agentapi.ContainerName(alloc.ID, task))
+		return c.agents.KillVM(ctx, alloc.NodeID, agentapi.ContainerName(alloc.ID, task))
 	}
 	q := (&api.QueryOptions{Namespace: alloc.Namespace}).WithContext(ctx)
 	err := c.Nomad.Allocations().Signal(alloc, q, task, "SIGKILL")

@@ -41,7 +41,7 @@ func (c *Controller) readOutput(ctx context.Context, p *pass, k *podview.Contain
 	}
 	var fromLog, fromQemu string
 	if stderr {
-		fromQemu, err = c.Agents.Errors(ctx, k.Alloc.NodeID, k.Name())
+		fromQemu, err = c.agents.Errors(ctx, k.Alloc.NodeID, k.Name())
 	}
 	if log && err == nil {
 		fromLog, err = c.logTail(ctx, p.pod, k.Spec.Name, k.Alloc.NodeID, k.Run.Running())
@@ -59,7 +59,7 @@ func (c *Controller) readOutput(ctx context.Context, p *pass, k *podview.Contain
 func (c *Controller) logTail(
 	ctx context.Context, pod *corev1.Pod, container, client string, previous bool,
 ) (string, error) {
-	log, err := c.Agents.Log(ctx, client, agentapi.LogRequest{
+	log, err := c.agents.Log(ctx, client, agentapi.LogRequest{
 		Previous: previous,
 		Name:     runtimespec.LogName(pod.Namespace, pod.Name, string(pod.UID), container),
 		Options:  corev1.PodLogOptions{TailLines: new(int64(messageLogLines))},

@@ -14,28 +14,13 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // The controller tells the agent which volumes to mount for a pod, and when to unmount them. No pass waits for either.
-
-// mountAgents has optional methods of [Agents].
-type mountAgents interface {
-	Mount(ctx context.Context, p agents.Pod, request []byte) error
-	Unmount(ctx context.Context, client string, pod types.UID) error
-}
-
-var _ mountAgents = (*agents.Agents)(nil)
-
-// sentMounts describes the request that the agent has.
-type sentMounts struct {
-	alloc     string
-	ephemeral []string
-	sum       [sha256.Size]byte
-}
 
 // unmounts is the end of a pod's mounts.
 type unmounts struct {
@@ -75,14 +60,16 @@ func (c *Controller) needsMounts(p *pass) bool {
 
 // mountsDue reports whether the agent needs a request although no object has changed.
 func (c *Controller) mountsDue(p *pass) bool {
-	sent := c.mounts.get(p.pod.UID)
-	return c.needsMounts(p) && (sent.alloc != p.alloc.ID || !slices.Equal(sent.ephemeral, p.ephemeralAllocs()))
+	if !c.needsMounts(p) {
+		return false
+	}
+	sent := c.sentTo(p).Mounts
+	return sent.Sum == [sha256.Size]byte{} || !slices.Equal(sent.Ephemeral, p.ephemeralAllocs())
 }
 
 // sendMounts sends the pod's volumes to the agent, unless it has them.
 func (c *Controller) sendMounts(ctx context.Context, p *pass, in translate.Inputs) error {
-	mounter, ok := c.Agents.(mountAgents)
-	if !ok || !c.needsMounts(p) {
+	if !c.needsMounts(p) {
 		return nil
 	}
 	request := p.admitted.MountRequest(p.pod, in)
@@ -90,13 +77,15 @@ func (c *Controller) sendMounts(ctx context.Context, p *pass, in translate.Input
 	c.objects.AddMountSecrets(c.runCtx, p.pod, request.Volumes)
 	body, _ := json.Marshal(request) // the type always marshals
 	// Record it first, so that a new connection of the agent during the request makes it due again.
-	now := sentMounts{p.alloc.ID, request.Ephemeral, sha256.Sum256(body)}
-	if sent := c.mounts.swap(p.pod.UID, now); sent.alloc == now.alloc && sent.sum == now.sum {
+	now := podagents.Mounts{Ephemeral: request.Ephemeral, Sum: sha256.Sum256(body)}
+	var sent podagents.Mounts
+	c.sent.Update(p.pod.UID, p.alloc.ID, func(r *podagents.Record) { sent, r.Mounts = r.Mounts, now })
+	if sent.Sum == now.Sum {
 		return nil
 	}
 	c.unmounts.swap(p.pod.UID, unmounts{}).cancel() // they were about an earlier job of the pod
-	if err := mounter.Mount(ctx, p.agentPod(), body); err != nil {
-		c.mounts.forget(p.pod.UID)
+	if err := c.agents.Mount(ctx, p.agentPod(), body); err != nil {
+		c.sent.Update(p.pod.UID, p.alloc.ID, func(r *podagents.Record) { r.Mounts = podagents.Mounts{} })
 		return fmt.Errorf("mount the pod's volumes: %w", err)
 	}
 	return nil
@@ -119,10 +108,6 @@ func (c *Controller) unmounted(uid types.UID, entry allocs.Entry) bool {
 
 // unmountedOn is like [Controller.unmounted] for one client, but only the answer of its agent counts.
 func (c *Controller) unmountedOn(uid types.UID, client string) (done bool) {
-	mounter, ok := c.Agents.(mountAgents)
-	if !ok {
-		return true
-	}
 	c.unmounts.update(uid, func(u *unmounts) {
 		if request, asked := u.clients[client]; asked {
 			done = request.answered.Load()
@@ -133,7 +118,7 @@ func (c *Controller) unmountedOn(uid types.UID, client string) (done bool) {
 		u.clients = with(u.clients, client, request)
 		go func() {
 			defer end()
-			for lacked := false; mounter.Unmount(ctx, client, uid) != nil; {
+			for lacked := false; c.agents.Unmount(ctx, client, uid) != nil; {
 				if lacks := c.lacksAgent(client); lacks != lacked {
 					lacked = lacks
 					c.enqueue(uid)

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
@@ -72,6 +73,9 @@ func (p *pass) agentPod() agents.Pod {
 	host := p.pod.Spec.HostNetwork || p.profile.Network == translate.NetworkHost
 	return agents.Pod{Client: p.alloc.NodeID, Allocation: p.alloc.ID, HostNetwork: host}
 }
+
+// sentTo returns what the agent has got for the pod's allocation.
+func (c *Controller) sentTo(p *pass) podagents.Record { return c.sent.Get(p.pod.UID, p.alloc.ID) }
 
 // profile returns the properties of a pod's node.
 func (c *Controller) profile(pod *corev1.Pod) translate.NodeProfile {

@@ -15,7 +15,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 )
 
 // When the disk of a client is almost full, the controller frees what nobody uses, and then evicts one pod after the
@@ -56,14 +55,6 @@ type diskWatch struct {
 	// warned is true if an event has said that evictions cannot end this shortage.
 	warned bool
 }
-
-// diskAgents has the requests against disk pressure that the released interface [Agents] lacks.
-type diskAgents interface {
-	RemoveImages(ctx context.Context, client string, on agentapi.FileSystem) (int, error)
-	MeasureClaims(ctx context.Context, client string, r agentapi.ClaimsRequest) (map[string]agentapi.ClaimUsage, error)
-}
-
-var _ diskAgents = (*agents.Agents)(nil)
 
 // watchDisk checks the disk of a client until the client is gone or ctx ends.
 func (c *Controller) watchDisk(ctx context.Context, client string) {
@@ -117,11 +108,7 @@ func (w *diskWatch) check(ctx context.Context) (evicting bool, err error) {
 
 // removeImages lets the agent delete unused images. It reports whether there were any.
 func (w *diskWatch) removeImages(ctx context.Context, s *fleet.Shortage) (bool, error) {
-	agents, ok := w.Agents.(diskAgents)
-	if !ok {
-		return false, nil
-	}
-	n, err := agents.RemoveImages(ctx, w.client, s.FileSystem)
+	n, err := w.agents.RemoveImages(ctx, w.client, s.FileSystem)
 	if n > 0 {
 		w.recordOnNodes(corev1.EventTypeNormal, "ClientDeletedImages", fmt.Sprintf("has deleted unused images: %d", n))
 	}

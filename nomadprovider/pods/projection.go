@@ -36,7 +36,7 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	c.projections.update(p.pod.UID, func(s *projected) { was = *s; s.dirty = false })
 	items, left := was.items, max(0, was.refreshAt.Sub(c.Clock.Now()))
 	due := was.dirty || !was.once || !was.refreshAt.IsZero() && left == 0 ||
-		target != "" && (target != c.files.get(p.pod.UID).alloc || p.awaitsInputs()) || c.mountsDue(p)
+		target != "" && (!c.sentTo(p).Files || p.awaitsInputs()) || c.mountsDue(p)
 	if !due {
 		return left, nil
 	}

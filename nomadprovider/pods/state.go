@@ -77,24 +77,20 @@ type steps struct {
 	retries       perPod[map[string]retry]          // recreate.go: by job ID
 	projections   perPod[projected]                 // projection.go
 	files         perPod[files]                     // files.go
-	mounts        perPod[sentMounts]                // mounts.go
 	unmounts      perPod[unmounts]                  // mounts.go
 	mountEvents   perPod[string]                    // files.go: the last message
-	done          perPod[[]string]                  // done.go: the tasks and Docker IDs that it has sent
 	repeats       perPod[repeatRequest]             // restart.go
 	replaced      perPod[map[string]string]         // restart.go: by task, the Docker ID that Nomad was asked to stop
 	sizes         perPod[allocatedSize]             // resize.go
 	growths       perPod[growthJob]                 // growth.go
 	outputs       perPod[map[string]podview.Output] // messages.go: by task
 	pendingExits  perPod[time.Time]                 // view.go: since when the details of an exit are missing
-	deadlines     perPod[sentDeadline]              // deadline.go
 	expired       perPod[bool]                      // deadline.go: activeDeadlineSeconds is exceeded
 	shortages     perPod[string]                    // pressure.go: the message for the pod's eviction
 	disruptions   perPod[disruption]                // disruption.go: it can be newer than the cached status
 	clientEvents  perPod[string]                    // unreachable.go: the last message
 	endings       perPod[ending]                    // grace.go
 	syncErrors    perPod[string]                    // reconcile.go: the error of the last pass
-	stops         perPod[stopRequest]               // grace.go
 	statuses      perPod[*corev1.PodStatus]         // status.go: it can be newer than the cached status
 	counts        perPod[counted]                   // metrics.go
 	timelines     perPod[timeline]                  // timeline.go
@@ -114,15 +110,16 @@ func (c *Controller) forget(uid types.UID) {
 	for _, step := range []interface{ forget(types.UID) }{
 		&c.pins, &c.records, &c.evaluations, &c.repeats, &c.replaced, &c.sizes, &c.growths,
 		&c.admissions, &c.annotated, &c.registrations, &c.starting, &c.refusals, &c.withdrawals, &c.retries,
-		&c.projections, &c.files, &c.mountEvents, &c.done, &c.outputs, &c.pendingExits, &c.deadlines, &c.expired,
-		&c.shortages, &c.disruptions, &c.clientEvents, &c.endings, &c.syncErrors, &c.stops, &c.statuses, &c.counts,
-		&c.timelines, &c.deletions, &c.invalidJobs, &c.mounts, &c.unmounts, c.probes,
+		&c.projections, &c.files, &c.mountEvents, &c.outputs, &c.pendingExits, &c.expired,
+		&c.shortages, &c.disruptions, &c.clientEvents, &c.endings, &c.syncErrors, &c.statuses, &c.counts,
+		&c.timelines, &c.deletions, &c.invalidJobs, &c.unmounts, c.probes,
 	} {
 		step.forget(uid)
 	}
 	c.mu.Lock()
 	delete(c.waiting, uid)
 	c.mu.Unlock()
+	c.sent.Forget(uid)
 	c.objects.Release(uid)
 	c.queue.Forget(uid)
 }

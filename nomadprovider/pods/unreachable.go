@@ -71,7 +71,7 @@ func (p *pass) unconfirmed() bool {
 // If it is deleted, it stays Terminating, and its job keeps running until the agent can stop the containers.
 func (c *Controller) awaitClient(ctx context.Context, p *pass) (time.Duration, error) {
 	pod := p.pod
-	c.stops.forget(pod.UID) // a client that returns has the whole agentPatience
+	c.sent.Update(pod.UID, p.alloc.ID, forgetStop)
 	reported := func(c corev1.PodCondition) bool { return c.Reason == reasonDisconnected }
 	if !slices.ContainsFunc(pod.Status.Conditions, reported) {
 		c.recordOnce(pod, corev1.EventTypeWarning, reasonDisconnected, fmt.Sprintf(

@@ -38,7 +38,7 @@ func (c *Controller) observe(p *pass) {
 		for name, a := range p.seen.Allocs {
 			names = append(names, agentapi.ContainerName(a.ID, translate.TaskName(name)))
 		}
-		p.seen.Runs, p.seen.Reported = c.Agents.Runs(p.alloc.NodeID, names)
+		p.seen.Runs, p.seen.Reported = c.agents.Runs(p.alloc.NodeID, names)
 	}
 	p.seen.Outputs = c.outputs.get(p.pod.UID)
 	p.containers = podview.Of(p.seen)
@@ -87,7 +87,7 @@ func (c *Controller) runsOf(alloc *api.Allocation) map[string]agentapi.Run {
 	out := map[string]agentapi.Run{}
 	for _, task := range podview.Tasks(alloc) {
 		name := agentapi.ContainerName(alloc.ID, task)
-		runs, _ := c.Agents.Runs(alloc.NodeID, []string{name})
+		runs, _ := c.agents.Runs(alloc.NodeID, []string{name})
 		if r, ok := runs[name]; ok {
 			out[task] = r
 		}
