@@ -40,6 +40,8 @@ type Entry struct {
 	Allocs []*api.Allocation
 	// Unplaced is the reason why the last evaluation could not place the job. It is empty after a placement.
 	Unplaced string
+	// Failure is Nomad's record of that evaluation. Decisions use it, and not the words of Unplaced.
+	Failure *api.AllocationMetric
 	// Ephemeral holds the jobs of the pod's ephemeral containers, by container name.
 	Ephemeral map[string]Entry
 }
@@ -284,6 +286,6 @@ func (e *Entry) putAlloc(a *api.Allocation) bool {
 	}
 	e.Allocs = append(e.Allocs, a)
 	sort.Slice(e.Allocs, func(i, j int) bool { return e.Allocs[i].CreateIndex < e.Allocs[j].CreateIndex })
-	e.Unplaced = ""
+	e.Unplaced, e.Failure = "", nil
 	return true
 }

@@ -86,7 +86,7 @@ func (c *Cache) handleEval(ev nomadstream.Event) error {
 	if m == nil {
 		return nil
 	}
-	c.updateExisting(k, func(e *Entry) bool { return !ofFormerJob(v, e.Job) && e.setUnplaced(translate.UnplacedReason(m)) })
+	c.updateExisting(k, func(e *Entry) bool { return !ofFormerJob(v, e.Job) && e.setUnplaced(m) })
 	return nil
 }
 
@@ -97,14 +97,15 @@ func ofFormerJob(v *api.Evaluation, j Job) bool {
 
 // setUnplaced stores the reason why Nomad cannot place the job, and reports whether the entry has changed. It does
 // nothing while the job has an active allocation.
-func (e *Entry) setUnplaced(reason string) bool {
+func (e *Entry) setUnplaced(m *api.AllocationMetric) bool {
 	for _, a := range e.Allocs {
 		if !a.ClientTerminalStatus() {
 			return false
 		}
 	}
+	reason := translate.UnplacedReason(m)
 	changed := e.Unplaced != reason
-	e.Unplaced = reason
+	e.Unplaced, e.Failure = reason, m
 	return changed
 }
 
@@ -131,7 +132,7 @@ func (e *Entry) putJob(j Job) bool {
 	}
 	changed := e.Job.Stopped != j.Stopped || e.Job.ID != j.ID
 	if e.Job.CreateIndex < j.CreateIndex {
-		e.Unplaced = ""
+		e.Unplaced, e.Failure = "", nil
 	}
 	e.Job = j
 	return changed

@@ -38,8 +38,8 @@ func (c *Cache) list(ctx context.Context, s *namespaceSync) (uint64, error) {
 			for _, a := range allocs[k] {
 				changed = e.putAlloc(a) || changed
 			}
-			if reason := unplaced[k]; reason != "" {
-				changed = e.setUnplaced(reason) || changed
+			if m := unplaced[k]; m != nil {
+				changed = e.setUnplaced(m) || changed
 			}
 			return changed
 		})
@@ -167,8 +167,8 @@ func fromStub(s *api.AllocationListStub) *api.Allocation {
 
 // listUnplaced returns the reasons why Nomad cannot place the jobs that are not stopped and have no allocation.
 func (c *Cache) listUnplaced(ctx context.Context, s *namespaceSync, jobs map[jobKey]Job,
-	allocs map[jobKey][]*api.Allocation) (map[jobKey]string, error) {
-	out, latest := map[jobKey]string{}, map[jobKey]uint64{}
+	allocs map[jobKey][]*api.Allocation) (map[jobKey]*api.AllocationMetric, error) {
+	out, latest := map[jobKey]*api.AllocationMetric{}, map[jobKey]uint64{}
 	for k, j := range jobs {
 		if !j.Stopped && len(allocs[k]) == 0 {
 			latest[k] = j.CreateIndex
@@ -183,7 +183,7 @@ func (c *Cache) listUnplaced(ctx context.Context, s *namespaceSync, jobs map[job
 		index, unplaced := latest[k]
 		m := e.FailedTGAllocs[translate.GroupName]
 		if m != nil && unplaced && e.ModifyIndex >= index && !ofFormerJob(e, jobs[k]) {
-			latest[k], out[k] = e.ModifyIndex, translate.UnplacedReason(m)
+			latest[k], out[k] = e.ModifyIndex, m
 		}
 	})
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
@@ -77,10 +78,10 @@ func (c *Controller) claimsEnded(
 		own = append(own, job.Allocs...)
 	}
 	for _, a := range own {
-		if !a.ClientTerminalStatus() && !isLost(a) {
+		if !a.ClientTerminalStatus() && !podview.Lost(a) {
 			return false, 0, nil
 		}
-		reported = reported && !isLost(a)
+		reported = reported && !podview.Lost(a)
 	}
 	reported = c.records.update(h.UID, func(r *claimRecord) { r.reported = r.reported || reported }).reported
 	connected := client.Status == api.NodeStatusReady && c.Fleet.AgentConnected(h.Client)

@@ -76,7 +76,7 @@ func (c *Controller) awaitClaims(ctx context.Context, p *pass, v reservation.Ver
 		retry = claimRetry
 	}
 	message := v.Reason + c.location(v.Other)
-	c.recordMountFailure(p.pod, message)
+	c.once.FailedMount(p.pod, message)
 	return retry, c.reportWaiting(ctx, p, reasonCreating, message)
 }
 
@@ -145,7 +145,7 @@ func (c *Controller) pinOutdated(p *pass) bool {
 	}
 	h, v := c.checkClaims(p)
 	if v.Reason != "" {
-		c.recordMountFailure(p.pod, v.Reason+c.location(v.Other))
+		c.once.FailedMount(p.pod, v.Reason+c.location(v.Other))
 	}
 	if _, usable := c.holder(p); v.Wait || !usable || p.profile.Client != "" {
 		return false

@@ -27,6 +27,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/policywarn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/traps"
@@ -101,6 +102,8 @@ type Controller struct {
 	Options
 	steps
 	agents podagents.Agents
+	// once drops repeated events.
+	once *podevents.Recorder
 	// sent has what the agents have got.
 	sent       podagents.Sent
 	queue      workqueue.TypedRateLimitingInterface[types.UID]
@@ -152,6 +155,7 @@ func New(o Options) *Controller {
 	}
 	c := &Controller{
 		Options:  o,
+		once:     podevents.New(o.Recorder),
 		agents:   podagents.Complete(o.Agents),
 		encoding: share.NewSemaphore(mostEncoded*3/2, mostEncoded),
 		nodes:    map[string]Node{},

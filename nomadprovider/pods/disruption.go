@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -39,7 +40,19 @@ var disruptionReasons = []string{
 }
 
 // disruption is why a pod must end. The zero value means that it need not.
-type disruption struct{ reason, message string }
+type disruption struct {
+	reason, message string
+	// ownFault is true if the pod has exceeded one of its own limits.
+	ownFault bool
+}
+
+func because(reason, message string) disruption { return disruption{reason: reason, message: message} }
+
+// storedDisruption reads a status of an earlier leader. Only its message tells a limit from a shortage.
+func storedDisruption(s *corev1.PodStatus) disruption {
+	shortage := strings.HasPrefix(s.Message, messageLowOn) || s.Message == messagePressure
+	return disruption{s.Reason, s.Message, s.Reason == reasonEvicted && !shortage}
+}
 
 // deletes reports whether the pod is also deleted, as Kubernetes deletes the pods of a lost or drained Node.
 func (d disruption) deletes() bool { return d.reason == reasonClientLost || d.reason == reasonDrained }
@@ -48,49 +61,49 @@ func (d disruption) deletes() bool { return d.reason == reasonClientLost || d.re
 func (c *Controller) disruptionOf(p *pass) (d disruption) {
 	d, shortage := c.disruptions.get(p.pod.UID), c.shortages.get(p.pod.UID)
 	if s := &p.pod.Status; d.reason == "" && slices.Contains(disruptionReasons, s.Reason) {
-		d = disruption{s.Reason, s.Message}
+		d = storedDisruption(s)
 	}
 	a := p.alloc
 	client, gone := c.Fleet.Client(a.NodeID)
 	repeat, _ := c.repeatOf(p)
 	switch other := p.replacement(); {
 	case gone && a.ClientStatus == api.AllocClientStatusLost && !d.deletes():
-		return disruption{reasonClientLost, fmt.Sprintf("Nomad client %s was declared gone", a.NodeName)}
+		return because(reasonClientLost, fmt.Sprintf("Nomad client %s was declared gone", a.NodeName))
 	case d.reason != "":
 		return d
 	case p.lost:
-		return disruption{reasonAllocLost, fmt.Sprintf("Nomad has declared allocation %s lost. "+
-			"Its containers may still run until client %s confirms their end", a.ID, a.NodeName)}
+		return because(reasonAllocLost, fmt.Sprintf("Nomad has declared allocation %s lost. "+
+			"Its containers may still run until client %s confirms their end", a.ID, a.NodeName))
 	case (other != nil || p.migrated()) && !client.Eligible && client.ID != "":
-		return disruption{reasonDrained, fmt.Sprintf("Nomad has stopped the pod to drain client %s", a.NodeName)}
+		return because(reasonDrained, fmt.Sprintf("Nomad has stopped the pod to drain client %s", a.NodeName))
 	case other != nil:
-		return disruption{reasonReplaced,
-			fmt.Sprintf("Nomad replaced allocation %s (%s) by %s", a.ID, a.DesiredDescription, other.ID)}
+		return because(reasonReplaced,
+			fmt.Sprintf("Nomad replaced allocation %s (%s) by %s", a.ID, a.DesiredDescription, other.ID))
 	case p.migrated():
-		return disruption{reasonReplaced, fmt.Sprintf("Nomad stopped allocation %s (%s)", a.ID, a.DesiredDescription)}
+		return because(reasonReplaced, fmt.Sprintf("Nomad stopped allocation %s (%s)", a.ID, a.DesiredDescription))
 	case shortage != "": // also for a Terminating pod, which could fill the disk during its grace period
-		return disruption{reasonEvicted, shortage}
+		return because(reasonEvicted, shortage)
 	case p.pod.DeletionTimestamp != nil:
 	case p.containers.Any((*podview.Container).NetworkLost) && !p.failedToStart(): // otherwise, it can get a new job
-		return disruption{reasonNetworkLost, fmt.Sprintf(
-			"The pod has lost its network, because Docker or the machine of client %s has restarted", a.NodeName)}
+		return because(reasonNetworkLost, fmt.Sprintf(
+			"The pod has lost its network, because Docker or the machine of client %s has restarted", a.NodeName))
 	case repeat == podview.RepeatForbidden:
-		return disruption{reasonNetworkLost, fmt.Sprintf("Docker or the machine of client %s has restarted, "+
-			"and restartPolicy Never forbids to run the init containers again", a.NodeName)}
+		return because(reasonNetworkLost, fmt.Sprintf("Docker or the machine of client %s has restarted, "+
+			"and restartPolicy Never forbids to run the init containers again", a.NodeName))
 	case p.lostMount() != "":
-		return disruption{reasonMountLost, p.lostMount()}
+		return because(reasonMountLost, p.lostMount())
 	case p.surplus:
-		return disruption{reasonOutOfPods, fmt.Sprintf(
-			"Pod was rejected: Nomad client %s already has %d pods (podsPerClient)", a.NodeName, p.profile.PodsPerClient)}
+		return because(reasonOutOfPods, fmt.Sprintf(
+			"Pod was rejected: Nomad client %s already has %d pods (podsPerClient)", a.NodeName, p.profile.PodsPerClient))
 	case p.pressured:
-		return disruption{reasonEvicted, messagePressure}
+		return because(reasonEvicted, messagePressure)
 	default:
 		if ct := c.interrupted(p); ct != nil {
-			return disruption{reasonInterrupted, fmt.Sprintf("Container %s has exited with code 0 after a signal from "+
-				"Nomad or Docker, for example because client %s has shut down", ct.Name, a.NodeName)}
+			return because(reasonInterrupted, fmt.Sprintf("Container %s has exited with code 0 after a signal from "+
+				"Nomad or Docker, for example because client %s has shut down", ct.Name, a.NodeName))
 		}
 		if message := exceededDiskLimit(p.pod, c.runsOf(a)); message != "" {
-			return disruption{reasonEvicted, message}
+			return disruption{reasonEvicted, message, true}
 		}
 	}
 	return disruption{}
@@ -139,7 +152,7 @@ func (c *Controller) disrupt(ctx context.Context, p *pass, d disruption) (time.D
 		c.Recorder.Event(p.pod, corev1.EventTypeWarning, d.reason, d.message)
 	}
 	status := translate.DisruptedStatus(p.pod, d.reason, d.message, c.Clock.Now())
-	if d.ownFault() {
+	if d.ownFault {
 		// The pod itself is at fault, so a Job's pod failure policy must not take this for a disruption.
 		status.Conditions = slices.DeleteFunc(status.Conditions, func(c corev1.PodCondition) bool {
 			return c.Type == corev1.DisruptionTarget

@@ -9,6 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 )
 
 // Nomad does not migrate the allocations of pods (see translate.Job). It stops them only at the deadline of the drain.
@@ -31,15 +33,16 @@ func (c *Controller) drain(ctx context.Context, p *pass) (retryAfter time.Durati
 		return 0
 	}
 	if owner := metav1.GetControllerOf(pod); owner != nil && owner.Kind == "Job" {
-		c.recordOnce(pod, corev1.EventTypeNormal, reasonDrainBlocked, fmt.Sprintf(
+		c.once.Event(pod, podevents.Client, corev1.EventTypeNormal, reasonDrainBlocked, fmt.Sprintf(
 			"The drain of Nomad client %s waits for the pod to finish, at most until its deadline", client.Name))
 		return 0
 	}
 	switch err := c.AsNode.Evict(ctx, pod); {
 	case err == nil:
-		c.recordOnce(pod, corev1.EventTypeNormal, reasonDrained, "Evicted: Nomad client "+client.Name+" is being drained")
+		c.once.Event(pod, podevents.Client, corev1.EventTypeNormal, reasonDrained,
+			"Evicted: Nomad client "+client.Name+" is being drained")
 	case !apierrors.IsNotFound(err):
-		c.recordOnce(pod, corev1.EventTypeWarning, reasonDrainBlocked,
+		c.once.Event(pod, podevents.Client, corev1.EventTypeWarning, reasonDrainBlocked,
 			fmt.Sprintf("The drain of Nomad client %s cannot evict the pod: %s", client.Name, refusal(err)))
 		return evictionRetry
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -57,7 +58,6 @@ type diskImage struct {
 }
 
 const (
-	reasonFailedMount = "FailedMount"
 	// filesRetry is the delay between attempts to send a pod's files or its deadline to the agent.
 	filesRetry = 2 * time.Second
 	// Lists of files above largeList bytes take turns, so that a namespace needs at most mostEncoded for them.
@@ -84,7 +84,7 @@ func (c *Controller) AgentConnected(client string) {
 	for _, uid := range c.jobs.OnClient(client) {
 		entry, _ := c.jobs.Get(uid)
 		for _, a := range entry.Allocs {
-			if a.NodeID == client && (!a.ClientTerminalStatus() || isLost(a)) {
+			if a.NodeID == client && (!a.ClientTerminalStatus() || podview.Lost(a)) {
 				c.sent.Forget(uid)
 			}
 			if a.NodeID == client {
@@ -110,7 +110,7 @@ func (c *Controller) sendFiles(
 	}
 	f, size, err := c.writer.Fit(ctx, p.pod, f)
 	if _, excess := errors.AsType[*limits.Error](err); excess {
-		c.recordMountFailure(p.pod, err.Error())
+		c.once.FailedMount(p.pod, err.Error())
 		if f == nil || !p.anyStarted() { // the first start needs all volumes
 			return 0, nil
 		}
@@ -211,16 +211,9 @@ func (c *Controller) filesSent(pod *corev1.Pod, alloc string, sent files, err er
 		image.waiting = translate.PullFailure(&pod.Spec.Containers[0], answer.Message, uint64(image.failures))
 		wait = podtime.Backoff(image.failures + 1) // the kubelet's image pull back-off
 	} else {
-		c.recordMountFailure(pod, "write the pod's volumes: "+err.Error())
+		c.once.FailedMount(pod, "write the pod's volumes: "+err.Error())
 	}
 	c.files.update(pod.UID, func(f *files) { f.image, f.cancel, f.retryAt = image, nil, c.Clock.Now().Add(wait) })
 	c.markDirty(pod.UID)
 	return wait
-}
-
-// recordMountFailure records a FailedMount event, unless the pod's last such event had the same message.
-func (c *Controller) recordMountFailure(pod *corev1.Pod, message string) {
-	if c.mountEvents.swap(pod.UID, message) != message {
-		c.Recorder.Event(pod, corev1.EventTypeWarning, reasonFailedMount, truncate(message, 900))
-	}
 }

@@ -99,7 +99,7 @@ func TestFilesThatCannotBeWritten(t *testing.T) {
 			t.Errorf("requeue after %s", delay)
 		}
 	}
-	if got := <-r.events.Events; !strings.Contains(got, "no space left") || !strings.Contains(got, reasonFailedMount) {
+	if got := <-r.events.Events; !strings.Contains(got, "no space left") || !strings.Contains(got, "FailedMount") {
 		t.Errorf("event %q", got)
 	}
 	r.wantNoEvent()

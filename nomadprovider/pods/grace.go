@@ -13,6 +13,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
@@ -114,8 +115,9 @@ func (c *Controller) endContainers(ctx context.Context, p *pass, grace time.Dura
 		err := c.askAgent(ctx, uid, p.agentPod(), grace)
 		left, limited := c.timeForAgent(p)
 		if !limited && p.pod.DeletionTimestamp != nil {
-			c.recordOnce(p.pod, corev1.EventTypeWarning, reasonAwaitsAgent, "The pod waits for the agent on Nomad client "+
-				p.alloc.NodeName+" to stop it. Check the agent with: nomad-kubelet doctor")
+			c.once.Event(p.pod, podevents.Client, corev1.EventTypeWarning, reasonAwaitsAgent,
+				"The pod waits for the agent on Nomad client "+p.alloc.NodeName+
+					" to stop it. Check the agent with: nomad-kubelet doctor")
 		}
 		if !limited || left > 0 {
 			return left, err
@@ -154,11 +156,8 @@ func (c *Controller) endForced(ctx context.Context, uid types.UID, entry allocs.
 	if entry.Job.Stopped || len(live(entry)) != 1 {
 		return 0
 	}
-	a, running := live(entry)[0], false
-	for _, run := range c.runsOf(a) {
-		running = running || run.Running() && run.Sleeper == ""
-	}
-	if !running || a.ClientStatus == api.AllocClientStatusUnknown {
+	a := live(entry)[0]
+	if !c.activity(a).Working() || a.ClientStatus == api.AllocClientStatusUnknown {
 		return 0
 	}
 	if err := c.askAgent(ctx, uid, agents.Pod{Client: a.NodeID, Allocation: a.ID}, shortestGrace); err != nil {

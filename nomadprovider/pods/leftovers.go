@@ -114,14 +114,8 @@ func (c *Controller) checkLeftovers(ctx context.Context) {
 }
 
 // endMissed reports whether the containers of stopped allocations have ended, although Nomad does not say so.
-//
-// A server that was frozen can commit an old report of a client after the final one. The allocation is then "pending"
-// or "running" for good, because the client has nothing new to report. So the agent's records decide.
 func (c *Controller) endMissed(left []*api.Allocation) bool {
-	return len(left) > 0 && !slices.ContainsFunc(left, func(a *api.Allocation) bool {
-		return a.DesiredStatus != api.AllocDesiredStatusStop || a.ClientStatus == api.AllocClientStatusUnknown ||
-			len(c.runsOf(a)) == 0 || c.mayRun(a)
-	})
+	return len(left) > 0 && !slices.ContainsFunc(left, func(a *api.Allocation) bool { return !c.activity(a).Ended(a) })
 }
 
 // purgeEnded purges the stopped jobs of a deleted pod whose end Nomad has missed.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -37,11 +36,6 @@ const (
 	messageLowOn    = "The node was low on resource: "
 	messagePressure = "Pod was rejected: The node had condition: [DiskPressure]."
 )
-
-// ownFault reports whether the pod is evicted for exceeding one of its own limits.
-func (d disruption) ownFault() bool {
-	return d.reason == reasonEvicted && !strings.HasPrefix(d.message, messageLowOn) && d.message != messagePressure
-}
 
 // diskWatch looks after the disk of one client. Each client has its own goroutine, so a slow one delays no other.
 type diskWatch struct {

@@ -41,7 +41,7 @@ func TestEvictOneAtATime(t *testing.T) {
 	for _, want := range []string{"", "vm", "terminating vm", "small terminating vm"} {
 		var evicted []string
 		for _, p := range pods {
-			if d := r.disruptionOf(p); d.reason == reasonEvicted && !d.ownFault() {
+			if d := r.disruptionOf(p); d.reason == reasonEvicted && !d.ownFault {
 				evicted = append(evicted, p.pod.Name)
 			}
 		}
@@ -99,7 +99,7 @@ func TestPlacedDespiteDiskPressure(t *testing.T) {
 		change func(*corev1.Pod)
 		want   disruption
 	}{
-		"new":      {nil, disruption{reasonEvicted, messagePressure}},
+		"new":      {nil, because(reasonEvicted, messagePressure)},
 		"running":  {withStatus, disruption{}},
 		"critical": {func(p *corev1.Pod) { p.Spec.Priority = new(int32(fleet.CriticalPriority)) }, disruption{}},
 	} {

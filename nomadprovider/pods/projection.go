@@ -54,7 +54,7 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 		return retry(nil) // c.objects requeues the pod when it has read the pod's objects
 	}
 	if err := c.sendMounts(ctx, p, in); err != nil { // before the files, some of which a VM has in its volumes
-		c.recordMountFailure(p.pod, err.Error())
+		c.once.FailedMount(p.pod, err.Error())
 		c.markDirty(p.pod.UID)
 		return filesRetry, nil
 	}
@@ -71,7 +71,7 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 		if p.anyStarted() {
 			volumes = missing.Files
 		}
-		c.recordMountFailure(p.pod, missing.Error())
+		c.once.FailedMount(p.pod, missing.Error())
 		if volumes == nil {
 			c.markDirty(p.pod.UID) // a start or another image can end the wait
 		}

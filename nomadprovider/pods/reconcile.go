@@ -11,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -46,7 +48,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	}
 	retryClaims, claimsErr := c.keepClaims(ctx, uid, pod, entry)
 	defer func() { requeueAfter, err = sooner(requeueAfter, retryClaims), errors.Join(err, claimsErr) }()
-	lost := slices.ContainsFunc(entry.Allocs, isLost)
+	lost := slices.ContainsFunc(entry.Allocs, podview.Lost)
 	c.cancelStarts(ctx, entry)
 	entry = c.withConfirmedEnds(entry)
 	if pod == nil {
@@ -74,7 +76,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		return 0, nil
 	}
 	if entry.Unplaced != "" {
-		p.entry.Unplaced = c.Fleet.Explain(pod, entry.Unplaced, &p.profile)
+		p.entry.Unplaced += c.Fleet.Explain(pod, entry.Failure, &p.profile)
 	}
 	c.updateSeat(p)
 	if p.alloc != nil {
@@ -181,12 +183,10 @@ func (c *Controller) sync(ctx context.Context, p *pass) (requeueAfter time.Durat
 
 // recordSyncError records an event for the error of a pass, unless the previous pass had the same error.
 func (c *Controller) recordSyncError(pod *corev1.Pod, err error) {
-	message := ""
-	if err != nil {
-		message = truncate(err.Error(), 900)
-	}
-	if c.syncErrors.swap(pod.UID, message) != message && err != nil {
-		c.Recorder.Event(pod, corev1.EventTypeWarning, reasonFailedSync, message)
+	if err == nil {
+		c.once.Clear(pod.UID, podevents.Sync)
+	} else {
+		c.once.Event(pod, podevents.Sync, corev1.EventTypeWarning, reasonFailedSync, err.Error())
 	}
 }
 

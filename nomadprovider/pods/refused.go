@@ -3,11 +3,14 @@ package pods
 import (
 	"cmp"
 	"context"
+	"strings"
 	"time"
 
+	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -54,17 +57,27 @@ func (c *Controller) refuse(ctx context.Context, p *pass, why string) (time.Dura
 			return 0, err
 		}
 	}
-	reason := reasonUnplaced
-	if kind := translate.UnplacedKind(why); kind == "cpu" || kind == "memory" {
-		reason = "OutOf" + kind // as on a kubelet
+	return 0, c.fail(ctx, p, refusalReason(p.entry.Failure),
+		"Pod was rejected: the Nomad client of its Node cannot run it: "+why)
+}
+
+// refusalReason returns the kubelet's reason if Nomad has found too little CPU or memory.
+func refusalReason(failure *api.AllocationMetric) string {
+	for _, resource := range []string{"cpu", "memory"} {
+		for dimension := range cmp.Or(failure, &api.AllocationMetric{}).DimensionExhausted {
+			if strings.HasPrefix(dimension, resource) {
+				return "OutOf" + resource
+			}
+		}
 	}
-	return 0, c.fail(ctx, p, reason, "Pod was rejected: the Nomad client of its Node cannot run it: "+why)
+	return reasonUnplaced
 }
 
 // awaitRoom reports that a pod waits for room on a client.
 func (c *Controller) awaitRoom(ctx context.Context, p *pass, why string) (time.Duration, error) {
 	c.waitForClients(p.pod.UID)
-	c.recordOnce(p.pod, corev1.EventTypeWarning, reasonUnplaced, "No Nomad client can run the pod: "+why)
+	c.once.Event(p.pod, podevents.Client, corev1.EventTypeWarning, reasonUnplaced,
+		"No Nomad client can run the pod: "+why)
 	facts := c.facts(p)
 	facts.Unplaced = why // starts the placementTimeout of a burst pod
 	facts.Waiting = &corev1.ContainerStateWaiting{Reason: reasonCreating, Message: why}

@@ -58,7 +58,7 @@ func (c *Controller) withdrawIfRoom(ctx context.Context, p *pass) error {
 		return nil
 	}
 	c.waitForClients(p.pod.UID)
-	if !c.Fleet.RoomAgain(p.pod, p.entry.Unplaced, &p.profile) && !p.resizedUnplaced() {
+	if !c.Fleet.RoomAgain(p.pod, p.entry.Failure, &p.profile) && !p.resizedUnplaced() {
 		return nil
 	}
 	return c.withdraw(ctx, p)

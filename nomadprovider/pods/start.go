@@ -41,7 +41,7 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 		return c.rejectPorts(ctx, p)
 	}
 	if err := c.objects.Admit(c.runCtx, p.pod); err != nil {
-		c.recordMountFailure(p.pod, err.Error())
+		c.once.FailedMount(p.pod, err.Error())
 		return filesRetry, c.reportWaiting(ctx, p, reasonCreating, err.Error())
 	}
 	result, ready, err := c.translate(ctx, p)
@@ -211,7 +211,7 @@ func (c *Controller) handleStartError(ctx context.Context, p *pass, err error) e
 	case errors.As(err, &missing):
 		reason := reasonConfigError
 		if len(missing.Claims) > 0 {
-			c.recordMountFailure(p.pod, strings.Join(missing.Claims, "; "))
+			c.once.FailedMount(p.pod, strings.Join(missing.Claims, "; "))
 		}
 		if len(missing.Messages) == 0 {
 			reason = reasonCreating

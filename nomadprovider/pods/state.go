@@ -78,7 +78,6 @@ type steps struct {
 	projections   perPod[projected]                 // projection.go
 	files         perPod[files]                     // files.go
 	unmounts      perPod[unmounts]                  // mounts.go
-	mountEvents   perPod[string]                    // files.go: the last message
 	repeats       perPod[repeatRequest]             // restart.go
 	replaced      perPod[map[string]string]         // restart.go: by task, the Docker ID that Nomad was asked to stop
 	sizes         perPod[allocatedSize]             // resize.go
@@ -88,9 +87,7 @@ type steps struct {
 	expired       perPod[bool]                      // deadline.go: activeDeadlineSeconds is exceeded
 	shortages     perPod[string]                    // pressure.go: the message for the pod's eviction
 	disruptions   perPod[disruption]                // disruption.go: it can be newer than the cached status
-	clientEvents  perPod[string]                    // unreachable.go: the last message
 	endings       perPod[ending]                    // grace.go
-	syncErrors    perPod[string]                    // reconcile.go: the error of the last pass
 	statuses      perPod[*corev1.PodStatus]         // status.go: it can be newer than the cached status
 	counts        perPod[counted]                   // metrics.go
 	timelines     perPod[timeline]                  // timeline.go
@@ -110,8 +107,8 @@ func (c *Controller) forget(uid types.UID) {
 	for _, step := range []interface{ forget(types.UID) }{
 		&c.pins, &c.records, &c.evaluations, &c.repeats, &c.replaced, &c.sizes, &c.growths,
 		&c.admissions, &c.annotated, &c.registrations, &c.starting, &c.refusals, &c.withdrawals, &c.retries,
-		&c.projections, &c.files, &c.mountEvents, &c.outputs, &c.pendingExits, &c.expired,
-		&c.shortages, &c.disruptions, &c.clientEvents, &c.endings, &c.syncErrors, &c.statuses, &c.counts,
+		&c.projections, &c.files, &c.outputs, &c.pendingExits, &c.expired,
+		&c.shortages, &c.disruptions, &c.endings, &c.statuses, &c.counts,
 		&c.timelines, &c.deletions, &c.invalidJobs, &c.unmounts, c.probes,
 	} {
 		step.forget(uid)
@@ -120,6 +117,7 @@ func (c *Controller) forget(uid types.UID) {
 	delete(c.waiting, uid)
 	c.mu.Unlock()
 	c.sent.Forget(uid)
+	c.once.Forget(uid)
 	c.objects.Release(uid)
 	c.queue.Forget(uid)
 }

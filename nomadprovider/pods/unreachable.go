@@ -10,7 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -27,7 +28,7 @@ const (
 func (c *Controller) withConfirmedEnds(entry allocs.Entry) allocs.Entry {
 	for i, a := range entry.Allocs { // the slice and the map are already copies
 		changed := *a
-		if a.ClientStatus == api.AllocClientStatusPending && isLost(a) {
+		if a.ClientStatus == api.AllocClientStatusPending && podview.Lost(a) {
 			changed.ClientStatus = api.AllocClientStatusLost // a client that restarts can leave it pending forever
 		}
 		if changed.ClientStatus != api.AllocClientStatusLost && changed.ClientStatus != api.AllocClientStatusUnknown {
@@ -36,7 +37,7 @@ func (c *Controller) withConfirmedEnds(entry allocs.Entry) allocs.Entry {
 		switch client, gone := c.Fleet.Client(a.NodeID); {
 		case gone:
 			changed.ClientStatus = api.AllocClientStatusLost
-		case client.ID != "" && (client.Status != api.NodeStatusReady || client.Agent != "" && c.mayRun(a)):
+		case client.ID != "" && (client.Status != api.NodeStatusReady || client.Agent != "" && c.activity(a).MayRun()):
 			changed.ClientStatus = api.AllocClientStatusUnknown
 		}
 		entry.Allocs[i] = &changed
@@ -47,19 +48,9 @@ func (c *Controller) withConfirmedEnds(entry allocs.Entry) allocs.Entry {
 	return entry
 }
 
-// isLost reports whether Nomad has given up an allocation. Its client may have changed the status since.
-func isLost(a *api.Allocation) bool {
-	return a.ClientStatus == api.AllocClientStatusLost || assume.Lost.In(a.DesiredDescription)
-}
-
-// mayRun reports whether the agent of an allocation's client has yet to confirm that no container runs.
-func (c *Controller) mayRun(a *api.Allocation) bool {
-	for _, run := range c.runsOf(a) {
-		if run.Running() {
-			return true
-		}
-	}
-	return !c.Fleet.AgentConnected(a.NodeID)
+// activity returns what the agent knows of an allocation.
+func (c *Controller) activity(a *api.Allocation) podview.Activity {
+	return podview.Activity{Runs: c.runsOf(a), Current: c.Fleet.AgentConnected(a.NodeID)}
 }
 
 // unconfirmed reports whether it is unknown if the pod's containers run.
@@ -74,7 +65,7 @@ func (c *Controller) awaitClient(ctx context.Context, p *pass) (time.Duration, e
 	c.sent.Update(pod.UID, p.alloc.ID, forgetStop)
 	reported := func(c corev1.PodCondition) bool { return c.Reason == reasonDisconnected }
 	if !slices.ContainsFunc(pod.Status.Conditions, reported) {
-		c.recordOnce(pod, corev1.EventTypeWarning, reasonDisconnected, fmt.Sprintf(
+		c.once.Event(pod, podevents.Client, corev1.EventTypeWarning, reasonDisconnected, fmt.Sprintf(
 			"Nomad has lost contact with client %s. If the machine is off for good, run: %s",
 			p.alloc.NodeName, declareGone(p.alloc.NodeID)))
 	}
@@ -104,28 +95,21 @@ func (c *Controller) evictWhenDue(ctx context.Context, p *pass) (time.Duration, 
 	}
 	wait, paused := c.Fleet.MayEvict(client, &p.profile)
 	if paused {
-		c.recordOnce(p.pod, corev1.EventTypeWarning, reasonEvictionPaused,
+		c.once.Event(p.pod, podevents.Client, corev1.EventTypeWarning, reasonEvictionPaused,
 			"The pod is not evicted, because Nomad or most of its clients are unreachable")
 	}
 	if wait > 0 {
 		return wait, nil
 	}
-	return c.disrupt(ctx, p, disruption{reasonClientLost, fmt.Sprintf(
+	return c.disrupt(ctx, p, because(reasonClientLost, fmt.Sprintf(
 		"Nomad client %s is unreachable. The pod stays Terminating until the client returns, or until you run: %s",
-		client.Name, declareGone(client.ID))})
-}
-
-// recordOnce records an event about the pod's client, unless it repeats the last one.
-func (c *Controller) recordOnce(pod *corev1.Pod, kind, reason, message string) {
-	if c.clientEvents.swap(pod.UID, message) != message {
-		c.Recorder.Event(pod, kind, reason, message)
-	}
+		client.Name, declareGone(client.ID))))
 }
 
 // clientChanged requeues the pods on a client.
 func (c *Controller) clientChanged(client string) {
 	for _, uid := range c.jobs.OnClient(client) {
-		c.clientEvents.forget(uid)
+		c.once.Clear(uid, podevents.Client)
 		c.enqueue(uid)
 	}
 }

@@ -180,10 +180,10 @@ func (f *Fleet) countLocked(pod *corev1.Pod, members []nomadclients.ClientInfo) 
 	return all
 }
 
-// RoomAgain reports whether [Fleet.Steer] has kept a job off a client that now takes the pod. unplaced is the reason
-// why Nomad cannot place the job, from [translate.UnplacedReason].
-func (f *Fleet) RoomAgain(pod *corev1.Pod, unplaced string, n *translate.NodeProfile) bool {
-	excluded := f.excluded(pod, unplaced, n)
+// RoomAgain reports whether [Fleet.Steer] has kept a job off a client that now takes the pod. failure says why
+// Nomad cannot place the job.
+func (f *Fleet) RoomAgain(pod *corev1.Pod, failure *api.AllocationMetric, n *translate.NodeProfile) bool {
+	excluded := f.excluded(pod, failure, n)
 	if len(excluded) == 0 {
 		return false
 	}
@@ -194,26 +194,28 @@ func (f *Fleet) RoomAgain(pod *corev1.Pod, unplaced string, n *translate.NodePro
 	})
 }
 
-// Explain adds to the reason why Nomad cannot place a job which of the excluded clients have disk pressure.
-func (f *Fleet) Explain(pod *corev1.Pod, unplaced string, n *translate.NodeProfile) string {
+// Explain returns what to add to the reason why Nomad cannot place a job: the excluded clients with disk pressure.
+func (f *Fleet) Explain(pod *corev1.Pod, failure *api.AllocationMetric, n *translate.NodeProfile) string {
 	var names []string
-	for _, c := range f.excluded(pod, unplaced, n) {
+	for _, c := range f.excluded(pod, failure, n) {
 		if f.HasDiskPressure(c.ID) {
 			names = append(names, c.Name)
 		}
 	}
 	if len(names) == 0 {
-		return unplaced
+		return ""
 	}
 	slices.Sort(names)
-	return unplaced + "; clients with disk pressure: " + strings.Join(names, ", ")
+	return "; clients with disk pressure: " + strings.Join(names, ", ")
 }
 
 // excluded returns the clients on which Nomad cannot place a job because of a constraint from [Fleet.Steer].
-func (f *Fleet) excluded(pod *corev1.Pod, unplaced string, n *translate.NodeProfile) []nomadclients.ClientInfo {
+func (f *Fleet) excluded(
+	pod *corev1.Pod, failure *api.AllocationMetric, n *translate.NodeProfile,
+) []nomadclients.ClientInfo {
 	// The pod's own constraints could have the same form, and would stay in a new job.
 	own := pod.Annotations[translate.AnnotationConstraints]
 	return slices.DeleteFunc(f.members(n), func(c nomadclients.ClientInfo) bool {
-		return !strings.Contains(unplaced, clientID+" != "+c.ID) || strings.Contains(own, c.ID)
+		return failure == nil || failure.ConstraintFiltered[clientID+" != "+c.ID] == 0 || strings.Contains(own, c.ID)
 	})
 }

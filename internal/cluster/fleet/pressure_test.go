@@ -87,16 +87,16 @@ func TestDiskPressure(t *testing.T) {
 	steer(pod, "each Nomad client that can run the pod has disk pressure not c0 not c1")
 	steer(critical, "")
 
-	const unplaced = `1 clients filtered by constraint "${node.unique.id} != c0"`
+	unplaced := &api.AllocationMetric{ConstraintFiltered: map[string]int{"${node.unique.id} != c0": 1}}
 	clock.Step(59 * time.Second)
 	observe("c0", 100, 50, "<nil>")
-	if got := f.Explain(pod, unplaced, n); got != unplaced+"; clients with disk pressure: first" ||
+	if got := f.Explain(pod, unplaced, n); got != "; clients with disk pressure: first" ||
 		f.RoomAgain(pod, unplaced, n) {
 		t.Errorf("the pressure has ended before the transition period: %s", got)
 	}
 	clock.Step(time.Second)
 	observe("c0", 100, 50, "<nil>")
-	if got := f.Explain(pod, unplaced, n); got != unplaced || !f.RoomAgain(pod, unplaced, n) {
+	if got := f.Explain(pod, unplaced, n); got != "" || !f.RoomAgain(pod, unplaced, n) {
 		t.Errorf("the pressure has not ended after the transition period: %s", got)
 	}
 	steer(pod, " not c1") // without a report, the pressure stays
