@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
@@ -64,6 +65,7 @@ func (r *fixture) step(pod *corev1.Pod, request string) bool {
 
 func (r *fixture) reloadLedger() {
 	r.Ledger = &reservation.Ledger{Changed: r.RequeueWaiting}
+	r.claims.Ledger = r.Ledger
 	r.loadLedger(r.t.Context())
 }
 
@@ -84,7 +86,8 @@ func TestNoFilesBeforeTheRecord(t *testing.T) {
 	if !r.step(first, "PUT var/"+firstRecord) || len(r.sent) == 0 {
 		t.Error("the first pod does not start")
 	}
-	if !r.step(second, "PUT jobs") || *r.pins.get(second.UID) != "x" {
+	registered := r.step(second, "PUT jobs")
+	if h, _ := r.Ledger.Get(second.UID); !registered || h.Client != "x" {
 		t.Error("the second pod does not join the first")
 	}
 }
@@ -121,7 +124,7 @@ func TestUnplacedJobs(t *testing.T) {
 		e.Job.Layout, e.Unplaced = layout, "no room"
 		r.jobs.Registered(first.UID, e.Job)
 		r.reloadLedger()
-		r.must(r.keepClaims(ctx, first.UID, first, e))
+		r.must(r.claims.Keep(ctx, first.UID, first, e))
 		if r.step(r.createWithClaim("second", false, false), "PUT jobs") == keeps {
 			t.Errorf("layout %d: the second pod has a job: %v", layout, keeps)
 		}
@@ -181,17 +184,18 @@ func TestWhatEndsAReservation(t *testing.T) {
 		"record deleted":     {read: http.StatusNotFound, free: true},
 	} {
 		r := newFixture(t)
-		uses := []reservation.Use{{Kind: reservation.NomadCSI}}
-		r.must(0, r.storeClaims(ctx, reservation.Holder{UID: "first", Client: "x", Allocation: "a", Uses: uses}))
-		r.restart()
+		r.nomad.vars[firstRecord] = api.VariableItems{
+			"holder": `{"uid": "first", "client": "x", "allocation": "a", "uses": [{"kind": "nomadCSI"}]}`,
+		}
 		r.reloadLedger()
-		r.podRuns, r.Fleet = c.client.runs, fleet.New(c.client, func(string) bool { return c.client.connected }, r.clock)
+		r.podRuns = c.client.runs
+		r.setFleet(fleet.New(c.client, func(string) bool { return c.client.connected }, r.clock))
 		if c.read != 0 {
 			r.nomad.answer("GET var/"+firstRecord, c.read, "")
 		}
 		for range 3 {
-			_, _ = r.keepClaims(ctx, "first", nil, allocs.Entry{}) // an error must keep the reservation
-			r.clock.Step(1000 * goneRetry)
+			_, _ = r.claims.Keep(ctx, "first", nil, allocs.Entry{}) // an error must keep the reservation
+			r.clock.Step(1000 * time.Hour)
 		}
 		if _, held := r.Ledger.Get("first"); held == c.free || (len(r.nomad.vars) == 0) != c.free {
 			t.Errorf("%s: held is %v, with the records %v", name, held, r.nomad.vars)

@@ -27,6 +27,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/policywarn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
@@ -102,6 +103,7 @@ type Controller struct {
 	Options
 	steps
 	agents podagents.Agents
+	claims *podclaims.Keeper
 	// once drops repeated events.
 	once *podevents.Recorder
 	// sent has what the agents have got.
@@ -179,6 +181,7 @@ func New(o Options) *Controller {
 	}
 	c.jobs = allocs.New(o.Nomad, c.namespaces, o.Cluster, c.enqueue, o.Log.Named("allocs"))
 	c.objects = projection.NewObjects(o.Kube, o.AsNode, c.objectsChanged)
+	c.claims = c.newKeeper()
 	c.writer = projection.NewWriter(c.objects, o.Clock)
 	c.probes = newProbeMetrics(o.Nodes)
 	c.services = c.Caches.Core().V1().Services().Lister()
@@ -200,6 +203,7 @@ func (c *Controller) objectsChanged(uid types.UID) {
 // Run reconciles pods until ctx ends.
 func (c *Controller) Run(ctx context.Context) {
 	c.runCtx = ctx
+	defer c.claims.Mounts.Stop()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer c.transfers.Wait()
@@ -231,7 +235,7 @@ func (c *Controller) Run(ctx context.Context) {
 		c.Fleet.Watch(ctx, func(client string) {
 			c.clientChanged(client)
 			if _, known := watched.LoadOrStore(client, true); !known && c.Disks != nil {
-				wg.Go(func() { c.watchDisk(ctx, client); watched.Delete(client) })
+				wg.Go(func() { c.newDiskWatch(client).Run(ctx); watched.Delete(client) })
 			}
 		})
 	})

@@ -66,7 +66,7 @@ func (c *Controller) removePod(ctx context.Context, p *pass, last corev1.PodStat
 	if err := c.patchStatus(ctx, p, last); err != nil {
 		return err
 	}
-	if !c.unmounted(pod.UID, p.entry) {
+	if !c.claims.Mounts.Unmounted(pod.UID, p.entry) {
 		return nil
 	}
 	return c.deletePod(ctx, pod, new(int64(0)))
@@ -77,7 +77,8 @@ func (c *Controller) removePod(ctx context.Context, p *pass, last corev1.PodStat
 // Call stopJob even if the allocation has ended. Nomad 1.7.6 and older could otherwise run the job again
 // (hashicorp/nomad#19564).
 func (c *Controller) stopJob(ctx context.Context, job allocs.Job) error {
-	if job.Stopped || c.anchorsClient(job) {
+	uid, _ := translate.PodUID(c.Cluster, job.ID)
+	if entry, _ := c.jobs.Get(uid); job.Stopped || c.claims.AnchorsClient(uid, entry) {
 		return nil
 	}
 	w := (&api.WriteOptions{Namespace: job.Namespace}).WithContext(ctx)
@@ -153,7 +154,7 @@ func (c *Controller) cleanUp(
 		}
 		return 0, nil // the pod is requeued when the allocations end
 	}
-	if !c.unmounted(uid, entry) {
+	if !c.claims.Mounts.Unmounted(uid, entry) {
 		return 0, nil
 	}
 	for _, job := range entry.Ephemeral {

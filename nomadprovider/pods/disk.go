@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	resourcehelper "k8s.io/component-helpers/resource"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/diskwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -50,14 +51,14 @@ func exceededDiskLimit(pod *corev1.Pod, runs map[string]agentapi.Run) string {
 	for _, v := range pod.Spec.Volumes {
 		if v.EmptyDir != nil && exceeds(atWorst(emptyDirs[v.Name], unmeasured[v.Name]), v.EmptyDir.SizeLimit) {
 			return fmt.Sprintf("Usage of EmptyDir volume %q exceeds the limit %q.%s",
-				v.Name, v.EmptyDir.SizeLimit, cannotMeasure(unmeasured[v.Name]))
+				v.Name, v.EmptyDir.SizeLimit, diskwatch.CannotMeasure(unmeasured[v.Name]))
 		}
 		total, why = total+emptyDirs[v.Name], cmp.Or(why, unmeasured[v.Name])
 	}
 	limits := resourcehelper.PodLimits(pod, resourcehelper.PodResourcesOptions{})
 	if limit := limits.StorageEphemeral(); exceeds(atWorst(max(total, whole), why), limit) {
 		return fmt.Sprintf("Pod ephemeral local storage usage exceeds the total limit of containers %s.%s",
-			limit, cannotMeasure(why))
+			limit, diskwatch.CannotMeasure(why))
 	}
 	for _, ct := range containersOf(pod) {
 		usage, limit := runs[translate.TaskName(ct.Name)].Disk, ct.Resources.Limits.StorageEphemeral()
@@ -74,14 +75,6 @@ func atWorst(bytes int64, why string) int64 {
 		return math.MaxInt64
 	}
 	return bytes
-}
-
-// cannotMeasure returns the sentence that adds such a reason to a message, or "".
-func cannotMeasure(why string) string {
-	if why == "" {
-		return ""
-	}
-	return " It cannot be measured: " + why + "."
 }
 
 // exceeds reports whether a size is above a limit. nil and 0 mean no limit.

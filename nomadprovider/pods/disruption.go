@@ -13,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/diskwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -50,7 +51,7 @@ func because(reason, message string) disruption { return disruption{reason: reas
 
 // storedDisruption reads a status of an earlier leader. Only its message tells a limit from a shortage.
 func storedDisruption(s *corev1.PodStatus) disruption {
-	shortage := strings.HasPrefix(s.Message, messageLowOn) || s.Message == messagePressure
+	shortage := strings.HasPrefix(s.Message, diskwatch.MessageLowOn) || s.Message == messagePressure
 	return disruption{s.Reason, s.Message, s.Reason == reasonEvicted && !shortage}
 }
 

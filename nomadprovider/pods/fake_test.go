@@ -24,6 +24,7 @@ import (
 	clocktesting "k8s.io/utils/clock/testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -401,6 +402,8 @@ func (r *fixture) restart() {
 	r.runCtx = r.t.Context()
 	r.Ledger.Load(nil)
 }
+
+func (r *fixture) setFleet(f *fleet.Fleet) { r.Fleet, r.claims.Fleet, r.claims.Mounts.Fleet = f, f, f }
 
 // pod creates a pod in the API server and in the cache.
 func (r *fixture) pod(change func(*corev1.Pod)) *corev1.Pod {

@@ -97,7 +97,7 @@ func (c *Controller) agentMayReturn(id string, err error) bool {
 // expectsAgent reports whether a client has an agent as far as Nomad knows, even if it is unreachable.
 func (c *Controller) expectsAgent(id string) bool {
 	client, _ := c.Fleet.Client(id)
-	return client.ID != "" && !c.lacksAgent(id)
+	return client.ID != "" && !c.Fleet.LacksAgent(id)
 }
 
 // endContainers stops all containers of a pod. Containers that still run after the grace period are killed.
@@ -122,8 +122,8 @@ func (c *Controller) endContainers(ctx context.Context, p *pass, grace time.Dura
 		if !limited || left > 0 {
 			return left, err
 		}
-	case c.unmountsFirst(p):
-		if left := c.endBy(uid, grace).at.Sub(c.Clock.Now()) + c.timeToRelease(p); left > 0 {
+	case c.claims.Mounts.UnmountsFirst(p.forClaims()):
+		if left := c.endBy(uid, grace).at.Sub(c.Clock.Now()) + c.claims.TimeToRelease(p.pod.UID); left > 0 {
 			return left, nil
 		}
 	}
@@ -142,7 +142,7 @@ func (c *Controller) reportsOutdated(p *pass) bool {
 // timeForAgent returns how long the controller leaves a pod's containers to the agent, if there is a limit.
 func (c *Controller) timeForAgent(p *pass) (left time.Duration, limited bool) {
 	if e := c.endings.get(p.pod.UID); e.byAgent {
-		return e.at.Sub(c.Clock.Now()) + agentOvertime + c.timeToRelease(p), true
+		return e.at.Sub(c.Clock.Now()) + agentOvertime + c.claims.TimeToRelease(p.pod.UID), true
 	}
 	if failed := c.sentTo(p).Stop.Failed; !failed.IsZero() {
 		return agentPatience - c.Clock.Since(failed), true

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/diskwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
@@ -18,7 +19,7 @@ import (
 
 // link gives the fixture a client with an agent. The returned function connects or disconnects that agent.
 func (r *fixture) link(client *oneClient) (connect func(bool)) {
-	r.Fleet = fleet.New(client, func(string) bool { return r.agentError == nil }, r.clock)
+	r.setFleet(fleet.New(client, func(string) bool { return r.agentError == nil }, r.clock))
 	return func(up bool) {
 		if r.agentError, r.sent = nil, nil; !up {
 			r.agentError = &agents.Error{Status: http.StatusServiceUnavailable, Message: "unreachable"}
@@ -109,7 +110,7 @@ func TestDiskPressureEndsGracePeriod(t *testing.T) {
 			r, e := newFixture(t), entry("running", tasks{"web": running(0, epoch)})
 			pod := r.pod(combine(deleting(3600), change))
 			r.endPass(pod, e)
-			r.shortages.swap(pod.UID, messageLowOn+"ephemeral-storage")
+			r.shortages.swap(pod.UID, diskwatch.MessageLowOn+"ephemeral-storage")
 			if left := r.endPass(pod, e); left != evictionGrace {
 				t.Errorf("the pod has %s left, want %s", left, evictionGrace)
 			}
@@ -188,7 +189,7 @@ func (c *returningClient) Client(id string) (node.ClientInfo, bool) {
 // The link to a client comes back for a moment, and then for good. The time between is no time without an agent.
 func TestPatienceAfterSecondOutage(t *testing.T) {
 	r, client := newFixture(t), &returningClient{oneClient{status: api.NodeStatusReady}}
-	r.Fleet = fleet.New(client, func(string) bool { return false }, r.clock)
+	r.setFleet(fleet.New(client, func(string) bool { return false }, r.clock))
 	r.agentError = &agents.Error{Status: http.StatusServiceUnavailable, Message: "unreachable"}
 	pod, web := r.pod(combine(preStop, deleting(30))), tasks{"web": running(0, epoch)}
 	r.endPass(pod, entry("running", web))

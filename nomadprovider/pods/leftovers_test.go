@@ -16,7 +16,7 @@ import (
 // After a frozen server, an allocation that has ended can be "pending" again. A test cannot time that.
 func TestPurgeAfterAnOutdatedReport(t *testing.T) {
 	r, connected := newFixture(t), true
-	r.Fleet = fleet.New(&oneClient{status: api.NodeStatusReady}, func(string) bool { return connected }, r.clock)
+	r.setFleet(fleet.New(&oneClient{status: api.NodeStatusReady}, func(string) bool { return connected }, r.clock))
 	r.nomad.answer("GET jobs", http.StatusOK, `[{"ID": "`+jobID+`", "Stop": true}]`)
 	r.nomad.answer("GET job/"+jobID+"/allocations", http.StatusOK, `[{"ID": "a1", "NodeID": "client",
 		"ClientStatus": "pending", "DesiredStatus": "stop", "TaskStates": {"web": {"State": "pending"}}}]`)
@@ -43,7 +43,7 @@ func TestPurgeAfterAnOutdatedReport(t *testing.T) {
 func TestRemovalAfterAnOutdatedReport(t *testing.T) {
 	for _, code := range []int32{stillRuns, 0} {
 		r := newFixture(t)
-		r.Fleet = fleet.New(&oneClient{status: api.NodeStatusReady}, func(string) bool { return true }, r.clock)
+		r.setFleet(fleet.New(&oneClient{status: api.NodeStatusReady}, func(string) bool { return true }, r.clock))
 		pod, e := r.pod(deleting(30)), entry("running", tasks{"web": running(0, epoch)})
 		e.Job.Stopped, e.Allocs[0].DesiredStatus = true, api.AllocDesiredStatusStop
 		r.runs["web-a1"] = history(code)

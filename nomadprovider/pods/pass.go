@@ -106,27 +106,7 @@ func podAlloc(pod *corev1.Pod, entry allocs.Entry) *api.Allocation {
 	return nil
 }
 
-// live returns the active allocations of a pod, without those of its ephemeral containers.
-func live(entry allocs.Entry) []*api.Allocation {
-	var out []*api.Allocation
-	for _, a := range entry.Allocs {
-		if !a.ClientTerminalStatus() {
-			out = append(out, a)
-		}
-	}
-	return out
-}
-
-// liveAll returns the allocations that have not ended, including those of ephemeral containers.
-func liveAll(entry allocs.Entry) []*api.Allocation {
-	out := live(entry)
-	for name, job := range entry.Ephemeral {
-		if name != podsize.GrowthName { // it has no container
-			out = append(out, live(job)...)
-		}
-	}
-	return out
-}
+var live, liveAll, finished = podview.Live, podview.LiveAll, podview.Finished
 
 // knowsAddress reports whether the pod's status has the current address of its allocation, if there is one.
 func (p *pass) knowsAddress() bool {

@@ -36,7 +36,8 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	c.projections.update(p.pod.UID, func(s *projected) { was = *s; s.dirty = false })
 	items, left := was.items, max(0, was.refreshAt.Sub(c.Clock.Now()))
 	due := was.dirty || !was.once || !was.refreshAt.IsZero() && left == 0 ||
-		target != "" && (!c.sentTo(p).Files || p.awaitsInputs()) || c.mountsDue(p)
+		target != "" && (!c.sentTo(p).Files || p.awaitsInputs()) ||
+		c.needsMounts(p) && c.claims.Mounts.Due(p.forClaims())
 	if !due {
 		return left, nil
 	}

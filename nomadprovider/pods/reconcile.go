@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -46,7 +47,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	if c.awaitsLedger(uid, pod) {
 		return 0, nil
 	}
-	retryClaims, claimsErr := c.keepClaims(ctx, uid, pod, entry)
+	retryClaims, claimsErr := c.claims.Keep(ctx, uid, pod, entry)
 	defer func() { requeueAfter, err = sooner(requeueAfter, retryClaims), errors.Join(err, claimsErr) }()
 	lost := slices.ContainsFunc(entry.Allocs, podview.Lost)
 	c.cancelStarts(ctx, entry)
@@ -114,7 +115,10 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	case entry.Job.Stopped && len(entry.Allocs) == 0:
 		return 0, c.fail(ctx, p, reasonLost, "the pod's Nomad job was stopped before Nomad placed it")
 	}
-	if proceed, err := c.syncClaims(ctx, p); !proceed {
+	if next, err := c.claims.Sync(ctx, p.forClaims()); next != podclaims.Proceed {
+		if next == podclaims.Withdraw {
+			err = c.withdraw(ctx, p)
+		}
 		c.recordSyncError(pod, cmp.Or(err, claimsErr))
 		return 0, err
 	}
@@ -125,10 +129,6 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	}
 	requeueAfter, err = c.sync(ctx, p)
 	return sooner(requeueAfter, retryDrain), errors.Join(err, c.withdrawIfRoom(ctx, p))
-}
-
-func finished(pod *corev1.Pod) bool {
-	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 }
 
 // sync reconciles a pod that has a Nomad job. It runs all steps even if one fails, and writes the status last, so that
@@ -216,7 +216,8 @@ func (c *Controller) stopFinished(ctx context.Context, p *pass) error {
 		return nil
 	}
 	if len(liveAll(p.entry)) == 0 {
-		c.unmounted(p.pod.UID, p.entry) // an nfs volume in the pod's own spec has no reservation that asks for it
+		// An nfs volume in the pod's own spec has no reservation that asks for this.
+		c.claims.Mounts.Unmounted(p.pod.UID, p.entry)
 	}
 	return c.stopJob(ctx, p.entry.Job)
 }

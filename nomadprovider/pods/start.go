@@ -51,9 +51,10 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	if !ready {
 		return 0, nil
 	}
-	holder, verdict := c.checkClaims(p)
+	holder, verdict := c.claims.Check(p.forClaims())
 	if verdict.Wait {
-		return c.awaitClaims(ctx, p, verdict)
+		message, retry := c.claims.Wait(p.forClaims(), verdict)
+		return retry, c.reportWaiting(ctx, p, reasonCreating, message)
 	}
 	if verdict.Other.UID != "" {
 		fleet.Pin(result.Job, verdict.Client)
@@ -72,7 +73,7 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	if err != nil {
 		return 0, c.handleStartError(ctx, p, err)
 	}
-	if reserved = c.reserveClaims(holder); !reserved {
+	if reserved = c.claims.Reserve(holder); !reserved {
 		c.releaseSeat(p.pod.UID)
 		c.enqueue(p.pod.UID)
 		return 0, nil

@@ -69,15 +69,12 @@ type steps struct {
 	registrations perPod[time.Time]                 // start.go: when this process began to register the job
 	starting      perPod[struct{}]                  // start.go: the pods whose first status is delayed
 	invalidJobs   perPod[bool]                      // reject.go
-	pins          perPod[*string]                   // claims.go: the client that the claims had when the job was made
-	records       perPod[claimRecord]               // claim*.go
 	refusals      perPod[time.Time]                 // refused.go: when the client first refused the pod
-	withdrawals   perPod[uint64]                    // seats.go, claims.go: the CreateIndex of a job that never ran
+	withdrawals   perPod[uint64]                    // seats.go: the CreateIndex of a job that never ran
 	evaluations   perPod[evaluation]                // unplaced.go, start.go
 	retries       perPod[map[string]retry]          // recreate.go: by job ID
 	projections   perPod[projected]                 // projection.go
 	files         perPod[files]                     // files.go
-	unmounts      perPod[unmounts]                  // mounts.go
 	repeats       perPod[repeatRequest]             // restart.go
 	replaced      perPod[map[string]string]         // restart.go: by task, the Docker ID that Nomad was asked to stop
 	sizes         perPod[allocatedSize]             // resize.go
@@ -103,13 +100,12 @@ func (c *Controller) forget(uid types.UID) {
 	if cancel := c.files.get(uid).cancel; cancel != nil {
 		cancel()
 	}
-	c.unmounts.get(uid).cancel()
+	c.claims.Forget(uid)
 	for _, step := range []interface{ forget(types.UID) }{
-		&c.pins, &c.records, &c.evaluations, &c.repeats, &c.replaced, &c.sizes, &c.growths,
-		&c.admissions, &c.annotated, &c.registrations, &c.starting, &c.refusals, &c.withdrawals, &c.retries,
-		&c.projections, &c.files, &c.outputs, &c.pendingExits, &c.expired,
-		&c.shortages, &c.disruptions, &c.endings, &c.statuses, &c.counts,
-		&c.timelines, &c.deletions, &c.invalidJobs, &c.unmounts, c.probes,
+		&c.evaluations, &c.repeats, &c.replaced, &c.sizes, &c.growths, &c.admissions, &c.annotated, &c.registrations,
+		&c.starting, &c.refusals, &c.withdrawals, &c.retries, &c.projections, &c.files, &c.outputs, &c.pendingExits,
+		&c.expired, &c.shortages, &c.disruptions, &c.endings, &c.statuses, &c.counts, &c.timelines, &c.deletions,
+		&c.invalidJobs, c.probes,
 	} {
 		step.forget(uid)
 	}

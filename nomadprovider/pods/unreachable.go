@@ -67,17 +67,12 @@ func (c *Controller) awaitClient(ctx context.Context, p *pass) (time.Duration, e
 	if !slices.ContainsFunc(pod.Status.Conditions, reported) {
 		c.once.Event(pod, podevents.Client, corev1.EventTypeWarning, reasonDisconnected, fmt.Sprintf(
 			"Nomad has lost contact with client %s. If the machine is off for good, run: %s",
-			p.alloc.NodeName, declareGone(p.alloc.NodeID)))
+			p.alloc.NodeName, fleet.DeclareGone(p.alloc.NodeID)))
 	}
 	if err := c.patchStatus(ctx, p, translate.DisconnectedStatus(pod, c.Clock.Now())); err != nil {
 		return 0, err
 	}
 	return c.evictWhenDue(ctx, p)
-}
-
-// declareGone returns the command with which an operator declares that a client's containers no longer run.
-func declareGone(client string) string {
-	return "nomad operator api -X PUT /v1/node/" + client + "/purge"
 }
 
 // evictWhenDue deletes a pod when its toleration of an unreachable client has ended.
@@ -103,7 +98,7 @@ func (c *Controller) evictWhenDue(ctx context.Context, p *pass) (time.Duration, 
 	}
 	return c.disrupt(ctx, p, because(reasonClientLost, fmt.Sprintf(
 		"Nomad client %s is unreachable. The pod stays Terminating until the client returns, or until you run: %s",
-		client.Name, declareGone(client.ID))))
+		client.Name, fleet.DeclareGone(client.ID))))
 }
 
 // clientChanged requeues the pods on a client.

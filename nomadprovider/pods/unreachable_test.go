@@ -45,7 +45,7 @@ func testLostWhileRunning(t *testing.T, status string) {
 	check := func(when string, phase corev1.PodPhase) time.Duration {
 		t.Helper()
 		r.restart() // the pod's status must be enough for a new leader
-		r.Fleet = fleet.New(client, func(string) bool { return connected }, r.clock)
+		r.setFleet(fleet.New(client, func(string) bool { return connected }, r.clock))
 		e := entry(status, tasks{"web": running(0, epoch)})
 		e.Allocs[0].DesiredDescription = "alloc is lost since its node is down"
 		p := r.newPass(r.read(pod), r.withConfirmedEnds(e), true)

@@ -94,6 +94,18 @@ func Unreachable(c nomadclients.ClientInfo) bool {
 	return c.Status == api.NodeStatusDisconnected || c.Status == api.NodeStatusDown
 }
 
+// DeclareGone returns the command with which an operator declares that a client's containers no longer run.
+func DeclareGone(client string) string {
+	return "nomad operator api -X PUT /v1/node/" + client + "/purge"
+}
+
+// LacksAgent reports whether no agent will answer for a client: the client is gone, or a drain has stopped its system
+// jobs.
+func (f *Fleet) LacksAgent(id string) bool {
+	client, gone := f.Client(id)
+	return gone || client.Status == api.NodeStatusReady && client.Agent == "" && !f.AgentConnected(id)
+}
+
 // Watch calls changed for each client that appears, is lost, returns, is drained or is gone, until ctx ends.
 func (f *Fleet) Watch(ctx context.Context, changed func(client string)) {
 	type state struct {

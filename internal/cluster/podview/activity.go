@@ -2,9 +2,12 @@ package podview
 
 import (
 	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 )
 
 // Activity is what the agent knows of a whole allocation. It needs no pod, which may be gone.
@@ -47,4 +50,30 @@ func (a Activity) Ended(alloc *api.Allocation) bool {
 // containers may still run.
 func Lost(a *api.Allocation) bool {
 	return a.ClientStatus == api.AllocClientStatusLost || assume.Lost.In(a.DesiredDescription)
+}
+
+// Live returns the active allocations of a pod, without those of its ephemeral containers.
+func Live(entry allocs.Entry) (out []*api.Allocation) {
+	for _, a := range entry.Allocs {
+		if !a.ClientTerminalStatus() {
+			out = append(out, a)
+		}
+	}
+	return out
+}
+
+// LiveAll returns the allocations that have not ended, including those of ephemeral containers.
+func LiveAll(entry allocs.Entry) []*api.Allocation {
+	out := Live(entry)
+	for name, job := range entry.Ephemeral {
+		if name != podsize.GrowthName { // it has no container
+			out = append(out, Live(job)...)
+		}
+	}
+	return out
+}
+
+// Finished reports whether a pod has a final phase.
+func Finished(pod *corev1.Pod) bool {
+	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 }

@@ -1,4 +1,4 @@
-package pods
+package diskwatch
 
 import (
 	"context"
@@ -14,26 +14,26 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// diskSample is one measurement during a shortage, in the short resource. The next one shows who still writes.
-type diskSample struct {
+// sample is one measurement during a shortage, in the short resource. The next one shows who still writes.
+type sample struct {
 	shortage fleet.Shortage
 	pods     map[types.UID]int64
 	claims   map[types.NamespacedName]int64
 }
 
 // evictable reports whether an eviction would end the pod.
-func (w *diskWatch) evictable(p *pass) bool {
-	return !finished(p.pod) && !p.alloc.ClientTerminalStatus() && !w.evicted(p.pod)
+func (w *Watch) evictable(p Pod) bool {
+	return !podview.Finished(p.Pod) && !p.Alloc.ClientTerminalStatus() && !w.Evicted(p.Pod)
 }
 
 // consumers returns the pods that can be evicted, with their growth since the previous call. compared is false for the
 // first call of a shortage.
-func (w *diskWatch) consumers(
-	s *fleet.Shortage, usage map[string]agentapi.DiskUsage, pods []*pass,
+func (w *Watch) consumers(
+	s *fleet.Shortage, usage map[string]agentapi.DiskUsage, pods []Pod,
 ) (all []fleet.Consumer, compared bool) {
-	last, now := w.last, diskSample{*s, map[types.UID]int64{}, map[types.NamespacedName]int64{}}
+	last, now := w.last, sample{*s, map[types.UID]int64{}, map[types.NamespacedName]int64{}}
 	if compared = last.pods != nil && last.shortage.Path == s.Path && last.shortage.OfInodes == s.OfInodes; !compared {
-		last = diskSample{shortage: *s}
+		last = sample{shortage: *s}
 	}
 	w.last = now
 	unexplained := s.Missing() - last.shortage.Missing()
@@ -42,10 +42,10 @@ func (w *diskWatch) consumers(
 		if !w.evictable(p) {
 			continue
 		}
-		uid := p.pod.UID
-		c := fleet.Consumer{Pod: p.pod, Claims: slices.Clone(w.measuredClaims[uid])}
-		for _, task := range podview.Tasks(p.alloc) {
-			c.Containers = append(c.Containers, usage[agentapi.ContainerName(p.alloc.ID, task)])
+		uid := p.UID
+		c := fleet.Consumer{Pod: p.Pod, Claims: slices.Clone(w.measuredClaims[uid])}
+		for _, task := range podview.Tasks(p.Alloc) {
+			c.Containers = append(c.Containers, usage[agentapi.ContainerName(p.Alloc.ID, task)])
 		}
 		now.pods[uid], _ = s.Usage(c)
 		c.Growth = growth(last.pods, now.pods, uid)
@@ -56,7 +56,7 @@ func (w *diskWatch) consumers(
 				unmeasured = append(unmeasured, claim)
 				continue
 			}
-			name := types.NamespacedName{Namespace: p.pod.Namespace, Name: claim.Name}
+			name := types.NamespacedName{Namespace: p.Namespace, Name: claim.Name}
 			now.claims[name] = s.Of(claim.Amount)
 			claim.Growth = growth(last.claims, now.claims, name)
 			unexplained -= claim.Growth
@@ -80,7 +80,7 @@ func growth[K comparable](earlier, later map[K]int64, key K) int64 {
 }
 
 // measureClaims asks the agent for the claims that the pods can write on the short file system.
-func (w *diskWatch) measureClaims(ctx context.Context, s *fleet.Shortage, pods []*pass) error {
+func (w *Watch) measureClaims(ctx context.Context, s *fleet.Shortage, pods []Pod) error {
 	type use struct {
 		pod   types.UID
 		claim fleet.Claim
@@ -88,16 +88,16 @@ func (w *diskWatch) measureClaims(ctx context.Context, s *fleet.Shortage, pods [
 	uses := map[string][]use{} // by directory
 	request := agentapi.ClaimsRequest{Device: s.Device, Namespaces: map[string]string{}}
 	for _, p := range pods {
-		for name, c := range w.objects.Claims(p.pod) {
+		for name, c := range p.Claims {
 			if c.Volume == nil || !w.evictable(p) || !writesClaim(p, name, c) {
 				continue
 			}
-			for _, dir := range w.claimDirs(p.pod, c.Volume) {
+			for _, dir := range p.Dirs(c.Volume) {
 				if uses[dir] == nil {
 					request.Dirs = append(request.Dirs, dir)
-					request.Namespaces[dir] = p.pod.Namespace
+					request.Namespaces[dir] = p.Namespace
 				}
-				uses[dir] = append(uses[dir], use{p.pod.UID, fleet.Claim{Name: name, Size: c.Volume.Capacity.Storage().Value()}})
+				uses[dir] = append(uses[dir], use{p.UID, fleet.Claim{Name: name, Size: c.Volume.Capacity.Storage().Value()}})
 			}
 		}
 	}
@@ -105,7 +105,7 @@ func (w *diskWatch) measureClaims(ctx context.Context, s *fleet.Shortage, pods [
 	if len(uses) == 0 {
 		return nil
 	}
-	measured, err := w.agents.MeasureClaims(ctx, w.client, request)
+	measured, err := w.Agents.MeasureClaims(ctx, w.Client, request)
 	for dir, usage := range measured {
 		for _, u := range uses[dir] {
 			u.claim.ClaimUsage = usage
@@ -116,32 +116,20 @@ func (w *diskWatch) measureClaims(ctx context.Context, s *fleet.Shortage, pods [
 }
 
 // writesClaim reports whether a pod can write to a claim. A VM needs no mount for that.
-func writesClaim(p *pass, name string, claim translate.Claim) bool {
+func writesClaim(p Pod, name string, claim translate.Claim) bool {
 	stored := claimvolume.Of(claim.Volume, claim.AccessModes...)
 	var mounts []corev1.VolumeMount
-	for _, c := range containersOf(p.pod) {
+	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
 		mounts = append(mounts, c.VolumeMounts...)
 	}
-	for _, c := range p.pod.Spec.EphemeralContainers {
+	for _, c := range p.Spec.EphemeralContainers {
 		mounts = append(mounts, c.VolumeMounts...)
 	}
-	return slices.ContainsFunc(p.pod.Spec.Volumes, func(v corev1.Volume) bool {
-		if translate.ClaimName(p.pod, &v) != name || stored.ReadOnlyFor(&v) {
+	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
+		if translate.ClaimName(p.Pod, &v) != name || stored.ReadOnlyFor(&v) {
 			return false
 		}
-		return p.driver == translate.DriverQemu ||
+		return p.VM ||
 			slices.ContainsFunc(mounts, func(m corev1.VolumeMount) bool { return m.Name == v.Name && !m.ReadOnly })
 	})
-}
-
-// claimDirs returns where a volume can be on the client; see [agentapi.ClaimsRequest.Dirs].
-func (c *Controller) claimDirs(pod *corev1.Pod, v *corev1.PersistentVolumeSpec) []string {
-	switch stored := claimvolume.Of(v); {
-	case stored.Kind == claimvolume.Host:
-		return c.nodes[pod.Spec.NodeName].HostVolume(stored.ID)
-	case stored.Kind == claimvolume.NomadCSI, stored.ID == "":
-		return nil
-	default:
-		return []string{stored.ID}
-	}
 }

@@ -1,4 +1,4 @@
-package pods
+package diskwatch
 
 import (
 	"context"
@@ -7,7 +7,7 @@ import (
 )
 
 // sendReserve tells the agent the threshold of disk pressure, unless it has it. Its images then stop short of it.
-func (w *diskWatch) sendReserve(ctx context.Context, disks agentapi.Disks) {
+func (w *Watch) sendReserve(ctx context.Context, disks agentapi.Disks) {
 	if disks.Reserve == nil {
 		return
 	}
@@ -18,8 +18,8 @@ func (w *diskWatch) sendReserve(ctx context.Context, disks agentapi.Disks) {
 		if !fs.EmptyDirs || want == *disks.Reserve {
 			continue
 		}
-		if err := w.agents.SetReserve(ctx, w.client, want); err != nil { // the next check repeats it
-			w.Log.Warn("sending the disk reserve to a client failed", "client", w.client, "error", err)
+		if err := w.Agents.SetReserve(ctx, w.Client, want); err != nil { // the next check repeats it
+			w.Log.Warn("sending the disk reserve to a client failed", "client", w.Client, "error", err)
 		}
 	}
 }
