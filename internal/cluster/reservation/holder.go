@@ -7,7 +7,7 @@
 // Nobody else enforces this. Kubernetes sees one Node for many clients, and checks access modes only for volumes that
 // it attaches. Nomad frees a volume while its pod may still run. File locks do not reach other clients.
 //
-// The package has no side effects. Package pods stores the reservations, and finds out when they end.
+// The package has no side effects. Package podclaims stores the reservations, and finds out when they end.
 package reservation
 
 import (
