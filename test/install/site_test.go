@@ -4,6 +4,7 @@ package install
 
 import (
 	"cmp"
+	"context"
 	"flag"
 	"fmt"
 	"io"
@@ -139,7 +140,11 @@ func (s *site) start(t *testing.T, profile emulation.Profile) {
 	}
 	s.platform = emulation.Configure(t, profile, &opts)
 	s.Cluster = s.slot.Up(t, opts).Cluster
-	t.Cleanup(func() { s.removeNetwork(t) })
+	t.Cleanup(func() { // the chart's pod network is not the cluster's, and can be removed only after its agent
+		testbed.KeepEvidence(t)
+		must(t, s.Down(context.Background()))
+		s.removeNetwork(t)
+	})
 	for name, value := range map[string]string{
 		"NOMAD_ADDR": fmt.Sprintf("https://%s:%d", host, s.Ports.NomadHTTP), "NOMAD_TLS_SERVER_NAME": "server.global.nomad",
 		"NOMAD_CACERT": ca, "NOMAD_CLIENT_CERT": cli + ".pem", "NOMAD_CLIENT_KEY": cli + "-key.pem",
