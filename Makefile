@@ -54,7 +54,8 @@ PROMETHEUS_OPERATOR := github.com/prometheus-operator/prometheus-operator@v0.94.
 DASHBOARD := deploy/kubernetes/monitoring/dashboard.json
 
 # The packages that make check covers on macOS.
-PORTABLE := ./translate/... ./internal/cluster/... ./internal/config/... ./cmd/nomad-kubelet
+PORTABLE := ./translate/... ./internal/cluster/... ./internal/config/... ./internal/contract/... \
+	./cmd/nomad-kubelet $(addprefix ./nomadprovider/,allocs burst pods projection)
 
 # Prints one line for each 100 packages that go build -v compiles.
 PROGRESS = 2>&1 | awk ' \

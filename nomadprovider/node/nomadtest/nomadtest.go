@@ -108,9 +108,10 @@ func unmountBelow(t testing.TB, dir string) {
 	if err != nil {
 		return // not Linux
 	}
+	const detach = 2 // MNT_DETACH, which only Linux defines
 	for _, line := range strings.Split(string(mounts), "\n") {
 		if f := strings.Fields(line); len(f) > 1 && strings.HasPrefix(f[1], dir+"/") {
-			if err := syscall.Unmount(f[1], syscall.MNT_DETACH); err != nil {
+			if err := syscall.Unmount(f[1], detach); err != nil {
 				t.Logf("unmount %s: %v", f[1], err)
 			}
 		}
