@@ -34,15 +34,20 @@ func (c *Controller) terminate(ctx context.Context, p *pass) (time.Duration, err
 	_, _ = c.readOutputs(ctx, p) // a missing message must not delay the deletion
 	facts := c.facts(p)
 	status := translate.Status(p.pod, p.alloc, facts)
-	end := c.endings.get(p.pod.UID).at
-	overdue := !end.IsZero() && c.Clock.Since(end) >= leftoverInterval
-	if left := liveAll(p.entry); err == nil && len(left) == 0 || overdue && c.endMissed(left) {
+	if err == nil && len(liveAll(p.entry)) == 0 || c.endOverdue(p) {
 		return 0, c.removePod(ctx, p, translate.FinalStatus(p.pod, status, facts))
 	}
 	if _, delay, _ := c.statusView(p); delay > 0 {
 		return sooner(requeueAfter, delay), err
 	}
 	return requeueAfter, errors.Join(err, c.patchStatus(ctx, p, status))
+}
+
+// endOverdue reports whether a deleted pod has ended, and Nomad has failed to say so for a while.
+func (c *Controller) endOverdue(p *pass) bool {
+	end := c.endings.get(p.pod.UID).at
+	return p.pod.DeletionTimestamp != nil && !end.IsZero() && c.Clock.Since(end) >= leftoverInterval &&
+		c.endMissed(liveAll(p.entry))
 }
 
 // terminateUnplaced removes a terminating pod that Nomad has not placed. The cache can lag behind Nomad. So

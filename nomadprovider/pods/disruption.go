@@ -173,7 +173,7 @@ func (c *Controller) disrupt(ctx context.Context, p *pass, d disruption) (time.D
 	switch {
 	case d.deletes() && p.pod.DeletionTimestamp == nil:
 		return 0, c.deletePod(ctx, p.pod, nil)
-	case len(liveAll(p.entry)) == 0:
+	case len(liveAll(p.entry)) == 0 || c.endOverdue(p):
 		marked := *p.pod
 		marked.Status = status
 		last := translate.FailedStatus(&marked, p.alloc, d.reason, d.message, c.facts(p))

@@ -56,3 +56,21 @@ func TestRemovalAfterAnOutdatedReport(t *testing.T) {
 		}
 	}
 }
+
+// A client that returns stops its evicted pods. If it restarts before a server has its report, it never sends one.
+func TestEvictedPodWithoutLastReport(t *testing.T) {
+	for _, code := range []int32{stillRuns, 0} {
+		r := newFixture(t)
+		r.setFleet(fleet.New(&oneClient{status: api.NodeStatusReady}, func(string) bool { return true }, r.clock))
+		pod, e := r.pod(deleting(30)), entry("pending", tasks{"web": crashed(255, 1, epoch, epoch)})
+		e.Job.Stopped, e.Allocs[0].DesiredStatus = true, api.AllocDesiredStatusStop
+		r.runs["web-a1"] = history(code)
+		for _, want := range []bool{false, code == 0} {
+			r.must(r.disrupt(ctx, r.newPass(r.read(pod), e, true), because(reasonClientLost, "lost")))
+			if r.removed() != want {
+				t.Errorf("code %d, after %s: want a removal: %t", code, r.clock.Since(epoch), want)
+			}
+			r.clock.Step(time.Minute)
+		}
+	}
+}
