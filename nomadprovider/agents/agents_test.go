@@ -156,7 +156,8 @@ func TestAgents(t *testing.T) {
 	if err != nil || len(allocs) != 1 {
 		t.Fatalf("the agent has %d allocations (error: %v)", len(allocs), err)
 	}
-	if err := nomad.Client.Allocations().Signal(&api.Allocation{ID: allocs[0].ID}, q, agentapi.Task, "SIGKILL"); err != nil {
+	running := &api.Allocation{ID: allocs[0].ID}
+	if err := nomad.Client.Allocations().Signal(running, q, agentapi.Task, "SIGKILL"); err != nil {
 		t.Fatal("kill the agent:", err)
 	}
 	nomadtest.Eventually(t, 20*time.Second, "the connection has ended",

@@ -1,7 +1,7 @@
 // Package bench measures nomad-kubelet with real components, in its own local cluster. For each figure it also measures
 // a baseline in the same run on the same machine, mostly the same jobs registered with Nomad directly.
 //
-// Only make bench or go test -bench runs the benchmarks. They print a table and write .dev/bench.json. A missed goal is
+// Only make bench runs the benchmarks. They print a table and write .dev/bench.json. A missed goal is
 // only reported, unless -strict is set: on a machine with other load, absolute times mean little, and only the ratio to
 // the baseline is reliable.
 //

@@ -82,7 +82,9 @@ func TestLeftoversFail(t *testing.T) {
 	sh(t, fmt.Sprintf(`mkdir %s/m; mount -t tmpfs none %[1]s/m; ip link add %s type bridge
 		nft 'add table ip %s; add chain ip %[3]s c; add rule ip %[3]s c ip daddr %s accept'`,
 		s.Dir(), s.Bridge, table, s.Node))
-	want := []string{s.Dir() + "/m ", s.Bridge + ":", "daddr " + s.Node.String(), fmt.Sprint("process ", process.Process.Pid)}
+	want := []string{
+		s.Dir() + "/m ", s.Bridge + ":", "daddr " + s.Node.String(), fmt.Sprint("process ", process.Process.Pid),
+	}
 	err := s.Release(false)
 	for _, text := range want {
 		if err == nil || !strings.Contains(err.Error(), text) {
