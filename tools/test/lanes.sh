@@ -6,15 +6,26 @@
 # only the CPU time that is left.
 set -uo pipefail
 logs=$PWD/.dev/test-logs
-rm -rf "$logs" && mkdir -p "$logs" || exit
+rm -rf "$logs" && mkdir -p "$logs" && touch "$logs/times" || exit
 
 clock() { printf '%2d:%02d' $(($1 / 60)) $(($1 % 60)); }
+
+# machine LINE says how the whole machine has spent its time since that first line of /proc/stat. A part that is slow
+# while the CPU is not busy waits for something.
+machine() {
+	head -n 1 /proc/stat | awk -v before="$*" '{
+		split(before, b)
+		for (i = 2; i <= 9; i++) all += $i -= b[i]
+		all = all ? all / 100 : 1
+		printf "%d%% idle, %d%% waiting for disks, %d%% stolen by the host", $5 / all, $6 / all, $9 / all
+	}'
+}
 
 # part NICENESS TARGET runs a target in its own session. Linux divides the CPU among sessions and cgroups first
 # (sched(7), "The autogroup feature"), so nice alone would not make a compiler yield to a pod. Each server of
 # a cluster also has a session. So a test needs a higher weight, or its commands would wait for all of them.
 part() {
-	local begin=$SECONDS result=ok
+	local begin=$SECONDS result=ok ticks=$(head -n 1 /proc/stat)
 	echo "$(clock $begin) start  $2"
 	# bash makes its background jobs ignore two signals, and the clusters would inherit that.
 	env --default-signal=INT,QUIT GOTESTSUM_JSONFILE="$logs/$2.json" setsid --wait sh -c '
@@ -22,16 +33,43 @@ part() {
 		[ ! -w /proc/self/autogroup ] || echo "$1" >/proc/self/autogroup
 		exec nice -n "$(($1 > 0 ? $1 : 0))" $PART_MAKE "$2"' "$logs/$2.pid" "$@" >"$logs/$2.log" 2>&1 && touch "$logs/$2.ok" || result=FAILED
 	rm -f "$logs/$2.pid"
-	printf '%s %-6s %-24s took %s\n' "$(clock $SECONDS)" $result "$2" "$(clock $((SECONDS - begin)))" |
+	printf '%s %-6s %-24s took %s, with %s\n' "$(clock $SECONDS)" $result "$2" "$(clock $((SECONDS - begin)))" \
+		"$(machine $ticks)" |
 		tee -a "$logs/times"
 }
 
 lane() { for target in ${2//,/ }; do [ -e "$logs/interrupted" ] || part "$1" "$target"; done; }
 
-# Ctrl-C does not reach other sessions.
+report() {
+	printf '\nThe slowest tests:\n'
+	cat "$logs"/*.json | bin/built/gotestsum tool slowest |
+		awk '$2 !~ "/" && ++n <= 25 { sub(".*nomad-kubelet/", ""); print }'
+	printf '\nThe skipped tests:\n'
+	grep -h '^=== SKIP' "$logs"/*.log
+	local failed=$(awk '$2 == "FAILED" { printf " %s", $3 }' "$logs/times")
+	for target in $failed; do
+		printf '\n======== make %s has failed. The end of .dev/test-logs/%s.log:\n' "$target" "$target"
+		tail -n 300 "$logs/$target.log"
+	done
+	# The end of a log can be a long description of the cluster. So repeat the first words and the timeouts of each test.
+	for target in $failed; do
+		awk '/^=== FAIL/ { seen = left = 20 } seen && / within / { left = 30 } left-- > 0 { print substr($0, 1, 300) }' \
+			"$logs/$target.log" | head -n 80
+	done
+	printf '\nThe parts:\n'
+	cat "$logs/times"
+	[ -n "$failed" ] || return 0
+	printf '\nFAILED:%s\n' "$failed"
+	grep -h '^=== FAIL' "$logs"/*.log
+	return 1
+}
+
+# Ctrl-C does not reach other sessions. The report is for a CI system that ends a slow run, and keeps only its output.
 interrupt() {
 	touch "$logs/interrupted"
-	kill $(sed 's/^/-/' "$logs"/*.pid) 2>/dev/null
+	local running=$(sed 's/^/-/' "$logs"/*.pid)
+	report
+	kill -- $running 2>/dev/null
 	exit 130
 }
 trap interrupt INT TERM HUP
@@ -50,28 +88,7 @@ for stage in "${@:2}"; do
 	wait $!
 done
 wait
-
-printf '\nThe slowest tests:\n'
-cat "$logs"/*.json | bin/built/gotestsum tool slowest |
-	awk '$2 !~ "/" && ++n <= 25 { sub(".*nomad-kubelet/", ""); print }'
-printf '\nThe skipped tests:\n'
-grep -h '^=== SKIP' "$logs"/*.log
-printf '\nThe parts:\n'
-cat "$logs/times"
-failed=
+report || exit
 for target in ${*//,/ }; do
-	[ ! -e "$logs/$target.ok" ] || continue
-	failed+=" $target"
-	printf '\n======== make %s has failed. The end of .dev/test-logs/%s.log:\n' "$target" "$target"
-	tail -n 300 "$logs/$target.log"
+	[ -e "$logs/$target.ok" ] || { echo "make $target has not ended"; exit 1; }
 done
-if [ -n "$failed" ]; then
-	# The end of a log can be a long description of the cluster. So repeat the first words and the timeouts of each test.
-	for target in $failed; do
-		awk '/^=== FAIL/ { seen = left = 20 } seen && / within / { left = 30 } left-- > 0 { print substr($0, 1, 300) }' \
-			"$logs/$target.log" | head -n 80
-	done
-	printf '\nFAILED:%s\n' "$failed"
-	grep -h '^=== FAIL' "$logs"/*.log
-	exit 1
-fi
