@@ -124,6 +124,15 @@ func TestRefusalsOfCiliumAndCalico(t *testing.T) {
 func TestRoleOfFirstRelease(t *testing.T) {
 	const api, kind = "projectcalico.org/v3", "GlobalNetworkPolicy"
 	s := fullScene(t)
+	// The first release had no webhook, whose role also allows lists of these policies.
+	webhookRules := s.kubectl("get", "clusterrole", "nomad-kubelet-webhook", "-o=jsonpath={.rules}")
+	setWebhookRules := func(rules string) {
+		s.kubectl("patch", "clusterrole", "nomad-kubelet-webhook", "--type=merge", `-p={"rules": `+rules+`}`)
+	}
+	defer setWebhookRules(webhookRules)
+	setWebhookRules(`[{"apiGroups": [""], "resources": ["namespaces"], "verbs": ["get"]},
+		{"apiGroups": ["admissionregistration.k8s.io"], "resources": ["mutatingwebhookconfigurations"],
+		 "verbs": ["list", "watch", "update"]}]`)
 	defer s.restoreManifests()
 	s.kubectl("patch", "clusterrole", "nomad-kubelet-burst", "--type=merge", `-p={"rules": [
 		{"apiGroups": [""], "resources": ["pods"], "verbs": ["patch"]},
