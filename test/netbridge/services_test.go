@@ -51,6 +51,8 @@ func startKubeProxy(t *testing.T, c *devcluster.Cluster) {
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait() // killed
+		// The table has the address of the Node. After an early failure, it is missing.
+		_ = exec.Command("nft", "delete", "table", "ip", "kube-proxy").Run()
 		if t.Failed() {
 			out, _ := os.ReadFile(log.Name())
 			lines := strings.Split(string(out), "\n")
