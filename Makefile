@@ -312,7 +312,7 @@ test-platforms: programs network-programs $(PLATFORMS) bin/fission bin/helm ## T
 	$(call lanes,burst,$@)
 
 .PHONY: test-netbridge
-test-netbridge: programs network-programs bin/runsc bin/flanneld ## Run the tests of the pod network (as root)
+test-netbridge: programs network-programs packages bin/runsc bin/flanneld ## Run the tests of the pod network (as root)
 	PATH="$(CURDIR)/bin:$$PATH" $(call lanes,netbridge,default test-netbridge-short)
 
 .PHONY: test-netbridge-short
