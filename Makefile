@@ -123,7 +123,7 @@ demo-down: ## Stop the demo, and delete everything except its cache and logs
 	@[ -x bin/nomad-kubelet ] || $(MAKE) --no-print-directory build
 	bin/nomad-kubelet dev down
 
-UNIT = $$($(GO) list ./... | grep -vE '/test/(apps|autoscale|bench|burst|dev|e2e|host|install|netbridge)')
+UNIT = $$($(GO) list ./... | grep -vE '/test/(apps|autoscale|bench/|burst|dev|e2e|host|install|netbridge)')
 LINUX = $(filter linux,$(shell $(GO) env GOOS))
 
 .PHONY: check
