@@ -9,7 +9,8 @@ NEW_DOCKER_BINS := $(addprefix $(NEW_DOCKER)/,runc containerd dockerd)
 .PHONY: test-docker
 test-docker: programs bin/runsc $(NEW_DOCKER_BINS) ## Run the pod tests on Docker 29 (as root, not in CI) [ONLY=TestLogs]
 	@ulimit -Sn 1024; PATH="$(CURDIR)/$(NEW_DOCKER):$(CURDIR)/bin:$$PATH" E2E_DOCKER=29 \
-		E2E_CACHE="$(CURDIR)/.dev/docker-29-cache" $(call lanes,e2e,$@) -parallel 5 -v $(if $(ONLY),-run '^$(ONLY)$$')
+		E2E_CACHE="$(CURDIR)/.dev/docker-29-cache" $(call lanes,e2e,$@) -parallel 5 -v \
+		$(if $(ONLY),-run '^(TestEngineIsCurrent|$(ONLY))$$')
 
 # The control's containerd needs version 2.1 for image volumes.
 conformance conformance-serial conformance-short: $(NEW_DOCKER_BINS)
