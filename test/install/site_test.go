@@ -156,7 +156,7 @@ func (s *site) start(t *testing.T, profile emulation.Profile) {
 		s.sh(t, "ip route add "+route)
 		t.Cleanup(func() { _, _ = s.try("ip route delete " + route) }) // the pod network may have replaced it
 	}
-	s.platform.Start(s.Cluster)
+	s.platform.Start(s.Cluster, s.slot)
 	t.Setenv("CONSUL_HTTP_ADDR", "http://"+host+":8500")
 	t.Setenv("CONSUL_HTTP_TOKEN", s.sh(t, "consul acl bootstrap | awk '/^SecretID/ { print $2 }'"))
 }

@@ -59,7 +59,7 @@ func (p *Platform) startEgress() {
 func (p *Platform) startKonnectivity() {
 	apiServer, err := url.Parse(p.cluster.OnPremAPIServer())
 	p.must(err)
-	port := func(flag string, n int) string { return fmt.Sprintf("--%s=%d", flag, p.cluster.Ports.Kubelet+100+n) }
+	port := func(flag string, n int) string { return fmt.Sprintf("--%s=%d", flag, p.slot.Port(n)) }
 	ctx, host := p.t.Context(), apiServer.Hostname()
 	agent, err := exec.LookPath("konnectivity-agent")
 	p.must(err)

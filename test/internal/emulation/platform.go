@@ -26,6 +26,7 @@ type Platform struct {
 	t       *testing.T
 	dir     string // the state directory of the cluster
 	cluster *devcluster.Cluster
+	slot    *testbed.Slot
 	kube    kubernetes.Interface
 	// background has the controllers, which end with the test.
 	background sync.WaitGroup
@@ -56,10 +57,10 @@ func Configure(t *testing.T, profile Profile, o *devcluster.Options) *Platform {
 }
 
 // Start starts the controllers and proxies of the platform. They end with the test.
-func (p *Platform) Start(c *devcluster.Cluster) {
+func (p *Platform) Start(c *devcluster.Cluster, slot *testbed.Slot) {
 	cfg, err := c.RESTConfig()
 	p.must(err)
-	p.cluster, p.kube = c, kubernetes.NewForConfigOrDie(cfg)
+	p.cluster, p.slot, p.kube = c, slot, kubernetes.NewForConfigOrDie(cfg)
 	p.t.Cleanup(p.background.Wait)
 	if p.NodeLabel != "" {
 		p.kubectl("", "label", "node", devcluster.OnPremNode, p.NodeLabel)
