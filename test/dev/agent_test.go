@@ -19,7 +19,8 @@ const ownMachine = "NOMAD_KUBELET_TEST_MACHINE"
 // onOwnMachine runs the test again in new namespaces, with an empty /run and /etc/docker. There, Nomad and Docker can
 // use their default ports and paths. All processes end with the test.
 func onOwnMachine(t *testing.T) {
-	const boot = `mount -t tmpfs run /run; mkdir /run/lock
+	const boot = `locks=` + testbed.LockDir + `; mkdir "$TMPDIR/locks"; mount --bind $locks "$TMPDIR/locks"
+		mount -t tmpfs run /run; mkdir /run/lock $locks; mount --move "$TMPDIR/locks" $locks
 		for dir in /etc/docker /var/lib/cni /var/log/pods; do mkdir -p $dir; mount -t tmpfs none $dir; done
 		ip link set lo up; ip link add lan type bridge; ip address add 10.99.0.1/24 dev lan; ip link set lan up
 		"$@"; exit`

@@ -19,7 +19,10 @@ import (
 )
 
 // lockDir has a file for each slot. Its tenant holds a lock on it.
-var lockDir = "/run/nomad-kubelet-tests"
+var lockDir = LockDir
+
+// LockDir must stay visible to a test that has its own /run, because the names of cgroups follow from the slot.
+const LockDir = "/run/nomad-kubelet-tests"
 
 const (
 	// round is the distance between two port bases with the same subnets.
