@@ -165,12 +165,14 @@ NOT_RACE = $$(grep -rl --include='*_test.go' '^//go:build !race' ./internal ./ne
 .PHONY: test-unit unit-plain unit-race compile-race
 test-unit: unit-plain unit-race ## Run all unit tests, also those that need third-party programs (as root)
 unit-plain unit-race: programs network-programs packages bin/runsc bin/helm
+# Each package has its own /run/nomad-kubelet, because a real agent mounts a file system there.
+UNIT_TEST = $(TEST) -p 3 -exec $(CURDIR)/tools/test/apart.sh
 unit-plain:
-	$(COMPILE) tools/test/apart.sh $(TEST) -p 3 $$(printf '%s\n' $(UNIT) | grep -vxF "$$($(GO) list $(CONCURRENT))") \
-		$(NOT_RACE)
+	$(COMPILE) $(UNIT_TEST) $$(printf '%s\n' $(UNIT) | grep -vxF "$$($(GO) list $(CONCURRENT))") $(NOT_RACE)
 	$(COMPILE) $(GO) -C tools/lint test -vet=off ./...
+# Some tests start their own program hundreds of times. By default, the race detector sleeps for a second at each exit.
 unit-race:
-	$(COMPILE) CGO_ENABLED=1 tools/test/apart.sh $(TEST) -p 3 -race $(CONCURRENT)
+	$(COMPILE) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(UNIT_TEST) -race $(CONCURRENT)
 compile-race:
 	$(COMPILE) CGO_ENABLED=1 $(GO) list -race -test -export $(CONCURRENT) >/dev/null
 
@@ -212,7 +214,8 @@ test-race: programs bin/runsc storage-programs ## Shuffle end-to-end tests, with
 	$(COMPILE) CGO_ENABLED=1 $(GO) build -race -ldflags "-s -w -X main.version=$(VERSION)" -o bin/ \
 		./cmd/nomad-kubelet ./cmd/nomad-kubelet-agent
 	rm -rf $(RACES); mkdir -p $(RACES); code=0; for round in $$(seq $(ROUNDS)); do \
-		GORACE=log_path=$(RACES)/report $(MAKE) -k -o programs $(RACE_LANES) TEST_FLAGS='-shuffle=on $(TEST_FLAGS)' || code=1; \
+		GORACE='log_path=$(RACES)/report atexit_sleep_ms=0' \
+		$(MAKE) -k -o programs $(RACE_LANES) TEST_FLAGS='-shuffle=on $(TEST_FLAGS)' || code=1; \
 	done; ! grep -r '' $(RACES) && exit $$code
 
 .PHONY: test-storage
