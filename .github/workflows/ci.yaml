@@ -39,8 +39,9 @@ jobs:
         with: {go-version: "1.26", cache-dependency-path: "**/go.sum"}
       - run: echo "$CONDA/condabin" >>"$GITHUB_PATH"
       - run: sudo --preserve-env env "PATH=$PATH" make ${{ matrix.target }}
+        timeout-minutes: 230 # before that of the job, which would skip the next steps
       - if: failure()
-        run: sudo mkdir -p .dev/test-logs && sudo tar -czf logs.tar.gz -C .dev test-logs
+        run: sudo sh -c 'tar -czf logs.tar.gz --ignore-failed-read .dev/test-logs .dev/conformance/*/e2e.log'
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
