@@ -45,7 +45,8 @@ type tenant struct {
 	Name string
 	// Home is a directory for the test's own files. A cluster that `nomad-kubelet dev` starts there is in the slot.
 	Home string
-	// Netns identifies the network namespace of the test.
+	// Netns identifies the network namespace of the machine. It is empty if the test has its own, which ends with the
+	// cluster's processes.
 	Netns string
 }
 
@@ -79,8 +80,17 @@ func Reserve(tb testing.TB) *Slot {
 
 // Lease returns the first free slot. It first removes the clusters of tests that were interrupted.
 func Lease(name string) (*Slot, error) {
-	netns, err := os.Readlink("/proc/thread-self/ns/net")
+	netns, err := machineNetns()
 	if err := errors.Join(err, os.MkdirAll(lockDir, 0o755)); err != nil {
+		return nil, err
+	}
+	// The removal of a cluster would also hit a new one with the same cache. So others wait for it.
+	all, err := os.Open(lockDir)
+	if err != nil {
+		return nil, err
+	}
+	defer all.Close()
+	if err := filelock.Flock(all, unix.LOCK_EX); err != nil {
 		return nil, err
 	}
 	var free *Slot
@@ -91,7 +101,7 @@ func Lease(name string) (*Slot, error) {
 			continue
 		case err != nil:
 			return nil, err
-		case s.Home != "" && s.Netns == netns:
+		case s.Home != "" && (s.Netns == "" || s.Netns == netns):
 			fmt.Fprintf(os.Stderr, "removing the cluster that %s has left in %s\n", s.Name, s.Dir())
 			if err := s.clear(true); err != nil {
 				fmt.Fprintln(os.Stderr, err)
@@ -115,6 +125,15 @@ func Lease(name string) (*Slot, error) {
 	}
 	hold(free)
 	return free, nil
+}
+
+// machineNetns returns the value for [tenant.Netns]. To get its own namespace, a test starts its program again.
+func machineNetns() (string, error) {
+	own, err := os.Readlink("/proc/thread-self/ns/net")
+	if machine, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/net", os.Getppid())); err == nil && machine != own {
+		return "", nil
+	}
+	return own, err
 }
 
 // lock returns a slot with its last tenant, if that has not released it.

@@ -6,20 +6,24 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 )
 
-// The tests have their own network and locks, so that the clusters of other tests see nothing of them.
+// The tests have their own network, cgroups and locks, so that they and the clusters of other tests do not meet.
 func TestMain(m *testing.M) {
 	need.MachineForMain()
 	if lockDir = os.Getenv("TESTBED_LOCKS"); lockDir != "" {
 		os.Exit(m.Run())
 	}
-	const script = `dir=$(mktemp -d); trap 'rm -r "$dir"' EXIT; ip link set lo up; TESTBED_LOCKS=$dir "$@"`
-	cmd := exec.Command("unshare", append([]string{"--net", "sh", "-ec", script, "sh"}, os.Args...)...)
+	const script = `dir=$(mktemp -d); trap 'rm -r "$dir"' EXIT; ip link set lo up; mount -t tmpfs none /sys/fs/cgroup
+		TESTBED_LOCKS=$dir "$@"`
+	cmd := exec.Command("unshare", append([]string{"--net", "--mount", "sh", "-ec", script, "sh"}, os.Args...)...)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	if err := cmd.Run(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -93,12 +97,58 @@ func TestLeftoversFail(t *testing.T) {
 	}
 }
 
-// The kernel frees the lock of a test that was killed. The next test keeps its logs, and removes the rest.
+// abandon frees the lock of a slot, as the kernel does for a test that was killed.
+func abandon(t *testing.T, s *Slot) {
+	held.Delete(s)
+	Must(t, s.lock.Close())
+}
+
+func TestInterruptedTestWithOwnNetworkIsCleared(t *testing.T) {
+	var home string
+	t.Run("killed", func(t *testing.T) {
+		runtime.LockOSThread() // so the thread ends with the subtest
+		Must(t, unix.Unshare(unix.CLONE_NEWNET))
+		s := lease(t)
+		home = s.Home
+		abandon(t, s)
+	})
+	Reserve(t)
+	if _, err := os.Stat(home); err == nil {
+		t.Error(home, "is left")
+	}
+}
+
+func TestLeaseWaitsForRemoval(t *testing.T) {
+	s := lease(t)
+	slow := exec.Command("sleep", "2") // the removal waits for it
+	slow.Dir = s.Dir()
+	Must(t, slow.Start())
+	defer slow.Wait()
+	abandon(t, s)
+	left := make(chan bool)
+	for range 2 {
+		go func() {
+			next, err := Lease(t.Name())
+			_, missing := os.Stat(s.Home)
+			if err == nil {
+				err = next.Release(false)
+			}
+			if err != nil {
+				t.Error(err)
+			}
+			left <- missing == nil
+		}()
+	}
+	if a, b := <-left, <-left; a || b {
+		t.Error("got a slot during the removal of the old cluster")
+	}
+}
+
+// The next test keeps the logs of a test that was killed, and removes the rest.
 func TestInterruptedTestIsCleared(t *testing.T) {
 	s := lease(t)
 	sh(t, "cd "+s.Dir()+"; mkdir logs; echo why >logs/nomad.log")
-	held.Delete(s)
-	Must(t, s.lock.Close())
+	abandon(t, s)
 	Reserve(t)
 	if _, err := os.Stat(s.Home); err == nil {
 		t.Error(s.Home, "is left")
