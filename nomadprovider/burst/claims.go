@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -35,14 +35,28 @@ func checkClaim(volume string, s claimcheck.Storage, access translate.HostAccess
 	return nil
 }
 
-// claimsFollow reports whether the replacement of a burst pod can use its claims on every regular node.
+// claimsFollow reports whether the replacement of a burst pod can use its claims on every regular node. An eviction
+// depends on that, so it asks the API server. The claims do not change while the pod has them, so it asks only once.
 func (c *controller) claimsFollow(ctx context.Context, pod *corev1.Pod) (bool, error) {
-	claims, err := c.claims.OfPod(ctx, pod)
-	if err != nil && !apierrors.IsNotFound(err) {
-		return false, fmt.Errorf("read the claims of pod %s/%s: %w", pod.Namespace, pod.Name, err)
+	for _, v := range pod.Spec.Volumes {
+		name := translate.ClaimName(pod, &v)
+		if name == "" {
+			continue
+		}
+		key := string(pod.UID) + name
+		follows, known := c.claims.Get(key)
+		if !known {
+			s, err := claimcheck.Reader{Kube: c.Kube}.Get(ctx, pod.Namespace, name)
+			if err != nil && !apierrors.IsNotFound(err) {
+				return false, fmt.Errorf("read claim %s/%s: %w", pod.Namespace, name, err)
+			}
+			// A placeholder has no claims, so it would ignore the node affinity of a volume.
+			follows = err == nil && s.BothSides() && s.Volume != nil && s.Volume.Spec.NodeAffinity == nil
+			c.claims.Set(key, follows, time.Hour)
+		}
+		if !follows.(bool) {
+			return false, nil
+		}
 	}
-	return err == nil && !slices.ContainsFunc(claims, func(s claimcheck.Storage) bool {
-		// A placeholder has no claims, so it would ignore the node affinity of a volume.
-		return !s.BothSides() || s.Volume == nil || s.Volume.Spec.NodeAffinity != nil
-	}), nil
+	return true, nil
 }

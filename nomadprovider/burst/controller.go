@@ -31,7 +31,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fairqueue"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
@@ -43,7 +42,7 @@ import (
 // Users set it to "never" to opt out.
 const (
 	label   = caches.BurstLabel
-	allowed = "allowed"
+	allowed = caches.BurstAllowed
 )
 
 // Node is a virtual node. The caller must have validated its configuration.
@@ -98,7 +97,8 @@ type controller struct {
 	// the name of the virtual node. reserving is the lock for [controller.reserveLimits].
 	justAllowed *utilcache.Expiring
 	reserving   sync.Mutex
-	claims      claimcheck.Reader
+	// claims has the answers of [controller.claimsFollow].
+	claims *utilcache.Expiring
 	// warned has the warnings that [controller.warnOnce] has recorded.
 	warned *utilcache.Expiring
 	// pauses has the last burstPause of each workload, by [pauseKey]. pausing is the lock for changes.
@@ -124,7 +124,7 @@ func Run(ctx context.Context, o Options) {
 		Options: o, podQueue: newQueue("burst", fairqueue.NamespaceOfKey),
 		plans: utilcache.NewExpiring(), justAllowed: utilcache.NewExpiring(), moves: map[string]*moveState{},
 		warned: utilcache.NewExpiring(), pauses: utilcache.NewExpiring(), started: time.Now(),
-		cniPolicies: cnipolicy.New(o.Kube.Discovery().RESTClient()),
+		cniPolicies: cnipolicy.New(o.Kube.Discovery().RESTClient()), claims: utilcache.NewExpiring(),
 	}
 	c.workloadQueue = newQueue("home", c.workloadNamespace)
 	// Keep only the nodes that allow bursting. Sort them so that the node with the shortest burst.after is tried

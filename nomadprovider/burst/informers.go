@@ -10,13 +10,11 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	coreinformers "k8s.io/client-go/informers/core/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 )
@@ -79,13 +77,7 @@ func (c *controller) watchCluster() []cache.SharedIndexInformer {
 	c.namespaces, c.policies = namespaces.Lister(), policies.Lister()
 	onChange(namespaces.Informer(), func(old, ns *corev1.Namespace) { c.requeue(cmp.Or(ns, old).Name) })
 	onChange(policies.Informer(), func(old, p *networkingv1.NetworkPolicy) { c.requeue(cmp.Or(p, old).Namespace) })
-	claims, volumes := factory.Core().V1().PersistentVolumeClaims(), factory.Core().V1().PersistentVolumes()
-	c.claims = claimcheck.Reader{
-		Kube: c.Kube, Claims: claims.Lister(), Volumes: volumes.Lister(), Drivers: utilcache.NewExpiring(),
-	}
-	all := []cache.SharedIndexInformer{
-		pods, namespaces.Informer(), policies.Informer(), claims.Informer(), volumes.Informer(),
-	}
+	all := []cache.SharedIndexInformer{pods, namespaces.Informer(), policies.Informer()}
 	if slices.ContainsFunc(c.Nodes, refusesServices) {
 		services := factory.Core().V1().Services()
 		c.services, all = services.Lister(), append(all, services.Informer())

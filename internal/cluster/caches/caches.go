@@ -22,6 +22,7 @@ import (
 // These mark the pods of bursting on regular nodes.
 const (
 	BurstLabel           = translate.Domain + "/burst"
+	BurstAllowed         = "allowed"
 	PlaceholderNamespace = "nomad-kubelet-burst"
 )
 
@@ -87,6 +88,12 @@ func (c *Caches) podsAt(place string) (pods []*corev1.Pod) {
 	return pods
 }
 
+// ofBursting reports whether a pod was allowed to burst, or is a placeholder.
+func (c *Caches) ofBursting(pod *corev1.Pod) bool {
+	return strings.HasPrefix(pod.Namespace, PlaceholderNamespace) || pod.Labels[BurstLabel] == BurstAllowed &&
+		slices.ContainsFunc(c.nodes, func(n config.VirtualNode) bool { return n.Burst != nil })
+}
+
 // trim removes what no controller reads, to save memory. Of most pods, they need only the owner and the readiness.
 func (c *Caches) trim(x any) (any, error) {
 	if object, err := meta.Accessor(x); err == nil {
@@ -97,8 +104,7 @@ func (c *Caches) trim(x any) (any, error) {
 	case !ok:
 	case !c.allPods():
 		pod.Annotations, pod.Spec.InitContainers, pod.Spec.Containers = nil, nil, nil
-	case pod.Spec.NodeName != "" && !c.isVirtual(pod.Spec.NodeName) && pod.Labels[BurstLabel] == "" &&
-		!strings.HasPrefix(pod.Namespace, PlaceholderNamespace):
+	case pod.Spec.NodeName != "" && !c.isVirtual(pod.Spec.NodeName) && !c.ofBursting(pod):
 		pod.Labels, pod.Annotations, pod.Spec = nil, nil, corev1.PodSpec{NodeName: pod.Spec.NodeName}
 		status := corev1.PodStatus{Phase: pod.Status.Phase}
 		for _, condition := range pod.Status.Conditions {

@@ -23,7 +23,7 @@ func TestPods(t *testing.T) {
 	}
 	kube := fake.NewClientset(pod("a", "unbound", "", nil), pod("a", "ours", "nomad", nil), pod("a", "other", "home", nil),
 		pod("a", "back", "home", map[string]string{BurstLabel: "allowed"}), pod(PlaceholderNamespace, "holder", "home", nil))
-	c := New(kube, config.VirtualNode{Name: "nomad", Autoscale: &config.Autoscale{}})
+	c := New(kube, config.VirtualNode{Name: "nomad", Burst: &config.Burst{}})
 	for range 2 { // two controllers
 		c.Pods()
 		c.Start(t.Context().Done())
@@ -44,6 +44,23 @@ func TestPods(t *testing.T) {
 		ready := p.Status.Conditions[len(p.Status.Conditions)-1]
 		if whole := len(p.Spec.Containers) > 0; whole == (p.Name == "other") || ready.Status != corev1.ConditionTrue {
 			t.Errorf("got %+v", p)
+		}
+	}
+}
+
+// No controller reads the spec of these pods on a regular node.
+func TestPodsOfRegularNodesAreTrimmed(t *testing.T) {
+	for name, c := range map[string]struct {
+		node  config.VirtualNode
+		label string
+	}{
+		"opted out of bursting": {config.VirtualNode{Name: "nomad", Burst: &config.Burst{}}, "never"},
+		"without bursting":      {config.VirtualNode{Name: "nomad", Autoscale: &config.Autoscale{}}, "allowed"},
+	} {
+		pod := &corev1.Pod{Spec: corev1.PodSpec{NodeName: "home", Containers: []corev1.Container{{Name: "c"}}}}
+		pod.Labels = map[string]string{BurstLabel: c.label}
+		if _, _ = New(fake.NewClientset(), c.node).trim(pod); len(pod.Spec.Containers) > 0 {
+			t.Errorf("%s: the cache keeps the whole pod", name)
 		}
 	}
 }
