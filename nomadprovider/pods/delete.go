@@ -34,20 +34,13 @@ func (c *Controller) terminate(ctx context.Context, p *pass) (time.Duration, err
 	_, _ = c.readOutputs(ctx, p) // a missing message must not delay the deletion
 	facts := c.facts(p)
 	status := translate.Status(p.pod, p.alloc, facts)
-	if err == nil && len(liveAll(p.entry)) == 0 || c.endOverdue(p) {
+	if err == nil && len(liveAll(p.entry)) == 0 || c.endOverdue(ctx, p) {
 		return 0, c.removePod(ctx, p, translate.FinalStatus(p.pod, status, facts))
 	}
 	if _, delay, _ := c.statusView(p); delay > 0 {
 		return sooner(requeueAfter, delay), err
 	}
 	return requeueAfter, errors.Join(err, c.patchStatus(ctx, p, status))
-}
-
-// endOverdue reports whether a deleted pod has ended, and Nomad has failed to say so for a while.
-func (c *Controller) endOverdue(p *pass) bool {
-	end := c.endings.get(p.pod.UID).at
-	return p.pod.DeletionTimestamp != nil && !end.IsZero() && c.Clock.Since(end) >= leftoverInterval &&
-		c.endMissed(liveAll(p.entry))
 }
 
 // terminateUnplaced removes a terminating pod that Nomad has not placed. The cache can lag behind Nomad. So
@@ -190,10 +183,14 @@ const collectTimeout = 5 * time.Second
 // purge deletes a job and its Variables. It also deletes the job's allocations, including their files, volumes and
 // logs. The allocations must have ended.
 func (c *Controller) purge(ctx context.Context, entry allocs.Entry) error {
-	job := entry.Job
 	for _, a := range entry.Allocs {
-		c.collect(ctx, job, a)
+		c.collect(ctx, entry.Job, a)
 	}
+	return c.deleteJob(ctx, entry.Job)
+}
+
+// deleteJob deletes a job and its Variables.
+func (c *Controller) deleteJob(ctx context.Context, job allocs.Job) error {
 	if err := c.deleteVariables(ctx, job); err != nil {
 		return err
 	}

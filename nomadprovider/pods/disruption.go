@@ -173,13 +173,14 @@ func (c *Controller) disrupt(ctx context.Context, p *pass, d disruption) (time.D
 	switch {
 	case d.deletes() && p.pod.DeletionTimestamp == nil:
 		return 0, c.deletePod(ctx, p.pod, nil)
-	case len(liveAll(p.entry)) == 0 || c.endOverdue(p):
+	case len(liveAll(p.entry)) == 0 || c.endOverdue(ctx, p):
 		marked := *p.pod
 		marked.Status = status
 		last := translate.FailedStatus(&marked, p.alloc, d.reason, d.message, c.facts(p))
 		if p.pod.DeletionTimestamp != nil {
-			if d.reason == reasonEvicted {
-				c.freeDisk(ctx, p.alloc) // nothing waits for the files of a pod that is gone
+			// Nothing waits for the files of a pod that is gone. But after a missed end, the purge needs the records.
+			if d.reason == reasonEvicted && len(liveAll(p.entry)) == 0 {
+				c.freeDisk(ctx, p.alloc)
 			}
 			return 0, c.removePod(ctx, p, last)
 		}

@@ -45,6 +45,8 @@ const (
 type ending struct {
 	at      time.Time
 	byAgent bool
+	// blocked is true if the agent allows no further start, although it does not stop the pod.
+	blocked bool
 }
 
 // killAt returns when the controller kills what still runs.

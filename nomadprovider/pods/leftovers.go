@@ -9,6 +9,8 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 )
 
 // The cleanup of a deleted pod follows Nomad's events. But Nomad can skip events, and it can commit a registration
@@ -118,6 +120,28 @@ func (c *Controller) endMissed(left []*api.Allocation) bool {
 	return len(left) > 0 && !slices.ContainsFunc(left, func(a *api.Allocation) bool { return !c.activity(a).Ended(a) })
 }
 
+// endOverdue reports whether a deleted pod has ended, and Nomad has failed to say so for a while.
+//
+// A client that learns late of the job's stop restarts a container. So the agent must first prevent that, and only
+// its records in a later pass count.
+func (c *Controller) endOverdue(ctx context.Context, p *pass) bool {
+	e, left := c.endings.get(p.pod.UID), liveAll(p.entry)
+	if p.pod.DeletionTimestamp == nil || e.at.IsZero() || c.Clock.Since(e.at) < leftoverInterval || !c.endMissed(left) {
+		return false
+	}
+	if e.byAgent || e.blocked {
+		return true
+	}
+	for _, a := range left {
+		if err := c.agents.BlockStarts(ctx, agents.Pod{Client: a.NodeID, Allocation: a.ID}); err != nil {
+			c.Log.Debug("preventing restarts failed, retrying", "allocation", a.ID, "error", err)
+			return false
+		}
+	}
+	c.endings.update(p.pod.UID, func(e *ending) { e.blocked = true })
+	return false
+}
+
 // purgeEnded purges the stopped jobs of a deleted pod whose end Nomad has missed.
 func (c *Controller) purgeEnded(ctx context.Context, uid types.UID) {
 	entry, _ := c.jobs.Get(uid)
@@ -127,8 +151,12 @@ func (c *Controller) purgeEnded(ctx context.Context, uid types.UID) {
 			continue
 		}
 		c.Log.Info("purging a job whose end Nomad has missed", "job", job.Job.ID)
-		if err := c.purge(ctx, job); err != nil {
+		if err := c.deleteJob(ctx, job.Job); err != nil {
 			c.Log.Warn("purging a job failed, retrying", "job", job.Job.ID, "error", err)
+			continue
+		}
+		for _, a := range job.Allocs { // only now, because the next attempt would have needed their records
+			c.collect(ctx, job.Job, a)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func TestRemovalAfterAnOutdatedReport(t *testing.T) {
 		pod, e := r.pod(deleting(30)), entry("running", tasks{"web": running(0, epoch)})
 		e.Job.Stopped, e.Allocs[0].DesiredStatus = true, api.AllocDesiredStatusStop
 		r.runs["web-a1"] = history(code)
-		for _, want := range []bool{false, code == 0} {
+		for _, want := range []bool{false, false, code == 0} {
 			r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
 			if r.removed() != want {
 				t.Errorf("code %d, after %s: want a removal: %t", code, r.clock.Since(epoch), want)
@@ -65,7 +65,7 @@ func TestEvictedPodWithoutLastReport(t *testing.T) {
 		pod, e := r.pod(deleting(30)), entry("pending", tasks{"web": crashed(255, 1, epoch, epoch)})
 		e.Job.Stopped, e.Allocs[0].DesiredStatus = true, api.AllocDesiredStatusStop
 		r.runs["web-a1"] = history(code)
-		for _, want := range []bool{false, code == 0} {
+		for _, want := range []bool{false, false, code == 0} {
 			r.must(r.disrupt(ctx, r.newPass(r.read(pod), e, true), because(reasonClientLost, "lost")))
 			if r.removed() != want {
 				t.Errorf("code %d, after %s: want a removal: %t", code, r.clock.Since(epoch), want)
