@@ -242,9 +242,7 @@ func (c *Cluster) Allocations() []string {
 
 // clearFiles deletes the files that the cluster created, both in the state directory and elsewhere on the machine.
 func (c *Cluster) clearFiles() error {
-	for _, id := range c.Allocations() {
-		podfs.Delete(podfiles.Dir(id))
-	}
+	c.clearPodFiles(podfiles.Root)
 	if c.opts.VMImage && len(otherClusters(c.opts.Dir)) == 0 {
 		for file := range vmImageFiles {
 			if os.Remove(file) == nil {

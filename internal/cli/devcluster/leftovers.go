@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/client"
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podfs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 )
 
@@ -72,11 +73,29 @@ func (c *Cluster) owns(pid int) bool {
 	return false
 }
 
-// ownsVM reports whether a process is the qemu of a pod. Nomad does not pass its environment to qemu, but the socket of
-// qemu's monitor is in the cluster's directory.
+// ownsVM reports whether a process is the qemu of a pod, or of the test of KVM. Nomad does not pass its environment to
+// qemu. But the socket of a pod's monitor, and the working directory of the test, are in the cluster's directory.
 func (c *Cluster) ownsVM(pid int) bool {
-	args, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-	return err == nil && bytes.Contains(args, []byte("\x00-monitor\x00unix:"+c.opts.shortDir()+"/"))
+	// These are empty for a process that has ended.
+	args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+	cwd, _ := os.Readlink(fmt.Sprintf("/proc/%d/cwd", pid))
+	program, _, _ := strings.Cut(string(args), "\x00")
+	return bytes.Contains(args, []byte("\x00-monitor\x00unix:"+c.opts.shortDir()+"/")) ||
+		strings.HasPrefix(filepath.Base(program), "qemu-system-") && within(cwd, c.opts.shortDir())
+}
+
+// clearPodFiles deletes the files that the agent keeps in memory. Nomad may have removed their allocation already.
+func (c *Cluster) clearPodFiles(root string) {
+	ids := c.Allocations()
+	owners, _ := podfs.New(root, 0).Owners() // none after an error
+	for id, owner := range owners {
+		if within(owner, c.nomadDir()) {
+			ids = append(ids, id)
+		}
+	}
+	for _, id := range ids {
+		podfs.Delete(filepath.Join(root, id))
+	}
 }
 
 // killLeftovers kills the remaining processes of the cluster.
