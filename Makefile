@@ -406,7 +406,7 @@ suite-programs:
 BACKGROUND := compile-race,last-release,lint
 QUIET_STAGE := e2e-quiet,unit-plain,unit-race,e2e-scale test-netbridge-short,test-burst-short,install-demo
 # The longest lanes come first. On two cores, more than three at a time only make each of them slower.
-BUSY_STAGE := install-steps e2e-pods,e2e-heavy e2e-clusters test-dev e2e-fleet e2e-storage test-apps-short e2e-upgrade
+BUSY_STAGE := install-steps e2e-pods,e2e-heavy e2e-clusters e2e-fleet test-dev e2e-storage test-apps-short e2e-upgrade
 LANES ?= 3
 LAST_STAGE := e2e-alone
 
