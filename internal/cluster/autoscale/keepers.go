@@ -189,8 +189,14 @@ func (s *Scaler) reconcileKeepers(ctx context.Context) (int, error) {
 		data = s.data()
 	}
 	for _, c := range s.Clients.List() {
-		if p := s.poolOf(c.ID); p != nil && len(data.On(c.ID, maps.Keys(c.HostVolumes))) > 0 {
+		switch p := s.poolOf(c.ID); {
+		case p == nil:
+		case len(data.On(c.ID, maps.Keys(c.HostVolumes))) > 0:
 			err = cmp.Or(s.keep(ctx, p, c, jobs[c.ID]), err)
+		case c.Draining && !data.changing:
+			if err := endIdleDrain(ctx, s.Nomad, c.ID); err != nil && ctx.Err() == nil {
+				s.Log.Warn("checking a drain failed, retrying", "client", c.Name, "error", err)
+			}
 		}
 	}
 	for client, j := range jobs {
