@@ -120,7 +120,7 @@ func checkKept(c *api.Node, allocs []*api.Allocation, volumes []*corev1.Persiste
 	switch {
 	case len(reasons) == 0:
 		check.Found = "nothing: the autoscaler can remove it"
-	case protected && c.DrainStrategy != nil && c.DrainStrategy.Deadline == 0:
+	case protected && autoscale.Endless(c.DrainStrategy):
 		check.Result, check.Breaks = report.Warn, "the drain of the client never ends, and the Autoscaler waits for it"
 		check.Remedy = "move the claims, or stop the Autoscaler and then run: nomad node drain -disable " + c.ID
 	case len(volumes) > 0 && !eligible:

@@ -193,7 +193,7 @@ func (s *Scaler) reconcileKeepers(ctx context.Context) (int, error) {
 		case p == nil:
 		case len(data.On(c.ID, maps.Keys(c.HostVolumes))) > 0:
 			err = cmp.Or(s.keep(ctx, p, c, jobs[c.ID]), err)
-		case c.Draining && !data.changing:
+		case c.Draining:
 			if err := endIdleDrain(ctx, s.Nomad, c.ID); err != nil && ctx.Err() == nil {
 				s.Log.Warn("checking a drain failed, retrying", "client", c.Name, "error", err)
 			}
@@ -231,7 +231,7 @@ func (s *Scaler) keep(ctx context.Context, p *pool, c nomadclients.ClientInfo, j
 // Autoscaler does not choose such clients. The job stays, so Nomad places it as soon as the client is eligible.
 func (s *Scaler) yieldToDrain(q *api.QueryOptions, client string) error {
 	node, _, err := s.Nomad.Nodes().Info(client, q)
-	if err != nil || node.DrainStrategy == nil || node.DrainStrategy.Deadline == 0 {
+	if err != nil || node.DrainStrategy == nil || Endless(node.DrainStrategy) {
 		return err
 	}
 	alloc, err := s.allocation(q, client)
