@@ -67,15 +67,28 @@ func (l *lab) testJobs() {
 
 // testPacking needs two empty clients.
 func (l *lab) testPacking() {
-	const hosts = `kubectl get pods -o jsonpath='{range .items[*]}{.status.hostIP}{"\n"}{end}' | sort -u | grep -c .`
+	hosts := func(selector string) string {
+		return "kubectl get pods -l '" + selector +
+			`' -o jsonpath='{range .items[*]}{.status.hostIP}{"\n"}{end}' | sort -u | grep -c .`
+	}
 	l.Run(scalelab.Pod(100, 100))
 	l.expect("kubectl get nodes -o jsonpath='{..taints[*].key}' | grep -o /empty | wc -l", `^[01]\n`)
 	l.Run(scalelab.Pod(100, 100), scalelab.Pod(100, 100))
-	l.expect(hosts, `^1\n`)
+	l.expect(hosts(""), `^1\n`)
 	l.DeletePods()
+	if l.nodePerClient {
+		// The taint of an empty Node outweighs the spreading.
+		for _, name := range strings.Fields(l.expect("kubectl get nodes -o jsonpath={.items[*].metadata.name}", "")) {
+			pod := scalelab.Pod(100, 100)
+			pod.Spec.NodeSelector = map[string]string{corev1.LabelHostname: name}
+			l.Run(pod)
+		}
+		l.expect("kubectl get nodes -o jsonpath='{..taints[*].key}' | grep -o /empty | wc -l", `^0\n`)
+	}
 	l.expect("kubectl create deployment web --image busybox:1.36 --replicas 4 -- sh -c 'trap exit TERM; sleep 1d & wait'", "")
-	l.expect("kubectl rollout status deployment/web --timeout 1m >/dev/null; "+hosts, `^2\n`)
+	l.expect("kubectl rollout status deployment/web --timeout 1m >/dev/null; "+hosts("app=web"), `^2\n`)
 	l.expect("kubectl delete deployment web --cascade=foreground", "")
+	l.DeletePods()
 }
 
 func claimUser() *corev1.Pod {

@@ -24,11 +24,12 @@ import (
 type lab struct {
 	*scalelab.Lab
 	bin, prometheus string
+	nodePerClient   bool
 }
 
 func up(t *testing.T, nodePerClient bool) *lab {
 	bin := testbed.Bin
-	l := &lab{bin: bin}
+	l := &lab{bin: bin, nodePerClient: nodePerClient}
 	l.Lab = scalelab.Up(t, devcluster.Options{
 		NodePerClient: nodePerClient,
 		Configure: func(c *config.Config) {
