@@ -214,6 +214,11 @@ func (h *testCluster) testCrashDuringPull(t *testing.T, ns string) {
 
 	must(t, os.WriteFile(filepath.Join(h.NomadConfigDir(devcluster.Nomad), "share.hcl"),
 		[]byte(`client { meta { nomad_kubelet_share_images = "true" } }`), 0o644))
+	// A pod fails if Nomad is killed while it sets up the pod's network.
+	until("the sleeper runs", func() bool {
+		a, err := h.allocation(late)
+		return err == nil && a.ClientStatus == "running"
+	})
 	h.kill(t, devcluster.Nomad)
 	h.start(t, devcluster.Nomad)
 	must(t, h.KillAgent())
