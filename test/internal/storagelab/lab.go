@@ -133,9 +133,13 @@ func (l *Lab) startServer(ctx context.Context) error {
 			return err
 		}
 	}
-	return await(ctx, "SeaweedFS stores a file", func(ctx context.Context) error {
-		return l.WriteFile(ctx, "probe", "probe", []byte("probe"))
-	})
+	// Before SeaweedFS 4.21, the first write begins a warm-up, which ends 15 seconds after the start. Until then, other
+	// writes wait or fail (github.com/seaweedfs/seaweedfs/pull/9092). So only the second one shows that it is ready.
+	write := func(ctx context.Context) error { return l.WriteFile(ctx, "probe", "probe", []byte("probe")) }
+	if err := await(ctx, "SeaweedFS stores a file", write); err != nil {
+		return err
+	}
+	return await(ctx, "SeaweedFS has warmed up", write)
 }
 
 func await(ctx context.Context, what string, check func(context.Context) error) error {
