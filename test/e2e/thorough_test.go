@@ -83,9 +83,10 @@ func (r *thoroughRun) finish(t *testing.T, code int) map[string]report.Check {
 	return checks
 }
 
-//test:lane e2e-heavy
+// The command has time limits of its own, and its twelve pods keep both cores busy. So no other pod starts meanwhile.
+//
+//test:lane e2e-quiet
 func TestThorough(t *testing.T) {
-	t.Parallel()
 	checks := startThorough(t, image).finish(t, 0)
 	for _, name := range []string{"init order", "crash loop", "missing program", "runtime error", "failed pull",
 		"corrected image", "stop signal", "delete while waiting", "debug container", "logs of two runs", "exec streams",
@@ -98,9 +99,8 @@ func TestThorough(t *testing.T) {
 
 // The containers of this image get no SIGTERM. Only the probe for that fails.
 //
-//test:lane e2e-heavy
+//test:lane e2e-quiet
 func TestThoroughNamesFailure(t *testing.T) {
-	t.Parallel()
 	checks := startThorough(t, buildImage(t, "nke2e/thorough:killed", "root\nSTOPSIGNAL SIGKILL")).finish(t, 1)
 	if c := checks["stop signal"]; c.Result != report.Fail || !strings.Contains(c.Found, "want exit code 42") ||
 		!strings.Contains(c.Found, "container main: exit code 137") || !strings.Contains(c.Breaks, "shut down") {
