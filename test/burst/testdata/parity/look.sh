@@ -19,7 +19,9 @@ done
 # The search domains after those of the cluster depend on the machine.
 awk '/^search/ && NF > 4 { NF = 4 } /^[a-z]/ { name = $1; $1 = ""; print "resolver " name "=" $0 }' /etc/resolv.conf
 cd /proc/sys
-grep -rsH '' kernel/hostname kernel/domainname kernel/shmmax net | sed '/nf_conntrack_count/d; s/^/sysctl /; s/:/=/'
+# With hostNetwork, a device of the machine can disappear meanwhile. grep -r reports that in spite of -s.
+grep -rsH '' kernel/hostname kernel/domainname kernel/shmmax net 2>&1 |
+  sed '/^grep: net.*: No such file or directory$/d; /^grep: /b; /nf_conntrack_count/d; s/^/sysctl /; s/:/=/'
 # The prefix of the pod's address depends on its network.
 ip -o address | awk '{ if ($2 != "lo") sub("/.*", "", $4); print "address " $2 " " $3 "=" $4 "\t" }'
 cd /sys/fs/cgroup
