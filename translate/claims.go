@@ -113,6 +113,9 @@ func (b *builder) claimVolume(v *volume) {
 		b.reject(v.field, "a PersistentVolume of this type cannot be mounted by a Nomad client: "+
 			"use StorageClass nomad-host-volume, NFS, or a CSI driver without an attach step")
 	}
+	if v.mounted != nil {
+		v.mounted.OnePod = slices.Contains(c.AccessModes, corev1.ReadWriteOncePod)
+	}
 }
 
 // localClaim mounts a volume that the agent has created. The pod waits only for more than a plain directory.

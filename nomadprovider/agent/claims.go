@@ -77,7 +77,7 @@ func (r *runs) adoptClaimsOf(ctx context.Context, id, allocation string) error {
 	for _, m := range c.Mounts {
 		binds = append(binds, claimlock.Claim{Dir: m.Source, ReadOnly: !m.RW})
 	}
-	holder := claimlock.Container(&want, allocation, binds)
+	holder := claimlock.Container(&want, allocation, binds, c.Config.Env)
 	holder.PID = c.State.Pid
 	return claimlock.System.Adopt(holder)
 }

@@ -10,12 +10,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// claimRetry is how long a container waits before it tries again to get a claim that a VM has.
+// claimRetry is how long a container waits before it tries again to get a claim that another pod has.
 const claimRetry = 10 * time.Second
 
-// lockClaims keeps VMs out of the container's claims until containerd deletes the bundle. If a VM has one of them,
-// or if one is unusable, lockClaims withdraws the permission to start.
-func (c *call) lockClaims(p *permission, want *runtimespec.Container, mounts []mount) error {
+// lockClaims locks the container's claims until containerd deletes the bundle. If another pod has one of them, or if
+// one is unusable, lockClaims withdraws the permission to start.
+func (c *call) lockClaims(p *permission, want *runtimespec.Container, process object, mounts []mount) error {
 	canWait := !want.Once && want.Rule != nil // otherwise, Nomad would not restart a sleeper
 	if err := unusableClaim(want, p.inputs, mounts); err != nil && canWait {
 		*p = permission{at: time.Now().Add(claimRetry), busyClaim: err.Error()}
@@ -27,7 +27,11 @@ func (c *call) lockClaims(p *permission, want *runtimespec.Container, mounts []m
 			binds = append(binds, claimlock.Claim{Dir: m.Source, ReadOnly: m.readOnly()})
 		}
 	}
-	holder := claimlock.Container(want, filepath.Dir(taskDir(mounts)), binds)
+	var env []string
+	if err := process.get("env", &env); err != nil {
+		return err
+	}
+	holder := claimlock.Container(want, filepath.Dir(taskDir(mounts)), binds, env)
 	holder.Bundle = c.bundle
 	_, err := claimlock.System.Acquire(holder)
 	if !errors.Is(err, claimlock.ErrBusy) || !canWait {

@@ -132,7 +132,7 @@ func (c *call) create() error {
 		}
 	}
 	if p.start {
-		if err := c.lockClaims(&p, want, mounts); err != nil {
+		if err := c.lockClaims(&p, want, process, mounts); err != nil {
 			return err
 		}
 	}

@@ -225,6 +225,8 @@ type Volume struct {
 	// Follow is true for the mount propagation HostToContainer: new mounts that the host makes inside the volume also
 	// appear in the container.
 	Follow bool `json:"follow,omitempty"`
+	// OnePod is true for the volume of a ReadWriteOncePod claim. The container waits while another pod has it.
+	OnePod bool `json:"onePod,omitempty"`
 }
 
 // FileValue is the value of a variable from a file in an emptyDir volume.

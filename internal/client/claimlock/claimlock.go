@@ -1,5 +1,7 @@
-// Package claimlock keeps other pods out of the claim of a VM, on a Nomad client. A VM shares a claim only if both
-// sides are read-only. Containers share claims with each other freely.
+// Package claimlock has the last word on who uses a volume on a Nomad client, whatever Kubernetes and Nomad remember:
+//   - A VM shares a claim only if both sides are read-only.
+//   - A ReadWriteOncePod volume belongs to one pod.
+//   - The writers of a local volume belong to one cluster.
 //
 // A lock is a file outside of the claim, because a pod could take a flock(2) on the claim itself. It is valid as long
 // as the process or the container that it names exists. So it needs neither a running agent nor a Pod object.
@@ -29,11 +31,11 @@ const System Dir = "/run/nomad-kubelet/claims"
 // ErrBusy means that another pod has a claim. The complete error names that pod.
 var ErrBusy = errors.New("a VM shares its claim only if both pods use it read-only")
 
-// copyError is the [ErrBusy] of a conflict with a copy.
-type copyError string
+// busyError is the [ErrBusy] of a conflict without a VM.
+type busyError string
 
-func (e copyError) Error() string { return string(e) }
-func (copyError) Unwrap() error   { return ErrBusy }
+func (e busyError) Error() string { return string(e) }
+func (busyError) Unwrap() error   { return ErrBusy }
 
 // Claim is the use of a volume.
 type Claim struct {
@@ -53,6 +55,13 @@ type Holder struct {
 	// Copy is true if the holder is the agent, which copies the volume. VM is then true, too, so that the runtimes of
 	// all releases stay out.
 	Copy bool `json:"copy,omitempty"`
+	// OnePod has the directories of the claims that are ReadWriteOncePod, and Local those of local volumes.
+	OnePod []string `json:"onePod,omitempty"`
+	Local  []string `json:"local,omitempty"`
+	// Beside is the allocation of the pod of an ephemeral container.
+	Beside string `json:"beside,omitempty"`
+	// Job is zero for a VM, for a copy, and in the lock of an earlier release.
+	Job Job `json:"job,omitzero"`
 	// The lock ends with the process PID. If PID is 0, it ends when the path Bundle, usually an OCI bundle, is deleted.
 	PID    int    `json:"pid,omitempty"`
 	Bundle string `json:"bundle,omitempty"`
@@ -164,41 +173,4 @@ func (h Holder) life() (string, error) {
 		return "", nil
 	}
 	return string(boot) + fields[started], nil
-}
-
-func conflict(h, other lock) error {
-	if h.Allocation == other.Allocation || !h.VM && !other.VM {
-		return nil
-	}
-	for _, own := range h.Claims {
-		for _, theirs := range other.Claims {
-			writes := !own.ReadOnly || !theirs.ReadOnly
-			if writes && h.Inodes[own.Dir] == other.Inodes[theirs.Dir] && sameDir(own.Dir, theirs.Dir) {
-				if other.Copy {
-					return copyError("a claim is being moved, cloned, exported or imported")
-				} else if h.Copy {
-					return copyError("a container or VM of Nomad allocation " + other.Allocation + " uses the volume")
-				}
-				return fmt.Errorf("volume %s is in use by %s: %w", filepath.Base(own.Dir), other.nameFor(h.Holder), ErrBusy)
-			}
-		}
-	}
-	return nil
-}
-
-// sameDir also recognizes a directory behind a link or a bind mount.
-func sameDir(a, b string) bool {
-	first, _ := os.Stat(a) // SameFile accepts nil
-	second, _ := os.Stat(b)
-	return os.SameFile(first, second)
-}
-
-// nameFor returns as much of the holder's name as the reader may know.
-func (h Holder) nameFor(reader Holder) string {
-	namespace, rest, _ := strings.Cut(h.Log, "_")
-	if !strings.HasPrefix(reader.Log, namespace+"_") {
-		return "a pod of another namespace"
-	}
-	pod, _, _ := strings.Cut(rest, "_")
-	return "pod " + namespace + "/" + pod
 }

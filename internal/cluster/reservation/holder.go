@@ -3,9 +3,10 @@
 //   - A ReadWriteOncePod volume belongs to one pod.
 //   - A VM shares a volume only if both pods read it. Two VMs would corrupt the disk, and a container could replace it
 //     with another file, which qemu opens as root.
+//   - The writers of a volume belong to one cluster, unless it is ReadWriteMany or a host volume of Nomad.
 //
-// Nobody else enforces this. Kubernetes sees one Node for many clients, and checks access modes only for volumes that
-// it attaches. Nomad frees a volume while its pod may still run. File locks do not reach other clients.
+// Kubernetes sees one Node for many clients, and checks access modes only for volumes that it attaches. Nomad frees a
+// volume while its pod may still run. The locks of package claimlock do not reach other clients.
 //
 // The package has no side effects. Package podclaims stores the reservations, and finds out when they end.
 package reservation
@@ -57,6 +58,8 @@ type Use struct {
 	ReadOnly bool   `json:"readOnly,omitempty"`
 	// Client is the ID of the only client that has the volume, or empty.
 	Client string `json:"client,omitempty"`
+	// Handle is the name of a Local or Host volume on its client. Earlier releases have not stored it.
+	Handle string `json:"handle,omitempty"`
 }
 
 // Holder is a pod with its volumes. Its JSON form is stored.
@@ -72,6 +75,14 @@ type Holder struct {
 	Client string `json:"client"`
 	// Allocation is empty until the pod is allowed to start.
 	Allocation string `json:"allocation"`
+	// Foreign is zero unless the pod belongs to another cluster. Only agents report such a holder.
+	Foreign Foreign `json:"-"`
+}
+
+// Foreign says where a pod of another cluster has its job.
+type Foreign struct {
+	// Cluster is the ID of the Kubernetes cluster, and Namespace the one in Nomad.
+	Cluster, Namespace string
 }
 
 // Pod returns the name of the pod.
@@ -124,7 +135,9 @@ func useOf(name string, c translate.Claim, source *corev1.Volume) Use {
 	case claimvolume.NomadCSI:
 		u.Kind, u.Volume = NomadCSI, nomadVolume(v.ID)
 	case claimvolume.Host:
-		u.Kind = Host
+		u.Kind, u.Handle = Host, v.ID
+	case claimvolume.Local:
+		u.Handle = v.ID
 	}
 	switch {
 	case has(corev1.ReadWriteOncePod):

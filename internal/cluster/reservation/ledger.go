@@ -13,6 +13,10 @@ import (
 type Ledger struct {
 	// Changed, if set, is called when a waiting pod may get another verdict. Set it before the first use.
 	Changed func()
+	// Foreign, if set, returns the pods of other clusters that use volumes now. Set it before the first use.
+	Foreign func() []Holder
+	// Inherited has the reservations that this process knew before Nomad lost its state.
+	Inherited []Holder
 
 	mu       sync.Mutex
 	complete bool
@@ -85,6 +89,9 @@ func (l *Ledger) checkLocked(h Holder) Verdict {
 		}
 	}
 	var others []Holder
+	if l.Foreign != nil {
+		others = slices.DeleteFunc(l.Foreign(), func(other Holder) bool { return !concerns(h, other) })
+	}
 	for other := range maps.Values(l.holders) {
 		if concerns(h, other) {
 			others = append(others, other)
@@ -107,6 +114,30 @@ func (l *Ledger) Reserve(h Holder) (v Verdict) {
 
 // Adopt records a pod that already runs, even if it breaks a rule.
 func (l *Ledger) Adopt(h Holder) { l.change(func() bool { return l.putLocked(h) }) }
+
+// Learn records a reservation that its client has reported, unless the ledger has a client and an allocation for the
+// pod. It calls first before others can see the new reservation.
+func (l *Ledger) Learn(h Holder, first func()) (learned bool) {
+	l.change(func() bool {
+		if known := l.holders[h.UID]; known.Allocation != "" && known.Client != "" {
+			return false
+		}
+		first()
+		learned = true
+		return l.putLocked(h)
+	})
+	return learned
+}
+
+// Bequest returns the value for [Ledger.Inherited] of the next ledger.
+func (l *Ledger) Bequest() []Holder {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.complete {
+		return l.Inherited
+	}
+	return slices.DeleteFunc(slices.Collect(maps.Values(l.holders)), func(h Holder) bool { return h.Allocation == "" })
+}
 
 // Get returns the reservation of a pod.
 func (l *Ledger) Get(pod types.UID) (h Holder, ok bool) {

@@ -55,16 +55,34 @@ func between(h Holder, u Use, other Holder) (scope Scope, rule string) {
 	scope = Anybody
 	for _, o := range other.Uses {
 		switch {
-		case o.Volume != u.Volume:
+		case !sameVolume(h, u, other, o):
 		case (h.VM || other.VM) && !(u.ReadOnly && o.ReadOnly):
 			return OnePod, "a VM's disk"
 		case u.Scope == OnePod || o.Scope != Anybody && o.Scope != OneClient:
 			return OnePod, "ReadWriteOncePod"
+		case other.Foreign.Cluster != "" && !u.ReadOnly && !o.ReadOnly && (u.Kind == Local || u.Scope == OneClient):
+			return OnePod, "ReadWriteOnce"
 		case u.Scope == OneClient || o.Scope == OneClient:
 			scope, rule = OneClient, "ReadWriteOnce"
 		}
 	}
 	return scope, rule
+}
+
+// sameVolume reports whether two uses reach the same data. A claim from a backup has a new UID, so a volume on a client
+// is also recognized by its handle, or else by the name of its claim.
+func sameVolume(h Holder, u Use, other Holder, o Use) bool {
+	sameClaim := u.Claim != "" && u.Claim == o.Claim && h.Namespace == other.Namespace
+	switch {
+	case u.Volume == o.Volume:
+		return true
+	case u.Kind != o.Kind || u.Client != o.Client || u.Handle == "":
+		return false
+	case o.Handle == "":
+		return sameClaim
+	}
+	// The host volumes of two claims can have one name, and be on different clients.
+	return u.Handle == o.Handle && (u.Kind == Local || sameClaim)
 }
 
 // mayCollide reports whether a VM needs a volume that an incomplete holder may have.
@@ -76,7 +94,7 @@ func mayCollide(h, other Holder) bool {
 
 // concerns reports whether [judge] needs the other holder.
 func concerns(h, other Holder) bool {
-	return other.UID != h.UID && (mayCollide(h, other) || slices.ContainsFunc(h.Uses, func(u Use) bool {
+	return (other.UID != h.UID || other.Foreign.Cluster != "") && (mayCollide(h, other) || slices.ContainsFunc(h.Uses, func(u Use) bool {
 		scope, _ := between(h, u, other)
 		return scope != Anybody
 	}))
@@ -84,8 +102,12 @@ func concerns(h, other Holder) bool {
 
 // nameFor names the other pod, as far as the users of h's namespace may know it.
 func nameFor(h, other Holder) string {
+	name := "pod " + other.Pod().String()
 	if other.Namespace != h.Namespace {
-		return "a pod of another namespace (UID " + string(other.UID) + ")"
+		name = "a pod of another namespace (UID " + string(other.UID) + ")"
 	}
-	return "pod " + other.Pod().String()
+	if other.Foreign.Cluster != "" {
+		name += " of cluster " + other.Foreign.Cluster
+	}
+	return name
 }
