@@ -33,7 +33,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadvolumes"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeaccess"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeops"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
@@ -112,12 +111,12 @@ func (p *Provider) Run(ctx context.Context) error {
 			return fmt.Errorf("kubelet API of node %q: %w", vn.Name, err)
 		}
 	}
-	return e.Run(ctx, func(ctx context.Context) error { return p.lead(ctx, certificates) })
+	return e.Run(ctx, func(ctx context.Context) error { return p.leadTerms(ctx, certificates) })
 }
 
 // lead runs the virtual nodes until ctx ends or a component fails. It is called each time this process becomes the
 // leader. Each call creates new caches and controllers, because the old ones may be out of date.
-func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Certificate) error {
+func (p *Provider) lead(ctx context.Context, t term) error {
 	p.leading.Store(true)
 	defer p.leading.Store(false)
 	events := record.NewBroadcaster(record.WithContext(ctx))
@@ -134,6 +133,7 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 	}
 	version := versions.Kubelet(p.Version, apiServer.GitVersion)
 	clients := nomadclients.New(p.Nomad, p.Log.Named("clients"), clock.RealClock{})
+	clients.WentBack = t.restart
 	region := p.region(clients)
 	agentConns := agents.New(p.Nomad, p.Config.Nomad, clients, p.Log.Named("agents"))
 	if !p.Config.Kubelet.NoDirectStreams {
@@ -174,12 +174,13 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 			n.Refused()
 		}
 	}
-	ledger, shared := &reservation.Ledger{}, caches.New(p.Kube, p.Config.VirtualNodes...)
+	ledger, shared := t.ledger, caches.New(p.Kube, p.Config.VirtualNodes...)
 	ctrl = pods.New(pods.Options{
 		Kube: p.Kube, AsNode: p.AsNode, Nomad: p.Nomad, Agents: agentConns, Cluster: p.Cluster, Nodes: views,
 		Recorder: podRecorder, Clock: clock.RealClock{}, Log: p.Log.Named("pods"),
 		OrphanGuard: p.Config.OrphanGuard.Duration, Workers: workers, APIServer: serverVersion,
 		Fleet: machines, Disks: agentConns.Disks, Refused: refused, Ledger: ledger, Config: p.Config, Caches: shared,
+		WentBack: t.restart,
 	})
 	p.controller.Store(ctrl)
 	defer p.controller.Store(nil)
@@ -221,7 +222,7 @@ func (p *Provider) lead(ctx context.Context, certificates map[string]kubelet.Cer
 		vn, o := v.config, v.views[0].kubeletOptions(ctrl, agentConns, p.Log)
 		o.Config, o.NodeIP, o.Port = p.Config.Kubelet, p.NodeIP, p.Config.Kubelet.Port+i
 		o.Kube, o.AsNode, o.Agents, o.Log = p.Kube, p.AsNode[vn.Name], agentConns, p.Log.Named("kubelet")
-		o.HostNetwork, o.Certificate = vn.Network == translate.NetworkHost, certificates[vn.Name]
+		o.HostNetwork, o.Certificate = vn.Network == translate.NetworkHost, t.certificates[vn.Name]
 		o.Direct = agentConns.Direct
 		for _, other := range v.views[1:] {
 			o.Others = append(o.Others, other.kubeletOptions(ctrl, agentConns, p.Log))

@@ -65,10 +65,11 @@ func (r *runs) serveRuns(w http.ResponseWriter, q *http.Request) {
 		delete(r.subscribers, updates)
 		r.mu.Unlock()
 	}()
-	sent := map[string]int{}
+	sent, reserved := map[string]int{}, map[string]bool{}
 	for first := true; ; first = false {
 		changes, changed := r.changesSince(sent)
 		for _, c := range changes {
+			r.addReservation(&c, reserved)
 			if err := out.Encode(c); err != nil {
 				return // the client has disconnected
 			}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/heldclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
@@ -179,4 +180,6 @@ type Change struct {
 	Run      *Run      `json:"run,omitempty"`
 	Event    *Event    `json:"event,omitempty"`
 	Attempts []Attempt `json:"attempts,omitempty"`
+	// Reservation is that of the container's allocation. A stream has it once, beside a Run. Older agents omit it.
+	Reservation *heldclaims.Record `json:"reservation,omitempty"`
 }

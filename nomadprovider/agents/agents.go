@@ -66,6 +66,8 @@ type Agents struct {
 	// runs holds the state of each container, by client ID and container name. The entries remain when an agent
 	// disconnects; see forgetRuns.
 	runs map[string]map[string]agentapi.Run
+	// reservations has the same keys as runs.
+	reservations map[string]reservations
 	// direct maps a client ID to its direct *connection.
 	direct sync.Map
 }
@@ -96,6 +98,7 @@ func New(nomad *api.Client, cfg config.Nomad, clients *nomadclients.Clients, log
 	return &Agents{
 		nomad: nomad, config: cfg, clients: clients, log: log,
 		connections: map[string]*connection{}, changed: make(chan struct{}), runs: map[string]map[string]agentapi.Run{},
+		reservations: map[string]reservations{},
 	}
 }
 

@@ -51,6 +51,7 @@ func (a *Agents) forgetRuns(agents map[string]bool) {
 		_, hasAgent := agents[client]
 		if _, exists := a.clients.Client(client); !exists && !hasAgent {
 			delete(a.runs, client)
+			delete(a.reservations, client)
 		}
 	}
 }
@@ -62,7 +63,7 @@ func (a *Agents) followRuns(ctx context.Context, client string, c *connection) e
 		return err
 	}
 	lines := bufio.NewReader(body)
-	all := map[string]agentapi.Run{}
+	all, reserved := map[string]agentapi.Run{}, reservations{}
 	for {
 		c, err := readChange(lines)
 		if err != nil {
@@ -73,9 +74,10 @@ func (a *Agents) followRuns(ctx context.Context, client string, c *connection) e
 			break
 		}
 		all[c.Container] = *c.Run
+		reserved.apply(c)
 	}
 	a.mu.Lock()
-	a.runs[client] = all
+	a.runs[client], a.reservations[client] = all, reserved
 	a.mu.Unlock()
 	go func() {
 		defer body.Close()
@@ -125,6 +127,9 @@ func (a *Agents) handle(client string, c agentapi.Change) {
 			delete(all, c.Container)
 		} else if all != nil { // nil after forgetRuns
 			all[c.Container] = *c.Run
+		}
+		if reserved := a.reservations[client]; reserved != nil {
+			reserved.apply(c)
 		}
 		a.mu.Unlock()
 		a.Changed(uid)

@@ -48,6 +48,9 @@ type Entry struct {
 
 // Cache holds the jobs and allocations of a cluster. It is safe for concurrent use.
 type Cache struct {
+	// WentBack, if set, is called when Nomad has lost changes that the cache has seen. Set it before [Cache.Run].
+	WentBack func()
+
 	client  *api.Client
 	cluster string
 	log     hclog.Logger
@@ -88,8 +91,12 @@ type namespaceSync struct {
 	namespace string
 	synced    chan struct{} // closed after the first list
 	once      sync.Once
-	mu        sync.Mutex
-	err       error // nil while the namespace's entries are up to date
+	// Only the Follower's goroutine uses these; see regress.go.
+	index uint64
+	older bool // the last list has ended with errOlder
+
+	mu  sync.Mutex
+	err error // nil while the namespace's entries are up to date
 }
 
 // New returns a cache of the cluster's jobs in the given Nomad namespaces. The cache calls notify for each pod whose
@@ -112,9 +119,13 @@ func (c *Cache) Run(ctx context.Context) {
 			Topics: map[api.Topic][]string{
 				api.TopicAllocation: {"*"}, api.TopicEvaluation: {"*"}, api.TopicJob: {"*"},
 			},
-			Log:    c.log,
-			List:   func(ctx context.Context) (uint64, error) { return c.list(ctx, s) },
-			Handle: c.handle,
+			Log:  c.log,
+			List: func(ctx context.Context) (uint64, error) { return c.list(ctx, s) },
+			Handle: func(ev nomadstream.Event) {
+				if c.handle(ev); ev.Topic == api.TopicJob {
+					s.index = max(s.index, ev.Index)
+				}
+			},
 			Health: s.health,
 		}
 		wg.Go(func() { f.Run(ctx) })

@@ -20,6 +20,7 @@ const pageSize = 500
 // list reloads the cache entries of one Nomad namespace, and calls c.notify for each pod that has changed or
 // disappeared. It returns the Raft index of the job list.
 func (c *Cache) list(ctx context.Context, s *namespaceSync) (uint64, error) {
+	before := c.versions(s)
 	jobs, index, err := c.listJobs(ctx, s, translate.JobIDPrefixes(c.cluster)...)
 	if err != nil {
 		return 0, fmt.Errorf("list Nomad's jobs in namespace %q: %w", s.namespace, err)
@@ -32,6 +33,13 @@ func (c *Cache) list(ctx context.Context, s *namespaceSync) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+	older := before.newerThan(index, jobs, allocs)
+	if s.older = older && !s.older; s.older {
+		return 0, errOlder
+	} else if older {
+		c.goBack(before, jobs, allocs)
+	}
+	s.index = index
 	for k, j := range jobs {
 		c.update(k, func(e *Entry) bool {
 			changed := e.putJob(j)

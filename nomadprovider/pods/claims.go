@@ -20,6 +20,11 @@ func (c *Controller) newKeeper() *podclaims.Keeper {
 	return &podclaims.Keeper{
 		Cluster: c.Cluster, Kube: c.Kube, Nomad: c.Nomad, Ledger: c.Ledger, Fleet: c.Fleet, Agents: c.agents,
 		Events: c.once, Log: c.Log, Claims: c.objects.Claims, Enqueue: c.enqueue, Await: c.waitForClients,
+		Namespaces: c.namespaces, Clock: c.Clock, Pod: c.pod,
+		Entry: func(uid types.UID) allocs.Entry {
+			entry, _ := c.jobs.Get(uid)
+			return c.withConfirmedEnds(entry)
+		},
 		Watch:  func(pod *corev1.Pod) bool { return c.objects.Watch(c.runCtx, pod) },
 		Mounts: &podclaims.Mounts{Fleet: c.Fleet, Agents: c.agents, Sent: &c.sent, Enqueue: c.enqueue},
 	}
@@ -40,11 +45,7 @@ func (p *pass) forClaims() podclaims.Pod {
 // loadLedger tells the Keeper about the jobs from before this leader.
 func (c *Controller) loadLedger(ctx context.Context) {
 	c.claims.Load(ctx, podclaims.Existing{
-		Namespaces: c.namespaces, UIDs: c.jobs.UIDs, Pod: c.pod, Admit: c.loadRecord,
-		Entry: func(uid types.UID) allocs.Entry {
-			entry, _ := c.jobs.Get(uid)
-			return c.withConfirmedEnds(entry)
-		},
+		UIDs: c.jobs.UIDs, Admit: c.loadRecord, Lost: c.lostPods,
 		IsVM: func(pod *corev1.Pod) bool { return c.driver(pod) == translate.DriverQemu },
 	})
 }
@@ -67,8 +68,13 @@ func (c *Controller) needsMounts(p *pass) bool {
 	return len(p.admitted.Mounts) > 0 && c.claims.Mounts.Wanted(p.forClaims())
 }
 
-// sendMounts sends the pod's volumes to the agent, unless it has them.
+// sendMounts sends the pod's reservation and its volumes to the agent, unless it has them.
 func (c *Controller) sendMounts(ctx context.Context, p *pass, in translate.Inputs) error {
+	if filesTarget(p) != "" {
+		if err := c.claims.Tell(ctx, p.forClaims(), p.agentPod()); err != nil {
+			return err
+		}
+	}
 	if !c.needsMounts(p) {
 		return nil
 	}

@@ -66,7 +66,7 @@ type Agents interface {
 	KillVM(ctx context.Context, client, vm string) error
 }
 
-// Options configures a [Controller]. Only APIServer, Caches, Config, Fleet, Ledger, Disks and Refused are optional.
+// Options configures a [Controller]. APIServer, Caches, Config, Fleet, Ledger and the functions are optional.
 type Options struct {
 	Kube   kubernetes.Interface
 	AsNode connect.NodeClients
@@ -96,6 +96,8 @@ type Options struct {
 	Workers int
 	// Refused, if set, is called with the name of a client's Node when Nomad cannot place a pod on that client.
 	Refused func(node string)
+	// WentBack, if set, is called when Nomad's jobs have gone back in time. The controller should then be replaced.
+	WentBack func()
 }
 
 // Controller reconciles the pods of the virtual nodes.
@@ -180,8 +182,10 @@ func New(o Options) *Controller {
 		c.informers, indexers = append(c.informers, inf), append(indexers, inf.GetIndexer())
 	}
 	c.jobs = allocs.New(o.Nomad, c.namespaces, o.Cluster, c.enqueue, o.Log.Named("allocs"))
+	c.jobs.WentBack = o.WentBack
 	c.objects = projection.NewObjects(o.Kube, o.AsNode, c.objectsChanged)
 	c.claims = c.newKeeper()
+	c.Ledger.Foreign, c.Ledger.Exists = c.claims.Foreign, func(uid types.UID) bool { return c.pod(uid) != nil }
 	c.writer = projection.NewWriter(c.objects, o.Clock)
 	c.probes = newProbeMetrics(o.Nodes)
 	c.services = c.Caches.Core().V1().Services().Lister()

@@ -37,7 +37,7 @@ const (
 
 var disruptionReasons = []string{
 	reasonClientLost, reasonDrained, reasonAllocLost, reasonNetworkLost, reasonOutOfPods, reasonEvicted, reasonReplaced,
-	reasonInterrupted, reasonMountLost,
+	reasonInterrupted, reasonMountLost, reasonLost,
 }
 
 // disruption is why a pod must end. The zero value means that it need not.

@@ -27,6 +27,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/heldclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
@@ -228,6 +229,7 @@ func (n testNode) HostVolume(name string) []string { return n.volumes[name] }
 
 // fixture is a Controller that does not run. The test calls its methods.
 type fixture struct {
+	reservations []heldclaims.Report
 	*Controller
 	t      *testing.T
 	kube   *fake.Clientset
@@ -368,6 +370,20 @@ func (a fakeAgents) MeasureClaims(
 	context.Context, string, agentapi.ClaimsRequest,
 ) (map[string]agentapi.ClaimUsage, error) {
 	return nil, a.r.agentError
+}
+
+func (a fakeAgents) KeepReservation(_ context.Context, p agents.Pod, r heldclaims.Record) error {
+	a.r.reservations = append(a.r.reservations, heldclaims.Report{Record: r, Client: p.Client, Allocation: p.Allocation, Active: true})
+	return a.r.agentError
+}
+
+func (a fakeAgents) Reservations(wanted func(string, *heldclaims.Record) bool) (reports []heldclaims.Report) {
+	for _, r := range a.r.reservations {
+		if wanted(r.Client, &r.Record) {
+			reports = append(reports, r)
+		}
+	}
+	return reports
 }
 
 func (a fakeAgents) SetReserve(context.Context, string, agentapi.Amount) error { return a.r.agentError }

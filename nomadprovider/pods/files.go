@@ -81,6 +81,7 @@ func filesTarget(p *pass) string {
 // AgentConnected requeues all pods on a client, so that the agent gets the files and deadlines that it lacks. It loses
 // both when the machine restarts.
 func (c *Controller) AgentConnected(client string) {
+	c.claims.Hear(client)
 	for _, uid := range c.jobs.OnClient(client) {
 		entry, _ := c.jobs.Get(uid)
 		for _, a := range entry.Allocs {

@@ -10,7 +10,6 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
@@ -30,8 +29,7 @@ import (
 // if the job was stopped for another reason.
 
 const (
-	// shortestGrace is the grace period of a forced deletion (pkg/kubelet/pod_workers.go).
-	shortestGrace = time.Second
+	shortestGrace = podview.ShortestGrace
 	// agentOvertime is how long after the grace period the agent may need to kill.
 	agentOvertime = podtime.MinimumGrace + time.Second
 	// agentPatience is how long a client may be without a working agent before Nomad stops its deleted pods. It covers
@@ -185,10 +183,4 @@ func (c *Controller) killForced(
 	return requeueAfter
 }
 
-// gracePeriod returns how long a pod's containers have to end: the period of its deletion, or else that of its spec.
-func gracePeriod(pod *corev1.Pod) time.Duration {
-	s := ptr.Deref(cmp.Or(pod.DeletionGracePeriodSeconds, pod.Spec.TerminationGracePeriodSeconds),
-		corev1.DefaultTerminationGracePeriodSeconds)
-	const longest = 100 * 365 * 24 * 3600 // prevents an overflow
-	return max(time.Duration(min(max(s, 0), longest))*time.Second, shortestGrace)
-}
+var gracePeriod = podview.GracePeriod

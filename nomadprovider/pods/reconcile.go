@@ -102,6 +102,8 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		}
 	}
 	switch {
+	case !registered && hadJob(pod):
+		return c.endLost(ctx, p)
 	case pod.DeletionTimestamp != nil:
 		return c.terminate(ctx, p)
 	case finished(pod):
@@ -120,6 +122,9 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 			err = c.withdraw(ctx, p)
 		}
 		c.recordSyncError(pod, cmp.Or(err, claimsErr))
+		if next == podclaims.Later {
+			return filesRetry, err
+		}
 		return 0, err
 	}
 	retryDrain := c.drain(ctx, p)

@@ -30,9 +30,6 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 			c.Ledger.Cancel(p.pod.UID)
 		}
 	}()
-	if alloc := translate.AllocID(&p.pod.Status); alloc != "" {
-		return 0, c.failLost(ctx, p, alloc)
-	}
 	if c.jobWasRejected(p.pod) {
 		return 0, nil
 	}
@@ -227,28 +224,4 @@ func (c *Controller) reportWaiting(ctx context.Context, p *pass, reason, message
 	facts := c.facts(p)
 	facts.Waiting = &corev1.ContainerStateWaiting{Reason: reason, Message: message}
 	return c.patchStatus(ctx, p, translate.Status(p.pod, nil, facts))
-}
-
-// failLost fails a pod that had an allocation and whose job no longer exists.
-func (c *Controller) failLost(ctx context.Context, p *pass, alloc string) error {
-	id := translate.JobID(c.Cluster, p.pod.UID)
-	if err := c.confirmLost(ctx, p.profile.Namespace, id); err != nil {
-		return err
-	}
-	msg := fmt.Sprintf("Nomad no longer has job %s (allocation %s): it was purged, or Nomad lost its state", id, alloc)
-	c.Recorder.Event(p.pod, corev1.EventTypeWarning, reasonLost, msg)
-	return c.fail(ctx, p, reasonLost, msg)
-}
-
-// confirmLost checks that a job no longer exists, and returns an error if the job exists or the check fails. It asks
-// Nomad directly, because the controller's job cache can be out of date.
-func (c *Controller) confirmLost(ctx context.Context, namespace, id string) error {
-	_, _, err := c.Nomad.Jobs().Info(id, (&api.QueryOptions{Namespace: namespace}).WithContext(ctx))
-	switch {
-	case err == nil:
-		return fmt.Errorf("job %s exists, but its event has not arrived yet", id)
-	case !connect.NotFound(err):
-		return fmt.Errorf("read job %s: %w", id, err)
-	}
-	return nil
 }

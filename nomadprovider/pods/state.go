@@ -84,6 +84,7 @@ type steps struct {
 	expired       perPod[bool]                      // deadline.go: activeDeadlineSeconds is exceeded
 	shortages     perPod[string]                    // pressure.go: the message for the pod's eviction
 	disruptions   perPod[disruption]                // disruption.go: it can be newer than the cached status
+	lostJobs      perPod[lostJob]                   // lostjob.go
 	endings       perPod[ending]                    // grace.go
 	statuses      perPod[*corev1.PodStatus]         // status.go: it can be newer than the cached status
 	counts        perPod[counted]                   // metrics.go
@@ -105,7 +106,7 @@ func (c *Controller) forget(uid types.UID) {
 		&c.evaluations, &c.repeats, &c.replaced, &c.sizes, &c.growths, &c.admissions, &c.annotated, &c.registrations,
 		&c.starting, &c.refusals, &c.withdrawals, &c.retries, &c.projections, &c.files, &c.outputs, &c.pendingExits,
 		&c.expired, &c.shortages, &c.disruptions, &c.endings, &c.statuses, &c.counts, &c.timelines, &c.deletions,
-		&c.invalidJobs, c.probes,
+		&c.invalidJobs, &c.lostJobs, c.probes,
 	} {
 		step.forget(uid)
 	}

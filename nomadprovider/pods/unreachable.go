@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
@@ -77,28 +78,33 @@ func (c *Controller) awaitClient(ctx context.Context, p *pass) (time.Duration, e
 
 // evictWhenDue deletes a pod when its toleration of an unreachable client has ended.
 func (c *Controller) evictWhenDue(ctx context.Context, p *pass) (time.Duration, error) {
-	if p.profile.VirtualNode != "" {
-		return 0, nil // Kubernetes does that for the Node of a single client
-	}
 	client, _ := c.Fleet.Client(p.alloc.NodeID)
+	if wait, due := c.evictionDue(p, client); !due {
+		return wait, nil
+	}
+	return c.disrupt(ctx, p, because(reasonClientLost, fmt.Sprintf(
+		"Nomad client %s is unreachable. The pod stays Terminating until the client returns, or until you run: %s",
+		client.Name, fleet.DeclareGone(client.ID))))
+}
+
+// evictionDue reports whether a pod must leave its client now, or else when to ask again.
+func (c *Controller) evictionDue(p *pass, client nomadclients.ClientInfo) (wait time.Duration, due bool) {
+	if p.profile.VirtualNode != "" {
+		return 0, false // Kubernetes does that for the Node of a single client
+	}
 	limit, forever := fleet.Toleration(p.pod)
 	if forever || p.pod.DeletionTimestamp != nil || !fleet.Unreachable(client) {
-		return 0, nil // a change of the pod or the client requeues the pod
+		return 0, false // a change of the pod or the client requeues the pod
 	}
 	if left := client.StatusSince.Add(limit).Sub(c.Clock.Now()); left > 0 {
-		return left, nil
+		return left, false
 	}
 	wait, paused := c.Fleet.MayEvict(client, &p.profile)
 	if paused {
 		c.once.Event(p.pod, podevents.Client, corev1.EventTypeWarning, reasonEvictionPaused,
 			"The pod is not evicted, because Nomad or most of its clients are unreachable")
 	}
-	if wait > 0 {
-		return wait, nil
-	}
-	return c.disrupt(ctx, p, because(reasonClientLost, fmt.Sprintf(
-		"Nomad client %s is unreachable. The pod stays Terminating until the client returns, or until you run: %s",
-		client.Name, fleet.DeclareGone(client.ID))))
+	return wait, wait <= 0
 }
 
 // clientChanged requeues the pods on a client.

@@ -83,6 +83,9 @@ func (f *Fleet) Client(id string) (c nomadclients.ClientInfo, gone bool) {
 	return c, synced && !ok
 }
 
+// Clients returns the clients of all pools.
+func (f *Fleet) Clients() []nomadclients.ClientInfo { return f.clients.List() }
+
 // Purged is [nomadclients.Clients.Purged].
 func (f *Fleet) Purged(id string) bool {
 	witness, ok := f.clients.(interface{ Purged(string) bool })

@@ -34,6 +34,9 @@ const (
 // Clients keeps the current list of Nomad clients, and whether Nomad is healthy.
 // It is safe for concurrent use.
 type Clients struct {
+	// WentBack, if set, is called when Nomad has lost changes of its clients. Set it before [Clients.Run].
+	WentBack func()
+
 	nomad *api.Client
 	log   hclog.Logger
 	clock clock.WithTicker
@@ -42,6 +45,8 @@ type Clients struct {
 	byID   map[string]ClientInfo
 	synced bool
 	purges purges
+	// index is the highest one of a list.
+	index uint64
 
 	pinged    bool
 	pingErr   error

@@ -2,6 +2,7 @@ package nomadclients
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -56,13 +57,22 @@ func (p *purges) observe(stubs []*api.NodeListStub, asked, answered time.Time, s
 
 // listStubs lists the clients, and notes which have vanished.
 func (c *Clients) listStubs(ctx context.Context) ([]*api.NodeListStub, *api.QueryMeta, error) {
-	asked := c.clock.Now()
+	c.mu.Lock()
+	asked, before := c.clock.Now(), c.index
+	c.mu.Unlock()
 	stubs, meta, err := c.nomad.Nodes().List((&api.QueryOptions{}).WithContext(ctx))
 	if err != nil {
 		return nil, nil, err
 	}
+	if meta.LastIndex < before && c.WentBack != nil {
+		// The missing clients were not purged, and must not count as gone before the controllers have stopped.
+		c.log.Warn("Nomad's clients have gone back in time")
+		c.WentBack()
+		return nil, nil, errors.New("the list is older than an earlier one")
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.index = max(c.index, meta.LastIndex)
 	c.purges.observe(stubs, asked, c.clock.Now(), c.streamErr == nil)
 	for id, info := range c.byID {
 		if info.Status == api.NodeStatusDown { // its event can be newer than the list

@@ -8,6 +8,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/heldclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
@@ -34,6 +35,7 @@ type Agents interface {
 	mounts
 	disks
 	reserves
+	reservations
 }
 
 var _ Agents = (*agents.Agents)(nil)
@@ -62,4 +64,9 @@ type disks interface {
 
 type reserves interface {
 	SetReserve(ctx context.Context, client string, reserve agentapi.Amount) error
+}
+
+type reservations interface {
+	KeepReservation(ctx context.Context, p agents.Pod, r heldclaims.Record) error
+	Reservations(wanted func(client string, r *heldclaims.Record) bool) []heldclaims.Report
 }

@@ -6,6 +6,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/heldclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 )
@@ -21,7 +22,11 @@ func Complete(a Released) Agents {
 		mounts
 		disks
 		reserves
-	}{a, part[exitCodes](a), part[starts](a), part[podRuns](a), part[mounts](a), part[disks](a), part[reserves](a)}
+		reservations
+	}{
+		a, part[exitCodes](a), part[starts](a), part[podRuns](a), part[mounts](a), part[disks](a), part[reserves](a),
+		part[reservations](a),
+	}
 }
 
 func part[T any](a Released) T {
@@ -39,6 +44,8 @@ func (missing) Mount(context.Context, agents.Pod, []byte) error                 
 func (missing) Unmount(context.Context, string, types.UID) error                       { return nil }
 func (missing) RemoveImages(context.Context, string, agentapi.FileSystem) (int, error) { return 0, nil }
 func (missing) SetReserve(context.Context, string, agentapi.Amount) error              { return nil }
+func (missing) KeepReservation(context.Context, agents.Pod, heldclaims.Record) error   { return nil }
+func (missing) Reservations(func(string, *heldclaims.Record) bool) []heldclaims.Report { return nil }
 
 // BlockStarts fails, because a success would release the volumes of a pod that can still start.
 func (missing) BlockStarts(context.Context, agents.Pod) error { return errors.ErrUnsupported }

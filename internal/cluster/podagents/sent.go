@@ -13,6 +13,8 @@ type Record struct {
 	// Files is true if the agent has the pod's files.
 	Files  bool
 	Mounts Mounts
+	// Reservation is true if the agent has the reservation of the pod's claims.
+	Reservation bool
 	// Done has the tasks and Docker IDs of the containers whose end the agent was told.
 	Done []string
 	// Deadline is the end of activeDeadlineSeconds.

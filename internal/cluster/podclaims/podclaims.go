@@ -5,12 +5,15 @@ package podclaims
 
 import (
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
@@ -35,19 +38,30 @@ type Pod struct {
 // Keeper keeps the reservations of claims. All exported fields are required.
 type Keeper struct {
 	Cluster string
-	Kube    kubernetes.Interface
-	Nomad   *api.Client
-	Ledger  *reservation.Ledger
-	Fleet   *fleet.Fleet
-	Agents  podagents.Agents
-	Mounts  *Mounts
-	Events  *podevents.Recorder
-	Log     hclog.Logger
+	// Namespaces are those of the jobs in Nomad.
+	Namespaces []string
+	Clock      clock.PassiveClock
+	Kube       kubernetes.Interface
+	Nomad      *api.Client
+	Ledger     *reservation.Ledger
+	Fleet      *fleet.Fleet
+	Agents     podagents.Agents
+	Mounts     *Mounts
+	Events     *podevents.Recorder
+	Log        hclog.Logger
 	// Watch reports whether the claims of a pod are read, and requeues the pod when they change. Claims returns them.
 	Watch  func(*corev1.Pod) bool
 	Claims func(*corev1.Pod) map[string]translate.Claim
+	// Pod returns nil for a deleted pod.
+	Pod func(types.UID) *corev1.Pod
+	// Entry returns the jobs of a pod. In it, an allocation has ended only if its containers cannot run any more.
+	Entry func(types.UID) allocs.Entry
 	// Enqueue requeues a pod now. Await requeues it at the next change of a reservation or a client.
 	Enqueue, Await func(types.UID)
+
+	// heard has the IDs of the clients whose reservations are in the ledger.
+	heard       sync.Map
+	rollCallEnd atomic.Pointer[time.Time]
 
 	mu      sync.Mutex
 	records map[types.UID]record
@@ -66,6 +80,7 @@ type placed struct {
 	stored    bool
 	reported  bool // the Nomad client has reported the end of all tasks
 	blocked   bool // the agent starts no container any more
+	stopped   bool // the agent stops the containers, because Nomad has forgotten them
 	ended     bool
 }
 

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
@@ -36,6 +37,12 @@ func (k *Keeper) Keep(
 		idle := entry.Unplaced != "" && NeedsFiles(entry.Job, h.VM)
 		if len(podview.LiveAll(entry)) == 0 && (ending || idle || len(entry.Allocs) > 0) {
 			k.Ledger.Cancel(uid)
+		}
+		return 0, nil
+	}
+	if h.Client == "" { // Nomad has lost the job and the client, so only the pod tells when an operator gives up
+		if pod == nil || podview.Finished(pod) || len(entry.Allocs) > 0 {
+			k.Ledger.Release(uid, h.Allocation)
 		}
 		return 0, nil
 	}
@@ -72,7 +79,8 @@ func (k *Keeper) ended(
 	if len(entry.Allocs) == 0 && !ending && entry.Job.ID != "" && !entry.Job.Stopped {
 		return false, 0, nil // the cache lags behind
 	}
-	reported := len(own) > 0
+	listed := len(own) > 0
+	reported := listed
 	for _, job := range entry.Ephemeral {
 		own = append(own, job.Allocs...)
 	}
@@ -97,9 +105,31 @@ func (k *Keeper) ended(
 	}
 	// A client that has lost its state can report the end of a container that runs.
 	if connected && (!reported || h.Portable()) && k.Agents.PodRuns(h.Client, h.UID) {
-		return false, retry, nil
+		if !listed {
+			err = k.stopForgotten(ctx, h)
+		}
+		return false, retry, err
 	}
 	return !h.Has(reservation.Mounted) || k.Mounts.unmountedOn(h.UID, h.Client), retry, nil
+}
+
+// stopForgotten stops the containers of an allocation that Nomad does not know. Its client would go on running them
+// until it gets another allocation.
+func (k *Keeper) stopForgotten(ctx context.Context, h reservation.Holder) error {
+	r := k.record(h.UID)
+	if r.stopped {
+		return nil
+	}
+	_, _, err := k.Nomad.Allocations().Info(h.Allocation, (&api.QueryOptions{Namespace: r.namespace}).WithContext(ctx))
+	if connect.NotFound(err) {
+		end := k.Clock.Now().Add(podview.GracePeriod(k.Pod(h.UID)))
+		err = k.Agents.Stop(ctx, agents.Pod{Client: h.Client, Allocation: h.Allocation}, end)
+		k.update(h.UID, func(r *record) { r.stopped = err == nil })
+	}
+	if err != nil {
+		return fmt.Errorf("stop allocation %s: %w", h.Allocation, err)
+	}
+	return nil
 }
 
 // TimeToRelease returns how long the job of an ending pod may outlast the grace period, at whose end the agent kills

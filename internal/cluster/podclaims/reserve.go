@@ -37,7 +37,10 @@ func (k *Keeper) Check(p Pod) (reservation.Holder, reservation.Verdict) {
 	}
 	k.Await(p.UID)
 	h, _ := k.holder(p)
-	v := k.Ledger.Check(h)
+	v := k.awaited(h)
+	if !v.Wait {
+		v = k.Ledger.Check(h)
+	}
 	if !v.Wait && v.Other.UID != "" {
 		v.Wait = !k.Fleet.Takes(v.Client, p.Profile)
 	}
@@ -59,10 +62,11 @@ func (k *Keeper) Reserve(h reservation.Holder) bool {
 
 // Wait records why a pod gets no job, and returns the message for its status.
 func (k *Keeper) Wait(p Pod, v reservation.Verdict) (message string, retryAfter time.Duration) {
-	if v.Other.Allocation != "" && v.Other.UID != p.UID {
+	foreign := v.Other.Foreign.Cluster != ""
+	if v.Other.Allocation != "" && v.Other.UID != p.UID && !foreign {
 		k.Enqueue(v.Other.UID) // its client may be back, or an operator may have deleted its record
 	}
-	if _, gone := k.Fleet.Client(v.Other.Client); gone && v.Other.Allocation != "" {
+	if _, gone := k.Fleet.Client(v.Other.Client); gone && v.Other.Allocation != "" || foreign || k.inRollCall() {
 		retryAfter = retry
 	}
 	message = v.Reason + k.location(v.Other)
@@ -75,8 +79,13 @@ func (k *Keeper) location(h reservation.Holder) string {
 	switch client, gone := k.Fleet.Client(h.Client); {
 	case h.UID == "":
 		return ""
+	case h.Client == "" && h.Allocation != "":
+		return ", whose job and client Nomad no longer has. The events of that pod have the fix"
 	case h.Client == "":
 		return ", which Nomad has not placed yet"
+	case h.Foreign.Cluster != "" && !fleet.Unreachable(client):
+		return fmt.Sprintf(" on Nomad client %s. If that cluster is gone, run: nomad job stop -namespace=%s %s",
+			client.Name, h.Foreign.Namespace, translate.JobID(h.Foreign.Cluster, h.UID))
 	case gone && !k.Fleet.Purged(h.Client) && h.Portable() && h.Allocation != "":
 		return fmt.Sprintf(" on client %s, which Nomad no longer has. If the machine is off for good, run: "+
 			"nomad var purge -namespace=%s %s", h.Client, k.record(h.UID).namespace, h.Path(k.Cluster))
@@ -89,8 +98,18 @@ func (k *Keeper) location(h reservation.Holder) string {
 		return fmt.Sprintf(" on Nomad client %s, where no agent runs that could release it. To start the agent, run: "+
 			"nomad node eligibility -enable %s", client.Name, client.ID)
 	default:
-		return " on Nomad client " + client.Name
+		return " on Nomad client " + client.Name + k.orphaned(h)
 	}
+}
+
+// orphaned continues a sentence about a holder whose job has outlived its pod. That can last for orphanGuard.
+func (k *Keeper) orphaned(h reservation.Holder) string {
+	job := k.Entry(h.UID).Job
+	if job.ID == "" || job.Stopped || k.Pod(h.UID) != nil {
+		return ""
+	}
+	return fmt.Sprintf(". That pod no longer exists. To stop it now, run: nomad job stop -namespace=%s %s",
+		job.Namespace, job.ID)
 }
 
 // Next is what the controller must do with a pod's job.
@@ -103,6 +122,8 @@ const (
 	Proceed
 	// Withdraw means that the pod needs a new job.
 	Withdraw
+	// Later is like Hold, but no event requeues the pod.
+	Later
 )
 
 func proceedIf(ok bool) Next {
@@ -138,6 +159,8 @@ func (k *Keeper) Sync(ctx context.Context, p Pod) (_ Next, err error) {
 	h.Client, h.Allocation = p.Alloc.NodeID, p.Alloc.ID
 	if started {
 		k.Ledger.Adopt(h)
+	} else if k.awaited(h).Wait {
+		return Later, nil
 	} else if !usable || k.Ledger.Reserve(h).Wait {
 		return Withdraw, nil
 	}

@@ -1,6 +1,7 @@
 package podclaims
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -94,13 +95,10 @@ func (k *Keeper) readHolder(ctx context.Context, namespace, path string) (reserv
 
 // Existing describes the jobs from before this leader.
 type Existing struct {
-	// Namespaces are those of the jobs in Nomad. UIDs returns the UIDs of their pods.
-	Namespaces []string
-	UIDs       func() []types.UID
-	// Entry returns the jobs of a pod. In it, an allocation has ended only if its containers cannot run any more.
-	Entry func(types.UID) allocs.Entry
-	// Pod returns nil for a deleted pod.
-	Pod func(types.UID) *corev1.Pod
+	// UIDs returns the UIDs of their pods.
+	UIDs func() []types.UID
+	// Lost returns the pods that have lost their job, each with the ID of its client, or "" if that is unknown.
+	Lost func() map[*corev1.Pod]string
 	// IsVM may guess, until Admit has read what the pod was admitted with.
 	IsVM  func(*corev1.Pod) bool
 	Admit func(context.Context, *corev1.Pod, allocs.Job) error
@@ -110,12 +108,15 @@ type Existing struct {
 func (k *Keeper) Load(ctx context.Context, jobs Existing) {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, loadTimeout)
-		holders, err := k.storedHolders(attempt, jobs.Namespaces)
+		holders, err := k.storedHolders(attempt)
 		if err == nil {
+			k.addInherited(holders)
 			err = k.addUnrecorded(attempt, jobs, holders)
 		}
 		if cancel(); err == nil {
+			k.beginRollCall()
 			k.Ledger.Load(slices.Collect(maps.Values(holders)))
+			k.hearAll()
 			for uid := range holders {
 				k.Enqueue(uid)
 			}
@@ -128,9 +129,9 @@ func (k *Keeper) Load(ctx context.Context, jobs Existing) {
 	}
 }
 
-func (k *Keeper) storedHolders(ctx context.Context, namespaces []string) (map[types.UID]reservation.Holder, error) {
+func (k *Keeper) storedHolders(ctx context.Context) (map[types.UID]reservation.Holder, error) {
 	var variables []*api.VariableMetadata
-	for _, namespace := range namespaces {
+	for _, namespace := range k.Namespaces {
 		q := (&api.QueryOptions{Namespace: namespace}).WithContext(ctx)
 		list, _, err := k.Nomad.Variables().PrefixList(reservation.Prefix(k.Cluster), q)
 		if err != nil {
@@ -157,13 +158,36 @@ func (k *Keeper) storedHolders(ctx context.Context, namespaces []string) (map[ty
 	return holders, group.Wait()
 }
 
-// addUnrecorded adds the jobs that may run, but have no record. An earlier release has made them, or they have
-// not started yet.
+// addInherited adds the reservations whose records Nomad has lost under this leader.
+func (k *Keeper) addInherited(holders map[types.UID]reservation.Holder) {
+	for _, h := range k.Ledger.Inherited {
+		if _, known := holders[h.UID]; !known {
+			holders[h.UID] = h
+			k.place(h.UID, placed{namespace: cmp.Or(k.Entry(h.UID).Job.Namespace, k.Namespaces[0])})
+		}
+	}
+}
+
+// addUnrecorded adds the pods that may run, but have no record. An earlier release has made their jobs, or they have
+// not started yet, or Nomad has lost its state.
 func (k *Keeper) addUnrecorded(ctx context.Context, jobs Existing, holders map[types.UID]reservation.Holder) error {
 	boundClaims := sync.OnceValues(func() (map[string]map[string]translate.Claim, error) { return k.listClaims(ctx) })
+	for pod, client := range jobs.Lost() {
+		if _, known := holders[pod.UID]; known || !reservation.HasClaims(pod) {
+			continue
+		}
+		claims, err := boundClaims()
+		if err != nil {
+			return err
+		}
+		h, _ := reservation.OfPod(pod, jobs.IsVM(pod), claims[pod.Namespace])
+		h.Client, h.Allocation = client, translate.AllocID(&pod.Status)
+		holders[pod.UID] = h
+		k.place(pod.UID, placed{namespace: k.Namespaces[0]})
+	}
 	for _, uid := range jobs.UIDs() {
-		entry := jobs.Entry(uid)
-		pod, left := jobs.Pod(uid), podview.Live(entry)
+		entry := k.Entry(uid)
+		pod, left := k.Pod(uid), podview.Live(entry)
 		startsAlone := pod != nil && !NeedsFiles(entry.Job, jobs.IsVM(pod))
 		mayRun := len(left) > 0 || startsAlone && len(entry.Allocs) == 0
 		if _, known := holders[uid]; known || !mayRun || pod != nil && !reservation.HasClaims(pod) {

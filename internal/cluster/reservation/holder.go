@@ -3,7 +3,8 @@
 //   - A ReadWriteOncePod volume belongs to one pod.
 //   - A VM shares a volume only if both pods read it. Two VMs would corrupt the disk, and a container could replace it
 //     with another file, which qemu opens as root.
-//   - The writers of a volume belong to one cluster, unless it is ReadWriteMany or a host volume of Nomad.
+//   - No writer joins one of another cluster, or one whose pod no longer exists. Kubernetes cannot know of these, and
+//     has usually made the new pod to replace them. ReadWriteMany and the host volumes of Nomad are exempt.
 //
 // Kubernetes sees one Node for many clients, and checks access modes only for volumes that it attaches. Nomad frees a
 // volume while its pod may still run. The locks of package claimlock do not reach other clients.
@@ -77,6 +78,8 @@ type Holder struct {
 	Allocation string `json:"allocation"`
 	// Foreign is zero unless the pod belongs to another cluster. Only agents report such a holder.
 	Foreign Foreign `json:"-"`
+	// abandoned is true if the pod no longer exists, although it may still run.
+	abandoned bool
 }
 
 // Foreign says where a pod of another cluster has its job.

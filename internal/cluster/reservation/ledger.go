@@ -15,6 +15,8 @@ type Ledger struct {
 	Changed func()
 	// Foreign, if set, returns the pods of other clusters that use volumes now. Set it before the first use.
 	Foreign func() []Holder
+	// Exists, if set, reports whether Kubernetes has a pod. Set it before the first use.
+	Exists func(types.UID) bool
 	// Inherited has the reservations that this process knew before Nomad lost its state.
 	Inherited []Holder
 
@@ -93,9 +95,12 @@ func (l *Ledger) checkLocked(h Holder) Verdict {
 		others = slices.DeleteFunc(l.Foreign(), func(other Holder) bool { return !concerns(h, other) })
 	}
 	for other := range maps.Values(l.holders) {
-		if concerns(h, other) {
-			others = append(others, other)
+		// The question is expensive, so ask it only if the answer can matter.
+		if other.abandoned = other.Allocation != "" && l.Exists != nil; !concerns(h, other) {
+			continue
 		}
+		other.abandoned = other.abandoned && !l.Exists(other.UID)
+		others = append(others, other)
 	}
 	slices.SortFunc(others, func(a, b Holder) int { return cmp.Compare(a.UID, b.UID) }) // for a stable reason
 	return judge(h, others)

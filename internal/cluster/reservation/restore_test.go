@@ -80,3 +80,16 @@ func TestHoldersOfAnotherCluster(t *testing.T) {
 		}
 	}
 }
+
+// After a restore of etcd, a StatefulSet replaces a pod whose job still runs.
+func TestNoWriterJoinsADeletedPod(t *testing.T) {
+	running := onClient("old", "data", "c", "v", rwo)
+	running.Client, running.Allocation = "c", "a"
+	for _, exists := range []bool{true, false} {
+		l := loaded(running)
+		l.Exists = func(types.UID) bool { return exists }
+		if v := l.Check(onClient("new", "data", "c", "v", rwo)); v.Wait == exists {
+			t.Errorf("the pod exists: %v: got %+v", exists, v)
+		}
+	}
+}

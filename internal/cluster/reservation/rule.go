@@ -60,7 +60,8 @@ func between(h Holder, u Use, other Holder) (scope Scope, rule string) {
 			return OnePod, "a VM's disk"
 		case u.Scope == OnePod || o.Scope != Anybody && o.Scope != OneClient:
 			return OnePod, "ReadWriteOncePod"
-		case other.Foreign.Cluster != "" && !u.ReadOnly && !o.ReadOnly && (u.Kind == Local || u.Scope == OneClient):
+		case (other.Foreign.Cluster != "" || other.abandoned) && !u.ReadOnly && !o.ReadOnly &&
+			(u.Kind == Local || u.Scope == OneClient):
 			return OnePod, "ReadWriteOnce"
 		case u.Scope == OneClient || o.Scope == OneClient:
 			scope, rule = OneClient, "ReadWriteOnce"

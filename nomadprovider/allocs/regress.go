@@ -1,0 +1,82 @@
+package allocs
+
+import (
+	"errors"
+
+	"github.com/hashicorp/nomad/api"
+)
+
+// The cache keeps the newest version of everything. That is wrong after a restore of a snapshot, and with new servers.
+// So each list is compared with what the cache had before the request.
+
+// errOlder ends the first list that is older than the cache. Nomad can send an event just before it commits the change,
+// so only a second such list counts.
+var errOlder = errors.New("the list of Nomad's jobs is older than its events")
+
+// versions has the indexes of what the cache has of one namespace.
+type versions struct {
+	// index is the highest one of a list of jobs, or of a job's event.
+	index  uint64
+	jobs   map[jobKey]uint64
+	allocs map[string]uint64
+}
+
+func (c *Cache) versions(s *namespaceSync) versions {
+	v := versions{s.index, map[jobKey]uint64{}, map[string]uint64{}}
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	for uid, jobs := range c.jobs {
+		for ephemeral, e := range jobs {
+			if e.Job.Namespace != s.namespace {
+				continue
+			}
+			v.jobs[jobKey{uid, ephemeral}] = e.Job.ModifyIndex
+			for _, a := range e.Allocs {
+				v.allocs[a.ID] = a.ModifyIndex
+			}
+		}
+	}
+	return v
+}
+
+// newerThan reports whether a later list lacks one of the changes. index is that of the list of jobs.
+func (v versions) newerThan(index uint64, jobs map[jobKey]Job, allocs map[jobKey][]*api.Allocation) bool {
+	if index < v.index {
+		return true
+	}
+	for k, j := range jobs {
+		if j.ModifyIndex < v.jobs[k] {
+			return true
+		}
+		for _, a := range allocs[k] {
+			if a.ModifyIndex < v.allocs[a.ID] {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// goBack replaces the entries of a namespace with a list. No entry is missing meanwhile.
+func (c *Cache) goBack(old versions, jobs map[jobKey]Job, allocs map[jobKey][]*api.Allocation) {
+	c.log.Warn("Nomad's jobs have gone back in time")
+	if c.WentBack != nil {
+		c.WentBack()
+	}
+	for k := range old.jobs {
+		if j, listed := jobs[k]; listed {
+			c.update(k, func(e *Entry) bool {
+				*e = Entry{Job: j}
+				for _, a := range allocs[k] {
+					e.putAlloc(a)
+				}
+				return true
+			})
+			continue
+		}
+		c.mu.Lock()
+		c.forget(k)
+		c.mu.Unlock()
+		c.notify(k.uid)
+	}
+}
