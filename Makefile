@@ -249,6 +249,8 @@ test-outage: programs ## Run the chaos test, and stop nomad-kubelet for five min
 test-chaos: programs storage-programs ## Break three Nomad clients and three servers for 30 minutes (not in CI) [E2E_SEED=NUMBER]
 	PATH="$(CURDIR)/bin:$$PATH" E2E_FLEET_SECONDS=1800 \
 		$(GO) test -count=1 -timeout 45m ./test/e2e -v -long -run 'TestFleet$$/(power_cut|late_Docker|chaos)'
+	PATH="$(CURDIR)/bin:$$PATH" E2E_RESTORE_ROUNDS=3 \
+		$(GO) test -count=1 -timeout 45m ./test/e2e -v -long -run TestFleetRestores
 
 .PHONY: test-host
 test-host: programs ## Test a client with Debian 13, systemd and cgroup v2 in an emulated VM (as root, not in CI)
@@ -264,15 +266,16 @@ dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw d
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 ./test/e2e -run TestMonitoring -panels=$(CURDIR)/bin/panels.json
 	$(GO) -C tools/dashboard run ./draw <bin/panels.json >docs/dashboard.png
 
-.PHONY: test-install test-two-nomads test-clusters install-demo install-steps
+.PHONY: test-install test-recovery test-two-nomads test-clusters install-demo install-steps
 INSTALL_BINS := programs network-programs bin/helm bin/cyclonedx-gomod
 test-install: $(INSTALL_BINS) ## Build a release, and follow docs/install.md
 	$(call lanes,install,default install-demo)
 install-steps: $(INSTALL_BINS)
 	$(call lanes,install,default)
 test-two-nomads: ## Install a release for each of two Nomads, and lose one (as root, not in CI)
+test-recovery: ## Follow docs/recovery.md on an installation (as root, not in CI)
 # The demo has the time limits of a user's machine. So make test runs it while its emulated VM can get a core.
-test-two-nomads install-demo: $(INSTALL_BINS)
+test-two-nomads test-recovery install-demo: $(INSTALL_BINS)
 	$(call lanes,install,$@)
 test-clusters: $(INSTALL_BINS)
 test-clusters: bin/konnectivity-server ## Follow docs/install.md on an emulation of each platform (not in CI) [ONLY=gke]

@@ -108,15 +108,20 @@ func (c *chaos) inject(ctx context.Context, r *rand.Rand, faults []fault) {
 			}
 			c.t.Logf("%s: %s (%d) for %s", time.Now().Format(time.TimeOnly), faults[i].name, index+1, length)
 			c.count("faults: " + faults[i].name)
-			err := faults[i].run(index, func() { timeutil.Sleep(ctx, length) })
-			if err != nil && strings.Contains(err.Error(), damagedState) {
-				c.count("repairs of a Nomad client that crashed at its start")
-				err = c.repair(c.t.Context(), c.Machines()[index])
-			}
-			if err != nil {
-				c.t.Errorf("%s: %v", faults[i].name, err)
-			}
+			c.apply(faults[i], index, func() { timeutil.Sleep(ctx, length) })
 		}
+	}
+}
+
+// apply runs one fault.
+func (c *chaos) apply(f fault, index int, wait func()) {
+	err := f.run(index, wait)
+	if err != nil && strings.Contains(err.Error(), damagedState) {
+		c.count("repairs of a Nomad client that crashed at its start")
+		err = c.repair(c.t.Context(), c.Machines()[index])
+	}
+	if err != nil {
+		c.t.Errorf("%s: %v", f.name, err)
 	}
 }
 

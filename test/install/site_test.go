@@ -38,6 +38,7 @@ var binDir = flag.String("bin", "bin", "directory of the repository with the pro
 type site struct {
 	*devcluster.Cluster
 	slot     *testbed.Slot
+	options  devcluster.Options
 	root     string // the repository
 	dir      string // the unpacked release
 	certs    string
@@ -50,6 +51,8 @@ type site struct {
 	setupFlags string
 	// helmTemplate installs the chart as Argo CD does: Helm only renders it.
 	helmTemplate bool
+	// writers has the UIDs of the pods that [site.awaitLedger] has seen.
+	writers string
 }
 
 var must = testbed.Must
@@ -139,7 +142,7 @@ func (s *site) start(t *testing.T, profile emulation.Profile) {
 			}`, ca, s.certs+"/global-server-nomad"),
 	}
 	s.platform = emulation.Configure(t, profile, &opts)
-	s.Cluster = s.slot.Up(t, opts).Cluster
+	s.Cluster, s.options = s.slot.Up(t, opts).Cluster, opts
 	t.Cleanup(func() { // the chart's pod network is not the cluster's, and can be removed only after its agent
 		testbed.KeepEvidence(t)
 		must(t, s.Down(context.Background()))
@@ -224,25 +227,25 @@ func (s *site) expect(t *testing.T, script, want string) string {
 
 // commands returns the commands in a section of docs/install.md.
 func (s *site) commands(t *testing.T, heading string) []string {
-	page, err := os.ReadFile(s.root + "/docs/install.md")
-	must(t, err)
-	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	commands := regexp.MustCompile(`(?m)^ {4}.*$`).FindAllString(section, -1)
-	if len(commands) == 0 {
-		t.Fatalf("section %q has no commands", heading)
-	}
-	return commands
+	return testbed.Commands(t, "install.md", heading)
 }
 
 var helmCommand = regexp.MustCompile(`helm (?:install|upgrade) (.*) --wait`)
 
-// follow runs the commands of a section, and returns their output.
-func (s *site) follow(t *testing.T, heading string) (all string) {
+// follow runs the commands of a section of docs/install.md, and returns their output.
+func (s *site) follow(t *testing.T, heading string) string {
 	t.Helper()
-	for _, command := range s.commands(t, heading) {
-		if strings.HasSuffix(command, "systemctl reload docker && sudo systemctl restart nomad") {
+	return s.run(t, s.commands(t, heading)...)
+}
+
+// run runs commands of the manual, and returns their output.
+func (s *site) run(t *testing.T, commands ...string) (all string) {
+	t.Helper()
+	for _, command := range commands {
+		if strings.Contains(command, "systemctl reload docker") {
 			must(t, s.Signal(devcluster.Docker, syscall.SIGHUP))
+		}
+		if strings.HasSuffix(command, "sudo systemctl restart nomad") {
 			must(t, s.Stop(t.Context(), devcluster.Nomad))
 			must(t, s.Start(t.Context(), devcluster.Nomad))
 			continue

@@ -1,0 +1,99 @@
+package install
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/emulation"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
+)
+
+// TestRecovery follows docs/recovery.md on an installation. Before each disaster, the pod with the claim is replaced, so
+// that the backups are out of date.
+//
+//test:lane test-recovery
+func TestRecovery(t *testing.T) {
+	s := newRelease(t, "").on(t, emulation.Profile{})
+	s.follow(t, "Install")
+	s.sh(t, "kubectl apply -f "+s.root+"/test/install/testdata/ledger.yaml")
+	s.awaitLedger(t)
+	recipe := func(heading string, disaster func(*testing.T, []string)) {
+		if !t.Run(heading, func(t *testing.T) {
+			disaster(t, testbed.Commands(t, "recovery.md", heading))
+			s.awaitLedger(t)
+			s.expect(t, "kubectl nomad status", ".")
+		}) {
+			t.FailNow()
+		}
+	}
+	replace := func(t *testing.T) { s.sh(t, "kubectl delete pod ledger-0"); s.awaitLedger(t) }
+
+	recipe("etcd was restored", func(t *testing.T, commands []string) {
+		backup := testbed.SaveEtcd(t, s.Cluster)
+		replace(t)
+		s.restoreEtcd(t, backup)
+		s.run(t, commands...)
+	})
+	recipe("Nomad's snapshot was restored", func(t *testing.T, commands []string) {
+		s.sh(t, "nomad operator snapshot save backup.snap")
+		replace(t)
+		s.run(t, commands...)
+	})
+	recipe("Nomad's servers are lost", func(t *testing.T, commands []string) {
+		s.loseServers(t)
+		s.run(t, commands[0])
+		s.expect(t, "nomad node status", "ready")
+		s.run(t, commands[1:]...)
+	})
+	recipe("Kubernetes was rebuilt", func(t *testing.T, commands []string) {
+		s.sh(t, `kubectl get -o yaml pv,pvc,statefulsets | grep -vE '^ +(uid|resourceVersion):|pv.kubernetes.io/b' >backup.yaml`)
+		s.restoreEtcd(t, t.TempDir())
+		s.run(t, commands[:2]...)
+		s.sh(t, "kubectl create -f backup.yaml")
+		s.run(t, commands[2:]...)
+	})
+}
+
+// awaitLedger waits until a new pod has started with all that its predecessors have written, and checks that their writes
+// do not overlap. It stops an old job if the pod's status says so.
+func (s *site) awaitLedger(t *testing.T) {
+	t.Helper()
+	writers := s.expect(t, `kubectl get pod ledger-0 -o jsonpath='{..waiting.message}' | sed -n 's/.*run: \(nomad job stop\)/\1/p' | sh >/dev/null
+		kubectl wait --for=condition=Ready pod/ledger-0 --timeout=1s >/dev/null
+		kubectl exec ledger-0 -- sh -c 'uniq /data/writers && tail -1 /data/writers | grep -q $POD && ! echo "$0" | grep -q $POD' '`+s.writers+"'", ".")
+	seen := map[string]bool{}
+	for uid := range strings.FieldsSeq(writers) {
+		if seen[uid] {
+			t.Fatalf("two pods have written at the same time:\n%s", writers)
+		}
+		seen[uid] = true
+	}
+	if !strings.HasPrefix(writers, s.writers) {
+		t.Fatalf("got the writers\n%s\nwant them to begin with\n%s", writers, s.writers)
+	}
+	s.writers = writers
+}
+
+// restoreEtcd restarts the control plane with a backup, and then the real node.
+func (s *site) restoreEtcd(t *testing.T, backup string) {
+	testbed.RestoreEtcd(t, s.Cluster, backup)
+	must(t, s.Stop(t.Context(), devcluster.Kubelet))
+	_, err := s.slot.Start(t.Context(), s.options) // it also creates what a new cluster has
+	must(t, err)
+}
+
+// loseServers replaces Nomad's server with a new one, and bootstraps its ACLs.
+func (s *site) loseServers(t *testing.T) {
+	state := s.sh(t, `nomad operator api /v1/agent/self | sed -E 's/.*"DataDir":"([^"]+)".*/\1/'`)
+	must(t, s.Stop(t.Context(), devcluster.Nomad))
+	must(t, os.RemoveAll(filepath.Join(state, "server", "raft")))
+	must(t, os.RemoveAll(filepath.Join(state, "server", "keystore")))
+	token := filepath.Join(t.TempDir(), "token")
+	must(t, os.Rename(s.ManagementTokenFile(), token))
+	must(t, s.Start(t.Context(), devcluster.Nomad))
+	s.expect(t, fmt.Sprintf("nomad acl bootstrap %s && mv %[1]s %s", token, s.ManagementTokenFile()), "Bootstrap Token")
+}
