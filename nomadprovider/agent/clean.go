@@ -89,6 +89,9 @@ func (a *Agent) forget(allocation string) {
 	a.runs.removeRules(allocation)
 	a.runs.forget(allocation)
 	a.writing.Delete(allocation)
+	if err := os.RemoveAll(a.runs.reservationFile(allocation)); err != nil {
+		a.Log.Warn("deleting a reservation failed", "allocation", allocation, "error", err)
+	}
 	// Delete the allocation's network namespace. Nomad leaves it behind if it was still in use during Nomad's cleanup.
 	namespace := filepath.Join(assume.NetworkNamespaces, allocation)
 	if unix.Unmount(namespace, unix.MNT_DETACH) == nil {

@@ -37,11 +37,17 @@ type lostJob struct {
 // hadJob reports whether an unfinished pod has been placed.
 func hadJob(pod *corev1.Pod) bool { return !finished(pod) && translate.AllocID(&pod.Status) != "" }
 
-// endLost takes the next step to end a pod whose job no longer exists.
+// lostAllocation reports whether Nomad has nothing left of a pod that may run, and will not place it again. Its garbage
+// collection can take the allocation of a lost client before the job.
+func (p *pass) lostAllocation() bool {
+	return hadJob(p.pod) && p.alloc == nil && (!p.registered || p.entry.Job.Stopped)
+}
+
+// endLost takes the next step to end a pod with a [pass.lostAllocation].
 func (c *Controller) endLost(ctx context.Context, p *pass) (time.Duration, error) {
 	uid, alloc := p.pod.UID, translate.AllocID(&p.pod.Status)
 	id := translate.JobID(c.Cluster, uid)
-	message := fmt.Sprintf("Nomad no longer has job %s (allocation %s): it was purged, or Nomad lost its state", id, alloc)
+	message := fmt.Sprintf("Nomad no longer has allocation %s of job %s: it was purged, or Nomad lost its state", alloc, id)
 	var clients []string
 	if _, knowsClients := c.Fleet.Client(""); knowsClients && p.driver != translate.DriverMock {
 		if clients = c.clientsOfLost(p.pod); len(clients) == 0 {
@@ -53,7 +59,7 @@ func (c *Controller) endLost(ctx context.Context, p *pass) (time.Duration, error
 			return c.awaitLost(ctx, p, client, message)
 		}
 	}
-	if p.pod.Status.Reason != reasonLost {
+	if p.pod.Status.Reason != reasonLost && !p.registered {
 		if err := c.confirmLost(ctx, p.profile.Namespace, id); err != nil {
 			return 0, err
 		}

@@ -102,7 +102,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		}
 	}
 	switch {
-	case !registered && hadJob(pod):
+	case p.lostAllocation():
 		return c.endLost(ctx, p)
 	case pod.DeletionTimestamp != nil:
 		return c.terminate(ctx, p)
