@@ -22,8 +22,8 @@ import (
 func survivor(m *devcluster.Machine) *corev1.Pod {
 	// Each new network namespace has ::1, and no other IPv6 address.
 	const network = `[ "$(ip -o -6 address | awk '{ print $2, $4 }')" = 'lo ::1/128' ] && `
-	p := pod(m.Name, network+"cat /memory/page >>/disk/index.html && httpd -h /disk && "+obedient,
-		onClient(m.Name), restart(corev1.RestartPolicyAlways))
+	const serve = "cat /memory/page >>/disk/index.html && sync /disk/index.html && httpd -h /disk && "
+	p := pod(m.Name, network+serve+obedient, onClient(m.Name), restart(corev1.RestartPolicyAlways))
 	p.Spec.InitContainers = []corev1.Container{
 		container("one", "sleep 0.5; echo -n 1 >>/disk/index.html"),
 		container("two", "echo -n 2 >>/disk/index.html; echo -n c >/memory/page"),

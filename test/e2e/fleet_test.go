@@ -38,6 +38,7 @@ func newFleet(t *testing.T, program string) fleet {
 		server := func(i int) string { return fmt.Sprintf("127.0.0.%d:%d", i, port) }
 		address := balance(t, server(1), server(2), server(3))
 		o.Clients, o.Servers, o.NoDocker, o.NomadKubelet, o.VMImage = 3, 3, false, program, !*sharedCluster
+		o.ClientDisks = true
 		// By default, a new leader waits five minutes before it misses a client.
 		o.ExtraNomadHCL = "server {\n min_heartbeat_ttl = \"2s\"\n failover_heartbeat_ttl = \"20s\"\n}"
 		o.Configure = func(c *config.Config) {

@@ -29,12 +29,14 @@ import (
 // directory, so a pod of a StatefulSet notices if a second copy starts anywhere.
 const (
 	webScript = `trap 'exit 0' TERM; hostname >/tmp/index.html; httpd -h /tmp; sleep 1d & wait`
-	// statefulScript acknowledges a write with its own name, after it has appended the query to a file in /data.
+	// statefulScript acknowledges a write with its own name, after it has synced the query to a file in /data. The
+	// space separates it from the zeros that a power cut can leave of an unacknowledged write.
 	statefulScript = `read me </proc/sys/kernel/random/uuid && echo $me >/diary/$HOSTNAME || exit
 		{ while read newest </diary/$HOSTNAME && [ $newest = $me ]; do usleep 100000; done
 			echo "$HOSTNAME runs twice;" >>/diary/log; } &
 		mkdir -p /data /tmp/cgi-bin; ln -s /data/writes /tmp/writes
-		printf '#!/bin/sh\necho $QUERY_STRING >>/data/writes && echo && hostname\n' >/tmp/cgi-bin/write
+		printf '#!/bin/sh\necho " $QUERY_STRING" >>/data/writes && sync /data/writes && echo && hostname\n' \
+			>/tmp/cgi-bin/write
 		chmod +x /tmp/cgi-bin/write
 		` + webScript
 	// jobScript exits with 0 if it is interrupted, but has then not done its work.

@@ -123,6 +123,9 @@ func (m *Machine) boot(ctx context.Context) error {
 	if !m.c.Running(m.Name) {
 		_ = ip(ctx, "link", "delete", m.cable()) // usually gone with the network namespace
 	}
+	if err := m.mountDisk(ctx); err != nil {
+		return err
+	}
 	if err := m.c.Start(ctx, m.Name); err != nil {
 		return err
 	}
@@ -138,12 +141,20 @@ func (m *Machine) boot(ctx context.Context) error {
 
 // Stop shuts the machine down in order: Nomad, then Docker with its containers, then all other processes.
 func (m *Machine) Stop(ctx context.Context) error {
-	return errors.Join(m.c.Stop(ctx, m.Nomad()), m.c.Stop(ctx, m.Docker()), m.Kill(ctx))
+	return errors.Join(m.c.Stop(ctx, m.Nomad()), m.c.Stop(ctx, m.Docker()), m.halt(ctx))
 }
 
-// Kill ends all processes of the machine at once, like a power failure. Its disk stays. Its /run and its network
-// devices are lost. The other machines get no answer and no reset.
+// Kill ends all processes of the machine at once, like a power failure. Its /run and its network devices are lost. The
+// other machines get no answer and no reset. Its disk stays, and loses unsynced writes only with [Options.ClientDisks].
 func (m *Machine) Kill(ctx context.Context) error {
+	if m.c.opts.ClientDisks && m.c.Running(m.Name) {
+		return m.cutPower(ctx)
+	}
+	return m.halt(ctx)
+}
+
+// halt is [Machine.Kill] for a disk that keeps all writes.
+func (m *Machine) halt(ctx context.Context) error {
 	_ = m.Cut(ctx) // fails if the machine is off
 	return errors.Join(m.saveLastPID(), m.c.Kill(ctx, m.Name))
 }
@@ -162,10 +173,13 @@ func (m *Machine) saveLastPID() error {
 	if err != nil {
 		return fmt.Errorf("read the last process ID of %s: %w", m.Name, err)
 	}
-	return os.WriteFile(filepath.Join(m.dir(), "last-pid"), last, 0o644)
+	return os.WriteFile(m.dir()+lastPIDExt, last, 0o644)
 }
 
 const lastPID = "/proc/sys/kernel/ns_last_pid"
+
+// The files beside a machine's disk, with the kernel's values for its next boot.
+const lastPIDExt, bootIDExt = ".last-pid", ".boot-id"
 
 // Restart reboots the machine.
 func (m *Machine) Restart(ctx context.Context) error {
@@ -228,7 +242,8 @@ func (m *Machine) connect(ctx context.Context) error {
 // directories in which Docker, Nomad, CNI and our agent keep the state of a machine.
 const bootScript = `
 echo "$1" >/proc/sys/kernel/hostname
-[ ! -s "$2/last-pid" ] || cat "$2/last-pid" >` + lastPID + `
+[ ! -s "$2` + lastPIDExt + `" ] || cat "$2` + lastPIDExt + `" >` + lastPID + `
+[ ! -s "$2` + bootIDExt + `" ] || mount --bind "$2` + bootIDExt + `" /proc/sys/kernel/random/boot_id
 # With systemd-resolved, /etc/resolv.conf is a link into /run, and names a server on this machine's loopback device.
 servers=$(cat /run/systemd/resolve/resolv.conf 2>/dev/null || cat /etc/resolv.conf || true)
 file=$(readlink -f /etc/resolv.conf || true)
@@ -328,7 +343,10 @@ func (c *Cluster) startMachines(ctx context.Context) error {
 			if err := m.boot(ctx); err != nil {
 				return err
 			}
-			return c.Start(ctx, m.Nomad())
+			if err := c.Start(ctx, m.Nomad()); err != nil {
+				return err
+			}
+			return m.syncDisk()
 		})
 	}
 	return g.Wait()
@@ -338,7 +356,7 @@ func (c *Cluster) startMachines(ctx context.Context) error {
 func (c *Cluster) removeMachines(ctx context.Context) error {
 	var errs []error
 	for _, m := range c.Machines() {
-		if err := m.Kill(ctx); err != nil {
+		if err := m.halt(ctx); err != nil {
 			errs = append(errs, err)
 			continue
 		}
@@ -348,7 +366,7 @@ func (c *Cluster) removeMachines(ctx context.Context) error {
 		for _, dir := range slices.Concat(v1, v2) {
 			removeCgroup(dir)
 		}
-		errs = append(errs, RemoveAll(m.dir()))
+		errs = append(errs, m.removeDisk())
 		c.printf("  removed %s", m.Name)
 	}
 	return errors.Join(errs...)

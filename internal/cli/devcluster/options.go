@@ -60,6 +60,8 @@ type Options struct {
 
 	// Clients is the number of separate Nomad clients; see [Machine]. With 0, the only client is this machine.
 	Clients int `json:"clients,omitempty"`
+	// ClientDisks gives each of the Clients its own file system, on which [Machine.Kill] loses unsynced writes.
+	ClientDisks bool `json:"clientDisks,omitempty"`
 	// Servers is the number of Nomad servers, at most 5. More than one requires Clients. See [Cluster.Servers].
 	Servers int `json:"servers,omitempty"`
 
