@@ -212,17 +212,28 @@ func read(path string, into any) error {
 
 // Write replaces the record of a container.
 func (d Dir) Write(name string, r Run) error {
-	_ = writeCopy(r.Allocation, name+recordExt, r) // a full disk must not stop containers
-	return write(d.path(name)+recordExt, r)
+	err := write(d.path(name)+recordExt, r) // first, so that the agent need not wait for the disk
+	if !r.Started.IsZero() {                // [Dir.Restore] ignores other copies
+		_ = writeSyncedCopy(r.Allocation, name+recordExt, r) // a full disk must not stop containers
+	}
+	return err
+}
+
+// newExt is added to the name of a file until it is complete.
+const newExt = ".new"
+
+func writeNew(path string, from any) error {
+	data, err := json.Marshal(from)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(path+newExt, data, 0o600)
 }
 
 func write(path string, from any) error {
-	data, err := json.Marshal(from)
+	err := writeNew(path, from)
 	if err == nil {
-		err = os.WriteFile(path+".new", data, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(path+".new", path)
+		err = os.Rename(path+newExt, path)
 	}
 	if err != nil {
 		return fmt.Errorf("write the record of a container: %w", err)

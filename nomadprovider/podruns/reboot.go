@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
 )
 
 // A reboot empties [System]. So each record and its exit codes have a copy in the directory of the Nomad allocation,
@@ -27,6 +29,22 @@ func writeCopy(allocation, file string, from any) error {
 	return nil
 }
 
+// writeSyncedCopy is [writeCopy] for a file that must outlast a power cut.
+func writeSyncedCopy(allocation, file string, from any) error {
+	if allocation == "" {
+		return nil
+	}
+	path := copyPath(allocation, file)
+	err := writeNew(path, from)
+	if err == nil {
+		err = fsync.Path(path + newExt)
+	}
+	if err == nil {
+		err = os.Rename(path+newExt, path)
+	}
+	return errors.Join(err, fsync.Path(allocation))
+}
+
 // Restore brings back a record that a reboot has deleted. It does nothing if the record exists, or has no copy. A
 // container that was running was interrupted, and has an unknown exit code.
 func (d Dir) Restore(allocation, name string) error {
@@ -38,7 +56,7 @@ func (d Dir) Restore(allocation, name string) error {
 	}
 	var run Run
 	if read(copyPath(allocation, name)+recordExt, &run) != nil || run.Started.IsZero() {
-		return nil // a power failure can damage a copy; the container then counts as new
+		return nil // earlier releases did not sync the copy; the container then counts as new
 	}
 	run.Allocation = allocation
 	if run.Running() {

@@ -103,13 +103,13 @@ func makeDisk(e agentapi.Entry) error {
 	if err != nil {
 		return err
 	}
-	return atomicFile(e.Disk, data, int64(len(data)))
+	return writeDurable(e.Disk, data)
 }
 
 // tempPattern is the name pattern of temporary files; see [os.CreateTemp].
 const tempPattern = "..*"
 
-// atomicFile writes a file atomically. It pads the file with zeroes to the given size.
+// atomicFile writes a file in memory atomically. It pads the file with zeroes to the given size.
 func atomicFile(path string, data []byte, size int64) error {
 	f, err := os.CreateTemp(filepath.Dir(path), tempPattern)
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
 )
 
 // Check returns an error if a file is not a valid disk image.
@@ -204,7 +205,11 @@ func (c *Cache) rename(f *os.File, name string) (string, error) {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
-	return name, os.Rename(f.Name(), filepath.Join(c.dir, images, name))
+	if err := os.Rename(f.Name(), filepath.Join(c.dir, images, name)); err != nil {
+		return "", err
+	}
+	// A VM's disk fits only this image, and the source may have another one after a power cut.
+	return name, fsync.Path(filepath.Join(c.dir, images))
 }
 
 type writerFunc func([]byte) (int, error)

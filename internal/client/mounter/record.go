@@ -10,6 +10,7 @@ import (
 
 	"github.com/moby/sys/atomicwriter"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 )
 
@@ -36,6 +37,9 @@ func (t *mount) hold(v *podmount.Volume) error {
 			return err
 		}
 		if err := atomicwriter.WriteFile(t.target+recordExt, data, 0o600); err != nil {
+			return err
+		}
+		if err := fsync.Path(filepath.Dir(t.target)); err != nil {
 			return err
 		}
 		t.record = r
