@@ -15,6 +15,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskusage"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/logfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -54,7 +55,7 @@ func (m *diskMeter) measurePod(ctx context.Context, containers map[string]podrun
 		tasks[run.Allocation] = append(tasks[run.Allocation], task)
 		before := m.total
 		m.tree(ctx, filepath.Join(run.Allocation, task))
-		m.tree(ctx, logDir(run))
+		m.tree(ctx, logDir(run), dockersLogFiles(run)...)
 		if run.Running() {
 			m.container(ctx, run.ID)
 		}
@@ -78,6 +79,15 @@ func isVM(name string, run podruns.Run) bool {
 }
 
 func logDir(run podruns.Run) string { return filepath.Join(string(podlogs.System), run.Log) }
+
+// dockersLogFiles returns the entries of [logDir] that count as files of the running container.
+func dockersLogFiles(run podruns.Run) []string {
+	path, container, _ := podlogs.System.Find(run.Log, false) // after an error, there is no container
+	if container == "" || !run.Running() {
+		return nil
+	}
+	return []string{filepath.Base(logfiles.Log(path).Kept()), filepath.Base(logfiles.Log(path).Older())}
+}
 
 // vm measures the disks and logs of a VM. Its root disk is as large as its limit, and the guest may fill it. So 1 % and
 // 4 MiB are free, for the tables of qcow2 and our own files. Whole MiB keep an idle VM from causing reports.

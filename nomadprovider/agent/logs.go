@@ -8,21 +8,18 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
-	"os"
-	"path/filepath"
 	"sync"
 	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/client"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
-	internalapi "k8s.io/cri-api/pkg/apis"
-	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
-	"k8s.io/cri-client/pkg/logs"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/logfiles"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/logread"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -38,7 +35,7 @@ func (a *Agent) serveLog(w http.ResponseWriter, r *http.Request) {
 	}
 	path, container, err := a.Logs.Find(want.Name, want.Previous)
 	if m := a.vmByLog(want.Name); m != nil && !want.Previous {
-		container = want.Name // logRuntime.ContainerStatus finds a VM by the name of its log
+		container = want.Name // openLog finds a VM by the name of its log
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -54,81 +51,47 @@ func (a *Agent) serveLog(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer release()
+	log, err := a.openLog(path, container, want.Options)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		http.Error(w, "the log of this container is lost: Docker has removed its file", http.StatusNotFound)
+		return
+	case err != nil:
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	defer log.Close()
 	out := newBufferedResponse(w)
 	if err := out.flush(); err != nil { // sends the header at once, even if a followed log is empty
 		return
 	}
-	err = a.read(r.Context(), path, container, &want.Options, out)
-	if err = errors.Join(err, out.end()); err != nil && r.Context().Err() == nil {
-		a.Log.Warn("reading log failed", "log", path, "error", err)
+	if err := errors.Join(log.Copy(r.Context(), out), out.end()); err != nil {
+		if r.Context().Err() == nil {
+			a.Log.Warn("reading log failed", "log", path, "error", err)
+		}
 		panic(http.ErrAbortHandler) // so that the client can detect that the log is incomplete
 	}
 }
 
-// read copies the log file at the given path to the writer. If o.Follow is set, read continues until the container has
-// exited.
-func (a *Agent) read(ctx context.Context, path, container string, o *corev1.PodLogOptions, out io.Writer) error {
-	stdout, stderr := out, out
-	if o.Stream != nil {
-		switch *o.Stream {
-		case corev1.LogStreamStdout:
-			stderr = nil
-		case corev1.LogStreamStderr:
-			stdout = nil
-		}
-	}
+// openLog opens the log at a path. container is a Docker container ID or the name of a VM's log. If it is empty, the
+// log has ended.
+func (a *Agent) openLog(path, container string, o corev1.PodLogOptions) (*logread.Reader, error) {
 	o.Follow = o.Follow && container != ""
-	engine, err := filepath.EvalSymlinks(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		// The container exited during EvalSymlinks: we read the symbolic link, and then Docker deleted its target. By
-		// now, the runtime has replaced the symbolic link with a hard link to the log, so try again.
-		o.Follow = false
-		engine, err = filepath.EvalSymlinks(path)
-	}
-	if err != nil {
-		return err
-	}
-	options := &logs.LogOptions{
-		TailLines: o.TailLines, LimitBytes: o.LimitBytes, Follow: o.Follow, Timestamp: o.Timestamps,
-	}
-	switch {
-	case o.SinceSeconds != nil:
-		options.Since = time.Now().Add(-time.Duration(*o.SinceSeconds) * time.Second)
-	case o.SinceTime != nil:
-		options.Since = o.SinceTime.Time
-	}
-	err = logs.ReadLogs(ctx, engine, container, options, logRuntime{agent: a}, stdout, stderr)
-	if _, statErr := os.Stat(filepath.Dir(engine)); o.Follow && errors.Is(statErr, fs.ErrNotExist) {
-		return nil // Docker has deleted the log's directory; ReadLogs has read the whole log but cannot watch it
-	}
-	return err
-}
-
-// logRuntime implements the part of the CRI that [logs.ReadLogs] needs to follow a log.
-type logRuntime struct {
-	internalapi.RuntimeService
-	agent *Agent
-}
-
-// ContainerStatus implements [internalapi.RuntimeService]. id is a Docker container ID or the name of a VM's log.
-// [logs.ReadLogs] stops following a log when this method reports an exit. That loses no lines, because Docker reports
-// an exit only after it has written the complete log.
-func (c logRuntime) ContainerStatus(
-	ctx context.Context, id string, _ bool,
-) (*runtimeapi.ContainerStatusResponse, error) {
-	var running bool
-	if m := c.agent.vmByLog(id); m != nil {
-		running = m.Running()
-	} else if found, err := c.agent.Docker.ContainerInspect(ctx, id, client.ContainerInspectOptions{}); err == nil {
-		running = found.Container.State != nil && found.Container.State.Running
-	} else if !errdefs.IsNotFound(err) {
-		return nil, status.Error(codes.Unavailable, err.Error())
-	}
-	state := runtimeapi.ContainerState_CONTAINER_EXITED
-	if running {
-		state = runtimeapi.ContainerState_CONTAINER_RUNNING
-	}
-	return &runtimeapi.ContainerStatusResponse{Status: &runtimeapi.ContainerStatus{Id: id, State: state}}, nil
+	return logread.Open(logfiles.Log(path), o, func(ctx context.Context) bool {
+		if m := a.vmByLog(container); m != nil {
+			if m.Running() {
+				return true
+			}
+			timeutil.Sleep(ctx, assume.OutputDelay)
+			return false
+		}
+		// Docker reports an exit only after it has written the complete log. Containers can run while it is down.
+		found, err := a.Docker.ContainerInspect(ctx, container, client.ContainerInspectOptions{})
+		if err != nil {
+			return !errdefs.IsNotFound(err)
+		}
+		return found.Container.State != nil && found.Container.State.Running
+	})
 }
 
 // bufferedResponse buffers an HTTP response. It sends the data at most flushDelay after a write.

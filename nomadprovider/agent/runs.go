@@ -18,6 +18,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagevolume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/logfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/registrylogin"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -44,6 +45,8 @@ type runs struct {
 	Lifecycle *lifecycle.Manager
 
 	ctx context.Context // ends with the agent
+	// logs is nil before [runs.begin].
+	logs *logfiles.Keeper
 	// codesMu is held while the exit codes of a container change.
 	codesMu sync.Mutex
 	// readMu is held while a record file is read and applied, so that an older record never replaces a newer one.
@@ -107,6 +110,9 @@ func (r *runs) begin(ctx context.Context, o lifecycle.Options) (follow func() er
 	}
 	if err != nil {
 		return nil, fmt.Errorf("watch container records: %w", err)
+	}
+	if err := r.keepLogs(ctx); err != nil {
+		return nil, err
 	}
 	if err := r.Dir.RestoreAll(r.Allocations); err != nil {
 		r.Log.Warn("restoring container records failed", "error", err)
@@ -202,6 +208,7 @@ func (r *runs) read(ctx context.Context, name string) {
 	})
 	if newRun {
 		go r.readImage(ctx, name, run.ID, run.DockerImage)
+		go r.preserve(name, run)
 		r.scheduleStop(podruns.Allocation(name))
 	}
 	r.followInputs(name, run)

@@ -336,7 +336,12 @@ func (a *Agent) followVM(ctx context.Context, m *podVM, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	return a.read(ctx, path, m.log, &corev1.PodLogOptions{Follow: true, TailLines: new(int64(0))}, out)
+	log, err := a.openLog(path, m.log, corev1.PodLogOptions{Follow: true, TailLines: new(int64(0))})
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	return log.Copy(ctx, out)
 }
 
 var errNoVM = errors.New("VM not found on this Nomad client")

@@ -25,7 +25,7 @@ func TestOtherTaskIsNoVM(t *testing.T) {
 	for _, task := range []string{"alloc", "task"} {
 		config := filepath.Join(a.Allocations, "other", task, vmConfigFile)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(config), 0o755), os.WriteFile(config, []byte(`{"host":true}`), 0o600),
-			os.WriteFile(filepath.Join(config, "../log"), []byte("{}"), 0o600)); err != nil {
+			os.WriteFile(filepath.Join(config, "../log"), []byte(`{"log":"/0.log"}`), 0o600)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apiserver/pkg/util/flushwriter"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/lognotice"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -111,16 +112,41 @@ func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o co
 	defer log.Close()
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.WriteHeader(http.StatusOK)
-	out := flushwriter.Wrap(w)
+	out := &lineWriter{Writer: flushwriter.Wrap(w)}
 	_, err = out.Write(nil) // kubectl logs -f waits for the response headers
 	if err == nil {
 		_, err = io.Copy(out, log)
 	}
-	if err != nil && r.Context().Err() == nil {
+	if err == nil {
+		return
+	}
+	if r.Context().Err() == nil {
 		s.o.Log.Warn("sending a log failed", "namespace", t.pod.Namespace, "pod", t.pod.Name, "container", t.container,
 			"error", err)
-		panic(http.ErrAbortHandler) // so that the client notices that the log is incomplete
 	}
+	// The API server hides the abort from kubectl, so the text must show it.
+	notice := string(lognotice.Aborted) + "\n"
+	if o.Timestamps {
+		notice = time.Now().UTC().Format(lognotice.TimeLayout) + notice
+	}
+	if out.inLine {
+		notice = "\n" + notice
+	}
+	_, _ = io.WriteString(out, notice) // fails if the reader has gone
+	panic(http.ErrAbortHandler)
+}
+
+// lineWriter notes whether its text ends within a line.
+type lineWriter struct {
+	io.Writer
+	inLine bool
+}
+
+func (w *lineWriter) Write(p []byte) (int, error) {
+	if len(p) > 0 {
+		w.inLine = p[len(p)-1] != '\n'
+	}
+	return w.Writer.Write(p)
 }
 
 // logsAvailable returns an error if the container has no logs. The error messages are the same as the kubelet's

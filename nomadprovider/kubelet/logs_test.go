@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/lognotice"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 )
@@ -64,8 +65,9 @@ func TestDockerLog(t *testing.T) {
 		}
 	}
 	l.log = io.MultiReader(strings.NewReader("hel"), iotest.ErrReader(errors.New("cut")))
-	if body, err := io.ReadAll(request(t, t.Context(), "good", u).Body); err == nil {
-		t.Errorf("%q looks complete", body)
+	if body, err := io.ReadAll(request(t, t.Context(), "good", u).Body); err == nil ||
+		string(body) != "hel\n"+string(lognotice.Aborted)+"\n" {
+		t.Errorf("%q looks complete (error: %v)", body, err)
 	}
 	l.log = strings.NewReader("")
 	l.err = &agents.Error{Status: http.StatusServiceUnavailable, Message: "the agent is unreachable"}

@@ -5,7 +5,8 @@
 // logs.
 //
 // While a container runs, RUN.log is a symbolic link to Docker's log file. Docker deletes that file together with the
-// container. To keep the log, [End] first replaces the symbolic link with a hard link.
+// container. To keep the log, [End] first replaces the symbolic link with a hard link. Package logfiles describes
+// the other files of a run.
 //
 // Hard links cannot cross file systems. So the directory for container logs is really in Docker's data-root, and
 // /var/log/pods/NAMESPACE_NAME_UID is a symbolic link to that directory.
@@ -24,6 +25,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/logfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 )
 
@@ -95,16 +98,15 @@ func (d Dir) Begin(name string, from Source) (path string, err error) {
 		next = old[len(old)-1] + 1
 	}
 	for _, run := range old[:max(0, len(old)+1-maxRuns)] {
-		if err := os.Remove(file(dir, run)); err != nil {
+		if err := logfiles.Log(file(dir, run)).Remove(); err != nil {
 			return "", err
 		}
-		_ = os.Remove(file(dir, run) + ".1") // exists if the log was rotated
 	}
 	path = file(dir, next)
 	if from.ID == "" {
 		return path, os.WriteFile(path, nil, 0o640)
 	}
-	return path, os.Symlink(filepath.Join(from.DataRoot, "containers", from.ID, from.ID+engineSuffix), path)
+	return path, logfiles.Log(path).Attach(filepath.Join(from.DataRoot, "containers", from.ID, from.ID+engineSuffix))
 }
 
 // engineSuffix is the suffix of Docker's log files, which are named CONTAINER_ID-json.log.
@@ -112,20 +114,13 @@ const engineSuffix = assume.LogSuffix
 
 // End preserves the log of an exited container. It replaces the symbolic link at path with a hard link to Docker's log
 // file. The log then stays when Docker deletes its own file.
-func End(path string) error {
-	engine, err := os.Readlink(path)
-	if err != nil {
-		return err
-	}
-	if err := os.Link(engine, path+".new"); err != nil {
-		return err
-	}
-	return os.Rename(path+".new", path)
-}
+func End(path string) error { return logfiles.Log(path).Detach() }
 
 // Start records that a container has started; see [Dir.Started]. It takes the path of the container's log file.
+// The record and the names of the log outlast a power cut.
 func Start(path string) error {
-	return os.WriteFile(filepath.Join(filepath.Dir(path), started), nil, 0o600)
+	dir := filepath.Dir(path)
+	return errors.Join(os.WriteFile(filepath.Join(dir, started), nil, 0o600), fsync.Path(dir))
 }
 
 // Number returns N for a log path that ends in N.log. N is the container's restart count, unless a start has failed.

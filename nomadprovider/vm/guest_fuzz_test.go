@@ -97,7 +97,7 @@ func FuzzConsole(f *testing.F) {
 	file, entry := filepath.Join(f.TempDir(), "log"), regexp.MustCompile(`^\S+ stdout (?:F (.*\n)|P (.*)\n)$`)
 	f.Fuzz(func(t *testing.T, output string) {
 		defer os.Remove(file)
-		if err := appendLog(file, []byte(output)); err != nil {
+		if _, err := appendLog(file, []byte(output)); err != nil {
 			t.Fatal(err)
 		}
 		log, err := os.ReadFile(file)

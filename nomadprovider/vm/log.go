@@ -9,9 +9,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/logfiles"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/lognotice"
 )
 
 // consoleLog copies the output of a VM's console to the container log. Each start of the VM has its own log. qemu
@@ -31,25 +36,44 @@ type position struct {
 	Offset int64  `json:"offset"` // in that file
 }
 
-// resume loads the saved position in the console output, so that a restarted agent continues there. If no position was
-// saved, resume creates the first log file.
+// resume loads the saved position in the console output, so that a restarted agent continues there. If the position or
+// its log is missing or damaged, resume creates a new log.
 func (l *consoleLog) resume() error {
 	data, err := os.ReadFile(l.state)
-	if errors.Is(err, fs.ErrNotExist) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if json.Unmarshal(data, &l.at) != nil {
+		l.at = position{}
+	}
+	l.rewind()
+	if l.at.Log == "" || !exists(filepath.Dir(l.at.Log)) {
 		return l.next()
 	}
-	if err == nil {
-		err = json.Unmarshal(data, &l.at)
+	return nil
+}
+
+// rewind moves the position back to the end of Nomad's files, if a power cut has shortened them.
+func (l *consoleLog) rewind() {
+	last, size := 0, int64(0)
+	if files := l.files(); len(files) > 0 {
+		last = slices.Max(files)
 	}
-	return err
+	if info, err := os.Stat(l.source + strconv.Itoa(last)); err == nil {
+		size = info.Size()
+	}
+	if l.at.File > last || l.at.File == last && l.at.Offset > size {
+		l.at.File, l.at.Offset = last, size
+	}
 }
 
 // next creates the log file for the next start of the VM, and switches to it.
-func (l *consoleLog) next() (err error) {
-	if l.at.Log, err = l.begin(); err != nil {
+func (l *consoleLog) next() error {
+	log, err := l.begin()
+	if err != nil {
 		return err
 	}
-	l.at.Runs = false
+	l.at.Log, l.at.Runs = log, false
 	return l.save()
 }
 
@@ -57,112 +81,143 @@ func (l *consoleLog) next() (err error) {
 // and creates a new log.
 func (l *consoleLog) start() (err error) {
 	if l.at.Runs {
-		err = errors.Join(l.copy(), l.next())
+		err = errors.Join(l.end(), l.next())
 	}
 	l.at.Runs = true
-	return errors.Join(err, l.save())
+	return errors.Join(err, logfiles.Log(l.at.Log).MarkOpen(), l.save(),
+		fsync.Path(filepath.Dir(l.at.Log)), fsync.Path(l.state), fsync.Path(filepath.Dir(l.state)))
 }
 
+// end completes the log of a VM that has ended.
+func (l *consoleLog) end() error {
+	if err := l.copy(); err != nil {
+		return err
+	}
+	return logfiles.Log(l.at.Log).Complete()
+}
+
+// save overwrites the position with one of the same length. That works on a full disk, and after a power cut, the file
+// has an earlier position. A new file could be empty.
 func (l *consoleLog) save() error {
 	data, err := json.Marshal(l.at)
 	if err != nil {
 		return err
 	}
-	return atomicFile(l.state, data, int64(len(data)))
+	f, err := os.OpenFile(l.state, os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(f, "%-1024s", data)
+	return errors.Join(err, f.Close())
 }
 
-// copy appends new console output from Nomad's files to the container log, and saves the position.
-func (l *consoleLog) copy() error {
+// copy appends new console output from Nomad's files to the container log, and saves the position. After an error, the
+// next call continues where this one has stopped.
+func (l *consoleLog) copy() (err error) {
+	defer func(before position) {
+		if l.at != before {
+			err = errors.Join(err, l.save())
+		}
+	}(l.at)
 	for {
 		// Look for a newer file first, then copy. In the opposite order, we would lose any output that Nomad appends to
 		// the current file between the two steps.
 		later := l.nextFile()
-		n, err := l.copyFile()
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // Nomad deletes old files
+		found, err := l.copyFile()
+		if err != nil || later < 0 {
 			return err
 		}
-		l.at.Offset += n
-		if later >= 0 {
-			l.at.File, l.at.Offset = later, 0
-		}
-		if n > 0 || later >= 0 {
-			if err := l.save(); err != nil {
+		if !found || later > l.at.File+1 { // Nomad deletes old files
+			if _, err := appendLog(l.at.Log, []byte("\n"+lognotice.Console+"\n")); err != nil {
 				return err
 			}
 		}
-		if later < 0 {
-			return nil
-		}
+		l.at.File, l.at.Offset = later, 0
 	}
 }
 
-// nextFile looks for Nomad's next log file. It returns the number at the end of the file's name, or -1 if there is no
-// newer file.
-func (l *consoleLog) nextFile() int {
+// files returns the numbers at the end of the names of Nomad's files.
+func (l *consoleLog) files() (numbers []int) {
 	files, _ := filepath.Glob(l.source + "*") // task names contain no glob characters
-	next := -1
 	for _, f := range files {
-		n, err := strconv.Atoi(strings.TrimPrefix(f, l.source))
-		if err == nil && n > l.at.File && (next < 0 || n < next) {
-			next = n
+		if n, err := strconv.Atoi(strings.TrimPrefix(f, l.source)); err == nil {
+			numbers = append(numbers, n)
 		}
 	}
-	return next
+	return numbers
+}
+
+// nextFile returns the number of Nomad's next file, or -1 if there is no newer file.
+func (l *consoleLog) nextFile() int {
+	later := slices.DeleteFunc(l.files(), func(n int) bool { return n <= l.at.File })
+	if len(later) == 0 {
+		return -1
+	}
+	return slices.Min(later)
 }
 
 // maxLog is the size in bytes at which a log is rotated (the kubelet's containerLogMaxSize).
 const maxLog = 10 << 20
 
-// copyFile appends new console output from Nomad's current log file to the pod's log. It returns the number of copied
-// bytes.
-func (l *consoleLog) copyFile() (n int64, err error) {
+// copyFile appends new console output from Nomad's current log file to the pod's log, and advances the position.
+func (l *consoleLog) copyFile() (found bool, err error) {
 	from, err := os.Open(l.source + strconv.Itoa(l.at.File))
-	if err != nil {
-		return 0, err
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	} else if err != nil {
+		return false, err
 	}
 	defer from.Close()
-	if _, err := from.Seek(l.at.Offset, io.SeekStart); err != nil {
-		return 0, err
-	}
 	buf := make([]byte, 32<<10)
 	for {
-		m, err := from.Read(buf)
+		n, err := from.ReadAt(buf, l.at.Offset)
 		if errors.Is(err, io.EOF) {
-			return n, nil
+			err = nil
 		}
-		if err == nil {
-			err = appendLog(l.at.Log, buf[:m])
+		if err != nil || n == 0 {
+			return true, err
 		}
-		if err != nil {
-			return n, err
+		n, err = appendLog(l.at.Log, buf[:n])
+		if l.at.Offset += int64(n); err != nil {
+			return true, err
 		}
-		n += int64(m)
 	}
 }
 
 // appendLog adds output to a log in the CRI format: time, stream, tag and text. The tag is F for a complete line and P
-// for a part of a line.
-func appendLog(path string, output []byte) error {
+// for a part of a line. It returns how much of the output is in the log, and leaves no torn record.
+func appendLog(path string, output []byte) (copied int, err error) {
 	if info, err := os.Stat(path); err == nil && info.Size() > maxLog {
-		if err := os.Rename(path, path+".1"); err != nil {
-			return err
+		if err := logfiles.Log(path).Rotate(); err != nil {
+			return 0, err
 		}
 	}
 	var out bytes.Buffer
 	now := time.Now().UTC().Format(time.RFC3339Nano)
-	for len(output) > 0 {
-		line, rest, complete := bytes.Cut(output, []byte("\n"))
+	for line := range bytes.Lines(output) {
+		text, complete := bytes.CutSuffix(line, []byte("\n"))
 		tag := "P"
 		if complete {
 			tag = "F"
 		}
-		fmt.Fprintf(&out, "%s stdout %s %s\n", now, tag, line)
-		output = rest
+		fmt.Fprintf(&out, "%s stdout %s %s\n", now, tag, text)
 	}
 	f, err := os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o640)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	_, err = f.Write(out.Bytes())
-	return errors.Join(err, f.Close())
+	defer func() { err = errors.Join(err, f.Close()) }()
+	size, err := f.Seek(0, io.SeekEnd)
+	if err != nil {
+		return 0, err
+	}
+	n, err := f.Write(out.Bytes())
+	if err == nil {
+		return len(output), nil
+	}
+	whole := out.Bytes()[:bytes.LastIndexByte(out.Bytes()[:n], '\n')+1]
+	for range bytes.Lines(whole) { // each has a complete line, because only the last record can have a part
+		copied += bytes.IndexByte(output[copied:], '\n') + 1
+	}
+	return copied, errors.Join(err, f.Truncate(size+int64(len(whole))))
 }

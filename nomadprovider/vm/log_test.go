@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/lognotice"
 )
 
 // taskDir creates the directory of a VM's task, like Nomad.
@@ -86,7 +88,7 @@ func TestConsoleLog(t *testing.T) {
 	must(os.Remove(source + "1"))
 	write(4, "later\n")
 	must(l.copy())
-	want(2, "F first\nF later\n")
+	want(2, "F first\nF \nF "+string(lognotice.Console)+"\nF later\n")
 
 	write(4, strings.Repeat("x", maxLog)+"\n")
 	must(l.copy())

@@ -99,6 +99,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 		if err := errors.Join(ended, v.record.Dir.Write(v.record.Name, run)); err != nil {
 			return err
 		}
+		_ = os.Remove(v.path(interruptedFile)) // an empty one would apply to all later exits
 		var spec podspec.Container
 		if run.Rebooted && json.Unmarshal(run.Lifecycle, &spec) == nil && !spec.Restarts {
 			return nil // after a reboot, Nomad starts qemu whatever its restart policy is
@@ -115,6 +116,10 @@ func (v *VM) run(ctx context.Context, id string) error {
 	}
 	defer func() {
 		if ctx.Err() == nil && !v.Running() {
+			select {
+			case v.ended <- struct{}{}:
+			default:
+			}
 			v.stopTPM()
 			if _, err := v.findQemu(); errors.Is(err, qemuproc.ErrNotFound) || v.socketID() != id {
 				v.removeCgroup(ctx)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -33,6 +34,8 @@ type VM struct {
 	archive string // the path of the disk with the files for the guest
 	log     hclog.Logger
 	changed chan struct{}
+	// ended gets a value when a qemu process has ended.
+	ended   chan struct{}
 	command commandState
 	limits  limitState
 
@@ -59,6 +62,7 @@ func New(dir, memory string, record Record, beginLog func() (string, error), log
 		},
 		record: record, dir: dir, archive: filepath.Join(memory, filepath.Base(vmspec.PodDisk)), log: log,
 		changed: make(chan struct{}, 1), command: commandState{stopChanged: make(chan struct{}, 1)},
+		ended: make(chan struct{}, 1),
 	}
 	return v, v.console.resume()
 }
@@ -190,6 +194,9 @@ func (v *VM) exec(ctx context.Context, argv []string, in []byte, out, errOut io.
 	return guestCommand(ctx, v.path(vmspec.GuestAgent), argv, env, in, out, errOut)
 }
 
+// consoleRetry is the pause after a failed copy of the console.
+const consoleRetry = 5 * time.Second
+
 // watch copies the console to the VM's log, and forwards Nomad's shutdown requests to qemu.
 //
 // Nomad writes a shutdown request to qemu's socket vmspec.DriverMonitor and disconnects immediately. Because of the
@@ -212,7 +219,8 @@ func (v *VM) watch(ctx context.Context) error {
 		}
 	}()
 	var own fs.FileInfo // identifies the socket that watch has created
-	for {
+	var flushed <-chan time.Time
+	for ended := false; ; {
 		// qemu creates this socket each time it starts. Wait for that before replacing the socket, or qemu would
 		// overwrite ours.
 		if file, err := os.Lstat(path); err == nil && (own == nil || !os.SameFile(file, own)) {
@@ -230,12 +238,25 @@ func (v *VM) watch(ctx context.Context) error {
 			}
 			go v.serveButton(ctx, button)
 		}
-		if err := v.console.copy(); err != nil {
-			v.log.Warn("copying VM console to log failed", "error", err)
+		step := v.console.copy
+		if ended = ended && !v.Running(); ended {
+			step = v.console.end
+		}
+		var retry <-chan time.Time // no event says that a full disk has room again
+		if err := step(); err != nil {
+			v.log.Warn("copying VM console to log failed, retrying", "error", err)
+			retry = time.After(consoleRetry)
+		} else {
+			ended = false
 		}
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-retry:
+		case <-v.ended:
+			flushed = time.After(assume.OutputDelay)
+		case <-flushed:
+			ended = true
 		case err := <-watcher.Errors: // events were lost, but the loop checks the files anyway
 			v.log.Warn("watching the VM's files failed", "error", err)
 		case <-watcher.Events:

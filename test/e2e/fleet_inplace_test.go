@@ -121,10 +121,10 @@ func (f fleet) testPowerCut(t *testing.T, ns string) {
 		pod("finished", "echo finished >>/diary/log", onClient(m.Name), mountDiary, restart(corev1.RestartPolicyOnFailure)))
 	moved := f.run(t, ns, survivor(m))
 	await(t, f.kube, finished, time.Minute, "succeeded", phase(corev1.PodSucceeded))
-	never := f.run(t, ns, pod("never", "echo never >>/diary/log; sleep 1d", onClient(m.Name), mountDiary))
+	never := f.run(t, ns, pod("never", "echo never >>/diary/log;"+rotatesLog+"sleep 1d", onClient(m.Name), mountDiary))
 	broken := f.run(t, ns, pod("broken", obedient, onClient(m.Name), restart(corev1.RestartPolicyAlways)))
 	work := f.run(t, ns,
-		pod("work", untilLetGo+"true", onClient(m.Name), mountDiary, restart(corev1.RestartPolicyOnFailure)))
+		pod("work", lastWords+untilLetGo+"true", onClient(m.Name), mountDiary, restart(corev1.RestartPolicyOnFailure)))
 	var vm, once *corev1.Pod
 	if *longTests {
 		vm = f.run(t, ns, vmPod("vm", onClient(other.Name), restart(corev1.RestartPolicyAlways)))
@@ -132,7 +132,9 @@ func (f fleet) testPowerCut(t *testing.T, ns string) {
 	}
 	f.awaitRunningInNomad(t, ns)
 
-	must(t, m.Kill(t.Context()))
+	f.syncLastWords(t, m, never)
+	f.syncLastWords(t, m, work)
+	cutPower(t, m)
 	letGo(t, dir)
 	cni := filepath.Join(m.DataDir(), "var/lib/cni")
 	must(t, os.WriteFile(filepath.Join(cni, "networks/nomad", moved.Status.PodIP), []byte("other\r\neth0"), 0o600))
@@ -153,6 +155,7 @@ func (f fleet) testPowerCut(t *testing.T, ns string) {
 	if p := await(t, f.kube, broken, time.Minute, "failed", phase(corev1.PodFailed)); p.Status.Reason != "NetworkLost" {
 		t.Errorf("want the reason NetworkLost: %s", describe(p))
 	}
+	f.checkLogsOfPowerCut(t, finished, never, work)
 	if got := readDiary(t, dir); got != "finished never" {
 		t.Errorf("got the starts %q, want one of each pod", got)
 	}

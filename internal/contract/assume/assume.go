@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 )
 
 // ContainerName returns the Docker name of a task's container.
@@ -63,6 +64,9 @@ func ContainerConfig(dataRoot, id string) string {
 
 // LogSuffix follows the container's ID in the name of its log file, which is next to its [ContainerConfig].
 const LogSuffix = "-json.log"
+
+// OutputDelay is how long after the end of a task its last output can reach Nomad's files. Nomad buffers it.
+const OutputDelay = 300 * time.Millisecond
 
 // HookFailed is the type of a task event. Nomad's API has no constant for it.
 const HookFailed = "Task hook failed"
