@@ -51,6 +51,8 @@ job "nomad-kubelet-agent" {
         HOST_ADDRESS = "${attr.unique.network.ip-address}"
         # If a client sets this to "true", its pods can use each other's private images (docs/pods.md).
         SHARE_IMAGES = "${meta.nomad_kubelet_share_images}"
+        # With an old version, the agent protects pods from a restart of Nomad (docs/clients.md).
+        CLIENT_VERSION = "${attr.nomad.version}"
       }
 
       # From Nomad 1.7 on, this is also a limit. It includes the files of the pods' ConfigMap and

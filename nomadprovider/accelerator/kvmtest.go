@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/allocgc"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -123,6 +124,9 @@ func Supports(ctx context.Context, nomad *api.Client, cluster, namespace, client
 	return works, errors.Join(err, write(func(w *api.WriteOptions) error {
 		if _, _, err := nomad.Jobs().Deregister(id, true, w); err != nil {
 			return fmt.Errorf("remove job %s: %w", id, err)
+		}
+		if ctx.Err() == nil {
+			_ = allocgc.Stopped(w.Context(), nomad, namespace, id) // after an error, Nomad deletes the allocation later
 		}
 		return nil
 	}))

@@ -22,6 +22,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mounter"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/pidhold"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/registrylogin"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
@@ -57,6 +58,9 @@ type Agent struct {
 
 // shareImages is the variable in which the agent's job passes the client's meta.nomad_kubelet_share_images.
 const shareImages = "SHARE_IMAGES"
+
+// nomadVersion is the variable in which the agent's job passes the version of the Nomad client.
+const nomadVersion = "CLIENT_VERSION"
 
 // Run runs the agent until ctx ends. It must run in the Nomad task of the agent.
 func Run(ctx context.Context, version string, log hclog.Logger) error {
@@ -117,6 +121,9 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 		a.runs.Images.Tidy(ctx, func(err error) { log.Warn("updating the record of pulled images failed", "error", err) })
 		return nil
 	})
+	if pidhold.Needed(os.Getenv(nomadVersion)) {
+		g.Go(func() error { pidhold.Run(ctx, allocations, log); return nil })
+	}
 	g.Go(follow)
 	return g.Wait()
 }

@@ -45,7 +45,7 @@ func (d *Doctor) checkHost(ctx context.Context, r *report.Report, where string, 
 		r.Add(report.Check{Where: where, What: checkSystem, Result: report.Unknown, Found: err.Error(),
 			Remedy: "run on the client, to see its problems: nomad-kubelet client-setup (docs/install.md)"})
 	case len(problems) == 0:
-		r.OK(where, checkSystem, "kernel, inotify, SELinux, firewalld and Docker's settings")
+		r.OK(where, checkSystem, "kernel, inotify, process IDs, SELinux, firewalld and Docker's settings")
 	}
 	for _, c := range problems {
 		// An old kernel is already in the report, because Nomad knows its version.

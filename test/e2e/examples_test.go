@@ -110,8 +110,8 @@ func TestDoctor(t *testing.T) {
 	if err != nil || !strings.Contains(out, " 0 fail") {
 		t.Errorf("got error %v, want no failed checks\n%s", err, out)
 	}
-	// A machine with cgroup v2 may have too few inotify instances.
-	if !regexp.MustCompile(`ok +operating system|warn +inotify`).MatchString(out) {
+	// A machine with cgroup v2 may have too few inotify instances, and one without systemd too few process IDs.
+	if !regexp.MustCompile(`ok +operating system|warn +(inotify|process IDs)`).MatchString(out) {
 		t.Errorf("the agent has not checked the client:\n%s", out)
 	}
 	config, err := os.ReadFile(cluster.ConfigFile())

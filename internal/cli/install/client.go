@@ -172,7 +172,8 @@ func (c Client) Remove() (p Plan, err error) {
 		return nil, err
 	}
 	paths := []string{filepath.Join(c.NomadConfigDir, settingsFile), c.networkFile()}
-	for _, name := range []string{hostcheck.ModulesFile, hostcheck.SysctlFile, swtpmProfileFile} {
+	inEtc := []string{hostcheck.ModulesFile, hostcheck.SysctlFile, hostcheck.ProcessIDsFile, swtpmProfileFile}
+	for _, name := range inEtc {
 		paths = append(paths, filepath.Join(c.EtcDir, name))
 	}
 	for _, name := range clientPrograms {

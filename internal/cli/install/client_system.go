@@ -19,6 +19,10 @@ func (c Client) setUpSystem(p *Plan) {
 	p.createFile(sysctl, "net.bridge.bridge-nf-call-iptables = 1\n",
 		"The firewall then sees the packets on all bridges of this machine. To prevent that, empty both files.\n"+
 			"For the pod network, afterwards run: modprobe br_netfilter && sysctl -p "+sysctl)
+	pids := filepath.Join(c.EtcDir, hostcheck.ProcessIDsFile)
+	p.createFile(pids, hostcheck.ProcessIDs+"\n",
+		"At its start, an old Nomad kills the processes that have the IDs of its former plugins. This makes that rare.\n"+
+			"Afterwards, run: sysctl -p "+pids)
 	if _, err := os.Stat(filepath.Join(c.EtcDir, "apparmor.d/usr.bin.swtpm")); err == nil {
 		profile := filepath.Join(c.EtcDir, swtpmProfileFile)
 		p.writeFile(profile, []byte(swtpmprofile.Text), 0o644,

@@ -52,6 +52,7 @@ func TestClientSetupOfSystem(t *testing.T) {
 	}
 	wantInFile(t, modules, "br_netfilter\n")
 	wantInFile(t, c.EtcDir+"/sysctl.d/90-nomad-kubelet-bridge.conf", "net.bridge.bridge-nf-call-iptables = 1\n")
+	wantInFile(t, c.EtcDir+"/sysctl.d/90-nomad-kubelet-pids.conf", "kernel.pid_max = 4194304\n")
 
 	others := []string{c.EtcDir + "/apparmor.d/usr.bin.swtpm", c.EtcDir + "/sysctl.d/90-nomad-kubelet.conf"}
 	for _, path := range append(others, modules) {

@@ -18,7 +18,12 @@ const (
 	// inotifyInstances is enough for 250 pods with three containers. With cgroup v2, each container holds an instance,
 	// and so does each pod's sandbox.
 	inotifyInstances = 1024
+	// processIDs is the highest kernel.pid_max of 64-bit Linux, and the default of systemd.
+	processIDs = 1 << 22
 )
+
+// ProcessIDsFile, below /etc, has the setting ProcessIDs. With it, the kernel seldom uses the ID of a process again.
+const ProcessIDsFile, ProcessIDs = "sysctl.d/90-nomad-kubelet-pids.conf", "kernel.pid_max = 4194304"
 
 // Kernel returns a warning if a release of Linux, as uname -r prints it, is too old. It is only a warning, because
 // distributions add newer system calls to old kernels.
@@ -54,6 +59,12 @@ func Machine(root fs.FS, docker Docker) []report.Check {
 			Breaks: fmt.Sprintf("with about %d pods, the agent cannot restart, and VMs cannot start", n/2),
 			Remedy: fmt.Sprintf("echo fs.inotify.max_user_instances=%d > /etc/sysctl.d/90-nomad-kubelet.conf\n"+
 				"sysctl --system", inotifyInstances)})
+	}
+	if n, err := strconv.Atoi(read("proc/sys/kernel/pid_max")); err == nil && n < processIDs {
+		problems = append(problems, report.Check{Where: where, What: "process IDs", Result: report.Warn,
+			Found:  strconv.Itoa(n),
+			Breaks: "a restart of Nomad before 1.9.1 is more likely to kill a process of a pod (docs/clients.md)",
+			Remedy: "run nomad-kubelet client-setup --apply, and then: sysctl -p /etc/" + ProcessIDsFile})
 	}
 	if read("sys/fs/selinux/enforce") == "1" && (docker.SELinux || !docker.Effective) {
 		c := report.Check{Where: where, What: "SELinux", Result: report.Warn, Found: "enforcing",

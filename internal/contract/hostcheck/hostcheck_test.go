@@ -22,6 +22,8 @@ func TestMachine(t *testing.T) {
 		{files: files{kernel: "5.10.0-30-amd64", inotify: "128"}},
 		{files: files{kernel: "5.4.0-216-generic"}, want: "kernel: 5.4.0-216-generic"},
 		{files: files{inotify: "128", cgroups: "cpu pids"}, want: "inotify instances: 128"},
+		{files: files{"proc/sys/kernel/pid_max": "32768"}, want: "process IDs: 32768"},
+		{files: files{"proc/sys/kernel/pid_max": "4194304"}},
 		{files: files{selinux: "0"}, docker: Docker{SELinux: true}},
 		{files: files{selinux: "1"}, want: "SELinux: enforcing"},
 		{files: files{selinux: "1"}, docker: Docker{Effective: true}},
