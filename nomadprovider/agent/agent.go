@@ -24,6 +24,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mounter"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/pidhold"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/heldclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/registrylogin"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -203,6 +204,7 @@ func (a *Agent) handler() http.Handler {
 	mux.HandleFunc("PUT "+agentapi.ExitPath, a.runs.serveExit)
 	mux.HandleFunc("POST "+agentapi.StopPath, a.runs.serveStop)
 	mux.HandleFunc("PUT "+agentapi.DeadlinePath, a.runs.serveDeadline)
+	mux.HandleFunc("PUT "+heldclaims.Path, a.runs.serveReservation)
 	mux.HandleFunc("GET "+agentapi.ErrorsPath, a.serveErrors)
 	mux.HandleFunc("POST "+agentapi.KillPath, a.serveKill)
 	mux.HandleFunc(agentapi.ExecPath, a.asSession(a.serveExec)) // GET for a websocket, POST for SPDY
