@@ -37,6 +37,7 @@ func newRootCommand() *cobra.Command {
 		SilenceErrors: true,
 	}
 	root.AddCommand(newAgentCommand(), newControllerCommand(), newStatusCommand(), newFabricCommand(),
-		newRemoveCommand(), newDoctorCommand(), newWireGuardCommand(), newCopyCommand(), newFixedNodeCommand())
+		newRemoveCommand(), newDoctorCommand(), newWireGuardCommand(), newCopyCommand(), newFixedNodeCommand(),
+		newCredentialsCommand())
 	return root
 }

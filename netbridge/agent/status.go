@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/expiry"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
@@ -151,6 +152,9 @@ func (a *Agent) serve(ctx context.Context) error {
 	if a.Config.MetricsAddress == "none" {
 		return nil
 	}
+	c := a.Config
+	go expiry.Watch(ctx, a.metrics.registry, "netbridge_", 10*time.Minute,
+		expiry.OfNetbridge(c.Consul, c.Nomad.Nomad, a.Nomad != nil, c.Kubernetes.Kubeconfig))
 	metricsMux := http.NewServeMux()
 	metricsMux.Handle("GET /metrics", promhttp.HandlerFor(a.metrics.registry, promhttp.HandlerOpts{}))
 	if err := listen(ctx, "tcp", a.Config.MetricsAddress, metricsMux); err != nil {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/expiry"
 )
 
 // serveHTTP serves metrics and health checks until ctx ends.
@@ -16,6 +18,8 @@ func (c *Controller) serveHTTP(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("address: %w", err)
 	}
+	go expiry.Watch(ctx, c.metrics.registry, "netbridge_", time.Minute,
+		expiry.OfNetbridge(c.Config.Consul, c.Config.Nomad.Nomad, c.Nomad != nil, c.Config.Kubernetes.Kubeconfig))
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(c.metrics.registry, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })

@@ -36,7 +36,7 @@ type Clusters struct {
 
 	kubectl Kubectl
 	kube    kubernetes.Interface
-	// id is the cluster ID to use if the configuration sets none.
+	// id is the cluster ID without the site. It comes from Kubernetes, until useClusterID has seen the values file.
 	id string
 	// version is the version of the API server, such as v1.37.2-eks-1.
 	version string

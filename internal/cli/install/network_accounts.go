@@ -97,6 +97,10 @@ func (n *network) planCredentials(ctx context.Context, p *Plan, a account, rotat
 			}
 		}
 	}
+	defer func() {
+		n.warnOfCopies(store, "Consul", files["consul_cert"], files["consul_ca"])
+		n.warnOfCopies(store, "Nomad", files["nomad_cert"], files["nomad_ca"])
+	}()
 	if err != nil || found && !rotate {
 		return err
 	}

@@ -124,7 +124,9 @@ func (n *network) checkSettings(ctx context.Context, s fabric.Settings, nodes []
 	}
 	machines, err := n.readSite(ctx)
 	if err == nil {
-		n.Warnings, err = machines.check(s, nodes)
+		var warnings []string
+		warnings, err = machines.check(s, nodes)
+		n.Warnings = append(n.Warnings, warnings...)
 	}
 	return err
 }

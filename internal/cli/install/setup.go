@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/expiry"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/platform"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
@@ -60,6 +61,10 @@ func (c *Clusters) Setup(ctx context.Context, o SetupOptions) (p Plan, cfg *conf
 		return nil, nil, err
 	}
 	cfg = v.config
+	if err := c.selectClusterID(ctx, o.Values, cfg); err != nil {
+		return nil, nil, err
+	}
+	c.warnOfServer(ctx)
 	account := "system:serviceaccount:" + c.kubectl.Namespace + ":" + Name
 	if err := cluster.CheckSupport(ctx, c.kube, account, cfg.VirtualNodes[0].Name); err != nil {
 		return nil, nil, err
@@ -183,13 +188,19 @@ func (c *Clusters) planSecret(ctx context.Context, p *Plan, rotate bool) error {
 		case !rotate && err != nil:
 			return fmt.Errorf("check the token in Secret %s: %w: to replace it, add --rotate", secretName, err)
 		case !rotate:
+			c.warnOfCopies("Secret "+secretName, "Nomad", secret.Data[certKey], secret.Data[caKey])
+			c.warnOfExpiry("in Secret "+secretName, "Add --rotate for one that never expires.",
+				[]expiry.Credential{expiry.Token("Nomad token", old.CreateTime, old.ExpirationTime)})
 			return nil
 		case err == nil:
 			token.Policies = slices.Compact(slices.Sorted(slices.Values(append(old.Policies, c.aclName()))))
 			token.Roles = old.Roles
 			reason += "\nTwo minutes after this step has succeeded, run: nomad acl token delete " + old.AccessorID
+		default:
+			reason += "\nNomad refuses the old token. If you have added policies or roles to it, add them to the new one."
 		}
 	}
+	c.warnOfCopies("Secret "+secretName, "Nomad", data[certKey], data[caKey])
 	p.add("create a Nomad token, and write it to Secret "+c.kubectl.Namespace+"/"+secretName, reason, func() error {
 		created, _, err := c.Nomad.ACLTokens().Create(token, write(ctx, ""))
 		if err != nil {

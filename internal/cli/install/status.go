@@ -83,6 +83,7 @@ func (k Kubectl) Status(ctx context.Context) *report.Report {
 		r.Add(check(Name, "doctor", "", cmp.Or(err, invalid), logs))
 	}
 	r.Add(inPod.Checks...)
+	r.Add(k.networkCredentials(ctx)...)
 	return r
 }
 

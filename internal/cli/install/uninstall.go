@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/allocgc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
@@ -39,8 +40,9 @@ func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p 
 	if err := c.kubectl.useSite(ctx, cfg.Site); err != nil {
 		return nil, err
 	}
-	running, err := c.isRunning(ctx, cfg)
 	cluster := cmp.Or(cfg.Cluster, cfg.Site.Cluster(c.id))
+	running, err := c.isRunning(ctx, cfg)
+	err = cmp.Or(err, c.useClusterID(ctx, cfg))
 	err = cmp.Or(err, c.planWebhookRemoval(ctx, &p), c.planDrain(ctx, &p, cfg, running && !force),
 		c.planAccessRemoval(ctx, &p, c.aclName()),
 		c.planJobRemoval(ctx, &p, cluster, running || force), c.planNetworkRemoval(ctx, &p, cluster, values, force))
@@ -104,7 +106,8 @@ func (c *Clusters) isRunning(ctx context.Context, cfg *config.Config) (bool, err
 	same := func(a, b config.VirtualNode) bool {
 		return a.Namespace == b.Namespace && slices.Equal(a.NodeNames(), b.NodeNames())
 	}
-	if err == nil && (installed.Cluster != cfg.Cluster ||
+	derived := cfg.Site.Cluster(c.id)
+	if err == nil && (cmp.Or(installed.Cluster, derived) != cmp.Or(cfg.Cluster, derived) ||
 		!slices.EqualFunc(installed.VirtualNodes, cfg.VirtualNodes, same)) {
 		err = errors.New("the values file does not match the installation: use the output of helm get values -o yaml")
 	}
@@ -218,23 +221,7 @@ func (c *Clusters) purge(ctx context.Context, namespace, id string) error {
 	if _, _, err := c.Nomad.Jobs().Deregister(id, true, write(ctx, namespace)); err != nil {
 		return err
 	}
-	active := func(a *api.AllocationListStub) bool {
-		return a.ClientStatus == api.AllocClientStatusRunning || a.ClientStatus == api.AllocClientStatusPending
-	}
-	for q := query(ctx, namespace); ; {
-		allocs, meta, err := c.Nomad.Jobs().Allocations(id, true, q)
-		if err != nil {
-			return err
-		}
-		if q.WaitIndex = meta.LastIndex; slices.ContainsFunc(allocs, active) {
-			continue
-		}
-		for _, a := range allocs {
-			// Ignore errors, because Nomad deletes the files later anyway.
-			_, _ = c.Nomad.Raw().Query("/v1/client/allocation/"+a.ID+"/gc", &struct{}{}, query(ctx, namespace))
-		}
-		return nil
-	}
+	return allocgc.Stopped(ctx, c.Nomad, namespace, id)
 }
 
 // removeAgents deletes a system job, and then deletes metaKeys from the metadata of the clients that ran the job.

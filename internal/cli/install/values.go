@@ -113,7 +113,7 @@ func (c *Clusters) planValues(ctx context.Context, p *Plan, o SetupOptions, on *
 		return nil, err
 	}
 	needs := on.Values()
-	data, err := firstValues(nomad, needs, o.Site)
+	data, err := firstValues(nomad, needs, o.Site, c.id)
 	if err != nil {
 		return nil, err
 	}
@@ -149,7 +149,8 @@ func nomadFromEnvironment(address string) (config.Nomad, error) {
 }
 
 // firstValues returns a new values file. It ends with the virtual node, so that a user can append settings to that.
-func firstValues(nomad config.Nomad, needs platform.Values, name site.Name) ([]byte, error) {
+// id is the ID that Kubernetes gives. The file has the cluster ID that nomad-kubelet would derive from it.
+func firstValues(nomad config.Nomad, needs platform.Values, name site.Name, id string) ([]byte, error) {
 	chart := struct {
 		platform.ChartValues
 		AdminNomadAddress string `json:"adminNomadAddress,omitempty"`
@@ -158,6 +159,7 @@ func firstValues(nomad config.Nomad, needs platform.Values, name site.Name) ([]b
 		chart.AdminNomadAddress = admin
 	}
 	type settings struct {
+		Cluster      string              `json:"cluster"`
 		Kubelet      config.Kubelet      `json:"kubelet,omitzero"`
 		NodeLabels   map[string]string   `json:"nodeLabels,omitempty"`
 		Nomad        config.Nomad        `json:"nomad"`
@@ -168,8 +170,10 @@ func firstValues(nomad config.Nomad, needs platform.Values, name site.Name) ([]b
 	nodes := []map[string]string{
 		{"name": name.Object(config.DefaultVirtualNode), "nodePool": config.DefaultNodePool, "namespace": "kubernetes"},
 	}
-	last, lastErr := yaml.Marshal(map[string]settings{"config": {needs.Kubelet, needs.Labels, nomad, name, nodes}})
-	const header = "# Values for the Helm chart. docs/configuration.md describes the keys of config.\n"
+	all := settings{name.Cluster(id), needs.Kubelet, needs.Labels, nomad, name, nodes}
+	last, lastErr := yaml.Marshal(map[string]settings{"config": all})
+	const header = "# Values for the Helm chart. docs/configuration.md describes the keys of config.\n" +
+		"# Back up this file. Do not copy config.cluster to another cluster that runs at the same time.\n"
 	return slices.Concat([]byte(header), bytes.TrimPrefix(first, []byte("{}\n")), last), cmp.Or(firstErr, lastErr)
 }
 

@@ -33,7 +33,8 @@ type Agent struct {
 }
 
 // Start runs "bin/nomad agent -dev" until the test ends, and waits until its client is ready. The argument `extra` is
-// additional HCL configuration. Start skips the test if bin/nomad does not exist.
+// additional HCL configuration. If it enables ACLs, the API client has a management token. Start skips the test if
+// bin/nomad does not exist.
 func Start(t testing.TB, extra string) *Agent {
 	t.Helper()
 	bin := binary(t)
@@ -181,6 +182,11 @@ func (a *Agent) waitReady(t testing.TB) {
 	t.Helper()
 	Eventually(t, startTimeout, "Nomad's client is ready", func() bool {
 		nodes, _, err := a.Client.Nodes().List((&api.QueryOptions{}).WithContext(context.Background()))
+		if connect.Denied(err) {
+			if token, _, err := a.Client.ACLTokens().Bootstrap(nil); err == nil {
+				a.Client.SetSecretID(token.SecretID)
+			}
+		}
 		return err == nil && len(nodes) == 1 && nodes[0].Status == api.NodeStatusReady
 	})
 }
