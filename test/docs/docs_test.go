@@ -64,6 +64,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	const code, page = "nomadprovider/metrics/metrics.go", "docs/monitoring.md"
 	requireAll(t, `= \w+\("(\w+)"`, code, read(t, "../../"+page), "is not documented")
 	defined := read(t, "../../"+code) + read(t, "../../internal/cluster/autoscale/gauges.go")
+	defined += read(t, "../../internal/base/expiry/gauges.go")
 	requireAll(t, "(?m)^[|] `(?:nomad_kubelet_)?(\\w+_\\w+)", page, defined, "is not in the code")
 }
 

@@ -84,3 +84,18 @@ groups:
         annotations:
           summary: nomad-kubelet keeps failing to reconcile pods.
           runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/reconcile-errors.md
+
+      - alert: NomadKubeletCredentialExpires
+        # The last 21 days, but at most the last tenth: a program replaces a short-lived credential before that.
+        expr: |
+          min by (job, credential) (
+            nomad_kubelet_credential_expires_in_seconds{job="nomad-kubelet"}
+              < clamp_max(nomad_kubelet_credential_lifetime_seconds{job="nomad-kubelet"} / 10, 21 * 86400)
+            or netbridge_credential_expires_in_seconds
+              < clamp_max(netbridge_credential_lifetime_seconds / 10, 21 * 86400)
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The {{ $labels.credential }} of {{ $labels.job }} expires soon, or has expired.
+          runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/credential-expires.md

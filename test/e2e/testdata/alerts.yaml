@@ -100,3 +100,28 @@ tests:
       - expr: count(ALERTS{node="n", alertstate="firing"})
         eval_time: 51m
         exp_samples: [{value: 2}]
+
+  # 21 days are 1814400 seconds. The last two credentials are renewed in time, or never expire.
+  - interval: 1m
+    input_series:
+      - series: 'nomad_kubelet_credential_expires_in_seconds{job="nomad-kubelet", credential="a year"}'
+        values: 1815600-60x80
+      - series: 'nomad_kubelet_credential_lifetime_seconds{job="nomad-kubelet", credential="a year"}'
+        values: 31536000x80
+      - series: 'netbridge_credential_expires_in_seconds{job="netbridge", credential="a day"}'
+        values: 9840-60x80
+      - series: 'netbridge_credential_lifetime_seconds{job="netbridge", credential="a day"}'
+        values: 86400x80
+      - series: 'nomad_kubelet_credential_expires_in_seconds{job="nomad-kubelet", credential="renewed"}'
+        values: 11400-60x40 86400-60x40
+      - series: 'nomad_kubelet_credential_lifetime_seconds{job="nomad-kubelet", credential="renewed"}'
+        values: 86400x81
+      - series: 'nomad_kubelet_credential_expires_in_seconds{job="nomad-kubelet", credential="never"}'
+        values: Inf+0x80
+      - series: 'nomad_kubelet_credential_lifetime_seconds{job="nomad-kubelet", credential="never"}'
+        values: Inf+0x80
+    alert_rule_test: [{eval_time: 25m, alertname: NomadKubeletCredentialExpires}]
+    promql_expr_test:
+      - expr: count by (credential) (ALERTS{alertname="NomadKubeletCredentialExpires", alertstate="firing"})
+        eval_time: 26m
+        exp_samples: [{labels: '{credential="a year"}', value: 1}, {labels: '{credential="a day"}', value: 1}]
