@@ -184,7 +184,9 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 	})
 	p.controller.Store(ctrl)
 	defer p.controller.Store(nil)
-	agentConns.Connected, agentConns.Changed = ctrl.AgentConnected, ctrl.RunChanged
+	catalog := volumeops.NewCatalog()
+	agentConns.Connected = func(client string) { ctrl.AgentConnected(client); catalog.AgentConnected(client) }
+	agentConns.Changed = ctrl.RunChanged
 	agentConns.Event, agentConns.Probed = ctrl.RecordEvent, ctrl.RecordProbe
 
 	for _, v := range nodes {
@@ -241,9 +243,9 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 	g.Go(func() error { vms.Run(ctx); return nil })
 	g.Go(func() error { p.runBurst(ctx, nodes, scaler, shared, recorder); return nil })
 	g.Go(func() error { scaler.Run(ctx); return nil })
-	copies := p.startVolumeOps(ctx, nodes, volumeops.Options{
+	copies := p.startVolumeOps(ctx, nodes, shared, volumeops.Options{
 		Clients: clients, Ledger: ledger, Dial: agentConns.DialTransfer, Recorder: recorder, Scaler: scaler,
-		Site: p.Config.Site,
+		Site: p.Config.Site, Catalog: catalog, Connected: agentConns.IsConnected,
 	})
 	if !p.Config.Volumes.NoProvisioning {
 		g.Go(func() error { p.reclaimNomadVolumes(ctx, shared, recorder); return nil })

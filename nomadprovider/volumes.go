@@ -5,12 +5,22 @@ import (
 	"errors"
 	"net"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/otherclusters"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeaccess"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeops"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
 // startVolumeOps starts the service behind clones and `nomad-kubelet volume`. It adds to o what the provider has.
-func (p *Provider) startVolumeOps(ctx context.Context, nodes []*virtualNode, o volumeops.Options) *volumeops.Service {
+func (p *Provider) startVolumeOps(
+	ctx context.Context, nodes []*virtualNode, shared *caches.Caches, o volumeops.Options,
+) *volumeops.Service {
+	o.Cluster, o.Volumes = p.Cluster, shared.Core().V1().PersistentVolumes().Informer()
+	shared.Start(ctx.Done())
+	o.OtherJobs = func(ctx context.Context) ([]volumeapi.Job, error) {
+		return otherclusters.Jobs(ctx, p.Nomad, p.Config.VirtualNodes, p.Cluster)
+	}
 	o.Kube, o.Evict, o.DiskPressure, o.Log = p.Kube, p.AsNode.Evict, p.Config.DiskPressure, p.Log.Named("volumes")
 	for _, v := range nodes {
 		for _, n := range v.views {

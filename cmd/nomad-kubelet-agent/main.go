@@ -2,7 +2,8 @@
 //
 // To reach the agent, nomad-kubelet runs "nomad-kubelet-agent pipe" through Nomad's exec API. That command connects
 // its standard input and output to the socket of the running agent. In the same way, doctor runs
-// "nomad-kubelet-agent check", which prints the problems of the machine as JSON. The runtime runs
+// "nomad-kubelet-agent check", which prints the problems of the machine as JSON, and
+// "nomad-kubelet-agent volumes", which lists its local volumes. The runtime runs
 // "nomad-kubelet-agent connect-sandbox" for each container in gVisor.
 package main
 
@@ -17,6 +18,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck/live"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmnet"
@@ -43,8 +45,10 @@ func run(args []string) error {
 		return agent.Pipe(agentapi.Socket(), os.Stdin, os.Stdout)
 	case len(args) == 1 && args[0] == "check":
 		return live.Check(context.Background(), os.Stdout)
+	case len(args) == 1 && args[0] == volumeapi.ListCommand:
+		return agent.ListVolumes(os.Stdout)
 	case len(args) == 3 && args[0] == gvisor.NetworkCommand:
 		return vmnet.ConnectSandbox(args[1], args[2])
 	}
-	return fmt.Errorf("unknown arguments %q; usage: nomad-kubelet-agent [pipe|check]", args)
+	return fmt.Errorf("unknown arguments %q; usage: nomad-kubelet-agent [pipe|check|volumes]", args)
 }

@@ -46,3 +46,21 @@ metadata:
     app.kubernetes.io/name: nomad-kubelet
 rules:
   - {apiGroups: [""], resources: [persistentvolumeclaims/import], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: nomad-kubelet-volume-adopt
+  labels:
+    app.kubernetes.io/name: nomad-kubelet
+rules:
+  - {apiGroups: [""], resources: [persistentvolumeclaims/adopt], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: nomad-kubelet-volume-accept-disk
+  labels:
+    app.kubernetes.io/name: nomad-kubelet
+rules:
+  - {apiGroups: [""], resources: [persistentvolumeclaims/accept-disk], verbs: [create]}

@@ -88,6 +88,9 @@ func measureSized(dir string) *agentapi.ClaimStats {
 
 // tidyStore begins to delete what an earlier agent has left unfinished. Call it before the agent serves requests.
 func (a *Agent) tidyStore(ctx context.Context) {
+	if err := a.store().Recognize(); err != nil {
+		a.Log.Error("checking the disk with the volumes failed", "error", err)
+	}
 	remove := a.store().Leftovers()
 	go func() {
 		if err := remove(ctx); err != nil {

@@ -36,7 +36,9 @@ func (d *Doctor) Run(ctx context.Context) *report.Report {
 	}
 	d.token(ctx, r)
 	d.oldJobs(ctx, r)
+	d.otherClusters(ctx, r)
 	d.settings(ctx, r)
+	d.localVolumes(ctx, r)
 	return r
 }
 

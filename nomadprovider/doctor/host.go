@@ -1,23 +1,15 @@
 package doctor
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/hashicorp/nomad/api"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
-
-// checkCommand lets the agent's program run the checks of package hostcheck. The running agent is not involved.
-var checkCommand = []string{"/bin/sh", "-c", `exec "$NOMAD_TASK_DIR/` + agentapi.Program + `" check`}
 
 // runningAgents returns the running allocations of nomad-kubelet's agent, by the ID of their client.
 func (d *Doctor) runningAgents(ctx context.Context, r *report.Report) map[string]*api.Allocation {
@@ -56,24 +48,11 @@ func (d *Doctor) checkHost(ctx context.Context, r *report.Report, where string, 
 }
 
 func (d *Doctor) hostProblems(ctx context.Context, agent *api.Allocation) ([]report.Check, error) {
-	nomad, err := connect.NomadForExec(d.Config.Nomad)
+	out, err := d.runAgent(ctx, agent, "check")
 	if err != nil {
 		return nil, err
 	}
-	q, stop := query(ctx, agentapi.Namespace)
-	defer stop()
-	var stdout, stderr bytes.Buffer
-	code, err := nomad.Allocations().Exec(
-		q.Context(), agent, agentapi.Task, false, checkCommand, strings.NewReader(""), &stdout, &stderr, nil, q)
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("cannot reach nomad-kubelet's agent: %w", err)
-	case strings.Contains(stderr.String(), "unknown arguments"):
-		return nil, errors.New("nomad-kubelet's agent is too old for this check")
-	case code != 0:
-		return nil, fmt.Errorf("exit code %d: %s", code, strings.TrimSpace(stderr.String()))
-	}
 	var r report.Report
-	err = json.Unmarshal(stdout.Bytes(), &r)
+	err = json.Unmarshal(out, &r)
 	return r.Checks, err
 }

@@ -72,7 +72,7 @@ type Options struct {
 	Recorder record.EventRecorder
 	// Abandoned lets the volumes of clients that are gone disappear.
 	Abandoned *abandoned.List
-	// Copies makes clones.
+	// Copies makes clones, and knows which client has which volume.
 	Copies *volumeops.Service
 	// Scaler chooses and protects the clients in pools with autoscale.
 	Scaler *autoscale.Scaler
@@ -168,6 +168,12 @@ func (p *provisioner) Provision(ctx context.Context, o controller.ProvisionOptio
 	if err != nil {
 		return nil, controller.ProvisioningFinished, err
 	}
+	if data, err := p.ownData(ctx, o); err != nil {
+		return nil, controller.ProvisioningFinished, err
+	} else if data != nil {
+		pv, err := p.reuse(ctx, o, data, size)
+		return pv, controller.ProvisioningFinished, err
+	}
 	clients, err := p.candidates(ctx, node, o.PVC)
 	if errors.Is(err, errNoClient) && node.OneClient && p.Scaler.Enabled() {
 		return nil, controller.ProvisioningReschedule, err // the client may never return
@@ -183,6 +189,7 @@ func (p *provisioner) Provision(ctx context.Context, o controller.ProvisionOptio
 	} else if err != nil {
 		return nil, controller.ProvisioningFinished, err
 	}
+	p.Copies.Made(o.PVC, localpv.Place{Client: client.ID, Volume: o.PVName})
 	p.Log.Info("volume created", "volume", o.PVName, "client", client.Name)
 	return p.persistentVolume(o, client), controller.ProvisioningFinished, nil
 }

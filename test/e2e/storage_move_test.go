@@ -228,9 +228,9 @@ func TestStorageMoveObstacles(t *testing.T) {
 		sh := func(script string) {
 			must(t, target.Command(t.Context(), "sh", "-ec", script, target.DataDir()+"/nomad-kubelet-volumes").Run())
 		}
-		sh("mkdir -p $0; mount -t tmpfs -o size=1m,nr_inodes=10 none $0")
+		sh("mkdir -p $0; cd $0; mount -t tmpfs -o size=1m,nr_inodes=10 none $0; [ ! -e .id ] || cp .id $0")
 		defer sh("umount $0")
-		u.fails("move data --apply", "client-2 has room for 1.0 MiB")
+		u.fails("move data --apply", "client-2 has room for 1[0-9.]+ [KM]iB")
 		sh("mount -o remount,size=16m $0")
 		u.fails("move data --apply", "no space left on device.*whole where they were")
 		verify("client-1")

@@ -57,7 +57,7 @@ func (h *testCluster) testSuspendFaults(t *testing.T, ns string) {
 		return await(t, h.kube, p, time.Minute, "ready", ready)
 	}
 	p := check(next(), "the first start")
-	volumes, _ := filepath.Glob(filepath.Join(h.Dir(), "*", "nomad-kubelet-volumes", "*")) // the pattern is valid
+	volumes, _ := filepath.Glob(filepath.Join(h.Dir(), "*", "nomad-kubelet-volumes", "pvc-*")) // the pattern is valid
 	if len(volumes) != 1 {
 		t.Fatalf("got volumes %q, want one", volumes)
 	}

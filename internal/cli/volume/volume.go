@@ -33,6 +33,7 @@ docs/volume-command.md.`,
 	flags.StringVarP(&c.overrides.Context.Namespace, "namespace", "n", "", "namespace of the claim, as for kubectl")
 	flags.StringVar((*string)(&c.site), "site", "", "site of the claim, if the cluster uses several Nomads")
 	cmd.AddCommand(c.listCommand(), c.moveCommand(), c.exportCommand(), c.importCommand())
+	cmd.AddCommand(c.adoptCommand(), c.acceptDiskCommand())
 	return cmd
 }
 

@@ -24,7 +24,7 @@ func resultOf(s volumetar.Summary) volumeapi.Result {
 // open checks that a volume is mounted, and locks it.
 func (s *Server) open(ctx context.Context, j *job) (dir string, release func(), err error) {
 	if dir, err = s.Store.Open(ctx, j.Volume); errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("volume %s is missing: check that the disk with the volumes is mounted", j.Volume)
+		err = fmt.Errorf("volume %s is missing: see volume list", j.Volume)
 	}
 	if err == nil {
 		err = s.mark(j)

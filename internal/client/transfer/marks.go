@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumestore"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
@@ -21,7 +22,7 @@ const maxEnded = 256
 
 var validNames = regexp.MustCompile(`^[a-z0-9-]*$`)
 
-func markPrefix(volume string) string { return ".move." + volume + "." }
+func markPrefix(volume string) string { return volumestore.MarkPrefix + volume + "." }
 
 func (s *Server) markOf(j *job) string {
 	return filepath.Join(string(s.Store), markPrefix(j.Volume)+j.Move)
@@ -76,7 +77,7 @@ func (s *Server) endMove(ctx context.Context, j *job) error {
 	}
 	_, err := os.Stat(mark)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return s.Store.Check()
 	} else if err == nil && j.Action == volumeapi.Drop {
 		var erase func() error
 		if erase, err = s.Store.Withdraw(ctx, j.Volume); err == nil {

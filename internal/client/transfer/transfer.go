@@ -83,7 +83,13 @@ func (s *Server) do(ctx context.Context, j *job) (r volumeapi.Result, err error)
 	}
 	switch j.Action {
 	case volumeapi.Inspect:
-		return s.inspect(ctx, j.Volume)
+		return s.inspect(ctx, j.Order)
+	case volumeapi.Enumerate:
+		return r, s.list(j)
+	case volumeapi.SetLabel:
+		return r, s.Store.SetLabel(j.Volume, j.Label)
+	case volumeapi.Accept:
+		return r, s.Store.Accept()
 	case volumeapi.Send:
 		return s.exclusively(ctx, j, s.send)
 	case volumeapi.Receive:
@@ -100,8 +106,11 @@ func (s *Server) tidy(erase func() error) {
 	}
 }
 
-func (s *Server) inspect(ctx context.Context, volume string) (r volumeapi.Result, err error) {
-	path := string(s.Store)
+func (s *Server) inspect(ctx context.Context, o volumeapi.Order) (r volumeapi.Result, err error) {
+	if err := s.Store.Check(); err != nil {
+		return r, err
+	}
+	path, volume := string(s.Store), o.Volume
 	if _, err := os.Stat(path); err != nil { // there was no volume yet
 		path = filepath.Dir(path)
 	}
@@ -117,8 +126,15 @@ func (s *Server) inspect(ctx context.Context, volume string) (r volumeapi.Result
 	} else if err != nil {
 		return r, err
 	}
-	used, _ := diskusage.Of(ctx, dir) // an estimate is enough
-	r.Exists, r.Bytes, r.Entries = true, used.Bytes, used.Inodes
+	if r.Exists = true; !o.Brief {
+		used, _ := diskusage.Of(ctx, dir) // an estimate is enough
+		r.Bytes, r.Entries = used.Bytes, used.Inodes
+	}
+	if o.Probe {
+		if r.User, err = s.userOf(dir); err != nil {
+			return r, err
+		}
+	}
 	r.Size, err = s.Store.Size(volume)
 	return r, cmp.Or(err, ctx.Err())
 }

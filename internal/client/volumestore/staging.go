@@ -26,8 +26,8 @@ func (s Store) Stage(ctx context.Context, name string, size int64) (_ *Staging, 
 	if err := checkName(name); err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(string(s), 0o700); err != nil {
-		return nil, err
+	if err := s.recognize(func() bool { return true }); err != nil {
+		return nil, noSpace(err)
 	}
 	id := name + "." + rand.Text()[:10]
 	st := &Staging{store: s, name: name, entry: stagingPrefix + id}

@@ -4,12 +4,15 @@
 //	.staging-ID    the same, for a volume that is not complete, or that was replaced
 //	.deleted-NAME  the same, for a volume whose deletion has begun
 //	.sized/ID      the file system of a sized volume
+//	.claims/NAME   the last claim of a volume
+//	.id            the ID of the disk; see [Store.Check]
 //
 // So one rename creates, replaces or deletes a volume of either kind. While a sized volume is not mounted, its link
 // leads nowhere, and no program can mistake an empty directory for it.
 package volumestore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,7 +61,7 @@ func checkName(name string) error {
 
 // find returns the disk of a volume, or "" for a plain directory.
 func (s Store) find(name string) (disk, error) {
-	if err := checkName(name); err != nil {
+	if err := cmp.Or(checkName(name), s.Check()); err != nil {
 		return "", err
 	}
 	d, err := s.diskOf(name)
@@ -139,16 +142,18 @@ func damaged(name string, err error) error {
 
 // Delete deletes a volume, if it exists. After an error, the next call continues.
 func (s Store) Delete(ctx context.Context, name string) error {
-	if err := checkName(name); err != nil {
+	if err := cmp.Or(checkName(name), s.Check()); err != nil {
 		return err
 	}
+	_ = s.Recognize() // it fails on a full disk, where a deletion must work
+	defer s.dropLabel(name)
 	deleted := deletedPrefix + name
 	if err := s.destroy(ctx, deleted); err != nil {
 		return err
 	}
 	switch err := os.Rename(s.path(name), s.path(deleted)); {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil
+		return s.confirmAbsence()
 	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
 		return s.destroy(ctx, name) // a deletion is the way out of a full disk
 	case err != nil:
@@ -175,6 +180,9 @@ func (s Store) destroy(ctx context.Context, entry string) error {
 // Leftovers finds the stagings and the unfinished deletions of an earlier process. Call it before the first
 // [Store.Stage] or [Store.Make]. The result removes them, which can take long, and can run beside other calls.
 func (s Store) Leftovers() (remove func(context.Context) error) {
+	if err := s.Check(); err != nil {
+		return func(context.Context) error { return err }
+	}
 	entries, err := os.ReadDir(string(s))
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil

@@ -51,7 +51,7 @@ func newStore(t *testing.T, parent string) Store {
 	s := Store(filepath.Join(parent, "store"))
 	t.Cleanup(func() {
 		must(t, s.Delete(context.Background(), "v"))
-		if left := sh(t, `find "$1" -mindepth 1 ! -name .sized`, string(s)); left != "" {
+		if left := sh(t, `find "$1" -mindepth 1 ! -name .sized ! -name .id ! -name .claims`, string(s)); left != "" {
 			t.Errorf("left behind: %s", left)
 		}
 		s.awaitDetached(t)

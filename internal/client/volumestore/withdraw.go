@@ -11,8 +11,9 @@ import (
 func (s Store) Withdraw(ctx context.Context, name string) (erase func() error, err error) {
 	entry := deletedPrefix + name + "." + rand.Text()[:10]
 	erase = func() error { return s.destroy(context.Background(), entry) }
-	if checkName(name) != nil || os.Rename(s.path(name), s.path(entry)) != nil {
+	if checkName(name) != nil || s.Check() != nil || os.Rename(s.path(name), s.path(entry)) != nil {
 		return erase, s.Delete(ctx, name) // it knows what to do for a missing volume, or on a full disk
 	}
+	s.dropLabel(name)
 	return erase, syncPath(string(s))
 }

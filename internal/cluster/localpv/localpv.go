@@ -14,6 +14,9 @@ import (
 // Moving is the annotation with the ID of a move. No new pod starts with such a volume.
 const Moving = translate.Domain + "/moving"
 
+// MoveRecord returns the name of the [Note] that exists until the move with an ID has ended.
+func MoveRecord(id string) string { return "nomad-kubelet-move-" + id }
+
 // Client returns the ID of the Nomad client whose agent has created the volume, or "" for other volumes.
 func Client(pv *corev1.PersistentVolume) string { return claimvolume.Of(&pv.Spec).Client }
 

@@ -59,7 +59,7 @@ func (s *Service) node(name string) (n Node, ours bool) {
 func (s *Service) checkAgent(id string) error {
 	switch c, ok := s.Clients.Client(id); {
 	case !ok:
-		return fmt.Errorf("client %s is gone from Nomad: start the machine, or import a backup into a new claim", id)
+		return fmt.Errorf("client %s is gone from Nomad: start the machine, and if it has a new ID, run volume adopt", id)
 	case c.Status != api.NodeStatusReady:
 		return fmt.Errorf("client %s is %s: start it", c.Name, c.Status)
 	case c.Agent == "" && !c.Eligible:

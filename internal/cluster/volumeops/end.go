@@ -3,6 +3,7 @@ package volumeops
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -48,6 +49,7 @@ func (s *Service) tryEnd(m *move) error {
 	}
 	var held []*corev1.PersistentVolume
 	homes := make([]string, len(m.Parts))
+	arrived := 0
 	for i, p := range m.Parts {
 		switch pv, err := s.redirect(m, p, d); {
 		case err != nil:
@@ -56,13 +58,17 @@ func (s *Service) tryEnd(m *move) error {
 			if homes[i] = localpv.Client(pv); pv.Annotations[localpv.Moving] == m.ID {
 				held = append(held, pv)
 			}
+			if localpv.PlaceOf(pv) == m.target(p) {
+				arrived++
+			}
 		case d == committed: // only the provisioner deletes the last copy
 			homes[i] = m.To
+			arrived++
 		default:
 			homes[i] = p.From
 		}
 	}
-	m.succeeded = !slices.ContainsFunc(homes, func(home string) bool { return home != m.To })
+	m.succeeded = arrived == len(m.Parts)
 	// Unlock first, but let pods in even if that fails: they then wait for the agent, as they would anyway.
 	kept := s.settle(m, homes, volumeapi.Keep)
 	if err := errors.Join(kept, s.release(m, held)); err != nil {
@@ -82,8 +88,11 @@ func (s *Service) tryEnd(m *move) error {
 // written to the old copy, or the volume has come back.
 func (s *Service) redirect(m *move, p part, d decision) (*corev1.PersistentVolume, error) {
 	return localpv.Replace(s.term, s.Kube.CoreV1().PersistentVolumes(), p.Volume, func(pv *corev1.PersistentVolume) bool {
-		if d != committed || pv.Annotations[localpv.Moving] != m.ID || localpv.Client(pv) != p.From {
+		source := localpv.Place{Client: p.From, Volume: p.Handle}
+		if d != committed || pv.Annotations[localpv.Moving] != m.ID || localpv.PlaceOf(pv) != source {
 			return false
+		} else if m.Adopted != nil {
+			pv.Spec.CSI = m.Adopted.DeepCopy()
 		}
 		pv.Spec.CSI.VolumeAttributes[translate.AttributeClient] = m.To
 		pv.Spec.NodeAffinity = localpv.Affinity(m.To, m.Pools)
@@ -91,8 +100,12 @@ func (s *Service) redirect(m *move, p part, d decision) (*corev1.PersistentVolum
 	})
 }
 
-// settle sends Keep to the client that is the home of each volume, or Drop to the other one.
+// settle sends Keep to the client that is the home of each volume, or Drop to the other one. Each Drop needs the word
+// of the home that it has the volume.
 func (s *Service) settle(m *move, homes []string, action volumeapi.Action) error {
+	if m.Adopted != nil {
+		return nil
+	}
 	exists := func(id string) bool { _, ok := s.Clients.Client(id); return ok || time.Since(m.since) < goneGrace }
 	for i, p := range m.Parts {
 		for _, on := range []string{p.From, m.To} {
@@ -102,6 +115,16 @@ func (s *Service) settle(m *move, homes []string, action volumeapi.Action) error
 			} else if !exists(homes[i]) {
 				s.Log.Warn("the client of a volume is gone, keeping its other copy", "volume", p.Handle, "on", s.clientName(on))
 				o.Action = volumeapi.Keep
+			} else if action == volumeapi.Drop {
+				home, err := s.ask(s.term, homes[i], volumeapi.Order{Action: volumeapi.Inspect, Volume: p.Handle, Brief: true})
+				if err != nil {
+					return err
+				} else if !home.Exists {
+					s.Log.Warn("the client of a volume lacks it, keeping its other copy",
+						"volume", p.Handle, "on", s.clientName(on))
+					o.Action, m.lost = volumeapi.Keep, fmt.Errorf("client %s has lost volume %s, so %s keeps what it has: "+
+						"run volume adopt", s.clientName(homes[i]), p.Handle, s.clientName(on))
+				}
 			}
 			if _, err := s.ask(s.term, on, o); err != nil {
 				return err

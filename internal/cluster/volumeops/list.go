@@ -1,25 +1,29 @@
 package volumeops
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
 func (c *session) list(ctx context.Context) (r volumeapi.Result, err error) {
-	in, err := c.inventory(ctx, c.Namespace)
+	now, err := c.compare(ctx, c.Namespace)
+	if err != nil {
+		return r, err
+	} else if c.Found {
+		return r, c.listFound(ctx, now)
+	}
+	volumes, err := c.selected(ctx, now.inventory)
 	if err != nil {
 		return r, err
 	}
-	volumes, err := c.selected(ctx, in)
 	c.inspect(ctx, volumes...)
 	for _, v := range volumes {
+		c.pointToData(now, v)
 		c.tell(volumeapi.Message{Claim: new(c.describe(v))})
 	}
-	return r, err
+	return r, c.listFound(ctx, now)
 }
 
 // selected returns the volumes that the request names, by their claims or by their client.
@@ -28,11 +32,8 @@ func (c *session) selected(ctx context.Context, in *inventory) (volumes []*volum
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range c.Claims {
-		if !slices.ContainsFunc(in.volumes, func(v *volume) bool { return v.claim.Name == name }) {
-			_, err := c.volume(ctx, c.key(name))
-			return nil, cmp.Or(err, fmt.Errorf("claim %s has just changed: try again", c.key(name)))
-		}
+	if err := c.checkNamed(ctx, in.volumes); err != nil {
+		return nil, err
 	}
 	for _, v := range in.volumes {
 		if (len(c.Claims) == 0 || slices.Contains(c.Claims, v.claim.Name)) && (c.From == "" || v.client() == from.ID) {

@@ -96,15 +96,8 @@ func (c *session) apply(ctx context.Context, st *step) error {
 	if !begun {
 		return err
 	}
-	go c.end(m)
-	// An agent can need long to discard a large, unfinished copy.
-	for !closedWithin(ctx, patience, m.ended) {
-		if ctx.Err() != nil || c.problemOf(m) != nil {
-			return errors.Join(err, c.unfinished(m))
-		}
-	}
-	if !m.succeeded {
-		return errors.Join(err, errors.New("the claims of this step are whole where they were: run the same command again"))
+	if err := c.awaitEnd(ctx, m, err); err != nil {
+		return err
 	}
 	for _, v := range st.volumes {
 		from := c.clientName(v.client())
@@ -114,6 +107,23 @@ func (c *session) apply(ctx context.Context, st *step) error {
 		if m.Unreported {
 			c.reported = append(c.reported, v.pv.Name)
 		}
+	}
+	return nil
+}
+
+// awaitEnd ends a move, and returns nil if it has succeeded. err is the result of its first steps.
+func (c *session) awaitEnd(ctx context.Context, m *move, err error) error {
+	go c.end(m)
+	// An agent can need long to discard a large, unfinished copy.
+	for !closedWithin(ctx, patience, m.ended) {
+		if ctx.Err() != nil || c.problemOf(m) != nil {
+			return errors.Join(err, c.unfinished(m))
+		}
+	}
+	if m.lost != nil {
+		return errors.Join(err, m.lost)
+	} else if !m.succeeded {
+		return errors.Join(err, errors.New("the claims of this step are whole where they were: run the same command again"))
 	}
 	return nil
 }
@@ -137,15 +147,7 @@ func (c *session) copyAll(ctx context.Context, st *step, m *move) (begun bool, e
 			return false, err
 		}
 	}
-	if err := c.record(m); err != nil {
-		return true, err
-	}
-	for _, v := range st.volumes {
-		if err := c.annotate(v.pv.Name, v.pv.UID, map[string]any{localpv.Moving: m.ID}); err != nil {
-			return true, err
-		}
-	}
-	if err := c.evictUsers(ctx, st.volumes); err != nil {
+	if err := c.hold(ctx, m, st.volumes); err != nil {
 		return true, err
 	}
 	for _, v := range st.volumes {
@@ -155,6 +157,19 @@ func (c *session) copyAll(ctx context.Context, st *step, m *move) (begun bool, e
 	}
 	_, err = c.decide(m, committed)
 	return true, err
+}
+
+// hold begins a move, and returns when no pod uses its volumes. The caller must end the move.
+func (c *session) hold(ctx context.Context, m *move, volumes []*volume) error {
+	if err := c.record(m); err != nil {
+		return err
+	}
+	for _, v := range volumes {
+		if err := c.annotate(v.pv.Name, v.pv.UID, map[string]any{localpv.Moving: m.ID}); err != nil {
+			return err
+		}
+	}
+	return c.evictUsers(ctx, volumes)
 }
 
 func (c *session) copyOne(ctx context.Context, v *volume, m *move) error {

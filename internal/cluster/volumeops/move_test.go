@@ -129,7 +129,7 @@ func TestMoveWithAGoneClient(t *testing.T) {
 			}
 			if w.locked(func() { w.clients = []string{"a", "b"} }); left == "a" {
 				w.refused(volumeapi.Request{To: "a"}, "stale copy")
-				w.must(os.RemoveAll(w.path("a")))
+				w.must(os.RemoveAll(w.path("a/data")), os.RemoveAll(w.path("a/logs")))
 			}
 			w.must(w.move(volumeapi.Request{To: "a"}))
 			w.home()

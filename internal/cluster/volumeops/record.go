@@ -25,7 +25,7 @@ import (
 //  3. Copy. Both agents mark their volume, and the old one stays locked.
 //  4. Decide: one write to the record commits or aborts the move of all volumes. A decision never changes.
 //  5. If it is committed, replace the PersistentVolumes. In any case, remove the annotations.
-//  6. Keep the copy that the PersistentVolume names, delete the other one, and delete the record.
+//  6. Keep the copy that the PersistentVolume names. If its client has it, delete the other one. Delete the record.
 //
 // Steps 1 to 3 need the command. Whatever has failed, a leader does the rest, and aborts a move without a decision.
 
@@ -50,10 +50,15 @@ type move struct {
 	Pools []string `json:"pools"`
 	// Unreported asks for [annUnreported].
 	Unreported bool `json:"unreported,omitempty"`
+	// Adopted is the new source of the one volume, if its data is on the new client already. Then steps 3 and 6 touch
+	// no client.
+	Adopted *corev1.CSIPersistentVolumeSource `json:"adopted,omitempty"`
 
-	// ended is closed when nothing is left to do. Then succeeded is valid.
+	// ended is closed when nothing is left to do. Then succeeded and lost are valid.
 	ended     chan struct{}
 	succeeded bool
+	// lost tells of a volume that is not where its PersistentVolume says.
+	lost error
 	// since is when this leader began to end the move.
 	since time.Time
 	// problem is why the last attempt to end the move has failed. It needs [Service.mu].
@@ -78,7 +83,15 @@ func newMove(st *step, pools []string, unreported bool) *move {
 	return m
 }
 
-func (m *move) recordName() string { return "nomad-kubelet-move-" + m.ID }
+func (m *move) recordName() string { return localpv.MoveRecord(m.ID) }
+
+// target returns where the data of a part is after the move.
+func (m *move) target(p part) localpv.Place {
+	if m.Adopted != nil {
+		return localpv.Place{Client: m.To, Volume: m.Adopted.VolumeHandle}
+	}
+	return localpv.Place{Client: m.To, Volume: p.Handle}
+}
 
 func (s *Service) track(m *move) {
 	s.mu.Lock()

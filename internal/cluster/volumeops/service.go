@@ -1,4 +1,4 @@
-// Package volumeops is the part of the leader that lists, moves, clones, exports and imports local claims.
+// Package volumeops is the part of the leader that lists, moves, clones, exports, imports and adopts local claims.
 package volumeops
 
 import (
@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
@@ -55,6 +56,15 @@ type Options struct {
 	Site    site.Name
 	Ledger  *reservation.Ledger
 	Scaler  *autoscale.Scaler
+	// Cluster is the ID for the labels of volumes.
+	Cluster string
+	Catalog *Catalog
+	// Volumes is the informer of all PersistentVolumes. The caller starts it.
+	Volumes cache.SharedInformer
+	// OtherJobs returns the jobs of other cluster IDs.
+	OtherJobs func(context.Context) ([]volumeapi.Job, error)
+	// Connected reports whether the agent of a client is reachable.
+	Connected func(client string) bool
 	// Dial connects to the agent of a client, for one order.
 	Dial func(ctx context.Context, client string) (net.Conn, error)
 	// Evict tries once to evict a pod of one of the Nodes.
@@ -68,8 +78,9 @@ type Options struct {
 // Service works for one term of a leader.
 type Service struct {
 	Options
-	// term ends with the leadership.
-	term context.Context
+	// term ends with the leadership, which has begun at since.
+	term  context.Context
+	since time.Time
 	// started is closed when the service knows the clients, the pods, and the moves of earlier leaders.
 	started chan struct{}
 	shares
@@ -85,9 +96,10 @@ type Service struct {
 // Start returns a service that works until ctx ends. It ends the moves that earlier leaders have begun.
 func Start(ctx context.Context, o Options) *Service {
 	s := &Service{
-		Options: o, term: ctx, started: make(chan struct{}), shares: newShares(),
+		Options: o, term: ctx, since: time.Now(), started: make(chan struct{}), shares: newShares(),
 		promised: map[types.NamespacedName]string{}, clones: map[types.UID]*clone{},
 	}
+	go s.keepCatalog()
 	go func() {
 		if until(ctx, o.Clients.Synced) && s.retry(s.resumeMoves) && until(ctx, o.Ledger.Complete) {
 			close(s.started)
@@ -137,6 +149,7 @@ const (
 	cloned   activity = "cloned"
 	exported activity = "exported"
 	imported activity = "imported"
+	adopted  activity = "bound to other data"
 )
 
 func (a activity) reads() bool { return a == cloned || a == exported }

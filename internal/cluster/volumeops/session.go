@@ -62,6 +62,7 @@ func (s *Service) Serve(conn net.Conn, user User) {
 func (c *session) do(ctx context.Context) (r volumeapi.Result, err error) {
 	verb := map[volumeapi.Verb]func(context.Context) (volumeapi.Result, error){
 		volumeapi.List: c.list, volumeapi.Move: c.move, volumeapi.Export: c.export, volumeapi.Import: c.fill,
+		volumeapi.Adopt: c.adopt, volumeapi.AcceptDisk: c.acceptDisk,
 	}[c.Verb]
 	switch {
 	case verb == nil:

@@ -74,6 +74,10 @@ type inventory struct {
 	// volumes are sorted by the names of their claims. unclaimed have no claim.
 	volumes   []*volume
 	unclaimed []*corev1.PersistentVolume
+	// bare has the claims without a PersistentVolume, of any class. Their pv is nil.
+	bare []*volume
+	// pvs has all PersistentVolumes, of any namespace and site.
+	pvs []corev1.PersistentVolume
 	// count has the number of all volumes, by client.
 	count map[string]int
 }
@@ -92,8 +96,9 @@ func (s *Service) inventory(ctx context.Context, namespace string) (*inventory, 
 	for _, claim := range claims.Items {
 		byUID[claim.UID] = &claim
 	}
-	in := &inventory{count: map[string]int{}}
+	in, exists := &inventory{count: map[string]int{}, pvs: pvs.Items}, map[string]bool{}
 	for _, pv := range pvs.Items {
+		exists[pv.Name] = true
 		ref := cmp.Or(pv.Spec.ClaimRef, &corev1.ObjectReference{})
 		v := &volume{claim: byUID[ref.UID], pv: &pv}
 		switch in.count[v.client()]++; {
@@ -102,6 +107,11 @@ func (s *Service) inventory(ctx context.Context, namespace string) (*inventory, 
 			in.volumes = append(in.volumes, v)
 		case namespace == "" || namespace == ref.Namespace:
 			in.unclaimed = append(in.unclaimed, &pv)
+		}
+	}
+	for _, claim := range claims.Items {
+		if !exists[claim.Spec.VolumeName] {
+			in.bare = append(in.bare, &volume{claim: &claim})
 		}
 	}
 	slices.SortFunc(in.volumes, func(a, b *volume) int { return cmp.Compare(a.key().String(), b.key().String()) })
@@ -133,8 +143,7 @@ func (s *Service) inspect(ctx context.Context, volumes ...*volume) {
 		g.Go(func() error {
 			v.found, v.problem = s.examine(ctx, v.client(), v, volumeapi.Keep)
 			if v.problem == nil && !v.found.Exists {
-				v.problem = fmt.Errorf("client %s lacks the volume %s: check that its disk is mounted",
-					s.clientName(v.client()), v.handle())
+				v.problem = fmt.Errorf("client %s lacks the volume %s", s.clientName(v.client()), v.handle())
 			}
 			return nil
 		})

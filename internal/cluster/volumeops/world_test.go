@@ -52,10 +52,13 @@ type world struct {
 	kill    map[string]func()
 	alive   map[string]*sync.RWMutex
 	clients []string
+	// silent is a client whose agent is not connected.
+	silent string
 }
 
 var (
 	claimNames = []string{"data", "logs"}
+	storeFiles = []string{".id", ".claims"}
 	pvResource = corev1.SchemeGroupVersion.WithResource("persistentvolumes")
 
 	errRefused    = errors.New("refused")
@@ -81,7 +84,7 @@ func inWorld(t *testing.T, test func(*world)) {
 			claim.UID = types.UID(name)
 			claim.Spec.VolumeName, claim.Status.Phase = name, corev1.ClaimBound
 			pv := localpv.Note(name, "unused", nil)
-			pv.UID, pv.Spec.ClaimRef.UID = uuid.NewUUID(), claim.UID
+			pv.UID, pv.Spec.ClaimRef = uuid.NewUUID(), &corev1.ObjectReference{Namespace: "n", Name: name, UID: claim.UID}
 			pv.Spec.CSI.VolumeAttributes = map[string]string{translate.AttributeClient: "a"}
 			w.must(w.objects.Add(claim), w.objects.Add(pv), os.MkdirAll(w.path("a", name), 0o700),
 				os.WriteFile(w.path("a", name, "writes"), nil, 0o600))
@@ -152,7 +155,9 @@ func (w *world) lead(term context.Context) *Service {
 	ledger.Load(nil)
 	return Start(term, Options{
 		Kube: kube, Clients: w, Ledger: ledger, Recorder: &record.FakeRecorder{}, Log: hclog.NewNullLogger(),
-		Nodes: []Node{{Name: "nomad", Pool: "nomad", Has: func(client) bool { return true }}},
+		Cluster: "ours", Catalog: NewCatalog(), Volumes: w.informer(term), Connected: w.connected,
+		OtherJobs: func(context.Context) ([]volumeapi.Job, error) { return nil, nil },
+		Nodes:     []Node{{Name: "nomad", Pool: "nomad", Has: func(client) bool { return true }}},
 		Dial: func(_ context.Context, client string) (net.Conn, error) {
 			ours, theirs := net.Pipe()
 			w.locked(func() { go w.agents[client](theirs) })
@@ -231,6 +236,7 @@ func (w *world) home() string {
 		}
 	}
 	found, _ := filepath.Glob(w.path("?", "*"))
+	found = slices.DeleteFunc(found, func(p string) bool { return slices.Contains(storeFiles, filepath.Base(p)) })
 	if !slices.Equal(found, []string{w.path(home, "data"), w.path(home, "logs")}) {
 		w.t.Errorf("the claims are on %s, and the clients have %q", home, found)
 	}

@@ -42,6 +42,11 @@ type Message struct {
 	Progress *Progress `json:"progress,omitempty"`
 	Claim    *Claim    `json:"claim,omitempty"`
 	Step     *Step     `json:"step,omitempty"`
+	Found    *Found    `json:"found,omitempty"`
+	Job      *Job      `json:"job,omitempty"`
+	Adoption *Adoption `json:"adoption,omitempty"`
+	// Action is a line of a plan.
+	Action string `json:"action,omitempty"`
 }
 
 // Conn carries messages. One goroutine at a time may read.

@@ -19,6 +19,12 @@ const (
 	// of that move. So they can be repeated, and can be late.
 	Keep Action = "keep"
 	Drop Action = "drop"
+	// Enumerate answers with Ready, the [Listing] as JSON in place of an archive, and Done.
+	Enumerate Action = "enumerate"
+	// SetLabel stores the label of the volume, if that exists.
+	SetLabel Action = "label"
+	// Accept makes the agent use the disk that is at the place of its volumes now.
+	Accept Action = "accept"
 )
 
 // Order is a request to an agent.
@@ -31,6 +37,12 @@ type Order struct {
 	Namespace string `json:"namespace,omitempty"`
 	// Move is the ID of a move. With it, Send and Receive mark the volume, and Send leaves it locked until Keep or Drop.
 	Move string `json:"move,omitempty"`
+	// Brief spares Inspect the walk through the files. An older agent ignores it.
+	Brief bool `json:"brief,omitempty"`
+	// Probe lets Inspect find out whether the volume is in use. A container that starts at that moment tries again.
+	Probe bool `json:"probe,omitempty"`
+	// Label is for SetLabel.
+	Label Label `json:"label,omitzero"`
 	// Live lets Send run beside a writer.
 	Live bool `json:"live,omitempty"`
 	// Import makes Receive take a user's archive in place of an empty volume, or with Overwrite in place of any.
@@ -53,4 +65,6 @@ type Result struct {
 	Size   int64               `json:"size,omitempty"`
 	Exists bool                `json:"exists,omitempty"`
 	Disk   agentapi.FileSystem `json:"disk,omitzero"`
+	// User is a sentence about what uses the volume, if the order has Probe.
+	User string `json:"user,omitempty"`
 }

@@ -35,6 +35,9 @@ const (
 	Move   Verb = "move"
 	Export Verb = "export"
 	Import Verb = "import"
+	Adopt  Verb = "adopt"
+	// AcceptDisk needs the permission for all namespaces.
+	AcceptDisk Verb = "accept-disk"
 )
 
 // Request has the arguments and flags of the command.
@@ -50,6 +53,11 @@ type Request struct {
 	Force     bool   `json:"force,omitempty"`
 	Live      bool   `json:"live,omitempty"`
 	Overwrite bool   `json:"overwrite,omitempty"`
+	// Volume is the handle of the data to adopt. With Replace, the claim may have other data.
+	Volume  string `json:"volume,omitempty"`
+	Replace bool   `json:"replace,omitempty"`
+	// Found limits a list to the data without a PersistentVolume.
+	Found bool `json:"found,omitempty"`
 	// Timeout limits the wait for the pods of one [Step] to end.
 	Timeout time.Duration `json:"timeout,omitempty"`
 }
