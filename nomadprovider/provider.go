@@ -111,6 +111,7 @@ func (p *Provider) Run(ctx context.Context) error {
 			return fmt.Errorf("kubelet API of node %q: %w", vn.Name, err)
 		}
 	}
+	serving.Go(func() { p.watchCredentials(ctx, certificates) })
 	return e.Run(ctx, func(ctx context.Context) error { return p.leadTerms(ctx, certificates) })
 }
 
