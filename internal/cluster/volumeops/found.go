@@ -82,10 +82,11 @@ func (c *session) mayAll(ctx context.Context) error {
 	return c.user.May(ctx, c.Verb, types.NamespacedName{})
 }
 
-// pointToData adds to the problem of a claim where its data is.
+// pointToData lets the problem of a claim say where its data is.
 func (s *Service) pointToData(now *comparison, v *volume) {
-	if i := slices.IndexFunc(now.found, v.expects); i >= 0 && v.problem != nil && !s.moving(now.found[i].Place()) {
-		v.problem = fmt.Errorf("%w; client %s has it: run volume adopt", v.problem, s.clientName(now.found[i].Client))
+	i := slices.IndexFunc(now.found, v.expects)
+	if i >= 0 && v.problem != nil && s.lacks(now.survey, v) && !s.moving(now.found[i].Place()) {
+		v.problem = fmt.Errorf("%w; client %s has it: run volume adopt", s.lackError(v), s.clientName(now.found[i].Client))
 	}
 }
 

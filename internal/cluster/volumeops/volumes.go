@@ -135,6 +135,13 @@ func (s *Service) examine(
 	return r, err
 }
 
+func (s *Service) lackError(v *volume) error {
+	if _, exists := s.Clients.Client(v.client()); !exists {
+		return fmt.Errorf("client %s is gone from Nomad with the volume %s", v.client(), v.handle())
+	}
+	return fmt.Errorf("client %s lacks the volume %s", s.clientName(v.client()), v.handle())
+}
+
 // inspect asks the agents about volumes.
 func (s *Service) inspect(ctx context.Context, volumes ...*volume) {
 	var g errgroup.Group
@@ -143,7 +150,7 @@ func (s *Service) inspect(ctx context.Context, volumes ...*volume) {
 		g.Go(func() error {
 			v.found, v.problem = s.examine(ctx, v.client(), v, volumeapi.Keep)
 			if v.problem == nil && !v.found.Exists {
-				v.problem = fmt.Errorf("client %s lacks the volume %s", s.clientName(v.client()), v.handle())
+				v.problem = fmt.Errorf("%w: look for it with volume list -A", s.lackError(v))
 			}
 			return nil
 		})
