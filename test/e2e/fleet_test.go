@@ -91,6 +91,7 @@ func TestFleet(t *testing.T) {
 	}
 	chaos := slices.Repeat([]step{{"chaos", f.testChaos}}, int(envNumber(t, "E2E_FLEET_ROUNDS", 1)))
 	for _, step := range append([]step{
+		{"ended plugins", f.testEndedPlugins},
 		{"spread", f.testSpread}, {"pods per client", f.testPodsPerClient}, {"drain", f.testDrain},
 		{"return of a full client", f.testReturnOfFullClient}, {"power cut", f.testPowerCut},
 		{"late Docker", f.testLateDocker},
