@@ -216,6 +216,7 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 	scaler := autoscale.New(autoscale.Options{
 		Kube: p.Kube, Nomad: p.Nomad, Cluster: p.Cluster, Pools: pools, Clients: clients, OtherJobs: otherJobs,
 		Fleet: machines, Recorder: recorder, Log: p.Log.Named("autoscale"), Caches: shared,
+		HasVolumes: agentConns.HasVolumes, OrphanGuard: p.Config.OrphanGuard.Duration,
 		Seated: func() bool { listed, _ := ctrl.Progress(); return listed && ctrl.FollowsNomad() },
 	})
 	if p.Config.ReadsOtherJobs() {

@@ -21,10 +21,25 @@ scaling "nomad-kubelet" {
       strategy "pass-through" {}
     }
 
+    # The pool shrinks only if both checks agree. This one objects while a client with data is unprotected.
+    check "may_shrink" {
+      source       = "prometheus"
+      query        = "max(nomad_kubelet_clients_unprotected{node=\"nomad\"})"
+      query_window = "instant"
+
+      strategy "threshold" {
+        upper_bound           = 1
+        within_bounds_trigger = 1
+        value                 = 0
+      }
+    }
+
     target "aws-asg" {
       aws_asg_name = "nomad-clients"
       node_pool    = "default"
       node_purge   = "true"
+      # Also add machines while a client drains. Its evicted pods may need them.
+      node_filter_ignore_drain = "true"
 
       # These three protect pods and data. Remove only clients that run nothing but system jobs.
       node_selector_strategy = "empty_ignore_system"
@@ -32,6 +47,7 @@ scaling "nomad-kubelet" {
       node_drain_deadline = "0s"
       # Leave the clients alone that an operator has drained. They look empty, but can have data.
       node_filter_ignore_ineligible = "false"
+      # Never set node_drain_ignore_system_jobs. The drain must wait for the system job that guards the data.
     }
   }
 }

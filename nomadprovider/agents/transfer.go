@@ -12,6 +12,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
+var errNoTransfers = errors.New("its agent is too old to copy volumes: upgrade it with nomad-kubelet client-setup")
+
 // DialTransfer opens a connection to a client's agent, for one order about the data of a volume.
 func (a *Agents) DialTransfer(ctx context.Context, client string) (net.Conn, error) {
 	c, err := a.forStreams(ctx, client)
@@ -28,7 +30,7 @@ func (a *Agents) DialTransfer(ctx context.Context, client string) (net.Conn, err
 		answer, err = http.ReadResponse(bufio.NewReader(conn), nil) // nothing follows it before the order
 	}
 	if err == nil && answer.StatusCode != http.StatusSwitchingProtocols {
-		err = errors.New("its agent is too old to copy volumes: upgrade it with nomad-kubelet client-setup")
+		err = errNoTransfers
 	}
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())

@@ -43,6 +43,12 @@ func (d *Doctor) autoscale(ctx context.Context, r *report.Report, where string, 
 			r.Add(checkKept(c, allocs, volumes), checkTemplate(c, allocs, vn.Autoscale))
 		}
 	}
+	known := func(id string) bool { return slices.ContainsFunc(all, func(c *api.Node) bool { return c.ID == id }) }
+	for _, id := range data.Forgotten(vn.Name, known) {
+		r.Add(report.Check{Where: "client " + id, What: keptBy, Result: report.Warn,
+			Found:  "PersistentVolume " + data.On(id, slices.Values([]string{}))[0].Name + ", but the pool has no such client",
+			Breaks: "the pool does not shrink", Remedy: "start the machine, or see docs/runbooks/pool-cannot-shrink.md"})
+	}
 }
 
 func (d *Doctor) data(ctx context.Context) (autoscale.Data, error) {
@@ -83,7 +89,7 @@ const keptBy = "kept by"
 // checkKept lists why the autoscaler does not remove a client.
 func checkKept(c *api.Node, allocs []*api.Allocation, volumes []*corev1.PersistentVolume) report.Check {
 	var reasons []string
-	var protected, movable bool
+	var keeper, guard, movable bool
 	for _, pv := range volumes {
 		if ref := pv.Spec.ClaimRef; ref != nil && pv.Status.Phase == corev1.VolumeBound {
 			reasons, movable = append(reasons, "claim "+ref.Namespace+"/"+ref.Name), movable || localpv.Client(pv) != ""
@@ -93,9 +99,13 @@ func checkKept(c *api.Node, allocs []*api.Allocation, volumes []*corev1.Persiste
 	}
 	for _, a := range allocs {
 		switch {
-		case *a.Job.Type == api.JobTypeSystem, strings.HasPrefix(a.JobID, "k8sx-"):
-		case autoscale.IsKeeper(a.JobID) && len(volumes) > 0:
-			protected = true
+		case *a.Job.Type == api.JobTypeSystem:
+			guard = guard || autoscale.IsKeeper(a.JobID)
+		case strings.HasPrefix(a.JobID, "k8sx-"):
+		case autoscale.IsKeeper(a.JobID):
+			if keeper = true; len(volumes) == 0 {
+				reasons = append(reasons, "job "+a.JobID+", until the agent finds no volume")
+			}
 		case strings.HasPrefix(a.JobID, "k8s-"):
 			reasons = append(reasons, "pod "+*a.Job.Name)
 		default:
@@ -118,16 +128,19 @@ func checkKept(c *api.Node, allocs []*api.Allocation, volumes []*corev1.Persiste
 		}
 	}
 	switch {
+	case c.Meta[autoscale.ChosenMeta] != "" || len(volumes) > 0 && autoscale.Chosen(c.LastDrain, c.Meta):
+		check.Result, check.Breaks = report.Warn, "the Autoscaler waits to remove this client, and scales in neither direction"
+		check.Remedy = "restart the Autoscaler first: docs/runbooks/client-chosen.md"
 	case len(reasons) == 0:
 		check.Found = "nothing: the autoscaler can remove it"
-	case protected && autoscale.Endless(c.DrainStrategy):
-		check.Result, check.Breaks = report.Warn, "the drain of the client never ends, and the Autoscaler waits for it"
-		check.Remedy = "move the claims, or stop the Autoscaler and then run: nomad node drain -disable " + c.ID
+	case keeper && autoscale.Endless(c.DrainStrategy):
+		check.Result, check.Breaks = report.Warn, "the drain of the client never ends"
+		check.Remedy = "move the claims, give the drain a deadline, or run: nomad node drain -disable " + c.ID
 	case len(volumes) > 0 && !eligible:
 		check.Result, check.Breaks = report.Warn, "the pool does not shrink while a client with data is ineligible"
 		check.Remedy = "nomad node eligibility -enable " + c.ID
-	case len(volumes) > 0 && !protected:
-		check.Result, check.Breaks = report.Warn, "no job protects the data, so the pool does not shrink"
+	case len(volumes) > 0 && (!keeper || !guard):
+		check.Result, check.Breaks = report.Warn, "a job that protects the data is missing, so the pool does not shrink"
 		check.Remedy = "see why Nomad does not place it: nomad job status nomad-kubelet-keep-"
 	}
 	return check
@@ -142,7 +155,7 @@ func checkTemplate(c *api.Node, allocs []*api.Allocation, a *config.Autoscale) r
 	}
 	mhz, mb := has.Cpu.CpuShares-int64(reserved.Cpu.CpuShares), has.Memory.MemoryMB-int64(reserved.Memory.MemoryMB)
 	for _, alloc := range allocs {
-		if *alloc.Job.Type == api.JobTypeSystem && alloc.AllocatedResources != nil {
+		if *alloc.Job.Type == api.JobTypeSystem && !autoscale.IsKeeper(alloc.JobID) && alloc.AllocatedResources != nil {
 			for _, task := range alloc.AllocatedResources.Tasks {
 				mhz, mb = mhz-task.Cpu.CpuShares, mb-task.Memory.MemoryMB
 			}

@@ -157,7 +157,7 @@ func (l *lab) testClaim() {
 	l.expect(doctor+" | grep -A1 'kept by\\|room for'", "(?s)ok +kept by +claim default/data.*move.*ok +room.*1280Mi")
 
 	// From here on, the Autoscaler wants no client. Only the state in Nomad protects the data.
-	l.expect(`sed -i 's/"max(/"0 * max(/' `+l.Dir()+"/policies/scaling.hcl", "")
+	l.expect(`sed -i '/clients_wanted/s/"max(/"0 * max(/' `+l.Dir()+"/policies/scaling.hcl", "")
 	l.Must(l.Stop(l.TB.Context(), "autoscaler")) // a reload keeps the old query
 	l.startAutoscaler()
 	attempts := "$(grep -c 'skipped node with non-terminal' " + l.LogFile("autoscaler") + ")"

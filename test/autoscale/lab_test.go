@@ -51,8 +51,7 @@ func up(t *testing.T, nodePerClient bool) *lab {
 	l.Must(err)
 	token, _, err := l.Nomad.ACLTokens().Create(&api.ACLToken{Type: "client", Policies: []string{"nomad-autoscaler"}}, nil)
 	l.Must(err)
-	policy := l.write("policies/scaling.hcl",
-		strings.NewReplacer(`"aws-asg"`, `"devclients"`, `"30s"`, `"1s"`, `"10s"`, `"1s"`).Replace(l.shipped("scaling.hcl")))
+	policy := l.writePolicy(l.shipped("scaling.hcl"))
 	l.write("autoscaler.hcl", fmt.Sprintf(`
 		plugin_dir = %q
 		http { bind_port = %d }
@@ -72,6 +71,11 @@ func up(t *testing.T, nodePerClient bool) *lab {
 		cloud.URL))
 	l.startAutoscaler()
 	return l
+}
+
+func (l *lab) writePolicy(text string) string {
+	return l.write("policies/scaling.hcl",
+		strings.NewReplacer(`"aws-asg"`, `"devclients"`, `"30s"`, `"1s"`, `"10s"`, `"1s"`).Replace(text))
 }
 
 func (l *lab) startAutoscaler() {

@@ -67,13 +67,42 @@ groups:
           max by (node, resource) (
             nomad_kubelet_requested{job="nomad-kubelet"} / (nomad_kubelet_allocatable{job="nomad-kubelet"} > 0)
           ) > 0.9
-          unless on (node)
-            nomad_kubelet_clients_wanted{job="nomad-kubelet"} <= nomad_kubelet_clients_present{job="nomad-kubelet"}
+          unless on (node) (
+            nomad_kubelet_clients_present{job="nomad-kubelet"} unless on (node)
+              nomad_kubelet_clients_wanted{job="nomad-kubelet"} > nomad_kubelet_clients_present{job="nomad-kubelet"}
+          )
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: Pods request more than 90 % of a resource of node {{ $labels.node }}.
           runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/node-almost-full.md
+
+      - alert: NomadKubeletMachinesMissing
+        expr: |
+          max by (node) (
+            nomad_kubelet_clients_wanted{job="nomad-kubelet"} - nomad_kubelet_clients_present{job="nomad-kubelet"}
+          ) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The pool of node {{ $labels.node }} lacks {{ $value }} of the Nomad clients that it needs.
+          runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/machines-missing.md
+
+      - alert: NomadKubeletPoolCannotShrink
+        expr: max by (node) (nomad_kubelet_clients_unprotected{job="nomad-kubelet"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The pool of node {{ $labels.node }} does not shrink, because a client with data is unprotected.
+          runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/pool-cannot-shrink.md
+
+      - alert: NomadKubeletClientChosen
+        expr: max by (node) (nomad_kubelet_clients_chosen{job="nomad-kubelet"}) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: The Autoscaler waits to remove a client of node {{ $labels.node }} that must stay.
+          runbook_url: https://github.com/nomad-kubelet/nomad-kubelet/blob/main/docs/runbooks/client-chosen.md
 
       - alert: NomadKubeletReconcileErrors
         expr: |

@@ -137,7 +137,8 @@ func (c *Cluster) stopJobs(ctx context.Context) error {
 	}
 	for _, j := range jobs {
 		q := &api.WriteOptions{Namespace: j.JobSummary.Namespace}
-		if _, _, err := client.Jobs().Deregister(j.ID, false, q); err != nil && !jobPurged(client, j) {
+		o := &api.DeregisterOptions{NoShutdownDelay: autoscale.IsKeeper(j.ID)}
+		if _, _, err := client.Jobs().DeregisterOpts(j.ID, o, q); err != nil && !jobPurged(client, j) {
 			return fmt.Errorf("stop job %s: %w", j.ID, err)
 		}
 	}

@@ -196,7 +196,8 @@ func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cluster string, 
 	if rest.hasAgent {
 		p.add("delete Nomad job "+agentapi.Job, "No other Kubernetes cluster uses it.",
 			func() error {
-				return c.removeAgents(ctx, agentapi.Namespace, agentapi.Job, translate.AgentMeta, podmount.Meta)
+				return c.removeAgents(ctx, agentapi.Namespace, agentapi.Job, translate.AgentMeta, podmount.Meta,
+					autoscale.ScaledMeta)
 			})
 	}
 	namespaces, _, err := c.Nomad.Namespaces().List(query(ctx, ""))
@@ -218,7 +219,8 @@ func (c *Clusters) purge(ctx context.Context, namespace, id string) error {
 	if ok, err := exists(err); !ok {
 		return err // nil if the job is already gone, for example after the drain
 	}
-	if _, _, err := c.Nomad.Jobs().Deregister(id, true, write(ctx, namespace)); err != nil {
+	o := &api.DeregisterOptions{Purge: true, NoShutdownDelay: autoscale.IsKeeper(id)}
+	if _, _, err := c.Nomad.Jobs().DeregisterOpts(id, o, write(ctx, namespace)); err != nil {
 		return err
 	}
 	return allocgc.Stopped(ctx, c.Nomad, namespace, id)

@@ -48,7 +48,7 @@ type Pool struct {
 // BurstRule reports whether a pod could burst to a virtual node that had room for it.
 type BurstRule func(ctx context.Context, pod *corev1.Pod, claims []claimcheck.Storage, node string) bool
 
-// Options configure a [Scaler]. Only Caches is optional.
+// Options configure a [Scaler]. Caches, HasVolumes and OrphanGuard are optional.
 type Options struct {
 	Kube    kubernetes.Interface
 	Caches  *caches.Caches
@@ -60,9 +60,14 @@ type Options struct {
 	OtherJobs *nomadclients.OtherJobs
 	Fleet     *fleet.Fleet
 	// Seated reports whether the Fleet knows the client of each pod.
-	Seated   func() bool
-	Recorder record.EventRecorder
-	Log      hclog.Logger
+	Seated func() bool
+	// HasVolumes asks the agent of a client whether it stores a local volume, of any cluster. The error is
+	// [errors.ErrUnsupported] if the agent is too old.
+	HasVolumes func(ctx context.Context, client string) (bool, error)
+	// OrphanGuard is the time that an administrator has to restore etcd.
+	OrphanGuard time.Duration
+	Recorder    record.EventRecorder
+	Log         hclog.Logger
 }
 
 // Scaler works for one term of a leader. A nil Scaler has no pools.
@@ -127,7 +132,8 @@ func (s *Scaler) poolOf(client string) *pool {
 	return nil
 }
 
-// Run works until ctx ends. Without pools, it only removes the jobs that an earlier configuration has left.
+// Run works until ctx ends. Without pools, it only removes the jobs of [Scaler.Protect] and of an earlier
+// configuration.
 func (s *Scaler) Run(ctx context.Context) {
 	if !s.Enabled() {
 		s.runKeepers(ctx)

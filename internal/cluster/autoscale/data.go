@@ -2,11 +2,13 @@ package autoscale
 
 import (
 	"iter"
+	"maps"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 )
@@ -43,4 +45,34 @@ func (d Data) On(client string, hostVolumes iter.Seq[string]) []*corev1.Persiste
 		list = append(list, d.byHostVolume[name]...)
 	}
 	return list
+}
+
+func (d Data) has(c nomadclients.ClientInfo) bool {
+	return len(d.On(c.ID, maps.Keys(c.HostVolumes))) > 0
+}
+
+// Forgotten returns the clients with volumes of a virtual node for which known is false.
+func (d Data) Forgotten(node string, known func(client string) bool) (clients []string) {
+	for id, volumes := range d.byClient {
+		if !known(id) && slices.ContainsFunc(volumes, func(pv *corev1.PersistentVolume) bool { return selects(pv, node) }) {
+			clients = append(clients, id)
+		}
+	}
+	slices.Sort(clients)
+	return clients
+}
+
+// selects reports whether a volume's [localpv.Affinity] has the Node of a pool.
+func selects(pv *corev1.PersistentVolume, node string) bool {
+	a := pv.Spec.NodeAffinity
+	return a != nil && a.Required != nil && slices.ContainsFunc(a.Required.NodeSelectorTerms, func(t corev1.NodeSelectorTerm) bool {
+		return slices.ContainsFunc(t.MatchExpressions, func(r corev1.NodeSelectorRequirement) bool {
+			return r.Key == corev1.LabelHostname && slices.Contains(r.Values, node)
+		})
+	})
+}
+
+// forgotten returns the clients of a pool that have data, but that Nomad no longer has. Their machines can return.
+func (s *Scaler) forgotten(p *pool, d Data) []string {
+	return d.Forgotten(p.Config.Name, func(id string) bool { _, known := s.Clients.Client(id); return known })
 }

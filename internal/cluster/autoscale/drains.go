@@ -42,10 +42,14 @@ func endIdleDrain(ctx context.Context, nomad *api.Client, client string) error {
 // autoscalersDrain returns the endless drain of a client if the Autoscaler has begun it, or else nil.
 func autoscalersDrain(nomad *api.Client, q *api.QueryOptions, client string) (*api.DrainSpec, error) {
 	n, _, err := nomad.Nodes().Info(client, q)
-	if err != nil || !Endless(n.DrainStrategy) || n.LastDrain == nil || n.LastDrain.Meta["drained_by"] != "nomad-autoscaler" {
+	if err != nil || !Endless(n.DrainStrategy) || !byAutoscaler(n.LastDrain) {
 		return nil, err
 	}
 	return &n.DrainStrategy.DrainSpec, nil
+}
+
+func byAutoscaler(d *api.DrainMetadata) bool {
+	return d != nil && d.Meta["drained_by"] == "nomad-autoscaler"
 }
 
 func delaysDrain(a *api.Allocation) bool {

@@ -1,67 +1,51 @@
 package autoscale
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"strings"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// The Nomad Autoscaler removes only clients without allocations. So each client with data has an idle job, its keeper.
-// That also works while nomad-kubelet is down. If the Autoscaler has chosen the client just before, its drain has no
-// deadline and waits for the keeper.
-
 const (
-	keeperInterval = 5 * time.Second
-	// keeperGrace is how long a keeper outlasts its reason. A new directory gets its PersistentVolume within this time.
-	keeperGrace = 90 * time.Second
 	// settleTime is how long a drain can take to begin after the Autoscaler has found a client empty.
 	settleTime = 2 * time.Second
 	// placementTimeout limits the wait for the allocation of a keeper.
 	placementTimeout = 10 * time.Second
+	// ScaledMeta tells other releases that a client is in a pool with autoscale. Its value is the cluster that has set it.
+	ScaledMeta = "nomad_kubelet_autoscale"
 )
 
-// KeeperPrefix returns the start of the job IDs of a cluster's keepers. The rest is the ID of the client.
-func KeeperPrefix(cluster string) string { return keeperPrefix + cluster + "-" }
-
-const keeperPrefix = "nomad-kubelet-keep-"
-
-// IsKeeper reports whether a job is a keeper, of any cluster.
-func IsKeeper(jobID string) bool { return strings.HasPrefix(jobID, keeperPrefix) }
-
-func keeperJob(cluster, client string, n translate.NodeProfile) *api.Job {
-	job := translate.GrowthJob(&corev1.Pod{}, client, podsize.Reservation{}, translate.Inputs{Cluster: cluster, Node: n})
-	id := KeeperPrefix(cluster) + client
-	job.ID, job.Name = &id, &id
-	job.UI.Description = "Keeps autoscalers from removing a client that has the data of a PersistentVolume."
-	return job
-}
-
-var keeperSize = sync.OnceValue(func() size {
-	return podSize(&corev1.Pod{}, keeperJob("", "", translate.NodeProfile{}))
-})
-
 type keepers struct {
-	// complete is true if the last pass has left no client with data without a job.
+	// complete is true if the last pass has looked at each client.
 	complete atomic.Bool
+	// registered is set with each registration. Without autoscale, only that makes a pass necessary.
+	registered atomic.Bool
 	// mu is also held while a job is removed.
 	mu       sync.Mutex
 	byClient map[string]*keeper
 }
 
+// answer is what an agent has last said about its volumes.
+type answer int
+
+const (
+	noAnswer answer = iota
+	// cannotTell is the answer of an agent that is too old.
+	cannotTell
+	noVolumes
+	someVolumes
+)
+
+// keeper is the state of one client.
 type keeper struct {
 	// holds counts the calls of [Scaler.Protect] that are not released.
 	holds    int
@@ -69,7 +53,19 @@ type keeper struct {
 	// settled is the allocation for which settleTime has passed.
 	settled      string
 	registeredAt time.Time
+
+	answer  answer
+	askedAt time.Time
+	// hasJobs and placed are from the last pass. unplacedAt is when a pass first missed the protection, or zero.
+	hasJobs, placed bool
+	unplacedAt      time.Time
 }
+
+// empty reports whether the agent has found no volume since the jobs were last needed.
+func (k *keeper) empty() bool { return k.answer == noVolumes && !k.askedAt.Before(k.neededAt) }
+
+// unconfirmed reports whether the jobs may be the only record of the client's data.
+func (k *keeper) unconfirmed() bool { return k.hasJobs && !k.empty() }
 
 // with calls f with the lock.
 func (all *keepers) with(client string, f func(*keeper)) {
@@ -81,26 +77,63 @@ func (all *keepers) with(client string, f func(*keeper)) {
 	f(all.byClient[client])
 }
 
+// risk is how safe a client is from the Autoscaler.
+type risk struct {
+	// data is true if the client has data, or has had some and has not confirmed that it is gone.
+	data bool
+	// exposed is true if the client may have data, and lacks a job or is about to lose it. Nomad places a job only after
+	// the client is ready and eligible again, and the Autoscaler can be faster. So the pool must not shrink.
+	exposed bool
+}
+
+func (s *Scaler) riskOf(c nomadclients.ClientInfo, data Data) (r risk) {
+	s.keepers.with(c.ID, func(k *keeper) {
+		r.data = data.has(c) || k.answer == someVolumes || k.unconfirmed()
+		if c.Ready() {
+			r.exposed = !k.placed && (r.data || k.answer == noAnswer)
+		} else {
+			r.exposed, k.placed = r.data, false // until a pass has seen the client ready again
+		}
+	})
+	return r
+}
+
 // Protect keeps the autoscaler from removing a client, or fails if that is too late. Call it before data arrives on the
-// client, and call release afterwards. It does nothing for the clients of other pools.
+// client, and call release afterwards. It does nothing for a client that no release scales. If another release does,
+// the jobs last until that one has found the data.
 func (s *Scaler) Protect(ctx context.Context, client string) (release func(), err error) {
+	if s == nil {
+		return func() {}, nil
+	}
 	if s.Enabled() && !s.Clients.Synced() {
 		return nil, errUninformed
 	}
-	p := s.poolOf(client)
-	if p == nil {
+	p, scaled := s.scaledPool(client)
+	if !scaled {
 		return func() {}, nil
 	}
 	s.keepers.with(client, func(k *keeper) { k.holds++ })
-	release = func() { s.keepers.with(client, func(k *keeper) { k.holds, k.neededAt = k.holds-1, time.Now() }) }
 	if err := s.awaitKeeper(ctx, p, client); err != nil {
-		release()
+		s.keepers.with(client, func(k *keeper) { k.holds-- })
 		return nil, fmt.Errorf("protect the client from the autoscaler: %w", err)
 	}
-	return release, nil
+	return func() { s.keepers.with(client, func(k *keeper) { k.holds, k.neededAt = k.holds-1, time.Now() }) }, nil
 }
 
-func (s *Scaler) awaitKeeper(ctx context.Context, p *pool, client string) error {
+// scaledPool returns our virtual node for a client that any release scales.
+func (s *Scaler) scaledPool(client string) (Pool, bool) {
+	if p := s.poolOf(client); p != nil {
+		return p.Pool, true
+	}
+	if c, _ := s.Clients.Client(client); c.Meta[ScaledMeta] != "" {
+		if i := slices.IndexFunc(s.Pools, func(p Pool) bool { return p.InPool(c) }); i >= 0 {
+			return s.Pools[i], true
+		}
+	}
+	return Pool{}, false
+}
+
+func (s *Scaler) awaitKeeper(ctx context.Context, p Pool, client string) error {
 	q := (&api.QueryOptions{Namespace: p.Config.Namespace}).WithContext(ctx)
 	checkOpen := func() error {
 		node, _, err := s.Nomad.Nodes().Info(client, q)
@@ -145,84 +178,14 @@ func (s *Scaler) allocation(q *api.QueryOptions, client string) (string, error) 
 	return "", err
 }
 
-func (s *Scaler) register(ctx context.Context, p *pool, client string) error {
-	w := (&api.WriteOptions{Namespace: p.Config.Namespace}).WithContext(ctx)
-	_, _, err := s.Nomad.Jobs().Register(keeperJob(s.Cluster, client, p.Profile()), w)
+func (s *Scaler) register(ctx context.Context, p Pool, client string) error {
+	defer s.keepers.registered.Store(true)
 	s.keepers.with(client, func(k *keeper) { k.registeredAt = time.Now() })
-	return err
-}
-
-// runKeepers reconciles the keepers until ctx ends, or until there can be none.
-func (s *Scaler) runKeepers(ctx context.Context) {
-	for pause := interval; timeutil.Sleep(ctx, pause); {
-		if healthy, _, _ := s.Clients.Healthy(); !healthy || s.Enabled() && !s.objects.synced.Load() {
-			continue
+	w := (&api.WriteOptions{Namespace: p.Config.Namespace}).WithContext(ctx)
+	for _, job := range []*api.Job{keeperJob(s.Cluster, client, p.Profile()), guardJob(s.Cluster, client, p.Profile())} {
+		if _, _, err := s.Nomad.Jobs().Register(job, w); err != nil {
+			return err
 		}
-		pause = keeperInterval
-		pass, cancel := context.WithTimeout(ctx, time.Minute)
-		jobs, err := s.reconcileKeepers(pass)
-		cancel()
-		if s.keepers.complete.Store(err == nil); !s.Enabled() && jobs == 0 {
-			return
-		} else if err != nil && ctx.Err() == nil {
-			s.Log.Warn("protecting the clients with data failed, retrying", "error", err)
-		}
-	}
-}
-
-// reconcileKeepers returns the number of jobs that it has found.
-func (s *Scaler) reconcileKeepers(ctx context.Context) (int, error) {
-	prefix := KeeperPrefix(s.Cluster)
-	list, _, err := s.Nomad.Jobs().List(
-		(&api.QueryOptions{Namespace: api.AllNamespacesNamespace, Prefix: prefix}).WithContext(ctx))
-	if err != nil {
-		return 0, err
-	}
-	jobs := map[string]*api.JobListStub{}
-	for _, j := range list {
-		if client, ok := strings.CutPrefix(j.ID, prefix); ok {
-			jobs[client] = j
-		}
-	}
-	var data Data
-	if s.Enabled() {
-		data = s.data()
-	}
-	for _, c := range s.Clients.List() {
-		switch p := s.poolOf(c.ID); {
-		case p == nil:
-		case len(data.On(c.ID, maps.Keys(c.HostVolumes))) > 0:
-			err = cmp.Or(s.keep(ctx, p, c, jobs[c.ID]), err)
-		case c.Draining:
-			if err := endIdleDrain(ctx, s.Nomad, c.ID); err != nil && ctx.Err() == nil {
-				s.Log.Warn("checking a drain failed, retrying", "client", c.Name, "error", err)
-			}
-		}
-	}
-	for client, j := range jobs {
-		s.keepers.with(client, func(k *keeper) {
-			if k.holds == 0 && !data.changing && time.Since(k.neededAt) > keeperGrace {
-				_, _, failed := s.Nomad.Jobs().Deregister(j.ID, true, (&api.WriteOptions{Namespace: j.Namespace}).WithContext(ctx))
-				err = cmp.Or(err, failed)
-				delete(s.keepers.byClient, client)
-			}
-		})
-	}
-	return len(jobs), err
-}
-
-// keep maintains the keeper of a client with data. job is nil if there is none.
-func (s *Scaler) keep(ctx context.Context, p *pool, c nomadclients.ClientInfo, job *api.JobListStub) error {
-	var due bool
-	s.keepers.with(c.ID, func(k *keeper) { k.neededAt, due = time.Now(), time.Since(k.registeredAt) > time.Minute })
-	if job == nil || job.Stop {
-		return s.register(ctx, p, c.ID)
-	}
-	if c.Draining {
-		return s.yieldToDrain((&api.QueryOptions{Namespace: job.Namespace}).WithContext(ctx), c.ID)
-	}
-	if sum := job.JobSummary; due && c.Ready() && sum != nil && sum.Summary[translate.GroupName].Running == 0 {
-		return s.register(ctx, p, c.ID) // makes Nomad try again
 	}
 	return nil
 }

@@ -136,3 +136,17 @@ func TestPodThatLeavesItsClientUnused(t *testing.T) {
 		}
 	}
 }
+
+func TestPoolWithExposedClientOnlyGrows(t *testing.T) {
+	p := newLimitedPool(t)
+	p.clients, p.exposed = map[string]*client{"drained": {bin: bin{closed: true}, kept: true}, "empty": p.emptyClient()}, 1
+	for pods, withheld := range []bool{true, true, false} {
+		p.homeless = nil
+		p.scaler.seat(t.Context(), p.view, p.all)
+		c, _ := p.scaler.countPool(t.Context(), p.view, map[types.UID]event{})
+		if c.withheld != withheld || !withheld && c.wanted != 3 {
+			t.Errorf("with %d pods: got %+v", pods, c)
+		}
+		p.create(1, "default", "{requests: {memory: 1Gi}}")
+	}
+}

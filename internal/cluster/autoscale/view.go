@@ -37,9 +37,8 @@ type view struct {
 	// own is [problem.own]. homeless has the pods without a client, of all pools.
 	own      []*load
 	homeless []*corev1.Pod
-	// exposed is true if a client with data has no keeper, or is about to lose it in a drain. Nomad places a new one
-	// only after the client is eligible again, and the Autoscaler can be faster. So the pool must not shrink.
-	exposed bool
+	// exposed counts the clients with [risk.exposed], and chosen those with data that the Autoscaler waits for.
+	exposed, chosen int
 }
 
 type client struct {
@@ -53,17 +52,26 @@ func (s *Scaler) look(ctx context.Context, p *pool, pods []*corev1.Pod, now time
 	data := s.data()
 	for _, c := range s.Clients.List() {
 		if p.InPool(c) {
-			others, hasData := s.OtherJobs.On(c.ID), len(data.On(c.ID, maps.Keys(c.HostVolumes))) > 0
-			v.exposed = v.exposed || hasData && (!c.Eligible || others.Workloads == 0)
+			others, risk := s.OtherJobs.On(c.ID), s.riskOf(c, data)
+			if risk.exposed {
+				v.exposed++
+			}
+			if c.Meta[ChosenMeta] != "" || risk.data && Chosen(c.LastDrain, c.Meta) {
+				v.chosen++
+			}
 			v.clients[c.ID] = &client{
 				bin: bin{
 					free:   clientSize(c, others, v.profile.MHzPerCore, p.Config.PodsPerClient),
 					closed: !c.Eligible || fleet.Unreachable(c) || s.Fleet.HasDiskPressure(c.ID),
 				},
-				kept:      others.Workloads > 0 || hasData,
+				kept:      others.Workloads > 0 || risk.data,
 				reachable: !fleet.Unreachable(c),
 			}
 		}
+	}
+	for _, id := range s.forgotten(p, data) {
+		v.clients[id] = &client{bin: bin{closed: true}, kept: true}
+		v.exposed++
 	}
 	s.seat(ctx, v, pods)
 	return v
@@ -183,16 +191,23 @@ func (s *Scaler) countPool(ctx context.Context, v *view, events map[types.UID]ev
 			events[l.pod.UID] = event{st, "ClientWanted", "A new Nomad client is wanted for virtual node " + n.Name}
 		}
 	}
+	grows := solved.clients > len(p.kept)+empty
 	if solved.clients > len(p.kept) {
 		solved.clients += useless // the autoscaler counts them as machines
 	}
-	if v.exposed {
+	if v.exposed > 0 {
 		solved.clients = max(solved.clients, len(p.kept)+empty+useless)
 	}
 	if v.peak == nil {
 		v.peak = peak{present: v.now} // the previous leader may have needed them a moment ago
 	}
-	return count{n.Name, v.peak.observe(solved.clients, v.now, n.Autoscale.ScaleDownAfter.Duration), present}, served
+	return count{
+		node: n.Name, wanted: v.peak.observe(solved.clients, v.now, n.Autoscale.ScaleDownAfter.Duration), present: present,
+		exposed: v.exposed, chosen: v.chosen,
+		// The Autoscaler compares with the machines of the cloud. Dead ones and those that never joined can make any
+		// number too low.
+		withheld: v.exposed > 0 && !grows,
+	}, served
 }
 
 // waiting returns the pods of [problem.waiting]. It calls refuse for the pods that wait in vain.

@@ -26,6 +26,8 @@ type ClientInfo struct {
 	StatusSince time.Time
 	// Draining is true while `nomad node drain` waits for allocations to end.
 	Draining bool
+	// LastDrain describes the current or the last drain. It is nil if there was none.
+	LastDrain *api.DrainMetadata
 	// Eligible is true if the client is eligible for scheduling and not draining.
 	Eligible bool
 	// MHz is the summed clock speed of all cores. ReservedMHz is the part that the client's configuration reserves.
@@ -71,6 +73,7 @@ func clientInfo(n *api.Node) ClientInfo {
 		Status:       n.Status,
 		StatusSince:  time.Unix(n.StatusUpdatedAt, 0),
 		Draining:     n.DrainStrategy != nil,
+		LastDrain:    n.LastDrain,
 		Eligible:     n.SchedulingEligibility == api.NodeSchedulingEligible && n.DrainStrategy == nil && !n.Drain,
 		Agent:        n.Meta[translate.AgentMeta],
 		QEMU:         isTrue(n.Attributes["driver.qemu"]),

@@ -86,6 +86,42 @@ tests:
         eval_time: 36m
         exp_samples: [{value: 1}]
 
+  - interval: 1m
+    input_series:
+      - {series: 'nomad_kubelet_clients_wanted{job="nomad-kubelet", node="n"}', values: 2x20 3x60}
+      - {series: 'nomad_kubelet_clients_present{job="nomad-kubelet", node="n"}', values: 2x80}
+    alert_rule_test: [{eval_time: 35m, alertname: NomadKubeletMachinesMissing}]
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="NomadKubeletMachinesMissing", alertstate="firing"})
+        eval_time: 36m
+        exp_samples: [{value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'nomad_kubelet_clients_unprotected{job="nomad-kubelet", node="n"}', values: 0x20 1x70}
+    alert_rule_test: [{eval_time: 80m, alertname: NomadKubeletPoolCannotShrink}]
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="NomadKubeletPoolCannotShrink", alertstate="firing"})
+        eval_time: 81m
+        exp_samples: [{value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'nomad_kubelet_clients_chosen{job="nomad-kubelet", node="n"}', values: 0x20 1x60}
+    alert_rule_test: [{eval_time: 23m, alertname: NomadKubeletClientChosen}]
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="NomadKubeletClientChosen", alertstate="firing"})
+        eval_time: 24m
+        exp_samples: [{value: 1}]
+
+  # A full pool does not report clients_wanted while a client is unprotected.
+  - interval: 1m
+    input_series:
+      - {series: 'nomad_kubelet_requested{job="nomad-kubelet", node="n", resource="cpu"}', values: 1x80}
+      - {series: 'nomad_kubelet_allocatable{job="nomad-kubelet", node="n", resource="cpu"}', values: 1x80}
+      - {series: 'nomad_kubelet_clients_present{job="nomad-kubelet", node="n"}', values: 1x80}
+    alert_rule_test: [{eval_time: 60m, alertname: NomadKubeletNodeAlmostFull}]
+
   # A pool with autoscale may be empty or full until it wants another client.
   - interval: 1m
     input_series:
@@ -99,7 +135,7 @@ tests:
       - {expr: 'ALERTS{node="n"}', eval_time: 20m}
       - expr: count(ALERTS{node="n", alertstate="firing"})
         eval_time: 51m
-        exp_samples: [{value: 2}]
+        exp_samples: [{value: 3}]
 
   # 21 days are 1814400 seconds. The last two credentials are renewed in time, or never expire.
   - interval: 1m

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -33,7 +34,9 @@ type Lab struct {
 	*testbed.Cluster
 	// Metrics is the HOST:PORT of nomad-kubelet's metrics. It is the first spare port of the slot.
 	Metrics string
-	mu      sync.Mutex
+	// Strays is the number of machines that the cloud counts, but that never join.
+	Strays atomic.Int32
+	mu     sync.Mutex
 }
 
 // Up starts a cluster with both clients. o.Configure sees the virtual node with autoscale.
@@ -107,10 +110,14 @@ func (l *Lab) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		l.TB.Logf("%s %s: %v", r.Method, r.URL.Path, err)
 		w.WriteHeader(http.StatusInternalServerError)
 	}
-	_ = json.NewEncoder(w).Encode(l.On())
+	machines := l.On()
+	for i := range l.Strays.Load() {
+		machines = append(machines, fmt.Sprint("stray-", i))
+	}
+	_ = json.NewEncoder(w).Encode(machines)
 }
 
-// Gauge returns the number of clients that are "wanted" or "present", or -1 if the metric is absent.
+// Gauge returns the number of clients that are, for example, "wanted" or "present". It is -1 if the metric is absent.
 func (l *Lab) Gauge(name string) int {
 	answer, err := http.Get("http://" + l.Metrics + "/metrics")
 	if err != nil {
