@@ -31,8 +31,10 @@ func unusableClaim(want *runtimespec.Container, in *inputs.Container, docker []m
 		case v.Kind == runtimespec.VolumeShared && podmount.IsShared(v.Name):
 			dir = mountdirs.Beside(allocations).Target(filepath.Base(allocation), v.Name)
 		case v.Kind == runtimespec.VolumePersistent && validVolume.MatchString(v.Name):
-			if dir = podfiles.Persistent(allocations, v.Name); dangles(dir) {
-				return fmt.Errorf("volume %s is not mounted on this Nomad client", v.Name)
+			dir = podfiles.Persistent(allocations, v.Name)
+			if _, err := os.Stat(dir); err != nil {
+				return fmt.Errorf("volume %s is missing or not mounted on this Nomad client: run nomad-kubelet volume list",
+					v.Name)
 			}
 		default:
 			continue
@@ -52,12 +54,6 @@ func unusableClaim(want *runtimespec.Container, in *inputs.Container, docker []m
 		}
 	}
 	return nil
-}
-
-func dangles(link string) bool {
-	_, own := os.Lstat(link)
-	_, target := os.Stat(link)
-	return own == nil && target != nil
 }
 
 // findSubPath returns why a path is not in a volume. It leaves an unusable volume to the mount.
