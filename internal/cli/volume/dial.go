@@ -28,12 +28,27 @@ import (
 // dialTimeout is longer than the election of a new leader.
 const dialTimeout = 45 * time.Second
 
+// invitationTimeout is how long the command tries one invitation. It ends with its leader, as during a rollout.
+const invitationTimeout = 10 * time.Second
+
+var errUnreached = errors.New("the API server does not reach the leader at the port of the webhook")
+
 // invitedPath matches the paths that the command calls with the user's credentials, so that the leader cannot make it
 // call another one.
 var invitedPath = regexp.MustCompile(`^/api/v1/(nodes|namespaces/[\w-]+/services)/https:[\w.-]+:\w+/proxy/volume/\w+$`)
 
 // dial connects to the leader; see package volumeaccess.
-func dial(ctx context.Context, config *rest.Config, of site.Name) (_ net.Conn, err error) {
+func dial(ctx context.Context, config *rest.Config, of site.Name) (net.Conn, error) {
+	for begin := time.Now(); ; {
+		conn, err := dialOnce(ctx, config, of)
+		if !errors.Is(err, errUnreached) || ctx.Err() != nil || time.Since(begin) > dialTimeout-invitationTimeout {
+			return conn, err
+		}
+	}
+}
+
+// dialOnce asks for an invitation, and follows it.
+func dialOnce(ctx context.Context, config *rest.Config, of site.Name) (_ net.Conn, err error) {
 	defer func() {
 		if apierrors.IsForbidden(err) {
 			err = fmt.Errorf("%w: you need a ClusterRoleBinding for %s", err, of.Object("nomad-kubelet-volume-connect"))
@@ -56,7 +71,7 @@ func dial(ctx context.Context, config *rest.Config, of site.Name) (_ net.Conn, e
 	case !invitedPath.MatchString(invitation.Path):
 		return nil, fmt.Errorf("nomad-kubelet names the unknown path %q: use a command of its version", invitation.Path)
 	}
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, invitationTimeout)
 	defer cancel()
 	url := client.RESTClient().Get().AbsPath(invitation.Path).URL().String()
 	// The API server picks any replica, and only the leader accepts.
@@ -71,8 +86,7 @@ func dial(ctx context.Context, config *rest.Config, of site.Name) (_ net.Conn, e
 		} else if apierrors.IsForbidden(err) {
 			return nil, err
 		} else if !timeutil.Sleep(ctx, pause) {
-			return nil, fmt.Errorf("the API server does not reach the leader at the port of the webhook: %w: "+
-				"try again, or run kubectl nomad status", err)
+			return nil, fmt.Errorf("%w: %w: try again, or run kubectl nomad status", errUnreached, err)
 		}
 	}
 }
