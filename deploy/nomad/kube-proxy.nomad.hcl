@@ -79,24 +79,6 @@ job "kube-proxy" {
       }
     }
 
-    task "certificate" {
-      driver = "raw_exec"
-
-      lifecycle {
-        hook = "prestart"
-      }
-
-      config {
-        command = "/bin/sh"
-        args    = ["-c", "until [ -s ${NOMAD_ALLOC_DIR}/api.crt ]; do sleep 0.1; done"]
-      }
-
-      resources {
-        cpu    = 20
-        memory = 32
-      }
-    }
-
     task "kube-proxy" {
       driver = "docker"
 
@@ -118,6 +100,14 @@ job "kube-proxy" {
         ]
       }
 
+      # kube-proxy trusts only the certificate of fixed-node. Go reads this file at the first TLS handshake, when it
+      # exists. A file in the kubeconfig would need a prestart task that waits for it, and a finished task can make a
+      # restart of Nomad kill a process (docs/clients.md).
+      env {
+        SSL_CERT_FILE = "${NOMAD_ALLOC_DIR}/api.crt"
+        SSL_CERT_DIR  = "/nonexistent"
+      }
+
       template {
         destination = "secrets/kubeconfig"
         perms       = "0400"
@@ -130,7 +120,6 @@ job "kube-proxy" {
             - name: c
               cluster:
                 server: https://127.0.0.1:{{ env "NOMAD_PORT_api" }}
-                certificate-authority: {{ env "NOMAD_ALLOC_DIR" }}/api.crt
           users: [{name: u, user: {token: "{{ .token }}"}}]
           contexts: [{name: d, context: {cluster: c, user: u}}]
           current-context: d

@@ -121,39 +121,24 @@ job "netbridge" {
       mode     = "delay"
     }
 
-    # Install the plugin before the agent marks the client as ready for pods.
-    task "plugin" {
-      driver = "raw_exec"
-
-      lifecycle {
-        hook = "prestart"
-      }
-
-      config {
-        command = "/bin/sh"
-        # Replace the file atomically, because Nomad may run it at this moment.
-        args = ["-ec", <<-EOT
-          from=${var.program_dir}/netbridge-ipam
-          to=${var.cni_bin_dir}/netbridge-ipam
-          cmp -s "$from" "$to" && exit 0
-          mkdir -p ${var.cni_bin_dir}
-          cp "$from" "$to.new" && chmod 0755 "$to.new" && mv "$to.new" "$to"
-        EOT
-        ]
-      }
-
-      resources {
-        cpu    = 20
-        memory = 32
-      }
-    }
-
     task "agent" {
       driver = "raw_exec"
 
+      # Install the plugin before the agent marks the client as ready for pods. Replace the file atomically, because
+      # Nomad may run it at this moment. This is no prestart task, because a finished task can make a restart of Nomad
+      # kill a process (docs/clients.md).
       config {
-        command = "${var.program_dir}/netbridge"
-        args    = ["agent", "--config=${NOMAD_TASK_DIR}/agent.yaml"]
+        command = "/bin/sh"
+        args = ["-ec", <<-EOT
+          from=${var.program_dir}/netbridge-ipam
+          to=${var.cni_bin_dir}/netbridge-ipam
+          if ! cmp -s "$from" "$to"; then
+            mkdir -p ${var.cni_bin_dir}
+            cp "$from" "$to.new"; chmod 0755 "$to.new"; mv "$to.new" "$to"
+          fi
+          exec "${var.program_dir}/netbridge" agent "--config=$NOMAD_TASK_DIR/agent.yaml"
+        EOT
+        ]
       }
 
       template {
