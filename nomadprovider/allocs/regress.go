@@ -2,6 +2,7 @@ package allocs
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/hashicorp/nomad/api"
 )
@@ -19,10 +20,12 @@ type versions struct {
 	index  uint64
 	jobs   map[jobKey]uint64
 	allocs map[string]uint64
+	// live has the allocations that Nomad's garbage collection cannot have taken.
+	live map[jobKey][]string
 }
 
 func (c *Cache) versions(s *namespaceSync) versions {
-	v := versions{s.index, map[jobKey]uint64{}, map[string]uint64{}}
+	v := versions{s.index, map[jobKey]uint64{}, map[string]uint64{}, map[jobKey][]string{}}
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	for uid, jobs := range c.jobs {
@@ -30,9 +33,13 @@ func (c *Cache) versions(s *namespaceSync) versions {
 			if e.Job.Namespace != s.namespace {
 				continue
 			}
-			v.jobs[jobKey{uid, ephemeral}] = e.Job.ModifyIndex
+			k := jobKey{uid, ephemeral}
+			v.jobs[k] = e.Job.ModifyIndex
 			for _, a := range e.Allocs {
 				v.allocs[a.ID] = a.ModifyIndex
+				if !a.ClientTerminalStatus() && !a.ServerTerminalStatus() {
+					v.live[k] = append(v.live[k], a.ID)
+				}
 			}
 		}
 	}
@@ -47,6 +54,11 @@ func (v versions) newerThan(index uint64, jobs map[jobKey]Job, allocs map[jobKey
 	for k, j := range jobs {
 		if j.ModifyIndex < v.jobs[k] {
 			return true
+		}
+		for _, id := range v.live[k] {
+			if !slices.ContainsFunc(allocs[k], func(a *api.Allocation) bool { return a.ID == id }) {
+				return true
+			}
 		}
 		for _, a := range allocs[k] {
 			if a.ModifyIndex < v.allocs[a.ID] {

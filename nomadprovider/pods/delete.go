@@ -28,9 +28,6 @@ func (c *Controller) terminate(ctx context.Context, p *pass) (time.Duration, err
 		if err := c.stopJob(ctx, p.entry.Job); err != nil {
 			return 0, err
 		}
-		if hadJob(p.pod) {
-			return lostRetry, nil // see [pass.lostAllocation]
-		}
 		return c.terminateUnplaced(ctx, p)
 	}
 	requeueAfter, err := c.endContainers(ctx, p, gracePeriod(p.pod))

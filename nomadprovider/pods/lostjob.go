@@ -1,8 +1,10 @@
 package pods
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -15,6 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -30,60 +33,53 @@ const lostRetry = 2 * time.Second
 type lostJob struct {
 	// clients has the IDs of the clients that may have the containers.
 	clients []string
+	// silent is since when no agent answers.
+	silent time.Time
 	// blocked is when the agent has agreed to start no more containers.
 	blocked time.Time
 }
 
-// hadJob reports whether an unfinished pod has been placed.
-func hadJob(pod *corev1.Pod) bool { return !finished(pod) && translate.AllocID(&pod.Status) != "" }
-
-// lostAllocation reports whether Nomad has nothing left of a pod that may run, and will not place it again. Its garbage
-// collection can take the allocation of a lost client before the job.
-func (p *pass) lostAllocation() bool {
-	return hadJob(p.pod) && p.alloc == nil && (!p.registered || p.entry.Job.Stopped)
+// lostAllocation reports whether Nomad lacks the allocation of an unfinished pod. It can still have the job: garbage
+// collection takes the allocation of a lost client first, and a snapshot can be from before the placement.
+func lostAllocation(pod *corev1.Pod, entry allocs.Entry) bool {
+	id := translate.AllocID(&pod.Status)
+	own := func(a *api.Allocation) bool { return a.ID == id }
+	return id != "" && !finished(pod) && !slices.ContainsFunc(entry.Allocs, own)
 }
 
-// endLost takes the next step to end a pod with a [pass.lostAllocation].
+// endLost takes the next step to end a pod with a [lostAllocation]. p has no allocation.
 func (c *Controller) endLost(ctx context.Context, p *pass) (time.Duration, error) {
-	uid, alloc := p.pod.UID, translate.AllocID(&p.pod.Status)
-	id := translate.JobID(c.Cluster, uid)
-	message := fmt.Sprintf("Nomad no longer has allocation %s of job %s: it was purged, or Nomad lost its state", alloc, id)
+	message := fmt.Sprintf("Nomad no longer has allocation %s of job %s: it was purged, or Nomad lost its state",
+		translate.AllocID(&p.pod.Status), translate.JobID(c.Cluster, p.pod.UID))
+	if p.registered && !p.entry.Job.Stopped { // Nomad would place a second copy
+		if err := c.confirmLostAllocation(ctx, p); err != nil {
+			return 0, err
+		}
+		if err := c.stopJob(ctx, p.entry.Job); err != nil {
+			return 0, err
+		}
+	}
 	var clients []string
 	if _, knowsClients := c.Fleet.Client(""); knowsClients && p.driver != translate.DriverMock {
 		if clients = c.clientsOfLost(p.pod); len(clients) == 0 {
 			return c.awaitLost(ctx, p, "", message)
 		}
 	}
+	clients = slices.DeleteFunc(slices.Clone(clients), c.Fleet.Purged)
 	for _, client := range clients {
-		if !c.Fleet.Purged(client) && !c.Fleet.AgentConnected(client) {
+		if !c.Fleet.AgentConnected(client) {
 			return c.awaitLost(ctx, p, client, message)
 		}
 	}
-	if p.pod.Status.Reason != reasonLost && !p.registered {
-		if err := c.confirmLost(ctx, p.profile.Namespace, id); err != nil {
+	if p.pod.Status.Reason != reasonLost {
+		if err := c.confirmLostAllocation(ctx, p); err != nil {
 			return 0, err
 		}
 	}
 	c.once.Event(p.pod, podevents.Client, corev1.EventTypeWarning, reasonLost, message)
 	for _, client := range clients {
-		runs := c.runsOfLost(p.pod, client)
-		if len(runs) == 0 || c.Fleet.Purged(client) {
-			continue
-		}
-		if err := c.patchStatus(ctx, p, translate.DisruptedStatus(p.pod, reasonLost, message, p.now)); err != nil {
-			return 0, err
-		}
-		if err := c.askAgent(ctx, uid, agents.Pod{Client: client, Allocation: alloc}, gracePeriod(p.pod)); err != nil {
-			return 0, fmt.Errorf("stop allocation %s: %w", alloc, err)
-		}
-		l := c.lostJobs.update(uid, func(l *lostJob) {
-			if l.blocked.IsZero() {
-				l.blocked = p.now
-			}
-		})
-		// The report of a start may be on its way.
-		if p.now.Sub(l.blocked) < lostRetry || (podview.Activity{Runs: runs, Current: true}).MayRun() {
-			return lostRetry, nil
+		if ended, err := c.stopLost(ctx, p, client, message); !ended {
+			return lostRetry, err
 		}
 	}
 	if p.pod.DeletionTimestamp != nil {
@@ -92,13 +88,40 @@ func (c *Controller) endLost(ctx context.Context, p *pass) (time.Duration, error
 	return 0, c.fail(ctx, p, reasonLost, message)
 }
 
+// stopLost makes the agent of a client stop the containers of a pod, and reports whether they have ended.
+func (c *Controller) stopLost(ctx context.Context, p *pass, client, message string) (ended bool, err error) {
+	runs := c.runsOfLost(p.pod, client)
+	if len(runs) == 0 {
+		return true, nil
+	}
+	if err := c.patchStatus(ctx, p, translate.DisruptedStatus(p.pod, reasonLost, message, p.now)); err != nil {
+		return false, err
+	}
+	for name, allocation := range allocationsOf(p.pod) {
+		if _, has := runs[name]; !has {
+			continue
+		}
+		to := agents.Pod{Client: client, Allocation: allocation}
+		if err := c.askAgent(ctx, p.pod.UID, to, gracePeriod(p.pod)); err != nil {
+			return false, fmt.Errorf("stop allocation %s: %w", to.Allocation, err)
+		}
+	}
+	l := c.lostJobs.update(p.pod.UID, func(l *lostJob) { l.blocked = cmp.Or(l.blocked, p.now) })
+	// The report of a start may be on its way.
+	return p.now.Sub(l.blocked) >= lostRetry && !(podview.Activity{Runs: runs, Current: true}).MayRun(), nil
+}
+
 // awaitLost reports that nobody can confirm the end of a pod's containers. id is empty if their client is unknown.
 func (c *Controller) awaitLost(ctx context.Context, p *pass, id, message string) (time.Duration, error) {
 	client, _ := c.Fleet.Client(id)
-	if client.ID == "" {
+	switch {
+	case client.ID == "":
 		message += fmt.Sprintf(". Nomad does not have its client either, where it may still run. If that machine is off "+
 			"for good, run: kubectl delete pod --force -n %s %s", p.pod.Namespace, p.pod.Name)
-	} else {
+	case !client.Eligible && c.Fleet.LacksAgent(id):
+		message += fmt.Sprintf(". Client %s has no agent that could confirm its end. To start the agent, run: "+
+			"nomad node eligibility -enable %s", client.Name, id)
+	default:
 		message += fmt.Sprintf(". It may still run until the agent on client %s answers. If that machine is off for "+
 			"good, run: %s", client.Name, fleet.DeclareGone(client.ID))
 	}
@@ -106,24 +129,40 @@ func (c *Controller) awaitLost(ctx context.Context, p *pass, id, message string)
 	if err := c.patchStatus(ctx, p, translate.DisconnectedStatus(p.pod, p.now)); err != nil {
 		return 0, err
 	}
+	if !fleet.Unreachable(client) { // for the pod, it is the same
+		l := c.lostJobs.update(p.pod.UID, func(l *lostJob) { l.silent = cmp.Or(l.silent, p.now) })
+		client.Status, client.StatusSince = api.NodeStatusDown, l.silent
+	}
 	if _, due := c.evictionDue(p, client); due {
 		return lostRetry, c.deletePod(ctx, p.pod, nil)
 	}
 	return lostRetry, nil
 }
 
-// runsOfLost returns the records that the agent of a client has of the allocation in a pod's status.
-func (c *Controller) runsOfLost(pod *corev1.Pod, client string) map[string]agentapi.Run {
-	var names []string
-	for _, ct := range containersOf(pod) {
-		names = append(names, agentapi.ContainerName(translate.AllocID(&pod.Status), translate.TaskName(ct.Name)))
+// allocationsOf returns the allocation in a pod's status for each of its containers, by the agent's name for that.
+func allocationsOf(pod *corev1.Pod) map[string]string {
+	all := map[string]string{}
+	add := func(allocation, container string) {
+		all[agentapi.ContainerName(allocation, translate.TaskName(container))] = allocation
 	}
-	runs, _ := c.agents.Runs(client, names)
+	for _, ct := range containersOf(pod) {
+		add(translate.AllocID(&pod.Status), ct.Name)
+	}
+	for _, s := range pod.Status.EphemeralContainerStatuses {
+		add(translate.ContainerAlloc(s.ContainerID), s.Name)
+	}
+	return all
+}
+
+// runsOfLost returns the records that the agent of a client has of the containers in a pod's status.
+func (c *Controller) runsOfLost(pod *corev1.Pod, client string) map[string]agentapi.Run {
+	runs, _ := c.agents.Runs(client, slices.Collect(maps.Keys(allocationsOf(pod))))
 	return runs
 }
 
 // clientsOfLost returns the IDs of the clients that may have the containers of a pod without a job. Unless an agent has
-// reported them, only the name or the address of their client is known, and neither is unique.
+// reported them, only the name and the address of their client are known. Neither is unique, and users can change the
+// name, so both must match.
 func (c *Controller) clientsOfLost(pod *corev1.Pod) (ids []string) {
 	name := pod.Annotations[translate.AnnotationClient]
 	for _, client := range c.Fleet.Clients() {
@@ -131,7 +170,7 @@ func (c *Controller) clientsOfLost(pod *corev1.Pod) (ids []string) {
 			ids = []string{client.ID}
 			break
 		}
-		if client.Name == name || name == "" && client.HostIP == pod.Status.HostIP {
+		if client.HostIP == pod.Status.HostIP && client.Name == cmp.Or(name, client.Name) {
 			ids = append(ids, client.ID)
 		}
 	}
@@ -152,7 +191,7 @@ func (c *Controller) lostPods() map[*corev1.Pod]string {
 	lost := map[*corev1.Pod]string{}
 	for node := range c.nodes {
 		for _, pod := range c.Pods(node) {
-			if _, registered := c.jobs.Get(pod.UID); registered || !hadJob(pod) {
+			if entry, _ := c.jobs.Get(pod.UID); !lostAllocation(pod, entry) {
 				continue
 			}
 			lost[pod] = ""
@@ -166,15 +205,30 @@ func (c *Controller) lostPods() map[*corev1.Pod]string {
 	return lost
 }
 
+// confirmLostAllocation is [Controller.confirmLost] for a pod's allocation.
+func (c *Controller) confirmLostAllocation(ctx context.Context, p *pass) error {
+	if !p.registered {
+		return c.confirmLost(ctx, p.profile.Namespace, translate.JobID(c.Cluster, p.pod.UID))
+	}
+	id := translate.AllocID(&p.pod.Status)
+	_, _, err := c.Nomad.Allocations().Info(id, (&api.QueryOptions{Namespace: p.entry.Job.Namespace}).WithContext(ctx))
+	return confirmed("allocation "+id, err)
+}
+
 // confirmLost checks that a job no longer exists, and returns an error if the job exists or the check fails. It asks
 // Nomad directly, because the controller's job cache can be out of date.
 func (c *Controller) confirmLost(ctx context.Context, namespace, id string) error {
 	_, _, err := c.Nomad.Jobs().Info(id, (&api.QueryOptions{Namespace: namespace}).WithContext(ctx))
+	return confirmed("job "+id, err)
+}
+
+// confirmed returns nil if a request for an object has not found it.
+func confirmed(object string, err error) error {
 	switch {
 	case err == nil:
-		return fmt.Errorf("job %s exists, but its event has not arrived yet", id)
+		return fmt.Errorf("%s exists, but its event has not arrived yet", object)
 	case !connect.NotFound(err):
-		return fmt.Errorf("read job %s: %w", id, err)
+		return fmt.Errorf("read %s: %w", object, err)
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ func (c *clientX) Client(id string) (nomadclients.ClientInfo, bool) {
 	if id != "x" || c.forgotten {
 		return nomadclients.ClientInfo{}, false
 	}
-	return nomadclients.ClientInfo{ID: "x", Name: "rack-1", Status: api.NodeStatusReady, Agent: "5"}, true
+	return nomadclients.ClientInfo{ID: "x", Name: "rack-1", Status: api.NodeStatusReady, Agent: "5", HostIP: "address-of-x"}, true
 }
 
 func (c *clientX) List() []nomadclients.ClientInfo {
@@ -54,6 +54,8 @@ func (r *fixture) withClientX() *clientX {
 
 func ranOnX(p *corev1.Pod) {
 	withStatus(p)
+	p.Spec.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
+	p.Status.HostIP = "address-of-x"
 	p.Annotations = map[string]string{translate.AnnotationClient: "rack-1"}
 	p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 }

@@ -76,6 +76,10 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		c.waitForClients(uid) // no client has this Node, and it could even belong to another kubelet
 		return 0, nil
 	}
+	if lostAllocation(pod, entry) {
+		entry.Allocs = nil
+		return c.endLost(ctx, c.newPass(pod, entry, registered))
+	}
 	if entry.Unplaced != "" {
 		p.entry.Unplaced += c.Fleet.Explain(pod, entry.Failure, &p.profile)
 	}
@@ -102,8 +106,6 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		}
 	}
 	switch {
-	case p.lostAllocation():
-		return c.endLost(ctx, p)
 	case pod.DeletionTimestamp != nil:
 		return c.terminate(ctx, p)
 	case finished(pod):

@@ -41,7 +41,8 @@ func (k *Keeper) Keep(
 		return 0, nil
 	}
 	if h.Client == "" { // Nomad has lost the job and the client, so only the pod tells when an operator gives up
-		if pod == nil || podview.Finished(pod) || len(entry.Allocs) > 0 {
+		back := slices.ContainsFunc(entry.Allocs, func(a *api.Allocation) bool { return a.ID == h.Allocation })
+		if pod == nil || podview.Finished(pod) || back {
 			k.Ledger.Release(uid, h.Allocation)
 		}
 		return 0, nil
