@@ -86,8 +86,10 @@ func TestConsoleOnFullDisk(t *testing.T) {
 		output += fmt.Sprintf("%0999d\n", i)
 	}
 	succeed(t, os.WriteFile(l.source+"0", []byte(output), 0o600))
-	if l.copy() == nil || l.copy() == nil {
-		t.Fatal("the disk is not full")
+	for range 2 {
+		if l.copy() == nil {
+			t.Fatal("the disk is not full")
+		}
 	}
 	l = resumeConsole(t, filepath.Dir(l.state), logs) // the agent restarts
 	succeed(t, unix.Mount("", logs, "", unix.MS_REMOUNT, "size=1m"), l.copy())
