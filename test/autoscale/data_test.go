@@ -159,9 +159,14 @@ func TestGuardWithoutAgent(t *testing.T) {
 	l.expect("nomad node meta apply -node-id "+l.client+" -unset nomad_kubelet_chosen", "")
 	l.Await("the mark is gone", func() bool { return l.Gauge("chosen") == 0 })
 	l.awaitProtected()
+	l.writePolicy(l.shipped("scaling.hcl"))
 	l.startAutoscaler()
-	l.awaitSearch()
+	l.awaitLogged("no action needed", 2)
 	l.expect("cat "+l.machine.DataDir()+"/nomad-kubelet-volumes/*/file", "precious")
+
+	// The agent alone frees the client again.
+	l.expect("rm -r "+l.machine.DataDir()+"/nomad-kubelet-volumes/pvc-*", "")
+	l.reach(0)
 }
 
 func TestPoolGrowsDuringDrain(t *testing.T) {
