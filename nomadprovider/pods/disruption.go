@@ -91,6 +91,9 @@ func (c *Controller) disruptionOf(p *pass) (d disruption) {
 	case repeat == podview.RepeatForbidden:
 		return because(reasonNetworkLost, fmt.Sprintf("Docker or the machine of client %s has restarted, "+
 			"and restartPolicy Never forbids to run the init containers again", a.NodeName))
+	case c.vanished(p):
+		return because(reasonAllocLost, fmt.Sprintf("Client %s no longer has the containers of allocation %s, "+
+			"for example because Kubernetes and Nomad were restored to a time before their end", a.NodeName, a.ID))
 	case p.lostMount() != "":
 		return because(reasonMountLost, p.lostMount())
 	case p.surplus:

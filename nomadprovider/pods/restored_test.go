@@ -203,3 +203,26 @@ func TestLostPodWithADebugContainer(t *testing.T) {
 		t.Errorf("the pod is %s, and still holds its claim; the agent got %q", r.read(first).Status.Phase, r.sent)
 	}
 }
+
+// Kubernetes and Nomad are restored to before the end of a pod.
+func TestPodWithoutRecordsEnds(t *testing.T) {
+	for name, c := range map[string]struct {
+		run             podruns.Run
+		connected, ends bool
+	}{
+		"no record":           {connected: true, ends: true},
+		"no agent":            {},
+		"waits after a crash": {run: podruns.Run{Allocation: "dir"}, connected: true},
+	} {
+		r := newFixture(t)
+		r.behind, r.runs["web-a1"] = true, agentapi.Run{Run: c.run}
+		r.setFleet(fleet.New(&oneClient{status: api.NodeStatusReady}, func(string) bool { return c.connected }, r.clock))
+		pod, e := r.pod(withStatus), entry("running", tasks{"web": running(0, epoch)})
+		for _, want := range []bool{false, c.ends} {
+			if d := r.disruptionOf(r.newPass(pod, e, true)); (d.reason == reasonAllocLost) != want {
+				t.Errorf("%s, after %s: got %+v", name, r.clock.Since(epoch), d)
+			}
+			r.clock.Step(recordPatience)
+		}
+	}
+}

@@ -85,6 +85,7 @@ type steps struct {
 	shortages     perPod[string]                    // pressure.go: the message for the pod's eviction
 	disruptions   perPod[disruption]                // disruption.go: it can be newer than the cached status
 	lostJobs      perPod[lostJob]                   // lostjob.go
+	unrecorded    perPod[time.Time]                 // vanished.go: since when the agent has no record
 	endings       perPod[ending]                    // grace.go
 	statuses      perPod[*corev1.PodStatus]         // status.go: it can be newer than the cached status
 	counts        perPod[counted]                   // metrics.go
@@ -106,7 +107,7 @@ func (c *Controller) forget(uid types.UID) {
 		&c.evaluations, &c.repeats, &c.replaced, &c.sizes, &c.growths, &c.admissions, &c.annotated, &c.registrations,
 		&c.starting, &c.refusals, &c.withdrawals, &c.retries, &c.projections, &c.files, &c.outputs, &c.pendingExits,
 		&c.expired, &c.shortages, &c.disruptions, &c.endings, &c.statuses, &c.counts, &c.timelines, &c.deletions,
-		&c.invalidJobs, &c.lostJobs, c.probes,
+		&c.invalidJobs, &c.lostJobs, &c.unrecorded, c.probes,
 	} {
 		step.forget(uid)
 	}
