@@ -67,6 +67,9 @@ func fakeNomad(t *testing.T, responses map[string]any) *api.Client {
 		if !ok {
 			v = []any{}
 		}
+		if answer, ok := v.(func(*http.Request) any); ok {
+			v = answer(r)
+		}
 		if e, ok := v.(httpError); ok {
 			http.Error(w, e.text, e.code)
 			return

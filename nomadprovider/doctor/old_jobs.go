@@ -30,7 +30,13 @@ func (d *Doctor) oldJobs(ctx context.Context, r *report.Report) {
 		if translate.OlderNomad(servers, string(translate.FeatureDisconnect)) {
 			return
 		}
-		pods, err = d.podsWithoutDisconnect(ctx)
+		var cluster string
+		if cluster, err = d.clusterID(ctx); err != nil {
+			r.Add(report.Check{Where: atNomad, What: what, Result: report.Unknown, Found: err.Error(),
+				Remedy: "repair the access to Kubernetes, or set cluster in the configuration"})
+			return
+		}
+		pods, err = d.podsWithoutDisconnect(ctx, cluster)
 	}
 	switch {
 	case err != nil:
@@ -53,7 +59,7 @@ func (d *Doctor) oldJobs(ctx context.Context, r *report.Report) {
 }
 
 // podsWithoutDisconnect returns NAMESPACE/NAME of each unfinished pod whose job has no disconnect block.
-func (d *Doctor) podsWithoutDisconnect(ctx context.Context) (pods []string, err error) {
+func (d *Doctor) podsWithoutDisconnect(ctx context.Context, cluster string) (pods []string, err error) {
 	seen := map[string]bool{}
 	for _, vn := range d.Config.VirtualNodes {
 		if seen[vn.Namespace] {
@@ -61,7 +67,7 @@ func (d *Doctor) podsWithoutDisconnect(ctx context.Context) (pods []string, err 
 		}
 		seen[vn.Namespace] = true
 		q, stop := query(ctx, vn.Namespace)
-		q.Prefix = translate.JobIDPrefix(d.Config.Cluster)
+		q.Prefix = translate.JobIDPrefix(cluster)
 		stubs, _, err := d.Nomad.Jobs().List(q)
 		stop()
 		if err != nil {

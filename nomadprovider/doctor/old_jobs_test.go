@@ -1,8 +1,14 @@
 package doctor
 
 import (
+	"net/http"
+	"strings"
 	"testing"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes/fake"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 )
@@ -21,7 +27,9 @@ func TestOldJobs(t *testing.T) {
 		}
 		responses["/v1/job/web"], responses["/v1/job/new"], responses["/v1/job/done"] = web, current, old
 		responses["/v1/job/gone"] = httpError{404, "job not found"}
-		return run(t, responses, testConfig(nil))
+		cfg := testConfig(nil)
+		cfg.Cluster = "ours"
+		return run(t, responses, cfg)
 	}
 	for servers, want := range map[string]report.Result{"1.8.0": report.Warn, "1.10.0": report.Fail} {
 		if c := find(t, check(servers, old), what); c.Result != want || c.Found != "no disconnect block: shop/web" {
@@ -35,4 +43,26 @@ func TestOldJobs(t *testing.T) {
 			t.Errorf("Nomad 1.7: got %+v, although a new pod would get the same job", c)
 		}
 	}
+}
+
+func TestOldJobsWithoutAConfiguredClusterID(t *testing.T) {
+	const id = "k8s-3fa2c1d0-web"
+	d := &Doctor{Config: testConfig(nil), Nomad: fakeNomad(t, map[string]any{
+		"/v1/agent/members": object{"Members": []object{{"Status": "alive", "Tags": object{"build": "1.10.0"}}}},
+		"/v1/job/" + id:     object{"TaskGroups": []object{{"MaxClientDisconnect": time.Hour}}},
+		"/v1/jobs": func(r *http.Request) any {
+			if !strings.HasPrefix(id, r.URL.Query().Get("prefix")) {
+				return []object{}
+			}
+			return []object{{"ID": id, "Name": "shop/web", "Status": "running"}}
+		},
+	})}
+	r := &report.Report{}
+	d.oldJobs(t.Context(), r)
+	expect(t, r, "jobs of pods", report.Unknown, "set cluster")
+
+	d.Kube = fake.NewClientset(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "kube-system", UID: "3fa2c1d0-0000"}})
+	r = &report.Report{}
+	d.oldJobs(t.Context(), r)
+	expect(t, r, "jobs of pods", report.Fail, "shop/web")
 }

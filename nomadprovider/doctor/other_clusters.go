@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/hashicorp/go-hclog"
@@ -11,6 +12,22 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/otherclusters"
 )
 
+// clusterID returns the ID that the jobs of this cluster have.
+func (d *Doctor) clusterID(ctx context.Context) (string, error) {
+	if d.Config.Cluster != "" {
+		return d.Config.Cluster, nil
+	} else if d.Kube == nil {
+		return "", errors.New("the cluster's ID is unknown without access to Kubernetes")
+	}
+	ctx, stop := context.WithTimeout(ctx, callTimeout)
+	defer stop()
+	id, err := connect.ClusterID(ctx, d.Kube, hclog.NewNullLogger())
+	if err != nil {
+		return "", err
+	}
+	return d.Config.Site.Cluster(id), nil
+}
+
 // otherClusters names the pods that run for another cluster ID.
 func (d *Doctor) otherClusters(ctx context.Context, r *report.Report) {
 	if d.Kube == nil {
@@ -19,15 +36,11 @@ func (d *Doctor) otherClusters(ctx context.Context, r *report.Report) {
 	ctx, stop := context.WithTimeout(ctx, callTimeout)
 	defer stop()
 	c := report.Check{Where: atNomad, What: "jobs of other cluster IDs", Result: report.Unknown}
-	own := d.Config.Cluster
-	if own == "" {
-		id, err := connect.ClusterID(ctx, d.Kube, hclog.NewNullLogger())
-		if err != nil {
-			c.Found, c.Remedy = err.Error(), installChart
-			r.Add(c)
-			return
-		}
-		own = d.Config.Site.Cluster(id)
+	own, err := d.clusterID(ctx)
+	if err != nil {
+		c.Found, c.Remedy = err.Error(), installChart
+		r.Add(c)
+		return
 	}
 	jobs, err := otherclusters.Jobs(ctx, d.Nomad, d.Config.VirtualNodes, own)
 	var names []string
