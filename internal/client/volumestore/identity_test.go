@@ -4,6 +4,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"testing"
 )
 
@@ -57,6 +59,29 @@ func TestRefusesWithoutItsDisk(t *testing.T) {
 	s.expectRefusal(t)
 	must(t, s.Accept())
 	s.expect(t, "old", 0)
+}
+
+// The operator moves the volumes to their own disk with the commands of the manual. Later, that disk is not mounted.
+func TestManualLeavesNoCopyBelowTheMountPoint(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/storage.md")
+	must(t, err)
+	commands := regexp.MustCompile(`(?m)(^    sudo .*nomad-kubelet-volumes.*\n)+`).Find(page)
+	dataDir, disk, below := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "below")
+	s := Store(filepath.Join(dataDir, "nomad-kubelet-volumes"))
+	s.fill(t, 0)
+	script := strings.NewReplacer("sudo ", "", "/mnt/new", `"$2"`).Replace(string(commands))
+	sh(t, "set -e; cd \"$1\"\n"+script, dataDir, disk)
+
+	must(t, os.Rename(string(s), below)) // the mount
+	must(t, os.Rename(disk, string(s)))
+	must(t, s.Recognize())
+	s.expect(t, "old", 0)
+	must(t, s.Make(t.Context(), "newer", 0))
+
+	must(t, os.Rename(string(s), disk))
+	must(t, os.Rename(below, string(s)))
+	s.expectRefusal(t)
+	wantError(t, s.Delete(t.Context(), "newer"), ErrDisk)
 }
 
 // An earlier release has made the store, and its disk is mounted only after the new agent has started.

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // ClientInfo describes a Nomad client.
@@ -42,6 +43,8 @@ type ClientInfo struct {
 	Devices map[string]int64
 	// Agent is the protocol version of the client's agent, from [translate.AgentMeta].
 	Agent string
+	// LacksRuntime is true if Docker does not have our runtime. Nomad starts no agent on such a client.
+	LacksRuntime bool
 	// QEMU is true if the client has the qemu driver.
 	QEMU bool
 	// Drivers has the sorted names of the healthy task drivers.
@@ -76,6 +79,7 @@ func clientInfo(n *api.Node) ClientInfo {
 		LastDrain:    n.LastDrain,
 		Eligible:     n.SchedulingEligibility == api.NodeSchedulingEligible && n.DrainStrategy == nil && !n.Drain,
 		Agent:        n.Meta[translate.AgentMeta],
+		LacksRuntime: !slices.Contains(strings.Split(n.Attributes[translate.RuntimesAttribute], ","), runtimespec.Runtime),
 		QEMU:         isTrue(n.Attributes["driver.qemu"]),
 		Accelerator:  n.Meta[translate.AcceleratorMeta],
 		Class:        n.NodeClass,

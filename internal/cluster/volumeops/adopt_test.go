@@ -216,11 +216,40 @@ func TestAdoptNeedsProofOrAnAdministrator(t *testing.T) {
 
 		// A backup has restored a claim, but not its PersistentVolume.
 		w.must(w.objects.Delete(claimResource, "n", "thief"))
-		w.leave("a", "restored", volumeapi.Label{Cluster: "old", Namespace: "n", Claim: "lost", UID: "old"})
+		w.leave("a", "restored", volumeapi.Label{Cluster: "ours", Namespace: "n", Claim: "lost", UID: "old"})
 		w.addClaim("lost", "restored")
 		w.says(tenant{}, adopting("lost", ""), "forbidden")
 		if w.says(admin{}, request{Verb: volumeapi.Adopt, Apply: true}, succeeds); w.placeOf("restored").Client != "a" {
 			t.Errorf("the volumes are %v", w.volumes())
+		}
+	})
+}
+
+// A second cluster uses the same clients, and has a namespace of the same name. Any user can name a volume in a claim.
+func TestAdoptLeavesTheDataOfAnotherCluster(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.leave("b", "pvc-theirs", volumeapi.Label{Cluster: "production", Namespace: "n", Claim: "db", UID: "theirs"})
+		w.addClaim("db", "pvc-theirs")
+		w.says(admin{}, request{Verb: volumeapi.List}, "pvc-theirs [^\n]*no claim")
+		w.says(admin{}, request{Verb: volumeapi.Adopt, Apply: true}, "^error: <nil>")
+		w.says(admin{}, adopting("db", ""), "error: .*found no data of claim n/db")
+		w.says(tenant{}, adopting("db", "pvc-theirs"), "error: .*nothing proves.*forbidden")
+		if len(w.volumes()) != 2 {
+			t.Fatalf("the volumes are %v", w.volumes())
+		}
+		w.says(admin{}, adopting("db", "pvc-theirs"), "last used by claim n/db of cluster production"+succeeds)
+	})
+}
+
+// The cluster has a new ID and new claims. Only an administrator can restore a PersistentVolume, so that is proof.
+func TestAdoptAfterARebuildWithPersistentVolumes(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.misplace(claimNames...)
+		for _, name := range claimNames {
+			w.must(w.store("b").SetLabel(name, volumeapi.Label{Cluster: "old", Namespace: "n", Claim: name, UID: "old"}))
+		}
+		if w.says(admin{}, request{Verb: volumeapi.Adopt, Apply: true}, succeeds); w.home() != "b" {
+			t.Error("the claims are not on b")
 		}
 	})
 }

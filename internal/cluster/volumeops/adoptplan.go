@@ -52,7 +52,7 @@ func (c *session) planAdoptions(ctx context.Context) (steps []*adoption, err err
 	for _, v := range claims {
 		matches := slices.DeleteFunc(slices.Clone(now.found), func(d localpv.Data) bool {
 			return c.From != "" && d.Client != from.ID || c.Volume != "" && d.Volume != c.Volume ||
-				c.Volume == "" && !v.expects(d)
+				c.Volume == "" && !c.expects(v, d)
 		})
 		has := v.pv != nil && now.Has(localpv.PlaceOf(v.pv))
 		if has && cmp.Or(c.Volume, v.handle()) == v.handle() && cmp.Or(from.ID, v.client()) == v.client() ||
@@ -114,7 +114,7 @@ func (c *session) checkUnwanted(a *adoption, needy []*volume, earlier []*adoptio
 		return fmt.Errorf("an earlier step has volume %s: adopt the claims one by one", a.data.Volume)
 	}
 	for _, other := range needy {
-		if other != a.volume && other.owns(a.data) && other.expects(a.data) && !a.owns(a.data) {
+		if other != a.volume && other.owns(a.data) && c.expects(other, a.data) && !a.owns(a.data) {
 			return fmt.Errorf("volume %s is the data of claim %s, which lacks it: adopt it there", a.data.Volume, other.key())
 		}
 	}

@@ -207,7 +207,7 @@ func (s *Service) Suspects(ctx context.Context, claim *corev1.PersistentVolumeCl
 	clients, created := s.Clients.List(), claim.CreationTimestamp.Time
 	var unheard []string // before the search, because a client can be heard at any moment
 	for _, c := range clients {
-		absent := s.checkAgent(c.ID) != nil && c.StatusSince.Before(created)
+		absent := (c.Agent == "" || s.checkAgent(c.ID) != nil) && c.StatusSince.Before(created)
 		if created.Before(s.since) && !absent && s.mayStore(c) && !s.Catalog.hasHeard(c.ID) {
 			unheard = append(unheard, c.ID)
 		}
@@ -239,7 +239,7 @@ func (s *Service) Made(claim *corev1.PersistentVolumeClaim, at localpv.Place) {
 	}
 	s.Catalog.add(at)
 	for _, d := range s.Catalog.find(s.Clients.List(), func(_ string, l volumeapi.Label) bool {
-		return l.Namespace == claim.Namespace && l.Claim == claim.Name && l.UID != claim.UID
+		return s.namesake(claim, l) && l.UID != claim.UID
 	}) {
 		named := func(pv *corev1.PersistentVolume) bool { return localpv.PlaceOf(pv) == d.Place() }
 		if !slices.ContainsFunc(s.cachedVolumes(), named) {

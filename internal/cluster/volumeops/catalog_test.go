@@ -78,13 +78,67 @@ func TestSilentAgentBlocksOnlyWhatItMayHold(t *testing.T) {
 	})
 }
 
+// agentless is a world in which client b has no agent.
+type agentless struct {
+	*world
+	b client
+}
+
+func (a agentless) List() []client { return []client{a.world.List()[0], a.b} }
+
+func (a agentless) Client(id string) (client, bool) {
+	if id == a.b.ID {
+		return a.b, true
+	}
+	return a.world.Client(id)
+}
+
+// etcd is restored, and a Pending claim may have data on a client that was drained since. The claim's event says to
+// make the client eligible. The provisioner tries again before the agent has connected.
+func TestClientWithoutAgentMayHaveData(t *testing.T) {
+	for name, tc := range map[string]struct {
+		b client
+		// changed is when Nomad has last changed the client, from the creation of the claim.
+		changed time.Duration
+		suspect bool
+	}{
+		"drained":                    {client{}, time.Second, true},
+		"eligible again":             {client{Eligible: true}, time.Second, true},
+		"drained, Docker is stopped": {client{LacksRuntime: true}, time.Second, true},
+		"without our runtime":        {client{Eligible: true, LacksRuntime: true}, time.Second, false},
+		"outside the pool":           {client{Eligible: true, Pool: "other"}, time.Second, false},
+		"no agent since before":      {client{Eligible: true}, -time.Second, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				claim, b, o := w.addClaim("filled", ""), tc.b, w.leader.Options
+				b.ID, b.Status, b.StatusSince = "b", "ready", time.Now().Add(tc.changed)
+				time.Sleep(time.Minute)
+				o.Clients, o.Catalog = agentless{w, b}, NewCatalog()
+				o.Nodes = []Node{{Name: "nomad", Pool: "nomad", Has: func(c client) bool { return c.Pool == "" }}}
+				w.locked(func() { w.silent, w.leader = "b", Start(w.t.Context(), o) })
+				o.Catalog.AgentConnected("a")
+				time.Sleep(time.Hour)
+				want := ""
+				if tc.suspect {
+					want = "pvc-filled-uid on b, silent: true"
+				}
+				w.suspects(claim, want)
+				w.suspects(w.addClaim("new", ""), "")
+			})
+		})
+	}
+}
+
 func TestNewClaimLearnsOfEarlierData(t *testing.T) {
 	inWorld(t, func(w *world) {
 		events := record.NewFakeRecorder(10)
 		time.Sleep(time.Minute)
 		w.leader.Recorder = events
 		w.must(os.Mkdir(w.path("a/unlabelled"), 0o700))
-		w.leave("a", "earlier", volumeapi.Label{Namespace: "n", Claim: "db", UID: "earlier"})
+		w.leave("a", "earlier", volumeapi.Label{Cluster: "ours", Namespace: "n", Claim: "db", UID: "earlier"})
+		w.leave("a", "other-cluster", volumeapi.Label{Cluster: "production", Namespace: "n", Claim: "db", UID: "theirs"})
+		w.leave("a", "other-namespace", volumeapi.Label{Cluster: "ours", Namespace: "m", Claim: "db", UID: "theirs"})
 		w.leader.Catalog.AgentConnected("a")
 		time.Sleep(time.Minute)
 		for _, name := range []string{"db", "other"} {

@@ -41,14 +41,19 @@ func (v *volume) owns(d localpv.Data) bool {
 	return v.pv != nil && d.Volume == v.handle() || d.Volume == ownHandle(v.claim) || d.Label.UID == v.claim.UID
 }
 
+// namesake reports whether a label is that of a claim with the same name, in the same namespace of this cluster. A
+// namespace of another cluster only has the same name.
+func (s *Service) namesake(claim *corev1.PersistentVolumeClaim, l volumeapi.Label) bool {
+	return l.Cluster == s.Cluster && l.Namespace == claim.Namespace && l.Claim == claim.Name
+}
+
 // expects reports whether data is what a claim would use, if it were in its place.
-func (v *volume) expects(d localpv.Data) bool {
+func (s *Service) expects(v *volume, d localpv.Data) bool {
 	if v.pv != nil {
 		return d.Volume == v.handle() && v.owns(d)
 	}
 	// A backup has restored the claim without its PersistentVolume, if the two name each other.
-	return v.owns(d) ||
-		d.Volume == v.claim.Spec.VolumeName && d.Label.Namespace == v.claim.Namespace && d.Label.Claim == v.claim.Name
+	return v.owns(d) || d.Volume == v.claim.Spec.VolumeName && s.namesake(v.claim, d.Label)
 }
 
 // lacks reports whether a claim has no data for certain. Its client may also be silent.
@@ -84,7 +89,7 @@ func (c *session) mayAll(ctx context.Context) error {
 
 // pointToData lets the problem of a claim say where its data is.
 func (s *Service) pointToData(now *comparison, v *volume) {
-	i := slices.IndexFunc(now.found, v.expects)
+	i := slices.IndexFunc(now.found, func(d localpv.Data) bool { return s.expects(v, d) })
 	if i >= 0 && v.problem != nil && s.lacks(now.survey, v) && !s.moving(now.found[i].Place()) {
 		v.problem = fmt.Errorf("%w; client %s has it: run volume adopt", s.lackError(v), s.clientName(now.found[i].Client))
 	}
@@ -106,10 +111,10 @@ func (c *session) listFound(ctx context.Context, now *comparison) error {
 		// A namespace of another cluster only has the same name.
 		visible := c.Namespace == "" || l.Namespace == c.Namespace && (admin || l.Cluster == c.Cluster)
 		named := len(c.Claims) == 0 || slices.Contains(c.Claims, l.Claim)
-		if i := slices.IndexFunc(needy, func(v *volume) bool { return v.expects(d) }); i >= 0 {
+		if i := slices.IndexFunc(needy, func(v *volume) bool { return c.expects(v, d) }); i >= 0 {
 			f.Status = fmt.Sprintf("claim %s lacks it: run volume adopt", needy[i].key())
 			visible, named = visible || needy[i].owns(d), named || slices.Contains(c.Claims, needy[i].claim.Name)
-		} else if i := slices.IndexFunc(now.volumes, func(v *volume) bool { return v.expects(d) }); i >= 0 {
+		} else if i := slices.IndexFunc(now.volumes, func(v *volume) bool { return c.expects(v, d) }); i >= 0 {
 			f.Status = fmt.Sprintf("claim %s names client %s", now.volumes[i].key(), c.clientName(now.volumes[i].client()))
 		}
 		if visible && named && (c.From == "" || d.Client == from.ID) && !c.moving(d.Place()) {

@@ -43,9 +43,10 @@ func (s *Service) stored(ctx context.Context, client string) ([]volumeapi.Stored
 	return l.Volumes, err
 }
 
-// mayStore reports whether a client can have volumes. One without an agent can only if a drain has stopped that.
+// mayStore reports whether a client can have volumes. One without an agent can if a drain has stopped that, or
+// if Nomad is about to start it, as after the end of a drain.
 func (s *Service) mayStore(c client) bool {
-	return len(s.pools(c)) > 0 && (c.Agent != "" || !c.Eligible)
+	return len(s.pools(c)) > 0 && (c.Agent != "" || !c.Eligible || !c.LacksRuntime)
 }
 
 // A survey has what the clients have said just now.
