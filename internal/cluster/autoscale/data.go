@@ -72,7 +72,23 @@ func selects(pv *corev1.PersistentVolume, node string) bool {
 	})
 }
 
+func (s *Scaler) knows(client string) bool { _, known := s.Clients.Client(client); return known }
+
 // forgotten returns the clients of a pool that have data, but that Nomad no longer has. Their machines can return.
+//
+// The data can also be that of another site, of another cluster or of a renamed virtual node. Only our jobs then tell
+// that the client was in a pool, and not in which. So it counts for all.
 func (s *Scaler) forgotten(p *pool, d Data) []string {
-	return d.Forgotten(p.Config.Name, func(id string) bool { _, known := s.Clients.Client(id); return known })
+	clients := d.Forgotten(p.Config.Name, s.knows)
+	namesPool := func(pv *corev1.PersistentVolume) bool {
+		return slices.ContainsFunc(s.scaling, func(p *pool) bool { return selects(pv, p.Config.Name) })
+	}
+	s.keepers.mu.Lock()
+	defer s.keepers.mu.Unlock()
+	for id, k := range s.keepers.byClient {
+		if k.hasJobs && !s.knows(id) && !slices.ContainsFunc(d.byClient[id], namesPool) {
+			clients = append(clients, id)
+		}
+	}
+	return clients
 }

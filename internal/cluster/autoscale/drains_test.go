@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/utils/clock"
 
@@ -207,7 +208,9 @@ func TestDrainEndsDuringMoveElsewhere(t *testing.T) {
 	nomadtest.Eventually(t, time.Minute, "the clients are known", clients.Synced)
 	s := New(Options{
 		Kube: fake.NewClientset(pv), Nomad: r.agent.Client, Cluster: "a", Clients: clients, Log: hclog.NewNullLogger(),
-		Pools: []Pool{{config.VirtualNode{Name: "nomad", Autoscale: &config.Autoscale{}}, wholePool{}}},
+		Pools: []Pool{{
+			config.VirtualNode{Name: "nomad", Autoscale: &config.Autoscale{ScaleDownAfter: &metav1.Duration{}}}, wholePool{},
+		}},
 	})
 	s.objects.run(t.Context())
 	nomadtest.Eventually(t, time.Minute, "the drain has ended", func() bool {

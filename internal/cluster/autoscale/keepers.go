@@ -64,6 +64,9 @@ type keeper struct {
 // empty reports whether the agent has found no volume since the jobs were last needed.
 func (k *keeper) empty() bool { return k.answer == noVolumes && !k.askedAt.Before(k.neededAt) }
 
+// emptySince also requires an answer that is not older than t. Another release may have added a volume since the last.
+func (k *keeper) emptySince(t time.Time) bool { return k.empty() && !k.askedAt.Before(t) }
+
 // unconfirmed reports whether the jobs may be the only record of the client's data.
 func (k *keeper) unconfirmed() bool { return k.hasJobs && !k.empty() }
 
@@ -100,7 +103,7 @@ func (s *Scaler) riskOf(c nomadclients.ClientInfo, data Data) (r risk) {
 
 // Protect keeps the autoscaler from removing a client, or fails if that is too late. Call it before data arrives on the
 // client, and call release afterwards. It does nothing for a client that no release scales. If another release does,
-// the jobs last until that one has found the data.
+// the jobs last until that one has its own, or the agent finds no volume.
 func (s *Scaler) Protect(ctx context.Context, client string) (release func(), err error) {
 	if s == nil {
 		return func() {}, nil
@@ -131,6 +134,14 @@ func (s *Scaler) scaledPool(client string) (Pool, bool) {
 		}
 	}
 	return Pool{}, false
+}
+
+// otherScaler returns the cluster ID of another release that scales a client, or "".
+func (s *Scaler) otherScaler(c nomadclients.ClientInfo) string {
+	if mark := c.Meta[ScaledMeta]; mark != s.Cluster {
+		return mark
+	}
+	return ""
 }
 
 func (s *Scaler) awaitKeeper(ctx context.Context, p Pool, client string) error {

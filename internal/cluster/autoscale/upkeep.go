@@ -81,25 +81,47 @@ func (p jobPair) registered() bool {
 
 func (p jobPair) placed() bool { return p.keeper != nil && p.guard != nil }
 
-// listJobs returns the jobs by the ID of their client.
-func (s *Scaler) listJobs(ctx context.Context) (map[string]jobPair, error) {
-	prefix, pairs := KeeperPrefix(s.Cluster), map[string]jobPair{}
+// idleJobs has the jobs of all clusters that the token can read, by the IDs of the cluster and of the client.
+type idleJobs map[string]map[string]jobPair
+
+// of returns the jobs of a job's cluster, and the job's client.
+func (all idleJobs) of(jobID string) (pairs map[string]jobPair, client string) {
+	cluster, rest, _ := strings.Cut(strings.TrimPrefix(jobID, keeperPrefix), "-")
+	if all[cluster] == nil {
+		all[cluster] = map[string]jobPair{}
+	}
+	return all[cluster], strings.TrimSuffix(rest, guardSuffix)
+}
+
+// ofOthers reports whether a client has the jobs of a cluster other than own.
+func (all idleJobs) ofOthers(own, client string) bool {
+	for cluster, pairs := range all {
+		if cluster != own && slices.ContainsFunc(pairs[client].jobs, func(j *api.JobListStub) bool { return !j.Stop }) {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *Scaler) listJobs(ctx context.Context) (idleJobs, error) {
+	all := idleJobs{}
 	jobs, _, err := s.Nomad.Jobs().List(
-		(&api.QueryOptions{Namespace: api.AllNamespacesNamespace, Prefix: prefix}).WithContext(ctx))
+		(&api.QueryOptions{Namespace: api.AllNamespacesNamespace, Prefix: keeperPrefix}).WithContext(ctx))
 	if err != nil || len(jobs) == 0 && !s.Enabled() { // a guard can outlive its job
-		return pairs, err
+		return all, err
 	}
 	for _, j := range jobs {
-		if rest, ok := strings.CutPrefix(j.ID, prefix); ok {
-			client := strings.TrimSuffix(rest, guardSuffix)
+		if IsKeeper(j.ID) {
+			pairs, client := all.of(j.ID)
 			pairs[client] = jobPair{jobs: append(pairs[client].jobs, j)}
 		}
 	}
 	allocs, _, err := s.Nomad.Allocations().List((&api.QueryOptions{
 		Namespace: api.AllNamespacesNamespace, Params: map[string]string{"task_states": "false"},
-		Filter: fmt.Sprintf(`JobID matches %q and ClientStatus matches "^(pending|running)$"`, "^"+prefix),
+		Filter: fmt.Sprintf(`JobID matches %q and ClientStatus matches "^(pending|running)$"`, "^"+keeperPrefix),
 	}).WithContext(ctx))
 	for _, a := range allocs {
+		pairs, _ := all.of(a.JobID)
 		p, isGuard := pairs[a.NodeID], strings.HasSuffix(a.JobID, guardSuffix)
 		switch stays := a.DesiredStatus == api.AllocDesiredStatusRun; {
 		case !isGuard && stays:
@@ -111,7 +133,7 @@ func (s *Scaler) listJobs(ctx context.Context) (map[string]jobPair, error) {
 		}
 		pairs[a.NodeID] = p
 	}
-	return pairs, err
+	return all, err
 }
 
 // reconcileKeepers returns the number of clients that have jobs, or -1 if that is unknown.
@@ -123,24 +145,30 @@ func (s *Scaler) reconcileKeepers(ctx context.Context) (int, error) {
 	}
 	clients := s.Clients.List()
 	s.askAgents(ctx, clients, data)
-	pairs, err := s.listJobs(ctx)
+	all, err := s.listJobs(ctx)
 	if err != nil {
 		s.keepers.complete.Store(false)
 		return -1, err
 	}
+	pairs := all[s.Cluster]
 	for _, c := range clients {
+		k := s.observe(c, pairs[c.ID])
 		if p := s.poolOf(c.ID); p != nil {
-			err = errors.Join(err, s.tend(ctx, p, c, data, pairs[c.ID], begin))
+			// The jobs of another release mean that it has data here, unless the agent denies that.
+			hasData := data.has(c) || k.answer == someVolumes || all.ofOthers(s.Cluster, c.ID) && !k.emptySince(begin)
+			err = errors.Join(err, s.tend(ctx, p, c, k, hasData, pairs[c.ID], begin))
+		} else if s.otherScaler(c) != "" {
+			err = errors.Join(err, s.makeWay(ctx, c, k, pairs[c.ID], scrapeDelay))
 		}
 	}
 	// Nomad places these jobs when their client returns.
 	for _, p := range s.scaling {
-		for _, id := range s.forgotten(p, data) {
+		for _, id := range data.Forgotten(p.Config.Name, s.knows) {
 			err = errors.Join(err, s.keep(ctx, p, nomadclients.ClientInfo{ID: id}, pairs[id]))
 		}
 	}
-	for id, pair := range pairs {
-		err = errors.Join(err, s.removeUnneeded(ctx, id, pair, data))
+	for id := range pairs {
+		err = errors.Join(err, s.removeUnneeded(ctx, id, all, data, begin))
 	}
 	s.keepers.mu.Lock()
 	defer s.keepers.mu.Unlock()
@@ -159,7 +187,11 @@ func (s *Scaler) askAgents(ctx context.Context, clients []nomadclients.ClientInf
 	var g errgroup.Group
 	g.SetLimit(askWorkers)
 	for _, c := range clients {
-		if s.poolOf(c.ID) == nil || data.has(c) {
+		ask := !data.has(c)
+		if s.poolOf(c.ID) == nil {
+			s.keepers.with(c.ID, func(k *keeper) { ask = k.hasJobs && s.otherScaler(c) != "" })
+		}
+		if !ask {
 			continue
 		}
 		g.Go(func() error {
@@ -188,11 +220,8 @@ func (s *Scaler) askAgents(ctx context.Context, clients []nomadclients.ClientInf
 	_ = g.Wait() // no call returns an error
 }
 
-// tend does the work of a pass for one client.
-func (s *Scaler) tend(
-	ctx context.Context, p *pool, c nomadclients.ClientInfo, data Data, pair jobPair, begin time.Time,
-) (err error) {
-	var k keeper
+// observe records the jobs of a client, and returns a copy of its state.
+func (s *Scaler) observe(c nomadclients.ClientInfo, pair jobPair) (k keeper) {
 	s.keepers.with(c.ID, func(now *keeper) {
 		now.hasJobs, now.placed = len(pair.jobs) > 0, pair.placed() && c.Ready()
 		if now.placed {
@@ -202,7 +231,13 @@ func (s *Scaler) tend(
 		}
 		k = *now
 	})
-	hasData := data.has(c) || k.answer == someVolumes
+	return k
+}
+
+// tend does the work of a pass for one client of a pool with autoscale.
+func (s *Scaler) tend(
+	ctx context.Context, p *pool, c nomadclients.ClientInfo, k keeper, hasData bool, pair jobPair, begin time.Time,
+) (err error) {
 	if hasData {
 		err = s.keep(ctx, p, c, pair)
 	}
@@ -210,18 +245,26 @@ func (s *Scaler) tend(
 	if mustStay || c.LastDrain != nil && c.LastDrain.Status == api.DrainStatusCanceled {
 		err = errors.Join(err, s.markChosen(ctx, c))
 	}
+	err = errors.Join(err, s.makeWay(ctx, c, k, pair, min(scrapeDelay, p.Config.Autoscale.ScaleDownAfter.Duration)))
+	if c.Draining && !mustStay && !k.askedAt.Before(begin) {
+		err = errors.Join(err, endIdleDrain(ctx, s.Nomad, c.ID))
+	}
+	return err
+}
+
+// makeWay keeps our jobs from holding up the drain of an operator. The guard stays for guardFor.
+func (s *Scaler) makeWay(
+	ctx context.Context, c nomadclients.ClientInfo, k keeper, pair jobPair, guardFor time.Duration,
+) (err error) {
 	if c.Draining && pair.keeper != nil {
-		err = errors.Join(err, s.yieldToDrain((&api.QueryOptions{Namespace: pair.keeper.Namespace}).WithContext(ctx), c.ID))
+		err = s.yieldToDrain((&api.QueryOptions{Namespace: pair.keeper.Namespace}).WithContext(ctx), c.ID)
 	}
 	for _, guard := range pair.stopped {
 		// From then on, only the metric protects the client.
-		if !k.unplacedAt.IsZero() && time.Since(k.unplacedAt) < min(scrapeDelay, p.Config.Autoscale.ScaleDownAfter.Duration) {
+		if !k.unplacedAt.IsZero() && time.Since(k.unplacedAt) < guardFor {
 			break
 		}
 		err = errors.Join(err, s.releaseGuard(ctx, guard))
-	}
-	if c.Draining && !mustStay && !k.askedAt.Before(begin) {
-		err = errors.Join(err, endIdleDrain(ctx, s.Nomad, c.ID))
 	}
 	return err
 }
@@ -229,25 +272,34 @@ func (s *Scaler) tend(
 // keep maintains the jobs of a client with data.
 func (s *Scaler) keep(ctx context.Context, p *pool, c nomadclients.ClientInfo, pair jobPair) error {
 	var due bool
-	s.keepers.with(c.ID, func(k *keeper) { k.neededAt, due = time.Now(), time.Since(k.registeredAt) > time.Minute })
+	s.keepers.with(c.ID, func(k *keeper) {
+		k.hasJobs, k.neededAt, due = true, time.Now(), time.Since(k.registeredAt) > time.Minute
+	})
 	if !pair.registered() || due && c.Ready() && !pair.placed() { // the latter makes Nomad try again
 		return s.register(ctx, p.Pool, c.ID)
 	}
 	return nil
 }
 
-// removeUnneeded removes the jobs of a client if it has no data.
-func (s *Scaler) removeUnneeded(ctx context.Context, id string, pair jobPair, data Data) (err error) {
+// removeUnneeded removes the jobs of a client if it has no data, if nobody scales it, or if the release that does has
+// its own jobs there.
+func (s *Scaler) removeUnneeded(ctx context.Context, id string, all idleJobs, data Data, begin time.Time) (err error) {
 	c, known := s.Clients.Client(id)
-	scales, grace := s.poolOf(id) != nil, keeperGrace
-	if s.Enabled() && !known || scales && len(c.HostVolumes) > 0 {
+	pair, scales, grace := all[s.Cluster][id], s.poolOf(id) != nil, keeperGrace
+	needsAnswer := scales
+	if other := s.otherScaler(c); other != "" && !(all[other][id].registered() && all[other][id].placed()) {
+		needsAnswer = true
+	}
+	if !known || scales && len(c.HostVolumes) > 0 {
 		grace = max(grace, s.OrphanGuard) // only etcd knows about this data
 	}
 	s.keepers.with(id, func(k *keeper) {
-		if !known && len(data.byClient[id]) > 0 {
-			k.neededAt = time.Now()
+		if !known {
+			if k.hasJobs = len(pair.jobs) > 0; len(data.byClient[id]) > 0 {
+				k.neededAt = time.Now()
+			}
 		}
-		if k.holds > 0 || data.changing || time.Since(k.neededAt) < grace || scales && !k.empty() {
+		if k.holds > 0 || data.changing || time.Since(k.neededAt) < grace || needsAnswer && !k.emptySince(begin) {
 			return
 		}
 		for _, j := range pair.jobs {
@@ -255,7 +307,7 @@ func (s *Scaler) removeUnneeded(ctx context.Context, id string, pair jobPair, da
 				(&api.WriteOptions{Namespace: j.Namespace}).WithContext(ctx))
 			err = errors.Join(err, failed)
 		}
-		k.registeredAt = time.Time{}
+		k.hasJobs, k.registeredAt = err != nil, time.Time{}
 	})
 	return err
 }

@@ -163,9 +163,9 @@ func (l *leader) numbers() count {
 }
 
 func (l *leader) pair() jobPair {
-	pairs, err := l.listJobs(l.Context())
+	all, err := l.listJobs(l.Context())
 	l.must(err)
-	return pairs[l.client]
+	return all[l.Cluster][l.client]
 }
 
 func (l *leader) protected() bool { return l.pair().placed() && !l.numbers().withheld }
@@ -308,8 +308,8 @@ func TestForgottenClient(t *testing.T) {
 	}
 
 	l = r.lead()
-	if l.after(2 * keeperGrace); len(r.jobs()) != 2 {
-		t.Fatalf("before orphanGuard has passed, the jobs are %q", r.jobs())
+	if l.after(2 * keeperGrace); len(r.jobs()) != 2 || !l.numbers().withheld {
+		t.Fatalf("before orphanGuard has passed, the jobs are %q, the numbers %+v", r.jobs(), l.numbers())
 	}
 	if l.after(l.OrphanGuard); len(r.jobs()) != 0 || l.numbers().withheld {
 		t.Fatalf("without a PersistentVolume, the jobs are %q, the numbers %+v", r.jobs(), l.numbers())
