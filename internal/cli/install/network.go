@@ -53,6 +53,8 @@ type network struct {
 	// if the Nomad namespace "netbridge" has this cluster's ID. Setup creates that namespace first, and Uninstall
 	// deletes it last.
 	installed bool
+	// namespace is the Nomad namespace of the pod network, or nil.
+	namespace *api.Namespace
 }
 
 // connectNetwork reads the Helm values file at path, and connects to the Consul server that the file names. It returns
@@ -80,7 +82,7 @@ func (c *Clusters) connectNetwork(ctx context.Context, path string) (*network, e
 	}
 	ns, _, err := c.Nomad.Namespaces().Info(netbridge, query(ctx, ""))
 	found, err := exists(err)
-	n.installed = found && ns.Meta["cluster"] == c.id
+	n.namespace, n.installed = ns, found && ns.Meta[ownerMeta] == c.id
 	address := n.values.ConsulAddress
 	switch {
 	case address == "" && n.installed:
@@ -88,8 +90,7 @@ func (c *Clusters) connectNetwork(ctx context.Context, path string) (*network, e
 	case address == "" || err != nil:
 		return nil, err
 	case found && !n.installed:
-		return nil, fmt.Errorf("%s: the Nomad namespace %s was not created for this cluster: remove podNetwork",
-			path, netbridge)
+		return nil, foreignNetwork(path, ns, values.Config.Cluster)
 	case !isRemote(address):
 		return nil, fmt.Errorf("podNetwork.consulAddress: %q is not a URL that other machines can reach", address)
 	}
@@ -106,17 +107,28 @@ func (c *Clusters) connectNetwork(ctx context.Context, path string) (*network, e
 	return n, nil
 }
 
+// planOwner creates the Nomad namespace, and keeps config.cluster in it.
+func (n *network) planOwner(ctx context.Context, p *Plan, configured string) {
+	ns := n.namespace
+	register := func() error { return errorOf(n.Nomad.Namespaces().Register(ns, write(ctx, ""))) }
+	switch {
+	case !n.installed:
+		ns = networkNamespace(n.id, configured)
+		p.add("create Nomad namespace "+netbridge, "", register)
+	case configured != "" && ns.Meta[configuredMeta] != configured:
+		ns.Meta[configuredMeta] = configured
+		p.add("write config.cluster to Nomad namespace "+netbridge,
+			"A rebuilt cluster finds the pod network by it.", register)
+	}
+}
+
 // planNetwork adds the steps that install the pod network, except for the parts that the Helm chart installs.
 func (c *Clusters) planNetwork(ctx context.Context, p *Plan, cfg *config.Config, o SetupOptions) error {
 	n, err := c.connectNetwork(ctx, o.Values)
 	if n == nil {
 		return err
 	}
-	if !n.installed {
-		ns := &api.Namespace{Name: netbridge, Description: "The pod network", Meta: map[string]string{"cluster": c.id}}
-		p.add("create Nomad namespace "+netbridge, "",
-			func() error { return errorOf(c.Nomad.Namespaces().Register(ns, write(ctx, ""))) })
-	}
+	n.planOwner(ctx, p, cfg.Cluster)
 	err = n.planFabric(ctx, p)
 	for _, a := range accounts {
 		err = cmp.Or(err, n.planPolicies(ctx, p, a), n.planCredentials(ctx, p, a, o.Rotate))

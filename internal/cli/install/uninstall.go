@@ -41,11 +41,23 @@ func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p 
 		return nil, err
 	}
 	cluster := cmp.Or(cfg.Cluster, cfg.Site.Cluster(c.id))
+	fromKubernetes := c.id
 	running, err := c.isRunning(ctx, cfg)
-	err = cmp.Or(err, c.useClusterID(ctx, cfg))
-	err = cmp.Or(err, c.planWebhookRemoval(ctx, &p), c.planDrain(ctx, &p, cfg, running && !force),
+	if err = cmp.Or(err, c.useClusterID(ctx, cfg)); err != nil {
+		return nil, err
+	}
+	here, err := c.isInstalledHere(ctx, cfg, fromKubernetes)
+	if err != nil {
+		return nil, err
+	}
+	err = cmp.Or(c.planWebhookRemoval(ctx, &p), c.planDrain(ctx, &p, cfg, running && !force),
 		c.planAccessRemoval(ctx, &p, c.aclName()),
 		c.planJobRemoval(ctx, &p, cluster, running || force), c.planNetworkRemoval(ctx, &p, cluster, values, force))
+	if !here && (err != nil || len(p) > 0) { // a finished uninstallation can be repeated
+		return nil, fmt.Errorf("%s is for the cluster with the ID %s, which is not installed in this kubectl context: "+
+			"select that cluster with --context. If it is gone for good, use a cluster without nomad-kubelet, and "+
+			"first run nomad-setup --rotate --apply there", values, cluster)
+	}
 	return p, err
 }
 
