@@ -31,8 +31,12 @@ func (r *runs) keepLogs(ctx context.Context) (err error) {
 func (r *runs) preserve(name string, run podruns.Run) {
 	var err error
 	if log, _, missing := podlogs.System.Find(run.Log, false); missing == nil && r.logs != nil {
+		// An earlier agent may have stopped before it could complete a container's log. A VM has no DockerImage.
+		ended := run.DockerImage != "" && logfiles.Log(log).Engine() == ""
 		r.logs.Add(logfiles.Log(log))
-		err = fsync.Path(string(podlogs.System))
+		if err = fsync.Path(string(podlogs.System)); ended {
+			err = errors.Join(err, logfiles.Log(log).Complete())
+		}
 	}
 	if run.Running() && run.Address != "" {
 		err = errors.Join(err, reconnect.Sync(podruns.Allocation(name), run.Address))

@@ -2,11 +2,13 @@ package vm
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -30,10 +32,31 @@ type consoleLog struct {
 
 // A position describes how much console output was copied from Nomad's log files to the container log.
 type position struct {
-	Log    string `json:"log"`    // the path of the log that is being written
-	Runs   bool   `json:"runs"`   // whether the VM has started since that log was created
-	File   int    `json:"file"`   // the number of Nomad's file
-	Offset int64  `json:"offset"` // in that file
+	Log  string `json:"log"`  // the path of the log that is being written
+	Runs bool   `json:"runs"` // whether the VM has started since that log was created
+	place
+	// Earlier is the name of the log of the run before, while it lacks the output before EarlierEnd.
+	Earlier    string `json:"earlier,omitzero"`
+	EarlierEnd place  `json:"earlierEnd,omitzero"`
+	// Gap is where Nomad's files ended when their disk was last seen full.
+	Gap gap `json:"gap,omitzero"`
+}
+
+// A place is a point in the console output.
+type place struct {
+	File   int   `json:"file"`   // the number of Nomad's file
+	Offset int64 `json:"offset"` // in that file
+}
+
+func (p place) before(q place) bool {
+	return cmp.Or(cmp.Compare(p.File, q.File), cmp.Compare(p.Offset, q.Offset)) < 0
+}
+
+// A gap is a place at which Nomad may have dropped output.
+type gap struct {
+	place
+	Due    bool `json:"due,omitzero"`    // whether the log still needs the notice
+	Marked bool `json:"marked,omitzero"` // whether it has the notice
 }
 
 // resume loads the saved position in the console output, so that a restarted agent continues there. If the position or
@@ -48,6 +71,7 @@ func (l *consoleLog) resume() error {
 	}
 	l.rewind()
 	if l.at.Log == "" || !exists(filepath.Dir(l.at.Log)) {
+		l.at.Earlier = ""
 		return l.next()
 	}
 	return nil
@@ -55,16 +79,24 @@ func (l *consoleLog) resume() error {
 
 // rewind moves the position back to the end of Nomad's files, if a power cut has shortened them.
 func (l *consoleLog) rewind() {
-	last, size := 0, int64(0)
+	end, _ := l.sourceEnd()
+	for _, p := range []*place{&l.at.place, &l.at.EarlierEnd, &l.at.Gap.place} {
+		if end.before(*p) {
+			*p = end
+		}
+	}
+}
+
+// sourceEnd returns the end of Nomad's files.
+func (l *consoleLog) sourceEnd() (end place, found bool) {
 	if files := l.files(); len(files) > 0 {
-		last = slices.Max(files)
+		end.File = slices.Max(files)
 	}
-	if info, err := os.Stat(l.source + strconv.Itoa(last)); err == nil {
-		size = info.Size()
+	info, err := os.Stat(l.source + strconv.Itoa(end.File))
+	if err == nil {
+		end.Offset = info.Size()
 	}
-	if l.at.File > last || l.at.File == last && l.at.Offset > size {
-		l.at.File, l.at.Offset = last, size
-	}
+	return end, err == nil
 }
 
 // next creates the log file for the next start of the VM, and switches to it.
@@ -81,11 +113,26 @@ func (l *consoleLog) next() error {
 // and creates a new log.
 func (l *consoleLog) start() (err error) {
 	if l.at.Runs {
-		err = errors.Join(l.end(), l.next())
+		err = l.restart()
 	}
 	l.at.Runs = true
 	return errors.Join(err, logfiles.Log(l.at.Log).MarkOpen(), l.save(),
 		fsync.Path(filepath.Dir(l.at.Log)), fsync.Path(l.state), fsync.Path(filepath.Dir(l.state)))
+}
+
+// restart ends the log of a run, and switches to a new one. Output for which the disk has no room still belongs to the
+// old log, and [consoleLog.copy] adds it later.
+func (l *consoleLog) restart() error {
+	old, endErr := l.at.Log, l.end()
+	if err := l.next(); endErr == nil || l.at.Log == old {
+		return errors.Join(endErr, err)
+	}
+	if l.at.Earlier != "" { // only two logs are kept, so that one is deleted now
+		l.at.place = l.at.EarlierEnd
+	}
+	l.at.Earlier = filepath.Base(old)
+	l.at.EarlierEnd, _ = l.sourceEnd()
+	return endErr
 }
 
 // end completes the log of a VM that has ended.
@@ -119,21 +166,78 @@ func (l *consoleLog) copy() (err error) {
 			err = errors.Join(err, l.save())
 		}
 	}(l.at)
+	l.findGap()
 	for {
+		if err := l.passPlaces(); err != nil {
+			return err
+		}
 		// Look for a newer file first, then copy. In the opposite order, we would lose any output that Nomad appends to
 		// the current file between the two steps.
-		later := l.nextFile()
-		found, err := l.copyFile()
+		later, limit := l.nextFile(), l.limit()
+		found, err := l.copyFile(limit)
+		if err == nil && l.at.Offset == limit {
+			continue
+		}
 		if err != nil || later < 0 {
 			return err
 		}
 		if !found || later > l.at.File+1 { // Nomad deletes old files
-			if _, err := appendLog(l.at.Log, []byte("\n"+lognotice.Console+"\n")); err != nil {
+			if err := l.notice(lognotice.Console); err != nil {
 				return err
 			}
 		}
 		l.at.File, l.at.Offset = later, 0
 	}
+}
+
+// findGap notices that Nomad cannot write. A write that fails on a full disk first fills the file's last block.
+func (l *consoleLog) findGap() {
+	end, found := l.sourceEnd()
+	known := l.at.Gap.Due || l.at.Gap.Marked && l.at.Gap.place == end
+	if found && !known && end.Offset%logfiles.Block == 0 && logfiles.IsFull(filepath.Dir(l.source)) {
+		l.at.Gap = gap{place: end, Due: true}
+	}
+}
+
+// passPlaces marks a gap and completes the earlier log, if the position has reached their places.
+func (l *consoleLog) passPlaces() error {
+	if l.at.Gap.Due && !l.at.before(l.at.Gap.place) {
+		if err := l.notice(lognotice.DiskFull); err != nil {
+			return err
+		}
+		l.at.Gap.Due, l.at.Gap.Marked = false, true
+	}
+	if l.at.Earlier == "" || l.at.before(l.at.EarlierEnd) {
+		return nil
+	}
+	earlier := logfiles.Log(l.target())
+	l.at.Earlier, l.at.EarlierEnd = "", place{}
+	return earlier.Complete()
+}
+
+// limit returns the next offset in the current file at which [consoleLog.passPlaces] has work.
+func (l *consoleLog) limit() int64 {
+	limit := int64(math.MaxInt64)
+	if l.at.Gap.Due && l.at.Gap.File == l.at.File {
+		limit = l.at.Gap.Offset
+	}
+	if l.at.Earlier != "" && l.at.EarlierEnd.File == l.at.File {
+		limit = min(limit, l.at.EarlierEnd.Offset)
+	}
+	return limit
+}
+
+// target returns the path of the log to which the output at the position belongs.
+func (l *consoleLog) target() string {
+	if l.at.Earlier != "" {
+		return filepath.Join(filepath.Dir(l.at.Log), l.at.Earlier)
+	}
+	return l.at.Log
+}
+
+func (l *consoleLog) notice(n lognotice.Notice) error {
+	_, err := appendLog(l.target(), []byte("\n"+n+"\n"))
+	return err
 }
 
 // files returns the numbers at the end of the names of Nomad's files.
@@ -159,8 +263,9 @@ func (l *consoleLog) nextFile() int {
 // maxLog is the size in bytes at which a log is rotated (the kubelet's containerLogMaxSize).
 const maxLog = 10 << 20
 
-// copyFile appends new console output from Nomad's current log file to the pod's log, and advances the position.
-func (l *consoleLog) copyFile() (found bool, err error) {
+// copyFile appends new console output from Nomad's current log file to the pod's log, and advances the position. It
+// stops at the offset limit.
+func (l *consoleLog) copyFile(limit int64) (found bool, err error) {
 	from, err := os.Open(l.source + strconv.Itoa(l.at.File))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -170,14 +275,14 @@ func (l *consoleLog) copyFile() (found bool, err error) {
 	defer from.Close()
 	buf := make([]byte, 32<<10)
 	for {
-		n, err := from.ReadAt(buf, l.at.Offset)
+		n, err := from.ReadAt(buf[:min(int64(len(buf)), limit-l.at.Offset)], l.at.Offset)
 		if errors.Is(err, io.EOF) {
 			err = nil
 		}
 		if err != nil || n == 0 {
 			return true, err
 		}
-		n, err = appendLog(l.at.Log, buf[:n])
+		n, err = appendLog(l.target(), buf[:n])
 		if l.at.Offset += int64(n); err != nil {
 			return true, err
 		}

@@ -35,8 +35,8 @@ func markGap(path string) error {
 	return os.NewSyscallError("setxattr", unix.Setxattr(path, gapAttribute(info.Size()), nil, 0))
 }
 
-// isFull reports whether root can write no new block to the file system of a directory.
-func isFull(dir string) bool {
+// IsFull reports whether root can write no new block to the file system of a directory.
+func IsFull(dir string) bool {
 	var disk unix.Statfs_t
 	if unix.Statfs(dir, &disk) != nil || disk.Bavail > 1<<20/Block {
 		return false

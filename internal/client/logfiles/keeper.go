@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"sync"
@@ -15,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Keeper calls [Log.Keep] for running containers, and marks their logs when the disk is full. It uses inotify itself,
-// because fsnotify would also wake it for each line.
+// Keeper calls [Log.Keep] for running containers, marks their logs when the disk is full, and completes each log when
+// Docker has closed it. It uses inotify itself, because fsnotify would also wake it for each line.
 type Keeper struct {
 	fd     int
 	events *os.File
@@ -32,6 +31,19 @@ type watched struct {
 	engine string
 	// unmarked is true if the failure of [markGap] has been reported.
 	unmarked bool
+	// hold is the result of [Log.hold]. It can be nil or closed.
+	hold *os.File
+}
+
+func (w watched) release() { _ = w.hold.Close() } // nothing was written
+
+// complete completes the log, if it has ended.
+func (w watched) complete() error {
+	if w.log.Engine() != "" {
+		return nil
+	}
+	defer w.release()
+	return unlessMissing(w.log.Complete())
 }
 
 // NewKeeper returns a Keeper that passes its errors to warn. Call [Keeper.Run].
@@ -51,8 +63,10 @@ func (k *Keeper) Add(l Log) {
 	if w.engine == "" || k.logs == nil {
 		return
 	}
-	id, err := unix.InotifyAddWatch(k.fd, filepath.Dir(w.engine), unix.IN_CREATE)
+	id, err := unix.InotifyAddWatch(k.fd, filepath.Dir(w.engine), unix.IN_CREATE|unix.IN_CLOSE_WRITE)
 	if err == nil {
+		w.hold, err = l.hold()
+		k.logs[int32(id)].release() // if the log was added before
 		k.logs[int32(id)] = w
 	}
 	k.report(l, errors.Join(unlessMissing(err), l.Keep(w.engine)))
@@ -91,6 +105,9 @@ func (k *Keeper) Run(ctx context.Context) error {
 func (k *Keeper) close() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	for _, w := range k.logs {
+		w.release()
+	}
 	k.logs = nil
 	_ = k.events.Close() // nothing was written
 }
@@ -105,17 +122,29 @@ func (k *Keeper) handle(events []byte) {
 		events = events[n+int(e.Len):]
 		switch w, known := k.logs[e.Wd]; {
 		case e.Mask&unix.IN_Q_OVERFLOW != 0:
-			for _, w := range k.logs {
-				k.report(w.log, w.log.Keep(w.engine))
+			for id, w := range k.logs {
+				if exists(filepath.Dir(w.engine)) {
+					k.report(w.log, w.log.Keep(w.engine))
+				} else {
+					k.drop(id)
+				}
 			}
-			maps.DeleteFunc(k.logs, func(_ int32, w watched) bool { return !exists(filepath.Dir(w.engine)) })
 		case known && e.Mask&unix.IN_IGNORED != 0: // the directory is gone
-			delete(k.logs, e.Wd)
-			fallthrough
+			k.drop(e.Wd)
+		case known && name == filepath.Base(w.engine) && e.Mask&unix.IN_CLOSE_WRITE != 0:
+			k.report(w.log, w.complete())
 		case known && name == filepath.Base(w.engine):
 			k.report(w.log, w.log.Keep(w.engine))
 		}
 	}
+}
+
+// drop ends the care for a log whose container Docker has removed.
+func (k *Keeper) drop(id int32) {
+	w := k.logs[id]
+	delete(k.logs, id)
+	k.report(w.log, errors.Join(w.log.Keep(w.engine), w.complete()))
+	w.release()
 }
 
 func (k *Keeper) markGaps() {
@@ -125,7 +154,7 @@ func (k *Keeper) markGaps() {
 	for id, w := range k.logs {
 		dir := filepath.Dir(filepath.Dir(w.engine))
 		if _, known := full[dir]; !known {
-			full[dir] = isFull(dir)
+			full[dir] = IsFull(dir)
 		}
 		if !full[dir] || w.log.Engine() == "" {
 			continue

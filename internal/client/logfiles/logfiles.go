@@ -60,6 +60,8 @@ func (l Log) Attach(engine string) error {
 }
 
 // Detach ends the log of a container that has exited. It then no longer needs Docker's names for its files.
+// Docker can still write, so the log stays open if a [Keeper] will complete it. Without one, a mark that stayed would
+// put a notice on each log after the next boot.
 func (l Log) Detach() error {
 	engine, err := os.Readlink(string(l))
 	if err != nil {
@@ -80,7 +82,34 @@ func (l Log) Detach() error {
 	if err != nil {
 		return err
 	}
+	if l.held() {
+		return l.sync()
+	}
 	return l.Complete()
+}
+
+// hold promises that the caller will complete the log, until it closes the file or dies. The lock is on the directory,
+// and is independent of that of [Log.locked].
+func (l Log) hold() (*os.File, error) {
+	dir, err := os.Open(filepath.Dir(string(l)))
+	if err != nil {
+		return nil, err
+	}
+	if err := unix.FcntlFlock(dir.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK}); err != nil {
+		return nil, errors.Join(os.NewSyscallError("fcntl", err), dir.Close())
+	}
+	return dir, nil
+}
+
+// held reports whether a process has called [Log.hold].
+func (l Log) held() bool {
+	dir, err := os.Open(filepath.Dir(string(l)))
+	if err != nil {
+		return false
+	}
+	defer dir.Close()
+	lock := unix.Flock_t{Type: unix.F_WRLCK}
+	return unix.FcntlFlock(dir.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
 }
 
 // Keep moves the hard links on after a rotation by Docker, which can also come after [Log.Detach]. If Docker has
@@ -145,10 +174,14 @@ func (l Log) Complete() error {
 	if l.Interrupted() {
 		return nil
 	}
-	if err := errors.Join(unlessMissing(fsync.Path(l.Older())), fsync.Path(string(l))); err != nil {
+	if err := l.sync(); err != nil {
 		return err
 	}
 	return unlessMissing(os.Remove(l.openMark()))
+}
+
+func (l Log) sync() error {
+	return errors.Join(unlessMissing(fsync.Path(l.Older())), fsync.Path(string(l)))
 }
 
 // Interrupted reports whether the machine went down while the log was open.
