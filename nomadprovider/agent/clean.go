@@ -97,6 +97,9 @@ func (a *Agent) forget(allocation string) {
 	if unix.Unmount(namespace, unix.MNT_DETACH) == nil {
 		_ = os.Remove(namespace) // the mount point, an empty file
 	}
+	if err := reconnect.Forget(allocation); err != nil {
+		a.Log.Warn("deleting the backup of a pod's network failed", "allocation", allocation, "error", err)
+	}
 	if err := podcgroup.Remove(allocation); err != nil {
 		a.Log.Warn("deleting a pod's cgroup failed", "allocation", allocation, "error", err)
 	}

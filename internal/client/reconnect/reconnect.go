@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/containernetworking/cni/libcni"
@@ -43,6 +44,14 @@ func attachment(cni libcni.CNI, allocation string) (*libcni.NetworkAttachment, *
 func connect(ctx context.Context, allocation, namespace, wish string, pluginDirs []string) (address string, err error) {
 	oneAtATime.Lock()
 	defer oneAtATime.Unlock()
+	if err := backUp(assume.CNICache, allocation); err != nil && !errors.Is(err, syscall.ENOSPC) {
+		return "", fmt.Errorf("save the pod's entry in %s: %w", assume.CNICache, err)
+	}
+	defer func() {
+		if ctx.Err() == nil && Sync(allocation, address) == nil { // otherwise, the next call may need the backup
+			_ = Forget(allocation) // the agent repeats this when the allocation is gone
+		}
+	}()
 	cni := libcni.NewCNIConfigWithCacheDir(pluginDirs, assume.CNICache, nil)
 	was, network, err := attachment(cni, allocation)
 	if err != nil {
