@@ -70,6 +70,7 @@ func newTestVM(t *testing.T, claim string) *testVM {
 	v, record := &testVM{t: t, claim: claim, events: make(chan string, 100)}, testRecord(t)
 	record.Event = func(e agentapi.Event) { v.events <- e.Reason + ": " + e.Message }
 	v.VM = &VM{dir: taskDir(t), record: record, log: hclog.NewNullLogger(), archive: t.TempDir() + "/pod.tar"}
+	v.console = *resumeConsole(t, t.TempDir(), t.TempDir())
 	v.locks = claimlock.Dir(t.TempDir())
 	succeed(t, os.Symlink(claim, v.path(vmspec.State)))
 	return v

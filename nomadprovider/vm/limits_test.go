@@ -95,6 +95,7 @@ func TestLimitsArriveLate(t *testing.T) {
 func TestLimitsAtNextStart(t *testing.T) {
 	v := newLimitedVM(t)
 	earlier := &testVM{t: t, VM: &VM{dir: v.dir, record: v.record, log: v.log, archive: v.archive, locks: v.locks}}
+	earlier.console = v.console
 	earlier.record.Cgroup = nil
 	qemu := launch(t, v.dir, rootArgs).Process
 	before := cgroupof.Process(t, qemu.Pid)

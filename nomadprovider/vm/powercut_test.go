@@ -98,12 +98,12 @@ func TestConsoleOnFullDisk(t *testing.T) {
 	}
 }
 
-// The log of a VM that has ended is complete, so a later reboot adds no notice to it.
+// The log of a VM that has ended is complete, so a later reboot adds no notice to it. It stays the newest log
+// while the next qemu waits.
 func TestEndCompletesLog(t *testing.T) {
 	v := newTestVM(t, t.TempDir())
 	logs := t.TempDir()
 	v.console, v.ended = *resumeConsole(t, t.TempDir(), logs), make(chan struct{}, 1)
-	succeed(t, v.console.start())
 	open := func() bool { _, err := os.Lstat(logs + "/.0.open"); return err == nil }
 	watched := make(chan error)
 	go func() { watched <- v.watch(t.Context()) }()
@@ -121,6 +121,15 @@ func TestEndCompletesLog(t *testing.T) {
 	waitUntil(t, "the end is recorded", func() bool { run, _ = v.record.Dir.Read(v.record.Name); return !run.Running() })
 	if run.Last().Interrupted || logfiles.Log(logs+"/0.log").Interrupted() {
 		t.Errorf("the run counts as interrupted: %+v", run.Last())
+	}
+	succeed(t, v.record.Dir.BlockStarts(podruns.Allocation(v.record.Name)))
+	launch(t, v.dir, "")
+	waitUntil(t, "the next qemu waits", func() bool {
+		run, _ = v.record.Dir.Read(v.record.Name)
+		return run.Sleeper != ""
+	})
+	if exists(logs + "/1.log") {
+		t.Error("a qemu that does not boot has a log")
 	}
 }
 

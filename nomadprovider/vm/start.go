@@ -116,10 +116,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 	}
 	defer func() {
 		if ctx.Err() == nil && !v.Running() {
-			select {
-			case v.ended <- struct{}{}:
-			default:
-			}
+			v.endLog()
 			v.stopTPM()
 			if _, err := v.findQemu(); errors.Is(err, qemuproc.ErrNotFound) || v.socketID() != id {
 				v.removeCgroup(ctx)
@@ -143,6 +140,9 @@ func (v *VM) run(ctx context.Context, id string) error {
 		if err := v.beforeStart(qemu); err != nil {
 			return err
 		}
+	}
+	if !started {
+		v.startLog()
 	}
 	conn, err := dial(ctx, v.path(vmspec.Start))
 	if err != nil {

@@ -28,7 +28,11 @@ import (
 type VM struct {
 	Console Console
 
-	console consoleLog
+	// consoleMu guards console, and endedAt: the end of the last boot, until its log is complete.
+	consoleMu sync.Mutex
+	console   consoleLog
+	endedAt   time.Time
+
 	record  Record
 	dir     string // the directory of its task
 	archive string // the path of the disk with the files for the guest
@@ -220,34 +224,22 @@ func (v *VM) watch(ctx context.Context) error {
 	}()
 	var own fs.FileInfo // identifies the socket that watch has created
 	var flushed <-chan time.Time
-	for ended := false; ; {
+	for {
 		// qemu creates this socket each time it starts. Wait for that before replacing the socket, or qemu would
 		// overwrite ours.
 		if file, err := os.Lstat(path); err == nil && (own == nil || !os.SameFile(file, own)) {
 			if button != nil {
 				_ = button.Close()
 			}
-			// Begin a new log file if a qemu process has started.
-			if own != nil || v.started(ctx, path) {
-				if err := v.console.start(); err != nil {
-					v.log.Warn("creating VM log failed", "error", err)
-				}
-			}
 			if button, own, err = replaceSocket(path); err != nil {
 				return err
 			}
 			go v.serveButton(ctx, button)
 		}
-		step := v.console.copy
-		if ended = ended && !v.Running(); ended {
-			step = v.console.end
-		}
 		var retry <-chan time.Time // no event says that a full disk has room again
-		if err := step(); err != nil {
+		if err := v.copyConsole(); err != nil {
 			v.log.Warn("copying VM console to log failed, retrying", "error", err)
 			retry = time.After(consoleRetry)
-		} else {
-			ended = false
 		}
 		select {
 		case <-ctx.Done():
@@ -256,7 +248,6 @@ func (v *VM) watch(ctx context.Context) error {
 		case <-v.ended:
 			flushed = time.After(assume.OutputDelay)
 		case <-flushed:
-			ended = true
 		case err := <-watcher.Errors: // events were lost, but the loop checks the files anyway
 			v.log.Warn("watching the VM's files failed", "error", err)
 		case <-watcher.Events:
@@ -264,14 +255,38 @@ func (v *VM) watch(ctx context.Context) error {
 	}
 }
 
-// started reports whether qemu listens on the monitor socket. The socket file alone does not prove this, because it may
-// be stale.
-func (v *VM) started(ctx context.Context, monitor string) bool {
-	conn, err := dial(ctx, monitor)
-	if err == nil {
-		_ = conn.Close()
+// startLog begins the log of a boot. A qemu that still waits has none, so kubectl logs shows the last boot meanwhile.
+func (v *VM) startLog() {
+	v.consoleMu.Lock()
+	defer v.consoleMu.Unlock()
+	v.endedAt = time.Time{}
+	if err := v.console.start(); err != nil {
+		v.log.Warn("creating VM log failed", "error", err)
 	}
-	return err == nil
+}
+
+// endLog lets [VM.watch] complete the log when Nomad has written the last output.
+func (v *VM) endLog() {
+	v.consoleMu.Lock()
+	defer v.consoleMu.Unlock()
+	v.endedAt = time.Now()
+	select {
+	case v.ended <- struct{}{}:
+	default:
+	}
+}
+
+func (v *VM) copyConsole() error {
+	v.consoleMu.Lock()
+	defer v.consoleMu.Unlock()
+	if v.endedAt.IsZero() || time.Since(v.endedAt) < assume.OutputDelay {
+		return v.console.copy()
+	}
+	if err := v.console.end(); err != nil {
+		return err
+	}
+	v.endedAt = time.Time{}
+	return nil
 }
 
 // replaceSocket deletes a socket and listens on a new one at the same path.

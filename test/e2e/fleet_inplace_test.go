@@ -165,6 +165,9 @@ func (f fleet) testPowerCut(t *testing.T, ns string) {
 		if p := f.awaitOutcome(t, once); p.Status.Phase != corev1.PodFailed || status(p, "c").RestartCount != 0 {
 			t.Errorf("a VM with restartPolicy Never has booted again: %s", describe(p))
 		}
+		if got := logs(t, f.kube, once, &corev1.PodLogOptions{}); !strings.HasSuffix(got, powerCutLine) {
+			t.Errorf("the VM's log ends with %q", got[max(0, len(got)-200):])
+		}
 	}
 
 	if p := f.changeNetwork(t, m, back, "ip address add 192.0.2.9/32 dev lo"); p.Status.PodIP != back.Status.PodIP {

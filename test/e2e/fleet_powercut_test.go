@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	lastWords = "echo last words; "
+	powerCutLine = string(lognotice.PowerCut) + "\n"
+	lastWords    = "echo last words; "
 	// rotatesLog writes 5,000 lines that take 30 MB in Docker's JSON, and so two files.
 	rotatesLog = `yes "$(printf %1000s | tr ' ' '\1')" | head -n 5000; ` + lastWords
 )
@@ -49,7 +50,7 @@ func (f fleet) syncLastWords(t *testing.T, m *devcluster.Machine, p *corev1.Pod)
 // checkLogsOfPowerCut checks the pods of [fleet.testPowerCut]. Only the logs that were open have a notice.
 func (f fleet) checkLogsOfPowerCut(t *testing.T, finished, never, work *corev1.Pod) {
 	t.Helper()
-	const end = "last words\n" + string(lognotice.PowerCut) + "\n"
+	const end = "last words\n" + powerCutLine
 	for _, c := range []struct {
 		p        *corev1.Pod
 		previous bool
