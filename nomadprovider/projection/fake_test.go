@@ -66,7 +66,8 @@ func newKube(objects ...runtime.Object) *kube {
 	})
 	k.PrependWatchReactor("*", func(a clienttesting.Action) (bool, watch.Interface, error) {
 		wa := a.(clienttesting.WatchActionImpl)
-		w, err := k.Tracker().Watch(wa.GetResource(), wa.GetNamespace())
+		// With the options, the watch also gets the updates since the list. It still misses deletions.
+		w, err := k.Tracker().Watch(wa.GetResource(), wa.GetNamespace(), wa.ListOptions)
 		if err != nil {
 			return true, nil, err
 		}

@@ -117,6 +117,7 @@ func TestDeletedFromUnderAPod(t *testing.T) {
 		cm("lives", map[string]string{"k": "3", "l": "4"}))
 	pod := user("u", []string{"must", "whole", "lives"}, nil)
 	r.ready(pod)
+	r.eventually("three watches", func() bool { return r.kube.watches.Load() == 3 })
 	items := []translate.Item{
 		itemCM("must", "must", "k", false), itemCM("whole", "whole", "k", true),
 		itemCM("lives", "lives", "k", false), itemCM("key", "lives", "l", true),
