@@ -5,17 +5,19 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 )
 
-// The client keeps a VM and a container apart by itself. Here, the controller cannot: their claims differ, but have the
-// same volume.
+// The client keeps pods apart by itself. Here, the controller cannot: their volumes have different names, but are the
+// same directory.
 //
 //test:lane e2e-heavy
 func TestClaimLock(t *testing.T) {
@@ -24,18 +26,28 @@ func TestClaimLock(t *testing.T) {
 	createClaim(t, ns, newClaim("data", "16Mi"))
 	first := await(t, kube, create(t, kube, ns, pod("first", idle, mountClaim("data"))), 2*time.Minute, "ready", ready)
 
-	name, _ := volumeOf(t, ns, "data")
+	name, dir := volumeOf(t, ns, "data")
+	alias := filepath.Join(filepath.Dir(dir), ns)
+	must(t, errors.Join(os.Mkdir(alias, 0o700), unix.Mount(dir, alias, "", unix.MS_BIND, "")))
+	t.Cleanup(func() { must(t, errors.Join(unix.Unmount(alias, unix.MNT_DETACH), os.Remove(alias))) })
 	volume, err := volumes.Get(t.Context(), name, metav1.GetOptions{})
 	must(t, err)
 	volume.ObjectMeta = metav1.ObjectMeta{Name: ns}
+	volume.Spec.CSI.VolumeHandle, volume.Spec.AccessModes[0] = ns, corev1.ReadWriteOncePod
 	volume.Spec.ClaimRef = &corev1.ObjectReference{Namespace: ns, Name: "twin"}
 	volume.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
 	_, err = volumes.Create(t.Context(), volume, metav1.CreateOptions{})
 	must(t, err)
 	t.Cleanup(func() { _ = volumes.Delete(context.Background(), ns, metav1.DeleteOptions{}) })
 	twin := newClaim("twin", "16Mi")
-	twin.Spec.VolumeName = ns
+	twin.Spec.VolumeName, twin.Spec.AccessModes[0] = ns, corev1.ReadWriteOncePod
 	createClaim(t, ns, twin)
+
+	rival := create(t, kube, ns, pod("rival", idle, mountClaim("twin")))
+	await(t, kube, rival, 2*time.Minute, "waiting", waits("CreateContainerError", "in use by pod "+ns+"/first, and is "+
+		"ReadWriteOncePod. If that pod no longer exists, run: nomad job stop -namespace=default "+jobID(cluster, first)))
+	remove(t, kube, rival, nil)
+	awaitGone(t, kube, rival, time.Minute)
 
 	vm := vmPod("vm", cpu("100m"), mountClaim("twin"))
 	vm.Spec.TerminationGracePeriodSeconds = new(int64(1))
