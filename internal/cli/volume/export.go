@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
@@ -92,9 +93,5 @@ var syncDir = func(path string) error {
 	if runtime.GOOS == "windows" { // it cannot sync a directory
 		return nil
 	}
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return fsync.Path(path)
 }

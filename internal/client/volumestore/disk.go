@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
 )
 
 const (
@@ -104,7 +105,7 @@ func (d disk) create(ctx context.Context, size int64) error {
 		if err := d.attach(); err != nil {
 			return err
 		}
-		return errors.Join(makeOpenDir(d.data()), syncPath(string(d.disk)), syncPath(filepath.Dir(string(d.disk))))
+		return errors.Join(makeOpenDir(d.data()), fsync.Path(string(d.disk)), fsync.Path(filepath.Dir(string(d.disk))))
 	})
 }
 

@@ -8,6 +8,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
 )
 
 // Grow raises the size of a sized volume. It never shrinks one.
@@ -50,7 +52,7 @@ func (d lockedDisk) beginGrowth(size int64) error {
 		return err
 	}
 	begun := d.growing()
-	if err := errors.Join(os.WriteFile(d.growthMark(), nil, 0o600), syncPath(string(d.disk))); err != nil {
+	if err := errors.Join(os.WriteFile(d.growthMark(), nil, 0o600), fsync.Path(string(d.disk))); err != nil {
 		return noSpace(err)
 	}
 	err := d.extend(size)

@@ -12,6 +12,8 @@ import (
 	"sync"
 
 	"github.com/moby/sys/atomicwriter"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
 )
 
 // The store can be a mount point. Without its disk, it looks like a store whose volumes are deleted. So it has a random
@@ -40,7 +42,7 @@ func writeDurable(path string, data []byte) error {
 	if err := atomicwriter.WriteFile(path, data, 0o600); err != nil {
 		return err
 	}
-	return syncPath(filepath.Dir(path))
+	return fsync.Path(filepath.Dir(path))
 }
 
 func (s Store) diskError(finding string) error {

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
 )
 
 // Staging is a volume that no pod can see yet.
@@ -75,7 +77,7 @@ func (st *Staging) publish(ctx context.Context, replace bool) error {
 	if err != nil {
 		return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
 	}
-	return errors.Join(st.watch.Close(), syncPath(string(st.store)))
+	return errors.Join(st.watch.Close(), fsync.Path(string(st.store)))
 }
 
 // Discard deletes the staging, or after [Staging.Commit] the volume that it has replaced. Always call it.

@@ -24,6 +24,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 )
@@ -159,7 +160,7 @@ func (s Store) Delete(ctx context.Context, name string) error {
 	case err != nil:
 		return err
 	}
-	if err := syncPath(string(s)); err != nil {
+	if err := fsync.Path(string(s)); err != nil {
 		return err
 	}
 	return s.destroy(ctx, deleted)
@@ -204,12 +205,4 @@ func makeOpenDir(path string) error {
 		return err
 	}
 	return os.Chmod(path, 0o777) // Mkdir applies the umask
-}
-
-func syncPath(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }

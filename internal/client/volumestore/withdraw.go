@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/rand"
 	"os"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
 )
 
 // Withdraw is [Store.Delete] in two parts. When it returns, the volume is gone for good, and its name is free. erase
@@ -15,5 +17,5 @@ func (s Store) Withdraw(ctx context.Context, name string) (erase func() error, e
 		return erase, s.Delete(ctx, name) // it knows what to do for a missing volume, or on a full disk
 	}
 	s.dropLabel(name)
-	return erase, syncPath(string(s))
+	return erase, fsync.Path(string(s))
 }
