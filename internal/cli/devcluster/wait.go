@@ -11,10 +11,10 @@ import (
 )
 
 // poll calls the check function repeatedly until it succeeds. If ctx ends first, poll returns the last error.
+//
+// The pause grows with the time that has passed, because on a slow machine the checks delay what they wait for.
 func poll(ctx context.Context, every time.Duration, check func(context.Context) error) error {
-	tick := time.NewTicker(every)
-	defer tick.Stop()
-	for {
+	for start := time.Now(); ; {
 		err := check(ctx)
 		if err == nil {
 			return nil
@@ -22,7 +22,7 @@ func poll(ctx context.Context, every time.Duration, check func(context.Context) 
 		select {
 		case <-ctx.Done():
 			return err
-		case <-tick.C:
+		case <-time.After(max(every, time.Since(start)/30)):
 		}
 	}
 }
