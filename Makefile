@@ -273,11 +273,10 @@ test-container: programs bin/runsc ## Test dev up --container, and measure it (a
 container-image: programs bin/runsc
 	$(call lanes,container,$@)
 
-.PHONY: test-host test-host-container
-test-host-container: container-image ## Run dev up --container in the VM of test-host; it has not passed yet (as root)
-	$(call lanes,host,$@) -timeout 60m -v
+.PHONY: test-host
+test-host: container-image
 test-host: programs ## Test a client with Debian 13, systemd and cgroup v2 in an emulated VM (as root, not in CI)
-	$(call lanes,host,default) -timeout 60m -v
+	$(call lanes,host,default) -timeout 90m -v
 
 .PHONY: test-packages
 test-packages: programs bin/runsc ## Test the .deb and the .rpm on a client with systemd (as root, not in CI)

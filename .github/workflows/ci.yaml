@@ -38,7 +38,7 @@ jobs:
       - uses: actions/setup-go@v6
         with: {go-version: "1.26", cache-dependency-path: "**/go.sum"}
       - run: echo "$CONDA/condabin" >>"$GITHUB_PATH"
-      - if: endsWith(matrix.target, '-container')
+      - if: matrix.target == 'test-container' || matrix.target == 'test-host'
         run: |
           conda create --yes --quiet --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba
           echo "$RUNNER_TEMP/mamba/bin" >>"$GITHUB_PATH"

@@ -4,23 +4,23 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/devimage"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
+// startLimit limits the start of the cluster. Here, even the API server runs on the emulated CPUs.
+const startLimit = 25 * time.Minute
+
 // TestContainer runs dev up --container with cgroup v2, as a user without root. It needs no other test. Its network
 // has no route to the outside, so make must first fill the cache of the image.
-//
-// It has not passed yet. On two cores, the emulated API server was still creating its roles after five minutes.
-//
-//test:lane test-host-container
 func TestContainer(t *testing.T) {
 	image := devimage.Build(t)
 	t.Chdir(t.TempDir())
 	// The VM gets Docker's directory as a disk, because it would need many minutes to load the image.
 	run(t, "mke2fs", "-q", "-t", "ext4", "-d", devimage.DataRoot, "docker.img", "12G")
-	boot(t, testbed.Reserve(t), "-drive", "file=docker.img,format=raw,if=virtio,cache=unsafe")
+	boot(t, testbed.Reserve(t), "-m", "6144", "-drive", "file=docker.img,format=raw,if=virtio,cache=unsafe")
 	awaitBoot(t, "")
 	out := run(t, onVM(`systemctl stop nomad docker.socket docker; mount /dev/vdb /var/lib/docker; systemctl start docker
 		useradd -m -G docker user; install release/nomad-kubelet /usr/local/bin
@@ -42,10 +42,10 @@ func TestContainer(t *testing.T) {
 
 	// The start takes longer than one command may.
 	run(t, onVM(asUser(fmt.Sprintf(`{ nomad-kubelet dev up --container --no-taints --image %s --timeout %s || echo FAILED
-		echo ENDED; } </dev/null >log 2>&1 &`, image, patience)))...)
-	until(t, "dev up has ended", func() (err error) {
+		echo ENDED; } </dev/null >log 2>&1 &`, image, startLimit)))...)
+	testbed.Eventually(t, startLimit, "dev up has ended", func() (err error) {
 		// Each login takes CPU time from the start.
-		out, err = try(onVM(`cd ~user; timeout 60 sh -c 'until grep -qs ENDED log; do sleep 5; done' || true
+		out, err = try(onVM(`cd ~user; timeout 240 sh -c 'until grep -qs ENDED log; do sleep 5; done' || true
 			cat log; grep -q ENDED log`)...)
 		return err
 	})
@@ -57,8 +57,10 @@ func TestContainer(t *testing.T) {
 		--overrides='{"spec": {"resources": {"limits": {"memory": "100Mi"}},
 			"containers": [{"name": "web", "resources": {"limits": {"memory": "64Mi"}}}]}}' \
 		-- httpd -f -p 0.0.0.0:80 -h /etc
-		kubectl expose pod web --port=80
-		kubectl wait --for=condition=Ready pod/web --timeout=4m || { kubectl describe pod web; false; }`))...)
+		kubectl expose pod web --port=80`))...)
+	awaitOnVM(t, "the pod is Ready", asUser(
+		"kubectl wait --for=condition=Ready pod/web --timeout=2m || { kubectl describe pod web; false; }"),
+		"pod/web condition met")
 	awaitOnVM(t, "the pod has its limit, and answers behind its Service", asUser(
 		"kubectl exec web -- sh -c 'cat /sys/fs/cgroup/memory.max; wget -qO- http://web/hostname'"),
 		"67108864\nweb")
