@@ -41,11 +41,13 @@ func TestImportsFollowThePath(t *testing.T) {
 	const common = " base config contract"
 	mayUse := map[string]string{
 		"base": common, "config": common, "contract": common, "cluster": "cluster" + common, "client": "client" + common,
-		"cli": "cli cluster client" + common, "testing": "testing cli cluster client" + common,
+		"cli": "cli cluster client" + common, "testing": "testing cli cluster client guest" + common,
+		"guest": "guest contract",
 	}
 	programs := map[string]string{
 		"nomadprovider": "cluster", "translate": "contract", "cmd/nomad-kubelet": "cli", "cmd/netbridge": "client",
 		"cmd/netbridge-ipam": "client", "cmd/nomad-kubelet-agent": "client", "cmd/nomad-kubelet-runtime": "client",
+		"cmd/nomad-kubelet-guest": "guest",
 	}
 	for _, line := range dependencies(t, "-f", `{{.ImportPath}},{{join .Deps ","}}`, "./cmd/...", "./internal/...") {
 		if !strings.HasPrefix(line, module) {
@@ -89,6 +91,16 @@ func TestImageHasNoDevCluster(t *testing.T) {
 	for _, path := range dependencies(t, "-tags=nodev", "./cmd/nomad-kubelet") {
 		if path == module+"internal/cli/devcluster" || path == "github.com/moby/moby/client" {
 			t.Errorf("the program in the image imports %s", path)
+		}
+	}
+}
+
+// The guest program runs in any Linux guest, so it is static even if cgo is on.
+func TestGuestProgramNeedsNoCgo(t *testing.T) {
+	t.Setenv("GOOS", "linux")
+	for _, path := range dependencies(t, "./cmd/nomad-kubelet-guest") {
+		if slices.Contains([]string{"net", "os/user", "plugin", "runtime/cgo"}, path) {
+			t.Errorf("the guest program imports %s", path)
 		}
 	}
 }

@@ -1,0 +1,35 @@
+// Command nomad-kubelet-guest is the guest program. It runs inside each Linux VM, and serves exec, probes, hooks and
+// updates of files for the agent. On a Nomad client, it lies beside nomad-kubelet-agent, which passes it to the VMs.
+//
+// It must be static, so it imports no package that can use cgo, such as net.
+package main
+
+import (
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/guest/launch"
+)
+
+var version = "dev"
+
+func main() {
+	if err := run(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, "nomad-kubelet-guest:", err)
+		os.Exit(1)
+	}
+}
+
+func run(args []string) error {
+	switch strings.Join(args, " ") {
+	case "start":
+		return launch.Start()
+	case "serve":
+		return launch.Serve()
+	case "version":
+		_, err := fmt.Println(version)
+		return err
+	}
+	return fmt.Errorf("unknown arguments %q; usage, only inside a VM: nomad-kubelet-guest start|serve|version", args)
+}
