@@ -2,6 +2,7 @@ package nomadprovider
 
 import (
 	"context"
+	"strconv"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -125,8 +126,9 @@ func (v view) volumeNode(machines *fleet.Fleet) hostvolumes.Node {
 		for _, c := range v.clients.List() {
 			if v.has(c) {
 				ready := c.Ready() && c.Agent != "" && !machines.HasDiskPressure(c.ID)
+				agent, _ := strconv.Atoi(c.Agent) // 0 if there is none
 				list = append(list, hostvolumes.Client{
-					ID: c.ID, Name: c.Name, Ready: ready, CPUModel: c.Meta[vmdefinition.CPUMeta],
+					ID: c.ID, Name: c.Name, Ready: ready, CPUModel: c.Meta[vmdefinition.CPUMeta], Agent: agent,
 				})
 			}
 		}

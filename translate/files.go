@@ -58,6 +58,8 @@ type VM struct {
 	Disks   []Disk
 	Machine vmspec.Machine
 	Limits  vmlimits.Limits
+	// Definition is the version of the rules by which the machine is made from the pod.
+	Definition int
 }
 
 // Guest is the network configuration that the guest receives by DHCP.

@@ -74,10 +74,11 @@ func (b *builder) vm(c *container) {
 	}
 	b.checkVM(c)
 	b.checkVMRoot()
+	b.checkVMDefinition()
 	b.machine = &VM{
 		Task: c.task.Name, Command: len(c.Command)+len(c.Args) > 0,
 		Log: runtimespec.LogName(b.pod.Namespace, b.pod.Name, string(b.pod.UID), c.Name), Lifecycle: c.runtimeSpec.Lifecycle,
-		Limits: b.vmLimits(c),
+		Limits: b.vmLimits(c), Definition: b.vmDefinition(),
 	}
 	if b.vmTap() {
 		b.machine.Guest = &Guest{}
@@ -121,7 +122,8 @@ func (b *builder) vm(c *container) {
 	c.config["graceful_shutdown"] = true
 	c.task.KillSignal = "SIGCONT"
 	c.config["guest_agent"] = true
-	c.config["args"] = slices.Concat(monitorsByVersion(escapeAll(args)), b.vmCPUModel(), b.vmConfinement())
+	c.config["args"] = slices.Concat(monitorsByVersion(escapeAll(args)), b.vmCPUModel(), b.vmAdditions(),
+		b.vmConfinement())
 }
 
 // vmAccelerator chooses between KVM and emulation (TCG). The first rule that applies wins:

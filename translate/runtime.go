@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -60,7 +61,9 @@ func (b *builder) logName(c *container) string {
 // requireAgent constrains the job to clients whose agent knows its layout.
 func (b *builder) requireAgent() {
 	versions := ">= " + strconv.Itoa(OldestAgent)
-	if b.hasInputs() || b.vmNeedsNewAgent() {
+	if b.machine != nil && b.machine.Definition >= vmdefinition.Second {
+		versions = ">= " + strconv.Itoa(vmdefinition.SecondAgent)
+	} else if b.hasInputs() || b.vmNeedsNewAgent() {
 		versions = ">= " + strconv.Itoa(InputsAgent)
 	}
 	b.constrain(api.Constraint{LTarget: "${meta." + AgentMeta + "}", Operand: "version", RTarget: versions})

@@ -164,6 +164,8 @@ type NodeProfile struct {
 	NomadServers string
 	// Agent is the lowest version among the agents on the ready clients, or 0 if it is unknown.
 	Agent int
+	// NewestAgent is the highest version among the agents of the whole pool, also on clients that are not ready.
+	NewestAgent int
 	// PodsPerClient is the maximum number of the node's pods on one client, or 0 for no limit.
 	PodsPerClient int
 	// ProcessLimit is the maximum number of processes and threads in a container. 0 or less means no limit.

@@ -27,12 +27,21 @@ func (b *builder) vmCPUModel() []string {
 		}
 		return nil
 	}
-	// Reading a missing key is an error, and Nomad has no function that tests for one.
-	named := fmt.Sprintf(`length([for k, v in meta : k if k == %q && v != ""]) > 0`, vmdefinition.CPUMeta)
-	// An expression cannot omit its argument. So without a model, another option is repeated.
+	return optionIf(hasMeta(vmdefinition.CPUMeta, `!= ""`), "-cpu", "meta."+vmdefinition.CPUMeta)
+}
+
+// hasMeta returns the condition that the client has a key in its metadata, whose value passes a comparison. Reading a
+// missing key is an error, and Nomad has no function that tests for one.
+func hasMeta(key, comparison string) string {
+	return fmt.Sprintf(`length([for k, v in meta : k if k == %q && v %s]) > 0`, key, comparison)
+}
+
+// optionIf returns an option that qemu gets only under a condition. The value is an expression. An expression cannot omit
+// its argument, so another option is repeated otherwise.
+func optionIf(condition, option, value string) []string {
 	return []string{
-		fmt.Sprintf(`${%s ? "-cpu" : "-action"}`, named),
-		fmt.Sprintf(`${%s ? meta.%s : %q}`, named, vmdefinition.CPUMeta, vmPanicAction),
+		fmt.Sprintf(`${%s ? %q : "-action"}`, condition, option),
+		fmt.Sprintf(`${%s ? %s : %q}`, condition, value, vmPanicAction),
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -54,7 +55,8 @@ func (b *builder) vmNeedsNewAgent() bool {
 		return false
 	}
 	oldAgents := b.in.Node.Agent > 0 && b.in.Node.Agent < InputsAgent
-	return !oldAgents || b.machine.Machine != vmspec.Machine{} || len(b.machine.CDs) > 0
+	return !oldAgents || b.machine.Machine != vmspec.Machine{} || len(b.machine.CDs) > 0 ||
+		b.machine.Definition > vmdefinition.First
 }
 
 // vmField returns the path of an annotation, for a rejection or a note.

@@ -9,7 +9,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -44,14 +43,6 @@ func (b *builder) vmSavedIn() (attributes map[string]string, ok bool) {
 	return nil, false
 }
 
-// vmDefinition returns the version of the machine. A VM that may be resumed has that of its root volume.
-func (b *builder) vmDefinition() int {
-	if attributes, ok := b.vmSavedIn(); ok {
-		return vmdefinition.Of(attributes)
-	}
-	return vmdefinition.Latest
-}
-
 // vmRootVolume translates the volume that [AnnotationVMRootVolume] names.
 func (b *builder) vmRootVolume(v *volume) {
 	claim := ClaimName(b.pod, v.Volume)
@@ -84,12 +75,9 @@ func (b *builder) vmRoot(image Disk) (*vmspec.Root, []string) {
 	if podmount.IsShared(root.Persistent) {
 		alone = ",backing=" // another machine can name a backing file in the header after the agent's check
 	}
-	args := []string{
-		// The guest does not run until the agent has grown the disk and loaded the memory.
-		"-S", "-chardev", "socket,id=control,path=" + vmspec.Control + ",server=on,wait=off",
-		"-mon", "chardev=control,mode=control",
-		"-drive", volumeDrive("qcow2", vmspec.RootDisk, vmspec.RootDrive) + alone,
-	}
+	// The guest does not run until the agent has grown the disk and loaded the memory.
+	args := slices.Concat([]string{"-S"}, vmControlSocket(),
+		[]string{"-drive", volumeDrive("qcow2", vmspec.RootDisk, vmspec.RootDrive) + alone})
 	if !b.vmSuspends() {
 		return root, args
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -76,5 +77,15 @@ func TestVMDefinitions(t *testing.T) {
 			t.Errorf("definition %d has changed, so its suspended VMs cannot resume: raise vmdefinition.Latest, "+
 				"and make the change depend on builder.vmDefinition:\n%s", version, diff)
 		}
+	}
+}
+
+// Each definition only adds arguments to the first one, so that it can load the memory of that one.
+func TestVMDefinitionsOnlyAdd(t *testing.T) {
+	added := regexp.MustCompile(`(?s)\n  -device ` + vmdefinition.RandomSource + `.*?(\n  -sandbox)|definition: \d+`)
+	want := added.ReplaceAllString(machinesOf(t, ""), "$1")
+	got := added.ReplaceAllString(machinesOf(t, strconv.Itoa(vmdefinition.Latest)), "$1")
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Error(diff)
 	}
 }

@@ -67,6 +67,8 @@ const (
 	AnnotationVMDiskBus = annotationVM + "disk-bus"
 	// AnnotationVMNetworkCard is the model of the network card: "virtio" or "e1000".
 	AnnotationVMNetworkCard = annotationVM + "network-card"
+	// AnnotationVMDefinition is the version of the machine. By default, it follows from the root volume and the clients.
+	AnnotationVMDefinition = annotationVM + "definition"
 )
 
 var vmAnnotations = map[string]bool{
@@ -76,7 +78,7 @@ var vmAnnotations = map[string]bool{
 	AnnotationVMReady: true, AnnotationVMCPUTopology: true, AnnotationVMHugePages: true, AnnotationVMPCIDevices: true,
 	AnnotationVMImagePath: true, AnnotationVMRootVolume: true, AnnotationVMOnStop: true, AnnotationVMScreen: true,
 	AnnotationVMFirmwareVars: true, AnnotationVMTPM: true, AnnotationVMCDs: true, AnnotationVMDiskBus: true,
-	AnnotationVMNetworkCard: true,
+	AnnotationVMNetworkCard: true, AnnotationVMDefinition: true,
 }
 
 // The files of cloud-init's NoCloud data source.

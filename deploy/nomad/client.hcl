@@ -33,6 +33,10 @@ client {
     # The CPU model of VMs (docs/vms.md). qemu's default is too old for RHEL 9 and its relatives.
     # If the qemu plugin has an args_allowlist without -cpu, this must be empty.
     qemu_cpu = "max"
+
+    # Gives VMs a UUID, and turns their sleep states off. If the qemu plugin has an args_allowlist
+    # without -uuid and -global, this must be empty.
+    qemu_firmware_options = "true"
   }
 
   template {

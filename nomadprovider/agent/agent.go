@@ -178,7 +178,7 @@ func (a *Agent) handler() http.Handler {
 	mux.HandleFunc("GET "+agentapi.VersionPath, func(w http.ResponseWriter, _ *http.Request) {
 		// Ignore the error: it only means that the caller has disconnected.
 		_ = json.NewEncoder(w).Encode(agentapi.Version{
-			Protocol: agentapi.MountsProtocol, Version: a.Version, Key: a.identity.Public,
+			Protocol: agentapi.MachineProtocol, Version: a.Version, Key: a.identity.Public,
 		})
 	})
 	mux.HandleFunc("POST "+agentapi.DialPath, a.serveDial)

@@ -131,7 +131,7 @@ func TestVersion(t *testing.T) {
 	defer resp.Body.Close()
 	var v agentapi.Version
 	m.must(json.NewDecoder(resp.Body).Decode(&v))
-	if v.Protocol != agentapi.MountsProtocol || v.Version != "v1" {
+	if v.Protocol != agentapi.MachineProtocol || v.Version != "v1" {
 		t.Errorf("%+v", v)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -63,6 +64,9 @@ type Stamp struct {
 	// Refresh is when the first token must be replaced. It is zero if there are no tokens.
 	Refresh time.Time `json:"refresh,omitzero"`
 }
+
+// MachineProtocol is the version of this API that today's agent has. It runs VMs of the second definition.
+const MachineProtocol = vmdefinition.SecondAgent
 
 // VM describes a virtual machine, without its disks.
 type VM struct {

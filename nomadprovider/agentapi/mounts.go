@@ -2,7 +2,7 @@ package agentapi
 
 import "github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 
-// MountsProtocol is the version of this API that today's agent has. It adds the following paths to [InputsProtocol].
+// MountsProtocol is the version of this API that adds the following paths to [InputsProtocol].
 const MountsProtocol = podmount.Protocol
 
 const (

@@ -114,7 +114,7 @@ func TestAgents(t *testing.T) {
 		}
 	}
 	nomadtest.Eventually(t, 60*time.Second, "the client has the agent's version",
-		marked(strconv.Itoa(agentapi.MountsProtocol)))
+		marked(strconv.Itoa(agentapi.MachineProtocol)))
 	client := clients.List()[0].ID
 
 	// Create a log for the agent to read.

@@ -41,11 +41,15 @@ func qemuArguments(r *report.Report, where string, c poolClient, agent *agentSel
 		return slices.DeleteFunc(slices.Clone(options), func(o string) bool { return slices.Contains(allowed, o) })
 	}
 	required, optional := missing(qemuOptions(c.node.Attributes["driver.qemu.version"])), missing(optionalQemuOptions)
-	if cpu := missing([]string{"-cpu"}); c.node.Meta[vmdefinition.CPUMeta] != "" {
-		required = append(required, cpu...)
-	} else {
-		optional = append(optional, cpu...)
+	add := func(used bool, options ...string) {
+		if used {
+			required = append(required, missing(options)...)
+		} else {
+			optional = append(optional, missing(options)...)
+		}
 	}
+	add(c.node.Meta[vmdefinition.CPUMeta] != "", "-cpu")
+	add(c.node.Meta[vmdefinition.FirmwareMeta] == "true", "-uuid", "-global")
 	check := report.Check{Where: where, What: what, Result: report.Fail,
 		Found:      "missing: " + strings.Join(slices.Concat(required, optional), ", "),
 		Breaks:     "VMs fail to start on this client",
@@ -54,7 +58,7 @@ func qemuArguments(r *report.Report, where string, c poolClient, agent *agentSel
 	switch {
 	case len(required) > 0:
 	case len(optional) > 0:
-		check.Result, check.Breaks = report.Warn, "VMs that need these options fail to start (docs/vms.md)"
+		check.Result, check.Breaks = report.Warn, "VMs lack the features that need these options (docs/vms.md)"
 	default:
 		r.OK(where, what, "complete")
 		return

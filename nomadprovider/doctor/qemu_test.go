@@ -12,7 +12,7 @@ import (
 func TestQemuArguments(t *testing.T) {
 	released := []any{"-m", "-smp", "-device", "-action", "-chardev", "-serial", "-mon", "-drive", "-netdev",
 		"-kernel", "-initrd", "-append"}
-	const optional = "-S, -machine, -vnc, -tpmdev, -mem-path, -mem-prealloc, -cpu"
+	const optional = "-S, -machine, -vnc, -tpmdev, -mem-path, -mem-prealloc, -cpu, -uuid, -global"
 	for _, tc := range []struct {
 		qemu    string
 		allowed []any
@@ -39,11 +39,14 @@ func TestQemuArguments(t *testing.T) {
 		if got.Result != tc.result || got.Found != tc.found {
 			t.Errorf("qemu %s: got %s %q, want %s %q", tc.qemu, got.Result, got.Found, tc.result, tc.found)
 		}
-		if tc.result == report.Warn {
-			c.node.Meta = map[string]string{"qemu_cpu": "max"}
+		if tc.result != report.Warn {
+			continue
+		}
+		for i, meta := range []map[string]string{{"qemu_cpu": "max"}, {"qemu_firmware_options": "true"}} {
+			c.node.Meta = meta
 			qemuArguments(&r, "client", c, &agentSelf{Config: values{"Plugins": []any{plugin}}})
-			if got := r.Checks[1]; got.Result != report.Fail {
-				t.Errorf("with a CPU model: got %+v, want a failure", got)
+			if got := r.Checks[1+i]; got.Result != report.Fail {
+				t.Errorf("with %v: got %+v, want a failure", meta, got)
 			}
 		}
 	}

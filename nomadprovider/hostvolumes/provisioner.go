@@ -51,6 +51,8 @@ type Client struct {
 	Ready bool
 	// CPUModel is the CPU model of the client's VMs, or empty for qemu's default.
 	CPUModel string
+	// Agent is the version of the client's agent, or 0 if it is unknown.
+	Agent int
 }
 
 // Agents creates and deletes the directories of volumes on Nomad clients.
@@ -334,8 +336,8 @@ func (p *provisioner) persistentVolume(o controller.ProvisionOptions, client Cli
 			PersistentVolumeSource: corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{
 				Driver: translate.CSIDriverHostVolume, VolumeHandle: o.PVName,
 				VolumeAttributes: map[string]string{
-					translate.AttributeClient: client.ID, vmdefinition.Attribute: strconv.Itoa(vmdefinition.Latest),
-					vmdefinition.CPUAttribute: client.CPUModel,
+					translate.AttributeClient: client.ID, vmdefinition.CPUAttribute: client.CPUModel,
+					vmdefinition.Attribute: strconv.Itoa(vmdefinition.For(client.Agent)),
 				},
 			}},
 

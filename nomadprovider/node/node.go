@@ -200,7 +200,7 @@ func (n *Node) profile(sum *poolSummary) translate.NodeProfile {
 	sum = cmp.Or(sum, &n.sum)
 	p := config.Profile(n.o.Config)
 	p.Region, p.MHzPerCore, p.MemoryOversubscription = n.o.Region, sum.mhzPerCore, n.oversubscribed
-	p.KVM, p.Agent, p.Limits = sum.kvm > 0, sum.agent, n.limits
+	p.KVM, p.Agent, p.NewestAgent, p.Limits = sum.kvm > 0, sum.agent, n.sum.newestAgent, n.limits
 	p.Nomad, p.NomadServers = translate.LowestNomad(n.serverVersion, sum.nomad), n.serverVersion
 	return p
 }

@@ -28,6 +28,8 @@ type poolSummary struct {
 	nomad string
 	// agent is the lowest version among the agents of the ready clients, or 0.
 	agent int
+	// newestAgent is the highest version among the agents of all clients, or 0.
+	newestAgent int
 	// qemu is the number of ready clients that have the qemu driver and whose VM accelerator is known. kvm is the
 	// number of those clients whose accelerator is KVM.
 	qemu, kvm int
@@ -57,6 +59,8 @@ func summarize(clients []nomadclients.ClientInfo, pool string, datacenters []str
 		if s.members == 1 {
 			s.sample = c
 		}
+		agent, _ := strconv.Atoi(c.Agent) // 0 if there is none
+		s.newestAgent = max(s.newestAgent, agent)
 		if !c.Ready() {
 			continue
 		}
@@ -65,7 +69,7 @@ func summarize(clients []nomadclients.ClientInfo, pool string, datacenters []str
 		}
 		ready = append(ready, c)
 		s.nomad = translate.LowestNomad(s.nomad, c.NomadVersion)
-		if agent, err := strconv.Atoi(c.Agent); err == nil && (s.agent == 0 || agent < s.agent) {
+		if agent > 0 && (s.agent == 0 || agent < s.agent) {
 			s.agent = agent
 		}
 		if c.QEMU && c.Accelerator != "" {

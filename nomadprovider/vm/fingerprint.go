@@ -44,7 +44,32 @@ type fingerprint struct {
 
 // podOptions are the options of qemu whose values may change with the pod, because the guest does not see them. The
 // key is the version of the definition.
-var podOptions = map[int][]string{1: {"-name", "-netdev"}}
+var podOptions = map[int][]string{1: {"-name", "-netdev"}, 2: {"-name", "-netdev"}}
+
+// firmwareOptions depend on the client, and -action takes their place. Only a guest that boots reads them.
+var firmwareOptions = []string{"-uuid", "-global", "-action"}
+
+// argsOfDefinition returns those arguments of qemu that a memory of the given definition relies on.
+func argsOfDefinition(args []string, definition int) (kept []string) {
+	added := false // the argument is one that the first definition lacks
+	for len(args) > 0 {
+		n := 1
+		if len(args) > 1 && (added || args[0] == "-append") { // the pod chooses the value, which may look like an option
+			n = 2
+		}
+		switch {
+		case len(args) > 1 && args[0] == "-device" && args[1] == vmdefinition.RandomSource:
+			added, n = true, 2
+		case args[0] == "-sandbox":
+			added = false
+		}
+		if !added || definition > vmdefinition.First && !slices.Contains(firmwareOptions, args[0]) {
+			kept = append(kept, args[:n]...)
+		}
+		args = args[n:]
+	}
+	return kept
+}
 
 // fingerprint describes a VM whose guest does not run.
 func (v *VM) fingerprint(p *process, q *qmp, s *vmspec.Suspend) (f fingerprint, err error) {
@@ -72,7 +97,7 @@ func (v *VM) describe(qemu *qemuproc.Process, s *vmspec.Suspend) (fingerprint, e
 		return f, fmt.Errorf("the agent does not know version %d of the machine: upgrade the Nomad client", f.Definition)
 	}
 	var args []string
-	for _, arg := range qemu.Args {
+	for _, arg := range argsOfDefinition(qemu.Args, f.Definition) {
 		args = append(args, strings.ReplaceAll(arg, v.dir, ""))
 	}
 	f.Devices, f.kvm = checksumArgs(args, ignored), qemu.Machine.KVM

@@ -157,8 +157,13 @@ const (
 	statusPaused  = "paused"
 )
 
+var errNoControl = errors.New("the VM has the first definition of the machine, without a control socket: recreate the pod")
+
 // control calls f with a connection to qemu and the state of the guest.
 func (v *VM) control(p *process, f func(q *qmp, status string) error) error {
+	if !p.Control {
+		return errNoControl
+	}
 	p.control.Lock()
 	defer p.control.Unlock()
 	q, err := dialQMP(p.ctx, v.path(vmspec.Control))

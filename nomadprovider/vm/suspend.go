@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -225,13 +226,16 @@ func (v *VM) load(p *process, q *qmp, root *vmspec.Root, saved []byte) error {
 	if root.Suspend == nil {
 		return errors.New("the pod no longer asks for suspend")
 	}
-	now, err := v.fingerprint(p, q, root.Suspend)
-	if err != nil {
-		return err
-	}
 	var then fingerprint
 	if json.Unmarshal(saved, &then) != nil {
 		return errors.New("its description is damaged")
+	}
+	// A machine has all devices of the earlier definitions. The guest finds the others at its next boot.
+	part := *root.Suspend
+	part.Definition = min(part.Definition, max(then.Definition, vmdefinition.First))
+	now, err := v.fingerprint(p, q, &part)
+	if err != nil {
+		return err
 	}
 	if err := then.compare(now); err != nil {
 		return err

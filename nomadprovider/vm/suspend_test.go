@@ -3,6 +3,7 @@ package vm
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"strings"
@@ -13,6 +14,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
+
+// addedArgs are arguments of the second definition.
+const addedArgs = " -device " + vmdefinition.RandomSource + " -device virtio-serial-pci,id=more"
 
 func runSuspending(t *testing.T, claim, args string) *testVM {
 	t.Helper()
@@ -88,6 +92,9 @@ func TestFingerprintOfDefinitions(t *testing.T) {
 		1: `{"definition":1,"qemu":"","devices":"487ee2c20d8202f69fb5b0b70d753d63b75259d805ff3690048e54303cba65b5",` +
 			`"guest":"a","disks":{"local/state/memory.qcow2":"262144 7","local/state/root.qcow2":"262144 7",` +
 			`"local/vol-a.img":"262144 7"}}`,
+		2: `{"definition":2,"qemu":"","devices":"87a1c75a405e0eb837f05893fbaff4c6c8a131d3eadfaede7e083d403f5a28b3",` +
+			`"guest":"a","disks":{"local/state/memory.qcow2":"262144 7","local/state/root.qcow2":"262144 7",` +
+			`"local/vol-a.img":"262144 7"}}`,
 	}
 	v := newTestVM(t, t.TempDir())
 	for _, file := range []string{vmspec.RootDisk, vmspec.MemoryDisk, vmspec.FirmwareVars, dataDisk} {
@@ -95,7 +102,7 @@ func TestFingerprintOfDefinitions(t *testing.T) {
 	}
 	succeed(t, os.Symlink(v.path(dataDisk), v.path("local/vol-a.img")))
 	qemu := qemuproc.Parse(strings.Fields("qemu -name a -netdev user -monitor " + v.path("qm.sock") +
-		qcow2Drive + vmspec.RootDisk + memoryArgs + varsArgs + claimArgs))
+		qcow2Drive + vmspec.RootDisk + memoryArgs + varsArgs + claimArgs + addedArgs + " -uuid a -global b"))
 	for version := vmdefinition.First; version <= vmdefinition.Latest; version++ {
 		f, err := v.describe(qemu, &vmspec.Suspend{Definition: version, Guest: "a"})
 		if got, _ := json.Marshal(f); string(got) != want[version] || err != nil {
@@ -105,6 +112,43 @@ func TestFingerprintOfDefinitions(t *testing.T) {
 		later.Definition++
 		if later.compare(f) == nil {
 			t.Errorf("the memory of a later definition fits definition %d", version)
+		}
+	}
+}
+
+// A memory fits the machine of a later definition, and a client with other firmware options.
+func TestResumeInLaterDefinition(t *testing.T) {
+	const (
+		last   = " -sandbox on"
+		filler = " -action panic=none"
+		uuid   = " -uuid 60b9ff2d-18af-85eb-b06c-bd9ad5889dfb"
+	)
+	for machine, power := range map[string]string{"pc": "PIIX4_PM", "q35": "ICH9-LPC"} {
+		claim, first := t.TempDir(), " -machine "+machine+" -device virtio-serial-pci -device virtio-blk-pci,drive=root"
+		for i, step := range []struct {
+			definition int
+			args, want string
+		}{
+			{1, first, ""},
+			{2, first + addedArgs + uuid + " -global " + power + ".disable_s3=1", reasonResumed},
+			{2, first + addedArgs + filler + filler, reasonResumed},
+			{2, first + addedArgs + " -device pvpanic", "other devices"},
+			{1, first, "the machine had version 2"},
+			{2, first + " -device pvpanic" + addedArgs, "other devices"},
+		} {
+			t.Run(fmt.Sprint(machine, i), func(t *testing.T) {
+				v, m := newTestVM(t, claim), suspendsIn(claim)
+				m.Root.Suspend.Definition, v.record.Deadline = step.definition, time.Now
+				launch(t, v.dir, rootArgs+memoryArgs+step.args+last)
+				succeed(t, v.Prepare(t.Context(), m))
+				v.manage()
+				v.awaitGuest()
+				if step.want != "" {
+					v.wantEvent(step.want)
+				}
+				succeed(t, v.Stop(t.Context(), true))
+				waitUntil(t, "qemu ends", func() bool { _, err := v.findQemu(); return err != nil })
+			})
 		}
 	}
 }

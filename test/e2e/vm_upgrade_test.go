@@ -51,7 +51,8 @@ func TestVirtualMachineUpgrade(t *testing.T) {
 	install(filepath.Dir(released), "nomad-kubelet", "nomad-kubelet-agent", "nomad-kubelet-runtime")
 	h := newTestCluster(t, func(o *devcluster.Options) {
 		o.NoDocker, o.CacheDir, o.BinDir = false, "", programs+string(filepath.ListSeparator)+o.BinDir
-		o.ClientHCL = strings.Replace(deploynomad.Client, vmdefinition.CPUMeta, "#", 1)
+		o.ClientHCL = strings.NewReplacer(vmdefinition.CPUMeta, "#", vmdefinition.FirmwareMeta, "#").Replace(
+			deploynomad.Client)
 		o.ExtraNomadHCL += releasedAllowlist
 		o.Configure = func(c *config.Config) { c.WebhookAddress = "" } // the release lacks this key
 	})

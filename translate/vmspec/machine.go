@@ -45,7 +45,7 @@ type Suspend struct {
 
 // More sockets of qemu, in the directory of its task.
 const (
-	// Control is the QMP socket on which the agent starts, saves and resumes a VM with a [Root].
+	// Control is the agent's QMP socket. A VM of the first definition has it only with a [Root].
 	Control = "ctl.sock"
 	// Screen is qemu's VNC server.
 	Screen = "vnc.sock"

@@ -116,15 +116,25 @@ var (
 	dockerOptions = regexp.MustCompile(`(?m)^[^#/\n]*"docker\.[a-z_.]+"\s*[=:]`)
 	comment       = regexp.MustCompile(`(?s:/\*.*?\*/)|(#|//).*`)
 	qemuAllowlist = regexp.MustCompile(`(?m)^(?:[^#/"\n]|"[^"\n]*")*?"?args_allowlist"?\s*[=:]\s*\[((?:#.*|//.*|[^\]])*)`)
-	cpuModel      = regexp.MustCompile(vmdefinition.CPUMeta + ` = ".*"`)
 )
 
-// forbidsCPUModel reports whether a configuration of Nomad, in HCL or JSON, keeps the option -cpu from qemu. An empty
-// list allows everything.
-func forbidsCPUModel(config []byte) bool {
-	return slices.ContainsFunc(qemuAllowlist.FindAllSubmatch(config, -1), func(match [][]byte) bool {
-		list := bytes.TrimSpace(comment.ReplaceAll(match[1], nil))
-		return len(list) > 0 && !bytes.Contains(list, []byte(`"-cpu"`))
+// qemuSettings are the keys of a client's metadata that give VMs further options of qemu.
+var qemuSettings = []struct {
+	key, without string
+	options      []string
+}{
+	{vmdefinition.CPUMeta, "emulated VMs cannot boot RHEL 9 or later", []string{"-cpu"}},
+	{vmdefinition.FirmwareMeta, "VMs have no UUID, and can go to sleep", []string{"-uuid", "-global"}},
+}
+
+// forbidden returns the options that a configuration of Nomad, in HCL or JSON, keeps from qemu. An empty list allows
+// everything.
+func forbidden(config []byte, options []string) []string {
+	return slices.DeleteFunc(slices.Clone(options), func(option string) bool {
+		return !slices.ContainsFunc(qemuAllowlist.FindAllSubmatch(config, -1), func(match [][]byte) bool {
+			list := bytes.TrimSpace(comment.ReplaceAll(match[1], nil))
+			return len(list) > 0 && !bytes.Contains(list, []byte(`"`+option+`"`))
+		})
 	})
 }
 
@@ -151,10 +161,12 @@ func (c Client) nomadSettings() (settings, warning string, err error) {
 		case dockerBlock.Match(data):
 			warning += "WARNING: " + path + ` has a plugin "docker" block. Copy our Docker settings into it.` + "\n"
 		}
-		if forbidsCPUModel(data) {
-			settings = cpuModel.ReplaceAllString(settings, vmdefinition.CPUMeta+` = ""`)
-			warning += "WARNING: The args_allowlist in " + path + " lacks -cpu, so emulated VMs cannot boot RHEL 9 or later.\n" +
-				"For such guests, add -cpu, and run client-setup again.\n"
+		for _, s := range qemuSettings {
+			if lacks := strings.Join(forbidden(data, s.options), " and "); lacks != "" {
+				settings = regexp.MustCompile(s.key+` = ".*"`).ReplaceAllString(settings, s.key+` = ""`)
+				warning += "WARNING: The args_allowlist in " + path + " lacks " + lacks + ", so " + s.without + ".\n" +
+					"To change that, add " + lacks + ", and run client-setup again.\n"
+			}
 		}
 	}
 	return settings, warning, nil

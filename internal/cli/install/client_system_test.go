@@ -90,4 +90,12 @@ func TestClientSetupRespectsAllowlist(t *testing.T) {
 			wantInFile(t, filepath.Join(c.NomadConfigDir, settingsFile), `qemu_cpu = "`+model+`"`)
 		})
 	}
+	for list, want := range map[string]string{``: "true", `"-uuid", "-global"`: "true", `"-cpu", "-uuid"`: ""} {
+		c := testClient(t)
+		put(t, c.NomadConfigDir+"/own.hcl", "args_allowlist = ["+list+"]")
+		if out := applied(t, c.Setup); strings.Contains(out, "lacks -global") != (want == "") {
+			t.Errorf("%s: got %s", list, out)
+		}
+		wantInFile(t, filepath.Join(c.NomadConfigDir, settingsFile), `qemu_firmware_options = "`+want+`"`)
+	}
 }

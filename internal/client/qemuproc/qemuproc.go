@@ -28,6 +28,8 @@ type Process struct {
 	Jailed      bool
 	Drives      []Drive
 	TPM, Screen bool
+	// Control is true if qemu has the socket [vmspec.Control].
+	Control bool
 	// Machine has no memory if the arguments name it in another way than a job does.
 	Machine vmlimits.Machine
 }
@@ -112,6 +114,8 @@ func Parse(args []string) *Process {
 			if accelerator, ok := properties(args[i+1])["accel"]; ok {
 				p.Machine.KVM = accelerator == "kvm"
 			}
+		case "-chardev":
+			p.Control = p.Control || properties(args[i+1])["path"] == vmspec.Control
 		case "-tpmdev":
 			p.TPM = true
 		case "-vnc":

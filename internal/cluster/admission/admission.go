@@ -41,6 +41,8 @@ type Record struct {
 
 	// Tap is true if the runtime has allowed a tap device.
 	Tap bool `json:"tap,omitempty"`
+	// Definition is the version of the machine. It is missing in the job of an earlier release, which has the first.
+	Definition int `json:"definition,omitempty"`
 	// Paths are the files of the client that the agent may read for the VM.
 	Paths []string `json:"paths,omitempty"`
 	// CDs is the number of CD images from URLs.
@@ -94,7 +96,7 @@ func Admit(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
 		return nil, err
 	}
 	if r.Driver == translate.DriverQemu {
-		r.CDs, r.Volumes = len(result.Files.VM.CDs), volumesOf(in.Claims)
+		r.Definition, r.CDs, r.Volumes = result.Files.VM.Definition, len(result.Files.VM.CDs), volumesOf(in.Claims)
 		for _, file := range []string{pod.Spec.Containers[0].Image, result.Files.VM.Machine.FirmwareVars} {
 			if path.IsAbs(file) {
 				r.Paths = append(r.Paths, file)

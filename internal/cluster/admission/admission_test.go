@@ -14,6 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -38,8 +39,8 @@ var (
 	names = strings.Fields(`constraints affinities sandbox-network image-checksum vm-user-data vm-user-data-from
 		vm-network-config vm-network vm-ssh-keys vm-kernel vm-initrd vm-cmdline vm-firmware vm-ready vm-image-path
 		vm-cpu-topology vm-hugepages vm-pci-devices vm-root-volume vm-on-stop vm-screen vm-firmware-vars vm-tpm vm-cds
-		vm-disk-bus vm-network-card vm-unknown`)
-	values = strings.Fields(`true false first second suspend shutdown user tap none agent sata [ /etc/shadow
+		vm-disk-bus vm-network-card vm-definition vm-unknown`)
+	values = strings.Fields(`true false first second suspend shutdown user tap none agent sata 1 2 [ /etc/shadow
 		/images/../etc/shadow https://example.com/x`)
 	// classes has the annotations of a pod for each RuntimeClass.
 	classes = map[string][]string{
@@ -120,7 +121,7 @@ func wantSameFiles(t *testing.T, pod *corev1.Pod, in translate.Inputs, admitted 
 			root.Image, root.Base = "/images/disk", "/images/disk"
 		}
 		if old { // the job has neither vm-ready nor the template of the variables
-			got.VM.Lifecycle = want.VM.Lifecycle
+			got.VM.Lifecycle, want.VM.Definition = want.VM.Lifecycle, vmdefinition.First
 			got.VM.Machine.FirmwareVars = strings.Replace(got.VM.Machine.FirmwareVars, "/images/code", "/images/vars", 1)
 		}
 	}
@@ -148,6 +149,7 @@ func TestChangesGainNothing(t *testing.T) {
 				func() { pod.Spec.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}} },
 				func() { in.Node.MHzPerCore, in.Node.MemoryOversubscription = 3333, !in.Node.MemoryOversubscription },
 				func() { in.Node.HostAccess = translate.HostAccess{} },
+				func() { in.Node.Agent = vmdefinition.SecondAgent - 1 },
 				func() { in.Node.Runtimes, in.Node.Network = nil, translate.NetworkHost },
 			} {
 				if random.IntN(3) == 0 {

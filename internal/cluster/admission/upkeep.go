@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/annotations"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -64,6 +66,9 @@ func (r Record) Upkeep(current *corev1.Pod, in translate.Inputs) (*translate.Res
 			return nil, err
 		}
 		pod.Annotations[translate.AnnotationVMRootVolume] = name
+	}
+	if r.Driver == translate.DriverQemu {
+		pod.Annotations[translate.AnnotationVMDefinition] = strconv.Itoa(max(r.Definition, vmdefinition.First))
 	}
 	result, err := translate.Upkeep(pod, in)
 	if err != nil || r.Driver != translate.DriverQemu {

@@ -1,8 +1,9 @@
 // Package vmdefinition numbers the definitions of a VM. A definition is what a saved memory relies on: the arguments of
 // qemu and the mount script that a pod is translated to, and the content of the memory's fingerprint.
 //
-// qemu's arguments are fixed in a job before the client is asked. So a PersistentVolume names the definition for all
-// VMs that are suspended in it. The agent also stores the version with the memory.
+// qemu's arguments are fixed in a job before the client is asked. So a local PersistentVolume names the definition for
+// all VMs that are suspended in it. The agent also stores the version with the memory. A shared volume names none, so a
+// machine must also load the memory of each earlier definition.
 //
 // A released definition never changes. To change the machine, raise [Latest], and make the change depend on the
 // version. TestVMDefinitions and TestFingerprintOfDefinitions have the results of each version.
@@ -13,8 +14,18 @@ import "strconv"
 const (
 	// First is also the version of a volume or a saved memory that names none.
 	First = 1
+	// Second has all that [First] has, and further arguments: from [RandomSource] up to the option -sandbox. They only
+	// add devices, in PCI slots behind the others. qemu leaves a device alone that a saved memory does not have.
+	Second = 2
+	// SecondAgent is the lowest version of the agent that can run [Second].
+	SecondAgent = 6
 	// Latest is the version for new volumes, and for VMs that are not suspended.
-	Latest = 1
+	Latest = Second
+	// RandomSource is the first device that [Second] adds.
+	RandomSource = "virtio-rng-pci,id=rng"
+	// FirmwareMeta is the key of a Nomad client's metadata that is "true" if VMs get qemu's options -uuid and -global,
+	// which the client's args_allowlist may lack.
+	FirmwareMeta = "qemu_firmware_options"
 	// Attribute is the key of the version in the volumeAttributes of a PersistentVolume.
 	Attribute = "nomad-kubelet.io/vm-definition"
 	// CPUMeta is the key of a Nomad client's metadata with the value for qemu's option -cpu. Without a value, VMs do not
@@ -30,4 +41,12 @@ const (
 func Of(attributes map[string]string) int {
 	version, _ := strconv.Atoi(attributes[Attribute]) // 0 if there is none
 	return min(max(version, First), Latest)
+}
+
+// For returns the latest version that an agent can run. 0 means that the version of the agent is unknown.
+func For(agent int) int {
+	if agent > 0 && agent < SecondAgent {
+		return First
+	}
+	return Latest
 }

@@ -33,7 +33,7 @@ func newAgent() (*agent, error) {
 	a := &agent{runs: map[string]*agentapi.Run{}, changed: make(chan struct{})}
 	empty := agentapi.Space{Total: 1 << 40, Available: 1 << 40}
 	for path, answer := range map[string]any{
-		agentapi.VersionPath: agentapi.Version{Protocol: agentapi.MountsProtocol, Key: identity.Public},
+		agentapi.VersionPath: agentapi.Version{Protocol: agentapi.MachineProtocol, Key: identity.Public},
 		agentapi.DisksPath:   agentapi.Disks{FileSystems: []agentapi.FileSystem{{Path: "/", Bytes: empty, Inodes: empty}}},
 	} {
 		a.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(answer) })

@@ -1,0 +1,81 @@
+package translate
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
+)
+
+// vmDefinition returns the version of the machine. A VM that may be resumed must not get an earlier one than its memory
+// has, whichever clients are ready at the moment.
+func (b *builder) vmDefinition() int {
+	if version, err := strconv.Atoi(b.pod.Annotations[AnnotationVMDefinition]); err == nil {
+		return version
+	}
+	switch attributes, saved := b.vmSavedIn(); {
+	case !saved:
+		return vmdefinition.For(b.in.Node.Agent)
+	case podmount.IsShared(b.guest.root.Persistent): // any client may have saved the memory
+		return vmdefinition.For(max(b.in.Node.Agent, b.in.Node.NewestAgent))
+	default:
+		return vmdefinition.Of(attributes)
+	}
+}
+
+// checkVMDefinition rejects an unknown version in [AnnotationVMDefinition].
+func (b *builder) checkVMDefinition() {
+	var known []string
+	for version := vmdefinition.First; version <= vmdefinition.Latest; version++ {
+		known = append(known, strconv.Itoa(version))
+	}
+	b.vmChoice(AnnotationVMDefinition, known...)
+}
+
+// vmAdditions returns the arguments of qemu that the first definition lacks; see [vmdefinition.Second]. They are
+// escaped already.
+func (b *builder) vmAdditions() []string {
+	if b.vmDefinition() < vmdefinition.Second {
+		return nil
+	}
+	args := []string{"-device", vmdefinition.RandomSource}
+	if b.guest.root == nil {
+		args = append(args, vmControlSocket()...)
+	}
+	return slices.Concat(monitorsByVersion(escapeAll(args)), b.vmFirmwareOptions())
+}
+
+// vmControlSocket returns qemu's options for [vmspec.Control].
+func vmControlSocket() []string {
+	return []string{
+		"-chardev", "socket,id=control,path=" + vmspec.Control + ",server=on,wait=off",
+		"-mon", "chardev=control,mode=control",
+	}
+}
+
+// vmFirmwareOptions returns the options for the UUID and against the ACPI sleep states, on a client that allows them.
+func (b *builder) vmFirmwareOptions() []string {
+	power := "PIIX4_PM" // qemu warns about a device that the machine lacks
+	if strings.Contains(fmt.Sprint(b.runtime.Config[ConfigMachineType]), "q35") {
+		power = "ICH9-LPC"
+	}
+	allowed := hasMeta(vmdefinition.FirmwareMeta, `== "true"`)
+	return slices.Concat(
+		optionIf(allowed, "-uuid", strconv.Quote(b.vmUUID())),
+		optionIf(allowed, "-global", strconv.Quote(power+".disable_s3=1")),
+		optionIf(allowed, "-global", strconv.Quote(power+".disable_s4=1")))
+}
+
+// vmUUID derives the UUID of the machine from its identity. It has version 8 (RFC 9562).
+func (b *builder) vmUUID() string {
+	id := sha256.Sum256([]byte("uuid " + b.vmIdentity()))
+	id[6], id[8] = id[6]&0x0f|0x80, id[8]&0x3f|0x80
+	// cloud-init takes a machine for one of Amazon if its UUID begins with ec2, in either byte order.
+	id[0], id[3] = id[0]&0x7f, id[3]&0x7f
+	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:16])
+}
