@@ -70,11 +70,14 @@ help: ## Show this list
 	@echo "  make bin/NAME           Get one third-party program: $(notdir $(PINNED) $(BUILT))"
 
 # Without symbols, linking takes half the time.
+OWN_FLAGS = -ldflags "-s -w -X main.version=$(VERSION)"
+# The guest program is always built, too. It runs inside VMs, which are x86-64 on every machine.
 COMMANDS := ./cmd/...
 .PHONY: build
 build: ## Build the project's own programs into bin/
 	@echo "Building nomad-kubelet (about 1,100 packages and 4 minutes without a cache)"
-	@$(BUILD) -ldflags "-s -w -X main.version=$(VERSION)" -o bin/ $(COMMANDS) $(PROGRESS)
+	@$(BUILD) $(OWN_FLAGS) -o bin/ $(COMMANDS) $(PROGRESS)
+	@GOOS=linux GOARCH=amd64 GOAMD64=v1 $(BUILD) $(OWN_FLAGS) -o bin/ ./cmd/nomad-kubelet-guest $(PROGRESS)
 	@ln -sf nomad-kubelet bin/kubectl-nomad
 
 # The repository of the image. The chart uses it by default. PUSH=1 pushes the image there.

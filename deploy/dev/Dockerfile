@@ -1,7 +1,7 @@
 # The image of `nomad-kubelet dev up --container`, which builds it. See docs/dev-agent.md.
 #
 # The build context has two directories:
-#   own/    the Linux programs nomad-kubelet, nomad-kubelet-agent and nomad-kubelet-runtime
+#   own/    the Linux programs nomad-kubelet, nomad-kubelet-agent, nomad-kubelet-runtime and nomad-kubelet-guest
 #   other/  etcd, gVisor's runsc if you have it, and programs that replace those from conda-forge
 #
 # The layers that change most often come last.

@@ -24,6 +24,7 @@ contents:
     file_info: {mode: 0755}
   - {<<: *program, src: "${PROGRAMS}/nomad-kubelet-agent", dst: /usr/lib/nomad-kubelet/nomad-kubelet-agent}
   - {<<: *program, src: "${PROGRAMS}/nomad-kubelet-runtime", dst: /usr/lib/nomad-kubelet/nomad-kubelet-runtime}
+  - {<<: *program, src: "${PROGRAMS}/nomad-kubelet-guest", dst: /usr/lib/nomad-kubelet/nomad-kubelet-guest}
   - {<<: *program, src: "${PROGRAMS}/netbridge", dst: /usr/lib/nomad-kubelet/netbridge}
   - {<<: *program, src: "${PROGRAMS}/netbridge-ipam", dst: /usr/lib/nomad-kubelet/netbridge-ipam}
   - {src: /usr/lib/nomad-kubelet/nomad-kubelet, dst: /usr/bin/nomad-kubelet, type: symlink}

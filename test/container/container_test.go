@@ -50,7 +50,7 @@ func newUser(t testing.TB) *user {
 		os.RemoveAll(u.home)
 	})
 	u.engine.Run(t, fmt.Sprintf(`cd %s; mkdir release path; cp -r %s/examples release
-		cp %s/{nomad-kubelet,nomad-kubelet-agent,nomad-kubelet-runtime,etcd,runsc} release
+		cp %s/{nomad-kubelet*,etcd,runsc} release
 		for program in /usr/bin/* /usr/sbin/ip "$(command -v docker)"; do
 			case ${program##*/} in nomad | kube* | *mamba) ;; *) echo $program ;; esac
 		done | xargs ln -sft path 2>/dev/null || true

@@ -5,8 +5,11 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 )
 
 const module = "github.com/nomad-kubelet/nomad-kubelet"
@@ -31,7 +34,7 @@ func TestGoInstall(t *testing.T) {
 	// With cgo, which is Go's default, all programs would be compiled again. It matters only for the runtime.
 	s.run("CGO_ENABLED=0 go install -ldflags=-s " + module + "/cmd/...@main")
 	s.run("CGO_ENABLED=1 go install " + module + "/cmd/nomad-kubelet-runtime@main; rm -rf repository")
-	s.await("echo $(ls "+bin+")", "^netbridge netbridge-ipam nomad-kubelet nomad-kubelet-agent nomad-kubelet-runtime$")
+	s.await("echo $(ls "+bin+")", "^"+strings.Join(slices.Sorted(slices.Values(shipped.All())), " ")+"$")
 	s.await("nomad-kubelet version", `^nomad-kubelet v0\.0\.0-\d{14}-`)
 	runtime, err := elf.Open(bin + "/nomad-kubelet-runtime")
 	must(t, err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
@@ -69,7 +70,11 @@ func newReleasedCluster(t *testing.T, changes ...func(*devcluster.Options)) rele
 
 // install replaces the programs that match a pattern by the current ones.
 func (h releasedCluster) install(pattern string) {
-	h.sh(`cd "$2"; for name in $3; do cp "$1/$name" new; mv new "$name"; done`, binDir(), h.programs, pattern)
+	for _, name := range append(shipped.ForPods(), shipped.Main) {
+		if matches, _ := filepath.Match(pattern, name); matches {
+			h.sh(`cd "$2"; cp "$1/$3" new; mv new "$3"`, binDir(), h.programs, name)
+		}
+	}
 }
 
 func (h releasedCluster) restartAgent() {

@@ -14,6 +14,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -68,7 +69,7 @@ func TestClientUpgrade(t *testing.T) {
 
 // installClientPrograms copies the programs of a Nomad client to dir/bin. A mark at their end tells versions apart.
 func installClientPrograms(dir, mark string) error {
-	for _, name := range []string{"nomad-kubelet-runtime", "nomad-kubelet-agent"} {
+	for _, name := range shipped.ForPods() {
 		program, err := os.ReadFile(filepath.Join(binDir(), name))
 		if err != nil {
 			return fmt.Errorf("%w: run make programs", err)

@@ -17,6 +17,7 @@ import (
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -116,7 +117,7 @@ func TestVirtualMachineUpgrade(t *testing.T) {
 		}
 	}
 
-	install(binDir(), "nomad-kubelet-agent", "nomad-kubelet-runtime")
+	install(binDir(), shipped.ForPods()...)
 	token, err := os.ReadFile(h.ManagementTokenFile())
 	must(t, err)
 	restart := exec.Command(binDir()+"/nomad", "job", "restart", "-address", h.NomadAddress(),

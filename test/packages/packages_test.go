@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
@@ -43,7 +44,7 @@ var formats = []format{{
 	older:     `test "$(rpm --eval '%%{lua: print(rpm.vercmp("%s", "%s"))}')" = -1`,
 }}
 
-const programs = "nomad-kubelet nomad-kubelet-agent nomad-kubelet-runtime netbridge netbridge-ipam"
+var programs = strings.Join(shipped.All(), " ")
 
 func prerequisites(t *testing.T) {
 	need.Machine(t)
@@ -189,7 +190,7 @@ func (c client) failToInstall(t *testing.T, problem string) (finish string) {
 // wantPrograms checks that a directory has the programs of /share/old or /share/new.
 func (c client) wantPrograms(t *testing.T, dir, release string) {
 	t.Helper()
-	c.run(t, "for p in "+strings.TrimPrefix(programs, "nomad-kubelet ")+"; do test -x "+dir+"/$p; cmp "+dir+"/$p /share/"+
+	c.run(t, "for p in "+strings.Join(shipped.ForClient(), " ")+"; do test -x "+dir+"/$p; cmp "+dir+"/$p /share/"+
 		release+"/$p; done; grep -q "+dir+"/nomad-kubelet-runtime /etc/docker/daemon.json")
 	c.want(t, "nomad-kubelet client-setup", "^Nothing to change")
 }

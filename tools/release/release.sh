@@ -68,6 +68,7 @@ package() {
 programs=()
 for arch in $ARCHS; do
 	build linux "$arch" ./cmd/...
+	GOAMD64=v1 compile linux amd64 ./cmd/nomad-kubelet-guest # it runs inside VMs, which are x86-64 on every client
 	for program in $(ls cmd); do
 		describe "$program" "$VERSION"
 	done

@@ -10,12 +10,13 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // agentProgram is the program of nomad-kubelet's agent.
-const agentProgram = "nomad-kubelet-agent"
+const agentProgram = shipped.Agent
 
 // hasAgent reports whether the cluster runs nomad-kubelet's agent on its Nomad client.
 func (c *Cluster) hasAgent() bool { return c.ownNomad() && !c.opts.NoDocker }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/moby/moby/api/types/jsonstream"
 	"github.com/moby/moby/client"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 )
 
 // engine is the URL of a Docker engine.
@@ -162,7 +164,7 @@ func (c *Cluster) dockerContainerdReady(ctx context.Context) error {
 }
 
 // runtimeProgram is the file name of our wrapper around runc.
-const runtimeProgram = "nomad-kubelet-runtime"
+const runtimeProgram = shipped.Runtime
 
 func (c *Cluster) dockerdCommand() (command, error) {
 	run := filepath.Join(c.opts.shortDir(), "run")

@@ -3,6 +3,7 @@
 package devcontainer
 
 import (
+	"debug/elf"
 	"io"
 	"maps"
 	"os"
@@ -15,6 +16,8 @@ import (
 	deploydev "github.com/nomad-kubelet/nomad-kubelet/deploy/dev"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devspec"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/programs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/elftest"
 )
 
 func TestDockerfileAgreesWithCode(t *testing.T) {
@@ -53,12 +56,16 @@ func TestProgramsOfTheImage(t *testing.T) {
 		own, other = other, own
 	}
 	image := Image{BinDir: t.TempDir()}
-	for _, name := range append([]string{"etcd", "nomad", "helm"}, ownPrograms...) {
+	for _, name := range []string{"etcd", "nomad", "helm", shipped.Main, shipped.Agent, shipped.Runtime} {
 		if err := os.Symlink("/proc/self/exe", filepath.Join(image.BinDir, name)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	files, err := image.programs(t.Context(), own, io.Discard)
+	var out strings.Builder
+	files, err := image.programs(t.Context(), own, &out)
+	if !strings.Contains(out.String(), shipped.Guest+" is missing") {
+		t.Errorf("got the output %q, want a note on the guest program", &out)
+	}
 	want := "other/etcd other/nomad own/nomad-kubelet own/nomad-kubelet-agent own/nomad-kubelet-runtime"
 	if got := strings.Join(slices.Sorted(maps.Keys(files)), " "); err != nil || got != want {
 		t.Errorf("got %q and error %v, want %q", got, err, want)
@@ -69,5 +76,20 @@ func TestProgramsOfTheImage(t *testing.T) {
 	image.sandbox = true
 	if _, err := image.programs(t.Context(), own, io.Discard); err == nil || !strings.Contains(err.Error(), "runsc") {
 		t.Errorf("got error %v, want one about runsc", err)
+	}
+}
+
+// VMs have the same processor on every engine.
+func TestGuestProgramOfTheImage(t *testing.T) {
+	image := Image{BinDir: t.TempDir()}
+	for _, name := range append(shipped.All(), etcd) {
+		elftest.Write(t, filepath.Join(image.BinDir, name), elf.EM_AARCH64)
+	}
+	for machine, want := range map[elf.Machine]bool{elf.EM_AARCH64: false, elf.EM_X86_64: true} {
+		elftest.Write(t, filepath.Join(image.BinDir, shipped.Guest), machine)
+		files, err := image.programs(t.Context(), engine{Architecture: "aarch64"}, io.Discard)
+		if _, got := files["own/"+shipped.Guest]; got != want || err != nil {
+			t.Errorf("with a guest program for %s: got the files %v and error %v", machine, files, err)
+		}
 	}
 }

@@ -9,11 +9,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 )
 
 // The programs of the build context.
 var (
-	ownPrograms = []string{"nomad-kubelet", "nomad-kubelet-agent", "nomad-kubelet-runtime"}
+	ownPrograms = append([]string{shipped.Main}, shipped.ForPods()...)
 	// replacements take the place of the programs from conda-forge. They come only from --bin-dir, because in a
 	// checkout, the same programs are beside ours.
 	replacements = []string{
@@ -53,6 +55,13 @@ func (i Image) programs(ctx context.Context, e engine, out io.Writer) (map[strin
 		}
 		path := findIn(dirs, name)
 		switch {
+		case name == shipped.Guest: // only VMs use it, and it does not run on the engine's processor
+			if err := checkGuest(path, fix); err != nil {
+				fmt.Fprintf(out, "The VMs in this image will need qemu-guest-agent, because %v\n", err)
+			} else {
+				files[place+name] = path
+			}
+			continue
 		case name == "nomad" && i.Nomad != "":
 			path = i.Nomad
 		case path != "":
@@ -99,4 +108,13 @@ func checkProgram(path string, machine elf.Machine) error {
 		return fmt.Errorf("%s is no Linux program for the processor of the Docker engine", path)
 	}
 	return nil
+}
+
+// checkGuest returns an error if VMs cannot run the program at path, which is "" if there is none.
+func checkGuest(path, fix string) error {
+	if path == "" {
+		return fmt.Errorf("%s is missing: %s", shipped.Guest, fix)
+	}
+	_, err := shipped.FindGuest(filepath.Dir(path))
+	return err
 }

@@ -20,19 +20,18 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 const (
-	agentProgram   = "nomad-kubelet-agent"
-	runtimeProgram = "nomad-kubelet-runtime"
+	agentProgram   = shipped.Agent
+	runtimeProgram = shipped.Runtime
 	// settingsFile has the prefix 00, so that the user's own files override it: Nomad reads its configuration files in
 	// alphabetical order.
 	settingsFile = "00-nomad-kubelet.hcl"
 )
-
-var clientPrograms = []string{agentProgram, runtimeProgram, netbridge, "netbridge-ipam"}
 
 // dummyCNIConfig is the content of the CNI configuration file until the pod network is installed. A running Nomad
 // client notices changes to a file, but does not notice a new file. So creating the file in advance avoids a later
@@ -66,8 +65,11 @@ func (c Client) Setup() (p ClientPlan, err error) {
 	if err != nil {
 		return p, err
 	}
-	for _, name := range clientPrograms {
+	for _, name := range shipped.ForClient() {
 		data, err := os.ReadFile(filepath.Join(c.Source, name))
+		if name == shipped.Guest && errors.Is(err, fs.ErrNotExist) {
+			continue // only VMs use it, and WriteWarnings reports it
+		}
 		if err != nil {
 			return p, fmt.Errorf("%w: run the nomad-kubelet in the unpacked release", err)
 		}
@@ -104,6 +106,7 @@ func (c Client) WriteWarnings(w io.Writer) error {
 	c.peekAtDocker(&docker)
 	r := report.Report{Checks: append(hostcheck.Machine(os.DirFS("/"), docker), c.sandboxWarnings()...)}
 	r.Add(hostcheck.Firewalld("this machine", hostcheck.NomadBridge)...)
+	r.Add(hostcheck.GuestProgram(c.Source)...)
 	if len(r.Checks) == 0 {
 		return nil
 	}
@@ -198,7 +201,7 @@ func (c Client) Remove() (p ClientPlan, err error) {
 	for _, name := range inEtc {
 		p.deleteFile(filepath.Join(c.EtcDir, name))
 	}
-	for _, name := range clientPrograms {
+	for _, name := range shipped.ForClient() {
 		p.deleteFile(filepath.Join(c.ProgramDir, name))
 	}
 	return p, nil

@@ -7,13 +7,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 )
 
 // testClient returns a client whose files are all temporary.
 func testClient(t *testing.T) Client {
 	c := Client{Source: t.TempDir(), ProgramDir: t.TempDir(), DockerConfig: t.TempDir() + "/daemon.json",
 		NomadConfigDir: t.TempDir(), CNIConfigDir: t.TempDir(), EtcDir: t.TempDir()}
-	for _, name := range clientPrograms {
+	for _, name := range shipped.ForClient() {
 		put(t, filepath.Join(c.Source, name), "")
 	}
 	put(t, c.NomadConfigDir+"/nomad.hcl", `data_dir = "/nonexistent"`) // so the VMs of other tests do not count

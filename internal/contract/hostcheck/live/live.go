@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/moby/moby/client"
@@ -36,5 +37,10 @@ func Check(ctx context.Context, out io.Writer) error {
 	if runsc, _ := gvisor.CutFlag(engine.Info.Runtimes[runtimespec.SandboxRuntime].Args); runsc != "" {
 		r.Add(hostcheck.Runsc(gvisor.Check(ctx, runsc))...)
 	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	r.Add(hostcheck.GuestProgram(filepath.Dir(self))...)
 	return r.WriteJSON(out)
 }
