@@ -2,7 +2,6 @@ package translate
 
 import (
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/utils/ptr"
 )
 
 // Templates leave empty objects where nothing is set, and the API server keeps them. So a pointer that is not nil
@@ -34,18 +33,6 @@ func asksForResources(r *corev1.ResourceRequirements) bool {
 		}
 	}
 	return len(r.Claims) > 0
-}
-
-// asksForSecurity reports whether a container's security context differs in its effect from none. Some zero values do:
-// runAsUser: 0, and allowPrivilegeEscalation: false.
-func asksForSecurity(context *corev1.SecurityContext) bool {
-	s := firstSet(context)
-	caps := firstSet(s.Capabilities)
-	return len(caps.Add)+len(caps.Drop) > 0 || s.RunAsUser != nil || s.RunAsGroup != nil ||
-		nonZero(s.Privileged) || nonZero(s.RunAsNonRoot) || nonZero(s.ReadOnlyRootFilesystem) ||
-		!ptr.Deref(s.AllowPrivilegeEscalation, true) || nonDefault(s.ProcMount, corev1.DefaultProcMount) ||
-		nonZero(s.SELinuxOptions) || nonZero(s.SeccompProfile) || nonZero(s.AppArmorProfile) ||
-		asksForWindows(s.WindowsOptions)
 }
 
 // nonDefault reports whether an optional string is neither empty nor its default.

@@ -199,17 +199,12 @@ func (b *builder) checkVM(c *container) {
 		{len(c.RestartPolicyRules) > 0, "restartPolicyRules"},
 		// Reject postStart, because the hook would run before the guest has booted.
 		{c.Lifecycle != nil && nonZero(c.Lifecycle.PostStart), "lifecycle.postStart"},
-		{asksForSecurity(c.SecurityContext), "securityContext"},
 	} {
 		if f.set {
 			b.reject(c.path+"."+f.name, "is not supported for VMs")
 		}
 	}
-	if s := b.pod.Spec.SecurityContext; s != nil && (s.RunAsUser != nil || s.RunAsGroup != nil || s.FSGroup != nil ||
-		len(s.SupplementalGroups) > 0 || len(s.Sysctls) > 0 ||
-		nonZero(s.SeccompProfile) || nonZero(s.AppArmorProfile) || nonZero(s.SELinuxOptions)) {
-		b.reject("spec.securityContext", "is not supported for VMs")
-	}
+	b.checkVMSecurity(c)
 	if len(b.pod.Spec.HostAliases) > 0 {
 		b.reject("spec.hostAliases", "is not supported for VMs")
 	}

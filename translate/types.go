@@ -176,6 +176,8 @@ type NodeProfile struct {
 	NetworkPolicies bool
 	// PoliciesExemptClient is true if NetworkPolicies do not hold between a sandbox or VM and its own client.
 	PoliciesExemptClient bool
+	// SandboxAcceptsVMs is true if a pod that requires a sandbox may be a VM.
+	SandboxAcceptsVMs bool
 	// DefaultMemoryMB is the memory reservation of a container that has neither a memory request nor a limit.
 	DefaultMemoryMB int
 	ClusterDNS      []string

@@ -13,6 +13,8 @@ var (
 	Admission string
 	//go:embed storage.yaml
 	Storage string
+	//go:embed runtimeclass.yaml
+	VMClass string
 	//go:embed sandbox.yaml
 	Sandbox string
 	//go:embed burst/burst.yaml

@@ -110,8 +110,8 @@ spec:
   validationActions: [Deny]
 ---
 # This holds if another webhook undoes our changes, or if ours is deleted. A pod cannot lose a node selector, and
-# nomad-kubelet gives a pod with this one no job without gVisor. It covers all sites, because a namespace can name one
-# that is not installed.
+# nomad-kubelet gives a pod with this one no job without gVisor, or an accepted VM. It covers all sites, because a
+# namespace can name one that is not installed.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

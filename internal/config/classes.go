@@ -32,3 +32,13 @@ func (n *VirtualNode) allRuntimes() map[string]translate.Runtime {
 	}
 	return all
 }
+
+// HasSandbox reports whether a runtime of the node may run the pods that require a sandbox.
+func (n *VirtualNode) HasSandbox() bool {
+	for _, r := range n.Runtimes {
+		if r.Sandbox || n.SandboxAcceptsVMs && r.Driver == translate.DriverQemu {
+			return true
+		}
+	}
+	return false
+}

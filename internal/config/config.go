@@ -121,6 +121,9 @@ type VirtualNode struct {
 	// PoliciesExemptClient lets new sandboxes and VMs reach their own Nomad client and its name server, whatever their
 	// NetworkPolicies say. Other pods always can.
 	PoliciesExemptClient bool `json:"policiesExemptClient,omitempty"`
+	// SandboxAcceptsVMs lets the pods of a namespace with the label nomad-kubelet.io/run=sandbox be VMs. Otherwise, they
+	// must run in gVisor.
+	SandboxAcceptsVMs bool `json:"sandboxAcceptsVMs,omitempty"`
 	// ProviderID is spec.providerID of the Node. It keeps cloud controllers from deleting the Node. Kubernetes does not
 	// let it change later. Default: nomad:CLUSTER/nodes/NAME.
 	ProviderID string `json:"providerID,omitempty"`

@@ -22,6 +22,7 @@ func Profile(n VirtualNode) translate.NodeProfile {
 		ProcessLimit:           n.ProcessLimit,
 		NetworkPolicies:        n.NetworkPolicies,
 		PoliciesExemptClient:   n.PoliciesExemptClient,
+		SandboxAcceptsVMs:      n.SandboxAcceptsVMs,
 		ClusterDNS:             n.ClusterDNS,
 		ClusterDomain:          n.ClusterDomain,
 		HostAccess:             n.HostAccess,

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -74,12 +75,7 @@ func labels(
 func (n *Node) labels(sum poolSummary) map[string]string {
 	c := &n.o.Config
 	l := labels(n.Name(), c.NodePool, n.o.Region, c.Network, sum, c.Labels)
-	l[nodelabels.VirtualNode], l[nodelabels.Sandbox] = c.Name, "false"
-	for _, r := range c.Runtimes {
-		if r.Sandbox {
-			l[nodelabels.Sandbox] = "true"
-		}
-	}
+	l[nodelabels.VirtualNode], l[nodelabels.Sandbox] = c.Name, strconv.FormatBool(c.HasSandbox())
 	return l
 }
 

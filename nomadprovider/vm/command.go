@@ -45,11 +45,15 @@ func (v *VM) shutDown(ctx context.Context) error {
 	return err
 }
 
-// listenPoll is the interval at which the agent checks whether a command that must stop has begun.
-const listenPoll = 500 * time.Millisecond
+const (
+	// listenPoll is the interval at which the agent checks whether a command that must stop has begun.
+	listenPoll = 500 * time.Millisecond
+	// buttonPause is the time between two presses of the power button. A guest that shuts down ignores the next press.
+	buttonPause = 5 * time.Second
+)
 
-// forwardStop waits for [VM.shutDown], and sends the stop signal once. If the command has not begun, it presses the
-// power button. A guest that boots can miss the button, so its command still gets the signal when it begins.
+// forwardStop waits for [VM.shutDown], and sends the stop signal once. While no command runs, it presses the power button
+// again and again, because a guest that boots misses it. A command still gets the signal when it begins.
 func (v *VM) forwardStop(ctx context.Context, id string, e Exit) {
 	for v.command.stop.Load() != id {
 		select {
@@ -58,22 +62,32 @@ func (v *VM) forwardStop(ctx context.Context, id string, e Exit) {
 			return
 		}
 	}
-	for pressed := false; ; {
-		listens, err := v.guestListens(ctx)
+	var pressed time.Time
+	hasCommand := v.command.exists.Load()
+	if !hasCommand {
+		pressed = time.Now() // by shutDown
+	}
+	for {
+		var listens bool
+		var err error
+		if hasCommand {
+			listens, err = v.guestListens(ctx)
+		}
 		if listens {
 			if err = e.send(ctx, "signal "+v.stopSignal()); err == nil {
 				return
 			}
 		}
-		if err == nil && !pressed {
-			err = PressPowerButton(ctx, v.path(vmspec.Monitor))
-			pressed = err == nil
+		if err == nil && time.Since(pressed) >= buttonPause {
+			if err = PressPowerButton(ctx, v.path(vmspec.Monitor)); err == nil {
+				pressed = time.Now()
+			}
 		}
 		if !timeutil.Sleep(ctx, listenPoll) {
 			return
 		}
 		if err != nil {
-			v.log.Warn("stopping the command of a VM failed, retrying", "error", err)
+			v.log.Warn("stopping VM failed, retrying", "error", err)
 		}
 	}
 }

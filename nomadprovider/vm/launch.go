@@ -109,7 +109,12 @@ func (v *VM) afterStart(ctx context.Context, qemu *qemuproc.Process) (stop func(
 		for err := v.runGuest(p); err != nil && timeutil.Sleep(ctx, retryPause); err = v.runGuest(p) {
 			v.log.Warn("starting guest failed, retrying", "error", v.reportStart(err))
 		}
+		v.keepRunning(p)
 	})
+	if !v.command.exists.Load() { // otherwise, superviseCommand does it
+		id := v.socketID()
+		running.Go(func() { v.forwardStop(ctx, id, Exit{}) })
+	}
 	return stop
 }
 
@@ -121,9 +126,10 @@ func (v *VM) runGuest(p *process) error {
 	}
 	return v.control(p, func(q *qmp, status string) error {
 		switch {
-		case status == statusPaused && m.Root.Suspend != nil:
+		case m.Root.Suspend != nil && (status == statusPaused || stalled(status) && exists(v.path(savedFile))):
 			return v.suspend(p, q, status, m.Root)
-		case status == statusRunning: // an earlier agent may have ended right after the resume, or before a save
+		case status == statusRunning || stalled(status):
+			// An earlier agent may have ended right after the resume, or before a save.
 			err := v.limitFor(p.Process, guestRuns)
 			v.forgetMemory(p, q)
 			return err

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 
 	diskfile "github.com/diskfs/go-diskfs/backend/file"
@@ -14,7 +16,10 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits/yamlsize"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
+
+const isoBlock = 2048
 
 // A seedWriter builds the ISO disk from which cloud-init reads its configuration.
 type seedWriter struct {
@@ -36,7 +41,7 @@ func newSeed(e agentapi.Entry) (Files, error) {
 	return s, err
 }
 
-// Add implements [Files]. The file must have a name without a directory, and valid cloud-init content.
+// Add implements [Files]. The file must have a name without a directory, and pass [validateCloudInit].
 func (s *seedWriter) Add(e agentapi.Entry) error {
 	if s.exists {
 		return nil
@@ -64,8 +69,7 @@ func (s *seedWriter) Commit() (err error) {
 		return err
 	}
 	defer f.Close()
-	const block = 2048
-	iso, err := iso9660.Create(diskfile.New(f, false), 0, 0, block, s.work)
+	iso, err := iso9660.Create(diskfile.New(f, false), 0, 0, isoBlock, s.work)
 	if err != nil {
 		return fmt.Errorf("create the cloud-init disk: %w", err)
 	}
@@ -93,21 +97,27 @@ var userDataPrefixes = []string{
 // maxCloudInit is the size of the largest YAML file for cloud-init. A Secret holds half of it.
 const maxCloudInit = 2 * mebibyte
 
+const cloudConfig = "#cloud-config"
+
+// misspeltConfig matches the first lines that are meant to be cloudConfig.
+var misspeltConfig = regexp.MustCompile(`^\W*cloud\W?config$`)
+
+// userDataHeader returns the first line of user-data as cloud-init reads it, and whether cloud-init knows the format.
+func userDataHeader(data []byte) (line string, known bool) {
+	first, _, _ := bytes.Cut(bytes.TrimSpace(data), []byte("\n"))
+	line = strings.ToLower(strings.TrimSpace(string(first)))
+	begins := func(prefix string) bool { return strings.HasPrefix(line, prefix) }
+	return line, begins(cloudConfig) || slices.ContainsFunc(userDataPrefixes, begins)
+}
+
 // validateCloudInit checks the format of a cloud-init file. cloud-init would ignore an invalid file, and the guest
-// would boot without its user or network.
+// would boot without its user or network. User-data in any other format may be for another system, such as Ignition.
 func validateCloudInit(name string, data []byte) error {
-	const config = "#cloud-config"
-	if name == "user-data" {
-		first, _, _ := bytes.Cut(data, []byte("\n"))
-		line := strings.ToLower(strings.TrimSpace(string(first)))
-		if line != config {
-			for _, prefix := range userDataPrefixes {
-				if strings.HasPrefix(line, prefix) {
-					return nil
-				}
-			}
-			return fmt.Errorf("the first line must be %q or another one that cloud-init supports", config)
+	if line, _ := userDataHeader(data); name == "user-data" && line != cloudConfig {
+		if misspeltConfig.MatchString(strings.ReplaceAll(line, "_", "-")) {
+			return fmt.Errorf("the first line must be %q", cloudConfig)
 		}
+		return nil
 	}
 	if err := yamlsize.Check(data, maxCloudInit); err != nil {
 		return fmt.Errorf("it must be a YAML mapping within the limit of %d MiB, also with its aliases expanded%s",
@@ -118,6 +128,26 @@ func validateCloudInit(name string, data []byte) error {
 		return errors.New("it must be a YAML mapping of keys and values" + errorLine(err))
 	}
 	return nil
+}
+
+const reasonOtherUserData = "UnknownUserData"
+
+// reportUserData records an event if cloud-init would ignore the user-data. The VM starts in any case.
+func (v *VM) reportUserData() {
+	disk, err := os.Open(v.path(vmspec.SeedDisk))
+	if err != nil {
+		return
+	}
+	defer disk.Close()
+	iso, err := iso9660.Read(diskfile.New(disk, true), 0, 0, isoBlock)
+	if err != nil {
+		return
+	}
+	data, err := iso.ReadFile("user-data")
+	if line, known := userDataHeader(data); err == nil && line != "" && !known {
+		v.event(false, reasonOtherUserData, "The user-data has no format of cloud-init, and the guest gets it unchanged. "+
+			"If it is for cloud-init, begin it with the line %s", cloudConfig)
+	}
 }
 
 // errorLine returns the line number in a YAML error. It omits the rest of the error, which may contain secrets.

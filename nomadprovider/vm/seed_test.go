@@ -11,6 +11,7 @@ import (
 	"github.com/diskfs/go-diskfs/filesystem/iso9660"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // onDisk reads a file of an ISO 9660 disk.
@@ -77,7 +78,9 @@ func TestSeedNotUnderstood(t *testing.T) {
 	for _, tc := range []struct{ name, data, want string }{
 		{"user-data", "#cloud-config\npassword: [s3cret\n", "see line"},
 		{"user-data", "#cloud-config\n- s3cret\n", "keys and values"},
-		{"user-data", "hello s3cret\n", "the first line must be"},
+		{"user-data", "# cloud-config\npassword: s3cret\n", "the first line must be"},
+		{"user-data", "\ufeff#cloud_config\n", "the first line must be"},
+		{"user-data", "\n#cloud-config\npassword: [s3cret\n", "see line"},
 		{"network-config", "a: b: s3cret\n", "keys and values"},
 		{"../user-data", "#cloud-config\n", "outside"},
 	} {
@@ -103,5 +106,25 @@ func TestUserDataAliases(t *testing.T) {
 	data := "#cloud-config\na: &a " + strings.Repeat("x", 100_000) + "\nb: [" + strings.Repeat("*a,", 50) + "]"
 	if err := validateCloudInit("user-data", []byte(data)); err == nil || !strings.Contains(err.Error(), "2 MiB") {
 		t.Errorf("got error %v, want the limit", err)
+	}
+}
+
+func TestUserDataOfOtherSystems(t *testing.T) {
+	for data, other := range map[string]bool{
+		`{"ignition": {"version": "3.4.0"}}`:                               true,
+		"# cloud provider\nversion: v1alpha1\n---\nkind: HostnameConfig\n": true,
+		"#ps1_sysnative\r\necho a: [\r\n":                                  true,
+		"\x00\xff\x01":                                                     true,
+		"\n#cloud-config\n{}\n":                                            false,
+		"#!/bin/sh\n":                                                      false,
+		"":                                                                 false,
+	} {
+		v := newTestVM(t, t.TempDir())
+		disk := v.path(vmspec.SeedDisk)
+		succeed(t, write(t, agentapi.Entry{Disk: disk, Label: "cidata"}, file("user-data", data), agentapi.Entry{End: true}))
+		v.reportUserData()
+		if got := onDisk(t, disk, "user-data"); got != data || len(v.events) > 0 != other {
+			t.Errorf("%q: got %q and %d events", data, got, len(v.events))
+		}
 	}
 }

@@ -143,6 +143,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 	}
 	if !started {
 		v.startLog()
+		v.reportUserData()
 	}
 	conn, err := dial(ctx, v.path(vmspec.Start))
 	if err != nil {

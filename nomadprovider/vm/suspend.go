@@ -82,6 +82,9 @@ func (v *VM) stopAfterTakeover(ctx context.Context) {
 func (v *VM) suspend(p *process, q *qmp, status string, root *vmspec.Root) error {
 	p.saving.Store(true)
 	var unflushed error
+	if status == statusIOError {
+		unflushed = errors.New("the VM is paused, because the storage of a disk is full")
+	}
 	if status == statusRunning {
 		unflushed = v.flushGuest(p.ctx, q)
 		var guest struct{ Status string }

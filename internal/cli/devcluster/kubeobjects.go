@@ -72,6 +72,11 @@ func (c *Cluster) runtimeClasses() []string {
 	return classes
 }
 
+// chartClasses are the RuntimeClasses of the Helm chart. They send their pods to the virtual node.
+var chartClasses = map[string]string{
+	"nomad-vm": deploykubernetes.VMClass, translate.SandboxClass: deploykubernetes.Sandbox,
+}
+
 // applyObjects creates the objects that nomad-kubelet needs in Kubernetes.
 func (c *Cluster) applyObjects(ctx context.Context) error {
 	client, err := c.kubernetes()
@@ -80,14 +85,17 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 	}
 	for _, name := range c.runtimeClasses() {
 		class := &nodev1.RuntimeClass{ObjectMeta: metav1.ObjectMeta{Name: name}, Handler: name}
-		if name == translate.SandboxClass {
-			if class, err = sandboxClass(); err != nil {
+		if manifest, ok := chartClasses[name]; ok {
+			if err := yaml.UnmarshalStrict([]byte(manifest), class); err != nil {
 				return err
 			}
 		}
 		class.Labels = map[string]string{managedBy: fieldManager}
 		_, err := client.NodeV1().RuntimeClasses().Create(ctx, class, metav1.CreateOptions{})
-		if err != nil && !apierrors.IsAlreadyExists(err) {
+		if apierrors.IsAlreadyExists(err) {
+			err = addScheduling(ctx, client, class)
+		}
+		if err != nil {
 			return fmt.Errorf("create RuntimeClass %s: %w", name, err)
 		}
 	}
@@ -121,6 +129,18 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 	const isDefault = "storageclass.kubernetes.io/is-default-class: "
 	storage := strings.Replace(deploykubernetes.Storage, isDefault+`"false"`, isDefault+`"true"`, 1)
 	return c.apply(ctx, "storage.yaml", storage)
+}
+
+// addScheduling completes a RuntimeClass that an earlier release has created for a development cluster.
+func addScheduling(ctx context.Context, client kubernetes.Interface, want *nodev1.RuntimeClass) error {
+	classes := client.NodeV1().RuntimeClasses()
+	class, err := classes.Get(ctx, want.Name, metav1.GetOptions{})
+	if err != nil || class.Labels[managedBy] != fieldManager || class.Scheduling != nil || want.Scheduling == nil {
+		return err
+	}
+	class.Scheduling = want.Scheduling
+	_, err = classes.Update(ctx, class, metav1.UpdateOptions{})
+	return err
 }
 
 // AllowNodes lets nomad-kubelet impersonate the virtual nodes in its configuration. It also allows the nodes in

@@ -5,10 +5,6 @@ import (
 	"fmt"
 	"path/filepath"
 
-	nodev1 "k8s.io/api/node/v1"
-	"sigs.k8s.io/yaml"
-
-	deploykubernetes "github.com/nomad-kubelet/nomad-kubelet/deploy/kubernetes"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -28,12 +24,6 @@ func (c *Cluster) dockerRuntimes(program string) (map[string]any, error) {
 	}
 	runtimes[runtimespec.SandboxRuntime] = gvisor.DockerRuntime(program, runsc)
 	return runtimes, nil
-}
-
-// sandboxClass returns the RuntimeClass nomad-sandbox of the Helm chart.
-func sandboxClass() (*nodev1.RuntimeClass, error) {
-	class := &nodev1.RuntimeClass{}
-	return class, yaml.UnmarshalStrict([]byte(deploykubernetes.Sandbox), class)
 }
 
 // showSandbox runs examples/sandbox.

@@ -82,7 +82,7 @@ func class(pod *corev1.Pod) string { return ptr.Deref(pod.Spec.RuntimeClassName,
 // agree. It sets in.Layout and in.Allocatable itself. The errors are those of [translate.Job].
 func Admit(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
 	r := New(pod, &in.Node)
-	if err := checkSandbox(pod, r, in.Node.Name); err != nil {
+	if err := checkSandbox(pod, r, &in.Node); err != nil {
 		return nil, err
 	}
 	in.Layout, in.Allocatable = translate.Layout(pod, &in.Node), nil

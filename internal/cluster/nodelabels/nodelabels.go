@@ -8,7 +8,8 @@ import "github.com/nomad-kubelet/nomad-kubelet/translate"
 const (
 	// VirtualNode is the name in the configuration.
 	VirtualNode = translate.Domain + "/virtual-node"
-	// Sandbox is "true" if a runtime of the node uses gVisor. A pod that selects it never gets a job without gVisor.
+	// Sandbox is "true" if a runtime of the node uses gVisor, or is a VM that counts as a sandbox. A pod that selects it
+	// never gets another job.
 	Sandbox = translate.Domain + "/sandbox"
 )
 

@@ -34,9 +34,8 @@ func (n Node) FixedLabels() map[string]string {
 	}
 	maps.Copy(l, n.Labels)
 	l[betaOS] = l[corev1.LabelOSStable]
-	gVisor := slices.ContainsFunc(slices.Collect(maps.Values(n.Runtimes)),
-		func(r translate.Runtime) bool { return r.Sandbox })
-	l["type"], l[nodelabels.VirtualNode], l[nodelabels.Sandbox] = "virtual-kubelet", n.Name, strconv.FormatBool(gVisor)
+	l["type"], l[nodelabels.VirtualNode] = "virtual-kubelet", n.Name
+	l[nodelabels.Sandbox] = strconv.FormatBool(n.HasSandbox())
 	if l[corev1.LabelHostname] = n.Name; n.NodePerClient {
 		delete(l, corev1.LabelHostname)
 	}

@@ -1,0 +1,35 @@
+package admission
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+func TestVMAsSandbox(t *testing.T) {
+	for _, c := range []struct {
+		class        string
+		accepts      bool
+		change, want string
+	}{
+		{"vm", false, "", "or set virtualNodes[].sandboxAcceptsVMs"},
+		{"vm", true, "", "<nil>"},
+		{"container", true, "", "must run in gVisor"},
+		{"vm", true, "spec: {hostNetwork: true}", "spec.hostNetwork: is not allowed in a sandbox"},
+		{"vm", true, "spec: {containers: [{ports: [{containerPort: 1, hostPort: 1}]}]}", "hostPort: is not allowed"},
+		{"vm", true, "metadata: {annotations: {" + translate.AnnotationVMPCIDevices + ": a}}", "devices]: is not allowed"},
+	} {
+		pod, in, _ := running(t, c.class)
+		must(t, yaml.Unmarshal([]byte(c.change), pod))
+		pod.Spec.NodeSelector = map[string]string{nodelabels.Sandbox: "true"}
+		in.Node.SandboxAcceptsVMs, in.Node.HostAccess.HostNetwork = c.accepts, true
+		if _, err := Admit(pod, in); !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("%+v: got error %v", c, err)
+		}
+	}
+}
