@@ -30,7 +30,7 @@ RUN set -e; \
     export DEBIAN_FRONTEND=noninteractive; \
     apt-get update -q; \
     apt-get install -q -y --no-install-recommends busybox-static ca-certificates containernetworking-plugins \
-        docker.io iproute2 iptables nftables procps qemu-system-x86 swtpm; \
+        docker.io iproute2 iptables nftables procps qemu-system-x86 qemu-utils swtpm; \
     mkdir /usr/share/nomad-kubelet-dev; cd /usr/share/nomad-kubelet-dev; \
     if [ "$(uname -m)" = x86_64 ]; then \
         apt-get install -q -y --no-install-recommends dosfstools mtools syslinux syslinux-common; \

@@ -35,7 +35,10 @@ contents:
 scripts:
   preremove: ../../../deploy/packages/remove.sh
 overrides:
+  rpm:
+    suggests: [qemu-img] # converts the disks of other hypervisors
   deb:
+    suggests: [qemu-utils]
     scripts:
       postinstall: ../../../deploy/packages/setup.sh
 

@@ -25,10 +25,10 @@ type writer struct {
 	root string
 	// room is asked before each file. Without it, there is no limit.
 	room *podfs.Update
-	// prepareVM saves the configuration of the pod's VM, starts to manage the VM, and fetches its disk image.
+	// prepareVM saves the configuration of the pod's VM, starts to manage the VM, and prepares its root volume and CDs.
 	prepareVM func(context.Context, *agentapi.VM) error
-	// disk returns the path at which to create a disk of the VM.
-	disk func(agentapi.Entry) (path string, err error)
+	// disk returns the path at which to create a disk of the VM. It fetches the disk's image, and may change Base.
+	disk func(context.Context, *agentapi.Entry) (path string, err error)
 	// guestAgentSocket returns the path of the Unix socket that connects to the VM's qemu guest agent.
 	guestAgentSocket func() string
 	// stamp is that of the last entry.
@@ -99,7 +99,7 @@ func (w *writer) open(ctx context.Context, e agentapi.Entry) (vm.Files, error) {
 		}
 		return newVolumeUpdate(filepath.Join(w.root, e.Volume), e.GID, w.take)
 	case e.Disk != "":
-		path, err := w.disk(e)
+		path, err := w.disk(ctx, &e)
 		if err != nil || path == "" { // qemu has no such disk
 			return nil, err
 		}

@@ -84,17 +84,22 @@ func (a *Agent) write(ctx context.Context, p pod, list io.Reader) error {
 // writeTo reads a pod's files from list and writes them.
 func (a *Agent) writeTo(ctx context.Context, p pod, u *podfs.Update, list io.Reader) error {
 	var own *podVM
+	var asked *agentapi.VM
 	w := &writer{
 		root: u.Dir, room: u,
 		prepareVM: func(ctx context.Context, v *agentapi.VM) (err error) {
+			asked = v
 			own, err = a.beginVM(tenant.With(ctx, tenant.OfLog(v.Log)), p, v)
 			return err
 		},
-		disk: func(e agentapi.Entry) (string, error) {
+		disk: func(ctx context.Context, e *agentapi.Entry) (string, error) {
 			if own == nil {
 				return "", errors.New("invalid list of files: a disk without a VM before it")
 			}
-			return own.disk(e, u.Dir, podfiles.Dir(p.allocation))
+			if err := a.prepareBase(tenant.With(ctx, tenant.OfLog(asked.Log)), own, asked, e); err != nil {
+				return "", err
+			}
+			return own.disk(*e, u.Dir, podfiles.Dir(p.allocation))
 		},
 		guestAgentSocket: func() string { return own.path(vmspec.GuestAgent) },
 	}

@@ -5,22 +5,105 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskunpack"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmimage"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
+
+// imageError means that the agent cannot fetch a disk image.
+type imageError struct{ error }
+
+func (e *imageError) Unwrap() error { return e.error }
+
+// prepareBase gets the image of a root disk that is not in a claim. Only its entry has the size that the image must
+// fit. If the VM uses a copy of a file of the client, the entry then names that.
+func (a *Agent) prepareBase(ctx context.Context, m *podVM, v *agentapi.VM, e *agentapi.Entry) error {
+	if e.Base == "" || !m.Needs(e.Disk) {
+		return nil
+	}
+	linked, err := a.linkRootImage(ctx, m, v, e.Base, e.SizeMB)
+	if linked {
+		e.Base = filepath.Base(vmspec.Image) // in the directory of the disk
+	}
+	return err
+}
+
+// linkRootImage creates the link [vmspec.Image], if the root disk needs it. base is the file that nomad-kubelet has
+// named: that link, or a file of the client.
+func (a *Agent) linkRootImage(ctx context.Context, m *podVM, v *agentapi.VM, base string, sizeMB int64) (bool, error) {
+	image := v.Image
+	if filepath.IsAbs(base) {
+		image = &agentapi.Image{Source: base}
+	}
+	if image == nil || !m.Needs(vmspec.Image) {
+		return false, nil
+	}
+	return a.linkImage(ctx, m, v.Log, image, vmspec.Image, sizeMB)
+}
+
+// linkImage adds an image to the cache if necessary, and creates a link to it in the VM's directory. It creates none
+// for a file of the client that needs no unpacking. sizeMB is the size of the image's disk, or 0.
+func (a *Agent) linkImage(
+	ctx context.Context, m *podVM, log string, i *agentapi.Image, link string, sizeMB int64,
+) (linked bool, err error) {
+	if link = m.path(link); !exists(link) {
+		events := a.runs.pullEvents(log)
+		cache := a.vms.images.For(diskunpack.Request{Disk: diskunpack.DiskSize(min(sizeMB, 1<<40) << 20), Events: events})
+		image, err := a.getImage(ctx, cache, i, events)
+		if image != nil {
+			defer image.Close()
+			err = vmimage.Link(image.Name(), link)
+		}
+		if err != nil {
+			return false, &imageError{err}
+		} else if image == nil {
+			return false, nil
+		}
+	}
+	a.vms.mu.Lock()
+	defer a.vms.mu.Unlock()
+	return true, m.lockImages()
+}
+
+// getImage returns an image from its kind of source.
+func (a *Agent) getImage(
+	ctx context.Context, cache *vmimage.Cache, i *agentapi.Image, events imagepull.Events,
+) (*os.File, error) {
+	if filepath.IsAbs(i.Source) {
+		return cache.Import(ctx, i.Source)
+	}
+	release, err := a.shares().downloads.Acquire(ctx, tenant.Of(ctx), 1)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	if !strings.Contains(i.Source, "://") {
+		return a.copyImage(ctx, cache, i, events)
+	}
+	return cache.Fetch(ctx, vmimage.URL{
+		Address: i.Source, Checksum: i.Checksum, Policy: i.Policy, PrivateHosts: i.PrivateHosts,
+	})
+}
 
 // diskLabel is the label of the containers that copyImage creates.
 const diskLabel = "nomad-kubelet.io/disk-image"
 
 // copyImage copies a VM disk from a container image into the cache, and returns the cached file. For the copy, it
 // creates a temporary container but does not start it.
-func (a *Agent) copyImage(ctx context.Context, i *agentapi.Image, events imagepull.Events) (*os.File, error) {
+func (a *Agent) copyImage(
+	ctx context.Context, cache *vmimage.Cache, i *agentapi.Image, events imagepull.Events,
+) (*os.File, error) {
 	image := inputs.Image{Name: i.Source, Policy: inputs.Policy(i.Policy), Logins: i.Logins}
 	if len(i.Logins) == 0 && i.Username != "" { // from an older nomad-kubelet
 		image.Logins = []inputs.Login{{Username: i.Username, Password: i.Password}}
@@ -29,7 +112,7 @@ func (a *Agent) copyImage(ctx context.Context, i *agentapi.Image, events imagepu
 	if err != nil {
 		return nil, err
 	}
-	return a.vms.images.Copy(ctx, id, i.Path, func(path string) (io.ReadCloser, error) {
+	return cache.Copy(ctx, id, i.Path, func(path string) (io.ReadCloser, error) {
 		c, err := a.Docker.ContainerCreate(ctx, client.ContainerCreateOptions{
 			// Docker needs a command to create a container. This dummy command never runs.
 			Config: &container.Config{Image: id, Cmd: []string{"none"}, Labels: map[string]string{diskLabel: ""}},

@@ -9,27 +9,19 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmimage"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// prepareMachine fetches the images of a VM, and creates its root volume's files. A root disk that exists needs no
-// image.
+// prepareMachine fetches the CDs of a VM, and creates its root volume's files. A root disk that exists needs no image.
 func (a *Agent) prepareMachine(ctx context.Context, m *podVM, v *agentapi.VM) error {
-	images := map[string]*agentapi.Image{}
-	if v.Image != nil {
-		images[vmspec.Image] = v.Image
-	}
-	for i := range v.CDs {
-		images[vmspec.CD(i)] = &v.CDs[i]
-	}
-	if root := v.Machine.Root; root != nil && m.Needs(vmspec.RootDisk) {
+	machine := v.Machine
+	if machine.Root != nil && m.Needs(vmspec.RootDisk) {
+		root := *machine.Root
 		volume := root.Dir
+		var err error
 		if volume == "" {
-			var err error
 			if volume, err = m.volumeDir(root.Persistent); err != nil {
 				return err
 			}
@@ -37,22 +29,22 @@ func (a *Agent) prepareMachine(ctx context.Context, m *podVM, v *agentapi.VM) er
 		if _, err := linkOnce(volume, m.path(vmspec.State)); err != nil {
 			return err
 		}
+		switch linked, err := a.linkRootImage(ctx, m, v, root.Base, root.SizeMB); {
+		case err != nil:
+			return err
+		case linked:
+			root.Base, machine.Root = vmspec.Image, &root
+		}
 	}
-	for link, image := range images {
-		if !m.Needs(link) {
+	for i := range v.CDs {
+		if !m.Needs(vmspec.CD(i)) {
 			continue
 		}
-		if err := a.fetchImage(ctx, image, m.path(link), a.runs.pullEvents(v.Log)); err != nil {
-			return &imageError{err}
+		if _, err := a.linkImage(ctx, m, v.Log, &v.CDs[i], vmspec.CD(i), 0); err != nil {
+			return err
 		}
 	}
-	a.vms.mu.Lock()
-	err := m.lockImages()
-	a.vms.mu.Unlock()
-	if err != nil {
-		return err
-	}
-	return m.Prepare(ctx, v.Machine)
+	return m.Prepare(ctx, machine)
 }
 
 // linkOnce creates the link to a claim or its disk, and returns the target. A link that exists never moves, because
@@ -89,36 +81,6 @@ func (m *podVM) unlockImages() {
 	for _, image := range m.images {
 		image.Close()
 	}
-}
-
-// imageError means that the agent cannot fetch a disk image.
-type imageError struct{ error }
-
-func (e *imageError) Unwrap() error { return e.error }
-
-// fetchImage adds a VM's disk image to the cache if necessary, and creates a link to the cached file.
-func (a *Agent) fetchImage(ctx context.Context, i *agentapi.Image, link string, events imagepull.Events) error {
-	if _, err := os.Stat(link); err == nil {
-		return nil
-	}
-	release, err := a.shares().downloads.Acquire(ctx, tenant.Of(ctx), 1)
-	if err != nil {
-		return err
-	}
-	defer release()
-	var image *os.File
-	if strings.Contains(i.Source, "://") {
-		image, err = a.vms.images.Fetch(ctx, vmimage.URL{
-			Address: i.Source, Checksum: i.Checksum, Policy: i.Policy, PrivateHosts: i.PrivateHosts,
-		})
-	} else {
-		image, err = a.copyImage(ctx, i, events)
-	}
-	if err != nil {
-		return err
-	}
-	defer image.Close()
-	return vmimage.Link(image.Name(), link)
 }
 
 // dialScreen connects to the screen of an allocation's VM. It returns nil, nil if the port is not that of a screen.

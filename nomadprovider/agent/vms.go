@@ -98,7 +98,7 @@ type vmConfig struct {
 	Host bool `json:"host,omitempty"` // the pod is in the client's network
 }
 
-// beginVM prepares a VM for its start: it saves the configuration, starts to manage the VM, and fetches the disk image.
+// beginVM prepares a VM for its start: it saves the configuration, starts to manage the VM, and prepares the machine.
 // It skips the steps that an earlier call has done.
 func (a *Agent) beginVM(ctx context.Context, p pod, v *agentapi.VM) (*podVM, error) {
 	if v.Task == "" || filepath.Base(v.Task) != v.Task || !filepath.IsLocal(v.Task) {

@@ -9,8 +9,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskformat"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -153,8 +156,8 @@ func inspectFile(f *os.File) (format string, size uint64, err error) {
 	if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, io.EOF) {
 		return "", 0, err
 	}
-	if n < len(head) || binary.BigEndian.Uint32(head[:]) != qcowMagic {
-		return inspectRaw(f, head[:n])
+	if n < len(head) || binary.BigEndian.Uint32(head[:]) != qcowMagic || binary.BigEndian.Uint32(head[4:]) == 1 {
+		return inspectRaw(f) // it also names the first version of qcow
 	}
 	var h qcowHeader
 	_ = binary.Read(bytes.NewReader(head[:]), binary.BigEndian, &h) // cannot fail: the sizes are equal
@@ -162,9 +165,9 @@ func inspectFile(f *os.File) (format string, size uint64, err error) {
 	case h.Version < 2 || h.Version > maxVersion:
 		return "", 0, fmt.Errorf("has the unsupported qcow2 version %d", h.Version)
 	case h.BackingOffset != 0, h.Version > 2 && h.Incompatible&qcowDataFile != 0:
-		return "", 0, errors.New("consists of more than one file: convert it to a single file with qemu-img convert")
+		return "", 0, errors.New("is a qcow2 disk that consists of more than one file: " + diskformat.ConvertIt)
 	case h.CryptMethod != 0:
-		return "", 0, errors.New("is encrypted")
+		return "", 0, errors.New("is encrypted: decrypt the qcow2 disk with qemu-img convert")
 	case h.Size == 0:
 		return "", 0, errors.New("is empty")
 	case h.Size > maxSize:
@@ -173,31 +176,48 @@ func inspectFile(f *os.File) (format string, size uint64, err error) {
 	return "qcow2", h.Size, nil
 }
 
-// otherFormats are the first bytes of common files that are not raw disk images.
-var otherFormats = []struct{ magic, name string }{
-	{"\x1f\x8b", "gzip"}, {"\xfd7zXZ\x00", "xz"}, {"BZh", "bzip2"}, {"\x28\xb5\x2f\xfd", "zstd"}, {"PK\x03\x04", "zip"},
-	{"KDMV", "a VMDK image"}, {"vhdxfile", "a VHDX image"}, {"conectix", "a VHD image"}, {"QED\x00", "a QED image"},
-	{"\x7fELF", "a program"}, {"<", "a text file, such as a web page"},
-}
-
-// inspectRaw accepts a file as a raw image if its size is a multiple of the sector size and the file matches none of
-// otherFormats.
-func inspectRaw(f *os.File, head []byte) (string, uint64, error) {
-	for _, o := range otherFormats {
-		if bytes.HasPrefix(head, []byte(o.magic)) {
-			return "", 0, fmt.Errorf("is not a disk image in qcow2 or raw format, but %s", o.name)
-		}
-	}
-	size, err := f.Seek(0, io.SeekEnd)
-	if err != nil {
+// inspectRaw accepts a file as a raw image if it has no other known format, and consists of whole sectors.
+func inspectRaw(f *os.File) (string, uint64, error) {
+	format, size, err := formatOf(f)
+	switch {
+	case err != nil:
 		return "", 0, err
-	}
-	const sector = 512
-	if size == 0 || size%sector != 0 {
-		return "", 0, fmt.Errorf("is not a disk image in qcow2 or raw format: its size is %d bytes, not a multiple of %d",
-			size, sector)
+	case !format.Native():
+		return "", 0, format.Refusal()
+	case size == 0 || size%diskformat.Sector != 0:
+		return "", 0, fmt.Errorf("is not a disk image in a known format: its size is %d bytes, not a multiple of %d",
+			size, diskformat.Sector)
 	}
 	return "raw", uint64(size), nil
+}
+
+// formatOf returns the format and the size of a file or a block device.
+func formatOf(f *os.File) (format diskformat.Format, size int64, err error) {
+	if size, err = f.Seek(0, io.SeekEnd); err == nil {
+		format, err = diskformat.Of(f, size)
+	}
+	return format, size, err
+}
+
+// checkCDs returns an error if a CD is not raw. The cache unpacks only a download, because qemu's arguments have the
+// path of a file of the client.
+func (v *VM) checkCDs(qemu *qemuproc.Process) error {
+	for _, d := range qemu.Drives {
+		if !strings.HasPrefix(d.ID, "cd") {
+			continue
+		}
+		f, err := os.OpenFile(v.absolute(d.File), os.O_RDONLY|syscall.O_NONBLOCK, 0)
+		if err != nil {
+			continue // qemu reports it
+		}
+		format, _, err := formatOf(f)
+		f.Close()
+		if err == nil && format != diskformat.Raw {
+			return fmt.Errorf("%s in annotation nomad-kubelet.io/vm-cds is %s: use an ISO file, "+
+				"which may be compressed only at a URL", filepath.Base(d.File), format)
+		}
+	}
+	return nil
 }
 
 // overlay returns the content of a new qcow2 disk file. `size` is the disk's capacity in bytes. `backing` is the path

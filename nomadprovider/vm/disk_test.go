@@ -130,7 +130,7 @@ func TestDiskRefused(t *testing.T) {
 		{put("empty", nil), 0, "size is 0 bytes"},
 		{put("text", []byte("hello")), 0, "size is 5 bytes"},
 		{put("page", []byte("<html>"+strings.Repeat(" ", 506))), 0, "but a text"},
-		{put("packed", append([]byte("\x1f\x8b"), make([]byte, 1022)...)), 0, "but gzip"},
+		{put("packed", append([]byte("\x1f\x8b"), make([]byte, 1022)...)), 0, "is a gzip file"},
 		{put("backed", qcow(1<<20, "/etc/shadow")), 0, "more than one file"},
 		{put("encrypted", encrypted), 0, "is encrypted"},
 		{put("future", future), 0, "version 9"},

@@ -42,14 +42,14 @@ func (v *VM) forClaimFiles(qemu *qemuproc.Process, f func(path string, d qemupro
 	return all
 }
 
-// checkDrives returns an error if a drive would give qemu another file of the client.
+// checkDrives returns an error if a drive would give qemu another file of the client, or if a CD is none.
 func (v *VM) checkDrives(qemu *qemuproc.Process) error {
 	return errors.Join(v.checkOverlays(qemu), v.forClaimFiles(qemu, func(path string, d qemuproc.Drive) error {
 		if d.Raw {
 			return checkFile(path)
 		}
 		return checkQcow2(path)
-	}))
+	}), v.checkCDs(qemu))
 }
 
 // checkOpened is [VM.checkDrives] for a qemu that has opened its drives, possibly under an agent that skipped the check.

@@ -11,12 +11,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskunpack"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 )
 
 // Check returns an error if a file is not a valid disk image.
@@ -29,6 +30,8 @@ type Cache struct {
 
 	dir   string
 	check Check
+	// request is set by For.
+	request diskunpack.Request
 	// usage and now are fields so that tests can replace them.
 	usage func(dir string) (usage, error)
 	now   func() time.Time
@@ -52,8 +55,16 @@ func Open(dir string, check Check) (*Cache, error) {
 	return &Cache{dir: dir, check: check, usage: statfs, now: time.Now}, nil
 }
 
-// record remembers which cached image was last fetched from a source. A source is a URL or a container image. ETag and
-// Modified let us ask the server whether the image has changed.
+// For returns the same cache for one request: its images must fit that disk when they are unpacked, and its steps give
+// events.
+func (c *Cache) For(r diskunpack.Request) *Cache {
+	own := *c
+	own.request = r
+	return &own
+}
+
+// record remembers which cached image was last fetched from a source. A source is a URL, a container image or a file.
+// ETag and Modified let us ask the server whether the image has changed.
 type record struct {
 	Image    string `json:"image"`
 	ETag     string `json:"etag,omitempty"`
@@ -61,18 +72,24 @@ type record struct {
 }
 
 // get opens the cached image of a source, such as a URL. The image stays in the cache while the file is open. Calls for
-// the same source run one at a time.
+// the same source run one at a time, except for [job.yield].
 //
 // The callback `fetch` receives the record of the cached image, or nil if no image is cached. The callback must either
 // return the same pointer to keep the cached image, or store a new image and return a new record.
-func (c *Cache) get(ctx context.Context, source string, fetch func(*record) (*record, error)) (*os.File, error) {
-	sum := sha256.Sum256([]byte(source))
-	id := hex.EncodeToString(sum[:])
+func (c *Cache) get(ctx context.Context, source string, fetch func(*job, *record) (*record, error)) (*os.File, error) {
+	id, own := hashOf(source), hashOf(source+"\x00"+tenant.Of(ctx))
+	unlockOwn, err := c.lockSource(ctx, own)
+	if err != nil {
+		return nil, err
+	}
+	defer unlockOwn()
 	unlock, err := c.lockSource(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	defer unlock()
+	j := c.newJob()
+	j.yield = sync.OnceFunc(unlock)
+	defer j.yield()
 	path := filepath.Join(c.dir, names, id)
 	old := readRecord(path)
 	var image *os.File
@@ -81,11 +98,14 @@ func (c *Cache) get(ctx context.Context, source string, fetch func(*record) (*re
 			old = nil // evicted
 		}
 	}
-	current, err := fetch(old)
+	current, err := fetch(j, old)
+	if err == nil && current == old {
+		current, err = j.renew(ctx, image, old)
+	}
 	if err == nil && current != old {
 		image.Close()
 		if image, err = c.openImage(current.Image); err == nil {
-			err = writeRecord(path, current)
+			err = writeRecord(path, own, current)
 		}
 	}
 	if err != nil {
@@ -93,6 +113,11 @@ func (c *Cache) get(ctx context.Context, source string, fetch func(*record) (*re
 		return nil, err
 	}
 	return image, nil
+}
+
+func hashOf(text string) string {
+	sum := sha256.Sum256([]byte(text))
+	return hex.EncodeToString(sum[:])
 }
 
 // lockSource locks one source. No other may share the lock, because a server decides how long a download takes.
@@ -143,56 +168,51 @@ func readRecord(path string) *record {
 	return r
 }
 
-func writeRecord(path string, r *record) error {
+// writeRecord replaces a record. lock is the name of a lock that the caller holds.
+func writeRecord(path, lock string, r *record) error {
 	data, err := json.Marshal(r)
 	if err != nil {
 		return err
 	}
-	// The caller holds the lock for this source, so nobody else writes this file.
-	if err := os.WriteFile(path+".new", data, 0o600); err != nil {
+	next := filepath.Join(filepath.Dir(path), lock+".new")
+	if err := os.WriteFile(next, data, 0o600); err != nil {
 		return err
 	}
-	return os.Rename(path+".new", path)
+	return os.Rename(next, path)
 }
 
-// store copies an image into the cache and returns its name. The size is in bytes, or -1 if unknown. An incomplete or
-// invalid image is discarded, and so is an image with the wrong checksum.
-func (c *Cache) store(ctx context.Context, r io.Reader, size int64, want checksum) (name string, err error) {
-	if err := c.ensureSpace(ctx, max(size, 0)); err != nil {
-		return "", err
+// A job gets one image into the cache.
+type job struct {
+	*Cache
+	steps progress
+	// yield lets other namespaces fetch the same source. They must not wait while this one has used up its share.
+	yield func()
+}
+
+func (c *Cache) newJob() *job {
+	return &job{Cache: c, steps: progress{events: c.request.Events, pause: firstPause}, yield: func() {}}
+}
+
+// renew unpacks an image that an earlier release has taken for a raw disk, such as an OVA. Otherwise, it returns the
+// same record. The old image stays for the VMs that have it.
+func (j *job) renew(ctx context.Context, image *os.File, old *record) (*record, error) {
+	s, err := sourceOf(image)
+	if err != nil || s.format.Native() {
+		return old, err
 	}
-	f, err := os.CreateTemp(filepath.Join(c.dir, partial), "")
+	renewed := *old
+	renewed.Image, err = j.store(ctx, io.NewSectionReader(image, 0, s.size), -1, checksum{})
+	return &renewed, err
+}
+
+// store copies an image into the cache, unpacks it, and returns its name. The size is in bytes, or -1 if unknown. An
+// incomplete or invalid image is discarded, and so is an image with the wrong checksum, before anything reads it.
+func (j *job) store(ctx context.Context, r io.Reader, size int64, want checksum) (name string, err error) {
+	p, err := j.receive(ctx, r, size, want)
 	if err != nil {
 		return "", err
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	defer os.Remove(f.Name()) // has no effect after the rename
-	if err := filelock.Flock(f, unix.LOCK_EX); err != nil {
-		return "", err
-	}
-	content := sha256.New()
-	out := &sparse{f: f}
-	w := io.MultiWriter(content, want.writer(), out)
-	if size < 0 {
-		w = io.MultiWriter(w, &evictor{c: c, ctx: ctx, out: out})
-	}
-	if c.CheckSpace != nil {
-		w = io.MultiWriter(w, writerFunc(func(p []byte) (int, error) { return len(p), c.CheckSpace(c.dir) }))
-	}
-	if err := copyAll(ctx, w, r); err != nil {
-		return "", explainFull(err)
-	}
-	if err := errors.Join(out.end(), want.verify()); err != nil {
-		return "", err
-	}
-	if err := c.check(f.Name()); err != nil {
-		return "", err
-	}
-	// Sync before the rename. Otherwise the image could have wrong content after a power failure.
-	if err := errors.Join(f.Chmod(0o444), f.Sync()); err != nil {
-		return "", explainFull(err)
-	}
-	return c.rename(f, "sha256-"+hex.EncodeToString(content.Sum(nil)))
+	return j.finish(ctx, p)
 }
 
 // rename moves a complete image to its final name. If the cache already has the image, rename keeps the existing file,

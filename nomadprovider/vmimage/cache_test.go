@@ -275,7 +275,8 @@ func (c *Cache) setDisk(t *testing.T, total, others int64) {
 // storeOld stores an image whose last request was that long ago, and returns its path.
 func (c *Cache) storeOld(t *testing.T, what string, size int, age time.Duration) string {
 	t.Helper()
-	name, err := c.store(t.Context(), strings.NewReader(what+strings.Repeat(".", size-len(what))), int64(size), checksum{})
+	data := strings.NewReader(what + strings.Repeat(".", size-len(what)))
+	name, err := c.newJob().store(t.Context(), data, int64(size), checksum{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,7 +23,7 @@ type Files func(path string) (io.ReadCloser, error)
 //
 // The path selects the disk inside the container image. An empty path selects the only file below /disk.
 func (c *Cache) Copy(ctx context.Context, id, path string, files Files) (*os.File, error) {
-	return c.get(ctx, "container\x00"+id+"\x00"+path, func(old *record) (*record, error) {
+	return c.get(ctx, "container\x00"+id+"\x00"+path, func(j *job, old *record) (*record, error) {
 		if old != nil {
 			return old, nil
 		}
@@ -41,18 +41,21 @@ func (c *Cache) Copy(ctx context.Context, id, path string, files Files) (*os.Fil
 			return nil, err
 		}
 		defer r.Close()
-		image, err := c.storeDisk(ctx, tar.NewReader(r), path)
+		image, err := j.storeDisk(ctx, tar.NewReader(r), path)
 		return &record{Image: image}, err
 	})
 }
 
 var errNoDisk = errors.New("the container image has no file below /disk: " +
-	"name its disk in annotation nomad-kubelet.io/vm-image-path")
+	"name its disk in annotation nomad-kubelet.io/vm-image-path. " +
+	"To run an ordinary container image with its own kernel, use runtimeClassName: nomad-sandbox")
 
 // storeDisk copies a VM disk from a tar archive into the cache. The archive must contain exactly one file. The argument
 // `path` is the disk's path in the container image, or "" if the archive holds the /disk directory.
-func (c *Cache) storeDisk(ctx context.Context, r *tar.Reader, path string) (image string, err error) {
+func (j *job) storeDisk(ctx context.Context, r *tar.Reader, path string) (image string, err error) {
 	count, name := 0, path
+	var disk *partialFile
+	defer func() { disk.discard() }()
 	for {
 		h, end := r.Next()
 		if errors.Is(end, io.EOF) {
@@ -74,7 +77,11 @@ func (c *Cache) storeDisk(ctx context.Context, r *tar.Reader, path string) (imag
 		if path == "" {
 			name = filepath.Join("/", h.Name)
 		}
-		image, err = c.store(ctx, r, -1, checksum{}) // not h.Size: a sparse disk may need much less space
+		disk, err = j.receive(ctx, r, -1, checksum{}) // not h.Size: a sparse disk may need much less space
+	}
+	if count == 1 && err == nil {
+		image, err = j.finish(ctx, disk)
+		disk = nil
 	}
 	switch {
 	case count == 0:

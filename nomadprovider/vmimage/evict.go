@@ -22,9 +22,9 @@ const (
 	// agent time to lock the images of its VMs again.
 	minImageAge = time.Hour
 	// minPartialAge is how long cleanUp keeps an unfinished download after its last write. A running download is also
-	// protected by a file lock (see Cache.store).
+	// protected by a file lock (see Cache.newPartial).
 	minPartialAge = time.Minute
-	// evictStep is for downloads of unknown size. The cache frees space for this many bytes at a time.
+	// evictStep is for files of unknown size. The cache frees space for this many bytes at a time.
 	evictStep = 64 << 20
 )
 
@@ -132,21 +132,23 @@ func (c *Cache) cleanUp() {
 	}
 }
 
-// An evictor is an io.Writer that frees disk space during a download of unknown size. It calls ensureSpace each time
-// the file has grown by evictStep. It discards the bytes that it receives.
-type evictor struct {
-	c    *Cache
-	ctx  context.Context
-	out  *sparse // the file; its holes do not count as growth
-	next int64   // free space again when out.data reaches this value
+// room keeps space free for a file that grows.
+type room struct {
+	c *Cache
+	// reserved is the number of bytes for which ensureSpace was called. Above that, it is called for each evictStep.
+	reserved int64
 }
 
-func (m *evictor) Write(p []byte) (int, error) {
-	if m.out.data >= m.next {
-		m.next = m.out.data + evictStep
-		if err := m.c.ensureSpace(m.ctx, evictStep); err != nil {
-			return 0, err
+// check returns an error if the file must not grow. used is its size without holes.
+func (r *room) check(ctx context.Context, used int64) error {
+	if used > r.reserved {
+		r.reserved = used + evictStep
+		if err := r.c.ensureSpace(ctx, evictStep); err != nil {
+			return err
 		}
 	}
-	return len(p), nil
+	if r.c.CheckSpace == nil {
+		return nil
+	}
+	return r.c.CheckSpace(r.c.dir)
 }

@@ -46,14 +46,14 @@ func (c *Cache) Fetch(ctx context.Context, u URL) (*os.File, error) {
 	}
 	// The cache key includes the URL. With only the checksum as the key, a user who knows the checksum could get a
 	// cached image without having access to its URL.
-	return c.get(ctx, "url\x00"+u.Address+"\x00"+u.Checksum, func(old *record) (*record, error) {
+	return c.get(ctx, "url\x00"+u.Address+"\x00"+u.Checksum, func(j *job, old *record) (*record, error) {
 		switch {
 		case old != nil && (u.Policy != PullAlways || u.Checksum != ""):
 			return old, nil
 		case u.Policy == PullNever:
 			return nil, errors.New("imagePullPolicy is Never, but the image is not in the client's cache")
 		}
-		return c.download(ctx, u, old)
+		return j.download(ctx, u, old)
 	})
 }
 
@@ -64,7 +64,7 @@ const (
 	idleTimeout = time.Minute
 )
 
-func (c *Cache) download(ctx context.Context, u URL, old *record) (*record, error) {
+func (j *job) download(ctx context.Context, u URL, old *record) (*record, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.Address, nil)
@@ -94,10 +94,12 @@ func (c *Cache) download(ctx context.Context, u URL, old *record) (*record, erro
 	defer idle.Stop()
 	body := readerFunc(func(p []byte) (int, error) {
 		n, err := resp.Body.Read(p)
-		idle.Reset(idleTimeout)
+		if idle.Reset(idleTimeout); err != nil {
+			idle.Stop() // unpacking can take longer
+		}
 		return n, err
 	})
-	name, err := c.store(ctx, body, resp.ContentLength, want)
+	name, err := j.store(ctx, body, resp.ContentLength, want)
 	if err != nil {
 		if ctx.Err() != nil {
 			err = context.Cause(ctx)

@@ -3,6 +3,7 @@ package e2e
 import (
 	"archive/tar"
 	"bytes"
+	"compress/gzip"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -150,7 +152,7 @@ func diskImage(t *testing.T, name string, files map[string][]byte) string {
 }
 
 // A VM boots from a disk in a container image. The client's cache has only one copy of a disk, whatever image it is
-// from.
+// from, and even if it is compressed there.
 //
 //test:lane e2e-heavy test-docker
 func TestVirtualMachineFromContainerImage(t *testing.T) {
@@ -162,7 +164,8 @@ func TestVirtualMachineFromContainerImage(t *testing.T) {
 	}
 	data[440]++ // the disk signature, so that other tests do not have this image in the cache
 	image := diskImage(t, ns, map[string][]byte{"disk/demo.img": data})
-	two := diskImage(t, ns+"-two", map[string][]byte{"disk/a": []byte("a"), "disk/b": []byte("b"), "boot/demo.img": data})
+	two := diskImage(t, ns+"-two", map[string][]byte{"disk/a": []byte("a"), "disk/b": []byte("b"),
+		"boot/demo.img": gzipped(t, data)})
 	cached := filepath.Join(cluster.ImageCache(), "images", fmt.Sprintf("sha256-%x", sha256.Sum256(data)))
 	for _, tc := range []struct {
 		name string
@@ -189,6 +192,34 @@ func TestVirtualMachineFromContainerImage(t *testing.T) {
 	}
 }
 
+func gzipped(t *testing.T, data []byte) []byte {
+	t.Helper()
+	var buf bytes.Buffer
+	w, _ := gzip.NewWriterLevel(&buf, gzip.BestSpeed) // the level is valid
+	_, err := w.Write(data)
+	must(t, errors.Join(err, w.Close()))
+	return buf.Bytes()
+}
+
+// A VM boots from the compressed VMDK disk of an OVA in imagePaths.
+//
+//test:lane e2e-heavy
+func TestVirtualMachineFromOVA(t *testing.T) {
+	t.Parallel()
+	ns := namespace(t, kube)
+	ova := filepath.Join(devcluster.VMImageDir, ns+".ova")
+	defer os.Remove(ova)
+	export := exec.CommandContext(t.Context(), "sh", "-ec", `qemu-img convert -f raw -O vmdk "$0" a.vmdk; gzip -1 a.vmdk
+		echo '<Envelope/>' >a.ovf; tar -cf "$1" a.ovf a.vmdk.gz`, devcluster.VMImagePath, ova)
+	export.Dir, export.Stderr = t.TempDir(), t.Output()
+	must(t, export.Run())
+	p := await(t, kube, create(t, kube, ns, vmPod("vm", fromDisk(ova), cpu("100m"))), 180*time.Second, "ready", ready)
+	awaitEventWith(t, kube, p, "Unpacking", "an OVA")
+	awaitEventWith(t, kube, p, "Converting", "a VMDK disk")
+	remove(t, kube, p, nil)
+	awaitGone(t, kube, p, 60*time.Second)
+}
+
 // A pod whose disk image has an error waits with the reasons and events of a failed image pull. The message names the
 // error.
 //
@@ -209,11 +240,17 @@ func TestVirtualMachineImageErrors(t *testing.T) {
 		{"not-found", fromDisk(web.URL + "/none.img"), []string{"404 Not Found"}},
 		{"no-disk", fromDisk(web.URL + "/"), []string{"is not a disk image", "a web page"}},
 		{"no-file", fromDisk(diskImage(t, ns+"-none", map[string][]byte{"else/demo.img": []byte("x")})),
-			[]string{"no file below /disk", "nomad-kubelet.io/vm-image-path"}},
+			[]string{"no file below /disk", "nomad-kubelet.io/vm-image-path", "nomad-sandbox"}},
 		{"two-files", fromDisk(diskImage(t, ns+"-two", map[string][]byte{"disk/a": []byte("x"), "disk/b": []byte("x")})),
 			[]string{"2 files below /disk", "nomad-kubelet.io/vm-image-path"}},
 		{"text", fromDisk(diskImage(t, ns+"-text", map[string][]byte{"disk/a": []byte("<html>")})),
 			[]string{"/disk/a in the container image", "is not a disk image"}},
+		{"too-large", func(p *corev1.Pod) {
+			fromDisk(diskImage(t, ns+"-large", map[string][]byte{"disk/a": gzipped(t, make([]byte, 80<<20))}))(p)
+			p.Spec.Containers[0].Resources.Limits = corev1.ResourceList{
+				corev1.ResourceEphemeralStorage: resource.MustParse("8Mi"),
+			}
+		}, []string{"more than the disk's 8 MiB when it is unpacked", "ephemeral-storage"}},
 		{"no-image", fromDisk("127.0.0.1:1/none/none:1"), []string{"connection refused"}},
 		{"private", fromDisk(strings.Replace(web.URL, "127.0.0.1", "localhost", 1) + "/demo.img"),
 			[]string{"is not public", "hostAccess.imageHosts"}},

@@ -70,7 +70,11 @@ func Prerequisites(ctx context.Context, opts Options, install bool, out io.Write
 	if err := opts.complete(); err != nil {
 		return err
 	}
-	return Require(ctx, prerequisites(ctx, opts), install, out)
+	list := prerequisites(ctx, opts)
+	if install && opts.VMImage {
+		list = append(list, Program("qemu-img", "qemu-utils")) // only some images need it, so a cluster starts without it
+	}
+	return Require(ctx, list, install, out)
 }
 
 // installLock is the lock file that allows only one package installation at a time. apt-get fails if another apt-get

@@ -4,6 +4,7 @@ package hostcheck
 import (
 	"fmt"
 	"io/fs"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -44,6 +45,14 @@ type Docker struct {
 	Effective bool `json:"-"`
 }
 
+// hasProgram reports whether a program is on the PATH of a service of systemd.
+func hasProgram(root fs.FS, name string) bool {
+	return slices.ContainsFunc([]string{"usr/local/sbin", "usr/local/bin", "usr/sbin", "usr/bin"}, func(dir string) bool {
+		_, err := fs.Stat(root, dir+"/"+name)
+		return err == nil
+	})
+}
+
 // Machine returns the problems of the machine with the given root directory.
 func Machine(root fs.FS, docker Docker) []report.Check {
 	const where = "this machine"
@@ -74,6 +83,11 @@ func Machine(root fs.FS, docker Docker) []report.Check {
 			c.Found += ", and Docker has selinux-enabled"
 		}
 		problems = append(problems, c)
+	}
+	if hasProgram(root, "qemu-system-x86_64") && !hasProgram(root, "qemu-img") {
+		problems = append(problems, report.Check{Where: where, What: "qemu-img", Result: report.Warn, Found: "missing",
+			Breaks: "VMs cannot use images in the formats VMDK, VHD, VHDX, VDI and OVA",
+			Remedy: "install the package qemu-utils (qemu-img on RHEL)"})
 	}
 	if docker.LiveRestore {
 		problems = append(problems, report.Check{Where: where, What: "Docker's live-restore", Result: report.Warn,

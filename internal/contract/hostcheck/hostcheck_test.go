@@ -29,6 +29,8 @@ func TestMachine(t *testing.T) {
 		{files: files{selinux: "1"}, docker: Docker{Effective: true}},
 		{files{selinux: "1"}, Docker{SELinux: true, Effective: true}, "SELinux: enforcing, and Docker has selinux-enabled"},
 		{files{selinux: "1"}, Docker{SELinux: true}, "SELinux: enforcing, and Docker has selinux-enabled"},
+		{files: files{"usr/bin/qemu-system-x86_64": ""}, want: "qemu-img: missing"},
+		{files: files{"usr/bin/qemu-system-x86_64": "", "usr/local/bin/qemu-img": ""}},
 		{docker: Docker{LiveRestore: true}, want: "Docker's live-restore: on"},
 	} {
 		root := fstest.MapFS{}
