@@ -53,15 +53,14 @@ func vmPod(name string, opts ...option) *corev1.Pod {
 	return pod(name, "", opts...)
 }
 
-// A VM boots from a disk. Its console is the log of the container, and its server responds at the pod's address. When
-// the pod is deleted, the power button shuts the guest down within the grace period.
+// A VM boots from a disk, under restricted Pod Security. Its console is the log of the container, and its server responds
+// at the pod's address. When the pod is deleted, the power button shuts the guest down within the grace period.
 //
 //test:lane e2e-heavy
 func TestVirtualMachine(t *testing.T) {
 	t.Parallel()
-	ns := namespace(t, kube)
-	p := create(t, kube, ns, vmPod("vm", func(p *corev1.Pod) {
-		p.Annotations = nil
+	p := create(t, kube, restrictedNamespace(t), vmPod("vm", restricted, func(p *corev1.Pod) {
+		p.Annotations, p.Spec.NodeSelector, p.Spec.Tolerations = nil, nil, nil // the class selects the node
 		p.Spec.Containers[0].Image, p.Spec.Containers[0].ReadinessProbe = devcluster.VMImagePath, nil
 	}))
 	p = await(t, kube, p, 60*time.Second, "ready", ready)
@@ -87,6 +86,7 @@ func TestVirtualMachine(t *testing.T) {
 		}
 		return err
 	})
+	wantMachine(t, p)
 	start := time.Now()
 	shutDownVM(t, p)
 	t.Logf("the pod was removed after %.1f s", time.Since(start).Seconds())

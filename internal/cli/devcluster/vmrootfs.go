@@ -26,7 +26,8 @@ var vmModules = []string{
 	"virtio_balloon",          // memory balloon
 	"pvpanic", "pvpanic-mmio", // crash reports
 	"crc16", "crc32c_generic", "libcrc32c", "mbcache", "jbd2", "ext4", // file system of volumes
-	"efivarfs", // UEFI variables
+	"efivarfs",               // UEFI variables
+	"rng-core", "virtio-rng", // random source
 }
 
 // vmVersion returns a hash of vmFiles. The VM is built again when the hash changes.
