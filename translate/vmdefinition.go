@@ -47,6 +47,7 @@ func (b *builder) vmAdditions() []string {
 	if b.guest.root == nil {
 		args = append(args, vmControlSocket()...)
 	}
+	args = append(args, vmGuestProgram()...)
 	return slices.Concat(monitorsByVersion(escapeAll(args)), b.vmFirmwareOptions())
 }
 

@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -173,6 +174,18 @@ func vmExitOptions() []string {
 		"-chardev", "socket,id=exit,path=" + vmspec.ExitPort + ",server=on,wait=off,logfile=" + vmspec.Exit,
 		"-serial", "chardev:exit",
 		"-chardev", "socket,id=end,path=" + vmspec.QMPMonitor + ",server=on,wait=off", "-mon", "chardev=end,mode=control",
+	}
+}
+
+// vmGuestProgram returns qemu's options for the disk and the port of the guest program. The agent makes that disk. The
+// port has a controller of its own, because a memory of the first definition does not fit Nomad's with a further port.
+func vmGuestProgram() []string {
+	return []string{
+		"-drive", "file=" + guestapi.Disk + ",if=none,id=guest,format=raw,readonly=on",
+		"-device", "virtio-blk-pci,drive=guest,serial=" + guestapi.DiskSerial,
+		"-chardev", "socket,id=guest,path=" + guestapi.Socket + ",server=on,wait=off",
+		"-device", "virtio-serial-pci,id=guest-serial,max_ports=2",
+		"-device", "virtserialport,bus=guest-serial.0,chardev=guest,name=" + guestapi.Port,
 	}
 }
 

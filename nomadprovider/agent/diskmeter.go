@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"syscall"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
@@ -17,6 +18,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskusage"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/logfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
@@ -95,8 +97,16 @@ func (m *diskMeter) vm(ctx context.Context, run podruns.Run) agentapi.DiskUsage 
 	const mib = 1 << 20
 	m.tree(ctx, run.Allocation)
 	m.tree(ctx, logDir(run))
+	free := int64(4 * mib)
+	disks, _ := filepath.Glob(filepath.Join(run.Allocation, "*", guestapi.Disk)) // the pattern is valid
+	for _, disk := range disks {                                                 // the guest program is ours, too
+		var stat syscall.Stat_t
+		if syscall.Lstat(disk, &stat) == nil {
+			free += stat.Blocks * 512
+		}
+	}
 	for device, amount := range m.pod.Pod {
-		amount.Bytes = max(0, amount.Bytes-amount.Bytes/100-4*mib) / mib * mib
+		amount.Bytes = max(0, amount.Bytes-amount.Bytes/100-free) / mib * mib
 		m.pod.Pod[device] = amount
 		m.pod.Own += amount.Bytes
 	}

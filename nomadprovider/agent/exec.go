@@ -17,7 +17,7 @@ import (
 	"k8s.io/cri-streaming/pkg/streaming/remotecommand"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 )
 
 const (
@@ -93,21 +93,31 @@ func (s *streams) resize(ctx context.Context, set func(client.ContainerResizeOpt
 	}
 }
 
+// guestSizes returns the size changes of the user's terminal for a VM, until ctx ends.
+func (s *streams) guestSizes(ctx context.Context) <-chan guestapi.Size {
+	sizes := make(chan guestapi.Size)
+	go s.resize(ctx, func(size client.ContainerResizeOptions) error {
+		select {
+		case sizes <- guestapi.Size{Width: uint16(size.Width), Height: uint16(size.Height)}:
+		case <-ctx.Done():
+		}
+		return nil
+	})
+	return sizes
+}
+
 // exec runs a command in a container or a VM and returns the exit code. If ctx ends first, exec returns at once. In
 // that case, a command in a container gets the given signal.
 func (a *Agent) exec(
 	ctx context.Context, container string, argv []string, s streams, signal syscall.Signal,
 ) (code int, err error) {
-	if m := a.vmOf(container); m != nil {
-		if s.in != nil {
-			in := &heldInput{Reader: s.in, namespace: tenant.Of(ctx), memory: a.shares().inputs}
-			defer in.release()
-			s.in = in
-		}
-		return m.Exec(ctx, argv, s.in, orDiscard(s.out), orDiscard(s.errOut))
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	if m := a.vmOf(container); m != nil && s.tty {
+		return m.ExecInTerminal(ctx, argv, s.in, orDiscard(s.out), s.guestSizes(ctx))
+	} else if m != nil {
+		return m.Exec(ctx, argv, s.in, orDiscard(s.out), orDiscard(s.errOut))
+	}
 	created, err := a.Docker.ExecCreate(ctx, container, client.ExecCreateOptions{
 		Cmd: argv, TTY: s.tty, AttachStdin: s.in != nil, AttachStdout: true, AttachStderr: true, DetachKeys: detachKeys,
 	})

@@ -66,12 +66,12 @@ func (w *writer) writeInputs(c *inputs.Container) error {
 // makeDisk begins a disk of a VM.
 func (w *writer) makeDisk(e agentapi.Entry) (vm.Files, error) {
 	if !e.Memory {
-		return vm.MakeDisk(e, w.guestAgentSocket())
+		return w.beginDisk(e)
 	}
 	if err := w.takeJSON(e.Process); err != nil {
 		return nil, err
 	}
-	files, err := vm.MakeDisk(e, w.guestAgentSocket())
+	files, err := w.beginDisk(e)
 	if err != nil || files == nil {
 		return files, err
 	}

@@ -29,8 +29,8 @@ type writer struct {
 	prepareVM func(context.Context, *agentapi.VM) error
 	// disk returns the path at which to create a disk of the VM. It fetches the disk's image, and may change Base.
 	disk func(context.Context, *agentapi.Entry) (path string, err error)
-	// guestAgentSocket returns the path of the Unix socket that connects to the VM's qemu guest agent.
-	guestAgentSocket func() string
+	// beginDisk creates or updates a disk of the VM at that path.
+	beginDisk func(agentapi.Entry) (vm.Files, error)
 	// stamp is that of the last entry.
 	stamp agentapi.Stamp
 }

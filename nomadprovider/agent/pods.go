@@ -22,8 +22,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vm"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmnet"
-	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // validAllocation matches the IDs of Nomad allocations.
@@ -101,7 +101,7 @@ func (a *Agent) writeTo(ctx context.Context, p pod, u *podfs.Update, list io.Rea
 			}
 			return own.disk(*e, u.Dir, podfiles.Dir(p.allocation))
 		},
-		guestAgentSocket: func() string { return own.path(vmspec.GuestAgent) },
+		beginDisk: func(e agentapi.Entry) (vm.Files, error) { return own.MakeDisk(e) },
 	}
 	a.runs.stamps.Delete(p.allocation)
 	err := w.write(ctx, list)

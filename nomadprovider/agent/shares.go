@@ -2,9 +2,7 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"strconv"
@@ -29,8 +27,6 @@ type shares struct {
 	sessions, streams, followedLogs quota
 	// downloads has the images of VMs.
 	downloads *share.Semaphore
-	// inputs has the steps of [heldInput].
-	inputs *share.Semaphore
 }
 
 // shares returns the agent's shares. They follow from the machine, and from the agent's memory limit.
@@ -49,7 +45,6 @@ func (a *Agent) shares() *shares {
 			streams:      newQuota("logs and forwarded connections", min(limit/(512<<10), 4096)),
 			followedLogs: newQuota("followed logs (half of fs.inotify.max_user_instances)", watchers/2),
 			downloads:    share.NewSemaphore(64, 16),
-			inputs:       share.NewSemaphore(64<<20/inputStep, 48<<20/inputStep),
 		}
 	})
 	return a.divided
@@ -107,35 +102,6 @@ func (s *shares) takeLog(namespace string, follow bool) (release func(), err err
 		return s.followedLogs.take(namespace)
 	}
 	return s.streams.take(namespace)
-}
-
-const inputStep = 64 << 10
-
-// heldInput is the input of a command in a VM. The agent holds all of it in memory until the command ends.
-type heldInput struct {
-	io.Reader
-	namespace string
-	memory    *share.Semaphore
-	read      int
-	steps     []func()
-}
-
-func (h *heldInput) Read(p []byte) (int, error) {
-	n, err := h.Reader.Read(p)
-	for h.read += n; h.read > len(h.steps)*inputStep; {
-		release, ok := h.memory.TryAcquire(h.namespace, 1)
-		if !ok {
-			return 0, errors.New("the commands in the VMs of this Nomad client have too much input: run fewer at once")
-		}
-		h.steps = append(h.steps, release)
-	}
-	return n, err
-}
-
-func (h *heldInput) release() {
-	for _, release := range h.steps {
-		release()
-	}
 }
 
 // namespaceOf returns the namespace of an allocation's pod, or "" if none of its containers is known.

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -127,22 +126,6 @@ func TestShareOfEvents(t *testing.T) {
 	a.runs.publish(agentapi.Change{Log: "other_p_2/c"})
 	if len(s.waiting) != namespaceEvents+1 {
 		t.Errorf("%d changes wait", len(s.waiting))
-	}
-}
-
-func TestShareOfInputs(t *testing.T) {
-	a, _ := withPods(t)
-	read := func(namespace string, mib int) (*heldInput, error) {
-		h := &heldInput{Reader: bytes.NewReader(make([]byte, mib<<20)), namespace: namespace, memory: a.shares().inputs}
-		_, err := io.Copy(io.Discard, h)
-		return h, err
-	}
-	_, first := read("busy", 32)
-	h, second := read("busy", 17)
-	_, other := read("other", 1)
-	h.release()
-	if _, third := read("busy", 1); errors.Join(first, other, third) != nil || second == nil {
-		t.Errorf("got %v, %v, %v and %v", first, second, other, third)
 	}
 }
 

@@ -58,11 +58,6 @@ var (
 
 func (a *Agent) serveExec(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
-	if q.Get(corev1.ExecTTYParam) == "1" && a.vmOf(q.Get(agentapi.ContainerParam)) != nil {
-		http.Error(w, "commands in a VM cannot have a terminal: "+
-			"use kubectl exec without -t, kubectl attach -it for the VM's console, or ssh", http.StatusBadRequest)
-		return
-	}
 	a.serveStreams(w, r, func(w http.ResponseWriter, r *http.Request, s *session, o *crirc.Options) {
 		execstream.Command{
 			Executor: s, Container: q.Get(agentapi.ContainerParam), Argv: q[corev1.ExecCommandParam], Options: o,

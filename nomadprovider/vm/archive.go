@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -38,15 +39,16 @@ var (
 
 // An archive collects the pod's files in a tar file, which carries them into the VM.
 type archive struct {
-	disk, agent string
-	size        int64
-	buf         bytes.Buffer
-	tar         *tar.Writer
-	err         error // from adding the scripts and the container's command; Commit returns it
+	disk string
+	find wayFinder
+	size int64
+	buf  bytes.Buffer
+	tar  *tar.Writer
+	err  error // from adding the scripts and the container's command; Commit returns it
 }
 
-func newArchive(e agentapi.Entry, agent string) *archive {
-	a := &archive{disk: e.Disk, agent: agent, size: e.SizeMB * mebibyte}
+func newArchive(e agentapi.Entry, find wayFinder) *archive {
+	a := &archive{disk: e.Disk, find: find, size: e.SizeMB * mebibyte}
 	a.tar = tar.NewWriter(&a.buf)
 	files := []agentapi.Entry{{File: "apply", Data: guestApply, Mode: 0o500}, {File: "run", Data: guestRun, Mode: 0o500}}
 	if e.Process != nil {
@@ -98,9 +100,9 @@ func (a *archive) Commit() error {
 			return err
 		}
 	}
-	err = updateGuest(ctx, a.disk, a.agent)
+	err = updateGuest(ctx, a.disk, a.find)
 	if errors.Is(err, errNoResponse) {
-		return nil // the guest is booting or has no guest agent; syncGuest retries later
+		return nil // the guest is booting or has no way in; syncGuest retries later
 	}
 	return err
 }
@@ -149,17 +151,21 @@ const (
 // stopped VM needs no update, because it reads the files at the next boot.
 //
 // The caller must hold the lock of `disk`. updateGuest returns errNoResponse if the guest does not respond in time.
-func updateGuest(ctx context.Context, disk, socket string) error {
+func updateGuest(ctx context.Context, disk string, find wayFinder) error {
 	if _, err := os.Stat(outdatedMark(disk)); err != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
 	defer cancel()
-	a := agent{socket: socket}
-	if err := a.ping(ctx, pingTimeout); err != nil {
-		if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist) {
-			return os.Remove(outdatedMark(disk)) // the VM is not running
-		}
+	finding, stop := context.WithTimeout(ctx, pingTimeout)
+	defer stop()
+	w, err := find(finding)
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, fs.ErrNotExist):
+		return os.Remove(outdatedMark(disk)) // the VM is not running
+	case err != nil && finding.Err() != nil:
+		return errNoResponse
+	case err != nil:
 		return err
 	}
 	data, err := os.ReadFile(disk)
@@ -170,19 +176,22 @@ func updateGuest(ctx context.Context, disk, socket string) error {
 	if err != nil {
 		return err
 	}
-	var stderr bytes.Buffer
+	stderr := &head{limit: maxGuestError}
 	argv := []string{"sh", "-c", liveScript, "sh"}
 	if card, err := os.ReadFile(resumedMark(disk)); err == nil {
 		argv = append(argv, strconv.FormatInt(time.Now().Round(time.Second).Unix(), 10), string(card))
 	}
-	code, err := guestCommand(ctx, socket, argv, nil, data[:used], io.Discard, &stderr)
+	code, err := w.run(ctx, guestProcess{
+		argv: argv, Streams: guestconn.Streams{In: bytes.NewReader(data[:used]), Out: &head{}, Err: stderr},
+		hangUp: int(syscall.SIGKILL),
+	})
 	switch {
-	case ctx.Err() != nil:
+	case ctx.Err() != nil, errors.Is(err, guestconn.ErrLost):
 		return errNoResponse
 	case err != nil:
 		return err
 	case code != 0:
-		return fmt.Errorf("update the files in the guest: %.*s", maxGuestError, strings.TrimSpace(stderr.String()))
+		return fmt.Errorf("update the files in the guest: %w", guestconn.NewRefusal(strings.TrimSpace(string(stderr.data))))
 	}
 	return errors.Join(os.RemoveAll(resumedMark(disk)), os.Remove(outdatedMark(disk)))
 }
@@ -202,10 +211,10 @@ func archiveLength(disk []byte) (int, error) {
 
 // syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It retries failed updates with
 // exponential back-off.
-func syncGuest(ctx context.Context, changed <-chan struct{}, disk, socket string) {
+func syncGuest(ctx context.Context, changed <-chan struct{}, disk string, find wayFinder) {
 	pause := maxRetry
 	for {
-		if trySync(ctx, disk, socket) {
+		if trySync(ctx, disk, find) {
 			pause = maxRetry
 		}
 		select {
@@ -234,11 +243,11 @@ func retryAfter(markerFile string, pause time.Duration) <-chan time.Time {
 }
 
 // trySync tries once to update the pod's files in the guest. It reports whether they are up to date.
-func trySync(ctx context.Context, disk, socket string) bool {
+func trySync(ctx context.Context, disk string, find wayFinder) bool {
 	lock, err := exclusive(ctx, disk)
 	if err != nil {
 		return false
 	}
 	defer lock.Close()
-	return updateGuest(ctx, disk, socket) == nil
+	return updateGuest(ctx, disk, find) == nil
 }

@@ -95,6 +95,7 @@ func TestArchiveBehind(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	find := agent{socket: silent}.find
 	calls := make(chan struct{}, 10)
 	go func() {
 		for {
@@ -107,7 +108,7 @@ func TestArchiveBehind(t *testing.T) {
 		}
 	}()
 	put := func(data string) *archive {
-		a := newArchive(agentapi.Entry{Disk: disk, Archive: true, SizeMB: 1}, silent)
+		a := newArchive(agentapi.Entry{Disk: disk, Archive: true, SizeMB: 1}, find)
 		if err := errors.Join(a.Add(file("a", data)), a.tar.Close()); err != nil {
 			t.Fatal(err)
 		}
@@ -119,14 +120,14 @@ func TestArchiveBehind(t *testing.T) {
 	if err := put("two").rewrite(); err != nil {
 		t.Fatal(err)
 	}
-	if err := updateGuest(t.Context(), disk, silent); !errors.Is(err, errNoResponse) {
+	if err := updateGuest(t.Context(), disk, find); !errors.Is(err, errNoResponse) {
 		t.Errorf("%v", err)
 	}
 	<-calls
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	changed := make(chan struct{}, 1)
-	go func() { syncGuest(ctx, changed, disk, silent); close(ended) }()
+	go func() { syncGuest(ctx, changed, disk, find); close(ended) }()
 	<-calls
 	changed <- struct{}{}
 	<-calls

@@ -11,12 +11,15 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/podspec"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// The agent sends the stop signal to guest/run.sh through the second serial port, so a guest needs no guest agent.
+// The guest program delivers the stop signal, and the command's exit code. In a guest without it, guest/run.sh uses the
+// second serial port, so it needs no guest agent either.
 //
 // A port on which nobody listens would lose the request, or echo it into the report. So the script sets the port to two
 // stop bits while it listens, and the agent reads that setting from the emulated hardware. Unlike a greeting, the
@@ -68,15 +71,13 @@ func (v *VM) forwardStop(ctx context.Context, id string, e Exit) {
 		pressed = time.Now() // by shutDown
 	}
 	for {
-		var listens bool
+		var sent bool
 		var err error
 		if hasCommand {
-			listens, err = v.guestListens(ctx)
+			sent, err = v.signalCommand(ctx, e)
 		}
-		if listens {
-			if err = e.send(ctx, "signal "+v.stopSignal()); err == nil {
-				return
-			}
+		if sent {
+			return
 		}
 		if err == nil && time.Since(pressed) >= buttonPause {
 			if err = PressPowerButton(ctx, v.path(vmspec.Monitor)); err == nil {
@@ -90,6 +91,33 @@ func (v *VM) forwardStop(ctx context.Context, id string, e Exit) {
 			v.log.Warn("stopping VM failed, retrying", "error", err)
 		}
 	}
+}
+
+// signalCommand sends the stop signal, and reports whether the command has begun.
+func (v *VM) signalCommand(ctx context.Context, e Exit) (sent bool, err error) {
+	if listens, err := v.guestListens(ctx); err != nil {
+		return false, err
+	} else if listens {
+		err = e.send(ctx, "signal "+v.stopSignal())
+		return err == nil, err
+	}
+	session, _, _ := v.process.Load().program().await(ctx) // a program that does not answer is like none
+	if session == nil {
+		return false, ctx.Err()
+	}
+	return programWay{session}.signal(ctx, signalNumber(v.stopSignal()))
+}
+
+// signalNumber returns the number of a value of [VM.stopSignal]. The real-time signals are those of glibc, as in Docker.
+func signalNumber(name string) int {
+	for prefix, first := range map[string]int{"RTMIN": 34, "RTMAX": 64} {
+		if rest, ok := strings.CutPrefix(name, prefix); ok {
+			offset, _ := strconv.Atoi(rest) // 0 if there is none
+			return first + offset
+		}
+	}
+	aliases := map[string]unix.Signal{"CLD": unix.SIGCHLD, "IOT": unix.SIGABRT, "POLL": unix.SIGIO}
+	return int(cmp.Or(unix.SignalNum("SIG"+name), aliases[name], unix.SIGTERM))
 }
 
 // stopSignal returns the container's stop signal as the shell's kill names it.

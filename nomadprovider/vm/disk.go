@@ -59,15 +59,21 @@ type Files interface {
 	Abandon() error
 }
 
-// MakeDisk creates or updates a disk of a VM. agentSocket is the path of the socket for the qemu guest agent, a program
-// that runs inside the VM.
+// MakeDisk is [VM.MakeDisk] for a guest that is reached only through the socket of its qemu-guest-agent.
+func MakeDisk(e agentapi.Entry, agentSocket string) (Files, error) {
+	return beginDisk(e, agent{socket: agentSocket}.find)
+}
+
+// MakeDisk creates or updates a disk of the VM.
 //
 // Two kinds of disks need files from the caller: the disk with the pod's files, and the cloud-init disk. For these
 // disks, the caller must call Add and then Commit on the returned [Files]. For other disks, MakeDisk returns nil.
-func MakeDisk(e agentapi.Entry, agentSocket string) (Files, error) {
+func (v *VM) MakeDisk(e agentapi.Entry) (Files, error) { return beginDisk(e, v.way) }
+
+func beginDisk(e agentapi.Entry, find wayFinder) (Files, error) {
 	switch {
 	case e.Archive:
-		return newArchive(e, agentSocket), nil
+		return newArchive(e, find), nil
 	case e.Label != "":
 		return newSeed(e)
 	case e.Raw:

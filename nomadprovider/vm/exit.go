@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -67,6 +68,7 @@ func (v *VM) superviseProcess(ctx context.Context, e Exit) error {
 	}
 	all.Go(func() { v.forwardStop(ctx, id, e) })
 	all.Go(func() { e.watchReport(ctx) })
+	all.Go(func() { e.collectReport(ctx, v.process.Load().program()) })
 	panicked, err := e.awaitEnd(m)
 	if err != nil {
 		return err
@@ -101,6 +103,40 @@ func (e Exit) watchReport(ctx context.Context) {
 		<-round.Done()
 		cancel()
 	}
+}
+
+// collectReport gets the report from the guest program, stores it in [Exit.File], and then shuts the guest down. So the
+// guest waits while the agent is down.
+func (e Exit) collectReport(ctx context.Context, l *link) {
+	var warn sync.Once
+	for ctx.Err() == nil {
+		session, _, changed := l.state()
+		if session != nil {
+			w := programWay{session}
+			report, err := w.report(ctx)
+			if err == nil {
+				if err := e.store(report); err != nil { // the command then counts as interrupted
+					warn.Do(func() { e.Log.Warn("storing the exit code of a VM failed", "error", err) })
+				}
+				_, err = w.run(ctx, guestProcess{argv: []string{"poweroff"}, Streams: guestconn.Streams{Out: &head{}}})
+			}
+			if err != nil && timeutil.Sleep(ctx, retryPause) {
+				continue
+			}
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// store writes a report, unless there is one.
+func (e Exit) store(report []byte) error {
+	if e.code() != nil {
+		return nil
+	}
+	return withFile(e.File, os.O_WRONLY|os.O_TRUNC, func(f *os.File) error { _, err := f.Write(report); return err })
 }
 
 // send writes a line to the guest. It stays connected until ctx ends, because qemu drops what the guest has not read.

@@ -2,14 +2,9 @@ package vm
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"slices"
-	"strings"
+	"syscall"
 	"time"
-
-	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // The guest has a third of the remaining grace period for its sync, because the save needs the rest.
@@ -21,19 +16,9 @@ const (
 
 // flushGuest makes a running guest write its cache to its disks, because a saved memory may not fit later. It does not
 // freeze the file systems: the guest would resume frozen if the thaw failed.
-func (v *VM) flushGuest(ctx context.Context, q *qmp) error {
-	type device struct {
-		Filename string
-		Open     bool `json:"frontend-open"`
-	}
-	var devices []device
-	if err := q.run("query-chardev", nil, &devices); err != nil {
+func (v *VM) flushGuest(p *process, q *qmp) error {
+	if err := v.checkPorts(p, q); err != nil {
 		return err
-	}
-	if !slices.ContainsFunc(devices, func(d device) bool {
-		return d.Open && strings.Contains(d.Filename, vmspec.GuestAgent)
-	}) {
-		return errors.New("no guest agent runs: install qemu-guest-agent in the VM")
 	}
 	limit := defaultFlush
 	if v.record.Deadline != nil {
@@ -41,20 +26,32 @@ func (v *VM) flushGuest(ctx context.Context, q *qmp) error {
 			limit = min(max(time.Until(deadline)/3, 0), longestFlush)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(p.ctx, limit)
 	defer cancel()
 	done := make(chan error, 1)
-	go func() { // guestCommand goes on after the timeout, to kill the command
-		code, err := guestCommand(ctx, v.path(vmspec.GuestAgent), []string{"sync"}, nil, nil, io.Discard, io.Discard)
-		if code != 0 {
-			err = fmt.Errorf("sync has ended with exit code %d", code)
-		}
-		done <- err
-	}()
+	go func() { done <- v.syncInGuest(ctx) }() // it can go on after the timeout, to kill the command
 	select {
 	case err := <-done:
-		return err
+		if err == nil || ctx.Err() == nil {
+			return err
+		}
 	case <-ctx.Done():
-		return fmt.Errorf("sync took more than %s: raise terminationGracePeriodSeconds", limit.Round(time.Millisecond))
 	}
+	return fmt.Errorf("sync took more than %s: raise terminationGracePeriodSeconds", limit.Round(time.Millisecond))
+}
+
+func (v *VM) syncInGuest(ctx context.Context) error {
+	// The next pod would not know that an earlier agent has left the guest frozen.
+	if err := v.guestAgent().thaw(ctx); err != nil {
+		return err
+	}
+	w, err := v.way(ctx)
+	if err != nil {
+		return err
+	}
+	code, err := w.run(ctx, guestProcess{argv: []string{"sync"}, hangUp: int(syscall.SIGKILL)})
+	if code != 0 {
+		return fmt.Errorf("sync has ended with exit code %d", code)
+	}
+	return err
 }

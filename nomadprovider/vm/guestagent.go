@@ -13,6 +13,9 @@ import (
 	"strconv"
 	"syscall"
 	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 )
 
 // guestCommand runs a command in a VM through the qemu guest agent (qga/qapi-schema.json) and returns its exit code.
@@ -111,19 +114,9 @@ const (
 	minRate = 256 << 10
 )
 
-// errNoResponse means that the guest has no guest agent, or has not started it yet.
-var errNoResponse = errors.New(
-	"the guest agent (qemu-guest-agent) does not respond: it is not installed in the VM, or has not started yet")
-
-// ping returns errNoResponse if the guest agent does not respond within the timeout.
-func (a agent) ping(ctx context.Context, timeout time.Duration) error {
-	pingCtx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	err := a.call(pingCtx, "guest-ping", map[string]any{}, &struct{}{})
-	if err != nil && pingCtx.Err() != nil && ctx.Err() == nil {
-		return errNoResponse
-	}
-	return err
+// ping returns errNoResponse if the guest agent does not respond. It works even if commands are turned off.
+func (a agent) ping(ctx context.Context) error {
+	return a.call(ctx, "guest-ping", map[string]any{}, &struct{}{})
 }
 
 // call connects, sends one request, reads the response, and disconnects. A permanent connection would block other
@@ -189,7 +182,7 @@ const (
 	// maxOutputResponse has room for the two streams of a command, each 16 MiB in base64.
 	maxOutputResponse = 43 << 20
 	// maxGuestError limits a guest's text in an error, which can become an event.
-	maxGuestError = 512
+	maxGuestError = guestapi.MaxError
 )
 
 // readLine reads a line of at most limit bytes.
@@ -205,11 +198,6 @@ func readLine(r *bufio.Reader, limit int) ([]byte, error) {
 		}
 	}
 }
-
-// refusal is the error message of a guest agent that works, for example about a missing program.
-type refusal string
-
-func (r refusal) Error() string { return string(r) }
 
 func receive(r *bufio.Reader, result any) error {
 	limit := maxResponse
@@ -230,7 +218,7 @@ func receive(r *bufio.Reader, result any) error {
 		return fmt.Errorf("parse the guest agent's response: %w", err)
 	}
 	if response.Error != nil {
-		return refusal(fmt.Sprintf("%.*s", maxGuestError, response.Error.Desc))
+		return guestconn.NewRefusal(response.Error.Desc)
 	}
 	if err := json.Unmarshal(response.Return, result); err != nil {
 		return fmt.Errorf("parse the guest agent's result: %.*s", maxGuestError, err.Error()) // it can quote a number

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -111,6 +112,23 @@ func TestGuestCommandCancelled(t *testing.T) {
 		time.Sleep(20 * time.Millisecond)
 	}
 	t.Error("the command is still running")
+}
+
+func TestShareOfInputs(t *testing.T) {
+	read := func(namespace string, mib int) (*heldInput, error) {
+		h := &heldInput{Reader: bytes.NewReader(make([]byte, mib<<20)), namespace: namespace, memory: inputs}
+		t.Cleanup(func() { h.release() })
+		_, err := io.Copy(io.Discard, h)
+		return h, err
+	}
+	_, first := read("busy", 32)
+	h, second := read("busy", 17)
+	_, other := read("other", 1)
+	h.release()
+	h.steps = nil
+	if _, third := read("busy", 1); errors.Join(first, other, third) != nil || second == nil {
+		t.Errorf("got %v, %v, %v and %v", first, second, other, third)
+	}
 }
 
 // Without a guest agent, the error says that it does not respond.

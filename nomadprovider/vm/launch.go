@@ -13,6 +13,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -38,6 +39,10 @@ type process struct {
 	control sync.Mutex
 	// saving is true from the request to suspend until the end of the process, or the failure of the save.
 	saving atomic.Bool
+	// link is nil if the machine has no port for the guest program.
+	link *link
+	// usesGuestAgent is true after the event about qemu-guest-agent.
+	usesGuestAgent atomic.Bool
 }
 
 func (v *VM) event(warning bool, reason, format string, args ...any) {
@@ -63,6 +68,9 @@ func (v *VM) beforeStart(qemu *qemuproc.Process) error {
 	}
 	if err == nil && m.Root != nil {
 		err = v.makeMemoryDisk(qemu.Uses(vmspec.MemoryDisk))
+	}
+	if err == nil && qemu.Uses(guestapi.Disk) {
+		err = v.makeProgramDisk()
 	}
 	if err == nil {
 		err = v.checkDrives(qemu)
@@ -103,7 +111,13 @@ func (v *VM) afterStart(ctx context.Context, qemu *qemuproc.Process) (stop func(
 	p := &process{Process: qemu, ctx: ctx}
 	var running sync.WaitGroup
 	stop = func() { v.process.Store(nil); cancel(); running.Wait() }
+	if qemu.Uses(guestapi.Disk) {
+		p.link = &link{changed: make(chan struct{})}
+		running.Go(func() { v.connectProgram(p) })
+		running.Go(func() { v.watchPorts(p) })
+	}
 	v.process.Store(p)
+	running.Go(func() { v.guestAgent().awaitThaw(ctx, make(chan error, 1)) }) // after an agent that was killed
 	running.Go(func() {
 		// The pause also hides the errors of a qemu that is about to exit.
 		for err := v.runGuest(p); err != nil && timeutil.Sleep(ctx, retryPause); err = v.runGuest(p) {

@@ -97,8 +97,8 @@ func envQuote(s string) string {
 }
 
 // environ returns the environment for `kubectl exec` and other guest commands. The variables are in a file inside the
-// given tar archive. If the pod has no variables, the result is nil, and commands inherit the environment of qemu's
-// guest agent.
+// given tar archive. If the pod has no variables, the result is nil, and commands inherit the environment of the
+// guest program or the guest agent.
 func environ(archivePath string) ([]string, error) {
 	f, err := os.Open(archivePath)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -86,7 +86,7 @@ func (v *VM) suspend(p *process, q *qmp, status string, root *vmspec.Root) error
 		unflushed = errors.New("the VM is paused, because the storage of a disk is full")
 	}
 	if status == statusRunning {
-		unflushed = v.flushGuest(p.ctx, q)
+		unflushed = v.flushGuest(p, q)
 		var guest struct{ Status string }
 		if err := q.run("query-status", nil, &guest); err != nil {
 			return err

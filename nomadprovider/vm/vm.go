@@ -3,8 +3,6 @@ package vm
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"io/fs"
 	"net"
 	"os"
@@ -48,6 +46,8 @@ type VM struct {
 	lastQemu atomic.Pointer[qemuproc.Process]
 	// locks replaces claimlock.System in tests.
 	locks claimlock.Dir
+	// programDir replaces the directory of the agent, which has the guest program, in tests.
+	programDir string
 	// startError is the message of the last event about a failed start.
 	startError string
 }
@@ -82,7 +82,7 @@ func (v *VM) Run(ctx context.Context, hasCommand bool) {
 			v.log.Error("watching VM starts failed, VM cannot start", "error", err)
 		}
 	})
-	all.Go(func() { syncGuest(ctx, v.changed, v.archive, v.path(vmspec.GuestAgent)) })
+	all.Go(func() { syncGuest(ctx, v.changed, v.archive, v.way) })
 	if hasCommand {
 		all.Go(func() { v.superviseCommand(ctx) })
 	}
@@ -145,56 +145,6 @@ func (v *VM) Inspect(ctx context.Context) (pid int, m *Memory, err error) {
 		pid = p.PID
 	}
 	return pid, m, err
-}
-
-const (
-	// maxInput is the maximum input of a command in a VM, in bytes. The guest agent gets it in a single request.
-	maxInput = 32 << 20
-	// exitCannotRun is the exit code of a command that could not be run, as in a shell.
-	exitCannotRun = 126
-)
-
-// Exec runs a command in the guest with the container's environment, and returns its exit code. It reads all input
-// before the command starts. If the command cannot be run, it writes the reason to errOut and returns exit code 126. It
-// returns an error only if ctx ends or errOut fails.
-func (v *VM) Exec(ctx context.Context, argv []string, in io.Reader, out, errOut io.Writer) (code int, err error) {
-	var input []byte
-	if in != nil {
-		if input, err = io.ReadAll(io.LimitReader(in, maxInput+1)); err == nil && len(input) > maxInput {
-			err = fmt.Errorf("the command's input is too long: the guest agent accepts at most %d MiB", maxInput>>20)
-		}
-	}
-	if err == nil {
-		code, err = v.exec(ctx, argv, input, out, errOut)
-	}
-	return exitCodeOf(ctx, code, err, errOut)
-}
-
-// Probe is [VM.Exec] for a probe or a hook. It returns an error if the guest agent cannot start the program. A guest
-// that does not respond still gives an exit code, so that its liveness probe fails.
-func (v *VM) Probe(ctx context.Context, argv []string, out io.Writer) (int, error) {
-	code, err := v.exec(ctx, argv, nil, out, out)
-	if _, refused := errors.AsType[refusal](err); refused {
-		return 0, err
-	}
-	return exitCodeOf(ctx, code, err, out)
-}
-
-// exitCodeOf turns the error of a command into output and an exit code.
-func exitCodeOf(ctx context.Context, code int, err error, errOut io.Writer) (int, error) {
-	if err == nil || ctx.Err() != nil {
-		return code, ctx.Err()
-	}
-	_, err = fmt.Fprintln(errOut, err)
-	return exitCannotRun, err
-}
-
-func (v *VM) exec(ctx context.Context, argv []string, in []byte, out, errOut io.Writer) (int, error) {
-	env, err := environ(v.archive)
-	if err != nil {
-		return 0, fmt.Errorf("read the container's environment: %w", err)
-	}
-	return guestCommand(ctx, v.path(vmspec.GuestAgent), argv, env, in, out, errOut)
 }
 
 // consoleRetry is the pause after a failed copy of the console.

@@ -86,7 +86,7 @@ var endings = []ending{
 	{name: "no-handler", only: "sandbox", script: "echo step:working; exec sleep 999", want: "^Failed 0 Error 143 $",
 		act: func(t *testing.T, p *corev1.Pod) { remove(t, kube, p, new(int64(20))) }},
 	{name: "stopped-by-nomad", want: "^FailedContainerInterrupted 0 Completed 0 $",
-		// A VM needs no guest agent for the signal.
+		// A VM needs no qemu-guest-agent for the signal.
 		script: "rm -f /etc/agent; killall qemu-ga; trap 'exit 0' TERM" + works,
 		act: func(t *testing.T, p *corev1.Pod) {
 			_, _, err := nomad.Jobs().Deregister(jobID(cluster, p), false, nil)

@@ -75,7 +75,9 @@ func TestVirtualMachineVolumes(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
 	createGuestObjects(t, ns)
-	p := create(t, kube, ns, vmPod("vm", guestPod, restart(corev1.RestartPolicyAlways)))
+	p := create(t, kube, ns, vmPod("vm", guestPod, restart(corev1.RestartPolicyAlways), func(p *corev1.Pod) {
+		p.Spec.Containers[0].ReadinessProbe.FailureThreshold = 1
+	}))
 	logConsoleOnFailure(t, p)
 	p = await(t, kube, p, 120*time.Second, "ready", ready)
 	run := func(script string) string {
@@ -122,15 +124,9 @@ func TestVirtualMachineVolumes(t *testing.T) {
 	})
 	t.Logf("the guest had the change after %.1f s", time.Since(changed).Seconds())
 
-	// A guest agent that does not respond gets the change later.
-	_, _, _ = execIn(t, p, "c", nil, "sh", "-c",
-		"(sleep 1; killall -STOP qemu-ga; sleep 40; killall -CONT qemu-ga) >/dev/null 2>&1 &")
-	eventually(t, 30*time.Second, "the guest agent is stopped", func() error {
-		if _, _, code := execIn(t, p, "c", nil, "true"); code == 0 {
-			return fmt.Errorf("it responds")
-		}
-		return nil
-	})
+	// A guest that does not respond gets the change later.
+	run("(sleep 1; kill -STOP $PPID; sleep 40; kill -CONT $PPID) >/dev/null 2>&1 &")
+	await(t, kube, p, 30*time.Second, "not ready", func(p *corev1.Pod) bool { return !ready(p) })
 	conf.Data["greeting"], conf.ResourceVersion = "late", ""
 	if _, err := kube.CoreV1().ConfigMaps(ns).Update(t.Context(), conf, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)

@@ -118,7 +118,7 @@ func TestVirtualMachinePodFeatures(t *testing.T) {
 			Exec: &corev1.ExecAction{Command: []string{"sh", "-c", "echo the hook ran >/dev/console"}},
 		}}
 	}))
-	// When the pod is ready, the guest agent responds, because the probe is a command.
+	// When the pod is ready, the guest program responds, because the probe is a command.
 	p = await(t, kube, p, 120*time.Second, "ready", ready)
 	t.Logf("the readiness probe, a command in the guest, succeeded after %.1f s", time.Since(start).Seconds())
 
@@ -135,6 +135,7 @@ func TestVirtualMachinePodFeatures(t *testing.T) {
 	if _, errOut, code = execIn(t, p, "c", nil, "/none"); code != 126 || !strings.Contains(errOut, "/none") {
 		t.Errorf("exec of a missing program: got stderr %q, exit code %d, want 126", errOut, code)
 	}
+	checkVMShell(t, p)
 	if out, _, _ = execIn(t, p, "c", nil, "cat", "/seed/user-data"); out != userData {
 		t.Errorf("got user-data %q, want %q", out, userData)
 	}

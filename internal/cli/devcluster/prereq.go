@@ -53,7 +53,7 @@ func prerequisites(ctx context.Context, o Options) []Prerequisite {
 		return list
 	}
 	list = append(list, Prerequisite{"qemu", "qemu-system-x86", program("qemu-system-x86_64")})
-	if exists(vmCache(o.VMCacheDir)) {
+	if exists(VMCache(o.VMCacheDir)) {
 		return list
 	}
 	return append(list,

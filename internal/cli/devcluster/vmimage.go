@@ -40,8 +40,8 @@ const (
 	sectorSize     = 512
 )
 
-// vmCache returns the subdirectory of the cache that holds the demo VM.
-func vmCache(dir string) string { return filepath.Join(dir, "vm-"+vmVersion()) }
+// VMCache returns the subdirectory of the cache that holds the demo VM.
+func VMCache(dir string) string { return filepath.Join(dir, "vm-"+vmVersion()) }
 
 // BuildVMImage builds the VM's files, unless they are in the cache. It downloads Debian
 // packages.
@@ -54,10 +54,10 @@ func BuildVMImage(ctx context.Context, cache string) error {
 		return err
 	}
 	defer lock.Close()
-	if exists(vmCache(cache)) {
+	if exists(VMCache(cache)) {
 		return nil
 	}
-	if err := buildVMImage(ctx, filepath.Join(cache, "vm-build"), vmCache(cache)); err != nil {
+	if err := buildVMImage(ctx, filepath.Join(cache, "vm-build"), VMCache(cache)); err != nil {
 		return fmt.Errorf("build the image of the demo VM: %w", err)
 	}
 	return nil
@@ -73,7 +73,7 @@ func (c *Cluster) installVMImage(ctx context.Context) error {
 			return "", err
 		}
 		for at, name := range vmImageFiles {
-			if err := copyFile(filepath.Join(vmCache(c.opts.VMCacheDir), name), at, 0o644); err != nil {
+			if err := copyFile(filepath.Join(VMCache(c.opts.VMCacheDir), name), at, 0o644); err != nil {
 				return "", err
 			}
 		}

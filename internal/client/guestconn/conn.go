@@ -95,14 +95,14 @@ func open(ctx context.Context, port net.Conn, timeout time.Duration, hello guest
 // Done is closed when the session has ended.
 func (c *Conn) Done() <-chan struct{} { return c.ctx.Done() }
 
-// lost returns why the session has ended.
-func (c *Conn) lost() error {
+// Err returns why the session has ended.
+func (c *Conn) Err() error {
 	switch cause := context.Cause(c.ctx); {
 	case errors.Is(cause, guestapi.ErrBroken):
 		return fmt.Errorf("%w: the guest or its guest program has restarted", ErrLost)
 	case errors.Is(cause, os.ErrDeadlineExceeded):
 		return fmt.Errorf("%w: the guest has not responded for %s", ErrLost, patience)
-	case errors.Is(cause, errProtocol):
+	case errors.Is(cause, ErrProtocol):
 		return fmt.Errorf("%w: %w", ErrLost, cause)
 	}
 	return ErrLost
@@ -114,7 +114,7 @@ func (c *Conn) abort(cause error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.streams {
-		s.err = c.lost()
+		s.err = c.Err()
 		s.output.Close()
 	}
 	clear(c.streams)
@@ -151,11 +151,12 @@ func (c *Conn) send(ctx context.Context, kind guestapi.Kind, id uint32, payload 
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-c.ctx.Done():
-		return c.lost()
+		return c.Err()
 	}
 }
 
-var errProtocol = errors.New("the guest program has sent an invalid message")
+// ErrProtocol is in the error of a session that the guest has broken.
+var ErrProtocol = errors.New("the guest program has sent an invalid message")
 
 // read handles the program's frames. It never waits for a request.
 func (c *Conn) read(in guestapi.Reader) error {
@@ -168,7 +169,7 @@ func (c *Conn) read(in guestapi.Reader) error {
 			return err
 		}
 		if !c.handle(f) {
-			return errProtocol
+			return ErrProtocol
 		}
 	}
 }
@@ -205,7 +206,7 @@ func (c *Conn) add() (uint32, *stream, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ctx.Err() != nil {
-		return 0, nil, c.lost()
+		return 0, nil, c.Err()
 	}
 	if len(c.streams) >= maxStreams {
 		return 0, nil, fmt.Errorf("the guest has %d unfinished commands: end some", maxStreams)

@@ -15,13 +15,11 @@ import "time"
 const Version = 1
 
 const (
-	// Program is the file name of the guest program, on a client and in [Disk].
-	Program = "nomad-kubelet-guest"
 	// Port is the name of the virtio-serial port in the guest.
 	Port = "io.nomad-kubelet.guest"
 	// Socket is qemu's end of that port, in the directory of the VM's task.
 	Socket = "gp.sock"
-	// Disk is a tar archive with the program, in the same directory.
+	// Disk is a tar archive with the guest program, in the same directory.
 	Disk = "local/guest.tar"
 	// DiskSerial is the serial number of that disk. No volume can have a name with a dot.
 	DiskSerial = "nomad-kubelet.guest"
@@ -43,6 +41,8 @@ const (
 	// OpFreeze freezes the file systems, writes one byte of output, and thaws them at the end of the input. It fails if
 	// they had to be thawed earlier.
 	OpFreeze Op = "freeze"
+	// OpGrow grows the file system of a volume to the size of its disk.
+	OpGrow Op = "grow"
 )
 
 // A Request begins a stream. It is sent as JSON.
@@ -59,6 +59,9 @@ type Request struct {
 	Signal int `json:"signal,omitempty"`
 	// Limit is the longest time for which OpFreeze holds writes.
 	Limit time.Duration `json:"limit,omitempty"`
+	// Serial is the serial number of the disk for OpGrow, and Bytes the size that the guest must see first.
+	Serial string `json:"serial,omitempty"`
+	Bytes  int64  `json:"bytes,omitempty"`
 }
 
 // A Result ends a stream. It is sent as JSON.

@@ -161,6 +161,8 @@ func (t *stream) serve(request []byte) {
 		err = t.report()
 	case r.Op == guestapi.OpFreeze:
 		err = t.freeze(r.Limit)
+	case r.Op == guestapi.OpGrow:
+		err = grow(r.Serial, r.Bytes)
 	default:
 		err = fmt.Errorf("the guest program is too old for the request %q: reboot the guest", r.Op)
 	}

@@ -1,8 +1,8 @@
 #!/bin/sh
 # Applies the archive that was unpacked at $1. It updates the files of volumes. If
-# $2 is boot, it also mounts the volumes and disks, and starts the command. It
-# writes errors to stderr. After a resume, $3 is the time, and $4 is the MAC of the
-# card that needs a new address, or empty.
+# $2 is boot, it also mounts the volumes and disks, and starts the guest program and
+# the command. It writes errors to stderr. After a resume, $3 is the time, and $4 is
+# the MAC of the card that needs a new address, or empty.
 from=$1 when=$2 now=$3 mac=$4
 base=/run/nomad-kubelet
 status=0 count=0 order= failure=
@@ -41,11 +41,8 @@ files() {
 # disk is empty.
 disk() {
 	[ "$when" = boot ] || return
-	at=$base/disks/$1 dev=
-	for d in /sys/block/vd*; do
-		[ "$(cat "$d/serial" 2>/dev/null)" != "$2" ] || dev=/dev/${d##*/}
-	done
-	[ -n "$dev" ] || { fail "volume $1: disk not found"; return; }
+	at=$base/disks/$1
+	find_disk "$2" || { fail "volume $1: disk not found"; return; }
 	mkdir -p "$at"
 	mounted "$at" && return
 	if [ "$(head -c 65536 "$dev" | wc -c)" -ne 65536 ]; then
@@ -60,6 +57,17 @@ disk() {
 		mount_disk "$dev" "$at" && { resize2fs "$dev" >/dev/null 2>&1; return; }
 	fi
 	fail "volume $1: mounting the disk failed"
+}
+
+# find_disk SERIAL sets dev.
+find_disk() {
+	dev=
+	for d in /sys/block/vd*; do
+		serial=
+		{ read -r serial <"$d/serial"; } 2>/dev/null
+		[ "$serial" != "$1" ] || dev=/dev/${d##*/}
+	done
+	[ -n "$dev" ]
 }
 
 mount_disk() { mount -t ext4 "$1" "$2" 2>/dev/null || mount "$1" "$2"; }
@@ -110,6 +118,17 @@ protect() {
 
 mounted() { grep -q -F " $1 " /proc/mounts; }
 
+# program starts the guest program, if the machine has its disk. It runs from memory,
+# because that disk can change during a suspend. It gets a tmpfs of its own, because
+# /run can be noexec. Below /dev, systemd does not try to unmount that.
+program() {
+	at=/dev/nomad-kubelet
+	! mounted "$at" && find_disk nomad-kubelet.guest || return
+	why=$({ mkdir -p "$at" && mount -t tmpfs -o mode=700 tmpfs "$at" &&
+		tar -xmf "$dev" -C "$at" && "$at/nomad-kubelet-guest" start; } 2>&1) ||
+		echo "nomad-kubelet: the guest program does not run: $why" >/dev/console
+}
+
 # start runs the container's command after the guest has booted. Without its
 # volumes, the command fails instead.
 start() {
@@ -149,5 +168,6 @@ for name in environ env command run; do
 	if [ -e "$from/$name" ]; then mv -f "$from/$name" "$base/$name"; else rm -f "$base/$name"; fi
 done
 rm -rf "$from"
+[ "$when" != boot ] || program
 [ "$when" != boot ] || [ ! -e "$base/command" ] || start
 exit $status

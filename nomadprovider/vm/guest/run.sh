@@ -1,23 +1,28 @@
 #!/bin/sh
 # Runs the container's command and then shuts the VM down. The command's output goes
-# to the container's log. On the second serial port, the agent sends the stop signal,
-# and this script reports the exit code. Without a report, the container has failed.
+# to the container's log. The agent sends the stop signal, and gets a report with the
+# exit code. Without a report, the container has failed. Both pass through the guest
+# program, or else through the second serial port.
 base=/run/nomad-kubelet
+state=/dev/nomad-kubelet serial=
+[ -e "$state/ready" ] || state=$base serial=yes
 message=$(sed -n '1s/^#message //p' "$base/command")
 mkdir -p "${message%/*}/"
 # Not ":", because a shell exits if a redirection of a special built-in fails.
 true >"$message" && chmod 666 "$message"
-rm -f "$base/pid"
+rm -f "$state/pid"
 
-exec 3<>/dev/ttyS1
-# The second stop bit shows the agent that this script listens (command.go).
-stty raw -echo cs8 -parenb cstopb <&3
-while read -r request signal; do
-	[ "$request" = signal ] || continue
-	until [ -s "$base/pid" ]; do sleep 1; done
-	kill -s "$signal" "$(cat "$base/pid")"
-done <&3 &
-listener=$!
+if [ -n "$serial" ]; then
+	exec 3<>/dev/ttyS1
+	# The second stop bit shows the agent that this script listens (command.go).
+	stty raw -echo cs8 -parenb cstopb <&3
+	while read -r request signal; do
+		[ "$request" = signal ] || continue
+		until [ -s "$state/pid" ]; do sleep 1; done
+		kill -s "$signal" "$(cat "$state/pid")"
+	done <&3 &
+	listener=$!
+fi
 
 interrupted=
 trap interrupted=1 TERM
@@ -26,10 +31,10 @@ if [ -s "$base/failed" ]; then
 	code=128
 else
 	# In the foreground, because a background command ignores SIGINT and SIGQUIT.
-	setsid sh -c 'echo $$ >"$0/pid"; exec sh "$0/command" 2>&1' "$base" </dev/null >/dev/ttyS0 3<&-
+	setsid sh -c 'echo $$ >"$1/pid"; exec sh "$0/command" 2>&1' "$base" "$state" </dev/null >/dev/ttyS0 3<&-
 	code=$?
 fi
-kill "$listener"
+[ -z "$serial" ] || kill "$listener"
 
 if [ -n "$interrupted" ]; then
 	# Report nothing if the guest goes down: after a reboot, the command runs again.
@@ -39,6 +44,13 @@ if [ -n "$interrupted" ]; then
 	[ "$code" -ne 0 ] || code=143
 fi
 sync
-{ echo "$code"; tail -c 4096 "$message"; } >&3
-stty -cstopb <&3 # waits until the report is sent
-poweroff
+report() { echo "$code"; tail -c 4096 "$message"; }
+if [ -n "$serial" ]; then
+	report >&3
+	stty -cstopb <&3 # waits until the report is sent
+	poweroff
+else
+	# The agent shuts the guest down when it has the report (exit.go).
+	report >"$state/report.new"
+	mv "$state/report.new" "$state/report"
+fi

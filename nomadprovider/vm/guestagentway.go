@@ -1,0 +1,152 @@
+package vm
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
+)
+
+// This file makes [agent] a [way].
+
+func (v *VM) guestAgent() agent { return agent{socket: v.path(vmspec.GuestAgent)} }
+
+// find is a [wayFinder] that knows only the guest agent.
+func (a agent) find(ctx context.Context) (way, error) { return a, a.ping(ctx) }
+
+var errNoTerminal = errors.New("a terminal needs the guest program, but this VM uses qemu-guest-agent (see the pod's " +
+	"events): use kubectl exec without -t, kubectl attach -it for the VM's console, or ssh")
+
+// run reads all input before the command starts.
+func (a agent) run(ctx context.Context, c guestProcess) (int, error) {
+	if c.terminal {
+		return 0, errNoTerminal
+	}
+	var input []byte
+	if c.In != nil {
+		held := &heldInput{Reader: io.LimitReader(c.In, maxInput+1), namespace: tenant.Of(ctx), memory: inputs}
+		defer held.release()
+		var err error
+		if input, err = io.ReadAll(held); err != nil {
+			return 0, err
+		} else if len(input) > maxInput {
+			return 0, fmt.Errorf("the command's input is too long: the guest agent accepts at most %d MiB", maxInput>>20)
+		}
+	}
+	return guestCommand(ctx, a.socket, c.argv, c.env, input, cmp.Or(c.Out, io.Discard), cmp.Or(c.Err, io.Discard))
+}
+
+const (
+	// maxInput is the maximum input of a command, in bytes. The guest agent gets it in a single request.
+	maxInput  = 32 << 20
+	inputStep = 64 << 10
+)
+
+// inputs has the steps of [heldInput] for all VMs. docs/limits.md lists the values.
+var inputs = share.NewSemaphore(64<<20/inputStep, 48<<20/inputStep)
+
+// heldInput is the input of a command. The agent holds all of it in memory until the command ends.
+type heldInput struct {
+	io.Reader
+	namespace string
+	memory    *share.Semaphore
+	read      int
+	steps     []func()
+}
+
+func (h *heldInput) Read(p []byte) (int, error) {
+	n, err := h.Reader.Read(p)
+	for h.read += n; h.read > len(h.steps)*inputStep; {
+		release, ok := h.memory.TryAcquire(h.namespace, 1)
+		if !ok {
+			return 0, errors.New("the commands in the VMs of this Nomad client have too much input: run fewer at once")
+		}
+		h.steps = append(h.steps, release)
+	}
+	return n, err
+}
+
+func (h *heldInput) release() {
+	for _, release := range h.steps {
+		release()
+	}
+}
+
+// frozenMark is the path of a file that exists while the guest agent may have frozen the guest. It does not thaw by
+// itself, so whoever finds the file must call [agent.thaw].
+func (a agent) frozenMark() string { return a.socket + ".frozen" }
+
+func (a agent) freeze(ctx context.Context, limit time.Duration) (thaw func() error, err error) {
+	// The freeze syncs, too, but holds up the guest meanwhile. Commands may be turned off.
+	syncing, cancel := context.WithTimeout(ctx, longestFlush)
+	defer cancel()
+	_, _ = a.run(syncing, guestProcess{argv: []string{"sync"}})
+	if err := os.WriteFile(a.frozenMark(), nil, 0o600); err != nil {
+		return nil, err
+	}
+	ctx, end := context.WithTimeoutCause(ctx, limit, fmt.Errorf("the file systems were thawed after %s", limit))
+	err = a.call(ctx, "guest-fsfreeze-freeze", map[string]any{}, new(int))
+	thawed := make(chan error, 1)
+	context.AfterFunc(ctx, func() { a.awaitThaw(context.WithoutCancel(ctx), thawed) })
+	thaw = sync.OnceValue(func() error {
+		lapsed := context.Cause(ctx)
+		end()
+		return cmp.Or(lapsed, <-thawed)
+	})
+	if err != nil {
+		err = cmp.Or(context.Cause(ctx), err)
+		_ = thaw() // the first error says more
+		return nil, err
+	}
+	return thaw, nil
+}
+
+// awaitThaw thaws the guest, and reports the first try. It repeats that while the guest agent does not respond.
+func (a agent) awaitThaw(ctx context.Context, first chan<- error) {
+	err := a.thaw(ctx)
+	for first <- err; errors.Is(err, errNoResponse) && timeutil.Sleep(ctx, retryPause); {
+		err = a.thaw(ctx)
+	}
+}
+
+// thaw thaws the guest if there is a [agent.frozenMark].
+func (a agent) thaw(ctx context.Context) error {
+	if !exists(a.frozenMark()) {
+		return nil
+	}
+	err := a.call(ctx, "guest-fsfreeze-thaw", map[string]any{}, new(int))
+	if _, refused := errors.AsType[guestconn.Refusal](err); err != nil && !refused {
+		return err
+	}
+	return errors.Join(err, remove(a.frozenMark()))
+}
+
+// growScript waits until the disk with the serial number $1 has $2 sectors, and grows its file system.
+const growScript = `for d in /sys/block/vd*; do [ "$(cat "$d/serial")" = "$1" ] || continue; ` +
+	`for try in 1 2 3 4 5; do [ "$(cat "$d/size")" -lt "$2" ] || exec resize2fs "/dev/${d##*/}"; sleep 1; done; done; ` +
+	`echo 'the guest has no such disk with the new size' >&2; exit 1`
+
+func (a agent) grow(ctx context.Context, serial string, bytes int64) error {
+	stderr := &head{limit: guestapi.MaxError}
+	code, err := a.run(ctx, guestProcess{
+		argv:    []string{"sh", "-c", growScript, "sh", serial, strconv.FormatInt(bytes/512, 10)},
+		Streams: guestconn.Streams{Err: stderr},
+	})
+	if err == nil && code != 0 {
+		return guestconn.NewRefusal(strings.TrimSpace(string(stderr.data)))
+	}
+	return err
+}

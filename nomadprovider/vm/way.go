@@ -1,0 +1,153 @@
+package vm
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
+)
+
+// A way leads into a guest: through our guest program ([programWay]), or through qemu-guest-agent ([agent]).
+type way interface {
+	// run runs a command, and returns its exit code. A [guestconn.Refusal] means that it could not start.
+	run(ctx context.Context, c guestProcess) (int, error)
+	// freeze implements [VM.freezeGuest], and grow [VM.growFileSystem].
+	freeze(ctx context.Context, limit time.Duration) (thaw func() error, err error)
+	grow(ctx context.Context, serial string, bytes int64) error
+}
+
+// A wayFinder is [VM.way].
+type wayFinder func(context.Context) (way, error)
+
+// guestProcess is a command for a guest.
+type guestProcess struct {
+	// Without env, the command has the environment of the guest program or the guest agent.
+	argv, env []string
+	guestconn.Streams
+	terminal bool
+	// hangUp is the signal for the command if its context ends. qemu-guest-agent always kills it.
+	hangUp int
+}
+
+// The reasons of the events about the way.
+const (
+	reasonGuestProgram       = "GuestProgram"
+	reasonGuestAgent         = "GuestAgent"
+	reasonFailedGuestProgram = "FailedGuestProgram"
+)
+
+var errNoResponse = errors.New("the guest does not respond: it is still booting, or it runs neither the guest " +
+	"program, which cloud-init starts in Linux, nor qemu-guest-agent")
+
+// way returns a way into the guest that has just answered. Only this function chooses one. The guest program comes
+// first. It returns errNoResponse if nothing answers in time.
+func (v *VM) way(ctx context.Context) (way, error) {
+	p := v.takenOver(ctx)
+	for {
+		session, changed, err := p.program().await(ctx)
+		if err != nil {
+			return nil, err
+		} else if session != nil {
+			return programWay{session}, nil
+		}
+		// The guest may be booting, so the program can still be the first to answer.
+		asking, cancel := context.WithCancel(ctx)
+		go func() {
+			select {
+			case <-changed:
+				cancel()
+			case <-asking.Done():
+			}
+		}()
+		a := v.guestAgent()
+		err = a.ping(asking)
+		interrupted := asking.Err() != nil
+		cancel()
+		switch {
+		case err == nil:
+			v.announceGuestAgent(p)
+			return a, nil
+		case !interrupted:
+			return nil, err
+		case ctx.Err() != nil:
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// takenOver returns the running qemu, or nil. After a restart of the agent, it waits until that is known.
+func (v *VM) takenOver(ctx context.Context) *process {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
+	defer cancel()
+	for v.process.Load() == nil && v.awaitsTakeover() && v.Running() {
+		if !timeutil.Sleep(ctx, 50*time.Millisecond) {
+			break
+		}
+	}
+	return v.process.Load()
+}
+
+// announceGuestAgent records an event, once for each qemu process.
+func (v *VM) announceGuestAgent(p *process) {
+	if p == nil || p.usesGuestAgent.Swap(true) {
+		return
+	}
+	reason := "the guest program does not run in this guest"
+	if p.program() == nil {
+		reason = "this VM has the first definition of the machine, without the guest program"
+	}
+	v.event(false, reasonGuestAgent, "Using qemu-guest-agent, because %s. exec has no terminal, and limits of size", reason)
+}
+
+// checkPorts asks qemu which ways the guest has opened, and returns an error at once if there is none. Call it before
+// [VM.way] while you hold the control socket, because the way can depend on the answer.
+func (v *VM) checkPorts(p *process, q *qmp) error {
+	type device struct {
+		Filename string
+		Open     bool `json:"frontend-open"`
+	}
+	var devices []device
+	if err := q.run("query-chardev", nil, &devices); err != nil {
+		return err
+	}
+	open := func(socket string) bool {
+		return slices.ContainsFunc(devices, func(d device) bool { return d.Open && strings.Contains(d.Filename, socket) })
+	}
+	program, guestAgent := open(guestapi.Socket), open(vmspec.GuestAgent)
+	p.program().setAbsent(!program)
+	switch {
+	case program:
+	case guestAgent:
+		v.announceGuestAgent(p)
+	default:
+		return errNoPorts
+	}
+	return nil
+}
+
+var errNoPorts = errors.New("no guest agent runs, and no guest program: install cloud-init or qemu-guest-agent in the VM")
+
+// freezeGuest syncs and then freezes the guest's file systems. After an error, nothing is frozen. Otherwise, call thaw.
+// The guest is also thawed after the limit, at the end of ctx, and if the agent ends. thaw then returns an error.
+func (v *VM) freezeGuest(ctx context.Context, limit time.Duration) (thaw func() error, err error) {
+	w, err := v.way(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return w.freeze(ctx, limit)
+}
+
+// growFileSystem grows the file system of a mounted volume, after its disk has got the given size.
+func (v *VM) growFileSystem(ctx context.Context, serial string, bytes int64) error {
+	w, err := v.way(ctx)
+	if err != nil {
+		return err
+	}
+	return w.grow(ctx, serial, bytes)
+}
