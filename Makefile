@@ -39,7 +39,7 @@ SUITE_BINS := bin/e2e.test bin/ginkgo bin/agnhost bin/nonewprivs bin/pause
 # For TestMonitoring.
 MONITORING := bin/helm bin/otelcol bin/prometheus bin/promtool bin/monitoring-crds
 # For test-platforms. Each is a directory with the tools of its go.mod.
-PLATFORMS := bin/keda bin/knative bin/kueue
+PLATFORMS := bin/agent-sandbox bin/keda bin/knative bin/kueue
 
 # The newest Kubernetes is built from tools/kubernetes.
 KUBE := v1.37.2
@@ -354,8 +354,9 @@ test-burst-short: programs network-programs storage-programs ## Run only the mai
 	$(call lanes,burst,$@)
 
 .PHONY: test-platforms
-test-platforms: programs network-programs $(PLATFORMS) bin/fission bin/helm ## Test KEDA, Knative, Kueue and Fission (not in CI)
-	$(call lanes,burst,$@)
+test-platforms: programs network-programs $(PLATFORMS) bin/fission bin/helm bin/runsc
+test-platforms: ## Test KEDA, Knative, Kueue, Fission and agent-sandbox (not in CI)
+	$(call lanes,burst,$@) -sandboxes
 
 .PHONY: test-netbridge
 test-netbridge: programs network-programs packages bin/runsc bin/flanneld ## Run the tests of the pod network (as root)

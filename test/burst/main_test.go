@@ -37,6 +37,8 @@ const (
 
 var (
 	strict = flag.Bool("strict", false, "fail when a benchmark misses its goal")
+	// Only make test-platforms sets it, because the other tests need neither gVisor nor the image of a VM.
+	sandboxes = flag.Bool("sandboxes", false, "let the cluster run pods in gVisor, and the demo VM")
 
 	cluster *devcluster.Cluster
 	kube    *kubernetes.Clientset
@@ -68,7 +70,9 @@ func run(m *testing.M) (err error) {
 	// The context ends first, because the API server waits for open watches when it stops.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	c, err := slot.Start(ctx, devcluster.Options{PodNetwork: true, Burst: true, MockRuntime: true, Configure: defaults})
+	c, err := slot.Start(ctx, devcluster.Options{
+		PodNetwork: true, Burst: true, MockRuntime: true, Sandbox: *sandboxes, VMImage: *sandboxes, Configure: defaults,
+	})
 	if err != nil {
 		return err
 	}
