@@ -1,15 +1,14 @@
 package launch
 
 import (
-	"cmp"
 	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/guest/quickfile"
 )
 
 // findPort returns the device of the program's port. It needs no udev.
@@ -27,8 +26,7 @@ func findPort() (string, error) {
 
 // port is a virtio-serial port. While no agent is connected, each read of the device ends at once, without data.
 type port struct {
-	*os.File
-	raw syscall.RawConn
+	quickfile.File
 	// connected is true if data has come since the last io.EOF.
 	connected bool
 }
@@ -39,26 +37,12 @@ func openPort() (*port, error) {
 		return nil, err
 	}
 	file, err := os.OpenFile(device, os.O_RDWR|syscall.O_NONBLOCK, 0)
-	if err != nil {
-		return nil, err
-	}
-	raw, err := file.SyscallConn()
-	return &port{File: file, raw: raw}, err
+	return &port{File: quickfile.File{File: file}}, err
 }
 
 // Read returns io.EOF once when the agent has disconnected, and then waits for the next one.
-func (p *port) Read(buf []byte) (n int, err error) {
-	waitErr := p.raw.Read(func(fd uintptr) (done bool) {
-		for n, err = syscall.Read(int(fd), buf); err == syscall.EINTR; {
-			n, err = syscall.Read(int(fd), buf)
-		}
-		return err != syscall.EAGAIN && (n != 0 || p.connected)
-	})
-	if err = cmp.Or(waitErr, err); err != nil {
-		return 0, err
-	}
-	if p.connected = n > 0; !p.connected {
-		return 0, io.EOF
-	}
-	return n, nil
+func (p *port) Read(buf []byte) (int, error) {
+	n, err := p.ReadOrWait(buf, !p.connected)
+	p.connected = n > 0
+	return n, err
 }

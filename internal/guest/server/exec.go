@@ -11,7 +11,10 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/guest/quickfile"
 )
 
 const (
@@ -47,7 +50,7 @@ func (t *stream) exec(r guestapi.Request) (uint8, error) {
 	}
 	if r.Input {
 		go func() {
-			if t.copyInput(files.in) == nil && !r.Terminal { // a terminal has no end of input
+			if t.copyInput(quickfile.File{File: files.in}) == nil && !r.Terminal { // a terminal has no end of input
 				files.in.Close()
 			}
 		}()
@@ -111,7 +114,7 @@ func (t *stream) copyOutput(kind guestapi.Kind, from *os.File) {
 	buf := make([]byte, guestapi.MaxPayload)
 	var err error
 	for n := 0; err == nil; t.sendOutput(kind, buf[:n]) {
-		n, err = from.Read(buf)
+		n, err = quickfile.File{File: from}.Read(buf)
 	}
 	raw, rawErr := from.SyscallConn()
 	if !errors.Is(err, os.ErrDeadlineExceeded) || rawErr != nil {
@@ -152,6 +155,13 @@ func (t *stream) openFiles(r guestapi.Request) (f files, err error) {
 	}
 	f.out, f.child[1], errs[1] = os.Pipe()
 	f.errOut, f.child[2], errs[2] = os.Pipe()
+	// Larger pipes mean fewer switches between the command and this program. They also work without that.
+	for _, pipe := range []*os.File{f.in, f.out} {
+		_ = control(pipe, func(fd int) error {
+			_, err := unix.FcntlInt(uintptr(fd), unix.F_SETPIPE_SZ, guestapi.Window)
+			return err
+		})
+	}
 	if err = errors.Join(errs[:]...); err != nil {
 		closeAll(append(f.child[:], f.in, f.out, f.errOut)...)
 	}
