@@ -21,7 +21,7 @@ var vmModules = []string{
 	"failover", "net_failover", "virtio_net", // network
 	"virtio_blk",     // disks
 	"cdrom", "isofs", // cloud-init's ISO
-	"virtio_console",  // guest agent
+	"virtio_console",  // guest program and guest agent
 	"button", "evdev", // power button
 	"virtio_balloon",          // memory balloon
 	"pvpanic", "pvpanic-mmio", // crash reports
@@ -72,10 +72,10 @@ echo "<h1>Hello from a VM pod</h1><p>Linux $(uname -r), $(nproc)` +
 		` CPU, $(awk '/MemTotal/{print int($2/1024)}' /proc/meminfo) MiB</p>" >/www/index.html
 httpd -p 0.0.0.0:8080 -h /www
 acpid
-# What cloud-init would do with vendor-data.
-[ ! -e /seed/vendor-data ] || sh /seed/vendor-data
 echo "demo-vm is up: Linux $(uname -r), http on port 8080` +
 		`, address $(ip -4 -o addr show scope global | awk '{print $4}')"
+# What cloud-init would do with vendor-data. It comes last, because the pod can then be ready.
+[ ! -e /seed/vendor-data ] || sh /seed/vendor-data
 `,
 
 	// This script finds the virtio serial port for qemu's guest agent, and starts the guest agent.
