@@ -36,11 +36,11 @@ func restrictedNamespace(t *testing.T) string {
 	return ns
 }
 
-// wantMachine checks that a guest has a UUID, a random source, and no ACPI sleep state.
+// wantMachine checks that a guest has a UUID, a random source, and no way to sleep.
 func wantMachine(t *testing.T, p *corev1.Pod) {
 	t.Helper()
 	got := inGuest(t, p, "cd /sys/class; cat dmi/id/product_uuid misc/hw_random/rng_current; head -c 9 /dev/hwrng | wc -c;"+
-		"dmesg | grep -o 'supports S0.*'")
+		"dmesg | grep -o 'supports S0.*'; ! (true >/sys/power/state)")
 	if !regexp.MustCompile(`^[0-9a-f-]{14}8[0-9a-f-]{21}\nvirtio_rng.0\n9\nsupports S0 S5\)$`).MatchString(got) {
 		t.Errorf("got %q, want a UUID, random bytes from virtio, and only the states S0 and S5", got)
 	}

@@ -87,7 +87,13 @@ done
 sleep 1000000
 `,
 
-	"etc/rc.stop": "#!/bin/sh\necho 'demo-vm powers off'\nsync\n",
+	// After the power button, this script ends the processes in place of init, so that the log ends with its line.
+	"etc/rc.stop": `#!/bin/sh
+[ ! -e /run/button ] || { kill -TERM -1; sleep 1; }
+echo 'demo-vm powers off'
+sync
+[ ! -e /run/button ] || poweroff -f
+`,
 
 	"etc/dhcp": `#!/bin/sh
 [ "$1" = bound ] || [ "$1" = renew ] || exit 0
@@ -116,7 +122,7 @@ if [ "$dns" = 10.0.2.3 ] && [ -n "$(seeded addresses)" ]; then dns=$(seeded addr
 `,
 
 	// busybox acpid runs this script when the power button is pressed.
-	"etc/acpi/PWRF/00000080": "#!/bin/sh\npoweroff\n",
+	"etc/acpi/PWRF/00000080": "#!/bin/sh\ntouch /run/button\npoweroff\n",
 	"etc/passwd":             "root:x:0:0:root:/root:/bin/sh\n",
 	"etc/group":              "root:x:0:\n",
 }

@@ -160,6 +160,9 @@ for card in /sys/class/net/*; do
 	[ -n "$mac" ] && [ -e "$card/device" ] && [ "$(cat "$card/address")" = "$mac" ] || continue
 	renew "${card##*/}" >/dev/null 2>&1 || echo 'nomad-kubelet: renewing the address failed' >/dev/console
 done
+# Without ACPI's sleep states, Linux still sleeps by itself (s2idle), and qemu does
+# not see it. In sysfs, the mode also binds root.
+[ "$when" != boot ] || chmod a-w /sys/power/state 2>/dev/null
 mkdir -p "$base/volumes" "$base/disks"
 . "$from/mounts"
 each attach
