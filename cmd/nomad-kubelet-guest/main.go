@@ -1,3 +1,5 @@
+//go:build linux && amd64
+
 // Command nomad-kubelet-guest is the guest program. It runs inside each Linux VM, and serves exec, probes, hooks and
 // updates of files for the agent. On a Nomad client, it lies beside nomad-kubelet-agent, which passes it to the VMs.
 //

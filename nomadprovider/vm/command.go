@@ -108,7 +108,7 @@ func (v *VM) signalCommand(ctx context.Context, e Exit) (sent bool, err error) {
 	return programWay{session}.signal(ctx, signalNumber(v.stopSignal()))
 }
 
-// signalNumber returns the number of a value of [VM.stopSignal]. The real-time signals are those of glibc, as in Docker.
+// signalNumber returns the number of a value of [VM.stopSignal]. The real-time signals are glibc's, as in Docker.
 func signalNumber(name string) int {
 	for prefix, first := range map[string]int{"RTMIN": 34, "RTMAX": 64} {
 		if rest, ok := strings.CutPrefix(name, prefix); ok {

@@ -102,7 +102,8 @@ func (v *VM) announceGuestAgent(p *process) {
 	if p.program() == nil {
 		reason = "this VM has the first definition of the machine, without the guest program"
 	}
-	v.event(false, reasonGuestAgent, "Using qemu-guest-agent, because %s. exec has no terminal, and limits of size", reason)
+	v.event(false, reasonGuestAgent,
+		"Using qemu-guest-agent, because %s. So exec has no terminal, and limits its input and output", reason)
 }
 
 // checkPorts asks qemu which ways the guest has opened, and returns an error at once if there is none. Call it before
@@ -131,7 +132,8 @@ func (v *VM) checkPorts(p *process, q *qmp) error {
 	return nil
 }
 
-var errNoPorts = errors.New("no guest agent runs, and no guest program: install cloud-init or qemu-guest-agent in the VM")
+var errNoPorts = errors.New(
+	"no guest agent runs, and no guest program: install cloud-init or qemu-guest-agent in the VM")
 
 // freezeGuest syncs and then freezes the guest's file systems. After an error, nothing is frozen. Otherwise, call thaw.
 // The guest is also thawed after the limit, at the end of ctx, and if the agent ends. thaw then returns an error.

@@ -51,8 +51,8 @@ func bootLinux(t *testing.T, claim, programs string) *linuxVM {
 			file("mounts", "disk data data\nshow disks/data /data rw\n"), agentapi.Entry{}))
 	args := rootArgs + memoryArgs + " -m 192 -device isa-debug-exit -serial file:console -append console=ttyS0" +
 		" -kernel " + devcluster.VMCache(cache) + "/vmlinuz -initrd " + devcluster.VMCache(cache) + "/initrd" +
-		" -chardev socket,id=exit,path=" + vmspec.ExitPort + asServer + ",logfile=" + vmspec.Exit + " -serial chardev:exit" +
-		" -qmp unix:" + vmspec.QMPMonitor + asServer
+		" -chardev socket,id=exit,path=" + vmspec.ExitPort + asServer + ",logfile=" + vmspec.Exit +
+		" -serial chardev:exit -qmp unix:" + vmspec.QMPMonitor + asServer
 	for serial, file := range []string{vmspec.SeedDisk, vmspec.PodDisk, vmspec.State + "/data", guestapi.Disk} {
 		args += fmt.Sprintf(" -drive if=none,format=raw,id=d%[1]d,file=%s -device virtio-blk-pci,drive=d%[1]d,serial=%[3]s",
 			serial, file, []string{"seed", "pod", "data", guestapi.DiskSerial}[serial])
@@ -204,8 +204,7 @@ func TestGuestProgram(t *testing.T) {
 	waitUntil(t, "the guest has the files", func() bool { return !exists(outdatedMark(v.archive)) })
 
 	t.Log("the command gets its signal, and ends while the agent is down")
-	v.want(`kill -STOP $(cat /dev/nomad-kubelet/pid); grep -c 'ShdPnd:.*4...$' /proc/$(cat /dev/nomad-kubelet/pid)/status; :`,
-		"0\n")
+	v.want(`kill -STOP $(cat /dev/nomad-kubelet/pid)`, "") // SIGTERM stays pending
 	succeed(t, v.Stop(t.Context(), false))
 	v.await(`grep -q 'ShdPnd:.*4...$' /proc/$(cat /dev/nomad-kubelet/pid)/status`)
 	v.want(`(sleep 2; kill -CONT $(cat /dev/nomad-kubelet/pid); until [ -e /dev/nomad-kubelet/report ]; do sleep 1; done

@@ -98,6 +98,7 @@ func TestImageHasNoDevCluster(t *testing.T) {
 // The guest program runs in any Linux guest, so it is static even if cgo is on.
 func TestGuestProgramNeedsNoCgo(t *testing.T) {
 	t.Setenv("GOOS", "linux")
+	t.Setenv("GOARCH", "amd64")
 	for _, path := range dependencies(t, "./cmd/nomad-kubelet-guest") {
 		if slices.Contains([]string{"net", "os/user", "plugin", "runtime/cgo"}, path) {
 			t.Errorf("the guest program imports %s", path)

@@ -13,7 +13,7 @@ import (
 	"k8s.io/client-go/tools/remotecommand"
 )
 
-// checkVMShell checks what exec can do through the guest program: a terminal, and more data than qemu-guest-agent takes.
+// checkVMShell checks exec through the guest program: a terminal, and more data than qemu-guest-agent takes.
 func checkVMShell(t *testing.T, p *corev1.Pod) {
 	t.Helper()
 	awaitEvent(t, kube, p, "GuestProgram")

@@ -1,7 +1,7 @@
 // Package guestconn is the agent's side of a session with the guest program of a VM; see package guestapi.
 //
-// The guest is hostile. It can send only what the agent has asked for: it opens no streams, and its output is within the
-// window of a stream. Anything else ends the session, and so does silence.
+// The guest is hostile. It can send only what the agent has asked for: it opens no streams, and its output is within
+// the window of a stream. Anything else ends the session, and so does silence.
 package guestconn
 
 import (

@@ -25,7 +25,7 @@ type server struct {
 	freezing sync.Mutex
 }
 
-// Serve serves one session after the other, until the port fails. A read returns io.EOF when the agent has disconnected.
+// Serve serves one session after the other, until the port fails. A read returns io.EOF when the agent has gone.
 func Serve(port io.ReadWriter, dir string) error {
 	s := &server{dir: dir, port: port}
 	s.thawLeftovers()

@@ -26,7 +26,8 @@ func mountTerminals() error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	return os.NewSyscallError("mount "+dir, unix.Mount("devpts", dir, "devpts", unix.MS_NOSUID|unix.MS_NOEXEC, "mode=620"))
+	err := unix.Mount("devpts", dir, "devpts", unix.MS_NOSUID|unix.MS_NOEXEC, "mode=620")
+	return os.NewSyscallError("mount "+dir, err)
 }
 
 // openTerminal returns both ends of a new pseudo-terminal; see pts(4).
