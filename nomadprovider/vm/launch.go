@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
@@ -181,17 +182,40 @@ var errNoControl = errors.New("the VM has the first definition of the machine, w
 
 // control calls f with a connection to qemu and the state of the guest.
 func (v *VM) control(p *process, f func(q *qmp, status string) error) error {
+	return v.controlUntil(p.ctx, p, f)
+}
+
+// poll is [VM.control] for a check that is repeated. It gives way to a suspend: with a small CPU limit, each answer of
+// qemu can take a second of the grace period.
+func (v *VM) poll(p *process, f func(q *qmp, status string) error) error {
+	if p.saving.Load() {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(p.ctx)
+	defer cancel()
+	go func() {
+		defer cancel()
+		for timeutil.Sleep(ctx, 50*time.Millisecond) && !p.saving.Load() {
+		}
+	}()
+	if err := v.controlUntil(ctx, p, f); ctx.Err() == nil {
+		return err
+	}
+	return nil
+}
+
+func (v *VM) controlUntil(ctx context.Context, p *process, f func(q *qmp, status string) error) error {
 	if !p.Control {
 		return errNoControl
 	}
 	p.control.Lock()
 	defer p.control.Unlock()
-	q, err := dialQMP(p.ctx, v.path(vmspec.Control))
+	q, err := dialQMP(ctx, v.path(vmspec.Control))
 	if err != nil {
 		return err
 	}
 	defer q.Close()
-	defer context.AfterFunc(p.ctx, func() { q.Close() })()
+	defer context.AfterFunc(ctx, func() { q.Close() })()
 	var guest struct{ Status string }
 	if err := q.run("query-status", nil, &guest); err != nil {
 		return err

@@ -119,11 +119,15 @@ func (v *VM) watchPorts(p *process) {
 	for p.ctx.Err() == nil {
 		if session, _, _ := p.link.state(); session == nil {
 			// After an error, the next round tries again.
-			_ = v.control(p, func(q *qmp, status string) error {
+			_ = v.poll(p, func(q *qmp, status string) error {
 				if status == statusNew { // a memory may be about to be loaded
 					return nil
 				}
-				return v.checkPorts(p, q)
+				program, guestAgent, err := openPorts(p, q)
+				if guestAgent && !program {
+					v.announceGuestAgent(p)
+				}
+				return err
 			})
 		}
 		var again <-chan time.Time

@@ -31,6 +31,7 @@ func dialQMP(ctx context.Context, socket string) (*qmp, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect to the VM's monitor: %w", err)
 	}
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	m := &qmp{Conn: conn, dec: json.NewDecoder(bufio.NewReader(conn)), seen: map[string]bool{}}
 	var greeting map[string]any
 	if err = m.dec.Decode(&greeting); err == nil {

@@ -32,7 +32,7 @@ func (v *VM) keepRunning(p *process) {
 	var warned time.Time
 	var full bool // the last event was the warning
 	for p.Control && timeutil.Sleep(p.ctx, stallPoll) {
-		err := v.control(p, func(q *qmp, status string) error {
+		err := v.poll(p, func(q *qmp, status string) error {
 			switch {
 			case p.saving.Load(): // the disks must stay as they are
 			case status == statusAsleep:

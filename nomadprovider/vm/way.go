@@ -53,8 +53,21 @@ func (v *VM) way(ctx context.Context) (way, error) {
 		session, changed, err := p.program().await(ctx)
 		if err != nil {
 			return nil, err
-		} else if session != nil {
-			return programWay{session}, nil
+		}
+		if session != nil {
+			// The session outlasts a guest that reboots, until the next program ends it. A command would be lost with it.
+			switch err := pingProgram(ctx, session); {
+			case err == nil:
+				return programWay{session}, nil
+			case !errors.Is(err, guestconn.ErrLost):
+				return nil, err
+			}
+			select {
+			case <-changed:
+				continue
+			case <-ctx.Done():
+				return nil, ctx.Err()
+			}
 		}
 		// The guest may be booting, so the program can still be the first to answer.
 		asking, cancel := context.WithCancel(ctx)
@@ -79,6 +92,12 @@ func (v *VM) way(ctx context.Context) (way, error) {
 			return nil, ctx.Err()
 		}
 	}
+}
+
+func pingProgram(ctx context.Context, session *guestconn.Conn) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, responseTimeout, errNoResponse)
+	defer cancel()
+	return session.Ping(ctx)
 }
 
 // takenOver returns the running qemu, or nil. After a restart of the agent, it waits until that is known.
@@ -106,30 +125,35 @@ func (v *VM) announceGuestAgent(p *process) {
 		"Using qemu-guest-agent, because %s. So exec has no terminal, and limits its input and output", reason)
 }
 
-// checkPorts asks qemu which ways the guest has opened, and returns an error at once if there is none. Call it before
-// [VM.way] while you hold the control socket, because the way can depend on the answer.
+// checkPorts returns an error at once if the guest has opened no way. Call it before [VM.way] while you hold the
+// control socket, because the way can depend on qemu's answer.
 func (v *VM) checkPorts(p *process, q *qmp) error {
+	if session, _, _ := p.program().state(); session != nil {
+		return nil
+	}
+	program, guestAgent, err := openPorts(p, q)
+	if err == nil && !program && !guestAgent {
+		return errNoPorts
+	}
+	return err
+}
+
+// openPorts asks qemu which ports the guest has opened, and tells the link.
+func openPorts(p *process, q *qmp) (program, guestAgent bool, err error) {
 	type device struct {
 		Filename string
 		Open     bool `json:"frontend-open"`
 	}
 	var devices []device
 	if err := q.run("query-chardev", nil, &devices); err != nil {
-		return err
+		return false, false, err
 	}
 	open := func(socket string) bool {
 		return slices.ContainsFunc(devices, func(d device) bool { return d.Open && strings.Contains(d.Filename, socket) })
 	}
-	program, guestAgent := open(guestapi.Socket), open(vmspec.GuestAgent)
+	program = open(guestapi.Socket)
 	p.program().setAbsent(!program)
-	switch {
-	case program:
-	case guestAgent:
-		v.announceGuestAgent(p)
-	default:
-		return errNoPorts
-	}
-	return nil
+	return program, open(vmspec.GuestAgent), nil
 }
 
 var errNoPorts = errors.New(

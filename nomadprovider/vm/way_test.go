@@ -113,6 +113,14 @@ func (v *linuxVM) awaitEvent(text string) {
 	waitUntil(v.t, "event "+text, func() bool { return len(v.events) > 0 && strings.Contains(<-v.events, text) })
 }
 
+func (v *linuxVM) awaitConsole(line string) {
+	v.t.Helper()
+	waitUntil(v.t, "the console has "+line, func() bool {
+		console, _ := os.ReadFile(v.path("console"))
+		return bytes.Contains(console, []byte(line+"\r\n"))
+	})
+}
+
 // flood keeps both directions of the port full, and returns a function that waits for the exit code.
 func (v *linuxVM) flood() (code func() int) {
 	zeros, err := os.Open("/dev/zero")
@@ -189,6 +197,14 @@ func TestGuestProgram(t *testing.T) {
 		v.await("! pidof cat")
 	}
 
+	t.Log("a command waits for the next program, as during a reboot")
+	v.want("(sleep 1; kill -STOP $PPID; echo stopped >/dev/console; sleep 1; kill -9 $PPID) >/dev/null 2>&1 &", "")
+	v.awaitConsole("stopped")
+	if got := v.sh("echo ran"); got != "ran\n" && !strings.Contains(got, errNoResponse.Error()) { // on a slow machine
+		t.Errorf("got %q", got)
+	}
+	v.await("true")
+
 	t.Log("the guest resumes on a client without the program, and keeps its own")
 	code := v.flood()
 	succeed(t, v.Stop(t.Context(), true))
@@ -210,10 +226,7 @@ func TestGuestProgram(t *testing.T) {
 	v.want(`(sleep 2; kill -CONT $(cat /dev/nomad-kubelet/pid); until [ -e /dev/nomad-kubelet/report ]; do sleep 1; done
 		echo waiting >/dev/console) >/dev/null 2>&1 &`, "")
 	v.stopAgent()
-	waitUntil(t, "the command has ended", func() bool {
-		console, _ := os.ReadFile(v.path("console"))
-		return bytes.Contains(console, []byte("waiting\r\n")) || !v.Running()
-	})
+	v.awaitConsole("waiting")
 	v.startAgent()
 	v.wantEnd()
 }

@@ -48,8 +48,12 @@ type Conn struct {
 	out chan []byte
 	// pings is the number of pings without an answer.
 	pings atomic.Int32
+	// pingNow asks for a ping before its time.
+	pingNow chan struct{}
 
-	mu      sync.Mutex
+	mu sync.Mutex
+	// pong is closed and replaced at each answer to a ping.
+	pong    chan struct{}
 	streams map[uint32]*stream
 	lastID  uint32
 }
@@ -71,7 +75,10 @@ func Open(ctx context.Context, port net.Conn, timeout time.Duration) (*Conn, err
 }
 
 func open(ctx context.Context, port net.Conn, timeout time.Duration, hello guestapi.Hello) (*Conn, error) {
-	c := &Conn{port: port, tag: hello.Tag, out: make(chan []byte, 1), streams: map[uint32]*stream{}}
+	c := &Conn{
+		port: port, tag: hello.Tag, out: make(chan []byte, 1), streams: map[uint32]*stream{},
+		pingNow: make(chan struct{}, 1), pong: make(chan struct{}),
+	}
 	c.ctx, c.end = context.WithCancelCause(ctx)
 	context.AfterFunc(c.ctx, func() { port.Close() })
 	c.out <- hello.Append(guestapi.Filler())
@@ -94,6 +101,25 @@ func open(ctx context.Context, port net.Conn, timeout time.Duration, hello guest
 
 // Done is closed when the session has ended.
 func (c *Conn) Done() <-chan struct{} { return c.ctx.Done() }
+
+// Ping waits for a sign of life. At the end of ctx, it returns the cause.
+func (c *Conn) Ping(ctx context.Context) error {
+	c.mu.Lock()
+	pong := c.pong
+	c.mu.Unlock()
+	select {
+	case c.pingNow <- struct{}{}:
+	default: // another caller's ping is about to be sent
+	}
+	select {
+	case <-pong:
+		return nil
+	case <-c.ctx.Done():
+		return c.Err()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
 
 // Err returns why the session has ended.
 func (c *Conn) Err() error {
@@ -129,10 +155,13 @@ func (c *Conn) write() error {
 		select {
 		case data = <-c.out:
 		case <-ping.C:
-			c.pings.Add(1)
-			data = guestapi.Frame{Kind: guestapi.KindPing}.Append(nil, c.tag)
+		case <-c.pingNow:
 		case <-c.ctx.Done():
 			return c.ctx.Err()
+		}
+		if data == nil {
+			c.pings.Add(1)
+			data = guestapi.Frame{Kind: guestapi.KindPing}.Append(nil, c.tag)
 		}
 		if err := c.port.SetWriteDeadline(time.Now().Add(patience)); err != nil {
 			return err
@@ -176,11 +205,13 @@ func (c *Conn) read(in guestapi.Reader) error {
 
 // handle reports whether the program may send the frame.
 func (c *Conn) handle(f guestapi.Frame) bool {
-	if f.Kind == guestapi.KindPong {
-		return c.pings.Add(-1) >= 0
-	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if f.Kind == guestapi.KindPong {
+		close(c.pong)
+		c.pong = make(chan struct{})
+		return c.pings.Add(-1) >= 0
+	}
 	s := c.streams[f.Stream]
 	if s == nil {
 		return false
