@@ -293,6 +293,8 @@ func (b *builder) vmClaim(v *volume) {
 	drive := volumeDrive("raw", disk.Path, id)
 	if v.readOnly {
 		drive += ",readonly=on"
+	} else if podmount.IsShared(place.persistent) {
+		b.guest.sharedDrives = append(b.guest.sharedDrives, drive)
 	}
 	b.guest.args = append(b.guest.args, "-drive", drive, "-device", "virtio-blk-pci,drive="+id+",serial="+serial)
 	b.guest.script = append(b.guest.script, call("disk", v.Name, serial))

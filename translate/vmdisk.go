@@ -43,7 +43,18 @@ func (b *builder) vmDisks(c *container) []string {
 		"-device", "virtio-blk-pci,drive=seed,serial=seed",
 		"-drive", "file=" + vmspec.PodDisk + ",if=none,id=pod,format=raw,readonly=on",
 		"-device", "virtio-blk-pci,drive=pod,serial=" + vmPodSerial,
-	}, b.guest.args)
+	}, b.vmVolumeArgs())
+}
+
+// vmVolumeArgs returns qemu's options for the disks of volumes.
+func (b *builder) vmVolumeArgs() []string {
+	args := slices.Clone(b.guest.args)
+	for i, arg := range args {
+		if slices.Contains(b.guest.sharedDrives, arg) && b.vmDefinition() >= vmdefinition.Second {
+			args[i] += vmdefinition.OpenOnce
+		}
+	}
+	return args
 }
 
 // vmRootSize returns the size of the root disk in MiB: the container's ephemeral-storage limit, or else its request.

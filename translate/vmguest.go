@@ -32,6 +32,8 @@ type guest struct {
 	files  []VolumeFile
 	disks  []Disk
 	args   []string
+	// sharedDrives has those of args that are the drive of a writable shared claim.
+	sharedDrives []string
 	// root is the root volume, and identity its name on the client. Both are zero if there is none.
 	root     *vmspec.Root
 	identity string

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/guest/launch"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/guest/server"
 )
 
 var version = "dev"
@@ -24,6 +25,9 @@ func main() {
 }
 
 func run(args []string) error {
+	if len(args) > 1 && args[0] == "grow" {
+		return server.Grow(args[1:])
+	}
 	switch strings.Join(args, " ") {
 	case "start":
 		return launch.Start()
@@ -33,5 +37,6 @@ func run(args []string) error {
 		_, err := fmt.Println(version)
 		return err
 	}
-	return fmt.Errorf("unknown arguments %q; usage, only inside a VM: nomad-kubelet-guest start|serve|version", args)
+	return fmt.Errorf("unknown arguments %q; usage, only inside a VM: nomad-kubelet-guest start|serve|version|"+
+		"grow SERIAL...", args)
 }

@@ -1,7 +1,9 @@
 package agent
 
 import (
+	"maps"
 	"net/http"
+	"slices"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/transfer"
@@ -16,7 +18,20 @@ func (a *Agent) newTransfers() *transfer.Server {
 		}
 		return on[0], nil
 	}
-	return &transfer.Server{Store: a.store(), Locks: claimlock.System, Disk: disk, Log: a.Log}
+	return &transfer.Server{Store: a.store(), Locks: claimlock.System, Disk: disk, VM: a.vmOn, Log: a.Log}
+}
+
+// vmOn returns the running VM that writes to the directory of a volume, or nil.
+func (a *Agent) vmOn(volume string) transfer.VM {
+	a.vms.mu.Lock()
+	all := slices.Collect(maps.Values(a.vms.byAllocation))
+	a.vms.mu.Unlock()
+	for _, m := range all {
+		if m.Writes(volume) {
+			return m
+		}
+	}
+	return nil
 }
 
 // unlessCopied refuses a request about a volume that is being copied. The copy would have the old size.

@@ -25,11 +25,13 @@ func (a *Agent) serveErrors(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	_, _ = io.WriteString(w, waitingMessage.ReplaceAllString(text, "")) // fails if the client has disconnected
+	_, _ = io.WriteString(w, harmlessMessage.ReplaceAllString(text, "")) // fails if the client has disconnected
 }
 
-// waitingMessage matches the line that qemu prints while it waits for the agent to connect to the socket vmspec.Start.
-var waitingMessage = regexp.MustCompile(`(?m)^.*QEMU waiting for connection on: .*\n`)
+// harmlessMessage matches the lines that qemu prints while it waits for the agent to connect to the socket
+// vmspec.Start, and at each copy of a disk.
+var harmlessMessage = regexp.MustCompile(
+	`(?m)^.*(QEMU waiting for connection on: |If the actual block size of the target exceeds).*\n`)
 
 // latestLog returns the path of a task's newest log file. Nomad names these files with the given prefix and an
 // increasing number.

@@ -18,12 +18,16 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 )
 
-// errResizePending is the message of the claim's condition FileSystemResizePending.
-var errResizePending = errors.New("the Nomad client cannot grow a mounted file system, because its agent lacks " +
-	"CAP_SYS_RESOURCE: the volume grows when its present pods are deleted")
+// errResizePending means that a claim has the condition FileSystemResizePending.
+var errResizePending = errors.New("the volume has not grown yet")
+
+// cannotGrowMounted is a message of that condition.
+const cannotGrowMounted = "the Nomad client cannot grow a mounted file system, because its agent lacks " +
+	"CAP_SYS_RESOURCE: the volume grows when its present pods are deleted"
 
 // expandClaims raises the capacity of claims whose request has grown, until ctx ends. A directory has no size, so only
-// the objects change. The agent grows the disk of a VM to the capacity of its volume.
+// the objects change. The agent grows the disk of a VM to the capacity of its volume. As on a kubelet, the claim of a
+// running VM shows that capacity only when the guest has it.
 func expandClaims(ctx context.Context, o Options, claims cache.SharedIndexInformer) {
 	queue := fairqueue.New(fairqueue.Options[string]{
 		Namespace: fairqueue.NamespaceOfKey, MinDelay: minRetryDelay, MaxDelay: maxRetryDelay,
@@ -73,9 +77,9 @@ func expand(ctx context.Context, o Options, claim *corev1.PersistentVolumeClaim)
 	if want.Cmp(*pv.Spec.Capacity.Storage()) < 0 {
 		want = *pv.Spec.Capacity.Storage()
 	}
-	var pending bool
+	var mounted bool
 	if volumesize.Enforced(&pv.Spec) > 0 {
-		if want, pending, err = grow(ctx, o, pv, want); err != nil {
+		if want, mounted, err = grow(ctx, o, pv, want); err != nil {
 			if o.Recorder != nil && o.owns(pv) {
 				o.Recorder.Event(claim, corev1.EventTypeWarning, "VolumeResizeFailed", err.Error())
 			}
@@ -85,14 +89,18 @@ func expand(ctx context.Context, o Options, claim *corev1.PersistentVolumeClaim)
 	if !want.Equal(*pv.Spec.Capacity.Storage()) {
 		patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q},"spec":{"capacity":{"storage":%q}}}`,
 			pv.ResourceVersion, &want)
-		if _, err = volumes.Patch(ctx, pv.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+		if pv, err = volumes.Patch(ctx, pv.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
 			return err
 		}
+	}
+	pending := cannotGrowMounted
+	if !mounted {
+		pending = o.Copies.GuestLacks(ctx, claim, pv)
 	}
 	if next := withCapacity(claim, want, pending); !equality.Semantic.DeepEqual(next.Status, claim.Status) {
 		_, err = o.Kube.CoreV1().PersistentVolumeClaims(claim.Namespace).UpdateStatus(ctx, next, metav1.UpdateOptions{})
 	}
-	if err == nil && pending {
+	if err == nil && pending != "" {
 		return errResizePending
 	}
 	return err
@@ -119,21 +127,29 @@ func grow(
 	return *resource.NewQuantity(size, resource.BinarySI), pending, nil
 }
 
-// withCapacity returns a claim with the status of a finished or a pending expansion.
-func withCapacity(c *corev1.PersistentVolumeClaim, size resource.Quantity, pending bool) *corev1.PersistentVolumeClaim {
+// withCapacity returns a claim with the status of a finished expansion, or with the reason why it is pending.
+func withCapacity(
+	c *corev1.PersistentVolumeClaim, size resource.Quantity, pending string,
+) *corev1.PersistentVolumeClaim {
 	const resizePending = corev1.PersistentVolumeClaimFileSystemResizePending
 	isPending := func(c corev1.PersistentVolumeClaimCondition) bool { return c.Type == resizePending }
 	c = c.DeepCopy()
 	s := &c.Status
 	// A quota counts this value, even if the user lowers the request again.
 	s.AllocatedResources = corev1.ResourceList{corev1.ResourceStorage: size}
-	if !pending {
+	if pending == "" {
 		s.Capacity, s.Conditions = s.AllocatedResources, slices.DeleteFunc(s.Conditions, isPending)
-	} else if !slices.ContainsFunc(s.Conditions, isPending) {
+		s.AllocatedResourceStatuses = nil
+		return c
+	}
+	s.AllocatedResourceStatuses = map[corev1.ResourceName]corev1.ClaimResourceStatus{
+		corev1.ResourceStorage: corev1.PersistentVolumeClaimNodeResizePending,
+	}
+	if !slices.ContainsFunc(s.Conditions, isPending) {
 		s.Conditions = append(s.Conditions, corev1.PersistentVolumeClaimCondition{
 			Type: resizePending, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now(),
-			Message: errResizePending.Error(),
 		})
 	}
+	s.Conditions[slices.IndexFunc(s.Conditions, isPending)].Message = pending
 	return c
 }

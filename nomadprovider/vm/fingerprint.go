@@ -98,6 +98,9 @@ func (v *VM) describe(qemu *qemuproc.Process, s *vmspec.Suspend) (fingerprint, e
 	}
 	var args []string
 	for _, arg := range argsOfDefinition(qemu.Args, f.Definition) {
+		if len(args) > 0 && args[len(args)-1] == "-drive" {
+			arg = strings.TrimSuffix(arg, vmdefinition.OpenOnce)
+		}
 		args = append(args, strings.ReplaceAll(arg, v.dir, ""))
 	}
 	f.Devices, f.kvm = checksumArgs(args, ignored), qemu.Machine.KVM

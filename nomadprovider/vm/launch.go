@@ -44,6 +44,7 @@ type process struct {
 	link *link
 	// usesGuestAgent is true after the event about qemu-guest-agent.
 	usesGuestAgent atomic.Bool
+	disks          diskWork
 }
 
 func (v *VM) event(warning bool, reason, format string, args ...any) {
@@ -75,6 +76,9 @@ func (v *VM) beforeStart(qemu *qemuproc.Process) error {
 	}
 	if err == nil {
 		err = v.checkDrives(qemu)
+	}
+	if err == nil {
+		err = v.forgetGrowth()
 	}
 	if err == nil {
 		err = v.joinCgroup(qemu)
@@ -110,6 +114,7 @@ func (v *VM) makeJail() error {
 func (v *VM) afterStart(ctx context.Context, qemu *qemuproc.Process) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	p := &process{Process: qemu, ctx: ctx}
+	p.disks.changed = make(chan struct{}, 1)
 	var running sync.WaitGroup
 	stop = func() { v.process.Store(nil); cancel(); running.Wait() }
 	if qemu.Uses(guestapi.Disk) {
@@ -124,6 +129,7 @@ func (v *VM) afterStart(ctx context.Context, qemu *qemuproc.Process) (stop func(
 		for err := v.runGuest(p); err != nil && timeutil.Sleep(ctx, retryPause); err = v.runGuest(p) {
 			v.log.Warn("starting guest failed, retrying", "error", v.reportStart(err))
 		}
+		running.Go(func() { v.tendDisks(p) })
 		v.keepRunning(p)
 	})
 	if !v.command.exists.Load() { // otherwise, superviseCommand does it

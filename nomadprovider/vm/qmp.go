@@ -1,21 +1,29 @@
 package vm
 
 import (
-	"bufio"
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"net"
+	"os"
+	"syscall"
 )
 
 // qmp is a connection to a qemu monitor (qemu, docs/interop/qmp-spec.txt).
 type qmp struct {
 	net.Conn
 	dec *json.Decoder
+	// in is the input of dec.
+	in io.LimitedReader
 	// seen is the set of QMP events that qemu has sent and that no call of await has consumed yet.
 	seen map[string]bool
 }
+
+// A guest may have taken over its qemu. These limits are for the bytes of a message, and for the names of events.
+const maxQMPMessage, maxEventName, maxEvents = 1 << 20, 64, 256
 
 type qmpMessage struct {
 	ID     string          `json:"id"`
@@ -32,9 +40,9 @@ func dialQMP(ctx context.Context, socket string) (*qmp, error) {
 		return nil, fmt.Errorf("connect to the VM's monitor: %w", err)
 	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	m := &qmp{Conn: conn, dec: json.NewDecoder(bufio.NewReader(conn)), seen: map[string]bool{}}
-	var greeting map[string]any
-	if err = m.dec.Decode(&greeting); err == nil {
+	m := &qmp{Conn: conn, in: io.LimitedReader{R: conn}, seen: map[string]bool{}}
+	m.dec = json.NewDecoder(&m.in)
+	if _, err = m.next(); err == nil { // the greeting
 		err = m.run("qmp_capabilities", nil, nil)
 	}
 	if err != nil {
@@ -46,32 +54,72 @@ func dialQMP(ctx context.Context, socket string) (*qmp, error) {
 
 // run runs a command and decodes its return value into result, unless result is nil.
 func (m *qmp) run(command string, arguments map[string]any, result any) error {
+	return m.runWith(nil, command, arguments, result)
+}
+
+// runWith is [qmp.run] for a command that takes the descriptor of a file, unless that is nil.
+func (m *qmp) runWith(file *os.File, command string, arguments map[string]any, result any) error {
 	// qemu sends a response on the connection that it has at that time. So the request can be that of a killed agent.
 	id := rand.Text()
 	request := map[string]any{"execute": command, "id": id}
 	if arguments != nil {
 		request["arguments"] = arguments
 	}
-	if err := json.NewEncoder(m.Conn).Encode(request); err != nil {
+	if err := m.send(request, file); err != nil {
 		return err
 	}
 	for {
-		var got qmpMessage
-		if err := m.dec.Decode(&got); err != nil {
+		switch got, err := m.next(); {
+		case err != nil:
 			return err
-		}
-		switch {
-		case got.Event != "":
-			m.seen[got.Event] = true
 		case got.ID != id:
 		case got.Error != nil:
-			return fmt.Errorf("%s: %s", command, got.Error.Desc)
+			return fmt.Errorf("%s: %.500s", command, got.Error.Desc)
 		case result != nil:
 			return json.Unmarshal(got.Return, result)
 		default:
 			return nil
 		}
 	}
+}
+
+func (m *qmp) send(request any, file *os.File) error {
+	data, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	data = append(data, '\n')
+	if file != nil {
+		if err := m.sendFile(data[:1], file); err != nil {
+			return err
+		}
+		data = data[1:]
+	}
+	_, err = m.Write(data)
+	return err
+}
+
+func (m *qmp) sendFile(data []byte, file *os.File) (err error) {
+	raw, err := file.SyscallConn()
+	if err != nil {
+		return err
+	}
+	closed := raw.Control(func(fd uintptr) {
+		_, _, err = m.Conn.(*net.UnixConn).WriteMsgUnix(data, syscall.UnixRights(int(fd)), nil)
+	})
+	return errors.Join(closed, err)
+}
+
+// next reads a message, and adds an event to m.seen.
+func (m *qmp) next() (got qmpMessage, err error) {
+	m.in.N = maxQMPMessage
+	if err = m.dec.Decode(&got); err != nil && m.in.N == 0 {
+		return got, fmt.Errorf("a message of qemu has more than %d KiB", maxQMPMessage>>10)
+	}
+	if got.Event != "" && len(got.Event) <= maxEventName && len(m.seen) < maxEvents {
+		m.seen[got.Event] = true
+	}
+	return got, err
 }
 
 // await waits for an event.
@@ -87,8 +135,6 @@ func (m *qmp) await(event string) error {
 
 // readEvent waits for the next event, and adds it to m.seen.
 func (m *qmp) readEvent() error {
-	var got qmpMessage
-	err := m.dec.Decode(&got)
-	m.seen[got.Event] = true
+	_, err := m.next()
 	return err
 }

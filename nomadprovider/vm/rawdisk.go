@@ -13,7 +13,29 @@ import (
 
 // MakeClaimDisk is [MakeDisk] for a claim that the guest mounts. It fails if another pod has the claim.
 func (v *VM) MakeClaimDisk(e agentapi.Entry) error {
-	return v.withClaim(e.Disk, e.ReadOnly, func() error { return makeRawDisk(e) })
+	return v.withClaim(e.Disk, e.ReadOnly, func() error {
+		if info, err := statFile(e.Disk); err == nil && hasGrown(e, info) {
+			if v.growsLater() {
+				v.claimSizes.Store(e.Disk, e.SizeMB*mebibyte)
+				return nil
+			} else if v.runs() {
+				if err := v.reportNoGrowth(e.Disk); err != nil {
+					return err
+				}
+			}
+		}
+		err := makeRawDisk(e)
+		if err == nil && e.Persistent != "" {
+			v.claimSizes.Store(e.Disk, e.SizeMB*mebibyte)
+		}
+		return err
+	})
+}
+
+// hasGrown reports whether a claim is larger than its disk. The file in a Nomad host volume may be somebody's image,
+// and keeps its size.
+func hasGrown(e agentapi.Entry, disk fs.FileInfo) bool {
+	return e.Persistent != "" && !e.ReadOnly && disk.Size() < e.SizeMB*mebibyte
 }
 
 // makeRawDisk creates the disk of a persistent volume, unless it exists: an empty, sparse, unformatted file.
@@ -24,8 +46,7 @@ func makeRawDisk(e agentapi.Entry) error {
 	info, err := statFile(e.Disk)
 	switch {
 	case err == nil:
-		// The claim has grown. The file in a Nomad host volume may be somebody's image, and keeps its size.
-		if e.Persistent != "" && !e.ReadOnly && info.Size() < e.SizeMB*mebibyte {
+		if hasGrown(e, info) {
 			return truncate(e.Disk, e.SizeMB*mebibyte)
 		}
 		return nil

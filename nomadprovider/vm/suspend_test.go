@@ -102,7 +102,8 @@ func TestFingerprintOfDefinitions(t *testing.T) {
 	}
 	succeed(t, os.Symlink(v.path(dataDisk), v.path("local/vol-a.img")))
 	qemu := qemuproc.Parse(strings.Fields("qemu -name a -netdev user -monitor " + v.path("qm.sock") +
-		qcow2Drive + vmspec.RootDisk + memoryArgs + varsArgs + claimArgs + addedArgs + " -uuid a -global b"))
+		qcow2Drive + vmspec.RootDisk + memoryArgs + varsArgs + claimArgs + vmdefinition.OpenOnce + addedArgs +
+		" -uuid a -global b"))
 	for version := vmdefinition.First; version <= vmdefinition.Latest; version++ {
 		f, err := v.describe(qemu, &vmspec.Suspend{Definition: version, Guest: "a"})
 		if got, _ := json.Marshal(f); string(got) != want[version] || err != nil {

@@ -40,6 +40,8 @@ type VM struct {
 	command commandState
 	limits  limitState
 
+	// claimSizes maps the path of a mounted claim's disk to the claim's capacity in bytes.
+	claimSizes sync.Map
 	// process is the running qemu, or nil.
 	process atomic.Pointer[process]
 	// lastQemu is the last result of findQemu.
@@ -103,6 +105,9 @@ func (v *VM) Running() bool {
 
 // Changed must be called when the files for the guest have changed.
 func (v *VM) Changed() {
+	if p := v.process.Load(); p != nil {
+		p.disks.poke()
+	}
 	select {
 	case v.changed <- struct{}{}:
 	default:

@@ -44,7 +44,7 @@ func (s *Server) send(ctx context.Context, j *job) (r volumeapi.Result, err erro
 	if err := j.conn.Send(volumeapi.Message{Ready: true}); err != nil {
 		return r, err
 	}
-	summary, err := volumetar.Pack(ctx, j.conn, dir, j.Live)
+	summary, err := s.pack(ctx, j, dir)
 	if _, gone := s.Store.Size(j.Volume); errors.Is(gone, fs.ErrNotExist) {
 		err = errors.New("the volume was deleted meanwhile")
 	}

@@ -35,7 +35,9 @@ func whileBusy(ctx context.Context, try func() error) error {
 }
 
 // reads reports whether a job can share its volume with readers.
-func (j *job) reads() bool { return j.Action == volumeapi.Send && j.Move == "" }
+func (j *job) reads() bool {
+	return (j.Action == volumeapi.Send || j.Action == volumeapi.Capture) && j.Move == ""
+}
 
 // exclusively runs a job while no other job or move is in its way.
 func (s *Server) exclusively(
@@ -99,7 +101,7 @@ func (s *Server) CheckIdle(volume string) error {
 // lock keeps pods out of a volume, or for a job that reads, those that write. The lock of a move lasts as long as its
 // mark, so that no pod writes between the copy and the deletion, even if the agent dies.
 func (s *Server) lock(ctx context.Context, j *job, dir string) (release func(), err error) {
-	if j.Live && j.reads() {
+	if (j.Live || j.Moment != "") && j.reads() {
 		return func() {}, nil
 	}
 	h := claimlock.Holder{

@@ -32,7 +32,12 @@ type Server struct {
 	Locks claimlock.Dir
 	// Disk describes the file system at a path.
 	Disk func(path string) (agentapi.FileSystem, error)
-	Log  hclog.Logger
+	// VM returns the running VM that writes to the directory of a volume, or nil. It is optional.
+	VM  func(dir string) VM
+	Log hclog.Logger
+
+	// moments maps an ID to its *moment.
+	moments sync.Map
 
 	mu      sync.Mutex
 	running []*job
@@ -92,6 +97,8 @@ func (s *Server) do(ctx context.Context, j *job) (r volumeapi.Result, err error)
 		return r, s.Store.Accept()
 	case volumeapi.Send:
 		return s.exclusively(ctx, j, s.send)
+	case volumeapi.Capture:
+		return s.exclusively(ctx, j, s.capture)
 	case volumeapi.Receive:
 		return s.exclusively(ctx, j, s.receive)
 	case volumeapi.Keep, volumeapi.Drop:
@@ -129,6 +136,11 @@ func (s *Server) inspect(ctx context.Context, o volumeapi.Order) (r volumeapi.Re
 	if r.Exists = true; !o.Brief {
 		used, _ := diskusage.Of(ctx, dir) // an estimate is enough
 		r.Bytes, r.Entries = used.Bytes, used.Inodes
+	}
+	if o.Capacity > 0 {
+		if vm := s.vmOf(dir); vm != nil {
+			r.Lacks = vm.Lacks(dir, o.Capacity)
+		}
 	}
 	if o.Probe {
 		if r.User, err = s.userOf(dir); err != nil {

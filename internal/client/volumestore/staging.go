@@ -85,3 +85,15 @@ func (st *Staging) Discard() error {
 	_ = st.watch.Close() // it can be nil or closed
 	return st.store.destroy(context.Background(), st.entry)
 }
+
+// Scratch returns an empty file without a name, on the disk of the volumes.
+func (s Store) Scratch() (*os.File, error) {
+	f, err := os.CreateTemp(string(s), stagingPrefix) // not all file systems have O_TMPFILE
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Remove(f.Name()); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}

@@ -27,11 +27,20 @@ var (
 // Pack writes a directory as an archive, without sockets and devices. The path must be out of the reach of pods. Unless
 // live is true, it is an error if a file changes while it is read. After an error, the archive has no end.
 func Pack(ctx context.Context, to io.Writer, dir string, live bool) (Summary, error) {
-	p := &packer{ctx: ctx, out: &writer{out: bufio.NewWriterSize(to, bufferSize)}, live: live}
+	return (&packer{ctx: ctx, live: live}).pack(to, dir)
+}
+
+func (p *packer) pack(to io.Writer, dir string) (Summary, error) {
+	p.out = &writer{out: bufio.NewWriterSize(to, bufferSize)}
 	if err := p.walk(dir); err != nil {
 		return p.Summary, err
 	}
-	if live {
+	if p.overlay != nil {
+		if err := p.addOverlay(); err != nil {
+			return p.Summary, err
+		}
+	}
+	if p.live || p.topChanged {
 		p.digest = 0 // the walk can have seen a name twice
 	}
 	p.top.comment = fmt.Sprintf(sealFormat, p.out.checksum, p.digest)
@@ -53,6 +62,9 @@ type packer struct {
 	buffer []byte
 	// descriptors is /proc/self/fd.
 	descriptors int
+	// overlay may be nil. With one, entries of the top directory can come and go, which sets topChanged.
+	overlay    *Overlay
+	topChanged bool
 }
 
 func (p *packer) walk(dir string) error {
@@ -73,6 +85,9 @@ func (p *packer) walk(dir string) error {
 func (p *packer) visit(parent int, name, path string) error {
 	if err := p.ctx.Err(); err != nil {
 		return err
+	}
+	if p.overlay != nil && path == "./"+name && p.overlay.Hides(name) {
+		return nil
 	}
 	if len(path) > maxPath {
 		return at(path, errPath)
@@ -106,7 +121,10 @@ func (p *packer) visit(parent int, name, path string) error {
 func (p *packer) checkUnchanged(fd int, before *unix.Stat_t, path string) error {
 	var now unix.Stat_t
 	if p.out != nil && !p.live && (unix.Fstat(fd, &now) != nil || now.Ctim != before.Ctim) {
-		return at(path, errChanged)
+		if p.overlay == nil || path != "." {
+			return at(path, errChanged)
+		}
+		p.topChanged = true
 	}
 	return nil
 }
@@ -175,18 +193,27 @@ func (p *packer) add(fd int, st *unix.Stat_t, path string) (err error) {
 	if err := cmp.Or(err, e.readXattrs(fd, p.buffer)); err != nil {
 		return err
 	}
-	if err := p.begin(e); err != nil {
+	d, err := p.store(e, func(data []byte, offset int64) error { return p.read(fd, data, offset) })
+	if err != nil {
 		return err
+	}
+	return p.links.add(st, path, d)
+}
+
+// store adds an entry with its data, and returns its [inodeDigest].
+func (p *packer) store(e *entry, read func(data []byte, offset int64) error) (digest, error) {
+	if err := p.begin(e); err != nil {
+		return 0, err
 	}
 	var c content
 	for _, x := range e.extents {
-		if err := p.copy(fd, x, &c); err != nil {
-			return err
+		if err := p.copy(read, x, &c); err != nil {
+			return 0, err
 		}
 	}
 	d := inodeDigest(e, &c)
-	p.digest += hash(path, int64(d))
-	return p.links.add(st, path, d)
+	p.digest += hash(e.name, int64(d))
+	return d, nil
 }
 
 func (p *packer) begin(e *entry) error {
@@ -201,10 +228,10 @@ func (p *packer) begin(e *entry) error {
 	return p.out.begin(e)
 }
 
-func (p *packer) copy(fd int, x extent, c *content) error {
+func (p *packer) copy(read func([]byte, int64) error, x extent, c *content) error {
 	for done := int64(0); done < x.length; done += bufferSize {
 		data := p.buffer[:min(x.length-done, bufferSize)]
-		if err := cmp.Or(p.ctx.Err(), p.read(fd, data, x.offset+done)); err != nil {
+		if err := cmp.Or(p.ctx.Err(), read(data, x.offset+done)); err != nil {
 			return err
 		}
 		c.add(x.offset+done, data)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -23,36 +22,6 @@ func (s *Service) resting(ctx context.Context, key types.NamespacedName) (*volum
 		return nil, fmt.Errorf("claim %s is being moved: try again later", key)
 	}
 	return v, err
-}
-
-func (c *session) export(ctx context.Context) (r volumeapi.Result, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	end, err := c.begin(c.key(c.Claims[0]), exported, c.Live)
-	if err != nil {
-		return r, err
-	}
-	defer end()
-	v, err := c.resting(ctx, c.key(c.Claims[0]))
-	if err != nil {
-		return r, err
-	}
-	if !c.Live {
-		if err := c.awaitIdle(ctx, v, exported, endingPods); err != nil {
-			return r, fmt.Errorf("%w, or add --live", err)
-		}
-	}
-	if c.inspect(ctx, v); v.problem != nil {
-		return r, v.problem
-	}
-	source, err := c.sender(ctx, v, volumeapi.Order{Live: c.Live})
-	if err != nil {
-		return r, err
-	}
-	c.Recorder.Eventf(v.claim, corev1.EventTypeNormal, "VolumeExport", "%s exports the volume", c.user.Name())
-	meter, stop := c.measure(v)
-	defer stop()
-	return source.CopyTo(io.MultiWriter(c.conn, meter))
 }
 
 // fill serves an import.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
@@ -51,6 +51,15 @@ type clone struct {
 	err    error
 }
 
+func (c *clone) hasEnded() bool {
+	select {
+	case <-c.done:
+		return true
+	default:
+		return false
+	}
+}
+
 // Clone creates a volume with the files of the claim's dataSource, and returns its client. After [ErrCloning], call it
 // again. s may be nil.
 func (s *Service) Clone(ctx context.Context, want Clone) (client string, err error) {
@@ -65,9 +74,7 @@ func (s *Service) Clone(ctx context.Context, want Clone) (client string, err err
 			s.waited.Set(want.Claim.Namespace, true, restFactor*time.Since(begin))
 		}
 	})
-	select {
-	case <-c.done:
-	default:
+	if !c.hasEnded() {
 		if want.Ended != nil {
 			c.deferred.Do(func() { go func() { <-c.done; want.Ended() }() })
 		}
@@ -113,6 +120,7 @@ func (s *Service) cloneOf(want Clone, deleted bool) *clone {
 	}
 	if deleted {
 		c.cancel(errClaimDeleted)
+		delete(s.groups, want.Claim.UID)
 	}
 	return c
 }
@@ -136,6 +144,9 @@ func (s *Service) runClone(ctx context.Context, c *clone) {
 	if err := s.copyClone(ctx, c); err != nil {
 		c.err = cmp.Or(context.Cause(ctx), err)
 	}
+	if c.err == nil || errors.Is(c.err, errClaimDeleted) {
+		s.leaveGroup(c.Claim.UID)
+	}
 	c.cancel(nil)
 	close(c.done)
 }
@@ -144,7 +155,7 @@ func (s *Service) copyClone(ctx context.Context, c *clone) error {
 	if !closedWithin(ctx, patience, s.started) {
 		return errStarting
 	}
-	key := types.NamespacedName{Namespace: c.Claim.Namespace, Name: c.Claim.Spec.DataSource.Name}
+	key := sourceOf(c.Claim)
 	opened, err := s.opening.Acquire(ctx, key.String(), 1)
 	if err != nil {
 		return err
@@ -155,7 +166,7 @@ func (s *Service) copyClone(ctx context.Context, c *clone) error {
 		return err
 	}
 	defer leave()
-	end, err := s.begin(key, cloned, false)
+	admit, end, err := s.beginTask(key, cloned, false)
 	if err != nil {
 		return err
 	}
@@ -167,13 +178,21 @@ func (s *Service) copyClone(ctx context.Context, c *clone) error {
 	if least := v.claim.Spec.Resources.Requests.Storage(); c.Claim.Spec.Resources.Requests.Storage().Cmp(*least) < 0 {
 		return fmt.Errorf("claim %s is larger: create a claim with at least %s", key, least)
 	}
-	if err := s.awaitIdle(ctx, v, cloned, patience); err != nil {
-		return err
+	// A group has its moment, whatever has happened to the VM since.
+	var vm *reservation.Holder
+	group := s.groupOf(c)
+	if group == nil {
+		if vm, err = s.runningVM(ctx, v); err == nil && vm == nil {
+			err = s.awaitIdle(ctx, v, cloned, patience)
+		}
+		if err != nil {
+			return err
+		}
 	}
 	if s.inspect(ctx, v); v.problem != nil {
 		return v.problem
 	}
-	if c.client = s.findClone(ctx, c); c.client != "" {
+	if c.client = s.findClone(ctx, c.Clone); c.client != "" {
 		return nil
 	}
 	var first error
@@ -188,7 +207,19 @@ func (s *Service) copyClone(ctx context.Context, c *clone) error {
 		}
 		defer release()
 		s.promise(keyOf(c.Claim), c.client)
-		source, err := s.sender(ctx, v, volumeapi.Order{})
+		if vm != nil {
+			if group, err = s.newGroup(ctx, c, v, vm); err != nil {
+				return err
+			}
+		}
+		var m *moment
+		if group != nil {
+			admit()
+			if m, err = group.await(ctx); err != nil {
+				return err
+			}
+		}
+		source, err := s.sender(ctx, v, volumeapi.Order{Moment: m.id()})
 		if opened(); err != nil {
 			return err
 		}
@@ -198,13 +229,16 @@ func (s *Service) copyClone(ctx context.Context, c *clone) error {
 		if sent.Omitted != "" {
 			s.Recorder.Eventf(c.Claim, corev1.EventTypeWarning, "CloneIncomplete", "The clone lacks %s", sent.Omitted)
 		}
-		return err
+		if err == nil && group != nil {
+			s.report(c, group)
+		}
+		return m.explain(err)
 	}
 	return first
 }
 
 // findClone returns the client on which an earlier attempt has made the volume, or "". A volume appears only whole.
-func (s *Service) findClone(ctx context.Context, c *clone) string {
+func (s *Service) findClone(ctx context.Context, c Clone) string {
 	found := make([]volumeapi.Result, len(c.Clients))
 	var all sync.WaitGroup
 	order := volumeapi.Order{Action: volumeapi.Inspect, Namespace: c.Claim.Namespace, Volume: c.Volume}

@@ -92,6 +92,8 @@ type Service struct {
 	// promised has the clients of the claims whose volume is about to appear.
 	promised map[types.NamespacedName]string
 	clones   map[types.UID]*clone
+	// groups has the group of each clone that still needs its moment.
+	groups map[types.UID]*cloneGroup
 }
 
 // Start returns a service that works until ctx ends. It ends the moves that earlier leaders have begun.
@@ -99,6 +101,7 @@ func Start(ctx context.Context, o Options) *Service {
 	s := &Service{
 		Options: o, term: ctx, since: time.Now(), started: make(chan struct{}), shares: newShares(),
 		promised: map[types.NamespacedName]string{}, clones: map[types.UID]*clone{},
+		groups: map[types.UID]*cloneGroup{},
 	}
 	go s.keepCatalog()
 	go func() {
@@ -163,18 +166,24 @@ type task struct {
 
 // begin starts a task, unless another is in its way. Unless live is true, it keeps new pods off the claim.
 func (s *Service) begin(claim types.NamespacedName, a activity, live bool) (end func(), err error) {
+	_, end, err = s.beginTask(claim, a, live)
+	return end, err
+}
+
+// beginTask is [Service.begin]. With unblock, the task goes on beside new pods.
+func (s *Service) beginTask(claim types.NamespacedName, a activity, live bool) (unblock, end func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, other := range s.tasks {
 		if other.claim == claim && !(a.reads() && other.reads()) {
-			return nil, fmt.Errorf("claim %s is being %s: try again later", claim, other.activity)
+			return nil, nil, fmt.Errorf("claim %s is being %s: try again later", claim, other.activity)
 		}
 	}
 	t, unblock := &task{claim, a}, func() {}
 	if s.tasks = append(s.tasks, t); !live {
 		unblock = s.Ledger.Block(claim, fmt.Sprintf("claim %s is being %s", claim, a), a.reads())
 	}
-	return func() {
+	return unblock, func() {
 		unblock()
 		s.mu.Lock()
 		defer s.mu.Unlock()

@@ -69,7 +69,7 @@ func (c *session) do(ctx context.Context) (r volumeapi.Result, err error) {
 		return r, fmt.Errorf("nomad-kubelet does not know the command %.20q: upgrade it", c.Verb)
 	case len(c.Claims) > 0 && c.Namespace == "":
 		return r, errors.New("the name of a claim needs a namespace: set --namespace")
-	case len(c.Claims) != 1 && (c.Verb == volumeapi.Export || c.Verb == volumeapi.Import),
+	case len(c.Claims) != 1 && c.Verb == volumeapi.Import, len(c.Claims) == 0 && c.Verb == volumeapi.Export,
 		len(c.Claims) == 0 && c.From == "" && c.Verb == volumeapi.Move:
 		return r, errors.New("name one claim")
 	}

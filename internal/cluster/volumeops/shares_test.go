@@ -63,12 +63,14 @@ func (w *world) beginClone(namespace, name, source, to string) (result func() er
 
 // beginCommand sends a request, and reads nothing.
 func (w *world) beginCommand(verb volumeapi.Verb, namespace, claim string) *volumeapi.Conn {
+	return w.beginRequest(volumeapi.Request{Verb: verb, Namespace: namespace, Claims: []string{claim}, Overwrite: true})
+}
+
+func (w *world) beginRequest(r volumeapi.Request) *volumeapi.Conn {
 	ours, theirs := net.Pipe()
 	go w.leader.Serve(theirs, admin{})
 	conn := volumeapi.NewConn(w.t.Context(), ours, "")
-	w.must(conn.Send(volumeapi.Message{
-		Request: &volumeapi.Request{Verb: verb, Namespace: namespace, Claims: []string{claim}, Overwrite: true},
-	}))
+	w.must(conn.Send(volumeapi.Message{Request: &r}))
 	return conn
 }
 

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -56,6 +57,10 @@ type world struct {
 	purged string
 	// silent is a client whose agent is not connected.
 	silent string
+	// vm is nil, or runs on client a.
+	vm transfer.VM
+	// used is what others take of each client's disk.
+	used atomic.Int64
 }
 
 var (
@@ -119,7 +124,11 @@ func (w *world) restart(part string) (ctx context.Context) {
 		w.leader = w.lead(ctx)
 	case "a", "b":
 		s := &transfer.Server{Store: volumestore.Store(w.path(part)), Locks: w.locks(part), Log: hclog.Default()}
-		s.Disk = func(string) (fs agentapi.FileSystem, _ error) { fs.Bytes.Available = 1 << 30; return fs, nil }
+		s.Disk = func(string) (fs agentapi.FileSystem, _ error) {
+			fs.Bytes.Available = 1<<30 - w.used.Load()
+			return fs, nil
+		}
+		s.VM = func(string) (vm transfer.VM) { w.locked(func() { vm = w.vm }); return vm }
 		alive := new(sync.RWMutex) // a real agent starts only after the old one has ended
 		if old := w.alive[part]; old != nil {
 			alive.Lock()

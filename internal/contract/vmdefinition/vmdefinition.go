@@ -23,6 +23,9 @@ const (
 	Latest = Second
 	// RandomSource is the first device that [Second] adds.
 	RandomSource = "virtio-rng-pci,id=rng"
+	// OpenOnce ends the value of -drive for a mounted shared claim, from [Second] on. A memory does not rely on it.
+	// Without it, qemu opens the file twice. FUSE keeps the locks of the first time, so qemu could not grow the disk.
+	OpenOnce = ",auto-read-only=off"
 	// FirmwareMeta is the key of a Nomad client's metadata that is "true" if VMs get qemu's options -uuid and -global,
 	// which the client's args_allowlist may lack.
 	FirmwareMeta = "qemu_firmware_options"

@@ -31,6 +31,10 @@ type Message struct {
 	Order   *Order   `json:"order,omitempty"`
 	// Ready says that an archive can begin.
 	Ready bool `json:"ready,omitempty"`
+	// Archive names the claim of the following Data, in an export of several claims.
+	Archive string `json:"archive,omitempty"`
+	// Moment answers [Capture].
+	Moment *Moment `json:"moment,omitempty"`
 	// Data is a part of an archive. It is valid until the next message is read.
 	Data []byte `json:"-"`
 	// Done or Error is the last message of each side.

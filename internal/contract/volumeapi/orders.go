@@ -1,6 +1,10 @@
 package volumeapi
 
-import "github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+import (
+	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+)
 
 // AgentPath is the route of an agent that turns a POST into a [Conn] for one [Order]. An older agent answers with 404.
 const AgentPath = "/storage/transfer"
@@ -13,6 +17,8 @@ const (
 	Inspect Action = "inspect"
 	// Send answers with Ready, the archive and Done.
 	Send Action = "send"
+	// Capture copies volumes of a running VM, and answers with a [Moment]. That lasts as long as the connection.
+	Capture Action = "capture"
 	// Receive answers with Ready, and takes the archive and Done. The volume then appears whole, or not at all.
 	Receive Action = "receive"
 	// Keep and Drop end a move on a client, and Drop deletes the volume. They do nothing unless the volume has the mark
@@ -41,6 +47,12 @@ type Order struct {
 	Brief bool `json:"brief,omitempty"`
 	// Probe lets Inspect find out whether the volume is in use. A container that starts at that moment tries again.
 	Probe bool `json:"probe,omitempty"`
+	// Capacity lets Inspect find out whether a running VM can use that many bytes of the volume.
+	Capacity int64 `json:"capacity,omitempty"`
+	// With has the further volumes for Capture.
+	With []string `json:"with,omitempty"`
+	// Moment is the ID of the [Moment] from which Send takes the files that its VM writes.
+	Moment string `json:"moment,omitempty"`
 	// Label is for SetLabel.
 	Label Label `json:"label,omitzero"`
 	// Live lets Send run beside a writer.
@@ -49,8 +61,16 @@ type Order struct {
 	// Otherwise, the volume must not exist.
 	Import    bool `json:"import,omitempty"`
 	Overwrite bool `json:"overwrite,omitempty"`
-	// Reserve is what Receive must leave free on the disk.
+	// Reserve is what Receive and Capture must leave free on the disk.
 	Reserve agentapi.Amount `json:"reserve,omitzero"`
+}
+
+// A Moment is a temporary copy of volumes, as they all were at one time.
+type Moment struct {
+	ID string    `json:"id"`
+	At time.Time `json:"at"`
+	// Unfrozen is why the guest has not frozen its file systems, or empty.
+	Unfrozen string `json:"unfrozen,omitempty"`
 }
 
 // Result ends an order or a request.
@@ -67,4 +87,6 @@ type Result struct {
 	Disk   agentapi.FileSystem `json:"disk,omitzero"`
 	// User is a sentence about what uses the volume, if the order has Probe.
 	User string `json:"user,omitempty"`
+	// Lacks is why a running VM does not have the Capacity of the order yet. An older agent omits it.
+	Lacks string `json:"lacks,omitempty"`
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -20,6 +21,14 @@ const (
 	// volumeMounts matches the mount points that nomadprovider/vm/guest/apply.sh makes for disks.
 	volumeMounts = "/run/nomad-kubelet/disks/*"
 )
+
+// Grow grows the file systems of mounted volumes to the present size of their disks, which have these serial numbers.
+func Grow(serials []string) (all error) {
+	for _, serial := range serials {
+		all = errors.Join(all, grow(serial, 0))
+	}
+	return all
+}
 
 // grow implements [guestapi.OpGrow].
 func grow(serial string, bytes int64) error {

@@ -5,7 +5,7 @@
 # the MAC of the card that needs a new address, or empty.
 from=$1 when=$2 now=$3 mac=$4
 base=/run/nomad-kubelet
-status=0 count=0 order= failure=
+status=0 count=0 order= failure= ungrown=
 
 fail() {
 	status=1 failure=${failure:-$*}
@@ -54,7 +54,7 @@ disk() {
 		mount_disk "$dev" "$at" && chmod 777 "$at" && rmdir "$at/lost+found" && return
 	else
 		# The claim may have grown. resize2fs is optional, and fails for a read-only disk.
-		mount_disk "$dev" "$at" && { resize2fs "$dev" >/dev/null 2>&1; return; }
+		mount_disk "$dev" "$at" && { resize2fs "$dev" >/dev/null 2>&1 || ungrown="$ungrown $2"; return; }
 	fi
 	fail "volume $1: mounting the disk failed"
 }
@@ -172,5 +172,6 @@ for name in environ env command run; do
 done
 rm -rf "$from"
 [ "$when" != boot ] || program
+[ -z "$ungrown" ] || /dev/nomad-kubelet/nomad-kubelet-guest grow $ungrown >/dev/null 2>&1
 [ "$when" != boot ] || [ ! -e "$base/command" ] || start
 exit $status

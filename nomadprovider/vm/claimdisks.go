@@ -1,0 +1,178 @@
+package vm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
+)
+
+// The disks in claims can grow, and can be copied, while the guest runs. Only one of these happens at a time, and
+// neither during a suspend.
+
+// A claimDisk is a disk in a claim that the guest can write to.
+type claimDisk struct {
+	qemuproc.Drive
+	// volume is the directory of the claim, and name that of the file in it.
+	volume, name string
+}
+
+func (d claimDisk) path() string { return filepath.Join(d.volume, d.name) }
+
+func (v *VM) claimDisks(qemu *qemuproc.Process) (disks []claimDisk) {
+	for _, d := range qemu.Drives {
+		file, _ := v.claimFile(d) // qemu cannot start without the link
+		if d.File == vmspec.RootDisk {
+			if volume, err := os.Readlink(v.path(vmspec.State)); err == nil {
+				disks = append(disks, claimDisk{d, volume, filepath.Base(file)})
+			}
+		} else if d.Claim && !d.ReadOnly && file != "" {
+			disks = append(disks, claimDisk{d, filepath.Dir(file), filepath.Base(file)})
+		}
+	}
+	return disks
+}
+
+// runs reports whether qemu has opened its disks, also if this agent has not taken it over yet.
+func (v *VM) runs() bool { return v.awaitsTakeover() || v.process.Load() != nil }
+
+// Writes reports whether the VM runs, and can write to a disk in the directory of a volume.
+func (v *VM) Writes(volume string) bool {
+	if !v.runs() {
+		return false
+	}
+	qemu := v.qemu()
+	return qemu != nil && slices.ContainsFunc(v.claimDisks(qemu), func(d claimDisk) bool { return d.volume == volume })
+}
+
+// diskWork is the state of the disks of one qemu process.
+type diskWork struct {
+	// busy is held during a copy or a growth. Both give it up when a suspend begins.
+	busy sync.Mutex
+	// changed gets a value when there may be work for [VM.tendDisks].
+	changed chan struct{}
+	// growth maps the ID of a drive to its [growth].
+	growth sync.Map
+	// tidy is true while qemu has nothing of a copy. It needs busy.
+	tidy bool
+}
+
+func (w *diskWork) poke() {
+	select {
+	case w.changed <- struct{}{}:
+	default:
+	}
+}
+
+// awaitIdle returns when the guest is thawed. Set [process.saving] first.
+func (w *diskWork) awaitIdle() {
+	w.busy.Lock()
+	defer w.busy.Unlock()
+}
+
+var (
+	errEnded     = errors.New("the VM has ended")
+	errSuspended = errors.New("the VM is being suspended: try again when its pod has ended")
+)
+
+// diskPoll is the interval at which work on the disks looks at its state.
+const diskPoll = 50 * time.Millisecond
+
+// withDisks calls f when no other work on the disks runs. Its context also ends with the VM, and before a suspend.
+func (v *VM) withDisks(ctx context.Context, p *process, f func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(p.ctx, func() { cancel(errEnded) })()
+	go func() {
+		for timeutil.Sleep(ctx, diskPoll) {
+			if p.saving.Load() {
+				cancel(errSuspended)
+			}
+		}
+	}()
+	for !p.disks.busy.TryLock() {
+		if !timeutil.Sleep(ctx, diskPoll) {
+			return context.Cause(ctx)
+		}
+	}
+	defer p.disks.busy.Unlock()
+	if p.saving.Load() {
+		return errSuspended
+	}
+	err := v.dropCopies(ctx, p)
+	if err == nil {
+		err = f(ctx)
+	}
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return context.Cause(ctx)
+	case disconnected(err):
+		return errEnded
+	}
+	return err
+}
+
+// requestPatience limits a few requests to qemu. They wait for the guest's pending writes, within its CPU limit.
+const requestPatience = time.Minute
+
+// request is [VM.controlUntil] for requests that take no time of their own.
+func (v *VM) request(ctx context.Context, p *process, f func(q *qmp, status string) error) error {
+	return v.controlUntil(ctx, p, func(q *qmp, status string) error {
+		if err := q.SetDeadline(time.Now().Add(requestPatience)); err != nil {
+			return err
+		}
+		return f(q, status)
+	})
+}
+
+// sizeOf returns the capacity of a drive, as the guest sees it.
+func (m *qmp) sizeOf(drive string) (int64, error) {
+	var drives []struct {
+		Device   string
+		Inserted struct {
+			Image struct {
+				Size int64 `json:"virtual-size"`
+			}
+		}
+	}
+	if err := m.run("query-block", nil, &drives); err != nil {
+		return 0, err
+	}
+	for _, d := range drives {
+		if d.Device == drive && d.Inserted.Image.Size > 0 {
+			return d.Inserted.Image.Size, nil
+		}
+	}
+	return 0, fmt.Errorf("qemu does not have the drive %s", drive)
+}
+
+// tendDisks grows the disks with their claims until qemu ends. It also removes what a failed copy has left in qemu,
+// such as that of a killed agent.
+func (v *VM) tendDisks(p *process) {
+	const longestPause = 30 * time.Second
+	if !p.Control || len(v.claimDisks(p.Process)) == 0 {
+		return
+	}
+	for pause := minRetry; ; {
+		var retry <-chan time.Time
+		if v.withDisks(p.ctx, p, func(ctx context.Context) error { return v.growDisks(ctx, p) }) == nil {
+			pause = minRetry
+		} else {
+			retry, pause = time.After(pause), min(2*pause, longestPause)
+		}
+		select {
+		case <-p.ctx.Done():
+			return
+		case <-p.disks.changed:
+		case <-retry:
+		}
+	}
+}

@@ -1,0 +1,78 @@
+package vm
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+)
+
+func (v diskVM) awaitSizes(rootMB, dataMB int64) {
+	v.t.Helper()
+	waitUntil(v.t, "the disks have their sizes", func() (have bool) {
+		succeed(v.t, v.control(v.process.Load(), func(q *qmp, _ string) error {
+			root, _ := q.sizeOf("root")
+			data, err := q.sizeOf("vol-a")
+			have = root == rootMB*mebibyte && data == dataMB*mebibyte
+			return err
+		}))
+		return have
+	})
+}
+
+// awaitEvent skips the events before one with a text.
+func (v diskVM) awaitEvent(text string) {
+	v.t.Helper()
+	waitUntil(v.t, "event "+text, func() bool { return len(v.events) > 0 && strings.Contains(<-v.events, text) })
+}
+
+// The guest has no system, so the file system of the mounted claim never grows.
+func TestGrowth(t *testing.T) {
+	v := newDiskVM(t, t.TempDir(), t.TempDir(), 1, 1)
+	kill := v.manageUntilKill()
+	v.sizes(2, 3)
+	v.awaitSizes(2, 3)
+	v.awaitEvent("2 MiB in the root disk")
+	kill()
+
+	v = v.successor()
+	v.manage()
+	v.awaitGuest()
+	v.sizes(4, 3)
+	v.awaitSizes(4, 3)
+	waitUntil(t, "only the file system is missing", func() bool {
+		return v.Lacks(v.claim, 4*mebibyte) == "" && strings.Contains(v.Lacks(v.data, 3*mebibyte), "the file system")
+	})
+
+	// The claims grow again while the VM is suspended.
+	v.suspendNow()
+	v = newDiskVM(t, v.claim, v.data, 5, 6)
+	v.manage()
+	v.wantEvent(reasonResumed)
+	v.awaitSizes(5, 6)
+
+	// A boot leaves nothing to wait for.
+	v.suspendNow()
+	succeed(t, os.Remove(v.path(savedFile)))
+	v = newDiskVM(t, v.claim, v.data, 5, 7)
+	v.manage()
+	v.awaitGuest()
+	waitUntil(t, "the guest has the size", func() bool { return v.Lacks(v.data, 7*mebibyte) == "" })
+}
+
+func TestDisksWithoutControlSocket(t *testing.T) {
+	v := diskVM{newTestVM(t, t.TempDir()), t.TempDir(), t.TempDir()}
+	disk := agentapi.Entry{Disk: v.data + "/disk.img", Raw: true, Persistent: "a", SizeMB: 1}
+	succeed(t, os.Symlink(disk.Disk, v.path("local/vol-a.img")), v.MakeClaimDisk(disk))
+	launch(t, v.dir, claimArgs)
+	v.manage()
+	waitUntil(t, "qemu runs", func() bool { return v.process.Load() != nil && v.Running() })
+	disk.SizeMB = 2
+	succeed(t, v.MakeClaimDisk(disk))
+	v.awaitEvent("recreate the pod")
+	_, _, err := v.Capture(t.Context(), []string{v.data}, v.create)
+	if lacks := v.Lacks(v.data, 2*mebibyte); lacks != errNoControl.Error() || err != errNoControl || !v.Writes(v.data) {
+		t.Errorf("the guest lacks %q, and a copy gets %v", lacks, err)
+	}
+}
