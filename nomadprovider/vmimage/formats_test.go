@@ -36,6 +36,11 @@ to() { format=$1; shift; qemu-img convert -f raw -O $format "$@" raw out; }
 stream() { qemu-img convert -f raw -O vmdk -o subformat=streamOptimized raw $1; }
 poke() { printf "$2" | dd of=out bs=1 seek=$1 conv=notrunc status=none; }
 begin() { cp raw out; poke 0 "$1"; }
+vbox() { # VirtualBox's VHD, whose geometry is less than its size
+	to vpc -o force_size=on; poke 28 vbox; poke 56 '\0\360\4\21'; poke 64 '\0\0\0\0'
+	sum=$((0xffff - ($(od -An -v -tu1 -N512 out | xargs | tr ' ' +))))
+	poke 64 "$(printf '\\377\\377\\%o\\%o' $((sum / 256)) $((sum % 256)))"
+}
 wrap() { "$@" <out >next; mv next out; }
 echo '<?xml version="1.0"?><Envelope/>' >a.ovf; echo 'SHA256(a.ovf)= 0' >a.mf
 `
@@ -54,7 +59,7 @@ func newVendor(t *testing.T) *vendor {
 	web := httptest.NewServer(http.FileServer(http.Dir(v.dir)))
 	t.Cleanup(web.Close)
 	v.url = web.URL + "/out"
-	v.sh(`seq 20000 >raw; truncate -s 7M raw; seq 100 >>raw; truncate -s 8M raw
+	v.sh(`seq 20000 >raw; truncate -s 7M raw; seq 100 >>raw; truncate -s $((8 * 1048576 - 4)) raw; echo end >>raw
 		printf '\0\0\0\0' | dd of=raw conv=notrunc status=none`)
 	return v
 }
@@ -128,7 +133,9 @@ func TestPublishedFormats(t *testing.T) {
 		"raw": {
 			"gzip <raw >out", "bzip2 <raw >out", "xz -0 <raw >out", "zstd <raw >out", "zstd --long=27 <raw >out",
 			"xz -0 --lzma2=preset=0,dict=64MiB --block-size=512KiB <raw >out; head -c 8 /dev/zero >>out",
-			"pzstd -q -p 2 <raw >out",
+			"pzstd -q -p 2 <raw >out", `(printf '\137\52\115\30\1\0\0\0x'; zstd <raw) >out`,
+			"(head -c 1M raw | xz -0 -C none; tail -c 7M raw | xz -0 -T2 -C sha256) >out",
+			"(head -c 1M raw | bzip2; tail -c 7M raw | bzip2) >out", "zstd -q -19 raw -o out",
 			"(head -c 1M raw | gzip; tail -c 7M raw | gzip; echo '# a signature') >out",
 			"to vpc -o subformat=fixed,force_size=on", "to vpc -o subformat=fixed,force_size=on; wrap gzip",
 			"yes | head -c 1024 >README; tar -czf out README raw", "tar -cS raw | xz -0 >out",
@@ -136,10 +143,13 @@ func TestPublishedFormats(t *testing.T) {
 		},
 		"qcow2": {
 			"to qcow2; wrap xz -0", "to qcow2 -c; wrap bzip2", "to vmdk", "stream out", "to vmdk; wrap gzip",
-			"to vpc", "to vhdx", "to vhdx; wrap zstd", "to vdi", "to vdi -o static=on",
+			"to vpc", "vbox", "to vhdx", "to vhdx; wrap zstd", "to vdi", "to vdi -o static=on",
 			"stream a.vmdk; head -c 2048 raw >a.nvram; cp raw a.iso; tar -c a.ovf a.mf a.vmdk a.nvram a.iso >out",
 			"stream a.vmdk; gzip -f a.vmdk; tar -c a.ovf a.vmdk.gz a.mf >out",
 			"tar -c a.ovf a.vmdk.gz | xz -0 >out",
+			"gzip -kf a.nvram a.iso; tar -c a.ovf a.vmdk.gz a.nvram.gz a.iso.gz >out",
+			"head -c 1440K raw >a.flp; seq 300 >a.cert; tar -c a.ovf a.mf a.cert a.flp a.vmdk.gz >out",
+			"to qcow2; mv out disk; head -c 2560 /dev/zero >pad; tar -c a.ovf pad disk >out", // as oVirt does
 		},
 	} {
 		for _, script := range scripts {

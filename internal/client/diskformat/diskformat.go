@@ -71,7 +71,6 @@ var signatures = []struct {
 	{0, "BZh", Bzip2, ""},
 	{0, "\xfd7zXZ\x00", XZ, ""},
 	{0, "\x28\xb5\x2f\xfd", Zstd, ""},
-	{0, "\x50\x2a\x4d\x18", Zstd, ""}, // the skippable frame with which pzstd begins
 	{0, "KDMV", VMDK, ""},
 	{0, vhdCookie, VHD, ""},
 	{0, "vhdxfile", VHDX, ""},
@@ -115,6 +114,9 @@ func OfHead(head []byte) Format {
 		if len(head) > s.offset && bytes.HasPrefix(head[s.offset:], []byte(s.magic)) {
 			return s.format
 		}
+	}
+	if len(head) > 0 && head[0]>>4 == 5 && bytes.HasPrefix(head[1:], []byte("\x2a\x4d\x18")) {
+		return Zstd // one of the 16 skippable frames, as from pzstd
 	}
 	if text, _, _ := bytes.Cut(head, []byte{0}); bytes.Contains(text, []byte("\ncreateType")) {
 		return VMDKDescriptor // its first line is only a comment

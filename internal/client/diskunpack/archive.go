@@ -71,7 +71,7 @@ func (u *unpacker) unpackArchive(in io.Reader, layers int) error {
 // isDisk reports whether an entry is meant as a disk, even if its format cannot be used.
 func (a *archive) isDisk(h *tar.Header, content *bufio.Reader) (bool, error) {
 	name := strings.ToLower(path.Base(h.Name))
-	switch kind := path.Ext(name); {
+	switch kind := path.Ext(strings.TrimSuffix(name, ".gz")); { // an OVA can have any of its files compressed
 	case h.Size == 0, strings.HasPrefix(name, "._"): // macOS keeps attributes in such files
 		return false, nil
 	case name == "vagrantfile", name == "metadata.json":
@@ -81,7 +81,9 @@ func (a *archive) isDisk(h *tar.Header, content *bufio.Reader) (bool, error) {
 	case kind == ".ovf":
 		a.ova = true
 		return false, nil
-	case kind == ".mf", kind == ".cert", kind == ".nvram", kind == ".iso" && a.ova:
+	case kind == ".mf", kind == ".cert", kind == ".nvram":
+		return false, nil
+	case a.ova && (kind == ".iso" || kind == ".flp" || name == "pad"): // oVirt aligns its disks with files of zeros
 		return false, nil
 	case chunk.MatchString(name) && a.ova:
 		return false, errors.New("is an OVA whose disk is in several parts: unpack it, and join them")

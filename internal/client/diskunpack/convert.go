@@ -27,9 +27,11 @@ const converter = 0x7fff0000
 // The files that qemu-img sees.
 const inFile, outFile = "/image", "/disk"
 
-// drivers has qemu's names of formats.
+// drivers has qemu's names of formats, with their options.
 var drivers = map[diskformat.Format]string{
-	diskformat.VMDK: "vmdk", diskformat.VHD: "vpc", diskformat.VHDX: "vhdx", diskformat.VDI: "vdi",
+	diskformat.VMDK: "vmdk", diskformat.VHDX: "vhdx", diskformat.VDI: "vdi",
+	// By default, qemu 7.2 cuts a disk of VirtualBox or Azure off at the end of its last whole cylinder.
+	diskformat.VHD: "vpc,force_size_calc=current_size",
 }
 
 // A Conversion turns the disk of another hypervisor into qcow2. A raw result could look like another format.
@@ -56,15 +58,15 @@ func (c Conversion) Run(ctx context.Context) (err error) {
 		}
 		defer func() { err = errors.Join(err, f.Chown(os.Geteuid(), os.Getegid())) }()
 	}
-	info := &head{most: 64 << 10}
-	if err := c.qemuImg(ctx, info, program, "info", "-f", drivers[c.Format], "--output=json", inFile); err != nil {
+	image, info := "driver="+drivers[c.Format]+",file.filename="+inFile, &head{most: 64 << 10}
+	if err := c.qemuImg(ctx, info, program, "info", "--output=json", "--image-opts", image); err != nil {
 		return err
 	}
 	if err := c.check(info.data); err != nil {
 		return err
 	}
 	return c.qemuImg(ctx, percentages(c.Progress), program,
-		"convert", "-p", "-m", "4", "-f", drivers[c.Format], "-O", "qcow2", inFile, outFile)
+		"convert", "-p", "-m", "4", "-O", "qcow2", "--image-opts", image, outFile)
 }
 
 // check reads what qemu-img has found in the header.
