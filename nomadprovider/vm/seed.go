@@ -91,31 +91,36 @@ func (s *seedWriter) Abandon() error {
 // (cloudinit/handlers/__init__.py, INCLUSION_TYPES_MAP).
 var userDataPrefixes = []string{
 	"#!", "#include", "#include-once", "#cloud-config-archive", "#cloud-config-jsonp", "#cloud-boothook", "#part-handler",
-	"## template: jinja", "content-type:", "mime-version:", "\x1f\x8b",
+	"## template: jinja", "content-type:",
 }
 
 // maxCloudInit is the size of the largest YAML file for cloud-init. A Secret holds half of it.
 const maxCloudInit = 2 * mebibyte
 
-const cloudConfig = "#cloud-config"
+const cloudConfig, gzipMagic = "#cloud-config", "\x1f\x8b"
 
 // misspeltConfig matches the first lines that are meant to be cloudConfig.
 var misspeltConfig = regexp.MustCompile(`^\W*cloud\W?config$`)
 
-// userDataHeader returns the first line of user-data as cloud-init reads it, and whether cloud-init knows the format.
-func userDataHeader(data []byte) (line string, known bool) {
+// userDataHeader returns the first line of user-data as cloud-init reads it, and whether it has another format of
+// cloud-init than cloudConfig.
+func userDataHeader(data []byte) (line string, other bool) {
 	first, _, _ := bytes.Cut(bytes.TrimSpace(data), []byte("\n"))
 	line = strings.ToLower(strings.TrimSpace(string(first)))
-	begins := func(prefix string) bool { return strings.HasPrefix(line, prefix) }
-	return line, begins(cloudConfig) || slices.ContainsFunc(userDataPrefixes, begins)
+	// The headers of a MIME message have no order (cloudinit/user_data.py, convert_string).
+	mime := line != cloudConfig && bytes.Contains(bytes.ToLower(data[:min(len(data), 4096)]), []byte("mime-version:"))
+	return line, mime || bytes.HasPrefix(data, []byte(gzipMagic)) ||
+		slices.ContainsFunc(userDataPrefixes, func(prefix string) bool { return strings.HasPrefix(line, prefix) })
 }
 
 // validateCloudInit checks the format of a cloud-init file. cloud-init would ignore an invalid file, and the guest
 // would boot without its user or network. User-data in any other format may be for another system, such as Ignition.
 func validateCloudInit(name string, data []byte) error {
-	if line, _ := userDataHeader(data); name == "user-data" && line != cloudConfig {
+	line, other := userDataHeader(data)
+	wrongLine := fmt.Errorf("the first line must be %q", cloudConfig)
+	if name == "user-data" && (other || !strings.HasPrefix(line, cloudConfig)) {
 		if misspeltConfig.MatchString(strings.ReplaceAll(line, "_", "-")) {
-			return fmt.Errorf("the first line must be %q", cloudConfig)
+			return wrongLine
 		}
 		return nil
 	}
@@ -126,6 +131,9 @@ func validateCloudInit(name string, data []byte) error {
 	var m map[string]any
 	if err := yaml.Unmarshal(data, &m); err != nil {
 		return errors.New("it must be a YAML mapping of keys and values" + errorLine(err))
+	}
+	if name == "user-data" && line != cloudConfig && m == nil { // the settings are in the first line, which is a comment
+		return wrongLine
 	}
 	return nil
 }
@@ -144,7 +152,7 @@ func (v *VM) reportUserData() {
 		return
 	}
 	data, err := iso.ReadFile("user-data")
-	if line, known := userDataHeader(data); err == nil && line != "" && !known {
+	if line, other := userDataHeader(data); err == nil && line != "" && !other && !strings.HasPrefix(line, cloudConfig) {
 		v.event(false, reasonOtherUserData, "The user-data has no format of cloud-init, and the guest gets it unchanged. "+
 			"If it is for cloud-init, begin it with the line %s", cloudConfig)
 	}

@@ -81,6 +81,8 @@ func TestSeedNotUnderstood(t *testing.T) {
 		{"user-data", "# cloud-config\npassword: s3cret\n", "the first line must be"},
 		{"user-data", "\ufeff#cloud_config\n", "the first line must be"},
 		{"user-data", "\n#cloud-config\npassword: [s3cret\n", "see line"},
+		{"user-data", "#cloud-config # for tests\npassword: [s3cret\n", "see line"},
+		{"user-data", "#cloud-config password: s3cret\n", "the first line must be"}, // from a folded block of YAML
 		{"network-config", "a: b: s3cret\n", "keys and values"},
 		{"../user-data", "#cloud-config\n", "outside"},
 	} {
@@ -95,7 +97,8 @@ func TestSeedNotUnderstood(t *testing.T) {
 		}
 	}
 	for _, data := range []string{"#!/bin/sh\n: s3cret: [", "Content-Type: multipart/mixed; boundary=x\n",
-		"#cloud-config\n{}\n", "#cloud-config\n", "## template: jinja\n#cloud-config\n{{"} {
+		"#cloud-config\n{}\n", "#cloud-config\n", "## template: jinja\n#cloud-config\n{{",
+		"#cloud-config # for tests\na: b\n", "#cloud-config-archive\n- a\n", "#cloud-config-jsonp\n[]"} {
 		if err := validateCloudInit("user-data", []byte(data)); err != nil {
 			t.Errorf("%q: %v", data, err)
 		}
@@ -116,6 +119,8 @@ func TestUserDataOfOtherSystems(t *testing.T) {
 		"#ps1_sysnative\r\necho a: [\r\n":                                  true,
 		"\x00\xff\x01":                                                     true,
 		"\n#cloud-config\n{}\n":                                            false,
+		"\x1f\x8b\x08\x00":                                                 false,
+		"From nobody\nContent-Type: multipart/mixed\nMIME-Version: 1.0\n":  false,
 		"#!/bin/sh\n":                                                      false,
 		"":                                                                 false,
 	} {
