@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"errors"
 	"strings"
 	"time"
 
@@ -51,6 +52,21 @@ func (v *VM) keepRunning(p *process) {
 		})
 		if err != nil && p.ctx.Err() == nil && !disconnected(err) {
 			v.log.Warn("continuing paused VM failed, retrying", "error", err)
+		}
+	}
+}
+
+// stopAwake stops a guest, and wakes it first if necessary. qemu 7.2 does not save that a guest sleeps, so nothing
+// would wake it after a resume.
+func (m *qmp) stopAwake() error {
+	for {
+		var guest struct{ Status string }
+		err := errors.Join(m.run("stop", nil, nil), m.run("query-status", nil, &guest))
+		if err != nil || guest.Status != statusAsleep {
+			return err
+		}
+		if err := m.run("system_wakeup", nil, nil); err != nil {
+			return err
 		}
 	}
 }

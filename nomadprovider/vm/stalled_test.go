@@ -68,6 +68,36 @@ func TestSleepingGuestIsWoken(t *testing.T) {
 	waitUntil(t, "the guest wakes up", func() bool { data, _ := os.ReadFile(v.path("console")); return len(data) > 1 })
 }
 
+// A saved memory does not say that the guest sleeps, so nothing would wake it after the resume.
+func TestSleepingGuestIsSuspended(t *testing.T) {
+	t.Parallel()
+	claim := t.TempDir()
+	args := rootArgs + memoryArgs + bootDisk(t, t.TempDir()+"/disk", isUp, sleeps, halts)
+	start := func() *testVM {
+		v := newTestVM(t, claim)
+		launch(t, v.dir, args)
+		succeed(t, v.Prepare(t.Context(), suspendsIn(claim)))
+		v.manage()
+		return v
+	}
+	v := start()
+	v.awaitConsole()
+	waitUntil(t, "the guest sleeps", func() (asleep bool) {
+		succeed(t, v.control(v.process.Load(), func(_ *qmp, status string) error {
+			asleep = status == statusAsleep
+			return nil
+		}))
+		return asleep
+	})
+	succeed(t, v.Stop(t.Context(), true))
+	v.wantEvent(reasonSuspended)
+	v.awaitExit()
+
+	v = start()
+	v.wantEvent(reasonResumed)
+	v.awaitConsole()
+}
+
 // A guest whose write finds no room waits, with one event. It can be suspended meanwhile, and its write is not lost.
 func TestFullDisk(t *testing.T) {
 	need.Root(t)

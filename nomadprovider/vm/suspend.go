@@ -127,7 +127,7 @@ func (v *VM) save(p *process, q *qmp, root *vmspec.Root) error {
 	if err := v.limitFor(p.Process, guestIsSaved); err != nil {
 		v.log.Warn("lifting limits of VM for its save failed", "error", err) // it may succeed within them
 	}
-	if err := q.run("stop", nil, nil); err != nil { // also flushes the disks
+	if err := q.stopAwake(); err != nil { // also flushes the disks
 		return err
 	}
 	if exists(v.path(savedFile)) {
