@@ -122,8 +122,9 @@ func (b *builder) vm(c *container) {
 	c.config["graceful_shutdown"] = true
 	c.task.KillSignal = "SIGCONT"
 	c.config["guest_agent"] = true
-	c.config["args"] = slices.Concat(monitorsByVersion(escapeAll(args)), b.vmCPUModel(), b.vmAdditions(),
-		b.vmConfinement())
+	additions := b.vmAdditions()
+	b.checkVMSlots(args, additions)
+	c.config["args"] = slices.Concat(monitorsByVersion(escapeAll(args)), b.vmCPUModel(), additions, b.vmConfinement())
 }
 
 // vmAccelerator chooses between KVM and emulation (TCG). The first rule that applies wins:

@@ -3,6 +3,7 @@ package translate
 import (
 	"crypto/sha256"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -49,6 +50,31 @@ func (b *builder) vmAdditions() []string {
 	}
 	args = append(args, vmGuestProgram()...)
 	return slices.Concat(monitorsByVersion(escapeAll(args)), b.vmFirmwareOptions())
+}
+
+// vmSlots is the number of PCI slots that the chipset, the graphics card and Nomad's driver leave free.
+const vmSlots = 28
+
+// inSlot matches the value of -device for the devices that take a PCI slot.
+var inSlot = regexp.MustCompile(`^([a-z-]+-pci|e1000|ich9-ahci|qemu-xhci)(,|$)`)
+
+// checkVMSlots rejects a machine with which qemu would not start, because it has too many devices.
+func (b *builder) checkVMSlots(first, additions []string) {
+	count := func(args []string) (n int) {
+		for i := 1; i < len(args); i++ {
+			if args[i-1] == "-device" && inSlot.MatchString(args[i]) {
+				n++
+			}
+		}
+		return n
+	}
+	if excess := count(first) + count(additions) - vmSlots; excess > 0 {
+		fix := "use fewer claims and emptyDirs"
+		if count(first) <= vmSlots {
+			fix += ", or set annotation " + AnnotationVMDefinition + " to 1"
+		}
+		b.reject("spec.volumes", "each disk needs a PCI slot, and the VM has %d too few: %s", excess, fix)
+	}
 }
 
 // vmControlSocket returns qemu's options for [vmspec.Control].

@@ -1,6 +1,7 @@
 package translate
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -52,6 +53,27 @@ func TestChoiceOfVMDefinition(t *testing.T) {
 	pod.Annotations[AnnotationVMDefinition] = "0"
 	if _, err := Job(pod, in); err == nil || !strings.Contains(err.Error(), "use 1 or 2") {
 		t.Errorf("an unknown definition: got error %v", err)
+	}
+}
+
+// A VM whose disks leave no PCI slots for the second definition is told what to do. qemu would only fail to start.
+func TestVMSlots(t *testing.T) {
+	for _, c := range []struct {
+		disks            int
+		definition, want string
+	}{{20, "2", ""}, {21, "2", AnnotationVMDefinition}, {23, "1", ""}, {24, "1", "use fewer"}, {24, "2", "use fewer"}} {
+		pod, in := readCase(t, "testdata/vm-url")
+		pod.Annotations[AnnotationVMDefinition] = c.definition
+		for i := range c.disks {
+			name, container := fmt.Sprint("d", i), &pod.Spec.Containers[0]
+			pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{
+				Name: name, VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}},
+			})
+			container.VolumeMounts = append(container.VolumeMounts, corev1.VolumeMount{Name: name, MountPath: "/" + name})
+		}
+		if _, err := Job(pod, in); (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("%+v: got error %v", c, err)
+		}
 	}
 }
 
