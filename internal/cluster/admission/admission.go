@@ -85,6 +85,9 @@ func Admit(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
 	if err := checkSandbox(pod, r, &in.Node); err != nil {
 		return nil, err
 	}
+	if r.Driver == translate.DriverQemu && requiresSandbox(pod) && in.Node.Agent > 0 {
+		in.Node.Agent = max(in.Node.Agent, translate.InputsAgent) // with an earlier one, qemu sees the files of other pods
+	}
 	in.Layout, in.Allocatable = translate.Layout(pod, &in.Node), nil
 	if r.Driver == translate.DriverDocker && in.Layout >= translate.LayoutInputs {
 		// The pod has no client yet. Its containers get the real amounts from [Record.Upkeep].

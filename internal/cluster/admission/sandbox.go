@@ -9,10 +9,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
+func requiresSandbox(pod *corev1.Pod) bool { return pod.Spec.NodeSelector[nodelabels.Sandbox] == "true" }
+
 // checkSandbox rejects a pod that requires gVisor, if its runtime does not use it, and is no VM that the node
 // accepts instead. The requirement is a node selector, because nobody can remove that from a pod.
 func checkSandbox(pod *corev1.Pod, r Record, node *translate.NodeProfile) error {
-	if pod.Spec.NodeSelector[nodelabels.Sandbox] != "true" || r.Sandbox && r.Driver == translate.DriverDocker {
+	if !requiresSandbox(pod) || r.Sandbox && r.Driver == translate.DriverDocker {
 		return nil
 	}
 	if r.Driver == translate.DriverQemu && node.SandboxAcceptsVMs {

@@ -33,3 +33,15 @@ func TestVMAsSandbox(t *testing.T) {
 		}
 	}
 }
+
+// Other VMs go without their own root directory while an agent of the first release is in the pool.
+func TestSandboxedVMIsAlwaysConfined(t *testing.T) {
+	pod, in, _ := running(t, "vm")
+	pod.Annotations, pod.Spec.NodeSelector = nil, map[string]string{nodelabels.Sandbox: "true"}
+	in.Node.SandboxAcceptsVMs, in.Node.Agent = true, translate.InputsAgent-1
+	result, err := Admit(pod, in)
+	must(t, err)
+	if args := fmt.Sprint(result.Job.TaskGroups[0].Tasks[0].Config["args"]); !strings.Contains(args, "chroot") {
+		t.Errorf("got the arguments %s", args)
+	}
+}
