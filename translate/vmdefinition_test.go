@@ -56,7 +56,7 @@ func TestChoiceOfVMDefinition(t *testing.T) {
 	}
 }
 
-// A VM whose disks leave no PCI slots for the second definition is told what to do. qemu would only fail to start.
+// A VM whose disks leave no PCI slots for the second definition is rejected with the fix.
 func TestVMSlots(t *testing.T) {
 	for _, c := range []struct {
 		disks            int

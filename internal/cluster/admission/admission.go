@@ -86,7 +86,7 @@ func Admit(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
 		return nil, err
 	}
 	if r.Driver == translate.DriverQemu && requiresSandbox(pod) && in.Node.Agent > 0 {
-		in.Node.Agent = max(in.Node.Agent, translate.InputsAgent) // with an earlier one, qemu sees the files of other pods
+		in.Node.Agent = max(in.Node.Agent, translate.InputsAgent) // an earlier one gives qemu no root directory
 	}
 	in.Layout, in.Allocatable = translate.Layout(pod, &in.Node), nil
 	if r.Driver == translate.DriverDocker && in.Layout >= translate.LayoutInputs {

@@ -9,7 +9,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-func requiresSandbox(pod *corev1.Pod) bool { return pod.Spec.NodeSelector[nodelabels.Sandbox] == "true" }
+func requiresSandbox(pod *corev1.Pod) bool {
+	return pod.Spec.NodeSelector[nodelabels.Sandbox] == "true"
+}
 
 // checkSandbox rejects a pod that requires gVisor, if its runtime does not use it, and is no VM that the node
 // accepts instead. The requirement is a node selector, because nobody can remove that from a pod.
