@@ -98,6 +98,8 @@ func (u volumeUser) testMoveVM() {
 	vm := bootVM(t, u.ns, "before", opts...)
 	boot := inGuest(t, vm, readBoot)
 	inGuest(t, vm, fmt.Sprintf(writeNote, "moved"))
+	growRoot(t, vm, 320)
+	u.says("export root "+t.TempDir()+"/root.tar", "running VM in pod before at [^W]*Exported")
 	u.says("move root --force --apply", "Done")
 	vm = bootVM(t, u.ns, "after", opts...)
 	if clientOf(vm) != "client-2" || inGuest(t, vm, readBoot) != boot || inGuest(t, vm, readNote) != "moved" {
