@@ -1,6 +1,7 @@
 package translate
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"regexp"
@@ -21,7 +22,7 @@ func (b *builder) vmDefinition() int {
 	}
 	switch attributes, saved := b.vmSavedIn(); {
 	case !saved:
-		return vmdefinition.For(b.in.Node.Agent)
+		return vmdefinition.For(cmp.Or(b.in.Node.Agent, b.in.Node.NewestAgent))
 	case podmount.IsShared(b.guest.root.Persistent): // any client may have saved the memory
 		return vmdefinition.For(max(b.in.Node.Agent, b.in.Node.NewestAgent))
 	default:

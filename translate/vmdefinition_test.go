@@ -23,6 +23,7 @@ func TestChoiceOfVMDefinition(t *testing.T) {
 	}{
 		"upgraded pool":               {vmShutDown, "1", "", current, current, 2},
 		"mixed pool":                  {vmShutDown, "2", "", old, current, 1},
+		"old pool that is not ready":  {vmShutDown, "2", "", 0, old, 1},
 		"old volume":                  {vmSuspend, "", "", current, current, 1},
 		"old volume with annotation":  {vmSuspend, "", "2", current, current, 2},
 		"new volume in an old pool":   {vmSuspend, "2", "", old, old, 2},

@@ -23,7 +23,7 @@ func (f fleet) drainFully(t *testing.T, client string, meanwhile func()) {
 }
 
 // A drain moves a VM with its memory, and another one brings it back. Its next pod always exists already, and waits
-// although the claim is ReadWriteMany.
+// although the claim is ReadWriteMany. The first pod has the machine of an earlier release.
 //
 //test:lane e2e-storage
 func TestStorageVMMoves(t *testing.T) {
@@ -37,7 +37,7 @@ func TestStorageVMMoves(t *testing.T) {
 		p.Spec.RuntimeClassName, p.Spec.Containers[0].Image = new(tapClass), devcluster.VMImagePath
 		p.Spec.RestartPolicy = corev1.RestartPolicyAlways
 	}}
-	vm := bootVM(t, w.ns, "first", opts...)
+	vm := bootVM(t, w.ns, "first", opts[0], opts[1], definition("1"))
 	home, boot := clientOf(vm), inGuest(t, vm, readBoot)
 	move := func(name, reason, text string) (resumed bool) {
 		inGuest(t, vm, fmt.Sprintf(writeNote, name))
