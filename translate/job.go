@@ -86,6 +86,14 @@ type container struct {
 // supported but must wait for ConfigMaps, Secrets or claims, Job returns a [*MissingError].
 func Job(pod *corev1.Pod, in Inputs) (*Result, error) {
 	b := newBuilder(pod, in)
+	result, err := b.build()
+	if b.guest.onlyFirstFits {
+		return jobOfFirstDefinition(pod, in)
+	}
+	return result, err
+}
+
+func (b *builder) build() (*Result, error) {
 	if !b.checkSize() {
 		return b.result()
 	}

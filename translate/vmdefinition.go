@@ -9,6 +9,9 @@ import (
 	"strconv"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -73,9 +76,20 @@ func (b *builder) checkVMSlots(first, additions []string) {
 		fix := "use fewer claims and emptyDirs"
 		if count(first) <= vmSlots {
 			fix += ", or set annotation " + AnnotationVMDefinition + " to 1"
+			b.guest.onlyFirstFits = b.pod.Annotations[AnnotationVMDefinition] == ""
 		}
 		b.reject("spec.volumes", "each disk needs a PCI slot, and the VM has %d too few: %s", excess, fix)
 	}
+}
+
+// jobOfFirstDefinition translates a VM that has too many disks for the second definition. Earlier releases ran it.
+func jobOfFirstDefinition(pod *corev1.Pod, in Inputs) (*Result, error) {
+	pod = pod.DeepCopy()
+	metav1.SetMetaDataAnnotation(&pod.ObjectMeta, AnnotationVMDefinition, strconv.Itoa(vmdefinition.First))
+	b := newBuilder(pod, in)
+	b.note("spec.volumes", "the disks leave no PCI slots for the guest program and the random source, so the VM has "+
+		"version 1 of the machine: use fewer claims and emptyDirs")
+	return b.build()
 }
 
 // vmControlSocket returns qemu's options for [vmspec.Control].

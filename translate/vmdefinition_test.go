@@ -57,14 +57,19 @@ func TestChoiceOfVMDefinition(t *testing.T) {
 	}
 }
 
-// A VM whose disks leave no PCI slots for the second definition is rejected with the fix.
+// A VM whose disks leave no PCI slots for the second definition keeps the first, unless it asks for the second.
 func TestVMSlots(t *testing.T) {
 	for _, c := range []struct {
-		disks            int
+		disks, gets      int
 		definition, want string
-	}{{20, "2", ""}, {21, "2", AnnotationVMDefinition}, {23, "1", ""}, {24, "1", "use fewer"}, {24, "2", "use fewer"}} {
+	}{
+		{20, 2, "", ""}, {21, 1, "", ""}, {23, 1, "", ""}, {24, 0, "", "use fewer"},
+		{20, 2, "2", ""}, {21, 0, "2", AnnotationVMDefinition}, {23, 1, "1", ""}, {24, 0, "1", "use fewer"},
+	} {
 		pod, in := readCase(t, "testdata/vm-url")
-		pod.Annotations[AnnotationVMDefinition] = c.definition
+		if c.definition != "" {
+			pod.Annotations[AnnotationVMDefinition] = c.definition
+		}
 		for i := range c.disks {
 			name, container := fmt.Sprint("d", i), &pod.Spec.Containers[0]
 			pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{
@@ -72,8 +77,16 @@ func TestVMSlots(t *testing.T) {
 			})
 			container.VolumeMounts = append(container.VolumeMounts, corev1.VolumeMount{Name: name, MountPath: "/" + name})
 		}
-		if _, err := Job(pod, in); (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
+		result, err := Job(pod, in)
+		if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%+v: got error %v", c, err)
+		}
+		if err != nil {
+			continue
+		}
+		noted := strings.Contains(fmt.Sprint(result.Notes), "PCI slots")
+		if got := result.Files.VM.Definition; got != c.gets || noted != (got == 1 && c.definition == "") {
+			t.Errorf("%+v: got definition %d with the notes %v", c, got, result.Notes)
 		}
 	}
 }

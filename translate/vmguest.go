@@ -39,6 +39,8 @@ type guest struct {
 	identity string
 	// hasToken is true if a volume has got the directory for the pod's token.
 	hasToken bool
+	// onlyFirstFits is true if the pod names no definition, and its disks leave no PCI slots for a later one.
+	onlyFirstFits bool
 }
 
 // vmVolume adds a volume to a VM. Depending on its type, the volume becomes a disk, a tmpfs in the guest, or a set of
