@@ -146,5 +146,11 @@ func TestVirtualMachineUpgrade(t *testing.T) {
 		t.Error("the suspended VM has booted")
 	}
 	suspend(resumed, "saved")
+	// The memory of that release also fits the latest machine, as on shared storage.
+	latest := start("latest", "saved", func(p *corev1.Pod) { mountClaim("data")(p); definition("2")(p) })
+	if bootAt(latest, "latest") != savedBoot {
+		t.Error("the suspended VM has booted in the latest machine")
+	}
+	suspend(latest, "saved")
 	suspend(running, "running")
 }
