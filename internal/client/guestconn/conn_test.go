@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -233,6 +234,45 @@ func TestStaleBytes(t *testing.T) {
 			t.Fatalf("after %d bytes: got %q", len(cut), got)
 		}
 		c.end(nil)
+	}
+}
+
+// The input of a command can be a file from anybody. If its frame is cut, the program runs no request in that file.
+func TestSessionInInput(t *testing.T) {
+	t.Parallel()
+	forged := guestapi.Hello{Tag: guestapi.Tag([]byte("FORGED!!")), Version: 1}
+	file := guestapi.Frame{Kind: guestapi.KindStart, Stream: 1, Payload: asJSON(command("true"))}.
+		Append(forged.Append(nil), forged.Tag)
+	file = append(make([]byte, guestapi.MaxPayload-len(file)), file...)
+	input := frame(guestapi.KindInput, 1, string(file))
+	next := guestapi.Hello{Tag: guestapi.Tag([]byte("THE NEXT")), Version: 1}
+	agent := runProgram(t).dial()
+	defer agent.Close()
+	sent := slices.Concat(guestapi.Filler(), greeting, input[:len(input)-1], next.Append(guestapi.Filler()))
+	if _, err := agent.Write(sent); err != nil {
+		t.Fatal(err)
+	}
+	answers := guestapi.NewReader(agent)
+	for _, want := range []guestapi.Tag{testTag, next.Tag} {
+		if got, err := answers.Hello(); got.Tag != want {
+			t.Fatalf("got a session with tag %q and error %v, want %q", got.Tag[:], err, want[:])
+		}
+	}
+}
+
+// The program frees the stream of a request that was canceled on its way.
+func TestCanceledRequest(t *testing.T) {
+	t.Parallel()
+	c, r := runProgram(t).open(), command("true")
+	r.Env = [][]byte{make([]byte, 1<<20)}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	for range 20 {
+		outcome(ctx, c, r, nil)
+	}
+	eventually(t, "the streams are free", func() bool { c.mu.Lock(); defer c.mu.Unlock(); return len(c.streams) == 0 })
+	if got := outcome(t.Context(), c, command("true"), nil); got != "||0|<nil>" {
+		t.Errorf("got %q", got)
 	}
 }
 

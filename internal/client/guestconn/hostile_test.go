@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -158,6 +159,38 @@ func TestUnfinishedRequests(t *testing.T) {
 		}
 		if err == nil || !strings.Contains(err.Error(), "unfinished commands") {
 			t.Errorf("got error %v", err)
+		}
+	})
+}
+
+// A guest that reads nothing cannot make the agent keep the requests of probes that have timed out. Each has the pod's
+// environment.
+func TestUnreadRequests(t *testing.T) {
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC() // for the buffers in pools
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		agent, guest := net.Pipe()
+		go func() { _, _ = guest.Write(greeting) }()
+		c, err := open(t.Context(), agent, time.Minute, guestapi.Hello{Tag: testTag, Version: guestapi.Version})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, before := command("a"), heap()
+		r.Env = [][]byte{make([]byte, 1<<20)}
+		for range 50 {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			if _, err := c.Do(ctx, r, Streams{}); !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("got error %v", err)
+			}
+			cancel()
+		}
+		if kept := heap() - before; kept > 8<<20 {
+			t.Errorf("the agent keeps %d MiB", kept>>20)
 		}
 	})
 }

@@ -43,24 +43,21 @@ func (c *Conn) Do(ctx context.Context, r guestapi.Request, s Streams) (code int,
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	started := make(chan struct{})
-	go func() { // the program must get the whole request, because only its result frees the stream
-		defer close(started)
-		for ; len(request) > guestapi.MaxPayload; request = request[guestapi.MaxPayload:] {
-			_ = c.send(c.ctx, guestapi.KindRequest, id, request[:guestapi.MaxPayload]) // the stream gets the error
-		}
-		_ = c.send(c.ctx, guestapi.KindStart, id, request)
-		if s.In != nil {
-			go c.sendInput(ctx, id, stream, s.In)
-		}
-		if s.Sizes != nil {
-			go c.sendSizes(ctx, id, s.Sizes)
-		}
-	}()
+	if err := c.sendRequest(ctx, id, request); err != nil {
+		// Only a result frees the stream. The program refuses the incomplete request.
+		go func() { _ = c.send(c.ctx, guestapi.KindStart, id, nil) }()
+		return 0, err
+	}
+	if s.In != nil {
+		go c.sendInput(ctx, id, stream, s.In)
+	}
+	if s.Sizes != nil {
+		go c.sendSizes(ctx, id, s.Sizes)
+	}
 	err = stream.output.Drain(ctx, s.write, func(n []byte) { _ = c.send(ctx, guestapi.KindCredit, id, n) })
 	switch {
 	case err != nil:
-		go func() { <-started; _ = c.send(c.ctx, guestapi.KindCancel, id, nil) }()
+		go func() { _ = c.send(c.ctx, guestapi.KindCancel, id, nil) }()
 		return 0, err
 	case stream.err != nil:
 		return 0, stream.err
@@ -68,6 +65,15 @@ func (c *Conn) Do(ctx context.Context, r guestapi.Request, s Streams) (code int,
 		return 0, NewRefusal(stream.result.Error)
 	}
 	return int(stream.result.Code), nil
+}
+
+func (c *Conn) sendRequest(ctx context.Context, id uint32, request []byte) error {
+	for ; len(request) > guestapi.MaxPayload; request = request[guestapi.MaxPayload:] {
+		if err := c.send(ctx, guestapi.KindRequest, id, request[:guestapi.MaxPayload]); err != nil {
+			return err
+		}
+	}
+	return c.send(ctx, guestapi.KindStart, id, request)
 }
 
 func (s Streams) write(stderr bool, data []byte) error {

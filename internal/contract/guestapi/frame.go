@@ -12,7 +12,7 @@ import (
 // on their way. So the two sides agree on a session:
 //
 //  1. The agent sends [Filler], and a [Hello] with a new tag.
-//  2. The program skips all before the Hello, and answers with the same tag. The agent skips all before that answer.
+//  2. The program skips all before those, and answers with the same tag. The agent skips all before that answer.
 //  3. Each frame ends with the tag. A frame without it is not delivered, and ends the session.
 //
 // The program also sends Filler when it starts and when it ends a session. So the agent notices a reboot or a crash.
@@ -101,22 +101,29 @@ type Reader struct{ in *bufio.Reader }
 // NewReader returns a Reader. Its memory is constant.
 func NewReader(port io.Reader) Reader { return Reader{bufio.NewReaderSize(port, 2*MaxFrame)} }
 
-// Hello skips to the next greeting, and returns it.
-func (r Reader) Hello() (Hello, error) {
+// Hello skips to the next greeting, and returns it. It can be in the payload of an old frame, so check its tag.
+func (r Reader) Hello() (Hello, error) { return r.helloAfter(0) }
+
+// AgentHello skips to the next greeting that follows more of a [Filler] than a frame can have. So the input of a
+// command cannot begin a session, even if its frame was cut.
+func (r Reader) AgentHello() (Hello, error) { return r.helloAfter(MaxPayload) }
+
+func (r Reader) helloAfter(zeros int) (Hello, error) {
+	mark, size := append(make([]byte, zeros), magic...), zeros+helloSize
 	for {
-		if _, err := r.in.Peek(helloSize); err != nil {
+		if _, err := r.in.Peek(size); err != nil {
 			return Hello{}, err
 		}
 		// Peek and Discard cannot fail for buffered bytes.
 		data, _ := r.in.Peek(r.in.Buffered())
-		switch at := bytes.Index(data, []byte(magic)); {
+		switch at := bytes.Index(data[zeros:], []byte(magic)); {
 		case at < 0:
-			_, _ = r.in.Discard(len(data) - len(magic))
-		case at > 0:
-			_, _ = r.in.Discard(at)
+			_, _ = r.in.Discard(len(data) - len(mark))
+		case at > 0 || !bytes.HasPrefix(data, mark):
+			_, _ = r.in.Discard(max(at, 1))
 		default:
-			h := Hello{Tag: Tag(data[len(magic):]), Version: binary.BigEndian.Uint16(data[helloSize-2:])}
-			_, _ = r.in.Discard(helloSize)
+			h := Hello{Tag: Tag(data[len(mark):]), Version: binary.BigEndian.Uint16(data[size-2:])}
+			_, _ = r.in.Discard(size)
 			return h, nil
 		}
 	}

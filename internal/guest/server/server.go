@@ -34,7 +34,7 @@ func Serve(port io.ReadWriter, dir string) error {
 	over := make(chan struct{})
 	go func(over chan struct{}) { s.write(guestapi.Filler()); close(over) }(over)
 	for {
-		hello, err := in.Hello()
+		hello, err := in.AgentHello()
 		if err == nil {
 			ctx, end := context.WithCancel(context.Background())
 			previous, next := over, make(chan struct{})
