@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -39,6 +38,20 @@ func (s *server) signalCommand(signal int) error {
 
 // report implements [guestapi.OpReport]. The file stays, because the agent can end before it has stored the report.
 func (t *stream) report() error {
+	if err := t.awaitFile(reportFile); err != nil {
+		return err
+	}
+	report, err := os.ReadFile(filepath.Join(t.session.dir, reportFile))
+	t.sendOutput(guestapi.KindStdout, report[:min(len(report), guestapi.MaxPayload)])
+	return err
+}
+
+// awaitFile waits until a file is moved into the program's directory.
+func (t *stream) awaitFile(name string) error {
+	exists := func() bool { _, err := os.Stat(filepath.Join(t.session.dir, name)); return err == nil }
+	if exists() {
+		return nil // the guest may have no inotify instance left; the agent then asks again and again
+	}
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {
 		return err
@@ -49,14 +62,8 @@ func (t *stream) report() error {
 		return err
 	}
 	defer context.AfterFunc(t.ctx, func() { changes.Close() })()
-	for events := make([]byte, 1024); ; {
-		report, err := os.ReadFile(filepath.Join(t.session.dir, reportFile))
-		if !errors.Is(err, fs.ErrNotExist) {
-			t.sendOutput(guestapi.KindStdout, report[:min(len(report), guestapi.MaxPayload)])
-			return err
-		}
-		if _, err := changes.Read(events); err != nil {
-			return err
-		}
+	for events := make([]byte, 1024); err == nil && !exists(); {
+		_, err = changes.Read(events)
 	}
+	return err
 }
