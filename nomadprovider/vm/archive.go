@@ -138,7 +138,7 @@ func resumedMark(disk string) string { return disk + ".resumed" }
 
 // liveScript updates the pod's files in a guest without a reboot. It unpacks the archive from standard input, and then
 // runs guest/apply.sh to replace the old files.
-const liveScript = `set -e; at=/run/nomad-kubelet/live.$$; trap 'rm -rf "$at"' EXIT; ` +
+const liveScript = `set -e; at=/run/nomad-kubelet/live.$$; trap 'rm -rf "$at"' EXIT; trap 'exit 1' TERM; ` +
 	`(umask 077; mkdir -p "$at"); tar -xmf - -C "$at"; sh "$at/apply" "$at" live "$@"`
 
 const (
@@ -183,7 +183,7 @@ func updateGuest(ctx context.Context, disk string, find wayFinder) error {
 	}
 	code, err := w.run(ctx, guestProcess{
 		argv: argv, Streams: guestconn.Streams{In: bytes.NewReader(data[:used]), Out: &head{}, Err: stderr},
-		hangUp: int(syscall.SIGKILL),
+		hangUp: int(syscall.SIGTERM), // so that it deletes its copy of the files
 	})
 	switch {
 	case ctx.Err() != nil, errors.Is(err, guestconn.ErrLost):

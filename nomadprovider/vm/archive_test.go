@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -193,5 +194,34 @@ cd /; ls /run/nomad-kubelet; stat -c %a /run/nomad-kubelet/environ`
 		if got := inGuest(t, script, dir); got != want {
 			t.Errorf("%s: %q, want %q", sh, got, want)
 		}
+	}
+}
+
+// notingWay is a [way] that only notes its command.
+type notingWay struct {
+	way
+	command guestProcess
+}
+
+func (w *notingWay) run(_ context.Context, c guestProcess) (int, error) { w.command = c; return 0, nil }
+
+// The guest program signals an update at its timeout, at a suspend, and at a restart of the agent. The update leaves no
+// copy of the files behind, and the next one completes it.
+func TestInterruptedUpdate(t *testing.T) {
+	dir, w := t.TempDir(), &notingWay{}
+	for _, name := range []string{"old", "new"} {
+		succeed(t, write(t, archiveEntries(filepath.Join(dir, name),
+			file("mounts", "files v\n"), file("volumes/v/"+name, name))...))
+	}
+	disk := filepath.Join(dir, "new")
+	succeed(t, os.WriteFile(outdatedMark(disk), nil, 0o600),
+		updateGuest(t.Context(), disk, func(context.Context) (way, error) { return w, nil }))
+	const script = `cd "$1"; signal=$2; shift 2; "$@" <old
+mkdir /mnt/bin; printf '#!/bin/sh\n[ "$2" != ..data/new ] || kill -%s 0\nexec busybox ln "$@"' $signal >/mnt/bin/ln
+chmod +x /mnt/bin/ln; if (PATH=/mnt/bin:$PATH setsid "$@" <new; exit) 2>/dev/null; then echo not interrupted; fi
+"$@" <new; cd /run/nomad-kubelet; ls . volumes/v; ls -d volumes/v/..[0-9]* | wc -l`
+	got := inGuest(t, script, append([]string{dir, strconv.Itoa(w.command.hangUp)}, w.command.argv...)...)
+	if want := ".:\ndisks\nenv\nenviron\nrun\nvolumes\n\nvolumes/v:\nnew\n1\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

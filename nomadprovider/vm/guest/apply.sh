@@ -19,14 +19,14 @@ files() {
 	new=$from/volumes/$1 vol=$base/volumes/$1
 	mkdir -p "$new" "$vol" || { fail "volume $1: creating the directory failed"; return; }
 	chmod 755 "$new" "$vol"
-	old=$(readlink "$vol/..data")
-	if [ -n "$old" ] && diff -r "$new" "$vol/$old" >/dev/null 2>&1; then
-		return
+	version=$(readlink "$vol/..data")
+	if [ -z "$version" ] || ! diff -r "$new" "$vol/$version" >/dev/null 2>&1; then
+		version=..$(date +%s).$$
+		rm -f "$vol/..next" # of an interrupted update
+		mv "$new" "$vol/$version" && ln -s "$version" "$vol/..next" && mv -f -T "$vol/..next" "$vol/..data" ||
+			{ fail "volume $1: updating the files failed"; return; }
 	fi
-	version=..$(date +%s).$$
-	rm -f "$vol/..next" # of an interrupted update
-	mv "$new" "$vol/$version" && ln -s "$version" "$vol/..next" && mv -f -T "$vol/..next" "$vol/..data" ||
-		{ fail "volume $1: updating the files failed"; return; }
+	# Also without a change, because the last update may have been interrupted here.
 	for file in "$vol/$version"/* "$vol/$version"/.[!.]*; do
 		name=${file##*/}
 		[ ! -e "$file" ] || [ -L "$vol/$name" ] || ln -s "..data/$name" "$vol/$name"
@@ -34,7 +34,9 @@ files() {
 	for link in "$vol"/* "$vol"/.[!.]*; do
 		[ -e "$link" ] || rm -f "$link"
 	done
-	[ -z "$old" ] || rm -rf "${vol:?}/$old"
+	for old in "$vol"/..[0-9]*; do
+		[ "$old" = "$vol/$version" ] || rm -rf "$old"
+	done
 }
 
 # disk NAME SERIAL mounts the disk of a volume. It creates a file system if the
