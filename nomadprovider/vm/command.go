@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -66,6 +67,7 @@ func (v *VM) forwardStop(ctx context.Context, id string, e Exit) {
 		}
 	}
 	var pressed time.Time
+	var warn sync.Once // the guest can cause the errors
 	hasCommand := v.command.exists.Load()
 	if !hasCommand {
 		pressed = time.Now() // by shutDown
@@ -88,7 +90,7 @@ func (v *VM) forwardStop(ctx context.Context, id string, e Exit) {
 			return
 		}
 		if err != nil {
-			v.log.Warn("stopping VM failed, retrying", "error", err)
+			warn.Do(func() { v.log.Warn("stopping VM failed, retrying", "error", err) })
 		}
 	}
 }

@@ -1,0 +1,51 @@
+package vm
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
+)
+
+// A guest that ends its session at each stop signal cannot fill the agent's log during a long grace period.
+func TestGuestEvadesStopSignal(t *testing.T) {
+	t.Parallel()
+	machine := newTestVM(t, t.TempDir())
+	launch(t, machine.dir, bootDisk(t, machine.path("disk"), isUp, halts))
+	machine.manage()
+	machine.awaitConsole()
+	port, err := net.Listen("unix", machine.path(guestapi.Socket))
+	succeed(t, err)
+	defer port.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() {
+		defer cancel()
+		for range 4 {
+			agent, err := port.Accept()
+			if err != nil {
+				return
+			}
+			in := guestapi.NewReader(agent)
+			hello, _ := in.AgentHello() // after an error, the agent connects again
+			_, _ = agent.Write(hello.Append(nil))
+			_, _ = in.Frame(hello.Tag)
+			agent.Close()
+		}
+	}()
+	var log bytes.Buffer
+	v := &VM{dir: machine.dir, log: hclog.New(&hclog.LoggerOptions{Output: &log})}
+	p := &process{ctx: ctx, link: &link{changed: make(chan struct{})}}
+	v.process.Store(p)
+	v.command.exists.Store(true)
+	v.command.stop.Store("id")
+	go v.connectProgram(p)
+	v.forwardStop(ctx, "id", Exit{})
+	if strings.Count(log.String(), "\n") != 1 {
+		t.Errorf("got this log, want one warning:\n%s", &log)
+	}
+}
