@@ -37,6 +37,6 @@ func run(args []string) error {
 		_, err := fmt.Println(version)
 		return err
 	}
-	return fmt.Errorf("unknown arguments %q; usage, only inside a VM: nomad-kubelet-guest start|serve|version|"+
-		"grow SERIAL...", args)
+	return fmt.Errorf("unknown arguments %q; usage, only inside a VM: nomad-kubelet-guest "+
+		"{start|serve|version|grow SERIAL...}", args)
 }
