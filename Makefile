@@ -286,7 +286,7 @@ test-packages: programs bin/runsc ## Test the .deb and the .rpm on a client with
 	$(call lanes,packages,default)
 
 .PHONY: test-cloud-init
-test-cloud-init: programs ## Boot Debian with its cloud-init in a pod (as root, not in CI)
+test-cloud-init: programs ## Run a stock Debian in pods: cloud-init, exec, cp and suspend (as root, not in CI)
 	$(call e2e,$@) -v
 
 .PHONY: test-cni
@@ -381,6 +381,10 @@ bench-autoscale: programs ## Measure the demand for clients, and the first pod o
 .PHONY: bench-move
 bench-move: programs ## Compare the move of a claim with tar over TCP (as root, 5 minutes)
 	$(GO) test -count=1 -timeout 20m ./test/bench/move -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
+
+.PHONY: bench-vm-copy
+bench-vm-copy: programs ## Compare kubectl cp with scp, into a Debian VM and out of it (as root, 8 minutes)
+	$(GO) test -count=1 -timeout 30m ./test/bench/vmcopy -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-memory
 bench-memory: programs ## Run the agent and netbridge within the memory limits of their jobs (as root, 6 minutes)

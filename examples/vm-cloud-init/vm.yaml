@@ -27,6 +27,8 @@ metadata:
   annotations:
     # The volume with the user data of cloud-init. The Nomad job does not contain it.
     nomad-kubelet.io/vm-user-data-from: cloud-init
+    # The pod is ready when cloud-init has finished.
+    nomad-kubelet.io/vm-ready: cloud-init
     # Your public SSH key, for the default user of the image (debian).
     nomad-kubelet.io/vm-ssh-keys: ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGQf3nLZc2Rp5m9pYwUq0wZb0k9m8oJpS0Q7m1t2x3y4
 spec:
@@ -47,9 +49,6 @@ spec:
       ports:
         - name: ssh
           containerPort: 22
-      readinessProbe:
-        tcpSocket:
-          port: ssh
       volumeMounts:
         - name: config
           mountPath: /etc/greeting

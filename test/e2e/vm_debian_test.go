@@ -1,7 +1,10 @@
 package e2e
 
 import (
+	"bytes"
+	"crypto/rand"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,61 +13,125 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/debianguest"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// buildDebian builds a Debian guest with cloud-init and the guest agent: a disk with the root file system, the kernel
-// and the initial RAM disk.
-const buildDebian = `set -e
-packages=systemd-sysv,dbus,udev,python3-cffi-backend,cloud-init,qemu-guest-agent
-packages=$packages,openssh-server,iproute2,locales,linux-image-cloud-amd64
-mmdebstrap --variant=apt --include=$packages,e2fsprogs,mount --dpkgopt=force-unsafe-io bookworm root
-chroot root systemctl enable systemd-networkd
-: >root/etc/machine-id
-rm -f root/etc/ssh/ssh_host_* root/etc/hostname
-: >root/etc/resolv.conf
-mkdir made
-cp root/boot/vmlinuz-* made/vmlinuz
-cp root/boot/initrd.img-* made/initrd
-truncate -s 1200M made/disk
-mkfs.ext4 -q -d root -L root made/disk
-`
+// onDebian makes a VM pod boot a guest from [debianguest.Install].
+func onDebian(guest debianguest.Guest) option {
+	return func(p *corev1.Pod) {
+		maps.Copy(p.Annotations, guest.Annotations)
+		c := &p.Spec.Containers[0]
+		c.Image = guest.Image
+		c.Resources.Requests = corev1.ResourceList{
+			corev1.ResourceCPU: resource.MustParse("100m"), corev1.ResourceMemory: resource.MustParse("512Mi"),
+		}
+	}
+}
 
-// debianGuest copies the files of the guest to the directory from which VMs may boot. It builds them only once, because
-// that takes minutes.
-func debianGuest(t *testing.T, name string) (disk, kernel, initrd string) {
+// A stock Debian needs no qemu-guest-agent for a terminal, copies, a command probe, an updated Secret, and a suspend.
+//
+//test:lane test-cloud-init
+func TestVirtualMachineStockDebian(t *testing.T) {
+	ns := namespace(t, kube)
+	guest := debianguest.Install(t, cacheDir())
+	t.Parallel() // only now, so that the guest is built once
+	createGuestObjects(t, ns)
+	createClaim(t, ns, newClaim("root", "2Gi"))
+	boot := func(name string) *corev1.Pod {
+		t.Helper()
+		start := time.Now()
+		p := create(t, kube, ns, vmPod(name, suspending, onDebian(guest), func(p *corev1.Pod) {
+			p.Annotations[translate.AnnotationVMUserData] = "#cloud-config\nlocale: C.UTF-8\n"
+			p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: "sec", VolumeSource: corev1.VolumeSource{
+				Secret: &corev1.SecretVolumeSource{SecretName: "sec"}}})
+			c := &p.Spec.Containers[0]
+			c.VolumeMounts = []corev1.VolumeMount{{Name: "sec", MountPath: "/sec"}}
+			c.Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{
+				Exec: &corev1.ExecAction{Command: []string{"touch", "/run/hook"}}}}
+			c.ReadinessProbe.PeriodSeconds = 3
+			c.ReadinessProbe.Exec.Command = []string{"sh", "-c", "[ -e /run/cloud-init/result.json ] && [ ! -e /run/sick ]"}
+		}))
+		logConsoleOnFailure(t, p)
+		p = await(t, kube, p, 6*time.Minute, "ready", ready)
+		t.Logf("%s was ready after %.0f s", name, time.Since(start).Seconds())
+		return p
+	}
+	p := boot("first")
+	awaitEvent(t, kube, p, "GuestProgram")
+	inGuest(t, p, "! dpkg -s qemu-guest-agent 2>/dev/null && ! command -v qemu-ga")
+	useTerminal(t, p)
+	copyBothWays(t, p)
+	updateSecret(t, p, "second")
+
+	inGuest(t, p, "touch /run/sick")
+	await(t, kube, p, time.Minute, "not ready", func(p *corev1.Pod) bool { return !ready(p) })
+	inGuest(t, p, "rm /run/sick; echo memory >/run/note; systemd-run --quiet --unit kept sleep infinity")
+	await(t, kube, p, time.Minute, "ready again", ready)
+
+	state := readBoot + "; cat /run/note; pidof sleep"
+	before := inGuest(t, p, state)
+	deleteVM(t, p)
+	awaitEvent(t, kube, p, "Suspended")
+	if message, err := findEvent(t, kube, p, "FailedGuestSync", ""); err == nil {
+		t.Errorf("got the event FailedGuestSync: %s", message)
+	}
+	p = boot("second")
+	awaitEvent(t, kube, p, "Resumed")
+	if got := inGuest(t, p, state); got != before {
+		t.Errorf("the resumed guest: got %q, want %q", got, before)
+	}
+	inGuest(t, p, "test -e /run/hook")
+	useTerminal(t, p)
+	updateSecret(t, p, "third")
+}
+
+// useTerminal runs a shell with kubectl exec -it. It resizes the terminal, and interrupts a command.
+func useTerminal(t *testing.T, p *corev1.Pod) {
 	t.Helper()
-	must(t, devcluster.Require(t.Context(), []devcluster.Prerequisite{
-		devcluster.Program("mmdebstrap", "mmdebstrap"), devcluster.Program("mkfs.ext4", "e2fsprogs"),
-		devcluster.Program("ssh", "openssh-client"),
-	}, true, t.Output()))
-	cached := filepath.Join(cacheDir(), "cloud-init-guest")
-	if _, err := os.Stat(cached); err != nil {
-		work := cached + ".new" // on the file system of the cache
-		must(t, os.RemoveAll(work))
-		must(t, os.MkdirAll(work, 0o755))
-		defer os.RemoveAll(work)
-		cmd := exec.CommandContext(t.Context(), "unshare", "--mount", "sh", "-c", buildDebian) // it mounts /proc
-		cmd.Dir = work
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("build the Debian guest: %v\n%s", err, out[max(0, len(out)-2000):])
-		}
-		if err := os.Rename(filepath.Join(work, "made"), cached); err != nil {
-			t.Fatal(err)
-		}
+	term := openTerminal(t, "-n", p.Namespace, "exec", "-it", p.Name, "--", "bash")
+	term.awaitOutput(t, "root@", time.Minute)
+	term.typeKeys(t, "until [ \"$(stty size)\" = '40 120' ]; do sleep 1; done; echo $((6*7)) $(tty)\r")
+	term.awaitOutput(t, "42 /dev/pts/", time.Minute)
+	must(t, unix.IoctlSetWinsize(int(term.master.Fd()), unix.TIOCSWINSZ, &unix.Winsize{Row: 50, Col: 130}))
+	term.typeKeys(t, "until [ \"$(stty size)\" = '50 130' ]; do sleep 1; done; sh -c 'echo slee\"\"ps; exec sleep 999'\r")
+	term.awaitOutput(t, "sleeps", time.Minute)
+	term.typeKeys(t, "\x03")
+	term.awaitOutput(t, "^C", time.Minute)
+	term.typeKeys(t, "echo status $?; exit 7\r")
+	term.awaitOutput(t, "status 130", time.Minute)
+	term.awaitOutput(t, "exit code 7", time.Minute)
+}
+
+// copyBothWays copies more than qemu-guest-agent could, with kubectl cp.
+func copyBothWays(t *testing.T, p *corev1.Pod) {
+	t.Helper()
+	data, file := make([]byte, 40<<20), filepath.Join(t.TempDir(), "file")
+	rand.Read(data)
+	must(t, os.WriteFile(file, data, 0o600))
+	kubectl(t, "-n", p.Namespace, "cp", file, p.Name+":/root/file")
+	kubectl(t, "-n", p.Namespace, "cp", p.Name+":/root/file", file+".back")
+	if back, err := os.ReadFile(file + ".back"); !bytes.Equal(back, data) {
+		t.Errorf("got %d other bytes back (error: %v)", len(back), err)
 	}
-	dir := filepath.Join(devcluster.VMImageDir, name)
-	if err := os.CopyFS(dir, os.DirFS(cached)); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return filepath.Join(dir, "disk"), filepath.Join(dir, "vmlinuz"), filepath.Join(dir, "initrd")
+}
+
+// updateSecret changes the Secret of [createGuestObjects], and waits until the guest has the value in /sec.
+func updateSecret(t *testing.T, p *corev1.Pod, value string) {
+	t.Helper()
+	kubectl(t, "-n", p.Namespace, "patch", "secret", "sec", "-p", `{"stringData":{"key":"`+value+`"}}`)
+	eventually(t, time.Minute, "the guest has the new Secret", func() error {
+		if got := inGuest(t, p, "cat /sec/key"); got != value {
+			return fmt.Errorf("got %q, want %q", got, value)
+		}
+		return nil
+	})
 }
 
 // cloud-init in a Debian guest gets the host name, the SSH keys, the name servers, and the user-data from a Secret. The
@@ -74,7 +141,7 @@ func debianGuest(t *testing.T, name string) (disk, kernel, initrd string) {
 //test:lane test-cloud-init
 func TestVirtualMachineCloudInit(t *testing.T) {
 	ns := namespace(t, kube)
-	disk, kernel, initrd := debianGuest(t, ns)
+	guest := debianguest.Install(t, cacheDir())
 	t.Parallel() // only now, so that the guest is built once
 	createGuestObjects(t, ns)
 	if _, err := kube.CoreV1().Secrets(ns).Create(t.Context(), &corev1.Secret{
@@ -84,27 +151,18 @@ func TestVirtualMachineCloudInit(t *testing.T) {
 	}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	key, public := sshKey(t)
+	key, public := debianguest.SSHKey(t)
 	start := time.Now()
-	p := create(t, kube, ns, vmPod("debian-guest", guestPod, func(p *corev1.Pod) {
-		p.Annotations = map[string]string{
-			translate.AnnotationVMKernel: kernel, translate.AnnotationVMInitrd: initrd,
-			translate.AnnotationVMCmdline:      "root=/dev/vda rw console=ttyS0",
-			translate.AnnotationVMUserDataFrom: "seed/config",
-			translate.AnnotationVMSSHKeys:      public,
-			translate.AnnotationVMReady:        "cloud-init",
-		}
+	p := create(t, kube, ns, vmPod("debian-guest", guestPod, onDebian(guest), func(p *corev1.Pod) {
+		p.Annotations[translate.AnnotationVMUserDataFrom] = "seed/config"
+		p.Annotations[translate.AnnotationVMSSHKeys] = public
+		p.Annotations[translate.AnnotationVMReady] = "cloud-init"
 		p.Spec.Volumes = append(p.Spec.Volumes, seedVolume)
 		c := &p.Spec.Containers[0]
-		c.Image, c.Ports, c.ReadinessProbe = disk, []corev1.ContainerPort{{ContainerPort: 22}}, nil
+		c.Ports, c.ReadinessProbe = []corev1.ContainerPort{{ContainerPort: 22}}, nil
 		c.Command = []string{"sh", "-c", `echo "the command: $(cat /root/ran) $C_greeting $(cat /etc/conf/greeting)"; ` +
 			`until [ -e /data/end ]; do sleep 1; done; exit 6`}
-		c.Resources = corev1.ResourceRequirements{
-			Requests: corev1.ResourceList{
-				corev1.ResourceCPU: resource.MustParse("1"), corev1.ResourceMemory: resource.MustParse("512Mi"),
-			},
-			Limits: corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse("3Gi")},
-		}
+		c.Resources.Limits = corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse("3Gi")}
 	}))
 	p = await(t, kube, p, 6*time.Minute, "ready", ready)
 	t.Logf("cloud-init was done after %.0f s", time.Since(start).Seconds())
@@ -151,6 +209,8 @@ func TestVirtualMachineCloudInit(t *testing.T) {
 	t.Logf("the VM ended %.1f s after its command", time.Since(start).Seconds())
 	if out := logs(t, kube, p, &corev1.PodLogOptions{}); !strings.Contains(out, "Power down") {
 		t.Errorf("the guest was not shut down: log %q", out[max(0, len(out)-500):])
+	} else if problem := regexp.MustCompile("(Failed unmounting|nomad-kubelet: ).*").FindString(out); problem != "" {
+		t.Errorf("got %q on the console", problem)
 	}
 }
 
@@ -159,19 +219,18 @@ func TestVirtualMachineCloudInit(t *testing.T) {
 //test:lane test-cloud-init
 func TestExampleVMCloudInit(t *testing.T) {
 	ns := namespace(t, kube)
-	disk, kernel, initrd := debianGuest(t, ns)
+	guest := debianguest.Install(t, cacheDir())
 	t.Parallel() // only now, so that the guest is built once
-	key, public := sshKey(t)
+	key, public := debianguest.SSHKey(t)
 	manifest, err := os.ReadFile("../../examples/vm-cloud-init/vm.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
 	text := regexp.MustCompile("ssh-ed25519 .*").ReplaceAllString(string(manifest), strings.TrimSpace(public))
-	text = regexp.MustCompile("image: https:.*").ReplaceAllString(text, "image: "+disk)
-	text = strings.Replace(text, "  annotations:\n", "  annotations:\n"+
-		"    "+translate.AnnotationVMKernel+": "+kernel+"\n"+
-		"    "+translate.AnnotationVMInitrd+": "+initrd+"\n"+
-		"    "+translate.AnnotationVMCmdline+": root=/dev/vda rw console=ttyS0\n", 1)
+	text = regexp.MustCompile("image: https:.*").ReplaceAllString(text, "image: "+guest.Image)
+	for name, value := range guest.Annotations {
+		text = strings.Replace(text, "  annotations:\n", "  annotations:\n    "+name+": "+value+"\n", 1)
+	}
 	if out, err := tryKubectl(t, text, "-n", ns, "apply", "-f", "-"); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
@@ -182,31 +241,16 @@ func TestExampleVMCloudInit(t *testing.T) {
 	}
 	login(t, key, p, "cat /etc/greeting/greeting /run/seeded /etc/motd; df /data | grep -c /data",
 		"helloseeded\nA pod that is a Debian.\n1\n")
+	kubectl(t, "-n", ns, "exec", "debian-vm", "--", "cat", "/etc/motd")
 	kubectl(t, "-n", ns, "delete", "--wait", "--timeout=120s", "pod/debian-vm")
-}
-
-// sshKey creates an SSH key pair. It returns the file of the private key, and the public key.
-func sshKey(t *testing.T) (file, public string) {
-	t.Helper()
-	file = filepath.Join(t.TempDir(), "key")
-	cmd := exec.CommandContext(t.Context(), "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "me@e2e", "-f", file)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("ssh-keygen: %v %s", err, out)
-	}
-	data, err := os.ReadFile(file + ".pub")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return file, string(data)
 }
 
 // login runs a command as the default user of Debian, over SSH to the pod's address, until its output is want.
 func login(t *testing.T, key string, p *corev1.Pod, command, want string) {
 	t.Helper()
 	eventually(t, 2*time.Minute, "the command succeeds over SSH", func() error {
-		cmd := exec.CommandContext(t.Context(), "ssh", "-i", key, "-o", "StrictHostKeyChecking=no",
-			"-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR", "-o", "ConnectTimeout=10", "-o", "BatchMode=yes",
-			"debian@"+p.Status.PodIP, command)
+		cmd := exec.CommandContext(t.Context(), "ssh",
+			append(debianguest.SSHOptions(key), "debian@"+p.Status.PodIP, command)...)
 		if out, err := cmd.CombinedOutput(); err != nil || string(out) != want {
 			return fmt.Errorf("got %q, want %q (error: %v)", out, want, err)
 		}
