@@ -383,7 +383,7 @@ bench-move: programs ## Compare the move of a claim with tar over TCP (as root, 
 	$(GO) test -count=1 -timeout 20m ./test/bench/move -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-vm-copy
-bench-vm-copy: programs ## Compare kubectl cp with scp, into a Debian VM and out of it (as root, 8 minutes)
+bench-vm-copy: programs ## Compare kubectl cp with scp, into a Debian VM and out of it (as root, over 10 minutes)
 	$(GO) test -count=1 -timeout 30m ./test/bench/vmcopy -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-memory
