@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumetar"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
@@ -23,6 +24,8 @@ const (
 	captureTries = 3
 	// cancelPatience is how long a capture that is cancelled waits until qemu has given up its files.
 	cancelPatience = 10 * time.Second
+	// stallInterval is how often a capture checks that a copy of the VM has moved. That can be one for which it waits.
+	stallInterval = 5 * time.Minute
 )
 
 // A capture is a copy of volumes at one moment.
@@ -59,6 +62,9 @@ func (v *VM) Capture(
 			return nil, c.Moment, fmt.Errorf("the VM does not write to volume %s", filepath.Base(volume))
 		}
 	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go p.disks.watchCopies(ctx, cancel)
 	done := make(chan error, 1)
 	go func() {
 		done <- v.withDisks(ctx, p, func(ctx context.Context) error { return v.capture(ctx, p, c, disks) })
@@ -82,6 +88,15 @@ func (v *VM) Capture(
 		overlays[i] = c.overlay(volume)
 	}
 	return overlays, c.Moment, nil
+}
+
+// watchCopies calls stalled if no copy moves for a while, until ctx ends.
+func (w *diskWork) watchCopies(ctx context.Context, stalled func(error)) {
+	for last := w.copied.Load(); timeutil.Sleep(ctx, stallInterval); last = w.copied.Load() {
+		if w.copied.Load() == last {
+			stalled(fmt.Errorf("qemu has copied nothing for %s: try again, or stop the pod", stallInterval))
+		}
+	}
 }
 
 // capture needs [VM.withDisks].

@@ -13,7 +13,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumetar"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -148,7 +152,9 @@ func TestCaptureIsOneMoment(t *testing.T) {
 	waitUntil(t, "the writer counts", func() bool { return byteAt(t, v.data+"/disk.img", end) > 0 })
 	root, data := v.export()
 	stop()
-	succeed(t, <-written)
+	if succeed(t, <-written); v.process.Load().disks.copied.Load() == 0 {
+		t.Error("the copy counts as stalled")
+	}
 
 	qemuImg(t, "check", root+"/root.qcow2")
 	qemuImg(t, "convert", "-f", "qcow2", root+"/root.qcow2", v.scratch+"/root.img")
@@ -345,4 +351,63 @@ func FuzzDiskCopy(f *testing.F) {
 			t.Errorf("got %d bytes, and %v", n, err)
 		}
 	})
+}
+
+// pretendDisk gives a VM without a qemu the arguments for a disk in the directory of a volume.
+func pretendDisk(t *testing.T) (v *testVM, volume string) {
+	t.Helper()
+	v, volume = newTestVM(t, t.TempDir()), t.TempDir()
+	qemu := qemuproc.Parse([]string{"qemu", "-drive", "driver=raw,id=vol-a,file.filename=" + volume + "/disk.img"})
+	qemu.PID, qemu.Control = os.Getpid(), true
+	succeed(t, os.WriteFile(volume+"/disk.img", nil, 0o600))
+	v.lastQemu.Store(qemu)
+	v.process.Store(&process{Process: qemu, ctx: t.Context()})
+	return v, volume
+}
+
+// A guest that has taken over its qemu can change the arguments that the next agent reads.
+func TestQemuClaimsAnotherVolume(t *testing.T) {
+	v, volume := pretendDisk(t)
+	if v.Writes(volume) {
+		t.Error("the VM would be asked for the copy of a disk that it has not opened")
+	}
+	disk, err := os.Open(volume + "/disk.img")
+	succeed(t, err)
+	defer disk.Close()
+	if !v.Writes(volume) {
+		t.Error("the VM does not write to its disk")
+	}
+}
+
+// A clone has a slot that all namespaces share, and nobody cancels it.
+func TestCaptureStalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const moving = time.Hour
+		v, volume := pretendDisk(t)
+		work, begin := &v.process.Load().disks, time.Now()
+		work.busy.Lock()
+		go func() {
+			for time.Since(begin) < moving && timeutil.Sleep(t.Context(), time.Minute) {
+				work.copied.Add(1)
+			}
+		}()
+		ctx, cancel := context.WithTimeout(t.Context(), 2*moving)
+		defer cancel()
+		if _, _, err := v.Capture(ctx, []string{volume}, nil); err == nil || ctx.Err() != nil || time.Since(begin) < moving {
+			t.Errorf("got %v after %s", err, time.Since(begin))
+		}
+	})
+}
+
+// The file of a copy may be the reason why a full disk has paused the guest.
+func TestPausedQemuGivesUpCopy(t *testing.T) {
+	v := runDiskVM(t, 1, 64<<10)
+	ctx, cancel := context.WithCancel(t.Context())
+	result := v.beginCapture(ctx)
+	succeed(t, command(t.Context(), v.path(vmspec.Monitor), "stop"))
+	cancel()
+	<-result
+	if left := v.leftovers(); len(left) > 0 {
+		t.Errorf("qemu still has %q", left)
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
@@ -44,13 +45,20 @@ func (v *VM) claimDisks(qemu *qemuproc.Process) (disks []claimDisk) {
 // runs reports whether qemu has opened its disks, also if this agent has not taken it over yet.
 func (v *VM) runs() bool { return v.awaitsTakeover() || v.process.Load() != nil }
 
-// Writes reports whether the VM runs, and can write to a disk in the directory of a volume.
+// Writes reports whether the VM runs, and can write to a disk in the directory of a volume. qemu must have it open,
+// because a guest that has taken over its qemu can change the arguments that the next agent reads.
 func (v *VM) Writes(volume string) bool {
 	if !v.runs() {
 		return false
 	}
 	qemu := v.qemu()
-	return qemu != nil && slices.ContainsFunc(v.claimDisks(qemu), func(d claimDisk) bool { return d.volume == volume })
+	return qemu != nil && slices.ContainsFunc(v.claimDisks(qemu), func(d claimDisk) bool {
+		if d.volume != volume {
+			return false
+		}
+		file, err := statFile(d.path())
+		return err == nil && qemu.HasOpen(file)
+	})
 }
 
 // diskWork is the state of the disks of one qemu process.
@@ -61,6 +69,8 @@ type diskWork struct {
 	changed chan struct{}
 	// growth maps the ID of a drive to its [growth].
 	growth sync.Map
+	// copied rises while a copy moves.
+	copied atomic.Int64
 	// tidy is true while qemu has nothing of a copy. It needs busy.
 	tidy bool
 }

@@ -23,6 +23,8 @@ const (
 	largestCopy = 16 << 40
 	// copyWorkers bounds a job's buffers, of 1 MiB each. qemu's default of 64 could exceed its memory limit.
 	copyWorkers = 4
+	// copyCache bounds the tables that qemu keeps of a target, for the same reason. Its default is up to 32 MiB.
+	copyCache = mebibyte
 )
 
 func copyName(n int) string { return copyPrefix + strconv.Itoa(n) }
@@ -47,12 +49,18 @@ func addTarget(q *qmp, n int, d claimDisk, create func() (*os.File, error)) (*di
 	}
 	file := map[string]any{
 		"driver": "qcow2", "backing": nil, "detect-zeroes": "on", "cache": map[string]any{"no-flush": true},
-		"file": map[string]any{"driver": "file", "filename": fmt.Sprint("/dev/fdset/", set.ID), "locking": "off"},
+		"l2-cache-size": copyCache,
+		"file":          map[string]any{"driver": "file", "filename": fmt.Sprint("/dev/fdset/", set.ID), "locking": "off"},
 	}
-	return c, q.run("blockdev-add", map[string]any{
+	err = q.run("blockdev-add", map[string]any{
 		"driver": "quorum", "node-name": copyName(n), "vote-threshold": 1, "read-pattern": "fifo",
 		"children": []any{file, map[string]any{"driver": "null-co", "size": size}},
 	}, nil)
+	if err != nil {
+		return nil, err
+	}
+	// The target has its own descriptor. qemu 7.2 closes this one only while the guest runs, and a full disk pauses that.
+	return c, q.run("remove-fd", map[string]any{"fdset-id": set.ID}, nil)
 }
 
 // startCopies starts all jobs between the same two writes of the guest.
@@ -67,7 +75,10 @@ func startCopies(q *qmp, disks []claimDisk) error {
 	return q.run("transaction", map[string]any{"actions": actions}, nil)
 }
 
-type copyJob struct{ ID, Status, Error string }
+type copyJob struct {
+	ID, Status, Error string
+	Copied            int64 `json:"current-progress"`
+}
 
 func (j copyJob) concluded() bool { return j.Status == "concluded" }
 
@@ -84,6 +95,7 @@ func (m *qmp) copyJobs() (jobs []copyJob, err error) {
 
 // awaitCopies waits until that many jobs have succeeded. It polls, because others need the socket meanwhile.
 func (v *VM) awaitCopies(ctx context.Context, p *process, count int) error {
+	copied := make([]int64, count)
 	for left := count; left > 0; {
 		if !timeutil.Sleep(ctx, 2*diskPoll) {
 			return ctx.Err()
@@ -96,7 +108,11 @@ func (v *VM) awaitCopies(ctx context.Context, p *process, count int) error {
 			return errors.New("qemu has lost the copy")
 		}
 		left = 0
-		for _, job := range jobs {
+		for i, job := range jobs {
+			if job.Copied > copied[i] {
+				copied[i] = job.Copied
+				p.disks.copied.Add(1)
+			}
 			if job.Error != "" {
 				return fmt.Errorf("qemu cannot copy a disk: %.300s", job.Error)
 			} else if !job.concluded() {

@@ -67,12 +67,12 @@ func TestDisksWithoutControlSocket(t *testing.T) {
 	succeed(t, os.Symlink(disk.Disk, v.path("local/vol-a.img")), v.MakeClaimDisk(disk))
 	launch(t, v.dir, claimArgs)
 	v.manage()
-	waitUntil(t, "qemu runs", func() bool { return v.process.Load() != nil && v.Running() })
+	waitUntil(t, "qemu runs", func() bool { return v.process.Load() != nil && v.Running() && v.Writes(v.data) })
 	disk.SizeMB = 2
 	succeed(t, v.MakeClaimDisk(disk))
 	v.awaitEvent("recreate the pod")
 	_, _, err := v.Capture(t.Context(), []string{v.data}, v.create)
-	if lacks := v.Lacks(v.data, 2*mebibyte); lacks != errNoControl.Error() || err != errNoControl || !v.Writes(v.data) {
+	if lacks := v.Lacks(v.data, 2*mebibyte); lacks != errNoControl.Error() || err != errNoControl {
 		t.Errorf("the guest lacks %q, and a copy gets %v", lacks, err)
 	}
 }

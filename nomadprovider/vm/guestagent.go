@@ -122,11 +122,24 @@ func (a agent) ping(ctx context.Context) error {
 // call connects, sends one request, reads the response, and disconnects. A permanent connection would block other
 // callers, because qemu accepts only one connection at a time.
 func (a agent) call(ctx context.Context, command string, arguments, result any) error {
-	lock, err := exclusive(ctx, a.socket)
+	lock, err := a.lock(ctx)
 	if err != nil {
-		return fmt.Errorf("lock the guest agent's socket: %w", err)
+		return err
 	}
 	defer lock.Close()
+	return a.callLocked(ctx, command, arguments, result)
+}
+
+// lock makes all other callers wait until the result is closed.
+func (a agent) lock(ctx context.Context) (io.Closer, error) {
+	lock, err := exclusive(ctx, a.socket)
+	if err != nil {
+		return nil, fmt.Errorf("lock the guest agent's socket: %w", err)
+	}
+	return lock, nil
+}
+
+func (a agent) callLocked(ctx context.Context, command string, arguments, result any) error {
 	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", a.socket)
 	if err != nil {
 		return fmt.Errorf("connect to the guest agent's socket: %w", err)

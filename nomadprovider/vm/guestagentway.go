@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
@@ -89,18 +90,28 @@ func (h *heldInput) release() {
 // itself, so whoever finds the file must call [agent.thaw].
 func (a agent) frozenMark() string { return a.socket + ".frozen" }
 
+// freeze keeps the socket until its thaw. So nothing delays that, or thaws earlier. Commands wait meanwhile, because a
+// frozen guest agent refuses even to tell their status.
 func (a agent) freeze(ctx context.Context, limit time.Duration) (thaw func() error, err error) {
 	// The freeze syncs, too, but holds up the guest meanwhile. Commands may be turned off.
 	syncing, cancel := context.WithTimeout(ctx, longestFlush)
 	defer cancel()
 	_, _ = a.run(syncing, guestProcess{argv: []string{"sync"}})
-	if err := os.WriteFile(a.frozenMark(), nil, 0o600); err != nil {
+	lock, err := a.lock(ctx)
+	if err != nil {
 		return nil, err
 	}
+	if err := os.WriteFile(a.frozenMark(), nil, 0o600); err != nil {
+		return nil, errors.Join(err, lock.Close())
+	}
 	ctx, end := context.WithTimeoutCause(ctx, limit, fmt.Errorf("the file systems were thawed after %s", limit))
-	err = a.call(ctx, "guest-fsfreeze-freeze", map[string]any{}, new(int))
+	err = a.callLocked(ctx, "guest-fsfreeze-freeze", map[string]any{}, new(int))
 	thawed := make(chan error, 1)
-	context.AfterFunc(ctx, func() { a.awaitThaw(context.WithoutCancel(ctx), thawed) })
+	context.AfterFunc(ctx, func() {
+		ctx := context.WithoutCancel(ctx)
+		thawed <- errors.Join(a.thawLocked(ctx), lock.Close())
+		a.awaitThaw(ctx)
+	})
 	thaw = sync.OnceValue(func() error {
 		lapsed := context.Cause(ctx)
 		end()
@@ -114,11 +125,13 @@ func (a agent) freeze(ctx context.Context, limit time.Duration) (thaw func() err
 	return thaw, nil
 }
 
-// awaitThaw thaws the guest, and reports the first try. It repeats that while the guest agent does not respond.
-func (a agent) awaitThaw(ctx context.Context, first chan<- error) {
-	err := a.thaw(ctx)
-	for first <- err; errors.Is(err, errNoResponse) && timeutil.Sleep(ctx, retryPause); {
-		err = a.thaw(ctx)
+// awaitThaw repeats [agent.thaw] while the guest agent does not respond, or qemu takes no connection.
+func (a agent) awaitThaw(ctx context.Context) {
+	for {
+		err := a.thaw(ctx)
+		if !errors.Is(err, errNoResponse) && !errors.Is(err, syscall.EAGAIN) || !timeutil.Sleep(ctx, retryPause) {
+			return
+		}
 	}
 }
 
@@ -127,7 +140,16 @@ func (a agent) thaw(ctx context.Context) error {
 	if !exists(a.frozenMark()) {
 		return nil
 	}
-	err := a.call(ctx, "guest-fsfreeze-thaw", map[string]any{}, new(int))
+	lock, err := a.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	return a.thawLocked(ctx)
+}
+
+func (a agent) thawLocked(ctx context.Context) error {
+	err := a.callLocked(ctx, "guest-fsfreeze-thaw", map[string]any{}, new(int))
 	if _, refused := errors.AsType[guestconn.Refusal](err); err != nil && !refused {
 		return err
 	}

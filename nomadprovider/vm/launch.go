@@ -123,7 +123,7 @@ func (v *VM) afterStart(ctx context.Context, qemu *qemuproc.Process) (stop func(
 		running.Go(func() { v.watchPorts(p) })
 	}
 	v.process.Store(p)
-	running.Go(func() { v.guestAgent().awaitThaw(ctx, make(chan error, 1)) }) // after an agent that was killed
+	running.Go(func() { v.guestAgent().awaitThaw(ctx) }) // after an agent that was killed
 	running.Go(func() {
 		// The pause also hides the errors of a qemu that is about to exit.
 		for err := v.runGuest(p); err != nil && timeutil.Sleep(ctx, retryPause); err = v.runGuest(p) {

@@ -1,8 +1,10 @@
 package vm
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -169,11 +171,20 @@ func (v *VM) freezeGuest(ctx context.Context, limit time.Duration) (thaw func() 
 	return w.freeze(ctx, limit)
 }
 
+// growPatience limits one try to grow a file system, which holds up all other work on the disks. The guest's kernel
+// goes on, so a later try succeeds.
+var growPatience = time.Minute
+
 // growFileSystem grows the file system of a mounted volume, after its disk has got the given size.
 func (v *VM) growFileSystem(ctx context.Context, serial string, bytes int64) error {
 	w, err := v.way(ctx)
 	if err != nil {
 		return err
 	}
-	return w.grow(ctx, serial, bytes)
+	ctx, cancel := context.WithTimeoutCause(ctx, growPatience, fmt.Errorf("it takes more than %s", growPatience))
+	defer cancel()
+	if err := w.grow(ctx, serial, bytes); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return nil
 }

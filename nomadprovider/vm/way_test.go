@@ -245,16 +245,16 @@ func TestWithoutGuestProgram(t *testing.T) {
 	t.Log("a frozen guest agent refuses commands, like that of Rocky Linux")
 	thaw, err := v.freezeGuest(t.Context(), time.Hour)
 	succeed(t, err)
+	succeed(t, thaw())
+	v.want(writes, "")
+	succeed(t, os.WriteFile(v.guestAgent().frozenMark(), nil, 0o600), // as an agent that is then killed
+		v.guestAgent().call(t.Context(), "guest-fsfreeze-freeze", map[string]any{}, new(int)))
 	_, refused := v.Probe(t.Context(), []string{"id"}, io.Discard)
 	if code, err := v.Probe(t.Context(), []string{"true"}, io.Discard); code != 0 || err != nil || refused == nil {
 		t.Errorf("got exit code %d and error %v for vm-ready, and error %v for another probe", code, err, refused)
 	}
-	succeed(t, thaw())
-	v.want(writes, "")
 
 	t.Log("the next agent thaws the guest")
-	_, err = v.freezeGuest(context.WithoutCancel(t.Context()), time.Hour)
-	succeed(t, err)
 	v.stopAgent()
 	v.startAgent()
 	v.await(writes)
