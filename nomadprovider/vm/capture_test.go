@@ -292,6 +292,29 @@ func TestNextAgentDropsCopy(t *testing.T) {
 	waitUntil(t, "qemu has nothing of the copy", func() bool { return len(v.leftovers()) == 0 })
 }
 
+// The suspend comes before the next agent has tidied up.
+func TestNextAgentDropsCopyBeforeSave(t *testing.T) {
+	v := newDiskVM(t, t.TempDir(), t.TempDir(), 1, 64<<10)
+	kill := v.manageUntilKill()
+	result := v.beginCapture(t.Context())
+	kill()
+	<-result
+	v = v.successor()
+	qemu, err := v.findQemu()
+	succeed(t, err)
+	p := &process{Process: qemu, ctx: t.Context()}
+	v.process.Store(p)
+	if len(v.leftovers()) == 0 {
+		t.Fatal("the agent has left nothing, so the test shows nothing")
+	}
+	v.suspendNow()
+	p.disks.busy.Lock()
+	defer p.disks.busy.Unlock()
+	if !p.disks.tidy {
+		t.Error("the copy has run during the save")
+	}
+}
+
 func TestFirmwareOfAnotherMoment(t *testing.T) {
 	v := diskVM{testVM: newTestVM(t, t.TempDir()), scratch: t.TempDir()}
 	state := v.path(vmspec.TPMState + "/state")

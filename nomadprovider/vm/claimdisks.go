@@ -82,10 +82,14 @@ func (w *diskWork) poke() {
 	}
 }
 
-// awaitIdle returns when the guest is thawed. Set [process.saving] first.
-func (w *diskWork) awaitIdle() {
-	w.busy.Lock()
-	defer w.busy.Unlock()
+// endDiskWork returns when the guest is thawed, and no copy can delay a save, such as that of a killed agent. Set
+// [process.saving] first.
+func (v *VM) endDiskWork(p *process) {
+	p.disks.busy.Lock()
+	defer p.disks.busy.Unlock()
+	if err := v.dropCopies(p.ctx, p); err != nil && p.ctx.Err() == nil {
+		v.log.Warn("ending copies of VM before its save failed", "error", err)
+	}
 }
 
 var (

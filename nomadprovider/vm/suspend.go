@@ -52,7 +52,7 @@ func (v *VM) Stop(ctx context.Context, podEnds bool) error {
 		return nil
 	}
 	go func() {
-		p.disks.awaitIdle()
+		v.endDiskWork(p)
 		err := v.control(p, func(q *qmp, status string) error { return v.suspend(p, q, status, m.Root) })
 		if err != nil && p.ctx.Err() == nil {
 			v.log.Warn("suspending VM failed", "error", err)
