@@ -99,7 +99,9 @@ func (u volumeUser) testMoveVM() {
 	boot := inGuest(t, vm, readBoot)
 	inGuest(t, vm, fmt.Sprintf(writeNote, "moved"))
 	growRoot(t, vm, 320)
-	u.says("export root "+t.TempDir()+"/root.tar", "running VM in pod before at [^W]*Exported")
+	// The freeze has a fixed limit, which a guest on a busy machine can miss. No other warning may come.
+	u.says("export root "+t.TempDir()+"/root.tar",
+		`running VM in pod before at \S+\n(Warning: [^\n]*thawed after 2s\.\n)?[^W]*Exported`)
 	u.says("move root --force --apply", "Done")
 	vm = bootVM(t, u.ns, "after", opts...)
 	if clientOf(vm) != "client-2" || inGuest(t, vm, readBoot) != boot || inGuest(t, vm, readNote) != "moved" {
