@@ -58,7 +58,12 @@ func needProgram(t *testing.T, name, pkg string) {
 
 func waitUntil(t *testing.T, what string, is func() bool) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); !is(); time.Sleep(10 * time.Millisecond) {
+	waitAtMost(t, time.Minute, what, is)
+}
+
+func waitAtMost(t *testing.T, limit time.Duration, what string, is func() bool) {
+	t.Helper()
+	for end := time.Now().Add(limit); !is(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("timeout: ", what)
 		}

@@ -31,6 +31,9 @@ type linuxVM struct {
 // waitsForStop is the command of a [linuxVM].
 const waitsForStop = `trap 'echo bye >/dev/last; exit 7' TERM; touch /tmp/begun; while :; do sleep 1 & wait; done`
 
+// bootLimit limits a wait that can include a boot. Beside other tests, an emulated Linux takes over a minute for that.
+const bootLimit = 5 * time.Minute
+
 // bootLinux starts a pod. programs is the directory of its agent.
 func bootLinux(t *testing.T, claim, programs string) *linuxVM {
 	t.Helper()
@@ -97,7 +100,7 @@ func (v *linuxVM) sh(script string) string {
 
 func (v *linuxVM) await(script string) {
 	v.t.Helper()
-	waitUntil(v.t, script, func() bool { return v.sh(script) == "" })
+	waitAtMost(v.t, bootLimit, script, func() bool { return v.sh(script) == "" })
 }
 
 func (v *linuxVM) want(script, want string) {
@@ -110,7 +113,9 @@ func (v *linuxVM) want(script, want string) {
 // awaitEvent skips the events before one that has the text.
 func (v *linuxVM) awaitEvent(text string) {
 	v.t.Helper()
-	waitUntil(v.t, "event "+text, func() bool { return len(v.events) > 0 && strings.Contains(<-v.events, text) })
+	waitAtMost(v.t, bootLimit, "event "+text, func() bool {
+		return len(v.events) > 0 && strings.Contains(<-v.events, text)
+	})
 }
 
 func (v *linuxVM) awaitConsole(line string) {

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -178,6 +179,7 @@ func TestBlockedStreams(t *testing.T) {
 
 // A command gets its signal if the caller or the session ends. One that ignores the signal runs on.
 func TestHangUp(t *testing.T) {
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP) // as the program does: a command must not inherit nohup
 	t.Parallel()
 	for _, ends := range []string{"caller", "session"} {
 		p, dir := runProgram(t), t.TempDir()
