@@ -35,8 +35,8 @@ func frame(kind guestapi.Kind, stream uint32, payload string) []byte {
 // scripted opens a session with a guest that greets, and ignores what it gets.
 func scripted(t *testing.T, greeting []byte) (c *Conn, guest net.Conn, err error) {
 	agent, guest := net.Pipe()
-	go func() { _, _ = io.Copy(io.Discard, guest) }()
-	go func() { _, _ = guest.Write(greeting) }()
+	go func() { _, _ = io.Copy(io.Discard, guest) }() // it ends with the session
+	go func() { _, _ = guest.Write(greeting) }()      // open reports a missing greeting
 	c, err = open(t.Context(), agent, time.Minute, guestapi.Hello{Tag: testTag, Version: guestapi.Version})
 	return c, guest, err
 }
@@ -175,7 +175,7 @@ func TestUnreadRequests(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		agent, guest := net.Pipe()
-		go func() { _, _ = guest.Write(greeting) }()
+		go func() { _, _ = guest.Write(greeting) }() // open reports a missing greeting
 		c, err := open(t.Context(), agent, time.Minute, guestapi.Hello{Tag: testTag, Version: guestapi.Version})
 		if err != nil {
 			t.Fatal(err)
