@@ -34,6 +34,8 @@ type Store struct {
 
 	// sizes has the diskusage.Usage of copies, by directory.
 	sizes sync.Map
+	// collecting keeps a collection from skipping a copy that an earlier one has just found in use.
+	collecting sync.Mutex
 
 	mu sync.Mutex
 	// busy has the directories that are being filled or deleted. The channel is closed afterwards.
@@ -143,6 +145,8 @@ func (s *Store) users() map[string]map[string]bool {
 
 // Collect deletes the copies that no pod uses.
 func (s *Store) Collect() error {
+	s.collecting.Lock()
+	defer s.collecting.Unlock()
 	entries, err := os.ReadDir(s.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
