@@ -21,6 +21,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -82,7 +83,11 @@ func TestImageVolumes(t *testing.T) {
 		}
 		return create(t, kube, ns, p)
 	}
-	inSandbox := func(p *corev1.Pod) { p.Spec.RuntimeClassName = new(translate.SandboxClass) }
+	inSandbox := func(p *corev1.Pod) {
+		sandboxed(p)
+		// gVisor starts within the container's CPU weight, and the containers of all test clusters compete with it.
+		p.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("100m")}
+	}
 	nested := func(p *corev1.Pod) {
 		p.Spec.Containers[0].VolumeMounts[1] = corev1.VolumeMount{Name: "scratch", MountPath: "/data/" + p.Name}
 	}

@@ -60,7 +60,8 @@ report() {
 	cat "$logs/times"
 	[ -n "$failed" ] || return 0
 	printf '\nFAILED:%s\n' "$failed"
-	grep -h '^=== FAIL' "$logs"/*.log
+	# Some CI systems keep only the last lines.
+	grep -h -A 2 --no-group-separator '^=== FAIL' "$logs"/*.log | cut -c 1-300
 	return 1
 }
 
