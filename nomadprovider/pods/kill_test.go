@@ -98,7 +98,9 @@ func TestWaitingVMIsKilled(t *testing.T) {
 // It is no error to kill a container that has ended. Nomad may still report it as running.
 func TestKillOfTheDead(t *testing.T) {
 	r := newFixture(t)
-	for _, text := range []string{"Task not running", "API error (409): Container 1 is not running"} {
+	for _, text := range []string{
+		"Task not running", "Container not running: 1", "API error (409): Container 1 is not running",
+	} {
 		r.nomad.answer("PUT client/allocation/a1/signal", http.StatusInternalServerError, text)
 		if err := r.killTask(ctx, translate.DriverDocker, newAlloc("a1", "running", nil), "web"); err != nil {
 			t.Errorf("%s: %v", text, err)

@@ -114,7 +114,7 @@ var (
 	// InvalidJob is in the answer with the status 500 to the registration of an invalid job.
 	InvalidJob = Phrases{"error occurred:", "errors occurred:"}
 	// NotRunning is in the error of Nomad or Docker for a signal to a container that has ended.
-	NotRunning = Phrases{"task not running", "is not running"}
+	NotRunning = Phrases{"task not running", "container not running", "is not running"}
 	// Lost is in the DesiredDescription of an allocation that Nomad has given up.
 	Lost = Phrases{"is lost"}
 	// Migrated is in the DesiredDescription of an allocation after a drain or `nomad alloc stop`.
