@@ -228,6 +228,8 @@ func TestExampleVMCloudInit(t *testing.T) {
 	}
 	text := regexp.MustCompile("ssh-ed25519 .*").ReplaceAllString(string(manifest), strings.TrimSpace(public))
 	text = regexp.MustCompile("image: https:.*").ReplaceAllString(text, "image: "+guest.Image)
+	// This guest has no default locale, and cloud-init fails with its own choice.
+	text = strings.Replace(text, "#cloud-config\n", "#cloud-config\n    locale: C.UTF-8\n", 1)
 	for name, value := range guest.Annotations {
 		text = strings.Replace(text, "  annotations:\n", "  annotations:\n    "+name+": "+value+"\n", 1)
 	}
