@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sort"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
@@ -75,25 +76,20 @@ func (c *Cache) key(jobID string) (k jobKey, ok bool) {
 	return k, ok
 }
 
-// entry returns the entry of a job, or nil. The caller holds the lock.
-func (c *Cache) entry(k jobKey) *Entry { return c.jobs[k.uid][k.ephemeral] }
-
-// forget deletes the entry of a job. The caller holds the lock.
-func (c *Cache) forget(k jobKey) {
-	if delete(c.jobs[k.uid], k.ephemeral); len(c.jobs[k.uid]) == 0 {
-		delete(c.jobs, k.uid)
-	}
-}
-
 // namespaceSync tracks whether the cache is up to date for one Nomad namespace.
 type namespaceSync struct {
 	client    *api.Client
 	namespace string
 	synced    chan struct{} // closed after the first list
 	once      sync.Once
-	// Only the Follower's goroutine uses these; see regress.go.
-	index uint64
-	older bool // the last list has ended with errOlder
+	// begun is when the current stream was opened.
+	begun time.Time
+	// before is what the running list is compared with; see regress.go. Only the Follower's goroutine uses these two.
+	before versions
+	older  bool // the last list has ended with errOlder
+	// The lock of the Cache guards these two. index is [versions.index].
+	index   uint64
+	journal nomadstream.Journal[change]
 
 	mu  sync.Mutex
 	err error // nil while the namespace's entries are up to date
@@ -119,13 +115,10 @@ func (c *Cache) Run(ctx context.Context) {
 			Topics: map[api.Topic][]string{
 				api.TopicAllocation: {"*"}, api.TopicEvaluation: {"*"}, api.TopicJob: {"*"},
 			},
-			Log:  c.log,
-			List: func(ctx context.Context) (uint64, error) { return c.list(ctx, s) },
-			Handle: func(ev nomadstream.Event) {
-				if c.handle(ev); ev.Topic == api.TopicJob {
-					s.index = max(s.index, ev.Index)
-				}
-			},
+			Log:    c.log,
+			Begin:  func() { c.begin(s) },
+			List:   func(ctx context.Context) (uint64, error) { return c.list(ctx, s) },
+			Handle: func(ev nomadstream.Event) { c.handle(s, ev) },
 			Health: s.health,
 		}
 		wg.Go(func() { f.Run(ctx) })
@@ -216,60 +209,16 @@ func (c *Cache) OnClient(id string) (uids []types.UID) {
 // until Nomad's event arrives, and the caller could register the job again.
 func (c *Cache) Registered(uid types.UID, j Job) {
 	_, ephemeral, _ := translate.Owner(c.cluster, j.ID)
-	c.update(jobKey{uid, ephemeral}, func(e *Entry) bool {
+	c.apply(change{jobKey{uid, ephemeral}, func(e *Entry) bool {
 		e.putJob(j)
 		return false
-	})
+	}})
 }
 
-// deregistered handles Nomad's deregistration event for a job. It removes a deleted (purged) job from the cache, but
-// keeps a stopped job. The index argument is the event's Raft index.
-func (c *Cache) deregistered(k jobKey, index uint64) {
-	c.mu.Lock()
-	e := c.entry(k)
-	// The event can mean that the job was stopped or deleted. A stop also updates the job, and that update arrives
-	// first. If no such update has arrived, the job was deleted.
-	deleted := e != nil && e.Job.ModifyIndex < index
-	if deleted {
-		c.forget(k)
-	}
-	c.mu.Unlock()
-	if deleted {
-		c.notify(k.uid)
-	}
-}
-
-// updateExisting is like update, but it ignores a job that is not in the cache. This is for late allocation events of a
-// deleted job.
-func (c *Cache) updateExisting(k jobKey, change func(*Entry) bool) {
-	c.change(k, false, change)
-}
-
-// update calls the given function on the cache entry of a job, and creates the entry first if necessary. If the
-// function returns true, update calls c.notify.
-func (c *Cache) update(k jobKey, change func(*Entry) bool) {
-	c.change(k, true, change)
-}
-
-func (c *Cache) change(k jobKey, create bool, change func(*Entry) bool) {
-	c.mu.Lock()
-	e := c.entry(k)
-	if e == nil {
-		if !create {
-			c.mu.Unlock()
-			return
-		}
-		e = &Entry{}
-		if c.jobs[k.uid] == nil {
-			c.jobs[k.uid] = map[string]*Entry{}
-		}
-		c.jobs[k.uid][k.ephemeral] = e
-	}
-	changed := change(e)
-	c.mu.Unlock()
-	if changed {
-		c.notify(k.uid)
-	}
+// trimmed keeps only what a list has too, and the network. The rest is large.
+func trimmed(a *api.Allocation) *api.Allocation {
+	a.Job, a.Metrics, a.Resources, a.TaskResources, a.AllocatedResources = nil, nil, nil, nil, nil
+	return a
 }
 
 // putAlloc adds or replaces an allocation and reports whether the entry has changed.
@@ -279,8 +228,6 @@ func (e *Entry) putAlloc(a *api.Allocation) bool {
 	if a.CreateIndex < e.Job.CreateIndex {
 		return false
 	}
-	// Keep only what a list has too, and the network. The rest is large.
-	a.Job, a.Metrics, a.Resources, a.TaskResources, a.AllocatedResources = nil, nil, nil, nil, nil
 	for i, old := range e.Allocs {
 		if old.ID != a.ID {
 			continue
@@ -289,7 +236,8 @@ func (e *Entry) putAlloc(a *api.Allocation) bool {
 			return false
 		}
 		changed := old.ModifyIndex != a.ModifyIndex
-		if a.NetworkStatus == nil {
+		if a.NetworkStatus == nil && old.NetworkStatus != nil {
+			a = new(*a)                         // a repeated event has one that callers may be reading
 			a.NetworkStatus = old.NetworkStatus // Nomad's allocation list omits the network status
 		}
 		e.Allocs[i] = a

@@ -1,6 +1,7 @@
 package allocs
 
 import (
+	"slices"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -11,19 +12,29 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-func (c *Cache) handle(ev nomadstream.Event) {
+func (c *Cache) handle(s *namespaceSync, ev nomadstream.Event) {
+	var ch *change
 	var err error
 	switch ev.Topic {
 	case api.TopicAllocation:
-		err = c.handleAlloc(ev)
+		ch, err = c.handleAlloc(s, ev)
 	case api.TopicEvaluation:
-		err = c.handleEval(ev)
+		ch, err = c.handleEval(ev)
 	case api.TopicJob:
-		err = c.handleJob(ev)
+		ch, err = c.handleJob(ev)
 	}
 	if err != nil {
 		c.log.Error("reading a Nomad event failed", "error", err)
 	}
+	c.applyAll(func() []change {
+		if ev.Topic == api.TopicJob {
+			s.index = max(s.index, ev.Index)
+		}
+		if ch == nil || !s.journal.Add(ev.Index, *ch) {
+			return nil
+		}
+		return []change{*ch}
+	})
 }
 
 // relevant reports whether an allocation or evaluation event might belong to a job of this Kubernetes cluster. It
@@ -40,23 +51,24 @@ func (c *Cache) relevant(ev nomadstream.Event) bool {
 	return false
 }
 
-func (c *Cache) handleAlloc(ev nomadstream.Event) error {
+func (c *Cache) handleAlloc(s *namespaceSync, ev nomadstream.Event) (*change, error) {
 	if !c.relevant(ev) {
-		return nil
+		return nil, nil
 	}
 	a, err := ev.Allocation()
 	if err != nil || a == nil {
-		return err
+		return nil, err
 	}
 	k, ok := c.key(a.JobID)
 	if !ok {
-		return nil
+		return nil, nil
 	}
-	if ev.Type == "AllocationUpdated" { // in some other event types, ModifyTime is old
-		metrics.EventLag.Observe(max(0, time.Since(time.Unix(0, a.ModifyTime)).Seconds()))
+	// In some other event types, ModifyTime is old. So it is in the events that a new stream repeats.
+	if at := time.Unix(0, a.ModifyTime); ev.Type == "AllocationUpdated" && at.After(s.begun) {
+		metrics.EventLag.Observe(max(0, time.Since(at).Seconds()))
 	}
-	c.updateExisting(k, func(e *Entry) bool { return e.putAlloc(a) })
-	return nil
+	a = trimmed(a)
+	return &change{k, func(e *Entry) bool { return e.putAlloc(a) }}, nil
 }
 
 // These values of Event.Type mean that a job was stopped or purged (nomad/structs/event.go). The cache reads them from
@@ -66,28 +78,28 @@ const (
 	typeBatchDeregistered = "JobBatchDeregistered"
 )
 
-func (c *Cache) handleEval(ev nomadstream.Event) error {
+func (c *Cache) handleEval(ev nomadstream.Event) (*change, error) {
 	if !c.relevant(ev) {
-		return nil
+		return nil, nil
 	}
 	v, err := ev.Evaluation()
 	if err != nil || v == nil {
-		return err
+		return nil, err
 	}
 	k, ok := c.key(v.JobID)
 	if !ok {
-		return nil
+		return nil, nil
 	}
 	if ev.Type == typeDeregistered || ev.Type == typeBatchDeregistered {
-		c.deregistered(k, ev.Index)
-		return nil
+		// A stop also updates the job, and that update arrives first. Without such an update, the job was deleted.
+		return new(deletion(k, ev.Index)), nil
 	}
 	m := v.FailedTGAllocs[translate.GroupName]
 	if m == nil {
-		return nil
+		return nil, nil
 	}
-	c.updateExisting(k, func(e *Entry) bool { return !ofFormerJob(v, e.Job) && e.setUnplaced(m) })
-	return nil
+	index := ev.Index
+	return &change{k, func(e *Entry) bool { return !ofFormerJob(v, e.Job) && e.setUnplaced(m, index) }}, nil
 }
 
 // ofFormerJob reports whether an evaluation was made for a purged job with the same ID. Nomad can still update it.
@@ -96,10 +108,10 @@ func ofFormerJob(v *api.Evaluation, j Job) bool {
 }
 
 // setUnplaced stores the reason why Nomad cannot place the job, and reports whether the entry has changed. It does
-// nothing while the job has an active allocation.
-func (e *Entry) setUnplaced(m *api.AllocationMetric) bool {
+// nothing while the job has an active allocation, or one that is newer than the evaluation at the index.
+func (e *Entry) setUnplaced(m *api.AllocationMetric, index uint64) bool {
 	for _, a := range e.Allocs {
-		if !a.ClientTerminalStatus() {
+		if !a.ClientTerminalStatus() || a.CreateIndex > index {
 			return false
 		}
 	}
@@ -109,21 +121,20 @@ func (e *Entry) setUnplaced(m *api.AllocationMetric) bool {
 	return changed
 }
 
-func (c *Cache) handleJob(ev nomadstream.Event) error {
+func (c *Cache) handleJob(ev nomadstream.Event) (*change, error) {
 	k, ok := c.key(ev.Key)
 	if !ok {
-		return nil
+		return nil, nil
 	}
 	j, err := ev.Job()
 	if err != nil || j == nil {
-		return err
+		return nil, err
 	}
 	if j.Deleted {
-		c.deregistered(k, ev.Index)
-		return nil
+		return new(deletion(k, ev.Index)), nil
 	}
-	c.update(k, func(e *Entry) bool { return e.putJob(fromJobStub(j)) })
-	return nil
+	job := fromJobStub(j)
+	return &change{k, func(e *Entry) bool { return e.putJob(job) }}, nil
 }
 
 func (e *Entry) putJob(j Job) bool {
@@ -132,7 +143,8 @@ func (e *Entry) putJob(j Job) bool {
 	}
 	changed := e.Job.Stopped != j.Stopped || e.Job.ID != j.ID
 	if e.Job.CreateIndex < j.CreateIndex {
-		e.Unplaced, e.Failure = "", nil
+		e.Unplaced, e.Failure, changed = "", nil, true
+		e.Allocs = slices.DeleteFunc(e.Allocs, func(a *api.Allocation) bool { return a.CreateIndex < j.CreateIndex })
 	}
 	e.Job = j
 	return changed

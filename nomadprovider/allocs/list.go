@@ -5,7 +5,11 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"iter"
+	"maps"
+	"math"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 	"k8s.io/apimachinery/pkg/types"
@@ -17,69 +21,90 @@ import (
 
 const pageSize = 500
 
-// list reloads the cache entries of one Nomad namespace, and calls c.notify for each pod that has changed or
-// disappeared. It returns the Raft index of the job list.
-func (c *Cache) list(ctx context.Context, s *namespaceSync) (uint64, error) {
-	before := c.versions(s)
-	jobs, index, err := c.listJobs(ctx, s, translate.JobIDPrefixes(c.cluster)...)
-	if err != nil {
-		return 0, fmt.Errorf("list Nomad's jobs in namespace %q: %w", s.namespace, err)
-	}
-	allocs, err := c.listAllocs(ctx, s)
-	if err != nil {
-		return 0, fmt.Errorf("list Nomad's allocations in namespace %q: %w", s.namespace, err)
-	}
-	unplaced, err := c.listUnplaced(ctx, s, jobs, allocs)
-	if err != nil {
-		return 0, err
-	}
-	older := before.newerThan(index, jobs, allocs)
-	if s.older = older && !s.older; s.older {
-		return 0, errOlder
-	} else if older {
-		c.goBack(before, jobs, allocs)
-	}
-	s.index = index
-	for k, j := range jobs {
-		c.update(k, func(e *Entry) bool {
-			changed := e.putJob(j)
-			for _, a := range allocs[k] {
-				changed = e.putAlloc(a) || changed
-			}
-			if m := unplaced[k]; m != nil {
-				changed = e.setUnplaced(m) || changed
-			}
-			return changed
-		})
-	}
-	c.dropMissing(s, jobs, index, c.UIDs()...)
-	return index, nil
+// listing is what Nomad has in a namespace. It has all changes up to the index, and some later ones.
+type listing struct {
+	index    uint64
+	jobs     map[jobKey]Job
+	allocs   map[jobKey][]*api.Allocation
+	unplaced map[jobKey]*api.Evaluation
 }
 
-// dropMissing removes the cached jobs of some pods that are missing from Nomad's job list. index is the Raft index
-// of that list.
-func (c *Cache) dropMissing(s *namespaceSync, jobs map[jobKey]Job, index uint64, pods ...types.UID) {
-	var gone []jobKey
+// begin prepares for a new stream and its list.
+func (c *Cache) begin(s *namespaceSync) {
+	if s.begun = time.Now(); !s.older {
+		s.before = c.versions(s)
+	}
 	c.mu.Lock()
-	for _, uid := range pods {
+	defer c.mu.Unlock()
+	s.journal.Begin()
+}
+
+// list reloads the cache entries of one Nomad namespace. It returns the Raft index of the job list.
+func (c *Cache) list(ctx context.Context, s *namespaceSync) (_ uint64, err error) {
+	var l listing
+	if l.jobs, l.index, err = c.listJobs(ctx, s, translate.JobIDPrefixes(c.cluster)...); err != nil {
+		return 0, fmt.Errorf("list Nomad's jobs in namespace %q: %w", s.namespace, err)
+	}
+	if l.allocs, err = c.listAllocs(ctx, s); err != nil {
+		return 0, fmt.Errorf("list Nomad's allocations in namespace %q: %w", s.namespace, err)
+	}
+	if l.unplaced, err = c.listUnplaced(ctx, s, l.jobs, l.allocs); err != nil {
+		return 0, err
+	}
+	return l.index, c.merge(s, l)
+}
+
+// merge applies a list, and then once more the events that have arrived since [Cache.begin].
+func (c *Cache) merge(s *namespaceSync, l listing) error {
+	older := s.before.newerThan(l.index, l.jobs, l.allocs)
+	if s.older = older && !s.older; s.older {
+		return errOlder
+	}
+	if older {
+		c.log.Warn("Nomad's jobs have gone back in time")
+		if c.WentBack != nil {
+			c.WentBack()
+		}
+	}
+	c.applyAll(func() (all []change) {
+		if older {
+			s.index, all = 0, c.missingLocked(s, nil, math.MaxUint64, maps.Keys(c.jobs))
+		} else {
+			all = c.missingLocked(s, l.jobs, l.index+1, maps.Keys(c.jobs))
+		}
+		s.index, s.before = max(s.index, l.index), versions{}
+		for k := range l.jobs {
+			all = append(all, change{k, func(e *Entry) bool { return l.put(k, e) }})
+		}
+		return append(all, s.journal.End(l.index)...)
+	})
+	return nil
+}
+
+func (l *listing) put(k jobKey, e *Entry) (changed bool) {
+	changed = e.putJob(l.jobs[k])
+	for _, a := range l.allocs[k] {
+		changed = e.putAlloc(a) || changed
+	}
+	if v := l.unplaced[k]; v != nil && !ofFormerJob(v, e.Job) {
+		changed = e.setUnplaced(v.FailedTGAllocs[translate.GroupName], v.ModifyIndex) || changed
+	}
+	return changed
+}
+
+// missingLocked returns a [deletion] at the index for each cached job of some pods that is not in a list.
+func (c *Cache) missingLocked(
+	s *namespaceSync, jobs map[jobKey]Job, index uint64, pods iter.Seq[types.UID],
+) (gone []change) {
+	for uid := range pods {
 		for ephemeral, e := range c.jobs[uid] {
 			k := jobKey{uid, ephemeral}
-			if _, ok := jobs[k]; ok || e.Job.Namespace != s.namespace {
-				continue
-			}
-			// Keep the cached job if it changed after Nomad made the list.
-			if e.Job.ModifyIndex <= index {
-				gone = append(gone, k)
+			if _, listed := jobs[k]; !listed && e.Job.Namespace == s.namespace {
+				gone = append(gone, deletion(k, index))
 			}
 		}
 	}
-	for _, k := range gone {
-		c.forget(k)
-	}
-	c.mu.Unlock()
-	for _, k := range gone {
-		c.notify(k.uid)
-	}
+	return gone
 }
 
 // listJobs returns the jobs with the ID prefixes in a namespace. It also returns the Raft index (the version of Nomad's
@@ -158,14 +183,14 @@ func (c *Cache) ReadNetwork(ctx context.Context, a *api.Allocation) error {
 	}
 	full.NetworkStatus = cmp.Or(full.NetworkStatus, &api.AllocNetworkStatus{})
 	k, _ := c.key(a.JobID)
-	c.updateExisting(k, func(e *Entry) bool { return e.putAlloc(full) })
+	c.apply(change{k, func(e *Entry) bool { return e.putAlloc(trimmed(full)) }})
 	return nil
 }
 
 func fromStub(s *api.AllocationListStub) *api.Allocation {
 	return &api.Allocation{
 		ID: s.ID, Namespace: s.Namespace, EvalID: s.EvalID, Name: s.Name, NodeID: s.NodeID, NodeName: s.NodeName,
-		JobID: s.JobID, TaskGroup: s.TaskGroup, AllocatedResources: s.AllocatedResources,
+		JobID: s.JobID, TaskGroup: s.TaskGroup,
 		DesiredStatus: s.DesiredStatus, DesiredDescription: s.DesiredDescription,
 		ClientStatus: s.ClientStatus, ClientDescription: s.ClientDescription, TaskStates: s.TaskStates,
 		NextAllocation: s.NextAllocation, PreemptedByAllocation: s.PreemptedByAllocation,
@@ -175,8 +200,8 @@ func fromStub(s *api.AllocationListStub) *api.Allocation {
 
 // listUnplaced returns the reasons why Nomad cannot place the jobs that are not stopped and have no allocation.
 func (c *Cache) listUnplaced(ctx context.Context, s *namespaceSync, jobs map[jobKey]Job,
-	allocs map[jobKey][]*api.Allocation) (map[jobKey]*api.AllocationMetric, error) {
-	out, latest := map[jobKey]*api.AllocationMetric{}, map[jobKey]uint64{}
+	allocs map[jobKey][]*api.Allocation) (map[jobKey]*api.Evaluation, error) {
+	out, latest := map[jobKey]*api.Evaluation{}, map[jobKey]uint64{}
 	for k, j := range jobs {
 		if !j.Stopped && len(allocs[k]) == 0 {
 			latest[k] = j.CreateIndex
@@ -191,7 +216,7 @@ func (c *Cache) listUnplaced(ctx context.Context, s *namespaceSync, jobs map[job
 		index, unplaced := latest[k]
 		m := e.FailedTGAllocs[translate.GroupName]
 		if m != nil && unplaced && e.ModifyIndex >= index && !ofFormerJob(e, jobs[k]) {
-			latest[k], out[k] = e.ModifyIndex, m
+			latest[k], out[k] = e.ModifyIndex, e
 		}
 	})
 	if err != nil {

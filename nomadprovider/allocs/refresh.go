@@ -15,6 +15,9 @@ import (
 // Nomad has a job. If so, call it again later: the answer can cross the event of a purge, and bring the entry back.
 func (c *Cache) Refresh(ctx context.Context, namespace string, uid types.UID) (found bool, err error) {
 	s := &namespaceSync{client: c.client, namespace: namespace}
+	if i := slices.IndexFunc(c.namespaces, func(s *namespaceSync) bool { return s.namespace == namespace }); i >= 0 {
+		s = c.namespaces[i]
+	}
 	jobs, index, err := c.listJobs(ctx, s, translate.JobID(c.cluster, uid), translate.EphemeralJobPrefix(c.cluster, uid))
 	if err != nil {
 		return false, fmt.Errorf("list the jobs of pod %s: %w", uid, err)
@@ -30,17 +33,21 @@ func (c *Cache) Refresh(ctx context.Context, namespace string, uid types.UID) (f
 			return a.ModifyIndex <= meta.LastIndex &&
 				!slices.ContainsFunc(stubs, func(s *api.AllocationListStub) bool { return s.ID == a.ID })
 		}
-		c.update(k, func(e *Entry) bool {
+		c.apply(change{k, func(e *Entry) bool {
 			e.putJob(j)
-			e.Allocs = slices.DeleteFunc(e.Allocs, func(a *api.Allocation) bool {
-				return collected(a) || a.CreateIndex < e.Job.CreateIndex
-			})
+			e.Allocs = slices.DeleteFunc(e.Allocs, collected)
 			for _, stub := range stubs {
 				e.putAlloc(fromStub(stub))
 			}
 			return true // also without a change, so that a request to stop the job is repeated
-		})
+		}})
 	}
-	c.dropMissing(s, jobs, index, uid)
+	c.applyAll(func() []change {
+		gone := c.missingLocked(s, jobs, index+1, slices.Values([]types.UID{uid}))
+		for _, ch := range gone {
+			s.journal.Note(index, ch)
+		}
+		return gone
+	})
 	return len(jobs) > 0, nil
 }

@@ -11,7 +11,7 @@ import (
 // So each list is compared with what the cache had before the request.
 
 // errOlder ends the first list that is older than the cache. Nomad can send an event just before it commits the change,
-// so only a second such list counts.
+// so only a second list counts that is older than the same versions.
 var errOlder = errors.New("the list of Nomad's jobs is older than its events")
 
 // versions has the indexes of what the cache has of one namespace.
@@ -25,9 +25,9 @@ type versions struct {
 }
 
 func (c *Cache) versions(s *namespaceSync) versions {
-	v := versions{s.index, map[jobKey]uint64{}, map[string]uint64{}, map[jobKey][]string{}}
 	c.mu.RLock()
 	defer c.mu.RUnlock()
+	v := versions{s.index, map[jobKey]uint64{}, map[string]uint64{}, map[jobKey][]string{}}
 	for uid, jobs := range c.jobs {
 		for ephemeral, e := range jobs {
 			if e.Job.Namespace != s.namespace {
@@ -67,28 +67,4 @@ func (v versions) newerThan(index uint64, jobs map[jobKey]Job, allocs map[jobKey
 		}
 	}
 	return false
-}
-
-// goBack replaces the entries of a namespace with a list. No entry is missing meanwhile.
-func (c *Cache) goBack(old versions, jobs map[jobKey]Job, allocs map[jobKey][]*api.Allocation) {
-	c.log.Warn("Nomad's jobs have gone back in time")
-	if c.WentBack != nil {
-		c.WentBack()
-	}
-	for k := range old.jobs {
-		if j, listed := jobs[k]; listed {
-			c.update(k, func(e *Entry) bool {
-				*e = Entry{Job: j}
-				for _, a := range allocs[k] {
-					e.putAlloc(a)
-				}
-				return true
-			})
-			continue
-		}
-		c.mu.Lock()
-		c.forget(k)
-		c.mu.Unlock()
-		c.notify(k.uid)
-	}
 }

@@ -46,7 +46,8 @@ type Clients struct {
 	synced bool
 	purges purges
 	// index is the highest one of a list.
-	index uint64
+	index   uint64
+	journal nomadstream.Journal[func()]
 
 	pinged    bool
 	pingErr   error
@@ -80,6 +81,7 @@ func (c *Clients) Run(ctx context.Context) {
 		Client: c.nomad,
 		Topics: map[api.Topic][]string{api.TopicNode: {"*"}},
 		Log:    c.log,
+		Begin:  c.begin,
 		List:   c.list,
 		Handle: c.handle,
 		Health: c.streamHealth,
@@ -150,6 +152,12 @@ func (c *Clients) notifyLocked() {
 	}
 }
 
+func (c *Clients) begin() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.journal.Begin()
+}
+
 // list reads all clients and returns the Raft index. It also reads the details of each new or changed client, because
 // Nomad's list API omits attributes.
 func (c *Clients) list(ctx context.Context) (uint64, error) {
@@ -178,6 +186,9 @@ func (c *Clients) list(ctx context.Context) (uint64, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.byID, c.synced = next, true
+	for _, change := range c.journal.End(meta.LastIndex) {
+		change()
+	}
 	c.notifyLocked()
 	return meta.LastIndex, nil
 }
@@ -218,10 +229,17 @@ func (c *Clients) handle(e nomadstream.Event) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	change := func() { c.applyLocked(e.Type, n) }
+	if c.journal.Add(e.Index, change) {
+		change()
+	}
+}
+
+func (c *Clients) applyLocked(eventType string, n *api.Node) {
 	if n.Status == api.NodeStatusDown {
 		c.purges.sawDown(n.ID)
 	}
-	if e.Type == "NodeDeregistration" {
+	if eventType == "NodeDeregistration" {
 		c.purges.removed(n.ID, n.Status != api.NodeStatusDown)
 		delete(c.byID, n.ID)
 	} else if known, ok := c.byID[n.ID]; !ok || known.index <= n.ModifyIndex {
@@ -273,7 +291,7 @@ func (c *Clients) DropPurged(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
-	stubs, _, err := c.listStubs(ctx)
+	stubs, meta, err := c.listStubs(ctx)
 	if err != nil {
 		return // the next ping tries again
 	}
@@ -284,10 +302,17 @@ func (c *Clients) DropPurged(ctx context.Context) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, info := range known {
-		if !exists[info.ID] && c.byID[info.ID].index == info.index { // unless it has registered again since
-			delete(c.byID, info.ID)
-			c.notifyLocked()
+		if exists[info.ID] {
+			continue
 		}
+		drop := func() {
+			if c.byID[info.ID].index <= info.index { // unless it has registered again since
+				delete(c.byID, info.ID)
+				c.notifyLocked()
+			}
+		}
+		c.journal.Note(meta.LastIndex, drop)
+		drop()
 	}
 }
 

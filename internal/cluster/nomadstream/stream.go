@@ -24,7 +24,7 @@ const (
 	// defaultListTimeout limits a list request, in case the server has disappeared. The kernel's
 	// TCP timeout is much longer.
 	defaultListTimeout = 2 * time.Minute
-	// defaultMaxAge is how long a stream is used before the Follower lists again. Nomad skips events without an error
+	// defaultMaxAge is how long a stream is used after its list has ended. Nomad skips events without an error
 	// if its buffer overflows, and a server that has lost the other servers keeps sending heartbeats.
 	defaultMaxAge = 3 * time.Minute
 	backoffMin    = 200 * time.Millisecond
@@ -96,16 +96,18 @@ func (e *Event) Node() (*api.Node, error) {
 	return p.Node, err
 }
 
-// Follower keeps the caller's copy of Nomad's state up to date. It calls List to load the state, and then Handle
-// for each event, both from one goroutine.
+// Follower keeps the caller's copy of Nomad's state up to date. List and Handle run at the same time, so that no event
+// waits for a list. A [Journal] puts them in order.
 type Follower struct {
 	Client    *api.Client
 	Topics    map[api.Topic][]string
 	Namespace string
 	Log       hclog.Logger
+	// Begin is optional. It is called before each stream and its list, while neither List nor Handle runs.
+	Begin func()
 	// List must reload the caller's copy of Nomad's state, and return the Nomad index of that state.
 	List func(ctx context.Context) (index uint64, err error)
-	// Handle must apply one event to the caller's copy of Nomad's state.
+	// Handle must apply one event to the caller's copy of Nomad's state. A stream can begin with old events.
 	Handle func(Event)
 	// Health is optional. The Follower calls it with nil whenever the caller's copy is known to be up to date. It
 	// calls Health with the error when List fails or the stream ends.
@@ -115,71 +117,90 @@ type Follower struct {
 	heartbeatTimeout, listTimeout, maxAge time.Duration
 }
 
-// Run calls List, and then passes Nomad's events to Handle. After a failure it starts again, until ctx ends.
+// Run follows Nomad until ctx ends. After a failure, it starts again.
 func (f *Follower) Run(ctx context.Context) {
-	backoff := backoffMin
-	for ctx.Err() == nil {
-		started := time.Now()
-		err := f.once(ctx)
-		if ctx.Err() != nil {
-			return
+	var from uint64
+	for backoff := backoffMin; ctx.Err() == nil; {
+		if f.Begin != nil {
+			f.Begin()
 		}
-		if errors.Is(err, errOld) {
-			continue
-		}
-		if f.Health != nil {
-			f.Health(err)
-		}
+		started, s := time.Now(), f.follow(ctx, from)
+		listed, err := f.serve(ctx, s)
 		if time.Since(started) > backoffMax {
 			backoff = backoffMin
 		}
-		f.Log.Debug("event stream ended, listing again", "error", err, "after", backoff)
-		timeutil.Sleep(ctx, backoff)
-		backoff = min(2*backoff, backoffMax)
+		if err != nil && ctx.Err() == nil {
+			f.report(err)
+			f.Log.Debug("following Nomad failed, starting again", "error", err, "after", backoff)
+			timeutil.Sleep(ctx, backoff) // if only the list has failed, events still arrive
+			backoff = min(2*backoff, backoffMax)
+		}
+		s.end(nil)
+		<-s.done
+		from = cmp.Or(max(s.last, listed), from)
 	}
 }
 
-// errOld ends a stream that has reached its maximum age.
-var errOld = errors.New("the event stream is old")
+// stream is one request for events.
+type stream struct {
+	// Context ends with the stream, and has its error as the cause.
+	context.Context
+	end    context.CancelCauseFunc
+	opened bool
+	// done is closed after the last call of Handle. last then has the index of that event.
+	done chan struct{}
+	last uint64
+}
 
-// once calls List, and then reads one event stream until the stream ends. The error is never nil.
-func (f *Follower) once(ctx context.Context) error {
+// serve lists beside a stream, and then waits until the stream fails or is old. It returns the index of the list.
+func (f *Follower) serve(ctx context.Context, s *stream) (uint64, error) {
+	if s.opened {
+		ctx = s // the next stream must not wait for this list, and needs its own
+	}
 	index, err := f.list(ctx)
-	if err != nil {
-		return err
+	if err = cmp.Or(context.Cause(ctx), err, context.Cause(s)); err != nil {
+		return index, err
 	}
+	f.report(nil)
+	timeutil.Sleep(s, cmp.Or(f.maxAge, defaultMaxAge))
+	return index, context.Cause(s)
+}
+
+// follow opens a stream, and passes its events to Handle in the background.
+func (f *Follower) follow(ctx context.Context, from uint64) *stream {
+	s := &stream{done: make(chan struct{})}
+	s.Context, s.end = context.WithCancelCause(ctx)
 	timeout := cmp.Or(f.heartbeatTimeout, defaultHeartbeatTimeout)
-	ctx, cancel := context.WithTimeoutCause(ctx, cmp.Or(f.maxAge, defaultMaxAge), errOld)
-	defer cancel()
-	watchdog := time.AfterFunc(timeout, cancel)
-	defer watchdog.Stop()
-	body, err := f.open(ctx, index)
-	if err != nil {
-		return fmt.Errorf("open Nomad's event stream: %w", err)
+	watchdog := time.AfterFunc(timeout, func() { s.end(errors.New("read Nomad's event stream: no heartbeat")) })
+	finish := func(err error) {
+		watchdog.Stop()
+		s.end(err)
+		close(s.done)
 	}
-	defer body.Close()
-	dec := json.NewDecoder(body)
-	f.healthy()
-	for {
-		var batch struct {
-			Index  uint64
-			Events []Event
-		}
-		if err := dec.Decode(&batch); errors.Is(context.Cause(ctx), errOld) {
-			return errOld
-		} else if err != nil {
-			return fmt.Errorf("read Nomad's event stream: %w", err)
-		}
-		watchdog.Reset(timeout)
-		for _, e := range batch.Events {
-			// Handle only events that are newer than the result of List. The stream can begin with older events,
-			// because Nomad does not always start at exactly the requested index.
-			if e.Index > index || batch.Index > index {
+	body, err := f.open(s, from)
+	if s.opened = err == nil; !s.opened {
+		finish(fmt.Errorf("open Nomad's event stream: %w", err))
+		return s
+	}
+	go func() {
+		defer body.Close()
+		for dec := json.NewDecoder(body); ; watchdog.Reset(timeout) {
+			var batch struct {
+				Index  uint64
+				Events []Event
+			}
+			if err := dec.Decode(&batch); err != nil {
+				finish(fmt.Errorf("read Nomad's event stream: %w", err))
+				return
+			}
+			for _, e := range batch.Events {
+				e.Index = cmp.Or(e.Index, batch.Index)
+				s.last = e.Index
 				f.Handle(e)
 			}
 		}
-		f.healthy()
-	}
+	}()
+	return s
 }
 
 func (f *Follower) list(ctx context.Context) (uint64, error) {
@@ -188,9 +209,9 @@ func (f *Follower) list(ctx context.Context) (uint64, error) {
 	return f.List(ctx)
 }
 
-func (f *Follower) healthy() {
+func (f *Follower) report(err error) {
 	if f.Health != nil {
-		f.Health(nil)
+		f.Health(err)
 	}
 }
 

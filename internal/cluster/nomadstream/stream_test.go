@@ -143,39 +143,70 @@ func batch(index uint64, keys ...string) string {
 
 func stay(send func(string), done <-chan struct{}) { <-done }
 
-func TestFollowsFromTheList(t *testing.T) {
-	s := newStreamer(t, func(send func(string), done <-chan struct{}) {
-		send(batch(9, "old"))
-		send(batch(10, "listed"))
-		send(batch(11, "a", "b"))
-		send("{}")
-		send(batch(12, "c"))
-		<-done
+// fed returns a script that sends the lines of a channel, until an empty one.
+func fed(lines <-chan string) func(func(string), <-chan struct{}) {
+	return func(send func(string), done <-chan struct{}) {
+		for {
+			select {
+			case line := <-lines:
+				if line == "" {
+					return
+				}
+				send(line)
+			case <-done:
+				return
+			}
+		}
+	}
+}
+
+// That holds for the first list, a periodic one, and one after a broken stream.
+func TestEventsDoNotWaitForAList(t *testing.T) {
+	lines, answer := [3]chan string{make(chan string), make(chan string), make(chan string)}, make(chan struct{})
+	s := newStreamer(t, fed(lines[0]), fed(lines[1]), fed(lines[2]))
+	l := follow(t, s, func(f *Follower) {
+		list := f.List
+		f.maxAge, f.List = time.Millisecond, func(ctx context.Context) (uint64, error) {
+			index, _ := list(ctx)
+			select {
+			case <-answer:
+				return index, nil
+			case <-ctx.Done():
+				return 0, ctx.Err()
+			}
+		}
 	})
-	l := follow(t, s, nil)
-	l.want(t, "list", "health <nil>", "health <nil>", "health <nil>", "health <nil>",
-		"event a 11", "event b 11", "health <nil>", "health <nil>", "event c 12", "health <nil>")
-	for _, want := range []string{"index=10", "topic=Job%3A%2A", "namespace=ns"} {
-		if q := s.query(0); !strings.Contains(q, want) {
+	l.want(t, "list")
+	lines[0] <- batch(11, "a", "b")
+	l.want(t, "event a 11", "event b 11")
+	answer <- struct{}{}
+	l.want(t, "health <nil>", "list")
+	lines[1] <- batch(12, "c")
+	lines[1] <- ""
+	l.want(t, "event c 12", "health read Nomad's event stream: ", "list")
+	lines[2] <- batch(13, "d")
+	l.want(t, "event d 13")
+	for _, want := range []string{"index=12", "topic=Job%3A%2A", "namespace=ns"} {
+		if q := s.query(2); !strings.Contains(q, want) {
 			t.Errorf("query %q lacks %s", q, want)
 		}
 	}
 }
 
 func TestListsAgainAfterTheStream(t *testing.T) {
-	s := newStreamer(t, func(send func(string), _ <-chan struct{}) { send(batch(11, "a")) }, stay)
-	l := follow(t, s, nil)
-	l.want(t, "list", "health <nil>", "health <nil>", "event a 11", "health <nil>",
-		"health read Nomad's event stream: ", "list", "health <nil>", "health <nil>")
-	if q := s.query(1); !strings.Contains(q, "index=20") {
-		t.Errorf("the second stream starts with %q", q)
+	for name, line := range map[string]string{"end": "", "garbage": "<html>"} {
+		t.Run(name, func(t *testing.T) {
+			lines := make(chan string)
+			s := newStreamer(t, fed(lines), stay)
+			l := follow(t, s, nil)
+			l.want(t, "list", "health <nil>")
+			lines <- line
+			l.want(t, "health read Nomad's event stream: ", "list", "health <nil>")
+			if q := s.query(1); !strings.Contains(q, "index=10") {
+				t.Errorf("the second stream starts with %q", q)
+			}
+		})
 	}
-}
-
-func TestGarbageEndsTheStream(t *testing.T) {
-	s := newStreamer(t, func(send func(string), done <-chan struct{}) { send("<html>"); <-done }, stay)
-	l := follow(t, s, nil)
-	l.want(t, "list", "health <nil>", "health <nil>", "health read Nomad's event stream: ", "list", "health <nil>")
 }
 
 func TestRefusedStream(t *testing.T) {
@@ -184,7 +215,7 @@ func TestRefusedStream(t *testing.T) {
 	l.want(t, "list", "health open Nomad's event stream: ", "list", "health <nil>")
 }
 
-func TestFailedListIsNotFollowed(t *testing.T) {
+func TestFailedListIsRepeated(t *testing.T) {
 	s := newStreamer(t, stay)
 	tries := 0
 	l := follow(t, s, func(f *Follower) {
@@ -218,8 +249,8 @@ func TestHangingListIsGivenUp(t *testing.T) {
 
 func TestSilenceEndsTheStream(t *testing.T) {
 	s := newStreamer(t, stay)
-	l := follow(t, s, func(f *Follower) { f.heartbeatTimeout = 100 * time.Millisecond })
-	l.want(t, "list", "health <nil>", "health <nil>", "health read Nomad's event stream: ", "list")
+	l := follow(t, s, func(f *Follower) { f.heartbeatTimeout, f.Health = 100*time.Millisecond, nil })
+	l.want(t, "list", "list")
 }
 
 func TestHeartbeatsKeepTheStream(t *testing.T) {
