@@ -33,6 +33,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadvolumes"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/pullahead"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeaccess"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeops"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/waiting"
@@ -188,7 +189,7 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 	defer p.controller.Store(nil)
 	catalog := volumeops.NewCatalog()
 	agentConns.Connected = func(client string) { ctrl.AgentConnected(client); catalog.AgentConnected(client) }
-	agentConns.Changed = ctrl.RunChanged
+	agentConns.Changed, agentConns.Images = ctrl.RunChanged, machines.ObserveImages
 	agentConns.Event, agentConns.Probed = ctrl.RecordEvent, ctrl.RecordProbe
 
 	for _, v := range nodes {
@@ -244,7 +245,8 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 	}
 	g.Go(func() error { ctrl.Run(ctx); return nil })
 	g.Go(func() error { vms.Run(ctx); return nil })
-	g.Go(func() error { p.runBurst(ctx, nodes, scaler, shared, recorder); return nil })
+	prePulls := pullahead.New(machines, agentConns.Wish, recorder, p.Log.Named("burst"))
+	g.Go(func() error { p.runBurst(ctx, nodes, scaler, shared, recorder, prePulls); return nil })
 	g.Go(func() error { scaler.Run(ctx); return nil })
 	unbound := waiting.Warner{
 		Kube: p.Kube, Config: p.Config, Caches: shared, Recorder: recorder, Log: p.Log.Named("waiting"),
@@ -284,12 +286,12 @@ func (p *Provider) reclaimNomadVolumes(ctx context.Context, shared *caches.Cache
 // runBurst runs the burst controller until ctx ends.
 func (p *Provider) runBurst(
 	ctx context.Context, nodes []*virtualNode, scaler *autoscale.Scaler, shared *caches.Caches,
-	recorder record.EventRecorder,
+	recorder record.EventRecorder, prePulls *pullahead.Asker,
 ) {
 	o := burst.Options{
 		Kube: p.Kube, AsNode: p.AsNode, Nomad: p.Nomad, Cluster: p.Cluster, Recorder: recorder, Log: p.Log.Named("burst"),
 		Lease:  types.NamespacedName{Namespace: p.Config.LeaderElection.Namespace, Name: p.Config.LeaderElection.Name},
-		Scaler: scaler, Site: p.Config.Site, Caches: shared,
+		Scaler: scaler, Site: p.Config.Site, Caches: shared, PrePulls: prePulls,
 	}
 	for _, v := range nodes {
 		o.Nodes = append(o.Nodes, burst.Node{VirtualNode: v.config, Profile: v.pool.Profile})

@@ -138,6 +138,9 @@ type VirtualNode struct {
 	// Burst lets pods run on this node when the regular nodes are full. You must also set this node's limits.cpu,
 	// limits.memory and limits.pods.
 	Burst *Burst `json:"burst,omitempty"`
+	// PrePull lets the Nomad clients pull the images of a pod while it waits for burst.after. It has no effect without
+	// burst. install turns it on for a new installation.
+	PrePull bool `json:"prePull,omitempty"`
 	// Autoscale makes nomad-kubelet report how many clients the pool needs, and protect those that have data
 	// (docs/autoscaling.md).
 	Autoscale *Autoscale `json:"autoscale,omitempty"`

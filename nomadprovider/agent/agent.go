@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -23,8 +24,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mounter"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/pidhold"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/prepull"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/heldclaims"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/imageapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/registrylogin"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -52,6 +55,9 @@ type Agent struct {
 	mounts   mounter.Manager
 	runs     *runs
 	identity dialback.Identity
+	prePulls *prepull.Queue
+	// imageChanges grows when the agent has fetched or deleted an image.
+	imageChanges atomic.Uint64
 
 	sharesOnce sync.Once
 	divided    *shares // see [Agent.shares]
@@ -101,6 +107,8 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 		return err
 	}
 	a.vms.images.CheckSpace = a.runs.Volumes.Reserve.Check
+	a.prePulls = prepull.New(imageStore{a}, filepath.Join(filepath.Dir(allocations), prePullFile), log)
+	a.runs.Images.Need, a.runs.Images.Pulled = a.prePulls.Need, func() { a.imageChanges.Add(1) }
 	g, ctx := errgroup.WithContext(ctx)
 	a.vms.ctx = ctx
 	follow, err := a.runs.begin(ctx, lifecycle.Options{
@@ -117,6 +125,7 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 	a.tidyStore(ctx)
 	g.Go(func() error { a.removeDiskContainers(ctx); return nil })
 	g.Go(func() error { return a.Serve(ctx, l) })
+	g.Go(func() error { a.prePulls.Run(ctx); return nil })
 	g.Go(func() error { return a.clean(ctx) })
 	g.Go(func() error {
 		a.runs.Images.Tidy(ctx, func(err error) { log.Warn("updating the record of pulled images failed", "error", err) })
@@ -199,6 +208,8 @@ func (a *Agent) handler() http.Handler {
 	mux.HandleFunc("PUT "+agentapi.ReservePath, a.serveReserve)
 	mux.HandleFunc("POST "+agentapi.ClaimsPath, a.serveClaimUsage)
 	mux.HandleFunc("POST "+agentapi.RemoveImagesPath, a.serveRemoveImages)
+	mux.HandleFunc("GET "+imageapi.ListPath, a.serveInventory)
+	mux.HandleFunc("POST "+imageapi.WishPath, a.serveWish)
 	mux.HandleFunc("GET "+agentapi.RunsPath, a.runs.serveRuns)
 	mux.HandleFunc("POST "+agentapi.DonePath, a.runs.serveDone)
 	mux.HandleFunc("PUT "+agentapi.ExitPath, a.runs.serveExit)

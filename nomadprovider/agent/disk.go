@@ -193,6 +193,7 @@ func (a *Agent) serveRemoveImages(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+	defer a.imageChanges.Add(1)
 	var removed int
 	if on.Layers {
 		ctx, cancel := context.WithTimeout(r.Context(), dockerPatience)

@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskunpack"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/imageapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmimage"
@@ -59,7 +60,7 @@ func (a *Agent) linkImage(
 ) (linked bool, err error) {
 	if link = m.path(link); !exists(link) {
 		events := a.runs.pullEvents(log)
-		cache := a.vms.images.For(diskunpack.Request{Disk: diskunpack.DiskSize(min(sizeMB, 1<<40) << 20), Events: events})
+		cache := a.vms.images.For(diskunpack.Request{Disk: diskSize(sizeMB), Events: events})
 		image, err := a.getImage(ctx, cache, i, events)
 		if image != nil {
 			defer image.Close()
@@ -76,6 +77,8 @@ func (a *Agent) linkImage(
 	return true, m.lockImages()
 }
 
+func diskSize(mb int64) diskunpack.DiskSize { return diskunpack.DiskSize(min(mb, 1<<40) << 20) }
+
 // getImage returns an image from its kind of source.
 func (a *Agent) getImage(
 	ctx context.Context, cache *vmimage.Cache, i *agentapi.Image, events imagepull.Events,
@@ -90,6 +93,10 @@ func (a *Agent) getImage(
 	defer release()
 	if !strings.Contains(i.Source, "://") {
 		return a.copyImage(ctx, cache, i, events)
+	}
+	defer a.imageChanges.Add(1)
+	if a.prePulls != nil {
+		defer a.prePulls.Need(imageapi.Source{Name: i.Source, Checksum: i.Checksum}.Key())()
 	}
 	return cache.Fetch(ctx, vmimage.URL{
 		Address: i.Source, Checksum: i.Checksum, Policy: i.Policy, PrivateHosts: i.PrivateHosts,

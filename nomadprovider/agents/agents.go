@@ -26,6 +26,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/imageapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -50,6 +51,8 @@ type Agents struct {
 	Event func(pod types.UID, container string, e agentapi.Event)
 	// Probed is called after each probe attempt. It is required.
 	Probed func(pod types.UID, attempt agentapi.Attempt)
+	// Images, if set, is called with the images of a client after each change.
+	Images func(client string, images imageapi.Inventory)
 	// Direct, if set, accepts the direct connections of agents.
 	Direct *dialback.Listener
 
@@ -233,6 +236,7 @@ func (a *Agents) connect(ctx context.Context, alloc *api.AllocationListStub, log
 		a.set(alloc.NodeID, c)
 		defer a.unset(alloc.NodeID, c)
 		go a.followDrivers(ctx, c)
+		go a.followImages(ctx, alloc.NodeID, c)
 		if a.Connected != nil {
 			a.Connected(alloc.NodeID)
 		}

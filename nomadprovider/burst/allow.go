@@ -75,23 +75,25 @@ func (c *controller) decide(ctx context.Context, key string, pod *corev1.Pod) er
 		return nil
 	}
 	waited := age(condition(pod, corev1.PodScheduled))
+	expected := false // only the first virtual node that would take the pod pulls for it
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
 		taint, _ := n.BurstTaint()
 		if tolerates(pod, taint) {
 			continue
 		}
-		if left := n.Burst.After.Duration - waited; left > 0 {
-			c.podQueue.AddAfter(key, left)
-			continue
-		}
 		candidate := pod.DeepCopy()
 		candidate.Spec.Tolerations = append(candidate.Spec.Tolerations, corev1.Toleration{
 			Key: taint.Key, Operator: corev1.TolerationOpEqual, Value: taint.Value, Effect: taint.Effect,
 		})
+		if left := n.Burst.After.Duration - waited; left > 0 {
+			c.podQueue.AddAfter(key, left)
+			expected = expected || c.prePull(ctx, key, candidate, n)
+			continue
+		}
 		r := c.checkKubernetes(ctx, candidate, n)
 		if r == nil {
-			r = c.checkNomad(ctx, candidate, n)
+			_, r = c.checkNomad(ctx, candidate, n)
 		}
 		if r == nil {
 			r = c.reservePlace(candidate, n)

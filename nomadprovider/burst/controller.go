@@ -33,6 +33,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fairqueue"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/pullahead"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -52,7 +53,7 @@ type Node struct {
 	Profile func() translate.NodeProfile
 }
 
-// Options configures [Run]. Only Site, Scaler and Caches are optional.
+// Options configures [Run]. Only Site, Scaler, Caches and PrePulls are optional.
 type Options struct {
 	Kube   kubernetes.Interface
 	AsNode connect.NodeClients
@@ -71,6 +72,8 @@ type Options struct {
 	Scaler *autoscale.Scaler
 	// Caches must be for the same nodes.
 	Caches *caches.Caches
+	// PrePulls serves the nodes with prePull.
+	PrePulls *pullahead.Asker
 }
 
 type controller struct {

@@ -12,12 +12,29 @@ import (
 // reservePlace refuses a pod for which the other pods of a virtual node leave no place. Otherwise, the pod counts among
 // them from now on.
 func (c *controller) reservePlace(pod *corev1.Pod, n *Node) *refusal {
-	if !n.NodePerClient && len(podfit.AntiAffinity(pod)) == 0 {
+	if !competes(pod, n) {
+		return nil
+	}
+	c.reserving.Lock()
+	defer c.reserving.Unlock()
+	r := c.checkPlace(pod, n)
+	if r == nil {
+		c.justAllowed.Set(pod.UID, n.Name, retryInterval)
+	}
+	return r
+}
+
+// competes reports whether other pods can keep a pod from bursting.
+func competes(pod *corev1.Pod, n *Node) bool {
+	return n.NodePerClient || len(podfit.AntiAffinity(pod)) > 0
+}
+
+// checkPlace returns what [controller.reservePlace] would, and changes nothing.
+func (c *controller) checkPlace(pod *corev1.Pod, n *Node) *refusal {
+	if !competes(pod, n) {
 		return nil
 	}
 	taint, _ := n.BurstTaint()
-	c.reserving.Lock()
-	defer c.reserving.Unlock()
 	others := map[string][]*corev1.Pod{} // by Node; those that may burst but have none yet are at ""
 	for _, x := range c.pods.List() {
 		other := x.(*corev1.Pod)
@@ -30,11 +47,7 @@ func (c *controller) reservePlace(pod *corev1.Pod, n *Node) *refusal {
 			others[other.Spec.NodeName] = append(others[other.Spec.NodeName], other)
 		}
 	}
-	if r := cmp.Or(c.checkNeighbours(pod, n, others), checkLimits(pod, n, others)); r != nil {
-		return r
-	}
-	c.justAllowed.Set(pod.UID, n.Name, retryInterval)
-	return nil
+	return cmp.Or(c.checkNeighbours(pod, n, others), checkLimits(pod, n, others))
 }
 
 // checkLimits refuses a pod that would exceed the limits of a virtual node with nodePerClient.

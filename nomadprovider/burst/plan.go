@@ -25,9 +25,9 @@ const (
 
 // checkNomad checks that the pod would be admitted, and that Nomad would place its job now. It reads no ConfigMaps or
 // Secrets, because they do not affect the placement.
-func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *refusal {
+func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) (*translate.Result, *refusal) {
 	if err := limits.Volumes.Check(len(pod.Spec.Volumes)); err != nil { // before a request for each claim
-		return refuse("unsupported", "spec.volumes: %v", err)
+		return nil, refuse("unsupported", "spec.volumes: %v", err)
 	}
 	in := translate.Inputs{Cluster: c.Cluster, Node: n.Profile(), Offline: true, Claims: map[string]translate.Claim{}}
 	var unbound []string
@@ -38,13 +38,13 @@ func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *
 		}
 		s, err := claimcheck.Reader{Kube: c.Kube}.Get(ctx, pod.Namespace, name)
 		if err != nil {
-			return refuseForNow("claim", "spec.volumes[%s]: %v", v.Name, err)
+			return nil, refuseForNow("claim", "spec.volumes[%s]: %v", v.Name, err)
 		}
 		if r := checkClaim(v.Name, s, in.Node.HostAccess, c.Site); r != nil {
-			return r
+			return nil, r
 		}
 		if err := s.Judge(c.Site).OtherSite; err != nil {
-			return refuse("unsupported", "spec.volumes[%s]: %v", v.Name, err)
+			return nil, refuse("unsupported", "spec.volumes[%s]: %v", v.Name, err)
 		}
 		if s.Volume == nil && s.Kind() == claimcheck.Own {
 			unbound = append(unbound, v.Name)
@@ -54,12 +54,12 @@ func (c *controller) checkNomad(ctx context.Context, pod *corev1.Pod, n *Node) *
 	}
 	result, err := admission.Admit(pod, in)
 	if err != nil {
-		return refuse("unsupported", "%v", err)
+		return nil, refuse("unsupported", "%v", err)
 	}
 	for _, name := range unbound {
 		delete(result.Job.TaskGroups[0].Volumes, name) // any client can create the volume
 	}
-	return c.cachedPlan(ctx, n, result.Job)
+	return result, c.cachedPlan(ctx, n, result.Job)
 }
 
 // cachedPlan calls plan and caches the result by the job's requirements. So all pods of a Deployment share one dry run.

@@ -75,7 +75,7 @@ func TestPlanHasRealJob(t *testing.T) {
 			}
 		}}
 		var got refusal
-		if r := c.checkNomad(t.Context(), pod, node); r != nil {
+		if _, r := c.checkNomad(t.Context(), pod, node); r != nil {
 			got = *r
 		}
 		if got.result != tc.want {

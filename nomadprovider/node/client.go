@@ -107,6 +107,7 @@ func (c *Client) describe(node *corev1.Node, vn *config.VirtualNode, previous []
 	// metrics-server adds no name of a Node to its requests, and all these Nodes have one address.
 	node.Annotations["metrics.k8s.io/resource-metrics-path"] = "/nodes/" + c.Node + "/metrics/resource"
 	node.Status.NodeInfo.MachineID, node.Status.NodeInfo.OSImage = c.ID, cmp.Or(info.OSImage, "unknown")
+	node.Status.Images = c.Fleet.NodeImages(c.ID)
 
 	disk := newCondition(previous, now, corev1.NodeDiskPressure, false, "KubeletHasNoDiskPressure", "the client has room")
 	if c.Fleet.HasDiskPressure(c.ID) {

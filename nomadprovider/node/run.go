@@ -209,6 +209,7 @@ func sameNode(have, want *corev1.Node) bool {
 	return equality.Semantic.DeepEqual(have.Status.Capacity, want.Status.Capacity) &&
 		equality.Semantic.DeepEqual(have.Status.Allocatable, want.Status.Allocatable) &&
 		equality.Semantic.DeepEqual(have.Status.Addresses, want.Status.Addresses) &&
+		equality.Semantic.DeepEqual(have.Status.Images, want.Status.Images) &&
 		have.Status.NodeInfo == want.Status.NodeInfo &&
 		have.Status.DaemonEndpoints == want.Status.DaemonEndpoints
 }

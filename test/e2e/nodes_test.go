@@ -52,9 +52,11 @@ func TestNodePerClient(t *testing.T) {
 		name string
 		run  func(*testing.T, string)
 	}{
+		{"images in the pool", f.testPrePullInPool},
 		{"turning it on", f.testTurnOn}, {"permissions", f.testPermissions}, {"scheduling", f.testScheduling},
 		{"other jobs", f.testOtherJobs}, {"drains", f.testDrains}, {"example", f.testExample},
-		{"move a claim", f.testMoveClaim}, {"limits and pressure", f.testLimitsAndPressure},
+		{"move a claim", f.testMoveClaim}, {"images on Nodes", f.testPrePullOnNodes},
+		{"limits and pressure", f.testLimitsAndPressure},
 	} {
 		if !t.Run(step.name, func(t *testing.T) {
 			ns := namespace(t, f.kube)

@@ -67,6 +67,7 @@ func (c *Cluster) Config() *config.Config {
 	}
 	if c.opts.Burst {
 		node.Limits = config.Limits{"cpu": 64, "memory": "256Gi", "pods": 200}
+		node.PrePull = true
 		node.Burst = &config.Burst{
 			NamespaceSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"burst": "enabled"}},
 			After:             &metav1.Duration{Duration: 5 * time.Second},

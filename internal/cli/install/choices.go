@@ -42,7 +42,7 @@ func (ch Choices) apply(t valueTree) error {
 	return nil
 }
 
-// shape gives a new file the user's values, and then the pod network and a Node for each client.
+// shape gives a new file the user's values, and then the pod network, a Node for each client, and prePull.
 func (ch Choices) shape(t valueTree, path string, clients []*api.NodeListStub) error {
 	if err := ch.apply(t); err != nil {
 		return err
@@ -57,8 +57,9 @@ func (ch Choices) shape(t valueTree, path string, clients []*api.NodeListStub) e
 	}
 	for i, vn := range v.config.VirtualNodes {
 		key := fmt.Sprintf("config.virtualNodes.%d.", i)
+		err = cmp.Or(err, t.setDefault(key+"name", vn.Name), t.setDefault(key+"prePull", true))
 		if !ch.NoNodePerClient {
-			err = cmp.Or(err, t.setDefault(key+"name", vn.Name), t.setDefault(key+"nodePerClient", true))
+			err = cmp.Or(err, t.setDefault(key+"nodePerClient", true))
 		}
 		if t.get(key+"nodePerClient") == true {
 			err = cmp.Or(err, t.setDefault(key+"maxClients", maxClients(vn, clients)))

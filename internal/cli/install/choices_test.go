@@ -77,7 +77,7 @@ func TestChoicesDoNotChangeAFile(t *testing.T) {
 	}
 	text := string(v.text)
 	if v.config.NodeLabels["example.com/a"] != "b" || !strings.Contains(text, "fsGroup: null") ||
-		!strings.HasSuffix(text, "nodePool: default\n") {
+		!strings.HasSuffix(text, "prePull: true\n") {
 		t.Errorf("the file lacks the label or the null, or does not end with the virtual node:\n%s", text)
 	}
 	for want, ch := range map[string]Choices{

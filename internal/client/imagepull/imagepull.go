@@ -27,6 +27,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/imageapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -42,6 +43,10 @@ type Puller struct {
 	Owner string
 	// Shared lets each pod use every image that Docker has. Pulls are still recorded.
 	Shared bool
+	// Need is called when a pod asks for an image, and its result when the pod has an answer. Pulled is called after each
+	// pull. Both can be nil.
+	Need   func(imageapi.Key) (done func())
+	Pulled func()
 
 	placeholder sync.Mutex
 	dataRoot    atomic.Pointer[string]
@@ -81,6 +86,7 @@ func (p *Puller) Get(ctx context.Context, image inputs.Image, events Events) (id
 	if err != nil {
 		return "", err
 	}
+	defer p.need(name)()
 	if image.Policy != inputs.Never && image.Policy != inputs.Always {
 		defer p.awaitFirst(ctx, name)()
 	}
@@ -161,6 +167,7 @@ func (p *Puller) Usable(ctx context.Context, image inputs.Image) (id string, err
 	if IsAlias(image.Name) {
 		return "", nil
 	}
+	defer p.need(image.Name)()
 	got, err := p.inspect(ctx, image.Name)
 	if got.ID == "" || err != nil || p.Shared {
 		return got.ID, err
@@ -192,6 +199,9 @@ func (p *Puller) inspect(ctx context.Context, name string) (image client.ImageIn
 func (p *Puller) pullAndRecord(
 	ctx context.Context, name string, logins []inputs.Login,
 ) (got client.ImageInspectResult, _ error) {
+	if p.Pulled != nil {
+		defer p.Pulled()
+	}
 	key := rand.Text()
 	p.running.Store(key, nil)
 	defer p.running.Delete(key)

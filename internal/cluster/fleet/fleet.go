@@ -12,10 +12,12 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/imageapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -49,6 +51,10 @@ type Fleet struct {
 	seats        seats
 	// lastShortage has the clients with disk pressure. The value is when a file system was last below a threshold.
 	lastShortage map[string]time.Time
+	// floors and images are by client.
+	floors    map[string][]imageapi.Floor
+	images    map[string]clientImages
+	forecasts map[types.UID]forecast
 }
 
 // New returns a Fleet. If clients is nil, the Fleet knows no client, and leaves all decisions to Nomad.
@@ -59,7 +65,8 @@ func New(clients Clients, agentConnected func(client string) bool, clk clock.Pas
 	return &Fleet{
 		clients: clients, clock: clk, AgentConnected: agentConnected,
 		evicting: map[string]time.Time{}, lastEviction: map[zone]time.Time{}, seats: newSeats(),
-		lastShortage: map[string]time.Time{},
+		lastShortage: map[string]time.Time{}, floors: map[string][]imageapi.Floor{}, images: map[string]clientImages{},
+		forecasts: map[types.UID]forecast{},
 	}
 }
 
@@ -130,6 +137,8 @@ func (f *Fleet) Watch(ctx context.Context, changed func(client string)) {
 				f.mu.Lock()
 				delete(f.evicting, id)
 				delete(f.lastShortage, id)
+				delete(f.floors, id)
+				delete(f.images, id)
 				f.mu.Unlock()
 				changed(id)
 			}

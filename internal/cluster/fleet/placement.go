@@ -65,12 +65,16 @@ func (f *Fleet) Takes(client string, n *translate.NodeProfile) bool {
 	return !f.clients.Synced() || c.Ready() && Member(c, n) && cmp.Or(n.Client, client) == client
 }
 
-// candidate is a client that can get a pod. The lowest values are the best.
+// candidate is a client that can get a pod.
 type candidate struct {
 	nomadclients.ClientInfo
 	// byHost and byZone are the weights of the pods to stay away from, on the client and in its datacenter.
 	byHost, byZone int
 	pods           int
+	// requests is the sum of all its pods.
+	requests Requests
+	// cached is the size of the pod's images that the client has.
+	cached int64
 }
 
 // refusalLocked says why a client does not take a pod, or returns "".
@@ -111,13 +115,7 @@ func (f *Fleet) Steer(pod *corev1.Pod, job *api.Job, n *translate.NodeProfile) (
 	if len(open) == 0 {
 		return "" // Nomad reports why no client fits
 	}
-	fewer := 1
-	if slices.Contains(f.Packed, virtualNode(n)) {
-		fewer = -1
-	}
-	best := slices.MinFunc(open, func(a, b candidate) int {
-		return cmp.Or(a.byHost-b.byHost, a.byZone-b.byZone, fewer*(a.pods-b.pods))
-	})
+	best := f.bestLocked(pod, open, n)
 	f.seats.put(newSeat(pod, best.ID, n))
 	if len(open) == 1 || len(job.Affinities) > 0 { // the pod's own affinities take precedence
 		return ""
@@ -141,6 +139,22 @@ func (f *Fleet) Steer(pod *corev1.Pod, job *api.Job, n *translate.NodeProfile) (
 	return ""
 }
 
+// bestLocked prefers the spreading of replicas to images, and images to an even number of pods. An image does not draw a
+// pod to an empty client that an autoscaler could remove.
+func (f *Fleet) bestLocked(pod *corev1.Pod, open []candidate, n *translate.NodeProfile) candidate {
+	if len(open) > 1 {
+		f.weighImagesLocked(pod, open, n)
+	}
+	packed := slices.Contains(f.Packed, virtualNode(n))
+	return slices.MinFunc(open, func(a, b candidate) int {
+		spread, images := cmp.Or(a.byHost-b.byHost, a.byZone-b.byZone), cmp.Compare(b.cached, a.cached)
+		if packed {
+			return cmp.Or(spread, min(b.pods, 1)-min(a.pods, 1), images, b.pods-a.pods)
+		}
+		return cmp.Or(spread, images, a.pods-b.pods)
+	})
+}
+
 // suits reports whether a client can probably run a job. It evaluates only the constraints that we add ourselves.
 func suits(c nomadclients.ClientInfo, job *api.Job) bool {
 	for _, k := range job.Constraints {
@@ -155,12 +169,19 @@ func suits(c nomadclients.ClientInfo, job *api.Job) bool {
 
 // countLocked counts the pods on each client of a pod's virtual node.
 func (f *Fleet) countLocked(pod *corev1.Pod, members []nomadclients.ClientInfo) []candidate {
+	return f.countWithLocked(pod, members, nil, func(s seat) bool { return s.pod.Spec.NodeName == pod.Spec.NodeName })
+}
+
+// countWithLocked also counts further seats, by client. sameNode selects those for [candidate.pods].
+func (f *Fleet) countWithLocked(
+	pod *corev1.Pod, members []nomadclients.ClientInfo, further map[string][]seat, sameNode func(seat) bool,
+) []candidate {
 	all, byZone, terms := make([]candidate, len(members)), map[string]int{}, spreadTerms(pod)
 	for i := range all {
 		c := &all[i]
 		c.ClientInfo = members[i]
-		for _, s := range f.seats.byClient[c.ID] {
-			if s.pod.Spec.NodeName == pod.Spec.NodeName && !s.surplus {
+		count := func(s seat) {
+			if c.requests = c.requests.Plus(s.requests); sameNode(s) && !s.surplus {
 				c.pods++
 			}
 			for _, t := range terms {
@@ -172,6 +193,12 @@ func (f *Fleet) countLocked(pod *corev1.Pod, members []nomadclients.ClientInfo) 
 					byZone[c.Datacenter] += t.weight
 				}
 			}
+		}
+		for _, s := range f.seats.byClient[c.ID] {
+			count(s)
+		}
+		for _, s := range further[c.ID] {
+			count(s)
 		}
 	}
 	for i := range all {

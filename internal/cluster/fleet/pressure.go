@@ -11,6 +11,7 @@ import (
 	resourcehelper "k8s.io/component-helpers/resource"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/imageapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -48,12 +49,22 @@ func (f *Fleet) ObserveDisks(client string, all []agentapi.FileSystem) *Shortage
 	s := f.shortage(all)
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.floors[client] = f.floorsOf(all)
 	if s != nil {
 		f.lastShortage[client] = f.clock.Now()
 	} else if f.clock.Since(f.lastShortage[client]) >= f.DiskPressure.TransitionPeriod.Duration {
 		delete(f.lastShortage, client)
 	}
 	return s
+}
+
+// floorsOf returns where pulls for waiting pods stop. That is well before disk pressure, which would keep the pods away.
+func (f *Fleet) floorsOf(all []agentapi.FileSystem) (floors []imageapi.Floor) {
+	for _, fs := range all {
+		bytes, inodes := f.DiskPressure.Bytes(fs.Bytes.Total), f.DiskPressure.Inodes(fs.Inodes.Total)
+		floors = append(floors, imageapi.Floor{Path: fs.Path, Bytes: bytes + bytes/2, Inodes: inodes + inodes/2})
+	}
+	return floors
 }
 
 func (f *Fleet) shortage(all []agentapi.FileSystem) *Shortage {
