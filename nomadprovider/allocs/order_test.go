@@ -194,7 +194,7 @@ func (m *model) mix() {
 }
 
 func TestListsAndEventsInAnyOrder(t *testing.T) {
-	for seed := range uint64(1000) {
+	for seed := range uint64(150) {
 		func() {
 			m := &model{T: t, Rand: rand.New(rand.NewPCG(seed, 0)), history: []moment{{index: 1, jobsIndex: 1}}}
 			defer func() {

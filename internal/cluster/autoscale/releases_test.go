@@ -43,7 +43,10 @@ func newFakeRig(t *testing.T) *drainRig {
 		}
 		return list
 	}
-	mux.HandleFunc("/v1/event/stream", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	mux.HandleFunc("/v1/event/stream", func(w http.ResponseWriter, r *http.Request) {
+		w.(http.Flusher).Flush()
+		<-r.Context().Done()
+	})
 	serve("/v1/status/leader", func(*http.Request) any { return "leader" })
 	serve("/v1/nodes", func(*http.Request) any { return []*api.NodeListStub{{ID: node.ID, ModifyIndex: 1}} })
 	serve("/v1/node/"+node.ID, func(*http.Request) any { return node })

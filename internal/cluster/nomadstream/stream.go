@@ -103,7 +103,7 @@ type Follower struct {
 	Topics    map[api.Topic][]string
 	Namespace string
 	Log       hclog.Logger
-	// Begin is optional. It is called before each stream and its list, while neither List nor Handle runs.
+	// Begin is optional. It is called before each list and its stream, while neither List nor Handle runs.
 	Begin func()
 	// List must reload the caller's copy of Nomad's state, and return the Nomad index of that state.
 	List func(ctx context.Context) (index uint64, err error)
@@ -115,59 +115,96 @@ type Follower struct {
 
 	// heartbeatTimeout, listTimeout and maxAge replace the defaults in tests.
 	heartbeatTimeout, listTimeout, maxAge time.Duration
+
+	// from is the index at which the next stream begins.
+	from uint64
+	// backoff is the length of the last pause, and paused is its end.
+	backoff time.Duration
+	paused  time.Time
 }
 
 // Run follows Nomad until ctx ends. After a failure, it starts again.
 func (f *Follower) Run(ctx context.Context) {
-	var from uint64
-	for backoff := backoffMin; ctx.Err() == nil; {
-		if f.Begin != nil {
-			f.Begin()
-		}
-		started, s := time.Now(), f.follow(ctx, from)
-		listed, err := f.serve(ctx, s)
-		if time.Since(started) > backoffMax {
-			backoff = backoffMin
-		}
-		if err != nil && ctx.Err() == nil {
-			f.report(err)
-			f.Log.Debug("following Nomad failed, starting again", "error", err, "after", backoff)
-			timeutil.Sleep(ctx, backoff) // if only the list has failed, events still arrive
-			backoff = min(2*backoff, backoffMax)
-		}
-		s.end(nil)
-		<-s.done
-		from = cmp.Or(max(s.last, listed), from)
+	for ctx.Err() == nil {
+		f.round(ctx)
 	}
+}
+
+// round lists beside a new stream, and then waits until the stream fails or is old.
+func (f *Follower) round(ctx context.Context) {
+	if f.Begin != nil {
+		f.Begin()
+	}
+	first, listed := f.follow(ctx, 0), make(chan struct{})
+	var index uint64
+	var err error
+	go func() { defer close(listed); index, err = f.list(ctx) }()
+	s := f.keepOpen(ctx, first, listed)
+	if err = cmp.Or(err, context.Cause(s)); err == nil {
+		if f.report(nil); s == first { // otherwise, events can be missing between the streams
+			timeutil.Sleep(s, cmp.Or(f.maxAge, defaultMaxAge))
+			err = context.Cause(s)
+		}
+	}
+	if err != nil {
+		f.pause(ctx, err) // if only the list has failed, events still arrive
+	}
+	f.stop(s, index)
+}
+
+// keepOpen replaces each stream that ends before the list. It returns the last one.
+func (f *Follower) keepOpen(ctx context.Context, s *stream, listed <-chan struct{}) *stream {
+	for {
+		select {
+		case <-listed:
+			return s
+		case <-s.done:
+		}
+		// A short list needs no stream of its own: the next round is near.
+		select {
+		case <-listed:
+			return s
+		case <-time.After(backoffMin):
+		}
+		f.pause(ctx, context.Cause(s))
+		f.stop(s, 0)
+		s = f.follow(ctx, f.from)
+	}
+}
+
+// pause reports a failure, and waits.
+func (f *Follower) pause(ctx context.Context, err error) {
+	if ctx.Err() != nil {
+		return
+	}
+	if f.backoff = min(2*f.backoff, backoffMax); time.Since(f.paused) > backoffMax {
+		f.backoff = backoffMin
+	}
+	f.report(err)
+	f.Log.Debug("following Nomad failed, retrying", "error", err, "after", f.backoff)
+	timeutil.Sleep(ctx, f.backoff)
+	f.paused = time.Now()
+}
+
+// stop ends a stream, and notes where the next one begins. listed is the index of a list, or 0.
+func (f *Follower) stop(s *stream, listed uint64) {
+	s.end(nil)
+	<-s.done
+	f.from = cmp.Or(max(s.last, listed), f.from)
 }
 
 // stream is one request for events.
 type stream struct {
 	// Context ends with the stream, and has its error as the cause.
 	context.Context
-	end    context.CancelCauseFunc
-	opened bool
+	end context.CancelCauseFunc
 	// done is closed after the last call of Handle. last then has the index of that event.
 	done chan struct{}
 	last uint64
 }
 
-// serve lists beside a stream, and then waits until the stream fails or is old. It returns the index of the list.
-func (f *Follower) serve(ctx context.Context, s *stream) (uint64, error) {
-	if s.opened {
-		ctx = s // the next stream must not wait for this list, and needs its own
-	}
-	index, err := f.list(ctx)
-	if err = cmp.Or(context.Cause(ctx), err, context.Cause(s)); err != nil {
-		return index, err
-	}
-	f.report(nil)
-	timeutil.Sleep(s, cmp.Or(f.maxAge, defaultMaxAge))
-	return index, context.Cause(s)
-}
-
-// follow opens a stream, and passes its events to Handle in the background.
-func (f *Follower) follow(ctx context.Context, from uint64) *stream {
+// follow opens a stream, and passes its events after an index to Handle in the background.
+func (f *Follower) follow(ctx context.Context, after uint64) *stream {
 	s := &stream{done: make(chan struct{})}
 	s.Context, s.end = context.WithCancelCause(ctx)
 	timeout := cmp.Or(f.heartbeatTimeout, defaultHeartbeatTimeout)
@@ -177,8 +214,8 @@ func (f *Follower) follow(ctx context.Context, from uint64) *stream {
 		s.end(err)
 		close(s.done)
 	}
-	body, err := f.open(s, from)
-	if s.opened = err == nil; !s.opened {
+	body, err := f.open(s, f.from)
+	if err != nil {
 		finish(fmt.Errorf("open Nomad's event stream: %w", err))
 		return s
 	}
@@ -194,9 +231,10 @@ func (f *Follower) follow(ctx context.Context, from uint64) *stream {
 				return
 			}
 			for _, e := range batch.Events {
-				e.Index = cmp.Or(e.Index, batch.Index)
-				s.last = e.Index
-				f.Handle(e)
+				if e.Index = cmp.Or(e.Index, batch.Index); e.Index > after {
+					s.last = e.Index
+					f.Handle(e)
+				}
 			}
 		}
 	}()

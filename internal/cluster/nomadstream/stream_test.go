@@ -160,7 +160,7 @@ func fed(lines <-chan string) func(func(string), <-chan struct{}) {
 	}
 }
 
-// That holds for the first list, a periodic one, and one after a broken stream.
+// That holds for the first list, a periodic one, and one whose stream breaks.
 func TestEventsDoNotWaitForAList(t *testing.T) {
 	lines, answer := [3]chan string{make(chan string), make(chan string), make(chan string)}, make(chan struct{})
 	s := newStreamer(t, fed(lines[0]), fed(lines[1]), fed(lines[2]))
@@ -183,9 +183,12 @@ func TestEventsDoNotWaitForAList(t *testing.T) {
 	l.want(t, "health <nil>", "list")
 	lines[1] <- batch(12, "c")
 	lines[1] <- ""
-	l.want(t, "event c 12", "health read Nomad's event stream: ", "list")
+	l.want(t, "event c 12", "health read Nomad's event stream: ")
+	lines[2] <- batch(12, "c")
 	lines[2] <- batch(13, "d")
 	l.want(t, "event d 13")
+	answer <- struct{}{}
+	l.want(t, "health <nil>", "list")
 	for _, want := range []string{"index=12", "topic=Job%3A%2A", "namespace=ns"} {
 		if q := s.query(2); !strings.Contains(q, want) {
 			t.Errorf("query %q lacks %s", q, want)
