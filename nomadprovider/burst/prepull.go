@@ -12,14 +12,14 @@ import (
 // prePull lets a client get the images of a pod that only waits for burst.after. It returns false if something else
 // keeps the pod from this virtual node. The event for that comes after the wait.
 func (c *controller) prePull(ctx context.Context, key string, pod *corev1.Pod, n *Node) bool {
-	if c.checkSelected(pod, n) != nil {
+	if c.checkSelected(pod, n) != nil || c.checkNode(pod, n) != nil {
 		return false
 	}
 	if !n.PrePull || c.PrePulls == nil {
 		return true
 	}
 	c.podQueue.AddAfter(key, pullahead.Renewal)
-	if !c.PrePulls.HasRoom(pod) {
+	if !c.PrePulls.Admit(pod) {
 		return true
 	}
 	if c.checkKubernetes(ctx, pod, n) != nil || c.checkPlace(pod, n) != nil {

@@ -4,7 +4,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/imageapi"
 )
@@ -20,11 +19,13 @@ func (c *Cache) Images() (all []imageapi.Image) {
 	return all
 }
 
-// Remove deletes the image of a source, unless a VM has it, or has asked for it within the last minute. Several sources
-// can have one image. keep is as for [Cache.RemoveUnused].
+// Remove forgets a source. It deletes the image with its last source, unless a VM has it. keep is as for
+// [Cache.RemoveUnused].
 func (c *Cache) Remove(key imageapi.Key, keep []string) {
-	if path := c.pathOf(key); !slices.Contains(keep, path) {
-		c.evict(path, time.Minute)
+	path := c.pathOf(key)
+	shares := func(other imageapi.Image) bool { return other.Keys[0] != key && c.pathOf(other.Keys[0]) == path }
+	if slices.ContainsFunc(c.Images(), shares) || !slices.Contains(keep, path) && c.evict(path, handOver) {
+		_ = os.Remove(filepath.Join(c.dir, names, filepath.Base(string(key)))) // a name that stays does no harm
 	}
 }
 

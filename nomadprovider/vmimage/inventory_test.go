@@ -26,3 +26,23 @@ func TestImagesByKey(t *testing.T) {
 		t.Error("the unused image stays")
 	}
 }
+
+// A VM has used the first URL. Only a waiting pod has named the second one, which has the same content.
+func TestRemoveSparesTheImageOfAnotherSource(t *testing.T) {
+	c, s := newCache(t), newServer(t)
+	used, wished := s.URL, s.URL+"?other"
+	for _, address := range []string{used, wished} {
+		image, err := c.Fetch(t.Context(), URL{Address: address, PrivateHosts: local})
+		if err != nil {
+			t.Fatal(err)
+		}
+		image.Close()
+	}
+	c.now = func() time.Time { return time.Now().Add(11 * time.Minute) }
+	c.Remove(imageapi.Source{Name: wished}.Key(), nil)
+	image, err := c.Fetch(t.Context(), URL{Address: used, Policy: PullNever, PrivateHosts: local})
+	if err != nil {
+		t.Fatal(err)
+	}
+	image.Close()
+}

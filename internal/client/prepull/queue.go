@@ -51,7 +51,7 @@ type Queue struct {
 	wake   chan struct{}
 
 	mu     sync.Mutex
-	images []*image // the oldest first
+	images []*image // in the order of their turns
 	needs  map[*need]bool
 	floors []imageapi.Floor
 }
@@ -64,11 +64,13 @@ type image struct {
 	wished, retryAt time.Time
 	// ours is true from the first pull on: the client lacked the image. pulled is true after the last one.
 	ours, pulled bool
+	// due is true from each wish until the client is known to have the image. Disk pressure can delete it.
+	due bool
 	// over is true if the image is no longer a matter of the Queue: it is deleted, or somebody else's.
 	over bool
-	// cancel is set during a pull. removing is true during the deletion.
-	cancel   context.CancelFunc
-	removing bool
+	// cancel is set during a pull. removal is set during the deletion, and then closed.
+	cancel  context.CancelFunc
+	removal chan struct{}
 }
 
 // need is a placed pod that is getting an image.
@@ -84,7 +86,7 @@ func New(store Store, file string, log hclog.Logger) *Queue {
 		wake: make(chan struct{}, 1), needs: map[*need]bool{},
 	}
 	for _, c := range q.ledger.load() {
-		q.images = append(q.images, &image{claim: c, wished: time.Now(), ours: true})
+		q.images = append(q.images, &image{claim: c, wished: time.Now(), ours: true, pulled: true})
 	}
 	return q
 }
@@ -108,7 +110,7 @@ func (q *Queue) Wish(w imageapi.Wish) {
 			q.images = append(q.images, own[key])
 		}
 		if i := own[key]; i != nil {
-			i.source, i.wished = source, time.Now()
+			i.source, i.wished, i.due = source, time.Now(), true
 		}
 	}
 }
@@ -117,10 +119,16 @@ func (q *Queue) Wish(w imageapi.Wish) {
 func (q *Queue) Need(key imageapi.Key) (done func()) {
 	n := &need{key, time.Now()}
 	q.mu.Lock()
-	defer q.mu.Unlock()
 	q.needs[n] = true
+	var removal chan struct{}
 	for _, i := range q.images {
-		i.over = i.over || i.Key == key
+		if i.Key == key {
+			i.over, removal = true, cmp.Or(removal, i.removal)
+		}
+	}
+	q.mu.Unlock()
+	if removal != nil {
+		<-removal // the pod must not find an image that is about to go
 	}
 	return func() {
 		q.mu.Lock()
@@ -158,7 +166,7 @@ func (q *Queue) Run(ctx context.Context) {
 func (q *Queue) step(ctx context.Context, work *sync.WaitGroup) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.images = slices.DeleteFunc(q.images, func(i *image) bool { return i.over && i.cancel == nil && !i.removing })
+	q.images = slices.DeleteFunc(q.images, func(i *image) bool { return i.over && i.cancel == nil && i.removal == nil })
 	needed, yield := map[imageapi.Key]bool{}, false
 	for n := range q.needs {
 		needed[n.key], yield = true, yield || time.Since(n.since) >= yieldAfter
@@ -169,13 +177,17 @@ func (q *Queue) step(ctx context.Context, work *sync.WaitGroup) bool {
 			if !needed[i.Key] && (yield || expired > 0) { // a pod that needs the image shares the download
 				i.cancel()
 			}
-		case i.removing || time.Now().Before(i.retryAt):
+		case i.removal != nil || time.Now().Before(i.retryAt):
 		case expired > 0 && !i.ours:
 			i.over = true
 		case expired > keepUnused || expired > settle && !i.pulled:
-			i.removing = true
+			if heir := q.twinLocked(i); heir != nil {
+				heir.ours, i.over = true, true
+				continue
+			}
+			i.removal = make(chan struct{})
 			work.Go(func() { q.remove(ctx, i) })
-		case expired <= 0 && !i.pulled && i.source.Name != "" && len(needed) == 0:
+		case expired <= 0 && i.due && len(needed) == 0:
 			if release, ok := q.slots.TryAcquire(i.Namespace, 1); ok {
 				pulling, cancel := context.WithCancel(tenant.With(ctx, i.Namespace))
 				source, floors := i.source, q.floors
@@ -204,7 +216,23 @@ func (q *Queue) pull(ctx context.Context, i *image, source imageapi.Source, floo
 		i.retryAt = time.Now().Add(settle)
 	}
 	i.cancel()
-	i.cancel, i.pulled, i.over = nil, err == nil, i.over || has && !i.ours
+	if twin := q.twinLocked(i); twin != nil && twin.ours {
+		i.ours = true
+	}
+	i.cancel, i.pulled, i.due, i.over = nil, err == nil, err != nil, i.over || has && !i.ours
+	// The namespace has had its turn.
+	own := slices.DeleteFunc(slices.Clone(q.images), func(o *image) bool { return o.Namespace != i.Namespace })
+	q.images = append(slices.DeleteFunc(q.images, func(o *image) bool { return o.Namespace == i.Namespace }), own...)
+}
+
+// twinLocked returns another namespace's wish for the same image, or nil.
+func (q *Queue) twinLocked(i *image) *image {
+	for _, other := range q.images {
+		if other != i && other.Key == i.Key && !other.over {
+			return other
+		}
+	}
+	return nil
 }
 
 // getAbove gets an image while no disk reaches its floor.
@@ -234,7 +262,8 @@ func (q *Queue) remove(ctx context.Context, i *image) {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	i.removing, i.over, i.retryAt = false, i.over || err == nil, time.Now().Add(settle)
+	close(i.removal)
+	i.removal, i.over, i.retryAt = nil, i.over || err == nil, time.Now().Add(settle)
 }
 
 // claims returns the images that the Queue must delete unless a pod comes.

@@ -18,7 +18,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/imageapi"
 )
 
-// client has a Queue on a simulated clock. A pull takes 20 seconds, or for ever if the name begins with "slow".
+// client has a Queue on a simulated clock. A pull takes 20 seconds, or forever if the name begins with "slow".
 type client struct {
 	*testing.T
 	*Queue
@@ -91,6 +91,8 @@ func (c *client) after(d time.Duration, want string) {
 	c.Helper()
 	time.Sleep(d)
 	synctest.Wait()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	var got []string
 	for _, name := range slices.Sorted(maps.Keys(c.states)) {
 		got = append(got, name+" "+c.states[name])
@@ -122,6 +124,7 @@ func TestOnlyUnusedImagesAreCollected(t *testing.T) {
 			if restart {
 				c.stop()
 				c.start()
+				time.Sleep(9 * time.Minute) // the time begins again
 			}
 			c.after(2*time.Minute, "old present, used present")
 		})

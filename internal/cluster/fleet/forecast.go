@@ -15,9 +15,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// docs/limits.md lists these bounds.
-const mostForecasts, namespaceForecasts = 512, 128
-
 // forecast is the seat that a pod without a Node would get. It reserves nothing, and ends with the lease of its wish.
 type forecast struct {
 	seat
@@ -33,43 +30,22 @@ type Forecast struct {
 	News bool
 }
 
-// MayForesee reports whether a pod is within the bounds of [Fleet.Foresee].
-func (f *Fleet) MayForesee(pod *corev1.Pod) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.mayForeseeLocked(pod)
-}
-
-func (f *Fleet) mayForeseeLocked(pod *corev1.Pod) bool {
-	f.expireForecastsLocked()
-	own := 0
-	for _, other := range f.forecasts {
-		if other.pod.Namespace == pod.Namespace {
-			own++
-		}
-	}
-	_, has := f.forecasts[pod.UID]
-	return has || own < namespaceForecasts && len(f.forecasts) < mostForecasts
-}
-
 func (f *Fleet) expireForecastsLocked() {
 	maps.DeleteFunc(f.forecasts, func(_ types.UID, c forecast) bool { return f.clock.Now().After(c.until) })
 }
 
-// Foresee returns the client that [Fleet.Steer] would choose among the allowed ones, if the other waiting pods came
-// first. The caller must ask it for the images, and repeat both within [imageapi.Lease].
+// Foresee returns the client that [Fleet.Steer] would choose among the allowed ones, if the other waiting pods of its
+// namespace came first. The caller must ask it for the images, and repeat both within [imageapi.Lease].
 func (f *Fleet) Foresee(
 	pod *corev1.Pod, job *api.Job, n *translate.NodeProfile, images []podimages.Image, allowed func(client string) bool,
 ) (_ Forecast, ok bool) {
 	members, requests := f.members(n), RequestsOf(pod)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.mayForeseeLocked(pod) {
-		return Forecast{}, false
-	}
+	f.expireForecastsLocked()
 	waiting := map[string][]seat{}
 	for uid, other := range f.forecasts {
-		if _, seated := f.seats.byPod[uid]; !seated && uid != pod.UID {
+		if _, seated := f.seats.byPod[uid]; !seated && uid != pod.UID && other.pod.Namespace == pod.Namespace {
 			waiting[other.client] = append(waiting[other.client], other.seat)
 		}
 	}

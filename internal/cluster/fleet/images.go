@@ -39,16 +39,17 @@ func (f *Fleet) NodeImages(client string) []corev1.ContainerImage {
 func (f *Fleet) weighImagesLocked(pod *corev1.Pod, open []candidate, n *translate.NodeProfile) {
 	requests := RequestsOf(pod)
 	for _, image := range podimages.Of(pod) {
-		size, asked := int64(2), f.askedForLocked(image.Key)
+		size, anywhere, asked := int64(2), false, f.askedForLocked(image.Key)
 		for _, c := range open {
-			size = max(size, f.images[c.ID].bytes[image.Key])
+			bytes, has := f.images[c.ID].bytes[image.Key]
+			size, anywhere = max(size, bytes), anywhere || has
 		}
 		for i := range open {
 			c := &open[i]
 			reported := f.images[c.ID].bytes
 			switch _, has := reported[image.Key]; {
 			case !c.hasRoom(requests, n):
-			case has || reported == nil: // an older agent must not lose its pods to the others
+			case has || reported == nil && anywhere: // an older agent must not lose its pods to the others
 				c.cached += size
 			case asked[c.ID]:
 				c.cached += size / 2

@@ -100,7 +100,6 @@ func TestImagesInPlacement(t *testing.T) {
 		"waiting replicas":      {pod: podWith("app", "0", "set"), waiting: true, want: "c2 c0 c1 c2"},
 		"waiting pods":          {pod: podWith("missing", "1Gi", ""), waiting: true, want: "c0 c0 c1 c1 c2 c2 -"},
 		"waiting, disk is full": {before: func(f *imageFleet) { f.setFree("c2", 5) }, pod: app, waiting: true, want: "c0"},
-		"waiting, bound":        {before: func(f *imageFleet) { f.choose(127, app, true) }, pod: app, waiting: true, want: "c2 -"},
 	} {
 		f := newImageFleet()
 		if c.before != nil {

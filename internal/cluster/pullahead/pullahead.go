@@ -4,10 +4,12 @@ package pullahead
 import (
 	"context"
 	"encoding/json"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/client-go/tools/record"
 
@@ -31,15 +33,45 @@ type Asker struct {
 	log      hclog.Logger
 	// sent has the latest wishes, so that the replicas on a client share one.
 	sent *utilcache.Expiring
+
+	mu   sync.Mutex
+	pods map[types.UID]waitingPod
+}
+
+// docs/limits.md lists these bounds.
+const mostPods, namespacePods = 512, 128
+
+type waitingPod struct {
+	namespace string
+	admitted  time.Time
 }
 
 // New returns an Asker.
 func New(f *fleet.Fleet, send Send, recorder record.EventRecorder, log hclog.Logger) *Asker {
-	return &Asker{f, send, recorder, log, utilcache.NewExpiring()}
+	return &Asker{
+		fleet: f, send: send, recorder: recorder, log: log, sent: utilcache.NewExpiring(), pods: map[types.UID]waitingPod{},
+	}
 }
 
-// HasRoom reports whether [Asker.Ask] can have an effect. It costs less than the checks before that call.
-func (a *Asker) HasRoom(pod *corev1.Pod) bool { return a.fleet.MayForesee(pod) }
+// Admit reports whether a pod is within the bounds. Call it before the checks that lead to [Asker.Ask], so that it also
+// bounds their dry runs.
+func (a *Asker) Admit(pod *corev1.Pod) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	own, oldest := 0, time.Now().Add(-imageapi.Lease)
+	for uid, other := range a.pods {
+		if uid == pod.UID || other.admitted.Before(oldest) {
+			delete(a.pods, uid)
+		} else if other.namespace == pod.Namespace {
+			own++
+		}
+	}
+	if own >= namespacePods || len(a.pods) >= mostPods {
+		return false
+	}
+	a.pods[pod.UID] = waitingPod{pod.Namespace, time.Now()}
+	return true
+}
 
 // Ask chooses one of the allowed clients for an admitted pod. It does not wait for the agent.
 func (a *Asker) Ask(
