@@ -360,10 +360,11 @@ test-platforms: ## Test KEDA, Knative, Kueue, Fission and agent-sandbox (not in 
 
 .PHONY: test-netbridge
 test-netbridge: programs network-programs packages bin/runsc bin/flanneld ## Run the tests of the pod network (as root)
-	PATH="$(CURDIR)/bin:$$PATH" $(call lanes,netbridge,default test-netbridge-short)
+	PATH="$(CURDIR)/bin:$$PATH" $(call lanes,netbridge,default test-netbridge-short netbridge-alone)
 
-.PHONY: test-netbridge-short
-test-netbridge-short: programs network-programs bin/runsc ## Run only the main tests of the pod network
+.PHONY: test-netbridge-short netbridge-alone
+test-netbridge-short: ## Run only the main tests of the pod network
+test-netbridge-short netbridge-alone: programs network-programs bin/runsc
 	PATH="$(CURDIR)/bin:$$PATH" NETBRIDGE=$(CURDIR)/bin $(call lanes,netbridge,$@)
 
 .PHONY: bench
@@ -393,8 +394,8 @@ bench-memory: programs ## Run the agent and netbridge within the memory limits o
 
 .PHONY: bench-kubelet
 bench-kubelet: storage-programs
-bench-kubelet: programs network-programs ## Compare starts, streams and pgbench with a real kubelet (as root, 14 minutes)
-	$(GO) test -count=1 -timeout 30m ./test/bench/kubelet -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
+bench-kubelet: programs network-programs ## Compare starts, streams and pgbench with a real kubelet (as root, over 30 minutes)
+	$(GO) test -count=1 -timeout 90m ./test/bench/kubelet -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-scale
 bench-scale: programs ## Measure 100 simulated clients with 5,000 pods (as root, 10 minutes)
@@ -462,7 +463,7 @@ QUIET_STAGE := e2e-quiet,unit-plain,unit-race,e2e-scale test-netbridge-short,tes
 # The longest lanes come first. On two cores, more than three at a time only make each of them slower.
 BUSY_STAGE := install-steps e2e-pods,e2e-heavy e2e-clusters e2e-fleet test-dev e2e-storage test-apps-short e2e-upgrade
 LANES ?= 3
-LAST_STAGE := e2e-alone
+LAST_STAGE := e2e-alone,netbridge-alone
 
 .PHONY: test
 test: programs ## Run lint and all tests of CI (as root)

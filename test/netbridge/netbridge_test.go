@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -47,6 +48,15 @@ func TestNetbridge(t *testing.T) {
 		{"device and rules removed", healed},
 		{"block claimed by another node", fenced},
 		{"a second block", secondBlock},
+	})
+}
+
+// Three agents and Consul share the cores here. Other tests beside them would decide the result.
+//
+//test:lane netbridge-alone
+func TestNewHosts(t *testing.T) {
+	b := newTestbed(t)
+	runSteps(t, b, b, []step[*testbed]{
 		{"new hosts", newHosts},
 		{"status and metrics", statusAndMetrics},
 		{"network removed from a machine", removed},
@@ -463,16 +473,27 @@ func secondBlock(t *testing.T, b *testbed, pods []*pod) {
 	h.waitSettled()
 }
 
-// hasRoute reports whether the host has a route to exactly this range.
-func (h *host) hasRoute(to netip.Prefix) bool {
-	dst := &net.IPNet{IP: to.Addr().AsSlice(), Mask: net.CIDRMask(to.Bits(), 32)}
-	found := false
-	_ = h.Do(func() error {
-		r, err := netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Dst: dst}, netlink.RT_FILTER_DST)
-		found = err == nil && len(r) > 0
-		return err
-	})
-	return found
+// watchRoutes returns a function that reports whether the host has got a route to exactly this range since. Lists of
+// all routes would take the CPU from the agents, the more so the more peers they have.
+func (h *host) watchRoutes(t *testing.T) (added func(netip.Prefix) bool) {
+	var seen sync.Map
+	updates := make(chan netlink.RouteUpdate)
+	options := netlink.RouteSubscribeOptions{ReceiveBufferSize: 8 << 20, ReceiveBufferForceSize: true}
+	err := h.Do(func() error { return netlink.RouteSubscribeWithOptions(updates, t.Context().Done(), options) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		for u := range updates {
+			if u.Type == unix.RTM_NEWROUTE {
+				seen.Store(u.Dst.String(), true)
+			}
+		}
+	}()
+	return func(to netip.Prefix) bool {
+		_, found := seen.Load(to.String())
+		return found
+	}
 }
 
 // admits reports whether the host's firewall accepts overlay packets from the endpoint.
@@ -494,6 +515,10 @@ func (h *host) admits(endpoint netip.Addr) bool {
 
 // Measures the time until all hosts have a route to a new node and accept its packets.
 func newHosts(t *testing.T, b *testbed, _ []*pod) {
+	hasRoute := map[*host]func(netip.Prefix) bool{}
+	for _, h := range b.hosts {
+		hasRoute[h] = h.watchRoutes(t)
+	}
 	measure := func(from, n int) []time.Duration {
 		var took []time.Duration
 		for i := from; i < from+n; i++ {
@@ -503,7 +528,7 @@ func newHosts(t *testing.T, b *testbed, _ []*pod) {
 			for _, h := range b.hosts {
 				go func() {
 					for time.Since(began) < 10*time.Second {
-						if h.hasRoute(node.CIDRs[0]) && h.admits(node.Endpoint) {
+						if hasRoute[h](node.CIDRs[0]) && h.admits(node.Endpoint) {
 							routes <- nil
 							return
 						}
