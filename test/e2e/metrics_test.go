@@ -131,8 +131,9 @@ func kernelUsage(t *testing.T, p *corev1.Pod) (cpu, memory float64) {
 func TestContainerMetrics(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
-	// With a CPU request, it would starve the pods of other tests, which have none.
-	p := pod("busy", "touch /tmp/load; "+loadScript, restart(corev1.RestartPolicyAlways))
+	// Its probes and commands use enough CPU time. A busy loop would starve the pods of other tests, which request none.
+	p := pod("busy", loadScript, restart(corev1.RestartPolicyAlways))
+	p.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("100m")}
 	p.Spec.Containers[0].ReadinessProbe = everySecond(execProbe("true"))
 	p.Spec.Containers[0].StartupProbe = everySecond(corev1.ProbeHandler{
 		TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt32(8080)},
