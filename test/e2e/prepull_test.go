@@ -25,11 +25,15 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
+// waitingVMClass is like nomad-vm, but adds no toleration.
+const waitingVMClass = "waiting-vm"
+
 // waitingForBurst lets pods without a toleration wait for an hour.
 func waitingForBurst(c *config.Config) {
 	vn := &c.VirtualNodes[0]
 	vn.PrePull, vn.Limits = true, config.Limits{"cpu": 64, "memory": "256Gi", "pods": 200}
 	vn.HostAccess.ImageHosts = []string{"127.0.0.1"}
+	vn.Runtimes[waitingVMClass] = vn.Runtimes["nomad-vm"]
 	vn.Burst = &config.Burst{NamespaceSelector: &metav1.LabelSelector{}, After: &metav1.Duration{Duration: time.Hour}}
 }
 
@@ -103,7 +107,12 @@ func (f clientNodes) testPrePullInPool(t *testing.T, ns string) {
 	create(t, f.kube, ns, pod("never", "", withoutToleration, imageNamed(host+"/never:1"), func(p *corev1.Pod) {
 		p.Spec.Containers[0].ImagePullPolicy = corev1.PullNever
 	}))
-	create(t, f.kube, ns, vmPod("vm", withoutToleration, fromDisk("http://"+host+"/disk")))
+	testbed.MustKubectl(t, f.Cluster,
+		"apiVersion: node.k8s.io/v1\nkind: RuntimeClass\nhandler: vm\nmetadata: {name: "+waitingVMClass+"}", "create", "-f", "-")
+	vm := create(t, f.kube, ns, vmPod("vm", withoutToleration, fromDisk("http://"+host+"/disk"), func(p *corev1.Pod) {
+		p.Spec.RuntimeClassName = new(waitingVMClass)
+	}))
+	awaitEvent(t, f.kube, vm, "BurstPrePull")
 	f.deploy(t, ns, "two", 2, withoutToleration, imageNamed(app))
 	with := f.awaitImage(t, app, 2)
 	awaitEvent(t, f.kube, &f.pods(t, ns, "two")[0], "BurstPrePull")
@@ -113,7 +122,7 @@ func (f clientNodes) testPrePullInPool(t *testing.T, ns string) {
 			return len(files) == 1
 		})
 	})
-	f.kubectl(t, "-n", ns, "delete", "deployment/two", "pod/vm")
+	f.kubectl(t, "-n", ns, "delete", "deployment/two", "pod/vm", "runtimeclass/"+waitingVMClass)
 
 	// The third client has the fewest pods.
 	for name := range with {
