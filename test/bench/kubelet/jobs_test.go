@@ -6,14 +6,23 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	"golang.org/x/sync/errgroup"
+	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// plainJobs times the start of n jobs that use only Nomad, its bridge and Docker, without log collection. No pod on
-// Nomad's bridge can start with less work.
-func (c bench) plainJobs(n int) (took time.Duration) {
+// plainJobs times the start of n jobs that use only Nomad, Docker and the network of the pods, without log collection.
+// No pod can start with less work.
+func (c bench) plainJobs(n int) time.Duration {
 	c.clear()
+	time.Sleep(wait.Jitter(time.Second, 1)) // as for pods
+	took, stop := c.startJobs(n)
+	stop()
+	return took
+}
+
+func (c bench) startJobs(n int) (took time.Duration, stop func()) {
 	container := testbed.Pod("").Spec.Containers[0]
 	ids := make([]string, n)
 	begin := time.Now()
@@ -24,7 +33,7 @@ func (c bench) plainJobs(n int) (took time.Duration) {
 			Require(&api.Resources{CPU: new(20), MemoryMB: new(32)})
 		task.LogConfig = &api.LogConfig{Disabled: new(true)}
 		group := api.NewTaskGroup("g", 1).AddTask(task)
-		group.Networks = []*api.NetworkResource{{Mode: "bridge"}}
+		group.Networks = []*api.NetworkResource{{Mode: string(translate.NetworkNetbridge)}}
 		g.Go(func() error {
 			_, _, err := c.Nomad.Jobs().Register(&api.Job{ID: &ids[i], TaskGroups: []*api.TaskGroup{group}}, nil)
 			return err
@@ -46,12 +55,13 @@ func (c bench) plainJobs(n int) (took time.Duration) {
 	for _, id := range ids {
 		took = max(took, await(id, api.AllocClientStatusRunning).StartedAt.Sub(begin))
 	}
-	for _, id := range ids {
-		_, _, err := c.Nomad.Jobs().Deregister(id, true, nil)
-		c.Must(err)
+	return took, func() {
+		for _, id := range ids {
+			_, _, err := c.Nomad.Jobs().Deregister(id, true, nil)
+			c.Must(err)
+		}
+		for _, id := range ids {
+			await(id, api.AllocClientStatusComplete)
+		}
 	}
-	for _, id := range ids {
-		await(id, api.AllocClientStatusComplete)
-	}
-	return took
 }

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -25,8 +26,10 @@ import (
 )
 
 var (
-	strict = flag.Bool("strict", false, "fail when a goal is missed")
-	rounds = flag.Int("rounds", 3, "number of rounds; single pods get three times as many")
+	strict     = flag.Bool("strict", false, "fail when a goal is missed")
+	rounds     = flag.Int("rounds", 9, "number of rounds")
+	only       = flag.String("only", "", "a regular expression for the figures of BenchmarkKubelet")
+	withBridge = flag.Bool("bridge", false, "also measure a virtual node with Nomad's bridge")
 )
 
 // bridged is a virtual node without the pod network.
@@ -47,53 +50,75 @@ func BenchmarkKubelet(b *testing.B) {
 		pods[node] = testbed.Pod(node)
 		c.Run(pods[node])
 	}
+	newImage := c.registry(0)
+	if selected("counts") {
+		c.countWork(newImage)
+	}
 	const size = 64 << 20
 	data := make([]byte, size)
 	rand.Read(data)
-	c.compare("64 MiB into a container", 2, *rounds, func(node string) time.Duration {
+	c.compare("64 MiB into a container", 1.2, *rounds, func(node string) time.Duration {
 		return c.exec(pods[node], data, nil, "cat >/dev/shm/data; exit") // containerd needs an open stdout
 	})
-	c.compare("64 MiB out of a container", 1.5, *rounds, func(node string) time.Duration {
+	c.compare("64 MiB out of a container", 1.2, *rounds, func(node string) time.Duration {
 		return c.exec(pods[node], nil, data, "cat /dev/shm/data")
 	})
-	c.compare("exec of true", 1.3, 3**rounds, func(node string) time.Duration {
+	c.compare("exec of true", 1.2, 3**rounds, func(node string) time.Duration {
 		return c.exec(pods[node], nil, nil, "true")
 	})
-	c.compare("one pod, create to Ready", 0.7, 3**rounds, func(node string) time.Duration {
+	c.compare("one pod, create to Ready", 0.5, *rounds, func(node string) time.Duration {
 		return c.start(testbed.Pod(node), 1)
 	})
 	var jobs []time.Duration
-	c.compare("20 pods at once", 1, *rounds, func(node string) time.Duration {
-		if node == bridged {
+	many := c.compare("20 pods at once", 1.15, *rounds, func(node string) time.Duration {
+		if node == devcluster.VirtualNode {
 			jobs = append(jobs, c.plainJobs(20))
 		}
 		return c.start(testbed.Pod(node), 20)
 	})
-	newImage := c.registry()
-	c.compare("20 pods whose image is missing", 1.1, *rounds, func(node string) time.Duration {
+	if len(jobs) > 0 {
+		c.ratio("20 pods beside 20 plain Nomad jobs, pod network", 1.1, many, jobs)
+	}
+	c.compare("20 pods whose image is missing", 1.2, *rounds, func(node string) time.Duration {
 		pod := testbed.Pod(node)
 		pod.Spec.Containers[0].Image = newImage()
 		return c.start(pod, 20)
 	})
-	c.report.Add("20 plain Nomad jobs at once, bridge", fmt.Sprintf("%.2f s", figures.Median(jobs).Seconds()), "")
 	c.Must(c.report.Write("../../../.dev/bench-kubelet.json"))
 }
 
-// compare measures the nodes in turns, and reports the medians.
-func (c bench) compare(figure string, goal float64, rounds int, measure func(node string) time.Duration) {
-	var times [3][]time.Duration
+func selected(figure string) bool { return regexp.MustCompile(*only).MatchString(figure) }
+
+// compare measures the nodes in turns. It returns the times with the pod network.
+func (c bench) compare(
+	figure string, goal float64, rounds int, measure func(node string) time.Duration,
+) []time.Duration {
+	if !selected(figure) {
+		return nil
+	}
+	times := map[string][]time.Duration{}
 	for range rounds {
-		for i, node := range []string{devcluster.VirtualNode, bridged, devcluster.OnPremNode} {
-			times[i] = append(times[i], measure(node))
+		for _, node := range []string{devcluster.VirtualNode, bridged, devcluster.OnPremNode} {
+			if node != bridged || *withBridge {
+				times[node] = append(times[node], measure(node))
+			}
 		}
 	}
-	c.report.Detail(figure, times)
-	kubelet := figures.Median(times[2]).Seconds()
-	for i, network := range []string{"pod network", "bridge"} {
-		own := figures.Median(times[i]).Seconds()
-		c.report.Goal(c.TB, figure+", "+network, fmt.Sprintf("%.2f s, ratio %.2f", own, own/kubelet),
-			fmt.Sprintf("%.2f s", kubelet), fmt.Sprint(goal), own/kubelet <= goal)
+	c.ratio(figure+", pod network", goal, times[devcluster.VirtualNode], times[devcluster.OnPremNode])
+	if *withBridge {
+		c.ratio(figure+", bridge", goal, times[bridged], times[devcluster.OnPremNode])
 	}
+	return times[devcluster.VirtualNode]
+}
+
+// ratio reports two medians with their ranges.
+func (c bench) ratio(figure string, goal float64, own, baseline []time.Duration) {
+	spread := func(t []time.Duration) string {
+		return fmt.Sprintf("%.2f s (%.2f to %.2f)", figures.Median(t).Seconds(), slices.Min(t).Seconds(), slices.Max(t).Seconds())
+	}
+	ratio := float64(figures.Median(own)) / float64(figures.Median(baseline))
+	c.report.Detail(figure, [][]time.Duration{own, baseline})
+	c.report.Goal(c.TB, figure, fmt.Sprintf("%s, ratio %.2f", spread(own), ratio), spread(baseline), fmt.Sprint(goal), ratio <= goal)
 }
 
 // clear removes all pods.

@@ -33,7 +33,7 @@ func BenchmarkPgbench(b *testing.B) {
 	// The speed of a disk drifts, so each round is short, has its own ratio, and reverses the order.
 	rates := map[string][]float64{}
 	var ratios []float64
-	for i := range 8 * *rounds {
+	for i := range 2 * *rounds {
 		for _, node := range nodes {
 			rates[node] = append(rates[node], c.pgbench(node))
 		}

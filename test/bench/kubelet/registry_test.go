@@ -5,15 +5,15 @@ import (
 	"bytes"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"io"
 	"log"
-	"net"
 	"net/http"
-	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"runtime"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
@@ -24,22 +24,20 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/netdial"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // registry starts a registry on the loopback device of both nodes. Each call of the result adds a busybox image with a
-// layer that no node has.
-func (c bench) registry() (newImage func() string) {
-	web := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
-	c.TB.Cleanup(web.Close)
-	address := web.Listener.Addr().String()
-	node, err := netdial.Open(fmt.Sprintf("/proc/%d/ns/net", c.PID(devcluster.Containerd)))
-	c.Must(err)
-	defer node.Close()
-	var l net.Listener
-	c.Must(node.Do(func() (err error) { l, err = net.Listen("tcp", address); return err }))
-	c.TB.Cleanup(func() { l.Close() })
-	go (&http.Server{Handler: web.Config.Handler}).Serve(l)
+// layer that no node has. The download of a layer takes at least the delay.
+func (c bench) registry(delay time.Duration) (newImage func() string) {
+	store := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
+	var layers sync.Map
+	address := testbed.ServeOnLoopback(c.TB, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, is := layers.Load(filepath.Base(r.URL.Path)); is && r.Method == http.MethodGet {
+			time.Sleep(delay)
+		}
+		store.ServeHTTP(w, r)
+	}), c.PID(devcluster.Containerd))
 
 	path, err := devcluster.StaticBusybox()
 	c.Must(err)
@@ -56,6 +54,9 @@ func (c bench) registry() (newImage func() string) {
 			return io.NopCloser(bytes.NewReader(data.Bytes())), nil
 		})
 		c.Must(err)
+		digest, err := layer.Digest()
+		c.Must(err)
+		layers.Store(digest.String(), nil)
 		image, err := mutate.ConfigFile(empty.Image,
 			&v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH, RootFS: v1.RootFS{Type: "layers"}})
 		c.Must(err)

@@ -70,6 +70,6 @@ func BenchmarkSharedClaim(b *testing.B) {
 	for _, node := range []string{devcluster.OnPremNode, devcluster.VirtualNode, bridged} {
 		start(node) // a node's first pod also creates its network
 	}
-	c.compare("one pod with a shared claim, create to Ready", 1.2, 3**rounds, start)
+	c.compare("one pod with a shared claim, create to Ready", 1.2, *rounds, start)
 	c.Must(c.report.Write("../../../.dev/bench-shared-claim.json"))
 }

@@ -41,7 +41,7 @@ func BenchmarkWebhook(b *testing.B) {
 		c.Await("the namespace admits pods", func() bool { return create(m) })
 	}
 	times := map[offload.Mode][]float64{}
-	for range 100 * *rounds {
+	for range 300 {
 		for _, m := range modes {
 			begin := time.Now()
 			if !create(m) {

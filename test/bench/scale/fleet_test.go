@@ -42,6 +42,9 @@ type fleet struct {
 	nomadRequests atomic.Int64
 	// holdList, if set, delays Nomad's list of allocations until it is closed.
 	holdList atomic.Pointer[chan struct{}]
+	// listEdges counts the beginnings and ends of the lists of all jobs. It is odd during one.
+	listEdges atomic.Int64
+	proxy     *httptest.Server
 }
 
 func newFleet(tb testing.TB, clients int) *fleet {
@@ -50,12 +53,13 @@ func newFleet(tb testing.TB, clients int) *fleet {
 	proxy := httptest.NewUnstartedServer(nil)
 	tb.Cleanup(proxy.Close)
 	slot := testbed.Reserve(tb)
-	f := &fleet{clients: clients, health: slot.Address(0)}
+	f := &fleet{clients: clients, health: slot.Address(0), proxy: proxy}
 	nomad := &url.URL{Scheme: "http", Host: fmt.Sprint("127.0.0.1:", slot.Ports.NomadHTTP)}
 	forward := httputil.NewSingleHostReverseProxy(nomad)
 	forward.Transport, forward.ErrorLog = &http.Transport{MaxIdleConnsPerHost: 64}, log.New(io.Discard, "", 0)
 	proxy.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		f.nomadRequests.Add(1)
+		defer f.watchList(r)()
 		if hold := f.holdList.Load(); hold != nil && r.URL.Path == "/v1/allocations" {
 			<-*hold
 		}

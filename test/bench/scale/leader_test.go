@@ -17,6 +17,7 @@ import (
 func TestNewLeader(t *testing.T) {
 	f := newFleet(t, 3)
 	f.grow(4)
+	f.testStartDuringList(t)
 	few := f.newLeader()
 	f.grow(510) // more than one page of a list
 	if many := f.newLeader(); many.requests > few.requests+50 {

@@ -3,6 +3,7 @@ package scale
 import (
 	"flag"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -13,7 +14,7 @@ import (
 var (
 	strict   = flag.Bool("strict", false, "fail when a goal is missed")
 	clients  = flag.Int("clients", 100, "number of simulated clients")
-	pods     = flag.Int("pods", 5000, "number of pods, at least 1000")
+	pods     = flag.Int("pods", 5000, "number of pods, above 1000")
 	idleTime = flag.Duration("idle", 3*time.Minute, "how long to measure idle pods; 3 minutes include one list of all jobs")
 )
 
@@ -52,10 +53,10 @@ func BenchmarkScale(b *testing.B) {
 		}
 		return start[0] * 1000 / sample, (f.liveHeap() - baseHeap) / 1000 / float64(n-2*base), 100 * idle[0] / window.Seconds()
 	}
-	smallCPU, smallHeap, _ := measure(500, *idleTime/3)
+	smallCPU, smallHeap, _ := measure(1000, *idleTime/3)
 	cpu, heap, idle := measure(*pods, *idleTime)
 	ratio := func(figure string, large, small float64) {
-		report.Goal(b, figure, fmt.Sprintf("%.1f, ratio %.2f", large, large/small), fmt.Sprintf("%.1f at 500 pods", small),
+		report.Goal(b, figure, fmt.Sprintf("%.1f, ratio %.2f", large, large/small), fmt.Sprintf("%.1f at 1000 pods", small),
 			"at most 1.2", large/small <= 1.2)
 	}
 	ratio("CPU for the start of a pod, ms", cpu, smallCPU)
@@ -63,9 +64,13 @@ func BenchmarkScale(b *testing.B) {
 	report.Goal(b, "idle, % of a core", fmt.Sprintf("%.1f", idle), "", "5", idle <= 5)
 	resident := f.megabytes(devcluster.NomadKubelet)
 	report.Goal(b, "resident memory, MB", fmt.Sprint(resident), "", "300", resident <= 300)
+	without, during := f.startsAroundList()
+	slowest, median := slices.Max(during), figures.Median(without)
+	report.Goal(b, "the slowest start during a list", fmt.Sprintf("%s of %d", slowest, len(during)),
+		fmt.Sprintf("without one: median %s, slowest %s", median, slices.Max(without)), "twice the median", slowest <= 2*median)
 	many := f.newLeader()
-	report.Goal(b, "a new leader", many.String(), few.String()+" with 50 pods", "first pod at most 15 s later",
-		many.firstPod-few.firstPod <= 15*time.Second)
+	report.Goal(b, "a new leader", many.String(), few.String()+" with 50 pods", "first pod at most twice as late",
+		many.firstPod <= 2*few.firstPod)
 	f.Must(report.Write("../../../.dev/bench-scale.json"))
 }
 
