@@ -59,7 +59,6 @@ func (c Command) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	opened := make(chan httpstream.Stream)
-	w = framedResponse{w}
 	conn := spdy.NewResponseUpgrader().UpgradeResponse(w, r, func(s httpstream.Stream, replied <-chan struct{}) error {
 		go func() {
 			<-replied
