@@ -167,7 +167,7 @@ func (v *VM) cut(ctx context.Context, p *process, c *capture, disks []claimDisk)
 			return err
 		}
 	}
-	err = v.request(ctx, p, func(q *qmp, _ string) error { return startCopies(q, disks) })
+	err = v.request(ctx, p, func(q *qmp, _ string) error { return startCopies(q, disks, p.disks.speed.Load()) })
 	if c.At = time.Now(); err != nil || !hasRoot {
 		return err
 	}

@@ -205,7 +205,9 @@ func (v diskVM) setSpeed(speed int) error {
 // beginCapture returns when a copy of the mounted claim hardly moves.
 func (v diskVM) beginCapture(ctx context.Context) <-chan error {
 	v.t.Helper()
-	result := make(chan error, 1)
+	result, speed := make(chan error, 1), &v.process.Load().disks.speed
+	speed.Store(1)
+	defer speed.Store(0)
 	go func() { _, _, err := v.Capture(ctx, []string{v.data}, v.create); result <- err }()
 	waitUntil(v.t, "the copy has begun", func() bool { return v.setSpeed(1) == nil })
 	return result

@@ -71,6 +71,8 @@ type diskWork struct {
 	growth sync.Map
 	// copied rises while a copy moves.
 	copied atomic.Int64
+	// speed limits new copies, in bytes per second. Only tests set it, to act while a copy runs.
+	speed atomic.Int64
 	// tidy is true while qemu has nothing of a copy. It needs busy.
 	tidy bool
 }

@@ -64,12 +64,12 @@ func addTarget(q *qmp, n int, d claimDisk, create func() (*os.File, error)) (*di
 }
 
 // startCopies starts all jobs between the same two writes of the guest.
-func startCopies(q *qmp, disks []claimDisk) error {
+func startCopies(q *qmp, disks []claimDisk, speed int64) error {
 	var actions []any
 	for n, d := range disks {
 		actions = append(actions, map[string]any{"type": "blockdev-backup", "data": map[string]any{
 			"job-id": copyName(n), "device": d.ID, "target": copyName(n), "sync": "full", "auto-dismiss": false,
-			"x-perf": map[string]any{"max-workers": copyWorkers},
+			"speed": speed, "x-perf": map[string]any{"max-workers": copyWorkers},
 		}})
 	}
 	return q.run("transaction", map[string]any{"actions": actions}, nil)
