@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nftwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ownnetwork"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/cniconf"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
@@ -73,7 +74,7 @@ type Agent struct {
 
 	// networkChanged signals that the overlay device or its routes have changed.
 	networkChanged chan string
-	// rulesChanged signals that some program on this machine has changed nftables rules.
+	// rulesChanged signals that some program on this machine has changed a table with our rules.
 	rulesChanged chan string
 	// rulesDrifted signals that the agent's own firewall rules are missing or wrong.
 	rulesDrifted chan string
@@ -151,7 +152,9 @@ func (a *Agent) Run(ctx context.Context) error {
 		a.setupBackend(ctx)
 	}
 	a.configureDNS(ctx)
-	if err := a.guard.Watch(ctx, func(what string) { notify(a.rulesChanged, what) }); err != nil {
+	// A check runs several programs. So it ignores the other tables, which change with each pod and each Service.
+	changed := func(what string) { notify(a.rulesChanged, what) }
+	if err := nftwatch.Tables(ctx, a.Log, changed, guard.Table, "filter"); err != nil {
 		return err
 	}
 	go a.watchRules(ctx)
@@ -258,7 +261,7 @@ func (a *Agent) loop(ctx context.Context) {
 	}
 }
 
-// watchRules checks the agent's firewall rules periodically, and whenever any program changes nftables. If the agent's
+// watchRules checks the agent's firewall rules periodically, and whenever a program changes their tables. If the agent's
 // rules are wrong, watchRules wakes the main loop, which fixes them. The check has its own goroutine because it is
 // slow: in the main loop, it would delay the setup of new peers.
 func (a *Agent) watchRules(ctx context.Context) {

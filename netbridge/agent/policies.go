@@ -8,6 +8,7 @@ import (
 
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nftwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policy"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
 )
@@ -34,7 +35,7 @@ func (a *Agent) startPolicies(ctx context.Context) error {
 			e.Report(fmt.Errorf("the policy engine has stopped: %w: restart the agent", err))
 		}
 	}()
-	return a.guard.Watch(ctx, func(what string) { notify(e.Changed, what) })
+	return nftwatch.Tables(ctx, e.Log, func(what string) { notify(e.Changed, what) }, policyrules.Table)
 }
 
 // reconcilePolicies returns an error if NetworkPolicies are enabled but not enforced. If they are disabled, it deletes

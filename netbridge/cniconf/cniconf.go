@@ -44,10 +44,6 @@ type list struct {
 	Plugins    []any  `json:"plugins"`
 }
 
-type loopback struct {
-	Type string `json:"type"`
-}
-
 type bridge struct {
 	Type        string      `json:"type"`
 	Bridge      string      `json:"bridge"`
@@ -70,12 +66,11 @@ func Render(c Config) ([]byte, error) {
 		return nil, errors.New("render CNI configuration: the node has no address blocks")
 	}
 	plugins := []any{
-		loopback{"loopback"},
 		bridge{
 			Type: "bridge", Bridge: c.Bridge, HairpinMode: true, MTU: c.MTU,
 			IPAM: ipam.Config{
 				Type: ipam.Plugin, DataDir: c.DataDir, Blocks: c.Blocks, BridgeMAC: c.MAC.String(),
-				FilterSource: true, NetworkPolicies: c.NetworkPolicies,
+				FilterSource: true, Loopback: true, NetworkPolicies: c.NetworkPolicies,
 			},
 		},
 	}

@@ -45,7 +45,11 @@ func clientChain(t *nftables.Table) *nftables.Chain {
 
 // ReadAccesses is [Read] for the [Access] of each address. It also returns nil for the table of an earlier release.
 func ReadAccesses() Accesses {
-	c := &nftables.Conn{}
+	c, err := nftables.New(nftables.AsLasting())
+	if err != nil {
+		return nil
+	}
+	defer c.CloseLasting()
 	if found, err := c.GetRules(table, clientChain(table)); err != nil || len(found) != len(clientRules("", nil)) {
 		return nil
 	}

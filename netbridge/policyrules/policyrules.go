@@ -70,7 +70,11 @@ func chain(t *nftables.Table) *nftables.Chain {
 // Read returns the [Mode] of each address in the kernel's nftables table. It returns nil if the table is missing or
 // damaged.
 func Read() Modes {
-	c := &nftables.Conn{}
+	c, err := nftables.New(nftables.AsLasting()) // otherwise, each request would open a socket
+	if err != nil {
+		return nil
+	}
+	defer c.CloseLasting()
 	if found, err := c.GetRules(table, chain(table)); err != nil || len(found) != len(rules("", nil)) {
 		return nil
 	}
