@@ -9,6 +9,8 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 GO ?= go
 # The same setting for programs, tests and checks, so that shared packages are compiled only once.
 export CGO_ENABLED := 0
+# Without -trimpath, the directory is part of each key in the build cache, and a new clone compiles our code again.
+export GOFLAGS := $(sort $(shell $(GO) env GOFLAGS) -trimpath)
 
 # The compiler is a quarter faster if it collects its garbage less often.
 COMPILE := GOGC=400
@@ -191,7 +193,7 @@ compile-race:
 	$(COMPILE) CGO_ENABLED=1 $(GO) list -race -test -export $(CONCURRENT) >/dev/null
 
 # CONTRIBUTING.md says which test belongs into which of these lanes.
-E2E_PARTS := e2e-alone e2e-quiet e2e-pods e2e-heavy e2e-fleet e2e-clusters e2e-storage e2e-upgrade e2e-scale
+E2E_PARTS := e2e-alone e2e-quiet e2e-pods e2e-heavy e2e-long e2e-fleet e2e-clusters e2e-storage e2e-upgrade e2e-scale
 e2e = PATH="$(CURDIR)/bin:$$PATH" tools/test/apart.sh $(call lanes,e2e,$1)
 LAST_RELEASE := .dev/released/$(lastword $(RELEASED))/bin/nomad-kubelet
 
@@ -200,7 +202,7 @@ test-e2e: $(E2E_PARTS) ## Run the end-to-end tests with real components
 $(E2E_PARTS): programs bin/runsc
 e2e-alone:
 	$(call e2e,$@)
-e2e-quiet e2e-heavy:
+e2e-quiet e2e-heavy e2e-long:
 	$(call e2e,$@) -parallel 2
 e2e-pods:
 	$(call e2e,default) -parallel 5
@@ -216,12 +218,12 @@ e2e-scale:
 	$(call lanes,bench/scale,default)
 
 # All components are written in Go, and these parts measure no memory. So trade memory for CPU time.
-e2e-pods e2e-heavy e2e-fleet e2e-clusters e2e-storage e2e-upgrade: export GOGC := 250
-test-apps-short test-dev install-steps: export GOGC := 250
+e2e-pods e2e-heavy e2e-long e2e-fleet e2e-clusters e2e-storage e2e-upgrade: export GOGC := 250
+test-apps-short test-dev dev-install install-short install-steps: export GOGC := 250
 
 # The runtime stays as it is, because it also runs inside containers. The next make build replaces the programs.
 ROUNDS ?= 2
-RACE_LANES ?= e2e-pods e2e-heavy e2e-fleet e2e-clusters e2e-storage
+RACE_LANES ?= e2e-pods e2e-heavy e2e-long e2e-fleet e2e-clusters e2e-storage
 RACES := $(CURDIR)/.dev/races
 .PHONY: test-race
 test-race: programs bin/runsc storage-programs ## Shuffle end-to-end tests, with the race detector (not in CI) [ROUNDS=2]
@@ -236,9 +238,11 @@ test-race: programs bin/runsc storage-programs ## Shuffle end-to-end tests, with
 test-storage: ## Run the tests of volumes with their long cases (as root, not in CI)
 	@$(MAKE) --no-print-directory e2e-storage TEST_FLAGS=-long
 
-.PHONY: test-dev
-test-dev: programs bin/runsc ## Test nomad-kubelet dev: go install, your own Nomad and Kubernetes, several clients
+.PHONY: test-dev dev-install
+test-dev: programs bin/runsc ## Test nomad-kubelet dev: your own Nomad and Kubernetes, several clients
 	$(call lanes,dev,default)
+dev-install: programs
+	$(call lanes,dev,$@)
 
 .PHONY: test-prove
 test-prove: programs bin/cni ## Run dev prove with Nomad as it is, and with a fault for each probe (as root, not in CI)
@@ -305,17 +309,17 @@ dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw d
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 ./test/e2e -run TestMonitoring -panels=$(CURDIR)/bin/panels.json
 	$(GO) -C tools/dashboard run ./draw <bin/panels.json >docs/dashboard.png
 
-.PHONY: test-install test-consul test-recovery test-two-nomads test-clusters install-demo install-steps
+.PHONY: test-install test-consul test-recovery test-two-nomads test-clusters install-demo install-short install-steps
 INSTALL_BINS := programs network-programs bin/helm bin/cyclonedx-gomod
 test-install: $(INSTALL_BINS) ## Build a release, and follow docs/install.md
-	$(call lanes,install,default install-demo)
-install-steps: $(INSTALL_BINS)
+	$(call lanes,install,default install-demo install-steps)
+install-short: $(INSTALL_BINS)
 	$(call lanes,install,default)
 test-two-nomads: ## Install a release for each of two Nomads, and lose one (as root, not in CI)
 test-consul: ## Run the acceptance test with a Consul (as root, not in CI)
 test-recovery: ## Follow docs/recovery.md on an installation (as root, not in CI)
 # The demo has the time limits of a user's machine. So make test runs it while its emulated VM can get a core.
-test-two-nomads test-consul test-recovery install-demo: $(INSTALL_BINS)
+test-two-nomads test-consul test-recovery install-demo install-steps: $(INSTALL_BINS)
 	$(call lanes,install,$@)
 test-clusters: $(INSTALL_BINS)
 test-clusters: bin/konnectivity-server ## Follow docs/install.md on an emulation of each platform (not in CI) [ONLY=gke]
@@ -461,24 +465,30 @@ suite-programs:
 BACKGROUND := compile-race,last-release,lint
 QUIET_STAGE := e2e-quiet,unit-plain,unit-race,e2e-scale test-netbridge-short,test-burst-short,install-demo
 # The longest lanes come first. On two cores, more than three at a time only make each of them slower.
-BUSY_STAGE := install-steps e2e-pods,e2e-heavy e2e-clusters e2e-fleet test-dev e2e-storage test-apps-short e2e-upgrade
+BUSY_STAGE := e2e-pods,e2e-heavy e2e-clusters e2e-fleet install-short e2e-storage test-dev e2e-upgrade
 LANES ?= 3
 LAST_STAGE := e2e-alone,netbridge-alone
+# These do not fit into the 50 minutes of make test.
+LONG_STAGE := install-steps e2e-long dev-install test-apps-short
 
-.PHONY: test
-test: programs ## Run lint and all tests of CI (as root)
+.PHONY: test test-long
+test: ## Run lint and all tests of CI (as root)
+test: PLAN = '$(BACKGROUND)' '$(QUIET_STAGE)' '$(BUSY_STAGE)' '$(LAST_STAGE)'
+test-long: ## Run the longest tests of the installation and of VMs (as root, not in CI)
+test-long: PLAN = '' '$(LONG_STAGE)'
+test test-long: programs
 	@$(MAKE) --no-print-directory -j2 $(NET_BINS) bin/runsc bin/helm bin/cyclonedx-gomod bin/built/gotestsum \
 		storage-programs packages
 	@LANES=$(LANES) GOTEST='bin/built/gotestsum --format=testname --' \
 		PART_MAKE='$(MAKE_COMMAND) --no-print-directory -o programs -o network-programs -o storage-programs -o packages' \
-		tools/test/lanes.sh '$(BACKGROUND)' '$(QUIET_STAGE)' '$(BUSY_STAGE)' '$(LAST_STAGE)'
+		tools/test/lanes.sh $(PLAN)
 
 .PHONY: test-outside list-lanes
 test-outside: ## Run all tests outside CI that have not passed on this commit, which takes many hours (as root)
 	@MAKE='$(MAKE_COMMAND)' tools/test/outside.sh
 # The GitHub workflow has a job for each of these.
 list-lanes:
-	@echo 'lint $(QUIET_STAGE) $(BUSY_STAGE) $(LAST_STAGE)' | tr ' ,' '\n'
+	@echo 'lint $(QUIET_STAGE) $(BUSY_STAGE) $(LAST_STAGE) $(LONG_STAGE)' | tr ' ,' '\n'
 
 .PHONY: clean
 clean: ## Delete bin and .dev; run make demo-down first

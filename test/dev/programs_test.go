@@ -21,6 +21,8 @@ func (s *shell) copyCheckout(to string) {
 }
 
 // TestGoInstall installs the programs from a Git repository. They get Nomad, Kubernetes and etcd, and run pods.
+//
+//test:lane dev-install
 func TestGoInstall(t *testing.T) {
 	t.Parallel()
 	bin := t.TempDir()

@@ -49,7 +49,7 @@ func TestExamples(t *testing.T) {
 
 // The VMs of a Deployment are reachable through their Service, and get changes of their ConfigMap.
 //
-//test:lane e2e-heavy
+//test:lane e2e-long
 func TestExampleVMService(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -82,7 +82,7 @@ func TestExampleVMService(t *testing.T) {
 
 // A VM with a persistent disk counts its starts on this disk.
 //
-//test:lane e2e-heavy
+//test:lane e2e-long
 func TestExampleVMPersistent(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

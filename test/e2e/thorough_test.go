@@ -115,7 +115,7 @@ func TestThoroughNamesFailure(t *testing.T) {
 
 // After Ctrl-C, the command cleans up, and blames no probe.
 //
-//test:lane e2e-heavy
+//test:lane e2e-long
 func TestThoroughInterrupted(t *testing.T) {
 	t.Parallel()
 	r := startThorough(t, buildImage(t, "nke2e/thorough:interrupted", "root"))

@@ -9,7 +9,7 @@ import (
 
 // Also without KVM, the guest has a CPU of the level x86-64-v2, which RHEL 9 requires.
 //
-//test:lane e2e-heavy
+//test:lane e2e-long
 func TestVirtualMachineCPUModel(t *testing.T) {
 	t.Parallel()
 	p := await(t, kube, create(t, kube, namespace(t, kube), vmPod("cpu")), 3*time.Minute, "ready", ready)

@@ -180,7 +180,7 @@ func logConsoleOnFailure(t *testing.T, p *corev1.Pod) {
 // The command of the container runs in the guest and writes to the log. When it exits, the VM ends, and the container
 // has the exit code of the command.
 //
-//test:lane e2e-heavy
+//test:lane e2e-long
 func TestVirtualMachineCommand(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

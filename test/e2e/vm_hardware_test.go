@@ -39,7 +39,7 @@ func debianFile(t *testing.T, path, pkg string) string {
 
 // The UEFI variables and the TPM of a VM are kept with its root disk, over a resume and over a boot.
 //
-//test:lane e2e-heavy
+//test:lane e2e-long
 func TestVirtualMachineUEFI(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -129,7 +129,7 @@ genisoimage -quiet -R -J -b isolinux.bin -no-emul-boot -boot-load-size 4 -boot-i
 // A VM with an empty disk boots from its CD, and one with a system from its SATA disk. port-forward reaches the screen
 // and the keyboard, but the pod's address does not.
 //
-//test:lane e2e-heavy
+//test:lane e2e-long
 func TestVirtualMachineInstaller(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

@@ -62,7 +62,7 @@ func inUse(t *testing.T, path string) bool {
 // A VM boots from an image that the client downloads and checks. A second pod uses the image in the client's cache. The
 // image stays locked while VMs use it.
 //
-//test:lane e2e-heavy
+//test:lane e2e-long
 func TestVirtualMachineFromURL(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -154,7 +154,7 @@ func diskImage(t *testing.T, name string, files map[string][]byte) string {
 // A VM boots from a disk in a container image. The client's cache has only one copy of a disk, whatever image it is
 // from, and even if it is compressed there.
 //
-//test:lane e2e-heavy test-docker
+//test:lane e2e-long test-docker
 func TestVirtualMachineFromContainerImage(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

@@ -214,7 +214,7 @@ func TestVirtualMachineTap(t *testing.T) {
 // gRPC probes and host ports reach a guest with a tap device. The guest forwards the probe to a server of this test,
 // which makes the pod ready and unready.
 //
-//test:lane e2e-heavy
+//test:lane e2e-long
 func TestVirtualMachineTapGRPCProbe(t *testing.T) {
 	t.Parallel()
 	createRuntimeClass(t, kube, tapClass)

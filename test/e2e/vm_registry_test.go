@@ -40,7 +40,7 @@ import (
 // A VM boots from an HTTPS server. Until the client trusts the certificate of the server, the pod waits with that
 // error.
 //
-//test:lane e2e-heavy
+//test:lane e2e-long
 func TestVirtualMachineFromHTTPS(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

@@ -227,7 +227,7 @@ func TestVirtualMachineSuspend(t *testing.T) {
 
 // The example continues to count after it was scaled to zero.
 //
-//test:lane e2e-heavy
+//test:lane e2e-long
 func TestExampleVMSuspend(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

@@ -35,9 +35,10 @@ func vmPod(name string, opts ...option) *corev1.Pod {
 	opts = append([]option{func(p *corev1.Pod) {
 		class, grace := "nomad-vm", int64(60)
 		p.Annotations = map[string]string{
-			translate.AnnotationVMKernel:  devcluster.VMKernelPath,
-			translate.AnnotationVMInitrd:  devcluster.VMInitrdPath,
-			translate.AnnotationVMCmdline: "console=ttyS0 quiet panic=10",
+			translate.AnnotationVMKernel: devcluster.VMKernelPath,
+			translate.AnnotationVMInitrd: devcluster.VMInitrdPath,
+			// The last three shorten an emulated boot.
+			translate.AnnotationVMCmdline: "console=ttyS0 quiet panic=10 mitigations=off cryptomgr.notests no5lvl",
 		}
 		p.Spec.RuntimeClassName, p.Spec.TerminationGracePeriodSeconds = &class, &grace
 		p.Spec.Containers = []corev1.Container{{
@@ -86,6 +87,8 @@ func TestVirtualMachine(t *testing.T) {
 		}
 		return err
 	})
+	// The guest starts its server before the guest program, and this pod has no probe that waits for that.
+	awaitEvent(t, kube, p, "GuestProgram")
 	wantMachine(t, p)
 	start := time.Now()
 	shutDownVM(t, p)
@@ -213,7 +216,7 @@ func shutDownVM(t *testing.T, p *corev1.Pod) string {
 
 // The container of a VM fails when the guest crashes, and succeeds when it powers off.
 //
-//test:lane e2e-heavy
+//test:lane e2e-long
 func TestVirtualMachineExitCode(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)

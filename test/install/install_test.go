@@ -29,6 +29,8 @@ const nomadState = `nomad namespace list; nomad acl policy list; nomad acl token
 	nomad job status -namespace '*'; nomad var list -namespace '*'`
 
 // TestInstall follows docs/install.md step by step, on the platform with the hardest settings.
+//
+//test:lane install-steps
 func TestInstall(t *testing.T) {
 	s := newRelease(t, "").on(t, emulation.Hardest)
 	s.sh(t, "kubectl label namespace default pod-security.kubernetes.io/enforce=privileged")

@@ -75,8 +75,8 @@ func (s *site) release(t *testing.T, source, version string) {
 	s.sh(t, "grep -q k8s.io/client-go sbom/nomad-kubelet.cdx.json")
 }
 
-// build builds a release for this machine's architecture, and returns its directory. Without -trimpath, the build uses
-// the same cache as all other tests.
+// build builds a release for this machine's architecture, and returns its directory. Without flags of its own, the
+// build uses the same cache as all other tests.
 func (s *site) build(t *testing.T, source, version string) string {
 	dist, command := t.TempDir(), s.commands(t, "Build a release")[0]
 	command = strings.NewReplacer("registry.example.com", registryAddress(), "v0.1.0", version).Replace(command)

@@ -40,6 +40,9 @@ part() {
 
 lane() { for target in ${2//,/ }; do [ -e "$logs/interrupted" ] || part "$1" "$target"; done; }
 
+# count ACTION prints how many tests and subtests have ended in that way.
+count() { cat "$logs"/*.json | grep -c "\"Action\":\"$1\".*\"Test\":"; }
+
 report() {
 	printf '\nThe slowest tests:\n'
 	cat "$logs"/*.json | bin/built/gotestsum tool slowest |
@@ -58,6 +61,7 @@ report() {
 	done
 	printf '\nThe parts:\n'
 	cat "$logs/times"
+	printf '\n%d passed, %d failed, %d skipped\n' "$(count pass)" "$(count fail)" "$(count skip)"
 	[ -n "$failed" ] || return 0
 	printf '\nFAILED:%s\n' "$failed"
 	# Some CI systems keep only the last lines.

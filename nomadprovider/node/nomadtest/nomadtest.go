@@ -206,6 +206,10 @@ func Eventually(t testing.TB, timeout time.Duration, what string, cond func() bo
 func binary(t testing.TB) string {
 	t.Helper()
 	_, file, _, _ := runtime.Caller(0)
+	if !filepath.IsAbs(file) { // built with -trimpath; a test runs in the directory of its package
+		dir, _ := os.Getwd() // without it, the search fails
+		file = filepath.Join("/", dir, "go.mod")
+	}
 	for dir := filepath.Dir(file); dir != "/"; dir = filepath.Dir(dir) {
 		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
 			bin := filepath.Join(dir, "bin", "nomad")
