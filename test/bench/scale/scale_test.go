@@ -14,7 +14,7 @@ import (
 var (
 	strict   = flag.Bool("strict", false, "fail when a goal is missed")
 	clients  = flag.Int("clients", 100, "number of simulated clients")
-	pods     = flag.Int("pods", 5000, "number of pods, above 1000")
+	pods     = flag.Int("pods", 10000, "number of pods, above 2000; a new leader finds half of them")
 	idleTime = flag.Duration("idle", 3*time.Minute, "how long to measure idle pods; 3 minutes include one list of all jobs")
 )
 
@@ -54,6 +54,8 @@ func BenchmarkScale(b *testing.B) {
 		return start[0] * 1000 / sample, (f.liveHeap() - baseHeap) / 1000 / float64(n-2*base), 100 * idle[0] / window.Seconds()
 	}
 	smallCPU, smallHeap, _ := measure(1000, *idleTime/3)
+	f.grow(*pods / 2)
+	many := f.newLeader()
 	cpu, heap, idle := measure(*pods, *idleTime)
 	ratio := func(figure string, large, small float64) {
 		report.Goal(b, figure, fmt.Sprintf("%.1f, ratio %.2f", large, large/small), fmt.Sprintf("%.1f at 1000 pods", small),
@@ -61,14 +63,13 @@ func BenchmarkScale(b *testing.B) {
 	}
 	ratio("CPU for the start of a pod, ms", cpu, smallCPU)
 	ratio("live heap for each further pod, kB", heap, smallHeap)
-	report.Goal(b, "idle, % of a core", fmt.Sprintf("%.1f", idle), "", "5", idle <= 5)
+	report.Goal(b, "idle, % of a core", fmt.Sprintf("%.1f", idle), "", "1 for 1000 pods", idle <= float64(*pods)/1000)
 	resident := f.megabytes(devcluster.NomadKubelet)
-	report.Goal(b, "resident memory, MB", fmt.Sprint(resident), "", "300", resident <= 300)
+	report.Goal(b, "resident memory, MB", fmt.Sprint(resident), "", "60 for 1000 pods", resident <= *pods*60/1000)
 	without, during := f.startsAroundList()
 	slowest, median := slices.Max(during), figures.Median(without)
 	report.Goal(b, "the slowest start during a list", fmt.Sprintf("%s of %d", slowest, len(during)),
 		fmt.Sprintf("without one: median %s, slowest %s", median, slices.Max(without)), "twice the median", slowest <= 2*median)
-	many := f.newLeader()
 	report.Goal(b, "a new leader", many.String(), few.String()+" with 50 pods", "first pod at most twice as late",
 		many.firstPod <= 2*few.firstPod)
 	f.Must(report.Write("../../../.dev/bench-scale.json"))
