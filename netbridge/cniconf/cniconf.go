@@ -44,6 +44,10 @@ type list struct {
 	Plugins    []any  `json:"plugins"`
 }
 
+type loopback struct {
+	Type string `json:"type"`
+}
+
 type bridge struct {
 	Type        string      `json:"type"`
 	Bridge      string      `json:"bridge"`
@@ -66,11 +70,13 @@ func Render(c Config) ([]byte, error) {
 		return nil, errors.New("render CNI configuration: the node has no address blocks")
 	}
 	plugins := []any{
+		// VMs need it. netbridge-ipam could do its work, but after a downgrade, the old program gets this file.
+		loopback{"loopback"},
 		bridge{
 			Type: "bridge", Bridge: c.Bridge, HairpinMode: true, MTU: c.MTU,
 			IPAM: ipam.Config{
 				Type: ipam.Plugin, DataDir: c.DataDir, Blocks: c.Blocks, BridgeMAC: c.MAC.String(),
-				FilterSource: true, Loopback: true, NetworkPolicies: c.NetworkPolicies,
+				FilterSource: true, NetworkPolicies: c.NetworkPolicies,
 			},
 		},
 	}

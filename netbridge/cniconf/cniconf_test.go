@@ -20,7 +20,7 @@ func TestWrite(t *testing.T) {
 		}
 	}
 	list, err := libcni.ConfListFromFile(file)
-	if err != nil || list.Name != Network || len(list.Plugins) != 1 {
+	if err != nil || list.Name != Network || len(list.Plugins) != 2 {
 		t.Fatalf("%+v %v", list, err)
 	}
 	c.HostPorts = true

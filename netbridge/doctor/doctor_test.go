@@ -389,7 +389,7 @@ func TestNomad(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := missingPlugins([]string{"/none", dir}, requiredPlugins(false))
-	if !slices.Equal(got, []string{"netbridge-ipam"}) {
+	if !slices.Equal(got, []string{"loopback", "netbridge-ipam"}) {
 		t.Error(got)
 	}
 }

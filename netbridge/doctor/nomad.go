@@ -81,7 +81,7 @@ func (d *Doctor) inspectNomad(ctx context.Context) nomad {
 
 // requiredPlugins returns the CNI plugins that netbridge's CNI configuration uses (see package cniconf).
 func requiredPlugins(hostPorts bool) []string {
-	out := []string{"bridge", ipam.Plugin}
+	out := []string{"bridge", "loopback", ipam.Plugin}
 	if hostPorts {
 		out = append(out, "portmap")
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 	current "github.com/containernetworking/cni/pkg/types/100"
 	"github.com/containernetworking/cni/pkg/version"
-	"github.com/vishvananda/netlink"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/netdial"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/sourcefilter"
@@ -34,8 +33,6 @@ type Config struct {
 	BridgeMAC string `json:"bridgeMAC,omitempty"`
 	// FilterSource drops packets from the pod that have a forged source address.
 	FilterSource bool `json:"filterSource,omitempty"`
-	// Loopback turns the pod's loopback device on. That saves a call of the plugin loopback for each pod.
-	Loopback bool `json:"loopback,omitempty"`
 	// NetworkPolicies, if true, blocks a new pod's connections until the netbridge agent has checked the pod's
 	// policies.
 	NetworkPolicies bool `json:"networkPolicies,omitempty"`
@@ -77,11 +74,6 @@ func add(args *skel.CmdArgs) error {
 	if err := setBridgeMAC(n.Bridge, n.IPAM.BridgeMAC); err != nil {
 		return err
 	}
-	if n.IPAM.Loopback {
-		if err := startLoopback(args.Netns); err != nil {
-			return fmt.Errorf("turn the loopback device on: %w", err)
-		}
-	}
 	addr, block, err := s.Add(owner, n.IPAM.Blocks)
 	if err != nil {
 		return err
@@ -98,16 +90,6 @@ func add(args *skel.CmdArgs) error {
 		}},
 		Routes: []*types.Route{{Dst: net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}, GW: gateway}},
 	}, n.CNIVersion)
-}
-
-func startLoopback(netns string) error {
-	pod, err := netdial.Open(netns)
-	if err != nil {
-		return err
-	}
-	defer pod.Close()
-	lo := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: 1}} // the same in each network namespace
-	return pod.Do(func() error { return netlink.LinkSetUp(lo) })
 }
 
 // restrict applies the options NetworkPolicies and FilterSource to a new pod. The CNI plugin must do this, because the

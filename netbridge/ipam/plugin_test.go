@@ -153,8 +153,8 @@ func TestKilledInMidAdd(t *testing.T) {
 	}
 }
 
-// TestAddTime measures the whole network setup as Nomad does it: the standard bridge
-// plugin and netbridge-ipam. The setups run one after the other, because Nomad has one lock for
+// TestAddTime measures the whole network setup as Nomad does it: loopback, the standard bridge
+// plugin, and netbridge-ipam. The setups run one after the other, because Nomad has one lock for
 // all of them. For comparison, it measures the same with the standard host-local plugin.
 func TestAddTime(t *testing.T) {
 	netlab.RequireRoot(t, filepath.Join(cniDir, "bridge"))
@@ -217,31 +217,6 @@ func TestPodsBeforeTheAgent(t *testing.T) {
 	})
 	for _, rt := range pods {
 		host.Must(func() error { return cni.CheckNetworkList(t.Context(), list, rt) })
-	}
-}
-
-// Nomad creates the namespace of a VM with the loopback device off.
-func TestLoopback(t *testing.T) {
-	netlab.RequireRoot(t, "ip", filepath.Join(cniDir, "bridge"))
-	blocks := []netip.Prefix{netip.MustParsePrefix("10.77.1.0/25")}
-	host, pod := netlab.New(t, "host"), netlab.New(t, "pod")
-	pod.Run("ip link set lo down")
-	conf, err := cniconf.Render(cniconf.Config{Bridge: "nbr0", MTU: 1450, Blocks: blocks, DataDir: t.TempDir()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	list, err := libcni.ConfListFromBytes(conf)
-	if err != nil || len(list.Plugins) != 1 {
-		t.Fatalf("got error %v, want only the plugin bridge in %s", err, conf)
-	}
-	cni := libcni.NewCNIConfigWithCacheDir([]string{installPlugin(t), cniDir}, t.TempDir(), nil)
-	host.Must(func() error {
-		_, err := cni.AddNetworkList(t.Context(), list,
-			&libcni.RuntimeConf{ContainerID: "pod", NetNS: pod.Path(), IfName: "eth0"})
-		return err
-	})
-	if out := pod.Run("ip address show dev lo up"); !strings.Contains(out, "127.0.0.1") {
-		t.Errorf("the loopback device is off: %q", out)
 	}
 }
 

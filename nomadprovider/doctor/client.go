@@ -144,7 +144,7 @@ var bridgePlugins = []string{"bridge", "firewall", "host-local", "loopback", "po
 
 // customPlugins are the CNI plugins that doctor requires for a custom CNI network. doctor assumes that this network is
 // netbridge.
-var customPlugins = []string{"bridge"}
+var customPlugins = []string{"bridge", "loopback"}
 
 func (d *Doctor) cni(r *report.Report, where string, c poolClient) {
 	if !networked(c.vn) {

@@ -21,14 +21,18 @@ func Tables(ctx context.Context, log hclog.Logger, changed func(what string), na
 	if err != nil {
 		return fmt.Errorf("subscribe to nftables events: %w", err)
 	}
+	fd := int32(s.GetFd())
 	context.AfterFunc(ctx, s.Close)
 	counts := func(m syscall.NetlinkMessage) bool { return len(names) == 0 || slices.Contains(names, tableOf(m)) }
 	go func() {
-		for {
+		// The kernel reports an overflow once, and then drops events until the socket is empty.
+		for dropping := false; ; {
 			switch events, _, err := s.Receive(); {
 			case ctx.Err() != nil:
 				return
-			case errors.Is(err, unix.ENOBUFS):
+			case errors.Is(err, unix.ENOBUFS) || err == nil && dropping:
+				waiting, _ := unix.Poll([]unix.PollFd{{Fd: fd, Events: unix.POLLIN}}, 0) // -1 after an error
+				dropping = waiting != 0
 				changed("events of nftables were lost")
 			case err != nil:
 				log.Warn("watching nftables failed, continuing with periodic checks", "error", err)
