@@ -23,6 +23,10 @@ import (
 // All namespaces together get twice as many.
 const usageConcurrency = 16
 
+// usagePatience is when the agent answers without the containers that Docker has not measured yet. Docker says nothing
+// about a container during its start, which takes long with little CPU. nomad-kubelet waits 5 seconds for the answer.
+const usagePatience = 4 * time.Second
+
 // serveUsage returns the usage of the machine and of the requested claims, running containers and VMs.
 func (a *Agent) serveUsage(w http.ResponseWriter, r *http.Request) {
 	var want []agentapi.UsageTarget
@@ -35,6 +39,8 @@ func (a *Agent) serveUsage(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
+	ctx, cancel := context.WithTimeout(r.Context(), usagePatience)
+	defer cancel()
 	var mu sync.Mutex
 	answer := agentapi.Usages{
 		Machine: machine, Containers: map[string]agentapi.Usage{}, Claims: map[string]agentapi.ClaimStats{},
@@ -49,7 +55,7 @@ func (a *Agent) serveUsage(w http.ResponseWriter, r *http.Request) {
 			continue
 		}
 		measure := func() {
-			u, err := a.usage(r.Context(), c)
+			u, err := a.usage(ctx, c)
 			if err != nil {
 				a.Log.Debug("reading container usage failed", "container", c.Container, "error", err)
 				return
@@ -64,7 +70,7 @@ func (a *Agent) serveUsage(w http.ResponseWriter, r *http.Request) {
 		if a.vmOf(c.Container) != nil {
 			g.Go(measure) // with a small CPU limit, each VM can need most of the request's time
 		} else {
-			inTurn(r.Context(), &g, slots, a.runs.namespaceOf(podruns.Allocation(c.Container)), measure)
+			inTurn(ctx, &g, slots, a.runs.namespaceOf(podruns.Allocation(c.Container)), measure)
 		}
 	}
 	g.Wait()

@@ -4,10 +4,12 @@ import (
 	"context"
 	"io"
 	"net"
+	"net/http/httptest"
 	"os"
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -33,12 +35,15 @@ const (
 type engine struct{ client.APIClient }
 
 func (engine) ContainerInspect(
-	_ context.Context, name string, _ client.ContainerInspectOptions,
+	ctx context.Context, name string, _ client.ContainerInspectOptions,
 ) (client.ContainerInspectResult, error) {
 	c := container.InspectResponse{ID: "id-" + name, State: &container.State{Pid: os.Getpid()}}
 	switch name {
 	case "none":
 		return client.ContainerInspectResult{}, errdefs.ErrNotFound
+	case "starting":
+		<-ctx.Done()
+		return client.ContainerInspectResult{}, ctx.Err()
 	case "stopped":
 		c.State.Pid = 0
 	}
@@ -73,6 +78,19 @@ func TestUsage(t *testing.T) {
 			t.Errorf("usage of %s", name)
 		}
 	}
+}
+
+func TestSlowContainerHidesNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := &Agent{Docker: engine{}, Log: hclog.NewNullLogger(), Allocations: t.TempDir()}
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // as each release of nomad-kubelet
+		defer cancel()
+		body, answer := strings.NewReader(`[{"container": "starting"}, {"container": "v1"}]`), httptest.NewRecorder()
+		a.serveUsage(answer, httptest.NewRequestWithContext(ctx, "POST", "/", body))
+		if ctx.Err() != nil || !strings.Contains(answer.Body.String(), "id-v1") {
+			t.Errorf("got error %v, and the answer %s", ctx.Err(), answer.Body)
+		}
+	})
 }
 
 func TestProcessUsage(t *testing.T) {

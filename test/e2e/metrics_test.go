@@ -125,11 +125,10 @@ func kernelUsage(t *testing.T, p *corev1.Pod) (cpu, memory float64) {
 	return cpu / 1e9, memory
 }
 
-// The metrics of a container agree with the kernel's values.
+// The metrics of a container agree with the kernel's values. Docker has a fixed time for a measurement.
 //
-//test:lane default test-docker
+//test:lane e2e-quiet test-docker
 func TestContainerMetrics(t *testing.T) {
-	t.Parallel()
 	ns := namespace(t, kube)
 	// Its probes and commands use enough CPU time. A busy loop would starve the pods of other tests, which request none.
 	p := pod("busy", loadScript, restart(corev1.RestartPolicyAlways))
