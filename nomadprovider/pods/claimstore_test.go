@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	clocktesting "k8s.io/utils/clock/testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
@@ -189,6 +190,8 @@ func TestWhatEndsAReservation(t *testing.T) {
 		}
 		r.reloadLedger()
 		r.podRuns = c.client.runs
+		r.clock = clocktesting.NewFakeClock(epoch) // without the queue's ticker, which makes long steps slow
+		r.Clock, r.claims.Clock = r.clock, r.clock
 		r.setFleet(fleet.New(c.client, func(string) bool { return c.client.connected }, r.clock))
 		if c.read != 0 {
 			r.nomad.answer("GET var/"+firstRecord, c.read, "")
