@@ -47,12 +47,16 @@ func (c *Client) info() nomadclients.ClientInfo {
 
 // summarize returns the totals of the client. Like a Node, it keeps its capacity while it takes no pods.
 func (c *Client) summarize(podsPerClient int) poolSummary {
-	var set []nomadclients.ClientInfo
+	return summarize(c.asReady(), api.NodePoolAll, nil, podsPerClient)
+}
+
+// asReady returns the client as if it took pods, or nothing if it is unknown.
+func (c *Client) asReady() (set []nomadclients.ClientInfo) {
 	if info := c.info(); info.ID != "" {
 		info.Status, info.Eligible = api.NodeStatusReady, true
 		set = append(set, info)
 	}
-	return summarize(set, api.NodePoolAll, nil, podsPerClient)
+	return set
 }
 
 // subtractOthers lowers allocatable by what other jobs and the pods of other Nodes have on the client.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/nomad/api"
 	vknode "github.com/virtual-kubelet/virtual-kubelet/node"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -188,7 +189,8 @@ func (n *Node) Profile() translate.NodeProfile {
 	if c == nil {
 		return n.profile(nil)
 	}
-	p := c.Pool.profile(new(c.summarize(0)))
+	sum, _ := features(c.asReady(), api.NodePoolAll, nil)
+	p := c.Pool.profile(&sum)
 	p.VirtualNode, p.Name, p.Client = p.Name, c.Node, c.ID
 	return p
 }

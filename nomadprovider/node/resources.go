@@ -42,8 +42,16 @@ type poolSummary struct {
 
 // summarize adds up the resources and features of a pool's clients.
 func summarize(clients []nomadclients.ClientInfo, pool string, datacenters []string, podsPerClient int) poolSummary {
-	s := poolSummary{mhzPerCore: defaultMHzPerCore}
-	var ready []nomadclients.ClientInfo
+	s, ready := features(clients, pool, datacenters)
+	s.addResources(ready, podsPerClient)
+	return s
+}
+
+// features is [summarize] without the resources. It also returns the ready clients.
+func features(clients []nomadclients.ClientInfo, pool string, datacenters []string) (
+	s poolSummary, ready []nomadclients.ClientInfo,
+) {
+	s.mhzPerCore = defaultMHzPerCore
 	archs := map[string]int{}
 	mhzPerCore := int64(0)
 	for _, c := range clients {
@@ -90,8 +98,7 @@ func summarize(clients []nomadclients.ClientInfo, pool string, datacenters []str
 	if mhzPerCore > 0 {
 		s.mhzPerCore = int(mhzPerCore)
 	}
-	s.addResources(ready, podsPerClient)
-	return s
+	return s, ready
 }
 
 // kvmLabel returns the value of the label nomad-kubelet.io/kvm, or empty if unknown.

@@ -3,6 +3,7 @@ package pods
 import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"slices"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/diskwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
@@ -20,7 +21,8 @@ func (c *Controller) newDiskWatch(client string) *diskwatch.Watch {
 	return &diskwatch.Watch{
 		Client: client, Fleet: c.Fleet, Agents: c.agents, Disks: c.Disks, Clock: c.Clock, Log: c.Log, Recorder: c.Recorder,
 		Nodes: func() []string { return c.nodesOf(client) }, Pods: func() []diskwatch.Pod { return c.podsOn(client) },
-		Free: c.freeDisk, Relieved: c.RequeueWaiting,
+		HasNode: func() bool { return slices.ContainsFunc(c.Nodes, func(n Node) bool { return c.represents(n, client) }) },
+		Free:    c.freeDisk, Relieved: c.RequeueWaiting,
 		Evict: func(uid types.UID, message string) {
 			c.shortages.swap(uid, message)
 			c.enqueue(uid)
@@ -34,13 +36,18 @@ func (c *Controller) newDiskWatch(client string) *diskwatch.Watch {
 
 // nodesOf returns the names of the Nodes that represent a client.
 func (c *Controller) nodesOf(id string) (names []string) {
-	client, _ := c.Fleet.Client(id)
 	for _, n := range c.Nodes {
-		if p := n.Profile(); p.Client == id || p.VirtualNode == "" && fleet.Member(client, &p) {
+		if c.represents(n, id) {
 			names = append(names, n.Name())
 		}
 	}
 	return names
+}
+
+func (c *Controller) represents(n Node, id string) bool {
+	client, _ := c.Fleet.Client(id)
+	p := n.Profile()
+	return p.Client == id || p.VirtualNode == "" && fleet.Member(client, &p)
 }
 
 // podsOn returns the pods that have an allocation on a client.

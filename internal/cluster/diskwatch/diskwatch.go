@@ -64,6 +64,8 @@ type Watch struct {
 	// Nodes returns the names of the Nodes that represent the client, and Pods its pods.
 	Nodes func() []string
 	Pods  func() []Pod
+	// HasNode reports whether Nodes has any. It is much cheaper in a large fleet.
+	HasNode func() bool
 	// Evict lets the next pass end a pod. Evicted is true from then on, and also for a pod that exceeds a limit.
 	Evict   func(pod types.UID, message string)
 	Evicted func(*corev1.Pod) bool
@@ -106,7 +108,7 @@ func (w *Watch) Run(ctx context.Context) {
 // check takes the next step against a shortage, if there is one. It reports whether an eviction is in progress.
 func (w *Watch) check(ctx context.Context) (evicting bool, err error) {
 	defer panics.Recover(&err)
-	if len(w.Nodes()) == 0 {
+	if !w.HasNode() {
 		return false, nil
 	}
 	s, _, err := w.observe(ctx, false)

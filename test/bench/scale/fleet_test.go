@@ -171,6 +171,8 @@ type takeover struct {
 	firstPod, caughtUp time.Duration
 	// requests counts those to Nomad and Kubernetes.
 	requests int
+	// cpu has the CPU seconds of the [components] until the first pod.
+	cpu [3]float64
 }
 
 // newLeader replaces nomad-kubelet, and starts a pod.
@@ -178,9 +180,17 @@ func (f *fleet) newLeader() (t takeover) {
 	f.Must(f.Stop(f.TB.Context(), devcluster.NomadKubelet))
 	begin := time.Now()
 	f.nomadRequests.Store(0)
+	for i, name := range components {
+		if name != devcluster.NomadKubelet {
+			t.cpu[i] = -f.stat(name).CPUTime()
+		}
+	}
 	f.Must(f.Start(f.TB.Context(), devcluster.NomadKubelet))
 	f.Run(f.pod())
 	t.firstPod = time.Since(begin)
+	for i, name := range components {
+		t.cpu[i] += f.stat(name).CPUTime()
+	}
 	f.Await("the leader has caught up", func() bool {
 		return f.metric("nomad_kubelet_caches_synced") == 1 && f.metric("nomad_kubelet_pods_to_catch_up") == 0
 	})

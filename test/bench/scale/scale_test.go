@@ -56,6 +56,8 @@ func BenchmarkScale(b *testing.B) {
 	smallCPU, smallHeap, _ := measure(1000, *idleTime/3)
 	f.grow(*pods / 2)
 	many := f.newLeader()
+	report.Goal(b, "a new leader", many.String(), few.String()+" with 50 pods", "first pod at most twice as late",
+		many.firstPod <= 2*few.firstPod)
 	cpu, heap, idle := measure(*pods, *idleTime)
 	ratio := func(figure string, large, small float64) {
 		report.Goal(b, figure, fmt.Sprintf("%.1f, ratio %.2f", large, large/small), fmt.Sprintf("%.1f at 1000 pods", small),
@@ -70,12 +72,10 @@ func BenchmarkScale(b *testing.B) {
 	slowest, median := slices.Max(during), figures.Median(without)
 	report.Goal(b, "the slowest start during a list", fmt.Sprintf("%s of %d", slowest, len(during)),
 		fmt.Sprintf("without one: median %s, slowest %s", median, slices.Max(without)), "twice the median", slowest <= 2*median)
-	report.Goal(b, "a new leader", many.String(), few.String()+" with 50 pods", "first pod at most twice as late",
-		many.firstPod <= 2*few.firstPod)
 	f.Must(report.Write("../../../.dev/bench-scale.json"))
 }
 
 func (t takeover) String() string {
-	return fmt.Sprintf("first pod %.1f s, caught up %.1f s, %d requests", t.firstPod.Seconds(), t.caughtUp.Seconds(),
-		t.requests)
+	return fmt.Sprintf("first pod %.1f s with %.1f CPU seconds of %s, caught up %.1f s, %d requests", t.firstPod.Seconds(),
+		t.cpu, components, t.caughtUp.Seconds(), t.requests)
 }
