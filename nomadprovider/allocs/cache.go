@@ -116,6 +116,7 @@ func (c *Cache) Run(ctx context.Context) {
 				api.TopicAllocation: {"*"}, api.TopicEvaluation: {"*"}, api.TopicJob: {"*"},
 			},
 			Log:    c.log,
+			Index:  s.currentIndex,
 			Begin:  func() { c.begin(s) },
 			List:   func(ctx context.Context) (uint64, error) { return c.list(ctx, s) },
 			Handle: func(ev nomadstream.Event) { c.handle(s, ev) },

@@ -29,6 +29,15 @@ type listing struct {
 	unplaced map[jobKey]*api.Evaluation
 }
 
+// currentIndex returns the index of Nomad's jobs.
+func (s *namespaceSync) currentIndex(ctx context.Context) (uint64, error) {
+	_, meta, err := s.client.Jobs().List((&api.QueryOptions{Namespace: s.namespace, PerPage: 1}).WithContext(ctx))
+	if err != nil {
+		return 0, fmt.Errorf("list Nomad's jobs in namespace %q: %w", s.namespace, err)
+	}
+	return meta.LastIndex, nil
+}
+
 // begin prepares for a new stream and its list.
 func (c *Cache) begin(s *namespaceSync) {
 	if s.begun = time.Now(); !s.older {

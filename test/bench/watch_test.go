@@ -162,6 +162,7 @@ func (w *jobWatch) follow(ctx context.Context, nomad *api.Client, namespace stri
 			}
 		},
 	}
+	f.Index = f.List
 	go f.Run(ctx)
 	<-open
 }

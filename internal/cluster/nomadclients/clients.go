@@ -81,6 +81,7 @@ func (c *Clients) Run(ctx context.Context) {
 		Client: c.nomad,
 		Topics: map[api.Topic][]string{api.TopicNode: {"*"}},
 		Log:    c.log,
+		Index:  c.currentIndex,
 		Begin:  c.begin,
 		List:   c.list,
 		Handle: c.handle,
@@ -156,6 +157,15 @@ func (c *Clients) begin() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.journal.Begin()
+}
+
+// currentIndex returns the index of Nomad's clients.
+func (c *Clients) currentIndex(ctx context.Context) (uint64, error) {
+	_, meta, err := c.nomad.Nodes().List((&api.QueryOptions{PerPage: 1}).WithContext(ctx))
+	if err != nil {
+		return 0, fmt.Errorf("list Nomad's clients: %w", err)
+	}
+	return meta.LastIndex, nil
 }
 
 // list reads all clients and returns the Raft index. It also reads the details of each new or changed client, because

@@ -19,6 +19,7 @@ func followWithSlowList(t *testing.T, s *streamer, d time.Duration) (listed, han
 	listed, handled = make(chan struct{}), make(chan struct{})
 	var list, event sync.Once
 	f := &Follower{
+		Index:  func(context.Context) (uint64, error) { return 1, nil },
 		Client: client, Topics: map[api.Topic][]string{api.TopicJob: {"*"}}, Log: hclog.NewNullLogger(),
 		Handle: func(Event) { event.Do(func() { close(handled) }) },
 		List: func(ctx context.Context) (uint64, error) {

@@ -103,6 +103,9 @@ type Follower struct {
 	Topics    map[api.Topic][]string
 	Namespace string
 	Log       hclog.Logger
+	// Index must return the index that List would return now, with a small request. The first stream begins there.
+	// Otherwise, Nomad would send all events that it has kept, and new ones would wait behind them.
+	Index func(ctx context.Context) (uint64, error)
 	// Begin is optional. It is called before each list and its stream, while neither List nor Handle runs.
 	Begin func()
 	// List must reload the caller's copy of Nomad's state, and return the Nomad index of that state.
@@ -126,6 +129,13 @@ type Follower struct {
 // Run follows Nomad until ctx ends. After a failure, it starts again.
 func (f *Follower) Run(ctx context.Context) {
 	for ctx.Err() == nil {
+		var err error
+		if f.from, err = f.read(ctx, f.Index); err == nil {
+			break
+		}
+		f.pause(ctx, err)
+	}
+	for ctx.Err() == nil {
 		f.round(ctx)
 	}
 }
@@ -138,7 +148,7 @@ func (f *Follower) round(ctx context.Context) {
 	first, listed := f.follow(ctx, 0), make(chan struct{})
 	var index uint64
 	var err error
-	go func() { defer close(listed); index, err = f.list(ctx) }()
+	go func() { defer close(listed); index, err = f.read(ctx, f.List) }()
 	s := f.keepOpen(ctx, first, listed)
 	if err = cmp.Or(err, context.Cause(s)); err == nil {
 		if f.report(nil); s == first { // otherwise, events can be missing between the streams
@@ -241,10 +251,10 @@ func (f *Follower) follow(ctx context.Context, after uint64) *stream {
 	return s
 }
 
-func (f *Follower) list(ctx context.Context) (uint64, error) {
+func (f *Follower) read(ctx context.Context, request func(context.Context) (uint64, error)) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(f.listTimeout, defaultListTimeout))
 	defer cancel()
-	return f.List(ctx)
+	return request(ctx)
 }
 
 func (f *Follower) report(err error) {

@@ -104,6 +104,7 @@ func follow(t *testing.T, s *streamer, change func(*Follower)) *log {
 	f := &Follower{
 		Client: client, Namespace: "ns", Log: hclog.NewNullLogger(),
 		Topics: map[api.Topic][]string{api.TopicJob: {"*"}},
+		Index:  func(context.Context) (uint64, error) { return 7, nil },
 		List:   func(context.Context) (uint64, error) { l.add("list"); index += 10; return index - 10, nil },
 		Handle: func(e Event) { l.add("event %s %d", e.Key, e.Index) },
 		Health: func(err error) { l.add("health %v", err) },
@@ -209,6 +210,18 @@ func TestListsAgainAfterTheStream(t *testing.T) {
 				t.Errorf("the second stream starts with %q", q)
 			}
 		})
+	}
+}
+
+func TestFirstStreamBeginsAtTheCurrentIndex(t *testing.T) {
+	s := newStreamer(t, stay)
+	l := follow(t, s, func(f *Follower) {
+		index := f.Index
+		f.Index = func(context.Context) (uint64, error) { f.Index = index; return 0, errors.New("no leader") }
+	})
+	l.want(t, "health no leader", "list", "health <nil>")
+	if q := s.query(0); !strings.Contains(q, "index=7") {
+		t.Errorf("the first stream starts with %q", q)
 	}
 }
 

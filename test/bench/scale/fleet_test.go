@@ -40,12 +40,18 @@ type fleet struct {
 	health           string
 	// nomadRequests counts the requests of nomad-kubelet.
 	nomadRequests atomic.Int64
+	// events counts the bytes of its event streams.
+	events byteCounter
 	// holdList, if set, delays Nomad's list of allocations until it is closed.
 	holdList atomic.Pointer[chan struct{}]
 	// listEdges counts the beginnings and ends of the lists of all jobs. It is odd during one.
 	listEdges atomic.Int64
 	proxy     *httptest.Server
 }
+
+type byteCounter struct{ atomic.Int64 }
+
+func (c *byteCounter) Write(p []byte) (int, error) { c.Add(int64(len(p))); return len(p), nil }
 
 func newFleet(tb testing.TB, clients int) *fleet {
 	running, stop := context.WithCancel(context.Background())
@@ -57,6 +63,15 @@ func newFleet(tb testing.TB, clients int) *fleet {
 	nomad := &url.URL{Scheme: "http", Host: fmt.Sprint("127.0.0.1:", slot.Ports.NomadHTTP)}
 	forward := httputil.NewSingleHostReverseProxy(nomad)
 	forward.Transport, forward.ErrorLog = &http.Transport{MaxIdleConnsPerHost: 64}, log.New(io.Discard, "", 0)
+	forward.ModifyResponse = func(r *http.Response) error {
+		if r.Request.URL.Path == "/v1/event/stream" {
+			r.Body = struct {
+				io.Reader
+				io.Closer
+			}{io.TeeReader(r.Body, &f.events), r.Body}
+		}
+		return nil
+	}
 	proxy.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		f.nomadRequests.Add(1)
 		defer f.watchList(r)()
@@ -171,6 +186,8 @@ type takeover struct {
 	firstPod, caughtUp time.Duration
 	// requests counts those to Nomad and Kubernetes.
 	requests int
+	// eventBytes is what Nomad has sent as events.
+	eventBytes int64
 	// cpu has the CPU seconds of the [components] until the first pod.
 	cpu [3]float64
 }
@@ -180,6 +197,7 @@ func (f *fleet) newLeader() (t takeover) {
 	f.Must(f.Stop(f.TB.Context(), devcluster.NomadKubelet))
 	begin := time.Now()
 	f.nomadRequests.Store(0)
+	f.events.Store(0)
 	for i, name := range components {
 		if name != devcluster.NomadKubelet {
 			t.cpu[i] = -f.stat(name).CPUTime()
@@ -194,7 +212,7 @@ func (f *fleet) newLeader() (t takeover) {
 	f.Await("the leader has caught up", func() bool {
 		return f.metric("nomad_kubelet_caches_synced") == 1 && f.metric("nomad_kubelet_pods_to_catch_up") == 0
 	})
-	t.caughtUp = time.Since(begin)
+	t.caughtUp, t.eventBytes = time.Since(begin), f.events.Load()
 	t.requests = int(f.nomadRequests.Load()) + int(f.metric("rest_client_requests_total"))
 	return t
 }

@@ -13,14 +13,18 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
-// A new leader makes no request for each pod, and shows its progress.
+// A new leader makes no request for each pod, reads no old events, and shows its progress.
 func TestNewLeader(t *testing.T) {
 	f := newFleet(t, 3)
 	f.grow(4)
 	f.testStartDuringList(t)
 	few := f.newLeader()
 	f.grow(510) // more than one page of a list
-	if many := f.newLeader(); many.requests > few.requests+50 {
+	many := f.newLeader()
+	if many.eventBytes > few.eventBytes+200_000 {
+		t.Errorf("got %d bytes of events with 4 pods, and %d with 510", few.eventBytes, many.eventBytes)
+	}
+	if many.requests > few.requests+50 {
 		t.Errorf("got %d requests with 4 pods, and %d with 510", few.requests, many.requests)
 	}
 

@@ -1,6 +1,7 @@
 package scale
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"slices"
@@ -37,8 +38,6 @@ func (f *fleet) megabytes(component string) int { return f.stat(component).Resid
 func BenchmarkScale(b *testing.B) {
 	const base = 50
 	f, report := newFleet(b, *clients), figures.New(*strict)
-	f.grow(base)
-	few := f.newLeader()
 	f.grow(2 * base)
 	baseHeap := f.liveHeap()
 	// measure returns the CPU time and the memory for each pod, and the share of a core while the pods are idle.
@@ -55,9 +54,6 @@ func BenchmarkScale(b *testing.B) {
 	}
 	smallCPU, smallHeap, _ := measure(1000, *idleTime/3)
 	f.grow(*pods / 2)
-	many := f.newLeader()
-	report.Goal(b, "a new leader", many.String(), few.String()+" with 50 pods", "first pod at most twice as late",
-		many.firstPod <= 2*few.firstPod)
 	cpu, heap, idle := measure(*pods, *idleTime)
 	ratio := func(figure string, large, small float64) {
 		report.Goal(b, figure, fmt.Sprintf("%.1f, ratio %.2f", large, large/small), fmt.Sprintf("%.1f at 1000 pods", small),
@@ -73,6 +69,22 @@ func BenchmarkScale(b *testing.B) {
 	report.Goal(b, "the slowest start during a list", fmt.Sprintf("%s of %d", slowest, len(during)),
 		fmt.Sprintf("without one: median %s, slowest %s", median, slices.Max(without)), "twice the median", slowest <= 2*median)
 	f.Must(report.Write("../../../.dev/bench-scale.json"))
+}
+
+func BenchmarkScaleNewLeader(b *testing.B) {
+	f, report := newFleet(b, *clients), figures.New(*strict)
+	median := func(pods int) takeover {
+		f.grow(pods)
+		all := []takeover{f.newLeader(), f.newLeader(), f.newLeader()}
+		slices.SortFunc(all, func(a, b takeover) int { return cmp.Compare(a.firstPod, b.firstPod) })
+		report.Add(fmt.Sprintf("%d pods: range of the first pod", pods),
+			fmt.Sprintf("%.1f to %.1f s", all[0].firstPod.Seconds(), all[2].firstPod.Seconds()), "")
+		return all[1]
+	}
+	few, many := median(50), median(*pods/2)
+	report.Goal(b, "a new leader", many.String(), few.String()+" with 50 pods", "first pod at most twice as late",
+		many.firstPod <= 2*few.firstPod)
+	f.Must(report.Write("../../../.dev/bench-leader.json"))
 }
 
 func (t takeover) String() string {
