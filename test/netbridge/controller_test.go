@@ -658,8 +658,16 @@ func (p *controlPlane) massDelete() {
 		p.setEndpoints("mass-"+name, http8080, "10.244.8.1")
 		p.waitExported("mass-"+name, "10.244.8.1:8080")
 	}
-	began := time.Now()
+	// kubectl deletes one Service after the other, and a running controller could see each deletion alone.
+	for _, r := range p.replicas {
+		r.kill()
+	}
 	p.kubectl(append([]string{"delete", "service"}, names[1:]...)...)
+	began := time.Now()
+	for _, r := range p.replicas {
+		r.start()
+	}
+	eventually(t, "leader", 20*time.Second, func() bool { return p.leader() != nil })
 	eventually(t, "hold", 10*time.Second, func() bool { return p.metric(`netbridge_controller_held{task="export"}`) == 3 })
 	for _, name := range names {
 		if got := p.catalog(name); len(got) != 1 {

@@ -35,6 +35,7 @@ func newRecordsTestbed(t *testing.T) *testbed {
 	b.records = kubetest.Start(t, b.underlay, machineAddress,
 		agentAccounts[fabric.KindNomad], agentAccounts[fabric.KindK8s], controllerAccount)
 	b.registry = registry.InKubernetes(b.records.Kube, netstore.Namespace, fabricName)
+	b.settings.HostCIDR = netip.MustParsePrefix("10.78.0.0/22") // the small blocks take half of the quota
 	b.setUpRecords()
 	return b
 }
