@@ -26,12 +26,14 @@ func TestFleetUpgradeOfClaims(t *testing.T) {
 	must(t, s.Stop(t.Context(), devcluster.NomadKubelet))
 	u.install("nomad-kubelet")
 	s.start(t, devcluster.NomadKubelet)
-	sized := s.newDisk(t, sizedClaim(t, "data", "16Mi"))
-	waiting := create(t, kube, sized.ns, pod("sized", obedient, mountClaim("data")))
 	early := create(t, kube, plain.ns, pod("early", obedient, mountClaim("data"), group))
-	sized.awaitEvent(sized.claim().ObjectMeta, "ProvisioningFailed", "upgrade the client")
 	t.Log(awaitEvent(t, kube, early, "FailedPlacement"))
 	plain.end(early)
+	// A claim that is older than the leader would wait for the agent's list of volumes. Its age is in whole seconds.
+	time.Sleep(time.Second)
+	sized := s.newDisk(t, sizedClaim(t, "data", "16Mi"))
+	waiting := create(t, kube, sized.ns, pod("sized", obedient, mountClaim("data")))
+	sized.awaitEvent(sized.claim().ObjectMeta, "ProvisioningFailed", "upgrade the client")
 
 	u.install("*")
 	u.restartAgent()
