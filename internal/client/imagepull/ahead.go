@@ -28,11 +28,11 @@ func (p *Puller) PullAhead(ctx context.Context, key imageapi.Key) error {
 }
 
 // RemoveName takes a name from an image that an agent has pulled. Docker deletes the image with its last name, unless a
-// container has it.
+// container has it. A tag can take the digest with it, so an image that a pod has used keeps all its names.
 func (p *Puller) RemoveName(ctx context.Context, key imageapi.Key) error {
 	name := string(key)
 	got, err := p.inspect(ctx, name)
-	if got.ID == "" || err != nil {
+	if _, used := p.used.Load(got.ID); used || got.ID == "" || err != nil {
 		return err
 	}
 	r, err := p.read(ctx)

@@ -55,6 +55,8 @@ type Puller struct {
 	running sync.Map
 	// first has a channel for each name that a pod is getting. It is closed afterwards.
 	first sync.Map
+	// used has the IDs of the images that this process has given to pods.
+	used sync.Map
 }
 
 // Errors that another try does not fix.
@@ -108,6 +110,7 @@ func (p *Puller) Get(ctx context.Context, image inputs.Image, events Events) (id
 	begun := time.Now()
 	got, err := p.pullAndRecord(ctx, name, image.Logins)
 	if err == nil {
+		p.used.Store(got.ID, nil)
 		events("Pulled", fmt.Sprintf("Successfully pulled image %q in %s. Image size: %d bytes.",
 			image.Name, time.Since(begun).Round(time.Millisecond), got.Size))
 	}
@@ -169,18 +172,21 @@ func (p *Puller) Usable(ctx context.Context, image inputs.Image) (id string, err
 	}
 	defer p.need(image.Name)()
 	got, err := p.inspect(ctx, image.Name)
-	if got.ID == "" || err != nil || p.Shared {
+	if got.ID == "" || err != nil {
 		return got.ID, err
 	}
-	// In this order, the record has either the image or the pull that has fetched it.
-	r, err := p.read(ctx)
-	if err != nil {
-		return "", err
+	if !p.Shared {
+		// In this order, the record has either the image or the pull that has fetched it.
+		r, err := p.read(ctx)
+		if err != nil {
+			return "", err
+		}
+		r.adopt(localImages{got.ID: validNames(got.RepoTags, got.RepoDigests)})
+		if !r.allows(got.ID, image) {
+			return "", nil
+		}
 	}
-	r.adopt(localImages{got.ID: validNames(got.RepoTags, got.RepoDigests)})
-	if !r.allows(got.ID, image) {
-		return "", nil
-	}
+	p.used.Store(got.ID, nil)
 	return got.ID, nil
 }
 

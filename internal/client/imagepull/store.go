@@ -74,6 +74,11 @@ func (p *Puller) update(ctx context.Context, change func(*record, localImages)) 
 	if err != nil {
 		return err
 	}
+	for id := range p.used.Range {
+		if _, exists := images[id.(string)]; !exists {
+			p.used.Delete(id)
+		}
+	}
 	before, _ := json.Marshal(r) // the type always marshals
 	r.adopt(images)
 	change(r, images)
