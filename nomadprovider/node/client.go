@@ -90,6 +90,15 @@ func (c *Client) fault(vn *config.VirtualNode) fault {
 	return fault{}
 }
 
+// images returns status.images. Until the agent reports, those of the adopted status stay. That can be nil.
+func (c *Client) images(adopted *corev1.NodeStatus) []corev1.ContainerImage {
+	images, reported := c.Fleet.NodeImages(c.ID)
+	if !reported && adopted != nil && adopted.NodeInfo.MachineID == c.ID {
+		return adopted.Images
+	}
+	return images
+}
+
 // describe adds the client's own properties to its Node.
 func (c *Client) describe(node *corev1.Node, vn *config.VirtualNode, previous []corev1.NodeCondition, now time.Time) {
 	info := c.info()
@@ -111,7 +120,6 @@ func (c *Client) describe(node *corev1.Node, vn *config.VirtualNode, previous []
 	// metrics-server adds no name of a Node to its requests, and all these Nodes have one address.
 	node.Annotations["metrics.k8s.io/resource-metrics-path"] = "/nodes/" + c.Node + "/metrics/resource"
 	node.Status.NodeInfo.MachineID, node.Status.NodeInfo.OSImage = c.ID, cmp.Or(info.OSImage, "unknown")
-	node.Status.Images = c.Fleet.NodeImages(c.ID)
 
 	disk := newCondition(previous, now, corev1.NodeDiskPressure, false, "KubeletHasNoDiskPressure", "the client has room")
 	if c.Fleet.HasDiskPressure(c.ID) {

@@ -274,6 +274,7 @@ func (n *Node) build() (node *corev1.Node, recheck time.Duration) {
 	}
 	if n.o.Client != nil {
 		n.o.Client.describe(node, &c, n.conditions, now)
+		node.Status.Images = n.o.Client.images(n.adopted)
 	}
 	n.conditions = node.Status.DeepCopy().Conditions
 	return node, ready.recheck

@@ -28,10 +28,11 @@ func (f *Fleet) ObserveImages(client string, all imageapi.Inventory) {
 }
 
 // NodeImages returns status.images for the Node of a client. The caller must not change it.
-func (f *Fleet) NodeImages(client string) []corev1.ContainerImage {
+func (f *Fleet) NodeImages(client string) (_ []corev1.ContainerImage, reported bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.images[client].onNode
+	images, reported := f.images[client]
+	return images.onNode, reported
 }
 
 // weighImagesLocked sets [candidate.cached]. An image has one size on all clients, although their stores count it

@@ -112,7 +112,7 @@ func TestImagesInPlacement(t *testing.T) {
 }
 
 func TestNodeImagesHaveNoURL(t *testing.T) {
-	if got := fmt.Sprint(newImageFleet().NodeImages("c2")); got != "[{[docker.io/library/app:latest app:latest] 5}]" {
+	if got := fmt.Sprint(newImageFleet().NodeImages("c2")); got != "[{[docker.io/library/app:latest app:latest] 5}] true" {
 		t.Error(got)
 	}
 }
