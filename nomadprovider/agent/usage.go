@@ -74,6 +74,7 @@ func (a *Agent) serveUsage(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	g.Wait()
+	answer.Incomplete = ctx.Err() != nil
 	_ = json.NewEncoder(w).Encode(answer) // fails if the client has disconnected
 }
 

@@ -28,6 +28,8 @@ type Usages struct {
 	Containers map[string]Usage `json:"containers,omitempty"` // by [ContainerName]
 	// Claims has the claims that the agent has measured so far, by [UsageTarget.Claim].
 	Claims map[string]ClaimStats `json:"claims,omitempty"`
+	// Incomplete is true if the agent has stopped waiting for some containers.
+	Incomplete bool `json:"incomplete,omitempty"`
 }
 
 // Usage is the resource usage of a container or a VM. The counters come from the kernel. The memory values are

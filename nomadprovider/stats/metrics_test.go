@@ -1,6 +1,7 @@
 package stats
 
 import (
+	"context"
 	"encoding/json"
 	"strings"
 	"testing"
@@ -9,6 +10,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
 // nodeWithPods returns a fixture with a Docker pod and a VM, ten seconds after their start.
@@ -182,5 +185,21 @@ func TestSummary(t *testing.T) {
 		if !strings.Contains(all, more) || strings.Contains(only, more) {
 			t.Errorf("%s must be only in the full summary: %s", more, all)
 		}
+	}
+}
+
+type slowDocker struct{ Agents }
+
+func (s slowDocker) Usage(ctx context.Context, client string, of []agentapi.UsageTarget) (agentapi.Usages, error) {
+	u, err := s.Agents.Usage(ctx, client, of)
+	u.Incomplete = true
+	return u, err
+}
+
+func TestIncompleteUsageIsAScrapeError(t *testing.T) {
+	b := nodeWithPods(t)
+	b.o.Agents = slowDocker{b}
+	if r := b.read(t.Context(), b.pods, b.clients); len(r.errs) == 0 || len(r.containers) == 0 {
+		t.Errorf("got the errors %v and %d containers, want both", r.errs, len(r.containers))
 	}
 }

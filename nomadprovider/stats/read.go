@@ -81,6 +81,9 @@ func (g *Gatherer) readClient(
 		f.errs = append(f.errs, fmt.Errorf("read the usage of Nomad client %s: %w", client, err))
 		return
 	}
+	if usages.Incomplete {
+		f.errs = append(f.errs, fmt.Errorf("some containers of Nomad client %s were not measured in time", client))
+	}
 	f.machines[client] = usages.Machine
 	for dir, s := range usages.Claims {
 		f.claims[claimDir{client, dir}] = s
