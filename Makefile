@@ -402,7 +402,7 @@ bench-kubelet: programs network-programs ## Compare starts, streams and pgbench 
 	$(GO) test -count=1 -timeout 90m ./test/bench/kubelet -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-scale
-bench-scale: programs ## Measure 100 simulated clients with 10,000 pods (as root, 21 minutes)
+bench-scale: programs ## Measure 100 simulated clients with 10,000 pods (as root, 27 minutes)
 	$(GO) test -count=1 -timeout 60m ./test/bench/scale -run '^$$' -bench Scale -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-churn
