@@ -13,6 +13,14 @@
     Nomad's scheduler gives a port of an address out once, whatever the protocol (NetworkIndex.UsedPorts is a bitmap of ports for
     each address, nomad/structs/network.go), and maps it for both.
 
+- specs: '\[sig-network\] Services should .*(from ExternalName to NodePort|NodePort service)'
+  kind: open
+  failure: service is not reachable
+  reason: >-
+    The spec calls the node port at the address of the virtual node. Only regular nodes have
+    [node ports](outside-traffic.md#nodeport).
+  wayOut: Forward node ports in nomad-kubelet's pod, which would then carry the traffic of Services.
+
 - specs: 'host-volume.nomad-kubelet.io.* should concurrently access the volume and its clone'
   kind: open
   failure: is not Running
