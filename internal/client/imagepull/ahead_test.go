@@ -43,7 +43,7 @@ func pullerOfApp(t *testing.T) *Puller {
 		case r.Method == http.MethodDelete:
 			tags, digests, answer = nil, nil, []any{}
 		}
-		_ = json.NewEncoder(w).Encode(answer)
+		_ = json.NewEncoder(w).Encode(answer) // fails if the client has disconnected
 	}))
 	t.Cleanup(engine.Close)
 	docker, err := client.New(client.WithHost("tcp://"+engine.Listener.Addr().String()), client.WithAPIVersion("1.44"))
