@@ -267,12 +267,11 @@ test-autoscale: programs bin/autoscaler bin/prometheus ## Scale a pool with the 
 test-outage: programs ## Run the chaos test, and stop nomad-kubelet for five minutes (not in CI)
 	PATH="$(CURDIR)/bin:$$PATH" E2E_RESTARTS=6 $(GO) test -count=1 -timeout 30m ./test/e2e -run TestChaos
 
+CHAOS = $(call e2e,e2e-fleet) -shared=false -timeout 45m -v -long
 .PHONY: test-chaos
 test-chaos: programs storage-programs ## Break three Nomad clients and three servers for 30 minutes (not in CI) [E2E_SEED=NUMBER]
-	PATH="$(CURDIR)/bin:$$PATH" E2E_FLEET_SECONDS=1800 \
-		$(GO) test -count=1 -timeout 45m ./test/e2e -v -long -run 'TestFleet$$/(power_cut|late_Docker|chaos)'
-	PATH="$(CURDIR)/bin:$$PATH" E2E_RESTORE_ROUNDS=3 \
-		$(GO) test -count=1 -timeout 45m ./test/e2e -v -long -run TestFleetRestores
+	E2E_FLEET_SECONDS=1800 $(CHAOS) -run 'TestFleet$$/(power_cut|late_Docker|chaos)'
+	E2E_RESTORE_ROUNDS=3 $(CHAOS) -run TestFleetRestores
 
 .PHONY: test-container container-image
 test-container: programs bin/runsc ## Test dev up --container, and measure it (as root, not in CI)
