@@ -175,6 +175,10 @@ func (c *chaos) drain(i int, wait func()) error {
 		for range 60 { // the server can be down, or have no leader
 			var nodes []*api.NodeListStub
 			if nodes, _, err = c.nomad.Nodes().List(&api.QueryOptions{Filter: fmt.Sprintf("Name == %q", name)}); err == nil {
+				if len(nodes) == 0 { // fleet.repair has purged the client, which returns without a drain
+					c.count("drains of a purged client")
+					break
+				}
 				if _, err = c.nomad.Nodes().UpdateDrain(nodes[0].ID, spec, spec == nil, nil); err == nil {
 					break
 				}
