@@ -74,13 +74,18 @@ func TestMonitoring(t *testing.T) {
 	t.Run("logs", func(t *testing.T) { h.testLogCollector(t, store, ns) })
 	t.Run("pods add no series", func(t *testing.T) { prom.expect(t, series+" == "+before) })
 	t.Run("runbooks", func(t *testing.T) {
+		clients, _, err := h.nomad.Nodes().List(nil)
+		must(t, err)
+		t.Setenv("CLIENT_ID", clients[0].ID)
 		t.Setenv("NAMESPACE", ns)
 		t.Setenv("CLAIM", "data-diary-0")
 		shell(t, h.Cluster, "kubectl -n "+ns+" apply -f test/install/testdata/claim.yaml; "+
 			"kubectl -n "+ns+" rollout status statefulset/diary --timeout=1m")
 		pages, _ := fs.Glob(os.DirFS("../.."), "docs/runbooks/*.md")
 		for _, page := range pages {
-			must(t, h.RunPage(t.Context(), "../..", page))
+			if err := h.RunPage(t.Context(), "../..", page); err != nil {
+				t.Error(err)
+			}
 		}
 	})
 	t.Run("alert", func(t *testing.T) {
