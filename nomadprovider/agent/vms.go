@@ -109,6 +109,9 @@ func (a *Agent) beginVM(ctx context.Context, p pod, v *agentapi.VM) (*podVM, err
 	a.vms.mu.Unlock()
 	dir := filepath.Join(a.Allocations, p.allocation, v.Task)
 	if m == nil {
+		if err := a.runs.awaitQemu(ctx, agentapi.ContainerName(p.allocation, v.Task), dir); err != nil {
+			return nil, err
+		}
 		at := filepath.Join(dir, vmConfigFile)
 		config := vmConfig{VM: *v, Host: p.host}
 		config.Image, config.CDs = nil, nil // do not save them, because they may contain a password

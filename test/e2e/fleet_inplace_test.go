@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/service"
@@ -101,6 +102,17 @@ func (f fleet) awaitNoRules(t *testing.T, m *devcluster.Machine, pods ...*corev1
 	})
 }
 
+// rebootWithSlowCNI holds up Nomad's calls of host-local, so that the agent gets the files of a VM first.
+func rebootWithSlowCNI(t *testing.T, m *devcluster.Machine) {
+	t.Helper()
+	must(t, m.Kill(t.Context()))
+	lock, err := filelock.Exclusive(t.Context(), filepath.Join(m.DataDir(), assume.CNILeases, "nomad/lock"))
+	must(t, err)
+	defer lock.Close()
+	must(t, m.Start(t.Context()))
+	time.Sleep(10 * time.Second)
+}
+
 // checkRebootedVM checks that a VM is back with its address, and that its deletion frees the address.
 func (f fleet) checkRebootedVM(t *testing.T, m *devcluster.Machine, was *corev1.Pod) {
 	t.Helper()
@@ -175,7 +187,7 @@ func (f fleet) testPowerCut(t *testing.T, ns string) {
 		t.Errorf("got the starts %q, want one of each pod", got)
 	}
 	if vm != nil {
-		must(t, errors.Join(other.Kill(t.Context()), other.Start(t.Context())))
+		rebootWithSlowCNI(t, other)
 		f.checkRebootedVM(t, other, vm)
 		if p := f.awaitOutcome(t, once); p.Status.Phase != corev1.PodFailed || status(p, "c").RestartCount != 0 {
 			t.Errorf("a VM with restartPolicy Never has booted again: %s", describe(p))
