@@ -3,7 +3,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"path/filepath"
 	"strconv"
@@ -13,12 +12,10 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/reconnect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
-	"github.com/nomad-kubelet/nomad-kubelet/translate/podspec"
 )
 
 // If the runtime finds a sandbox without an address, it asks the agent for permission to start. The agent tries once to
@@ -121,30 +118,6 @@ func (r *runs) awaitPodNetwork(ctx context.Context, name, address string) {
 	dir := filepath.Join(r.Allocations, podruns.Allocation(name))
 	if err := reconnect.AwaitPodNetwork(ctx, dir, address); err != nil && ctx.Err() == nil {
 		r.event(name, agentapi.Event{Warning: true, Reason: "NetworkNotReady", Message: "The pod starts, but " + err.Error()})
-	}
-}
-
-// qemuWait limits [runs.awaitQemu]. nomad-kubelet then records an event, and sends the pod's files again.
-const qemuWait = 15 * time.Second
-
-// awaitQemu waits until Nomad has connected a VM that will boot again after a reboot. Until then, the CNI cache has the
-// result of the earlier boot. Nomad starts qemu in dir only after the last plugin has ended.
-func (r *runs) awaitQemu(ctx context.Context, name, dir string) error {
-	run := r.runsOf(podruns.Allocation(name))[name]
-	var spec podspec.Container
-	if !run.Rebooted || json.Unmarshal(run.Lifecycle, &spec) == nil && !spec.Restarts {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, qemuWait)
-	defer cancel()
-	for {
-		_, err := qemuproc.Find(dir)
-		if err == nil {
-			return nil
-		}
-		if !timeutil.Sleep(ctx, 250*time.Millisecond) {
-			return fmt.Errorf("wait for Nomad to start the VM after a reboot: %w", err)
-		}
 	}
 }
 

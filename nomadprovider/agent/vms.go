@@ -109,7 +109,7 @@ func (a *Agent) beginVM(ctx context.Context, p pod, v *agentapi.VM) (*podVM, err
 	a.vms.mu.Unlock()
 	dir := filepath.Join(a.Allocations, p.allocation, v.Task)
 	if m == nil {
-		if err := a.runs.awaitQemu(ctx, agentapi.ContainerName(p.allocation, v.Task), dir); err != nil {
+		if err := a.awaitQemu(ctx, p, dir); err != nil {
 			return nil, err
 		}
 		at := filepath.Join(dir, vmConfigFile)
@@ -148,7 +148,7 @@ func (a *Agent) resumeVMs() {
 		allocation := filepath.Base(filepath.Dir(dir))
 		name := agentapi.ContainerName(allocation, filepath.Base(dir))
 		// After a reboot, the VM needs its files first, and Nomad may still be connecting it.
-		if !isVMTask(dir) || !exists(podfiles.Dir(allocation)) && a.runs.rebooted(name) {
+		if !isVMTask(dir) || !exists(podfiles.Dir(allocation)) && (a.runs.rebooted(name) || !hasQemu(dir)) {
 			continue
 		}
 		data, err := os.ReadFile(at)
@@ -351,9 +351,14 @@ var errNoVM = errors.New("VM not found on this Nomad client")
 
 // serveKill kills the VM that the request names. It does nothing if there is no such VM.
 func (a *Agent) serveKill(w http.ResponseWriter, r *http.Request) {
-	if m := a.vmOf(r.URL.Query().Get(agentapi.ContainerParam)); m != nil {
-		if err := m.Kill(r.Context()); err != nil {
-			http.Error(w, err.Error(), http.StatusInternalServerError)
-		}
+	name := r.URL.Query().Get(agentapi.ContainerParam)
+	var err error
+	if m := a.vmOf(name); m != nil {
+		err = m.Kill(r.Context())
+	} else {
+		err = a.killUnmanaged(name)
+	}
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
 	}
 }

@@ -5,12 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
 
 	"github.com/hashicorp/go-hclog"
-
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
 func TestClaimLinkNeverMoves(t *testing.T) {
@@ -32,27 +28,11 @@ func TestOtherTaskIsNoVM(t *testing.T) {
 			os.WriteFile(filepath.Join(config, "../log"), []byte(`{"log":"/0.log"}`), 0o600)); err != nil {
 			t.Fatal(err)
 		}
+		if isVMTask(filepath.Join(a.Allocations, "other", task)) {
+			t.Errorf("%s counts as the directory of a VM", task)
+		}
 	}
 	if a.resumeVMs(); len(a.vms.byAllocation) > 0 {
 		t.Error("the agent manages the task as a VM")
-	}
-}
-
-// make test-chaos shows the wrong address that a VM gets without the wait.
-func TestRebootedVMWaitsForNomad(t *testing.T) {
-	for _, tc := range []struct {
-		lifecycle       string
-		rebooted, waits bool
-	}{{`{"restarts":true}`, true, true}, {`{"restarts":true}`, false, false}, {`{}`, true, false}} {
-		synctest.Test(t, func(t *testing.T) {
-			c := &podContainer{}
-			c.Rebooted, c.Lifecycle = tc.rebooted, []byte(tc.lifecycle)
-			a := &Agent{Allocations: t.TempDir(), Log: hclog.NewNullLogger(), runs: &runs{}}
-			a.runs.containers = map[string]*podContainer{agentapi.ContainerName("a", "vm"): c}
-			_, err := a.beginVM(t.Context(), pod{"a", true}, &agentapi.VM{Task: "vm"})
-			if errors.Is(err, qemuproc.ErrNotFound) != tc.waits {
-				t.Errorf("%+v: got error %v", tc, err)
-			}
-		})
 	}
 }

@@ -50,7 +50,9 @@ func (c *Controller) agentSawStart(job allocs.Job, a *api.Allocation) bool {
 // vmWaits reports whether the pod's qemu is waiting for the agent to start the VM, for example because the disk image
 // is still being downloaded. A waiting qemu ignores a graceful shutdown, so the caller must kill it.
 func (p *pass) vmWaits() bool {
-	waits := func(k *podview.Container) bool { return k.Run.Started.IsZero() || k.Run.Sleeper != "" }
+	waits := func(k *podview.Container) bool {
+		return k.Run.Started.IsZero() || k.Run.Sleeper != "" || k.Run.Rebooted
+	}
 	return p.driver == translate.DriverQemu && p.seen.Reported && p.containers.Any(waits)
 }
 
