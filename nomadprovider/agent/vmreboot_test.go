@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -81,10 +82,8 @@ func TestNewAndEndedVMsDoNotWait(t *testing.T) {
 
 func TestKillOfUnmanagedVM(t *testing.T) {
 	v := newRebootedVM(t, time.Now(), `{"restarts":true}`)
-	qemu := exec.CommandContext(t.Context(), "sh", "-c", "read line", "socket,path="+vmspec.Start)
-	qemu.Dir = v.dir
-	input, err := qemu.StdinPipe()
-	if err := errors.Join(err, qemu.Start(), v.awaitQemu(t.Context(), v.pod, v.dir)); err != nil {
+	qemu, input := imitateQemu(t, v.dir)
+	if err := v.awaitQemu(t.Context(), v.pod, v.dir); err != nil {
 		t.Fatal(err)
 	}
 	request := httptest.NewRequest(http.MethodPost, "/?"+agentapi.ContainerQuery(v.name).Encode(), nil)
@@ -93,4 +92,20 @@ func TestKillOfUnmanagedVM(t *testing.T) {
 	if err := qemu.Wait(); qemu.ProcessState.Exited() {
 		t.Errorf("the waiting qemu has survived the request: %v", err)
 	}
+}
+
+// imitateQemu starts a process that looks like a waiting qemu. It ends with its input, or with the test.
+func imitateQemu(t *testing.T, dir string) (*exec.Cmd, io.Closer) {
+	qemu := exec.CommandContext(t.Context(), "sh", "-c", "echo; read line", "socket,path="+vmspec.Start)
+	qemu.Dir = dir
+	input, inErr := qemu.StdinPipe()
+	output, outErr := qemu.StdoutPipe()
+	if err := errors.Join(inErr, outErr, qemu.Start()); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = qemu.Wait() })
+	if _, err := output.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+	return qemu, input
 }

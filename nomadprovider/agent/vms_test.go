@@ -5,8 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-
-	"github.com/hashicorp/go-hclog"
+	"time"
 )
 
 func TestClaimLinkNeverMoves(t *testing.T) {
@@ -20,19 +19,16 @@ func TestClaimLinkNeverMoves(t *testing.T) {
 
 // The files of a VM name paths that the agent writes as root. Another Nomad job must not supply them.
 func TestOtherTaskIsNoVM(t *testing.T) {
-	a := &Agent{Allocations: t.TempDir(), Log: hclog.NewNullLogger(), runs: &runs{}}
-	a.vms.ctx = t.Context()
 	for _, task := range []string{"alloc", "task"} {
-		config := filepath.Join(a.Allocations, "other", task, vmConfigFile)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(config), 0o755), os.WriteFile(config, []byte(`{"host":true}`), 0o600),
-			os.WriteFile(filepath.Join(config, "../log"), []byte(`{"log":"/0.log"}`), 0o600)); err != nil {
+		v := newRebootedVM(t, time.Time{}, `{}`)
+		dir := filepath.Join(v.dir, "..", task)
+		err := errors.Join(os.MkdirAll(dir, 0o755), os.Rename(filepath.Join(v.dir, "local"), filepath.Join(dir, "local")))
+		if err != nil {
 			t.Fatal(err)
 		}
-		if isVMTask(filepath.Join(a.Allocations, "other", task)) {
-			t.Errorf("%s counts as the directory of a VM", task)
+		imitateQemu(t, dir)
+		if v.resumeVMs(); len(v.vms.byAllocation) > 0 {
+			t.Errorf("the agent manages %s as a VM", task)
 		}
-	}
-	if a.resumeVMs(); len(a.vms.byAllocation) > 0 {
-		t.Error("the agent manages the task as a VM")
 	}
 }
