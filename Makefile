@@ -299,8 +299,8 @@ test-cni: packages bin/cni ## Run the CNI CHECK of newer Nomad versions with cur
 bin/cni: tools/cni/go.mod
 	@echo "Building the CNI plugins"
 	@cd tools/cni && $(BUILD) -ldflags "-s -w -X $(CNI)/pkg/utils/buildversion.BuildVersion=$$($(GO) list -m -f \
-		'{{.Version}}' $(CNI))" -o ../../$@/ tool $(PROGRESS)
-	@touch $@
+		'{{.Version}}' $(CNI))" -o ../../$@.new/ tool $(PROGRESS)
+	@rm -rf $@ && mv $@.new $@ && touch $@
 
 .PHONY: dashboard
 dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw docs/dashboard.png from the test's data
@@ -533,19 +533,19 @@ bin/built/metrics-server: tools/metrics-server/go.mod
 		-o ../../$@ sigs.k8s.io/metrics-server/cmd/metrics-server $(PROGRESS)
 	@touch $@
 
-# Without optimizations, they compile faster.
+# Without optimizations, they compile faster. make would take the directory of an interrupted build as up to date.
 $(PLATFORMS) bin/autoscaler: bin/%: tools/%/go.mod
 	@echo "Building $* (up to 15 minutes without a cache)"
-	@cd tools/$* && $(BUILD) -gcflags "all=-N -l -dwarf=false" -ldflags "-s -w" -o ../../$@/ tool $(PROGRESS)
-	@touch $@
+	@cd tools/$* && $(BUILD) -gcflags "all=-N -l -dwarf=false" -ldflags "-s -w" -o ../../$@.new/ tool $(PROGRESS)
+	@rm -rf $@ && mv $@.new $@ && touch $@
 
 bin/autoscaler: tools/autoscaler/devclients/main.go
 
 # It has our flags and our versions of Kubernetes' libraries, so most of its packages are already compiled.
 bin/fission: tools/fission/go.mod tools/fission/environment/main.go
 	@echo "Building Fission (4 minutes without a cache)"
-	@cd tools/fission && $(BUILD) -ldflags "-s -w" -o ../../$@/ tool $(PROGRESS)
-	@touch $@
+	@cd tools/fission && $(BUILD) -ldflags "-s -w" -o ../../$@.new/ tool $(PROGRESS)
+	@rm -rf $@ && mv $@.new $@ && touch $@
 
 bin/built/cyclonedx-gomod bin/built/otelcol: bin/built/%: tools/%/go.mod
 	@echo "Building $* (up to 4 minutes without a cache)"
