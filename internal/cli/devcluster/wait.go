@@ -2,6 +2,7 @@ package devcluster
 
 import (
 	"context"
+	"errors"
 	"crypto/tls"
 	"fmt"
 	"io"
@@ -11,14 +12,20 @@ import (
 )
 
 // poll calls the check function repeatedly until it succeeds. If ctx ends first, poll returns the last error.
+// A check that was cut off says little, so the error of the one before it comes first.
 //
 // The pause grows with the time that has passed, because on a slow machine the checks delay what they wait for.
 func poll(ctx context.Context, every time.Duration, check func(context.Context) error) error {
+	var before error
 	for start := time.Now(); ; {
 		err := check(ctx)
 		if err == nil {
 			return nil
 		}
+		if ctx.Err() != nil && before != nil && before.Error() != err.Error() {
+			return errors.Join(before, err)
+		}
+		before = err
 		select {
 		case <-ctx.Done():
 			return err
