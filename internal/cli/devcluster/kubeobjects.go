@@ -42,7 +42,7 @@ func (c *Cluster) kubernetes() (*kubernetes.Clientset, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.Timeout = 10 * time.Second
+	cfg.Timeout = max(10*time.Second, c.opts.Timeout/9) // a machine that needs a longer wait also answers later
 	return kubernetes.NewForConfig(cfg)
 }
 
