@@ -121,7 +121,12 @@ func run(t *testing.T, args ...string) string {
 func until(t *testing.T, what string, check func() error) {
 	t.Helper()
 	start := time.Now()
-	testbed.Eventually(t, patience, what, check)
+	testbed.Eventually(t, patience, what, func() error {
+		if console, _ := os.ReadFile("console.log"); strings.Contains(string(console), "Kernel panic") {
+			t.Fatalf("the VM's kernel has crashed; see test-host in CONTRIBUTING.md:\n%.2000s", console)
+		}
+		return check()
+	})
 	t.Logf("after %.0f s, %s", time.Since(start).Seconds(), what)
 }
 
@@ -137,6 +142,7 @@ func onVM(script string) []string {
 func boot(t *testing.T, slot *testbed.Slot, flags ...string) {
 	logs := filepath.Join(slot.Dir(), "logs")
 	must(t, os.Mkdir(logs, 0o755))
+	must(t, os.Symlink(logs+"/console.log", "console.log"))
 	busybox, err := devcluster.StaticBusybox()
 	must(t, err)
 	run(t, "sh", repository("test/host/testdata/disk.sh"), os.Getenv(debianVariable), testbed.Bin, busybox,
