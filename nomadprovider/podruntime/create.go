@@ -233,6 +233,11 @@ func (c *call) createProgram(d draft) error {
 	); err != nil {
 		return err
 	}
+	if c.runsc == "" {
+		if err := d.host.setScopeProperties(spec, mounts, c.hasOOMPolicy); err != nil {
+			return err
+		}
+	}
 	if err := c.enclose(spec, pod, want); err != nil {
 		return err
 	}

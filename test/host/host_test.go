@@ -228,6 +228,14 @@ func (s *site) testMemory(t *testing.T) {
 		}
 	}
 	run(t, "kubectl", "delete", "pods", "-l", "part=memory")
+	// The starts of these pods have made systemd write the cgroups of the others again.
+	const read = "cd /sys/fs/cgroup; echo $(cat memory.swap.max memory.oom.group)"
+	if got := run(t, "kubectl", "exec", "web-first", "--", "sh", "-c", read); got != "0 1" {
+		t.Errorf("memory.swap.max and memory.oom.group of an earlier pod are %q, want 0 and 1", got)
+	}
+	if failed := run(t, onVM("systemctl list-units --failed --no-legend 'docker-*'")...); failed != "" {
+		t.Errorf("failed scopes are left:\n%s", failed)
+	}
 }
 
 // hostCheck returns a check of doctor.

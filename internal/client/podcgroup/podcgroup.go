@@ -57,13 +57,25 @@ func setSlice(name string, r runtimespec.Resources) error {
 	return systemctl(args...)
 }
 
+// ScopesHaveOOMPolicy reports whether the running systemd knows that property. If not, it refuses a scope that has it.
+func ScopesHaveOOMPolicy() (bool, error) {
+	out, err := askSystemctl("show", "--property=OOMPolicy", "init.scope")
+	return strings.Contains(out, "OOMPolicy="), err
+}
+
 func systemctl(args ...string) error {
+	_, err := askSystemctl(args...)
+	return err
+}
+
+func askSystemctl(args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	if out, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("systemctl %s: %w: %s", args[0], err, strings.TrimSpace(string(out)))
+	out, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("systemctl %s: %w: %s", args[0], err, strings.TrimSpace(string(out)))
 	}
-	return nil
+	return string(out), nil
 }
 
 func unified() bool {
