@@ -2,8 +2,8 @@ package devcluster
 
 import (
 	"context"
-	"errors"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
