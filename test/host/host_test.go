@@ -215,14 +215,21 @@ func (s *site) testPods(t *testing.T) {
 	awaitOutput(t, "finished", "logs", "-c", "c", "job/done-first")
 }
 
-// On cgroup v2, an OOM kill ends the whole container. Debian's runc itself needs more than 10 MiB.
+// On cgroup v2, an OOM kill ends the whole container. Debian's runc itself usually needs more than 10 MiB. If it
+// gets by with less, the container checks that it has that limit.
 func (s *site) testMemory(t *testing.T) {
 	s.create(t, "first", "memory")
 	for app, want := range map[string]string{
 		"oom-first":  "^OOMKilled: $",
-		"tiny-first": "^(StartError|OOMKilled): .*memory limit of 10Mi is probably too small",
+		"tiny-first": "^(StartError|OOMKilled): .*memory limit of 10Mi is probably too small|^Completed: $",
 	} {
-		end := s.await(t, app, "has failed", phase(corev1.PodFailed)).Status.ContainerStatuses[0].State.Terminated
+		end := s.await(t, app, "has ended", func(p *corev1.Pod) error {
+			if p.Status.Phase == corev1.PodSucceeded {
+				return nil
+			}
+			return phase(corev1.PodFailed)(p)
+		}).Status.ContainerStatuses[0].State.Terminated
+		t.Log(app, end.Reason)
 		if got := end.Reason + ": " + end.Message; !regexp.MustCompile(want).MatchString(got) {
 			t.Errorf("%s: got %q, want %q", app, got, want)
 		}

@@ -123,7 +123,7 @@ func until(t *testing.T, what string, check func() error) {
 	start := time.Now()
 	testbed.Eventually(t, patience, what, func() error {
 		if console, _ := os.ReadFile("console.log"); strings.Contains(string(console), "Kernel panic") {
-			t.Fatalf("the VM's kernel has crashed; see test-host in CONTRIBUTING.md:\n%.2000s", console)
+			t.Fatalf("the VM's kernel has crashed; see test-host in CONTRIBUTING.md:\n%s", console)
 		}
 		return check()
 	})

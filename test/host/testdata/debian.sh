@@ -9,6 +9,6 @@ DEBIAN_FRONTEND=noninteractive unshare --mount --pid --fork --mount-proc="$PWD/r
 	chroot root apt-get install -y --no-install-recommends \
 	systemd-sysv udev dbus kmod docker.io docker-cli apparmor containernetworking-plugins iptables iproute2 procps \
 	openssh-server linux-image-cloud-amd64 zstd ca-certificates systemd-resolved nfs-kernel-server \
-	qemu-system-x86 swtpm
+	qemu-system-x86 qemu-utils swtpm
 rm root/usr/sbin/policy-rc.d root/var/cache/apt/archives/*.deb
 tar -cf root.tar -C root .

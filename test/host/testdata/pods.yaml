@@ -97,7 +97,10 @@ metadata: {name: tiny-ROUND, labels: {app: tiny-ROUND, part: memory}}
 spec:
   restartPolicy: Never
   containers:
-    - {name: c, image: "busybox:1.36", command: ["true"], resources: {limits: {memory: 10Mi}}}
+    - name: c
+      image: busybox:1.36
+      command: [grep, -qx, "10485760", /sys/fs/cgroup/memory.max]
+      resources: {limits: {memory: 10Mi}}
 ---
 apiVersion: v1
 kind: Pod
