@@ -234,7 +234,7 @@ func (c *call) createProgram(d draft) error {
 		return err
 	}
 	if c.runsc == "" {
-		if err := d.host.setScopeProperties(spec, mounts, c.hasOOMPolicy); err != nil {
+		if err := d.host.setScopeProperties(spec, d.mounts, c.hasOOMPolicy); err != nil {
 			return err
 		}
 	}

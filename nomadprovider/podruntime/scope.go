@@ -33,12 +33,19 @@ func (h host) setScopeProperties(spec object, mounts []mount, hasOOMPolicy func(
 		annotations[scopeProperty+"MemorySwapMax"] = "uint64 0"
 	}
 	// systemd would also end a container for an OOM kill in a cgroup that the container has created.
-	nests := slices.ContainsFunc(mounts, func(m mount) bool { return m.Type == "cgroup" && !m.readOnly() })
+	nests := slices.ContainsFunc(mounts, mount.writesCgroups)
 	if linux.Resources.Unified["memory.oom.group"] == "1" && !nests && hasOOMPolicy() {
 		annotations[scopeProperty+"OOMPolicy"] = "'kill'"
 		annotations[scopeProperty+"CollectMode"] = "'inactive-or-failed'" // or the failed scope can stay
 	}
 	return spec.set("annotations", annotations)
+}
+
+// writesCgroups reports whether a mount of Docker lets a container create cgroups.
+func (m mount) writesCgroups() bool {
+	source, root := strings.TrimSuffix(m.Source, "/")+"/", cgroupRoot+"/"
+	overlaps := m.isBind() && (strings.HasPrefix(source, root) || strings.HasPrefix(root, source))
+	return (m.Type == "cgroup" || overlaps) && !m.readOnly()
 }
 
 // hasOOMPolicy asks systemd. Without an answer, the container still starts.

@@ -39,3 +39,13 @@ func TestScopeProperties(t *testing.T) {
 		}
 	}
 }
+
+func TestVolumeWritesCgroups(t *testing.T) {
+	for source, want := range map[string]bool{
+		"/": true, "/sys": true, cgroupRoot: true, cgroupRoot + "/a": true, cgroupRoot + "s": false, "/data": false,
+	} {
+		if got := bind(source, "/v", false).writesCgroups(); got != want || bind(source, "/v", true).writesCgroups() {
+			t.Errorf("%s: got %v, want %v, and false if it is read-only", source, got, want)
+		}
+	}
+}
