@@ -38,6 +38,8 @@ func labelledNamespace(t *testing.T) string {
 }
 
 // With a request for each volume, the webhook would time out.
+//
+//test:lane e2e-quiet
 func TestWebhookRefusesManyVolumes(t *testing.T) {
 	t.Parallel()
 	if err := dryRunWithClaims(t, labelledNamespace(t), 6000, 2); !strings.Contains(fmt.Sprint(err), "1,024 volumes") {
