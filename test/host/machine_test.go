@@ -56,7 +56,7 @@ func runIsolated(ctx context.Context) error {
 	}
 	err := devcluster.Require(ctx, []devcluster.Prerequisite{
 		devcluster.Program("debootstrap", "debootstrap"), devcluster.Program("mke2fs", "e2fsprogs"),
-		devcluster.Program("qemu-system-x86_64", "qemu-system-x86"), devcluster.Program("ssh", "openssh-client"),
+		devcluster.Program("ssh", "openssh-client"),
 	}, true, os.Stdout)
 	if err != nil {
 		return err
@@ -150,7 +150,7 @@ func boot(t *testing.T, slot *testbed.Slot, flags ...string) {
 	run(t, "sh", "-ec", `ip link set lo up; ip tuntap add tap0 mode tap; ip link set tap0 up
 		ip address add `+ownAddress+`/24 dev tap0; ip route add `+podSubnet+` via `+vmAddress)
 	t.Cleanup(func() { run(t, "ip", "link", "delete", "tap0") })
-	qemu := []string{"qemu-system-x86_64", "-accel", "tcg,tb-size=1024", "-cpu", "qemu64", "-smp", "2", "-m", "3072",
+	qemu := []string{"./qemu", "-accel", "tcg,tb-size=1024", "-cpu", "qemu64", "-smp", "2", "-m", "3072",
 		"-nodefaults", "-display", "none", "-daemonize", "-kernel", "vmlinuz", "-initrd", "initrd.img",
 		"-append", "root=/dev/vda rw console=ttyS0 mitigations=off quiet",
 		"-drive", "file=disk.img,format=raw,if=virtio,cache=unsafe", "-device", "virtio-rng-pci",

@@ -1,8 +1,8 @@
 #!/bin/sh
 # Usage: disk.sh ROOT.TAR BIN BUSYBOX RPC-PORT
 #
-# Adds Nomad and a release from the directory BIN to the result of debian.sh. It writes disk.img, vmlinuz, initrd.img
-# and root's SSH key into the current directory.
+# Adds Nomad and a release from the directory BIN to the result of debian.sh. It writes disk.img, vmlinuz, initrd.img,
+# root's SSH key and the program qemu into the current directory.
 set -eu
 
 mkdir root
@@ -83,4 +83,15 @@ chroot root systemctl --quiet mask apparmor.service e2scrub_reap.service getty.t
 cp root/boot/vmlinuz-* vmlinuz
 cp root/boot/initrd.img-* initrd.img
 mke2fs -q -t ext4 -d root disk.img 8G
+
+# Debian's own qemu emulates the machine. Before 8.1, one CPU can keep running code that another has patched, and Linux
+# then crashes with "Oops: int3" (https://bugs.launchpad.net/bugs/2051965).
+mv root/usr usr
+cat >qemu <<'END'
+#!/bin/sh
+lib=$PWD/usr/lib/x86_64-linux-gnu
+QEMU_MODULE_DIR=$lib/qemu exec "$lib/ld-linux-x86-64.so.2" --library-path "$lib" usr/bin/qemu-system-x86_64 \
+	-L usr/share/qemu -L usr/share/seabios "$@"
+END
+chmod +x qemu
 rm -r root image
