@@ -12,6 +12,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientnodes"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/feasible"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
@@ -121,7 +122,7 @@ func (v view) HostVolume(name string) (paths []string) {
 }
 
 // volumeNode returns the Node in the form that package hostvolumes needs.
-func (v view) volumeNode(machines *fleet.Fleet) hostvolumes.Node {
+func (v view) volumeNode(machines *fleet.Fleet, nomad *api.Client) hostvolumes.Node {
 	clients := func() (list []hostvolumes.Client) {
 		for _, c := range v.clients.List() {
 			if v.has(c) {
@@ -134,7 +135,12 @@ func (v view) volumeNode(machines *fleet.Fleet) hostvolumes.Node {
 		}
 		return list
 	}
-	return hostvolumes.Node{Name: v.name, Clients: clients, OneClient: v.name != v.of.config.Name}
+	return hostvolumes.Node{
+		Name: v.name, Clients: clients, OneClient: v.name != v.of.config.Name,
+		Feasible: func(ctx context.Context, pod *corev1.Pod, ids []string) ([]string, error) {
+			return feasible.Clients(ctx, nomad, v.Profile(), pod, ids)
+		},
+	}
 }
 
 // kubeletOptions returns the options of the kubelet API that differ between the Nodes of one port.

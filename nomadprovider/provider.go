@@ -169,7 +169,7 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 			machines.Packed = append(machines.Packed, vn.Name)
 		}
 		for _, n := range v.views {
-			views, volumeNodes, byName[n.name] = append(views, n), append(volumeNodes, n.volumeNode(machines)), n
+			views, volumeNodes, byName[n.name] = append(views, n), append(volumeNodes, n.volumeNode(machines, p.Nomad)), n
 		}
 	}
 	refused := func(name string) {

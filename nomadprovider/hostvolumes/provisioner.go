@@ -1,7 +1,6 @@
 package hostvolumes
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +14,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	coreinformers "k8s.io/client-go/informers/core/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
@@ -26,6 +24,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/feasible"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeops"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
@@ -42,6 +41,8 @@ type Node struct {
 	Clients func() []Client
 	// OneClient is true for the Node of a single client.
 	OneClient bool
+	// Feasible is optional. It returns the IDs of those clients that could run a pod: at least one, in the given order.
+	Feasible func(ctx context.Context, pod *corev1.Pod, ids []string) ([]string, error)
 }
 
 // Client is a Nomad client.
@@ -177,8 +178,8 @@ func (p *provisioner) Provision(ctx context.Context, o controller.ProvisionOptio
 		return pv, controller.ProvisioningFinished, err
 	}
 	clients, err := p.candidates(ctx, node, o.PVC)
-	if errors.Is(err, errNoClient) && node.OneClient && p.Scaler.Enabled() {
-		return nil, controller.ProvisioningReschedule, err // the client may never return
+	if errors.Is(err, feasible.ErrNone) || errors.Is(err, errNoClient) && node.OneClient && p.Scaler.Enabled() {
+		return nil, controller.ProvisioningReschedule, err // the Node may never take the pod
 	} else if err != nil {
 		return nil, controller.ProvisioningFinished, err
 	}
@@ -234,87 +235,6 @@ func (p *provisioner) makeVolume(ctx context.Context, client, name string, size 
 		return err
 	}
 	return a.MakeSizedVolume(ctx, client, name, size)
-}
-
-// candidates returns at least one Nomad client for a new volume. If the claim's pod already has a volume on a client,
-// that is the only one. Otherwise they are the ready clients, beginning with the one that has the fewest volumes.
-func (p *provisioner) candidates(
-	ctx context.Context, node *Node, claim *corev1.PersistentVolumeClaim,
-) ([]Client, error) {
-	volumes, err := p.Kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{LabelSelector: p.Site.Selector()})
-	if err != nil {
-		return nil, fmt.Errorf("list PersistentVolumes: %w", err)
-	}
-	together, err := p.mountedWith(ctx, claim)
-	if err != nil {
-		return nil, err
-	}
-	count := map[string]int{}
-	for _, pv := range volumes.Items {
-		client := localpv.Client(&pv)
-		if client == "" {
-			continue
-		}
-		count[client]++
-		if r := pv.Spec.ClaimRef; r != nil && r.Namespace == claim.Namespace && r.Name != claim.Name && together[r.Name] {
-			// One pod mounts both this volume and the new volume, so both must be on the same client. Use this client
-			// even if it is not ready.
-			return []Client{node.client(client)}, nil
-		}
-	}
-	together[claim.Name] = true
-	for name := range together {
-		if id := p.Copies.Promised(types.NamespacedName{Namespace: claim.Namespace, Name: name}); id != "" {
-			return []Client{node.client(id)}, nil
-		}
-	}
-	clients := slices.DeleteFunc(node.Clients(), func(c Client) bool { return !c.Ready })
-	if len(clients) == 0 {
-		return nil, fmt.Errorf("%w of virtual node %s is ready", errNoClient, node.Name)
-	}
-	slices.SortFunc(clients, func(a, b Client) int {
-		return cmp.Or(cmp.Compare(count[a.ID], count[b.ID]), cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
-	})
-	return p.choose(ctx, node, claim, clients)
-}
-
-var errNoClient = errors.New("no Nomad client")
-
-// choose applies [autoscale.Scaler.Choose].
-func (p *provisioner) choose(
-	ctx context.Context, node *Node, claim *corev1.PersistentVolumeClaim, clients []Client,
-) (chosen []Client, err error) {
-	var ids []string
-	byID := map[string]Client{}
-	for _, c := range clients {
-		ids, byID[c.ID] = append(ids, c.ID), c
-	}
-	ids, err = p.Scaler.Choose(ctx, node.Name, types.NamespacedName{Namespace: claim.Namespace, Name: claim.Name}, ids)
-	for _, id := range ids {
-		chosen = append(chosen, byID[id])
-	}
-	return chosen, err
-}
-
-// mountedWith finds the pods that mount the given claim, and returns the names of all their claims.
-func (p *provisioner) mountedWith(ctx context.Context, claim *corev1.PersistentVolumeClaim) (map[string]bool, error) {
-	pods, err := p.Kube.CoreV1().Pods(claim.Namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, fmt.Errorf("list the pods in namespace %s: %w", claim.Namespace, err)
-	}
-	together := map[string]bool{}
-	for i := range pods.Items {
-		var names []string
-		for j := range pods.Items[i].Spec.Volumes {
-			names = append(names, translate.ClaimName(&pods.Items[i], &pods.Items[i].Spec.Volumes[j]))
-		}
-		if slices.Contains(names, claim.Name) {
-			for _, name := range names {
-				together[name] = true
-			}
-		}
-	}
-	return together, nil
 }
 
 // client also returns a client that has left the node.

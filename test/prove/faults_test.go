@@ -67,6 +67,7 @@ var faults = map[string]fault{
 		g.RestartPolicy.Attempts = new(0)
 	}},
 	"pull messages":         reworded("Downloading image", "Fetching image"),
+	"dry run":               reworded("} != ", "} is not "),
 	"invalid job":           reworded("occurred", "found"),
 	"invalid driver config": reworded("failed to parse config", "bad settings"),
 	"failed create":         reworded("failed to create container", "no container"),

@@ -85,7 +85,7 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: p.slot.Address(0)})
 	forward.FlushInterval, forward.ErrorLog = -1, log.New(io.Discard, "", 0)
 	m := aboutAllocation.FindStringSubmatch(q.URL.Path)
-	registers := q.Method != http.MethodGet && q.URL.Path == "/v1/jobs"
+	registers := q.Method != http.MethodGet && (q.URL.Path == "/v1/jobs" || strings.HasSuffix(q.URL.Path, "/plan"))
 	if m == nil && !registers {
 		forward.ServeHTTP(w, q)
 		return
@@ -113,7 +113,7 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	forward.ServeHTTP(w, q)
 }
 
-// changeJob applies a fault to the request that registers a job.
+// changeJob applies a fault to the request that registers or plans a job.
 func changeJob(body []byte) (fault, []byte) {
 	var request api.JobRegisterRequest
 	if json.Unmarshal(body, &request) != nil {

@@ -38,6 +38,7 @@ var coverage = map[string]cover{
 	"PullRetry":          by("pull retry"),
 	"Pulling":            by("pull messages"),
 	"PullFailed":         by("pull messages"),
+	"DryRunCounts":       by("dry run"),
 	"InvalidJob":         by("invalid job"),
 	"InvalidConfig":      by("invalid driver config"),
 	"CreateFailed":       by("failed create"),

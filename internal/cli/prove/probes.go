@@ -30,6 +30,7 @@ var jobProbes = []probe{
 	{"local image", "no container starts", probeLocalImage},
 	{"pull retry", "a pod fails if Nomad is faster than the agent's pull", probePullRetry},
 	{"pull messages", "a pod shows an error while the agent pulls its image", probePullMessages},
+	{"dry run", "a claim gets no local volume, or gets it where its pod cannot run", probeDryRun},
 	{"invalid job", "a pod that Nomad refuses is submitted again and again", probeInvalidJob},
 	{"invalid driver config", "a waiting container has the wrong reason", probeInvalidConfig},
 	{"failed create", "a waiting container has the wrong reason", probeFailedCreate},

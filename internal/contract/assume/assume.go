@@ -17,6 +17,8 @@
 //     its drive, and the CPU model with KVM.
 //   - NetworkCheck: If Nomad runs CNI's CHECK at its start, it passes the SandboxKey of the pause container, or the path
 //     in [NetworkNamespaces]. host-local accepts each file with the content of a lease, whatever its name is.
+//   - DryRunCounts: A dry run checks the constraints of a task after those of the job and after the driver. It counts the
+//     excluded clients by "ATTRIBUTE OPERATOR VALUE".
 package assume
 
 import (
