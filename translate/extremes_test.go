@@ -110,7 +110,7 @@ func TestValidPlacementValues(t *testing.T) {
 		"regexp":  {`^(a|b)\d+$`, `(?i)(?P<n>\pL\p{Greek})`, `\(?<a`},
 	} {
 		for _, value := range values {
-			if err := (&placementRule{Operator: operator, Value: value}).checkValue(); err != nil {
+			if err := (&placementRule{Operator: operator, Value: value}).checkValue(new(regexpSize)); err != nil {
 				t.Error(err)
 			}
 		}

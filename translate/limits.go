@@ -13,6 +13,7 @@ type usage struct {
 	variables        expander
 	files, taskBytes int
 	bundleBytes      int
+	regexps          regexpSize
 }
 
 // within rejects a field and returns false if n is above a limit.

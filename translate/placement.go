@@ -1,6 +1,7 @@
 package translate
 
 import (
+	"errors"
 	"math/bits"
 	"slices"
 	"strings"
@@ -106,8 +107,11 @@ func (b *builder) placementRules(annotation string) []placementRule {
 		case !needsValue && annotation == AnnotationAffinities:
 			b.reject(field, "entry %d: an affinity cannot have operator %s: compare the attribute with a value", i+1, r.Operator)
 		default:
-			if err := r.checkValue(); err != nil {
+			if err := r.checkValue(&b.used.regexps); err != nil {
 				b.reject(field, "entry %d: %v", i+1, err)
+				if errors.As(err, new(*limits.Error)) {
+					return nil
+				}
 			}
 		}
 	}

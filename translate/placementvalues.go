@@ -23,13 +23,13 @@ func versionForm(moreOperators, preRelease string) *regexp.Regexp {
 	return regexp.MustCompile(`^` + one + `(,` + one + `)*$`)
 }
 
-// checkValue returns why Nomad would refuse the value of a rule.
-func (r *placementRule) checkValue() error {
+// checkValue returns why Nomad would refuse the value of a rule, or that the pod is now above a limit.
+func (r *placementRule) checkValue(size *regexpSize) error {
 	if form := versionForms[r.Operator]; form != nil && !form.MatchString(r.Value) {
 		return fmt.Errorf("%q is no value for operator %s: use conditions such as \">= 1.2, < 2\"", r.Value, r.Operator)
 	}
 	if r.Operator == "regexp" {
-		return checkRegexp(r.Value)
+		return r.checkRegexp(size)
 	}
 	return nil
 }
@@ -38,11 +38,15 @@ func (r *placementRule) checkValue() error {
 var regexpParts = regexp.MustCompile(`(?s)\\Q.*?(?:\\E|$)|\\[pP](?:\{\^?([^}]*)\}|(.))|\\.|\(\?<`)
 
 // checkRegexp accepts only what the older Go of Nomad 1.6 accepts, too.
-func checkRegexp(value string) error {
-	if _, err := syntax.Parse(value, syntax.Perl); err != nil {
+func (r *placementRule) checkRegexp(size *regexpSize) error {
+	if err := size.add(parseCost(r.Value)); err != nil {
+		return err
+	}
+	re, err := syntax.Parse(r.Value, syntax.Perl)
+	if err != nil {
 		return fmt.Errorf("%w: use the syntax of Go", err)
 	}
-	for _, m := range regexpParts.FindAllStringSubmatch(value, -1) {
+	for _, m := range regexpParts.FindAllStringSubmatch(r.Value, -1) {
 		class := m[1] + m[2]
 		category := unicode.Categories[class] != nil && class != "LC" && class != "Cn"
 		if m[0] == "(?<" {
@@ -51,5 +55,5 @@ func checkRegexp(value string) error {
 			return fmt.Errorf(`older versions of Nomad do not know %s: use a name such as \p{Lu} or \p{Greek}`, m[0])
 		}
 	}
-	return nil
+	return size.add(matchCost(re, r.Attribute))
 }

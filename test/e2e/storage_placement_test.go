@@ -1,12 +1,17 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 	"testing"
+	"time"
 
+	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/feasible"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -50,4 +55,34 @@ func TestStorageFollowsConstraints(t *testing.T) {
 	}
 	// The pod that fits nowhere does not keep another one from the claim.
 	expect(start("corrected", "waiting", onClient("client-1")), "client-1")
+
+	// This constraint would keep Nomad's scheduler busy for minutes. Its pod gets the error, in spite of the new claim.
+	w.localClaim("costly", corev1.ReadWriteOnce)
+	costly := start("costly", "costly", func(p *corev1.Pod) {
+		metav1.SetMetaDataAnnotation(&p.ObjectMeta, translate.AnnotationConstraints, fmt.Sprintf(
+			`[{attribute: %s, operator: regexp, value: "%s!"}]`, strings.Repeat("a", 8000), strings.Repeat(".{0,999}", 200)))
+	})
+	awaitEventWith(t, kube, costly, "UnsupportedByNomad", "20,000 parts of regular expressions")
+}
+
+// Only an answer of Nomad may send a claim back to kube-scheduler.
+//
+//test:lane e2e-storage
+func TestStorageDryRunErrors(t *testing.T) {
+	s := newStorage(t)
+	job := api.NewBatchJob("dry-run", "dry-run", "", 50).AddDatacenter("*").
+		Constrain(api.NewConstraint("${node.unique.name}", "=", "client-2")).
+		AddTaskGroup(api.NewTaskGroup(translate.GroupName, 1).AddTask(api.NewTask("c", translate.DriverDocker)))
+	offered := []string{s.clientID(t, "client-1")}
+	eventually(t, 30*time.Second, "only a client that is not offered suits the job", func() error {
+		_, err := feasible.ForJob(t.Context(), nomad, job, offered)
+		if !errors.Is(err, feasible.ErrNone) || !strings.Contains(err.Error(), "are not available") {
+			return fmt.Errorf("got the error %v", err) // client-2 may still be starting
+		}
+		return nil
+	})
+	job.Region = new("nowhere")
+	if got, err := feasible.ForJob(t.Context(), nomad, job, offered); err == nil || errors.Is(err, feasible.ErrNone) {
+		t.Errorf("a failed dry run gives the clients %v and the error %v", got, err)
+	}
 }

@@ -33,6 +33,9 @@ var (
 	// AnnotationBytes is for the annotations that are stored with the job. Nomad passes them to each task in a variable,
 	// which Linux limits to 128 KiB. An escaped character takes six bytes there.
 	AnnotationBytes = Limit{16 << 10, "16 KiB of annotations that shape its job", "shorten them"}
+	// RegexpSize is for the regular expressions of constraints and affinities. Nomad's servers compile them, and run them
+	// for each client. Within AnnotationBytes, that could take minutes and a gigabyte.
+	RegexpSize = Limit{20_000, "20,000 parts of regular expressions", "write * or + instead of {n,m}, and fewer Unicode classes"}
 )
 
 // ResponseBytes is the most that the agent takes of the headers, or of the gRPC message, from a server that a pod has
