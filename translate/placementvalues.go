@@ -4,8 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"regexp/syntax"
 	"unicode"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 )
 
 // versionForms has the values that Nomad accepts for its two operators on versions: conditions, separated by commas.
@@ -25,11 +26,15 @@ func versionForm(moreOperators, preRelease string) *regexp.Regexp {
 
 // checkValue returns why Nomad would refuse the value of a rule, or that the pod is now above a limit.
 func (r *placementRule) checkValue(size *regexpSize) error {
-	if form := versionForms[r.Operator]; form != nil && !form.MatchString(r.Value) {
+	form := versionForms[r.Operator]
+	if err := limits.MatchedAttribute.Check(len(r.Attribute)); err != nil && (form != nil || r.Operator == "regexp") {
+		return err
+	}
+	if form != nil && !form.MatchString(r.Value) {
 		return fmt.Errorf("%q is no value for operator %s: use conditions such as \">= 1.2, < 2\"", r.Value, r.Operator)
 	}
 	if r.Operator == "regexp" {
-		return r.checkRegexp(size)
+		return checkRegexp(r.Value, size)
 	}
 	return nil
 }
@@ -38,15 +43,11 @@ func (r *placementRule) checkValue(size *regexpSize) error {
 var regexpParts = regexp.MustCompile(`(?s)\\Q.*?(?:\\E|$)|\\[pP](?:\{\^?([^}]*)\}|(.))|\\.|\(\?<`)
 
 // checkRegexp accepts only what the older Go of Nomad 1.6 accepts, too.
-func (r *placementRule) checkRegexp(size *regexpSize) error {
-	if err := size.add(parseCost(r.Value)); err != nil {
+func checkRegexp(value string, size *regexpSize) error {
+	if err := size.count(value); err != nil {
 		return err
 	}
-	re, err := syntax.Parse(r.Value, syntax.Perl)
-	if err != nil {
-		return fmt.Errorf("%w: use the syntax of Go", err)
-	}
-	for _, m := range regexpParts.FindAllStringSubmatch(r.Value, -1) {
+	for _, m := range regexpParts.FindAllStringSubmatch(value, -1) {
 		class := m[1] + m[2]
 		category := unicode.Categories[class] != nil && class != "LC" && class != "Cn"
 		if m[0] == "(?<" {
@@ -55,5 +56,5 @@ func (r *placementRule) checkRegexp(size *regexpSize) error {
 			return fmt.Errorf(`older versions of Nomad do not know %s: use a name such as \p{Lu} or \p{Greek}`, m[0])
 		}
 	}
-	return size.add(matchCost(re, r.Attribute))
+	return nil
 }

@@ -1,6 +1,7 @@
 package translate
 
 import (
+	"fmt"
 	"regexp"
 	"regexp/syntax"
 	"strings"
@@ -17,8 +18,25 @@ func (s *regexpSize) add(n int) error {
 	return limits.RegexpSize.Check(int(*s))
 }
 
-// perUnit is how many bounds of a class, folded characters, or bytes of a fixed text count as one.
-const perUnit = 64
+// count counts an expression. It takes each step only if the cost of that step is within the limit. The weights aim at
+// 0.2 s and 50 MB to compile the expressions of one pod.
+func (s *regexpSize) count(value string) error {
+	if err := s.add(parseCost(value)); err != nil {
+		return err
+	}
+	re, err := syntax.Parse(value, syntax.Perl)
+	if err != nil {
+		return fmt.Errorf("%w: use the syntax of Go", err)
+	}
+	if err := s.add(programSize(re)); err != nil {
+		return err
+	}
+	program, err := syntax.Compile(re.Simplify())
+	if err != nil {
+		return err
+	}
+	return s.add(onePassCost(program))
+}
 
 var (
 	ignoresCase = regexp.MustCompile(`\(\?[msU]*i`)
@@ -26,30 +44,24 @@ var (
 	wideRangeEnd = regexp.MustCompile(`-(?:\\x\{|[^[:ascii:]])`)
 )
 
-// parseCost counts what is slow in the parser, so it cannot use the parser. That copies a table for each Unicode class.
-// If case is ignored, it also visits each character of a range.
+// parseCost counts what is slow in the parser. That takes quadratic time for nested groups, and for classes with which
+// several alternatives begin. It copies a table for each Unicode class. If case is ignored, it visits each character of
+// a range. The weight of groups also covers their memory in a match.
 func parseCost(value string) int {
-	const unicodeClass, lastCased = 200, 0x1e943
-	n := unicodeClass * (strings.Count(value, `\p`) + strings.Count(value, `\P`))
-	if ignoresCase.MatchString(value) {
-		for _, m := range wideRangeEnd.FindAllString(value, -1) {
+	count := func(s string) int { return strings.Count(value, s) }
+	groups, classes := count("("), count(".")+count("[")+count("{")+count(`\`)-2*count(`\.`)
+	n := groups*groups/4 + classes*classes/400 + 200*(count(`\p`)+count(`\P`))
+	if _, rest, _ := strings.Cut(value, "["); ignoresCase.MatchString(value) {
+		const lastCased = 0x1e943
+		for _, m := range wideRangeEnd.FindAllString(rest, -1) {
 			end, _ := utf8.DecodeLastRuneInString(m)
 			if end == '{' {
 				end = lastCased
 			}
-			n += int(min(end, lastCased)) / perUnit
+			n += int(min(end, lastCased)) / 64
 		}
 	}
 	return n
-}
-
-// matchCost counts the work for one client. Nomad takes an attribute without ${ as the text to match, and that can be
-// much longer than any value of a client.
-func matchCost(re *syntax.Regexp, attribute string) int {
-	if strings.HasPrefix(attribute, "${") {
-		return programSize(re)
-	}
-	return programSize(re) * (1 + len(attribute)/perUnit)
 }
 
 // programSize estimates the size of the compiled expression, in which repetitions are written out.
@@ -69,5 +81,43 @@ func programSize(re *syntax.Regexp) (n int) {
 	case syntax.OpRepeat:
 		return n*max(re.Min, re.Max, 1) + max(re.Max-re.Min, 1)
 	}
-	return n + 1 + len(re.Rune)/perUnit
+	return n + 1
+}
+
+// onePassSize is above Go's limit of 1,000 instructions, because the Go of Nomad may compile to fewer.
+const onePassSize = 1100
+
+// onePassCost counts Go's attempt to optimize a small program that begins with ^. After each instruction that reads a
+// character, it visits those up to the next character, and can copy all ranges at each.
+func onePassCost(program *syntax.Prog) int {
+	if len(program.Inst) > onePassSize || program.StartCond()&syntax.EmptyBeginText == 0 {
+		return 0
+	}
+	visits, ranges, seen := reachable(program, uint32(program.Start), new([onePassSize]bool)), 0, map[string]bool{}
+	for _, inst := range program.Inst {
+		if len(inst.Rune) == 0 {
+			continue
+		}
+		visits += reachable(program, inst.Out, new([onePassSize]bool))
+		if class := string(inst.Rune); !seen[class] {
+			seen[class] = true
+			ranges += (len(inst.Rune) + 1) / 2
+		}
+	}
+	return visits * ranges / 200
+}
+
+// reachable counts the instructions from pc on that need no further character.
+func reachable(program *syntax.Prog, pc uint32, seen *[onePassSize]bool) int {
+	if seen[pc] {
+		return 0
+	}
+	seen[pc] = true
+	switch inst := program.Inst[pc]; inst.Op {
+	case syntax.InstAlt:
+		return 1 + reachable(program, inst.Out, seen) + reachable(program, inst.Arg, seen)
+	case syntax.InstCapture, syntax.InstEmptyWidth, syntax.InstNop:
+		return 1 + reachable(program, inst.Out, seen)
+	}
+	return 1
 }

@@ -56,11 +56,11 @@ func TestStorageFollowsConstraints(t *testing.T) {
 	// The pod that fits nowhere does not keep another one from the claim.
 	expect(start("corrected", "waiting", onClient("client-1")), "client-1")
 
-	// This constraint would keep Nomad's scheduler busy for minutes. Its pod gets the error, in spite of the new claim.
+	// This constraint would take a gigabyte of Nomad's memory. Its pod gets the error, in spite of the new claim.
 	w.localClaim("costly", corev1.ReadWriteOnce)
 	costly := start("costly", "costly", func(p *corev1.Pod) {
 		metav1.SetMetaDataAnnotation(&p.ObjectMeta, translate.AnnotationConstraints, fmt.Sprintf(
-			`[{attribute: %s, operator: regexp, value: "%s!"}]`, strings.Repeat("a", 8000), strings.Repeat(".{0,999}", 200)))
+			`[{attribute: "${node.unique.id}", operator: regexp, value: "%s!"}]`, strings.Repeat(".{0,999}", 1500)))
 	})
 	awaitEventWith(t, kube, costly, "UnsupportedByNomad", "20,000 parts of regular expressions")
 }

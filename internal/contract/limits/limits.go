@@ -35,7 +35,10 @@ var (
 	AnnotationBytes = Limit{16 << 10, "16 KiB of annotations that shape its job", "shorten them"}
 	// RegexpSize is for the regular expressions of constraints and affinities. Nomad's servers compile them, and run them
 	// for each client. Within AnnotationBytes, that could take minutes and a gigabyte.
-	RegexpSize = Limit{20_000, "20,000 parts of regular expressions", "write * or + instead of {n,m}, and fewer Unicode classes"}
+	RegexpSize = Limit{20_000, "20,000 parts of regular expressions", "write + for {n,m}, and fewer groups and classes"}
+	// MatchedAttribute is for the operators regexp, version and semver. Nomad takes an attribute without ${ as the text to
+	// match, and its work grows with the product of both lengths.
+	MatchedAttribute = Limit{256, "256 bytes in the attribute of this operator", "name one such as ${attr.cpu.arch}"}
 )
 
 // ResponseBytes is the most that the agent takes of the headers, or of the gRPC message, from a server that a pod has
