@@ -54,6 +54,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	defer func() { requeueAfter, err = sooner(requeueAfter, retryClaims), errors.Join(err, claimsErr) }()
 	lost := slices.ContainsFunc(entry.Allocs, podview.Lost)
 	c.cancelStarts(ctx, entry)
+	c.breakSilence(ctx, uid, pod, entry)
 	entry = c.withConfirmedEnds(entry)
 	if pod == nil {
 		c.releaseSeat(uid)

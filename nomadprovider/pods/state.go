@@ -86,6 +86,7 @@ type steps struct {
 	disruptions   perPod[disruption]                // disruption.go: it can be newer than the cached status
 	lostJobs      perPod[lostJob]                   // lostjob.go
 	unrecorded    perPod[time.Time]                 // vanished.go: since when the agent has no record
+	silences      perPod[silence]                   // silent.go
 	endings       perPod[ending]                    // grace.go
 	statuses      perPod[*corev1.PodStatus]         // status.go: it can be newer than the cached status
 	counts        perPod[counted]                   // metrics.go
@@ -107,7 +108,7 @@ func (c *Controller) forget(uid types.UID) {
 		&c.evaluations, &c.repeats, &c.replaced, &c.sizes, &c.growths, &c.admissions, &c.annotated, &c.registrations,
 		&c.starting, &c.refusals, &c.withdrawals, &c.retries, &c.projections, &c.files, &c.outputs, &c.pendingExits,
 		&c.expired, &c.shortages, &c.disruptions, &c.endings, &c.statuses, &c.counts, &c.timelines, &c.deletions,
-		&c.invalidJobs, &c.lostJobs, &c.unrecorded, c.probes,
+		&c.invalidJobs, &c.lostJobs, &c.unrecorded, &c.silences, c.probes,
 	} {
 		step.forget(uid)
 	}

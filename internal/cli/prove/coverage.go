@@ -58,9 +58,10 @@ var coverage = map[string]cover{
 	"RestoreFailed":      by("lost process"),
 	"Lost":               by("lost client"),
 
-	"CSIVolumeAt":     {Reason: "needs a CSI plugin in Nomad; make test-storage has one"},
-	"NoCSIMount":      {Reason: "needs a CSI plugin in Nomad that fails"},
-	"ImageCollection": {Reason: "Nomad collects an image only after image_delay, which is a day"},
-	"DeleteBeforeDie": {Reason: "the two steps are milliseconds apart, so a probe could pass by chance"},
-	"OutputDelay":     {Reason: "Nomad can also write the output when the task ends, so a probe could pass by chance"},
+	"CSIVolumeAt":       {Reason: "needs a CSI plugin in Nomad; make test-storage has one"},
+	"NoCSIMount":        {Reason: "needs a CSI plugin in Nomad that fails"},
+	"ImageCollection":   {Reason: "Nomad collects an image only after image_delay, which is a day"},
+	"CollectionReports": {Reason: "needs a client that loses a report; TestLostReportOfFailedSetup has one"},
+	"DeleteBeforeDie":   {Reason: "the two steps are milliseconds apart, so a probe could pass by chance"},
+	"OutputDelay":       {Reason: "Nomad can also write the output when the task ends, so a probe could pass by chance"},
 }

@@ -19,6 +19,8 @@
 //     in [NetworkNamespaces]. host-local accepts each file with the content of a lease, whatever its name is.
 //   - DryRunCounts: A dry run checks the constraints of a task after those of the job and after the driver. It counts the
 //     excluded clients by "ATTRIBUTE OPERATOR VALUE".
+//   - CollectionReports: A client refuses to delete an allocation that has not ended. If it deletes one that ended before
+//     its restart, it reports it again.
 package assume
 
 import (

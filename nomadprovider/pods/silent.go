@@ -1,0 +1,79 @@
+package pods
+
+import (
+	"context"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// A Nomad client that shuts down while a server does not answer never repeats its last report. If the setup of an
+// allocation has just failed, for example in a CNI plugin, the allocation stays "pending". No container has started, so
+// the agent cannot tell that from a slow setup. But the client deletes only an allocation that has ended, and then
+// reports it again.
+
+// The time before each attempt to delete such an allocation doubles from minSilence to maxSilence.
+const minSilence, maxSilence = 30 * time.Second, 5 * time.Minute
+
+// silence says when the next attempt is due.
+type silence struct {
+	alloc string
+	since time.Time
+	wait  time.Duration
+}
+
+// breakSilence makes those attempts. pod can be nil.
+func (c *Controller) breakSilence(ctx context.Context, uid types.UID, pod *corev1.Pod, entry allocs.Entry) {
+	if len(entry.Allocs) == 0 || !silent(entry.Allocs[0]) {
+		c.silences.forget(uid)
+		return
+	}
+	a, s, now := entry.Allocs[0], c.silences.get(uid), c.Clock.Now()
+	switch {
+	case s.alloc != a.ID:
+		s = silence{a.ID, now, minSilence}
+	case now.Sub(s.since) < s.wait:
+	case c.needsRecords(uid, pod, entry.Job, a):
+		s.since = now
+	default:
+		s.since, s.wait = now, min(2*s.wait, maxSilence)
+		c.collectIfSilent(ctx, entry.Job, a)
+	}
+	c.silences.swap(uid, s)
+	c.queue.AddAfter(uid, s.wait-now.Sub(s.since))
+}
+
+// silent reports whether the client has said nothing about an allocation.
+func silent(a *api.Allocation) bool {
+	return a.ClientStatus == api.AllocClientStatusPending && len(podview.Tasks(a)) == 0
+}
+
+// needsRecords reports whether the allocation may have logs or records that must stay. A missing pod must be deleted for
+// certain, because a restore could bring it back.
+func (c *Controller) needsRecords(uid types.UID, pod *corev1.Pod, job allocs.Job, a *api.Allocation) bool {
+	switch {
+	case !c.Fleet.AgentConnected(a.NodeID):
+		return true
+	case pod == nil:
+		return !c.guard.leftovers.has(uid) || c.agents.PodRuns(a.NodeID, uid)
+	}
+	return translate.AllocID(&pod.Status) != "" || c.agentSawStart(job, a)
+}
+
+// collectIfSilent asks Nomad first, because the cache can lag.
+func (c *Controller) collectIfSilent(ctx context.Context, job allocs.Job, a *api.Allocation) {
+	ctx, cancel := context.WithTimeout(ctx, collectTimeout)
+	defer cancel()
+	current, _, err := c.Nomad.Allocations().Info(a.ID, (&api.QueryOptions{Namespace: job.Namespace}).WithContext(ctx))
+	if err != nil {
+		c.Log.Debug("reading an allocation failed, retrying", "allocation", a.ID, "error", err)
+	} else if silent(current) {
+		c.collect(ctx, job, a)
+	}
+}
