@@ -5,7 +5,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 )
 
 func TestSilentAllocation(t *testing.T) {
@@ -13,19 +16,25 @@ func TestSilentAllocation(t *testing.T) {
 	for name, c := range map[string]struct {
 		change           func(*fixture)
 		missing, deleted bool
+		containerID      string // in the status
 		want             int
 	}{
-		"a waiting pod":         {want: allAttempts},
-		"a deleted pod":         {missing: true, deleted: true, want: allAttempts},
-		"a pod that may return": {missing: true},
-		"a container has run":   {change: func(r *fixture) { r.runs["web-u"] = history(0) }},
-		"a deleted pod's stray": {missing: true, deleted: true, change: func(r *fixture) { r.podRuns = true }},
+		"a waiting pod":               {want: allAttempts},
+		"a deleted pod":               {missing: true, deleted: true, want: allAttempts},
+		"a pod that may return":       {missing: true},
+		"a container has run":         {change: func(r *fixture) { r.runs["web-u"] = history(0) }},
+		"a deleted pod's stray":       {missing: true, deleted: true, change: func(r *fixture) { r.podRuns = true }},
+		"Nomad has gone back in time": {containerID: "nomad://u/web"},
+		"no agent": {change: func(r *fixture) {
+			r.setFleet(fleet.New(&oneClient{status: api.NodeStatusReady}, func(string) bool { return false }, r.clock))
+		}},
 		"the cache lags": {change: func(r *fixture) {
 			r.nomad.answer("GET allocation/u", http.StatusOK, `{"ID": "u", "ClientStatus": "complete"}`)
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, pod := newSilent(t)
+			pod.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "web", ContainerID: c.containerID}}
 			if c.change != nil {
 				c.change(r)
 			}
@@ -57,5 +66,5 @@ func newSilent(t *testing.T) (*fixture, *corev1.Pod) {
 	r.withClients(readyClient("x", "x"))
 	r.place("u", "x", "pending")
 	r.nomad.answer("GET allocation/u", http.StatusOK, `{"ID": "u", "ClientStatus": "pending"}`)
-	return r, pod
+	return r, pod.DeepCopy()
 }

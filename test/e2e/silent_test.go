@@ -79,7 +79,7 @@ func (f fleet) holdSetup(t *testing.T, ns, name string, m *devcluster.Machine) h
 	s := heldSetup{machine: m, leases: filepath.Join(m.DataDir(), assume.CNILeases, assume.BridgeNetwork), lease: address + "0"}
 	lock, err := filelock.Exclusive(t.Context(), filepath.Join(s.leases, "lock"))
 	must(t, err)
-	t.Cleanup(func() { _ = lock.Close() })
+	t.Cleanup(func() { _ = lock.Close() }) // a test that passes has closed it
 	claim := newClaim(name, "1Gi")
 	claim.Spec.AccessModes[0] = corev1.ReadWriteOncePod
 	_, err = f.kube.CoreV1().PersistentVolumeClaims(ns).Create(t.Context(), claim, metav1.CreateOptions{})
