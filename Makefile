@@ -49,7 +49,7 @@ KUBE_PROGRAMS := kube-apiserver kube-controller-manager kube-scheduler kubectl k
 NEWEST_BINS := $(KUBE_PROGRAMS:%=bin/newest/%)
 OLDEST_VERSIONS := -kubernetes=1.31.4 -helm=3.19.0
 # Programs and data that work with these commits must work with all later ones (docs/compatibility.md).
-RELEASED := 4a4fb34 070bbc32 dff97a3a
+RELEASED := 4a4fb34 070bbc32 dff97a3a 225e771f
 CONSUL := 1.14.11
 CNI := github.com/containernetworking/plugins
 METRICS_SERVER := v0.8.0
