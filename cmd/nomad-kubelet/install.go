@@ -26,7 +26,7 @@ again.
 
 A new installation gets the pod network, Nomad's memory oversubscription and a
 Node for each client. The first run writes the values file. Later runs only read
-it, and turn nothing on.`,
+it, and turn on nothing else.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := connectAsAdmin(cmd, k)

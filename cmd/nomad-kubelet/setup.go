@@ -29,10 +29,11 @@ func setupFlags(cmd *cobra.Command, o *install.SetupOptions) {
 	cmd.Flags().StringVar(&o.ProgramDir, "program-dir", "", "the --program-dir of client-setup; later runs remember it")
 	cmd.Flags().StringVar(&o.DockerHost, "docker-host", "", "a non-default URL of Docker; later runs remember it")
 	cmd.Flags().IntVar(&o.AgentMemoryMB, "agent-memory", 0,
-		fmt.Sprintf("MB for the agent on each client, if not %d; later runs remember it", install.MinAgentMemoryMB))
+		fmt.Sprintf("MB for the agent on each client, at least %d; later runs remember it", install.MinAgentMemoryMB))
 	cmd.Flags().StringVar(&o.PodNomadAddress, "pod-nomad-address", "",
 		"URL at which pods reach Nomad, if it is not NOMAD_ADDR; later runs remember it")
 	cmd.Flags().StringVar((*string)(&o.Site), "site", "", "name of a further Nomad of the cluster; later runs remember it")
+	cmd.Flags().BoolVar(&o.AllowPreemption, "allow-preemption", false, "let Nomad evict other jobs on clients that are full")
 	cmd.Flags().BoolVar(&o.Rotate, "rotate", false, "write a new token and the current certificates to the Secret")
 }
 
@@ -64,15 +65,7 @@ Nomad's servers and clients, but does not change them.`,
 			if err != nil {
 				return err
 			}
-			plan, cfg, err := c.Setup(cmd.Context(), o)
-			if err != nil {
-				return err
-			}
-			out := cmd.OutOrStdout()
-			if err := c.WriteProblems(out, c.MissingSettings(cmd.Context(), cfg)); err != nil {
-				return err
-			}
-			return plan.Run(out, apply)
+			return c.Setup(cmd.Context(), cmd.OutOrStdout(), o, apply)
 		},
 	}
 	kubectlFlags(cmd, &k)

@@ -9,6 +9,9 @@ podNetwork:
   enabled: false
   consulAddress: ""
 
+# With true, `install` and `nomad-setup` turn on Nomad's memory oversubscription. The chart does not use it.
+# oversubscription: true
+
 # Add the StorageClass nomad-sized-volume, which enforces the size of its claims (docs/storage.md).
 sizedVolumes: false
 

@@ -13,10 +13,16 @@ variable "docker_host" {
   default = "unix:///var/run/docker.sock"
 }
 
-# In MB. `nomad-setup --agent-memory` sets it.
+# In MB. `nomad-setup --agent-memory` sets it. With 0, the job chooses.
 variable "memory" {
   type    = number
-  default = 256
+  default = 0
+}
+
+# Whether Nomad has memory oversubscription. The job then reserves less than its limit.
+variable "oversubscribed" {
+  type    = bool
+  default = false
 }
 
 job "nomad-kubelet-agent" {
@@ -66,7 +72,7 @@ job "nomad-kubelet-agent" {
       # namespace follow from the limit (docs/limits.md).
       resources {
         cpu        = 50
-        memory     = var.memory
+        memory     = var.memory > 0 ? var.memory : (var.oversubscribed ? 192 : 256)
         memory_max = max(var.memory, 2048)
       }
     }

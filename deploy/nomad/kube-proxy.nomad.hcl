@@ -22,6 +22,12 @@ variable "program_dir" {
   default = "/usr/local/bin"
 }
 
+# Whether Nomad has memory oversubscription. The job then reserves less than its limit.
+variable "oversubscribed" {
+  type    = bool
+  default = false
+}
+
 job "kube-proxy" {
   type      = "system"
   node_pool = var.node_pool
@@ -79,8 +85,9 @@ job "kube-proxy" {
       }
 
       resources {
-        cpu    = 20
-        memory = 64
+        cpu        = 20
+        memory     = var.oversubscribed ? 32 : 64
+        memory_max = 64
       }
     }
 
@@ -137,8 +144,9 @@ job "kube-proxy" {
       }
 
       resources {
-        cpu    = 50
-        memory = 256
+        cpu        = 50
+        memory     = var.oversubscribed ? 96 : 256
+        memory_max = 256
       }
     }
   }

@@ -109,9 +109,16 @@ variable "socket" {
 
 # The memory that the agent reserves, in MB. From Nomad 1.7 on, it is also the limit, unless Nomad has memory
 # oversubscription. With NetworkPolicies, the need grows with the pods of the cluster (docs/benchmarks.md).
+# With 0, the job chooses.
 variable "memory" {
   type    = number
-  default = 128
+  default = 0
+}
+
+# Whether Nomad has memory oversubscription. The job then reserves less than its limit.
+variable "oversubscribed" {
+  type    = bool
+  default = false
 }
 
 job "netbridge" {
@@ -228,7 +235,7 @@ job "netbridge" {
 
       resources {
         cpu        = 50
-        memory     = var.memory
+        memory     = var.memory > 0 ? var.memory : (var.oversubscribed ? 64 : 128)
         memory_max = max(var.memory, 1024)
       }
     }

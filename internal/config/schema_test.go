@@ -44,6 +44,9 @@ type chartValues struct {
 	SecurityContextConstraint string   `json:"securityContextConstraint"`
 	ClusterDNS                []string `json:"clusterDNS"`
 	AdminNomadAddress         string   `json:"adminNomadAddress"`
+	Oversubscription          bool     `json:"oversubscription"`
+	// The usual condition of a chart that has this one as a dependency.
+	Enabled bool `json:"enabled"`
 	// Helm adds this key if the chart is a dependency of another chart.
 	Global map[string]any `json:"global"`
 }

@@ -14,7 +14,7 @@ import (
 
 // Choices are the flags that shape a new values file. An existing file must agree with them.
 type Choices struct {
-	NoPodNetwork, NoNodePerClient bool
+	NoPodNetwork, NoNodePerClient, NoOversubscription bool
 	// ConsulAddress selects Consul as the store of the pod network.
 	ConsulAddress string
 	// Set has further values, as KEY=YAML.
@@ -42,7 +42,8 @@ func (ch Choices) apply(t valueTree) error {
 	return nil
 }
 
-// shape gives a new file the user's values, and then the pod network, a Node for each client, and prePull.
+// shape gives a new file the user's values, and then the pod network, oversubscription, a Node for each client, and
+// prePull.
 func (ch Choices) shape(t valueTree, path string, clients []*api.NodeListStub) error {
 	if err := ch.apply(t); err != nil {
 		return err
@@ -55,6 +56,7 @@ func (ch Choices) shape(t valueTree, path string, clients []*api.NodeListStub) e
 	if !ch.NoPodNetwork && v.config.Site == "" {
 		err = t.setDefault("podNetwork.enabled", true)
 	}
+	err = cmp.Or(err, t.setDefault("oversubscription", ch.oversubscribes(v.config)))
 	for i, vn := range v.config.VirtualNodes {
 		key := fmt.Sprintf("config.virtualNodes.%d.", i)
 		err = cmp.Or(err, t.setDefault(key+"name", vn.Name), t.setDefault(key+"prePull", true))
@@ -66,6 +68,12 @@ func (ch Choices) shape(t valueTree, path string, clients []*api.NodeListStub) e
 		}
 	}
 	return err
+}
+
+// oversubscribes reports whether a new installation turns on Nomad's memory oversubscription.
+func (ch Choices) oversubscribes(cfg *config.Config) bool {
+	unwanted := func(n config.VirtualNode) bool { return n.MemoryOversubscription != nil && !*n.MemoryOversubscription }
+	return !ch.NoOversubscription && !slices.ContainsFunc(cfg.VirtualNodes, unwanted)
 }
 
 // check returns an error if the values contradict a flag, or have several documents. A repeated command passes.

@@ -43,6 +43,9 @@ type Clusters struct {
 	version string
 	// loss is the warning that the chart would stop or abandon pods, if there is one.
 	loss string
+	// refusals name the changes of the values that would stop or abandon pods or claims of this cluster.
+	refusals []string
+	jobs     systemJobs
 }
 
 // Connect connects to Kubernetes and Nomad, and checks their versions and the Nomad token. Nomad's address and token

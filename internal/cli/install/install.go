@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -22,8 +21,7 @@ type Options struct {
 	SetupOptions
 	Choices
 	// Chart is the path of the Helm chart.
-	Chart              string
-	NoOversubscription bool
+	Chart string
 	// Test has the image of the test pods, and the time limit of each wait.
 	Test Test
 }
@@ -38,7 +36,7 @@ type installation struct {
 	manifests []byte
 	// running is true if the chart's Deployment exists.
 	running bool
-	// goal is the configuration as Nomad's settings will have to serve it.
+	// goal is the configuration in the values.
 	goal config.Config
 	plan Plan
 }
@@ -64,17 +62,14 @@ func (c *Clusters) Install(ctx context.Context, w io.Writer, o Options, apply bo
 		n.write(w)
 	}
 	switch {
-	case apply && c.loss != "":
+	case apply && c.loss != "" && len(c.refusals) == 0:
 		return fmt.Errorf("nothing was changed: %s If that is what you want, run nomad-setup and Helm yourself", c.loss)
 	case apply && !in.running && missing.Err() != nil: // an upgrade may be the fix
 		return errors.New(`nothing was changed: fix each "fail" above. To use only some clients, ` +
 			"put them into a node pool, and set config.virtualNodes.0.nodePool")
 	}
-	if err := in.plan.Run(w, apply); err != nil {
-		return fmt.Errorf("%w\nRun the command again to continue", err)
-	}
-	if !apply {
-		return nil
+	if err := c.runUnlessRefused(ctx, w, in.plan, in.values, apply); err != nil || !apply {
+		return err
 	}
 	return in.verify(ctx, w)
 }
@@ -120,26 +115,26 @@ func (in *installation) makePlan(ctx context.Context) (err error) {
 		return err
 	}
 	in.values, in.goal, in.running = v, *v.config, deployment != nil
-	return cmp.Or(in.planMemory(ctx), in.planNomad(ctx, &in.plan, v, in.SetupOptions),
+	return cmp.Or(in.chooseMemory(ctx), in.planNomad(ctx, &in.plan, v, in.SetupOptions),
 		h.planChart(ctx, &in.plan, v, chart, in.running))
 }
 
-// planMemory gives only a new installation memory oversubscription. The step precedes that of the Nomad policy, so an
-// interrupted installation is new until it has the setting.
-func (in *installation) planMemory(ctx context.Context) error {
-	unwanted := func(n config.VirtualNode) bool { return n.MemoryOversubscription != nil && !*n.MemoryOversubscription }
-	if in.NoOversubscription || in.running || slices.ContainsFunc(in.goal.VirtualNodes, unwanted) {
+// chooseMemory decides on oversubscription if the values do not. Only a new installation gets it. The step precedes
+// that of the Nomad policy, so an interrupted installation is new until it has the setting.
+func (in *installation) chooseMemory(ctx context.Context) error {
+	v := in.values
+	if in.NoOversubscription {
+		v.Oversubscription = new(false)
+	}
+	if v.Oversubscription != nil || in.running || !in.oversubscribes(v.config) {
 		return nil
 	}
 	_, _, err := in.Nomad.ACLPolicies().Info(in.aclName(), query(ctx, ""))
-	if found, err := exists(err); found || err != nil {
-		return err
+	found, err := exists(err)
+	if !found {
+		v.Oversubscription = new(true)
 	}
-	in.goal.VirtualNodes = slices.Clone(in.goal.VirtualNodes)
-	for i := range in.goal.VirtualNodes {
-		in.goal.VirtualNodes[i].MemoryOversubscription = new(true)
-	}
-	return in.planOversubscription(ctx, &in.plan)
+	return err
 }
 
 // restartTime is how long a client can report its old settings after a restart.

@@ -160,6 +160,7 @@ func (n *network) planJobs(ctx context.Context, p *Plan, cfg *config.Config, o S
 	}
 	plan := func(hcl string, variables map[string]string, reason string) error {
 		request := &api.JobsParseRequest{JobHCL: hcl, Variables: "node_pool = \"all\"\n"}
+		variables["oversubscribed"] = strconv.FormatBool(n.jobs.oversubscribed)
 		for _, name := range slices.Sorted(maps.Keys(variables)) {
 			request.Variables += fmt.Sprintf("%s = %q\n", name, variables[name])
 		}
@@ -170,7 +171,8 @@ func (n *network) planJobs(ctx context.Context, p *Plan, cfg *config.Config, o S
 		job.Namespace, job.Constraints = new(netbridge), where
 		job.Meta = map[string]string{"version": o.Version, "variables": request.Variables, "pools": fmt.Sprint(pools)}
 		old, _, err := n.Nomad.Jobs().Info(*job.ID, query(ctx, netbridge))
-		if ok, err := exists(err); err != nil || ok && maps.Equal(job.Meta, old.Meta) && !*old.Stop {
+		found, err := exists(err)
+		if err != nil {
 			return err
 		}
 		if variables["memory"] != "" && agentMemory(job) > agentMemory(old) {
@@ -178,10 +180,7 @@ func (n *network) planJobs(ctx context.Context, p *Plan, cfg *config.Config, o S
 				return err
 			}
 		}
-		p.add("run Nomad job "+*job.ID, reason, func() error {
-			_, _, err := n.Nomad.Jobs().Register(job, write(ctx, netbridge))
-			return err
-		})
+		n.jobs.plan(ctx, p, systemJob{job, pools, !found || *old.Stop || !maps.Equal(job.Meta, old.Meta)}, reason)
 		return nil
 	}
 	scheme, _, _ := strings.Cut(n.Nomad.Address(), ":")
@@ -198,10 +197,11 @@ func (n *network) planJobs(ctx context.Context, p *Plan, cfg *config.Config, o S
 	}
 	maps.Copy(variables, n.values.JobVariables)
 	image := cmp.Or(n.values.KubeProxyImage, kubeProxyImage(n.version))
+	// netbridge is last, because Nomad updates it client by client. The next job would meet its stopping allocations.
 	return cmp.Or(
-		plan(deploynomad.Netbridge, variables, "It adds routes and firewall rules for the pods' addresses to each client."),
 		plan(deploynomad.KubeProxy, map[string]string{
 			"image": image, "virtual_node": nodes[0], "program_dir": variables["program_dir"],
 		},
-			"All jobs on these clients can then reach Kubernetes Services. NodePorts stay closed on the clients."))
+			"All jobs on these clients can then reach Kubernetes Services. NodePorts stay closed on the clients."),
+		plan(deploynomad.Netbridge, variables, "It adds routes and firewall rules for the pods' addresses to each client."))
 }

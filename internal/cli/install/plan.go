@@ -26,6 +26,13 @@ type Change struct {
 	apply  func() error
 }
 
+func (c Change) write(w io.Writer) {
+	printable.Fprintf(w, "- %s\n", c.Action)
+	for line := range strings.Lines(c.Reason) {
+		printable.Fprintf(w, "    %s\n", strings.TrimSuffix(line, "\n"))
+	}
+}
+
 // Plan lists changes in the order in which they must be applied.
 type Plan []Change
 
@@ -36,10 +43,7 @@ func (p *Plan) add(action, reason string, apply func() error) {
 // Run prints each change. If apply is true, it also applies the changes, and stops at the first error.
 func (p Plan) Run(w io.Writer, apply bool) error {
 	for _, c := range p {
-		printable.Fprintf(w, "- %s\n", c.Action)
-		for line := range strings.Lines(c.Reason) {
-			printable.Fprintf(w, "    %s\n", strings.TrimSuffix(line, "\n"))
-		}
+		c.write(w)
 		if apply {
 			if err := c.apply(); err != nil {
 				return fmt.Errorf("%s: %w", c.Action, err)

@@ -16,6 +16,12 @@ import (
 func (c *Clusters) MissingSettings(ctx context.Context, cfg *config.Config) *report.Report {
 	asAdmin := *cfg
 	asAdmin.Nomad = config.Nomad{} // the token and certificate files exist only in nomad-kubelet's pods
+	asAdmin.VirtualNodes = slices.Clone(cfg.VirtualNodes)
+	for i, vn := range cfg.VirtualNodes {
+		if c.jobs.oversubscribed && vn.MemoryOversubscription == nil { // the plan may still have to turn it on
+			asAdmin.VirtualNodes[i].MemoryOversubscription = new(true)
+		}
+	}
 	return (&doctor.Doctor{Config: &asAdmin, Nomad: c.Nomad}).MissingSettings(ctx)
 }
 
@@ -32,6 +38,31 @@ func (c *Clusters) WriteProblems(w io.Writer, missing *report.Report) error {
 	for _, warning := range c.Warnings {
 		fmt.Fprintf(w, "WARNING: %s\n\n", warning)
 	}
+	return nil
+}
+
+// runUnlessRefused is [Plan.Run] for a plan that stops no pod and evicts no job. It only prints any other, and says why.
+func (c *Clusters) runUnlessRefused(ctx context.Context, w io.Writer, p Plan, v *values, apply bool) error {
+	room, full, err := c.jobs.check(ctx, v.config.VirtualNodes)
+	if err != nil {
+		return err
+	}
+	room.write(w)
+	refusal := strings.TrimSpace(strings.Join(append(c.refusals, full), "\n\n"))
+	if refusal == "" {
+		if err := p.Run(w, apply); err != nil {
+			return fmt.Errorf("%w\nRun the command again to continue", err)
+		}
+		return nil
+	}
+	for _, step := range p {
+		step.write(w)
+	}
+	if apply {
+		return fmt.Errorf("nothing was changed:\n\n%s", refusal)
+	}
+	fmt.Fprintln(w)
+	note{"Nothing was changed, and --apply would refuse this plan:", strings.Split(refusal, "\n")}.write(w)
 	return nil
 }
 

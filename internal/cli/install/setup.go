@@ -5,9 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
+	"io"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -49,17 +48,25 @@ type SetupOptions struct {
 	Version string
 	// Rotate replaces the token and the certificates in the Secret.
 	Rotate bool
+	// AllowPreemption registers our jobs even if Nomad must evict others for them.
+	AllowPreemption bool
 }
 
-// Setup returns a plan that creates the Nomad namespaces, the Nomad ACL policy, the agent's job, and the Kubernetes
-// Secret with a Nomad token. It also returns the configuration from the values file.
-func (c *Clusters) Setup(ctx context.Context, o SetupOptions) (p Plan, cfg *config.Config, err error) {
+// Setup prints how it would create the Nomad namespaces, the Nomad ACL policy, the agent's job, and the Kubernetes
+// Secret with a Nomad token. If apply is true, it does so.
+func (c *Clusters) Setup(ctx context.Context, w io.Writer, o SetupOptions, apply bool) error {
+	var p Plan
 	v, err := c.prepare(ctx, &p, o, nil)
-	if err != nil {
-		return nil, nil, err
+	if err == nil {
+		err = c.planNomad(ctx, &p, v, o)
 	}
-	err = c.planNomad(ctx, &p, v, o)
-	return p, v.config, err
+	if err == nil {
+		err = c.WriteProblems(w, c.MissingSettings(ctx, v.config))
+	}
+	if err != nil {
+		return err
+	}
+	return c.runUnlessRefused(ctx, w, p, v, apply)
 }
 
 // prepare reads or plans the values file, selects the installation, and checks that the platform supports it. If edit
@@ -92,12 +99,23 @@ func (c *Clusters) planNomad(ctx context.Context, p *Plan, v *values, o SetupOpt
 		return fmt.Errorf("%s: the Nomad namespaces %s and %s are reserved: use another one for pods",
 			o.Values, agentapi.Namespace, netbridge)
 	}
+	last, err := c.readLastSetup(ctx)
+	if err != nil {
+		return err
+	}
+	c.jobs = systemJobs{nomad: c.Nomad, mayPreempt: o.AllowPreemption}
+	wanted := cmp.Or(v.Oversubscription, new(last.lostOversubscription()))
+	c.jobs.oversubscribed, err = c.planOversubscription(ctx, p, *wanted)
 	for _, name := range pods {
 		err = cmp.Or(err, c.planNamespace(ctx, p, name, "pods", translate.DriverDocker, translate.DriverQemu))
 	}
-	return cmp.Or(err, c.planNamespace(ctx, p, agentapi.Namespace, "agents", "raw_exec"),
-		c.planPolicy(ctx, p, v.config), c.planAgent(ctx, p, &o), c.planSecret(ctx, p, o.Rotate),
-		c.planPodSecurity(ctx, p, v), c.planNetwork(ctx, p, v, o))
+	err = cmp.Or(err, c.planNamespace(ctx, p, agentapi.Namespace, "agents", "raw_exec"), c.planPolicy(ctx, p, v.config))
+	meta, agentErr := c.planAgent(ctx, p, &o, last)
+	if err = cmp.Or(err, agentErr, c.planSecret(ctx, p, o.Rotate)); err != nil {
+		return err
+	}
+	c.planSetupCopy(ctx, p, last, meta)
+	return cmp.Or(c.planPodSecurity(ctx, p, v), c.planNetwork(ctx, p, v, o))
 }
 
 func (c *Clusters) planNamespace(ctx context.Context, p *Plan, name, users string, drivers ...string) error {
@@ -140,64 +158,6 @@ func (c *Clusters) planNomadPolicy(ctx context.Context, p *Plan, policy *api.ACL
 	}
 	p.add("write Nomad policy "+policy.Name, reason,
 		func() error { return errorOf(c.Nomad.ACLPolicies().Upsert(policy, write(ctx, ""))) })
-	return nil
-}
-
-// DefaultProgramDir is the default directory of the agent and the runtime.
-const DefaultProgramDir = "/usr/local/bin"
-
-// MinAgentMemoryMB is the least that the agent reserves, and the default.
-const MinAgentMemoryMB = 256
-
-// agentMemory returns the memory in the job of our agent or of netbridge's, or 0. A user may have changed the job.
-func agentMemory(job *api.Job) int {
-	if job == nil || len(job.TaskGroups) == 0 {
-		return 0
-	}
-	return *job.TaskGroups[0].Tasks[0].Resources.MemoryMB
-}
-
-// planAgent adds a step that registers the agent's Nomad job. The job's metadata has the version and the options. If
-// they change, Nomad replaces the running agents. planAgent also fills in the default of o.ProgramDir.
-func (c *Clusters) planAgent(ctx context.Context, p *Plan, o *SetupOptions) error {
-	if o.AgentMemoryMB != 0 && o.AgentMemoryMB < MinAgentMemoryMB {
-		return fmt.Errorf("--agent-memory is %d: give at least %d, in MB", o.AgentMemoryMB, MinAgentMemoryMB)
-	}
-	old, _, err := c.Nomad.Jobs().Info(agentapi.Job, query(ctx, agentapi.Namespace))
-	if ok, err := exists(err); err != nil {
-		return err
-	} else if !ok {
-		old = &api.Job{}
-	}
-	meta := map[string]string{
-		"version":     o.Version,
-		"program_dir": cmp.Or(o.ProgramDir, old.Meta["program_dir"], DefaultProgramDir),
-		"docker_host": cmp.Or(o.DockerHost, old.Meta["docker_host"], "unix:///var/run/docker.sock"),
-	}
-	o.ProgramDir = meta["program_dir"]
-	memory := cmp.Or(o.AgentMemoryMB, max(agentMemory(old), MinAgentMemoryMB))
-	if maps.Equal(meta, old.Meta) && memory == agentMemory(old) && !*old.Stop {
-		return nil
-	}
-	if o.AgentMemoryMB > agentMemory(old) {
-		if err := c.checkRoom(ctx, "--agent-memory", memory, api.NodePoolAll); err != nil {
-			return err
-		}
-	}
-	program := filepath.Join(meta["program_dir"], agentProgram)
-	variables := fmt.Sprintf("program = %q\ndocker_host = %q\nmemory = %d\n", program, meta["docker_host"], memory)
-	job, err := c.Nomad.Jobs().ParseHCLOpts(&api.JobsParseRequest{JobHCL: deploynomad.Agent, Variables: variables})
-	if err != nil {
-		return fmt.Errorf("parse the job of the agent: %w", err)
-	}
-	job.Meta = meta
-	p.add("run Nomad job "+agentapi.Job,
-		"It runs "+program+" as root on each client that has the runtime.\n"+
-			fmt.Sprintf("It reserves 50 MHz and %d MB. On a full client, Nomad can preempt other jobs for it.", memory),
-		func() error {
-			_, _, err := c.Nomad.Jobs().Register(job, write(ctx, agentapi.Namespace))
-			return err
-		})
 	return nil
 }
 

@@ -11,7 +11,9 @@ import (
 )
 
 func TestAgentMemory(t *testing.T) {
-	c := &Clusters{Nomad: nomadtest.Start(t, "").Client}
+	nomad := nomadtest.Start(t, "").Client
+	c := &Clusters{Nomad: nomad, jobs: systemJobs{nomad: nomad}}
+	var last lastSetup
 	if _, err := c.Nomad.Namespaces().Register(&api.Namespace{Name: agentapi.Namespace}, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -20,7 +22,7 @@ func TestAgentMemory(t *testing.T) {
 		flag, steps, want int
 	}{{"1", 0, 1, 256}, {"1", 0, 0, 256}, {"1", 512, 1, 512}, {"1", 0, 0, 512}, {"2", 0, 1, 512}, {"2", 256, 1, 256}} {
 		var p Plan
-		err := c.planAgent(t.Context(), &p, &SetupOptions{Version: step.version, AgentMemoryMB: step.flag})
+		_, err := c.planAgent(t.Context(), &p, &SetupOptions{Version: step.version, AgentMemoryMB: step.flag}, last)
 		if err == nil && len(p) > 0 {
 			err = p[0].apply()
 		}
@@ -31,11 +33,11 @@ func TestAgentMemory(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if len(p) != step.steps || agentMemory(job) != step.want {
+		if last.job = job; len(p) != step.steps || agentMemory(job) != step.want {
 			t.Errorf("%+v: got %d steps and %d MB", step, len(p), agentMemory(job))
 		}
 	}
-	err := c.planAgent(t.Context(), &Plan{}, &SetupOptions{AgentMemoryMB: 2})
+	_, err := c.planAgent(t.Context(), &Plan{}, &SetupOptions{AgentMemoryMB: 2}, last)
 	if err == nil || !strings.Contains(err.Error(), "--agent-memory") {
 		t.Errorf("2 MB: got %v", err)
 	}

@@ -83,7 +83,9 @@ func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, d
 	}
 	// Delete the Deployment first. Otherwise, nomad-kubelet would still run, and would register the deleted Nodes
 	// again.
-	objects := []string{"deployment/" + Name, "lease/" + cfg.LeaderElection.Name, "secret/" + secretName}
+	objects := []string{
+		"deployment/" + Name, "lease/" + cfg.LeaderElection.Name, "secret/" + secretName, "configmap/" + setupCopy,
+	}
 	for _, name := range nodes {
 		objects = append(objects, "node/"+name)
 	}

@@ -35,6 +35,7 @@ const (
 type values struct {
 	AdminNomadAddress string          `json:"adminNomadAddress"`
 	HostNetwork       bool            `json:"hostNetwork"`
+	Oversubscription  *bool           `json:"oversubscription"`
 	PodNetwork        json.RawMessage `json:"podNetwork"`
 	Config            json.RawMessage `json:"config"`
 
