@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"runtime/debug"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
@@ -16,6 +17,8 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/logging"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/configguard"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/tracing"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider"
@@ -108,6 +111,9 @@ func run(cmd *cobra.Command, f runFlags) error {
 	if err != nil {
 		return fmt.Errorf("connect to the API server %s: %w", rest.Host, err)
 	}
+	if cfg, err = safeConfig(ctx, kube, cfg, log); err != nil {
+		return fmt.Errorf("API server %s: %w", rest.Host, err)
+	}
 	nomad, err := connect.Nomad(cfg.Nomad)
 	if err != nil {
 		return err
@@ -121,18 +127,33 @@ func run(cmd *cobra.Command, f runFlags) error {
 	if p.AsNode, err = connect.AsNodes(rest, cfg.VirtualNodes); err != nil {
 		return err
 	}
-	if p.Cluster == "" {
-		if p.Cluster, err = nomadprovider.ClusterID(ctx, kube, log); err != nil {
-			return fmt.Errorf("API server %s: %w", rest.Host, err)
-		}
-		p.Cluster = cfg.Site.Cluster(p.Cluster)
-	}
 	if p.NodeIP = cmp.Or(p.NodeIP, os.Getenv(config.PodIPVariable)); p.NodeIP == "" {
 		if p.NodeIP, err = firstAddress(); err != nil {
 			return err
 		}
 	}
 	return p.Run(ctx)
+}
+
+// safeConfig adds the cluster ID to a configuration, and takes back the changes that would harm pods or claims.
+func safeConfig(ctx context.Context, kube kubernetes.Interface, cfg *config.Config, log hclog.Logger) (*config.Config, error) {
+	if cfg.Cluster == "" {
+		id, err := nomadprovider.ClusterID(ctx, kube, log)
+		if err != nil {
+			return nil, err
+		}
+		cfg.Cluster = cfg.Site.Cluster(id)
+	}
+	guard := configguard.Guard{Kube: kube, Connect: connect.Nomad, Installed: cfg}
+	v, err := guard.Review(ctx, cfg)
+	for ; err != nil && timeutil.Sleep(ctx, time.Second); v, err = guard.Review(ctx, cfg) {
+		log.Warn("comparing the configuration with the applied one failed, retrying", "error", err)
+	}
+	for _, c := range v.Conflicts {
+		log.Error("a change of the configuration is not applied", "key", c.Key, "change", c.Change, "harm", c.Effect(),
+			"remedy", c.Remedy)
+	}
+	return v.Safe, err
 }
 
 // checkNomad returns an error if the token is wrong or Nomad is too old. If Nomad is unreachable,

@@ -138,14 +138,20 @@ func TestMemoryIsASetting(t *testing.T) {
 		memory, most   int
 	}{
 		{Netbridge, "", 128, 1024}, {Netbridge, `memory = "2000"`, 2000, 2000}, // podNetwork.jobVariables has strings
+		{Agent, "oversubscribed = true", 192, 2048}, {Netbridge, `oversubscribed = "true"`, 64, 1024},
+		{KubeProxy, `image = "none"`, 320, 320}, {KubeProxy, "image = \"none\"\noversubscribed = true", 128, 320},
 		{Agent, "", 256, 2048}, {Agent, "memory = 3000", 3000, 3000},
 	} {
 		job, err := jobs.ParseHCLOpts(&api.JobsParseRequest{JobHCL: tc.hcl, Variables: tc.variables})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r := job.TaskGroups[0].Tasks[0].Resources; *r.MemoryMB != tc.memory || *r.MemoryMaxMB != tc.most {
-			t.Errorf("%s with %q: got %d and %d MB", *job.ID, tc.variables, *r.MemoryMB, *r.MemoryMaxMB)
+		var memory, most int
+		for _, task := range job.TaskGroups[0].Tasks {
+			memory, most = memory+*task.Resources.MemoryMB, most+*task.Resources.MemoryMaxMB
+		}
+		if memory != tc.memory || most != tc.most {
+			t.Errorf("%s with %q: got %d and %d MB", *job.ID, tc.variables, memory, most)
 		}
 	}
 }

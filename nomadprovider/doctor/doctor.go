@@ -28,6 +28,7 @@ type Doctor struct {
 // Run runs all checks, except those that depend on a failed check.
 func (d *Doctor) Run(ctx context.Context) *report.Report {
 	r := &report.Report{}
+	d = d.changes(ctx, r)
 	d.credentials(ctx, r)
 	d.kubernetes(ctx, r)
 	d.topologyHints(ctx, r)

@@ -56,7 +56,7 @@ func TestNodePerClient(t *testing.T) {
 		{"turning it on", f.testTurnOn}, {"permissions", f.testPermissions}, {"scheduling", f.testScheduling},
 		{"other jobs", f.testOtherJobs}, {"drains", f.testDrains}, {"example", f.testExample},
 		{"move a claim", f.testMoveClaim}, {"images on Nodes", f.testPrePullOnNodes},
-		{"limits and pressure", f.testLimitsAndPressure},
+		{"harmful changes", f.testHarmfulChanges}, {"limits and pressure", f.testLimitsAndPressure},
 	} {
 		if !t.Run(step.name, func(t *testing.T) {
 			ns := namespace(t, f.kube)

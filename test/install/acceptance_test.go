@@ -21,7 +21,7 @@ import (
 )
 
 // TestAcceptance takes the short way of docs/install.md, as it is written, on two stock Nomad clients without a Consul.
-// It then uses charts that know nothing of Nomad.
+// It then uses charts that know nothing of Nomad. The clients have jobs of their own, which must never restart.
 func TestAcceptance(t *testing.T) { newRelease(t, "").accept(t, false) }
 
 //test:lane test-consul
@@ -33,6 +33,9 @@ func (s *site) accept(t *testing.T, consul bool) {
 	s.installTraefik(t)
 	for _, app := range []string{"desk", "worker", "report"} {
 		s.awaitPods(t, "office", app, "on-prem")
+	}
+	for _, m := range s.Machines() {
+		defer s.runOrdinary(t, "ordinary-"+m.Name, m.Name, ordinaryMB)(t)
 	}
 	before := s.inventory(t)
 
@@ -65,6 +68,7 @@ func (s *site) accept(t *testing.T, consul bool) {
 	step("Ingress through a rolling update", s.testIngress)
 	step("a LoadBalancer with the policy Local", s.testLoadBalancer)
 	step("a second run changes nothing", s.testSecondRun)
+	step("harmful values", s.testHarmfulValues) // the next step gives the release its values again
 	step("turn bursting on, with interruptions", func(t *testing.T) {
 		s.sh(t, `printf '    %s\n' 'limits: {cpu: 2, memory: 4Gi, pods: 20}' \
 			'burst: {namespaceSelector: {}, after: 1s, home: {settle: 1s}}' >>values.yaml`)
@@ -127,11 +131,13 @@ func (s *site) testShortWay(t *testing.T) (patch string) {
 		t.Fatalf("got the commands %q, want five with %q", commands, installCommand)
 	}
 	commands[4] = strings.Replace(commands[4], "CHART", s.chart("catalog"), 1)
+	unharmed := s.fillClient(t)
 	s.run(t, commands[:i]...)
 	if !s.options.NoConsul {
 		s.expect(t, "nomad-kubelet install", `uses Consul 1\.14`)
 		commands[i] += " --consul-address $CONSUL_HTTP_ADDR"
 	}
+	s.testFullClient(t, commands[i])
 
 	before := s.revisions(t)
 	plan := s.run(t, strings.Replace(commands[i], " --apply", "", 1))
@@ -141,9 +147,13 @@ func (s *site) testShortWay(t *testing.T) (patch string) {
 	if patch = regexp.MustCompile(`kubectl .* patch daemonset log-agent .*`).FindString(plan); patch == "" {
 		t.Error("the plan lacks the patch of the DaemonSet log-agent")
 	}
-	if out := s.run(t, commands[i:]...); !strings.Contains(out, "calls Service") {
+	if out := s.run(t, commands[i]); !strings.Contains(out, "calls Service") {
 		t.Error("install has not tested a Service")
 	}
+	s.replaceOurJobs(t)
+	unharmed(t)
+	s.sh(t, "nomad job stop -detach -purge filler")
+	s.run(t, commands[i+1:]...)
 	return patch
 }
 

@@ -18,6 +18,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	deploykubernetes "github.com/nomad-kubelet/nomad-kubelet/deploy/kubernetes"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/configguard"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -119,6 +120,7 @@ func (c *Cluster) restoreUserKubernetes(ctx context.Context) error {
 		client.StorageV1().CSIDrivers().DeleteCollection(ctx, now, own),
 		client.CoordinationV1().Leases(corev1.NamespaceNodeLease).Delete(ctx, VirtualNode, now),
 		client.CoordinationV1().Leases(election.LeaderElection.Namespace).Delete(ctx, election.LeaderElection.Name, now),
+		client.CoordinationV1().Leases(election.LeaderElection.Namespace).Delete(ctx, configguard.Lease(election), now),
 	}
 	pods, err := client.CoreV1().Pods("").List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + VirtualNode})
 	if errs = append(errs, err); err == nil {

@@ -92,10 +92,13 @@ func TestChoicesDoNotChangeAFile(t *testing.T) {
 }
 
 func TestChangedKeys(t *testing.T) {
-	old, _ := decodeTree([]byte("{a: {b: 1, c: [1], d: 1}, gone: {x: 1}}"))
-	now, _ := decodeTree([]byte("{a: {b: 1.0, c: [2], d: '1', e: null}}"))
-	got := changedKeys("", map[string]any(old), map[string]any(now))
-	if want := []string{"a.c", "a.d", "a.e", "gone"}; !slices.Equal(got, want) {
+	old, _ := decodeTree([]byte("{a: {b: 1, c: [1], d: 1}, gone: {x: 1}, nodes: [{name: a, pool: b}], env: [{value: x}]}"))
+	now, _ := decodeTree([]byte("{a: {b: 1.0, c: [2], d: '1', e: null}, nodes: [{name: a}], env: [{value: hunter2}]}"))
+	got, want := changedValues(old, now), []string{
+		"a.c: [1] -> [2]", `a.d: 1 -> "1"`, "a.e: (not set) -> null", "env.0.value", "gone.x: 1 -> (not set)",
+		`nodes.0.pool: "b" -> (not set)`,
+	}
+	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -41,6 +43,12 @@ type clientRoom struct {
 	total, used size
 	// byJob is the part of used that a new version of a system job would replace.
 	byJob map[jobKey]size
+}
+
+func (c clientRoom) lacks(need size) size { return c.used.plus(need).above(c.total) }
+
+func (c clientRoom) isIn(vn config.VirtualNode) bool {
+	return nomadclients.InPool(c.NodePool, c.Datacenter, vn.NodePool, vn.Datacenters)
 }
 
 // takesJobs reports whether Nomad would place our system jobs on the client now.

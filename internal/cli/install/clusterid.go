@@ -31,6 +31,8 @@ func (c *Clusters) selectClusterID(ctx context.Context, path string, cfg *config
 		return err
 	} else if !found {
 		installed = nil
+	} else if c.changes.applied != nil {
+		installed = c.changes.applied
 	}
 	if err := c.checkClusterID(ctx, path, cfg, installed); err != nil {
 		return err

@@ -42,10 +42,9 @@ type Clusters struct {
 	// version is the version of the API server, such as v1.37.2-eks-1.
 	version string
 	// loss is the warning that the chart would stop or abandon pods, if there is one.
-	loss string
-	// refusals name the changes of the values that would stop or abandon pods or claims of this cluster.
-	refusals []string
-	jobs     systemJobs
+	loss    string
+	changes changeCheck
+	jobs    systemJobs
 }
 
 // Connect connects to Kubernetes and Nomad, and checks their versions and the Nomad token. Nomad's address and token

@@ -112,8 +112,8 @@ func (h helm) planChart(ctx context.Context, p *Plan, v *values, chart string, r
 	if old.Chart != chart {
 		reasons = append(reasons, "The chart changes from "+old.Chart+" to "+chart)
 	}
-	if keys := changedKeys("", map[string]any(before), map[string]any(after)); len(keys) > 0 {
-		reasons = append(reasons, v.path+" changes these values: "+strings.Join(keys, ", "))
+	if lines := changedValues(before, after); len(lines) > 0 {
+		reasons = append(reasons, v.path+" changes these values:\n    "+strings.Join(lines, "\n    "))
 	}
 	switch {
 	case old.Status == "uninstalling":

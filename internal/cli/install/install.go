@@ -62,7 +62,7 @@ func (c *Clusters) Install(ctx context.Context, w io.Writer, o Options, apply bo
 		n.write(w)
 	}
 	switch {
-	case apply && c.loss != "" && len(c.refusals) == 0:
+	case apply && c.loss != "" && len(c.changes.refusals) == 0:
 		return fmt.Errorf("nothing was changed: %s If that is what you want, run nomad-setup and Helm yourself", c.loss)
 	case apply && !in.running && missing.Err() != nil: // an upgrade may be the fix
 		return errors.New(`nothing was changed: fix each "fail" above. To use only some clients, ` +

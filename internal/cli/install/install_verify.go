@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
 
 // verify waits for the installation, and tests it. It is no step of the plan, so each run has it.
@@ -43,12 +44,16 @@ func (in *installation) verify(ctx context.Context, w io.Writer) error {
 	if err != nil && !errors.Is(err, errNoNodes) {
 		return err
 	}
+	clients, err := readRooms(ctx, in.Nomad)
+	if err != nil {
+		return err
+	}
 	for _, vn := range in.goal.VirtualNodes {
 		i := slices.IndexFunc(nodes, func(n corev1.Node) bool {
-			return vn.HasNode(n.Name) && takesPods(&n) && !in.isDown(&n)
+			return vn.HasNode(n.Name) && takesPods(&n) && !in.isDown(&n) && hasRoomForTest(&n, vn, clients)
 		})
 		if i < 0 {
-			progress("virtual node " + vn.Name + " is not tested, because it has no Node that takes pods")
+			progress("virtual node " + vn.Name + " is not tested, because it has no Node that takes pods and has room")
 			continue
 		}
 		test := in.Test
@@ -94,6 +99,15 @@ func (in *installation) status(ctx context.Context) *report.Report {
 func (in *installation) isDown(n *corev1.Node) bool {
 	return slices.ContainsFunc(in.clients, func(c *api.NodeListStub) bool {
 		return c.ID == n.Labels[nodelabels.ClientID] && c.Status != api.NodeStatusReady && c.Status != api.NodeStatusInit
+	})
+}
+
+// hasRoomForTest reports whether a pod without requests fits on a client of a Node. A pool that scales can grow for it.
+func hasRoomForTest(n *corev1.Node, vn config.VirtualNode, clients []clientRoom) bool {
+	id := n.Labels[nodelabels.ClientID]
+	return id == "" && vn.Autoscale != nil || slices.ContainsFunc(clients, func(c clientRoom) bool {
+		pod := size{memoryMB: int64(vn.DefaultMemoryMB), mhz: 1, diskMB: int64(*api.DefaultEphemeralDisk().SizeMB)}
+		return (c.ID == id || id == "" && c.isIn(vn)) && c.lacks(pod) == size{}
 	})
 }
 

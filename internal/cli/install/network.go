@@ -175,6 +175,11 @@ func (n *network) planJobs(ctx context.Context, p *Plan, cfg *config.Config, o S
 		if err != nil {
 			return err
 		}
+		if found && *job.ID == netbridge {
+			if err := n.checkFixedVariables(ctx, old.Meta["variables"], request.Variables, pools); err != nil {
+				return err
+			}
+		}
 		if variables["memory"] != "" && agentMemory(job) > agentMemory(old) {
 			if err := n.checkRoom(ctx, "podNetwork.jobVariables.memory", agentMemory(job), pools...); err != nil {
 				return err

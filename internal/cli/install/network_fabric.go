@@ -30,6 +30,7 @@ func (n *network) planFabric(ctx context.Context, p *Plan) error {
 	case err != nil && !errors.Is(err, registry.ErrNoSettings):
 		return err
 	}
+	before := s
 	old, _ := yaml.Marshal(s) // settings and values always marshal
 	overrides, _ := yaml.Marshal(n.values.Fabric)
 	nodes, err := n.regularNodes(ctx)
@@ -55,6 +56,9 @@ func (n *network) planFabric(ctx context.Context, p *Plan) error {
 	}
 	if err != nil {
 		return fmt.Errorf("podNetwork.fabric: %w", err)
+	}
+	if err := n.checkFixedSettings(ctx, before, s); err != nil {
+		return err
 	}
 	if now, _ := yaml.Marshal(s); !bytes.Equal(old, now) {
 		store := "Consul"

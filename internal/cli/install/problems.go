@@ -48,7 +48,7 @@ func (c *Clusters) runUnlessRefused(ctx context.Context, w io.Writer, p Plan, v 
 		return err
 	}
 	room.write(w)
-	refusal := strings.TrimSpace(strings.Join(append(c.refusals, full), "\n\n"))
+	refusal := strings.TrimSpace(strings.Join(append(c.changes.refusals, full), "\n\n"))
 	if refusal == "" {
 		if err := p.Run(w, apply); err != nil {
 			return fmt.Errorf("%w\nRun the command again to continue", err)

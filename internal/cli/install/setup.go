@@ -84,6 +84,9 @@ func (c *Clusters) prepare(ctx context.Context, p *Plan, o SetupOptions, edit fu
 	for _, w := range config.FileWarnings(o.Values) {
 		c.Warnings = append(c.Warnings, w.String())
 	}
+	if err := c.checkChanges(ctx, v); err != nil {
+		return nil, err
+	}
 	if err := c.selectClusterID(ctx, o.Values, cfg); err != nil {
 		return nil, err
 	}

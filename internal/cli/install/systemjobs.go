@@ -88,20 +88,13 @@ func (s *systemJobs) check(ctx context.Context, nodes []config.VirtualNode) (n n
 			changed = append(changed, j)
 		}
 	}
-	if len(changed) == 0 {
-		return n, "", nil
-	}
 	clients, err := readRooms(ctx, s.nomad)
 	if err != nil {
 		return n, "", err
 	}
 	n = note{"Room on the clients", []string{"Our jobs reserve " + sum.String() + " on each client."}}
-	later := func(c clientRoom) bool {
-		return !c.takesJobs() && (c.hasRuntime || slices.ContainsFunc(nodes, func(vn config.VirtualNode) bool {
-			return len(clientsOf(vn, []*api.NodeListStub{c.NodeListStub})) > 0
-		}))
-	}
-	if full := shortages(clients, changed, later); len(full) > 0 {
+	later := func(c clientRoom) bool { return !c.takesJobs() && (c.hasRuntime || slices.ContainsFunc(nodes, c.isIn)) }
+	if full := shortages(clients, s.all, later); len(full) > 0 {
 		n.lines = append(append(n.lines, "Make room on these clients before they are eligible and have the runtime:"), full...)
 	}
 	switch full := shortages(clients, changed, clientRoom.takesJobs); {
@@ -125,7 +118,7 @@ func shortages(clients []clientRoom, jobs []systemJob, selected func(clientRoom)
 				need, placed = need.plus(j.size().above(c.byJob[jobKey{*j.Namespace, *j.ID}])), true
 			}
 		}
-		if lack := c.used.plus(need).above(c.total); placed && selected(c) && lack != (size{}) {
+		if lack := c.lacks(need); placed && selected(c) && lack != (size{}) {
 			lines = append(lines, fmt.Sprintf("Client %s lacks %s: nomad node status %.8s", c.Name, lack, c.ID))
 		}
 	}

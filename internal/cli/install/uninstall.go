@@ -17,6 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/allocgc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/configguard"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
@@ -84,7 +85,8 @@ func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, d
 	// Delete the Deployment first. Otherwise, nomad-kubelet would still run, and would register the deleted Nodes
 	// again.
 	objects := []string{
-		"deployment/" + Name, "lease/" + cfg.LeaderElection.Name, "secret/" + secretName, "configmap/" + setupCopy,
+		"deployment/" + Name, "lease/" + cfg.LeaderElection.Name, "lease/" + configguard.Lease(cfg),
+		"secret/" + secretName, "configmap/" + setupCopy,
 	}
 	for _, name := range nodes {
 		objects = append(objects, "node/"+name)

@@ -36,6 +36,7 @@ type values struct {
 	AdminNomadAddress string          `json:"adminNomadAddress"`
 	HostNetwork       bool            `json:"hostNetwork"`
 	Oversubscription  *bool           `json:"oversubscription"`
+	Replicas          *int            `json:"replicas"`
 	PodNetwork        json.RawMessage `json:"podNetwork"`
 	Config            json.RawMessage `json:"config"`
 

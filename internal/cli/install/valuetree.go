@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -149,29 +148,4 @@ func missingKey(key string, have, want any) (missing string) {
 		}
 	}
 	return missing
-}
-
-// changedKeys returns the keys whose values differ. A list counts as one value.
-func changedKeys(key string, old, now any) (keys []string) {
-	before, wasMap := old.(map[string]any)
-	after, isMap := now.(map[string]any)
-	switch {
-	case reflect.DeepEqual(old, now):
-		return nil
-	case !wasMap || !isMap:
-		return []string{key}
-	}
-	for _, side := range []map[string]any{before, after} {
-		for name := range side {
-			path := strings.TrimPrefix(key+"."+name, ".")
-			_, was := before[name]
-			if _, is := after[name]; was != is { // a null removes a default of the chart
-				keys = append(keys, path)
-			} else {
-				keys = append(keys, changedKeys(path, before[name], after[name])...)
-			}
-		}
-	}
-	slices.Sort(keys)
-	return slices.Compact(keys)
 }

@@ -1,0 +1,137 @@
+package configguard
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/go-logr/logr"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
+)
+
+// change is a guarded key whose value differs.
+type change struct {
+	Conflict
+	victims victims
+	// undo gives the key its applied value.
+	undo func()
+}
+
+type victims func(context.Context, *workloads) []string
+
+// compare returns a change if the values differ.
+func compare[T any](key string, applied T, next *T, harm string, v victims) []change {
+	before, _ := json.Marshal(applied) // both were JSON before
+	after, _ := json.Marshal(*next)
+	if string(before) == string(after) || equality.Semantic.DeepEqual(applied, *next) {
+		return nil
+	}
+	c := Conflict{Key: key, Change: fmt.Sprintf("changes from %s to %s", before, after), Harm: harm}
+	return []change{{c, v, func() { *next = applied }}}
+}
+
+const (
+	jobsLost  = "nomad-kubelet would not find the Nomad jobs or volumes of"
+	nodesLost = "No Node would serve"
+)
+
+// changes compares the guarded keys. TestEachKeyIsJudged says why the other keys need no guard.
+func changes(applied, next *config.Config) []change {
+	nodes := applied.VirtualNodes
+	all := compare("nomad", withoutPassword(applied.Nomad), new(withoutPassword(next.Nomad)),
+		"That Nomad does not answer, or lacks the clients of", func(ctx context.Context, w *workloads) []string {
+			if !w.isOtherNomad(ctx, next.Nomad) {
+				return nil
+			}
+			names := w.podsOf(anyPod, nodes...)
+			for _, c := range w.claims {
+				names = append(names, c.name())
+			}
+			return names
+		})
+	for i := range all {
+		all[i].undo = func() { next.Nomad = applied.Nomad }
+	}
+	all = slices.Concat(all,
+		compare("cluster", applied.Cluster, &next.Cluster, jobsLost,
+			func(_ context.Context, w *workloads) []string { return w.podsOf(anyPod, nodes...) }),
+		compare("diskPressure", applied.DiskPressure, &next.DiskPressure, "Disk pressure would begin to evict",
+			func(ctx context.Context, w *workloads) []string {
+				full := w.newlyFull(ctx, applied.DiskPressure, next.DiskPressure)
+				return w.podsOf(func(p pod) bool { return p.undrained() && full[p.client] }, nodes...)
+			}))
+	for _, vn := range nodes {
+		all = append(all, nodeChanges(vn, next)...)
+	}
+	return all
+}
+
+func nodeChanges(was config.VirtualNode, next *config.Config) []change {
+	at, now := "virtualNodes["+was.Name+"].", find(next, was.Name)
+	// loses returns the victims of a key that decides which Nodes exist. set changes only that key.
+	loses := func(set func(*config.VirtualNode)) victims {
+		after := was
+		set(&after)
+		return func(_ context.Context, w *workloads) []string {
+			return append(
+				w.podsOf(func(p pod) bool { return p.undrained() && w.losesPod(p, was, after) }, was),
+				w.claimsOf(func(c claim) bool { return !w.serves(c, was, after) && !w.serves(c, was, next.VirtualNodes...) }, was)...)
+		}
+	}
+	if now == nil {
+		c := Conflict{Key: at + "name", Change: "is no longer in the configuration", Harm: nodesLost}
+		gone := func(n *config.VirtualNode) { *n = config.VirtualNode{} }
+		return []change{{c, loses(gone), func() { next.VirtualNodes = append(next.VirtualNodes, kept(was, next)) }}}
+	}
+	return slices.Concat(
+		compare(at+"namespace", was.Namespace, &now.Namespace, jobsLost, func(_ context.Context, w *workloads) []string {
+			stays := slices.ContainsFunc(next.VirtualNodes, func(n config.VirtualNode) bool { return n.Namespace == was.Namespace })
+			inNamespace := func(c claim) bool { return c.Kind == claimvolume.NomadCSI && !stays }
+			return append(w.podsOf(anyPod, was), w.claimsOf(inNamespace, was)...)
+		}),
+		compare(at+"nodePerClient", was.NodePerClient, &now.NodePerClient, nodesLost,
+			loses(func(n *config.VirtualNode) { n.NodePerClient = now.NodePerClient })),
+		compare(at+"maxClients", was.MaxClients, &now.MaxClients, nodesLost,
+			loses(func(n *config.VirtualNode) { n.MaxClients = now.MaxClients })),
+		compare(at+"nodePool", was.NodePool, &now.NodePool, "The pool would lose the clients of",
+			loses(func(n *config.VirtualNode) { n.NodePool = now.NodePool })),
+		compare(at+"datacenters", was.Datacenters, &now.Datacenters, "The pool would lose the clients of",
+			loses(func(n *config.VirtualNode) { n.Datacenters = now.Datacenters })),
+		compare(at+"labels", was.Labels, &now.Labels, "With these labels or nodeLabels, the Nodes would no longer suit",
+			loses(func(n *config.VirtualNode) { n.Labels = now.Labels })),
+		compare(at+"clientMeta", was.ClientMeta, &now.ClientMeta, "The Nodes would no longer suit",
+			loses(func(n *config.VirtualNode) { n.ClientMeta = now.ClientMeta })),
+		compare(at+"taints", was.Taints, &now.Taints, "Kubernetes would evict", func(_ context.Context, w *workloads) []string {
+			return w.podsOf(func(p pod) bool { return p.undrained() && evicts(*now.Taints, p) && !evicts(*was.Taints, p) }, was)
+		}),
+		compare(at+"autoscale", was.Autoscale, &now.Autoscale, "An Autoscaler that still runs could delete the clients of",
+			func(_ context.Context, w *workloads) []string {
+				return w.claimsOf(func(c claim) bool { return c.isLocal() && now.Autoscale == nil }, was)
+			}))
+}
+
+// kept returns a removed virtual node as it goes on. The permissions for bursting may be gone, and only one virtual
+// node can scale a pool.
+func kept(vn config.VirtualNode, next *config.Config) config.VirtualNode {
+	vn.Burst = nil
+	for _, other := range next.VirtualNodes {
+		if other.Autoscale != nil && other.NodePool == vn.NodePool {
+			vn.Autoscale = nil
+		}
+	}
+	return vn
+}
+
+// evicts reports whether a pod must leave a Node with these taints, at once or later.
+func evicts(taints []corev1.Taint, p pod) bool {
+	return slices.ContainsFunc(taints, func(taint corev1.Taint) bool {
+		return taint.Effect == corev1.TaintEffectNoExecute && !slices.ContainsFunc(p.tolerations, func(t corev1.Toleration) bool {
+			return t.TolerationSeconds == nil && t.ToleratesTaint(logr.Discard(), &taint, true)
+		})
+	})
+}
