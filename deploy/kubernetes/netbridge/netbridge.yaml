@@ -169,6 +169,7 @@ spec:
       initContainers:
         - name: copy
           image: OWN_IMAGE
+          imagePullPolicy: IfNotPresent
           command: [/netbridge, copy, /program/netbridge]
           securityContext:
             capabilities:
@@ -279,7 +280,8 @@ spec:
         checksum/config: CHECKSUM
     spec:
       imagePullSecrets: []
-      nodeSelector: {kubernetes.io/os: linux}
+      nodeSelector: {kubernetes.io/os: linux} # of the controller
+      tolerations: []
       serviceAccountName: netbridge-controller
       priorityClassName: system-cluster-critical
       securityContext: {runAsNonRoot: true}
@@ -303,6 +305,7 @@ spec:
       containers:
         - name: controller
           image: OWN_IMAGE
+          imagePullPolicy: IfNotPresent
           command: [/netbridge]
           args: [controller, --config=/etc/netbridge/config/controller.yaml]
           ports:

@@ -49,6 +49,8 @@
     {{- $_ := set $user $key (int64 $id) }}
   {{- end }}
 {{- end }}
+{{- /* The placement is only for the controller. The agent must run on each node. */}}
+{{- $selector := merge (dict) (default dict .Values.nodeSelector) (dict "kubernetes.io/os" "linux") }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -63,6 +65,10 @@ data: {{ toJson $files }}
   | replace "OWN_IMAGE" (print .Values.image.repository ":" (default .Chart.AppVersion .Values.image.tag) | quote)
   | replace "KUBE_PROXY_IMAGE" (default $kubeProxy $network.kubeProxyImage | quote)
   | replace "securityContext: {runAsNonRoot: true}" (print "securityContext: " (toJson $user))
+  | replace "{kubernetes.io/os: linux} # of the controller" (toJson $selector)
+  | replace "tolerations: []" (print "tolerations: " (toJson .Values.tolerations))
+  | replace "priorityClassName: system-cluster-critical" (print "priorityClassName: " (quote .Values.priorityClassName))
+  | replace "imagePullPolicy: IfNotPresent" (print "imagePullPolicy: " (quote .Values.image.pullPolicy))
   | replace "CHECKSUM" (toJson $files | sha256sum | quote)
   | replace "imagePullSecrets: []" (print "imagePullSecrets: " (toJson .Values.imagePullSecrets)) }}
 {{- end }}
