@@ -21,7 +21,7 @@ const referenceHead = `# Configuration
 <!-- Generated from the Go types. To update it, run: go test ./internal/config -update -->
 
 'nomad-kubelet run --config FILE' reads a YAML file. An unknown key is an error. Without a file, there is one virtual
-node, 'nomad', for the Nomad node pool 'default'. With Helm, the same keys are below 'config' in 'values.yaml'.
+node, 'nomad', for the Nomad node pool 'default'. A repeated key is an error, too. Merge keys ('<<') work.
 A second YAML document has no effect. It gives a warning in the log and in 'doctor', as do a size below 1Mi and an
 unknown capability.
 
@@ -29,15 +29,32 @@ unknown capability.
       address: https://nomad.example.com:4646
       tokenFile: /etc/nomad-kubelet/nomad/token
     virtualNodes:
-    - name: nomad
+    - name: nomad  # these six lines are from install: keep what your file has
+      namespace: kubernetes
       nodePool: default
+      nodePerClient: true
+      maxClients: 128
+      prePull: true
       hostAccess: {hostPorts: true}
+
+## values.yaml
+
+With Helm, the same keys are below 'config' in 'values.yaml'. The defaults on this page apply to a missing key, and
+differ from [what 'install' writes](install.md#what-a-new-installation-gets). So **add the keys of an example to those
+that your file has, and remove none.** A virtual node that loses its 'namespace' would not find the jobs of its pods.
+
+Helm silently drops a value in two cases. 'install', 'nomad-setup' and 'translate --config' warn about both, with the
+lines:
+
+- A map has a key twice, such as a second 'config' or 'virtualNodes'. Only the last one counts.
+- A merge key follows a key that it also has. Make '<<' the first key of its map.
 `
 
 // docs/configuration.md is generated from the fields of [Config], their comments and their defaults.
 func TestDocumentation(t *testing.T) {
 	const file = "../../docs/configuration.md"
-	if _, err := load(t, referenceHead[strings.Index(referenceHead, "    nomad:"):]); err != nil {
+	example, _, _ := strings.Cut(referenceHead[strings.Index(referenceHead, "    nomad:"):], "\n\n")
+	if _, err := load(t, example); err != nil {
 		t.Fatalf("the example: %v", err)
 	}
 	defaults, err := load(t, "")

@@ -9,7 +9,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"sigs.k8s.io/json"
-	"sigs.k8s.io/yaml"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/wrongtype"
 )
@@ -44,7 +43,7 @@ func Load[T any, F File[T]](file string) (F, error) {
 // Decode decodes YAML or JSON as Kubernetes decodes its configuration files: keys are
 // case-sensitive, and an unknown or repeated key is an error. Only the first document counts; see [FileWarnings].
 func Decode(data []byte, into any) error {
-	raw, err := yaml.YAMLToJSONStrict(data)
+	raw, err := strictJSON(data)
 	if err != nil {
 		return err
 	}

@@ -42,12 +42,16 @@ func DecodeSome(data []byte, into any) error {
 	return err
 }
 
+func isValues(data []byte) bool {
+	var keys map[string]json.RawMessage
+	return yaml.Unmarshal(data, &keys) == nil && keys["config"] != nil
+}
+
 // LoadOrValues is [Load], but also takes a values file of the Helm chart, which it recognizes by the key config. The
 // virtual nodes then get what deploy/kubernetes/templates/config.yaml adds, except for what it looks up in the cluster.
 func LoadOrValues(file string) (*Config, error) {
-	var keys map[string]json.RawMessage
 	data, _ := os.ReadFile(file) // Load reports the error
-	if yaml.Unmarshal(data, &keys) != nil || keys["config"] == nil {
+	if !isValues(data) {
 		return Load[Config](file)
 	}
 	var v nodeValues

@@ -22,6 +22,8 @@ func TestValuesAreReadAsByTheChart(t *testing.T) {
 	for _, text := range []string{
 		"config: {" + nomad + ", " + nodes + "}",
 		"config: {" + nomad + "}\npodNetwork: {" + consul + "}",
+		"\ufeffconfig: {" + nodes + "}\nconfig: {" + nomad + "}",
+		"config: {" + nomad + ", virtualNodes: [&a {name: a, nodePool: gpu}, {nodePool: lost, <<: *a, name: b}]}",
 		"config: {" + nomad + ", " + nodes + "}\npodNetwork: {enabled: true}",
 		"config: {" + nomad + "}\npodNetwork: {" + consul + ", ignoreNetworkPolicies: true}\nclusterDNS: [10.0.0.2]",
 		"config: {" + nomad + ", " + nodes + "}\nclusterDNS: [10.0.0.2]\n" +

@@ -41,9 +41,15 @@ func LogWarnings(log hclog.Logger, all []Warning) {
 	}
 }
 
-// FileWarnings returns what [Decode] leaves out of a file. It returns nothing for a file that it cannot read.
+// FileWarnings returns what [Decode] and [DecodeSome] leave out of a file. That can be the cause of a later error. It
+// returns nothing for a file that it cannot read.
 func FileWarnings(path string) []Warning {
 	data, _ := os.ReadFile(path)
+	return append(DocumentWarnings(path, data), keyWarnings(path, data)...)
+}
+
+// DocumentWarnings returns a warning if the text of a file has several documents.
+func DocumentWarnings(path string, data []byte) []Warning {
 	d := yaml.NewDecoder(bytes.NewReader(data))
 	for n := 1; ; n++ {
 		var doc yaml.Node
