@@ -93,9 +93,15 @@ type target struct {
 
 // dryRunInputs loads the configuration file, and returns the named virtual node. An empty name selects the first one.
 func dryRunInputs(file, node string, warnings io.Writer) (target, site.Name, error) {
+	warn := func(all []config.Warning) {
+		for _, w := range all {
+			printable.Fprintf(warnings, "warning: %s\n", w.String())
+		}
+	}
 	c := &config.Config{}
 	if file != "" {
 		loaded, err := config.LoadOrValues(file)
+		warn(config.FileWarnings(file))
 		if err != nil {
 			return target{}, "", err
 		}
@@ -103,9 +109,7 @@ func dryRunInputs(file, node string, warnings io.Writer) (target, site.Name, err
 	} else {
 		c.Complete()
 	}
-	for _, w := range append(config.FileWarnings(file), c.Warnings()...) {
-		printable.Fprintf(warnings, "warning: %s\n", w.String())
-	}
+	warn(c.Warnings())
 	in := translate.Inputs{Cluster: c.Cluster, Offline: true}
 	if in.Cluster == "" {
 		in.Cluster = "dryrun"
@@ -148,16 +152,19 @@ type dryRunOptions struct {
 // translateAll writes the jobs of all pods, except those with rejected fields.
 func translateAll(set *manifests, to target, o dryRunOptions, out, errOut io.Writer) error {
 	in, neighbours := to.in, set.neighbours(o.run)
+	notes := errOut
+	if o.output == outputNotes {
+		notes = out
+	}
+	for _, warning := range set.unprefixed {
+		printable.Fprintf(notes, "%s\n", warning)
+	}
 	empty := len(set.pods)+len(set.storage.separate) == 0
 	if empty && len(set.skipped) > 0 {
 		return fmt.Errorf("translate: the input has no pods or workloads; skipped: %s", strings.Join(set.skipped, "; "))
 	}
 	if empty {
 		return errors.New("translate: the input has no pods or workloads")
-	}
-	notes := errOut
-	if o.output == outputNotes {
-		notes = out
 	}
 	for _, s := range set.skipped {
 		if !set.withoutPods[s] {
@@ -167,7 +174,7 @@ func translateAll(set *manifests, to target, o dryRunOptions, out, errOut io.Wri
 	stated := map[string]bool{} // the notes that hold for the whole node
 	summary := dryRunSummary{
 		node: to.node, run: o.run, unchecked: set.unchecked, access: smallestAccess(in.Node.HostAccess),
-		found: map[podfit.Rule]int{},
+		found: map[podfit.Rule]int{}, unprefixed: len(set.unprefixed),
 	}
 	for i, p := range set.pods {
 		if o.run == offload.Always && exempt(p.pod) {

@@ -119,6 +119,7 @@ func (o *customObject) addClaim(path string, value any) error {
 	ok, err := o.decode(path, value, claim)
 	if ok {
 		claim.Namespace = o.namespace
+		o.set.checkPrefixes(o.source(path), claim)
 		o.set.storage.separate = append(o.set.storage.separate, dryRunClaim{o.source(path), claim})
 	}
 	return err
@@ -135,6 +136,7 @@ func (o *customObject) addPod(path string, spec, metadata any) error {
 	o.set.addPod(o.kind.Kind, pod)
 	added := &o.set.pods[len(o.set.pods)-1]
 	added.source, added.several = o.source(path), true
+	o.set.checkPrefixes(added.source, pod)
 	return nil
 }
 

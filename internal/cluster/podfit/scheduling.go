@@ -53,7 +53,7 @@ func Untolerated(pod *corev1.Pod, taints []corev1.Taint) []corev1.Taint {
 	})
 }
 
-// Term returns a test for the pods that an affinity term of a pod means. nomad-kubelet may not list Namespaces, so each
+// Term returns a test for the pods that an affinity term of a pod means. The rules know no labels of Namespaces, so each
 // namespaceSelector selects all of them.
 func Term(pod *corev1.Pod, t corev1.PodAffinityTerm) func(*corev1.Pod) bool {
 	selector, err := metav1.LabelSelectorAsSelector(t.LabelSelector)

@@ -24,6 +24,7 @@ const (
 	PodBalancer   Reason = "LoadBalancerTargetsPods"
 	NodeAddress   Reason = "VirtualNodeAddress"
 	IdentityAgent Reason = "NoIdentityAgent"
+	MissingPrefix Reason = "MissingPrefix"
 )
 
 // Trap is one finding.

@@ -66,6 +66,7 @@ func (s *suspects[T]) due(now time.Time, current []T) (due []T) {
 func (w *Warner) Run(ctx context.Context) {
 	w.Caches.Pods()
 	w.Caches.Core().V1().Services().Informer()
+	w.Caches.Core().V1().PersistentVolumeClaims().Informer()
 	w.Caches.Start(ctx.Done())
 	w.recorded = map[Trap]time.Time{}
 	var logged time.Time
@@ -101,8 +102,13 @@ func (w *Warner) look(ctx context.Context) error {
 			onNomad[pod.Namespace] = append(onNomad[pod.Namespace], pod)
 			ofPods = append(ofPods, podTraps(pod)...)
 		}
+		if active(pod) || now.Sub(pod.CreationTimestamp.Time) < recheckAfter { // a pod can end between two looks
+			ofPods = append(ofPods, missingPrefixes("Pod", pod)...)
+		}
 	}
 	services, _ := w.Caches.Core().V1().Services().Lister().List(labels.Everything()) // a cache does not fail
+	claims, _ := w.Caches.Core().V1().PersistentVolumeClaims().Lister().List(labels.Everything())
+	ofKeys := slices.Concat(missingPrefixes("Service", services...), missingPrefixes("PersistentVolumeClaim", claims...))
 	services = slices.DeleteFunc(services, func(s *corev1.Service) bool {
 		selector := labels.SelectorFromValidatedSet(s.Spec.Selector)
 		selected := func(p *corev1.Pod) bool { return selector.Matches(labels.Set(p.Labels)) }
@@ -113,7 +119,7 @@ func (w *Warner) look(ctx context.Context) error {
 	ofClaims, claimsErr := w.Finder.Claims(ctx, w.pods.due(now, waiting))
 	ofServices, servicesErr := w.Finder.Services(ctx, w.services.due(now, services))
 	maps.DeleteFunc(w.recorded, func(_ Trap, at time.Time) bool { return now.Sub(at) > repeatAfter })
-	for _, t := range slices.Concat(ofClaims, ofServices, ofPods) {
+	for _, t := range slices.Concat(ofClaims, ofServices, ofPods, ofKeys) {
 		if w.recorded[t].IsZero() {
 			w.recorded[t] = now
 			w.Recorder.Eventf(&t.Object, corev1.EventTypeWarning, string(t.Reason), "%s; %s: %s", t.Found, t.Breaks, t.Remedy)
