@@ -12,6 +12,7 @@ variable "api_server" {
 }
 
 # If set, the collector watches only the pods of this virtual node. This saves memory in large clusters.
+# Do not set it with nodePerClient, which install turns on: no pod is then on a Node of this name.
 variable "virtual_node" {
   type    = string
   default = ""

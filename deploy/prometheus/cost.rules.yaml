@@ -10,11 +10,14 @@ groups:
         labels: {node: nomad, resource: memory}
         expr: vector(0.004 / 2^30) # 0.004 for one GiB
 
-      # max removes the duplicates from several replicas of kube-state-metrics.
+      # max removes the duplicates from several replicas of kube-state-metrics. The Node of a client has the prices of
+      # its virtual node.
       - record: namespace:nomad_kubelet_cost:hourly
         expr: |
           sum by (namespace) (
-            max by (namespace, pod, container, node, resource) (kube_pod_container_resource_requests)
+            max by (namespace, pod, container, node, resource) (
+              label_replace(kube_pod_container_resource_requests, "node", "$1", "node", "(.+)-vnode-[0-9]+")
+            )
             * on (node, resource) group_left node_resource:nomad_kubelet_price:hourly
             and on (namespace, pod) kube_pod_status_phase{phase=~"Pending|Running"} == 1
           )

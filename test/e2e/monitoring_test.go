@@ -22,9 +22,11 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -42,27 +44,37 @@ func TestAlertRules(t *testing.T) {
 		done`)
 }
 
-// TestMonitoring observes a cluster with the real Prometheus and the real OpenTelemetry Collector.
+// TestMonitoring observes a cluster with the real Prometheus and the real OpenTelemetry Collector. The first virtual
+// node is the one that install writes. The second has one Node for the pool.
 //
 //test:lane test-monitoring
 func TestMonitoring(t *testing.T) {
 	store := newOTLPStore(t)
 	t.Setenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", store.URL+"/v1/traces")
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "100")
+	text, err := os.ReadFile("../../internal/cli/install/testdata/virtual-node.yaml")
+	must(t, err)
+	var installed config.VirtualNode
+	must(t, config.Decode(text, &installed))
 	h := newTestCluster(t, func(o *devcluster.Options) {
-		o.NoDocker = false
+		o.NoDocker, o.NodePerClient = false, installed.NodePerClient
+		o.PolicyHCL = strings.Replace(deploynomad.Policy, `namespace "default"`, `namespace "`+installed.Namespace+`"`, 1)
 		o.Configure = func(c *config.Config) {
+			must(t, config.Decode(text, &c.VirtualNodes[0]))
 			c.HealthAddress = healthAddress(*o)
 			logging := []any{map[string]any{ // rotate logs sooner
 				"type": "json-file", "config": []any{map[string]any{"max-file": "2", "max-size": "100k"}},
 			}}
 			c.VirtualNodes[0].Runtimes[""] = translate.Runtime{Driver: "docker", Config: map[string]any{"logging": logging}}
 			second := c.VirtualNodes[0]
+			second.NodePerClient = false
 			second.Name, second.Taints = secondNode, &[]corev1.Taint{{Key: "second", Effect: corev1.TaintEffectNoSchedule}}
 			second.Autoscale = &config.Autoscale{Resources: config.Limits{"cpu": 1, "memory": "1Gi"}} // for the dashboard
 			c.VirtualNodes = append(c.VirtualNodes, second)
 		}
 	})
+	_, err = h.nomad.Namespaces().Register(&api.Namespace{Name: installed.Namespace}, nil) // as install does
+	must(t, err)
 	prom, ns := h.startPrometheus(t), namespace(t, h.kube)
 	const series = `count({job="nomad-kubelet", __name__=~"nomad_kubelet_.*"})`
 	prom.expect(t, `nk_agents{node="nomad", state="connected"} == 1`)
@@ -79,7 +91,8 @@ func TestMonitoring(t *testing.T) {
 		t.Setenv("CLIENT_ID", clients[0].ID)
 		t.Setenv("NAMESPACE", ns)
 		t.Setenv("CLAIM", "data-diary-0")
-		shell(t, h.Cluster, "kubectl -n "+ns+" apply -f test/install/testdata/claim.yaml; "+
+		shell(t, h.Cluster, "sed s,kubernetes.io/hostname,nomad-kubelet.io/virtual-node, test/install/testdata/claim.yaml |"+
+			"kubectl -n "+ns+" apply -f -; "+
 			"kubectl -n "+ns+" rollout status statefulset/diary --timeout=1m")
 		pages, _ := fs.Glob(os.DirFS("../.."), "docs/runbooks/*.md")
 		for _, page := range pages {
@@ -115,13 +128,13 @@ func (h *testCluster) testMetrics(t *testing.T, prom *prometheus, ns string) {
 	}))
 	create(t, h.kube, ns, pod("rejected", "true", func(p *corev1.Pod) { p.Spec.HostPID = true }))
 	huge := create(t, h.kube, ns, pod("huge", "true", func(p *corev1.Pod) {
-		p.Spec.NodeName = devcluster.VirtualNode
+		p.Spec.NodeName = secondNode // on the Node of a client, it would fail
 		p.Spec.Containers[0].Resources = corev1.ResourceRequirements{
 			Requests: corev1.ResourceList{"memory": resource.MustParse("10Ti")},
 		}
 	}))
 	// Wait for several samples, so that the queries of the dashboard cannot miss them.
-	prom.expect(t, `min_over_time(nk_pods_unplaced{node="nomad", reason="memory"}[3s]) == 1`)
+	prom.expect(t, `min_over_time(nk_pods_unplaced{node="nomad-second", reason="memory"}[3s]) == 1`)
 	remove(t, h.kube, huge, nil)
 	for _, query := range []string{
 		`nk_pods{node="nomad", phase="Succeeded"} == 1`,
@@ -138,10 +151,15 @@ func (h *testCluster) testMetrics(t *testing.T, prom *prometheus, ns string) {
 		`nk_event_lag_seconds_sum{} / nk_event_lag_seconds_count{} > 0 < 5`,
 		// Each virtual node is scraped at its own port.
 		`sum(up{job="kubelet"}) == 6`,
-		`container_memory_working_set_bytes{pod="pulled", node="nomad-second"}`,
-		`absent(container_memory_working_set_bytes{pod="pulled", node="nomad"})`,
 	} {
 		prom.expect(t, query)
+	}
+	create(t, h.kube, ns, pod("measured", "sleep 1d"))
+	for _, job := range []string{`job="kubelet", metrics_path="/metrics/cadvisor"`, `job="cadvisor"`} { // chart and page
+		for pod, node := range map[string]string{"measured": "nomad-vnode-1", "pulled": secondNode} {
+			prom.expect(t, fmt.Sprintf(`container_memory_working_set_bytes{%s, pod=%q, node=%q} > 0`, job, pod, node))
+			prom.expect(t, fmt.Sprintf(`absent(container_memory_working_set_bytes{%s, pod=%q, node!=%q})`, job, pod, node))
+		}
 	}
 }
 

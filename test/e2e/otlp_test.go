@@ -112,6 +112,7 @@ func (s *otlpStore) awaitLines(t *testing.T, p *corev1.Pod, n int) {
 	t.Helper()
 	// The first three come from the path of the file, the others from the API server.
 	keys := []string{"k8s.namespace.name", "k8s.pod.name", "k8s.container.name", "k8s.node.name", "service.name"}
+	want := p.Namespace + " " + p.Name + " c nomad-vnode-1 shop"
 	eventually(t, time.Minute, "the log of pod "+p.Name, func() error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -120,7 +121,7 @@ func (s *otlpStore) awaitLines(t *testing.T, p *corev1.Pod, n int) {
 			if attributes(r.Resource.Attributes, "k8s.pod.uid") != string(p.UID) {
 				continue
 			}
-			if got, want := attributes(r.Resource.Attributes, keys...), p.Namespace+" "+p.Name+" c nomad shop"; got != want {
+			if got := attributes(r.Resource.Attributes, keys...); got != want {
 				return fmt.Errorf("got attributes %q, want %q", got, want)
 			}
 			for _, record := range r.ScopeLogs[0].LogRecords {

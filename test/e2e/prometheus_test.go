@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
 
 const alertsFile = "deploy/kubernetes/monitoring/alerts.yaml"
@@ -29,17 +30,27 @@ type prometheus struct {
 
 func healthAddress(o devcluster.Options) string { return fmt.Sprint("127.0.0.1:", o.PortBase+19) }
 
-// startPrometheus applies the monitoring objects of the chart, and starts a Prometheus that uses them.
+// monitoringExample returns the YAML of docs/monitoring.md that begins with a key.
+func monitoringExample(t *testing.T, key string) string {
+	page, err := os.ReadFile("../../docs/monitoring.md")
+	must(t, err)
+	return regexp.MustCompile("(?m)^" + key + ":\n( .*\n)+").FindString(string(page))
+}
+
+// startPrometheus follows docs/monitoring.md. Prometheus gets both the chart's objects and the job of that page.
 func (h *testCluster) startPrometheus(t *testing.T) *prometheus {
 	dir := t.TempDir()
+	running, err := config.Load[config.Config](h.ConfigFile())
+	must(t, err)
+	values := monitoringExample(t, "monitoring") + "config: " + toJSON(t, running)
+	must(t, os.WriteFile(dir+"/values.yaml", []byte(values), 0o600))
 	scrapes := shell(t, h.Cluster, `{
 		kubectl create namespace nomad-kubelet
 		kubectl create -f bin/monitoring-crds
 		# A new CRD has null as its conditions, and kubectl fails on that when it waits for a condition.
 		kubectl wait crd --all --for='jsonpath={.status.conditions[0].type}'
 		kubectl wait crd --all --for=condition=Established
-		helm template deploy/kubernetes -n nomad-kubelet -s templates/monitoring.yaml --set config.nomad.address=x \
-			--set 'monitoring.enabled=true,config.virtualNodes[0].name=nomad,config.virtualNodes[1].name=nomad-second' |
+		helm template deploy/kubernetes -n nomad-kubelet -s templates/monitoring.yaml -f `+dir+`/values.yaml |
 			kubectl create --validate=strict -f -
 		kubectl wait -n nomad-kubelet secret/nomad-kubelet-monitoring --for=jsonpath=.data.token
 		} >&2
@@ -48,13 +59,16 @@ func (h *testCluster) startPrometheus(t *testing.T) *prometheus {
 		get prometheusrule .spec | sed -E 's/"for":"[0-9]+m"/"for":"2s"/g' >`+dir+`/rules.json
 		kubectl get scrapeconfigs -A -o jsonpath='{range .items[*]}{.spec.metricsPath} {.spec.relabelings}{"\n"}{end}'`)
 
-	// The Prometheus Operator would generate this configuration.
+	// This Prometheus runs in no pod.
+	ofPage := strings.NewReplacer("/var/run/secrets/kubernetes.io/serviceaccount/", "",
+		"role: node", "role: node, kubeconfig_file: "+h.KubeconfigFile()).Replace(monitoringExample(t, "scrape_configs"))
+	// The Prometheus Operator would generate the rest.
 	conf := fmt.Sprintf(`
 global: {scrape_interval: 1s, evaluation_interval: 1s}
 rule_files: [rules.json]
-scrape_configs:
+%s
   - {job_name: nomad-kubelet, static_configs: [{targets: [%q]}]}
-`, healthAddress(h.opts))
+`, ofPage, healthAddress(h.opts))
 	keys := strings.NewReplacer("sourceLabels", "source_labels", "targetLabel", "target_label")
 	for line := range strings.Lines(scrapes) {
 		path, relabelings, _ := strings.Cut(strings.TrimSpace(line), " ")

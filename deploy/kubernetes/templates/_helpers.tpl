@@ -61,3 +61,19 @@ securityContext:
   capabilities:
     drop: [ALL]
 {{- end }}
+
+{{- /* The names of all Nodes that the release can have, as JSON. They must match NodeNames in internal/config. */}}
+{{- define "nomad-kubelet.nodeNames" }}
+{{- $names := list }}
+{{- $suffix := include "nomad-kubelet.suffix" . }}
+{{- range .Values.config.virtualNodes | default (list (dict "name" (print "nomad" $suffix))) }}
+  {{- $name := required "config.virtualNodes: each node requires a name" .name }}
+  {{- $names = append $names $name }}
+  {{- if .nodePerClient }}
+    {{- range until (.maxClients | default 128 | int) }}
+      {{- $names = append $names (print $name "-vnode-" (add1 .)) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- toJson $names }}
+{{- end }}

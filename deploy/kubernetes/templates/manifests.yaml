@@ -3,20 +3,14 @@
   "webhook.yaml" "volumeroles.yaml" }}
 {{- include "nomad-kubelet.checkSite" . }}
 {{- $suffix := include "nomad-kubelet.suffix" . }}
-{{- $nodes := list }}
+{{- $nodes := include "nomad-kubelet.nodeNames" . | fromJsonArray }}
 {{- $users := list }}
+{{- range $nodes }}
+  {{- $users = append $users (print "system:node:" .) }}
+{{- end }}
 {{- $pause := "registry.k8s.io/pause:3.10.1" }}
 {{- $images := list }}
 {{- range .Values.config.virtualNodes | default (list (dict "name" (print "nomad" $suffix))) }}
-  {{- $nodes = append $nodes (required "config.virtualNodes: each node requires a name" .name) }}
-  {{- $users = append $users (print "system:node:" .name) }}
-  {{- if .nodePerClient }}
-    {{- $name := .name }}
-    {{- range until (.maxClients | default 128 | int) }}
-      {{- $nodes = append $nodes (print $name "-vnode-" (add1 .)) }}
-      {{- $users = append $users (print "system:node:" (last $nodes)) }}
-    {{- end }}
-  {{- end }}
   {{- /* Without the class, no pod can ask for gVisor and get a runtime of the operator that has only its name. */}}
   {{- $runtimes := .runtimes | default dict }}
   {{- if and (hasKey $runtimes "nomad-sandbox") (not (dig "nomad-sandbox" "sandbox" false $runtimes)) }}

@@ -5,7 +5,7 @@
 {{- $meta := dict "name" (print "nomad-kubelet-monitoring" $suffix) "namespace" .Release.Namespace "labels" $labels }}
 {{- $nodes := list }}
 {{- range .Values.config.virtualNodes | default (list (dict "name" (print "nomad" $suffix))) }}
-  {{- $nodes = append $nodes .name }}
+  {{- $nodes = append $nodes (print .name (ternary "" "(-vnode-[0-9]+)?" (not .nodePerClient))) }}
 {{- end }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
@@ -54,6 +54,11 @@ spec:
     - {targetLabel: job, replacement: kubelet}
     - {targetLabel: metrics_path, sourceLabels: [__metrics_path__]}
     - {targetLabel: node, sourceLabels: [__meta_kubernetes_node_name]}
+    # The Nodes of clients share one port.
+    - sourceLabels: [__meta_kubernetes_node_label_nomad_kubelet_io_client_id, __meta_kubernetes_node_name]
+      regex: .+;(.+)
+      targetLabel: __metrics_path__
+      replacement: /nodes/${1}{{ . }}
 {{- end }}
 ---
 apiVersion: v1
@@ -68,7 +73,8 @@ metadata: {{ merge (dict "annotations" (dict "kubernetes.io/service-account.name
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {{ omit $meta "namespace" | toJson }}
-rules: [{apiGroups: [""], resources: [nodes/metrics], resourceNames: {{ toJson $nodes }}, verbs: [get]}]
+rules:
+  - {apiGroups: [""], resources: [nodes/metrics], resourceNames: {{ include "nomad-kubelet.nodeNames" . }}, verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

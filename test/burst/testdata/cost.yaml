@@ -12,7 +12,7 @@ tests:
         values: "8"
       - series: kube_pod_container_resource_requests{namespace="a",pod="done",node="nomad",resource="cpu"}
         values: "8"
-      - series: kube_pod_container_resource_requests{namespace="b",pod="web",node="nomad",resource="cpu"}
+      - series: kube_pod_container_resource_requests{namespace="b",pod="web",node="nomad-vnode-12",resource="cpu"}
         values: "1"
       - series: kube_pod_status_phase{namespace="a",pod="web",phase="Running"}
         values: "1"
