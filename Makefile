@@ -383,7 +383,7 @@ bench-autoscale: programs ## Measure the demand for clients, and the first pod o
 	$(GO) test -count=1 -timeout 20m ./test/bench/autoscale -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-move
-bench-move: programs ## Compare the move of a claim with tar over TCP (as root, 5 minutes)
+bench-move: programs ## Compare the move of a claim with tar over TCP (as root, 8 minutes)
 	$(GO) test -count=1 -timeout 20m ./test/bench/move -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
 .PHONY: bench-vm-copy
