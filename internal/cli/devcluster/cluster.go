@@ -207,7 +207,7 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 func (c *Cluster) resume() error {
 	old, err := Open(c.opts.Dir)
 	if err != nil {
-		return nil
+		return checkNoUserFiles(c.opts.Dir)
 	}
 	changedNomad := old.changes.AgentJob || old.changes.Docker != nil || len(old.changes.Images) > 0
 	changedKubernetes := (!old.ownKubernetes() || !c.ownKubernetes()) && exists(c.KubeconfigFile())

@@ -261,14 +261,8 @@ func (c *Cluster) clearFiles() error {
 	}
 	// Remove only the cluster's own files. The user chooses the state directory (--dir), and may have other files in
 	// it.
-	for _, pattern := range []string{
-		"run", "pki", "nomad-config", "etcd", "nomad", "nomad-server*", "images", "consul", "netbridge*", "kubeconfig*",
-		"nomad-kubelet.yaml", "*.token", "state.json", "metrics-server",
-	} {
-		paths, _ := filepath.Glob(filepath.Join(c.opts.Dir, pattern))
-		for _, path := range paths {
-			errs = append(errs, RemoveAll(path))
-		}
+	for _, path := range ownFiles(c.opts.Dir) {
+		errs = append(errs, RemoveAll(path))
 	}
 	if c.hasAgent() && c.opts.Clients == 0 || c.changes.AgentJob {
 		errs = append(errs, podlogs.System.Clean()) // removes the logs of deleted allocations
