@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mountdirs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumestore"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -40,14 +41,14 @@ func (a *Agent) serveStorage(w http.ResponseWriter, r *http.Request) {
 	case http.MethodPatch:
 		err = a.store().Grow(r.Context(), name, size, func() bool { return a.volumeIdle(name) })
 	case http.MethodDelete:
-		err = a.store().Delete(r.Context(), name)
+		err = a.newTransfers().DeleteUnused(r.Context(), name)
 	}
 	switch {
 	case errors.Is(err, volumestore.ErrName):
 		http.Error(w, err.Error(), http.StatusBadRequest)
 	case errors.Is(err, volumestore.ErrNoSpace):
 		http.Error(w, err.Error(), http.StatusInsufficientStorage)
-	case errors.Is(err, volumestore.ErrInUse):
+	case errors.Is(err, volumestore.ErrInUse), errors.Is(err, claimlock.ErrBusy):
 		http.Error(w, err.Error(), http.StatusConflict)
 	case err != nil:
 		http.Error(w, err.Error(), http.StatusInternalServerError)

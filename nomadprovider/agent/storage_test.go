@@ -15,6 +15,7 @@ import (
 )
 
 func TestStorage(t *testing.T) {
+	need.Root(t) // for the locks of the machine
 	a := &Agent{Allocations: filepath.Join(t.TempDir(), "alloc")}
 	call := func(method, name string) int {
 		w := httptest.NewRecorder()

@@ -12,7 +12,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
-var errNoTransfers = errors.New("its agent is too old to copy volumes: upgrade it with nomad-kubelet client-setup")
+var errNoTransfers = fmt.Errorf("%w to copy volumes: upgrade it with nomad-kubelet client-setup", volumeapi.ErrOldAgent)
 
 // DialTransfer opens a connection to a client's agent, for one order about the data of a volume.
 func (a *Agents) DialTransfer(ctx context.Context, client string) (net.Conn, error) {

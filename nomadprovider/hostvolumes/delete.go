@@ -2,6 +2,7 @@ package hostvolumes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 )
 
@@ -21,11 +23,29 @@ const sweepInterval = 2 * time.Second
 
 // Delete implements [controller.Provisioner]. It deletes a volume that [provisioner.Provision] has created.
 func (p *provisioner) Delete(ctx context.Context, pv *corev1.PersistentVolume) error {
-	client := localpv.Client(pv)
-	if client == "" {
+	if localpv.Client(pv) == "" {
 		return &controller.IgnoredError{Reason: "nomad-kubelet deletes only the volumes that it has created"}
 	}
+	err := p.reclaim(ctx, pv)
+	refusal, refused := errors.AsType[volumeapi.Refusal](err)
+	switch {
+	case !refused:
+		return err
+	case pv.DeletionTimestamp != nil:
+		p.Log.Info("volume kept without its PersistentVolume", "volume", pv.Name, "reason", refusal)
+		return nil
+	}
+	return fmt.Errorf("the data stays, because %w. To use it, restore its claim, and run: kubectl nomad volume adopt -A. "+
+		"To remove only this object, run: kubectl delete pv %s", refusal, pv.Name)
+}
+
+// reclaim deletes the data of a PersistentVolume now, or when its client returns.
+func (p *provisioner) reclaim(ctx context.Context, pv *corev1.PersistentVolume) (err error) {
+	client := localpv.Client(pv)
 	v := abandoned.Volume{Client: client, Name: pv.Spec.CSI.VolumeHandle, Sized: volumesize.Enforced(&pv.Spec) > 0}
+	if v.Proof, err = p.Copies.Proof(ctx, pv); err != nil {
+		return err
+	}
 	// The Nomad of another installation may well know the client.
 	if p.Abandoned != nil && p.owns(pv) {
 		if gone, err := p.Abandoned.AddIfGone(ctx, v); err != nil {
@@ -61,7 +81,8 @@ func (o Options) deleteData(ctx context.Context, v abandoned.Volume) error {
 		}
 		remove = a.DeleteSizedVolume
 	}
-	if err := remove(ctx, v.Client, v.Name); err != nil {
+	unchecked := func() error { return remove(ctx, v.Client, v.Name) }
+	if err := o.Copies.Erase(ctx, localpv.Place{Client: v.Client, Volume: v.Name}, v.Proof, unchecked); err != nil {
 		return fmt.Errorf("delete the volume on Nomad client %s: %w", v.Client, err)
 	}
 	o.Log.Info("volume deleted", "volume", v.Name, "client", v.Client)
@@ -90,5 +111,10 @@ func (o Options) deleteAbandoned(ctx context.Context, v abandoned.Volume) error 
 	}) {
 		return err
 	}
-	return o.deleteData(ctx, v)
+	err = o.deleteData(ctx, v)
+	if refusal, refused := errors.AsType[volumeapi.Refusal](err); refused {
+		o.Log.Info("volume kept without its PersistentVolume", "volume", v.Name, "reason", refusal)
+		return nil
+	}
+	return err
 }

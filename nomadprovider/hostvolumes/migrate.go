@@ -13,6 +13,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/pvorigin"
 )
 
 // The node affinity of an older PersistentVolume names only the Node of its pool. So for nodePerClient, it is replaced.
@@ -61,7 +62,9 @@ func migrateAll(ctx context.Context, o Options) error {
 // needsClientTerm reports whether a volume that we have created names one of our Nodes, but not its client.
 func needsClientTerm(pv *corev1.PersistentVolume, nodes []Node) bool {
 	client, affinity := localpv.Client(pv), pv.Spec.NodeAffinity
-	doomed := pv.Status.Phase == corev1.VolumeReleased &&
+	// Kubernetes is about to release a restored copy. Its replacement would look like the original.
+	restored := pv.Status.Phase == corev1.VolumePending && pv.Spec.ClaimRef != nil && !pvorigin.BoundHere(pv)
+	doomed := (restored || pv.Status.Phase == corev1.VolumeReleased) &&
 		pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete
 	if client == "" || affinity == nil || affinity.Required == nil || pv.DeletionTimestamp != nil || doomed {
 		return false

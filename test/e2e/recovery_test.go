@@ -20,7 +20,7 @@ import (
 )
 
 // These tests restore the state of a cluster with several clients. TestRecovery in test/install follows the same page
-// on a real installation, which has one client.
+// on a real installation.
 
 // operate runs a command as the administrator of Kubernetes and Nomad.
 func (f fleet) operate(t *testing.T, command string) string {

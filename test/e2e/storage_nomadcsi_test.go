@@ -168,6 +168,10 @@ func (s storage) testNomadPolicy(t *testing.T) {
 	if !connect.NotFound(inNomad) || !errors.Is(data, fs.ErrNotExist) {
 		t.Errorf("Nomad answers %v, and the storage server %v: want that both lack the volume", inNomad, data)
 	}
+	s.operate(t, `backup=$(kubectl get -o yaml pv `+retained.name+` | sed s/Retain/Delete/)
+		kubectl delete pv `+retained.name+`; echo "$backup" | kubectl create -f -`)
+	retained.staysBecause("restored copy")
+	kubectl(t, "delete", "pv", retained.name)
 	must(t, v.server.CheckVolume(t.Context(), retained.handle()))
 }
 

@@ -21,6 +21,9 @@ Without --volume, each claim that lacks its data gets it, if a client has it and
 there is proof that it is the claim's own. Equal names are no proof. For other
 data, take the name of the volume from volume list.
 
+Claims from a backup also become the owners of their volumes. From then on, their
+deletion erases the data. So never adopt what another cluster still needs.
+
 The command prints a plan. With --apply, it evicts the pods of the claims within
 their budgets. It copies and deletes no data. After a failure, run it again.`,
 		Example: `  kubectl nomad volume adopt -A --apply

@@ -93,6 +93,8 @@ func (s *Server) do(ctx context.Context, j *job) (r volumeapi.Result, err error)
 		return r, s.list(j)
 	case volumeapi.SetLabel:
 		return r, s.Store.SetLabel(j.Volume, j.Label)
+	case volumeapi.Erase:
+		return s.erase(ctx, j.Order)
 	case volumeapi.Accept:
 		return r, s.Store.Accept()
 	case volumeapi.Send:
@@ -104,7 +106,7 @@ func (s *Server) do(ctx context.Context, j *job) (r volumeapi.Result, err error)
 	case volumeapi.Keep, volumeapi.Drop:
 		return r, s.endMove(ctx, j)
 	}
-	return r, fmt.Errorf("the agent does not know the action %q: upgrade it", j.Action)
+	return r, fmt.Errorf("%s %q: upgrade it", volumeapi.UnknownAction, j.Action)
 }
 
 func (s *Server) tidy(erase func() error) {

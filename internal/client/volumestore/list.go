@@ -53,16 +53,29 @@ func (s Store) List() (l volumeapi.Listing, _ error) {
 				v.Size = info.Size()
 			}
 		}
-		// A damaged label counts as missing: the leader writes it again.
-		if data, err := os.ReadFile(s.labelFile(v.Volume)); err != nil || json.Unmarshal(data, &v.Label) != nil {
-			v.Label = volumeapi.Label{}
-		}
+		v.Label = s.readLabel(v.Volume)
 		l.Volumes = append(l.Volumes, v)
 	}
 	return l, nil
 }
 
 func isVolume(e fs.DirEntry) bool { return validName.MatchString(e.Name()) && !e.Type().IsRegular() }
+
+// readLabel takes a damaged label for a missing one: the leader writes it again.
+func (s Store) readLabel(name string) (l volumeapi.Label) {
+	if data, err := os.ReadFile(s.labelFile(name)); err != nil || json.Unmarshal(data, &l) != nil {
+		return volumeapi.Label{}
+	}
+	return l
+}
+
+// Label returns the label of a volume, which can be zero. The error is [fs.ErrNotExist] if there is no such volume.
+func (s Store) Label(name string) (volumeapi.Label, error) {
+	if _, err := s.find(name); err != nil {
+		return volumeapi.Label{}, err
+	}
+	return s.readLabel(name), nil
+}
 
 // SetLabel notes the claim of a volume, if that exists.
 func (s Store) SetLabel(name string, label volumeapi.Label) error {

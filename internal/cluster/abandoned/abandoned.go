@@ -5,8 +5,10 @@
 package abandoned
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"path"
@@ -16,6 +18,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
 // Prefix begins the paths of a cluster's Variables. The policy for the Variables of pods covers it.
@@ -25,6 +28,8 @@ func Prefix(cluster string) string { return "nomad/jobs/k8s-abandoned_" + cluste
 type Volume struct {
 	Client, Name string
 	Sized        bool
+	// Proof is nil if an earlier release has abandoned the volume.
+	Proof *volumeapi.Proof
 }
 
 // List has the abandoned volumes of a cluster. Only the leader may use it.
@@ -49,9 +54,10 @@ func (l *List) AddIfGone(ctx context.Context, v Volume) (bool, error) {
 		return false, err
 	}
 	sum := sha256.Sum256([]byte(v.Name)) // the length of a path is limited
+	proof, _ := json.Marshal(v.Proof)    // the type always marshals
 	_, _, err := l.Nomad.Variables().Update(&api.Variable{
 		Path:  fmt.Sprintf("%s%s/%x", Prefix(l.Cluster), v.Client, sum[:16]),
-		Items: api.VariableItems{"volume": v.Name, "sized": fmt.Sprint(v.Sized)},
+		Items: api.VariableItems{"volume": v.Name, "sized": fmt.Sprint(v.Sized), "proof": string(proof)},
 	}, l.write(ctx))
 	l.changed()
 	return err == nil, err
@@ -75,7 +81,11 @@ func (l *List) finish(ctx context.Context, at, client string, remove func(contex
 	if err != nil || v == nil {
 		return err
 	}
-	if err := remove(ctx, Volume{client, v.Items["volume"], v.Items["sized"] == "true"}); err != nil {
+	volume := Volume{Client: client, Name: v.Items["volume"], Sized: v.Items["sized"] == "true"}
+	if err := json.Unmarshal([]byte(cmp.Or(v.Items["proof"], "null")), &volume.Proof); err != nil {
+		return fmt.Errorf("read the proof in Nomad Variable %s: %w", at, err)
+	}
+	if err := remove(ctx, volume); err != nil {
 		return err
 	}
 	_, err = l.Nomad.Variables().Delete(at, l.write(ctx))

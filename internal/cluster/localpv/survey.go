@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
@@ -52,6 +53,9 @@ func (s *Survey) Add(client string, volumes []volumeapi.Stored) {
 // Has reports whether the client has listed the volume.
 func (s *Survey) Has(p Place) bool { _, ok := s.data[p]; return ok }
 
+// At returns the volume at a place, if the client has listed it.
+func (s *Survey) At(p Place) (_ Data, listed bool) { d, ok := s.data[p]; return d, ok }
+
 // Lacks reports whether the client has listed its volumes, and this is none of them.
 func (s *Survey) Lacks(p Place) bool { return s.heard[p.Client] && !s.Has(p) }
 
@@ -74,13 +78,14 @@ func Doomed(pv *corev1.PersistentVolume) bool {
 }
 
 // LabelOf returns the label for the data of a local PersistentVolume, or the zero value if it has had no claim.
-func LabelOf(pv *corev1.PersistentVolume, cluster string) volumeapi.Label {
+func LabelOf(pv *corev1.PersistentVolume, cluster string, kubernetes types.UID) volumeapi.Label {
 	claim, attributes := pv.Spec.ClaimRef, pv.Spec.CSI.VolumeAttributes
 	if claim == nil || claim.UID == "" {
 		return volumeapi.Label{}
 	}
 	return volumeapi.Label{
 		Cluster: cluster, Namespace: claim.Namespace, Claim: claim.Name, UID: claim.UID,
+		Kubernetes: kubernetes, PersistentVolume: pv.UID,
 		VMDefinition: attributes[vmdefinition.Attribute], VMCPU: attributes[vmdefinition.CPUAttribute],
 	}
 }

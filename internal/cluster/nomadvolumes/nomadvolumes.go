@@ -19,6 +19,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/pvorigin"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -72,7 +73,11 @@ func (r Reclaimer) reclaim(ctx context.Context, name string) error {
 	if err != nil || !due(pv) || site.Of(pv.Labels) != r.Site {
 		return err
 	}
-	if err = r.checkOnlyOwner(ctx, pv); err == nil {
+	if !pvorigin.BoundHere(pv) {
+		err = fmt.Errorf("the PersistentVolume is a restored copy, and has never had its claim. To use the data, run: "+
+			`kubectl patch pv %s -p '{"spec": {"claimRef": null}}'. `+
+			"To erase it, delete this object, and use nomad volume delete", name)
+	} else if err = r.checkOnlyOwner(ctx, pv); err == nil {
 		err = r.deleteInNomad(ctx, pv.Spec.CSI.VolumeHandle)
 	}
 	if err == nil {

@@ -31,7 +31,20 @@ func (c *session) adopt(ctx context.Context) (r volumeapi.Result, err error) {
 		return r, errors.New("--volume and --replace need the name of one claim")
 	}
 	unfinished := c.awaitEarlier(ctx)
-	steps, err := c.planAdoptions(ctx)
+	// The claims of all namespaces, because the data can be that of another one.
+	now, err := c.compare(ctx, "")
+	if err != nil {
+		return r, errors.Join(err, unfinished)
+	}
+	c.warnSilent(now.survey)
+	restored, err := c.adoptRestored(ctx, now)
+	if err == nil && c.Apply && len(restored) > 0 {
+		now, err = c.compare(ctx, "")
+	}
+	if err != nil {
+		return r, errors.Join(err, unfinished)
+	}
+	steps, err := c.planAdoptions(ctx, now, restored)
 	if err != nil || len(steps) == 0 {
 		return r, errors.Join(err, unfinished)
 	}
@@ -69,12 +82,29 @@ func (c *session) applyAdoption(ctx context.Context, a *adoption) error {
 	} else {
 		err = c.replaceVolume(ctx, a, on)
 	}
+	if err == nil && (c.Volume != "" || !c.givenAway(a.claim, a.data.Label)) {
+		err = c.takeOver(ctx, a)
+	}
 	if err == nil {
-		c.note("Claim %s has volume %s on %s.", a.key(), a.data.Volume, on.Name)
-		c.Recorder.Eventf(a.claim, corev1.EventTypeNormal, "VolumeAdopted", "%s has bound the claim to volume %s on %s",
-			c.user.Name(), a.data.Volume, on.Name)
+		c.reportAdoption(a.claim, a.data.Place())
 	}
 	return err
+}
+
+// takeOver makes the new PersistentVolume of an adoption the owner of the data.
+func (c *session) takeOver(ctx context.Context, a *adoption) error {
+	name := cmp.Or(a.claim.Spec.VolumeName, ownHandle(a.claim))
+	pv, err := c.Kube.CoreV1().PersistentVolumes().Get(ctx, name, metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	return c.setLabel(ctx, pv)
+}
+
+func (c *session) reportAdoption(claim *corev1.PersistentVolumeClaim, at localpv.Place) {
+	c.note("Claim %s has volume %s on %s.", keyOf(claim), at.Volume, c.clientName(at.Client))
+	c.Recorder.Eventf(claim, corev1.EventTypeNormal, "VolumeAdopted", "%s has bound the claim to volume %s on %s",
+		c.user.Name(), at.Volume, c.clientName(at.Client))
 }
 
 // userOf tells what uses the data of an adoption, or returns "". That is a pod which Kubernetes has forgotten.

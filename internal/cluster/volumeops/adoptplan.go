@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	storage "k8s.io/component-helpers/storage/volume"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
@@ -30,22 +31,19 @@ type adoption struct {
 }
 
 // planAdoptions returns a step for each claim that the request changes, or cannot change.
-func (c *session) planAdoptions(ctx context.Context) (steps []*adoption, err error) {
+// restored has the claims that have had a step already.
+func (c *session) planAdoptions(
+	ctx context.Context, now *comparison, restored []types.UID,
+) (steps []*adoption, err error) {
 	from, err := c.findClient(c.From)
 	if err != nil {
 		return nil, err
 	}
-	// The claims of all namespaces, because the data can be that of another one.
-	now, err := c.compare(ctx, "")
-	if err != nil {
-		return nil, err
-	}
-	c.warnSilent(now.survey)
-	claims := slices.DeleteFunc(slices.Concat(now.volumes, now.bare), func(v *volume) bool {
-		return c.Namespace != "" && v.claim.Namespace != c.Namespace ||
-			len(c.Claims) > 0 && !slices.Contains(c.Claims, v.claim.Name)
+	claims := slices.DeleteFunc(slices.Concat(now.volumes, now.bare), func(v *volume) bool { return !c.concerns(v) })
+	planned := slices.DeleteFunc(slices.Clone(now.misbound), func(v *volume) bool {
+		return !slices.Contains(restored, v.claim.UID)
 	})
-	if err := c.checkNamed(ctx, claims); err != nil {
+	if err := c.checkNamed(ctx, slices.Concat(claims, planned)); err != nil {
 		return nil, err
 	}
 	needy := c.needy(now)
@@ -57,7 +55,7 @@ func (c *session) planAdoptions(ctx context.Context) (steps []*adoption, err err
 		has := v.pv != nil && now.Has(localpv.PlaceOf(v.pv))
 		if has && cmp.Or(c.Volume, v.handle()) == v.handle() && cmp.Or(from.ID, v.client()) == v.client() ||
 			len(c.Claims) == 0 && (has || len(matches) == 0) {
-			if len(c.Claims) > 0 {
+			if len(c.Claims) > 0 && !slices.Contains(restored, v.claim.UID) {
 				c.note("Claim %s has volume %s on %s already.", v.key(), v.handle(), c.clientName(v.client()))
 			} else if !has && v.pv != nil && c.lacks(now.survey, v) && c.From == "" {
 				c.note("Warning: found no data for claim %s.", v.key())
@@ -71,6 +69,12 @@ func (c *session) planAdoptions(ctx context.Context) (steps []*adoption, err err
 		steps = append(steps, a)
 	}
 	return steps, nil
+}
+
+// concerns reports whether a claim is among those of the request.
+func (c *session) concerns(v *volume) bool {
+	return (c.Namespace == "" || v.claim.Namespace == c.Namespace) &&
+		(len(c.Claims) == 0 || slices.Contains(c.Claims, v.claim.Name))
 }
 
 // checkNamed returns why a claim of the request is not among the claims.
@@ -148,12 +152,8 @@ func (c *session) completeAdoption(ctx context.Context, all *survey, a *adoption
 	} else {
 		err = c.planReplacement(ctx, all, a)
 	}
-	last := ""
-	if l := a.data.Label; l.UID != "" && l.UID != a.claim.UID {
-		last = fmt.Sprintf(", last used by claim %s/%s of cluster %s", l.Namespace, l.Claim, l.Cluster)
-	}
 	a.actions = append(a.actions,
-		fmt.Sprintf("bind claim %s to volume %s on %s%s", a.key(), a.data.Volume, on.Name, last))
+		fmt.Sprintf("bind claim %s to volume %s on %s%s", a.key(), a.data.Volume, on.Name, lastUse(a.data.Label, a.claim)))
 	return err
 }
 

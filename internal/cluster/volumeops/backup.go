@@ -44,6 +44,9 @@ func (c *session) fill(ctx context.Context) (r volumeapi.Result, err error) {
 	} else if c.To != "" && wanted.ID != v.client() {
 		return r, fmt.Errorf("claim %s has its volume on %s: remove --to, or move it", key, c.clientName(v.client()))
 	}
+	if err := c.checkOwner(ctx, v); err != nil {
+		return r, err
+	}
 	if err := c.awaitIdle(ctx, v, imported, endingPods); err != nil {
 		return r, err
 	}

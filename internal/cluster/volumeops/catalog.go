@@ -1,6 +1,7 @@
 package volumeops
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -98,10 +99,9 @@ func (c *Catalog) find(
 // keepCatalog follows the PersistentVolumes and the agents until the term ends.
 func (s *Service) keepCatalog() {
 	queue := s.Catalog.queue
-	context.AfterFunc(s.term, queue.ShutDown)
 	changed := func(x any) {
 		if pv := x.(*corev1.PersistentVolume); s.labels(pv) {
-			if at := localpv.PlaceOf(pv); s.Catalog.add(at) != localpv.LabelOf(pv, s.Cluster) {
+			if at := localpv.PlaceOf(pv); s.Catalog.add(at) != s.labelOf(pv) {
 				queue.Add(at.Client)
 			}
 		}
@@ -136,10 +136,10 @@ func (s *Service) keepCatalog() {
 	}
 }
 
-// labels reports whether a PersistentVolume decides the label of its data.
+// labels reports whether a PersistentVolume has a label for its data.
 func (s *Service) labels(pv *corev1.PersistentVolume) bool {
 	return localpv.Client(pv) != "" && site.Of(pv.Labels) == s.Site && !localpv.Doomed(pv) &&
-		localpv.LabelOf(pv, s.Cluster) != volumeapi.Label{}
+		s.labelOf(pv) != volumeapi.Label{}
 }
 
 func (s *Service) cachedVolumes() (all []*corev1.PersistentVolume) {
@@ -166,16 +166,12 @@ func (s *Service) readAndLabel(client string) error {
 	for _, pv := range s.cachedVolumes() {
 		at := localpv.PlaceOf(pv)
 		has, exists := labels[at.Volume]
-		if at.Client != client || !exists || !s.labels(pv) || has == localpv.LabelOf(pv, s.Cluster) {
+		if at.Client != client || !exists || !s.labels(pv) {
 			continue
 		}
-		order := volumeapi.Order{Action: volumeapi.SetLabel, Volume: at.Volume, Label: localpv.LabelOf(pv, s.Cluster)}
-		ctx, cancel := context.WithTimeout(s.term, listTimeout)
-		_, err := s.ask(ctx, client, order)
-		if cancel(); err != nil {
+		if err := s.follow(pv, has); err != nil {
 			return err
 		}
-		s.Catalog.set(at, order.Label)
 	}
 	return nil
 }
@@ -241,7 +237,9 @@ func (s *Service) Made(claim *corev1.PersistentVolumeClaim, at localpv.Place) {
 	for _, d := range s.Catalog.find(s.Clients.List(), func(_ string, l volumeapi.Label) bool {
 		return s.namesake(claim, l) && l.UID != claim.UID
 	}) {
-		named := func(pv *corev1.PersistentVolume) bool { return localpv.PlaceOf(pv) == d.Place() }
+		named := func(pv *corev1.PersistentVolume) bool { // but not by a restored copy
+			return localpv.PlaceOf(pv) == d.Place() && cmp.Or(d.Label.PersistentVolume, pv.UID) == pv.UID
+		}
 		if !slices.ContainsFunc(s.cachedVolumes(), named) {
 			s.Recorder.Eventf(claim, corev1.EventTypeWarning, "EarlierDataFound", "The claim has got a new volume. "+
 				"Client %s has volume %s of an earlier claim with this name: to use it, see kubectl nomad volume adopt",

@@ -121,6 +121,9 @@ func (c *session) listFound(ctx context.Context, now *comparison) error {
 			c.tell(volumeapi.Message{Found: &f})
 		}
 	}
+	for _, r := range c.restorations(now) {
+		c.warnRestored(r)
+	}
 	if c.warnSilent(now.survey); !admin || len(c.Claims) > 0 {
 		return nil
 	}

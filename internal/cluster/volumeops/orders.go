@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -28,6 +29,9 @@ func (s *Service) order(
 	conn := volumeapi.NewConn(ctx, stream, peer)
 	if err = conn.Send(volumeapi.Message{Order: &o}); err == nil {
 		first, err = conn.Next()
+	}
+	if err != nil && strings.Contains(err.Error(), volumeapi.UnknownAction) {
+		err = fmt.Errorf("%s: %w for the action %q: upgrade it", peer, volumeapi.ErrOldAgent, o.Action)
 	}
 	return conn, first, err
 }

@@ -170,6 +170,8 @@ func (p *planner) complete(ctx context.Context, st *step) error {
 	for _, v := range st.volumes {
 		if err := cmp.Or(checkLasting(v), v.problem); err != nil {
 			return err
+		} else if err := p.checkOwner(ctx, v); err != nil {
+			return err
 		}
 	}
 	for _, user := range p.users(st.volumes...) {

@@ -84,6 +84,9 @@ type Service struct {
 	since time.Time
 	// started is closed when the service knows the clients, the pods, and the moves of earlier leaders.
 	started chan struct{}
+	// kubernetes is for the labels of volumes. It is valid when identified is closed, which is before started.
+	kubernetes types.UID
+	identified chan struct{}
 	shares
 
 	mu    sync.Mutex
@@ -101,10 +104,14 @@ func Start(ctx context.Context, o Options) *Service {
 	s := &Service{
 		Options: o, term: ctx, since: time.Now(), started: make(chan struct{}), shares: newShares(),
 		promised: map[types.NamespacedName]string{}, clones: map[types.UID]*clone{},
-		groups: map[types.UID]*cloneGroup{},
+		groups: map[types.UID]*cloneGroup{}, identified: make(chan struct{}),
 	}
-	go s.keepCatalog()
+	context.AfterFunc(ctx, o.Catalog.queue.ShutDown)
 	go func() {
+		if !s.identify() {
+			return
+		}
+		go s.keepCatalog()
 		if until(ctx, o.Clients.Synced) && s.retry(s.resumeMoves) && until(ctx, o.Ledger.Complete) {
 			close(s.started)
 		}

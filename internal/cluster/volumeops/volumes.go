@@ -76,6 +76,8 @@ type inventory struct {
 	unclaimed []*corev1.PersistentVolume
 	// bare has the claims without a PersistentVolume, of any class. Their pv is nil.
 	bare []*volume
+	// misbound has the claims whose PersistentVolume names them, but with another UID or none.
+	misbound []*volume
 	// pvs has all PersistentVolumes, of any namespace and site.
 	pvs []corev1.PersistentVolume
 	// count has the number of all volumes, by client.
@@ -97,6 +99,7 @@ func (s *Service) inventory(ctx context.Context, namespace string) (*inventory, 
 		byUID[claim.UID] = &claim
 	}
 	in, exists := &inventory{count: map[string]int{}, pvs: pvs.Items}, map[string]bool{}
+	released := map[string]*corev1.PersistentVolume{}
 	for _, pv := range pvs.Items {
 		exists[pv.Name] = true
 		ref := cmp.Or(pv.Spec.ClaimRef, &corev1.ObjectReference{})
@@ -106,12 +109,17 @@ func (s *Service) inventory(ctx context.Context, namespace string) (*inventory, 
 		case v.bound():
 			in.volumes = append(in.volumes, v)
 		case namespace == "" || namespace == ref.Namespace:
-			in.unclaimed = append(in.unclaimed, &pv)
+			if in.unclaimed = append(in.unclaimed, &pv); ref.Name != "" {
+				released[pv.Name] = &pv
+			}
 		}
 	}
 	for _, claim := range claims.Items {
 		if !exists[claim.Spec.VolumeName] {
 			in.bare = append(in.bare, &volume{claim: &claim})
+		} else if pv := released[claim.Spec.VolumeName]; pv != nil &&
+			pv.Spec.ClaimRef.Namespace == claim.Namespace && pv.Spec.ClaimRef.Name == claim.Name {
+			in.misbound = append(in.misbound, &volume{claim: &claim, pv: pv})
 		}
 	}
 	slices.SortFunc(in.volumes, func(a, b *volume) int { return cmp.Compare(a.key().String(), b.key().String()) })

@@ -93,6 +93,7 @@ func inWorld(t *testing.T, test func(*world)) {
 			pv := localpv.Note(name, "unused", nil)
 			pv.UID, pv.Spec.ClaimRef = uuid.NewUUID(), &corev1.ObjectReference{Namespace: "n", Name: name, UID: claim.UID}
 			pv.Spec.CSI.VolumeAttributes = map[string]string{translate.AttributeClient: "a"}
+			pv.ManagedFields = madeByUs()
 			w.must(w.objects.Add(claim), w.objects.Add(pv), os.MkdirAll(w.path("a", name), 0o700),
 				os.WriteFile(w.path("a", name, "writes"), nil, 0o600))
 		}
@@ -100,6 +101,12 @@ func inWorld(t *testing.T, test func(*world)) {
 		t.Cleanup(func() { time.Sleep(time.Hour) }) // afterwards, a goroutine is a leak
 		test(w)
 	})
+}
+
+// madeByUs is what an API server notes in a PersistentVolume of the leader.
+func madeByUs() []metav1.ManagedFieldsEntry {
+	const fields = `{"f:spec": {"f:csi": {"f:volumeHandle": {}}, "f:claimRef": {"f:uid": {}}}}`
+	return []metav1.ManagedFieldsEntry{{Manager: "nomad-kubelet", FieldsV1: &metav1.FieldsV1{Raw: []byte(fields)}}}
 }
 
 func (w *world) must(errs ...error) {
@@ -158,6 +165,7 @@ func (w *world) lead(term context.Context) *Service {
 	kube.AddReactor("*", "*", func(a k8stesting.Action) (_ bool, o runtime.Object, err error) {
 		if a.GetVerb() == "create" {
 			a.(k8stesting.CreateAction).GetObject().(metav1.Object).SetUID(uuid.NewUUID())
+			a.(k8stesting.CreateAction).GetObject().(metav1.Object).SetManagedFields(madeByUs())
 		}
 		err = step(func() (err error) { _, o, err = k8stesting.ObjectReaction(w.objects)(a); return err })
 		return true, o, err

@@ -34,6 +34,10 @@ type Label struct {
 	Namespace string    `json:"namespace"`
 	Claim     string    `json:"claim"`
 	UID       types.UID `json:"uid"`
+	// Kubernetes is the UID of the namespace kube-system, which tells clusters with the same ID apart. PersistentVolume
+	// is the UID of that object. Earlier releases store neither.
+	Kubernetes       types.UID `json:"kubernetes,omitempty"`
+	PersistentVolume types.UID `json:"persistentVolume,omitempty"`
 	// These are the volume attributes that the saved memory of a VM depends on.
 	VMDefinition string `json:"vmDefinition,omitempty"`
 	VMCPU        string `json:"vmCPU,omitempty"`

@@ -1,6 +1,7 @@
 package volumeapi
 
 import (
+	"errors"
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -8,6 +9,12 @@ import (
 
 // AgentPath is the route of an agent that turns a POST into a [Conn] for one [Order]. An older agent answers with 404.
 const AgentPath = "/storage/transfer"
+
+// ErrOldAgent means that an agent lacks [AgentPath], or the action of an order.
+var ErrOldAgent = errors.New("its agent is too old")
+
+// UnknownAction is in the error with which all releases answer an action of a later one.
+const UnknownAction = "the agent does not know the action"
 
 // Action is what an agent does with a volume.
 type Action string
@@ -29,6 +36,8 @@ const (
 	Enumerate Action = "enumerate"
 	// SetLabel stores the label of the volume, if that exists.
 	SetLabel Action = "label"
+	// Erase deletes the volume, unless it is in use or its label contradicts the proof.
+	Erase Action = "erase"
 	// Accept makes the agent use the disk that is at the place of its volumes now.
 	Accept Action = "accept"
 )
@@ -55,6 +64,8 @@ type Order struct {
 	Moment string `json:"moment,omitempty"`
 	// Label is for SetLabel.
 	Label Label `json:"label,omitzero"`
+	// Proof is for Erase.
+	Proof Proof `json:"proof,omitzero"`
 	// Live lets Send run beside a writer.
 	Live bool `json:"live,omitempty"`
 	// Import makes Receive take a user's archive in place of an empty volume, or with Overwrite in place of any.
@@ -80,6 +91,8 @@ type Result struct {
 	Bytes   int64 `json:"bytes,omitempty"`
 	// Omitted describes what a copy lacks.
 	Omitted string `json:"omitted,omitempty"`
+	// Refusal is why Erase has kept the volume.
+	Refusal Refusal `json:"refusal,omitempty"`
 	// The rest answers [Inspect]. Size is as in [Order], and Move is the ID in the volume's mark.
 	Move   string              `json:"move,omitempty"`
 	Size   int64               `json:"size,omitempty"`
