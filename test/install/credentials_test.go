@@ -20,7 +20,7 @@ func (s *site) testTimeLeft(t *testing.T) {
 	const nomad = `.*ok +Nomad token +never.*ok +Nomad client certificate +expires in 36\dd.*` +
 		`ok +Nomad server certificate +expires in.*ok +Nomad CA +expires in`
 	s.expect(t, "kubectl nomad status",
-		`(?s)\ncredentials\n`+nomad+`.*\ncredentials of netbridge\n.*ok +Consul token`+nomad)
+		`(?s)\ncredentials\n`+nomad+`.*\ncredentials of netbridge\n`+nomad)
 	id := s.sh(t, "kubectl get namespace kube-system -o jsonpath='{.metadata.uid}'")[:8]
 	s.expect(t, "cat values.yaml", `\n  cluster: "?`+id+`"?\n`)
 }
@@ -29,23 +29,23 @@ func (s *site) testTimeLeft(t *testing.T) {
 //
 //test:lane test-recovery
 func TestExpiredCredentials(t *testing.T) {
-	s := newRelease(t, "").on(t, emulation.Profile{})
+	s := newRelease(t, "")
+	s.noConsul = true
+	s = s.on(t, emulation.Profile{})
 	s.sh(t, `echo 'acl { token_min_expiration_ttl = "1s" }' >`+s.NomadConfigDir(devcluster.Nomad)+"/ttl.hcl")
-	s.follow(t, "Install step by step")
-	s.sh(t, "echo '    unreachableAfter: 3s' >>values.yaml")
-	s.configurePodNetwork(t)
-	s.addPodNetwork(t)
-	unharmed := s.startWorkloads(t)
+	install := s.commands(t, "Install")
+	s.run(t, install[:2]...)
+	s.deleteRouteToPods(t)
+	s.run(t, install[2]+" --set 'podNetwork="+s.podNetworkValues(t, inKubernetes)+"'") // the addresses of this site
+	s.sh(t, "kubectl create namespace shop")
+	s.run(t, install[3])
+	s.sh(t, `kubectl -n shop create deployment idle --image=busybox:1.36 --replicas=3 -- sleep 1d
+		kubectl -n shop rollout status deployment/idle --timeout=5m`)
+	const containers = "kubectl -n shop get pods -o jsonpath='{..nodeName} {..uid} {..restartCount} {..startedAt} {..ready}'"
+	unharmed := "^" + regexp.QuoteMeta(s.expect(t, containers, "^nomad-vnode-1")) + "$"
 	s.testTimeLeft(t)
 
-	page, err := os.ReadFile(s.root + "/docs/recovery.md")
-	must(t, err)
-	_, section, _ := strings.Cut(string(page), "\n## A credential has expired\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	steps := regexp.MustCompile(`(?m)(^ {7}.*\n)+`).FindAllString(section, -1)
-	if len(steps) != 2 {
-		t.Fatalf("got the steps %q, want one that stops evictions, and one that rotates", steps)
-	}
+	steps := recipeOf(t, "A credential has expired")
 	// store changes the Secret. After a change of a pod, the kubelet updates its files at once.
 	store := func(key, value string) {
 		s.sh(t, `kubectl -n nomad-kubelet patch secret nomad-kubelet-nomad \
@@ -58,12 +58,12 @@ func TestExpiredCredentials(t *testing.T) {
 		store("token", "nomad acl token create -name "+old[1]+" -policy "+old[1]+" -ttl "+ttl+" -t '{{.SecretID}}'")
 		s.sh(t, "nomad acl token delete "+old[0])
 	}
-	const evicts = "kubectl get node nomad -o jsonpath='{.spec.taints[*].effect}'"
+	const evicts = "kubectl get node nomad-vnode-1 -o jsonpath='{.spec.taints[*].effect}'"
 	repair := func(t *testing.T) {
-		t.Log(s.sh(t, steps[1]))
+		s.run(t, steps[1:]...)
 		s.expect(t, evicts, "^NoSchedule PreferNoSchedule$")
 		s.lacks(t, "nomad-kubelet nomad-setup", "expire")
-		unharmed(t)
+		s.expect(t, containers, unharmed)
 	}
 
 	t.Run("token", func(t *testing.T) {
@@ -77,9 +77,9 @@ func TestExpiredCredentials(t *testing.T) {
 		s.sh(t, ownPods("delete pods --wait=false"))
 		s.expect(t, ownPods("logs"), "rejects the token")
 		s.expect(t, evicts, "NoExecute")
-		s.sh(t, steps[0])
+		s.run(t, steps[0])
 		s.expect(t, "kubectl get events --field-selector reason=TaintManagerEviction",
-			"(?s)(Cancelling deletion of Pod default/counter.*){3}")
+			"(?s)(Cancelling deletion of Pod shop/idle.*){3}")
 		repair(t)
 	})
 	t.Run("certificate", func(t *testing.T) {
@@ -93,7 +93,7 @@ func TestExpiredCredentials(t *testing.T) {
 		s.expect(t, "nomad-kubelet nomad-setup", `WARNING: The Nomad client certificate for Secret \S+ has expired`)
 		s.expect(t, evicts, "NoExecute")
 		repair(t)
-		s.expect(t, "kubectl get --raw /api/v1/nodes/nomad/proxy/metrics",
+		s.expect(t, "kubectl get --raw /api/v1/nodes/nomad-vnode-1/proxy/metrics",
 			`nomad_kubelet_credential_expires_in_seconds\{credential="Nomad client certificate"\} 3\.1\d+e\+07`)
 	})
 }

@@ -44,6 +44,8 @@ type site struct {
 	setupFlags string
 	// helmTemplate installs the chart as Argo CD does: Helm only renders it.
 	helmTemplate bool
+	// noConsul is for [site.on].
+	noConsul bool
 	// writers has the UIDs of the pods that [site.awaitLedger] has seen.
 	writers string
 }
@@ -58,7 +60,7 @@ func (s *site) createCertificates(t *testing.T) {
 }
 
 // on starts both clusters for a release, with an emulation of a platform. This machine is the Nomad client. Nomad has
-// mTLS, and there is a Consul.
+// mTLS, and by default there is a Consul.
 func (s site) on(t *testing.T, profile emulation.Profile) *site {
 	s.certs, s.programDir = t.TempDir(), t.TempDir()
 	s.sh(t, "rm -f values.yaml db.tar") // of the previous platform
@@ -68,6 +70,7 @@ func (s site) on(t *testing.T, profile emulation.Profile) *site {
 	ca, cli := s.certs+"/nomad-agent-ca.pem", s.certs+"/global-cli-nomad"
 	s.start(t, profile, devcluster.Options{
 		VMImage:  true,
+		NoConsul: s.noConsul,
 		NomadTLS: &api.TLSConfig{CACert: ca, ClientCert: cli + ".pem", ClientKey: cli + "-key.pem"},
 		// As in real clusters, the advertised address is not in the certificate.
 		ExtraNomadHCL: fmt.Sprintf(`

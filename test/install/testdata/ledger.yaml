@@ -3,12 +3,11 @@ kind: StatefulSet
 metadata: {name: ledger}
 spec:
   serviceName: ledger
+  persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete} # so the claim has an owner
   selector: {matchLabels: {app: ledger}}
   template:
     metadata: {labels: {app: ledger}}
     spec:
-      nodeSelector: {kubernetes.io/hostname: nomad}
-      tolerations: [{key: nomad-kubelet.io/provider, operator: Exists}]
       terminationGracePeriodSeconds: 3
       containers:
         - name: c
@@ -18,4 +17,4 @@ spec:
           volumeMounts: [{name: data, mountPath: /data}]
   volumeClaimTemplates:
     - metadata: {name: data}
-      spec: {storageClassName: nomad-host-volume, accessModes: [ReadWriteOncePod], resources: {requests: {storage: 1Mi}}}
+      spec: {accessModes: [ReadWriteOncePod], resources: {requests: {storage: 1Mi}}}
