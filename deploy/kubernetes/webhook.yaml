@@ -316,8 +316,8 @@ rules:
     resources: [mutatingwebhookconfigurations]
     resourceNames: [nomad-kubelet]
     verbs: [list, watch, update]
-  # Read the labels of a pod's namespace.
-  - {apiGroups: [""], resources: [namespaces], verbs: [get]}
+  # Read the labels of a pod's namespace, and warn about labels without their prefix.
+  - {apiGroups: [""], resources: [namespaces], verbs: [get, list, watch]}
   # Refuse the pods that a policy of Cilium or Calico selects.
   - {apiGroups: [cilium.io], resources: [ciliumnetworkpolicies, ciliumclusterwidenetworkpolicies], verbs: [list]}
   - {apiGroups: [crd.projectcalico.org], resources: [networkpolicies, globalnetworkpolicies], verbs: [list]}

@@ -83,7 +83,7 @@ func TestMissingPrefixes(t *testing.T) {
 	}
 
 	for kind, want := range map[string]string{
-		"Pod": "vm-root-volume", "PersistentVolumeClaim": "run", "Service": "consul-export",
+		"Pod": "vm-root-volume", "PersistentVolumeClaim": "run", "Namespace": "run", "Service": "consul-export",
 	} {
 		eventually(t, 40*time.Second, "the event of the "+kind, func() error {
 			out := kubectl(t, "-n", ns, "get", "events", "--field-selector=reason=MissingPrefix,involvedObject.kind="+kind)

@@ -78,7 +78,7 @@ func (ch Choices) oversubscribes(cfg *config.Config) bool {
 
 // check returns an error if the values contradict a flag, or have several documents. A repeated command passes.
 func (ch Choices) check(v *values) error {
-	if all := config.FileWarnings(v.path); len(all) > 0 { // Helm would install what nothing has checked
+	if all := config.DocumentWarnings(v.path, v.text); len(all) > 0 { // Helm would install what nothing has checked
 		return errors.New(all[0].String())
 	}
 	file, _ := decodeTree(v.text) // parseValues has decoded it

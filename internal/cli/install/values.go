@@ -60,6 +60,9 @@ func (c *Clusters) readValues(path string) (*values, error) {
 	}
 	v, err := parseValues(path, data)
 	if err != nil {
+		for _, w := range config.FileWarnings(path) { // a repeated key can be the cause
+			err = fmt.Errorf("%w\n%s", err, w)
+		}
 		return nil, err
 	}
 	env, nomad := api.DefaultConfig(), v.config.Nomad

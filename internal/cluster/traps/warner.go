@@ -67,6 +67,7 @@ func (w *Warner) Run(ctx context.Context) {
 	w.Caches.Pods()
 	w.Caches.Core().V1().Services().Informer()
 	w.Caches.Core().V1().PersistentVolumeClaims().Informer()
+	w.Caches.Core().V1().Namespaces().Informer()
 	w.Caches.Start(ctx.Done())
 	w.recorded = map[Trap]time.Time{}
 	var logged time.Time
@@ -108,7 +109,9 @@ func (w *Warner) look(ctx context.Context) error {
 	}
 	services, _ := w.Caches.Core().V1().Services().Lister().List(labels.Everything()) // a cache does not fail
 	claims, _ := w.Caches.Core().V1().PersistentVolumeClaims().Lister().List(labels.Everything())
-	ofKeys := slices.Concat(missingPrefixes("Service", services...), missingPrefixes("PersistentVolumeClaim", claims...))
+	namespaces, _ := w.Caches.Core().V1().Namespaces().Lister().List(labels.Everything())
+	ofKeys := slices.Concat(missingPrefixes("Service", services...), missingPrefixes("PersistentVolumeClaim", claims...),
+		missingPrefixes("Namespace", namespaces...))
 	services = slices.DeleteFunc(services, func(s *corev1.Service) bool {
 		selector := labels.SelectorFromValidatedSet(s.Spec.Selector)
 		selected := func(p *corev1.Pod) bool { return selector.Matches(labels.Set(p.Labels)) }
