@@ -75,5 +75,5 @@ securityContext:
     {{- end }}
   {{- end }}
 {{- end }}
-{{- toJson $names }}
+{{- include "nomad-kubelet.withInstalledNodes" (list (print "nomad-kubelet" (include "nomad-kubelet.suffix" .)) $names) }}
 {{- end }}
