@@ -136,17 +136,9 @@ func (v *VM) withDisks(ctx context.Context, p *process, f func(context.Context) 
 	return err
 }
 
-// requestPatience limits a few requests to qemu. They wait for the guest's pending writes, within its CPU limit.
-const requestPatience = time.Minute
-
 // request is [VM.controlUntil] for requests that take no time of their own.
 func (v *VM) request(ctx context.Context, p *process, f func(q *qmp, status string) error) error {
-	return v.controlUntil(ctx, p, func(q *qmp, status string) error {
-		if err := q.SetDeadline(time.Now().Add(requestPatience)); err != nil {
-			return err
-		}
-		return f(q, status)
-	})
+	return v.controlUntil(ctx, p, requestPatience, f)
 }
 
 // sizeOf returns the capacity of a drive, as the guest sees it.

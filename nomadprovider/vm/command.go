@@ -139,19 +139,18 @@ func (v *VM) guestListens(ctx context.Context) (bool, error) {
 		relevant        = 0x8f         // the bits for the divisor latch, parity, stop bits and word length
 		eightNoneTwo    = 0x07
 	)
-	conn, err := dial(ctx, v.path(vmspec.Monitor))
+	conn, hangUp, err := dialMonitor(ctx, v.path(vmspec.Monitor))
 	if err != nil {
 		return false, err
 	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	defer hangUp()
 	if err := awaitPrompt(conn); err != nil {
 		return false, err
 	}
 	output, err := runCommand(conn, readLineControl)
 	match := portValue.FindSubmatch(output)
 	if match == nil {
-		return false, cmp.Or(err, fmt.Errorf("unexpected answer of the VM's monitor: %q", output))
+		return false, cmp.Or(err, fmt.Errorf("unexpected answer of the VM's monitor: %.500q", output))
 	}
 	value, err := strconv.ParseUint(string(match[1]), 16, 8)
 	return value&relevant == eightNoneTwo, err

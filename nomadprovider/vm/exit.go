@@ -168,10 +168,8 @@ func (e Exit) awaitEnd(m *qmp) (panicked bool, err error) {
 		if err != nil || ended || guest.Status == "shutdown" || guest.Status == "guest-panicked" {
 			return m.seen["GUEST_PANICKED"], err
 		}
-		for !m.seen["SHUTDOWN"] && !m.seen["RESET"] {
-			if err := m.readEvent(); err != nil {
-				return false, err
-			}
+		if err := m.awaitGuest("SHUTDOWN", "RESET"); err != nil {
+			return false, err
 		}
 		// In qemu 10, [exitCommand] also causes SHUTDOWN.
 		ended = m.seen["SHUTDOWN"] || e.code() != nil

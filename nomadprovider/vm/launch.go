@@ -186,9 +186,9 @@ const (
 
 var errNoControl = errors.New("the VM has the first definition of the machine, without a control socket: recreate the pod")
 
-// control calls f with a connection to qemu and the state of the guest.
+// control calls f with a connection to qemu and the state of the guest. f has the time to save or load a memory.
 func (v *VM) control(p *process, f func(q *qmp, status string) error) error {
-	return v.controlUntil(p.ctx, p, f)
+	return v.controlUntil(p.ctx, p, memoryPatience, f)
 }
 
 // poll is [VM.control] for a check that is repeated. It gives way to a suspend: with a small CPU limit, each answer of
@@ -204,19 +204,21 @@ func (v *VM) poll(p *process, f func(q *qmp, status string) error) error {
 		for timeutil.Sleep(ctx, 50*time.Millisecond) && !p.saving.Load() {
 		}
 	}()
-	if err := v.controlUntil(ctx, p, f); ctx.Err() == nil {
+	if err := v.request(ctx, p, f); ctx.Err() == nil {
 		return err
 	}
 	return nil
 }
 
-func (v *VM) controlUntil(ctx context.Context, p *process, f func(q *qmp, status string) error) error {
+func (v *VM) controlUntil(
+	ctx context.Context, p *process, patience time.Duration, f func(q *qmp, status string) error,
+) error {
 	if !p.Control {
 		return errNoControl
 	}
 	p.control.Lock()
 	defer p.control.Unlock()
-	q, err := dialQMP(ctx, v.path(vmspec.Control))
+	q, err := dialQMPFor(ctx, v.path(vmspec.Control), patience)
 	if err != nil {
 		return err
 	}

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"net"
 	"time"
@@ -31,13 +30,11 @@ type Memory struct{ Total, Available uint64 }
 // inspectVM asks qemu's monitor socket for the process ID and the guest's memory usage. The guest reports its usage
 // through the virtio-balloon driver. If the guest lacks this driver, the usage is nil.
 func inspectVM(ctx context.Context, socket string) (pid int, m *Memory, err error) {
-	conn, err := dial(ctx, socket)
+	conn, hangUp, err := dialMonitor(ctx, socket)
 	if err != nil {
-		return 0, nil, fmt.Errorf("connect to the VM's monitor: %w", err)
+		return 0, nil, err
 	}
-	defer conn.Close()
-	unblock := context.AfterFunc(ctx, func() { conn.Close() })
-	defer unblock()
+	defer hangUp()
 	if pid, err = peer(conn); err != nil {
 		return 0, nil, err
 	}
@@ -86,27 +83,6 @@ func peer(conn net.Conn) (int, error) {
 		return 0, fmt.Errorf("find the process of the VM: %w", err)
 	}
 	return int(cred.Pid), nil
-}
-
-// runCommand runs a monitor command and returns the output up to the next prompt. The output begins with an echo of the
-// command.
-func runCommand(conn net.Conn, line string) ([]byte, error) {
-	if _, err := io.WriteString(conn, line+"\n"); err != nil {
-		return nil, fmt.Errorf("write to the VM's monitor: %w", err)
-	}
-	var seen []byte
-	buf := make([]byte, 4096)
-	for !bytes.HasSuffix(seen, prompt) {
-		if len(seen) > mebibyte {
-			return nil, errors.New("the response of the VM's monitor exceeds the limit of 1 MiB")
-		}
-		n, err := conn.Read(buf)
-		if err != nil {
-			return nil, fmt.Errorf("read from the VM's monitor: %w", err)
-		}
-		seen = append(seen, buf[:n]...)
-	}
-	return seen, nil
 }
 
 // readBalloon parses the guest's statistics from the output of qom-get. ok is false if the guest has not reported them.

@@ -1,7 +1,6 @@
 package vm
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,9 +11,6 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 )
-
-// prompt is the prompt of qemu's human monitor (HMP), which accepts text commands.
-var prompt = []byte("(qemu) ")
 
 const (
 	powerButton = "system_powerdown"
@@ -39,35 +35,21 @@ func exitCommand(code int) string { return fmt.Sprintf("o /b 0x501 %#x", code/2)
 // command sends a command to qemu's monitor. It then waits for the next prompt or for qemu's exit, because qemu may
 // ignore the command if we disconnect early.
 func command(ctx context.Context, socket, line string) error {
-	conn, err := startCommand(ctx, socket, line)
+	conn, hangUp, err := dialMonitor(ctx, socket)
 	if err != nil {
 		return err
 	}
-	defer conn.Close()
-	unblock := context.AfterFunc(ctx, func() { conn.Close() })
-	defer unblock()
-	if err := awaitPrompt(conn); err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) {
-		return fmt.Errorf("wait for the VM's monitor: %w", err)
-	}
-	return nil
-}
-
-// startCommand connects to qemu's text-based monitor, and sends it a command.
-func startCommand(ctx context.Context, socket, line string) (net.Conn, error) {
-	conn, err := dial(ctx, socket)
-	if err != nil {
-		return nil, fmt.Errorf("connect to the VM's monitor: %w", err)
-	}
-	unblock := context.AfterFunc(ctx, func() { conn.Close() })
-	defer unblock()
+	defer hangUp()
 	if err = awaitPrompt(conn); err == nil {
 		_, err = io.WriteString(conn, line+"\n")
 	}
 	if err != nil {
-		conn.Close()
-		return nil, fmt.Errorf("write to the VM's monitor: %w", err)
+		return fmt.Errorf("write to the VM's monitor: %w", err)
 	}
-	return conn, nil
+	if err := awaitPrompt(conn); err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) {
+		return fmt.Errorf("wait for the VM's monitor: %w", err)
+	}
+	return nil
 }
 
 // dial connects to a socket of qemu. It retries, because qemu may still refuse connections shortly after the socket
@@ -85,17 +67,4 @@ func dial(ctx context.Context, socket string) (net.Conn, error) {
 		}
 	}
 	return nil, err
-}
-
-func awaitPrompt(r io.Reader) error {
-	var seen []byte
-	buf := make([]byte, 512)
-	for !bytes.Contains(seen, prompt) {
-		n, err := r.Read(buf)
-		if err != nil {
-			return err
-		}
-		seen = append(seen, buf[:n]...)
-	}
-	return nil
 }

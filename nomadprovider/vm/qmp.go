@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"syscall"
+	"time"
 )
 
 // qmp is a connection to a qemu monitor (qemu, docs/interop/qmp-spec.txt).
@@ -25,6 +26,15 @@ type qmp struct {
 // A guest may have taken over its qemu. These limits are for the bytes of a message, and for the names of events.
 const maxQMPMessage, maxEventName, maxEvents = 1 << 20, 64, 256
 
+// maxQMPSkipped limits the bytes of the messages before an answer or an expected event.
+const maxQMPSkipped = 8 << 20
+
+// requestPatience limits a few requests to qemu. They wait for the guest's pending writes, within its CPU limit.
+var requestPatience = time.Minute
+
+// memoryPatience limits a save or a resume, during which qemu does not answer. To give up loses the memory.
+const memoryPatience = 6 * time.Hour
+
 type qmpMessage struct {
 	ID     string          `json:"id"`
 	Return json.RawMessage `json:"return"`
@@ -34,7 +44,13 @@ type qmpMessage struct {
 	} `json:"error"`
 }
 
+// dialQMP returns a connection for a few requests.
 func dialQMP(ctx context.Context, socket string) (*qmp, error) {
+	return dialQMPFor(ctx, socket, requestPatience)
+}
+
+// dialQMPFor returns a connection that fails after a time. That also ends each loop of requests.
+func dialQMPFor(ctx context.Context, socket string, patience time.Duration) (*qmp, error) {
 	conn, err := dial(ctx, socket)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the VM's monitor: %w", err)
@@ -42,6 +58,7 @@ func dialQMP(ctx context.Context, socket string) (*qmp, error) {
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	m := &qmp{Conn: conn, in: io.LimitedReader{R: conn}, seen: map[string]bool{}}
 	m.dec = json.NewDecoder(&m.in)
+	_ = m.SetDeadline(time.Now().Add(patience)) // if it fails, reading fails, too
 	if _, err = m.next(); err == nil { // the greeting
 		err = m.run("qmp_capabilities", nil, nil)
 	}
@@ -68,18 +85,15 @@ func (m *qmp) runWith(file *os.File, command string, arguments map[string]any, r
 	if err := m.send(request, file); err != nil {
 		return err
 	}
-	for {
-		switch got, err := m.next(); {
-		case err != nil:
-			return err
-		case got.ID != id:
-		case got.Error != nil:
-			return fmt.Errorf("%s: %.500s", command, got.Error.Desc)
-		case result != nil:
-			return json.Unmarshal(got.Return, result)
-		default:
-			return nil
-		}
+	switch got, err := m.skipTo(func(got qmpMessage) bool { return got.ID == id }); {
+	case err != nil:
+		return err
+	case got.Error != nil:
+		return fmt.Errorf("%s: %.500s", command, got.Error.Desc)
+	case result != nil:
+		return json.Unmarshal(got.Return, result)
+	default:
+		return nil
 	}
 }
 
@@ -122,19 +136,32 @@ func (m *qmp) next() (got qmpMessage, err error) {
 	return got, err
 }
 
-// await waits for an event.
-func (m *qmp) await(event string) error {
-	for !m.seen[event] {
-		if err := m.readEvent(); err != nil {
-			return err
+// skipTo reads messages up to a wanted one.
+func (m *qmp) skipTo(wanted func(qmpMessage) bool) (qmpMessage, error) {
+	for end := m.dec.InputOffset() + maxQMPSkipped; m.dec.InputOffset() < end; {
+		if got, err := m.next(); err != nil || wanted(got) {
+			return got, err
 		}
 	}
-	delete(m.seen, event)
-	return nil
+	return qmpMessage{}, fmt.Errorf("qemu has sent more than %d MiB of other messages", maxQMPSkipped>>20)
 }
 
-// readEvent waits for the next event, and adds it to m.seen.
-func (m *qmp) readEvent() error {
-	_, err := m.next()
+// await waits for an event.
+func (m *qmp) await(event string) (err error) {
+	if !m.seen[event] {
+		_, err = m.skipTo(func(got qmpMessage) bool { return got.Event == event })
+	}
+	delete(m.seen, event)
 	return err
+}
+
+// awaitGuest waits until m.seen has one of two events that the guest causes, which may take as long as it runs. The
+// connection then has time for a few requests again.
+func (m *qmp) awaitGuest(event, other string) error {
+	seen := func(qmpMessage) bool { return m.seen[event] || m.seen[other] }
+	err := m.SetDeadline(time.Time{})
+	if err == nil && !seen(qmpMessage{}) {
+		_, err = m.skipTo(seen)
+	}
+	return errors.Join(err, m.SetDeadline(time.Now().Add(requestPatience)))
 }

@@ -41,7 +41,8 @@ func (v *VM) keepRunning(p *process) {
 			case status == statusIOError:
 				if !full && time.Since(warned) >= fullDiskQuiet {
 					full, warned = true, time.Now()
-					v.event(true, reasonDiskFull, "The VM is paused until the storage of its disk %s has room", fullDisks(q))
+					v.event(true, reasonDiskFull, "The VM is paused until the storage of its disk %.500s has room",
+						fullDisks(q))
 				}
 				return q.run("cont", nil, nil)
 			case status == statusRunning && full:

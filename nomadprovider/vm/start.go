@@ -162,12 +162,21 @@ func (v *VM) run(ctx context.Context, id string) error {
 		}
 	}
 	stop := v.afterStart(ctx, qemu)
-	_, _ = io.Copy(io.Discard, conn) // returns when qemu ends
+	awaitExit(ctx, conn)
 	stop()
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	return errors.Join(v.endRun(&run), v.record.Dir.Write(v.record.Name, run))
+}
+
+// awaitExit returns when qemu closes [vmspec.Start]. Only a qemu that its guest has taken over writes to that socket.
+func awaitExit(ctx context.Context, start io.Reader) {
+	for {
+		if _, err := io.CopyN(io.Discard, start, mebibyte); err != nil || !timeutil.Sleep(ctx, retryPause) {
+			return
+		}
+	}
 }
 
 // killWaiting kills qemu if qemu is still waiting for the agent to start the VM. It reports whether qemu was waiting.
