@@ -133,7 +133,7 @@ func FinalStatus(pod *corev1.Pod, s corev1.PodStatus, f Facts) corev1.PodStatus 
 		st := &s.InitContainerStatuses[i]
 		terminate(st, reached || st.ContainerID != "", f)
 	}
-	failed := !reached
+	failed := !reached || len(s.ContainerStatuses) < len(pod.Spec.Containers)
 	for i := range s.ContainerStatuses {
 		st := &s.ContainerStatuses[i]
 		terminate(st, reached, f)

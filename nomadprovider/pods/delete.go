@@ -53,15 +53,22 @@ func (c *Controller) terminateUnplaced(ctx context.Context, p *pass) (time.Durat
 	if err != nil && !connect.NotFound(err) {
 		return 0, fmt.Errorf("list the allocations of job %s: %w", job.ID, err)
 	}
-	if len(stubs) > 0 {
-		return time.Second, nil
+	for _, a := range stubs {
+		// Nomad still lists the allocations of a job that this one has replaced. The cache never gets them.
+		if a.CreateIndex > job.CreateIndex || !(&api.Allocation{ClientStatus: a.ClientStatus}).ClientTerminalStatus() {
+			return time.Second, nil
+		}
 	}
 	return 0, c.removePod(ctx, p, p.pod.Status)
 }
 
-// removePod reports the last status and removes the pod from the API server.
+// removePod reports the last status and removes the pod from the API server. That status always has a terminal phase,
+// because the Job controller may wait for one (pkg/kubelet/status/status_manager.go, TerminatePod).
 func (c *Controller) removePod(ctx context.Context, p *pass, last corev1.PodStatus) error {
 	pod := p.pod
+	if last.Phase != corev1.PodSucceeded && last.Phase != corev1.PodFailed {
+		last = translate.FinalStatus(pod, last, c.facts(p))
+	}
 	if err := c.patchStatus(ctx, p, last); err != nil {
 		return err
 	}
@@ -93,11 +100,16 @@ type deletion struct {
 	namespace, driver             string // in Nomad
 }
 
+// deletedByForce reports whether a pod is gone, or is kept only by its finalizers.
+func deletedByForce(pod *corev1.Pod) bool {
+	return pod.DeletionGracePeriodSeconds != nil && *pod.DeletionGracePeriodSeconds == 0
+}
+
 func (c *Controller) markDeleted(pod *corev1.Pod) {
-	grace, namespace := pod.DeletionGracePeriodSeconds, c.profile(pod).Namespace
+	namespace := c.profile(pod).Namespace
 	c.expectNoJob(pod.UID, namespace)
 	c.deletions.swap(pod.UID, deletion{
-		deleted: true, forced: grace != nil && *grace == 0, hadEphemeral: len(pod.Spec.EphemeralContainers) > 0,
+		deleted: true, forced: deletedByForce(pod), hadEphemeral: len(pod.Spec.EphemeralContainers) > 0,
 		namespace: namespace, driver: c.driver(pod),
 	})
 }

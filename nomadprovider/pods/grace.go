@@ -143,6 +143,9 @@ func (c *Controller) timeForAgent(p *pass) (left time.Duration, limited bool) {
 	if e := c.endings.get(p.pod.UID); e.byAgent {
 		return e.at.Sub(c.Clock.Now()) + agentOvertime + c.claims.TimeToRelease(p.pod.UID), true
 	}
+	if deletedByForce(p.pod) { // as in [Controller.endForced], although a finalizer keeps the pod
+		return 0, true
+	}
 	if failed := c.sentTo(p).Stop.Failed; !failed.IsZero() {
 		return agentPatience - c.Clock.Since(failed), true
 	}

@@ -115,6 +115,8 @@ func (c *Controller) stopLost(ctx context.Context, p *pass, client, message stri
 func (c *Controller) awaitLost(ctx context.Context, p *pass, id, message string) (time.Duration, error) {
 	client, _ := c.Fleet.Client(id)
 	switch {
+	case client.ID == "" && deletedByForce(p.pod): // the operator has followed the next message
+		return 0, c.removePod(ctx, p, translate.FailedStatus(p.pod, nil, reasonLost, message, c.facts(p)))
 	case client.ID == "":
 		message += fmt.Sprintf(". Nomad does not have its client either, where it may still run. If that machine is off "+
 			"for good, run: kubectl delete pod --force -n %s %s", p.pod.Namespace, p.pod.Name)
