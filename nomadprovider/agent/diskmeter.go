@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"regexp"
 	"syscall"
@@ -29,7 +30,7 @@ import (
 // list of mounts. So it cannot miss a file that one of them mounts from there, such as /etc/hosts.
 type diskMeter struct {
 	*runs
-	// processes has the process IDs by container ID, if deleted files and image volumes count.
+	// processes has the process IDs by container ID, if deleted files, image volumes and the images of VMs count.
 	processes map[string][]int
 
 	// pod has the values that all containers of the pod report.
@@ -110,7 +111,33 @@ func (m *diskMeter) vm(ctx context.Context, run podruns.Run) agentapi.DiskUsage 
 		m.pod.Pod[device] = amount
 		m.pod.Own += amount.Bytes
 	}
+	if m.processes != nil {
+		m.vmImages(run.Allocation)
+	}
 	return m.pod
+}
+
+// vmImages counts a VM's part of its cached images. The VMs of an image have equal parts, so that their sum is what
+// evictions can free.
+func (m *diskMeter) vmImages(allocation string) {
+	users := map[string]map[string]bool{}                                        // the allocations, by image
+	tasks, _ := filepath.Glob(filepath.Join(filepath.Dir(allocation), "*", "*")) // the pattern is valid
+	for _, task := range tasks {
+		for _, link := range imageLinks(task) {
+			if image, err := os.Readlink(link); err == nil {
+				if users[image] == nil {
+					users[image] = map[string]bool{}
+				}
+				users[image][filepath.Dir(task)] = true
+			}
+		}
+	}
+	for image, all := range users {
+		var stat syscall.Stat_t
+		if all[allocation] && syscall.Lstat(image, &stat) == nil {
+			m.add(diskusage.Usage{Device: stat.Dev, Bytes: stat.Blocks * 512 / int64(len(all))})
+		}
+	}
 }
 
 // allocation counts what the containers of an allocation share. The directories of the tasks are already counted.

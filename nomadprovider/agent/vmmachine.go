@@ -56,14 +56,18 @@ func linkOnce(target, link string) (string, error) {
 	return os.Readlink(link)
 }
 
+// imageLinks returns where the directory of a task may have links to cached images.
+func imageLinks(dir string) []string {
+	cds, _ := filepath.Glob(filepath.Join(dir, strings.TrimSuffix(vmspec.CD(0), "0")) + "?") // the pattern is valid
+	return append(cds, filepath.Join(dir, vmspec.Image))
+}
+
 // lockImages locks the cached images to which the VM has links.
 func (m *podVM) lockImages() error {
 	if m.images == nil {
 		m.images = map[string]*os.File{}
 	}
-	links := []string{m.path(vmspec.Image)}
-	cds, _ := filepath.Glob(m.path(strings.TrimSuffix(vmspec.CD(0), "0")) + "?") // the pattern is valid
-	for _, link := range append(links, cds...) {
+	for _, link := range imageLinks(m.dir) {
 		if m.images[link] != nil {
 			continue
 		}
