@@ -50,6 +50,9 @@ func TestVirtualMachineUpgrade(t *testing.T) {
 		}
 	}
 	install(filepath.Dir(released), "nomad-kubelet", "nomad-kubelet-agent", "nomad-kubelet-runtime")
+	if fileExists(released + "-guest") { // from the fourth release on
+		install(filepath.Dir(released), "nomad-kubelet-guest")
+	}
 	h := newTestCluster(t, func(o *devcluster.Options) {
 		o.NoDocker, o.CacheDir, o.BinDir = false, "", programs+string(filepath.ListSeparator)+o.BinDir
 		o.ClientHCL = strings.NewReplacer(vmdefinition.CPUMeta, "#", vmdefinition.FirmwareMeta, "#").Replace(
