@@ -124,7 +124,8 @@ func (b *builder) vm(c *container) {
 	c.config["guest_agent"] = true
 	additions := b.vmAdditions()
 	b.checkVMSlots(args, additions)
-	c.config["args"] = slices.Concat(monitorsByVersion(escapeAll(args)), b.vmCPUModel(), additions, b.vmConfinement())
+	c.config["args"] = slices.Concat(monitorsByVersion(escapeAll(args)), b.vmCPUModel(), additions, b.vmConfinement(),
+		b.vmSavedMachineType())
 }
 
 // vmAccelerator chooses between KVM and emulation (TCG). The first rule that applies wins:

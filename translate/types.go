@@ -221,6 +221,8 @@ type Inputs struct {
 	Size podsize.Size
 	// Resizable adds each container's size to its inputs.
 	Resizable bool
+	// MachineType is the machine type of qemu that a VM's saved memory needs, if the client's qemu has another default.
+	MachineType string
 }
 
 // Claim is a PersistentVolumeClaim and its volume.

@@ -6,9 +6,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -41,6 +43,20 @@ func (b *builder) vmSavedIn() (attributes map[string]string, ok bool) {
 		}
 	}
 	return nil, false
+}
+
+// vmSavedMachineType returns qemu's option for [Inputs.MachineType], and keeps the VM from clients whose qemu is too old
+// for it. Unlike that of [ConfigMachineType], its value lacks "type=". So the agent can tell them apart.
+func (b *builder) vmSavedMachineType() []string {
+	machine, ok := vmdefinition.ParseMachineType(b.in.MachineType)
+	if !ok {
+		return nil
+	}
+	if machine.Qemu != "" {
+		b.job.Constraints = append(b.job.Constraints,
+			&api.Constraint{LTarget: "${attr.driver.qemu.version}", Operand: "version", RTarget: ">= " + machine.Qemu})
+	}
+	return []string{"-machine", b.in.MachineType}
 }
 
 // vmRootVolume translates the volume that [AnnotationVMRootVolume] names.

@@ -82,6 +82,8 @@ type Run struct {
 	// BusyClaim is the error of the runtime's latest attempt to create the container, such as a claim that a VM has, or
 	// an invalid subPath. It is usually empty. The name is from the third release, whose agent reports it, too.
 	BusyClaim string `json:"busyClaim,omitempty"`
+	// MachineType is set if a VM does not start, because its saved memory needs a job with this machine type of qemu.
+	MachineType string `json:"machineType,omitempty"`
 }
 
 // End describes one exit of a container.

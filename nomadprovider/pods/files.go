@@ -109,6 +109,7 @@ func (c *Controller) sendFiles(
 			f.VM.Guest.Servers, f.VM.Guest.Searches = network.DNS.Servers, network.DNS.Searches
 		}
 	}
+	offerNewJob(f.VM)
 	f, size, err := c.writer.Fit(ctx, p.pod, f)
 	if _, excess := errors.AsType[*limits.Error](err); excess {
 		c.once.FailedMount(p.pod, err.Error())

@@ -118,7 +118,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		return c.unlessExpired(ctx, p, c.start)
 	case p.alloc == nil && p.entry.Unplaced != "" && p.failsIfRefused():
 		return c.refuse(ctx, p, p.entry.Unplaced)
-	case c.withdrawn(p):
+	case c.lacksMachineType(p) || c.withdrawn(p):
 		return 0, c.withdraw(ctx, p)
 	case entry.Job.Stopped && len(entry.Allocs) == 0:
 		return 0, c.fail(ctx, p, reasonLost, "the pod's Nomad job was stopped before Nomad placed it")

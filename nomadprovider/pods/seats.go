@@ -64,7 +64,7 @@ func (c *Controller) withdrawIfRoom(ctx context.Context, p *pass) error {
 	return c.withdraw(ctx, p)
 }
 
-// withdraw takes the next step to remove a job that never got the pod's files. Nomad's events requeue the pod.
+// withdraw takes the next step to remove a job in which nothing has started. Nomad's events requeue the pod.
 func (c *Controller) withdraw(ctx context.Context, p *pass) error {
 	job := p.entry.Job
 	c.withdrawals.swap(p.pod.UID, job.CreateIndex)

@@ -71,6 +71,7 @@ type steps struct {
 	invalidJobs   perPod[bool]                      // reject.go
 	refusals      perPod[time.Time]                 // refused.go: when the client first refused the pod
 	withdrawals   perPod[uint64]                    // seats.go: the CreateIndex of a job that never ran
+	machineTypes  perPod[machineType]               // machinetype.go
 	evaluations   perPod[evaluation]                // unplaced.go, start.go
 	retries       perPod[map[string]retry]          // recreate.go: by job ID
 	projections   perPod[projected]                 // projection.go
@@ -108,7 +109,7 @@ func (c *Controller) forget(uid types.UID) {
 		&c.evaluations, &c.repeats, &c.replaced, &c.sizes, &c.growths, &c.admissions, &c.annotated, &c.registrations,
 		&c.starting, &c.refusals, &c.withdrawals, &c.retries, &c.projections, &c.files, &c.outputs, &c.pendingExits,
 		&c.expired, &c.shortages, &c.disruptions, &c.endings, &c.statuses, &c.counts, &c.timelines, &c.deletions,
-		&c.invalidJobs, &c.lostJobs, &c.unrecorded, &c.silences, c.probes,
+		&c.invalidJobs, &c.lostJobs, &c.unrecorded, &c.silences, &c.machineTypes, c.probes,
 	} {
 		step.forget(uid)
 	}

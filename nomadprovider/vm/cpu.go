@@ -44,10 +44,14 @@ func (m *qmp) guestCPU() (*guestCPU, error) {
 	return cpu, nil
 }
 
+// withdrawnFeatures are those that no guest uses. Intel has withdrawn PCOMMIT before any CPU had it, but the model max
+// of qemu 7.2 has it.
+var withdrawnFeatures = map[string]uint64{"7.0.EBX": 1 << 22}
+
 // hasFeaturesOf reports whether a guest that ran on the other CPU misses nothing. New microcode may add features.
 func (c *guestCPU) hasFeaturesOf(other *guestCPU) bool {
 	for word, bits := range other.Features {
-		if bits&^c.Features[word] != 0 {
+		if bits&^c.Features[word]&^withdrawnFeatures[word] != 0 {
 			return false
 		}
 	}

@@ -3,6 +3,7 @@ package vm
 import (
 	"cmp"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -24,8 +25,10 @@ import (
 type fingerprint struct {
 	// Definition is [vmspec.Suspend.Definition]. It also selects how the other fields are computed.
 	Definition int `json:"definition,omitempty"`
-	// Qemu is qemu's version.
+	// Qemu is qemu's version. It may differ, but decides how the arguments are spelled.
 	Qemu string `json:"qemu"`
+	// Machine is the versioned machine type. It is missing in the memory of an earlier release.
+	Machine string `json:"machine,omitempty"`
 	// CPU is missing in the memory of an earlier release.
 	CPU *guestCPU `json:"cpu,omitempty"`
 	// Devices is a checksum of qemu's arguments.
@@ -40,6 +43,8 @@ type fingerprint struct {
 
 	// kvm is true if the CPU depends on the version of Nomad. It is not stored.
 	kvm bool
+	// args is the input of the checksums. It is not stored.
+	args []string
 }
 
 // podOptions are the options of qemu whose values may change with the pod, because the guest does not see them. The
@@ -83,30 +88,45 @@ func (v *VM) fingerprint(p *process, q *qmp, s *vmspec.Suspend) (f fingerprint, 
 	if err != nil {
 		return f, err
 	}
+	machine, err := q.machineType()
+	if err != nil {
+		return f, err
+	}
 	f, err = v.describe(p.Process, s)
-	f.CPU = cpu
+	f.CPU, f.Machine = cpu, machine
 	f.Qemu = fmt.Sprintf("%d.%d.%d", version.Qemu.Major, version.Qemu.Minor, version.Qemu.Micro)
 	return f, err
 }
 
-// describe returns a fingerprint without qemu's version and the CPU.
+// fingerprints returns the fingerprint of a saved memory, and the one of the VM to compare it with.
+func (v *VM) fingerprints(p *process, q *qmp, s *vmspec.Suspend, saved []byte) (then, now fingerprint, err error) {
+	if json.Unmarshal(saved, &then) != nil {
+		return then, now, errors.New("its description is damaged")
+	}
+	// A machine has all devices of the earlier definitions. The guest finds the others at its next boot.
+	part := *s
+	part.Definition = min(part.Definition, max(then.Definition, vmdefinition.First))
+	if now, err = v.fingerprint(p, q, &part); err == nil {
+		now.setArgs(respell(now.args, parseQemuVersion(now.Qemu), parseQemuVersion(then.Qemu)))
+	}
+	return then, now, err
+}
+
+// describe returns a fingerprint without qemu's version, the machine type and the CPU.
 func (v *VM) describe(qemu *qemuproc.Process, s *vmspec.Suspend) (fingerprint, error) {
 	f := fingerprint{Definition: cmp.Or(s.Definition, vmdefinition.First), Guest: s.Guest, Disks: map[string]string{}}
-	ignored, known := podOptions[f.Definition]
-	if !known {
+	if _, known := podOptions[f.Definition]; !known {
 		return f, fmt.Errorf("the agent does not know version %d of the machine: upgrade the Nomad client", f.Definition)
 	}
 	var args []string
-	for _, arg := range argsOfDefinition(qemu.Args, f.Definition) {
+	for _, arg := range argsOfDefinition(withoutSavedType(qemu.Args), f.Definition) {
 		if len(args) > 0 && args[len(args)-1] == "-drive" {
 			arg = strings.TrimSuffix(arg, vmdefinition.OpenOnce)
 		}
 		args = append(args, strings.ReplaceAll(arg, v.dir, ""))
 	}
-	f.Devices, f.kvm = checksumArgs(args, ignored), qemu.Machine.KVM
-	if sum := checksumArgs(canonicalArgs(args, f.kvm), ignored); sum != f.Devices {
-		f.Canonical = sum
-	}
+	f.kvm = qemu.Machine.KVM
+	f.setArgs(args)
 	return f, v.forClaimFiles(qemu, func(path string, d qemuproc.Drive) error {
 		size, changed, err := statStored(path)
 		if err == nil && d.File != vmspec.FirmwareVars { // the memory contains the variables
@@ -114,6 +134,14 @@ func (v *VM) describe(qemu *qemuproc.Process, s *vmspec.Suspend) (fingerprint, e
 		}
 		return err
 	})
+}
+
+func (f *fingerprint) setArgs(args []string) {
+	ignored := podOptions[f.Definition]
+	f.args, f.Devices, f.Canonical = args, checksumArgs(args, ignored), ""
+	if sum := checksumArgs(canonicalArgs(withoutWrapper(args), f.kvm), ignored); sum != f.Devices {
+		f.Canonical = sum
+	}
 }
 
 // checksumArgs leaves out the program, and the values of the ignored options.
@@ -162,9 +190,10 @@ func (f fingerprint) compare(now fingerprint) error {
 	switch was, is := cmp.Or(f.Definition, vmdefinition.First), cmp.Or(now.Definition, vmdefinition.First); {
 	case was != is:
 		return fmt.Errorf("the machine had version %d, and now has %d", was, is)
-	case f.Qemu != now.Qemu:
-		return fmt.Errorf("qemu had version %.20s, and now has %s", f.Qemu, now.Qemu)
-	case f.CPU != nil && f.CPU.Model != now.CPU.Model:
+	case f.Machine != "" && f.Machine != now.Machine:
+		return fmt.Errorf("qemu %.20s had the machine type %.50q, and qemu %s has %q", f.Qemu, f.Machine, now.Qemu, now.Machine)
+	// The arguments name an emulated model. Versions of qemu give the same one other numbers.
+	case f.CPU != nil && f.CPU.Model != now.CPU.Model && (now.kvm || f.Qemu == now.Qemu):
 		return fmt.Errorf("the CPU model was %.100q, and is now %q", f.CPU.Model, now.CPU.Model)
 	case f.CPU != nil && !now.CPU.hasFeaturesOf(f.CPU):
 		return errors.New("the CPU lacks features that it had")

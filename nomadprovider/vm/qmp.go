@@ -59,7 +59,7 @@ func dialQMPFor(ctx context.Context, socket string, patience time.Duration) (*qm
 	m := &qmp{Conn: conn, in: io.LimitedReader{R: conn}, seen: map[string]bool{}}
 	m.dec = json.NewDecoder(&m.in)
 	_ = m.SetDeadline(time.Now().Add(patience)) // if it fails, reading fails, too
-	if _, err = m.next(); err == nil { // the greeting
+	if _, err = m.next(); err == nil {          // the greeting
 		err = m.run("qmp_capabilities", nil, nil)
 	}
 	if err != nil {

@@ -151,6 +151,17 @@ func (v *VM) run(ctx context.Context, id string) error {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	if run.Started.IsZero() { // only a pod that has not run can get another job
+		if run.MachineType = v.otherMachineType(ctx, qemu); ctx.Err() != nil {
+			return ctx.Err()
+		} else if run.MachineType != "" {
+			if err := v.record.Dir.Write(v.record.Name, run); err != nil {
+				return err
+			}
+			awaitExit(ctx, conn)
+			return ctx.Err()
+		}
+	}
 	if !started {
 		restarts := run.Restarts
 		if !run.Started.IsZero() {

@@ -104,15 +104,15 @@ func TestMissingSwtpm(t *testing.T) {
 }
 
 func TestFingerprint(t *testing.T) {
-	then := fingerprint{Qemu: "7.2.22", Devices: "a", Guest: "b", Disks: map[string]string{"root": "1 2"}}
+	then := fingerprint{Qemu: "7.2.22", Machine: "m", Devices: "a", Guest: "b", Disks: map[string]string{"root": "1 2"}}
 	if err := then.compare(then); err != nil {
 		t.Error(err)
 	}
 	for want, change := range map[string]func(*fingerprint){
-		"now has 10.0.2": func(f *fingerprint) { f.Qemu = "10.0.2" },
-		"other devices":  func(f *fingerprint) { f.Devices = "c" },
-		"other mounts":   func(f *fingerprint) { f.Guest = "c" },
-		"disk":           func(f *fingerprint) { f.Disks = map[string]string{"root": "1 3"} },
+		"machine type":  func(f *fingerprint) { f.Qemu, f.Machine = "10.0.2", "n" },
+		"other devices": func(f *fingerprint) { f.Devices = "c" },
+		"other mounts":  func(f *fingerprint) { f.Guest = "c" },
+		"disk":          func(f *fingerprint) { f.Disks = map[string]string{"root": "1 3"} },
 	} {
 		now := then
 		change(&now)

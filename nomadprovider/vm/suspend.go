@@ -3,7 +3,6 @@ package vm
 import (
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -13,7 +12,6 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -230,14 +228,7 @@ func (v *VM) load(p *process, q *qmp, root *vmspec.Root, saved []byte) error {
 	if root.Suspend == nil {
 		return errors.New("the pod no longer asks for suspend")
 	}
-	var then fingerprint
-	if json.Unmarshal(saved, &then) != nil {
-		return errors.New("its description is damaged")
-	}
-	// A machine has all devices of the earlier definitions. The guest finds the others at its next boot.
-	part := *root.Suspend
-	part.Definition = min(part.Definition, max(then.Definition, vmdefinition.First))
-	now, err := v.fingerprint(p, q, &part)
+	then, now, err := v.fingerprints(p, q, root.Suspend, saved)
 	if err != nil {
 		return err
 	}

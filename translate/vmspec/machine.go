@@ -31,7 +31,7 @@ type Root struct {
 	Suspend *Suspend `json:"suspend,omitempty"`
 }
 
-// Suspend has what decides whether a saved memory still fits, beside qemu's version and arguments.
+// Suspend has what decides whether a saved memory still fits, beside qemu's machine type and arguments.
 type Suspend struct {
 	// Definition is the version of the rules by which the machine was made from the pod. 0 means 1.
 	Definition int `json:"definition,omitempty"`
@@ -41,6 +41,8 @@ type Suspend struct {
 	Disks []string `json:"disks,omitempty"`
 	// DHCP is the MAC of the network card whose address changes with the pod, or empty.
 	DHCP string `json:"dhcp,omitempty"`
+	// ReplacesJob is true if nomad-kubelet gives the pod another job when the memory needs another machine type.
+	ReplacesJob bool `json:"replacesJob,omitempty"`
 }
 
 // More sockets of qemu, in the directory of its task.

@@ -1,0 +1,70 @@
+package vm
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
+)
+
+// otherMachineType returns the machine type with which a qemu could load the saved memory, if it has another one. It
+// returns "" if a new job would not help. [VM.resume] then decides, and reports why. The guest must not have run.
+func (v *VM) otherMachineType(ctx context.Context, qemu *qemuproc.Process) (name string) {
+	m, err := v.machine()
+	if err != nil || m.Root == nil || m.Root.Suspend == nil || !m.Root.Suspend.ReplacesJob {
+		return ""
+	}
+	saved, err := readSmall(v.path(savedFile))
+	if err != nil {
+		return ""
+	}
+	p := &process{Process: qemu, ctx: ctx}
+	for {
+		err := v.control(p, func(q *qmp, _ string) error {
+			name = v.machineTypeFor(p, q, m.Root.Suspend, saved)
+			return nil
+		})
+		if err == nil || !qemu.Control {
+			return name
+		}
+		// With a small CPU limit, qemu needs long to create its socket.
+		if now, err := v.findQemu(); err != nil || now.PID != qemu.PID || !timeutil.Sleep(ctx, retryPause) {
+			return ""
+		}
+	}
+}
+
+func (v *VM) machineTypeFor(p *process, q *qmp, s *vmspec.Suspend, saved []byte) string {
+	then, now, err := v.fingerprints(p, q, s, saved)
+	if err != nil || slices.Contains(p.Args, now.Machine) || slices.Contains(p.Args, "type="+now.Machine) {
+		return "" // the job has chosen the version
+	}
+	current, _ := vmdefinition.ParseMachineType(now.Machine)
+	if then.Machine == "" { // of an earlier release, so the memory has the default of its qemu
+		version := parseQemuVersion(then.Qemu)
+		then.Machine = fmt.Sprintf("%s-%d.%d", current.Family, version.major, version.minor)
+	}
+	if wanted, ok := vmdefinition.ParseMachineType(then.Machine); !ok || wanted.Family != current.Family ||
+		then.Machine == now.Machine {
+		return ""
+	}
+	now.Machine, now.CPU = then.Machine, then.CPU // the CPU depends on the type
+	type machine struct{ Name string }
+	var known []machine
+	if then.compare(now) != nil || q.run("query-machines", nil, &known) != nil ||
+		!slices.Contains(known, machine{then.Machine}) {
+		return ""
+	}
+	return then.Machine
+}
+
+// machineType returns the versioned name of the machine type.
+func (m *qmp) machineType() (name string, err error) {
+	err = m.run("qom-get", map[string]any{"path": "/machine", "property": "type"}, &name)
+	return strings.TrimSuffix(name, "-machine"), err
+}
