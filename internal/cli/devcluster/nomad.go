@@ -310,6 +310,7 @@ func (c *Cluster) clientReady(ctx context.Context, m *Machine) error {
 	if err != nil {
 		return err
 	}
+	defer client.Close() // this is polled, and Nomad allows 100 connections
 	nodes, _, err := client.Nodes().List((&api.QueryOptions{}).WithContext(ctx))
 	if err != nil {
 		return fmt.Errorf("list Nomad clients: %w", err)

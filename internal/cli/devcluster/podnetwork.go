@@ -98,6 +98,7 @@ func (c *Cluster) inPodNetwork(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	defer client.Close()
 	stubs, _, err := client.Nodes().List(nil)
 	if err != nil {
 		return err
