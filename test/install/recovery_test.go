@@ -40,7 +40,7 @@ func TestRecovery(t *testing.T) {
 			s.expect(t, "kubectl nomad status", ".")
 			s.expect(t, "nomad operator scheduler get-config", "Memory Oversubscription += true")
 			s.expect(t, addresses, "^"+regexp.QuoteMeta(before)+"$")
-			s.expect(t, "kubectl nomad test", "(?s)calls Service.*in-cluster calls Service")
+			s.expect(t, "kubectl nomad test", "(?s)on-nomad calls Service.*in-cluster calls Service")
 		}) {
 			t.FailNow()
 		}
@@ -106,7 +106,9 @@ func (s *site) awaitLedger(t *testing.T) {
 // restoreEtcd restarts the control plane with a backup, and then the real node.
 func (s *site) restoreEtcd(t *testing.T, backup string) {
 	testbed.RestoreEtcd(t, s.Cluster, backup)
-	must(t, s.Stop(t.Context(), devcluster.Kubelet))
+	for _, name := range []string{devcluster.Kubelet, devcluster.OnPremKubeProxy, devcluster.CoreDNS} {
+		must(t, s.Stop(t.Context(), name))
+	}
 	_, err := s.slot.Start(t.Context(), s.options) // it also creates what a new cluster has
 	must(t, err)
 	s.sh(t, "kubectl config set-cluster dev --server="+s.OnPremAPIServer()) // as in startStock
