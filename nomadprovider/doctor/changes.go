@@ -13,7 +13,7 @@ import (
 
 // changes reports the keys that nomad-kubelet does not apply. It returns a Doctor for the configuration in effect.
 func (d *Doctor) changes(ctx context.Context, r *report.Report) *Doctor {
-	const where = "changes of the configuration"
+	const where = configguard.Section
 	if d.Kube == nil {
 		return d
 	}
@@ -39,7 +39,7 @@ func (d *Doctor) changes(ctx context.Context, r *report.Report) *Doctor {
 	if len(v.Harmless) > 0 {
 		r.Add(report.Check{
 			Where: where, What: strings.Join(v.Harmless, ", "), Result: report.Warn, Found: "not applied yet",
-			Remedy: "run nomad-kubelet nomad-setup --apply, and restart nomad-kubelet:\n" +
+			Remedy: "run nomad-kubelet install --apply. Or run nomad-setup --apply, and then:\n" +
 				"kubectl -n " + wanted.LeaderElection.Namespace + " rollout restart deployment nomad-kubelet",
 		})
 	}

@@ -63,12 +63,22 @@ func (f clientNodes) testHarmfulChanges(t *testing.T, ns string) {
 	f.kubectl(t, "-n", ns, "delete", "daemonset/logs", "pod/web", "pvc/data")
 }
 
+// acceptHarm runs the command with which doctor offers to apply a change that is held back.
+func (f clientNodes) acceptHarm(t *testing.T) {
+	out, _ := runNomadKubelet(t, "doctor", "--config", f.ConfigFile())
+	command := regexp.MustCompile(`kubectl (.* annotate lease .*)`).FindStringSubmatch(out)
+	if command == nil {
+		t.Fatalf("doctor names no change:\n%s", out)
+	}
+	f.kubectl(t, strings.Fields(command[1])...)
+}
+
 func (f clientNodes) checkVerdicts(t *testing.T, ns string) {
 	const pods = "logs web"
 	victims := regexp.MustCompile(ns + `/([a-z]+)`)
 	for change, want := range map[string]string{
 		"logLevel: debug":                  "",
-		"cluster: other":                   "cluster " + pods,
+		"cluster: other":                   "cluster " + pods + " data",
 		"diskPressure: {minFree: 1Mi}":     "",
 		"diskPressure: {minFree: 99.9%}":   "diskPressure " + pods,
 		"nomad: {tokenFile: /none}":        "nomad " + pods + " data",

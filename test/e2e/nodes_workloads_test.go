@@ -210,7 +210,8 @@ func (f clientNodes) testLimitsAndPressure(t *testing.T, ns string) {
 		t.Errorf("after a restart, the Node of client-3 represents %s", clientOf(third))
 	}
 
-	f.kubectl(t, "-n", "kube-system", "annotate", "lease", "nomad-kubelet-config", "allow-change.nomad-kubelet.io/diskPressure=true")
+	f.restartWith(t, func(c *config.Config) { c.DiskPressure.MinFree = "99%" })
+	f.acceptHarm(t)
 	f.restartWith(t, func(c *config.Config) { c.DiskPressure.MinFree = "99%" })
 	f.awaitNode(t, before["client-1"].Name, "has disk pressure", tainted(corev1.TaintNodeDiskPressure))
 }

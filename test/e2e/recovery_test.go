@@ -201,6 +201,7 @@ func TestStorageRestoreWithAnotherID(t *testing.T) {
 	for _, p := range old {
 		remove(t, f.kube, p, new(int64(0)))
 	}
+	testbed.MustKubectl(t, f.Cluster, "", "-n", "kube-system", "delete", "lease", "nomad-kubelet-config") // a new cluster has none
 	f.operate(t, "sed -i 's/^cluster: .*/cluster: rebuilt/' "+f.ConfigFile())
 	f.start(t, devcluster.NomadKubelet)
 	for _, p := range old {

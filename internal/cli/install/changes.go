@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/hashicorp/nomad/api"
 
@@ -17,7 +18,9 @@ import (
 type changeCheck struct {
 	guard configguard.Guard
 	// applied differs from the chart's ConfigMap while nomad-kubelet holds a change back.
-	applied  *config.Config
+	applied *config.Config
+	// pending has the keys of the chart's ConfigMap that are not applied, although they could be.
+	pending  []string
 	refusals []string
 }
 
@@ -29,6 +32,12 @@ func (c *Clusters) checkChanges(ctx context.Context, v *values) error {
 	}
 	wanted, derived := *v.config, v.config.Site.Cluster(c.id)
 	wanted.Cluster, installed.Cluster = cmp.Or(wanted.Cluster, derived), cmp.Or(installed.Cluster, derived)
+	wanted.VirtualNodes = slices.Clone(wanted.VirtualNodes)
+	for i, vn := range wanted.VirtualNodes {
+		if v.podNetwork.On() && !slices.Contains(v.otherNetwork, vn.Name) { // as the chart does
+			wanted.VirtualNodes[i].Network = translate.NetworkNetbridge
+		}
+	}
 	c.changes.guard = configguard.Guard{
 		Kube: c.kube, Installed: installed,
 		// Only the pods of the chart have the files for their connection.
@@ -39,6 +48,12 @@ func (c *Clusters) checkChanges(ctx context.Context, v *values) error {
 		return err
 	}
 	c.changes.applied = verdict.Applied
+	if len(verdict.Harmless) > 0 {
+		delivered, err := c.changes.guard.Review(ctx, installed)
+		if c.changes.pending = delivered.Harmless; err != nil {
+			return err
+		}
+	}
 	for _, conflict := range verdict.Conflicts {
 		c.changes.refusals = append(c.changes.refusals, "config."+conflict.String())
 	}
@@ -48,6 +63,22 @@ func (c *Clusters) checkChanges(ctx context.Context, v *values) error {
 		}, func(config.VirtualNode) bool { return true })
 	}
 	return nil
+}
+
+// withApplied adds the virtual nodes that the leader still serves. It needs their permissions until it is replaced.
+func (k *changeCheck) withApplied(cfg *config.Config) *config.Config {
+	if k.applied == nil {
+		return cfg
+	}
+	return &config.Config{VirtualNodes: slices.Concat(cfg.VirtualNodes, k.applied.VirtualNodes)}
+}
+
+// planRestart applies the keys that Helm has delivered already, and that nomad-kubelet has held back.
+func (k *changeCheck) planRestart(ctx context.Context, p *Plan, kubectl Kubectl) {
+	if len(k.pending) > 0 {
+		p.add("restart nomad-kubelet", "It has not applied "+strings.Join(k.pending, ", "),
+			func() error { return errorOf(kubectl.Output(ctx, "rollout", "restart", "deployment/"+Name)) })
+	}
 }
 
 // refuse is for a key that nomad-kubelet itself does not act on. It harms all pods of the selected virtual nodes.

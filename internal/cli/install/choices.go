@@ -92,6 +92,8 @@ func (ch Choices) check(v *values) error {
 		return fmt.Errorf("--no-pod-network: %s has podNetwork: remove that, or the flag", v.path)
 	case ch.NoNodePerClient && perClient:
 		return fmt.Errorf("--no-node-per-client: %s has nodePerClient: remove that, or the flag", v.path)
+	case ch.NoOversubscription && file["oversubscription"] == true:
+		return fmt.Errorf("--no-oversubscription: %s has oversubscription: true: set that to false, or remove the flag", v.path)
 	case key != "":
 		return fmt.Errorf("%s exists, and --set and --consul-address apply only to a new file: set %s there", v.path, key)
 	}

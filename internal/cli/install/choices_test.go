@@ -83,6 +83,7 @@ func TestChoicesDoNotChangeAFile(t *testing.T) {
 	for want, ch := range map[string]Choices{
 		"set replicas there":                 {Set: []string{"replicas=2"}},
 		"set podNetwork.consulAddress there": {ConsulAddress: "http://consul"},
+		"--no-oversubscription":              {NoOversubscription: true},
 		"--no-node-per-client":               {NoNodePerClient: true},
 	} {
 		if err := ch.check(v); !strings.Contains(fmt.Sprint(err), want) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -65,8 +66,9 @@ type allocation struct {
 	}
 }
 
-// size is the largest phase of the tasks, plus the sidecars that start before all phases.
-func (a allocation) size() size {
+// size is the largest phase of the tasks, plus the sidecars that start before all phases. Nomad 1.6 does not
+// count poststart tasks. For later versions, counting them is the safe side.
+func (a allocation) size(version string) size {
 	r := a.AllocatedResources
 	var sidecars, before, main, after size
 	for name, task := range r.Tasks {
@@ -79,6 +81,8 @@ func (a allocation) size() size {
 			phase = &before
 		case l.Hook == api.TaskLifecycleHookPoststop:
 			phase = &after
+		case strings.HasPrefix(version, "1.6."):
+			continue
 		}
 		*phase = phase.plus(size{memoryMB: task.Memory.MemoryMB, mhz: task.Cpu.CpuShares})
 	}
@@ -90,6 +94,10 @@ func readRooms(ctx context.Context, nomad *api.Client) (rooms []clientRoom, err 
 	q := query(ctx, api.AllNamespacesNamespace)
 	q.Params = map[string]string{"resources": "true", "task_states": "false"}
 	stubs, _, err := nomad.Nodes().List(q)
+	if err != nil {
+		return nil, err
+	}
+	version, err := connect.NomadVersion(ctx, nomad)
 	if err != nil {
 		return nil, err
 	}
@@ -115,8 +123,8 @@ func readRooms(ctx context.Context, nomad *api.Client) (rooms []clientRoom, err 
 			c.hasRuntime = slices.Contains(strings.Split(docker.Attributes[translate.RuntimesAttribute], ","), runtimespec.Runtime)
 		}
 		for _, a := range byClient[n.ID] {
-			if c.used = c.used.plus(a.size()); a.DesiredStatus == api.AllocDesiredStatusRun {
-				c.byJob[jobKey{a.Namespace, a.JobID}] = a.size()
+			if c.used = c.used.plus(a.size(version)); a.DesiredStatus == api.AllocDesiredStatusRun {
+				c.byJob[jobKey{a.Namespace, a.JobID}] = a.size(version)
 			}
 		}
 		rooms = append(rooms, c)

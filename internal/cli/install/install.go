@@ -115,8 +115,12 @@ func (in *installation) makePlan(ctx context.Context) (err error) {
 		return err
 	}
 	in.values, in.goal, in.running = v, *v.config, deployment != nil
-	return cmp.Or(in.chooseMemory(ctx), in.planNomad(ctx, &in.plan, v, in.SetupOptions),
+	err = cmp.Or(in.chooseMemory(ctx), in.planNomad(ctx, &in.plan, v, in.SetupOptions),
 		h.planChart(ctx, &in.plan, v, chart, in.running))
+	if in.running {
+		in.changes.planRestart(ctx, &in.plan, in.kubectl)
+	}
+	return err
 }
 
 // chooseMemory decides on oversubscription if the values do not. Only a new installation gets it. The step precedes

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -14,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/configguard"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
@@ -68,6 +70,11 @@ func (in *installation) verify(ctx context.Context, w io.Writer) error {
 			printable.Fprintf(w, "        ok  %s\n", c.What)
 		}
 	}
+	for _, n := range nodes {
+		if !hasNode(&in.goal, n.Name) {
+			progress("the values no longer have Node " + n.Name + ": run kubectl delete node " + n.Name)
+		}
+	}
 	progress("nomad-kubelet is ready")
 	if n := status.Count(report.Warn); n > 0 {
 		fmt.Fprintf(w, "\nThe command status has %d warnings.\n", n)
@@ -82,7 +89,7 @@ func (in *installation) verify(ctx context.Context, w io.Writer) error {
 }
 
 // status is [Kubectl.Status], but the Node of a client that was down before is only a warning. A large pool always has
-// one.
+// one. So is a Node that the values no longer have. But each key must be applied.
 func (in *installation) status(ctx context.Context) *report.Report {
 	r := in.kubectl.Status(ctx)
 	nodes, _ := in.kubectl.nodes(ctx) // the report has the error
@@ -92,7 +99,21 @@ func (in *installation) status(ctx context.Context) *report.Report {
 			r.Checks[i].Result = report.Warn
 		}
 	}
+	for i, c := range r.Checks {
+		switch {
+		case c.Where == configguard.Section && c.Result == report.Warn:
+			r.Checks[i].Result = report.Fail
+		case c.Result == report.Fail && slices.ContainsFunc(nodes, func(n corev1.Node) bool {
+			return c.Where == Name && strings.HasSuffix(c.What, " "+n.Name) && !hasNode(&in.goal, n.Name)
+		}):
+			r.Checks[i].Result = report.Warn
+		}
+	}
 	return r
+}
+
+func hasNode(cfg *config.Config, name string) bool {
+	return slices.ContainsFunc(cfg.VirtualNodes, func(vn config.VirtualNode) bool { return vn.HasNode(name) })
 }
 
 // isDown reports whether a Node represents one client, and Nomad has lost that client.

@@ -109,10 +109,14 @@ func (c *Clusters) planNomad(ctx context.Context, p *Plan, v *values, o SetupOpt
 	c.jobs = systemJobs{nomad: c.Nomad, mayPreempt: o.AllowPreemption}
 	wanted := cmp.Or(v.Oversubscription, new(last.lostOversubscription()))
 	c.jobs.oversubscribed, err = c.planOversubscription(ctx, p, *wanted)
+	if v.Oversubscription != nil && !*v.Oversubscription { // the jobs must grow before the user turns it off in Nomad
+		c.jobs.oversubscribed = false
+	}
 	for _, name := range pods {
 		err = cmp.Or(err, c.planNamespace(ctx, p, name, "pods", translate.DriverDocker, translate.DriverQemu))
 	}
-	err = cmp.Or(err, c.planNamespace(ctx, p, agentapi.Namespace, "agents", "raw_exec"), c.planPolicy(ctx, p, v.config))
+	err = cmp.Or(err, c.planNamespace(ctx, p, agentapi.Namespace, "agents", "raw_exec"),
+		c.planPolicy(ctx, p, c.changes.withApplied(v.config)))
 	meta, agentErr := c.planAgent(ctx, p, &o, last)
 	if err = cmp.Or(err, agentErr, c.planSecret(ctx, p, o.Rotate)); err != nil {
 		return err

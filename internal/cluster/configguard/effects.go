@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -41,6 +42,8 @@ func relabel(n *corev1.Node, was, now config.VirtualNode) *corev1.Node {
 		return configured || isMeta && slices.Contains(was.ClientMeta, meta) && !slices.Contains(now.ClientMeta, meta)
 	})
 	out.Labels[nodelabels.VirtualNode], out.Labels[poolLabel] = now.Name, now.NodePool
+	out.Labels[translate.Domain+"/network"] = strings.ReplaceAll(string(now.Network), "/", "-")
+	out.Labels[nodelabels.Sandbox] = strconv.FormatBool(now.HasSandbox())
 	maps.Copy(out.Labels, now.Labels)
 	return out
 }

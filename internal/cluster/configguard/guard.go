@@ -7,6 +7,7 @@ package configguard
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -17,6 +18,9 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
+
+// Section is the heading of doctor's checks for the keys that are not applied.
+const Section = "changes of the configuration"
 
 // Guard compares a configuration with the applied one. All configurations must have their defaults and their cluster ID.
 type Guard struct {
@@ -49,6 +53,11 @@ func (c Conflict) Effect() string {
 // String has several lines.
 func (c Conflict) String() string {
 	return c.Key + " " + c.Change + ".\n" + c.Effect() + "\n" + c.Remedy
+}
+
+// id differs for each key and each value, so that nobody accepts a later slip in advance.
+func (c Conflict) id() string {
+	return fmt.Sprintf("%s-%.4x", c.Key[strings.LastIndexByte(c.Key, '.')+1:], sha256.Sum256([]byte(c.Key+c.Change)))
 }
 
 // Verdict is the result of [Guard.Review].
@@ -113,14 +122,15 @@ func (g Guard) review(ctx context.Context, stored record, wanted *config.Config)
 					return v, err
 				}
 			}
-			name := c.Key[strings.LastIndexByte(c.Key, '.')+1:]
+			name := c.id()
 			if c.Victims = c.victims(ctx, w); len(c.Victims) == 0 || slices.Contains(stored.allowed, name) {
 				v.Harmless = append(v.Harmless, c.Key)
 				continue
 			}
 			c.Remedy = "Set the key back. To change it, first remove these pods with kubectl drain, and move or delete the claims."
 			if l := stored.lease; l != nil {
-				c.Remedy += fmt.Sprintf("\nOr accept the harm: kubectl -n %s annotate lease %s %s%s=true",
+				c.Remedy += fmt.Sprintf("\nOr accept the harm with this command, and then run nomad-kubelet install --apply:\n"+
+					"kubectl -n %s annotate lease %s %s%s=true",
 					l.Namespace, l.Name, allowPrefix, name)
 			}
 			c.undo()

@@ -25,8 +25,12 @@ func (w *workloads) infer(base *config.Config) *config.Config {
 		labels := p.node.Labels
 		name := cmp.Or(labels[nodelabels.VirtualNode], p.node.Name)
 		if find(c, name) == nil {
-			// Two installations cannot share an ID and a Nomad namespace.
-			renamed := slices.IndexFunc(base.VirtualNodes, func(n config.VirtualNode) bool { return n.Namespace == p.jobNamespace })
+			// A second installation with our ID would have another Nomad namespace, and a Lease of its own.
+			e := base.LeaderElection
+			renamed := slices.IndexFunc(base.VirtualNodes, func(n config.VirtualNode) bool {
+				isNew := !slices.ContainsFunc(n.NodeNames(), func(name string) bool { return w.nodes[name] != nil })
+				return n.Namespace == p.jobNamespace || isNew && !e.Disabled && e.Name == "nomad-kubelet"
+			})
 			if cluster != base.Cluster || renamed < 0 {
 				continue
 			}

@@ -9,9 +9,11 @@ import (
 	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // change is a guarded key whose value differs.
@@ -35,8 +37,16 @@ func compare[T any](key string, applied T, next *T, harm string, v victims) []ch
 	return []change{{c, v, func() { *next = applied }}}
 }
 
+// undoneBy is for a change that was found by comparing something else than the key's own value.
+func undoneBy(all []change, undo func()) []change {
+	for i := range all {
+		all[i].undo = undo
+	}
+	return all
+}
+
 const (
-	jobsLost  = "nomad-kubelet would not find the Nomad jobs or volumes of"
+	jobsLost  = "nomad-kubelet would lose the Nomad jobs or volumes of"
 	nodesLost = "No Node would serve"
 )
 
@@ -54,12 +64,11 @@ func changes(applied, next *config.Config) []change {
 			}
 			return names
 		})
-	for i := range all {
-		all[i].undo = func() { next.Nomad = applied.Nomad }
-	}
-	all = slices.Concat(all,
-		compare("cluster", applied.Cluster, &next.Cluster, jobsLost,
-			func(_ context.Context, w *workloads) []string { return w.podsOf(anyPod, nodes...) }),
+	all = slices.Concat(undoneBy(all, func() { next.Nomad = applied.Nomad }),
+		compare("cluster", applied.Cluster, &next.Cluster, jobsLost, func(_ context.Context, w *workloads) []string {
+			lost := func(p pod) bool { return !p.jobless && p.jobID != translate.JobID(next.Cluster, p.uid) }
+			return append(w.podsOf(lost, nodes...), w.claimsOf(claim.isLocal, nodes...)...)
+		}),
 		compare("diskPressure", applied.DiskPressure, &next.DiskPressure, "Disk pressure would begin to evict",
 			func(ctx context.Context, w *workloads) []string {
 				full := w.newlyFull(ctx, applied.DiskPressure, next.DiskPressure)
@@ -83,16 +92,22 @@ func nodeChanges(was config.VirtualNode, next *config.Config) []change {
 				w.claimsOf(func(c claim) bool { return !w.serves(c, was, after) && !w.serves(c, was, next.VirtualNodes...) }, was)...)
 		}
 	}
+	stays := slices.ContainsFunc(next.VirtualNodes, func(n config.VirtualNode) bool { return n.Namespace == was.Namespace })
+	inNamespace := func(c claim) bool { return c.Kind == claimvolume.NomadCSI && !stays }
 	if now == nil {
 		c := Conflict{Key: at + "name", Change: "is no longer in the configuration", Harm: nodesLost}
-		gone := func(n *config.VirtualNode) { *n = config.VirtualNode{} }
-		return []change{{c, loses(gone), func() { next.VirtualNodes = append(next.VirtualNodes, kept(was, next)) }}}
+		gone := func(ctx context.Context, w *workloads) []string {
+			all := loses(func(n *config.VirtualNode) { *n = config.VirtualNode{} })(ctx, w)
+			// Nothing would stop the jobs that a drain leaves behind.
+			more := append(w.podsOf(func(pod) bool { return !stays }, was), w.claimsOf(inNamespace, was)...)
+			return append(all, sets.List(sets.New(more...).Delete(all...))...)
+		}
+		return []change{{c, gone, func() { next.VirtualNodes = append(next.VirtualNodes, kept(was, next)) }}}
 	}
 	return slices.Concat(
 		compare(at+"namespace", was.Namespace, &now.Namespace, jobsLost, func(_ context.Context, w *workloads) []string {
-			stays := slices.ContainsFunc(next.VirtualNodes, func(n config.VirtualNode) bool { return n.Namespace == was.Namespace })
-			inNamespace := func(c claim) bool { return c.Kind == claimvolume.NomadCSI && !stays }
-			return append(w.podsOf(anyPod, was), w.claimsOf(inNamespace, was)...)
+			lost := func(p pod) bool { return !p.jobless && p.jobNamespace != now.Namespace }
+			return append(w.podsOf(lost, was), w.claimsOf(inNamespace, was)...)
 		}),
 		compare(at+"nodePerClient", was.NodePerClient, &now.NodePerClient, nodesLost,
 			loses(func(n *config.VirtualNode) { n.NodePerClient = now.NodePerClient })),
@@ -106,6 +121,14 @@ func nodeChanges(was config.VirtualNode, next *config.Config) []change {
 			loses(func(n *config.VirtualNode) { n.Labels = now.Labels })),
 		compare(at+"clientMeta", was.ClientMeta, &now.ClientMeta, "The Nodes would no longer suit",
 			loses(func(n *config.VirtualNode) { n.ClientMeta = now.ClientMeta })),
+		undoneBy(compare(at+"network", was.Network, &now.Network, "With that label, the Nodes would no longer suit",
+			loses(func(n *config.VirtualNode) { n.Network = now.Network })),
+			func() {
+				now.Network, now.NetworkPolicies, now.ClusterDNS = was.Network, was.NetworkPolicies, was.ClusterDNS
+			}),
+		undoneBy(compare(at+"runtimes", sandboxLabel(was), new(sandboxLabel(*now)), "The Nodes would no longer suit",
+			loses(func(n *config.VirtualNode) { n.Runtimes, n.SandboxAcceptsVMs = now.Runtimes, now.SandboxAcceptsVMs })),
+			func() { now.Runtimes, now.SandboxAcceptsVMs = was.Runtimes, was.SandboxAcceptsVMs }),
 		compare(at+"taints", was.Taints, &now.Taints, "Kubernetes would evict", func(_ context.Context, w *workloads) []string {
 			return w.podsOf(func(p pod) bool { return p.undrained() && evicts(*now.Taints, p) && !evicts(*was.Taints, p) }, was)
 		}),
@@ -114,6 +137,8 @@ func nodeChanges(was config.VirtualNode, next *config.Config) []change {
 				return w.claimsOf(func(c claim) bool { return c.isLocal() && now.Autoscale == nil }, was)
 			}))
 }
+
+func sandboxLabel(vn config.VirtualNode) string { return fmt.Sprint("sandbox=", vn.HasSandbox()) }
 
 // kept returns a removed virtual node as it goes on. The permissions for bursting may be gone, and only one virtual
 // node can scale a pool.

@@ -24,8 +24,8 @@ func TestEachKeyIsJudged(t *testing.T) {
 		"existing volumes stay in use":              "volumes",
 		"moving pods back is what the key asks for": "burst",
 		"it has no effect on an existing Node":      "providerID companionImage",
-		"it applies only to new jobs": "network networkPolicies policiesExemptClient sandboxAcceptsVMs limits prePull " +
-			"podsPerClient processLimit memoryOversubscription defaultMemoryMB clusterDNS clusterDomain hostAccess runtimes",
+		"it applies only to new jobs": "networkPolicies policiesExemptClient sandboxAcceptsVMs limits prePull " +
+			"podsPerClient processLimit memoryOversubscription defaultMemoryMB clusterDNS clusterDomain hostAccess",
 	} {
 		judged = append(judged, strings.Fields(keys)...)
 	}
@@ -34,6 +34,7 @@ func TestEachKeyIsJudged(t *testing.T) {
 		Cluster: "b", Nomad: config.Nomad{Region: "b"}, DiskPressure: config.DiskPressure{MinFree: "1%"},
 		VirtualNodes: []config.VirtualNode{{
 			Name: "a", NodePool: "b", Datacenters: []string{"b"}, NodePerClient: true, MaxClients: 1, ClientMeta: []string{"b"},
+			Network: translate.NetworkHost, Runtimes: map[string]translate.Runtime{"b": {Sandbox: true}},
 			Namespace: "b", Labels: map[string]string{"b": "b"}, Taints: &[]corev1.Taint{}, Autoscale: &config.Autoscale{},
 		}},
 	}

@@ -20,7 +20,7 @@ import (
 // The annotations of the Lease.
 const (
 	appliedKey = translate.Domain + "/applied-config"
-	// allowPrefix and the last part of a key let that key change once.
+	// allowPrefix and the ID of a conflict accept its harm, until another configuration is stored.
 	allowPrefix = "allow-change." + translate.Domain + "/"
 )
 

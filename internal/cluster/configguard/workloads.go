@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
@@ -47,6 +49,8 @@ type pod struct {
 	daemonSet *corev1.PodSpec
 	// allocation is empty until Nomad has placed the pod. The other fields are also empty if they are unknown.
 	allocation, client, jobID, jobNamespace string
+	// jobless is true if Nomad has confirmed that the pod has no job yet.
+	jobless bool
 }
 
 func anyPod(pod) bool { return true }
@@ -72,7 +76,9 @@ func (g Guard) readWorkloads(ctx context.Context, applied *config.Config) (*work
 		return w, err
 	}
 	volumes, err := g.Kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{LabelSelector: applied.Site.Selector()})
-	if err != nil {
+	if apierrors.IsForbidden(err) { // the permission is optional
+		volumes = &corev1.PersistentVolumeList{}
+	} else if err != nil {
 		return nil, fmt.Errorf("list the PersistentVolumes: %w", err)
 	}
 	for _, pv := range volumes.Items {
@@ -83,6 +89,7 @@ func (g Guard) readWorkloads(ctx context.Context, applied *config.Config) (*work
 	}
 	if w.nomad, w.clients = w.readClients(ctx, applied.Nomad); w.clients != nil {
 		w.readAllocations(ctx)
+		w.readJobs(ctx, applied.Cluster)
 	}
 	return w, nil
 }
@@ -98,7 +105,9 @@ func (w *workloads) readPods(ctx context.Context, kube kubernetes.Interface, of 
 		w.nodes[n.Name] = &n
 	}
 	sets, err := kube.AppsV1().DaemonSets("").List(ctx, metav1.ListOptions{})
-	if err != nil {
+	if apierrors.IsForbidden(err) { // the permission is optional
+		sets = &appsv1.DaemonSetList{}
+	} else if err != nil {
 		return err
 	}
 	templates := map[types.UID]*corev1.PodSpec{}
@@ -163,6 +172,20 @@ func (w *workloads) readAllocations(ctx context.Context) {
 			a := byID[p.allocation]
 			p.client, p.jobID, p.jobNamespace = cmp.Or(p.client, a.NodeID), a.JobID, a.Namespace
 		}
+	}
+}
+
+func (w *workloads) readJobs(ctx context.Context, cluster string) {
+	ctx, cancel := context.WithTimeout(ctx, nomadTimeout)
+	defer cancel()
+	q := &api.QueryOptions{Namespace: api.AllNamespacesNamespace, Prefix: translate.JobIDPrefix(cluster)}
+	list, _, err := w.nomad.Jobs().List(q.WithContext(ctx))
+	jobs := map[string]bool{}
+	for _, j := range list {
+		jobs[j.ID] = true
+	}
+	for i, p := range w.pods {
+		w.pods[i].jobless = err == nil && p.allocation == "" && !jobs[translate.JobID(cluster, p.uid)]
 	}
 }
 

@@ -106,7 +106,7 @@ func inWorld(t *testing.T, test func(*world)) {
 // madeByUs is what an API server notes in a PersistentVolume of the leader.
 func madeByUs() []metav1.ManagedFieldsEntry {
 	const fields = `{"f:spec": {"f:csi": {"f:volumeHandle": {}}, "f:claimRef": {"f:uid": {}}}}`
-	return []metav1.ManagedFieldsEntry{{Manager: "nomad-kubelet", FieldsV1: &metav1.FieldsV1{Raw: []byte(fields)}}}
+	return []metav1.ManagedFieldsEntry{{Manager: "nomad-kubelet", FieldsV1: metav1.NewFieldsV1(fields)}}
 }
 
 func (w *world) must(errs ...error) {
