@@ -78,7 +78,7 @@ func TestExpiredCredentials(t *testing.T) {
 		s.expect(t, ownPods("logs"), "rejects the token")
 		s.expect(t, evicts, "NoExecute")
 		s.run(t, steps[0])
-		s.expect(t, "kubectl get events --field-selector reason=TaintManagerEviction",
+		s.expect(t, "kubectl -n shop get events --field-selector reason=TaintManagerEviction",
 			"(?s)(Cancelling deletion of Pod shop/idle.*){3}")
 		repair(t)
 	})
