@@ -111,6 +111,9 @@ func run(cmd *cobra.Command, f runFlags) error {
 	if err != nil {
 		return fmt.Errorf("connect to the API server %s: %w", rest.Host, err)
 	}
+	if _, err := connect.Nomad(cfg.Nomad); err != nil { // a wrong file is an error, and no change to hold back
+		return err
+	}
 	if cfg, err = safeConfig(ctx, kube, cfg, log); err != nil {
 		return fmt.Errorf("API server %s: %w", rest.Host, err)
 	}

@@ -81,7 +81,7 @@ func (f clientNodes) checkVerdicts(t *testing.T, ns string) {
 		"cluster: other":                   "cluster " + pods + " data",
 		"diskPressure: {minFree: 1Mi}":     "",
 		"diskPressure: {minFree: 99.9%}":   "diskPressure " + pods,
-		"nomad: {tokenFile: /none}":        "nomad " + pods + " data",
+		"nomad: {region: other}":           "nomad " + pods + " data",
 		"nomad: {region: global}":          "",
 		"name: other":                      "name " + pods,
 		"{name: other, nodePerClient: no}": "name " + pods + " data",

@@ -55,7 +55,9 @@ func changes(applied, next *config.Config) []change {
 	nodes := applied.VirtualNodes
 	all := compare("nomad", withoutPassword(applied.Nomad), new(withoutPassword(next.Nomad)),
 		"That Nomad does not answer, or lacks the clients of", func(ctx context.Context, w *workloads) []string {
-			if !w.isOtherNomad(ctx, next.Nomad) {
+			moved := withoutPassword(next.Nomad).Address != withoutPassword(applied.Nomad).Address ||
+				next.Nomad.Region != applied.Nomad.Region
+			if !moved || !w.isOtherNomad(ctx, next.Nomad) {
 				return nil
 			}
 			names := w.podsOf(anyPod, nodes...)
