@@ -102,6 +102,10 @@ func (n *Node) adopt(ctx context.Context) error {
 	if err := n.checkOwner(old); err != nil {
 		return err
 	}
+	// Virtual Kubelet's first update replaces the list of our taints. A dropped one would then count as foreign, and stay.
+	if err := n.restoreSpec(ctx, old); err != nil {
+		n.o.Log.Warn("setting the node's taints and provider ID failed, retrying", "node", n.Name(), "error", err)
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.adopted = old.Status.DeepCopy()
