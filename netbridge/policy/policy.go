@@ -14,7 +14,6 @@ import (
 	"maps"
 	"net/netip"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -37,7 +36,6 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"sigs.k8s.io/kube-network-policies/pkg/networkpolicy"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/clientegress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
@@ -75,13 +73,6 @@ type Enforcer struct {
 	synced         atomic.Bool
 	// jobs maps allocation IDs to a [job], for the allocations in Store. It is zero until Nomad answers.
 	jobs sync.Map
-}
-
-// job is what the enforcer needs of a Nomad job.
-type job struct {
-	id string
-	// confined is true if the pod's egress rules also hold for its client.
-	confined bool
 }
 
 func (e *Enforcer) wake() {
@@ -173,9 +164,6 @@ func (e *Enforcer) mayBeLocal(x any) bool {
 	return false
 }
 
-// podJob matches the ID of a pod's Nomad job (translate.JobID), and captures the pod's UID.
-var podJob = regexp.MustCompile(`^k8s-[a-z0-9]+-([0-9a-f-]{36})$`)
-
 // reconcile sets the [policyrules.Mode] and the [policyrules.Access] of each pod address on this client.
 func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
 	entries, err := e.Store.Entries()
@@ -230,31 +218,6 @@ func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
 		return nil
 	}
 	return policyrules.WriteAll(e.Bridge, want, wantAccess)
-}
-
-// jobOf returns the job of an allocation. If it is not known yet, jobOf returns the zero value and asks Nomad in the
-// background, so that an outage of Nomad does not delay new policies.
-func (e *Enforcer) jobOf(ctx context.Context, allocation string) job {
-	known, asked := e.jobs.LoadOrStore(allocation, job{})
-	if !asked {
-		go func() {
-			ctx, cancel := context.WithTimeout(ctx, recheckInterval)
-			defer cancel()
-			alloc, _, err := e.Nomad.Allocations().Info(allocation, (&nomadapi.QueryOptions{}).WithContext(ctx))
-			if err == nil && alloc.Job == nil {
-				err = errors.New("the answer has no job")
-			}
-			if err != nil {
-				e.Log.Warn("reading an allocation failed, retrying", "allocation", allocation, "error", err)
-				<-ctx.Done()
-				e.jobs.Delete(allocation)
-			} else {
-				e.jobs.Store(allocation, job{alloc.JobID, clientegress.Applies(alloc.Job)})
-			}
-			e.wake()
-		}()
-	}
-	return known.(job)
 }
 
 // policiesOf returns the policies that select a pod.
