@@ -36,6 +36,8 @@ func TestChaos(t *testing.T) {
 	h := newTestCluster(t, func(o *devcluster.Options) {
 		o.NoDocker, o.CacheDir, o.SplitNomad = false, "", true
 		o.Configure = allowDiaries
+		// The server can panic when the client is killed. After its start, it would wait five minutes for a heartbeat.
+		o.ExtraNomadHCL = "server {\n failover_heartbeat_ttl = \"60s\"\n}"
 	})
 	h.restartServerAfterPanic(t)
 	t.Run("restarts without nomad-kubelet", h.testRestartsWithoutNomadKubelet)

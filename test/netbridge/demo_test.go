@@ -34,6 +34,7 @@ func TestDemo(t *testing.T) {
 	}
 	here := netlab.Current(t, "machine")
 	here.Run("ip link set lo up")
+	others := strings.Fields(here.Run("ip netns list")) // the whole machine shares these names
 	c, kube := startDemo(t)
 	kubectl(t, c, "apply", "-f", "../../examples/pod-network")
 	inCluster, onNomad := waitReadyPod(t, kube, "in-cluster"), waitReadyPod(t, kube, "on-nomad")
@@ -102,6 +103,11 @@ func TestDemo(t *testing.T) {
 		"namespaces": "ip netns list", "forwarding": "iptables -S FORWARD",
 	} {
 		out := here.Run(line)
+		for _, name := range others {
+			if strings.HasPrefix(name, "nknode") {
+				out = strings.ReplaceAll(out, name, "")
+			}
+		}
 		for _, left := range []string{"nb0", "nbr0", "nkwire", "nknode", "nkdev", "netbridge", "kube-proxy", "10.77.",
 			"10.244."} {
 			if strings.Contains(out, left) {
