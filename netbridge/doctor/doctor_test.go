@@ -38,7 +38,7 @@ func settings() fabric.Settings {
 	return s
 }
 
-// expect fails the test unless one check has the result and the name in want, such as "fail nft", and the
+// expect fails the test unless one check has the result and the name in want, such as "fail VXLAN", and the
 // others are ok. If want is empty, all must be ok. A check that is not ok must have all texts.
 func expect(t *testing.T, name string, got []report.Check, want string) {
 	t.Helper()
@@ -69,9 +69,6 @@ func TestMachine(t *testing.T) {
 		"healthy":     {func(*machine) {}, true, ""},
 		"no root":     {func(m *machine) { m.nftablesErr = syscall.EPERM }, true, "fail rights"},
 		"no nftables": {func(m *machine) { m.nftablesErr = syscall.EINVAL }, true, "fail rights"},
-		"no nft":      {func(m *machine) { m.nft = "" }, true, "fail nft"},
-		"old nft":     {func(m *machine) { m.nft = "nftables v0.9.8 (E.D.S.)" }, true, "fail nft"},
-		"nft 1.0.1":   {func(m *machine) { m.nft = "nftables v1.0.1 (Fearless)" }, true, ""},
 		"Docker":      {func(m *machine) { m.iptablesDrops = true }, true, ""},
 		"Docker without iptables": {func(m *machine) { m.iptablesDrops, m.iptables = true, false }, true,
 			"fail forwarded packets"},
@@ -92,7 +89,7 @@ func TestMachine(t *testing.T) {
 		"kube-proxy":               {func(m *machine) { m.kubeProxy = true }, true, "warn br_netfilter"},
 		"kube-proxy, br_netfilter": {func(m *machine) { m.kubeProxy, m.bridgeNF = true, "1" }, true, ""},
 	} {
-		m := machine{nft: "nftables v1.0.6 (Lester Gooch #5)", iptables: true, vxlanTested: true,
+		m := machine{iptables: true, vxlanTested: true,
 			forwarding: []string{"1", "1"}}
 		c.change(&m)
 		expect(t, name, checkMachine(m, c.configured, fabric.KindNomad), c.want)

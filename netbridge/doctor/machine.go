@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"os/exec"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,14 +15,13 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/xtables"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
 // machine describes the kernel features and the programs that the agent depends on.
 type machine struct {
-	// nft is the output of nft --version. It is empty if nft is not installed.
-	nft string
 	// nftablesErr is set if doctor cannot read nftables, for example because it does not run as root.
 	nftablesErr error
 	// dropChains are the nftables chains that drop forwarded packets by default, except the FORWARD chain of iptables.
@@ -62,9 +59,6 @@ func inspectMachine(device string, n node) machine {
 	}
 	if v := sysctl("net/ipv4/conf", device, "forwarding"); v != "" {
 		m.forwarding = append(m.forwarding, v)
-	}
-	if out, err := exec.Command("nft", "--version").Output(); err == nil {
-		m.nft = strings.TrimSpace(string(out))
 	}
 	m.inspectChains()
 	if m.nftablesErr == nil {
@@ -105,22 +99,20 @@ func (m *machine) inspectChains() {
 
 // inspectIptables reads the rules with the program iptables, because inspectChains cannot see iptables-legacy rules.
 func (m *machine) inspectIptables() {
-	if _, err := exec.LookPath("iptables"); err != nil {
-		return
-	}
-	m.iptables = true
-	ipt, err := iptables.New(iptables.Timeout(5))
-	if err != nil {
-		return
-	}
-	if rules, err := ipt.List("filter", "FORWARD"); err == nil {
+	m.iptables = xtables.Installed()
+	// The agent reports it if a program fails.
+	_ = xtables.Each("filter", "FORWARD", func(ipt *iptables.IPTables) error {
+		rules, err := ipt.List("filter", "FORWARD")
 		m.iptablesDrops = m.iptablesDrops || slices.ContainsFunc(rules, func(r string) bool {
 			return strings.HasPrefix(r, "-P FORWARD") && !strings.HasSuffix(r, "ACCEPT")
 		})
-	}
-	if nat, err := ipt.ListChains("nat"); err == nil {
-		m.kubeProxy = m.kubeProxy || slices.Contains(nat, "KUBE-SERVICES")
-	}
+		return err
+	})
+	_ = xtables.Each("nat", "KUBE-SERVICES", func(ipt *iptables.IPTables) error {
+		exists, err := ipt.ChainExists("nat", "KUBE-SERVICES")
+		m.kubeProxy = m.kubeProxy || exists
+		return err
+	})
 }
 
 // testVXLAN creates a VXLAN device and deletes it. The device stays down, so it does not occupy its UDP port.
@@ -175,14 +167,6 @@ func number(s string) int {
 	return n
 }
 
-var nftVersion = regexp.MustCompile(`v(\d+)\.(\d+)\.(\d+)`)
-
-// tooOld reports whether nft is too old for the agent's rules. They require version 1.0.1 or later.
-func tooOld(version string) bool {
-	v := nftVersion.FindStringSubmatch(version)
-	return v != nil && number(v[1])*1e6+number(v[2])*1e3+number(v[3]) < 1_000_001
-}
-
 // checkMachine returns the checks of the machine. The parameter `configured` is true if the agent has already set up
 // this machine.
 func checkMachine(m machine, configured bool, kind string) []report.Check {
@@ -205,7 +189,6 @@ func checkMachine(m machine, configured bool, kind string) []report.Check {
 			Remedy: "modprobe nf_tables (the kernel needs CONFIG_NF_TABLES)",
 		})
 	}
-	r.Add(checkNFT(m.nft))
 	r.Add(checkForward(m)...)
 	if m.vxlanTested {
 		r.Add(checkVXLAN(m.vxlanErr))
@@ -216,20 +199,6 @@ func checkMachine(m machine, configured bool, kind string) []report.Check {
 		r.Add(checkBridgeNF(m.bridgeNF))
 	}
 	return r.Checks
-}
-
-func checkNFT(version string) report.Check {
-	c := report.Check{Where: atMachine, What: "nft", Result: report.OK, Found: version}
-	switch {
-	case version == "":
-		c.Result, c.Found, c.Breaks = report.Fail, "not installed", "the agent does not start"
-	case tooOld(version):
-		c.Result, c.Found, c.Breaks = report.Fail, version+" is too old", "the agent cannot write its rules"
-	default:
-		return c
-	}
-	c.Remedy = "apt-get install nftables (1.0.1 or later)"
-	return c
 }
 
 func checkForward(m machine) []report.Check {

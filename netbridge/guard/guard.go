@@ -2,26 +2,23 @@ package guard
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
 	"os"
-	"os/exec"
-	"slices"
-	"strings"
 	"sync/atomic"
 
-	"github.com/coreos/go-iptables/iptables"
 	"github.com/hashicorp/go-hclog"
-	"sigs.k8s.io/knftables"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nftrule"
 )
 
 // Guard is the only writer of its nftables table. Only one goroutine at a time may call [Guard.Ensure].
 // [Guard.Watch] and [Guard.Drift] are safe to call at any time.
 type Guard struct {
-	nft knftables.Interface
 	log hclog.Logger
 
 	// file is the path where lastWrite is saved, so that it survives a restart.
@@ -29,6 +26,8 @@ type Guard struct {
 	lastWrite
 	// last is the state after the last Ensure. It is nil before the first one.
 	last atomic.Pointer[state]
+	// complete reports whether the last Ensure succeeded.
+	complete bool
 }
 
 // state describes the rules that Ensure last applied. The kernel still has them, unless another program changed
@@ -38,22 +37,21 @@ type state struct {
 	applied string
 }
 
-// lastWrite describes the last write of the table.
+// lastWrite describes the last write of the table. The releases that wrote with nft use other keys in the same file.
 type lastWrite struct {
-	// Applied is the output of "nft list" after the write, without the elements of the peer set. If
-	// the current output differs, another program has changed the table.
-	Applied string `json:"applied"`
-	// Input is the text of the nftables transaction that wrote the table.
-	Input string `json:"from"`
+	// Applied is the fingerprint of the table after the write. If the current one differs, another program has changed
+	// the table.
+	Applied string `json:"fingerprint"`
+	// Input is a checksum of the content that was written.
+	Input string `json:"content"`
 }
 
-// New returns a Guard that keeps its state in file. It requires nft 1.0.1 or later.
+// New returns a Guard that keeps its state in file.
 func New(file string, log hclog.Logger) (*Guard, error) {
-	nft, err := knftables.New(knftables.IPv4Family, Table)
-	if err != nil {
-		return nil, fmt.Errorf("nftables (requires the program nft and root): %w", err)
+	if _, err := table.Fingerprint(); err != nil {
+		return nil, fmt.Errorf("nftables (requires root and the kernel module nf_tables): %w", err)
 	}
-	g := &Guard{nft: nft, log: log, file: file}
+	g := &Guard{log: log, file: file}
 	if data, err := os.ReadFile(file); err == nil && json.Unmarshal(data, &g.lastWrite) != nil {
 		g.lastWrite = lastWrite{} // the file is incomplete after a crash: write the table again
 	}
@@ -77,15 +75,18 @@ type Changes struct {
 
 // Ensure updates our nftables table, if it differs from the given rules.
 //
-// If verify is true, Ensure reads the table to find changes by other programs. This is slow, because it runs commands
-// such as nft. If verify is false and only the peers have changed, Ensure skips the read and needs only one netlink
-// transaction.
-func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, error) {
-	var c Changes
-	tx := r.transaction(g.nft)
-	input := tx.String()
+// If verify is true, Ensure looks for changes by other programs. This is slow, because it runs iptables. If verify is
+// false and only the peers have changed, Ensure needs only one netlink transaction.
+func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (c Changes, err error) {
+	defer func() { g.complete = err == nil }()
+	content := r.content()
+	encoded, err := json.Marshal(content)
+	if err != nil {
+		return c, err
+	}
+	input := fmt.Sprintf("%x", sha256.Sum256(encoded))
 	last := g.last.Load()
-	if last != nil && !verify && input == g.Input {
+	if g.complete && !verify && input == g.Input {
 		n, err := updatePeerSet(last.rules.peers(), r.peers())
 		if err == nil {
 			c.Peers = n
@@ -94,15 +95,18 @@ func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, erro
 		}
 		g.log.Debug("updating the peer set failed, checking the whole table", "error", err)
 	}
-	now, err := listTable(ctx)
+	now, err := table.Fingerprint()
 	if err != nil {
 		return c, err
 	}
+	// The table of an earlier release has protected the connections until now. Those that are masqueraded are so on
+	// purpose, as for a NodePort, and would break without their conntrack entries.
+	takeover := now != "" && g.Applied == ""
 	if now == "" || now != g.Applied || input != g.Input {
 		// If the table differs from our last write, another program has changed it. But at startup (last == nil), a
 		// missing table is normal: a reboot deletes the table.
 		c.Foreign = g.Applied != "" && now != g.Applied && (now != "" || last != nil)
-		if err := g.write(ctx, tx, input, r.peers()); err != nil {
+		if err := g.write(content, input, r.peers()); err != nil {
 			return c, err
 		}
 		c.Written = true
@@ -110,14 +114,12 @@ func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (Changes, erro
 		return c, err
 	}
 	g.last.Store(&state{r, g.Applied})
-	c.Forward, err = ensureForward(r)
-	if err != nil {
-		return c, err
-	}
-	if c.Written {
+	var forwardErr error
+	c.Forward, forwardErr = ensureForward(r)
+	if c.Written && !takeover {
 		c.ConntrackDeleted, err = deleteMasqueraded(r)
 	}
-	return c, err
+	return c, errors.Join(forwardErr, err)
 }
 
 // syncPeerSet reads the peer set from the kernel and corrects it.
@@ -132,14 +134,12 @@ func (g *Guard) syncPeerSet(r Rules, last *state, c *Changes) error {
 }
 
 // write replaces the table, including the peers.
-func (g *Guard) write(ctx context.Context, tx *knftables.Transaction, input string, peers map[netip.Addr]bool) error {
-	for _, p := range slices.SortedFunc(maps.Keys(peers), netip.Addr.Compare) {
-		tx.Add(&knftables.Element{Set: peerSet, Key: []string{p.String()}})
+func (g *Guard) write(content nftrule.Table, input string, peers map[netip.Addr]bool) error {
+	content.Sets = append(content.Sets, nftrule.Set{Set: *nftSet(), Elements: difference(peers, nil)})
+	if err := content.Write(); err != nil {
+		return err
 	}
-	if err := g.nft.Run(ctx, tx); err != nil {
-		return fmt.Errorf("write nftables table %s: %w", Table, err)
-	}
-	now, err := listTable(ctx)
+	now, err := table.Fingerprint()
 	if err != nil {
 		return err
 	}
@@ -160,7 +160,7 @@ func (g *Guard) Drift(ctx context.Context) ([]string, error) {
 	if last == nil {
 		return []string{"write nftables table " + Table}, nil
 	}
-	now, err := listTable(ctx)
+	now, err := table.Fingerprint()
 	switch {
 	case err != nil:
 		return nil, err
@@ -180,91 +180,9 @@ func (g *Guard) Drift(ctx context.Context) ([]string, error) {
 	if !maps.Equal(have, before) && !maps.Equal(have, g.last.Load().rules.peers()) {
 		out = append(out, "write set "+peerSet+" of nftables table "+Table+": another program changed it")
 	}
-	_, rules, err := missingForward(last.rules)
+	rules, err := missingForward(last.rules)
 	if len(rules) > 0 {
 		out = append(out, fmt.Sprintf("add %d accept rules to the FORWARD chain of iptables", len(rules)))
 	}
 	return out, err
-}
-
-// listTable returns the table as text, or "" if it does not exist. The text omits counters and the elements of named
-// sets. It includes the handles (IDs) of rules, so it changes even if another program rewrites an identical rule.
-func listTable(ctx context.Context) (string, error) {
-	cmd := exec.CommandContext(ctx, "nft", "--stateless", "--terse", "--handle", "list", "table", "ip", Table)
-	out, err := cmd.Output()
-	if err == nil {
-		return string(out), nil
-	}
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
-		if strings.Contains(string(exit.Stderr), "No such file") {
-			return "", nil
-		}
-		err = fmt.Errorf("%w: %s", err, strings.TrimSpace(string(exit.Stderr)))
-	}
-	return "", fmt.Errorf("list nftables table %s: %w", Table, err)
-}
-
-// ensureForward adds accept rules for the pod network to the FORWARD chain of iptables. They are needed only if that
-// chain drops packets, for example on a machine with Docker. An accept rule in our own table is not enough, because a
-// drop in any table discards the packet.
-//
-// The rules also cover packets between pods on the same bridge. With Docker, such packets go through FORWARD, too
-// (br_netfilter).
-func ensureForward(r Rules) (int, error) {
-	ipt, rules, err := missingForward(r)
-	for i, rule := range rules {
-		if err := ipt.Insert("filter", "FORWARD", 1, rule...); err != nil {
-			return i, fmt.Errorf("add accept rule to the FORWARD chain of iptables: %w", err)
-		}
-	}
-	return len(rules), err
-}
-
-// missingForward returns the accept rules that the FORWARD chain needs and does not have. It
-// returns none if the chain does not drop packets.
-func missingForward(r Rules) (ipt *iptables.IPTables, missing [][]string, err error) {
-	if _, err := exec.LookPath("iptables"); err != nil {
-		return nil, nil, nil
-	}
-	if ipt, err = iptables.New(iptables.Timeout(5)); err != nil {
-		return nil, nil, fmt.Errorf("iptables: %w", err)
-	}
-	rules, err := ipt.List("filter", "FORWARD")
-	if err != nil {
-		return nil, nil, fmt.Errorf("list the FORWARD chain of iptables: %w", err)
-	}
-	if !drops(rules) {
-		return ipt, nil, nil
-	}
-	comment := []string{"-m", "comment", "--comment", "netbridge", "-j", "ACCEPT"}
-	want := [][]string{{"-i", r.Device}, {"-o", r.Device}}
-	if r.Bridge != "" {
-		want = append(want, []string{"-i", r.Bridge},
-			[]string{"-o", r.Bridge, "-m", "conntrack", "--ctstate", "RELATED,ESTABLISHED"})
-	}
-	for _, w := range want {
-		rule := append(w, comment...)
-		exists, err := ipt.Exists("filter", "FORWARD", rule...)
-		if err != nil {
-			return nil, nil, fmt.Errorf("check the FORWARD chain of iptables: %w", err)
-		}
-		if !exists {
-			missing = append(missing, rule)
-		}
-	}
-	return ipt, missing, nil
-}
-
-// drops reports whether iptables' FORWARD chain, with the given rules, may drop or reject packets.
-func drops(rules []string) bool {
-	for _, r := range rules {
-		if strings.HasPrefix(r, "-P FORWARD") && !strings.HasSuffix(r, "ACCEPT") {
-			return true
-		}
-		if strings.HasSuffix(r, "-j DROP") || strings.Contains(r, "-j REJECT") {
-			return true
-		}
-	}
-	return false
 }

@@ -205,7 +205,9 @@ func TestOnlyDriftIsWritten(t *testing.T) {
 	}
 	for _, line := range []string{
 		"nft flush chain ip netbridge nomasq", "nft delete table ip netbridge", "nft flush ruleset",
-		"nft add rule ip netbridge forwarded counter",
+		"nft add rule ip netbridge forwarded counter", "nft add table ip netbridge { flags dormant ; }",
+		"nft chain ip netbridge forwarded { policy drop ; }", "nft rename chain ip netbridge clamp other",
+		"nft add chain ip netbridge more { type filter hook input priority 0 ; policy drop ; }",
 	} {
 		r.Run(line)
 		if c := r.ensure(t); !c.Written || !c.Foreign {
@@ -222,7 +224,7 @@ func TestOnlyDriftIsWritten(t *testing.T) {
 func TestPeersComeAndGo(t *testing.T) {
 	r := lab(t)
 	r.ensure(t)
-	before := r.Run("nft -a list chain ip netbridge tunnel")
+	before := r.Run("nft -a list chain ip netbridge outer")
 	goal := rules()
 	goal.Endpoints = nil
 	for i := range 1200 {
@@ -254,7 +256,7 @@ func TestPeersComeAndGo(t *testing.T) {
 		strings.Contains(out, "192.0.2.1") {
 		t.Error(out)
 	}
-	if now := r.Run("nft -a list chain ip netbridge tunnel"); now != before {
+	if now := r.Run("nft -a list chain ip netbridge outer"); now != before {
 		t.Errorf("rules were written:\n%s\n%s", before, now)
 	}
 	// A change of the set by another program is detected and corrected. A missing table is written

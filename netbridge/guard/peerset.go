@@ -4,22 +4,17 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 
 	"github.com/google/nftables"
-	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nftrule"
 )
 
-const (
-	// peerSet is the nftables set of the addresses that may send overlay packets.
-	peerSet = "peers"
-	// elementsPerMessage is the maximum number of set elements in one netlink message. The elements must fit into one
-	// netlink attribute, which is limited to 64 KiB (struct nlattr, linux/netlink.h).
-	elementsPerMessage = 500
-)
+// peerSet is the nftables set of the addresses that may send overlay packets.
+const peerSet = "peers"
 
-// nftSet describes the peer set for the netlink library. Guard updates the set by netlink, which is faster than the
-// program nft. Speed matters: peers change often, and the rules drop a new peer's packets until it is in the set.
+// nftSet describes the peer set. Guard changes single elements, because speed matters: peers change often, and the
+// rules drop a new peer's packets until it is in the set.
 func nftSet() *nftables.Set {
 	return &nftables.Set{
 		Name: peerSet, KeyType: nftables.TypeIPAddr,
@@ -27,23 +22,25 @@ func nftSet() *nftables.Set {
 	}
 }
 
-// listPeerSet returns the elements of the peer set, or none if the set does not exist.
+// listPeerSet returns the elements of the peer set.
 func listPeerSet() (map[netip.Addr]bool, error) {
-	c, err := nftables.New()
-	if err != nil {
-		return nil, fmt.Errorf("connect to nftables: %w", err)
-	}
-	elements, err := c.GetSetElements(nftSet())
-	if err != nil && !errors.Is(err, unix.ENOENT) {
-		return nil, fmt.Errorf("list set %s of table %s: %w", peerSet, Table, err)
-	}
-	out := map[netip.Addr]bool{}
-	for _, e := range elements {
-		if a, ok := netip.AddrFromSlice(e.Key); ok {
-			out[a] = true
+	// After a large change, the kernel resizes the set in the background. A list from that time repeats some elements
+	// in the place of others.
+	for attempt := 1; ; attempt++ {
+		elements, err := new(nftables.Conn).GetSetElements(nftSet())
+		if err != nil {
+			return nil, fmt.Errorf("list set %s of table %s: %w", peerSet, Table, err)
+		}
+		out := map[netip.Addr]bool{}
+		for _, e := range elements {
+			if a, ok := netip.AddrFromSlice(e.Key); ok {
+				out[a] = true
+			}
+		}
+		if len(out) == len(elements) || attempt == 10 {
+			return out, nil
 		}
 	}
-	return out, nil
 }
 
 // updatePeerSet updates the nftables set of peer addresses in one transaction. The parameters are the current and
@@ -53,19 +50,9 @@ func updatePeerSet(have, want map[netip.Addr]bool) (int, error) {
 	if len(add)+len(remove) == 0 {
 		return 0, nil
 	}
-	c, err := nftables.New()
-	if err != nil {
-		return 0, fmt.Errorf("connect to nftables: %w", err)
-	}
-	for part := range slices.Chunk(add, elementsPerMessage) {
-		err = errors.Join(err, c.SetAddElements(nftSet(), part))
-	}
-	for part := range slices.Chunk(remove, elementsPerMessage) {
-		err = errors.Join(err, c.SetDeleteElements(nftSet(), part))
-	}
-	if err == nil {
-		err = c.Flush()
-	}
+	err := nftrule.Commit(func(c *nftables.Conn) error {
+		return errors.Join(nftrule.AddElements(c, nftSet(), add), nftrule.DeleteElements(c, nftSet(), remove))
+	})
 	if err != nil {
 		return 0, fmt.Errorf("update set %s of table %s: %w", peerSet, Table, err)
 	}

@@ -1,13 +1,13 @@
 package guard
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
-	"sigs.k8s.io/knftables"
+	"github.com/google/nftables"
+	"golang.org/x/sys/unix"
 
+	nft "github.com/nomad-kubelet/nomad-kubelet/internal/client/nftrule"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 )
 
@@ -41,91 +41,86 @@ type Rules struct {
 	Relay bool
 }
 
-// braces formats the values as an anonymous nftables set, such as "{ a, b }".
-func braces[T fmt.Stringer](items []T) string {
-	s := make([]string, len(items))
-	for i, p := range items {
-		s[i] = p.String()
+// table identifies our table.
+var table = nft.Table{Family: nftables.TableFamilyIPv4, Name: Table}
+
+// The constant sets of the table. The kernel lets no program change them while a rule uses them.
+const (
+	burstSet   = "burst_ranges"   // Burst and Host
+	clusterSet = "cluster_ranges" // Cluster
+	overlaySet = "overlay_ranges" // both of these sets
+	subnetSet  = "pod_subnets"    // PodSubnets
+	allSet     = "all_ranges"     // all of these sets
+	localSet   = "local_ranges"   // Local
+	selfSet    = "self_pairs"     // see selfPairs
+)
+
+const src, dst = nft.Source, nft.Destination
+
+// content returns the whole table, except for the set of peers.
+func (r Rules) content() nft.Table {
+	ranges := append([]netip.Prefix{r.Burst, r.Host}, r.Cluster...)
+	t := table
+	t.Sets = []nft.Set{
+		nft.Ranges(burstSet, r.Burst, r.Host), nft.Ranges(clusterSet, r.Cluster...), nft.Ranges(overlaySet, ranges...),
+		nft.Ranges(subnetSet, r.PodSubnets...), nft.Ranges(allSet, slices.Concat(ranges, r.PodSubnets)...),
+		nft.Ranges(localSet, r.Local...), selfPairs(r.Local),
 	}
-	slices.Sort(s)
-	return "{ " + strings.Join(slices.Compact(s), ", ") + " }"
-}
-
-func (r Rules) overlay() []netip.Prefix { return append([]netip.Prefix{r.Burst, r.Host}, r.Cluster...) }
-
-// withPodSubnets returns the ranges of the overlay and PodSubnets. It omits a range that is part of another one.
-func (r Rules) withPodSubnets() []netip.Prefix {
-	all := slices.Concat(r.overlay(), r.PodSubnets)
-	return slices.DeleteFunc(slices.Clone(all), func(p netip.Prefix) bool {
-		return slices.ContainsFunc(all, func(o netip.Prefix) bool { return o.Bits() < p.Bits() && o.Overlaps(p) })
-	})
-}
-
-// transaction returns a transaction that creates or replaces the whole table atomically. The new table has no peers.
-func (r Rules) transaction(nft knftables.Interface) *knftables.Transaction {
-	tx := nft.NewTransaction()
-	tx.Add(&knftables.Table{})
-	tx.Delete(&knftables.Table{})
-	tx.Add(&knftables.Table{})
-	tx.Add(&knftables.Set{Name: peerSet, Type: "ipv4_addr"})
 	// For speed, rules that apply to few packets are in separate chains, which most packets never enter.
-	add := func(c *knftables.Chain, rules []string) {
-		tx.Add(c)
-		for _, rule := range rules {
-			tx.Add(&knftables.Rule{Chain: c.Name, Rule: rule})
-		}
+	chain := func(name string, rules ...nft.Rule) { t.Chains = append(t.Chains, nft.Chain{Name: name, Rules: rules}) }
+	hook := func(name string, kind nftables.ChainType, h *nftables.ChainHook, p nftables.ChainPriority, rules ...nft.Rule) {
+		t.Chains = append(t.Chains, nft.Chain{Name: name, Type: kind, Hook: h, Priority: &p, Rules: rules})
 	}
-	chain := func(name string, rules ...string) { add(&knftables.Chain{Name: name}, rules) }
-	hook := func(name string, t knftables.BaseChainType, h knftables.BaseChainHook, prio string, rules ...string) {
-		p := knftables.BaseChainPriority(prio)
-		add(&knftables.Chain{Name: name, Type: &t, Hook: &h, Priority: &p}, rules)
-	}
-	chain("inner", "ip saddr != "+braces(r.withPodSubnets())+" drop")
-	chain("tunnel", r.tunnel()...)
-	chain("clamp",
-		"oifname "+r.device()+" tcp option maxseg size set rt mtu",
-		"iifname "+r.device()+" tcp option maxseg size set rt mtu")
-	hook("nomasq", knftables.NATType, knftables.PostroutingHook, "srcnat-10", r.sourceNAT()...)
-	port := fmt.Sprintf("udp dport %d ", r.Port)
-	arriving := []string{"iifname " + r.device() + " jump inner", port + "fib daddr type local goto tunnel"}
+	const filter = nftables.ChainTypeFilter
+	raw, mangle := *nftables.ChainPriorityRaw, *nftables.ChainPriorityMangle
+
+	chain("inner", nft.All(src.NotIn(allSet), nft.Drop()))
+	chain("outer", r.tunnel()...)
+	chain("clamp", nft.All(nft.To(r.Device), nft.ClampMSS()), nft.All(nft.From(r.Device), nft.ClampMSS()))
+	hook("nomasq", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-10,
+		r.sourceNAT()...)
+	port := nft.Port(unix.IPPROTO_UDP, uint16(r.Port))
+	fromOutside := nft.All(nft.NotFrom(r.Device), nft.NotFrom(r.Bridge), nft.NotFrom("lo"))
+	arriving := []nft.Rule{nft.All(nft.From(r.Device), nft.Jump("inner")), nft.All(port, dst.Local(), nft.Goto("outer"))}
 	if r.Bridge != "" {
 		// Prevent spoofing. A packet with a source address of the pod network must come from the overlay, the bridge or
 		// the loopback device.
-		arriving = append(arriving,
-			fmt.Sprintf(`iifname != { %s, %q, "lo" } ip saddr %s drop`, r.device(), r.Bridge, braces(r.overlay())))
+		arriving = append(arriving, nft.All(fromOutside, src.In(overlaySet), nft.Drop()))
 	}
-	hook("arriving", knftables.FilterType, knftables.PreroutingHook, "raw", arriving...)
-	// This chain drops forged tunnel packets that the chain "tunnel" misses, such as a pod's broadcasts. Valid packets
+	hook("arriving", filter, nftables.ChainHookPrerouting, raw, arriving...)
+	// This chain drops forged tunnel packets that the chain "outer" misses, such as a pod's broadcasts. Valid packets
 	// from peers go through this chain, too.
 	chain("indirect",
 		// Drop packets that reach the tunnel's UDP port through a Kubernetes Service (DNAT).
-		"ct status dnat drop",
+		nft.All(nft.Redirected(), nft.Drop()),
 		// Only peers may send to the tunnel's UDP port. Check this before masquerading hides the real sender.
-		"ip saddr != @"+peerSet+" drop")
+		nft.All(src.NotIn(peerSet), nft.Drop()))
 	if !r.Relay {
-		hook("delivered", knftables.FilterType, knftables.InputHook, "filter", port+"goto indirect")
+		hook("delivered", filter, nftables.ChainHookInput, *nftables.ChainPriorityFilter,
+			nft.All(port, nft.Goto("indirect")))
 	}
 	if r.Bridge != "" && len(r.PodSubnets) > 0 {
 		// A pod in the machines' own network can also connect to the real address of this machine, outside the overlay.
 		// The replies must take the same way back.
-		subnets := braces(r.PodSubnets)
-		bypass := fmt.Sprintf("ip daddr %s ct direction reply ct original ip daddr != %s meta mark set meta mark | %#x",
-			subnets, braces(r.overlay()), overlay.BypassMark)
-		hook("replying", knftables.RouteType, knftables.OutputHook, "mangle", bypass)
+		var throughOverlay []nft.Rule
+		for _, p := range slices.SortedFunc(slices.Values(ranges), netip.Prefix.Compare) {
+			throughOverlay = append(throughOverlay, nft.All(nft.OriginallyTo(p), nft.Return()))
+		}
+		chain("way_back", append(throughOverlay, nft.Mark(overlay.BypassMark))...)
+		bypass := nft.All(dst.In(subnetSet), nft.Reply(), nft.Jump("way_back"))
+		hook("replying", nftables.ChainTypeRoute, nftables.ChainHookOutput, mangle, bypass)
 		// Prevent spoofing, as in the chain "arriving". Only the route shows whether an address belongs to a pod.
-		hook("translated", knftables.FilterType, knftables.PreroutingHook, "dstnat+10", bypass, fmt.Sprintf(
-			`iifname != { %s, %q, "lo" } ip saddr %s ip daddr %s fib daddr type != local fib saddr oifname %[1]s drop`,
-			r.device(), r.Bridge, subnets, braces(r.withPodSubnets())))
+		hook("translated", filter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+10, bypass,
+			nft.All(fromOutside, src.In(subnetSet), dst.In(allSet), dst.NotLocal(), src.RoutedTo(r.Device), nft.Drop()))
 	}
-	hook("leaving", knftables.FilterType, knftables.OutputHook, "raw",
-		fmt.Sprintf("udp dport %d notrack", r.Port))
-	hook("forwarded", knftables.FilterType, knftables.ForwardHook, "mangle", "tcp flags syn jump clamp",
-		port+"ip daddr != "+braces(r.overlay())+" goto indirect")
-	return tx
+	hook("leaving", filter, nftables.ChainHookOutput, raw, nft.All(port, nft.NoTrack()))
+	hook("forwarded", filter, nftables.ChainHookForward, mangle, nft.All(nft.SYN(), nft.Jump("clamp")),
+		nft.All(port, dst.NotIn(overlaySet), nft.Goto("indirect")))
+	return t
 }
 
-// serviceMark matches packets that kube-proxy marked for masquerading (its masqueradeBit is 14).
-const serviceMark = "meta mark & 0x4000 == 0x4000"
+// serviceMark is on packets that kube-proxy marked for masquerading (its masqueradeBit is 14).
+const serviceMark = 1 << 14
 
 // sourceNAT returns the source NAT rules:
 //   - Packets within the pod network keep their source address, unless a pod reaches itself through a Service.
@@ -134,56 +129,54 @@ const serviceMark = "meta mark & 0x4000 == 0x4000"
 //
 // The last rule is needed when the machine itself connects to a Service. The kernel chooses the source address before
 // DNAT, so it chooses the machine's real address. Peers would reject that address.
-func (r Rules) sourceNAT() []string {
-	bursts, overlay := braces([]netip.Prefix{r.Burst, r.Host}), braces(r.overlay())
-	rules := []string{serviceMark + " return"}
+func (r Rules) sourceNAT() []nft.Rule {
+	keep := func(from, to string) nft.Rule { return nft.All(src.In(from), dst.In(to), nft.KeepSource()) }
+	rules := []nft.Rule{nft.All(nft.Marked(serviceMark), nft.Return())}
 	if len(r.Local) > 0 {
 		// Masquerade packets that a pod sends to itself through a Kubernetes Service (hairpin). kube-proxy cannot
 		// masquerade them: our source NAT rules run before kube-proxy's, and a connection gets only one source NAT.
-		rules = append(rules, "ct status dnat ip saddr . ip daddr "+selfPairs(r.Local)+" masquerade")
+		rules = append(rules, nft.All(nft.Redirected(), nft.PairIn(selfSet), nft.Masquerade()))
 	}
-	rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", bursts, overlay))
+	rules = append(rules, keep(burstSet, overlaySet))
 	if len(r.Cluster) > 0 {
-		rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", braces(r.Cluster), bursts))
+		rules = append(rules, keep(clusterSet, burstSet))
 	}
-	rules = append(rules, fmt.Sprintf("oifname %s ip saddr != %s fib saddr type local masquerade", r.device(), overlay))
-	if subnets := braces(r.PodSubnets); len(r.PodSubnets) > 0 {
-		toPod := fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", bursts, subnets)
+	rules = append(rules, nft.All(nft.To(r.Device), src.NotIn(overlaySet), src.Local(), nft.Masquerade()))
+	if len(r.PodSubnets) > 0 {
+		toPod := keep(burstSet, subnetSet)
 		if r.Bridge != "" {
-			toPod = "oifname " + r.device() + " " + toPod // the other addresses belong to machines
+			toPod = nft.All(nft.To(r.Device), toPod) // the other addresses belong to machines
 		}
-		rules = append(rules, toPod, fmt.Sprintf("ip saddr %s ip daddr %s snat to ip saddr", subnets, bursts))
+		rules = append(rules, toPod, keep(subnetSet, burstSet))
 	}
 	if len(r.Local) > 0 {
-		rules = append(rules, fmt.Sprintf("ip saddr %s ip daddr != %s masquerade", braces(r.Local), overlay))
+		rules = append(rules, nft.All(src.In(localSet), dst.NotIn(overlaySet), nft.Masquerade()))
 	}
 	return rules
 }
 
 // selfPairs returns an nftables set with the pair "a . a" for each address a in the ranges. A rule uses the set to
 // match packets whose source equals their destination, because nftables cannot compare two fields.
-func selfPairs(ranges []netip.Prefix) string {
-	var pairs []string
+func selfPairs(ranges []netip.Prefix) nft.Set {
+	pair := nftables.MustConcatSetType(nftables.TypeIPAddr, nftables.TypeIPAddr)
+	s := nft.Set{Set: nftables.Set{Name: selfSet, KeyType: pair, Constant: true}}
 	for _, p := range ranges {
 		for a := p.Addr(); p.Contains(a); a = a.Next() {
-			pairs = append(pairs, a.String()+" . "+a.String())
+			s.Elements = append(s.Elements, nftables.SetElement{Key: slices.Repeat(a.AsSlice(), 2)})
 		}
 	}
-	return "{ " + strings.Join(pairs, ", ") + " }"
+	return s
 }
 
 // tunnel returns the rules for incoming tunnel packets. They drop packets from machines that are not peers, because
 // VXLAN has no authentication. They also turn off connection tracking, which avoids an extra conntrack entry for each
 // flow between pods.
-func (r Rules) tunnel() []string {
+func (r Rules) tunnel() []nft.Rule {
 	if r.Relay {
-		return []string{"notrack"}
+		return []nft.Rule{nft.NoTrack()}
 	}
-	return []string{"ip saddr != @" + peerSet + " drop", "notrack"}
+	return []nft.Rule{nft.All(src.NotIn(peerSet), nft.Drop()), nft.NoTrack()}
 }
-
-// device returns the name of the device in quotes, as nft requires it.
-func (r Rules) device() string { return fmt.Sprintf("%q", r.Device) }
 
 // peers returns Endpoints as a set.
 func (r Rules) peers() map[netip.Addr]bool {

@@ -9,12 +9,13 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nftrule"
 )
 
 const tableName = "nomad-kubelet-vm"
 
-// exprs is an nftables rule or a part of one. A rule consists of conditions, followed by an action.
-type exprs []expr.Any
+type exprs = nftrule.Rule
 
 // Byte offsets in the headers of Ethernet, IPv4, ARP (RFC 826, with Ethernet and IPv4 addresses) and UDP.
 const (
@@ -33,16 +34,6 @@ const (
 func compare(op expr.CmpOp, value []byte) expr.Any {
 	return &expr.Cmp{Op: op, Register: 1, Data: value}
 }
-
-func device(key expr.MetaKey, op expr.CmpOp, name string) exprs {
-	value := make([]byte, unix.IFNAMSIZ)
-	copy(value, name)
-	return exprs{&expr.Meta{Key: key, Register: 1}, compare(op, value)}
-}
-
-func from(name string) exprs    { return device(expr.MetaKeyIIFNAME, expr.CmpOpEq, name) }
-func notFrom(name string) exprs { return device(expr.MetaKeyIIFNAME, expr.CmpOpNeq, name) }
-func notTo(name string) exprs   { return device(expr.MetaKeyOIFNAME, expr.CmpOpNeq, name) }
 
 func header(base expr.PayloadBase, offset uint32, op expr.CmpOp, value []byte) exprs {
 	return exprs{&expr.Payload{DestRegister: 1, Base: base, Offset: offset, Len: uint32(len(value))}, compare(op, value)}
@@ -72,9 +63,6 @@ func udpTo(port uint16) exprs {
 		header(expr.PayloadBaseTransportHeader, udpDest, expr.CmpOpEq, binary.BigEndian.AppendUint16(nil, port)))
 }
 
-func drop() exprs   { return exprs{&expr.Verdict{Kind: expr.VerdictDrop}} }
-func accept() exprs { return exprs{&expr.Verdict{Kind: expr.VerdictAccept}} }
-
 // toSelf redirects a frame to the bridge itself. mac is the bridge's MAC.
 func toSelf(mac net.HardwareAddr) exprs {
 	return exprs{
@@ -90,7 +78,7 @@ func toSelf(mac net.HardwareAddr) exprs {
 func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) error {
 	const eq, ne = expr.CmpOpEq, expr.CmpOpNeq
 	none := netip.IPv4Unspecified() // the guest's source address before it gets one from DHCP
-	all := slices.Concat[exprs]
+	all, from, drop, accept := nftrule.All, nftrule.From, nftrule.Drop, nftrule.Accept
 	chains := []struct {
 		name     string
 		hook     *nftables.ChainHook
@@ -112,7 +100,7 @@ func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) e
 			all(from(tapName), ip(ipDest, eq, self), toSelf(bridge)),
 		}},
 		{"input", nftables.ChainHookInput, nftables.ChainPriorityFilter, nftables.ChainPolicyAccept,
-			[]exprs{all(notFrom(tapName), drop())}},
+			[]exprs{all(nftrule.NotFrom(tapName), drop())}},
 		{"forward", nftables.ChainHookForward, nftables.ChainPriorityFilter, nftables.ChainPolicyDrop, []exprs{
 			all(arp(arpTarget, eq, self), drop()),
 			all(arp(arpSender, eq, self), drop()),
@@ -125,23 +113,13 @@ func writeRules(up string, address netip.Addr, guest, bridge net.HardwareAddr) e
 			all(protocol(unix.ETH_P_IP), accept()),
 		}},
 		{"output", nftables.ChainHookOutput, nftables.ChainPriorityFilter, nftables.ChainPolicyAccept,
-			[]exprs{all(notTo(tapName), drop())}},
+			[]exprs{all(nftrule.NotTo(tapName), drop())}},
 	}
-	conn, err := nftables.New()
-	if err != nil {
-		return err
-	}
-	t := &nftables.Table{Family: nftables.TableFamilyBridge, Name: tableName}
-	// Deleting a table fails if it does not exist, so add it first. Flush sends all changes as one transaction.
-	conn.AddTable(t)
-	conn.DelTable(t)
-	conn.AddTable(t)
+	table := nftrule.Table{Family: nftables.TableFamilyBridge, Name: tableName}
 	for _, c := range chains {
-		chain := conn.AddChain(&nftables.Chain{Table: t, Name: c.name, Type: nftables.ChainTypeFilter, Hooknum: c.hook,
-			Priority: c.priority, Policy: &c.policy})
-		for _, r := range c.rules {
-			conn.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: r})
-		}
+		table.Chains = append(table.Chains, nftrule.Chain{
+			Name: c.name, Type: nftables.ChainTypeFilter, Hook: c.hook, Priority: c.priority, Policy: &c.policy, Rules: c.rules,
+		})
 	}
-	return conn.Flush()
+	return table.Write()
 }

@@ -8,9 +8,13 @@ import (
 	"os"
 	"strings"
 
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 	utilversion "k8s.io/apimachinery/pkg/util/version"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nftrule"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
 
@@ -151,17 +155,32 @@ func (c *Cluster) serviceRules() []string {
 }
 
 // guardTable returns the nftables table that keeps other machines away from the API server.
-func (c *Cluster) guardTable() string { return "inet nkdev" + c.opts.dirHash() }
+func (c *Cluster) guardTable() nftrule.Table {
+	return nftrule.Table{Family: nftables.TableFamilyINet, Name: "nkdev" + c.opts.dirHash()}
+}
+
+// guardChain refuses connections from other machines to a port, unless they are for the address.
+func guardChain(address netip.Addr, port int) nftrule.Chain {
+	return nftrule.Chain{
+		Name: "input", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookInput, Priority: nftables.ChainPriorityFilter,
+		Rules: []nftrule.Rule{
+			nftrule.All(nftrule.IPv4(), nftrule.Destination.Is(address), nftrule.Accept()),
+			nftrule.All(nftrule.NotFrom("lo"), nftrule.Port(unix.IPPROTO_TCP, uint16(port)),
+				nftrule.Rule{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}}),
+		},
+	}
+}
 
 func (c *Cluster) addServiceRules(ctx context.Context) error {
-	script := fmt.Sprintf("add table %s; flush table %[1]s;", c.guardTable())
+	table := c.guardTable()
 	if c.widensAPIServer() {
-		script += fmt.Sprintf(`add chain %s input { type filter hook input priority 0; };
-			add rule %[1]s input ip daddr %s accept;
-			add rule %[1]s input iifname != "lo" tcp dport %[3]d reject with tcp reset`,
-			c.guardTable(), c.nodeIP(), c.Ports.APIServer)
+		address, err := netip.ParseAddr(c.nodeIP())
+		if err != nil {
+			return err
+		}
+		table.Chains = []nftrule.Chain{guardChain(address, c.Ports.APIServer)}
 	}
-	if err := run(ctx, "", "nft", script); err != nil {
+	if err := table.Write(); err != nil {
 		return err
 	}
 	return insertRules(ctx, "iptables", c.serviceRules()...)
@@ -171,13 +190,14 @@ func (c *Cluster) addServiceRules(ctx context.Context) error {
 // also works after an interrupted start.
 func (c *Cluster) clearServices(ctx context.Context) error {
 	err := c.releaseKubeProxyTables(ctx)
-	if listing(ctx, "nft", "list table "+c.guardTable()) == "" {
+	if found, _ := c.guardTable().Fingerprint(); found == "" { // who cannot read the table has not written it
 		return err
 	}
 	for _, rule := range c.serviceRules() {
 		_ = run(ctx, "", strings.Fields("iptables -w -D "+rule)...) // fails if the rule is missing
 	}
-	if err = errors.Join(err, run(ctx, "", "nft", "delete table "+c.guardTable())); err == nil {
+	_, deleteErr := c.guardTable().Delete()
+	if err = errors.Join(err, deleteErr); err == nil {
 		c.printf("  removed the rules of Services")
 	}
 	return err

@@ -4,18 +4,20 @@ package devinit
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"net"
-	"os/exec"
+	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devspec"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nftrule"
 )
 
 // uplink is the device that connects the container to Docker's bridge.
@@ -40,30 +42,36 @@ func closeNetwork(ports []devspec.Published) error {
 	if i < 0 || len(addresses) == 0 {
 		return errors.New(uplink + " has no IPv4 address or no gateway")
 	}
-	own := addresses[0]
-	subnet := net.IPNet{IP: own.IP.Mask(own.Mask), Mask: own.Mask}
-	var open, inner strings.Builder
+	own, err := netip.ParsePrefix(addresses[0].IPNet.String())
+	if err != nil {
+		return err
+	}
+	gateway, _ := netip.AddrFromSlice(routes[i].Gw.To4())
+	return firewall(own, gateway, ports).Write()
+}
+
+// firewall returns the table of closeNetwork. own is the container's address, with the length of its subnet.
+func firewall(own netip.Prefix, gateway netip.Addr, ports []devspec.Published) nftrule.Table {
+	all, accept, drop := nftrule.All, nftrule.Accept(), nftrule.Drop()
+	outside := []nftrule.Rule{
+		all(nftrule.NotFrom(uplink), accept),
+		all(nftrule.State(expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept),
+		all(nftrule.Protocol(unix.IPPROTO_ICMPV6), accept),
+		all(nftrule.IPv4(), nftrule.Source.Within(own), nftrule.Source.IsNot(gateway), drop),
+	}
+	var inside []nftrule.Rule
 	for _, p := range ports {
-		fmt.Fprintf(&open, "ip daddr %s tcp dport %d accept;", own.IP, p.Entry)
-		fmt.Fprintf(&inner, "iifname != %q tcp dport %d drop;", uplink, p.Entry)
+		port := nftrule.Port(unix.IPPROTO_TCP, uint16(p.Entry))
+		outside = append(outside, all(nftrule.IPv4(), nftrule.Destination.Is(own.Addr()), port, accept))
+		inside = append(inside, all(nftrule.NotFrom(uplink), port, drop))
 	}
-	// The first chain runs after connection tracking, and before the NAT of host ports and node ports.
-	rules := fmt.Sprintf(`table inet container {
-		chain outside {
-			type filter hook prerouting priority -150; policy drop;
-			iifname != %q accept; ct state established,related accept; meta l4proto ipv6-icmp accept;
-			ip saddr %s ip saddr != %s drop; %s
-		}
-		chain inside {
-			type filter hook input priority 0; %s
-		}
-	}`, uplink, &subnet, routes[i].Gw, &open, &inner)
-	nft := exec.Command("nft", "-f", "-")
-	nft.Stdin = strings.NewReader(rules)
-	if out, err := nft.CombinedOutput(); err != nil {
-		return fmt.Errorf("nft: %w: %s", err, out)
-	}
-	return nil
+	return nftrule.Table{Family: nftables.TableFamilyINet, Name: "container", Chains: []nftrule.Chain{
+		// This chain runs after connection tracking, and before the NAT of host ports and node ports.
+		{Name: "outside", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookPrerouting,
+			Priority: nftables.ChainPriorityMangle, Policy: new(nftables.ChainPolicyDrop), Rules: outside},
+		{Name: "inside", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookInput,
+			Priority: nftables.ChainPriorityFilter, Rules: inside},
+	}}
 }
 
 // forward passes the connections of a published port on to the loopback device. A NAT rule would need route_localnet,

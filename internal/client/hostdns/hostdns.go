@@ -5,14 +5,16 @@
 package hostdns
 
 import (
-	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"regexp"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nftrule"
 )
 
 const (
@@ -41,30 +43,20 @@ func File() (path string, stub bool) {
 // The caller must be in the pod's network namespace. The queries come from the pod's address, so NetworkPolicies apply.
 // The rules are in the kernel, and work while the agent is down. RedirectStub is idempotent.
 func RedirectStub(server net.IP) error {
-	const ipSource, ipDest = 12, 16 // offsets in the IPv4 header
-	match := func(offset uint32, prefix []byte, action ...expr.Any) []expr.Any {
-		return append([]expr.Any{
-			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: uint32(len(prefix))},
-			&expr.Cmp{Register: 1, Data: prefix},
-		}, action...)
-	}
-	conn, err := nftables.New()
-	if err != nil {
+	address, _ := netip.AddrFromSlice(server.To4()) // the kernel refuses an empty one
+	redirect := append(nftrule.Destination.Is(netip.MustParseAddr(stubAddress)),
+		&expr.Immediate{Register: 1, Data: address.AsSlice()},
+		&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1})
+	masquerade := nftrule.All(nftrule.Destination.Is(address),
+		nftrule.Source.Within(netip.MustParsePrefix("127.0.0.0/8")), nftrule.Masquerade())
+	table := nftrule.Table{Family: nftables.TableFamilyIPv4, Name: "nomad-kubelet-dns", Chains: []nftrule.Chain{
+		{Name: "output", Type: nftables.ChainTypeNAT, Hook: nftables.ChainHookOutput,
+			Priority: nftables.ChainPriorityNATDest, Rules: []nftrule.Rule{redirect}},
+		{Name: "postrouting", Type: nftables.ChainTypeNAT, Hook: nftables.ChainHookPostrouting,
+			Priority: nftables.ChainPriorityNATSource, Rules: []nftrule.Rule{masquerade}},
+	}}
+	if err := table.Write(); err != nil {
 		return err
-	}
-	table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: "nomad-kubelet-dns"})
-	conn.FlushTable(table)
-	add := func(name string, hook *nftables.ChainHook, priority *nftables.ChainPriority, rule []expr.Any) {
-		chain := &nftables.Chain{Table: table, Name: name, Type: nftables.ChainTypeNAT, Hooknum: hook, Priority: priority}
-		conn.AddRule(&nftables.Rule{Table: table, Chain: conn.AddChain(chain), Exprs: rule})
-	}
-	add("output", nftables.ChainHookOutput, nftables.ChainPriorityNATDest, match(ipDest, net.ParseIP(stubAddress).To4(),
-		&expr.Immediate{Register: 1, Data: server.To4()},
-		&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1}))
-	add("postrouting", nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource,
-		match(ipDest, server.To4(), match(ipSource, []byte{127}, &expr.Masq{})...))
-	if err := conn.Flush(); err != nil {
-		return fmt.Errorf("write rules (nftables, type nat): %w", err)
 	}
 	// The kernel routes a query while it still has a loopback address as its source. This setting exposes nothing,
 	// because qemu forwards the guest's ports on all addresses of the pod anyway.

@@ -3,17 +3,7 @@
 set -eu
 
 [ ! -x qemu ] || exit 0
-mkdir -p lists/partial cache/archives/partial
-: >status
-echo 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian trixie main' >sources
-get() {
-	apt-get -qq -o Dir::Etc::SourceList="$PWD/sources" -o Dir::Etc::SourceParts=- -o Dir::State::Lists="$PWD/lists" \
-		-o Dir::State::Status="$PWD/status" -o Dir::Cache="$PWD/cache" "$@"
-}
-get update
-get install --download-only --no-install-recommends qemu-system-x86
-for package in cache/archives/*.deb; do dpkg-deb -x "$package" .; done
-rm -r lists cache
+"$(dirname "$0")/../../../tools/test/debian-program.sh" trixie qemu-system-x86
 
 cat >qemu <<END
 #!/bin/sh
