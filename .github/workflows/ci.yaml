@@ -38,6 +38,7 @@ jobs:
       - uses: actions/setup-go@v6
         with: {go-version: "1.26", cache-dependency-path: "**/go.sum"}
       - run: echo "$CONDA/condabin" >>"$GITHUB_PATH"
+      - run: sudo apt-get update && sudo apt-get install --yes debian-archive-keyring # for the nft of Debian
       - if: matrix.target == 'test-container' || matrix.target == 'test-host'
         run: |
           conda create --yes --quiet --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba

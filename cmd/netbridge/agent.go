@@ -22,7 +22,7 @@ func newAgentCommand() *cobra.Command {
 		Short: "Connect this machine to the pod network",
 		Long: `Connect this machine to the pod network.
 
-The agent requires root, nft, and a store for the records: kubernetes.recordsNamespace,
+The agent requires root, and a store for the records: kubernetes.recordsNamespace,
 or Consul at consul.address or CONSUL_HTTP_ADDR. The network keeps working while the
 agent is stopped. A restart does not lose packets.`,
 		Args: cobra.NoArgs,

@@ -21,7 +21,7 @@ var version = "0.0.0-dev"
 
 func main() {
 	version = versions.Own(version)
-	memcgroup.LimitHeap(3.0 / 4) // the rest is for the pages of the program, and for nft
+	memcgroup.LimitHeap(3.0 / 4) // the rest is for the pages of the program, and for iptables
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := newRootCommand().ExecuteContext(ctx); err != nil {

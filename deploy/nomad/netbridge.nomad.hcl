@@ -1,6 +1,6 @@
 # The netbridge agent on each Nomad client of a pool (docs/networking.md). It runs as root,
 # because it configures the machine's routes, firewall rules and CNI network. It requires the
-# raw_exec driver and nft 1.0.1 or later. The network keeps working if the job is stopped,
+# raw_exec driver. The network keeps working if the job is stopped,
 # updated or restarted.
 #
 # `nomad-kubelet nomad-setup` registers this job, and writes its tokens and certificates to the Variable

@@ -11,7 +11,7 @@ type PodNetwork struct {
 	// APIServer is the URL at which Nomad clients reach Kubernetes. Default: the server in your kubeconfig.
 	APIServer string `json:"apiServer"`
 	// KubeProxyImage is the container image of kube-proxy. Nomad clients run kube-proxy from it. On Kubernetes nodes,
-	// the netbridge agent uses the programs nft and iptables from this image. Default: the official image for the API
+	// the netbridge agent uses the programs of iptables from this image. Default: the official image for the API
 	// server's version.
 	KubeProxyImage string `json:"kubeProxyImage"`
 	// IgnoreNetworkPolicies turns off the enforcement of NetworkPolicies on Nomad clients.

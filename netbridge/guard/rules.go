@@ -68,8 +68,8 @@ func (r Rules) content() nft.Table {
 	}
 	// For speed, rules that apply to few packets are in separate chains, which most packets never enter.
 	chain := func(name string, rules ...nft.Rule) { t.Chains = append(t.Chains, nft.Chain{Name: name, Rules: rules}) }
-	hook := func(name string, kind nftables.ChainType, h *nftables.ChainHook, p nftables.ChainPriority, rules ...nft.Rule) {
-		t.Chains = append(t.Chains, nft.Chain{Name: name, Type: kind, Hook: h, Priority: &p, Rules: rules})
+	hook := func(name string, k nftables.ChainType, h *nftables.ChainHook, p nftables.ChainPriority, rules ...nft.Rule) {
+		t.Chains = append(t.Chains, nft.Chain{Name: name, Type: k, Hook: h, Priority: &p, Rules: rules})
 	}
 	const filter = nftables.ChainTypeFilter
 	raw, mangle := *nftables.ChainPriorityRaw, *nftables.ChainPriorityMangle

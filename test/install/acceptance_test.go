@@ -64,6 +64,7 @@ func (s *site) accept(t *testing.T, consul bool) {
 			awk '/^VmRSS/ { print int($2 / 1024) }'`, `^51\d$`)
 		s.expect(t, "kubectl -n shop get pods -l app=cache -o jsonpath='{..nodeName} {..restartCount}'", `^nomad-vnode-\d 0$`)
 	})
+	step("a node with a firewall", s.testDaemonSetInProxyImage)
 	step("Services and a NetworkPolicy", s.testServices)
 	step("Ingress through a rolling update", s.testIngress)
 	step("a LoadBalancer with the policy Local", s.testLoadBalancer)

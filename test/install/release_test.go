@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"maps"
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"runtime"
 	"strings"
@@ -27,6 +29,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/nftlab"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
@@ -107,20 +110,48 @@ func push(t *testing.T, repository string, image v1.Image) string {
 	return to.String()
 }
 
-// kubeProxyImage returns a replacement for the official image of kube-proxy.
+// kubeProxyImage returns a replacement for the official image of kube-proxy. Like that, it has nft 1.0.6, both kinds of
+// iptables behind a wrapper, and a shell with few programs.
 func (s *site) kubeProxyImage(t *testing.T) v1.Image {
-	return imageOf(t, map[string]string{
-		"usr/local/bin/kube-proxy": s.root + "/" + *binDir + "/kube-proxy", "usr/sbin/nft": "nft",
+	files := withLibraries(t, "", map[string]string{
+		"usr/local/bin/kube-proxy": s.root + "/" + *binDir + "/kube-proxy",
+		"usr/sbin/iptables":        s.root + "/test/install/testdata/iptables-wrapper.sh",
+		"usr/sbin/iptables-nft":    "iptables-nft", "usr/sbin/iptables-legacy": "iptables-legacy",
+		"bin/sh": "sh", "bin/ln": "ln",
 	})
+	root := nftlab.Debian12.Root(t)
+	maps.Copy(files, withLibraries(t, root, map[string]string{"usr/sbin/nft": root + "/usr/sbin/nft"}))
+	extensions, _ := filepath.Glob("/usr/lib/*/xtables/*.so")
+	// Without /etc/protocols, nft prints the protocol TCP as 6, and kube-proxy does not recognize its own rules.
+	for _, path := range append(extensions, "/etc/protocols") {
+		files[path[1:]] = path
+	}
+	return imageOfFiles(t, files)
+}
+
+// testDaemonSetInProxyImage shows that the agent of a regular node gets past a firewall, although the program iptables
+// fails in its container.
+func (s *site) testDaemonSetInProxyImage(t *testing.T) {
+	const inAgent = "kubectl -n nomad-kubelet exec daemonset/netbridge-agent -c agent -- "
+	s.expect(t, inAgent+"nft --version; ! "+inAgent+"iptables --version 2>&1", `(?s)v1\.0\.6 .*Read-only file system`)
+	iptables := "ip netns exec " + s.slot.NodeNetns + " iptables -w "
+	const rule = " FORWARD -s 192.0.2.99 -j DROP"
+	s.sh(t, iptables+"-A"+rule)
+	defer s.sh(t, iptables+"-D"+rule)
+	s.expect(t, iptables+"-S FORWARD | grep -c 'comment netbridge'", "^2$")
 }
 
 // imageOf returns an image with programs of this machine. The keys are their paths in the image.
 func imageOf(t *testing.T, programs map[string]string) v1.Image {
+	return imageOfFiles(t, withLibraries(t, "", programs))
+}
+
+func imageOfFiles(t *testing.T, files map[string]string) v1.Image {
 	image, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{
 		OS: "linux", Architecture: runtime.GOARCH, RootFS: v1.RootFS{Type: "layers"},
 	})
 	must(t, err)
-	layer := static.NewLayer(withLibraries(t, programs), types.DockerUncompressedLayer)
+	layer := static.NewLayer(archiveOf(t, files), types.DockerUncompressedLayer)
 	image, err = mutate.AppendLayers(image, layer)
 	must(t, err)
 	return image
@@ -128,11 +159,12 @@ func imageOf(t *testing.T, programs map[string]string) v1.Image {
 
 var libraryLine = regexp.MustCompile(`(/\S+) \(0x`)
 
-// withLibraries returns a tar archive with programs of this machine and their shared libraries.
-func withLibraries(t *testing.T, programs map[string]string) []byte {
+// withLibraries returns the files of programs and their shared libraries, by their paths in an image. It prefers the
+// libraries below the directory root.
+func withLibraries(t *testing.T, root string, programs map[string]string) map[string]string {
 	t.Helper()
-	// Without this file, nft prints the protocol TCP as 6, and kube-proxy does not recognize its own rules.
-	files := map[string]string{"etc/protocols": "/etc/protocols"}
+	files := map[string]string{}
+	libraries, _ := filepath.Glob(root + "/usr/lib/*-linux-gnu")
 	for name, program := range programs {
 		path, err := exec.LookPath(program)
 		if err != nil {
@@ -140,11 +172,21 @@ func withLibraries(t *testing.T, programs map[string]string) []byte {
 		}
 		files[name] = path
 		// ldd fails for a static program. It omits the loader of a program without libraries, so add that of a shell.
-		out, _ := exec.Command("ldd", path, "/bin/sh").Output()
+		ldd := exec.Command("ldd", path, "/bin/sh")
+		if root != "" {
+			ldd.Env = append(os.Environ(), "LD_LIBRARY_PATH="+strings.Join(libraries, ":"))
+		}
+		out, _ := ldd.Output()
 		for _, m := range libraryLine.FindAllSubmatch(out, -1) {
-			files[string(m[1][1:])] = string(m[1])
+			files[strings.TrimPrefix(string(m[1]), root)[1:]] = string(m[1])
 		}
 	}
+	return files
+}
+
+// archiveOf returns a tar archive with files of this machine.
+func archiveOf(t *testing.T, files map[string]string) []byte {
+	t.Helper()
 	var buf bytes.Buffer
 	w := tar.NewWriter(&buf)
 	for name, path := range files {

@@ -165,7 +165,7 @@ spec:
                   - key: eks.amazonaws.com/compute-type
                     operator: NotIn
                     values: [fargate]
-      # The agent requires nft and iptables. The image of kube-proxy has them, so run the agent in that image.
+      # The agent requires iptables-nft and iptables-legacy. The image of kube-proxy has them, so the agent runs there.
       initContainers:
         - name: copy
           image: OWN_IMAGE

@@ -222,10 +222,7 @@ func (c Client) leaveNetwork() error {
 	if out, err := remove.CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %s", err, out)
 	}
-	for _, family := range []string{"ip", "ip6"} {
-		_ = exec.Command("nft", "delete", "table", family, kubeProxy).Run() // fails if the table does not exist
-	}
-	return nil
+	return deleteKubeProxyTables()
 }
 
 // DockerRuntime returns the steps that register a program as nomad-kubelet's runtime in Docker's configuration file. If

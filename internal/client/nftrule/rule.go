@@ -2,7 +2,7 @@
 //
 // We never write with the program nft: its keywords change between versions, and a new nft stores descriptions of sets
 // that crash an old one, such as kube-proxy's. But users still list, save and load our tables with nft. So each part
-// has the form that nft gives it, and no name of a chain or set may be a keyword. A name with "_" is safe.
+// has the form that nft gives it, and no name of a chain or set may be a keyword. nftlab.CheckListings tests that.
 package nftrule
 
 import (

@@ -1,8 +1,7 @@
 package hostcheck
 
 import (
-	"os/exec"
-	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
@@ -22,18 +21,9 @@ const (
 // Firewalld returns a warning if firewalld runs, and one of the devices is not in its zone "trusted". Its chains accept
 // by default, but end with a rule that rejects. Only root can read them.
 func Firewalld(where string, devices ...string) []report.Check {
-	rules, err := exec.Command("nft", "list", "table", "inet", "firewalld").Output()
-	if err != nil {
-		return nil // no such table
-	}
-	var untrusted []string
-	for _, device := range devices {
-		// Before firewalld 1.0, the chain's name has FWDI.
-		if !regexp.MustCompile(`iifname "` + regexp.QuoteMeta(device) + `" .*filter_FWDI?_trusted\b`).Match(rules) {
-			untrusted = append(untrusted, device)
-		}
-	}
-	if len(untrusted) == 0 {
+	trusted, running := firewalldTrusts()
+	untrusted := slices.DeleteFunc(slices.Clone(devices), func(d string) bool { return slices.Contains(trusted, d) })
+	if !running || len(untrusted) == 0 {
 		return nil
 	}
 	// A reload would also apply the permanent settings, but can delete the rules of running pods.

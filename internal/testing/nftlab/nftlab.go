@@ -64,7 +64,7 @@ func (s Suite) Command(t testing.TB) string {
 // unreadable matches what nft prints for a part that it does not understand.
 var unreadable = regexp.MustCompile(`(?i)invalid type|unknown|error|warning|BUG|\bxt `)
 
-// CheckListings checks that each nft lists all tables of a namespace, as text and as JSON, and loads its own text again.
+// CheckListings checks that each nft lists all tables of a namespace, as text and as JSON, and loads the text again.
 func CheckListings(t *testing.T, ns *netlab.NS) {
 	t.Helper()
 	for _, s := range Suites() {
@@ -88,7 +88,16 @@ func CheckListings(t *testing.T, ns *netlab.NS) {
 	}
 }
 
-// lines omits the sizes that nft gives to constant sets.
+var elementList = regexp.MustCompile(`\{ [^{}]* \}`)
+
+// lines splits a listing. It sorts the elements of sets, and omits the sizes that nft gives to constant ones.
 func lines(listing string) []string {
-	return slices.DeleteFunc(strings.Split(listing, "\n"), func(l string) bool { return strings.HasPrefix(l, "\t\tsize ") })
+	listing = elementList.ReplaceAllStringFunc(listing, func(list string) string {
+		elements := strings.Split(strings.Join(strings.Fields(strings.Trim(list, "{}")), " "), ", ")
+		slices.Sort(elements)
+		return strings.Join(elements, ", ")
+	})
+	return slices.DeleteFunc(strings.Split(listing, "\n"), func(l string) bool {
+		return strings.HasPrefix(l, "\t\tsize ")
+	})
 }

@@ -1,0 +1,5 @@
+//go:build !linux
+
+package install
+
+func deleteKubeProxyTables() error { return nil }
