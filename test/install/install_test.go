@@ -195,7 +195,8 @@ func (s *site) testBadInput(t *testing.T) {
 		s.expect(t, "! "+change+" nomad-kubelet nomad-setup --apply >/dev/null", "^.*"+fix+".*$") // one line
 	}
 	own := s.NomadConfigDir(devcluster.Nomad) + "/own.hcl"
-	s.expect(t, `echo 'plugin "docker" {}' >`+own+"; nomad-kubelet client-setup", "WARNING: .*own.hcl")
+	s.expect(t, `echo 'plugin "docker" { config { allow_privileged = true } }' >`+own+"; nomad-kubelet client-setup",
+		"WARNING: .*own.hcl(?s:.*)allow_runtimes = ")
 	s.expect(t, `echo 'client { options { "docker.auth.config" = "x" } }' >`+own+
 		"; ! nomad-kubelet client-setup --apply && rm "+own, "own.hcl has")
 	s.expect(t, "! helm install x chart.tgz", "config.nomad.address is missing")

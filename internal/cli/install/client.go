@@ -61,10 +61,15 @@ func (c Client) Setup() (p ClientPlan, err error) {
 	if !filepath.IsAbs(c.ProgramDir) {
 		return p, fmt.Errorf("--program-dir: %q must be an absolute path", c.ProgramDir)
 	}
-	settings, warning, err := c.nomadSettings()
+	files, err := c.nomadFiles()
 	if err != nil {
 		return p, err
 	}
+	settings, warning, err := nomadSettings(files)
+	if err != nil {
+		return p, err
+	}
+	p.warnings = dockerWarnings(files)
 	for _, name := range shipped.ForClient() {
 		data, err := os.ReadFile(filepath.Join(c.Source, name))
 		if name == shipped.Guest && errors.Is(err, fs.ErrNotExist) {
@@ -105,6 +110,7 @@ func (c Client) WriteWarnings(w io.Writer) error {
 	var docker hostcheck.Docker
 	c.peekAtDocker(&docker)
 	r := report.Report{Checks: append(hostcheck.Machine(os.DirFS("/"), docker), c.sandboxWarnings()...)}
+	r.Add(hostcheck.KubeProxy(os.DirFS("/"))...)
 	r.Add(hostcheck.Firewalld("this machine", hostcheck.NomadBridge)...)
 	r.Add(hostcheck.GuestProgram(c.Source)...)
 	if len(r.Checks) == 0 {
@@ -115,7 +121,6 @@ func (c Client) WriteWarnings(w io.Writer) error {
 }
 
 var (
-	dockerBlock   = regexp.MustCompile(`(?m)^\s*plugin\s+"?docker\b`)
 	dockerOptions = regexp.MustCompile(`(?m)^[^#/\n]*"docker\.[a-z_.]+"\s*[=:]`)
 	comment       = regexp.MustCompile(`(?s:/\*.*?\*/)|(#|//).*`)
 	qemuAllowlist = regexp.MustCompile(`(?m)^(?:[^#/"\n]|"[^"\n]*")*?"?args_allowlist"?\s*[=:]\s*\[((?:#.*|//.*|[^\]])*)`)
@@ -141,28 +146,36 @@ func forbidden(config []byte, options []string) []string {
 	})
 }
 
-// nomadSettings returns the content of our [settingsFile]. It looks for settings in Nomad's other files that conflict
-// with it.
-func (c Client) nomadSettings() (settings, warning string, err error) {
-	settings = deploynomad.Client
-	files, err := os.ReadDir(c.NomadConfigDir)
+// nomadFiles returns the files that Nomad reads besides our [settingsFile], in its order.
+func (c Client) nomadFiles() (files []nomadFile, err error) {
+	entries, err := os.ReadDir(c.NomadConfigDir)
 	if err != nil {
-		return "", "", fmt.Errorf("%w: install Nomad on this machine, or set --nomad-config-dir", err)
+		return nil, fmt.Errorf("%w: install Nomad on this machine, or set --nomad-config-dir", err)
 	}
-	for _, f := range files {
-		if ext := filepath.Ext(f.Name()); f.Name() == settingsFile || ext != ".hcl" && ext != ".json" {
+	for _, e := range entries {
+		name, ext := e.Name(), filepath.Ext(e.Name())
+		if e.IsDir() || name == settingsFile || strings.HasPrefix(name, ".#") || ext != ".hcl" && ext != ".json" {
 			continue
 		}
-		path := filepath.Join(c.NomadConfigDir, f.Name())
+		path := filepath.Join(c.NomadConfigDir, name)
 		data, err := os.ReadFile(path)
-		switch {
-		case err != nil:
-			return "", "", err
-		case dockerOptions.Match(data):
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, nomadFile{path, string(data)})
+	}
+	return files, nil
+}
+
+// nomadSettings returns the content of our [settingsFile]. It looks for settings in Nomad's other files that conflict
+// with it.
+func nomadSettings(files []nomadFile) (settings, warning string, err error) {
+	settings = deploynomad.Client
+	for _, f := range files {
+		path, data := f.path, []byte(f.text)
+		if dockerOptions.Match(data) {
 			return "", "", fmt.Errorf(`%s has "docker.*" options, which Nomad would ignore after this setup: `+
 				`move them to a plugin "docker" block`, path)
-		case dockerBlock.Match(data):
-			warning += "WARNING: " + path + ` has a plugin "docker" block. Copy our Docker settings into it.` + "\n"
 		}
 		for _, s := range qemuSettings {
 			if lacks := strings.Join(forbidden(data, s.options), " and "); lacks != "" {

@@ -12,6 +12,8 @@ type ClientPlan struct {
 	Plan
 	// Commands make the changes take effect. The user runs them afterwards.
 	Commands []string
+	// warnings are about the user's own files, which the plan does not change.
+	warnings []string
 }
 
 const reloadDocker, restartNomad = "systemctl reload docker", "systemctl restart nomad"
@@ -31,6 +33,9 @@ func (p ClientPlan) Run(w io.Writer, apply bool) error {
 	if len(p.Commands) > 0 {
 		fmt.Fprintf(w, "\nNothing is restarted. After these changes, run as root:\n\n    %s\n\n"+
 			"Leave out the command for a service that does not run.\n", strings.Join(p.Commands, "\n    "))
+	}
+	for _, warning := range p.warnings {
+		fmt.Fprintf(w, "\nWARNING: %s\n", warning)
 	}
 	return err
 }
