@@ -146,12 +146,17 @@ func (t *nodeTest) start(ctx context.Context, pod, nodeName string, spec corev1.
 			" {.status.conditions[?(@.type=='PodScheduled')].message}")
 }
 
-// call sends a request from a pod to the cluster IP of a Service.
+// call sends a request from a pod to a Service: first to its cluster IP, so that a fault of DNS has its own step.
 func (t *nodeTest) call(ctx context.Context, pod, service string) {
 	t.step(ctx, "create Service "+service, "", "expose", "pod", service, "--port=8080")
 	ip, _ := t.kubectl.Output(ctx, "get", "service", service, "-o=jsonpath={.spec.clusterIP}") // errors show below
-	t.step(ctx, "pod "+pod+" calls Service "+service, "hello",
-		"exec", pod, "--", "sh", "-c", `printf 'GET / HTTP/1.0\r\n\r\n' | nc -w 3 "$0" 8080`, string(ip))
+	request := func(what, host string) bool {
+		return t.step(ctx, "pod "+pod+" "+what, "hello",
+			"exec", pod, "--", "sh", "-c", `printf 'GET / HTTP/1.0\r\n\r\n' | nc -w 3 "$0" 8080`, host)
+	}
+	if request("reaches the address of Service "+service, string(ip)) {
+		request("calls Service "+service+" by name", service)
+	}
 }
 
 // step repeats a kubectl command until it succeeds and its output contains want. It reports whether that happened.
