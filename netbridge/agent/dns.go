@@ -49,6 +49,7 @@ func (a *Agent) zones() ([]resolver.Zone, error) {
 	s, c := a.state.Settings, a.Config.DNS
 	cluster := resolver.Zone{
 		Name: "cluster", Domains: []string{dns.Fqdn(s.DNS.Domain)}, Ranges: slices.Concat(s.ClusterCIDRs, s.PodSubnets),
+		AllNames: s.DNS.AllNames,
 	}
 	for _, p := range []netip.Prefix{s.BurstCIDR, s.ServiceCIDR} {
 		if p.IsValid() {
@@ -71,6 +72,9 @@ func (a *Agent) zones() ([]resolver.Zone, error) {
 		consul.Refusal = "names in ." + c.ConsulDomain + " need Consul, and this pod network keeps its records in Kubernetes"
 	}
 	zones := []resolver.Zone{consul, rest}
+	if c.ConsulAddress == "" && s.DNS.AllNames {
+		zones = []resolver.Zone{rest} // the cluster's DNS may have a stub domain for Consul
+	}
 	// Add the cluster's zone only if its domain is known. An empty domain would match all names.
 	if s.DNS.Domain != "" {
 		zones = append([]resolver.Zone{cluster}, zones...)

@@ -70,6 +70,9 @@ type DNS struct {
 	// Servers are the addresses of the cluster's DNS servers, in order of preference. They must listen on port 53.
 	// Addresses of DNS pods always work. The address of the DNS Service works only if the Nomad clients run kube-proxy.
 	Servers []netip.Addr `json:"servers,omitempty"`
+	// AllNames also sends the names outside Domain to Servers, so that their rewrites and stub domains hold. The
+	// machine's name servers then answer only while Servers are unreachable.
+	AllNames bool `json:"allNames,omitempty"`
 }
 
 // Complete sets empty fields to their defaults.

@@ -32,6 +32,8 @@ type question struct {
 	// dnssec and checkingDisabled are the query's DNSSEC flags, DO and CD. They are part of the cache key, because they
 	// change a server's answer.
 	dnssec, checkingDisabled bool
+	// zone is the name of the zone whose servers are asked.
+	zone string
 }
 
 // cacheEntry is a cached DNS answer. The server's EDNS options (the OPT record) are not stored.

@@ -1,5 +1,6 @@
 // Package resolver is the DNS server for the pods of a Nomad client. It forwards queries for the cluster's names to the
-// cluster's DNS, for Consul's names to Consul, and for all other names to the machine's name servers.
+// cluster's DNS, for Consul's names to Consul, and for all other names to the machine's name servers. With
+// [Zone.AllNames], it asks the machine's servers only while the cluster's DNS is unreachable.
 //
 // It caches answers for their TTL, and keeps them for one more day. If no server answers in time, it returns the old
 // answer (RFC 8767). If many pods ask the same question at once, it sends only one query.

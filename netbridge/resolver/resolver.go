@@ -46,6 +46,8 @@ type Resolver struct {
 	zones   atomic.Pointer[[]Zone]
 	cache   *cache
 	queries singleflight.Group
+	cluster reach
+	stopped atomic.Bool
 	// refusals limits the log lines about refused names.
 	refusals rate.Sometimes
 }
@@ -55,6 +57,22 @@ type Resolver struct {
 func New(log hclog.Logger, count func(zone, source string)) *Resolver {
 	r := &Resolver{count: count, log: log, cache: newCache(), refusals: rate.Sometimes{Interval: time.Minute}}
 	r.SetZones(nil)
+	r.cluster = reach{
+		outage: make(chan struct{}),
+		zone: func() *Zone {
+			if r.stopped.Load() {
+				return nil
+			}
+			return clusterZone(*r.zones.Load())
+		},
+		changed: func(reachable bool) {
+			if reachable {
+				log.Info("asking the cluster's DNS again")
+			} else {
+				log.Warn("the cluster's DNS is unreachable, asking this machine's servers for outside names")
+			}
+		},
+	}
 	return r
 }
 
@@ -79,6 +97,7 @@ func (r *Resolver) Serve(ctx context.Context, address string) error {
 		_ = packets.Close()
 		return fmt.Errorf("listen for DNS: %w", err)
 	}
+	context.AfterFunc(ctx, func() { r.stopped.Store(true) })
 	for _, s := range []*dns.Server{{PacketConn: packets}, {Listener: conns}} {
 		s.Handler = r
 		context.AfterFunc(ctx, func() { _ = s.Shutdown() }) // fails if the server has already stopped
@@ -102,17 +121,21 @@ func (r *Resolver) ServeDNS(w dns.ResponseWriter, req *dns.Msg) {
 		reply(w, req, new(dns.Msg).SetRcode(req, dns.RcodeRefused))
 		return
 	}
+	if req.Question[0] == identityQuestion {
+		reply(w, req, &dns.Msg{Answer: []dns.RR{dns.Copy(identity)}})
+		return
+	}
 	zones := *r.zones.Load()
 	zone := findZone(zones, dns.CanonicalName(req.Question[0].Name))
 	if zone != nil && zone.Refusal != "" {
 		r.refuse(w, req, zone)
 		return
 	}
-	if zone == nil || len(zone.Servers) == 0 {
+	if zone == nil {
 		reply(w, req, new(dns.Msg).SetRcode(req, dns.RcodeServerFailure))
 		return
 	}
-	m, source := r.resolve(req, zone)
+	m, source := r.lookUp(questionOf(req), zone, zones)
 	if m == nil {
 		m, source = new(dns.Msg).SetRcode(req, dns.RcodeServerFailure), Failed
 	}
@@ -173,22 +196,32 @@ func questionOf(req *dns.Msg) question {
 }
 
 // resolve returns an answer and its source. The answer is nil if no server answered and the cache
-// has none.
-func (r *Resolver) resolve(req *dns.Msg, zone *Zone) (*dns.Msg, string) {
-	q := questionOf(req)
+// has none. lost is nil, or the result of [reach.lost] for the zone's servers.
+func (r *Resolver) resolve(q question, zone *Zone, lost <-chan struct{}) (*dns.Msg, string) {
+	q.zone = zone.Name
 	cached, stale, noRetry := r.cache.get(q)
 	switch {
 	case noRetry:
 		return cached, FromStale
 	case cached != nil && !stale:
 		return cached, FromCache
+	case cached != nil && isClosed(lost):
+		return cached, FromStale
+	case isClosed(lost), len(zone.Servers) == 0:
+		return nil, Failed
 	}
 	// Run the query in the background. It continues after this call has returned, because other callers and the cache
 	// also need the answer.
 	result := r.queries.DoChan(fmt.Sprint(zone.Servers, q), func() (any, error) {
+		if lost != nil {
+			defer time.AfterFunc(probeInterval, r.cluster.check).Stop()
+		}
 		m, err := query(zone.Servers, q)
 		if err != nil {
 			r.cache.delayRetry(q)
+			if lost != nil {
+				r.cluster.check()
+			}
 			return nil, err
 		}
 		r.cache.put(q, m)
@@ -210,6 +243,7 @@ func (r *Resolver) resolve(req *dns.Msg, zone *Zone) (*dns.Msg, string) {
 		}
 		r.log.Debug("DNS query failed", "name", q.name, "zone", zone.Name, "error", res.Err)
 	case <-timeout:
+	case <-lost:
 	}
 	if cached != nil {
 		return cached, FromStale

@@ -20,6 +20,9 @@ type Zone struct {
 	Servers []string
 	// Refusal, if set, is the reason why all queries are refused. The answers and the log have it.
 	Refusal string
+	// AllNames is for the zone of a Kubernetes cluster. While its servers are reachable, they also get the queries of the
+	// zone with the domain ".".
+	AllNames bool
 }
 
 // contains reports whether a DNS name is in the zone. The name must be lower case, with a final dot. For a reverse

@@ -96,6 +96,7 @@ func (n *network) planOwner(ctx context.Context, p *Plan, configured string) {
 	switch {
 	case !n.installed:
 		ns = networkNamespace(n.id, configured)
+		n.namespace = ns // planFabric adds to its metadata
 		if n.inKubernetes() {
 			ns.Meta[storeMeta] = kubernetesStore
 		}
@@ -117,6 +118,9 @@ func (c *Clusters) planNetwork(ctx context.Context, p *Plan, v *values, o SetupO
 		return fmt.Errorf("%s: %w", v.path, err)
 	}
 	cfg := v.config
+	if err := n.checkSupport(ctx, cfg.VirtualNodes); err != nil {
+		return err
+	}
 	n.planOwner(ctx, p, cfg.Cluster)
 	err = cmp.Or(n.planRecords(ctx, p), n.planFabric(ctx, p))
 	for _, a := range accounts {

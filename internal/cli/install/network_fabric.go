@@ -20,6 +20,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
 )
 
+// allNamesMeta, in the metadata of the Nomad namespace, marks a pod network for which dns.allNames is the default. That
+// of an earlier release lacks it, so its answers stay the same even after a loss of the settings.
+const allNamesMeta = "dns_all_names"
+
 // planFabric adds a step to p that writes the pod network's settings to Consul. The values file has the highest
 // priority, then the current settings in Consul, then the values detected in Kubernetes.
 func (n *network) planFabric(ctx context.Context, p *Plan) error {
@@ -32,6 +36,12 @@ func (n *network) planFabric(ctx context.Context, p *Plan) error {
 	}
 	before := s
 	old, _ := yaml.Marshal(s) // settings and values always marshal
+	if errors.Is(err, registry.ErrNoSettings) {
+		s.DNS.AllNames = !n.installed || n.namespace.Meta[allNamesMeta] != ""
+	}
+	if !n.installed && s.DNS.AllNames {
+		n.namespace.Meta[allNamesMeta] = "true"
+	}
 	overrides, _ := yaml.Marshal(n.values.Fabric)
 	nodes, err := n.regularNodes(ctx)
 	if err != nil {

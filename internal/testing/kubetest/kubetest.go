@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -40,6 +41,7 @@ type Server struct {
 	t        testing.TB
 	dir      string
 	address  string
+	services string
 	programs map[string]*exec.Cmd
 
 	mu sync.Mutex
@@ -51,7 +53,13 @@ type Server struct {
 // a restore.
 func Start(t testing.TB, ns *netlab.NS, address string, accounts ...string) *Server {
 	t.Helper()
-	s := &Server{t: t, ns: ns, dir: t.TempDir(), address: address, programs: map[string]*exec.Cmd{}}
+	return StartWithServices(t, ns, address, "10.96.0.0/16", accounts...)
+}
+
+// StartWithServices is [Start] with a value for --service-cluster-ip-range.
+func StartWithServices(t testing.TB, ns *netlab.NS, address, services string, accounts ...string) *Server {
+	t.Helper()
+	s := &Server{t: t, ns: ns, dir: t.TempDir(), address: address, services: services, programs: map[string]*exec.Cmd{}}
 	tokens := Admin + ",admin,admin,system:masters\n"
 	for _, name := range accounts {
 		tokens += fmt.Sprintf("%s,system:serviceaccount:%s:%[1]s,%[1]s\n", name, Accounts)
@@ -146,8 +154,12 @@ func (s *Server) startEtcd() {
 // Up starts the API server, and waits until it is ready.
 func (s *Server) Up() {
 	s.t.Helper()
+	advertised := "192.0.2.1"
+	if first, _, _ := strings.Cut(s.services, ","); strings.Contains(first, ":") {
+		advertised = "2001:db8::1" // it must have the first family
+	}
 	s.start(apiServer, "--etcd-servers=http://127.0.0.1:2379", "--bind-address="+s.address,
-		"--advertise-address=192.0.2.1", "--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.96.0.0/16",
+		"--advertise-address="+advertised, "--endpoint-reconciler-type=none", "--service-cluster-ip-range="+s.services,
 		"--tls-cert-file="+s.path("crt"), "--tls-private-key-file="+s.path("key"), "--token-auth-file="+s.path("tokens"),
 		"--authorization-mode=RBAC", "--service-account-issuer=test", "--service-account-key-file="+s.path("key"),
 		"--service-account-signing-key-file="+s.path("key"))
