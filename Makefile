@@ -211,7 +211,9 @@ e2e-fleet e2e-clusters:
 	$(call e2e,$@) -shared=false -parallel 1
 e2e-storage: storage-programs
 	$(call e2e,$@) -shared=false -parallel 4
-e2e-upgrade: last-release
+e2e-upgrade: last-release network-programs
+	PATH="$(CURDIR)/bin:$$PATH" NETBRIDGE=$(CURDIR)/bin OLD_NETBRIDGE=$(CURDIR)/$(dir $(LAST_RELEASE))netbridge \
+		tools/test/apart.sh $(call lanes,netbridge,$@)
 	E2E_RELEASED=$(CURDIR)/$(LAST_RELEASE) $(call e2e,$@) -shared=false
 last-release: $(LAST_RELEASE)
 e2e-scale:
@@ -390,10 +392,12 @@ bench-move: programs ## Compare the move of a claim with tar over TCP (as root, 
 bench-vm-copy: programs ## Compare kubectl cp with scp, into a Debian VM and out of it (as root, over 10 minutes)
 	$(GO) test -count=1 -timeout 30m ./test/bench/vmcopy -run '^$$' -bench . -benchtime 1x $(BENCH_FLAGS)
 
+NETWORK_MEMORY = $(GO) test -count=1 -timeout 20m ./test/bench/network -run '^$$' -bench Memory -benchtime 1x \
+	-figures $(CURDIR)/.dev/bench-network-memory.json $(BENCH_FLAGS)
 .PHONY: bench-memory
 bench-memory: programs ## Run the agent and netbridge within the memory limits of their jobs (as root, 6 minutes)
 	tools/test/apart.sh $(GO) test -count=1 -timeout 20m ./test/bench/memory -run '^$$' -bench . -benchtime 1x
-	$(GO) test -count=1 -timeout 20m ./test/bench/network -run '^$$' -bench Memory -benchtime 1x $(BENCH_FLAGS)
+	$(NETWORK_MEMORY)
 
 .PHONY: bench-kubelet
 bench-kubelet: storage-programs
@@ -416,6 +420,7 @@ bench-burst: programs network-programs ## Measure bursting (as root, 15 minutes)
 bench-network: programs network-programs ## Compare the pod network with others (as root, 15 minutes)
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 -timeout 30m ./test/bench/network -run '^$$' -bench . \
 		-skip Memory $(BENCH_FLAGS)
+	$(NETWORK_MEMORY)
 
 # Run the specs of this SIG, for example node for [sig-node]. netpol selects the specs of NetworkPolicies.
 SIG ?= node

@@ -32,7 +32,7 @@ func (a *Agent) startPolicies(ctx context.Context) error {
 	}
 	go func() {
 		if err := e.Run(ctx); ctx.Err() == nil {
-			e.Report(fmt.Errorf("the policy engine has stopped: %w: restart the agent", err))
+			e.Report(fmt.Errorf("the enforcement of NetworkPolicies has stopped: %w: restart the agent", err))
 		}
 	}()
 	return nftwatch.Tables(ctx, e.Log, func(what string) { notify(e.Changed, what) }, policyrules.Table)

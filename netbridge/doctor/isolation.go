@@ -27,7 +27,7 @@ func checkIsolation(policies bool) (checks []report.Check) {
 	add("source filter", trySourceFilter(), "pods fail to start", "as root: modprobe -a sch_ingress cls_bpf")
 	if policies {
 		const breaks = "the client cannot enforce NetworkPolicies, and gets no pods"
-		add("packet queue", policyrules.Try(), breaks, "as root: modprobe -a nft_compat xt_NFQUEUE || modprobe nft_queue")
+		add("policy rules", policyrules.Try(), breaks, "as root: modprobe -a nft_ct nft_fib_ipv4 nf_conntrack_netlink")
 		add("policies between local pods", policy.CheckBridgeFilter(), breaks, hostcheck.BridgeFilterRemedy)
 	}
 	return checks

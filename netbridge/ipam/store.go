@@ -264,6 +264,17 @@ func (s *Store) Entries() (entries []Entry, err error) {
 	return entries, err
 }
 
+// Hold calls f with the assigned addresses. None is assigned or released until f returns.
+func (s *Store) Hold(f func([]Entry) error) error {
+	return s.locked(func() error {
+		entries, err := s.entries()
+		if err != nil {
+			return err
+		}
+		return f(entries)
+	})
+}
+
 func (s *Store) entries() ([]Entry, error) {
 	files, err := os.ReadDir(s.path(usedDir))
 	if err != nil {

@@ -1,10 +1,7 @@
 // Package policy enforces NetworkPolicies on a Nomad client.
 //
-// The policy engine, kube-network-policies of SIG Network, accepts or drops each new connection. This package selects
-// which connections go to the engine. The engine has its own nftables rules for this selection, but we cannot use them:
-//   - They support only one Kubernetes node, but a client can run the pods of several virtual nodes.
-//   - They ignore a pod until its status has an address.
-//   - They stop enforcing when the process stops.
+// It finds the pod of each local address, compiles the policies of these pods, and keeps the result in an nftables
+// table. The kernel then needs no program to decide about a connection.
 package policy
 
 import (
@@ -15,34 +12,25 @@ import (
 	"net/netip"
 	"os"
 	"slices"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/fsnotify/fsnotify"
+	"github.com/google/nftables"
 	"github.com/hashicorp/go-hclog"
 	nomadapi "github.com/hashicorp/nomad/api"
 	"golang.org/x/time/rate"
-	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/util/sets"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
-	corelisters "k8s.io/client-go/listers/core/v1"
-	networkinglisters "k8s.io/client-go/listers/networking/v1"
-	"k8s.io/client-go/tools/cache"
-	"sigs.k8s.io/kube-network-policies/pkg/networkpolicy"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nftrule"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/policycompile"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/policytable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
 )
 
 const (
-	byUID, byAddress = "uid", "address"
 	// passInterval limits how often the enforcer reconciles. Keep it short: a new pod's connections are blocked until
 	// a reconcile allows them.
 	passInterval = 50 * time.Millisecond
@@ -67,10 +55,9 @@ type Enforcer struct {
 	Report func(error)
 	Log    hclog.Logger
 
-	pods, services cache.Indexer
-	policies       networkinglisters.NetworkPolicyLister
-	namespaces     corelisters.NamespaceLister
-	synced         atomic.Bool
+	cluster *cluster
+	table   policytable.Writer
+	events  budgetEvents
 	// jobs maps allocation IDs to a [job], for the allocations in Store. It is zero until Nomad answers.
 	jobs sync.Map
 }
@@ -82,25 +69,33 @@ func (e *Enforcer) wake() {
 	}
 }
 
-// Run enforces the policies until ctx ends or the engine fails. It leaves the rules in place.
+// Run enforces the policies until ctx ends. It leaves the rules in place.
 func (e *Enforcer) Run(ctx context.Context) error {
 	store, err := fsnotify.NewWatcher()
 	if err != nil {
 		return err
 	}
 	defer store.Close()
-	ended, err := e.startEngine(ctx)
-	if err = cmp.Or(err, store.Add(e.Store.UsedDir())); err != nil {
+	if err = store.Add(e.Store.UsedDir()); err != nil {
 		return err
 	}
+	_ = nftrule.Commit(func(c *nftables.Conn) error { // fails unless an earlier release has left the table
+		c.DelTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: policyrules.EngineTable})
+		return nil
+	})
+	e.cluster, e.table.Bridge = watchCluster(ctx, e.Kube, e.Log, e.wake), e.Bridge
+	e.events = budgetEvents{kube: e.Kube, log: e.Log}
 	for limit := rate.NewLimiter(rate.Every(passInterval), 3); limit.Wait(ctx) == nil; {
-		synced := e.synced.Load()
-		if err := cmp.Or(e.reconcile(ctx, synced), CheckBridgeFilter()); err != nil || synced {
+		synced, err := e.reconcile(ctx)
+		if err != nil { // another program may have written the table meanwhile
+			e.Log.Debug("reconciling failed, retrying", "error", err)
+			synced, err = e.reconcile(ctx)
+		}
+		if err = cmp.Or(err, CheckBridgeFilter()); err != nil || synced {
 			e.Report(err)
 		}
 		select {
-		case err := <-ended:
-			return err
+		case <-ctx.Done():
 		case <-e.Changed:
 		case <-store.Events:
 		case <-store.Errors:
@@ -118,132 +113,90 @@ func CheckBridgeFilter() error {
 	return nil
 }
 
-func (e *Enforcer) startEngine(ctx context.Context) (ended chan error, err error) {
-	all := informers.NewSharedInformerFactory(e.Kube, 0)
-	all.InformerFor(&corev1.Pod{}, newPodInformer) // in place of the default
-	pods, policies := all.Core().V1().Pods(), all.Networking().V1().NetworkPolicies()
-	engine, err := networkpolicy.NewController(e.Kube, policies, all.Core().V1().Namespaces(), pods, nil, nil, nil, nil,
-		networkpolicy.Config{QueueID: policyrules.Queue, NFTableName: policyrules.EngineTable, NodeName: "(none)"})
+// reconcile brings the table up to date. synced is false until the API server has answered.
+func (e *Enforcer) reconcile(ctx context.Context) (synced bool, err error) {
+	have, err := e.table.Read()
+	if err != nil {
+		return false, err
+	}
+	locals, err := e.locals(ctx, have)
+	if err != nil {
+		return false, err
+	}
+	state, gate := e.cluster.snapshot(), policytable.Gate{}
+	if e.NameServer.IsValid() {
+		gate[e.NameServer] = policytable.NameServer
+	}
+	for _, l := range locals {
+		gate[l.Address] = l.flags()
+	}
+	if state == nil && have == nil {
+		return false, nil // the policies are not known yet, so a new table would block all running pods
+	} else if state == nil {
+		return false, e.whileAssigned(locals, gate, func() error { return e.table.SwitchGate(gate) })
+	}
+
+	in := state.identify(locals, gate)
+	localPods := slices.Clone(in.Local)
+	in.Local = slices.DeleteFunc(in.Local, func(a netip.Addr) bool { return state.refused[in.Owners[a].Namespace] != nil })
+	in.Policies, in.DNS = e.cluster.policiesFor(in, state), state.dnsTargets(e.nameServers())
+	out := policycompile.Compile(in)
+	for address, flags := range out.Gate {
+		if gate[address]&policytable.Confined == 0 {
+			flags &= modes
+		}
+		gate[address] |= flags
+	}
+	if err := e.table.Prepare(out.Program); err != nil {
+		return true, err
+	}
+	if err := e.whileAssigned(locals, gate, func() error { return e.table.Switch(out.Program, gate) }); err != nil {
+		return true, err
+	}
+	maps.Copy(state.refused, out.Refused)
+	e.events.report(ctx, state.refused, in.Owners, localPods)
+	return true, e.table.Sweep(out.Program)
+}
+
+func (e *Enforcer) nameServers() []netip.Addr {
+	if e.ClusterDNS == nil {
+		return []netip.Addr{e.NameServer}
+	}
+	return append([]netip.Addr{e.NameServer}, e.ClusterDNS()...)
+}
+
+// locals returns the assigned addresses.
+func (e *Enforcer) locals(ctx context.Context, have policytable.Gate) (locals []local, err error) {
+	entries, err := e.Store.Entries()
 	if err != nil {
 		return nil, err
 	}
-	e.pods, e.policies = pods.Informer().GetIndexer(), policies.Lister()
-	e.namespaces = all.Core().V1().Namespaces().Lister()
-	servicesSynced := e.watchServices(ctx)
-	wake := cache.ResourceEventHandlerFuncs{
-		AddFunc: func(any) { e.wake() }, UpdateFunc: func(any, any) { e.wake() }, DeleteFunc: func(any) { e.wake() },
-	}
-	// Ignore the errors. These calls can fail only on a running informer, and the informers have not started yet.
-	_, _ = policies.Informer().AddEventHandler(wake)
-	_, _ = pods.Informer().AddEventHandler(cache.FilteringResourceEventHandler{FilterFunc: e.mayBeLocal, Handler: wake})
-	_ = pods.Informer().SetTransform(trim)
-	_ = pods.Informer().AddIndexers(cache.Indexers{
-		byUID:     func(x any) ([]string, error) { return []string{string(x.(*corev1.Pod).UID)}, nil },
-		byAddress: func(x any) ([]string, error) { return []string{x.(*corev1.Pod).Status.PodIP}, nil },
-	})
-	all.Start(ctx.Done())
-	ended = make(chan error, 1)
-	go func() { ended <- engine.Run(ctx) }()
-	go func() {
-		all.WaitForCacheSync(ctx.Done())
-		e.synced.Store(cache.WaitForCacheSync(ctx.Done(), servicesSynced) && ctx.Err() == nil)
-		e.wake()
-	}()
-	return ended, nil
-}
-
-// mayBeLocal reports whether x might be a pod on this client. If x is not a *Pod, its UID cannot be checked, so x is
-// assumed to be local.
-func (e *Enforcer) mayBeLocal(x any) bool {
-	pod, ok := x.(*corev1.Pod)
-	for _, j := range e.jobs.Range {
-		if !ok || strings.HasSuffix(j.(job).id, string(pod.UID)) {
-			return true
-		}
-	}
-	return false
-}
-
-// reconcile sets the [policyrules.Mode] and the [policyrules.Access] of each pod address on this client.
-func (e *Enforcer) reconcile(ctx context.Context, synced bool) error {
-	entries, err := e.Store.Entries()
-	if err != nil {
-		return err
-	}
-	have, want, allocations := policyrules.Read(), policyrules.Modes{}, sets.New[any]()
-	haveAccess, wantAccess := policyrules.ReadAccesses(), policyrules.Accesses{}
-	if e.NameServer.IsValid() {
-		wantAccess[e.NameServer] = policyrules.NameServer
-	}
-	targets := sync.OnceValue(e.dnsTargets)
+	allocations := map[any]bool{}
 	for _, entry := range entries {
-		allocations.Insert(entry.Owner.Container)
-		// Keep the current state in two cases:
-		//   - The job is not known yet.
-		//   - The job belongs to a pod, and the informers have not synced yet.
-		job, mode, access := e.jobOf(ctx, entry.Owner.Container), have[entry.Address], haveAccess[entry.Address]
-		if job.confined {
-			access = access&^policyrules.Exempt | policyrules.Confined
-		} else if job.id != "" {
-			access = policyrules.Exempt
-		}
-		if match := podJob.FindStringSubmatch(job.id); match != nil && synced {
-			mode, access = policyrules.Isolated, access&(policyrules.Exempt|policyrules.Confined)
-			if found, _ := e.pods.ByIndex(byUID, match[1]); len(found) > 0 { // fails only for an unknown index
-				pod := found[0].(*corev1.Pod)
-				policies := e.policiesOf(pod)
-				if mode = e.modeOf(pod, entry.Address, len(policies) > 0); job.confined {
-					access |= e.resolves(policies, targets())
-				}
-			}
-		} else if match == nil && job.id != "" {
-			mode = policyrules.Open // an ordinary Nomad job, not a pod
-		}
-		if mode != policyrules.Isolated {
-			want[entry.Address] = mode
-		}
-		if access != 0 {
-			wantAccess[entry.Address] = access
-		}
+		allocations[entry.Owner.Container] = true
+		locals = append(locals, local{entry, e.jobOf(ctx, entry.Owner.Container), have[entry.Address]})
 	}
 	for id := range e.jobs.Range {
-		if !allocations.Has(id) {
+		if !allocations[id] {
 			e.jobs.Delete(id)
 		}
 	}
-	// Skip the write if nothing has changed. Also, do not create the table before the informers have synced. The
-	// policies are not known yet, so a new table would block all running pods.
-	unchanged := have != nil && haveAccess != nil && maps.Equal(have, want) && maps.Equal(haveAccess, wantAccess)
-	if have == nil && !synced || unchanged {
-		return nil
-	}
-	return policyrules.WriteAll(e.Bridge, want, wantAccess)
+	return locals, nil
 }
 
-// policiesOf returns the policies that select a pod.
-func (e *Enforcer) policiesOf(pod *corev1.Pod) []*networkingv1.NetworkPolicy {
-	policies, _ := e.policies.NetworkPolicies(pod.Namespace).List(labels.Everything())
-	return slices.DeleteFunc(policies, func(p *networkingv1.NetworkPolicy) bool {
-		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.PodSelector)
-		return err == nil && !selector.Matches(labels.Set(pod.Labels))
+// whileAssigned takes the addresses out of the gate that have lost their owner by now, and then calls write. If the CNI
+// plugin assigns one of the others again, it isolates the address after the write.
+func (e *Enforcer) whileAssigned(locals []local, gate policytable.Gate, write func() error) error {
+	return e.Store.Hold(func(entries []ipam.Entry) error {
+		owners := map[netip.Addr]ipam.Owner{}
+		for _, entry := range entries {
+			owners[entry.Address] = entry.Owner
+		}
+		for _, l := range locals {
+			if owners[l.Address] != l.Owner {
+				delete(gate, l.Address)
+			}
+		}
+		return write()
 	})
-}
-
-// modeOf returns the mode of a pod's address. selected is true if the pod has a policy.
-func (e *Enforcer) modeOf(pod *corev1.Pod, address netip.Addr, selected bool) policyrules.Mode {
-	// Block the pod's new connections while another pod's status has the same address. Otherwise, the policy engine
-	// could apply the other pod's policies.
-	owners, _ := e.pods.ByIndex(byAddress, address.String())
-	if slices.ContainsFunc(owners, func(x any) bool { return x.(*corev1.Pod).UID != pod.UID }) {
-		return policyrules.Isolated
-	}
-	switch {
-	case unplaced(pod):
-		return policyrules.Isolated // as after a restore of etcd; the cache lacks its labels
-	case !selected:
-		return policyrules.Open
-	case len(owners) == 0:
-		return policyrules.Isolated // the engine would accept everything from an unknown address
-	}
-	return policyrules.Checked
 }

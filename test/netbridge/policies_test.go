@@ -127,9 +127,9 @@ func testPolicies(t *testing.T, c *devcluster.Cluster, here *netlab.NS) {
 	}
 	must(c.Signal(devcluster.APIServer, syscall.SIGCONT))
 
-	// Without the agent, only the existing pods without a policy can connect.
+	// Without the agent, the policies stay in force, and new pods cannot connect.
 	must(c.Stop(t.Context(), devcluster.Netbridge))
-	s.expect("other db 80 no", "friend db 80 no", "friend other 80 yes", "home other 80 yes")
+	s.expect("other db 80 no", "friend db 80 yes", "friend other 80 yes", "home other 80 yes")
 	s.expectFirst("late", "other", "no")
 	must(c.Start(t.Context(), devcluster.Netbridge))
 	s.expect(append(usual, "late other 80 yes")...)
@@ -138,7 +138,7 @@ func testPolicies(t *testing.T, c *devcluster.Cluster, here *netlab.NS) {
 		t.Errorf("got a wrong warning:\n%s", out)
 	}
 	out, _ := here.Try(program, "doctor", "--config", c.Dir()+"/run/netbridge.yaml")
-	if !regexp.MustCompile(`(?s)ok +source filter.*ok +packet queue.*ok +policies between`).MatchString(out) {
+	if !regexp.MustCompile(`(?s)ok +source filter.*ok +policy rules.*ok +policies between`).MatchString(out) {
 		t.Errorf("doctor:\n%s", out)
 	}
 	must(c.RunPage(t.Context(), "../..", "docs/network-security.md"))

@@ -367,13 +367,16 @@ func (h *host) network() (*libcni.NetworkConfigList, error) {
 	return h.clusterNetwork()
 }
 
-func (h *host) tryPod() (*pod, error) {
+func (h *host) tryPod() (*pod, error) { return h.attach(fmt.Sprint("alloc-", h.bed.pods+1)) }
+
+// attach creates the pod of an allocation.
+func (h *host) attach(allocation string) (*pod, error) {
 	list, err := h.network()
 	if err != nil {
 		return nil, err
 	}
 	h.bed.pods++
-	p := &pod{NS: netlab.New(h.bed.t, fmt.Sprint("pod", h.bed.pods)), host: h, name: fmt.Sprint("alloc-", h.bed.pods)}
+	p := &pod{NS: netlab.New(h.bed.t, fmt.Sprint("pod", h.bed.pods)), host: h, name: allocation}
 	cni := libcni.NewCNIConfigWithCacheDir([]string{filepath.Dir(program), cniDir}, filepath.Join(h.dir, "cache"), nil)
 	err = h.Do(func() error {
 		res, err := cni.AddNetworkList(context.Background(), list,

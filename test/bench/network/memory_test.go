@@ -23,10 +23,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/netstore"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/cgroupof"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/kubetest"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/policylab"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node/nomadtest"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/figures"
 )
 
 var (
@@ -41,7 +43,7 @@ const agentMB, fixedNodeMB = 128, 64
 func BenchmarkMemory(b *testing.B) {
 	bed := newTestbed(b)
 	bed.ns.Run("ip link set lo up")
-	c := &largeCluster{Server: kubetest.Start(b, bed.ns, router), nomad: nomadtest.Start(b, "").Address}
+	c := &largeCluster{Lab: policylab.New(b, kubetest.Start(b, bed.ns, router))}
 	settings := fabric.Settings{}
 	settings.Complete()
 	must(b, netstore.SetUp(b.Context(), c.Kube, kubetest.Accounts))
@@ -49,22 +51,17 @@ func BenchmarkMemory(b *testing.B) {
 	program := filepath.Join(bin, "netbridge")
 	for _, n := range []int{0, *clusterPods / 2, *clusterPods} {
 		c.grow(b, n)
-		c.measure(b, "watch", program, false)
-		if n > 0 {
-			c.measure(b, "list", program, n == *clusterPods)
-		}
 		if n > 0 && *earlier != "" {
-			c.measure(b, "watch", *earlier, false)
-			c.measure(b, "list", *earlier, false)
+			c.measure(b, *earlier, false)
 		}
+		c.measure(b, program, n == *clusterPods)
 	}
 	b.Run("fixed-node", func(b *testing.B) { c.measureFixedNode(b, program) })
 }
 
 type largeCluster struct {
-	*kubetest.Server
-	nomad string
-	pods  int
+	policylab.Lab
+	pods int
 }
 
 // start runs a task until the benchmark ends.
@@ -94,10 +91,10 @@ func (c *largeCluster) podWatches(ctx context.Context) (n int) {
 	return n
 }
 
-// measure starts an agent that gets the pods as a "watch" or as a "list". After a restart of the API server, it gets
-// all of them again, while it still has the old ones.
-func (c *largeCluster) measure(b *testing.B, as, program string, restart bool) {
-	name := fmt.Sprintf("%d pods as a %s", c.pods, as)
+// measure starts an agent. With full, it also gets local pods. After a restart of the API server, it then gets all
+// objects again, while it still has the old ones.
+func (c *largeCluster) measure(b *testing.B, program string, full bool) {
+	name := fmt.Sprintf("%d pods and %d policies", c.pods, c.pods/5)
 	if program == *earlier {
 		name += ", earlier"
 	}
@@ -106,10 +103,10 @@ func (c *largeCluster) measure(b *testing.B, as, program string, restart bool) {
 		must(b, os.WriteFile(dir+"/agent.yaml", fmt.Appendf(nil, `{node: {kind: nomad, endpoint: %s}, networkPolicies: true,
 			nomad: {address: %q}, kubernetes: {kubeconfig: %q, recordsNamespace: %s},
 			cni: {configDir: %[5]q}, stateDir: %[5]q, socket: /run/netbridge-bench-%d.sock}`,
-			router, c.nomad, c.Kubeconfig(kubetest.Admin), netstore.Namespace, dir, os.Getpid()), 0o600))
+			router, c.Nomad.Address, c.Kubeconfig(kubetest.Admin), netstore.Namespace, dir, os.Getpid()), 0o600))
 		b.Cleanup(func() { _ = os.Remove(fmt.Sprintf("/run/netbridge-bench-%d.sock", os.Getpid())) })
 		must(b, policyrules.Remove())
-		start(b, task, fmt.Sprint("KUBE_FEATURE_WatchListClient=", as == "watch"), "agent", "--config", dir+"/agent.yaml")
+		start(b, task, "GOMEMLIMIT=", "agent", "--config", dir+"/agent.yaml")
 		until := func(what string, done func() bool) {
 			began := time.Now()
 			await(b, what, 90*time.Second, func() bool { time.Sleep(200 * time.Millisecond); return task.Kills() > 0 || done() })
@@ -120,7 +117,9 @@ func (c *largeCluster) measure(b *testing.B, as, program string, restart bool) {
 				fmt.Sprintf("then %d MiB; %.1f s", now, took.Seconds()), "no kill", task.Kills() == 0 || program == *earlier)
 		}
 		until("start", func() bool { return policyrules.Read() != nil }) // it has the table only with all pods
-		if restart {
+		if full {
+			c.measureNewPods(b, dir)
+			until("100 local pods", func() bool { return true })
 			watches, seen := c.podWatches(b.Context()), 0
 			c.Stop()
 			c.Up()
@@ -132,6 +131,26 @@ func (c *largeCluster) measure(b *testing.B, as, program string, restart bool) {
 			})
 		}
 	})
+}
+
+// measureNewPods gives addresses to pods that policies select, in all namespaces.
+func (c *largeCluster) measureNewPods(b *testing.B, stateDir string) {
+	store, err := ipam.Open(stateDir + "/ipam")
+	must(b, err)
+	var times []time.Duration
+	for i := range 100 {
+		first := i * (c.pods / 10) / 100 * 10
+		pod := c.Pod(fmt.Sprint("team-", first/100), fmt.Sprint("app-", first))
+		owner := ipam.Owner{Container: c.Allocate(policylab.JobID(pod)), Netns: "/"} // so the address is not collected
+		time.Sleep(300 * time.Millisecond)                                           // as Docker takes for the pause container
+		began := time.Now()
+		address, _, err := store.Add(owner, []netip.Prefix{netip.MustParsePrefix("10.77.200.0/24")})
+		must(b, err)
+		c.Await("the pod's policies", func() bool { return policyrules.Read()[address] == policyrules.Checked })
+		times = append(times, time.Since(began))
+	}
+	report.Add("netbridge: from a pod's address until it is allowed", fmt.Sprintf("p50 %d ms, p99 %d ms",
+		figures.Quantile(times, 0.5).Milliseconds(), figures.Quantile(times, 0.99).Milliseconds()), "")
 }
 
 // measureFixedNode sends the list of all pods through the proxy of kube-proxy. That is more than it ever asks for.
@@ -151,6 +170,9 @@ func (c *largeCluster) measureFixedNode(b *testing.B, program string) {
 const (
 	appPolicy = `{metadata: {name: %[1]s}, spec: {podSelector: {matchLabels: {app: %[1]s}}, ingress: [
   {from: [{podSelector: {matchLabels: {tier: web}}}, {namespaceSelector: {matchLabels: {team: a}}}], ports: [{port: http}]}]}}`
+	appEgress = `{metadata: {name: %[1]s-egress}, spec: {podSelector: {matchLabels: {app: %[1]s}}, policyTypes: [Egress], egress: [
+  {to: [{namespaceSelector: {}, podSelector: {matchLabels: {tier: web}}}], ports: [{port: 8080}]},
+  {to: [{podSelector: {matchLabels: {app: %[1]s}}}, {ipBlock: {cidr: 0.0.0.0/0, except: [10.0.0.0/8]}}], ports: [{port: 443}]}]}}`
 	appService = `{metadata: {name: %[1]s}, spec: {selector: {app: %[1]s}, ports: [{name: http, port: 80, targetPort: http}]}}`
 	appPod     = `
 metadata:
@@ -208,13 +230,16 @@ func (c *largeCluster) grow(b *testing.B, n int) {
 // addApp creates the application whose first pod has the given number.
 func addApp(ctx context.Context, kube kubernetes.Interface, namespace string, first int) error {
 	name, policy, service, pod := fmt.Sprint("app-", first), &networkingv1.NetworkPolicy{}, &corev1.Service{}, &corev1.Pod{}
-	for text, object := range map[string]any{appPolicy: policy, appService: service, appPod: pod} {
+	egress := &networkingv1.NetworkPolicy{}
+	for text, object := range map[string]any{appPolicy: policy, appEgress: egress, appService: service, appPod: pod} {
 		if err := yaml.Unmarshal(fmt.Appendf(nil, text, name), object); err != nil {
 			return err
 		}
 	}
-	if _, err := kube.NetworkingV1().NetworkPolicies(namespace).Create(ctx, policy, metav1.CreateOptions{}); err != nil {
-		return err
+	for _, p := range []*networkingv1.NetworkPolicy{policy, egress} {
+		if _, err := kube.NetworkingV1().NetworkPolicies(namespace).Create(ctx, p, metav1.CreateOptions{}); err != nil {
+			return err
+		}
 	}
 	if _, err := kube.CoreV1().Services(namespace).Create(ctx, service, metav1.CreateOptions{}); err != nil {
 		return err

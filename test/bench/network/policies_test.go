@@ -21,6 +21,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/figures"
 	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
@@ -57,6 +58,14 @@ func BenchmarkPolicies(b *testing.B) {
 		peer, _, _ := connect(open)
 		report.Add(fmt.Sprintf("connect with %d policies", n), quantiles(times), "not selected: "+quantiles(peer))
 		report.Add("- CPU of the agent", fmt.Sprintf("%.0f %% of a core", cpu), fmt.Sprintf("%.0f connections/s", perSecond))
+		switch n {
+		case 100:
+			measureOneWayFlow(b, client, checked)
+		case 1000:
+			ratio := float64(figures.Quantile(times, 0.5)) / float64(figures.Quantile(peer, 0.5))
+			report.Goal(b, "- divided by no policy", fmt.Sprintf("%.2f", ratio), "", "at most 1.5", ratio <= 1.5)
+			measureFlood(b, client, open, checked)
+		}
 	}
 
 	// Compare with no enforcement at all. The agent restores its table when it continues.

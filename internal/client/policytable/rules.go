@@ -1,0 +1,104 @@
+package policytable
+
+import (
+	"net/netip"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nftrule"
+)
+
+// The chains that do not depend on the policies.
+const (
+	forwarded, delivered  = "forwarded", "delivered"
+	checkClient, checkDNS = "check_client", "check_dns"
+)
+
+var hooks = map[string]*nftables.ChainHook{forwarded: nftables.ChainHookForward, delivered: nftables.ChainHookInput}
+
+// check is the chain that returns if the local pod's policies allow the packet, and drops it otherwise.
+func (d Direction) check() string { return "check_" + d.String() }
+
+func (d Direction) pods() SetName { return pods.Name(d.String()) }
+
+func (d Direction) fields() (local, peer nftrule.Field) {
+	if d == Ingress {
+		return nftrule.Destination, nftrule.Source
+	}
+	return nftrule.Source, nftrule.Destination
+}
+
+// comment ends each chain. Raise the version when any rule in this file changes, so that the agent rewrites the chains.
+func comment(bridge string) string { return "version 1, " + bridge }
+
+// fixedChains returns the rules that lead to the program.
+//
+// The CNI plugin of release 225e771f replaces the two base chains with rules for a queue, unless it can decode them,
+// and finds 7 and 11 rules.
+func fixedChains(bridge string) map[string][]nftrule.Rule {
+	const source, destination = nftrule.Source, nftrule.Destination
+	all, accept, drop := nftrule.All, nftrule.Accept(), nftrule.Drop()
+	established := all(nftrule.State(expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept)
+	chains := map[string][]nftrule.Rule{forwarded: {established}}
+	var checks []nftrule.Rule
+	for d, onBridge := range []nftrule.Rule{Ingress: nftrule.To(bridge), Egress: nftrule.From(bridge)} {
+		d := Direction(d)
+		local, _ := d.fields()
+		notOpen := all(onBridge, local.NotIn(Open.set()))
+		chains[forwarded] = append(chains[forwarded],
+			all(notOpen, local.NotIn(Checked.set()), drop),
+			all(notOpen, nftrule.State(expr.CtStateBitINVALID|expr.CtStateBitUNTRACKED), drop))
+		checks = append(checks, all(notOpen, nftrule.Jump(d.check())))
+		chains[d.check()] = []nftrule.Rule{all(local.Load(1), verdictOf(d.pods())), drop}
+	}
+	chains[forwarded] = append(chains[forwarded], checks...)
+	resolves := func(flag Flags, protocol byte) nftrule.Rule {
+		// The port that the pod has asked for, because the name server listens on another one.
+		chains[checkDNS] = append(chains[checkDNS], all(nftrule.Protocol(protocol), nftrule.Rule{
+			&expr.Ct{Register: 1, Key: expr.CtKeyPROTODST}, &expr.Cmp{Register: 1, Data: []byte{0, 53}},
+		}, accept))
+		return all(source.In(flag.set()), destination.In(NameServer.set()), nftrule.Protocol(protocol), nftrule.Jump(checkDNS))
+	}
+	chains[delivered] = []nftrule.Rule{
+		all(nftrule.NotFrom(bridge), accept),
+		established,
+		all(source.In(Exempt.set()), accept),
+		all(source.In(Open.set()), accept),
+		resolves(ResolvesUDP, unix.IPPROTO_UDP),
+		resolves(ResolvesTCP, unix.IPPROTO_TCP),
+		all(source.NotIn(Checked.set()), drop),
+		// Just after an upgrade, the agent has not yet looked up the running pods.
+		all(source.NotIn(Confined.set()), accept),
+		// A policy for all but the private ranges would allow loopback addresses, broadcasts and multicasts.
+		all(destination.Within(netip.MustParsePrefix("127.0.0.0/8")), drop),
+		all(nftrule.State(expr.CtStateBitNEW), destination.Local(), nftrule.Jump(checkClient)),
+		drop,
+	}
+	chains[checkClient] = []nftrule.Rule{nftrule.Jump(Egress.check()), accept}
+	return chains
+}
+
+func verdictOf(set SetName) nftrule.Rule {
+	return nftrule.Rule{&expr.Lookup{SourceRegister: 1, SetName: string(set), IsDestRegSet: true}}
+}
+
+// rules allow a packet with "return". Maps enter a chain with "goto", so that leaves [Direction.check], too.
+func (c Chain) rules() (rules []nftrule.Rule) {
+	_, peer := c.Direction.fields()
+	for _, r := range c.Rules {
+		rule := nftrule.Return()
+		switch r.Set.kind() {
+		case Peers, Ranges:
+			rule = nftrule.All(peer.In(string(r.Set)), rule)
+		case Endpoints:
+			rule = nftrule.All(peer.Load(1), nftrule.Rule{&expr.Meta{Register: unix.NFT_REG32_01, Key: expr.MetaKeyL4PROTO}},
+				nftrule.LoadPort(unix.NFT_REG32_02), nftrule.Rule{&expr.Lookup{SourceRegister: 1, SetName: string(r.Set)}}, rule)
+		case Ports:
+			rule = nftrule.All(nftrule.Protocol(r.Protocol), nftrule.LoadPort(1), verdictOf(r.Set))
+		}
+		rules = append(rules, rule)
+	}
+	return append(rules, nftrule.Drop())
+}
