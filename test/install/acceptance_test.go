@@ -37,6 +37,7 @@ func (s *site) accept(t *testing.T, consul bool) {
 	for _, m := range s.Machines() {
 		defer s.runOrdinary(t, "ordinary-"+m.Name, m.Name, ordinaryMB)(t)
 	}
+	s.addNodeFirewall(t)
 	before := s.inventory(t)
 
 	// The steps after the first do not depend on each other. Later ones delete pods with their logs.

@@ -129,16 +129,17 @@ func (s *site) kubeProxyImage(t *testing.T) v1.Image {
 	return imageOfFiles(t, files)
 }
 
-// testDaemonSetInProxyImage shows that the agent of a regular node gets past a firewall, although the program iptables
-// fails in its container.
+// testDaemonSetInProxyImage shows that the agent of a regular node gets past addNodeFirewall, although the program
+// iptables fails in its container.
 func (s *site) testDaemonSetInProxyImage(t *testing.T) {
 	const inAgent = "kubectl -n nomad-kubelet exec daemonset/netbridge-agent -c agent -- "
 	s.expect(t, inAgent+"nft --version; ! "+inAgent+"iptables --version 2>&1", `(?s)v1\.0\.6 .*Read-only file system`)
-	iptables := "ip netns exec " + s.slot.NodeNetns + " iptables -w "
-	const rule = " FORWARD -s 192.0.2.99 -j DROP"
-	s.sh(t, iptables+"-A"+rule)
-	defer s.sh(t, iptables+"-D"+rule)
-	s.expect(t, iptables+"-S FORWARD | grep -c 'comment netbridge'", "^2$")
+	s.expect(t, "ip netns exec "+s.slot.NodeNetns+" iptables -w -S FORWARD | grep -c 'comment netbridge'", "^2$")
+}
+
+// addNodeFirewall gives the regular node a FORWARD chain that drops some packets.
+func (s *site) addNodeFirewall(t *testing.T) {
+	s.sh(t, "ip netns exec "+s.slot.NodeNetns+" iptables -w -A FORWARD -s 192.0.2.99 -j DROP")
 }
 
 // imageOf returns an image with programs of this machine. The keys are their paths in the image.
