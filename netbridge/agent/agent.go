@@ -26,7 +26,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/peers"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
-	"github.com/nomad-kubelet/nomad-kubelet/netbridge/resolver"
 )
 
 const (
@@ -113,13 +112,12 @@ type Agent struct {
 	list     *registry.List
 	// recheckAt is when to check again whether the peers that vanished from Consul can be removed. Zero means that no
 	// check is due.
-	recheckAt    time.Time
-	rejected     map[fabric.ID]string
-	refusedPods  map[netip.Addr]string
-	fenced       string
-	problems     map[string]string
-	resolver     *resolver.Resolver
-	dnsListening bool
+	recheckAt   time.Time
+	rejected    map[fabric.ID]string
+	refusedPods map[netip.Addr]string
+	fenced      string
+	problems    map[string]string
+	nameServer  nameServer
 
 	// snapshot is the latest copy of the main loop's state. Status requests read it.
 	snapshot atomic.Pointer[snapshot]

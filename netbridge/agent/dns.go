@@ -2,11 +2,12 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
+	"time"
 
 	"github.com/miekg/dns"
 
@@ -14,32 +15,64 @@ import (
 )
 
 const (
-	dnsPort      = 53
+	dnsPort = 53
+	// listenPort is the real port of our name server, so that port 53 stays free for programs such as dnsmasq. IANA has
+	// not assigned it, and only root can bind it.
+	listenPort   = 293
 	resolverFile = "/etc/resolv.conf"
 )
 
+// nameServer is the state of the DNS server for pods.
+type nameServer struct {
+	resolver  *resolver.Resolver
+	listening bool
+	// timedOut is when a check last got no answer. Such checks hold up the main loop, so there is a pause after them.
+	timedOut time.Time
+}
+
+// listenAddress is invalid if there is no name server.
+func (c DNS) listenAddress() netip.AddrPort { return netip.AddrPortFrom(c.Address, listenPort) }
+
 // configureDNS starts the DNS server if it is configured. It also updates the server's zones from the pod network's
-// settings and the machine's name servers.
-//
-// An error does not stop the agent, because pods can still connect by IP address. The agent calls configureDNS again
-// each time it renews its address reservation in Consul.
+// settings and the machine's name servers. An error does not stop the agent.
 func (a *Agent) configureDNS(ctx context.Context) {
-	address := a.Config.DNS.Address
+	address, s := a.Config.DNS.listenAddress(), &a.nameServer
 	if !address.IsValid() {
 		return
 	}
 	a.clusterDNS.Store(new(a.state.Settings.DNS.Servers))
-	if a.resolver == nil {
-		a.resolver = resolver.New(a.Log.Named("dns"), func(zone, from string) {
+	if s.resolver == nil {
+		s.resolver = resolver.New(a.Log.Named("dns"), func(zone, from string) {
 			a.metrics.dns.WithLabelValues(zone, from).Inc()
 		})
 	}
 	zones, err := a.zones()
-	a.resolver.SetZones(zones)
-	if !a.dnsListening {
-		listenErr := a.resolver.Serve(ctx, netip.AddrPortFrom(address, dnsPort).String())
-		a.dnsListening = listenErr == nil
-		err = errors.Join(err, listenErr)
+	s.resolver.SetZones(zones)
+	a.setProblem("upstream servers", err)
+	if s.listening {
+		return
+	}
+	if err := s.resolver.Serve(ctx, address.String()); err != nil {
+		a.setProblem("dns", fmt.Errorf("%w: keep port %d free on this machine", err, listenPort))
+		return
+	}
+	s.listening = true
+}
+
+// reconcileDNS sets the problem "dns" while the server does not answer at port 53. That needs the bridge and the rules.
+func (a *Agent) reconcileDNS(ctx context.Context) {
+	a.configureDNS(ctx)
+	s := &a.nameServer
+	if !s.listening || time.Since(s.timedOut) < checkInterval/2 {
+		return
+	}
+	address := netip.AddrPortFrom(a.Config.DNS.Address, dnsPort)
+	err := resolver.Check(address)
+	if os.IsTimeout(err) {
+		s.timedOut = time.Now()
+	}
+	if err != nil {
+		err = fmt.Errorf("the name server for pods does not answer at %s: %w: check this machine's firewall", address, err)
 	}
 	a.setProblem("dns", err)
 }

@@ -93,6 +93,7 @@ func (a *Agent) reconcile(ctx context.Context, verifyRules bool) {
 		a.countAddresses()
 		a.setProblem("policies", a.reconcilePolicies())
 	}
+	a.reconcileDNS(ctx)
 	a.savePeers()
 	a.publish(goal, &r)
 }
@@ -115,7 +116,7 @@ func (a *Agent) ruleset(g overlay.Goal) guard.Rules {
 	r := guard.Rules{Device: a.Config.Device, Cluster: s.ClusterCIDRs, Burst: s.BurstCIDR, Host: s.HostCIDR, Port: s.Port}
 	r.PodSubnets, r.Relay = s.PodSubnets, s.Relay.ID == a.id
 	if a.store != nil {
-		r.Bridge, r.Local = a.Config.CNI.Bridge, a.state.Own.CIDRs
+		r.Bridge, r.Local, r.NameServer = a.Config.CNI.Bridge, a.state.Own.CIDRs, a.Config.DNS.listenAddress()
 	}
 	for _, p := range g.Peers {
 		if p.Path.Outward.IsValid() {

@@ -39,6 +39,8 @@ type Rules struct {
 	// Relay lets all addresses send to Port, because peers behind NAT have no known address. The backend must
 	// authenticate them.
 	Relay bool
+	// NameServer is where the name server for pods listens, if there is one. It gets the packets for port 53.
+	NameServer netip.AddrPort
 }
 
 // table identifies our table.
@@ -116,6 +118,7 @@ func (r Rules) content() nft.Table {
 	hook("leaving", filter, nftables.ChainHookOutput, raw, nft.All(port, nft.NoTrack()))
 	hook("forwarded", filter, nftables.ChainHookForward, mangle, nft.All(nft.SYN(), nft.Jump("clamp")),
 		nft.All(port, dst.NotIn(overlaySet), nft.Goto("indirect")))
+	t.Chains = append(t.Chains, r.nameServerChains()...)
 	return t
 }
 
