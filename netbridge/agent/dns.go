@@ -11,6 +11,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/policytable"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/resolver"
 )
 
@@ -18,7 +19,7 @@ const (
 	dnsPort = 53
 	// listenPort is the real port of our name server, so that port 53 stays free for programs such as dnsmasq. IANA has
 	// not assigned it, and only root can bind it.
-	listenPort   = 293
+	listenPort   = policytable.NameServerPort
 	resolverFile = "/etc/resolv.conf"
 )
 

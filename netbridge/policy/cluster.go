@@ -16,8 +16,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/policycompile"
 )
 
-// The memory of a namespace on each client, beside [policycompile.PolicyBytes].
-const podBytes, serviceBytes, labelBytes = 24 << 20, 1 << 20, 64 << 10
+// The memory of a namespace on each client, beside that for its pods and policies.
+const serviceBytes, labelBytes = 1 << 20, 64 << 10
 
 // unfinished selects the pods that count. The status of a finished pod still has an address, which may belong to
 // another pod by now.
@@ -29,26 +29,25 @@ type cluster struct {
 	policies   kubemirror.Mirror[networkingv1.NetworkPolicy, policycompile.Policy]
 	namespaces kubemirror.Mirror[corev1.Namespace, policycompile.Namespace]
 	services   kubemirror.Mirror[corev1.Service, policycompile.Service]
-	// inForce has the last result of policiesFor.
-	inForce map[string][]*policycompile.Policy
+	last       *snapshot
 }
 
 func watchCluster(ctx context.Context, kube kubernetes.Interface, log hclog.Logger, changed func()) *cluster {
 	core := kube.CoreV1().RESTClient()
 	c := &cluster{
 		pods: kubemirror.Mirror[corev1.Pod, policycompile.Pod]{
-			Client: core, Resource: "pods", FieldSelector: unfinished, Trim: policycompile.NewPod, Budget: podBytes,
-			Changed: changed,
+			Client: core, Resource: "pods", FieldSelector: unfinished, Trim: policycompile.NewPod, Budget: policycompile.PodBytes,
+			Changed: changed, Log: log,
 		},
 		policies: kubemirror.Mirror[networkingv1.NetworkPolicy, policycompile.Policy]{
 			Client: kube.NetworkingV1().RESTClient(), Resource: "networkpolicies", Trim: policycompile.NewPolicy,
-			Budget: policycompile.PolicyBytes, Changed: changed,
+			Budget: policycompile.PolicyBytes, Changed: changed, Log: log,
 		},
 		namespaces: kubemirror.Mirror[corev1.Namespace, policycompile.Namespace]{
-			Client: core, Resource: "namespaces", Trim: policycompile.NewNamespace, Budget: labelBytes, Changed: changed,
+			Client: core, Resource: "namespaces", Trim: policycompile.NewNamespace, Budget: labelBytes, Changed: changed, Log: log,
 		},
 		services: kubemirror.Mirror[corev1.Service, policycompile.Service]{
-			Client: core, Resource: "services", Trim: policycompile.NewService, Budget: serviceBytes, Changed: changed,
+			Client: core, Resource: "services", Trim: policycompile.NewService, Budget: serviceBytes, Changed: changed, Log: log,
 			// The role of an earlier release may not read them, which must not keep the policies from being enforced.
 			Forbidden: func(err error) {
 				log.Warn("watching Services is forbidden, so sandboxes and VMs whose policy selects the cluster's DNS pods "+
@@ -73,12 +72,12 @@ type snapshot struct {
 	refused map[string]error
 }
 
-// snapshot returns nil until the API server has sent all objects.
+// snapshot returns nil until the API server has sent all objects. While changes of policies cannot arrive, it returns
+// its last result: a new pod may have a policy that is still unknown.
 func (c *cluster) snapshot() *snapshot {
-	// The pods come first, so that none is newer than the policies.
 	pods, policies, namespaces, services := c.pods.Snapshot(), c.policies.Snapshot(), c.namespaces.Snapshot(), c.services.Snapshot()
-	if pods.Parts == nil || policies.Parts == nil || namespaces.Parts == nil || services.Parts == nil {
-		return nil
+	if pods.Parts == nil || !policies.Live || !namespaces.Live || services.Parts == nil {
+		return c.last
 	}
 	s := &snapshot{pods.Parts, policies.Parts, services.Parts, map[string]*policycompile.Namespace{}, map[string]error{}}
 	for name, parts := range namespaces.Parts {
@@ -88,29 +87,15 @@ func (c *cluster) snapshot() *snapshot {
 		s.refused[name] = fmt.Errorf("its own labels take more than %d KiB: remove some", labelBytes>>10)
 	}
 	for _, name := range pods.Exceeded {
-		s.refused[name] = fmt.Errorf("its pods take more than %d MiB of memory: use fewer labels and named ports", podBytes>>20)
+		s.refused[name] = fmt.Errorf("its pods take more than %d MiB of memory: use fewer labels and named ports",
+			policycompile.PodBytes>>20)
 	}
 	for _, name := range policies.Exceeded {
 		s.refused[name] = fmt.Errorf("its NetworkPolicies take more than %d MiB of memory: delete or shorten some",
 			policycompile.PolicyBytes>>20)
 	}
+	c.last = s
 	return s
-}
-
-// policiesFor returns the policies of the namespaces with local pods. A namespace that is being deleted keeps those
-// that it had: before 1.33, Kubernetes deletes them while the pods still run.
-func (c *cluster) policiesFor(in policycompile.Input, s *snapshot) map[string][]*policycompile.Policy {
-	now := map[string][]*policycompile.Policy{}
-	for _, address := range in.Local {
-		name := in.Owners[address].Namespace
-		policies, known := c.inForce[name]
-		if namespace := s.namespaces[name]; !known || namespace == nil || !namespace.Terminating {
-			policies = s.policies[name]
-		}
-		now[name] = policies
-	}
-	c.inForce = now
-	return now
 }
 
 func (s *snapshot) dnsTargets(servers []netip.Addr) []policycompile.DNSTarget {

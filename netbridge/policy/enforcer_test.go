@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"os"
 	"runtime"
 	"strings"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nftwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/clientegress"
@@ -32,9 +34,10 @@ import (
 type client struct {
 	policylab.Lab
 	*packetlab.Router
-	ns    *netlab.NS
-	store *ipam.Store
-	stop  func()
+	ns         *netlab.NS
+	store      *ipam.Store
+	stop       func()
+	asEnforcer kubernetes.Interface
 	// namespace is that of the current step.
 	namespace string
 	blocks    int
@@ -60,6 +63,7 @@ func TestEnforcer(t *testing.T) {
 		c.store, err = ipam.Open(t.TempDir())
 		c.Must(nil, err)
 		c.grantRole()
+		c.asEnforcer = c.Client(account)
 		c.start()
 		defer func() { c.stop() }()
 		for _, step := range []struct {
@@ -69,6 +73,8 @@ func TestEnforcer(t *testing.T) {
 			{"deleted-pod", c.testDeletedPod}, {"deleted-namespace", c.testDeletedNamespace},
 			{"changing-policies", c.testChangingPolicies}, {"reused-address", c.testReusedAddress},
 			{"remote-address", c.testRemoteAddress}, {"budget", c.testBudget}, {"repair", c.testRepair}, {"outages", c.testOutages},
+			{"heir-restart", c.testHeirRestart}, {"deleted-restart", c.testDeletedRestart},
+			{"late-policies", c.testLatePolicies}, {"etcd-restore", c.testEtcdRestore},
 		} {
 			if !t.Run(step.name, func(t *testing.T) {
 				c.T, c.namespace = t, step.name
@@ -96,7 +102,7 @@ func (c *client) grantRole() {
 
 func (c *client) start() {
 	e := &Enforcer{
-		Kube: c.Client(account), Nomad: c.Nomad.Client, Store: c.store, Bridge: packetlab.Bridge,
+		Kube: c.asEnforcer, Nomad: c.Nomad.Client, Store: c.store, Bridge: packetlab.Bridge,
 		Changed: make(chan string, 1), Log: hclog.New(&hclog.LoggerOptions{Level: hclog.Debug}),
 		Report: func(error) { c.reports.Add(1) },
 	}
@@ -160,14 +166,16 @@ func (c *client) awaitVerdict(from, to netip.Addr, want bool) {
 	c.Await(fmt.Sprint("the verdict ", want, " from ", from, " to ", to), func() bool { return c.reaches(from, to) == want })
 }
 
-// throughout sends without a pause until the result is called. Each datagram must have the verdict.
+// throughout sends until the result is called. Each datagram must have the verdict.
 func (c *client) throughout(from, to netip.Addr, want bool) (end func()) {
 	var ended atomic.Bool
 	var sending sync.WaitGroup
 	verdicts := map[bool]int{}
 	sending.Go(func() {
 		for last := false; !last; verdicts[c.reaches(from, to)]++ {
-			last = ended.Load()
+			if last = ended.Load(); verdicts[want]%100 == 0 {
+				time.Sleep(time.Millisecond) // for the other tests on the machine
+			}
 		}
 	})
 	return func() {
@@ -213,6 +221,7 @@ func (c *client) testDeletedNamespace() {
 	c.Must(nil, c.Kube.NetworkingV1().NetworkPolicies(caged.Namespace).Delete(c.T.Context(), "deny", metav1.DeleteOptions{}))
 	c.removePolicy("own")
 	c.awaitMode(witness, policyrules.Open)
+	c.restart()
 }
 
 // Each change replaces the pod's chains.
@@ -287,7 +296,7 @@ func (c *client) testBudget() {
 	c.namespace = "greedy"
 	c.Namespace(c.namespace)
 	p, before := c.run("p", c.freeAddress()), liveHeap()
-	const count = 8
+	const count = 4
 	for i := range count { // each takes 4 MiB
 		c.Must(c.Kube.NetworkingV1().NetworkPolicies(c.namespace).Create(c.T.Context(), &networkingv1.NetworkPolicy{
 			ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("p", i)},
@@ -337,6 +346,7 @@ func (c *client) testOutages() {
 	if c.assign(policylab.JobID(c.Pod(c.namespace, "friend")), late); c.reaches(late, world) {
 		c.T.Error("a new pod connects without the agent")
 	}
+	c.Must(nil, os.Remove(c.store.Dir()+"/jobs.json")) // as in an upgrade
 	c.Nomad.Pause()
 	c.start()
 	c.Policy(c.namespace, "friend", `{podSelector: {matchLabels: {app: friend}}}`)

@@ -79,7 +79,7 @@ func (s *snapshot) identify(locals []local, gate policytable.Gate) policycompile
 		pod, byStatus := byUID[l.uid()], in.Owners[l.Address]
 		delete(in.Owners, l.Address)
 		if l.job.id == "" && l.had&modes != 0 {
-			pod = byStatus // an earlier agent has let it in, and this one has not heard from Nomad yet
+			pod = byStatus // an earlier release has let it in, and has left no [jobFile]
 		}
 		if pod == nil && l.uid() == "" && gate[l.Address]&policytable.Open != 0 {
 			continue // an ordinary Nomad job

@@ -8,10 +8,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"net/netip"
 	"os"
-	"slices"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -23,7 +22,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nftrule"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/policycompile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/policytable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
@@ -55,9 +53,11 @@ type Enforcer struct {
 	Report func(error)
 	Log    hclog.Logger
 
-	cluster *cluster
-	table   policytable.Writer
-	events  budgetEvents
+	cluster  *cluster
+	compiler compiler
+	jobFile  jobFile
+	table    policytable.Writer
+	events   budgetEvents
 	// jobs maps allocation IDs to a [job], for the allocations in Store. It is zero until Nomad answers.
 	jobs sync.Map
 }
@@ -84,6 +84,8 @@ func (e *Enforcer) Run(ctx context.Context) error {
 		return nil
 	})
 	e.cluster, e.table.Bridge = watchCluster(ctx, e.Kube, e.Log, e.wake), e.Bridge
+	e.jobFile.path = filepath.Join(e.Store.Dir(), "jobs.json")
+	e.jobFile.load(&e.jobs)
 	e.events = budgetEvents{kube: e.Kube, log: e.Log}
 	for limit := rate.NewLimiter(rate.Every(passInterval), 3); limit.Wait(ctx) == nil; {
 		synced, err := e.reconcile(ctx)
@@ -137,10 +139,8 @@ func (e *Enforcer) reconcile(ctx context.Context) (synced bool, err error) {
 	}
 
 	in := state.identify(locals, gate)
-	localPods := slices.Clone(in.Local)
-	in.Local = slices.DeleteFunc(in.Local, func(a netip.Addr) bool { return state.refused[in.Owners[a].Namespace] != nil })
-	in.Policies, in.DNS = e.cluster.policiesFor(in, state), state.dnsTargets(e.nameServers())
-	out := policycompile.Compile(in)
+	in.DNS = state.dnsTargets(e.nameServers())
+	out := e.compiler.compile(in, state, have)
 	for address, flags := range out.Gate {
 		if gate[address]&policytable.Confined == 0 {
 			flags &= modes
@@ -153,8 +153,7 @@ func (e *Enforcer) reconcile(ctx context.Context) (synced bool, err error) {
 	if err := e.whileAssigned(locals, gate, func() error { return e.table.Switch(out.Program, gate) }); err != nil {
 		return true, err
 	}
-	maps.Copy(state.refused, out.Refused)
-	e.events.report(ctx, state.refused, in.Owners, localPods)
+	e.events.report(ctx, out.Refused, in.Owners, in.Local)
 	return true, e.table.Sweep(out.Program)
 }
 
@@ -180,6 +179,9 @@ func (e *Enforcer) locals(ctx context.Context, have policytable.Gate) (locals []
 		if !allocations[id] {
 			e.jobs.Delete(id)
 		}
+	}
+	if err := e.jobFile.save(locals); err != nil {
+		e.Log.Warn("saving the jobs of the allocations failed", "error", err)
 	}
 	return locals, nil
 }

@@ -24,7 +24,10 @@ const (
 	maxElements                  = 200_000
 	setCost, chainCost, ruleCost = 50, 10, 5
 	// maxSteps bounds the time of the compiler. A step is about one comparison of a label.
-	maxSteps = 10_000_000
+	maxSteps = 5_000_000
+	// pieceSteps is the cost of a piece of a port map. Many kernels also follow each piece once for each pod, whenever a
+	// pod is added. That is pathSteps.
+	pieceSteps, pathSteps = 500, 10
 )
 
 // Input is the state of the cluster and of the client.
@@ -77,7 +80,7 @@ func Compile(in Input) Output {
 				"use fewer ipBlocks, ports, or different selectors for many pods", maxElements)
 		case t.steps > maxSteps:
 			out.Refused[namespace] = errors.New("its NetworkPolicies take too long to compile: " +
-				"use fewer overlapping port ranges, or fewer selectors without matchLabels")
+				"use fewer ports and overlapping port ranges, or fewer selectors without matchLabels")
 		default:
 			maps.Copy(out.Gate, t.out.Gate)
 			maps.Copy(out.Program.Pods, t.out.Program.Pods)
@@ -136,6 +139,11 @@ func (t *tenant) addPod(address netip.Addr) {
 		}
 		p.flags = policytable.Checked | t.resolves(rulesOf(selected, policytable.Egress))
 		t.profiles[string(key)] = p
+	}
+	for _, chain := range p.chains {
+		for _, r := range t.out.Program.Chains[chain].Rules {
+			t.spend(pathSteps * len(t.out.Program.Sets[r.Set].Chains))
+		}
 	}
 	t.out.Program.Pods[address], t.out.Gate[address] = p.chains, p.flags
 }
@@ -196,7 +204,7 @@ func (t *tenant) portMap(d policytable.Direction, bounds []bound) policytable.Se
 		if covering[b.rule] += b.change; covering[b.rule] == 0 {
 			delete(covering, b.rule)
 		}
-		if next := bounds[i+1].port; next > b.port && len(covering) > 0 && t.spend(len(covering)) {
+		if next := bounds[i+1].port; next > b.port && len(covering) > 0 && t.spend(pieceSteps+len(covering)) {
 			keys := policytable.Interval(uint16(b.port), uint16(next-1))
 			chain := t.chain(d, t.allow(slices.Collect(maps.Keys(covering))))
 			set.Keys, set.Chains[keys[0]] = append(set.Keys, keys...), chain

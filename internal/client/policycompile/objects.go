@@ -43,7 +43,8 @@ func (l *labelSet) pair(i int) string {
 
 func (l *labelSet) Lookup(key string) (string, bool) {
 	i, found := sort.Find(len(l.ends), func(i int) int {
-		other, _, _ := strings.Cut(l.pair(i), "=")
+		pair := l.pair(i)
+		other, _, _ := strings.Cut(pair[:min(len(pair), len(key)+1)], "=")
 		return strings.Compare(key, other)
 	})
 	if !found {
@@ -82,6 +83,9 @@ type Pod struct {
 	ports []port
 }
 
+// PodBytes is the memory for the pods of a namespace.
+const PodBytes = 24 << 20
+
 // NewPod returns nil for a pod that has neither a node nor an address. No policy applies to it yet.
 func NewPod(pod *corev1.Pod) (*Pod, int) {
 	if pod.Spec.NodeName == "" && pod.Status.PodIP == "" {
@@ -109,7 +113,13 @@ func NewPod(pod *corev1.Pod) (*Pod, int) {
 		}
 	}
 	slices.SortStableFunc(p.ports, byName)
-	return p, 320 + len(p.Namespace) + p.labels.size() + 48*len(p.ports)
+	size := 320 + len(p.Namespace) + p.labels.size() + 48*len(p.ports)
+	for i := 2; i < len(p.ports); i++ {
+		if p.ports[i].name == p.ports[i-2].name {
+			size += 1024 // for its elements in the sets of other namespaces, whose budget it must not use up
+		}
+	}
+	return p, size
 }
 
 func byName(a, b port) int { return strings.Compare(a.name, b.name) }

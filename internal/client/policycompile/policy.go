@@ -106,6 +106,7 @@ func (in *parser) selector(s *metav1.LabelSelector) *selector {
 	if !in.take(128*out.steps + 2*s.Size()) {
 		return out
 	}
+	out.steps += s.Size() / 32 // long keys take longer
 	if parsed, err := metav1.LabelSelectorAsSelector(s); err == nil {
 		out.Selector = parsed
 	}

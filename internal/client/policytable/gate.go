@@ -3,17 +3,13 @@ package policytable
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/xt"
-	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nftrule"
 )
@@ -137,26 +133,11 @@ func Isolate(bridge string, address netip.Addr) error {
 	return endConnections(address)
 }
 
-// flowsOf matches the connections from and to an address, also through a Service.
-type flowsOf net.IP
-
-func (ip flowsOf) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {
-	return f.Forward.SrcIP.Equal(net.IP(ip)) || f.Reverse.SrcIP.Equal(net.IP(ip))
-}
-
-func endConnections(address netip.Addr) error {
-	_, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, flowsOf(address.AsSlice()))
-	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) && !errors.Is(err, unix.ENOENT) {
-		return fmt.Errorf("delete the conntrack entries of %s: %w", address, err)
-	}
-	return nil
-}
-
 // Try tests whether the kernel has what the table needs. It changes nothing.
 func Try() error {
 	t := &transaction{
 		table: &nftables.Table{Family: table.Family, Name: Name + "-trial"},
-		have:  contents{map[string]chainState{}, map[SetName]Set{}},
+		have:  noContents(),
 	}
 	for name, set := range fixedSets(nil, nil) {
 		t.writeSet(name, set)

@@ -23,6 +23,18 @@ var table = &nftables.Table{Family: nftables.TableFamilyIPv4, Name: Name}
 type contents struct {
 	chains map[string]chainState
 	sets   map[SetName]Set
+	// handle changes when the table is created again.
+	handle string
+	// described is true if nft has created the sets, from a saved listing. The description that a new nft adds to a set
+	// crashes the old nft of kube-proxy.
+	described bool
+}
+
+func noContents() contents { return contents{chains: map[string]chainState{}, sets: map[SetName]Set{}} }
+
+func (c *contents) readHandle() error {
+	const handleAttribute = 4 // NFTA_TABLE_HANDLE
+	return dump(unix.NFT_MSG_GETTABLE, "", func(m []byte) { c.handle = string(attribute(m, handleAttribute)) })
 }
 
 // chainState is enough to notice that another program has written a chain.
@@ -144,7 +156,8 @@ func (c contents) readRules(chain string) error {
 
 // readFixed reads the chains and sets that do not depend on the policies.
 func readFixed() (c contents, err error) {
-	c = contents{map[string]chainState{}, map[SetName]Set{}}
+	c = noContents()
+	err = c.readHandle()
 	for name := range fixedChains("") {
 		err = cmp.Or(err, c.readRules(name))
 	}
@@ -156,11 +169,12 @@ func readFixed() (c contents, err error) {
 
 // readAll reads the whole table.
 func readAll() (contents, error) {
-	c := contents{map[string]chainState{}, map[SetName]Set{}}
+	c := noContents()
 	var sets []SetName
 	err := dump(unix.NFT_MSG_GETSET, "", func(m []byte) {
 		if name := SetName(unix.ByteSliceToString(attribute(m, unix.NFTA_SET_NAME))); name.kind() != "" { // not anonymous
-			sets = append(sets, name)
+			const byteOrder = 6 // the size of the only description that we write
+			sets, c.described = append(sets, name), c.described || len(attribute(m, unix.NFTA_SET_USERDATA)) > byteOrder
 		}
 	})
 	if errors.Is(err, unix.ENOENT) {

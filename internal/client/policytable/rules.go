@@ -16,6 +16,9 @@ const (
 	checkClient, checkDNS = "check_client", "check_dns"
 )
 
+// NameServerPort is where the client's name server listens. Another table redirects port 53 to it.
+const NameServerPort = 293
+
 var hooks = map[string]*nftables.ChainHook{forwarded: nftables.ChainHookForward, delivered: nftables.ChainHookInput}
 
 // check is the chain that returns if the local pod's policies allow the packet, and drops it otherwise.
@@ -55,10 +58,9 @@ func fixedChains(bridge string) map[string][]nftrule.Rule {
 	}
 	chains[forwarded] = append(chains[forwarded], checks...)
 	resolves := func(flag Flags, protocol byte) nftrule.Rule {
-		// The port that the pod has asked for, because the name server listens on another one.
-		chains[checkDNS] = append(chains[checkDNS], all(nftrule.Protocol(protocol), nftrule.Rule{
-			&expr.Ct{Register: 1, Key: expr.CtKeyPROTODST}, &expr.Cmp{Register: 1, Data: []byte{0, 53}},
-		}, accept))
+		for _, port := range []uint16{53, NameServerPort} {
+			chains[checkDNS] = append(chains[checkDNS], all(nftrule.Port(protocol, port), accept))
+		}
 		return all(source.In(flag.set()), destination.In(NameServer.set()), nftrule.Protocol(protocol), nftrule.Jump(checkDNS))
 	}
 	chains[delivered] = []nftrule.Rule{

@@ -103,6 +103,15 @@ func (t *transaction) writeSet(name SetName, want Set) {
 	change(nftrule.AddElements, want.without(have), want.Chains)
 }
 
+func (t *transaction) deleteSet(name SetName) {
+	set := name.in(t.table)
+	if set.IsMap {
+		t.do(func(c *nftables.Conn) { c.FlushSet(set) }) // older kernels release the chains of a deleted map only later
+	}
+	t.do(func(c *nftables.Conn) { c.DelSet(set) })
+	delete(t.have.sets, name)
+}
+
 func (s Set) equal(o Set) bool { return slices.Equal(s.Keys, o.Keys) && maps.Equal(s.Chains, o.Chains) }
 
 // without returns the keys that o lacks, or has with another value.

@@ -23,14 +23,14 @@ type Writer struct {
 
 // Read returns the gate, or nil if the table is missing or damaged.
 //
-// The program can be large. So Read compares it with the kernel only if the way to it has changed, and otherwise spends
-// at most a hundredth of the time on that.
+// The program can be large. So Read compares it with the kernel only if the way to it has changed, and otherwise for
+// a hundredth of the time, or every 30 seconds.
 func (w *Writer) Read() (Gate, error) {
 	fixed, err := readFixed()
 	if err != nil {
 		return nil, err
 	}
-	trusted := time.Now().Before(w.trustedUntil)
+	trusted := time.Now().Before(w.trustedUntil) && fixed.handle == w.have.handle
 	for name := range fixedChains("") {
 		trusted = trusted && fixed.chains[name] == w.have.chains[name]
 	}
@@ -44,7 +44,7 @@ func (w *Writer) Read() (Gate, error) {
 	began := time.Now()
 	w.trustedUntil = began
 	if w.have, err = readAll(); err == nil {
-		w.trustedUntil = began.Add(100 * time.Since(began))
+		w.have.handle, w.trustedUntil = fixed.handle, began.Add(min(100*time.Since(began), 30*time.Second))
 	}
 	return w.have.gate(), err
 }
@@ -62,11 +62,19 @@ func (w *Writer) commit(t *transaction) error {
 // Prepare adds the sets and chains that the kernel lacks. No packet gets to them yet.
 func (w *Writer) Prepare(p Program) (err error) {
 	t := w.begin()
-	pace := func() {
+	w.addMissing(t, p, func() {
 		if t.size > batchSize && err == nil {
 			err = w.commit(t)
 		}
+	})
+	if err != nil {
+		return err
 	}
+	return w.commit(t)
+}
+
+// addMissing calls pace wherever a transaction may end.
+func (w *Writer) addMissing(t *transaction, p Program, pace func()) {
 	for name := range p.Chains {
 		t.addChain(name)
 	}
@@ -82,15 +90,22 @@ func (w *Writer) Prepare(p Program) (err error) {
 			pace()
 		}
 	}
-	if err != nil {
-		return err
-	}
-	return w.commit(t)
 }
 
 // Switch puts a prepared program and a gate into effect, in one transaction.
 func (w *Writer) Switch(p Program, gate Gate) error {
 	t := w.begin()
+	if w.have.described {
+		t.do(func(c *nftables.Conn) { c.FlushTable(table) })
+		for name := range w.have.chains {
+			w.have.chains[name] = chainState{}
+		}
+		for name := range w.have.sets {
+			t.deleteSet(name)
+		}
+		w.addMissing(t, p, func() {})
+		w.have.described = false
+	}
 	for _, sets := range []map[SetName]Set{p.Sets, fixedSets(gate, p.Pods)} {
 		for name, set := range sets {
 			t.writeSet(name, set)
@@ -130,11 +145,7 @@ func (w *Writer) Sweep(p Program) error {
 	for name := range w.have.sets {
 		_, fixed := sets[name]
 		if _, used := p.Sets[name]; !used && !fixed {
-			if name.kind() == Ports {
-				t.writeSet(name, Set{}) // older kernels release the chains of a deleted map only later
-			}
-			t.do(func(c *nftables.Conn) { c.DelSet(name.in(table)) })
-			delete(w.have.sets, name)
+			t.deleteSet(name)
 		}
 	}
 	for _, chain := range unused {
