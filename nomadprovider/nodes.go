@@ -126,7 +126,8 @@ func (v view) volumeNode(machines *fleet.Fleet, nomad *api.Client) hostvolumes.N
 	clients := func() (list []hostvolumes.Client) {
 		for _, c := range v.clients.List() {
 			if v.has(c) {
-				ready := c.Ready() && c.Agent != "" && !machines.HasDiskPressure(c.ID)
+				ready := c.Ready() && c.Agent != "" && !machines.HasDiskPressure(c.ID) &&
+					c.Unready(v.of.config.Runtimes[""], v.of.config.Network) == ""
 				agent, _ := strconv.Atoi(c.Agent) // 0 if there is none
 				list = append(list, hostvolumes.Client{
 					ID: c.ID, Name: c.Name, Ready: ready, CPUModel: c.Meta[vmdefinition.CPUMeta], Agent: agent,

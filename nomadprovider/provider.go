@@ -27,6 +27,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientmeta"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientnodes"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/eventsink"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
@@ -139,6 +140,7 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 	clients.WentBack = t.restart
 	region := p.region(clients)
 	agentConns := agents.New(p.Nomad, p.Config.Nomad, clients, p.Log.Named("agents"))
+	agentConns.PodNetwork = clientmeta.NewPodNetwork(p.Cluster, p.Config.VirtualNodes)
 	if !p.Config.Kubelet.NoDirectStreams {
 		address := net.JoinHostPort(p.NodeIP, strconv.Itoa(p.Config.Kubelet.Port))
 		if agentConns.Direct, err = dialback.NewListener(address); err != nil {

@@ -112,6 +112,7 @@ func (b *builder) build() (*Result, error) {
 	if b.runtime.Driver == DriverQemu {
 		b.requireAgent()
 	}
+	b.requireReadiness()
 	if b.runtime.Driver == DriverDocker && b.hasInputs() {
 		b.ephemeralInputs()
 	}

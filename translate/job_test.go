@@ -280,7 +280,7 @@ func TestImageUser(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c := res.Job.Constraints; len(c) != 2 || c[0].LTarget != "${attr.driver.docker.runtimes}" ||
+	if c := res.Job.Constraints; len(c) != 4 || c[0].LTarget != "${attr.driver.docker.runtimes}" ||
 		c[0].RTarget != "(^|,)nomad-kubelet(,|$)" {
 		t.Errorf("constraints %v", c)
 	}

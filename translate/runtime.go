@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -67,6 +68,20 @@ func (b *builder) requireAgent() {
 		versions = ">= " + strconv.Itoa(InputsAgent)
 	}
 	b.constrain(api.Constraint{LTarget: "${meta." + AgentMeta + "}", Operand: "version", RTarget: versions})
+}
+
+// requireReadiness keeps a new pod off the clients on which it would not work. The further jobs of a running pod lack
+// these constraints.
+func (b *builder) requireReadiness() {
+	avoid := func(p readiness.Problem, applies bool) {
+		if applies {
+			b.constrain(api.Constraint{LTarget: p.Attribute(), Operand: "is_not_set"})
+		}
+	}
+	avoid(readiness.Agent, b.runtime.Driver != DriverMock)
+	avoid(readiness.Runtime, b.runtime.Driver == DriverDocker && !b.sandboxed())
+	avoid(readiness.Sandbox, b.sandboxed())
+	avoid(readiness.Network, b.ownAddress() && b.in.Node.Network == NetworkNetbridge)
 }
 
 // requireCurrentClient keeps the job off the clients of earlier releases, which would ignore a part of it.

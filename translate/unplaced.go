@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -35,6 +36,9 @@ func UnplacedReason(m *api.AllocationMetric) string {
 			what += " (they lack mount.nfs: install nfs-common or nfs-utils there)"
 		} else if strings.Contains(k, podmount.Attribute) {
 			what += " (they have no healthy node plugin of that driver: see docs/shared-storage.md)"
+		}
+		if strings.Contains(k, readiness.ProblemPrefix) {
+			what += " (they are not ready for new pods: kubectl nomad status has the cause)"
 		}
 		add(m.ConstraintFiltered[k], what)
 	}

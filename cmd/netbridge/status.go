@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -32,7 +33,10 @@ func newStatusCommand() *cobra.Command {
 			case "json":
 				return printable.WriteJSON(cmd.OutOrStdout(), st)
 			case "text":
-				return printStatus(cmd.OutOrStdout(), st)
+				if err := printStatus(cmd.OutOrStdout(), st); err != nil || !st.NoRules {
+					return err
+				}
+				return errors.New("the nftables rules of netbridge are not written") // fails the DaemonSet's probe
 			}
 			return fmt.Errorf("--output: %q must be text or json", output)
 		},

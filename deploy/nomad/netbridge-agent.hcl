@@ -1,17 +1,12 @@
-# The Nomad policy of the netbridge agents on Nomad clients.
+# The Nomad policy of the netbridge agents on Nomad clients. Each client has the token.
+# nomad-kubelet writes the client's metadata for the agent (docs/credentials.md).
 
-# Read the node ID of the client from the Nomad agent on the same machine.
-agent {
+# Check whether the client has the CNI network, and which addresses other clients have.
+node {
   policy = "read"
 }
 
-# Check whether the client has the CNI network, and mark the client as ready.
-node {
-  policy = "write"
-}
-
-# Release the addresses of allocations that no longer exist. The agent must be able to read
-# all namespaces, because it cannot see the allocations of the others.
-namespace "*" {
-  capabilities = ["list-jobs", "read-job"]
+# For NetworkPolicies, find the pod of an allocation. Add this block for each Nomad namespace with pods.
+namespace "default" {
+  capabilities = ["read-job"]
 }

@@ -96,6 +96,13 @@ variable "dns_address" {
   default = ""
 }
 
+# The health server of the client's kube-proxy, which must be in nftables mode. The client gets no new pods unless that
+# kube-proxy serves. If it is empty, pods wait for none.
+variable "kube_proxy_health" {
+  type    = string
+  default = ""
+}
+
 # The addresses of the pods. Do not delete this directory when the job is stopped.
 variable "state_dir" {
   type    = string
@@ -168,6 +175,10 @@ job "netbridge" {
         ]
       }
 
+      env {
+        NETBRIDGE_KUBE_PROXY_HEALTH = var.kube_proxy_health
+      }
+
       template {
         destination = "local/agent.yaml"
         change_mode = "restart"
@@ -175,6 +186,7 @@ job "netbridge" {
           fabric: ${var.fabric}
           node:
             kind: nomad
+            id: "{{ env "node.unique.id" }}"
             endpoint: "${var.endpoint}"
             %{if var.site != ""}site: "${var.site}"%{endif}
           %{if var.records_namespace == ""}

@@ -36,6 +36,11 @@ namespace "nomad-kubelet" {
   capabilities = ["list-jobs", "read-job", "alloc-exec", "alloc-node-exec"]
 }
 
+# Say why a job of the pod network does not run on a client. This does not include their Variables.
+namespace "netbridge" {
+  capabilities = ["read-job"]
+}
+
 # Add this block for each Nomad host volume that a PersistentVolume uses:
 #
 #   host_volume "NAME" {
@@ -48,7 +53,7 @@ plugin {
 }
 
 # Read the capacity, health and addresses of clients. Write to their metadata the version of
-# nomad-kubelet's agent, which pods require, and whether VMs can use KVM (docs/vms.md).
+# nomad-kubelet's agent, whether they are ready for pods, and whether VMs can use KVM (docs/vms.md).
 node {
   policy = "write"
 }

@@ -87,7 +87,7 @@ type Agent struct {
 	idAssumed bool
 	// nodeCIDRs holds the IPv4 ranges from the Node's spec.podCIDRs. The pointer is nil until the API server answers.
 	nodeCIDRs atomic.Pointer[[]netip.Prefix]
-	readiness readiness
+	readiness clientState
 	// policyErr points to the result of the last reconcile of NetworkPolicies. A nil pointer means that no reconcile
 	// has finished yet.
 	policyErr atomic.Pointer[error]
@@ -181,7 +181,12 @@ func (a *Agent) Run(ctx context.Context) error {
 				stop(err)
 				return
 			}
-			go a.syncReadiness(ctx)
+			if err := a.serveReport(ctx); err != nil {
+				a.Log.Error("cannot report the client's readiness to nomad-kubelet", "error", err)
+			}
+			go a.watchClient(ctx)
+			go a.checkReadiness(ctx)
+			go a.writeOwnMeta(ctx)
 			a.collectAddresses(ctx)
 		}()
 	}
@@ -420,7 +425,6 @@ func (a *Agent) prepare(ctx context.Context) error {
 		*c = make(chan string, 1)
 	}
 	a.problems = map[string]string{}
-	a.readiness.changed = make(chan struct{}, 1)
 	a.state.Fabric, a.state.ID = c.Fabric, a.id
 	a.Log.Info("starting", "version", a.Version, "node", a.id, "endpoint", a.endpoint, "fabric", c.Fabric)
 	return nil

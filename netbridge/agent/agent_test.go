@@ -35,7 +35,6 @@ func TestTheFenceStandsUntilTheFileIsWritten(t *testing.T) {
 		Log: hclog.NewNullLogger(), id: "nomad/one", store: store, metrics: newMetrics(),
 		problems: map[string]string{}, endpoint: netip.MustParseAddr("192.0.2.1"),
 	}
-	a.readiness.changed = make(chan struct{}, 1)
 	settings := fabric.Settings{}
 	settings.Complete()
 	block := netip.MustParsePrefix("10.77.9.0/25")

@@ -4,11 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"time"
 
 	nomadapi "github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/allocaccess"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
 )
@@ -71,6 +75,9 @@ func (a *Agent) readNomadID(ctx context.Context) (string, error) {
 	defer cancel()
 	var self nomadapi.AgentSelf
 	_, err := a.Nomad.Raw().Query("/v1/agent/self", &self, (&nomadapi.QueryOptions{}).WithContext(ctx))
+	if connect.Denied(err) {
+		return a.nomadIDByMeta(ctx)
+	}
 	if err != nil {
 		return "", fmt.Errorf("read the node ID from the Nomad agent at %s: %w", a.Nomad.Address(), err)
 	}
@@ -79,6 +86,18 @@ func (a *Agent) readNomadID(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("the Nomad agent at %s is not a client", a.Nomad.Address())
 	}
 	return id, nil
+}
+
+// nomadIDByMeta returns the node ID without agent read, with which a token can also read the logs of all Nomad agents.
+func (a *Agent) nomadIDByMeta(ctx context.Context) (string, error) {
+	client, err := a.Nomad.Nodes().Meta().Read("", (&nomadapi.QueryOptions{}).WithContext(ctx))
+	if err != nil {
+		return "", fmt.Errorf("read the metadata of the Nomad client at %s: %w", a.Nomad.Address(), err)
+	}
+	if id := client.Meta[readiness.IDMeta]; id != "" {
+		return id, nil
+	}
+	return "", errors.New("nomad-kubelet has not connected to this client yet: start it, or set node.id")
 }
 
 // verifyNomadID checks the agent's node ID. If Nomad was down when the agent started, the agent uses a saved ID.
@@ -97,6 +116,21 @@ func (a *Agent) verifyNomadID(ctx context.Context) error {
 	return nil
 }
 
+// addHidden adds the owners of addresses that Nomad's list omits because the token cannot read their namespace. They
+// count as live until Nomad has forgotten them.
+func (a *Agent) addHidden(ctx context.Context, live map[string]bool) error {
+	ctx, cancel := context.WithTimeout(ctx, collectInterval)
+	defer cancel()
+	entries, err := a.store.Entries()
+	for _, e := range entries {
+		if _, listed := live[e.Owner.Container]; !listed {
+			// Nomad logs an error for each question about a hidden allocation.
+			live[e.Owner.Container] = e.Owner.HasNetns() || !allocaccess.Gone(ctx, a.Nomad, e.Owner.Container)
+		}
+	}
+	return err
+}
+
 // collectAddresses periodically releases the addresses of allocations that no longer exist, until
 // ctx ends. It releases nothing while Nomad does not answer.
 func (a *Agent) collectAddresses(ctx context.Context) {
@@ -112,11 +146,12 @@ func (a *Agent) collectAddresses(ctx context.Context) {
 		}
 		live := map[string]bool{}
 		for _, alloc := range allocs {
-			if !alloc.ClientTerminalStatus() {
-				live[alloc.ID] = true
-			}
+			live[alloc.ID] = !alloc.ClientTerminalStatus()
 		}
-		released, err := c.Collect(live)
+		var released []netip.Addr
+		if err = a.addHidden(ctx, live); err == nil {
+			released, err = c.Collect(live)
+		}
 		if err != nil {
 			a.Log.Error("releasing addresses failed", "error", err)
 		}

@@ -2,20 +2,22 @@ package agent
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	nomadapi "github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/clientegress"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/netstore"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/allocaccess"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/cniconf"
 )
 
 const (
-	// MetaKey is a key in the Nomad client's metadata. The agent sets it to MetaReady when pods can join the pod
+	// MetaKey is a key in the Nomad client's metadata. It becomes MetaReady when pods can join the pod
 	// network. Jobs that use the pod network have a constraint on this key.
 	//
 	// The jobs also request the network mode cni/netbridge, but that is not enough:
@@ -27,113 +29,74 @@ const (
 	// MetaPolicies is a second metadata key. It marks a client that also enforces NetworkPolicies.
 	MetaPolicies = "netbridge_policies"
 	// nodeWait is the maximum duration of the blocking query that watches this client's node in Nomad.
-	nodeWait = 5 * time.Minute
+	nodeWait = time.Minute
 )
 
-// readiness tracks whether this Nomad client can run pods in the pod network.
-type readiness struct {
+// clientState has what decides whether this Nomad client can run pods in the pod network.
+type clientState struct {
 	// ready is nil until the agent knows whether it can assign addresses.
 	ready atomic.Pointer[bool]
 	// policies is nil until the agent knows whether it enforces NetworkPolicies.
 	policies atomic.Pointer[bool]
 	// addresses is nil with Consul, and until the first claim.
 	addresses atomic.Pointer[string]
-	changed   chan struct{}
+	// node is nil until Nomad has answered.
+	node atomic.Pointer[nomadapi.Node]
+	// denied is not nil while Nomad refuses the token something that the agent needs.
+	denied atomic.Pointer[error]
+	// report is the result. It is nil before the first check.
+	report atomic.Pointer[readiness.NetworkReport]
+	// asked is when nomad-kubelet's agent has last fetched the report for the leader.
+	asked atomic.Pointer[time.Time]
 }
 
-func (r *readiness) set(ready bool)         { r.store(&r.ready, ready) }
-func (r *readiness) setPolicies(ready bool) { r.store(&r.policies, ready) }
+func (r *clientState) set(ready bool)         { r.ready.Store(&ready) }
+func (r *clientState) setPolicies(ready bool) { r.policies.Store(&ready) }
 
-func (r *readiness) store(field *atomic.Pointer[bool], ready bool) {
-	if was := field.Swap(&ready); was == nil || *was != ready {
-		r.wake()
-	}
-}
-
-func (r *readiness) wake() {
-	select {
-	case r.changed <- struct{}{}:
-	default:
-	}
-}
-
-// syncReadiness updates the client's metadata until ctx ends. The client is ready if the agent can
-// assign addresses and Nomad has detected the CNI network.
-func (a *Agent) syncReadiness(ctx context.Context) {
-	var index uint64
-	failed, hinted := false, false
-	for ctx.Err() == nil {
-		node, at, err := a.watchNomadNode(ctx, index)
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil:
-			if !failed {
-				a.Log.Warn("reading the Nomad client failed, not updating its metadata", "error", err)
-			}
-			failed, index = true, 0
-			timeutil.Sleep(ctx, retryInterval)
-			continue
-		case node == nil: // the readiness has changed
-			index = 0
-			continue
-		}
-		failed, index = false, at
-		agentReady := a.readiness.ready.Load()
-		if agentReady == nil {
-			continue
-		}
-		detected := HasNetwork(node)
-		if *agentReady && !detected && !hinted {
-			hinted = true
-			a.Log.Warn("Nomad has not detected the CNI network yet: send SIGHUP to the Nomad agent, or restart it")
-		}
-		value := map[bool]string{true: MetaReady}
-		want := map[string]string{MetaKey: value[*agentReady && detected]}
-		if policies := a.readiness.policies.Load(); policies != nil {
-			want[MetaPolicies], want[clientegress.Meta] = value[*policies], value[*policies]
-		}
-		// In the same request, so that Nomad has the addresses before it places a pod.
-		if addresses := a.readiness.addresses.Load(); addresses != nil {
-			want[netstore.AddressesMeta] = *addresses
-		}
-		changed, err := setMeta(ctx, a.Nomad, node, want)
-		if changed {
-			a.Log.Info("updated the metadata of the Nomad client", "meta", want)
-		}
+// watchClient follows this client in Nomad, and the rights of the token, until ctx ends.
+func (a *Agent) watchClient(ctx context.Context) {
+	q := &nomadapi.QueryOptions{WaitTime: nodeWait}
+	for failed := false; ctx.Err() == nil; {
+		limited, cancel := context.WithTimeout(ctx, nodeWait+claimTimeout)
+		node, meta, err := a.Nomad.Nodes().Info(a.id.Name(), q.WithContext(limited))
 		if err != nil {
-			a.Log.Warn("updating the metadata of the Nomad client failed (requires node write)", "error", err)
-			index = 0
-			timeutil.Sleep(ctx, claimInterval)
+			err = fmt.Errorf("read its client: %w", err)
+		} else if a.readiness.node.Store(node); a.Config.NetworkPolicies {
+			err = allocaccess.CheckToken(limited, a.Nomad, node.Meta)
 		}
+		cancel()
+		if err == nil {
+			a.readiness.denied.Store(nil)
+			failed, q.WaitIndex = false, meta.LastIndex
+			continue
+		}
+		if connect.Denied(err) {
+			a.readiness.denied.Store(&err)
+		}
+		if !failed && ctx.Err() == nil {
+			a.Log.Warn("a request to Nomad failed, retrying", "error", err)
+		}
+		failed, q.WaitIndex = true, 0
+		timeutil.Sleep(ctx, retryInterval)
 	}
 }
 
-// watchNomadNode watches this Nomad client with a blocking query. It returns the client's node and the index for the
-// next call. If [Agent.readiness] changes during the wait, watchNomadNode returns a nil node at once.
-func (a *Agent) watchNomadNode(ctx context.Context, index uint64) (*nomadapi.Node, uint64, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	readinessChanged := make(chan bool, 1)
-	go func() {
-		select {
-		case <-a.readiness.changed:
-			readinessChanged <- true
-			cancel()
-		case <-ctx.Done():
-			readinessChanged <- false
+// writeOwnMeta writes the client's metadata while no leader does, until ctx ends. That is for a nomad-kubelet of an
+// earlier release, or none at all, and needs a token with node write.
+func (a *Agent) writeOwnMeta(ctx context.Context) {
+	for logged := ""; timeutil.Sleep(ctx, time.Second); {
+		node, report, asked := a.readiness.node.Load(), a.readiness.report.Load(), a.readiness.asked.Load()
+		if node == nil || report == nil || asked != nil && time.Since(*asked) < checkInterval {
+			continue
 		}
-	}()
-	q := (&nomadapi.QueryOptions{WaitIndex: index, WaitTime: nodeWait}).WithContext(ctx)
-	node, meta, err := a.Nomad.Nodes().Info(a.id.Name(), q)
-	cancel()
-	if <-readinessChanged {
-		return nil, 0, nil
+		if _, err := setMeta(ctx, a.Nomad, node, report.Meta); err != nil {
+			if logged != err.Error() {
+				a.Log.Info("waiting for nomad-kubelet to write the metadata of the Nomad client", "ownAttempt", err)
+			}
+			logged = err.Error()
+			timeutil.Sleep(ctx, checkInterval)
+		}
 	}
-	if err != nil {
-		return nil, 0, err
-	}
-	return node, meta.LastIndex, nil
 }
 
 // HasNetwork reports whether Nomad has detected the CNI network on the node.

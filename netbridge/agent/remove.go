@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/clientegress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/netstore"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/bridge"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/cniconf"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
@@ -72,6 +73,7 @@ func unsetReadyMeta(ctx context.Context, c *Config, nomad *nomadapi.Client) (boo
 	if name == "" {
 		name = peers.LastID(filepath.Join(c.StateDir, peersFile)).Name()
 	}
+	_ = os.Remove(readiness.Socket(name)) // it may not exist
 	if nomad == nil || name == "" {
 		return false, nil // no agent has set the metadata
 	}

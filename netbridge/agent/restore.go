@@ -18,14 +18,12 @@ import (
 // addresses in its Nomad metadata. No other client takes them, even while the owner is off and cannot claim them again.
 
 // setAddresses sets the value of [netstore.AddressesMeta].
-func (r *readiness) setAddresses(own fabric.Node) {
+func (r *clientState) setAddresses(own fabric.Node) {
 	text := netip.PrefixFrom(own.Host, own.Host.BitLen()).String()
 	for _, block := range own.CIDRs {
 		text += " " + block.String()
 	}
-	if was := r.addresses.Swap(&text); was == nil || *was != text {
-		r.wake()
-	}
+	r.addresses.Store(&text)
 }
 
 // clientWith returns another Nomad client that has an address in its metadata, or "".

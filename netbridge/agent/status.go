@@ -44,6 +44,8 @@ type Status struct {
 	Fenced string `json:"fenced,omitempty"`
 	// Problems maps each failed reconcile step to its error.
 	Problems map[string]string `json:"problems,omitempty"`
+	// NoRules is true if the machine lacks the agent's nftables table, or if the agent cannot update it.
+	NoRules bool `json:"noRules,omitempty"`
 	// Drift describes the differences between the machine and the desired state.
 	Drift []string `json:"drift,omitempty"`
 	// PodRoutes is the number of routes in the table for single pods on Kubernetes nodes.
@@ -108,6 +110,7 @@ func (a *Agent) status(ctx context.Context) Status {
 		st.ConsulSeen = time.Unix(at, 0).UTC()
 	}
 	s := a.snapshot.Load()
+	st.NoRules = s == nil || s.problems["rules"] != "" || !hasTable()
 	if s == nil {
 		st.Incomplete = "the agent has just started"
 		return st

@@ -371,10 +371,8 @@ func TestNomad(t *testing.T) {
 		"no SIGHUP":     {func(n *nomad) { n.hasNetwork = false }, true, "fail network cni/netbridge"},
 		"before it ran": {func(n *nomad) { n.hasNetwork, n.conflist, n.meta = false, false, "" }, false,
 			"warn network cni/netbridge"},
-		"stopped":       {func(n *nomad) { n.meta = "" }, false, "warn meta.netbridge"},
-		"not ready":     {func(n *nomad) { n.meta = "" }, true, "fail meta.netbridge"},
-		"may not write": {func(n *nomad) { n.metaErr = errors.New("Permission denied") }, true, "fail token writes"},
-		"nothing set":   {func(n *nomad) { n.metaErr = errors.New("missing required Meta object") }, true, ""},
+		"stopped":   {func(n *nomad) { n.meta = "" }, false, "warn meta.netbridge"},
+		"not ready": {func(n *nomad) { n.meta = "" }, true, "fail meta.netbridge"},
 	} {
 		n := nomad{read: true, id: "a", configDir: cfg.CNI.ConfigDir, paths: []string{"/opt/cni/bin"}, hasNetwork: true,
 			conflist: true, meta: "ready"}

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/cniconf"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
@@ -34,8 +36,6 @@ type nomad struct {
 	hasNetwork bool
 	// meta is the value of the key "netbridge" in the client's metadata.
 	meta string
-	// metaErr is the result of a test request to write the client's metadata. Only a permission error matters.
-	metaErr error
 	// conflist reports whether the agent has written the CNI configuration file.
 	conflist bool
 }
@@ -53,11 +53,18 @@ func (d *Doctor) inspectNomad(ctx context.Context) nomad {
 	defer cancel()
 	q := (&nomadapi.QueryOptions{}).WithContext(ctx)
 	var self nomadapi.AgentSelf
-	if _, err := d.Nomad.Raw().Query("/v1/agent/self", &self, q); err != nil {
-		n.err = err
+	_, n.err = d.Nomad.Raw().Query("/v1/agent/self", &self, q)
+	n.id = self.Stats["client"]["node_id"]
+	if connect.Denied(n.err) { // the token of the clients cannot read Nomad's settings
+		if client, err := d.Nomad.Nodes().Meta().Read("", q); err == nil {
+			if n.id = cmp.Or(client.Meta[readiness.IDMeta], d.Config.Node.ID); n.id != "" {
+				n.err = nil
+			}
+		}
+	}
+	if n.err != nil {
 		return n
 	}
-	n.id = self.Stats["client"]["node_id"]
 	client, _ := self.Config["Client"].(map[string]any)
 	n.configDir, _ = client["CNIConfigDir"].(string)
 	path, _ := client["CNIPath"].(string)
@@ -73,9 +80,6 @@ func (d *Doctor) inspectNomad(ctx context.Context) nomad {
 		return n
 	}
 	n.hasNetwork, n.meta = agent.HasNetwork(node), node.Meta[agent.MetaKey]
-	// Send an empty request to test whether the token can write metadata. Nomad checks the permission before it rejects
-	// the empty request (client/meta_endpoint.go, Apply). So the error shows whether the token has the permission.
-	_, n.metaErr = d.Nomad.Nodes().Meta().Apply(&nomadapi.NodeMetaApplyRequest{NodeID: n.id}, q)
 	return n
 }
 
@@ -153,7 +157,7 @@ func checkPlugins(n nomad, c *agent.Config) []report.Check {
 	check := report.Check{Where: atNomad, What: "CNI plugins"}
 	switch {
 	case len(n.paths) == 0:
-		check.Result, check.Found = report.Unknown, "Nomad does not report its cni_path"
+		check.Result, check.Found = report.Unknown, "Nomad does not report its cni_path to this token"
 		check.Breaks, check.Remedy = "pods get no addresses if netbridge-ipam is missing there", "ls /opt/cni/bin"
 	case len(n.missing) > 0:
 		check.Result = report.Fail
@@ -176,12 +180,6 @@ func checkNode(n nomad, running bool) []report.Check {
 		return []report.Check{network}
 	}
 	var r report.Report
-	if n.metaErr != nil && forbidden(n.metaErr) {
-		r.Add(report.Check{
-			Where: atNomad, What: "token writes", Result: report.Fail,
-			Found: "the token cannot write the node metadata", Breaks: noPods, Remedy: nomadTokenRemedy,
-		})
-	}
 	switch {
 	case n.hasNetwork:
 		r.OK(atNomad, network.What, "loaded by the client")
@@ -199,7 +197,7 @@ func checkNode(n nomad, running bool) []report.Check {
 }
 
 // checkMeta checks that the Nomad client's metadata has netbridge=ready. Jobs that use the pod network run only on such
-// clients. The netbridge agent sets the value after Nomad has loaded netbridge's CNI configuration.
+// clients. It is set when a pod would work for the first time.
 func checkMeta(n nomad, running bool) report.Check {
 	check := report.Check{Where: atNomad, What: "meta." + agent.MetaKey, Result: report.OK, Found: n.meta}
 	if n.meta == agent.MetaReady {
@@ -210,7 +208,7 @@ func checkMeta(n nomad, running bool) report.Check {
 	}
 	check.Result, check.Breaks, check.Remedy = report.Warn, noPods, "start netbridge agent"
 	if running {
-		check.Result, check.Remedy = report.Fail, "netbridge status shows the agent's problems"
+		check.Result, check.Remedy = report.Fail, "kubectl nomad status and the agent's log show the cause"
 	}
 	return check
 }

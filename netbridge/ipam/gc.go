@@ -18,13 +18,13 @@ type Collector struct {
 	unowned map[netip.Addr]time.Time
 }
 
-// netnsExists reports whether a pod's network namespace still exists. If in doubt, it returns false. For example, a
+// HasNetns reports whether a pod's network namespace still exists. If in doubt, it returns false. For example, a
 // path like /proc/PID/ns/net proves nothing, because another process may have reused the PID.
-func netnsExists(netns string) bool {
-	if netns == "" || strings.HasPrefix(netns, "/proc/") {
+func (o Owner) HasNetns() bool {
+	if o.Netns == "" || strings.HasPrefix(o.Netns, "/proc/") {
 		return false
 	}
-	_, err := os.Stat(netns)
+	_, err := os.Stat(o.Netns)
 	return err == nil
 }
 
@@ -41,7 +41,7 @@ func (c *Collector) Collect(live map[string]bool) (released []netip.Addr, err er
 		for _, e := range entries {
 			// Keep the address if Nomad lists the container, or if its network namespace exists. When a job is deleted
 			// (purged), Nomad stops listing its containers, but they may still run.
-			if live[e.Owner.Container] || netnsExists(e.Owner.Netns) {
+			if live[e.Owner.Container] || e.Owner.HasNetns() {
 				continue
 			}
 			first, seen := c.unowned[e.Address]

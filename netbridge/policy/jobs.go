@@ -2,11 +2,9 @@ package policy
 
 import (
 	"context"
-	"errors"
 	"regexp"
 
-	nomadapi "github.com/hashicorp/nomad/api"
-
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/allocaccess"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/clientegress"
 )
 
@@ -16,6 +14,9 @@ type job struct {
 	// confined is true if the pod's egress rules also hold for its client.
 	confined bool
 }
+
+// foreignJob represents the ID of an ordinary job that the token cannot read.
+const foreignJob = "(foreign)"
 
 // podJob matches the ID of a pod's Nomad job (translate.JobID), and captures the pod's UID.
 var podJob = regexp.MustCompile(`^k8s-[a-z0-9]+-([0-9a-f-]{36})$`)
@@ -28,16 +29,15 @@ func (e *Enforcer) jobOf(ctx context.Context, allocation string) job {
 		go func() {
 			ctx, cancel := context.WithTimeout(ctx, recheckInterval)
 			defer cancel()
-			alloc, _, err := e.Nomad.Allocations().Info(allocation, (&nomadapi.QueryOptions{}).WithContext(ctx))
-			if err == nil && alloc.Job == nil {
-				err = errors.New("the answer has no job")
-			}
+			found, err := allocaccess.Job(ctx, e.Nomad, allocation)
 			if err != nil {
 				e.Log.Warn("reading an allocation failed, retrying", "allocation", allocation, "error", err)
 				<-ctx.Done()
 				e.jobs.Delete(allocation)
+			} else if found == nil {
+				e.jobs.Store(allocation, job{id: foreignJob})
 			} else {
-				e.jobs.Store(allocation, job{alloc.JobID, clientegress.Applies(alloc.Job)})
+				e.jobs.Store(allocation, job{*found.ID, clientegress.Applies(found)})
 			}
 			e.wake()
 		}()

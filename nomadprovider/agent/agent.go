@@ -28,6 +28,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/heldclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/imageapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/registrylogin"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -190,6 +191,7 @@ func (a *Agent) handler() http.Handler {
 			Protocol: agentapi.MachineProtocol, Version: a.Version, Key: a.identity.Public,
 		})
 	})
+	mux.HandleFunc("GET "+readiness.Path, a.serveReadiness)
 	mux.HandleFunc("POST "+agentapi.DialPath, a.serveDial)
 	mux.HandleFunc("POST "+agentapi.LogsPath, a.serveLog)
 	mux.HandleFunc("PUT "+agentapi.VolumesPath, a.writeVolumes)

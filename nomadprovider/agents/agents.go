@@ -3,14 +3,12 @@ package agents
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,13 +21,13 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientmeta"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/imageapi"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 const (
@@ -41,7 +39,7 @@ const (
 
 // Agents keeps one connection to the agent of each Nomad client. It also writes the agent's protocol version into the
 // client's metadata ([translate.AgentMeta]). A job constraint on that metadata keeps pods off clients whose agent is
-// missing or too old.
+// missing or too old. The same goes for the problems of package readiness.
 type Agents struct {
 	// Connected, if set, is called with the client's ID after each new connection.
 	Connected func(client string)
@@ -55,6 +53,8 @@ type Agents struct {
 	Images func(client string, images imageapi.Inventory)
 	// Direct, if set, accepts the direct connections of agents.
 	Direct *dialback.Listener
+	// PodNetwork is the zero value if no pod uses netbridge.
+	PodNetwork clientmeta.PodNetwork
 
 	nomad   *api.Client
 	config  config.Nomad
@@ -65,7 +65,6 @@ type Agents struct {
 	connections map[string]*connection // by client ID
 	// changed is a channel that signals an added or removed connection. notifyLocked closes it and makes a new one.
 	changed chan struct{}
-	denied  bool // Nomad denied the last write of metadata
 	// runs holds the state of each container, by client ID and container name. The entries remain when an agent
 	// disconnects; see forgetRuns.
 	runs map[string]map[string]agentapi.Run
@@ -83,6 +82,8 @@ type connection struct {
 	closed <-chan struct{}
 	// drivers is the value for [podmount.Meta], or nil until the agent has reported it.
 	drivers atomic.Pointer[string]
+	// report is nil for an agent of an earlier release.
+	report atomic.Pointer[readiness.Report]
 }
 
 // newConnection starts a session on conn.
@@ -110,7 +111,12 @@ func (a *Agents) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	lists := make(chan []*api.AllocationListStub)
-	wg.Go(func() { a.list(ctx, lists) })
+	wg.Go(func() { a.list(ctx, agentapi.Namespace, agentapi.Job, retryPause, lists) })
+	netbridges, proxies := make(chan []*api.AllocationListStub), make(chan []*api.AllocationListStub)
+	if a.PodNetwork.Used() { // a set-up by hand can lack these jobs, or the right to read them
+		wg.Go(func() { a.list(ctx, readiness.Namespace, readiness.NetbridgeJob, metaRetryPause, netbridges) })
+		wg.Go(func() { a.list(ctx, readiness.Namespace, readiness.KubeProxyJob, metaRetryPause, proxies) })
+	}
 	clients, stop := a.clients.Subscribe()
 	defer stop()
 	connecting := map[string]context.CancelFunc{} // by allocation ID
@@ -120,12 +126,13 @@ func (a *Agents) Run(ctx context.Context) {
 		}
 	}()
 	assigned := map[string]bool{} // the IDs of clients on which an agent runs or should run
+	meta := &metaWriter{Agents: a, assigned: assigned, failures: clientmeta.Failures{}}
 	listed := false
 	for {
 		changed := a.change()
 		a.forgetRuns(assigned)
 		var retry <-chan time.Time
-		if listed && !a.updateMeta(ctx, assigned) {
+		if listed && !meta.update(ctx) {
 			retry = time.After(metaRetryPause)
 		}
 		select {
@@ -134,7 +141,12 @@ func (a *Agents) Run(ctx context.Context) {
 		case <-clients:
 		case <-changed:
 		case <-retry:
+		case allocs := <-netbridges:
+			meta.failures.Set(readiness.NetbridgeJob, allocs)
+		case allocs := <-proxies:
+			meta.failures.Set(readiness.KubeProxyJob, allocs)
 		case allocs := <-lists:
+			meta.failures.Set(agentapi.Job, allocs)
 			listed = true
 			clear(assigned)
 			current := map[string]bool{}
@@ -157,15 +169,17 @@ func (a *Agents) Run(ctx context.Context) {
 	}
 }
 
-// list sends the allocations of the agents' Nomad job to the channel: once at first, and again after each change.
-func (a *Agents) list(ctx context.Context, to chan<- []*api.AllocationListStub) {
-	q := &api.QueryOptions{Namespace: agentapi.Namespace}
+// list sends the allocations of a Nomad job to the channel: once at first, and again after each change.
+func (a *Agents) list(
+	ctx context.Context, namespace, job string, pause time.Duration, to chan<- []*api.AllocationListStub,
+) {
+	q := &api.QueryOptions{Namespace: namespace}
 	for ctx.Err() == nil {
-		allocs, meta, err := a.nomad.Jobs().Allocations(agentapi.Job, false, q.WithContext(ctx))
+		allocs, meta, err := a.nomad.Jobs().Allocations(job, false, q.WithContext(ctx))
 		if err != nil {
-			a.log.Debug("listing agents failed, retrying", "error", err)
+			a.log.Debug("listing allocations failed, retrying", "job", job, "error", err)
 			q.WaitIndex = 0
-			timeutil.Sleep(ctx, retryPause)
+			timeutil.Sleep(ctx, pause)
 			continue
 		}
 		q.WaitIndex = meta.LastIndex
@@ -174,7 +188,7 @@ func (a *Agents) list(ctx context.Context, to chan<- []*api.AllocationListStub) 
 		case <-ctx.Done():
 		}
 		if len(allocs) == 0 {
-			timeutil.Sleep(ctx, retryPause) // limit the rate: if the job does not exist, the query wakes up for every allocation
+			timeutil.Sleep(ctx, pause) // limit the rate: if the job does not exist, the query wakes up for every allocation
 		}
 	}
 }
@@ -229,6 +243,9 @@ func (a *Agents) connect(ctx context.Context, alloc *api.AllocationListStub, log
 	}
 	defer c.close()
 	if err = c.readVersion(ctx); err == nil {
+		err = a.followReadiness(ctx, alloc.NodeID, c)
+	}
+	if err == nil {
 		err = a.followRuns(ctx, alloc.NodeID, c)
 	}
 	if err == nil {
@@ -296,47 +313,4 @@ func (a *Agents) connection(client string) (c *connection, changed <-chan struct
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.connections[client], a.changed
-}
-
-// metaRetryPause is the time between two attempts to write the metadata of a client.
-const metaRetryPause = 10 * time.Second
-
-// updateMeta writes the protocol version and the drivers of each agent into the metadata of its Nomad client. They stay
-// while the agent restarts, and are removed only if the client is no longer in `assigned`, the set of clients that
-// should run an agent. updateMeta returns false if the caller must retry a failed write.
-func (a *Agents) updateMeta(ctx context.Context, assigned map[string]bool) (ok bool) {
-	ok = true
-	for _, client := range a.clients.List() {
-		c, _ := a.connection(client.ID)
-		var version, drivers *string // nil removes the key
-		switch {
-		case c != nil:
-			have := client.Meta[podmount.Meta]
-			version, drivers = new(strconv.Itoa(c.version.Protocol)), cmp.Or(c.drivers.Load(), &have)
-			if client.Agent == *version && have == *drivers {
-				continue
-			}
-			if *drivers == "" {
-				drivers = nil
-			}
-		case client.Agent == "" || assigned[client.ID]:
-			continue
-		}
-		_, err := a.nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{
-			NodeID: client.ID, Meta: map[string]*string{translate.AgentMeta: version, podmount.Meta: drivers},
-		}, (&api.QueryOptions{}).WithContext(ctx))
-		// Retry a failed write only if the agent is connected. Otherwise, the machine is probably down.
-		ok = ok && (err == nil || c == nil)
-		switch {
-		case err == nil || ctx.Err() != nil:
-			a.denied = false
-		case connect.Denied(err) && !a.denied:
-			a.denied = true
-			a.log.Error("writing client metadata denied, clients get no pods: the Nomad token needs node write permission",
-				"error", err)
-		case !connect.Denied(err):
-			a.log.Warn("writing client metadata failed", "client", client.Name, "error", err)
-		}
-	}
-	return ok
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -98,15 +99,30 @@ func (d *Doctor) drivers(r *report.Report, where string, c poolClient) {
 		} else {
 			r.OK(where, "driver docker", version+", volumes on")
 		}
-		podRuntime(r, where, c.node.Attributes[translate.RuntimesAttribute])
+		if !unready(r, where, "runtime "+runtimespec.Runtime, readiness.Runtime, c) {
+			podRuntime(r, where, c.node.Attributes[translate.RuntimesAttribute])
+		}
 		if exec := c.node.Drivers["raw_exec"]; c.node.Meta[translate.AgentMeta] == "" && (exec == nil || !exec.Healthy) {
 			r.Add(report.Check{Where: where, What: "driver raw_exec", Result: report.Fail, Found: "off",
 				Breaks:     "nomad-kubelet's agent cannot run, so this client gets no pods",
 				Remedy:     `set plugin "raw_exec" { config { enabled = true } }`,
 				SideEffect: "everybody who can submit jobs gets root on this client (SECURITY.md)"})
 		}
-		podAgent(r, where, c.node.Meta[translate.AgentMeta])
+		if !unready(r, where, checkAgent, readiness.Agent, c) {
+			podAgent(r, where, c.node.Meta[translate.AgentMeta])
+		}
 	}
+}
+
+// unready adds a failed check if the client's metadata has a problem, and reports whether it did.
+func unready(r *report.Report, where, what string, p readiness.Problem, c poolClient) bool {
+	cause := p.In(c.node.Meta)
+	if cause != "" {
+		r.Add(report.Check{Where: where, What: what, Result: report.Fail, Found: cause,
+			Breaks: "this client gets no new pods that need it; its running pods stay",
+			Remedy: `see "A client gets no new pods" in docs/troubleshooting.md`})
+	}
+	return cause != ""
 }
 
 // podRuntime checks that Docker has the runtime for the containers of pods.
@@ -175,6 +191,8 @@ func (d *Doctor) podNetwork(r *report.Report, where string, c poolClient) {
 	const what = "pod network"
 	switch {
 	case c.vn.Network != translate.NetworkNetbridge:
+	case c.node.Status == api.NodeStatusReady && c.node.SchedulingEligibility != api.NodeSchedulingIneligible &&
+		unready(r, where, what, readiness.Network, c): // a drain or a shutdown stops netbridge
 	case c.node.Meta[translate.NetbridgeMeta] == translate.NetbridgeReady:
 		r.OK(where, what, "netbridge is ready")
 	default:

@@ -8,6 +8,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -27,6 +28,7 @@ func sandboxRuntime(r *report.Report, where string, c poolClient, agent *agentSe
 			Breaks: "sandboxed pods fail to start on this client",
 			Remedy: `add "` + runtimespec.SandboxRuntime + `" to plugin "docker" { config { allow_runtimes } }, and ` +
 				"restart Nomad"})
+	case unready(r, where, what, readiness.Sandbox, c):
 	default:
 		r.OK(where, what, "installed")
 	}

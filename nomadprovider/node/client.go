@@ -159,6 +159,9 @@ func (n *Node) wantedTaints() []corev1.Taint {
 	if c := n.o.Client; c != nil && c.info().ID != "" && !c.info().Eligible {
 		add(nodelabels.TaintIneligible, corev1.TaintEffectNoSchedule)
 	}
+	if n.o.Client != nil && n.unready() != "" {
+		add(nodelabels.TaintUnready, corev1.TaintEffectNoSchedule)
+	}
 	if c := n.o.Client; c != nil && n.o.Config.Autoscale != nil && !c.Fleet.HasPods(c.ID) {
 		add(nodelabels.TaintEmpty, corev1.TaintEffectPreferNoSchedule) // kube-scheduler would prefer it
 	}

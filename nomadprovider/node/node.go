@@ -245,7 +245,8 @@ func (n *Node) build() (node *corev1.Node, recheck time.Duration) {
 	ok, since, reason := n.o.Clients.Healthy()
 	synced := n.o.Clients.Synced()
 	c := n.o.Config
-	sum := n.summarize()
+	sum, unready := n.summarize(), n.unready()
+	idle := unready != "" && n.o.Client != nil && n.o.MayHavePods != nil && !n.o.MayHavePods()
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -257,6 +258,9 @@ func (n *Node) build() (node *corev1.Node, recheck time.Duration) {
 	c.Limits.Cap(sum.capacity)
 	c.Limits.Cap(sum.allocatable)
 	f := n.faultLocked(ok, since, reason, sum)
+	if f.reason == "" && idle && !n.readiness.ready { // a new Node becomes Ready only when a pod would work
+		f = fault{reason: reasonClientUnready, message: unready}
+	}
 	ready := n.readiness.update(now, f)
 	n.recordEventLocked(f)
 	status := nodeStatus(statusInput{
@@ -264,6 +268,7 @@ func (n *Node) build() (node *corev1.Node, recheck time.Duration) {
 		pool: c.NodePool, sum: sum, ready: ready, reachable: ok, unreachable: reason,
 		previous: n.conditions, network: c.Network, addressType: n.o.AddressType,
 	})
+	status.Conditions = append(status.Conditions, n.clientsReadyLocked(unready))
 	node = &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{
 			Name:        n.Name(),

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientmeta"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -35,9 +36,18 @@ func (c *Controller) awaitsAgent(p *pass) bool {
 	return client.Ready() && client.Agent == "" && p.driver != translate.DriverMock
 }
 
+// awaitsReadiness reports whether the pod's client is not ready for new pods. As on a kubelet whose network is not
+// ready, the pod waits. The Node's taint keeps further pods away.
+func (c *Controller) awaitsReadiness(p *pass) bool {
+	client, _ := c.Fleet.Client(p.profile.Client)
+	unknown := p.profile.Network == translate.NetworkNetbridge && p.driver != translate.DriverMock &&
+		!clientmeta.KnowsNamespace(client, c.Cluster, p.profile.Namespace)
+	return client.Ready() && (unknown || client.Unready(p.profile.Runtimes[""], p.profile.Network) != "")
+}
+
 // refuse takes the next step for a pod that does not fit on the client of its Node.
 func (c *Controller) refuse(ctx context.Context, p *pass, why string) (time.Duration, error) {
-	if c.awaitsAgent(p) {
+	if c.awaitsAgent(p) || c.awaitsReadiness(p) {
 		c.refusals.forget(p.pod.UID)
 		c.starting.forget(p.pod.UID)
 		return c.awaitRoom(ctx, p, why)

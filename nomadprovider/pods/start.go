@@ -14,6 +14,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientmeta"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
@@ -56,6 +57,7 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	if verdict.Other.UID != "" {
 		fleet.Pin(result.Job, verdict.Client)
 	}
+	clientmeta.RequireNamespace(result.Job, c.Cluster, namespace)
 	if msg := c.Fleet.Admit(p.pod, &p.profile); msg != "" {
 		return c.awaitRoom(ctx, p, msg)
 	}

@@ -144,6 +144,8 @@ func TestUpgradeFrom(t *testing.T) {
 	before := "^" + regexp.QuoteMeta(s.sh(t, data+"\n"+calls+"\n"+pods)) + "$"
 
 	s.testUpgrade(t, "Upgrade step by step")
+	s.expect(t, "nomad-kubelet nomad-setup --apply >out; grep -c 'can drain and purge' out || true", "^0$")
+	s.testClientToken(t)
 	unharmed(t)
 	s.expect(t, data+"\n"+calls+"\n"+pods, before)
 	s.sh(t, "kubectl nomad test")
@@ -260,7 +262,7 @@ func (s *site) testRotate(t *testing.T) {
 	deletions := regexp.MustCompile(`(nomad|consul) acl token delete .+`).FindAllString(out, -1)
 	s.expect(t, strings.Join(deletions, "\n")+"\n", `^(.*deleted.*\n?){6}$`)
 	s.sh(t, "kubectl -n nomad-kubelet annotate pods --all rotated=true") // the kubelet then updates the files at once
-	// The netbridge agent restores this key only if it can reach Nomad.
+	// This key returns only if netbridge's token works.
 	s.expect(t, "nomad node meta apply netbridge=x", "")
 	s.expect(t, "nomad node meta read", "netbridge += ready")
 	s.sh(t, "kubectl nomad status --wait; kubectl nomad test")

@@ -22,6 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/controller"
@@ -752,9 +753,9 @@ func (p *controlPlane) agentOfAClient() fabric.ID {
 	if err := p.c.Signal(devcluster.NomadClient, syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "client with metadata "+agent.MetaKey, 40*time.Second, func() bool {
-		info, _, err := p.nomad.Nodes().Info(strings.TrimPrefix(string(st.ID), "nomad/"), nil)
-		return err == nil && info.Meta[agent.MetaKey] == agent.MetaReady
+	eventually(t, "report that the client is ready", 40*time.Second, func() bool {
+		r := readiness.AskNetwork(t.Context(), st.ID.Name())
+		return r != nil && r.Cause == "" && r.Meta[agent.MetaKey] == agent.MetaReady
 	})
 	return st.ID
 }

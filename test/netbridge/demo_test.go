@@ -84,6 +84,7 @@ func TestDemo(t *testing.T) {
 	// Pods work without the agents, because they use their second name server.
 	kill(devcluster.Netbridge, devcluster.OnPremNetbridge)
 	calls(onNomad, inCluster, "in-cluster")
+	recovers := testUnreadyPool(t, c)
 	// They also work without Consul and nomad-kubelet.
 	kill(devcluster.NomadKubelet, devcluster.Consul)
 	calls(inCluster, onNomad, "on-nomad")
@@ -94,6 +95,7 @@ func TestDemo(t *testing.T) {
 		}
 	}
 	calls(onNomad, inCluster, "in-cluster")
+	recovers()
 	t.Run("restart of Docker", func(t *testing.T) { testDockerRestart(t, c) })
 	if err := c.Down(context.Background()); err != nil {
 		t.Fatal(err)

@@ -128,6 +128,7 @@ func testPolicies(t *testing.T, c *devcluster.Cluster, here *netlab.NS) {
 	must(c.Signal(devcluster.APIServer, syscall.SIGCONT))
 
 	// Without the agent, the policies stay in force, and new pods cannot connect.
+	pretendReady(t, c)
 	must(c.Stop(t.Context(), devcluster.Netbridge))
 	s.expect("other db 80 no", "friend db 80 yes", "friend other 80 yes", "home other 80 yes")
 	s.expectFirst("late", "other", "no")

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -62,6 +63,11 @@ func (c *Cluster) agentsConnected(ctx context.Context, n int) error {
 	if len(clients) < n {
 		return fmt.Errorf("it has connected to its agent on %d of %d Nomad clients: see nomad job status -namespace %s %s",
 			len(clients), n, agentapi.Namespace, agentapi.Job)
+	}
+	for _, client := range clients {
+		if cause := readiness.Network.In(client.Meta); cause != "" && c.opts.PodNetwork {
+			return fmt.Errorf("client %s is not ready: %s", client.Name, cause)
+		}
 	}
 	return nil
 }

@@ -5,7 +5,12 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // The settings of the pod network. They are constant, because a machine has only one
@@ -18,7 +23,6 @@ const (
 	nodeLocalDNS  = "169.254.20.53" // the name server of pods on Nomad
 	clusterDomain = "cluster.local"
 	overlayDevice = "nb0"
-	netbridgeMeta = "netbridge"
 	consulHTTP    = 8500
 	consulDNS     = 8600
 )
@@ -91,8 +95,7 @@ func (c *Cluster) joinNomad(ctx context.Context) error {
 	return c.shareImages(ctx)
 }
 
-// inPodNetwork checks that a Nomad client has joined the pod network. Such a client has the key netbridgeMeta in its
-// metadata.
+// inPodNetwork checks that a Nomad client has loaded the CNI network of netbridge.
 func (c *Cluster) inPodNetwork(ctx context.Context) error {
 	client, err := c.NomadClient()
 	if err != nil {
@@ -108,7 +111,8 @@ func (c *Cluster) inPodNetwork(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if node.Meta[netbridgeMeta] != "" {
+		ours := func(n *api.NetworkResource) bool { return n.Mode == string(translate.NetworkNetbridge) }
+		if node.NodeResources != nil && slices.ContainsFunc(node.NodeResources.Networks, ours) {
 			return nil
 		}
 	}

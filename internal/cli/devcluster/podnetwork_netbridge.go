@@ -105,8 +105,12 @@ func (c *Cluster) CNIConfigDir() string { return filepath.Join(c.opts.Dir, "run"
 
 // netbridgeCommand returns the command of the Nomad client's netbridge agent.
 func (c *Cluster) netbridgeCommand() (command, error) {
+	id, err := os.ReadFile(filepath.Join(c.nomadDir(), "client", "client-id"))
+	if err != nil {
+		return command{}, fmt.Errorf("read the ID of the Nomad client: %w", err)
+	}
 	return c.netbridgeAgent(Netbridge, map[string]any{
-		"node":            map[string]any{"kind": "nomad", "endpoint": c.underlayAddress().String()},
+		"node":            map[string]any{"kind": "nomad", "id": string(id), "endpoint": c.underlayAddress().String()},
 		"nomad":           map[string]any{"address": c.NomadAddress(), "tokenFile": c.netbridgeTokenFile()},
 		"networkPolicies": true, "kubernetes": map[string]any{"kubeconfig": c.KubeconfigFile()},
 		"cni": map[string]any{"configDir": c.CNIConfigDir(), "hostPorts": true},

@@ -20,6 +20,7 @@ import (
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -224,7 +225,10 @@ func (c *Cluster) restoreUserNomad(ctx context.Context) error {
 		return nil
 	}
 	errs := []error{err}
-	remove := map[string]*string{translate.AgentMeta: nil, translate.AcceleratorMeta: nil, podmount.Meta: nil}
+	remove := map[string]*string{
+		translate.AgentMeta: nil, translate.AcceleratorMeta: nil, podmount.Meta: nil,
+		string(readiness.Agent): nil, string(readiness.Runtime): nil, string(readiness.Sandbox): nil,
+	}
 	for _, n := range clients {
 		_, err := nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{NodeID: n.ID, Meta: remove}, nil)
 		errs = append(errs, err)

@@ -7,32 +7,22 @@ import (
 	"strings"
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/hcl1"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nomadconfig"
 )
 
 // nomadFile is one of the user's files in Nomad's configuration directory.
 type nomadFile struct{ path, text string }
 
-// dockerConfig returns the block config of a file's last plugin "docker". It has no items if there is none.
-func dockerConfig(text string) (config hclItem, err error) {
-	file, err := parseHCL(text)
-	for _, plugin := range file.find("plugin", "docker") {
-		config = hclItem{}
-		for _, block := range plugin.find("config") {
-			config.items = append(config.items, block.items...)
-		}
-	}
-	return config, err
-}
-
 // dockerWarnings says what the user must change so that Nomad has our settings for Docker. Nomad does not merge them: it
 // takes those of the last file that has any. The files must be sorted by name.
 func dockerWarnings(files []nomadFile) (warnings []string) {
 	var last nomadFile
-	var theirs hclItem
+	var theirs hcl1.Item
 	for _, f := range files {
-		if config, err := dockerConfig(f.text); err != nil {
+		if config, err := nomadconfig.Docker(f.text); err != nil {
 			warnings = append(warnings, fmt.Sprintf("%s is not checked, because %v. Run nomad config validate.", f.path, err))
-		} else if len(config.items) > 0 {
+		} else if len(config.Items) > 0 {
 			last, theirs = f, config
 		}
 	}
@@ -43,7 +33,7 @@ func dockerWarnings(files []nomadFile) (warnings []string) {
 		return append(warnings, `Nomad ignores the plugin "docker" block in `+last.path+", because it reads "+settingsFile+
 			" later.\nGive your file a name that sorts after that one, and run client-setup again.")
 	}
-	ours, _ := dockerConfig(deploynomad.Client) // a test parses it
+	ours, _ := nomadconfig.Docker(deploynomad.Client) // a test parses it
 	if missing := missingItems(ours, theirs); len(missing) > 0 {
 		isJSON := strings.HasPrefix(strings.TrimLeft(last.text, "\ufeff \t\r\n"), "{")
 		warnings = append(warnings, last.path+` has a plugin "docker" block, so Nomad ignores ours. Pods need the lines below.`+
@@ -55,29 +45,29 @@ func dockerWarnings(files []nomadFile) (warnings []string) {
 
 // missingItems returns what a block of the user lacks. A list must have our values, and a switch that we turn on must be
 // on. Other values are the user's choice.
-func missingItems(ours, theirs hclItem) (missing []hclItem) {
-	for _, want := range ours.items {
-		var have hclItem
-		for _, item := range theirs.find(want.key) {
-			have.values, have.items = item.values, append(have.items, item.items...)
+func missingItems(ours, theirs hcl1.Item) (missing []hcl1.Item) {
+	for _, want := range ours.Items {
+		var have hcl1.Item
+		for _, item := range theirs.Find(want.Key) {
+			have.Values, have.Items = item.Values, append(have.Items, item.Items...)
 		}
 		var lacks bool
 		switch {
-		case want.key == "logging" && len(have.items) > 0: // our options may not fit the user's type
-		case len(want.items) > 0:
-			want.items = missingItems(want, have)
-			lacks = len(want.items) > 0
-		case want.isList:
-			added := slices.DeleteFunc(slices.Clone(want.values), func(value string) bool {
+		case want.Key == "logging" && len(have.Items) > 0: // our options may not fit the user's type
+		case len(want.Items) > 0:
+			want.Items = missingItems(want, have)
+			lacks = len(want.Items) > 0
+		case want.IsList:
+			added := slices.DeleteFunc(slices.Clone(want.Values), func(value string) bool {
 				// We list Nomad's default runtimes only to keep them.
 				isDefault := value == `"nvidia"` || value == `"runc"`
-				return isDefault && len(have.values) > 0 || allows(want.key, have.values, unquote(value))
+				return isDefault && len(have.Values) > 0 || allows(want.Key, have.Values, hcl1.Unquote(value))
 			})
-			want.values, lacks = slices.Concat(have.values, added), len(added) > 0
-		case want.values[0] == "true":
-			lacks = !allows(want.key, have.values, "true")
-		case want.values[0] != "false":
-			lacks = len(have.values) == 0
+			want.Values, lacks = slices.Concat(have.Values, added), len(added) > 0
+		case want.Values[0] == "true":
+			lacks = !allows(want.Key, have.Values, "true")
+		case want.Values[0] != "false":
+			lacks = len(have.Values) == 0
 		}
 		if lacks {
 			missing = append(missing, want)
@@ -89,7 +79,7 @@ func missingItems(ours, theirs hclItem) (missing []hclItem) {
 // allows reports whether the values of a setting have the wanted one.
 func allows(key string, values []string, want string) bool {
 	return slices.ContainsFunc(values, func(value string) bool {
-		if value = unquote(value); key != "allow_caps" {
+		if value = hcl1.Unquote(value); key != "allow_caps" {
 			return value == want
 		}
 		value = strings.TrimPrefix(strings.ToLower(strings.TrimSpace(value)), "cap_")
@@ -97,20 +87,20 @@ func allows(key string, values []string, want string) bool {
 	})
 }
 
-func formatItems(items []hclItem, indent string, isJSON bool) string {
+func formatItems(items []hcl1.Item, indent string, isJSON bool) string {
 	setting, block, separator := "%s%s = %s", "%s%s {\n%s\n%[1]s}", "\n"
 	if isJSON {
 		setting, block, separator = "%s%q: %s", "%s%q: [{\n%s\n%[1]s}]", ",\n" // HCL 1 can take a plain object for a label
 	}
 	var lines []string
 	for _, item := range items {
-		format, value := setting, strings.Join(item.values, ", ")
-		if len(item.items) > 0 {
-			format, value = block, formatItems(item.items, indent+"  ", isJSON)
-		} else if item.isList {
+		format, value := setting, strings.Join(item.Values, ", ")
+		if len(item.Items) > 0 {
+			format, value = block, formatItems(item.Items, indent+"  ", isJSON)
+		} else if item.IsList {
 			value = "[" + value + "]"
 		}
-		lines = append(lines, fmt.Sprintf(format, indent, item.key, value))
+		lines = append(lines, fmt.Sprintf(format, indent, item.Key, value))
 	}
 	return strings.Join(lines, separator)
 }

@@ -45,6 +45,8 @@ type Clusters struct {
 	loss    string
 	changes changeCheck
 	jobs    systemJobs
+	// widePolicy is set if the plan cannot narrow the policy of the clients yet.
+	widePolicy *clientPolicy
 }
 
 // Connect connects to Kubernetes and Nomad, and checks their versions and the Nomad token. Nomad's address and token

@@ -71,7 +71,11 @@ func (c *Clusters) Install(ctx context.Context, w io.Writer, o Options, apply bo
 	if err := c.runUnlessRefused(ctx, w, in.plan, in.values, apply); err != nil || !apply {
 		return err
 	}
-	return in.verify(ctx, w)
+	if err := in.verify(ctx, w); err != nil || c.widePolicy == nil {
+		return err
+	}
+	fmt.Fprintln(w)
+	return c.widePolicy.narrow(ctx, w)
 }
 
 func (in *installation) wayOut() string {

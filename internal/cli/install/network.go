@@ -124,6 +124,9 @@ func (c *Clusters) planNetwork(ctx context.Context, p *Plan, v *values, o SetupO
 	n.planOwner(ctx, p, cfg.Cluster)
 	err = cmp.Or(n.planRecords(ctx, p), n.planFabric(ctx, p))
 	for _, a := range accounts {
+		if a.onNomad {
+			err = cmp.Or(err, n.planClientPolicy(ctx, p, n.policyName(a), cfg))
+		}
 		if a.nomadRules != "" || !n.inKubernetes() {
 			err = cmp.Or(err, n.planPolicies(ctx, p, a), n.planCredentials(ctx, p, a, o.Rotate))
 		}
@@ -197,6 +200,7 @@ func (n *network) planJobs(ctx context.Context, p *Plan, cfg *config.Config, o S
 		"consul_address": n.values.ConsulAddress, "nomad_address": scheme + "://127.0.0.1:4646",
 		"program_dir": o.ProgramDir, "dns_address": config.LocalDNS, "host_ports": strconv.FormatBool(hostPorts),
 		"network_policies": fmt.Sprint(!n.values.IgnoreNetworkPolicies), "node_tokens": fmt.Sprint(n.nodeTokens()),
+		"kube_proxy_health": "127.0.0.1:10256",
 	}
 	if n.inKubernetes() {
 		variables["records_namespace"] = netstore.Namespace

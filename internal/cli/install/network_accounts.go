@@ -43,7 +43,7 @@ func (n *network) policyName(a account) string { return a.name + "-" + n.id }
 
 func (n *network) planPolicies(ctx context.Context, p *Plan, a account) error {
 	name := n.policyName(a)
-	if a.nomadRules != "" {
+	if a.nomadRules != "" && !a.onNomad { // see planClientPolicy
 		if err := n.planNomadPolicy(ctx, p, &api.ACLPolicy{Name: name, Rules: a.nomadRules}, ""); err != nil {
 			return err
 		}
@@ -205,13 +205,14 @@ var (
 	}
 	policyAccount = serviceAccount{
 		name: "nomad-network-policies", role: "nomad-network-policies", variable: netbridge + "/" + netbridge,
-		rights: "It can read all pods, Services, namespaces and NetworkPolicies.", objects: `---
+		rights: "It can read all pods, Services, namespaces and NetworkPolicies, and create events.", objects: `---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: nomad-network-policies}
 rules:
   - {apiGroups: [""], resources: [pods, services, namespaces], verbs: [list, watch]}
   - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [events], verbs: [create]}
 `}
 )
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/clientegress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/netstore"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/controller"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -51,7 +52,8 @@ func (c *Clusters) planNetworkRemoval(ctx context.Context, p *Plan, cluster stri
 		p.add("delete Nomad job "+job, "",
 			func() error {
 				return c.removeAgents(ctx, netbridge, job, netbridge, translate.PoliciesMeta, clientegress.Meta,
-					netstore.AddressesMeta)
+					netstore.AddressesMeta, string(readiness.Network), readiness.RelayedMeta, readiness.IDMeta,
+					readiness.NamespacesPrefix+cluster)
 			})
 	}
 	for _, name := range []string{netbridge, kubeProxyAccount.variable, policyAccount.variable} {

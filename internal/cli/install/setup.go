@@ -142,14 +142,19 @@ func (c *Clusters) planNamespace(ctx context.Context, p *Plan, name, users strin
 // each Nomad namespace that runs pods.
 var podRules = regexp.MustCompile(`(?ms)^namespace "default" \{.*?^\}\n`)
 
-func (c *Clusters) planPolicy(ctx context.Context, p *Plan, cfg *config.Config) error {
-	namespaces := podNamespaces(cfg)
-	rules := podRules.ReplaceAllStringFunc(deploynomad.Policy, func(block string) (blocks string) {
+// forNamespaces returns the rules with a copy of [podRules] for each namespace.
+func forNamespaces(rules string, namespaces []string) string {
+	return podRules.ReplaceAllStringFunc(rules, func(block string) (blocks string) {
 		for _, name := range namespaces {
 			blocks += strings.Replace(block, `"default"`, strconv.Quote(name), 1)
 		}
 		return blocks
 	})
+}
+
+func (c *Clusters) planPolicy(ctx context.Context, p *Plan, cfg *config.Config) error {
+	namespaces := podNamespaces(cfg)
+	rules := forNamespaces(deploynomad.Policy, namespaces)
 	reason := "It has the rules of deploy/nomad/policy.hcl, for these namespaces: " + strings.Join(namespaces, ", ")
 	if cfg.ReadsOtherJobs() {
 		rules += deploynomad.OtherJobsPolicy

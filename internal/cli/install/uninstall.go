@@ -21,6 +21,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -213,7 +214,8 @@ func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cluster string, 
 		p.add("delete Nomad job "+agentapi.Job, "No other Kubernetes cluster uses it.",
 			func() error {
 				return c.removeAgents(ctx, agentapi.Namespace, agentapi.Job, translate.AgentMeta, podmount.Meta,
-					autoscale.ScaledMeta)
+					autoscale.ScaledMeta, string(readiness.Agent), string(readiness.Runtime), string(readiness.Sandbox),
+					string(readiness.Network), readiness.IDMeta, readiness.NamespacesPrefix+cluster)
 			})
 	}
 	namespaces, _, err := c.Nomad.Namespaces().List(query(ctx, ""))

@@ -59,6 +59,7 @@ var coverage = map[string]cover{
 	"Lost":               by("lost client"),
 
 	"CSIVolumeAt":       {Reason: "needs a CSI plugin in Nomad; make test-storage has one"},
+	"HiddenAllocation":  {Reason: "needs a second token and namespace; TestClientToken has them"},
 	"NoCSIMount":        {Reason: "needs a CSI plugin in Nomad that fails"},
 	"ImageCollection":   {Reason: "Nomad collects an image only after image_delay, which is a day"},
 	"CollectionReports": {Reason: "needs a client that loses a report; TestLostReportOfFailedSetup has one"},

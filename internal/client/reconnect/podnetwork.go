@@ -12,11 +12,12 @@ import (
 	"github.com/google/nftables"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/kubeproxy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
 )
 
-// netbridge is the name of its CNI network and of its nftables table. kubeProxy is that of a table and of a task.
+// netbridge is the name of its CNI network and of its nftables table. kubeProxy is that of a task.
 const netbridge, kubeProxy = "netbridge", "kube-proxy"
 
 // AwaitPodNetwork waits until the pod network serves the address of the allocation in a directory. After a reboot, its
@@ -51,15 +52,8 @@ func missing(pod netip.Addr, hasProxy bool) string {
 		return "the rules of netbridge"
 	case has(policyrules.Table) && policyrules.Read()[pod] == policyrules.Isolated:
 		return "the pod's NetworkPolicies"
-	case hasProxy && !hasServices():
+	case hasProxy && !kubeproxy.HasServices():
 		return "the rules of kube-proxy"
 	}
 	return ""
-}
-
-// hasServices does not settle for the table, which kube-proxy creates before it knows the Services.
-func hasServices() bool {
-	table := &nftables.Table{Family: nftables.TableFamilyIPv4, Name: kubeProxy}
-	_, err := new(nftables.Conn).ListChain(table, "services")
-	return err == nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -161,6 +162,10 @@ func suits(c nomadclients.ClientInfo, job *api.Job) bool {
 		if k.LTarget == clientID && k.Operand == "=" && k.RTarget != c.ID ||
 			k.LTarget == podmount.Attribute && !slices.Contains(strings.Split(c.Meta[podmount.Meta], ","), k.RTarget) ||
 			k.LTarget == "${meta."+translate.AgentMeta+"}" && c.Agent == "" {
+			return false
+		}
+		key := strings.TrimSuffix(strings.TrimPrefix(k.LTarget, "${meta."), "}")
+		if strings.HasPrefix(key, readiness.ProblemPrefix) && c.Meta[key] != "" {
 			return false
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 )
 
 // Recoveries grows each time that a client may take jobs that it could not take before.
@@ -41,5 +42,10 @@ func abilities(c nomadclients.ClientInfo) []string {
 		return nil
 	}
 	all := slices.Concat(c.Drivers, strings.Split(c.Meta[podmount.Meta], ","), []string{c.Status, c.Agent})
+	for _, p := range []readiness.Problem{readiness.Agent, readiness.Runtime, readiness.Sandbox, readiness.Network} {
+		if p.In(c.Meta) == "" {
+			all = append(all, string(p))
+		}
+	}
 	return slices.DeleteFunc(all, func(a string) bool { return a == "" })
 }

@@ -25,6 +25,7 @@ const (
 const (
 	TaintRetired    = translate.Domain + "/retired"
 	TaintIneligible = translate.Domain + "/ineligible"
+	TaintUnready    = translate.Domain + "/unready"
 	TaintRefused    = translate.Domain + "/refused"
 	TaintEmpty      = translate.Domain + "/empty"
 )

@@ -119,6 +119,9 @@ var (
 	InvalidJob = Phrases{"error occurred:", "errors occurred:"}
 	// NotRunning is in the error of Nomad or Docker for a signal to a container that has ended.
 	NotRunning = Phrases{"task not running", "container not running", "is not running"}
+	// HiddenAllocation is in the error for an allocation in a namespace that the token cannot read. It is not in
+	// that for an allocation that does not exist.
+	HiddenAllocation = Phrases{"unknown allocation"}
 	// Lost is in the DesiredDescription of an allocation that Nomad has given up.
 	Lost = Phrases{"is lost"}
 	// Migrated is in the DesiredDescription of an allocation after a drain or `nomad alloc stop`.

@@ -1,4 +1,5 @@
-package install
+// Package hcl1 reads the configuration files of a Nomad agent.
+package hcl1
 
 import (
 	"cmp"
@@ -9,32 +10,33 @@ import (
 	"strings"
 )
 
-// hclItem is a setting or a block in a configuration of Nomad. Each label of a block is a block of its own, as in JSON.
+// Item is a setting or a block in a configuration of Nomad. Each label of a block is a block of its own, as in JSON.
 //
 // Nomad's agent reads HCL 1 and JSON. Our library is for HCL 2, and refuses usual forms, such as keys in quotes or nested
 // blocks on one line.
-type hclItem struct {
-	key string
-	// values has one value, or those of a list, as they are written.
-	values []string
-	isList bool
-	items  []hclItem
+type Item struct {
+	Key string
+	// Values has one value, or those of a list, as they are written.
+	Values []string
+	IsList bool
+	Items  []Item
 }
 
-// find returns the items at a path, in the order of the file.
-func (it hclItem) find(path ...string) (found []hclItem) {
+// Find returns the items at a path, in the order of the file.
+func (it Item) Find(path ...string) (found []Item) {
 	if len(path) == 0 {
-		return []hclItem{it}
+		return []Item{it}
 	}
-	for _, item := range it.items {
-		if strings.EqualFold(item.key, path[0]) {
-			found = append(found, item.find(path[1:]...)...)
+	for _, item := range it.Items {
+		if strings.EqualFold(item.Key, path[0]) {
+			found = append(found, item.Find(path[1:]...)...)
 		}
 	}
 	return found
 }
 
-func unquote(token string) (text string) {
+// Unquote returns the text of a key or a value.
+func Unquote(token string) (text string) {
 	if json.Unmarshal([]byte(token), &text) != nil {
 		return token
 	}
@@ -47,9 +49,9 @@ var hclToken = regexp.MustCompile(`^(?:[\s,\x{feff}]+|(?:#|//).*|(?s:/\*.*?\*/)|
 
 var errSyntax = errors.New("it is neither HCL nor JSON")
 
-// parseHCL returns the content of a file as one block. It accepts more than Nomad does.
-func parseHCL(text string) (file hclItem, err error) {
-	var p hclParser
+// Parse returns the content of a file as one block. It accepts more than Nomad does.
+func Parse(text string) (file Item, err error) {
+	var p parser
 	for text != "" {
 		m := hclToken.FindStringSubmatch(text)
 		if m == nil {
@@ -70,20 +72,20 @@ func parseHCL(text string) (file hclItem, err error) {
 		p.tokens = slices.Concat([]string{"{"}, p.tokens, []string{"}"})
 	}
 	if p.value(&file); p.failed || len(p.tokens) > 0 {
-		return hclItem{}, errSyntax
+		return Item{}, errSyntax
 	}
 	return file, nil
 }
 
-type hclParser struct {
+type parser struct {
 	tokens []string
 	failed bool
 }
 
-func (p *hclParser) at(token string) bool { return len(p.tokens) > 0 && p.tokens[0] == token }
+func (p *parser) at(token string) bool { return len(p.tokens) > 0 && p.tokens[0] == token }
 
 // skip reports whether the token is the next one, and consumes it.
-func (p *hclParser) skip(token string) bool {
+func (p *parser) skip(token string) bool {
 	found := p.at(token)
 	if found {
 		p.tokens = p.tokens[1:]
@@ -92,7 +94,7 @@ func (p *hclParser) skip(token string) bool {
 }
 
 // word consumes a key or a plain value.
-func (p *hclParser) word() (token string) {
+func (p *parser) word() (token string) {
 	if len(p.tokens) == 0 || strings.Contains("[]{}=:", p.tokens[0]) {
 		p.failed = true
 		return ""
@@ -102,27 +104,27 @@ func (p *hclParser) word() (token string) {
 }
 
 // value adds the next value to an item. The blocks in a list count as one block.
-func (p *hclParser) value(into *hclItem) {
+func (p *parser) value(into *Item) {
 	switch {
 	case p.skip("{"):
 		for !p.failed && !p.skip("}") {
-			into.items = append(into.items, p.item())
+			into.Items = append(into.Items, p.item())
 		}
 	case p.skip("["):
-		for into.isList = true; !p.failed && !p.skip("]"); {
+		for into.IsList = true; !p.failed && !p.skip("]"); {
 			p.value(into)
 		}
 	default:
-		into.values = append(into.values, p.word())
+		into.Values = append(into.Values, p.word())
 	}
 }
 
-func (p *hclParser) item() hclItem {
-	item := hclItem{key: unquote(p.word())}
+func (p *parser) item() Item {
+	item := Item{Key: Unquote(p.word())}
 	if p.skip("=") || p.skip(":") || p.at("{") {
 		p.value(&item)
 	} else if !p.failed {
-		item.items = []hclItem{p.item()}
+		item.Items = []Item{p.item()}
 	}
 	return item
 }

@@ -1,0 +1,48 @@
+package agent
+
+import (
+	"encoding/json"
+	"net/http"
+	"reflect"
+	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nomadconfig"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
+)
+
+// networkPatience is how long a pod network that has worked can fail without a report. Its jobs restart in less time.
+const networkPatience = 10 * time.Second
+
+// serveReadiness handles [readiness.Path].
+func (a *Agent) serveReadiness(w http.ResponseWriter, r *http.Request) {
+	now := readiness.Report{Runtimes: a.allowedRuntimes()} // only a restart of Nomad changes them, and ends the stream
+	var sent *readiness.Report
+	var worked time.Time
+	for pause := time.Duration(0); timeutil.Sleep(r.Context(), pause); pause = time.Second {
+		now.Network = readiness.AskNetwork(r.Context(), r.URL.Query().Get(readiness.ClientParam))
+		if now.Network != nil && now.Network.Cause == "" {
+			worked = time.Now()
+		} else if time.Since(worked) < networkPatience {
+			continue
+		}
+		if reflect.DeepEqual(&now, sent) {
+			continue
+		}
+		if json.NewEncoder(w).Encode(now) != nil || http.NewResponseController(w).Flush() != nil {
+			return // the caller has disconnected
+		}
+		sent = new(now)
+	}
+}
+
+func (a *Agent) allowedRuntimes() (r readiness.Runtimes) {
+	started, err := a.runs.Nomad.Started()
+	if err == nil {
+		r, err = nomadconfig.Runtimes(a.runs.Nomad.Files(), started.Add(time.Second)) // neither time is exact
+	}
+	if err != nil {
+		a.Log.Warn("reading Nomad's allow_runtimes failed, assuming that it has ours", "error", err)
+	}
+	return r
+}
