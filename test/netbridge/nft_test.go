@@ -2,8 +2,10 @@ package netbridge
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"strings"
@@ -11,8 +13,12 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/policycompile"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/policytable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/kubetest"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/nftlab"
@@ -37,13 +43,16 @@ func TestNFTVersions(t *testing.T) {
 	server := node.pod()
 
 	for i, suite := range nftlab.Suites() {
-		client := b.host(fabric.ID("nomad/"+suite), 1, 11+i)
+		client := b.host(fabric.ID("nomad/"+suite), 1, 11+i,
+			func(c map[string]any) { c["dns"] = map[string]any{"address": dnsAddress} })
 		// This is the form that docs/networking-internals.md recommends.
 		client.Run(suite.Command(t) + foreignSet + "{ typeof ip saddr ; }")
 		client.as = withNFT(t, suite)
 		client.start()
 		client.waitFor("rules", configured)
 		caller := client.pod()
+		client.kill() // without Nomad, the agent enforces no policies, and would delete their table
+		caller.writePolicy()
 		nftlab.CheckListings(t, client.NS)
 		client.runOldKubeProxy()
 		b.callNewService(caller, server)
@@ -55,6 +64,48 @@ func TestNFTVersions(t *testing.T) {
 	eventually(t, "repaired rules", 30*time.Second, func() bool {
 		return strings.Contains(node.Run(newNFT+"list table ip netbridge"), "snat to ip saddr")
 	})
+}
+
+// everyKindOfRule is a policy that needs each kind of set. It allows TCP within the pod network.
+const everyKindOfRule = `
+metadata: {namespace: default, name: all}
+spec:
+  policyTypes: [Ingress, Egress]
+  ingress:
+    - {from: [{podSelector: {}}], ports: [{port: web}, {protocol: SCTP, port: 9}]}
+    - {ports: [{protocol: TCP}, {protocol: UDP, port: 60000, endPort: 65535}]}
+  egress:
+    - {to: [{podSelector: {}}], ports: [{port: web}]}
+    - {to: [{ipBlock: {cidr: 0.0.0.0/0, except: [192.168.0.0/16]}}]}`
+
+// writePolicy compiles everyKindOfRule for the pod, and writes it to its client's kernel.
+func (p *pod) writePolicy() {
+	t, address := p.host.bed.t, netip.MustParseAddr(p.ip)
+	var object networkingv1.NetworkPolicy
+	harness.Must(t, yaml.UnmarshalStrict([]byte(everyKindOfRule), &object))
+	policy, _ := policycompile.NewPolicy(&object)
+	namespace, _ := policycompile.NewNamespace(&corev1.Namespace{})
+	ports := []corev1.ContainerPort{{Name: "web", ContainerPort: 80, Protocol: corev1.ProtocolTCP}}
+	owner, _ := policycompile.NewPod(&corev1.Pod{
+		ObjectMeta: object.ObjectMeta,
+		Spec:       corev1.PodSpec{NodeName: p.host.Name, Containers: []corev1.Container{{Ports: ports}}},
+	})
+	out := policycompile.Compile(policycompile.Input{
+		Owners: map[netip.Addr]*policycompile.Pod{address: owner}, Local: []netip.Addr{address},
+		Namespaces: map[string]*policycompile.Namespace{object.Namespace: namespace},
+		Policies:   map[string][]*policycompile.Policy{object.Namespace: {policy}},
+	})
+	p.host.Must(func() error {
+		w := policytable.Writer{Bridge: "nbr0"}
+		_, err := w.Read()
+		return errors.Join(err, w.Prepare(out.Program), w.Switch(out.Program, out.Gate))
+	})
+	table := p.host.Run(nftlab.Debian13.Command(t) + "list table ip " + policytable.Name)
+	for _, k := range []policytable.Kind{policytable.Peers, policytable.Endpoints, policytable.Ranges, policytable.Ports} {
+		if !strings.Contains(table, "@"+string(k.Name(""))) {
+			t.Errorf("no rule has a set of %s:\n%s", k, table)
+		}
+	}
 }
 
 // withNFT returns the beginning of a command line whose program finds the suite's nft.
