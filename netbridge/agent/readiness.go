@@ -64,13 +64,17 @@ func (a *Agent) watchClient(ctx context.Context) {
 		} else if a.readiness.node.Store(node); a.Config.NetworkPolicies {
 			err = allocaccess.CheckToken(limited, a.Nomad, node.Meta)
 		}
+		// The pods of an unreadable namespace stay isolated. That is no reason to hold back those of the others.
+		partly := node != nil && connect.Denied(err) && allocaccess.ReadsSomePods(limited, a.Nomad, node.Meta)
 		cancel()
 		if err == nil {
 			a.readiness.denied.Store(nil)
 			failed, q.WaitIndex = false, meta.LastIndex
 			continue
 		}
-		if connect.Denied(err) {
+		if partly {
+			a.readiness.denied.Store(nil)
+		} else if connect.Denied(err) {
 			a.readiness.denied.Store(&err)
 		}
 		if !failed && ctx.Err() == nil {

@@ -95,10 +95,23 @@ func namespaceKeys(meta map[string]string) []string {
 func CheckToken(ctx context.Context, nomad *api.Client, meta map[string]string) error {
 	for _, key := range namespaceKeys(meta) {
 		for namespace := range strings.SplitSeq(meta[key], ",") {
-			if _, _, err := nomad.Jobs().Allocations("k8s-none", false, query(ctx, namespace)); err != nil {
+			if err := checkNamespace(ctx, nomad, namespace); err != nil {
 				return fmt.Errorf("read the jobs of Nomad namespace %s (meta.%s): %w", namespace, key, err)
 			}
 		}
 	}
 	return nil
+}
+
+// ReadsSomePods reports whether the token can read at least one of the namespaces of [CheckToken].
+func ReadsSomePods(ctx context.Context, nomad *api.Client, meta map[string]string) bool {
+	reads := func(namespace string) bool { return checkNamespace(ctx, nomad, namespace) == nil }
+	return slices.ContainsFunc(namespaceKeys(meta), func(key string) bool {
+		return slices.ContainsFunc(strings.Split(meta[key], ","), reads)
+	})
+}
+
+func checkNamespace(ctx context.Context, nomad *api.Client, namespace string) error {
+	_, _, err := nomad.Jobs().Allocations("k8s-none", false, query(ctx, namespace))
+	return err
 }
