@@ -14,6 +14,7 @@ import (
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -25,6 +26,8 @@ type clientPolicy struct {
 	name string
 	// namespaces are those whose jobs the token reads.
 	namespaces []string
+	// autoscaled has the virtual nodes in the pod network whose clients come from a machine image.
+	autoscaled []config.VirtualNode
 }
 
 // writesNodes matches the policy of the first four releases, whose agents write their metadata themselves.
@@ -36,6 +39,9 @@ func (n *network) planClientPolicy(ctx context.Context, p *Plan, name string, cf
 	if !n.values.IgnoreNetworkPolicies {
 		policy.namespaces = podNamespaces(n.changes.withApplied(cfg))
 	}
+	policy.autoscaled = slices.DeleteFunc(slices.Clone(cfg.VirtualNodes), func(vn config.VirtualNode) bool {
+		return vn.Autoscale == nil || slices.Contains(n.excluded, vn.Name)
+	})
 	old, _, err := n.Nomad.ACLPolicies().Info(name, query(ctx, ""))
 	found, err := exists(err)
 	var earlier []string
@@ -68,6 +74,9 @@ func (c *clientPolicy) earlierClients(ctx context.Context) (names []string, err 
 	if err != nil {
 		return nil, err
 	}
+	if names, err = c.unseenImages(ctx); err != nil {
+		return nil, err
+	}
 	q := query(ctx, "")
 	q.Filter = fmt.Sprintf("%q not in Meta", readiness.RelayedMeta)
 	clients, _, err := c.Nomad.Nodes().List(q)
@@ -88,6 +97,21 @@ func (c *clientPolicy) earlierClients(ctx context.Context) (names []string, err 
 		}
 	}
 	slices.Sort(names)
+	return names, err
+}
+
+// unseenImages names the autoscaled pools of which no client has reported. Their image may have an earlier release.
+func (c *clientPolicy) unseenImages(ctx context.Context) (names []string, err error) {
+	q := query(ctx, "")
+	q.Filter = fmt.Sprintf("%q in Meta", readiness.RelayedMeta)
+	current, _, err := c.Nomad.Nodes().List(q)
+	for _, vn := range c.autoscaled {
+		if !slices.ContainsFunc(current, func(client *api.NodeListStub) bool {
+			return nomadclients.InPool(client.NodePool, client.Datacenter, vn.NodePool, vn.Datacenters)
+		}) {
+			names = append(names, "the next client of virtual node "+vn.Name)
+		}
+	}
 	return names, err
 }
 

@@ -35,3 +35,20 @@ func TestClientPolicyNarrowsAfterTheLastClient(t *testing.T) {
 		return err == nil && !writesNodes.MatchString(got.Rules) && strings.Contains(got.Rules, `namespace "pods"`)
 	})
 }
+
+// Only a client shows the release in a pool's machine image. With an earlier one, no new client would get pods.
+func TestClientPolicyWaitsForAnEmptyAutoscaledPool(t *testing.T) {
+	nomad := nomadtest.Start(t, "acl { enabled = true }\nclient {\nmeta { netbridge_relayed = \"true\" }\n}").Client
+	if _, err := nomad.ACLPolicies().Upsert(&api.ACLPolicy{Name: "p", Rules: `node { policy = "write" }`}, nil); err != nil {
+		t.Fatal(err)
+	}
+	for pool, narrows := range map[string]bool{"default": true, "empty": false} {
+		n := &network{Clusters: &Clusters{Nomad: nomad}}
+		vn := config.VirtualNode{Name: "cloud", Namespace: "pods", NodePool: pool, Autoscale: &config.Autoscale{}}
+		var p Plan
+		err := n.planClientPolicy(t.Context(), &p, "p", &config.Config{VirtualNodes: []config.VirtualNode{vn}})
+		if err != nil || len(p) > 0 != narrows || len(n.Warnings) > 0 == narrows {
+			t.Errorf("pool %s: got %d steps, the warnings %q and the error %v", pool, len(p), n.Warnings, err)
+		}
+	}
+}
