@@ -74,7 +74,9 @@ func Of(c nomadclients.ClientInfo, r *readiness.Report, n PodNetwork, jobs Failu
 	var cause string
 	switch {
 	case r.Network != nil:
-		meta[readiness.RelayedMeta], cause = "true", line(r.Network.Cause)
+		if cause = line(r.Network.Cause); n.Used() { // the narrow token also needs the namespaces below
+			meta[readiness.RelayedMeta] = "true"
+		}
 		for key, value := range r.Network.Meta {
 			if mayReport(key, value) {
 				meta[key] = value

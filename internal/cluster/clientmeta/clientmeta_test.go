@@ -56,3 +56,13 @@ func TestProblems(t *testing.T) {
 		}
 	}
 }
+
+// The mark lets nomad-setup narrow the token. The leader of the network's own cluster may still be of an earlier release.
+func TestAnotherClusterDoesNotMarkAClientAsRelayed(t *testing.T) {
+	report := &readiness.Report{Network: &readiness.NetworkReport{}}
+	for want, n := range map[string]PodNetwork{"true": network, "": {}} {
+		if got := Of(nomadclients.ClientInfo{}, report, n, nil)[readiness.RelayedMeta]; got != want {
+			t.Errorf("with the network %v: got %q, want %q", n, got, want)
+		}
+	}
+}
