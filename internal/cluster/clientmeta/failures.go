@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 
 	"github.com/hashicorp/nomad/api"
@@ -17,6 +18,9 @@ type Failures map[string]map[string]string
 var failureEvents = []string{
 	api.TaskDriverFailure, api.TaskSetupFailure, api.TaskFailedValidation, assume.HookFailed, api.TaskTerminated,
 }
+
+// attemptID matches the ID of an allocation or a container. With it, each attempt would cause a write, and so the next one.
+var attemptID = regexp.MustCompile(`[0-9a-f]{64}|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
 
 // Set notes the allocations of a job.
 func (f Failures) Set(job string, allocs []*api.AllocationListStub) {
@@ -32,7 +36,7 @@ func (f Failures) Set(job string, allocs []*api.AllocationListStub) {
 		// Each change of the metadata makes Nomad replace a failed allocation. So the text stays while the next one starts.
 		case event != nil && (weight > 0 || !failed[alloc.NodeID]):
 			text := fmt.Sprintf("task %s of job %s does not run: %s: %s", task, job, event.Type, event.DisplayMessage)
-			f[job][alloc.NodeID], failed[alloc.NodeID] = line(text), weight > 0
+			f[job][alloc.NodeID], failed[alloc.NodeID] = line(attemptID.ReplaceAllString(text, "ID")), weight > 0
 		}
 	}
 }
