@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 
 	nomadapi "github.com/hashicorp/nomad/api"
@@ -93,7 +94,7 @@ func unsetReadyMeta(ctx context.Context, c *Config, nomad *nomadapi.Client) (boo
 	}
 	if err != nil {
 		return false, fmt.Errorf("pods may still be placed here, run nomad node meta apply -node-id %s -unset %s: %w",
-			name, MetaKey, err)
+			name, strings.Join([]string{MetaKey, MetaPolicies, clientegress.Meta, netstore.AddressesMeta}, ","), err)
 	}
 	return unset, nil
 }
