@@ -11,7 +11,6 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/policytable"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/resolver"
 )
 
@@ -19,7 +18,7 @@ const (
 	dnsPort = 53
 	// listenPort is the real port of our name server, so that port 53 stays free for programs such as dnsmasq. IANA has
 	// not assigned it, and only root can bind it.
-	listenPort   = policytable.NameServerPort
+	listenPort   = 293
 	resolverFile = "/etc/resolv.conf"
 )
 

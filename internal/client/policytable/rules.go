@@ -11,13 +11,7 @@ import (
 )
 
 // The chains that do not depend on the policies.
-const (
-	forwarded, delivered  = "forwarded", "delivered"
-	checkClient, checkDNS = "check_client", "check_dns"
-)
-
-// NameServerPort is where the client's name server listens. Another table redirects port 53 to it.
-const NameServerPort = 293
+const forwarded, delivered, checkClient = "forwarded", "delivered", "check_client"
 
 var hooks = map[string]*nftables.ChainHook{forwarded: nftables.ChainHookForward, delivered: nftables.ChainHookInput}
 
@@ -58,10 +52,7 @@ func fixedChains(bridge string) map[string][]nftrule.Rule {
 	}
 	chains[forwarded] = append(chains[forwarded], checks...)
 	resolves := func(flag Flags, protocol byte) nftrule.Rule {
-		for _, port := range []uint16{53, NameServerPort} {
-			chains[checkDNS] = append(chains[checkDNS], all(nftrule.Port(protocol, port), accept))
-		}
-		return all(source.In(flag.set()), destination.In(NameServer.set()), nftrule.Protocol(protocol), nftrule.Jump(checkDNS))
+		return all(source.In(flag.set()), destination.In(NameServer.set()), nftrule.Port(protocol, 53), accept)
 	}
 	chains[delivered] = []nftrule.Rule{
 		all(nftrule.NotFrom(bridge), accept),
