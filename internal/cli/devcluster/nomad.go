@@ -221,7 +221,7 @@ func (c *Cluster) agentCommand(a nomadAgent) (command, error) {
 			_ = os.Remove(file) // an earlier start with other options may have left the file
 			continue
 		}
-		if err := os.WriteFile(file, []byte(f.text), 0o644); err != nil {
+		if err := writeNomadFile(file, f.text); err != nil {
 			return command{}, err
 		}
 	}

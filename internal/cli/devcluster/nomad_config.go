@@ -2,6 +2,7 @@ package devcluster
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -109,6 +110,14 @@ acl {
 `, a.dataDir, a.http, c.Ports.NomadRPC, c.Ports.NomadSerf, 1000*runtime.NumCPU(), cni,
 		firstPort, lastPort, c.bridge(), subnet, network, cniConfig, name, bind, rpc, place,
 		max(1, c.opts.Servers), strings.Join(join, ", "), strings.Join(servers, ", ")), nil
+}
+
+// writeNomadFile leaves a file alone that has the text. A new client gets no pods while its files are newer than Nomad.
+func writeNomadFile(path, text string) error {
+	if old, err := os.ReadFile(path); err == nil && string(old) == text {
+		return nil
+	}
+	return os.WriteFile(path, []byte(text), 0o644)
 }
 
 // keepLogs belongs into the client block. It overrides client.hcl, because the disk of a workstation is often more than

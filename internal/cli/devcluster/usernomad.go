@@ -43,7 +43,7 @@ func WriteAgentConfig(stateDir string) (string, error) {
 		"3-machine.hcl": fmt.Sprintf("client {\n  cni_path          = %q\n  cpu_total_compute = %d # 1000 * cores\n%s}\n",
 			cni, 1000*runtime.NumCPU(), keepLogs),
 	} {
-		errs = append(errs, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
+		errs = append(errs, writeNomadFile(filepath.Join(dir, name), text))
 	}
 	return dir, errors.Join(errs...)
 }
