@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"time"
 
 	"github.com/google/nftables"
 
@@ -40,6 +41,7 @@ func listPeerSet() (map[netip.Addr]bool, error) {
 		if len(out) == len(elements) || attempt == 10 {
 			return out, nil
 		}
+		time.Sleep(time.Duration(attempt) * 10 * time.Millisecond)
 	}
 }
 
