@@ -147,7 +147,8 @@ func newUnderlay(t *testing.T, underlay *netlab.NS) *testbed {
 	requireTools(t)
 	b := &testbed{t: t, underlay: underlay}
 	for i := 1; i <= 2; i++ {
-		b.underlay.Run(fmt.Sprintf("ip link add seg%d type bridge", i))
+		// A bridge would take the lowest address of its ports. It can lose a packet when a new host changes that.
+		b.underlay.Run(fmt.Sprintf("ip link add seg%d address 02:00:00:00:00:0%[1]d type bridge", i))
 		b.underlay.Run(fmt.Sprintf("ip link set seg%d up", i))
 		b.underlay.Run(fmt.Sprintf("ip addr add 192.168.10%d.1/24 dev seg%d", i, i))
 	}
