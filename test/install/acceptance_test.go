@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -34,8 +35,11 @@ func (s *site) accept(t *testing.T, consul bool) {
 	for _, app := range []string{"desk", "worker", "report"} {
 		s.awaitPods(t, "office", app, "on-prem")
 	}
+	unharmed := map[string]func(){}
 	for _, m := range s.Machines() {
-		defer s.runOrdinary(t, "ordinary-"+m.Name, m.Name, ordinaryMB)(t)
+		check := s.runOrdinary(t, "ordinary-"+m.Name, m.Name, ordinaryMB)
+		unharmed[m.Name] = sync.OnceFunc(func() { check(t) })
+		defer unharmed[m.Name]()
 	}
 	s.addNodeFirewall(t)
 	before := s.inventory(t)
@@ -80,6 +84,8 @@ func (s *site) accept(t *testing.T, consul bool) {
 	})
 	step("a pod bursts and moves back", s.testBurst)
 	if consul { // only outside CI, because Nomad needs a minute to miss a client
+		unharmed["client-1"]() // the step turns that machine off, which ends its job
+		s.sh(t, "nomad job stop -purge ordinary-client-1")
 		step("a client is down", s.testClientDown)
 	}
 	step("uninstall", func(t *testing.T) {
