@@ -79,10 +79,9 @@ func (e *Enforcer) Run(ctx context.Context) error {
 	if err = store.Add(e.Store.UsedDir()); err != nil {
 		return err
 	}
-	_ = nftrule.Commit(func(c *nftables.Conn) error { // fails unless an earlier release has left the table
-		c.DelTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: policyrules.EngineTable})
-		return nil
-	})
+	if _, err := (nftrule.Table{Family: nftables.TableFamilyINet, Name: policyrules.EngineTable}).Delete(); err != nil {
+		e.Log.Warn("deleting the unused table of an earlier release failed", "error", err)
+	}
 	e.cluster, e.table.Bridge = watchCluster(ctx, e.Kube, e.Log, e.wake), e.Bridge
 	e.jobFile.path = filepath.Join(e.Store.Dir(), "jobs.json")
 	e.jobFile.load(&e.jobs)

@@ -47,7 +47,7 @@ func startEngine(t *testing.T, ns *netlab.NS) engine {
 		networkpolicy.Config{QueueID: 100, NodeName: "(none)"})
 	must(t, err)
 	all.Start(t.Context().Done())
-	go func() { _ = c.Run(t.Context()) }()
+	go func() { _ = c.Run(t.Context()) }() // after an error, the wait below fails
 	e := engine{t, packetlab.NewDevice(t, ns, "engine"), pods.Informer().GetStore(), policies.Informer().GetStore(),
 		namespaces.Informer().GetStore()}
 	ns.Run("ip rule add iif engine lookup 100")

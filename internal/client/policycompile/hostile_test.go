@@ -40,11 +40,11 @@ func specOf(t *testing.T, text string) networkingv1.NetworkPolicySpec {
 }
 
 // cpu does not count the waits on a loaded machine.
-func cpu(f func()) time.Duration {
+func cpu(t *testing.T, f func()) time.Duration {
 	var a, b unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &a)
+	must(t, unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &a))
 	f()
-	_ = unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &b)
+	must(t, unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &b))
 	return time.Duration(b.Nano() - a.Nano()).Round(time.Millisecond)
 }
 
@@ -121,7 +121,7 @@ func TestLongKeysCountAsMoreSteps(t *testing.T) {
 	usual := largeInput(t, 1000, func(n int) string {
 		return fmt.Sprintf(`{from: [{podSelector: {matchExpressions: [{key: k%d, operator: Exists}]}}]}`, n)
 	})
-	took, measure := cpu(func() { Compile(in) }), cpu(func() { Compile(usual) })
+	took, measure := cpu(t, func() { Compile(in) }), cpu(t, func() { Compile(usual) })
 	if t.Log(took, measure); took > 10*measure {
 		t.Errorf("a pass takes %v, and %v with short keys", took, measure)
 	}
@@ -213,9 +213,7 @@ func TestIsolateBesideManyFlows(t *testing.T) {
 	if n := testing.AllocsPerRun(1, func() { isolate(3) }); n > 20000 || count() != "30000" {
 		t.Errorf("another address takes %.0f allocations, and leaves %s flows", n, count())
 	}
-	if took := cpu(func() { isolate(1000) }); count() != "0" {
+	if isolate(1000); count() != "0" {
 		t.Errorf("%s flows to the address are left", count())
-	} else {
-		t.Log(took)
 	}
 }

@@ -23,7 +23,7 @@ func TestCauseSurvivesItsOwnWrite(t *testing.T) {
 	nextCause := func() string {
 		had, f := len(allocs), Failures{}
 		nomadtest.Eventually(t, time.Minute, "a new allocation fails", func() bool {
-			allocs, _, _ = nomad.Jobs().Allocations("job", false, nil)
+			allocs, _, _ = nomad.Jobs().Allocations("job", false, nil) // none after an error
 			return len(allocs) > had && !slices.ContainsFunc(allocs, func(a *api.AllocationListStub) bool {
 				return a.ClientStatus != api.AllocClientStatusFailed
 			})

@@ -92,7 +92,7 @@ func (l Lab) Allocate(id string, constraints ...*api.Constraint) string {
 	l.Must(nil, err)
 	var found []*api.AllocationListStub
 	l.Await("the allocation of "+id, func() bool {
-		found, _, _ = l.Nomad.Client.Jobs().Allocations(id, false, nil)
+		found, _, _ = l.Nomad.Client.Jobs().Allocations(id, false, nil) // none after an error
 		return len(found) > 0
 	})
 	return found[0].ID
