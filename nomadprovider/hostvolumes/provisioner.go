@@ -26,6 +26,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/feasible"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/provisionlib"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeops"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
@@ -108,7 +109,7 @@ func Run(ctx context.Context, o Options) {
 	claimTurns, volumeTurns, results := newTurns(claims), newTurns(volumes), &outcomes{}
 	o.again = func(claim *corev1.PersistentVolumeClaim) { claimTurns.queue.Add(jobOf(claim)) }
 	o.cancelDeletedClones(claims)
-	c := controller.NewProvisionController(ctx, o.Kube, o.Site.Provisioner(), &provisioner{o},
+	c := provisionlib.NewController(ctx, o.Kube, o.Site.Provisioner(), &provisioner{o},
 		controller.ClaimsInformer(claimTurns), controller.VolumesInformer(volumeTurns), controller.RateLimiter(results),
 		controller.LeaderElection(false), controller.CreateProvisionedPVLimiter(limiter),
 		controller.FailedProvisionThreshold(0), controller.FailedDeleteThreshold(0),

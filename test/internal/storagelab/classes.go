@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/sig-storage-lib-external-provisioner/v13/controller"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/provisionlib"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/storagelab/weedcsi"
 )
 
@@ -55,7 +56,7 @@ func (l *Lab) createClasses(ctx context.Context) error {
 
 func (l *Lab) provision(ctx context.Context) {
 	ctx = logr.NewContext(ctx, logr.Discard()) // the claims get the errors as events
-	controller.NewProvisionController(ctx, l.kube, Driver, provisioner{l.Filer}, controller.LeaderElection(false)).Run(ctx)
+	provisionlib.NewController(ctx, l.kube, Driver, provisioner{l.Filer}, controller.LeaderElection(false)).Run(ctx)
 }
 
 type provisioner struct{ weedcsi.Filer }
