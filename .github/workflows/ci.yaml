@@ -10,7 +10,7 @@ on:
 permissions:
   contents: read
 jobs:
-  # The lanes of make test. A scheduled or manual run adds the tests outside CI.
+  # The parts of make test, test-rest and test-long. A scheduled or manual run adds the tests outside CI.
   plan:
     runs-on: ubuntu-24.04
     outputs:

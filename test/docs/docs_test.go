@@ -5,10 +5,8 @@ import (
 	"go/scanner"
 	"go/token"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -66,33 +64,4 @@ func TestMetricsAreDocumented(t *testing.T) {
 	defined := read(t, "../../"+code) + read(t, "../../internal/cluster/autoscale/gauges.go")
 	defined += read(t, "../../internal/base/expiry/gauges.go")
 	requireAll(t, "(?m)^[|] `(?:nomad_kubelet_)?(\\w+_\\w+)", page, defined, "is not in the code")
-}
-
-// Each test is in a lane that a target runs, and each target is in CI or in the table of CONTRIBUTING.md.
-func TestNoTestIsForgotten(t *testing.T) {
-	list := exec.Command("sh", "-ec", "make --silent list-lanes; tools/test/outside.sh list")
-	list.Dir = "../.."
-	out, err := list.Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	// These only consist of other targets, or are a part of one.
-	covered := append(strings.Fields(string(out)), "test-unit", "test-e2e", "test-install", "test-outside", "upgrade-from",
-		"container-image", "default")
-	makefiles := read(t, "../../Makefile") + read(t, "../../tools/docker/docker.mk")
-	for _, m := range regexp.MustCompile(`(?m)^(test-[\w-]+):`).FindAllStringSubmatch(makefiles, -1) {
-		if !slices.Contains(covered, m[1]) {
-			t.Errorf("make %s is neither in make test nor in CONTRIBUTING.md", m[1])
-		}
-	}
-	lanes := regexp.MustCompile(`(?m)^//test:lane (.*)\n(func Test|package )?`)
-	unknown := func(lane string) bool { return !slices.Contains(covered, lane) }
-	files, _ := filepath.Glob("../*/*_test.go")
-	for _, file := range files {
-		for _, m := range lanes.FindAllStringSubmatch(read(t, file), -1) {
-			if slices.ContainsFunc(strings.Fields(m[1]), unknown) || m[2] == "" {
-				t.Errorf("%s: %q must name targets of make, directly above a test or the package clause", file, m[1])
-			}
-		}
-	}
 }

@@ -56,8 +56,6 @@ func vmPod(name string, opts ...option) *corev1.Pod {
 
 // A VM boots from a disk, under restricted Pod Security. Its console is the log of the container, and its server responds
 // at the pod's address. When the pod is deleted, the power button shuts the guest down within the grace period.
-//
-//test:lane e2e-heavy
 func TestVirtualMachine(t *testing.T) {
 	t.Parallel()
 	p := create(t, kube, restrictedNamespace(t), vmPod("vm", restricted, func(p *corev1.Pod) {

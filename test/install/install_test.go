@@ -91,7 +91,7 @@ func TestInstall(t *testing.T) {
 
 // TestDemo runs the demo in an unpacked release, without Go and without the programs of the checkout.
 //
-//test:lane install-demo
+//test:lane default install-demo
 func TestDemo(t *testing.T) {
 	s := newRelease(t, "")
 	var path []string

@@ -3,9 +3,9 @@
 #
 # The stages run one after the other. A stage is a list of lanes. A lane is a list of targets with commas between them,
 # which run in order. LANES lanes run side by side, and the next starts when one ends. BACKGROUND is a lane that gets
-# only the CPU time that is left.
+# only the CPU time that is left. The directory LOGS gets the output. The report ends with the text in LEFT_OUT.
 set -uo pipefail
-logs=$PWD/.dev/test-logs
+logs=$PWD/${LOGS:?}
 rm -rf "$logs" && mkdir -p "$logs" && touch "$logs/times" || exit
 
 clock() { printf '%2d:%02d' $(($1 / 60)) $(($1 % 60)); }
@@ -51,7 +51,7 @@ report() {
 	grep -h '^=== SKIP' "$logs"/*.log
 	local failed=$(awk '$2 == "FAILED" { printf " %s", $3 }' "$logs/times")
 	for target in $failed; do
-		printf '\n======== make %s has failed. The end of .dev/test-logs/%s.log:\n' "$target" "$target"
+		printf '\n======== make %s has failed. The end of %s.log:\n' "$target" "$LOGS/$target"
 		tail -n 300 "$logs/$target.log"
 	done
 	# The end of a log can be a long description of the cluster. So repeat the first words and the timeouts of each test.
@@ -62,6 +62,7 @@ report() {
 	printf '\nThe parts:\n'
 	cat "$logs/times"
 	printf '\n%d passed, %d failed, %d skipped\n' "$(count pass)" "$(count fail)" "$(count skip)"
+	printf '\n%s\n' "$LEFT_OUT"
 	[ -n "$failed" ] || return 0
 	printf '\nFAILED:%s\n' "$failed"
 	# Some CI systems keep only the last lines.
@@ -79,7 +80,7 @@ interrupt() {
 }
 trap interrupt INT TERM HUP
 
-echo "The output of each part is in .dev/test-logs."
+echo "The output of each part is in $LOGS."
 lane 19 "$1" &
 for stage in "${@:2}"; do
 	(

@@ -1,4 +1,6 @@
-# Docker 29 with containerd 2, for tests and benchmarks. It stays in bin/, and does not touch the machine's own Docker.
+# Docker 29 with containerd 2
+#
+# It is for tests and benchmarks. It stays in bin/, and does not touch the machine's own Docker.
 
 NEW_DOCKER := bin/docker-29
 # The release that the module version in go.mod belongs to.
