@@ -25,6 +25,6 @@
 //
 // # Unsupported fields
 //
-// A pod with an unsupported field gets an error that names the field. docs/pod-fields.md lists the support for each
-// field of PodSpec. A test fails if the page lacks a field.
+// A pod with an unsupported field gets an error that names the field. docs/reference/pod-fields.md lists the support
+// for each field of PodSpec. A test fails if the page lacks a field.
 package translate

@@ -55,10 +55,10 @@ func expandBraces(s string) (all []string) {
 	return all
 }
 
-// docs/pod-fields.md must list every field of PodSpec, and only those. So an upgrade of the Kubernetes API fails here
-// until somebody has decided what each new field does on Nomad.
+// docs/reference/pod-fields.md must list every field of PodSpec, and only those. So an upgrade of the Kubernetes API
+// fails here until somebody has decided what each new field does on Nomad.
 func TestFieldsAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../docs/pod-fields.md")
+	page, err := os.ReadFile("../docs/reference/pod-fields.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -227,8 +227,8 @@ func (b *builder) checkVM(c *container) {
 	}
 	for _, name := range sortedKeys(b.pod.Annotations) {
 		if strings.HasPrefix(name, annotationVM) && !vmAnnotations[name] {
-			b.reject("metadata.annotations["+name+"]", "is unknown: docs/vms.md lists the annotations for VMs. Live migration "+
-				"and hot-plugged devices are not supported. "+
+			b.reject("metadata.annotations["+name+"]", "is unknown: the pages in docs/vms list the annotations for VMs. "+
+				"Live migration and hot-plugged devices are not supported. "+
 				"For the machine type, set config.machine_type in virtualNodes[].runtimes")
 		}
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // This file rejects the unsupported fields of the pod itself. A field of a container or a volume is rejected where it
-// is translated, for example in mounts.go. List each field in docs/pod-fields.md, too.
+// is translated, for example in mounts.go. List each field in docs/reference/pod-fields.md, too.
 
 func (b *builder) reject(field, format string, args ...any) {
 	b.rejections = addFinding(b.rejections, Rejection{Field: field, Reason: fmt.Sprintf(format, args...)})

@@ -12,8 +12,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// This file remains for other programs (docs/compatibility.md). It derives a container's status from Nomad's events
-// alone, and so takes a sleeper for the container. nomad-kubelet sets [Facts.Records] for each task, and never gets here.
+// This file remains for other programs (docs/reference/compatibility.md). It derives a container's status from Nomad's
+// events alone, and so takes a sleeper for the container. nomad-kubelet sets [Facts.Records] for each task, and never
+// gets here.
 
 // Message is the termination message of a container.
 type Message struct {

@@ -51,7 +51,7 @@ const (
 	NetworkBridge NetworkMode = "bridge"
 	// NetworkHost puts pods into the network namespace of their client.
 	NetworkHost NetworkMode = "host"
-	// NetworkNetbridge is the pod network of docs/networking.md. Pods get an address that the cluster and all
+	// NetworkNetbridge is the pod network of docs/network/setup.md. Pods get an address that the cluster and all
 	// clients can reach.
 	NetworkNetbridge NetworkMode = "cni/netbridge"
 )

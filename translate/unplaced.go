@@ -35,7 +35,7 @@ func UnplacedReason(m *api.AllocationMetric) string {
 		if strings.Contains(k, podmount.Attribute) && strings.HasSuffix(k, " "+podmount.NFSDriver) {
 			what += " (they lack mount.nfs: install nfs-common or nfs-utils there)"
 		} else if strings.Contains(k, podmount.Attribute) {
-			what += " (they have no healthy node plugin of that driver: see docs/shared-storage.md)"
+			what += " (they have no healthy node plugin of that driver: see docs/storage/csi-drivers.md)"
 		}
 		if strings.Contains(k, readiness.ProblemPrefix) {
 			what += " (they are not ready for new pods: kubectl nomad status has the cause)"

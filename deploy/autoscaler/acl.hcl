@@ -1,4 +1,4 @@
-# The Nomad policy of the Nomad Autoscaler (docs/autoscaling.md):
+# The Nomad policy of the Nomad Autoscaler (docs/scale/autoscaling.md):
 #
 #   nomad acl policy apply nomad-autoscaler acl.hcl
 #   nomad acl token create -name nomad-autoscaler -policy nomad-autoscaler

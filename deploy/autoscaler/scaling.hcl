@@ -1,5 +1,5 @@
-# A policy for the directory of the Nomad Autoscaler (docs/autoscaling.md). Replace the names of the virtual node, the
-# node pool and the target.
+# A policy for the directory of the Nomad Autoscaler (docs/scale/autoscaling.md). Replace the names of the virtual node,
+# the node pool and the target.
 scaling "nomad-kubelet" {
   enabled = true
   type    = "cluster"

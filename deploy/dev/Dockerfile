@@ -1,4 +1,4 @@
-# The image of `nomad-kubelet dev up --container`, which builds it. See docs/dev-agent.md.
+# The image of `nomad-kubelet dev up --container`, which builds it. See docs/dev/container.md.
 #
 # The build context has two directories:
 #   own/    the Linux programs nomad-kubelet, nomad-kubelet-agent, nomad-kubelet-runtime and nomad-kubelet-guest

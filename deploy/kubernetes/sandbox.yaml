@@ -1,4 +1,4 @@
-# The containers of pods with runtimeClassName: nomad-sandbox run in gVisor (docs/sandboxes.md).
+# The containers of pods with runtimeClassName: nomad-sandbox run in gVisor (docs/pods/sandboxes.md).
 # The class adds the node selector and the toleration for virtual nodes to them.
 apiVersion: node.k8s.io/v1
 kind: RuntimeClass

@@ -1,10 +1,10 @@
-# The configuration of nomad-kubelet (docs/configuration.md). `nomad-kubelet nomad-setup` writes a first version.
-# The files of the Secret nomad-kubelet-nomad are in /etc/nomad-kubelet/nomad.
+# The configuration of nomad-kubelet (docs/reference/configuration.md). `nomad-kubelet nomad-setup` writes a first
+# version. The files of the Secret nomad-kubelet-nomad are in /etc/nomad-kubelet/nomad.
 config:
   nomad: {}
 
-# The pod network (docs/networking.md). With enabled, it keeps its records in Kubernetes. With consulAddress, it keeps
-# them in Consul.
+# The pod network (docs/network/setup.md). With enabled, it keeps its records in Kubernetes. With consulAddress, it
+# keeps them in Consul.
 podNetwork:
   enabled: false
   consulAddress: ""
@@ -12,10 +12,10 @@ podNetwork:
 # With true, `install` and `nomad-setup` turn on Nomad's memory oversubscription. The chart does not use it.
 # oversubscription: true
 
-# Add the StorageClass nomad-sized-volume, which enforces the size of its claims (docs/storage.md).
+# Add the StorageClass nomad-sized-volume, which enforces the size of its claims (docs/storage/local.md).
 sizedVolumes: false
 
-# Objects for the Prometheus Operator and Grafana (docs/monitoring.md).
+# Objects for the Prometheus Operator and Grafana (docs/operate/monitoring.md).
 monitoring:
   enabled: false
   # The labels by which your Prometheus selects its objects.
@@ -41,7 +41,7 @@ nodeSelector: {}
 tolerations: []
 podAnnotations: {}
 
-# These depend on the platform (docs/platforms.md). `nomad-kubelet nomad-setup` writes those that differ.
+# These depend on the platform (docs/install/platforms.md). `nomad-kubelet nomad-setup` writes those that differ.
 #
 # Run a program that approves the certificates of config.kubelet.serverTLSBootstrap.
 approveCertificates: false

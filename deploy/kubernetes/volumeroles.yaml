@@ -1,4 +1,4 @@
-# Roles for the users of `kubectl nomad volume` (docs/volume-command.md). Nothing binds or aggregates them.
+# Roles for the users of `kubectl nomad volume` (docs/storage/volume-command.md). Nothing binds or aggregates them.
 #
 # A user needs this one in a ClusterRoleBinding. It leads to nomad-kubelet, and allows nothing there.
 apiVersion: rbac.authorization.k8s.io/v1

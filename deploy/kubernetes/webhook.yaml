@@ -1,5 +1,5 @@
-# Sends the pods of labelled namespaces to Nomad (docs/namespaces.md). The chart adds its own namespace to the excluded
-# ones. Each replica adds its certificate to caBundle.
+# Sends the pods of labelled namespaces to Nomad (docs/pods/namespaces.md). The chart adds its own namespace to the
+# excluded ones. Each replica adds its certificate to caBundle.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:

@@ -1,5 +1,5 @@
 # The OpenTelemetry Collector on each Nomad client that runs pods. It sends their logs to an OTLP
-# endpoint (docs/logs.md). The Variable nomad/jobs/log-collector has its Kubernetes credentials.
+# endpoint (docs/operate/logs.md). The Variable nomad/jobs/log-collector has its Kubernetes credentials.
 
 # The URL of an OTLP/HTTP receiver, such as http://logs.example.com:4318.
 variable "endpoint" {

@@ -1,4 +1,4 @@
-# The account with which the log collector reads the metadata of pods (docs/logs.md).
+# The account with which the log collector reads the metadata of pods (docs/operate/logs.md).
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: nomad-log-collector, namespace: nomad-kubelet}

@@ -61,15 +61,15 @@ job "nomad-kubelet-agent" {
       env {
         DOCKER_HOST  = var.docker_host
         HOST_ADDRESS = "${attr.unique.network.ip-address}"
-        # If a client sets this to "true", its pods can use each other's private images (docs/pods.md).
+        # If a client sets this to "true", its pods can use each other's private images (docs/pods/images.md).
         SHARE_IMAGES = "${meta.nomad_kubelet_share_images}"
-        # With an old version, the agent protects pods from a restart of Nomad (docs/clients.md).
+        # With an old version, the agent protects pods from a restart of Nomad (docs/design/client.md).
         CLIENT_VERSION = "${attr.nomad.version}"
       }
 
       # From Nomad 1.7 on, this is also a limit. It includes the files of the pods' ConfigMap and
       # Secret volumes. memory_max applies only with memory oversubscription. The shares of a
-      # namespace follow from the limit (docs/limits.md).
+      # namespace follow from the limit (docs/reference/client-limits.md).
       resources {
         cpu        = 50
         memory     = var.memory > 0 ? var.memory : (var.oversubscribed ? 192 : 256)

@@ -18,7 +18,7 @@ import (
 )
 
 // A short task leaves the IDs of its plugins behind, and the agent can miss them. A restart of Nomad then kills the
-// processes with these IDs (docs/clients.md).
+// processes with these IDs (docs/design/client.md).
 func TestNoTaskFinishes(t *testing.T) {
 	jobs := nomadtest.Start(t, "").Client.Jobs()
 	for hcl, variables := range map[string]string{Agent: "", Netbridge: "", KubeProxy: `image = "none"`} {

@@ -1,5 +1,5 @@
 # kube-proxy on each Nomad client of a pool, so that pods in the pod network can connect to
-# ClusterIPs (docs/networking.md). `nomad-kubelet nomad-setup` registers this job, and writes the
+# ClusterIPs (docs/network/setup.md). `nomad-kubelet nomad-setup` registers this job, and writes the
 # token of a service account with the role system:node-proxier to the Variable nomad/jobs/kube-proxy.
 
 variable "node_pool" {
@@ -118,7 +118,7 @@ job "kube-proxy" {
 
       # kube-proxy trusts only the certificate of fixed-node. Go reads this file at the first TLS handshake, when it
       # exists. A file in the kubeconfig would need a prestart task that waits for it, and a finished task can make a
-      # restart of Nomad kill a process (docs/clients.md).
+      # restart of Nomad kill a process (docs/design/client.md).
       env {
         SSL_CERT_FILE = "${NOMAD_ALLOC_DIR}/api.crt"
         SSL_CERT_DIR  = "/nonexistent"

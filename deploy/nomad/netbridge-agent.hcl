@@ -1,5 +1,5 @@
 # The Nomad policy of the netbridge agents on Nomad clients. Each client has the token.
-# nomad-kubelet writes the client's metadata for the agent (docs/credentials.md).
+# nomad-kubelet writes the client's metadata for the agent (docs/operate/credentials.md).
 
 # Check whether the client has the CNI network, and which addresses other clients have.
 node {

@@ -1,4 +1,4 @@
-# The netbridge agent on each Nomad client of a pool (docs/networking.md). It runs as root,
+# The netbridge agent on each Nomad client of a pool (docs/network/setup.md). It runs as root,
 # because it configures the machine's routes, firewall rules and CNI network. It requires the
 # raw_exec driver. The network keeps working if the job is stopped,
 # updated or restarted.
@@ -115,7 +115,7 @@ variable "socket" {
 }
 
 # The memory that the agent reserves, in MB. From Nomad 1.7 on, it is also the limit, unless Nomad has memory
-# oversubscription. With NetworkPolicies, the need grows with the pods of the cluster (docs/benchmarks.md).
+# oversubscription. With NetworkPolicies, the need grows with the pods of the cluster (docs/reference/benchmarks.md).
 # With 0, the job chooses.
 variable "memory" {
   type    = number
@@ -160,7 +160,7 @@ job "netbridge" {
 
       # Install the plugin before the agent marks the client as ready for pods. Replace the file atomically, because
       # Nomad may run it at this moment. This is no prestart task, because a finished task can make a restart of Nomad
-      # kill a process (docs/clients.md).
+      # kill a process (docs/design/client.md).
       config {
         command = "/bin/sh"
         args = ["-ec", <<-EOT

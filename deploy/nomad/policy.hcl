@@ -14,7 +14,7 @@ namespace "default" {
     "submit-job",
     # Restart or signal a container.
     "alloc-lifecycle",
-    # Use the CSI volumes of this namespace that a PersistentVolume names (docs/nomad-csi.md).
+    # Use the CSI volumes of this namespace that a PersistentVolume names (docs/storage/nomad-csi.md).
     "csi-mount-volume",
   ]
 
@@ -53,7 +53,7 @@ plugin {
 }
 
 # Read the capacity, health and addresses of clients. Write to their metadata the version of
-# nomad-kubelet's agent, whether they are ready for pods, and whether VMs can use KVM (docs/vms.md).
+# nomad-kubelet's agent, whether they are ready for pods, and whether VMs can use KVM (docs/vms/overview.md).
 node {
   policy = "write"
 }

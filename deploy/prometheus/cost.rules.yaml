@@ -1,4 +1,4 @@
-# The cost of pods on virtual nodes (docs/monitoring.md). The rules require kube-state-metrics.
+# The cost of pods on virtual nodes (docs/operate/monitoring.md). The rules require kube-state-metrics.
 groups:
   - name: nomad-kubelet-cost
     rules:

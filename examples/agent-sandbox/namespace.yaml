@@ -1,4 +1,4 @@
-# Each pod of this namespace runs on Nomad, and has its own kernel (docs/namespaces.md).
+# Each pod of this namespace runs on Nomad, and has its own kernel (docs/pods/namespaces.md).
 apiVersion: v1
 kind: Namespace
 metadata:

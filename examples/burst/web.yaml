@@ -1,4 +1,4 @@
-# An ordinary Deployment. It has no setting for Nomad. See docs/bursting.md.
+# An ordinary Deployment. It has no setting for Nomad. See docs/scale/bursting.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

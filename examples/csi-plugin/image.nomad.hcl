@@ -1,4 +1,5 @@
-# The node plugin of a CSI driver from its vendor's image, on each Nomad client that runs pods (docs/shared-storage.md):
+# The node plugin of a CSI driver from its vendor's image, on each Nomad client that runs pods
+# (docs/storage/csi-drivers.md):
 #
 #   nomad job run -var driver=smb.csi.k8s.io -var image=IMAGE -var data_dir=/opt/nomad/data \
 #     -var 'args=["--endpoint=unix:///csi/csi.sock", "--nodeid=$${node.unique.name}"]' image.nomad.hcl

@@ -1,4 +1,4 @@
-# The node plugin of a CSI driver, as a program on each Nomad client that runs pods (docs/shared-storage.md):
+# The node plugin of a CSI driver, as a program on each Nomad client that runs pods (docs/storage/csi-drivers.md):
 #
 #   nomad job run -var driver=csi.example.com -var 'command=["/usr/local/bin/example-csi"]' plugin.nomad.hcl
 #

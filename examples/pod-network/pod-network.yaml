@@ -1,5 +1,5 @@
 # A pod on a Kubernetes node and a pod on Nomad. Each has a Service, and calls the other by the
-# name of its Service. This requires the pod network (docs/networking.md).
+# name of its Service. This requires the pod network (docs/network/setup.md).
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,4 +1,4 @@
-# A Job for code that you do not trust. It has its own kernel, no token and no network (docs/sandboxes.md).
+# A Job for code that you do not trust. It has its own kernel, no token and no network (docs/pods/untrusted-code.md).
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -20,7 +20,7 @@ type Config struct {
 	// Nomad jobs, so do not change it later. Default: the first 8 characters of the UID of the namespace kube-system.
 	Cluster string `json:"cluster,omitempty"`
 	// Site is the name of this installation, if the cluster has one for each of several Nomads
-	// (docs/several-nomads.md). It is appended to the default of cluster. Do not change it later. Default: none.
+	// (docs/scale/several-nomads.md). It is appended to the default of cluster. Do not change it later. Default: none.
 	Site site.Name `json:"site,omitempty"`
 	// Kubeconfig is the path of a kubeconfig file. Default: $KUBECONFIG, then the in-cluster service account.
 	Kubeconfig string `json:"kubeconfig,omitempty"`
@@ -36,7 +36,7 @@ type Config struct {
 	NodeLabels map[string]string `json:"nodeLabels,omitempty"`
 	// HealthAddress is the HOST:PORT that serves /readyz and /metrics. The Helm chart sets it. Default: none.
 	HealthAddress string `json:"healthAddress,omitempty"`
-	// WebhookAddress is the HOST:PORT of the admission webhook for labelled namespaces (docs/namespaces.md). The Helm
+	// WebhookAddress is the HOST:PORT of the admission webhook for labelled namespaces (docs/pods/namespaces.md). The Helm
 	// chart sets it to :9443, or to :10349 with hostNetwork. Default: none.
 	WebhookAddress string `json:"webhookAddress,omitempty"`
 	// LogLevel is one of trace, debug, info, warn, error.
@@ -45,7 +45,7 @@ type Config struct {
 	LogFormat string `json:"logFormat,omitempty"`
 	// Volumes configures PersistentVolumes.
 	Volumes Volumes `json:"volumes,omitempty"`
-	// DiskPressure specifies when the disk of a Nomad client is so full that pods are evicted (docs/pods.md).
+	// DiskPressure specifies when the disk of a Nomad client is so full that pods are evicted (docs/pods/resources.md).
 	DiskPressure DiskPressure `json:"diskPressure,omitzero"`
 	// OrphanGuard is a safety delay. If many pods vanish at once, the API server may have lost data. nomad-kubelet then
 	// waits this long before it deletes their Nomad jobs, so that you can restore the data.
@@ -101,8 +101,8 @@ type VirtualNode struct {
 	NodePool string `json:"nodePool,omitempty"`
 	// Datacenters limits the node to these datacenters of the pool. Default: all.
 	Datacenters []string `json:"datacenters,omitempty"`
-	// NodePerClient gives each Nomad client of the pool its own Node (docs/nodes.md). The other settings then apply to
-	// each of these Nodes, except for limits, which applies to their sum.
+	// NodePerClient gives each Nomad client of the pool its own Node (docs/scale/nodes.md). The other settings then apply
+	// to each of these Nodes, except for limits, which applies to their sum.
 	NodePerClient bool `json:"nodePerClient,omitempty"`
 	// MaxClients is the highest number of clients that get a Node with nodePerClient. The Nodes have the names
 	// NAME-vnode-1 and so on, and the Helm chart lets nomad-kubelet use only these names.
@@ -112,7 +112,7 @@ type VirtualNode struct {
 	ClientMeta []string `json:"clientMeta,omitempty"`
 	// Namespace is the Nomad namespace of the pods' jobs.
 	Namespace string `json:"namespace,omitempty"`
-	// Network is the Nomad network mode: bridge, host, or cni/NAME. To use the pod network (docs/networking.md), choose
+	// Network is the Nomad network mode: bridge, host, or cni/NAME. To use the pod network (docs/network/setup.md), choose
 	// cni/netbridge.
 	Network translate.NetworkMode `json:"network,omitempty"`
 	// NetworkPolicies makes Nomad place pods only on clients that enforce Kubernetes NetworkPolicies. It requires the
@@ -142,7 +142,7 @@ type VirtualNode struct {
 	// burst. install turns it on for a new installation.
 	PrePull bool `json:"prePull,omitempty"`
 	// Autoscale makes nomad-kubelet report how many clients the pool needs, and protect those that have data
-	// (docs/autoscaling.md).
+	// (docs/scale/autoscaling.md).
 	Autoscale *Autoscale `json:"autoscale,omitempty"`
 	// PodsPerClient is the maximum number of this Node's pods on one Nomad client. Each client adds it to the Node's
 	// capacity.

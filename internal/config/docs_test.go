@@ -40,8 +40,9 @@ unknown capability.
 ## values.yaml
 
 With Helm, the same keys are below 'config' in 'values.yaml'. The defaults on this page apply to a missing key, and
-differ from [what 'install' writes](install.md#what-a-new-installation-gets). So **add the keys of an example to those
-that your file has, and remove none.** A virtual node that loses its 'namespace' would not find the jobs of its pods.
+differ from [what 'install' writes](../install/install.md#what-a-new-installation-gets). So **add the keys of an
+example to those that your file has, and remove none.** A virtual node that loses its 'namespace' would not find the
+jobs of its pods.
 
 Helm silently drops a value in two cases. 'install', 'nomad-setup' and 'translate --config' warn about both, with the
 lines:
@@ -50,9 +51,9 @@ lines:
 - A merge key follows a key that it also has. Make '<<' the first key of its map.
 `
 
-// docs/configuration.md is generated from the fields of [Config], their comments and their defaults.
+// docs/reference/configuration.md is generated from the fields of [Config], their comments and their defaults.
 func TestDocumentation(t *testing.T) {
-	const file = "../../docs/configuration.md"
+	const file = "../../docs/reference/configuration.md"
 	example, _, _ := strings.Cut(referenceHead[strings.Index(referenceHead, "    nomad:"):], "\n\n")
 	if _, err := load(t, example); err != nil {
 		t.Fatalf("the example: %v", err)

@@ -16,14 +16,14 @@ type PodNetwork struct {
 	KubeProxyImage string `json:"kubeProxyImage"`
 	// IgnoreNetworkPolicies turns off the enforcement of NetworkPolicies on Nomad clients.
 	IgnoreNetworkPolicies bool `json:"ignoreNetworkPolicies"`
-	// Fabric has settings of the whole pod network, such as its address ranges (docs/networking.md). They override the
-	// values that the command `nomad-kubelet nomad-setup` detects.
+	// Fabric has settings of the whole pod network, such as its address ranges (docs/reference/network.md). They override
+	// the values that the command `nomad-kubelet nomad-setup` detects.
 	Fabric map[string]any `json:"fabric"`
 	// JobVariables are variables of deploy/nomad/netbridge.nomad.hcl.
 	JobVariables map[string]string `json:"jobVariables"`
-	// Agent has additional settings for the netbridge agents on Kubernetes nodes (docs/networking.md).
+	// Agent has additional settings for the netbridge agents on Kubernetes nodes (docs/reference/network.md).
 	Agent map[string]any `json:"agent"`
-	// Controller has more settings for the netbridge controller (docs/consul-services.md).
+	// Controller has more settings for the netbridge controller (docs/network/consul.md).
 	Controller map[string]any `json:"controller"`
 }
 

@@ -31,7 +31,7 @@ func TestDefaultsAreValid(t *testing.T) {
 	}
 }
 
-// Clients with kube-proxy can use the Service of the cluster's DNS (docs/networking.md).
+// Clients with kube-proxy can use the Service of the cluster's DNS (docs/network/dns.md).
 func TestTheNameServerMayBeAService(t *testing.T) {
 	s := settings()
 	s.DNS.Servers = []netip.Addr{netip.MustParseAddr("10.96.0.10")}

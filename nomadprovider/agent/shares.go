@@ -20,7 +20,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
-// shares divides the memory and the descriptors of the agent among the namespaces. docs/limits.md lists the values.
+// shares divides the memory and the descriptors of the agent among the namespaces. docs/reference/client-limits.md
+// lists the values.
 type shares struct {
 	files *podfs.Store
 	// sessions has exec, attach and port-forward. streams has the logs and the forwarded connections.

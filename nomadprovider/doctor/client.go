@@ -120,7 +120,7 @@ func unready(r *report.Report, where, what string, p readiness.Problem, c poolCl
 	if cause != "" {
 		r.Add(report.Check{Where: where, What: what, Result: report.Fail, Found: cause,
 			Breaks: "this client gets no new pods that need it; its running pods stay",
-			Remedy: `see "A client gets no new pods" in docs/troubleshooting.md`})
+			Remedy: `see "A client gets no new pods" in docs/operate/troubleshooting.md`})
 	}
 	return cause != ""
 }
@@ -134,7 +134,7 @@ func podRuntime(r *report.Report, where, runtimes string) {
 	}
 	r.Add(report.Check{Where: where, What: what, Result: report.Fail, Found: "not installed",
 		Breaks: "this client gets no pods with containers",
-		Remedy: "run on the client: nomad-kubelet client-setup (docs/install.md)"})
+		Remedy: "run on the client: nomad-kubelet client-setup (docs/install/clients.md)"})
 }
 
 // podAgent checks the version of nomad-kubelet's agent. nomad-kubelet writes this version to the client's metadata
@@ -145,10 +145,10 @@ func podAgent(r *report.Report, where, version string) {
 	switch n, err := strconv.Atoi(version); {
 	case err != nil:
 		r.Add(report.Check{Where: where, What: what, Result: report.Fail, Found: "not connected", Breaks: breaks,
-			Remedy: "run nomad-kubelet nomad-setup, and install the Helm chart (docs/install.md)"})
+			Remedy: "run nomad-kubelet nomad-setup, and install the Helm chart (docs/install/gitops.md)"})
 	case n < translate.OldestAgent:
 		r.Add(report.Check{Where: where, What: what, Result: report.Fail, Found: "version " + version + " is too old",
-			Breaks: breaks, Remedy: "upgrade the client with nomad-kubelet client-setup (docs/install.md)"})
+			Breaks: breaks, Remedy: "upgrade the client with nomad-kubelet client-setup (docs/install/clients.md)"})
 	default:
 		r.OK(where, what, "version "+version)
 	}

@@ -35,7 +35,7 @@ func (d *Doctor) checkHost(ctx context.Context, r *report.Report, where string, 
 	switch {
 	case err != nil:
 		r.Add(report.Check{Where: where, What: checkSystem, Result: report.Unknown, Found: err.Error(),
-			Remedy: "run on the client, to see its problems: nomad-kubelet client-setup (docs/install.md)"})
+			Remedy: "run on the client, to see its problems: nomad-kubelet client-setup (docs/install/clients.md)"})
 	case len(problems) == 0:
 		r.OK(where, checkSystem, "kernel, inotify, process IDs, SELinux, firewalld and Docker's settings")
 	}

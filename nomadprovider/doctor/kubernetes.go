@@ -19,7 +19,7 @@ import (
 
 const (
 	atKubernetes = "kubernetes"
-	installChart = "install or upgrade the Helm chart (docs/install.md)"
+	installChart = "install or upgrade the Helm chart (docs/install/gitops.md)"
 )
 
 func (d *Doctor) kubernetes(ctx context.Context, r *report.Report) {

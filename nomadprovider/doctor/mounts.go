@@ -47,7 +47,7 @@ func sharedMounts(r *report.Report, where string, c poolClient) {
 		}
 		r.Add(report.Check{Where: where, What: what, Result: report.Warn, Found: "not reported by the agent",
 			Breaks: "this client gets no pods with such volumes",
-			Remedy: remedy + "; upgrade an old client with nomad-kubelet client-setup (docs/shared-storage.md)"})
+			Remedy: remedy + "; upgrade an old client with nomad-kubelet client-setup (docs/storage/shared.md)"})
 	}
 	if len(c.vn.HostAccess.NFSServers) > 0 {
 		check(podmount.NFSDriver, "mount.nfs", "install nfs-common or nfs-utils")

@@ -118,7 +118,7 @@ func (d *Doctor) oversubscription(ctx context.Context, r *report.Report, where s
 	case !on:
 		r.Add(report.Check{Where: where, What: what, Result: report.Warn, Found: "off",
 			Breaks: breaks + "; from Nomad 1.7 on, nomad-kubelet's agent and the netbridge agent are killed above the " +
-				"memory that they reserve (docs/limits.md)",
+				"memory that they reserve (docs/reference/client-limits.md)",
 			Remedy:     turnOn,
 			SideEffect: "all jobs can use memory up to their memory_max"})
 	default:

@@ -55,7 +55,7 @@ func (d *Doctor) otherClusters(ctx context.Context, r *report.Report) {
 	default:
 		c.Result, c.Found = report.Warn, fmt.Sprintf("this cluster has the ID %s, and there are %s", own, someOf(names))
 		c.Breaks = "if their cluster is gone, nothing stops them, and they keep their volumes"
-		c.Remedy = "unless another cluster uses this Nomad, stop them (docs/recovery.md); to see all: " + listVolumes
+		c.Remedy = "unless another cluster uses this Nomad, stop them (docs/operate/recovery.md); to see all: " + listVolumes
 	}
 	r.Add(c)
 }

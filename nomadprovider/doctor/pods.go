@@ -144,7 +144,7 @@ func (p podProblems) addUnbound(pod *corev1.Pod, nodes []podfit.Node) {
 	case f != nil:
 		p.add(pod, what, f.Field+": "+f.Problem, f.Fix)
 	case why.Reason != "":
-		p.add(pod, what, fmt.Sprintf("%s: %.600s", why.Reason, why.Message), "see docs/troubleshooting.md#a-pod-stays-pending")
+		p.add(pod, what, fmt.Sprintf("%s: %.600s", why.Reason, why.Message), "see docs/operate/troubleshooting.md#a-pod-stays-pending")
 	case time.Since(pod.CreationTimestamp.Time) > schedulerPatience:
 		p.add(pod, what, "no scheduler has tried to place them", "check their spec.schedulerName")
 	}

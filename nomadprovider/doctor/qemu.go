@@ -58,7 +58,7 @@ func qemuArguments(r *report.Report, where string, c poolClient, agent *agentSel
 	switch {
 	case len(required) > 0:
 	case len(optional) > 0:
-		check.Result, check.Breaks = report.Warn, "VMs lack the features that need these options (docs/vms.md)"
+		check.Result, check.Breaks = report.Warn, "VMs lack the features that need these options (docs/design/vm-security.md)"
 	default:
 		r.OK(where, what, "complete")
 		return

@@ -18,9 +18,9 @@ var stateTaints = []string{corev1.TaintNodeUnschedulable, corev1.TaintNodeNotRea
 
 // taintCauses has the step that keeps a known controller from adding its taint again.
 var taintCauses = map[string]string{
-	"node.cilium.io/agent-not-ready": "keep the DaemonSet of Cilium off virtual nodes (docs/platforms.md#cilium)",
+	"node.cilium.io/agent-not-ready": "keep the DaemonSet of Cilium off virtual nodes (docs/install/platforms.md#cilium)",
 	corev1.TaintNodeNetworkUnavailable: "keep the route controller of your cloud from managing this Node " +
-		"(docs/platforms.md#the-node)",
+		"(docs/install/platforms.md#the-node)",
 }
 
 // foreignTaints reports taints that others have added to the virtual nodes, and other Nodes with their names.

@@ -158,7 +158,7 @@ func compareVolumes(
 			Breaks: "their pods wait", Remedy: "start the machine; if it has a new ID in Nomad, run:\n" + adopt}, gone},
 		{report.Check{What: "data without a PersistentVolume", Result: report.Warn,
 			Breaks: "no pod can use the data, and nothing deletes it",
-			Remedy: listVolumes + "\nthen adopt or delete the data (docs/volume-command.md)"}, found},
+			Remedy: listVolumes + "\nthen adopt or delete the data (docs/storage/adopt.md)"}, found},
 		{report.Check{What: "clients that list no volumes", Result: report.Unknown,
 			Remedy: "start or upgrade their agents"}, silent},
 	} {

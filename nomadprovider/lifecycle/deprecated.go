@@ -2,7 +2,7 @@ package lifecycle
 
 import "github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 
-// The names in this file remain for other programs (docs/compatibility.md).
+// The names in this file remain for other programs (docs/reference/compatibility.md).
 
 // Event is [agentapi.Event].
 type Event = agentapi.Event

@@ -1,5 +1,5 @@
-// Package metrics defines the Prometheus metrics of nomad-kubelet (docs/monitoring.md). No label depends on a pod or a
-// Nomad client, so the number of series grows only with the number of virtual nodes.
+// Package metrics defines the Prometheus metrics of nomad-kubelet (docs/reference/metrics.md). No label depends on a
+// pod or a Nomad client, so the number of series grows only with the number of virtual nodes.
 package metrics
 
 import (

@@ -10,7 +10,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 )
 
-// The names in this file remain for other programs (docs/compatibility.md).
+// The names in this file remain for other programs (docs/reference/compatibility.md).
 
 // Clients is [nomadclients.Clients].
 type Clients = nomadclients.Clients

@@ -6,7 +6,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 )
 
-// The names in this file remain for other programs (docs/compatibility.md).
+// The names in this file remain for other programs (docs/reference/compatibility.md).
 
 // Deadline is [podtime.Deadline].
 type Deadline = podtime.Deadline

@@ -56,7 +56,7 @@ func confine(at string, flags uintptr) error {
 	attr := &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_NOSYMFOLLOW}
 	err := unix.MountSetattr(unix.AT_FDCWD, at, unix.AT_RECURSIVE, attr)
 	if errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EINVAL) {
-		return nil // before Linux 5.14; docs/sandboxes.md has this limit
+		return nil // before Linux 5.14; docs/pods/untrusted-code.md has this limit
 	}
 	return err
 }

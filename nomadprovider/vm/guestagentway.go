@@ -56,7 +56,7 @@ const (
 	inputStep = 64 << 10
 )
 
-// inputs has the steps of [heldInput] for all VMs. docs/limits.md lists the values.
+// inputs has the steps of [heldInput] for all VMs. docs/reference/client-limits.md lists the values.
 var inputs = share.NewSemaphore(64<<20/inputStep, 48<<20/inputStep)
 
 // heldInput is the input of a command. The agent holds all of it in memory until the command ends.

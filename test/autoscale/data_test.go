@@ -108,7 +108,7 @@ func TestStrayMachineAndForgottenClient(t *testing.T) {
 	l.Strays.Store(1)
 	l.drainAndReturn()
 
-	// The repair of docs/clients.md.
+	// The repair of docs/operate/lost-clients.md.
 	l.Strays.Store(2) // the cloud also counts the machine that is off
 	l.Must(l.machine.Kill(t.Context()))
 	l.Must(os.Remove(l.machine.NomadState()))

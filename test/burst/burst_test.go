@@ -20,7 +20,8 @@ import (
 //
 //test:lane test-burst-short
 func TestPages(t *testing.T) {
-	for _, page := range []string{"docs/bursting.md", "examples/burst-native/README.md"} {
+	pages := []string{"docs/scale/bursting.md", "docs/scale/burst-rules.md", "examples/burst-native/README.md"}
+	for _, page := range pages {
 		if err := cluster.RunPage(t.Context(), root, page); err != nil {
 			t.Fatal(err)
 		}

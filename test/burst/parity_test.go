@@ -30,8 +30,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
 
-// TestParity runs the same pods on the kubelet and on Nomad, and compares what their processes see. docs/pod-fields.md
-// must list each difference.
+// TestParity runs the same pods on the kubelet and on Nomad, and compares what their processes see.
+// docs/pods/differences.md must list each difference.
 //
 //test:lane test-burst-short
 func TestParity(t *testing.T) {
@@ -78,7 +78,7 @@ func (s *scene) fileText(path string) string {
 
 // listedDifferences matches the facts in the first column of the documentation's table.
 func (s *scene) listedDifferences() *regexp.Regexp {
-	_, section, _ := strings.Cut(s.fileText(root+"/docs/pod-fields.md"), "\n## What a process sees\n")
+	_, section, _ := strings.Cut(s.fileText(root+"/docs/pods/differences.md"), "\n## What a process sees\n")
 	var facts []string
 	for _, cell := range regexp.MustCompile(`(?m)^\|[^|]*`).FindAllString(section, -1) {
 		for _, fact := range regexp.MustCompile("`(.*?)`").FindAllStringSubmatch(cell, -1) {

@@ -57,7 +57,7 @@ func TestImportsFollowThePath(t *testing.T) {
 		name := strings.TrimPrefix(paths[0], module)
 		own := cmp.Or(group(name), programs[name])
 		if own != "" && mayUse[own] == "" {
-			t.Errorf("move %s into one of the directories of internal (docs/architecture.md)", name)
+			t.Errorf("move %s into one of the directories of internal (docs/design/architecture.md)", name)
 		}
 		for _, path := range paths[1:] {
 			other, ours := strings.CutPrefix(path, module)

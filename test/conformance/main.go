@@ -47,7 +47,7 @@ func command(ctx context.Context, args []string, out io.Writer) error {
 	set.IntVar(&f.procs, "procs", 6, "number of specs that run at the same time")
 	set.BoolVar(&f.serial, "serial", false, "run the serial, slow and disruptive specs, one at a time")
 	set.BoolVar(&f.short, "short", false, "run only the specs of short.txt, which must all pass; results are not kept")
-	set.BoolVar(&f.docs, "docs", false, "only write docs/conformance.md from the kept results")
+	set.BoolVar(&f.docs, "docs", false, "only write docs/reference/conformance.md from the kept results")
 	set.BoolVar(&f.images, "images", false, "only build the suite's images")
 	set.BoolVar(&f.leave, "leave", false, "leave the cluster running for inspection; the next run deletes it")
 	enforce := set.String("enforce", "", "internal: enforce the NetworkPolicies of the cluster with this kubeconfig")
@@ -131,7 +131,7 @@ func (w workspace) selection(f flags) (selection, error) {
 }
 
 // runOnAll runs the suite on each node. If sel.keepAs is set, it also saves the results in the repository, writes
-// docs/conformance.md, and returns an error if the results do not match reasons.yaml.
+// docs/reference/conformance.md, and returns an error if the results do not match reasons.yaml.
 func (w workspace) runOnAll(
 	ctx context.Context, nodes []string, sel selection, images *archive, f flags, out io.Writer,
 ) error {
@@ -227,18 +227,19 @@ func (w workspace) runOn(
 	return got, writeJSON(filepath.Join(dir, "results.json"), got)
 }
 
-// writeDocs writes docs/conformance.md. It returns an error if a failed spec has no entry in reasons.yaml, or if an
-// entry is outdated.
+// writeDocs writes the generated [pages]. It returns an error if a failed spec has no entry in reasons.yaml, or
+// if an entry is outdated.
 func (w workspace) writeDocs(out io.Writer) error {
 	byNode, reasons, err := w.load()
 	if err != nil {
 		return err
 	}
-	file := filepath.Join(w.root, "docs", "conformance.md")
-	if err := os.WriteFile(file, []byte(report(byNode, reasons)), 0o644); err != nil {
-		return err
+	for file, text := range pages(byNode, reasons) {
+		if err := os.WriteFile(filepath.Join(w.root, file), []byte(text), 0o644); err != nil {
+			return err
+		}
+		fmt.Fprintln(out, "wrote", file)
 	}
-	fmt.Fprintln(out, "wrote docs/conformance.md")
 	errs := stale(reasons, byNode)
 	for node, r := range byNode {
 		if specs := unexplained(r.all(), node, reasons); len(specs) > 0 {

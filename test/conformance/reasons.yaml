@@ -18,7 +18,7 @@
   failure: service is not reachable
   reason: >-
     The spec calls the node port at the address of the virtual node. Only regular nodes have
-    [node ports](outside-traffic.md#nodeport).
+    [node ports](../network/outside-traffic.md#nodeport).
   wayOut: Forward node ports in nomad-kubelet's pod, which would then carry the traffic of Services.
 
 - specs: 'host-volume.nomad-kubelet.io.* should concurrently access the volume and its clone'

@@ -53,7 +53,8 @@ func TestReport(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := report(fixtureNodes(t), reasons)
+	both := func() string { return report(fixtureNodes(t), reasons) + "\n" + specList(fixtureNodes(t)) }
+	got := both()
 	file := filepath.Join("testdata", "report.md")
 	if *update {
 		if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
@@ -67,7 +68,7 @@ func TestReport(t *testing.T) {
 	if d := cmp.Diff(string(want), got); d != "" {
 		t.Errorf("testdata/report.md is outdated (to update it, run go test ./test/conformance -update):\n%s", d)
 	}
-	if again := report(fixtureNodes(t), reasons); again != got {
+	if both() != got {
 		t.Error("equal results result in different pages")
 	}
 }
@@ -140,19 +141,21 @@ func TestReasonSometimes(t *testing.T) {
 	}
 }
 
-// docs/conformance.md matches the committed results and reasons.
+// The generated pages match the committed results and reasons.
 func TestDocsAreCurrent(t *testing.T) {
 	w := workspace{root: filepath.Join("..", "..")}
 	byNode, reasons, err := w.load()
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := os.ReadFile(filepath.Join(w.root, "docs", "conformance.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if d := cmp.Diff(string(got), report(byNode, reasons)); d != "" {
-		t.Errorf("docs/conformance.md is outdated (to update it, run make conformance-docs):\n%s", d)
+	for file, want := range pages(byNode, reasons) {
+		got, err := os.ReadFile(filepath.Join(w.root, file))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if d := cmp.Diff(string(got), want); d != "" {
+			t.Errorf("%s is outdated (to update it, run make conformance-docs):\n%s", file, d)
+		}
 	}
 	for _, err := range stale(reasons, byNode) {
 		t.Error(err)

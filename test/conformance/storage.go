@@ -94,14 +94,19 @@ func (w workspace) startStorage(ctx context.Context, c *devcluster.Cluster, clas
 	}, nil
 }
 
-// writeStorage describes the external storage suite, and lists its specs that did not run.
-func writeStorage(b *strings.Builder, specs map[string]result) {
-	var rows []string
+// skippedStorage returns a row of a table for each spec of the external storage suite that did not run.
+func skippedStorage(specs map[string]result) (rows []string) {
 	for _, spec := range slices.Sorted(maps.Keys(specs)) {
 		if r := specs[spec]; r.State == skipped && strings.HasPrefix(spec, storageFocus) {
 			rows = append(rows, fmt.Sprintf("| %s | %s |\n", cell(spec), cell(r.Failure)))
 		}
 	}
+	return rows
+}
+
+// writeStorage describes the run of the external storage suite.
+func writeStorage(b *strings.Builder, specs map[string]result) {
+	rows := skippedStorage(specs)
 	if len(rows) == 0 {
 		return
 	}
@@ -113,11 +118,8 @@ local cluster. There is no control. For nomad-host-volume, the clients share a N
 the CSI driver of our tests, and there each client has a Node. A webhook makes the suite's privileged containers
 unprivileged, because the test machine cannot run them.
 
-The suite leaves out the groups of specs for what a class does not [declare](../test/conformance/drivers): block
+The suite leaves out the groups of specs for what a class does not [declare](../../test/conformance/drivers): block
 volumes, a choice of file system, inline and pre-provisioned volumes, snapshots, SELinux, topology, capacity tracking,
-volume limits, and for shared expansion. Of the other specs, %d did not run:
-
-| spec | reason |
-|---|---|
-%s`, len(rows), strings.Join(rows, ""))
+volume limits, and for shared expansion. Of the other specs, %d did not run.
+`, len(rows))
 }

@@ -144,11 +144,11 @@ const containerAddress = "docker inspect -f '{{.NetworkSettings.Networks.bridge.
 
 const callKeeper = "timeout 20 kubectl exec keeper -- wget -qO- http://keeper"
 
-// TestOneCluster follows docs/dev-agent.md. Its subtests build on each other.
+// TestOneCluster follows docs/dev/container.md. Its subtests build on each other.
 func TestOneCluster(t *testing.T) {
 	u := newUser(t)
 	u.prints("id -u", fmt.Sprint("^", devimage.User, "$"))
-	steps := testbed.Commands(t, "dev-agent.md", "Run everything in a container")
+	steps := testbed.Commands(t, "dev/container.md", "Run everything in a container")
 	start := steps[0] + devimage.Flags
 	out := u.prints(start, `first pod +ran`)
 	t.Log(out)

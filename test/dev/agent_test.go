@@ -47,7 +47,7 @@ func (s *shell) background(script string) (stop func()) {
 	}
 }
 
-// TestDevAgent follows docs/dev-agent.md with a Docker and a Nomad that have their default settings.
+// TestDevAgent follows docs/dev/agent.md with a Docker and a Nomad that have their default settings.
 func TestDevAgent(t *testing.T) {
 	t.Parallel()
 	if os.Getenv(ownMachine) == "" {
@@ -66,7 +66,7 @@ func TestDevAgent(t *testing.T) {
 	defer s.background("dockerd --data-root $PWD/docker")()
 	s.await("docker info", "mine=1")
 
-	steps := commands(t, "Run a pod")
+	steps := commands(t, "dev/agent.md", "Run a pod")
 	if len(steps) != 3 {
 		t.Fatalf("the page needs %d commands for a pod, want 3", len(steps))
 	}
@@ -101,7 +101,7 @@ func TestDevAgent(t *testing.T) {
 	s.await(state, before)
 	stop()
 
-	out = s.run(offline(strings.Join(commands(t, "Test your manifests in CI"), "\n")))
+	out = s.run(offline(strings.Join(commands(t, "start/ci.md", "Test your manifests in CI"), "\n")))
 	if !strings.Contains(out, "job.batch/hello-once condition met") || !strings.Contains(out, "Stopped all components") {
 		t.Errorf("the script has not run the manifests and cleaned up:\n%s", out)
 	}
@@ -146,7 +146,7 @@ func testOwnCluster(s *shell) {
 	const state = `kubectl get nodes,runtimeclasses,storageclasses,csidrivers,leases -A -o name
 		kubectl get pods -A --field-selector spec.nodeName=nomad -o name`
 	before := "^" + regexp.QuoteMeta(user.run(state)) + "$"
-	up := commands(s.t, "Use your own Kubernetes cluster")[0]
+	up := commands(s.t, "dev/agent.md", "Use your own Kubernetes cluster")[0]
 
 	// The Node of another installation must stay.
 	user.run(`kubectl create -f - <<<'{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "nomad"}}'`)

@@ -21,7 +21,7 @@ func TestClients(t *testing.T) {
 	s := newShell(t, root+"/bin")
 	s.fails("nomad-kubelet dev up --clients 9", "between 0 and 8")
 	s.fails("nomad-kubelet dev client cut client-1", "nothing is running")
-	steps := commands(t, "Test failures with several clients")
+	steps := commands(t, "dev/cluster.md", "Test failures with several clients")
 	s.run(steps[0] + s.portFlag() + " --sandbox")
 	s.fails("nomad-kubelet dev client cut client-4", "choose one of client-1, client-2, client-3")
 	c, err := devcluster.Open(s.dir + "/.dev")

@@ -86,21 +86,17 @@ func (s *shell) await(script, want string) {
 	testbed.Expect(s.t, 90*time.Second, s.try, script, want)
 }
 
-// commands returns the commands in a section of docs/dev-agent.md, without sudo.
-func commands(t *testing.T, heading string) []string {
-	page, err := os.ReadFile(root + "/docs/dev-agent.md")
-	must(t, err)
-	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	lines := regexp.MustCompile(`(?m)^ {4}.*$`).FindAllString(strings.ReplaceAll(section, "sudo ", ""), -1)
-	if len(lines) == 0 {
-		t.Fatalf("section %q has no commands", heading)
+// commands returns the commands in a section of a page in docs, without sudo.
+func commands(t *testing.T, page, heading string) []string {
+	lines := testbed.Commands(t, page, heading)
+	for i, line := range lines {
+		lines[i] = strings.ReplaceAll(line, "sudo ", "")
 	}
 	return lines
 }
 
-// follow runs the commands of a section of docs/dev-agent.md as one script.
+// follow runs the commands of a section of docs/dev/agent.md as one script.
 func (s *shell) follow(heading string) string {
 	s.t.Helper()
-	return s.run(strings.Join(commands(s.t, heading), "\n"))
+	return s.run(strings.Join(commands(s.t, "dev/agent.md", heading), "\n"))
 }

@@ -55,11 +55,14 @@ func requireAll(t *testing.T, pattern, file, text, problem string) {
 }
 
 func TestMessagesExist(t *testing.T) {
-	requireAll(t, "(?m)^[|] `(.+?)`", "docs/troubleshooting.md", literals(t), "is not in the code")
+	code := literals(t)
+	for _, page := range []string{"docs/operate/troubleshooting.md", "docs/design/probes.md"} {
+		requireAll(t, "(?m)^[|] `(.+?)`", page, code, "is not in the code")
+	}
 }
 
 func TestMetricsAreDocumented(t *testing.T) {
-	const code, page = "nomadprovider/metrics/metrics.go", "docs/monitoring.md"
+	const code, page = "nomadprovider/metrics/metrics.go", "docs/reference/metrics.md"
 	requireAll(t, `= \w+\("(\w+)"`, code, read(t, "../../"+page), "is not documented")
 	defined := read(t, "../../"+code) + read(t, "../../internal/cluster/autoscale/gauges.go")
 	defined += read(t, "../../internal/base/expiry/gauges.go")

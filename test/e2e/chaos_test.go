@@ -27,8 +27,8 @@ import (
 // in production, the Nomad server and the Nomad client are separate agents, and containers keep running without them.
 //
 // If a Nomad client is killed while containers start or end, Nomad itself loses their networks or exit codes
-// (docs/troubleshooting.md, "Stop Nomad clients gracefully"). So the test first stops the client gracefully, and kills it
-// only when no container starts or ends any more.
+// (docs/operate/clients.md, "Stop Nomad clients gracefully"). So the test first stops the client gracefully, and kills
+// it only when no container starts or ends any more.
 //
 //test:lane e2e-fleet
 func TestChaos(t *testing.T) {
@@ -49,8 +49,9 @@ func TestChaos(t *testing.T) {
 	}
 }
 
-// restartServerAfterPanic does what docs/clients.md expects of systemd. A server of Nomad 1.6.3 can panic when an exec
-// session breaks (hashicorp/nomad#19932). For the pods, that is one more outage. Any other crash still fails the test.
+// restartServerAfterPanic does what docs/operate/lost-clients.md expects of systemd. A server of Nomad 1.6.3 can panic
+// when an exec session breaks (hashicorp/nomad#19932). For the pods, that is one more outage. Any other crash still
+// fails the test.
 func (h *testCluster) restartServerAfterPanic(t *testing.T) {
 	done := make(chan struct{})
 	t.Cleanup(func() { <-done })

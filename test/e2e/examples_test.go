@@ -145,10 +145,10 @@ func TestDeployedJobs(t *testing.T) {
 	}
 }
 
-// The commands of docs/get-started.md work.
+// The commands of docs/start/first-pod.md work.
 func TestGetStarted(t *testing.T) {
 	t.Parallel()
-	if err := cluster.RunPage(t.Context(), "../..", "docs/get-started.md"); err != nil {
+	if err := cluster.RunPage(t.Context(), "../..", "docs/start/first-pod.md"); err != nil {
 		t.Error(err)
 	}
 }

@@ -26,7 +26,7 @@ import (
 const drainDeadline = 40 * time.Second
 
 // damagedState is in the panic of a Nomad client that has stored an allocation without its job (hashicorp/nomad#19972).
-// The test then follows docs/clients.md.
+// The test then follows docs/operate/lost-clients.md.
 const damagedState = "client.(*Client).hasLocalState"
 
 // chaos is one run of [fleet.testChaos].

@@ -47,7 +47,7 @@ func (f fleet) testResolved(t *testing.T, ns string) {
 	}
 }
 
-// repair follows docs/clients.md for a client whose stored state is damaged.
+// repair follows docs/operate/lost-clients.md for a client whose stored state is damaged.
 func (f fleet) repair(ctx context.Context, m *devcluster.Machine) error {
 	if err := errors.Join(m.Stop(ctx), os.Remove(m.NomadState())); err != nil {
 		return err

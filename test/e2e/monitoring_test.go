@@ -40,7 +40,7 @@ func TestAlertRules(t *testing.T) {
 	shell(t, cluster, `promtool test rules test/e2e/testdata/alerts.yaml
 		awk '/- alert:/ { name = $3 } /runbook_url/ { sub(".*/main/", ""); print name, $0 }' `+alertsFile+` |
 		while read name page; do
-			grep -x "# $name" $page; grep $name docs/monitoring.md; grep $name test/e2e/testdata/alerts.yaml
+			grep -x "# $name" $page; grep $name docs/operate/monitoring.md; grep $name test/e2e/testdata/alerts.yaml
 		done`)
 }
 

@@ -137,12 +137,12 @@ func (s *otlpStore) awaitLines(t *testing.T, p *corev1.Pod, n int) {
 	})
 }
 
-// testLogCollector follows docs/logs.md.
+// testLogCollector follows docs/operate/logs.md.
 func (h *testCluster) testLogCollector(t *testing.T, s *otlpStore, ns string) {
 	t.Setenv("OTLP_URL", s.URL)
 	t.Setenv("API_URL", fmt.Sprint("https://127.0.0.1:", h.Ports.APIServer))
 	page := shell(t, h.Cluster, fmt.Sprintf(
-		"sed 's|job run|& -var image=%s -var docker_root=%s/cache/docker -var state_dir=%[2]s/collector|' docs/logs.md",
+		"sed 's|job run|& -var image=%s -var docker_root=%s/cache/docker -var state_dir=%[2]s/collector|' docs/operate/logs.md",
 		serveProgram(t, binDir()+"/otelcol", 0), h.Dir()))
 	must(t, os.WriteFile(binDir()+"/logs.md", []byte(page), 0o644))
 	must(t, h.RunPage(t.Context(), "../..", "bin/logs.md"))

@@ -30,14 +30,15 @@ type prometheus struct {
 
 func healthAddress(o devcluster.Options) string { return fmt.Sprint("127.0.0.1:", o.PortBase+19) }
 
-// monitoringExample returns the YAML of docs/monitoring.md that begins with a key.
+// monitoringExample returns the YAML of docs/operate/monitoring.md that begins with a key.
 func monitoringExample(t *testing.T, key string) string {
-	page, err := os.ReadFile("../../docs/monitoring.md")
+	page, err := os.ReadFile("../../docs/operate/monitoring.md")
 	must(t, err)
 	return regexp.MustCompile("(?m)^" + key + ":\n( .*\n)+").FindString(string(page))
 }
 
-// startPrometheus follows docs/monitoring.md. Prometheus gets both the chart's objects and the job of that page.
+// startPrometheus follows docs/operate/monitoring.md. Prometheus gets both the chart's objects and the job of that
+// page.
 func (h *testCluster) startPrometheus(t *testing.T) *prometheus {
 	dir := t.TempDir()
 	running, err := config.Load[config.Config](h.ConfigFile())

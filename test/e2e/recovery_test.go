@@ -38,12 +38,12 @@ func (f fleet) operate(t *testing.T, command string) string {
 	return string(out)
 }
 
-// follow runs a recipe of docs/recovery.md. values has pairs of a placeholder and its value. This cluster has no Helm
-// release and no systemd.
+// follow runs a recipe of docs/operate/recovery.md. values has pairs of a placeholder and its value. This cluster has
+// no Helm release and no systemd.
 func (f fleet) follow(t *testing.T, heading string, values ...string) {
 	t.Helper()
 	has := strings.Contains
-	for _, command := range testbed.Commands(t, "recovery.md", heading) {
+	for _, command := range testbed.Commands(t, "operate/recovery.md", heading) {
 		switch {
 		case has(command, "rollout restart"):
 			must(t, f.Stop(t.Context(), devcluster.NomadKubelet))

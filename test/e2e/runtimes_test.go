@@ -19,7 +19,7 @@ import (
 // runtimeLimit is enough for two boots of a VM on a busy machine.
 const runtimeLimit = 4 * time.Minute
 
-// processChecks are what a process sees. One pod runs them all. docs/sandboxes.md explains each exception.
+// processChecks are what a process sees. One pod runs them all. docs/pods/sandboxes.md explains each exception.
 var processChecks = []struct{ name, script, want, vm string }{
 	{name: "child listed before its parent", script: "cat /data/conf/greeting", want: "hello"},
 	{name: "read-only in writable", script: "touch /data/x && ! touch /data/conf/x && echo yes", want: "yes"},

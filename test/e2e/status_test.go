@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// A development cluster has no Helm release, but the first commands of docs/troubleshooting.md work there, too.
+// A development cluster has no Helm release, but the first commands of docs/operate/troubleshooting.md work there, too.
 func TestStatusOfDevCluster(t *testing.T) {
 	t.Parallel()
 	plugin := func(args ...string) string {

@@ -18,8 +18,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
-// This test replaces the programs on the Nomad client as docs/install.md describes, while a pod runs. The pod does not
-// restart, and its log is complete. The test is not parallel, because it breaks the streams of other tests.
+// This test replaces the programs on the Nomad client as docs/install/upgrade.md describes, while a pod runs. The pod
+// does not restart, and its log is complete. The test is not parallel, because it breaks the streams of other tests.
 //
 //test:lane e2e-quiet
 func TestClientUpgrade(t *testing.T) {

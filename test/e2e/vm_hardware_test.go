@@ -25,7 +25,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-var screenshot = flag.String("screenshot", "", "file for the screen of TestVirtualMachineInstaller (docs/vm-screen.png)")
+var screenshot = flag.String("screenshot", "", "file for the screen of TestVirtualMachineInstaller (docs/vms/vm-screen.png)")
 
 // debianFile installs the package of a file, unless the file exists.
 func debianFile(t *testing.T, path, pkg string) string {

@@ -25,7 +25,7 @@ import (
 // qemu process is the same afterwards.
 //
 // The first stop is a clean one, because Nomad saves the networks of its allocations only when it stops, or once a
-// minute (docs/troubleshooting.md, "Stop Nomad clients gracefully").
+// minute (docs/operate/clients.md, "Stop Nomad clients gracefully").
 //
 //test:lane e2e-clusters
 func TestVirtualMachineSurvivesClientRestart(t *testing.T) {

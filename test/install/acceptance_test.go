@@ -21,8 +21,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
-// TestAcceptance takes the short way of docs/install.md, as it is written, on two stock Nomad clients without a Consul.
-// It then uses charts that know nothing of Nomad. The clients have jobs of their own, which must never restart.
+// TestAcceptance takes the short way of docs/install/install.md, as it is written, on two stock Nomad clients without a
+// Consul. It then uses charts that know nothing of Nomad. The clients have jobs of their own, which must never restart.
 func TestAcceptance(t *testing.T) { newRelease(t, "").accept(t, false) }
 
 //test:lane test-consul

@@ -7,7 +7,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
-// TestChangeRecipes follows docs/config-changes.md on what install leaves.
+// TestChangeRecipes follows docs/install/config-changes.md on what install leaves.
 //
 //test:lane test-recovery
 func TestChangeRecipes(t *testing.T) {
@@ -29,7 +29,7 @@ func TestChangeRecipes(t *testing.T) {
 	// Helm has had the change already.
 	s.run(t, set("namespace", "second"), set("nodePerClient", "false"), upgrade)
 	s.expect(t, "! kubectl nomad status", "does not apply")
-	out := s.run(t, testbed.Commands(t, "config-changes.md", "Make such a change")...)
+	out := s.run(t, testbed.Commands(t, "install/config-changes.md", "Make such a change")...)
 	s.run(t, regexp.MustCompile(`kubectl delete node \S+`).FindAllString(out, -1)...)
 	s.awaitLedger(t)
 	s.expect(t, "kubectl nomad status && nomad job status -namespace second", `k8s-.* running`)

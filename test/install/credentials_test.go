@@ -25,7 +25,8 @@ func (s *site) testTimeLeft(t *testing.T) {
 	s.expect(t, "cat values.yaml", `\n  cluster: "?`+id+`"?\n`)
 }
 
-// TestExpiredCredentials follows "A credential has expired" in docs/recovery.md, for a token and for a certificate.
+// TestExpiredCredentials follows "A credential has expired" in docs/operate/recovery.md, for a token and for a
+// certificate.
 //
 //test:lane test-recovery
 func TestExpiredCredentials(t *testing.T) {

@@ -28,7 +28,7 @@ import (
 const nomadState = `nomad namespace list; nomad acl policy list; nomad acl token list
 	nomad job status -namespace '*'; nomad var list -namespace '*'`
 
-// TestInstall follows docs/install.md step by step, on the platform with the hardest settings.
+// TestInstall follows docs/install/gitops.md step by step, on the platform with the hardest settings.
 //
 //test:lane install-steps
 func TestInstall(t *testing.T) {

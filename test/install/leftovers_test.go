@@ -54,9 +54,9 @@ func (s *site) inventory(t *testing.T) (lines []string) {
 	return lines
 }
 
-// checkLeftovers waits until everything that is new in the inventory is named by docs/install.md.
+// checkLeftovers waits until everything that is new in the inventory is named by docs/install/uninstall.md.
 func (s *site) checkLeftovers(t *testing.T, before []string) {
-	page, err := os.ReadFile(s.root + "/docs/install.md")
+	page, err := os.ReadFile(s.root + "/docs/install/uninstall.md")
 	must(t, err)
 	_, section, _ := strings.Cut(string(page), "\n## Uninstall\n")
 	section, _, _ = strings.Cut(section, "\n## ")

@@ -50,7 +50,7 @@ func (s *site) configurePodNetworkWith(t *testing.T, store string) {
 	s.sh(t, "cat - values.yaml >new.yaml <<END\n"+values+"\nEND\nmv new.yaml values.yaml")
 }
 
-// addPodNetwork follows the section of docs/install.md, and returns its output.
+// addPodNetwork follows the section of docs/network/setup.md, and returns its output.
 func (s *site) addPodNetwork(t *testing.T) string {
 	s.deleteRouteToPods(t)
 	return s.follow(t, "Add the pod network")

@@ -11,7 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/emulation"
 )
 
-// TestPlatforms follows docs/install.md on an emulation of each platform.
+// TestPlatforms follows docs/install/install.md on an emulation of each platform.
 //
 //test:lane test-clusters
 func TestPlatforms(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
-// TestRecovery follows docs/recovery.md on what install leaves. Before each disaster, the pod with the claim is
+// TestRecovery follows docs/operate/recovery.md on what install leaves. Before each disaster, the pod with the claim is
 // replaced, so that the backups are out of date.
 //
 //test:lane test-recovery
@@ -77,9 +77,9 @@ func TestRecovery(t *testing.T) {
 	s.expect(t, "kubectl nomad status", "have the 0 local PersistentVolumes, and no other data")
 }
 
-// recipeOf returns the commands in a section of docs/recovery.md, where one can have several lines.
+// recipeOf returns the commands in a section of docs/operate/recovery.md, where one can have several lines.
 func recipeOf(t *testing.T, heading string) []string {
-	lines := strings.Join(testbed.Commands(t, "recovery.md", heading), "\n")
+	lines := strings.Join(testbed.Commands(t, "operate/recovery.md", heading), "\n")
 	return regexp.MustCompile(`(.*[\\|]\n)*.+`).FindAllString(lines, -1)
 }
 

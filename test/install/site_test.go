@@ -1,4 +1,4 @@
-// Package install builds a release and follows docs/install.md. It starts from Kubernetes with a real kubelet,
+// Package install builds a release and follows docs/install/install.md. It starts from Kubernetes with a real kubelet,
 // and a Nomad with default settings and ACLs.
 package install
 
@@ -203,14 +203,29 @@ func (s *site) expect(t *testing.T, script, want string) string {
 	return testbed.Expect(t, 2*time.Minute, s.try, script, want)
 }
 
-// commands returns the commands in a section of docs/install.md.
+// pages has the page of each section that the tests follow.
+var pages = map[string]string{
+	"Build a release":                       "docs/install/release.md",
+	"Install":                               "docs/install/install.md",
+	"Install step by step":                  "docs/install/gitops.md",
+	"Clients without a package":             "docs/install/clients.md",
+	"Add the pod network":                   "docs/network/setup.md",
+	"Change the configuration":              "docs/install/config-changes.md",
+	"Upgrade":                               "docs/install/upgrade.md",
+	"Upgrade step by step":                  "docs/install/upgrade.md",
+	"Rotate the token and the certificates": "docs/operate/credentials.md",
+	"Report a problem":                      "docs/operate/troubleshooting.md",
+	"Uninstall":                             "docs/install/uninstall.md",
+}
+
+// commands returns the commands in a section of the manual.
 func (s *site) commands(t *testing.T, heading string) []string {
-	return testbed.Commands(t, "install.md", heading)
+	return testbed.Commands(t, strings.TrimPrefix(pages[heading], "docs/"), heading)
 }
 
 var helmCommand = regexp.MustCompile(`helm (?:install|upgrade) (.*) --wait`)
 
-// follow runs the commands of a section of docs/install.md, and returns their output.
+// follow runs the commands of a section of the manual, and returns their output.
 func (s *site) follow(t *testing.T, heading string) string {
 	t.Helper()
 	return s.run(t, s.commands(t, heading)...)

@@ -58,7 +58,7 @@ func TestReleasesShareNoObject(t *testing.T) {
 	}
 }
 
-// TestTwoNomads adds a second Nomad to an installation, as in docs/several-nomads.md, and loses it.
+// TestTwoNomads adds a second Nomad to an installation, as in docs/scale/several-nomads.md, and loses it.
 //
 //test:lane test-two-nomads
 func TestTwoNomads(t *testing.T) {

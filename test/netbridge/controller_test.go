@@ -37,7 +37,7 @@ const (
 )
 
 // TestController tests the files below deploy with a real API server, Nomad and Consul. They must give agents and
-// controllers the rights that they need, and these must work as in docs/networking.md.
+// controllers the rights that they need, and these must work as in docs/network/consul.md.
 func TestController(t *testing.T) {
 	requireTools(t)
 	netlab.RequireRoot(t, "nomad", "kube-apiserver", "nomad-kubelet", "kubectl", "unshare", "setpriv")

@@ -45,7 +45,7 @@ func TestNFTVersions(t *testing.T) {
 	for i, suite := range nftlab.Suites() {
 		client := b.host(fabric.ID("nomad/"+suite), 1, 11+i,
 			func(c map[string]any) { c["dns"] = map[string]any{"address": dnsAddress} })
-		// This is the form that docs/networking-internals.md recommends.
+		// This is the form that docs/design/network-rules.md recommends.
 		client.Run(suite.Command(t) + foreignSet + "{ typeof ip saddr ; }")
 		client.as = withNFT(t, suite)
 		client.start()

@@ -16,7 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 )
 
-// The default ranges, as in docs/outside-traffic.md.
+// The default ranges, as in docs/network/outside-traffic.md.
 const burstRange, hostRange = "10.77.0.0/16", "10.78.0.0/20"
 
 // outsideScene has the two pods of examples/pod-network. The machine is the Nomad client. For the regular node, it is
@@ -27,7 +27,7 @@ type outsideScene struct {
 	inCluster, onNomad *corev1.Pod
 }
 
-// testOutsideTraffic tests docs/outside-traffic.md.
+// testOutsideTraffic tests docs/network/outside-traffic.md.
 func testOutsideTraffic(t *testing.T, c *devcluster.Cluster, here *netlab.NS, inCluster, onNomad *corev1.Pod) {
 	s := outsideScene{policyScene{T: t, c: c}, here, inCluster, onNomad}
 	kubectl(t, c, "label", "pod", inCluster.Name, onNomad.Name, "side=any")

@@ -142,7 +142,7 @@ func testPolicies(t *testing.T, c *devcluster.Cluster, here *netlab.NS) {
 	if !regexp.MustCompile(`(?s)ok +source filter.*ok +policy rules.*ok +policies between`).MatchString(out) {
 		t.Errorf("doctor:\n%s", out)
 	}
-	must(c.RunPage(t.Context(), "../..", "docs/network-security.md"))
+	must(c.RunPage(t.Context(), "../..", "docs/network/policies.md"))
 }
 
 // dial connects from the network namespace of a pod on Nomad.

@@ -6,7 +6,11 @@
 
 function fail(message) { print message; failed = 1 }
 
-function refer(target) { targets[++count] = target; places[count] = file ":" number }
+function refer(target) {
+	if (seen[file, number, target]++) return
+	targets[++count] = target
+	places[count] = file ":" number
+}
 
 # anchor returns GitHub's anchor for a heading.
 function anchor(heading) {
@@ -50,7 +54,7 @@ function markdown(text,    name) {
 }
 
 function paths(text,    quoted) {
-	if (match(text, /Commands\([a-z.]+, "[^"]+\.md"(, "[^"]+")?/)) {
+	if (match(text, /[Cc]ommands\([a-z.]+, "[^"]+\.md"(, "[^"]+")?/)) {
 		split(substr(text, RSTART, RLENGTH), quoted, "\"")
 		refer("docs/" quoted[2] (quoted[4] == "" ? "" : ": ## " quoted[4]))
 	}

@@ -30,7 +30,7 @@ conformance-storage: programs storage-programs suite-programs ## Run the externa
 	code=0; for class in $(CLASS); do tools/test/apart.sh $(CONFORMANCE) -class=$$class || code=1; done; exit $$code
 
 .PHONY: conformance-docs
-conformance-docs: ## Write docs/conformance.md from the results in test/conformance/results
+conformance-docs: ## Write docs/reference/conformance.md from the results in test/conformance/results
 	$(GO) run ./test/conformance -docs
 
 .PHONY: suite suite-programs

@@ -11,7 +11,7 @@ PATIENCE ?= 3
 lanes = tools/test/lane.sh test/$1 '$2' $(TEST) -count=1 -timeout 40m ./test/$1 -patience=$(PATIENCE) -run {} \
 	$(TEST_FLAGS)
 
-# Programs and data that work with these commits must work with all later ones (docs/compatibility.md).
+# Programs and data that work with these commits must work with all later ones (docs/reference/compatibility.md).
 RELEASED := 4a4fb34 070bbc32 dff97a3a 225e771f
 DASHBOARD := deploy/kubernetes/monitoring/dashboard.json
 
@@ -179,24 +179,24 @@ test-cni: packages bin/cni ## Run the CNI CHECK of newer Nomad versions with cur
 	CNI_PLUGINS=$(CURDIR)/bin/cni $(TEST) -count=1 ./internal/client/reconnect -run TestCheck $(TEST_FLAGS)
 
 .PHONY: dashboard
-dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw docs/dashboard.png from the test's data
+dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw docs/operate/dashboard.png from the test's data
 	$(GO) -C tools/dashboard run . >$(DASHBOARD)
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 ./test/e2e -run TestMonitoring -panels=$(CURDIR)/bin/panels.json
-	$(GO) -C tools/dashboard run ./draw <bin/panels.json >docs/dashboard.png
+	$(GO) -C tools/dashboard run ./draw <bin/panels.json >docs/operate/dashboard.png
 
 .PHONY: test-install test-consul test-recovery test-two-nomads test-clusters install-demo install-short install-steps
 INSTALL_BINS := programs network-programs bin/helm bin/cyclonedx-gomod
-test-install: $(INSTALL_BINS) ## Build a release, and follow docs/install.md
+test-install: $(INSTALL_BINS) ## Build a release, and follow docs/install/install.md
 	$(call lanes,install,default install-steps)
 install-short: programs bin/kubelet bin/helm bin/cyclonedx-gomod
 	$(call lanes,install,default)
 test-two-nomads: ## Install a release for each of two Nomads, and lose one (as root, not in CI)
 test-consul: ## Run the acceptance test with a Consul (as root, not in CI)
-test-recovery: ## Follow docs/recovery.md on an installation (as root, not in CI)
+test-recovery: ## Follow docs/operate/recovery.md on an installation (as root, not in CI)
 test-two-nomads test-consul test-recovery install-demo install-steps: $(INSTALL_BINS)
 	$(call lanes,install,$@)
 test-clusters: $(INSTALL_BINS)
-test-clusters: bin/konnectivity-server ## Follow docs/install.md on an emulation of each platform (not in CI) [ONLY=gke]
+test-clusters: bin/konnectivity-server ## Follow docs/install/install.md on an emulation of each platform (not in CI) [ONLY=gke]
 	$(call lanes,install,$@) -timeout 60m $(if $(ONLY),-run TestPlatforms/$(ONLY))
 
 FROM ?= $(RELEASED)

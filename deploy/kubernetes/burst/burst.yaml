@@ -1,4 +1,4 @@
-# Additional objects for automatic bursting (docs/bursting.md).
+# Additional objects for automatic bursting (docs/scale/bursting.md).
 #
 # The permission to patch pods would also allow changing their images. This policy limits it to one toleration and one
 # label. If you rename the service account, also rename it in all policies.

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus (docs/monitoring.md).
+# Alert rules for Prometheus (docs/operate/monitoring.md).
 groups:
   - name: nomad-kubelet
     rules:

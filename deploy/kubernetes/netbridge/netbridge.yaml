@@ -1,4 +1,4 @@
-# netbridge in Kubernetes (docs/networking.md): an agent on each node, and the controller with two replicas, of which
+# netbridge in Kubernetes (docs/network/setup.md): an agent on each node, and the controller with two replicas, of which
 # only the leader is active. templates/netbridge.yaml sets the words in capitals. nomad-setup creates the Secrets.
 apiVersion: v1
 kind: ServiceAccount

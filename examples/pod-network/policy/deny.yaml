@@ -1,4 +1,4 @@
-# Only pods with the label access=yes can connect to the pod on Nomad (docs/network-security.md).
+# Only pods with the label access=yes can connect to the pod on Nomad (docs/network/policies.md).
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

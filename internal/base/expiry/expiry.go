@@ -1,5 +1,5 @@
 // Package expiry finds out when tokens and certificates expire, and reports that in checks and metrics
-// (docs/credentials.md).
+// (docs/operate/credentials.md).
 package expiry
 
 import (
@@ -59,9 +59,9 @@ func Checks(where, breaks string, credentials []Credential) (checks []report.Che
 		check := report.Check{Where: where, What: c.Name, Result: report.OK, Found: c.timeLeft(now)}
 		if c.due(now) {
 			check.Result, check.Breaks = report.Warn, breaks
-			check.Remedy = "replace it, unless a program does: see docs/credentials.md"
+			check.Remedy = "replace it, unless a program does: see docs/operate/credentials.md"
 			if !c.Expires.After(now) {
-				check.Result, check.Remedy = report.Fail, `see "A credential has expired" in docs/recovery.md`
+				check.Result, check.Remedy = report.Fail, `see "A credential has expired" in docs/operate/recovery.md`
 			}
 		}
 		checks = append(checks, check)

@@ -90,7 +90,7 @@ type Options struct {
 	// NAT puts a NAT between this machine and the regular node, for the UDP of the pod network. The node is reachable
 	// at [RelayEndpoint]. It requires PodNetwork.
 	NAT bool `json:"nat,omitempty"`
-	// Burst configures bursting as in docs/bursting.md, with short delays. It also limits the regular node to 2
+	// Burst configures bursting as in docs/scale/bursting.md, with short delays. It also limits the regular node to 2
 	// allocatable CPUs, whatever the size of the machine. Burst requires PodNetwork.
 	Burst bool `json:"burst,omitempty"`
 
@@ -112,8 +112,8 @@ type Options struct {
 	NomadKubelet string `json:"nomadKubelet,omitempty"`
 	// NoNomadKubelet starts everything except nomad-kubelet. The caller can run it with [Cluster.ConfigFile].
 	NoNomadKubelet bool `json:"noNomadKubelet,omitempty"`
-	// NotInstalled leaves out everything that docs/install.md installs: nomad-kubelet, its objects in Kubernetes and
-	// Nomad, and the runtime. It requires OnPremNode. Clients then have the default paths and settings of Docker and
+	// NotInstalled leaves out everything that docs/install/install.md installs: nomad-kubelet, its objects in Kubernetes
+	// and Nomad, and the runtime. It requires OnPremNode. Clients then have the default paths and settings of Docker and
 	// Nomad, and work with PodNetwork.
 	NotInstalled bool `json:"notInstalled,omitempty"`
 	// NoConsul leaves Consul out of a PodNetwork that is NotInstalled.

@@ -55,7 +55,7 @@ func (c *Cluster) reserveServices(ctx context.Context) error {
 	kernel, err := utilversion.ParseGeneric(strings.TrimSpace(string(release)))
 	switch {
 	case !c.ownKubernetes():
-		return errors.New("the cluster of --kubeconfig needs the pod network for them (docs/networking.md)")
+		return errors.New("the cluster of --kubeconfig needs the pod network for them (docs/network/setup.md)")
 	case c.opts.NoNomadKubelet || c.opts.NotInstalled || c.opts.NoNomad:
 		return errors.New("kube-proxy needs the Node that nomad-kubelet registers")
 	case c.Running(APIServer) && !c.services:
@@ -77,7 +77,7 @@ func (c *Cluster) reserveServices(ctx context.Context) error {
 			return err
 		}
 		if !onlyThisMachine(clients) {
-			return errors.New("clients on other machines need the pod network for them (docs/networking.md)")
+			return errors.New("clients on other machines need the pod network for them (docs/network/setup.md)")
 		}
 	}
 	for _, name := range []string{KubeProxy, CoreDNS} {

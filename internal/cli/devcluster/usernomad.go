@@ -137,7 +137,7 @@ func (c *Cluster) localClient(nomad *api.Client, clients []*api.Node) (*api.Node
 	n := clients[0]
 	if !onlyThisMachine(clients) {
 		return nil, fmt.Errorf("the clients of %s lack nomad-kubelet's runtime or agent: "+
-			"run client-setup and nomad-setup (docs/install.md), or use a dev agent on this machine", c.NomadAddress())
+			"run client-setup and nomad-setup (docs/install/gitops.md), or use a dev agent on this machine", c.NomadAddress())
 	}
 	self, err := nomad.Agent().Self()
 	if err != nil {

@@ -129,7 +129,7 @@ func (s *dryRunStorage) bind(
 		return in, "", nil
 	}
 	storage = claimcheck.Storage{Claim: c, Class: &storagev1.StorageClass{Provisioner: translate.CSIDriverHostVolume}}
-	note = "gets no new volume: it waits for a PersistentVolume that a Nomad client can mount (docs/storage.md)"
+	note = "gets no new volume: it waits for a PersistentVolume that a Nomad client can mount (docs/storage/choice.md)"
 	return storage.Input(), note, nil
 }
 

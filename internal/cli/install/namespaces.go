@@ -130,7 +130,7 @@ func (k Kubectl) callWebhook(ctx context.Context, kube kubernetes.Interface, nam
 		return report.Check{Where: Name, What: "webhook", Result: report.Unknown, Found: err.Error()}
 	}
 	return check(Name, "webhook", "the API server reaches it", err,
-		"open the port of the webhook for the API server (docs/install.md#ports), or set hostNetwork: true")
+		"open the port of the webhook for the API server (docs/install/platforms.md#ports), or set hostNetwork: true")
 }
 
 // inspectNamespace lists the pods and claims that the label has not changed, because they are older.

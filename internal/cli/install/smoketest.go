@@ -187,5 +187,5 @@ func (t *nodeTest) result(ctx context.Context, what string, begin time.Time, err
 		return report.Check{Where: where, What: what, Result: report.Unknown, Found: "interrupted"}
 	}
 	took := time.Since(begin).Round(100 * time.Millisecond)
-	return check(where, what, took.String(), err, "see docs/troubleshooting.md")
+	return check(where, what, took.String(), err, "see docs/operate/troubleshooting.md")
 }

@@ -46,7 +46,7 @@ func (t *nodeTest) runProbe(ctx context.Context, p probe) report.Check {
 	}
 	c := t.result(ctx, p.name, begin, err)
 	if c.Result == report.Fail {
-		c.Breaks, c.Remedy = p.breaks, "see docs/troubleshooting.md#a-thorough-test-fails"
+		c.Breaks, c.Remedy = p.breaks, "see docs/design/probes.md#a-thorough-test-fails"
 	}
 	return c
 }

@@ -207,7 +207,7 @@ func firstValues(nomad config.Nomad, needs platform.Values, name site.Name, id s
 func encodeValues(chart, config any) ([]byte, error) {
 	first, firstErr := yaml.Marshal(chart)
 	last, lastErr := yaml.Marshal(map[string]any{"config": config})
-	const header = "# Values for the Helm chart. docs/configuration.md describes the keys of config.\n" +
+	const header = "# Values for the Helm chart. docs/reference/configuration.md describes the keys of config.\n" +
 		"# Back up this file. Do not copy config.cluster to another cluster that runs at the same time.\n"
 	return slices.Concat([]byte(header), bytes.TrimPrefix(first, []byte("{}\n")), last), cmp.Or(firstErr, lastErr)
 }

@@ -1,5 +1,5 @@
 // Package platform recognises the kind of a Kubernetes cluster from its objects, and knows the values of the Helm chart
-// that each kind needs. docs/platforms.md has the reasons.
+// that each kind needs. docs/install/platforms.md has the reasons.
 package platform
 
 import (
@@ -122,7 +122,7 @@ func (c *Cluster) Kind() Kind {
 // CheckSupport returns an error if nomad-kubelet cannot work in this cluster with the service account `user`.
 func (c *Cluster) CheckSupport(ctx context.Context, kube kubernetes.Interface, user, node string) error {
 	const fix = "nomad-kubelet must act as the kubelet of its virtual nodes: use a cluster that allows it, " +
-		"such as GKE Standard (docs/platforms.md)"
+		"such as GKE Standard (docs/install/platforms.md)"
 	isAutopilot := func(n corev1.Node) bool { return strings.HasPrefix(n.Name, "gk3-") }
 	if c.Kind() == GKE && slices.ContainsFunc(c.Nodes, isAutopilot) {
 		return errors.New("GKE Autopilot is not supported. " + fix)

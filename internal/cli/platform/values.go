@@ -70,7 +70,7 @@ func (c *Cluster) Values() Values {
 	if c.ciliumTaints() {
 		v.Labels[corev1.LabelOSStable] = ""
 		because("The empty label kubernetes.io/os keeps Cilium off the virtual node, which Cilium would taint.\n" +
-			"It also keeps off your pods that select linux. docs/platforms.md#cilium shows how to avoid that.")
+			"It also keeps off your pods that select linux. docs/install/platforms.md#cilium shows how to avoid that.")
 	}
 	return v
 }

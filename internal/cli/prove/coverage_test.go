@@ -81,7 +81,7 @@ func TestEachAssumptionIsCovered(t *testing.T) {
 }
 
 func TestEachProbeIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/troubleshooting.md")
+	page, err := os.ReadFile("../../../docs/design/probes.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func TestEachProbeIsDocumented(t *testing.T) {
 			t.Errorf("two probes have the name %q", name)
 		}
 		if !strings.Contains(string(page), "| `"+name+"` |") {
-			t.Errorf("docs/troubleshooting.md has no row for the probe %q", name)
+			t.Errorf("docs/design/probes.md has no row for the probe %q", name)
 		}
 	}
 }

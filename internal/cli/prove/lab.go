@@ -205,7 +205,7 @@ func (l *lab) runProbe(ctx context.Context, p probe, m *devcluster.Machine) repo
 		c.Result, c.Found, c.Remedy = v.result, v.found, v.remedy
 	default:
 		c.Result, c.Found = report.Fail, strings.Join(strings.Fields(err.Error()), " ")
-		c.Breaks, c.Remedy = p.breaks, "see docs/troubleshooting.md#dev-prove-fails"
+		c.Breaks, c.Remedy = p.breaks, "see docs/design/probes.md#dev-prove-fails"
 	}
 	return c
 }

@@ -22,7 +22,7 @@ func Command() *cobra.Command {
 
 The commands need only the API server, and no Nomad token. Each needs its own
 permission on the claim, which the roles admin and edit lack. See
-docs/volume-command.md.`,
+docs/storage/volume-command.md.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}

@@ -158,7 +158,8 @@ func (u *Update) admit(n int64) error {
 			a.store.root)
 	case !a.cover(n):
 		return fmt.Errorf("a namespace may have %d MiB on this client, and all together %d MiB: delete finished pods, "+
-			"mount fewer keys, or give the agent more memory (docs/limits.md)", a.store.total*3/4>>20, a.store.total>>20)
+			"mount fewer keys, or give the agent more memory (docs/reference/client-limits.md)",
+			a.store.total*3/4>>20, a.store.total>>20)
 	}
 	return nil
 }

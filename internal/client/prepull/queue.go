@@ -17,7 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
-// docs/limits.md lists these bounds.
+// docs/reference/client-limits.md lists these bounds.
 const (
 	mostImages                = 4 * imageapi.NamespaceImages
 	mostPulls, namespacePulls = 2, 1

@@ -63,7 +63,7 @@ func TestRefusesWithoutItsDisk(t *testing.T) {
 
 // The operator moves the volumes to their own disk with the commands of the manual. Later, that disk is not mounted.
 func TestManualLeavesNoCopyBelowTheMountPoint(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/storage.md")
+	page, err := os.ReadFile("../../../docs/storage/client-disks.md")
 	must(t, err)
 	commands := regexp.MustCompile(`(?m)(^    sudo .*nomad-kubelet-volumes.*\n)+`).Find(page)
 	dataDir, disk, below := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "below")

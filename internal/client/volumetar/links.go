@@ -13,7 +13,7 @@ var linkMemory = share.NewSemaphore(96, 64)
 
 const linkStep = 1 << 20
 
-var errLinks = errors.New("too many files have several hard links: see the limits in docs/volume-command.md")
+var errLinks = errors.New("too many files have several hard links: see the limits in docs/storage/volume-command.md")
 
 // links has the files of which a walk has seen some names, but not all.
 type links struct {

@@ -1,5 +1,5 @@
-// Package autoscale serves the pools whose machines an autoscaler starts and stops (docs/autoscaling.md). It reports
-// how many clients each pool needs, and keeps the clients that have data from looking empty.
+// Package autoscale serves the pools whose machines an autoscaler starts and stops (docs/scale/autoscaling.md). It
+// reports how many clients each pool needs, and keeps the clients that have data from looking empty.
 package autoscale
 
 import (

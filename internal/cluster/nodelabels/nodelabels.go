@@ -1,5 +1,5 @@
-// Package nodelabels has the labels and taints that come with a Node for each Nomad client (docs/nodes.md). It also
-// tells the configured taints of a virtual node from those that others have added.
+// Package nodelabels has the labels and taints that come with a Node for each Nomad client (docs/scale/nodes.md). It
+// also tells the configured taints of a virtual node from those that others have added.
 package nodelabels
 
 import "github.com/nomad-kubelet/nomad-kubelet/translate"

@@ -129,7 +129,7 @@ func (r Reclaimer) deleteInNomad(ctx context.Context, id string) error {
 		(&api.WriteOptions{Namespace: volume.Namespace}).WithContext(ctx))
 	if connect.Denied(err) {
 		return fmt.Errorf("the Nomad token lacks the capability csi-write-volume in namespace %s: add it "+
-			"(docs/nomad-csi.md), or set persistentVolumeReclaimPolicy to Retain", volume.Namespace)
+			"(docs/storage/nomad-csi.md), or set persistentVolumeReclaimPolicy to Retain", volume.Namespace)
 	}
 	return err
 }

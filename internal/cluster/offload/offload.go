@@ -1,5 +1,5 @@
 // Package offload is the admission webhook that sends the pods and claims of labelled namespaces to Nomad
-// (docs/namespaces.md). Every replica serves it.
+// (docs/pods/namespaces.md). Every replica serves it.
 //
 // deploy/kubernetes/webhook.yaml selects the objects, so that the exempt ones do not depend on this program. The
 // webhook asks the API server for each pod, because a chart creates its namespace, policies and pods at once.

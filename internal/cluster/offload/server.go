@@ -155,7 +155,7 @@ func (s *Server) handler() http.Handler {
 }
 
 var (
-	errTooLarge  = errors.New("the object is too large for nomad-kubelet: see docs/limits.md")
+	errTooLarge  = errors.New("the object is too large for nomad-kubelet: see docs/reference/limits.md")
 	errNotReview = errors.New("the request is not an AdmissionReview")
 )
 
@@ -209,7 +209,7 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, judge reviewer) 
 	if !ok {
 		// The API server passes the delay on, and client-go then repeats the request.
 		response.Result = &apierrors.NewTooManyRequests(
-			"too many new pods and claims wait for nomad-kubelet: try again, or see docs/limits.md", 1).ErrStatus
+			"too many new pods and claims wait for nomad-kubelet: try again, or see docs/reference/limits.md", 1).ErrStatus
 		return respond()
 	}
 	defer leave()

@@ -38,7 +38,7 @@ type Asker struct {
 	pods map[types.UID]waitingPod
 }
 
-// docs/limits.md lists these bounds.
+// docs/reference/limits.md lists these bounds.
 const mostPods, namespacePods = 512, 128
 
 type waitingPod struct {

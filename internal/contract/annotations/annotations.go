@@ -1,4 +1,4 @@
-// Package annotations knows until when each annotation of a pod can change. docs/pod-changes.md lists them.
+// Package annotations knows until when each annotation of a pod can change. docs/pods/changes.md lists them.
 package annotations
 
 import (

@@ -22,7 +22,7 @@ const NetworkCommand = "connect-sandbox"
 
 // Install is the fix for a missing or unusable runsc.
 const Install = "install gVisor's latest release on the Nomad client, and run nomad-kubelet client-setup there " +
-	"(docs/sandboxes.md)"
+	"(docs/pods/sandboxes.md)"
 
 // DockerRuntime returns the entry of Docker's setting "runtimes" that runs nomad-kubelet's runtime with runsc.
 func DockerRuntime(program, runsc string) map[string]any {

@@ -21,5 +21,5 @@ func GuestProgram(dir string) []report.Check {
 	}
 	return []report.Check{{Where: "this machine", What: "guest program", Result: report.Warn, Found: err.Error(),
 		Breaks: "VMs need qemu-guest-agent for exec, probes and updated files, and exec has no terminal",
-		Remedy: "run nomad-kubelet client-setup --apply from a complete release (docs/install.md)"}}
+		Remedy: "run nomad-kubelet client-setup --apply from a complete release (docs/install/clients.md)"}}
 }

@@ -72,7 +72,7 @@ func Machine(root fs.FS, docker Docker) []report.Check {
 	if n, err := strconv.Atoi(read("proc/sys/kernel/pid_max")); err == nil && n < processIDs {
 		problems = append(problems, report.Check{Where: where, What: "process IDs", Result: report.Warn,
 			Found:  strconv.Itoa(n),
-			Breaks: "a restart of Nomad before 1.9.1 is more likely to kill a process of a pod (docs/clients.md)",
+			Breaks: "a restart of Nomad before 1.9.1 is more likely to kill a process of a pod (docs/design/client.md)",
 			Remedy: "run nomad-kubelet client-setup --apply, and then: sysctl -p /etc/" + ProcessIDsFile})
 	}
 	if read("sys/fs/selinux/enforce") == "1" && (docker.SELinux || !docker.Effective) {
@@ -92,7 +92,7 @@ func Machine(root fs.FS, docker Docker) []report.Check {
 	if docker.LiveRestore {
 		problems = append(problems, report.Check{Where: where, What: "Docker's live-restore", Result: report.Warn,
 			Found: "on", Breaks: "Nomad stops the containers anyway when Docker restarts",
-			Remedy: "drain this client before you restart Docker (docs/clients.md)"})
+			Remedy: "drain this client before you restart Docker (docs/operate/clients.md)"})
 	}
 	return problems
 }

@@ -1,5 +1,5 @@
 // Package limits has the limits for what nomad-kubelet derives from a pod. A small pod can refer to the same value many
-// times, so its own size limits nothing. docs/limits.md lists them.
+// times, so its own size limits nothing. docs/reference/limits.md lists them.
 package limits
 
 import "fmt"

@@ -1,4 +1,4 @@
-// Package lognotice has the lines that mark a gap in the output of kubectl logs. docs/logs.md lists them.
+// Package lognotice has the lines that mark a gap in the output of kubectl logs. docs/pods/debugging.md lists them.
 package lognotice
 
 // Notice is a line without its end.

@@ -9,7 +9,7 @@ import (
 )
 
 func TestAttachStep(t *testing.T) {
-	docs, err := os.ReadFile("../../../docs/shared-storage.md")
+	docs, err := os.ReadFile("../../../docs/storage/csi-drivers.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,7 +26,7 @@ func TestAttachStep(t *testing.T) {
 		}
 		for _, setting := range regexp.MustCompile(`\S+=false`).FindAllString(got, -1) {
 			if !strings.Contains(string(docs), setting) {
-				t.Errorf("docs/shared-storage.md lacks %s", setting)
+				t.Errorf("docs/storage/csi-drivers.md lacks %s", setting)
 			}
 		}
 	}

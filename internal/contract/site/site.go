@@ -1,5 +1,5 @@
-// Package site tells the Helm releases of one Kubernetes cluster apart (docs/several-nomads.md). The names must match
-// templates/manifests.yaml in deploy/kubernetes.
+// Package site tells the Helm releases of one Kubernetes cluster apart (docs/scale/several-nomads.md). The names must
+// match templates/manifests.yaml in deploy/kubernetes.
 package site
 
 import (

@@ -1,5 +1,6 @@
 // Package released helps tests to check that the interfaces of the released commit still exist
-// (docs/compatibility.md). Each interface is a list of lines, and test/compat/testdata has the released lists.
+// (docs/reference/compatibility.md). Each interface is a list of lines, and test/compat/testdata has the released
+// lists.
 package released
 
 import (

@@ -1,4 +1,4 @@
-// Package emulation makes the development cluster behave like the platforms of docs/platforms.md.
+// Package emulation makes the development cluster behave like the platforms of docs/install/platforms.md.
 //
 // It uses upstream parts where they exist: flags and admission plugins of kube-apiserver, the node lifecycle controller
 // of k8s.io/cloud-provider, and apiserver-network-proxy. The other parts are stand-ins, which follow the platform's

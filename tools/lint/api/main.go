@@ -43,7 +43,7 @@ func check(additionsFile, dir string, releases []string) error {
 		}
 		if len(breaks) > 0 {
 			errs = append(errs, fmt.Errorf("%s\nThese changes break the Go API of commit %s: keep the old names "+
-				"(docs/compatibility.md)", strings.Join(breaks, "\n"), filepath.Base(release)))
+				"(docs/reference/compatibility.md)", strings.Join(breaks, "\n"), filepath.Base(release)))
 		}
 		added = slices.DeleteFunc(added, func(name string) bool {
 			return slices.Contains(strings.Split(string(allowed), "\n"), name)
