@@ -52,9 +52,18 @@ func newRootCommand() *cobra.Command {
 		Version:       version,
 		SilenceErrors: true,
 	}
-	root.AddCommand(newRunCommand(), dryrun.Command(), newDevCommand(), newDoctorCommand(), newVersionCommand())
-	root.AddCommand(newInstallCommand(), newClientSetupCommand(), newNomadSetupCommand(), newUninstallCommand())
-	root.AddCommand(newStatusCommand(), newTestCommand(), newBundleCommand(), newApproveCommand(), volume.Command())
+	group := func(title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+		for _, c := range commands {
+			c.GroupID = title
+		}
+		root.AddCommand(commands...)
+	}
+	group("Try it", newDevCommand(), dryrun.Command())
+	group("Install and remove", newClientSetupCommand(), newInstallCommand(), newNomadSetupCommand(), newUninstallCommand())
+	group("Check and operate", newStatusCommand(), newTestCommand(), volume.Command(), newBundleCommand())
+	group("Run without the Helm chart", newRunCommand(), newDoctorCommand())
+	root.AddCommand(newVersionCommand(), newApproveCommand())
 	if strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe") == "kubectl-nomad" {
 		root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl nomad"}
 	}
