@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"time"
@@ -27,7 +28,11 @@ func outputFlag(cmd *cobra.Command) {
 
 // printReport prints a report in the format that --output selects. It returns an error if a check has failed.
 func printReport(cmd *cobra.Command, r *report.Report) error {
-	write := r.WriteText
+	return printReportWith(cmd, r, r.WriteText)
+}
+
+// printReportWith is [printReport] with another form of the text.
+func printReportWith(cmd *cobra.Command, r *report.Report, write func(io.Writer) error) error {
 	if cmd.Flag("output").Value.String() == "json" {
 		write = r.WriteJSON
 	}
@@ -36,25 +41,33 @@ func printReport(cmd *cobra.Command, r *report.Report) error {
 
 func newStatusCommand() *cobra.Command {
 	var k install.Kubectl
-	var wait bool
+	var wait, all bool
 	var timeout time.Duration
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show the state of the installation in Kubernetes and Nomad",
-		Long: `Show the state of the installation in Kubernetes and Nomad.
+		Short: "Show what needs attention in Kubernetes and Nomad, and why pods wait",
+		Long: `Show what needs attention in Kubernetes and Nomad, and why pods wait.
+
+Failures come first, and then warnings, such as the pods that wait for Nomad.
+Checks that are ok are only counted, except with --all or in JSON.
 
 The command runs doctor in a pod of nomad-kubelet, so it needs no access to Nomad.
 The exit code is 1 if a check fails.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if wait {
-				return printReport(cmd, k.AwaitStatus(cmd.Context(), timeout))
+			if !wait {
+				timeout = 0
 			}
-			return printReport(cmd, k.Status(cmd.Context()))
+			r := k.AwaitStatus(cmd.Context(), timeout)
+			if all {
+				return printReportWith(cmd, r, r.WriteUrgentFirst)
+			}
+			return printReportWith(cmd, r, func(w io.Writer) error { return r.WriteFolded(w, "--all") })
 		},
 	}
 	kubectlFlags(cmd, &k)
 	outputFlag(cmd)
+	cmd.Flags().BoolVar(&all, "all", false, "also show each check that is ok")
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until no check fails")
 	cmd.Flags().DurationVar(&timeout, "timeout", 3*time.Minute, "time limit of --wait")
 	return cmd

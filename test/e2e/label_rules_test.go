@@ -89,7 +89,7 @@ func TestLabelNamesWhatDoesNotWork(t *testing.T) {
 	}
 	awaitEventWith(t, kube, p, "UnschedulableOnNomad", "set nodePerClient")
 
-	status := exec.CommandContext(t.Context(), filepath.Join(binDir(), "nomad-kubelet"), "status")
+	status := exec.CommandContext(t.Context(), filepath.Join(binDir(), "nomad-kubelet"), "status", "--all")
 	status.Env = append(os.Environ(), "KUBECONFIG="+cluster.KubeconfigFile(), "PATH="+binDir()+":"+os.Getenv("PATH"))
 	out, _ := status.CombinedOutput() // the objects of other tests can make a check fail
 	for _, want := range []string{

@@ -8,6 +8,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // A development cluster has no Helm release, but the first commands of docs/operate/troubleshooting.md work there, too.
@@ -19,7 +22,17 @@ func TestStatusOfDevCluster(t *testing.T) {
 		out, _ := cmd.CombinedOutput() // the objects of other tests can make a check fail
 		return string(out)
 	}
+	ns := namespace(t, kube)
+	p := pod("unplaced", "", mock)
+	p.Annotations = map[string]string{translate.AnnotationConstraints: "[{attribute: '${meta.rack}', operator: '=', value: none}]"}
+	await(t, kube, create(t, kube, ns, p), time.Minute, "not placed", unplaced)
+	waits := regexp.MustCompile(`warn +pods that wait for Nomad .*Pod ` + ns + `/unplaced.*\n.*FailedPlacement: .*client`)
 	out := plugin("status")
+	if !waits.MatchString(out) || strings.Contains(out, "\n  ok ") {
+		t.Errorf("want %s, and no check that is ok:\n%s", waits, out)
+	}
+	t.Log(out)
+	out = plugin("status", "--all")
 	for _, want := range []string{`ok +Node nomad +Ready`, `ok +driver docker`} {
 		if !regexp.MustCompile(want).MatchString(out) || strings.Contains(out, "install the Helm chart, or") {
 			t.Errorf("want %q, and no advice to install the chart:\n%s", want, out)

@@ -75,6 +75,7 @@ func (s *site) accept(t *testing.T, consul bool) {
 	step("a LoadBalancer with the policy Local", s.testLoadBalancer)
 	step("the token of the clients", s.testClientToken)
 	step("a client on which no pod would work", s.testBrokenClient)
+	step("status says why pods wait", s.testWaitingPods)
 	step("a second run changes nothing", s.testSecondRun)
 	step("harmful values", s.testHarmfulValues) // the next step gives the release its values again
 	step("turn bursting on, with interruptions", func(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 func (s *site) testTimeLeft(t *testing.T) {
 	const nomad = `.*ok +Nomad token +never.*ok +Nomad client certificate +expires in 36\dd.*` +
 		`ok +Nomad server certificate +expires in.*ok +Nomad CA +expires in`
-	s.expect(t, "kubectl nomad status",
+	s.expect(t, "kubectl nomad status --all",
 		`(?s)\ncredentials\n`+nomad+`.*\ncredentials of netbridge\n`+nomad)
 	id := s.sh(t, "kubectl get namespace kube-system -o jsonpath='{.metadata.uid}'")[:8]
 	s.expect(t, "cat values.yaml", `\n  cluster: "?`+id+`"?\n`)

@@ -37,9 +37,10 @@ func (s *site) fillClient(t *testing.T) (unharmed func(*testing.T)) {
 
 // testFullClient runs a command of install while client-1 is too full, and then makes room.
 func (s *site) testFullClient(t *testing.T, command string) {
-	s.expect(t, "nomad-kubelet install", `(?s)Our jobs reserve 384 MB.*would refuse.*Client client-1 lacks 16 MB of memory:`)
+	s.expect(t, "nomad-kubelet install", `\nNomad: .*\n\n--apply would refuse.*\n.*\n +Client client-1 lacks 16 MB of memory:`+
+		`(?s).*DaemonSets that tolerate.*Ports that must.*Our jobs reserve 384 MB.*\nThe pod network\n`)
 	s.expect(t, "nomad-kubelet install --allow-preemption", `(?s)can evict.*client-1 lacks 16 MB.*Add --apply`)
-	s.expect(t, "nomad-kubelet install --no-oversubscription", `(?s)Our jobs reserve 704 MB.*client-1 lacks 336 MB`)
+	s.expect(t, "nomad-kubelet install --no-oversubscription", `(?s)client-1 lacks 336 MB.*Our jobs reserve 704 MB`)
 	s.refuses(t, command, `Client client-1 lacks 16 MB.*\n.*--allow-preemption`)
 	s.sh(t, "nomad job stop -detach -purge extra")
 	s.expect(t, "nomad-kubelet install", "Add --apply")

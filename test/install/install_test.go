@@ -225,7 +225,7 @@ func (s *site) testInstall(t *testing.T) {
 	s.expect(t, "! nomad-kubelet nomad-setup --apply -f lost.yaml", "helm get values")
 	s.expect(t, "! NOMAD_ADDR="+s.NomadAddress()+" nomad-kubelet nomad-setup --apply", "is for another Nomad")
 	s.expect(t, "! nomad-kubelet client-setup --remove --apply", "still runs")
-	s.expect(t, "kubectl nomad status", "(?s)ok +template function_denylist.* 0 unknown")
+	s.expect(t, "kubectl nomad status --all", "(?s)ok +template function_denylist.* 0 unknown")
 	s.expect(t, "kubectl nomad status -o json", `(?s)^\{.*"ok".*\}$`)
 	s.expect(t, "! NOMAD_TOKEN=$("+readToken+") nomad job status -namespace default", "Permission denied")
 	s.expect(t, "! NOMAD_TOKEN=$("+readToken+") nomad-kubelet nomad-setup --apply", "^.*too few permissions.*$")
@@ -283,7 +283,7 @@ func (s *site) testChange(t *testing.T) {
 env: [{name: OTEL_EXPORTER_OTLP_HEADERS, value: 'key="a",password=hunter2'}]
 END`)
 	s.changeStepByStep(t)
-	s.expect(t, "kubectl nomad status", `(?s)ok +Node second.*ok +permissions for bursting`)
+	s.expect(t, "kubectl nomad status --all", `(?s)ok +Node second.*ok +permissions for bursting`)
 	s.expect(t, "kubectl nomad status", `(?s)warn +virtualNodes.0..companionImage.*warn +\S+hostAccess.imageCache`)
 	s.expect(t, ownPods("logs --tail=-1"), `WARN.*has no effect.*companionImage`)
 	s.expect(t, "kubectl nomad test --vm-image "+devcluster.VMImageDir+"/demo.img", `(?s)node second.*ok +pod vm is ready`)

@@ -18,7 +18,7 @@ func (s *site) testLabel(t *testing.T) {
 	s.expect(t, shop+"get pods -o jsonpath='{..spec.nodeName}'", "^"+s.node+" "+s.node+"$")
 	s.expect(t, shop+"get pvc -o jsonpath='{..storageClassName}'", "^nomad-host-volume cloud nomad-host-volume$")
 	s.testVolumeCommand(t)
-	s.expect(t, "kubectl nomad status", `(?s)ok +webhook.*warn +namespace shop.*apply to claim older\n`)
+	s.expect(t, "kubectl nomad status --all", `(?s)warn +namespace shop.*apply to claim older\n.*ok +webhook`)
 	s.sh(t, "helm uninstall -n shop shop; "+shop+"delete jobs,pvc --all --wait=false; kubectl delete storageclass cloud")
 }
 

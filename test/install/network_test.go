@@ -90,7 +90,7 @@ func (s *site) testPodNetwork(t *testing.T) {
 		}
 	}
 	s.expect(t, "nomad-kubelet nomad-setup", "Nothing to change")
-	s.expect(t, "kubectl nomad status", `(?s)\ncredentials of netbridge\n.*ok +Consul token`)
+	s.expect(t, "kubectl nomad status --all", `(?s)\ncredentials of netbridge\n.*ok +Consul token`)
 	s.expect(t, "kubectl -n nomad-kubelet get configmap nomad-kubelet -o yaml; nomad node meta read",
 		"(?s)networkPolicies: true.*netbridge_policies += ready")
 	s.expect(t, `sed '`+addToFabric("nodeTokens: true")+`' values.yaml >tokens.yaml

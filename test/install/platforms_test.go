@@ -89,7 +89,7 @@ func (s *site) testNodePerClient(t *testing.T) {
 	s.changeStepByStep(t)
 	s.sh(t, `kubectl wait --for=create node/nomad-vnode-1 && kubectl wait --for=condition=Ready node/nomad-vnode-1
 		kubectl drain nomad --ignore-daemonsets --force || true; kubectl delete node nomad --ignore-not-found`)
-	s.expect(t, "kubectl nomad status", `ok +Node nomad-vnode-1`)
+	s.expect(t, "kubectl nomad status --all", `ok +Node nomad-vnode-1`)
 	s.expect(t, "kubectl nomad test", `(?s)node nomad-vnode-1.*ok +exec`)
 	const canI = "kubectl auth can-i --as system:serviceaccount:nomad-kubelet:nomad-kubelet impersonate users/system:node:"
 	s.sh(t, canI+"nomad-vnode-128")

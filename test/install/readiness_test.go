@@ -48,8 +48,9 @@ func (s *site) testBrokenClient(t *testing.T) {
 	s.sh(t, `kubectl run late --image=busybox:1.36 --overrides='{"spec": {"nodeName": "`+node+`",
 		"terminationGracePeriodSeconds": 1}}' -- sleep 1d`)
 	s.expect(t, "kubectl get pod late -o jsonpath='{.status.phase} {..message}'", "^Pending .*not ready for new pods")
-	t.Log(s.expect(t, "kubectl nomad status | grep '^  fail '",
-		`(?s)fail +runtime nomad-kubelet +allow_runtimes.*fail +pod network +kube-proxy does not answer.*net_admin`))
+	t.Log(s.expect(t, "! kubectl nomad status",
+		`^.*\n +fail (?s:.*)runtime nomad-kubelet +allow_runtimes(?s:.*)fail +pod network +kube-proxy does not answer.*net_admin`+
+			`(?s:.*)warn +pods that wait for Nomad +1, of Pod default/late\n.*FailedPlacement: .*not ready for new pods`))
 	s.expect(t, call(cache, "web"), bothReplicas)
 
 	restartAfter("rm /etc/nomad.d/own.hcl")

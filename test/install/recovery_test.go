@@ -74,7 +74,7 @@ func TestRecovery(t *testing.T) {
 	})
 
 	s.sh(t, "kubectl -n shop delete statefulset ledger")
-	s.expect(t, "kubectl nomad status", "have the 0 local PersistentVolumes, and no other data")
+	s.expect(t, "kubectl nomad status --all", "have the 0 local PersistentVolumes, and no other data")
 }
 
 // recipeOf returns the commands in a section of docs/operate/recovery.md, where one can have several lines.

@@ -98,11 +98,11 @@ func TestTwoNomads(t *testing.T) {
 	s.sh(t, "helm install nomad-kubelet chart.tgz --wait"+release)
 	burst("east.yaml", "1s")
 	s.sh(t, "helm upgrade nomad-kubelet chart.tgz --wait"+release)
-	s.lacks(t, "kubectl nomad status --wait -n nomad-kubelet-east", "denied")
+	s.lacks(t, "kubectl nomad status --all --wait -n nomad-kubelet-east", "denied")
 	s.expect(t, "kubectl nomad test -n nomad-kubelet-east", "node nomad-east")
 	shop("second", "nomad-kubelet.io/site=east", "^nomad-east nomad-host-volume-east$")
 
-	s.lacks(t, "kubectl nomad status", "east")
+	s.lacks(t, "kubectl nomad status --all", "east")
 	s.lacks(t, "nomad-kubelet uninstall", "nomad-east")
 	s.lacks(t, "kubectl nomad volume list -A", "second")
 	s.expect(t, "! kubectl nomad volume -n second export data-db-0 --live db.tar", "--site=east")
@@ -134,7 +134,7 @@ func TestTwoNomads(t *testing.T) {
 		echo "  - {name: cloud-$each, nodePool: cloud-$each, nodePerClient: $each, namespace: kubernetes," \
 			"autoscale: {resources: {cpu: 2, memory: 4Gi}}}"; done >>east.yaml`)
 	s.sh(t, east+setUpEast+"; helm install nomad-kubelet chart.tgz --wait"+release)
-	s.expect(t, "kubectl nomad status --wait -n nomad-kubelet-east", "(?s)on demand.*on demand")
+	s.expect(t, "kubectl nomad status --all --wait -n nomad-kubelet-east", "(?s)on demand.*on demand")
 	s.expect(t, east+"nomad-kubelet uninstall --apply"+release, "Checked")
 	s.sh(t, "helm uninstall nomad-kubelet -n nomad-kubelet-east --wait")
 	s.expect(t, state, before)

@@ -79,6 +79,11 @@ func (r *Report) WriteJSON(w io.Writer) error { return printable.WriteJSON(w, r)
 // WriteText writes one line for each check. For a problem, it also writes the effect and the remedy. A check can
 // quote any text of a pod or a claim. So only the remedy can have several lines, and must quote such text itself.
 func (r *Report) WriteText(w io.Writer) error {
+	_, err := io.WriteString(w, r.lines()+r.total())
+	return err
+}
+
+func (r *Report) lines() string {
 	var b strings.Builder
 	where, width := "", map[string]int{}
 	for _, c := range r.Checks {
@@ -107,8 +112,10 @@ func (r *Report) WriteText(w io.Writer) error {
 			fmt.Fprintf(&b, "  %-7s    %-6s %s\n", "", l[0], text)
 		}
 	}
-	fmt.Fprintf(&b, "\n%d ok, %d warn, %d fail, %d unknown\n",
+	return b.String()
+}
+
+func (r *Report) total() string {
+	return fmt.Sprintf("\n%d ok, %d warn, %d fail, %d unknown\n",
 		r.Count(OK), r.Count(Warn), r.Count(Fail), r.Count(Unknown))
-	_, err := io.WriteString(w, b.String())
-	return err
 }

@@ -55,11 +55,9 @@ func (c *Clusters) Install(ctx context.Context, w io.Writer, o Options, apply bo
 		return err
 	}
 	missing := in.missingSettings(ctx, w, apply)
-	if err := c.WriteProblems(w, missing); err != nil {
+	refusal, err := c.writePreface(ctx, w, in.values, missing, notes, apply)
+	if err != nil {
 		return err
-	}
-	for _, n := range notes {
-		n.write(w)
 	}
 	switch {
 	case apply && c.loss != "" && len(c.changes.refusals) == 0:
@@ -68,7 +66,7 @@ func (c *Clusters) Install(ctx context.Context, w io.Writer, o Options, apply bo
 		return errors.New(`nothing was changed: fix each "fail" above. To use only some clients, ` +
 			"put them into a node pool, and set config.virtualNodes.0.nodePool")
 	}
-	if err := c.runUnlessRefused(ctx, w, in.plan, in.values, apply); err != nil || !apply {
+	if err := in.plan.runUnlessRefused(w, refusal, apply); err != nil || !apply {
 		return err
 	}
 	if err := in.verify(ctx, w); err != nil || c.widePolicy == nil {

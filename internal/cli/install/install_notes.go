@@ -28,6 +28,8 @@ import (
 type note struct {
 	title string
 	lines []string
+	// needsAction is false for a note that only informs.
+	needsAction bool
 }
 
 func (n note) write(w io.Writer) {
@@ -57,7 +59,7 @@ func (in *installation) notes(ctx context.Context) ([]note, error) {
 		return nil, err
 	}
 	sets, err := in.daemonSetNote(ctx)
-	return []note{network, in.nodesNote(), in.portsNote(), sets}, err
+	return []note{sets, in.portsNote(), network, in.nodesNote()}, err
 }
 
 // leaveOut says how a feature of a new installation is left out.
@@ -155,7 +157,7 @@ func (in *installation) nodesNote() note {
 }
 
 func (in *installation) portsNote() note {
-	n := note{title: "Ports that must be open"}
+	n := note{title: "Ports that must be open", needsAction: true}
 	add := func(format string, args ...any) { n.lines = append(n.lines, fmt.Sprintf(format, args...)) }
 	for _, port := range containerPorts(in.manifests) {
 		switch last := int(port.ContainerPort) + len(in.goal.VirtualNodes) - 1; {
@@ -216,7 +218,7 @@ func (in *installation) daemonSetNote(ctx context.Context) (note, error) {
 		}
 		nodes = append(nodes, node)
 	}
-	n := note{title: "DaemonSets that tolerate all taints"}
+	n := note{title: "DaemonSets that tolerate all taints", needsAction: true}
 	for _, check := range daemonsets.Check("", sets.Items, nodes) {
 		n.lines = append(append(n.lines, check.What+":"), strings.Split(check.Remedy, "\n")...)
 	}

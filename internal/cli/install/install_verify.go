@@ -146,7 +146,7 @@ func unfinished(ctx context.Context, w io.Writer, r *report.Report) error {
 	}
 	r.Checks = slices.DeleteFunc(r.Checks, func(c report.Check) bool { return c.Result == report.OK })
 	fmt.Fprintln(w)
-	return errors.Join(r.WriteText(w),
+	return errors.Join(r.WriteUrgentFirst(w),
 		errors.New(`nomad-kubelet is installed, but does not work yet: fix each "fail", and run the command again`))
 }
 

@@ -60,13 +60,14 @@ func (c *Clusters) Setup(ctx context.Context, w io.Writer, o SetupOptions, apply
 	if err == nil {
 		err = c.planNomad(ctx, &p, v, o)
 	}
-	if err == nil {
-		err = c.WriteProblems(w, c.MissingSettings(ctx, v.config))
-	}
 	if err != nil {
 		return err
 	}
-	return c.runUnlessRefused(ctx, w, p, v, apply)
+	refusal, err := c.writePreface(ctx, w, v, c.MissingSettings(ctx, v.config), nil, apply)
+	if err != nil {
+		return err
+	}
+	return p.runUnlessRefused(w, refusal, apply)
 }
 
 // prepare reads or plans the values file, selects the installation, and checks that the platform supports it. If edit

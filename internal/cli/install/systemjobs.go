@@ -92,7 +92,7 @@ func (s *systemJobs) check(ctx context.Context, nodes []config.VirtualNode) (n n
 	if err != nil {
 		return n, "", err
 	}
-	n = note{"Room on the clients", []string{"Our jobs reserve " + sum.String() + " on each client."}}
+	n = note{title: "Room on the clients", lines: []string{"Our jobs reserve " + sum.String() + " on each client."}}
 	later := func(c clientRoom) bool { return !c.takesJobs() && (c.hasRuntime || slices.ContainsFunc(nodes, c.isIn)) }
 	if full := shortages(clients, s.all, later); len(full) > 0 {
 		n.lines = append(append(n.lines, "Make room on these clients before they are eligible and have the runtime:"), full...)
@@ -104,6 +104,7 @@ func (s *systemJobs) check(ctx context.Context, nodes []config.VirtualNode) (n n
 	default:
 		refusal = "Nomad would evict other jobs to make room for ours:\n    " + strings.Join(full, "\n    ") + "\n" + makeRoom
 	}
+	n.needsAction = len(n.lines) > 1
 	return n, refusal, nil
 }
 

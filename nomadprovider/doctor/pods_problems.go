@@ -1,0 +1,84 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+)
+
+// A check tells mostProblems apart. It names mostWorkloads for each, and mostPods for each of those.
+const mostProblems, mostWorkloads, mostPods = 50, 20, 3
+
+// podProblems has the pods that have a problem, by the name of the check.
+type podProblems map[string]map[podProblem]workloads
+
+type podProblem struct{ text, fix string }
+
+// workloads has the names of pods, by their workload.
+type workloads map[string][]string
+
+func (p podProblems) add(pod *corev1.Pod, what, text, fix string) {
+	if p[what] == nil {
+		p[what] = map[podProblem]workloads{}
+	}
+	known, problem := p[what], podProblem{fmt.Sprintf("%.800s", text), printable.Line(fmt.Sprintf("%.800s", fix))}
+	if known[problem] == nil && len(known) >= mostProblems {
+		problem = podProblem{"they have further problems", describePod}
+	}
+	if known[problem] == nil {
+		known[problem] = workloads{}
+	}
+	workload := workloadOf(pod)
+	known[problem][workload] = append(known[problem][workload], pod.Name)
+}
+
+// workloadOf names the pod itself if its owner is no plain name. The API server accepts any text there.
+func workloadOf(pod *corev1.Pod) string {
+	owner := metav1.GetControllerOf(pod)
+	if owner == nil || len(validation.IsDNS1123Label(strings.ToLower(owner.Kind))) > 0 ||
+		len(validation.IsDNS1123Subdomain(owner.Name)) > 0 {
+		return "Pod " + pod.Namespace + "/" + pod.Name
+	}
+	return owner.Kind + " " + pod.Namespace + "/" + owner.Name
+}
+
+func (w workloads) String() string {
+	var names []string
+	count := 0
+	for _, name := range slices.Sorted(maps.Keys(w)) {
+		pods := w[name]
+		if count += len(pods); len(pods) > 1 || !strings.HasSuffix(name, "/"+pods[0]) {
+			name += " (" + joinFirst(pods, mostPods) + ")"
+		}
+		names = append(names, name)
+	}
+	return fmt.Sprintf("%d, of %s", count, joinFirst(names, mostWorkloads))
+}
+
+func joinFirst(names []string, most int) string {
+	if len(names) <= most {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s, %d more", strings.Join(names[:most], ", "), len(names)-most)
+}
+
+func (p podProblems) checks() (checks []report.Check) {
+	for what, problems := range p {
+		for problem, pods := range problems {
+			checks = append(checks, report.Check{
+				Where: atKubernetes, What: what, Result: report.Warn, Found: pods.String(), Breaks: problem.text, Remedy: problem.fix,
+			})
+		}
+	}
+	slices.SortFunc(checks, func(a, b report.Check) int { return cmp.Compare(a.What+a.Found, b.What+b.Found) })
+	return checks
+}
