@@ -37,9 +37,9 @@ func TestBurstErrors(t *testing.T) {
 	}
 }
 
-// The configuration in docs/scale/bursting.md is valid.
+// The configuration in docs/start/first-burst.md is valid.
 func TestBurstPage(t *testing.T) {
-	text, err := os.ReadFile("../../docs/scale/bursting.md")
+	text, err := os.ReadFile("../../docs/start/first-burst.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,13 +14,15 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/guide"
 )
 
 // The commands in the documentation work. They wait until pods run on Nomad, and until they are back.
 //
 //test:lane test-burst-short
 func TestPages(t *testing.T) {
-	pages := []string{"docs/scale/bursting.md", "docs/scale/burst-rules.md", "examples/burst-native/README.md"}
+	guide.Read(t, "docs/start/first-burst.md").Follow(t, cluster)
+	pages := []string{"docs/scale/burst-rules.md", "examples/burst-native/README.md"}
 	for _, page := range pages {
 		if err := cluster.RunPage(t.Context(), root, page); err != nil {
 			t.Fatal(err)

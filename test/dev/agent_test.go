@@ -101,10 +101,7 @@ func TestDevAgent(t *testing.T) {
 	s.await(state, before)
 	stop()
 
-	out = s.run(offline(strings.Join(commands(t, "start/ci.md", "Test your manifests in CI"), "\n")))
-	if !strings.Contains(out, "job.batch/hello-once condition met") || !strings.Contains(out, "Stopped all components") {
-		t.Errorf("the script has not run the manifests and cleaned up:\n%s", out)
-	}
+	testCIPage(s, offline)
 
 	// The rules of another kube-proxy stay. dev down also works after the user has stopped the agent.
 	const foreign = "nft list table ip kube-proxy"

@@ -11,7 +11,7 @@ import (
 
 // demoPages are only for the development cluster, which has the Node nomad and uses Nomad's namespace default.
 var demoPages = []string{
-	"README.md", "docs/start/first-pod.md", "docs/start/ci.md", "docs/dev/cluster.md", "docs/dev/container.md",
+	"README.md", "docs/dev/cluster.md", "docs/dev/container.md",
 	"docs/dev/agent.md", "examples/burst-native/README.md",
 }
 

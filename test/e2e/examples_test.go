@@ -144,11 +144,3 @@ func TestDeployedJobs(t *testing.T) {
 		}
 	}
 }
-
-// The commands of docs/start/first-pod.md work.
-func TestGetStarted(t *testing.T) {
-	t.Parallel()
-	if err := cluster.RunPage(t.Context(), "../..", "docs/start/first-pod.md"); err != nil {
-		t.Error(err)
-	}
-}

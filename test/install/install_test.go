@@ -20,6 +20,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/emulation"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/guide"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -109,6 +110,13 @@ func TestDemo(t *testing.T) {
 	if !strings.Contains(out, "hello-vm -- wget") {
 		t.Errorf("the demo has no Services:\n%s", out)
 	}
+	demo, err := devcluster.Open(slot.Dir())
+	must(t, err)
+	readme := guide.Read(t, "README.md")
+	readme.Steps = append(readme.Steps, guide.Step{
+		Command: "kubectl apply -f vm.yaml && kubectl wait -f vm.yaml --for=condition=Ready --timeout=5m", Output: "...",
+	})
+	readme.Follow(t, demo)
 	testbed.KeepEvidence(t)
 	s.sh(t, "./nomad-kubelet dev down --dir "+slot.Dir())
 }
