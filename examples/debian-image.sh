@@ -1,41 +1,23 @@
 #!/bin/sh
-# Builds a container image from the packages of this machine's Debian, in the format of docker save. It needs no
-# registry, and installs nothing on the machine. The packages are only unpacked: their installation scripts do not run.
+# Builds a container image from the packages of Debian 12, in the format of docker save. It needs apt and no registry,
+# and installs nothing on the machine. The packages are only unpacked: their installation scripts do not run.
 set -eu
 if [ $# -lt 3 ] || [ "$(id -u)" != 0 ]; then
 	echo "usage, as root: $0 ARCHIVE IMAGE:TAG PACKAGE..." >&2
 	exit 2
 fi
 archive=$(realpath "$1") image=$2
+packages=$(realpath "$(dirname "$0")/../deploy/dev/debian-packages.sh")
 shift 2
 umask 022
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cd "$work"
-chmod 755 . # apt downloads as the user _apt
-mkdir -p lists/partial cache debs
-chown _apt debs
-: >status
 
-# With its own state, apt takes no lock of the machine, and counts no package as installed.
-apt_get() {
-	LC_ALL=C apt-get -q -o Dir::State::status="$work/status" -o Dir::State::lists="$work/lists" \
-		-o Dir::Cache="$work/cache" -o Dir::Cache::pkgcache=packages -o Acquire::Languages=none -o Acquire::Retries=3 "$@"
-}
-apt_get update
-apt_get install --simulate --no-install-recommends dash coreutils libc-bin "$@" >plan
 # Leave out what only installation scripts and PostgreSQL's optional compiler need. That halves the image.
-packages=$(awk '$1 == "Inst" && $2 !~ /^(libllvm|libz3|(lib)?perl|locales|dpkg|debconf)/ { print $2 }' plan)
-(cd debs && apt_get download $packages)
-
-for dir in bin sbin lib lib64; do
-	mkdir -p root/usr/$dir
-	ln -s usr/$dir root/$dir
-done
-for deb in debs/*.deb; do
-	dpkg-deb --fsys-tarfile "$deb" | tar -xC root --keep-directory-symlink \
-		--exclude=./usr/share/doc --exclude=./usr/share/man --exclude=./usr/share/locale --exclude=bitcode
-done
+OMIT='libllvm|libz3|(lib)?perl|locales|dpkg|debconf' "$packages" download bookworm dash coreutils libc-bin "$@"
+"$packages" unpack root
+rm -rf root/usr/lib/postgresql/*/lib/bitcode
 mkdir -p root/run root/var
 ln -sfT ../run root/var/run
 install -dm1777 root/tmp

@@ -52,7 +52,7 @@ func containerDemo(ctx context.Context, flags devFlags, examples string) (hints 
 
 func addBuildArgFlag(cmd *cobra.Command, image *devcontainer.Image) {
 	cmd.Flags().StringArrayVar(&image.BuildArgs, "build-arg", nil,
-		"NAME=VALUE for the Dockerfile of --container, such as DEBIAN=mirror.example.com/debian:12-slim")
+		"NAME=VALUE for the Dockerfile of --container, such as DEBIAN=mirror.example.com/debian:13-slim")
 }
 
 // addImageFlags adds the flags that choose the image of --container.

@@ -165,7 +165,7 @@ func (s egressScene) checkPortForward(pod string) {
 func TestEgressOfVM(t *testing.T) {
 	requireTools(t)
 	netlab.RequireRoot(t, "nomad", "dockerd", "containerd", "kube-apiserver", "kubelet", "nomad-kubelet", "kubectl",
-		"kube-proxy", "coredns", "consul", "netbridge", "unshare", "qemu-system-x86_64", "mkfs.fat", "mcopy", "syslinux")
+		"kube-proxy", "coredns", "consul", "netbridge", "unshare", "qemu-system-x86_64", "mkfs.fat", "mcopy")
 	if os.Getenv(machineEnv) == "" {
 		if err := devcluster.BuildVMImage(t.Context(), harness.Cache); err != nil {
 			t.Fatal(err)

@@ -49,7 +49,7 @@ func TestReadyMetaMatches(t *testing.T) {
 func TestPodsOfKubernetes(t *testing.T) {
 	requireTools(t)
 	netlab.RequireRoot(t, "nomad", "dockerd", "kube-apiserver", "nomad-kubelet", "kubectl", "kube-proxy", "unshare",
-		"qemu-system-x86_64", "mkfs.fat", "mcopy", "syslinux")
+		"qemu-system-x86_64", "mkfs.fat", "mcopy")
 	if os.Getenv(machineEnv) == "" {
 		// The namespace has no connection to Debian's package mirrors.
 		if err := devcluster.BuildVMImage(t.Context(), harness.Cache); err != nil {

@@ -193,11 +193,7 @@ func isStatic(path string) bool {
 }
 
 // busybox returns a statically linked busybox program, and the names of its commands.
-func busybox() (program []byte, applets []string, err error) {
-	path, err := StaticBusybox()
-	if err != nil {
-		return nil, nil, err
-	}
+func busybox(path string) (program []byte, applets []string, err error) {
 	list, err := exec.Command(path, "--list").Output()
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s --list: %w", path, err)
@@ -208,7 +204,11 @@ func busybox() (program []byte, applets []string, err error) {
 
 // busyboxRootfs returns a tar archive of a root file system that contains busybox.
 func busyboxRootfs(pause bool) (io.Reader, error) {
-	program, applets, err := busybox()
+	path, err := StaticBusybox()
+	if err != nil {
+		return nil, err
+	}
+	program, applets, err := busybox(path)
 	if err != nil {
 		return nil, err
 	}

@@ -24,6 +24,11 @@ func Program(name, pkg string) Prerequisite {
 	return Prerequisite{name, pkg, program(name)}
 }
 
+// DebianKeys returns the prerequisite for downloads from a Debian release. Ubuntu does not have it by default.
+func DebianKeys() Prerequisite {
+	return Prerequisite{"Debian's keys", "debian-archive-keyring", func() bool { return exists(debianKeyring) }}
+}
+
 func program(name string) func() bool {
 	return func() bool { return lookPath(name) != "" }
 }
@@ -59,9 +64,7 @@ func prerequisites(ctx context.Context, o Options) []Prerequisite {
 	return append(list,
 		Prerequisite{"mkfs.fat", "dosfstools", program("mkfs.fat")},
 		Prerequisite{"mcopy", "mtools", program("mcopy")},
-		Prerequisite{"syslinux", "syslinux", program("syslinux")},
-		Prerequisite{"syslinux boot code", "syslinux-common",
-			func() bool { return exists("/usr/lib/syslinux/mbr/mbr.bin") }})
+		DebianKeys())
 }
 
 // Prerequisites checks that the programs needed for opts are installed. The error lists the missing programs and their
@@ -151,6 +154,6 @@ func missingError(list []Prerequisite) error {
 	if len(names) == 0 {
 		return nil
 	}
-	return fmt.Errorf("missing: %s\non Debian: sudo apt-get install --no-install-recommends %s",
+	return fmt.Errorf("missing: %s\non Debian or Ubuntu: sudo apt-get install --no-install-recommends %s",
 		strings.Join(names, ", "), strings.Join(missingPackages(list), " "))
 }

@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devspec"
 )
 
 // The files of the demo VM. They exist while a cluster with [Options.VMImage] is running. The disk image can boot by
@@ -26,11 +25,9 @@ const (
 // vmImageFiles maps the installed path of each VM file to its file name in the cache directory.
 var vmImageFiles = map[string]string{VMImagePath: "disk", VMKernelPath: "vmlinuz", VMInitrdPath: "initrd"}
 
-// The Debian packages in the VM.
-const (
-	kernelPackage = "linux-image-cloud-amd64"
-	agentPackage  = "qemu-guest-agent"
-)
+// vmBootConfig is syslinux.cfg. The last two arguments shorten an emulated boot.
+const vmBootConfig = "DEFAULT demo\nPROMPT 0\nLABEL demo\n LINUX vmlinuz\n INITRD initrd\n" +
+	" APPEND console=ttyS0 quiet panic=10 cryptomgr.notests no5lvl\n"
 
 const (
 	mebibyte  = 1 << 20
@@ -86,7 +83,11 @@ func (c *Cluster) installVMImage(ctx context.Context) error {
 // complete system. The build mounts nothing.
 func buildVMImage(ctx context.Context, work, out string) error {
 	if runtime.GOARCH != "amd64" {
-		return fmt.Errorf("architecture %s is not supported", runtime.GOARCH)
+		return fmt.Errorf("it needs x86-64, and this machine is %s: use dev up without --vm-image", runtime.GOARCH)
+	}
+	work, err := filepath.Abs(work)
+	if err != nil {
+		return err
 	}
 	if err := os.RemoveAll(work); err != nil {
 		return err
@@ -95,28 +96,26 @@ func buildVMImage(ctx context.Context, work, out string) error {
 		return err
 	}
 	defer os.RemoveAll(work)
-	kernel, modules, err := fetchKernel(ctx, work)
+	packages, err := unpackVMPackages(ctx, work)
 	if err != nil {
 		return err
 	}
-	agent, err := fetchAgent(ctx, work)
+	kernel, err := packages.only("boot/vmlinuz-*")
 	if err != nil {
 		return err
 	}
-	initrd, err := initramfs(modules, agent)
+	initrd, err := initramfs(packages)
 	if err != nil {
 		return err
 	}
 	if err := os.WriteFile(filepath.Join(work, "initrd"), initrd, 0o644); err != nil {
 		return err
 	}
-	const boot = "DEFAULT demo\nPROMPT 0\nLABEL demo\n LINUX vmlinuz\n INITRD initrd\n" +
-		" APPEND console=ttyS0 quiet panic=10\n"
-	if err := os.WriteFile(filepath.Join(work, "syslinux.cfg"), []byte(boot), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(work, "syslinux.cfg"), []byte(vmBootConfig), 0o644); err != nil {
 		return err
 	}
 	disk := filepath.Join(work, "disk")
-	if err := partitionedDisk(disk); err != nil {
+	if err := partitionedDisk(disk, packages); err != nil {
 		return err
 	}
 	partition := fmt.Sprintf("%s@@%d", disk, partitionStart)
@@ -126,7 +125,7 @@ func buildVMImage(ctx context.Context, work, out string) error {
 			disk, fmt.Sprint((imageSize - partitionStart) / 1024)},
 		{"mcopy", "-i", partition, kernel, "::vmlinuz"},
 		{"mcopy", "-i", partition, filepath.Join(work, "initrd"), filepath.Join(work, "syslinux.cfg"), "::"},
-		{"syslinux", "--install", "--offset", fmt.Sprint(partitionStart), disk},
+		packages.command("usr/bin/syslinux", "--install", "--offset", fmt.Sprint(partitionStart), disk),
 	} {
 		if err := run(ctx, work, args...); err != nil {
 			return err
@@ -147,85 +146,10 @@ func buildVMImage(ctx context.Context, work, out string) error {
 	return os.Rename(made, out)
 }
 
-// fetchKernel unpacks Debian's kernel package without installing it.
-func fetchKernel(ctx context.Context, work string) (kernel, modules string, err error) {
-	name := kernelPackage
-	if !inImage() {
-		if name, err = kernelDependency(ctx, work); err != nil {
-			return "", "", err
-		}
-	}
-	root, err := unpack(ctx, work, name)
-	if err != nil {
-		return "", "", err
-	}
-	kernels, _ := filepath.Glob(filepath.Join(root, "boot/vmlinuz-*"))
-	dirs, _ := filepath.Glob(filepath.Join(root, "*lib/modules/*/kernel"))
-	if len(dirs) == 0 {
-		dirs, _ = filepath.Glob(filepath.Join(root, "usr/lib/modules/*/kernel"))
-	}
-	if len(kernels) != 1 || len(dirs) != 1 {
-		return "", "", fmt.Errorf("package %s has %d kernels and %d directories of modules, want one of each",
-			name, len(kernels), len(dirs))
-	}
-	return kernels[0], dirs[0], nil
-}
-
-// kernelDependency returns the package that has the files of [kernelPackage].
-func kernelDependency(ctx context.Context, work string) (string, error) {
-	depends, err := exec.CommandContext(ctx, "apt-cache", "depends", kernelPackage).Output()
-	if err != nil || len(depends) == 0 {
-		// Download the package lists and try again. The machine may have no lists yet.
-		if err := run(ctx, work, "apt-get", "update", "-q"); err != nil {
-			return "", err
-		}
-		if depends, err = exec.CommandContext(ctx, "apt-cache", "depends", kernelPackage).Output(); err != nil {
-			return "", fmt.Errorf("find package %s: %w", kernelPackage, err)
-		}
-	}
-	name := ""
-	for _, line := range strings.Split(string(depends), "\n") {
-		dep, ok := strings.CutPrefix(strings.TrimSpace(line), "Depends: ")
-		if ok && strings.HasPrefix(dep, "linux-image-") {
-			name = dep
-		}
-	}
-	if name == "" {
-		return "", fmt.Errorf("package %s does not depend on a kernel", kernelPackage)
-	}
-	return name, nil
-}
-
-// fetchAgent unpacks Debian's qemu-guest-agent without installing it.
-func fetchAgent(ctx context.Context, work string) (program string, err error) {
-	root, err := unpack(ctx, work, agentPackage)
-	if err != nil {
-		return "", err
-	}
-	return filepath.Join(root, "usr/sbin/qemu-ga"), nil
-}
-
-// unpack downloads a Debian package and unpacks it. The image of the container has the packages.
-func unpack(ctx context.Context, work, name string) (root string, err error) {
-	root = filepath.Join(work, name)
-	if inImage() {
-		return root, run(ctx, work, "dpkg-deb", "-x", filepath.Join(devspec.ImageFiles, name+".deb"), root)
-	}
-	// Turn off the sandbox of apt, because the sandbox user cannot write to this directory.
-	if err := run(ctx, work, "apt-get", "-o", "APT::Sandbox::User=root", "download", name); err != nil {
-		return "", err
-	}
-	debs, _ := filepath.Glob(filepath.Join(work, name+"_*.deb"))
-	if len(debs) != 1 {
-		return "", fmt.Errorf("apt-get download %s: got %d files, want 1", name, len(debs))
-	}
-	return root, run(ctx, work, "dpkg-deb", "-x", debs[0], root)
-}
-
 // partitionedDisk writes a disk image with boot code and one active, empty partition.
-func partitionedDisk(path string) error {
+func partitionedDisk(path string, packages vmPackages) error {
 	mbr := make([]byte, sectorSize)
-	code, err := os.ReadFile("/usr/lib/syslinux/mbr/mbr.bin")
+	code, err := os.ReadFile(packages.path("usr/lib/syslinux/mbr/mbr.bin"))
 	if err != nil {
 		return fmt.Errorf("read the boot code (package syslinux-common): %w", err)
 	}

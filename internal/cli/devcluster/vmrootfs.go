@@ -5,13 +5,12 @@ import (
 	"compress/gzip"
 	"crypto/sha256"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
+
+	deploydev "github.com/nomad-kubelet/nomad-kubelet/deploy/dev"
 )
 
 // vmModules are the kernel modules of the demo VM. The VM loads them in this order, so list each module after its
@@ -30,9 +29,11 @@ var vmModules = []string{
 	"rng-core", "virtio-rng", // random source
 }
 
-// vmVersion returns a hash of vmFiles. The VM is built again when the hash changes.
+// vmVersion returns a hash of the VM's definition. The VM is built again when the hash changes.
 func vmVersion() string {
 	h := sha256.New()
+	packages, _ := deploydev.Scripts.ReadFile(guestScript) // without it, the build fails
+	fmt.Fprintf(h, "%s\x00%s\x00", packages, vmBootConfig)
 	for _, name := range slices.Sorted(maps.Keys(vmFiles)) {
 		fmt.Fprintf(h, "%s\x00%s\x00", name, vmFiles[name])
 	}
@@ -56,7 +57,7 @@ mount -t sysfs sys /sys
 mount -t devtmpfs dev /dev
 mkdir /dev/shm
 chmod 1777 /tmp /dev/shm
-for m in ` + strings.Join(vmModules, " ") + `; do insmod /lib/$m.ko 2>/dev/null; done
+for m in ` + strings.Join(vmModules, " ") + `; do [ ! -e /lib/$m.ko ] || insmod /lib/$m.ko 2>/dev/null; done
 hostname demo-vm
 for disk in /sys/block/vd*; do
   [ "$(cat $disk/serial)" = seed ] && mount -t iso9660 -o ro /dev/${disk##*/} /seed
@@ -127,17 +128,16 @@ if [ "$dns" = 10.0.2.3 ] && [ -n "$(seeded addresses)" ]; then dns=$(seeded addr
 	"etc/group":              "root:x:0:\n",
 }
 
-// initramfs returns the VM's initial RAM disk, which contains the complete system. The parameter `modules` is the
-// directory of the kernel modules. The parameter `agent` is the path of qemu's guest agent, qemu-ga.
-func initramfs(modules, agent string) ([]byte, error) {
-	program, applets, err := busybox()
+// initramfs returns the VM's initial RAM disk, which contains the complete system.
+func initramfs(packages vmPackages) ([]byte, error) {
+	program, applets, err := busybox(packages.path("bin/busybox"))
 	if err != nil {
 		return nil, err
 	}
 	var a cpio
 	for _, dir := range []string{
 		"bin", "dev", "etc", "etc/acpi", "etc/acpi/PWRF", "lib", "proc", "root", "run", "seed", "sys", "tmp",
-		"var", "var/log", "var/run", "www",
+		"var", "var/log", "var/run", "www", vmLibraries,
 	} {
 		a.add(dir, 0o040755, nil)
 	}
@@ -149,24 +149,24 @@ func initramfs(modules, agent string) ([]byte, error) {
 	for name, text := range vmFiles {
 		a.add(name, 0o100755, []byte(text))
 	}
-	if err := a.program("bin/qemu-ga", agent); err != nil {
-		return nil, err
-	}
-	found := map[string]string{}
-	err = filepath.WalkDir(modules, func(path string, _ fs.DirEntry, err error) error {
-		if name, ok := strings.CutSuffix(filepath.Base(path), ".ko"); ok {
-			found[name] = path
-		}
-		return err
-	})
+	a.add("lib64", 0o120777, []byte(vmLibraries))
+	agent, err := packages.withLibraries("sbin/qemu-ga")
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range vmModules {
-		// Skip modules that have no file. Some kernels have these drivers built in.
-		if data, err := os.ReadFile(found[name]); err == nil {
-			a.add("lib/"+name+".ko", 0o100644, data)
+	for _, name := range agent {
+		data, err := os.ReadFile(packages.path(name))
+		if err != nil {
+			return nil, err
 		}
+		a.add(name, 0o100755, data)
+	}
+	modules, err := packages.modules(vmModules)
+	if err != nil {
+		return nil, err
+	}
+	for name, data := range modules {
+		a.add("lib/"+name+".ko", 0o100644, data)
 	}
 	return a.gzip()
 }
@@ -185,48 +185,6 @@ func (a *cpio) add(name string, mode int, data []byte) {
 	a.pad()
 	a.buf.Write(data)
 	a.pad()
-}
-
-// program adds the program at path to the archive, with its shared libraries. It copies the libraries from this
-// machine, where the qemu package has installed them.
-func (a *cpio) program(name, path string) error {
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	a.add(name, 0o100755, data)
-	list, err := exec.Command("ldd", path).Output()
-	if err != nil {
-		return fmt.Errorf("ldd %s: %w", path, err)
-	}
-	added := map[string]bool{"lib": true}
-	for _, line := range strings.Split(string(list), "\n") {
-		if strings.Contains(line, "not found") {
-			return fmt.Errorf("%s: missing library: %s", name, strings.TrimSpace(line))
-		}
-		for _, word := range strings.Fields(line) {
-			if !filepath.IsAbs(word) {
-				continue
-			}
-			if data, err = os.ReadFile(word); err != nil {
-				return err
-			}
-			a.addDir(added, filepath.Dir(word)[1:])
-			a.add(word[1:], 0o100755, data)
-		}
-	}
-	return nil
-}
-
-// addDir adds a directory and its parents to the archive. The map records the added directories, so that none is
-// added twice.
-func (a *cpio) addDir(added map[string]bool, dir string) {
-	if dir == "." || added[dir] {
-		return
-	}
-	a.addDir(added, filepath.Dir(dir))
-	a.add(dir, 0o040755, nil)
-	added[dir] = true
 }
 
 func (a *cpio) pad() {

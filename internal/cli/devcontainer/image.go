@@ -103,6 +103,9 @@ func writeContext(to io.Writer, files map[string]string) error {
 	if _, err := io.WriteString(w, deploydev.Dockerfile); err != nil {
 		return err
 	}
+	if err := w.AddFS(deploydev.Scripts); err != nil {
+		return err
+	}
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		if err := addProgram(w, name, files[name]); err != nil {
 			return err

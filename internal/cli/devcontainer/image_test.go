@@ -23,7 +23,7 @@ import (
 func TestDockerfileAgreesWithCode(t *testing.T) {
 	for _, want := range []string{
 		" nomad==" + programs.Nomad + " ", "ARG KUBERNETES=" + programs.Kubernetes + "\n",
-		"ARG COREDNS=" + programs.CoreDNS + "\n", "mkdir " + devspec.ImageFiles + ";",
+		"ARG COREDNS=" + programs.CoreDNS + "\n", "WORKDIR " + devspec.ImageFiles + "\n",
 		"WORKDIR " + strings.TrimSuffix(devspec.StateDir, "/.dev") + "\n",
 		"KUBECONFIG=" + devspec.StateDir + "/" + devspec.Kubeconfig + "\n",
 	} {

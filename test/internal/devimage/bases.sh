@@ -3,9 +3,10 @@
 # current directory. They download like this machine: with its settings of apt and conda, and with its CAs.
 set -eu
 
-unshare --mount debootstrap --variant=minbase bookworm root
+unshare --mount debootstrap --variant=minbase --keyring=/usr/share/keyrings/debian-archive-keyring.gpg \
+	trixie root ${DEBIAN_MIRROR:-}
 apt-config dump | grep -E '^Acquire::(Check-|https?::Proxy)' >root/etc/apt/apt.conf.d/99machine || true
-# Like the image debian:12-slim, it starts no services, and has no manuals and no translations.
+# Like the image debian:13-slim, it starts no services, and has no manuals and no translations.
 printf '#!/bin/sh\nexit 101\n' >root/usr/sbin/policy-rc.d
 chmod +x root/usr/sbin/policy-rc.d
 printf 'path-exclude /usr/share/%s/*\n' doc man info locale >root/etc/dpkg/dpkg.cfg.d/slim
