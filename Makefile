@@ -7,6 +7,12 @@ SHELL := bash
 
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 GO ?= go
+
+# This check comes before all that could download, or that the make 3.81 of macOS could misread.
+CHECKED := $(filter demo demo-container release,$(MAKECMDGOALS))
+CHECK = GO='$(GO)' VERSION='$(VERSION)' NOMAD_PROGRAM='$(NOMAD_PROGRAM)' tools/make/system.sh $(CHECKED)
+$(if $(CHECKED),$(if $(shell $(CHECK) || echo failed),$(error Nothing was built)))
+
 # The same setting for programs, tests and checks, so that shared packages are compiled only once.
 export CGO_ENABLED := 0
 # Without -trimpath, the directory is part of each key in the build cache, and a new clone compiles our code again.

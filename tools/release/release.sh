@@ -1,10 +1,6 @@
 #!/usr/bin/env bash
-# Builds the files of a release into $DIST. `make release` sets the variables.
+# Builds the files of a release into $DIST. `make release` sets the variables, and checks the system.
 set -euo pipefail
-if ! [[ $VERSION =~ ^v[0-9]+\.[0-9]+\.[0-9]+(-[0-9A-Za-z.-]+)?$ ]]; then
-	echo "VERSION=$VERSION is not a version: use for example VERSION=v0.1.0" >&2
-	exit 1
-fi
 for format in $PACKAGES; do
 	if ! [[ $format =~ ^(deb|rpm)$ ]]; then
 		echo "PACKAGES=$PACKAGES has an unknown format: use deb, rpm, both or none" >&2
