@@ -88,6 +88,7 @@ func (d *Doctor) drivers(r *report.Report, where string, c poolClient) {
 			r.OK(where, "driver "+name, version)
 			continue
 		}
+		dockerVersion(r, where, version)
 		// The driver reports this attribute only if volumes are enabled
 		// (Nomad's drivers/docker/fingerprint.go).
 		if on := c.node.Attributes["driver.docker.volumes.enabled"]; on != "1" && on != "true" {

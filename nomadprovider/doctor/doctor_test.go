@@ -212,6 +212,8 @@ func TestClientFaults(t *testing.T) {
 		"healthy": {func(_, _ map[string]any) {}, "CNI plugins", report.OK, "portmap"},
 		"no volumes": {func(_, attrs map[string]any) { delete(attrs, "driver.docker.volumes.enabled") },
 			"driver docker", report.Warn, "volumes { enabled = true }"},
+		"old Docker": {func(_, attrs map[string]any) { attrs["driver.docker.version"] = "20.10.24" },
+			"Docker version", report.Warn, "Docker to 23"},
 		"no CNI": {func(_, attrs map[string]any) { delete(attrs, "plugins.cni.version.portmap") },
 			"CNI plugins", report.Fail, "github.com/containernetworking/plugins"},
 		"MHz": {func(client, _ map[string]any) {
