@@ -35,6 +35,7 @@ func TestDevContainerErrors(t *testing.T) {
 		{args: fmt.Sprint("up --container --port-base ", base), docker: fakeDocker(""),
 			want: fmt.Sprintf("port %d of nomad is in use", base+6)},
 		{args: free, docker: fakeDocker(""), want: "needs the Linux program nomad-kubelet: set --bin-dir"},
+		{args: free, docker: fakeDocker(`, "Architecture": "aarch64"`), want: "runs on aarch64: use an x86-64 machine"},
 		{args: free + " --bin-dir .dev", docker: fakeDocker(""), file: "nomad-kubelet",
 			want: "is no Linux program for the processor of the Docker engine: set --bin-dir to the unpacked release"},
 		{args: free + " --build-arg DEBIAN", docker: fakeDocker(""), want: "must have the form NAME=VALUE"},

@@ -161,6 +161,7 @@ func TestOneCluster(t *testing.T) {
 	u.run(keeper)
 	u.await(callKeeper, "^start$")
 	t.Run("from outside", func(t *testing.T) { testFromOutside(u.in(t)) })
+	t.Run("status", func(t *testing.T) { testStatus(u.in(t)) })
 	t.Run("neighbours", func(t *testing.T) { testNeighbours(u.in(t)) })
 	t.Run("load", func(t *testing.T) { testLoad(u.in(t)) })
 	t.Run("second start", func(t *testing.T) {
@@ -192,6 +193,18 @@ func testFromOutside(u *user) {
 		"(?m)^67108864$")
 	u.prints("nomad-kubelet dev status", `(?s)coredns +\d+ +healthy.*export KUBECONFIG=`+u.home+"/.dev/kubeconfig\n")
 	u.prints("docker port $name | sort", "^1001/tcp -> 127.0.0.1:14642\n1002/tcp -> 127.0.0.1:14646$")
+}
+
+func testStatus(u *user) {
+	u.prints("docker exec $name sh -c 'cat /etc/debian_version; docker --version'", `^13\..*\nDocker version`)
+	u.run("kubectl create namespace shop; kubectl label namespace shop nomad-kubelet.io/run=always")
+	u.t.Log(u.run("kubectl nomad status"))
+	out := u.prints("kubectl nomad status --output=json", "(?s)namespace shop.*driver docker")
+	if strings.Contains(out, "zstd") || strings.Contains(out, "not found") {
+		u.t.Errorf("want a Docker that reads zstd, and the configuration from the container:\n%s", out)
+	}
+	u.prints("kubectl nomad bundle b.zip; busybox unzip -l b.zip", "(?s)nomad-kubelet.yaml.*nomad-kubelet.log")
+	u.run("docker exec $name kubectl nomad status; kubectl delete namespace shop --wait=false")
 }
 
 // testNeighbours calls the container from another one on the same bridge, which has a route to the pods.

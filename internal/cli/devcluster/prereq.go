@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"runtime"
 	"slices"
 	"strings"
 
@@ -73,11 +74,18 @@ func Prerequisites(ctx context.Context, opts Options, install bool, out io.Write
 	if err := opts.complete(); err != nil {
 		return err
 	}
+	if opts.VMImage && runtime.GOARCH != "amd64" {
+		return fmt.Errorf("the demo's VM needs x86-64, and this machine is %s: use dev up without --vm-image", runtime.GOARCH)
+	}
 	list := prerequisites(ctx, opts)
 	if install && opts.VMImage {
 		list = append(list, Program("qemu-img", "qemu-utils")) // only some images need it, so a cluster starts without it
 	}
-	return Require(ctx, list, install, out)
+	if err := Require(ctx, list, install, out); err != nil || !install || opts.NoDocker || opts.NoNomad {
+		return err
+	}
+	// Only Debian 13 and later have this package. Elsewhere, the program has come with the engine.
+	return Require(ctx, []Prerequisite{Program("docker", "docker-cli")}, install, out)
 }
 
 // installLock is the lock file that allows only one package installation at a time. apt-get fails if another apt-get

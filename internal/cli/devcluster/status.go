@@ -95,7 +95,7 @@ func (c *Cluster) Hints() string {
 		fmt.Fprintf(&b, "export DOCKER_HOST=%s\n", devspec.Quote(c.dockerHost))
 	}
 	var dirs []string
-	for _, name := range []string{"kubectl", "nomad"} {
+	for _, name := range []string{"kubectl", "nomad", "kubectl-nomad"} {
 		if path, err := c.find(name); err == nil && path != lookPath(name) {
 			dirs = append(dirs, filepath.Dir(path))
 		}

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
@@ -82,9 +81,6 @@ func (c *Cluster) installVMImage(ctx context.Context) error {
 // one FAT partition with the syslinux boot loader, Debian's cloud kernel and the initrd. The initrd contains the
 // complete system. The build mounts nothing.
 func buildVMImage(ctx context.Context, work, out string) error {
-	if runtime.GOARCH != "amd64" {
-		return fmt.Errorf("it needs x86-64, and this machine is %s: use dev up without --vm-image", runtime.GOARCH)
-	}
 	work, err := filepath.Abs(work)
 	if err != nil {
 		return err

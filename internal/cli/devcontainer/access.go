@@ -25,6 +25,9 @@ var (
 	tools       = []string{"kubectl", "nomad"}
 )
 
+// plugin is the name under which kubectl finds this program.
+const plugin = "kubectl-nomad"
+
 // toolDir has the tools that the user lacks.
 func (c *Cluster) toolDir() string { return filepath.Join(c.dir, "run", "bin") }
 
@@ -36,7 +39,7 @@ func (c *Cluster) accessFiles() (paths []string) {
 	for _, name := range tools {
 		paths = append(paths, filepath.Join(c.toolDir(), name))
 	}
-	return paths
+	return append(paths, filepath.Join(c.toolDir(), plugin))
 }
 
 // checkForeignFiles returns an error if a first start would replace a file of the user, and dev down delete it.
@@ -105,6 +108,9 @@ func (c *Cluster) provideAccess(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := c.linkPlugin(); err != nil {
+		return err
+	}
 	address := fmt.Sprint("127.0.0.1:", devspec.APIServerPort(c.note.PortBase))
 	conn, err := (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, "tcp", address)
 	if err != nil {
@@ -113,6 +119,19 @@ func (c *Cluster) provideAccess(ctx context.Context) error {
 			devspec.APIServerPort(c.note.PortBase), devspec.NomadPort(c.note.PortBase))
 	}
 	return conn.Close()
+}
+
+// linkPlugin makes kubectl nomad work, unless it does. On Windows, a link needs extra rights.
+func (c *Cluster) linkPlugin() error {
+	if _, err := exec.LookPath(plugin); err == nil || runtime.GOOS == "windows" {
+		return nil
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	link := filepath.Join(c.toolDir(), plugin)
+	return errors.Join(os.MkdirAll(c.toolDir(), 0o755), remove(link), os.Symlink(self, link))
 }
 
 // removeAccess removes the files of [Cluster.provideAccess].
@@ -144,7 +163,8 @@ func (c *Cluster) Hints() string {
 		devspec.Quote(c.path(devspec.ManagementToken)))
 	if exists(c.toolDir()) {
 		fmt.Fprintf(&b, "export PATH=%s:$PATH\n", devspec.Quote(c.toolDir()))
-	} else if _, err := exec.LookPath("kubectl"); err != nil {
+	}
+	if _, err := exec.LookPath("kubectl"); err != nil && !exists(filepath.Join(c.toolDir(), "kubectl")) {
 		fmt.Fprintf(&b, "# Install kubectl, or use the one in the container: docker exec %s kubectl\n", c.name())
 	}
 	b.WriteString("kubectl get nodes,pods -o wide\nnomad job status\n")

@@ -147,6 +147,11 @@ func (c *Cluster) exec(ctx context.Context, stdin io.Reader, args ...string) err
 	return stream(ctx, stdin, c.out, append(command, args...)...)
 }
 
+// Command returns the command line that runs a program in the container.
+func (c *Cluster) Command(args ...string) []string {
+	return append([]string{"docker", "exec", c.name()}, args...)
+}
+
 // Run runs a subcommand of dev in the container, which must be running.
 func (c *Cluster) Run(ctx context.Context, stdin io.Reader, args ...string) error {
 	found, err := c.container(ctx)

@@ -56,6 +56,11 @@ func (i Image) provide(ctx context.Context, e engine, out io.Writer) (string, er
 		}
 		args = append(args, "--build-arg="+arg)
 	}
+	choosesKubernetes := func(arg string) bool { return strings.HasPrefix(arg, "KUBERNETES=") }
+	if e.Architecture != "x86_64" && !slices.ContainsFunc(i.BuildArgs, choosesKubernetes) {
+		return "", fmt.Errorf("conda-forge has the image's Kubernetes only for x86-64, and the Docker engine runs on %s: "+
+			"use an x86-64 machine", e.Architecture)
+	}
 	files, err := i.programs(ctx, e, out)
 	if err != nil {
 		return "", err

@@ -140,7 +140,7 @@ func (k Kubectl) inspectNamespace(
 	chosen, mode := ns.Labels[offload.LabelNode], offload.Mode(ns.Labels[offload.LabelRun])
 	installed, accessErr := k.installed(ctx)
 	if dev, found := k.devCluster(); found && apierrors.IsNotFound(accessErr) {
-		if installed, accessErr = config.Load[config.Config](dev.config); accessErr != nil {
+		if installed, accessErr = dev.config(ctx); accessErr != nil {
 			return report.Unknown, accessErr.Error(), ""
 		}
 	}

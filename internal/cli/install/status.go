@@ -8,8 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 
@@ -52,7 +50,7 @@ func check(where, what, found string, err error, remedy string) report.Check {
 }
 
 // Status checks the Deployment, the Nodes and their kubelet API, and runs doctor in a pod of the Deployment. For a
-// development cluster, it runs doctor on this machine.
+// development cluster, it runs doctor on this machine, or in the cluster's container.
 func (k Kubectl) Status(ctx context.Context) *report.Report {
 	r, logs := &report.Report{}, "kubectl -n "+k.Namespace+" logs -l "+Selector
 	doctor := func(ctx context.Context) ([]byte, error) {
@@ -64,7 +62,7 @@ func (k Kubectl) Status(ctx context.Context) *report.Report {
 	serves := d.Status.ReadyReplicas > 0
 	switch dev, isDev := k.devCluster(); {
 	case err != nil && isDev:
-		doctor, logs, serves = dev.doctor, "tail "+dev.log, true
+		doctor, logs, serves = dev.doctor, dev.logAdvice(ctx), true
 	case err != nil:
 		r.Add(check(Name, "Deployment", "", err, "install the Helm chart, or select its namespace with -n"))
 		return r
@@ -145,21 +143,7 @@ func (k Kubectl) Bundle(ctx context.Context, to io.Writer) error {
 		}
 	}
 	if dev, found := k.devCluster(); found && err == nil {
-		err = errors.Join(addFile(archive, dev.config), addFile(archive, dev.log))
+		err = errors.Join(dev.addFile(ctx, archive, devConfig), dev.addFile(ctx, archive, devLog))
 	}
 	return errors.Join(err, archive.Close())
-}
-
-// addFile copies a file of this machine into an archive.
-func addFile(archive *zip.Writer, path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	w, err := archive.Create(filepath.Base(path))
-	if err == nil {
-		_, err = io.Copy(w, f)
-	}
-	return err
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"runtime"
 )
 
 // ErrNoConda means that the machine has no tool that installs packages from conda-forge.
@@ -23,12 +24,24 @@ func condaTool() (string, error) {
 	return "", ErrNoConda
 }
 
+// processor is a variable for tests.
+var processor = runtime.GOARCH
+
+// onlyAMD64 reports whether conda-forge is known to have the product for no other processor.
+func (p product) onlyAMD64() bool {
+	return p.name == "CoreDNS" || p.name == "Kubernetes" && p.version == Kubernetes
+}
+
 // fromConda returns a function that installs packages from conda-forge, all in exactly the product's version.
 func fromConda(packages ...string) func(context.Context, product, string, io.Writer) error {
 	return func(ctx context.Context, p product, dir string, out io.Writer) error {
 		tool, err := condaTool()
 		if err != nil {
 			return fmt.Errorf("%s is missing: %w", p.name, err)
+		}
+		if p.onlyAMD64() && processor != "amd64" {
+			return fmt.Errorf("conda-forge has %s %s only for x86-64, and this machine is %s: "+
+				"put your own programs beside nomad-kubelet, or use an x86-64 machine", p.name, p.version, processor)
 		}
 		fmt.Fprintf(out, "Downloading %s %s from conda-forge\n", p.name, p.version)
 		args := []string{"create", "--yes", "--quiet", "--prefix", dir, "--override-channels", "--channel", "conda-forge"}

@@ -117,7 +117,7 @@ func (e *Engine) Run(tb testing.TB, script string) string {
 func Build(tb testing.TB) string {
 	tb.Helper()
 	need.Programs(tb, "micromamba")
-	debootstrap := []devcluster.Prerequisite{devcluster.Program("debootstrap", "debootstrap")}
+	debootstrap := []devcluster.Prerequisite{devcluster.Program("debootstrap", "debootstrap"), devcluster.DebianKeys()}
 	testbed.Must(tb, devcluster.Require(tb.Context(), debootstrap, true, os.Stdout))
 	// This engine uses the machine's network, and leaves its devices and rules alone.
 	e := start(tb, nil, "", "--bridge=none --iptables=false --ip-forward=false --ip-masq=false")
