@@ -74,7 +74,7 @@ func (s *shell) run(script string) string {
 func (s *shell) fails(script, want string) {
 	s.t.Helper()
 	out, err := s.try("{ " + script + "; } >/dev/null")
-	out = regexp.MustCompile(`\n(exit status 1|make.*\*\*\*.*)`).ReplaceAllString(out, "")
+	out = regexp.MustCompile(`\n(exit status 1|[mM]ake.*\*\*\*.*)`).ReplaceAllString(out, "")
 	if err == nil || strings.Contains(out, "\n") || !regexp.MustCompile(want).MatchString(out) {
 		s.t.Errorf("%s: got error %v, want one line with %q:\n%s", script, err, want, out)
 	}

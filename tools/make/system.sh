@@ -27,12 +27,12 @@ need_conda() {
 	product=$1
 	shift
 	for tool in micromamba mamba conda "${MAMBA_EXE:-conda}" "${CONDA_EXE:-conda}"; do
-		! has "$tool" || return
+		! has "$tool" || return 0
 	done
 	for program; do
 		[ -e "bin/$program" ] || has "$program" || {
 			problem "$product is missing: install micromamba, mamba or conda, or put your own $* on PATH"
-			return
+			return 1
 		}
 	done
 }
@@ -83,8 +83,8 @@ for target; do
 	demo)
 		[ "$(id -u)" = 0 ] || problem "Nomad needs root: run $as_root, or use make demo-container"
 		has apt-get || problem "the demo gets its packages with apt-get: use Debian or Ubuntu, or make demo-container"
-		[ -n "${NOMAD_PROGRAM:-}" ] || need_conda Nomad nomad
-		need_conda Kubernetes kube-apiserver kube-controller-manager kube-scheduler kubectl
+		{ [ -n "${NOMAD_PROGRAM:-}" ] || need_conda Nomad nomad; } &&
+			need_conda Kubernetes kube-apiserver kube-controller-manager kube-scheduler kubectl
 		;;
 	demo-container) need_docker ;;
 	release)
