@@ -2,7 +2,6 @@ package devcluster
 
 import (
 	"bytes"
-	"compress/gzip"
 	"crypto/sha256"
 	"fmt"
 	"maps"
@@ -128,7 +127,8 @@ if [ "$dns" = 10.0.2.3 ] && [ -n "$(seeded addresses)" ]; then dns=$(seeded addr
 	"etc/group":              "root:x:0:\n",
 }
 
-// initramfs returns the VM's initial RAM disk, which contains the complete system.
+// initramfs returns the VM's initial RAM disk, which contains the complete system. It is not compressed,
+// because that saves CPU time in an emulated boot.
 func initramfs(packages vmPackages) ([]byte, error) {
 	program, applets, err := busybox(packages.path("bin/busybox"))
 	if err != nil {
@@ -168,7 +168,8 @@ func initramfs(packages vmPackages) ([]byte, error) {
 	for name, data := range modules {
 		a.add("lib/"+name+".ko", 0o100644, data)
 	}
-	return a.gzip()
+	a.add("TRAILER!!!", 0, nil)
+	return a.buf.Bytes(), nil
 }
 
 // cpio writes an archive in the format of initial RAM disks (newc).
@@ -191,17 +192,4 @@ func (a *cpio) pad() {
 	for a.buf.Len()%4 != 0 {
 		a.buf.WriteByte(0)
 	}
-}
-
-func (a *cpio) gzip() ([]byte, error) {
-	a.add("TRAILER!!!", 0, nil)
-	var out bytes.Buffer
-	w := gzip.NewWriter(&out)
-	if _, err := w.Write(a.buf.Bytes()); err != nil {
-		return nil, err
-	}
-	if err := w.Close(); err != nil {
-		return nil, err
-	}
-	return out.Bytes(), nil
 }
