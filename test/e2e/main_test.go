@@ -112,7 +112,11 @@ func run(m *testing.M) (code int) {
 	if err := devcluster.Prerequisites(ctx, opts, true, os.Stdout); err != nil {
 		return fail(err)
 	}
-	tools := []devcluster.Prerequisite{devcluster.Program("nft", "nftables"), devcluster.Program("qemu-img", "qemu-utils")}
+	tools := []devcluster.Prerequisite{
+		devcluster.Program("nft", "nftables"), devcluster.Program("qemu-img", "qemu-utils"), devcluster.DebianKeys(),
+		devcluster.Program("pgrep", "procps"), devcluster.Program("mkfs.ext4", "e2fsprogs"),
+		devcluster.Program("xz", "xz-utils"),
+	}
 	if err := devcluster.Require(ctx, tools, true, os.Stdout); err != nil {
 		return fail(err)
 	}
