@@ -3,6 +3,7 @@ package podruntime
 import (
 	"bytes"
 	"cmp"
+	"debug/elf"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,14 +18,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// asRuntime is the environment variable that makes the test program run as the runtime.
+// asRuntime is the environment variable that makes the test program run as the runtime. That happens hundreds of
+// times, so import no package that is slow to initialize, such as those of Kubernetes.
 const asRuntime = "TEST_AS_RUNTIME"
 
 func TestMain(m *testing.M) {
@@ -35,16 +36,17 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
+// busybox is from the package busybox-static, which make packages installs.
+const busybox = "/bin/busybox"
+
 // needRunc is for the tests that start containers.
 func needRunc(t *testing.T) {
 	t.Helper()
 	need.Root(t)
-	if err := devcluster.Require(t.Context(), []devcluster.Prerequisite{
-		devcluster.Program("runc", "runc"), {What: "static busybox", Package: "busybox-static",
-			Present: func() bool { _, err := devcluster.StaticBusybox(); return err == nil }},
-	}, need.Everything(), os.Stdout); err != nil {
-		need.That(t, false, err.Error())
-	}
+	need.Programs(t, "runc", busybox)
+	f, err := elf.Open(busybox)
+	need.That(t, err == nil && f.Section(".interp") == nil, "the package busybox-static")
+	f.Close()
 }
 
 // container is a container that runs a shell script.
@@ -75,7 +77,8 @@ type container struct {
 func (c *container) static() {
 	c.t.Helper()
 	c.program = filepath.Join(c.t.TempDir(), "runtime")
-	cmd := exec.Command("go", "build", "-o", c.program, "github.com/nomad-kubelet/nomad-kubelet/cmd/nomad-kubelet-runtime")
+	cmd := exec.Command("go", "build", "-ldflags=-s -w", "-buildvcs=false", "-o", c.program,
+		"github.com/nomad-kubelet/nomad-kubelet/cmd/nomad-kubelet-runtime")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		c.t.Fatalf("%v: %s", err, out)
@@ -104,10 +107,6 @@ func newContainer(t *testing.T, script string) *container {
 		if err := os.MkdirAll(filepath.Join(c.bundle, "rootfs", dir), 0o755); err != nil {
 			t.Fatal(err)
 		}
-	}
-	busybox, err := devcluster.StaticBusybox()
-	if err != nil {
-		t.Fatal(err)
 	}
 	data, err := os.ReadFile(busybox)
 	if err != nil {

@@ -13,7 +13,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
 
 // awaitMetric waits until nomad-kubelet reports all lines.
@@ -24,14 +23,8 @@ func (h *testCluster) awaitMetric(t *testing.T, lines ...string) {
 	}
 }
 
-// TestAgentConnections follows one pod through faults of both connections to its agent, and through new leaders.
-//
-//test:lane e2e-clusters
-func TestAgentConnections(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t, func(o *devcluster.Options) {
-		o.NoDocker, o.Configure = false, func(c *config.Config) { c.HealthAddress = healthAddress(*o) }
-	})
+// testAgentConnections follows one pod through faults of both connections to its agent, and through new leaders.
+func (h *testCluster) testAgentConnections(t *testing.T) {
 	ns := namespace(t, h.kube)
 	settings := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "settings"}, Data: map[string]string{"key": "old"}}
 	_, err := h.kube.CoreV1().ConfigMaps(ns).Create(t.Context(), settings, metav1.CreateOptions{})

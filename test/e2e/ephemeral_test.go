@@ -194,11 +194,7 @@ func TestEphemeralContainersThatCannotRun(t *testing.T) {
 
 // If nomad-kubelet is killed while an ephemeral container is registered, runs, or ends, the container nevertheless runs
 // exactly once. It counts its runs in a volume.
-//
-//test:lane e2e-clusters
-func TestEphemeralContainersAndKill(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t, func(o *devcluster.Options) { o.NoDocker, o.MockRuntime = false, false })
+func (h *testCluster) testEphemeralContainersAndKill(t *testing.T) {
 	ns := namespace(t, h.kube)
 	data := func(p *corev1.Pod) {
 		p.Spec.Volumes = []corev1.Volume{emptyDir("data")}

@@ -12,7 +12,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -78,13 +77,7 @@ func TestTwoClustersOnOneNomad(t *testing.T) {
 }
 
 // The Nomad policy and the roles in deploy/ allow all that pods require, and nothing else.
-//
-//test:lane e2e-clusters
-func TestAccessControl(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t, func(o *devcluster.Options) {
-		o.PolicyHCL, o.NoDocker = deploynomad.Policy, false
-	})
+func (h *testCluster) testAccessControl(t *testing.T) {
 	ns := namespace(t, h.kube)
 	if _, err := h.kube.CoreV1().ConfigMaps(ns).Create(t.Context(), &corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Name: "conf"}, Data: map[string]string{"k": "v1"},

@@ -55,16 +55,19 @@ packages:
 	$(COMPILE) $(GO) -C $(<D) build -buildvcs=false -ldflags "-s -w" -o bin/ ./cmd/...
 
 CONCURRENT = $$(tools/test/concurrent.sh | tools/test/area.sh)
-# These also have tests that cannot run with the race detector.
-NOT_RACE = $$(grep -rl --include='*_test.go' '^//go:build !race' ./internal ./netbridge ./nomadprovider | xargs dirname)
+# The tests in these files cannot run with the race detector, unlike the rest of their packages.
+NOT_RACE = $(shell grep -rl --include='*_test.go' '^//go:build !race' ./internal ./netbridge ./nomadprovider | \
+	AREA=$(AREA) tools/test/area.sh)
 .PHONY: test-unit unit-plain unit-race compile-race
 test-unit: unit-plain unit-race ## Run all unit tests, also those that need third-party programs (as root)
 unit-plain unit-race: programs network-programs packages bin/runsc bin/helm
 # Each package has its own /run/nomad-kubelet, because a real agent mounts a file system there.
 UNIT_TEST = $(TEST) -p 3 -exec $(CURDIR)/tools/test/apart.sh
 unit-plain:
-	$(COMPILE) $(UNIT_TEST) $$({ printf '%s\n' $(UNIT) | grep -vxF "$$($(GO) list $(CONCURRENT))"; \
-		printf '%s\n' $(NOT_RACE); } | tools/test/area.sh)
+	set -- $$(printf '%s\n' $(UNIT) | grep -vxF "$$($(GO) list $(CONCURRENT))" | tools/test/area.sh); \
+		[ $$# = 0 ] || $(COMPILE) $(UNIT_TEST) "$$@"
+	$(if $(NOT_RACE),$(COMPILE) $(UNIT_TEST) $(sort $(dir $(NOT_RACE))) \
+		-run "^($$(grep -ohP '^func \KTest\w+' $(NOT_RACE) | paste -sd '|'))$$")
 	$(COMPILE) $(GO) -C tools/lint test -vet=off ./...
 # Some tests start their own program hundreds of times. By default, the race detector sleeps for a second at each exit.
 unit-race:
