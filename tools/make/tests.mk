@@ -40,10 +40,13 @@ lint-slow: $(RELEASED:%=.dev/released/%/go.mod)
 	$(COMPILE) $(GO) -C tools/lint run ./portable $(CURDIR) ./cmd/nomad-kubelet $(CLI_PLATFORMS)
 	$(COMPILE) $(GO) -C tools/lint run ./portable -tests $(CURDIR) '$(PORTABLE)' darwin/arm64
 
+# With these flags, the parts of test/e2e link their program only once.
+KEEP_E2E := -o bin/built/e2e.test -ldflags '-s -w'
+
 # The Debian packages that unit tests need. The end-to-end tests install them at their start.
 .PHONY: packages
 packages:
-	@$(GO) test -vet=off -count=1 ./test/e2e -shared=false -run '^$$'
+	@$(GO) test -vet=off -count=1 ./test/e2e $(KEEP_E2E) -shared=false -run '^$$'
 
 # The source of a released commit, and its programs.
 .PRECIOUS: .dev/released/%/go.mod
@@ -77,7 +80,7 @@ compile-race:
 
 # CONTRIBUTING.md says which test belongs into which of these lanes.
 E2E_PARTS := e2e-alone e2e-quiet e2e-pods e2e-heavy e2e-long e2e-fleet e2e-clusters e2e-storage e2e-upgrade e2e-scale
-e2e = PATH="$(CURDIR)/bin:$$PATH" tools/test/apart.sh $(call lanes,e2e,$1)
+e2e = PATH="$(CURDIR)/bin:$$PATH" tools/test/apart.sh $(call lanes,e2e,$1) $(KEEP_E2E)
 LAST_RELEASE := .dev/released/$(lastword $(RELEASED))/bin/nomad-kubelet
 
 .PHONY: test-e2e $(E2E_PARTS) last-release
