@@ -55,6 +55,10 @@ func newTestRegistry(t *testing.T) *testRegistry {
 			r.misses = append(r.misses, time.Now())
 			r.mu.Unlock()
 		}
+		if strings.HasSuffix(q.URL.Path, "/manifests/none") {
+			// The store omits the type of its errors. Without it, the Docker of Debian 13 does not parse them.
+			w.Header().Set("Content-Type", "application/json")
+		}
 		r.paused.RLock()
 		defer r.paused.RUnlock()
 		r.store.ServeHTTP(w, q)
