@@ -8,17 +8,17 @@
 LANES ?= 3
 
 # install-short ends with the demo, which has the time limits of a user's machine. A third lane would starve its VM.
-MAIN_STAGE := install-short e2e-pods,unit-plain,unit-race
+MAIN_STAGE := install-short e2e-pods,unit-plain
 # A busy machine would disturb these.
-QUIET_STAGE := e2e-quiet,e2e-scale,test-dev test-netbridge-short,test-burst-short
+QUIET_STAGE := e2e-quiet,unit-race test-netbridge-short,test-burst-short,e2e-scale
 # The longest lanes come first.
-BUSY_STAGE := e2e-clusters e2e-fleet e2e-heavy e2e-storage e2e-upgrade
+BUSY_STAGE := e2e-clusters e2e-fleet e2e-heavy e2e-storage test-dev e2e-upgrade
 LAST_STAGE := e2e-alone,netbridge-alone
 # These do not fit into the 50 minutes of CI.
 LONG_STAGE := install-steps e2e-long dev-install test-apps-short
 
-PLAN_short := 'compile-race,lint-quick' '$(MAIN_STAGE)'
-PLAN_rest := 'last-release,lint-slow' '$(QUIET_STAGE)' '$(BUSY_STAGE)' '$(LAST_STAGE)'
+PLAN_short := 'lint-quick' '$(MAIN_STAGE)'
+PLAN_rest := 'compile-race,last-release,lint-slow' '$(QUIET_STAGE)' '$(BUSY_STAGE)' '$(LAST_STAGE)'
 PLAN_area := '' '$(MAIN_STAGE)' '$(QUIET_STAGE)' '$(BUSY_STAGE)' '$(LAST_STAGE)'
 PLAN_long := '' '$(LONG_STAGE)'
 
@@ -27,7 +27,8 @@ COMMA := ,
 parts = $(filter-out compile-race last-release,$(subst ',,$(subst $(COMMA), ,$(PLAN_$1))))
 
 define LEFT_OUT_short
-make test has left out faults, upgrades, storage, bursting, staticcheck, and most tests of VMs and the pod network:
+make test has left out faults, upgrades, storage, bursting, most tests of VMs and the pod network, staticcheck, and the
+unit tests that run with the race detector:
 $(call parts,rest)
 make test-rest runs these. make test AREA=NAME runs one area: $(AREAS).
 $(LEFT_OUT_rest)
