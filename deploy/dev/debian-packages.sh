@@ -27,10 +27,12 @@ download() {
 	[ -e "$keys" ] || fail "$keys is missing: install the package debian-archive-keyring"
 	work=$(mktemp -d) from=$(mirror)
 	trap 'rm -rf "$work"' EXIT
+	trap 'exit 1' HUP INT TERM
 	mkdir -p "$work/lists/partial" "$work/debs" "$work/none"
 	chmod 755 "$work"
 	[ "$(id -u)" != 0 ] || chown _apt "$work/debs" # apt downloads as this user
 	: >"$work/status"
+	install -m 600 /dev/null "$work/sources.list" # the mirror's URL can have a password
 	echo "deb [signed-by=$keys arch=$(dpkg --print-architecture) target=Packages] $from $suite main" >"$work/sources.list"
 	# With its own state, apt takes no lock of the machine, and counts no package as installed. Proxies still apply.
 	cat >"$work/conf" <<-END
@@ -44,7 +46,7 @@ download() {
 		Dir::Cache "$work" { pkgcache "packages"; srcpkgcache ""; };
 	END
 	get() { LC_ALL=C apt-get -qq -c "$work/conf" "$@"; }
-	get update || fail "cannot get the signed package list of Debian $suite from $from:" \
+	get update || fail "cannot get the signed package list of Debian $suite from $(echo "$from" | sed 's|//.*@|//|'):" \
 		"check the connection, set DEBIAN_MIRROR to another mirror, or update the package debian-archive-keyring"
 	get install --simulate --no-install-recommends "$@" >"$work/plan"
 	(cd "$work/debs" && get download $(sed -n 's/^Inst \([^ ]*\).*/\1/p' ../plan | grep -vE "^(${OMIT:-\$})"))

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
 )
@@ -173,6 +174,9 @@ func run(ctx context.Context, dir string, args ...string) error {
 	}
 	cmd := exec.CommandContext(ctx, path, args[1:]...)
 	cmd.Dir = dir
+	// An interruption also ends the programs that a script has started, and lets it remove its files.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.Env = append(os.Environ(), "MTOOLS_SKIP_CHECK=1", "PATH="+searchPath())
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w\n%s", strings.Join(args, " "), err, indent(strings.TrimSpace(string(out))))
